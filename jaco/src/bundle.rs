@@ -10,28 +10,28 @@ use tar::{Builder, Header};
 
 /// An archive under construction.
 pub struct Bundle {
-    folder: String,
+    directory: String,
     archive: Builder<GzEncoder<Vec<u8>>>,
     modified: u64,
 }
 
 impl Bundle {
-    /// Creates an empty archive whose files are stored under `folder`. `modified` is their modification time, in
+    /// Creates an empty archive whose files are stored under `directory`. `modified` is their modification time, in
     /// seconds since the Unix epoch.
-    pub fn new(folder: &str, modified: u64) -> Self {
+    pub fn new(directory: &str, modified: u64) -> Self {
         let archive = Builder::new(GzEncoder::new(Vec::new(), Compression::default()));
-        Bundle { folder: folder.to_owned(), archive, modified }
+        Bundle { directory: directory.to_owned(), archive, modified }
     }
 
     /// Adds a file. Some file names come from other nodes, so the path is sanitized to prevent path traversal.
     pub fn add(&mut self, path: &str, data: &[u8]) -> Result<(), UserError> {
-        let safe: Vec<String> = path.split('/').map(clean).filter(|part| !part.is_empty()).collect();
+        let safe: Vec<String> = path.split('/').map(sanitize).filter(|part| !part.is_empty()).collect();
         let mut header = Header::new_gnu();
         header.set_size(data.len() as u64);
         header.set_mode(0o600);
         header.set_mtime(self.modified);
-        let path = format!("{}/{}", self.folder, safe.join("/"));
-        self.archive.append_data(&mut header, path, data).map_err(|error| failed(&error))
+        let path = format!("{}/{}", self.directory, safe.join("/"));
+        self.archive.append_data(&mut header, path, data).map_err(|error| archive_error(&error))
     }
 
     /// Adds a value as a JSON file.
@@ -44,17 +44,17 @@ impl Bundle {
 
     /// Completes the archive and returns its bytes.
     pub fn finish(self) -> Result<Vec<u8>, UserError> {
-        self.archive.into_inner().and_then(GzEncoder::finish).map_err(|error| failed(&error))
+        self.archive.into_inner().and_then(GzEncoder::finish).map_err(|error| archive_error(&error))
     }
 }
 
 /// Keeps only ASCII letters, digits, `.`, `-` and `_` of a path component, and removes its leading dots.
-fn clean(part: &str) -> String {
+fn sanitize(part: &str) -> String {
     let allowed = |c: &char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
     part.chars().filter(allowed).collect::<String>().trim_start_matches('.').to_owned()
 }
 
-fn failed(error: &io::Error) -> UserError {
+fn archive_error(error: &io::Error) -> UserError {
     UserError::internal("cannot create the archive", error)
 }
 
@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_come_out_as_they_went_in_below_one_folder() {
+    fn files_round_trip_under_one_directory() {
         let mut bundle = Bundle::new("top", 1_700_000_000);
         bundle.add("a.txt", b"first").unwrap();
         bundle.add_json("nodes/n1/b.json", &[1, 2]).unwrap();

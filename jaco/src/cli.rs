@@ -20,7 +20,7 @@ use crate::command::{
     rollout, sandbox, secret, self_upgrade, services, status, token, top, ui, validate, version, volume,
 };
 use crate::global::Global;
-use crate::names;
+use crate::name_completion;
 use crate::terminal::{Screen, stderr_screen, stdout_screen};
 
 /// Run Docker Compose projects on a cluster.
@@ -161,7 +161,7 @@ pub enum Command {
 
 /// Why parsing ended without a command to run.
 #[derive(Debug)]
-pub enum ParseEnd {
+pub enum ParseExit {
     /// The user requested help or the version. Holds the text to print.
     Print(String),
     /// The command line is invalid. Includes the help text if no command was given.
@@ -177,7 +177,7 @@ pub enum ParseEnd {
 pub fn definition() -> clap::Command {
     // `-h` omits the global options, so that a command's own options fit in a small window. `--help` lists all options.
     let brief = |argument: Arg| if argument.is_global_set() { argument.hide_short_help(true) } else { argument };
-    let command = names::complete(Cli::command()).max_term_width(80).mut_args(brief);
+    let command = name_completion::complete(Cli::command()).max_term_width(80).mut_args(brief);
     let overview = overview::text(&command);
     command.override_help(overview)
 }
@@ -188,26 +188,26 @@ pub fn write_manual(directory: &std::path::Path) -> std::io::Result<()> {
 }
 
 /// Parses a complete command line, starting with the executable name.
-pub fn parse(arguments: &[OsString]) -> Result<Cli, ParseEnd> {
+pub fn parse(arguments: &[OsString]) -> Result<Cli, ParseExit> {
     let words = backup::destination_as_file(&brief_help(arguments));
     let parsed = definition().try_get_matches_from(&words).or_else(|error| {
         if error.kind() == ErrorKind::DisplayHelp {
             return Err(error);
         }
-        let other_reading = logs::purge_as_deployment(&words);
-        other_reading.and_then(|words| definition().try_get_matches_from(words).ok()).ok_or(error)
+        let alternative = logs::purge_as_deployment(&words);
+        alternative.and_then(|words| definition().try_get_matches_from(words).ok()).ok_or(error)
     });
     parsed.and_then(|matches| Cli::from_arg_matches(&matches)).map_err(|error| match error.kind() {
-        ErrorKind::DisplayHelp => ParseEnd::Print(help(&error, &words, stdout_screen())),
-        ErrorKind::DisplayVersion => ParseEnd::Print(format!("{VERSION}\n")),
-        ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => ParseEnd::Usage {
+        ErrorKind::DisplayHelp => ParseExit::Print(help(&error, &words, stdout_screen())),
+        ErrorKind::DisplayVersion => ParseExit::Print(format!("{VERSION}\n")),
+        ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => ParseExit::Usage {
             error: UserError::new(ErrorCode::Usage, "missing command; run `jaco help` to list the commands"),
-            help: (!asks_for_json(arguments)).then(|| help(&error, &words, stderr_screen())),
+            help: (!requests_json(arguments)).then(|| help(&error, &words, stderr_screen())),
         },
-        _ => ParseEnd::Usage {
+        _ => ParseExit::Usage {
             error: UserError::new(
                 ErrorCode::Usage,
-                usage::explain(&error, arguments, &crate::files::project::deployment_here),
+                usage::explain(&error, arguments, &crate::files::project::current_deployment),
             ),
             help: None,
         },
@@ -216,10 +216,10 @@ pub fn parse(arguments: &[OsString]) -> Result<Cli, ParseEnd> {
 
 /// Renders the help that the parser returned for `words`. clap also breaks lines inside example commands, so on a
 /// terminal the help is rendered again without breaks and then wrapped like all other text.
-fn help(answer: &clap::Error, words: &[OsString], screen: Option<Screen>) -> String {
-    let Some(screen) = screen else { return answer.render().to_string() };
+fn help(parsed_help: &clap::Error, words: &[OsString], screen: Option<Screen>) -> String {
+    let Some(screen) = screen else { return parsed_help.render().to_string() };
     let unbroken = definition().term_width(0).try_get_matches_from(words).err();
-    screen.wrap(&unbroken.as_ref().unwrap_or(answer).render().to_string())
+    screen.wrap(&unbroken.as_ref().unwrap_or(parsed_help).render().to_string())
 }
 
 /// Rewrites `jaco help apply` as `jaco apply -h`.
@@ -234,7 +234,7 @@ fn brief_help(arguments: &[OsString]) -> Vec<OsString> {
 }
 
 /// Returns whether an invalid command line requests JSON output, in which case the error is printed as JSON too.
-pub fn asks_for_json(arguments: &[OsString]) -> bool {
+pub fn requests_json(arguments: &[OsString]) -> bool {
     let words: Vec<&str> = arguments.iter().filter_map(|word| word.to_str()).collect();
     let spellings = ["-ojson", "-o=json", "--output=json", "--format=json"];
     words.iter().any(|word| spellings.contains(word))

@@ -64,17 +64,17 @@ use crate::view::services::Verb;
 use crate::wait::{Target, outcome, until_running};
 
 /// Default timeout for cluster and node commands.
-const SHORT: Duration = Duration::from_secs(10);
+const SHORT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Default timeout for reads, and for changes that do not wait for their replicas.
-const NORMAL: Duration = Duration::from_secs(30);
+const NORMAL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Default timeout for `cluster init` and `node join`: the daemon writes its initial Raft log and then restarts all its
 /// subsystems.
-const BEGIN: Duration = Duration::from_secs(60);
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Default timeout for `--wait`, and for waiting until a node is drained or removed.
-const WAIT: Duration = Duration::from_secs(600);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(600);
 
 pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), Failure> {
     match command {
@@ -121,7 +121,7 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
         Command::SelfUpgrade(arguments) => self_upgrade::run(arguments, invocation).await,
         Command::UpgradeHelper => self_upgrade::as_helper(invocation).await,
         Command::UpgradeRestart => self_upgrade::after_package(invocation).await,
-        Command::Manual { directory } => Ok(crate::cli::write_manual(directory).map_err(crate::transfer::local)?),
+        Command::Manual { directory } => Ok(crate::cli::write_manual(directory).map_err(crate::transfer::local_error)?),
         Command::Validate(arguments) => validate::run(arguments, invocation),
         Command::Debug(arguments) => debug::run(arguments, invocation).await,
         Command::Doctor(arguments) => doctor::run(arguments, invocation).await,
@@ -132,7 +132,7 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
 
 /// Prints notes and warnings to standard error. With `-o json` it prints nothing, because they are part of the result.
 fn print_remarks(invocation: &Invocation<'_>, remarks: &[Remark]) {
-    if !invocation.speaks_text() {
+    if !invocation.is_text_output() {
         return;
     }
     for remark in remarks {

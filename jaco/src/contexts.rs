@@ -10,7 +10,7 @@ use std::io::{self, Read};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use jaco_client::RemoteChoice;
+use jaco_client::RemoteOptions;
 use jaco_client::secrets::ClientCertificate;
 use jaco_types::{ErrorCode, UserError};
 use serde::de::DeserializeOwned;
@@ -76,8 +76,8 @@ impl Context {
     }
 
     /// Returns the servers and credentials as connection settings.
-    pub fn choice(&self) -> RemoteChoice {
-        RemoteChoice {
+    pub fn choice(&self) -> RemoteOptions {
+        RemoteOptions {
             servers: self.server_addrs.join(","),
             server_name: self.server_name.clone(),
             token: self.token.clone(),
@@ -141,7 +141,7 @@ pub struct ContextFile {
 }
 
 /// Returns whether `name` is a valid context name. It is also used as the name of the context's certificate directory.
-pub fn is_name(name: &str) -> bool {
+pub fn is_valid_name(name: &str) -> bool {
     let good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
     (1..=64).contains(&name.len()) && !name.starts_with('.') && name.chars().all(good)
 }
@@ -154,18 +154,18 @@ impl Clusters {
         let text = match read_private(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Clusters::default()),
             Err(error) => return Err(unreadable(path, &error)),
-            Ok(Err(mode)) => return Err(too_open(path, mode)),
+            Ok(Err(mode)) => return Err(insecure_mode(path, mode)),
             Ok(Ok(text)) => text,
         };
         let clusters: Clusters = parse(path, &text)?;
         if let Some(context) = clusters.contexts.iter().find(|context| context.server_addrs.is_empty()) {
-            return Err(wrong(path, &format!("context {:?} has no server_addrs", context.name)));
+            return Err(invalid(path, &format!("context {:?} has no server_addrs", context.name)));
         }
         let is_incomplete =
             |context: &&Context| context.client_cert_path.is_some() != context.client_key_path.is_some();
         if let Some(context) = clusters.contexts.iter().find(is_incomplete) {
             let text = format!("context {:?} must set client_cert_path and client_key_path together", context.name);
-            return Err(wrong(path, &text));
+            return Err(invalid(path, &text));
         }
         Ok(clusters)
     }
@@ -173,7 +173,7 @@ impl Clusters {
     /// Writes the file, creating its directory if necessary.
     pub fn write(&self, path: &Path) -> Result<(), UserError> {
         if let Some(directory) = path.parent() {
-            private_file::make_directory(directory)?;
+            private_file::create_directory(directory)?;
         }
         private_file::write(path, &to_yaml(self)?)
     }
@@ -216,14 +216,14 @@ impl ContextFile {
     pub fn read(path: &Path) -> Result<ContextFile, UserError> {
         let text = std::fs::read_to_string(path).map_err(|error| unreadable(path, &error))?;
         let file: ContextFile = parse(path, &text)?;
-        if !is_name(&file.name) || file.server_addrs.is_empty() {
-            return Err(wrong(
+        if !is_valid_name(&file.name) || file.server_addrs.is_empty() {
+            return Err(invalid(
                 path,
                 "a context needs server_addrs, and a name that contains only letters, digits, `-`, `_` and `.`",
             ));
         }
         if file.client_cert.is_some() != file.client_key.is_some() {
-            return Err(wrong(path, "client_cert and client_key must be set together"));
+            return Err(invalid(path, "client_cert and client_key must be set together"));
         }
         let texts = [
             ("ca_cert", Some(&file.ca_cert)),
@@ -232,7 +232,7 @@ impl ContextFile {
         ];
         if let Some((key, _)) = texts.iter().find(|(_, text)| text.is_some_and(|text| !text.contains("-----BEGIN "))) {
             let text = format!("{key} must be PEM text that starts with -----BEGIN, not a file path");
-            return Err(wrong(path, &text).with("field", key));
+            return Err(invalid(path, &text).with("field", key));
         }
         Ok(file)
     }
@@ -245,7 +245,7 @@ impl ContextFile {
     /// Writes the certificates to files under this directory, and returns a context that refers to them.
     pub fn unpack(self, directory: &Path) -> Result<Context, UserError> {
         let directory = directory.join(&self.name);
-        private_file::make_directory(&directory)?;
+        private_file::create_directory(&directory)?;
         let put = |name: &str, content: &str| {
             let path = directory.join(name);
             private_file::write(&path, content).map(|()| path)
@@ -283,7 +283,7 @@ fn read_private(path: &Path) -> io::Result<Result<String, u32>> {
     Ok(Ok(text))
 }
 
-fn too_open(path: &Path, mode: u32) -> UserError {
+fn insecure_mode(path: &Path, mode: u32) -> UserError {
     UserError::new(
         ErrorCode::PermissionDenied,
         format!("{0} may contain tokens but has mode {mode:04o}; run chmod 600 {0}", path.display()),
@@ -297,15 +297,15 @@ fn unreadable(path: &Path, error: &io::Error) -> UserError {
         .with("path", path.display())
 }
 
-fn wrong(path: &Path, reason: &str) -> UserError {
+fn invalid(path: &Path, reason: &str) -> UserError {
     UserError::new(ErrorCode::ValidationFailed, format!("{}: {reason}", path.display())).with("path", path.display())
 }
 
 /// Parses YAML. An error reports the line number but not the line's text, which may contain a token.
 fn parse<T: DeserializeOwned>(path: &Path, text: &str) -> Result<T, UserError> {
     serde_saphyr::from_str(text).map_err(|error: serde_saphyr::Error| {
-        let place = error.location().map_or_else(String::new, |at| format!(" at line {}", at.line()));
-        wrong(path, &format!("invalid format{place}; see `jaco context --help`"))
+        let location = error.location().map_or_else(String::new, |at| format!(" at line {}", at.line()));
+        invalid(path, &format!("invalid format{location}; see `jaco context --help`"))
     })
 }
 

@@ -39,7 +39,7 @@ impl From<io::Error> for Failure {
 }
 
 /// The exit code of an interrupted command: 128 + SIGINT.
-pub const INTERRUPTED: u8 = 130;
+pub const EXIT_CODE_INTERRUPTED: u8 = 130;
 
 /// How errors are reported.
 #[derive(Debug, Clone, Copy)]
@@ -64,13 +64,13 @@ impl Reporting {
     fn exit_code(self, result: &Result<(), Failure>) -> u8 {
         match result {
             Ok(()) | Err(Failure::BrokenPipe) => 0,
-            Err(Failure::Interrupted) => INTERRUPTED,
-            Err(Failure::Code(code)) => self.fold(*code),
-            Err(Failure::Errors(errors)) => self.fold(errors.first().map_or(1, |error| error.code.exit_code())),
+            Err(Failure::Interrupted) => EXIT_CODE_INTERRUPTED,
+            Err(Failure::Code(code)) => self.apply_compat(*code),
+            Err(Failure::Errors(errors)) => self.apply_compat(errors.first().map_or(1, |error| error.code.exit_code())),
         }
     }
 
-    fn fold(self, code: u8) -> u8 {
+    fn apply_compat(self, code: u8) -> u8 {
         if self.compat && code != 0 { 1 } else { code }
     }
 
@@ -87,7 +87,7 @@ impl Reporting {
             error = error.with("errors", errors.len());
             error.message = errors.iter().map(|error| error.message.as_str()).collect::<Vec<_>>().join("; ");
         }
-        json_error(&error, self.fold(first.code.exit_code()))
+        json_error(&error, self.apply_compat(first.code.exit_code()))
     }
 }
 

@@ -7,7 +7,7 @@ pub mod manifest;
 pub mod paths;
 pub mod project;
 pub mod push;
+mod rename;
 mod saved_image;
-mod second_name;
 mod shell;
 pub mod upload;

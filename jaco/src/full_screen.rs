@@ -20,9 +20,9 @@ use tokio::net::unix::pipe::Receiver;
 use crate::pager::{Key, keys};
 
 /// Switches to the alternate screen, hides the cursor, and disables line wrapping.
-const TAKE: &str = "\x1b[?1049h\x1b[?25l\x1b[?7l";
-/// Undoes `TAKE`.
-const GIVE_BACK: &str = "\x1b[?7h\x1b[?25h\x1b[?1049l";
+const ENTER_SEQUENCE: &str = "\x1b[?1049h\x1b[?25l\x1b[?7l";
+/// Undoes `ENTER_SEQUENCE`.
+const LEAVE_SEQUENCE: &str = "\x1b[?7h\x1b[?25h\x1b[?1049l";
 
 /// The terminal in full-screen mode. Dropping this restores it.
 pub struct FullScreen {
@@ -30,7 +30,7 @@ pub struct FullScreen {
     keyboard: Option<(Receiver, Termios)>,
     /// Cleared when the terminal is restored. Restoring it twice would move the cursor into text that was written in
     /// the meantime.
-    is_taken: Arc<AtomicBool>,
+    is_active: Arc<AtomicBool>,
 }
 
 impl FullScreen {
@@ -40,20 +40,20 @@ impl FullScreen {
             true => Some((Receiver::from_file_unchecked(open_keyboard()?)?, tcgetattr(io::stdin())?)),
             false => None,
         };
-        let taken = FullScreen { keyboard, is_taken: Arc::new(AtomicBool::new(true)) };
+        let taken = FullScreen { keyboard, is_active: Arc::new(AtomicBool::new(true)) };
         let before = taken.before().cloned();
-        let is_taken = Arc::clone(&taken.is_taken);
+        let is_active = Arc::clone(&taken.is_active);
         // Restore the terminal before a panic prints its message, which would otherwise vanish with the alternate
         // screen.
         let report = panic::take_hook();
         panic::set_hook(Box::new(move |info| {
-            give_back(before.as_ref(), &is_taken);
+            restore(before.as_ref(), &is_active);
             report(info);
         }));
         if let Some(before) = taken.before() {
-            tcsetattr(io::stdin(), OptionalActions::Now, &key_by_key(before.clone()))?;
+            tcsetattr(io::stdin(), OptionalActions::Now, &cbreak_mode(before.clone()))?;
         }
-        taken.draw(TAKE)?;
+        taken.draw(ENTER_SEQUENCE)?;
         Ok(taken)
     }
 
@@ -86,7 +86,7 @@ impl FullScreen {
 
 impl Drop for FullScreen {
     fn drop(&mut self) {
-        give_back(self.before(), &self.is_taken);
+        restore(self.before(), &self.is_active);
     }
 }
 
@@ -103,7 +103,7 @@ fn open_keyboard() -> io::Result<File> {
 
 /// Returns settings that deliver each key immediately, without echo. Ctrl-C still interrupts the process. Ctrl-Z is
 /// disabled, because it would leave the terminal in this state.
-fn key_by_key(mut settings: Termios) -> Termios {
+fn cbreak_mode(mut settings: Termios) -> Termios {
     settings.local_modes.remove(LocalModes::ICANON | LocalModes::ECHO);
     for (code, value) in [(SpecialCodeIndex::VMIN, 1), (SpecialCodeIndex::VTIME, 0), (SpecialCodeIndex::VSUSP, 0)] {
         settings.special_codes[code] = value;
@@ -113,12 +113,12 @@ fn key_by_key(mut settings: Termios) -> Termios {
 
 /// Restores the terminal. Errors are ignored, because they mean that the terminal was closed. It writes without locking
 /// standard output, because a panicking thread may hold the lock.
-fn give_back(before: Option<&Termios>, is_taken: &AtomicBool) {
-    if !is_taken.swap(false, Ordering::Relaxed) {
+fn restore(before: Option<&Termios>, is_active: &AtomicBool) {
+    if !is_active.swap(false, Ordering::Relaxed) {
         return;
     }
     if let Some(before) = before {
         tcsetattr(io::stdin(), OptionalActions::Now, before).ok();
     }
-    rustix::io::write(io::stdout(), GIVE_BACK.as_bytes()).ok();
+    rustix::io::write(io::stdout(), LEAVE_SEQUENCE.as_bytes()).ok();
 }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use jaco_client::secrets::ClientCertificate;
-use jaco_client::{Choice, Client, Deadline, Endpoint, Staleness};
+use jaco_client::{Client, Deadline, Endpoint, EndpointOptions, Staleness};
 use jaco_output::report::json_warning;
 use jaco_types::{ErrorCode, UserError};
 use tokio::signal::unix::{SignalKind, signal};
@@ -25,7 +25,7 @@ use crate::text::{duration, timestamp_seconds};
 use crate::{terminal, transport};
 
 /// Every command warns about a client certificate that expires within this period.
-const WARNED_BEFORE: Duration = Duration::from_secs(30 * 24 * 3600);
+const EXPIRY_WARNING_PERIOD: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// The context of one `jaco` invocation.
 pub struct Invocation<'a> {
@@ -86,8 +86,8 @@ impl<'a> Invocation<'a> {
     /// longer than `--timeout`.
     pub async fn connect(&self) -> Result<Client, Failure> {
         let choice = transport::choice(self.global, self.token.as_ref(), self.environment)?;
-        self.warn_of_end(&choice);
-        let endpoint = Endpoint::choose(&choice)?;
+        self.warn_about_expiry(&choice);
+        let endpoint = Endpoint::from_options(&choice)?;
         let shown = endpoint.to_string();
         let deadline = self.deadline_if_given();
         let connected = deadline.limit(Client::connect(endpoint)).await.ok_or_else(|| {
@@ -105,13 +105,13 @@ impl<'a> Invocation<'a> {
 
     /// Warns if the client certificate has expired or expires soon, because servers reject an expired one without
     /// giving a reason.
-    fn warn_of_end(&self, choice: &Choice) {
+    fn warn_about_expiry(&self, choice: &EndpointOptions) {
         let file = choice.remote.as_ref().and_then(|remote| remote.certificate.as_ref()).map(|(file, _)| file);
         let text = file.and_then(|file| std::fs::read_to_string(file).ok());
         let Some(certificate) = text.and_then(|text| ClientCertificate::read(&text)) else { return };
         let end = SystemTime::UNIX_EPOCH + Duration::from_millis(certificate.not_after_ms);
         let left = end.duration_since(SystemTime::now()).ok();
-        if left.is_some_and(|left| left > WARNED_BEFORE) {
+        if left.is_some_and(|left| left > EXPIRY_WARNING_PERIOD) {
             return;
         }
         let verb = if left.is_some() { "expires" } else { "expired" };
@@ -126,13 +126,13 @@ impl<'a> Invocation<'a> {
     /// Connects to the control socket, for commands that work only on the node itself. Remote settings in the
     /// environment are ignored, because they are meant for other commands.
     pub async fn connect_locally(&self) -> Result<Client, UserError> {
-        self.refuse_remote_flags()?;
+        self.reject_remote_flags()?;
         let socket = self.global.socket.clone().or_else(|| (self.environment)("JACO_SOCKET").map(Into::into));
-        Client::connect(Endpoint::choose(&Choice { socket, remote: None })?).await
+        Client::connect(Endpoint::from_options(&EndpointOptions { socket, remote: None })?).await
     }
 
     /// Rejects `--server` and `--context`, for commands that work only on the node itself.
-    pub fn refuse_remote_flags(&self) -> Result<(), UserError> {
+    pub fn reject_remote_flags(&self) -> Result<(), UserError> {
         let flags = [("--server", self.global.server.is_some()), ("--context", self.global.context.is_some())];
         if let Some((flag, _)) = flags.into_iter().find(|(_, given)| *given) {
             let text = format!(
@@ -216,7 +216,7 @@ impl<'a> Invocation<'a> {
     }
 
     /// Whether notes and warnings go to standard error as text. With `-o json`, they are part of the result.
-    pub fn speaks_text(&self) -> bool {
+    pub fn is_text_output(&self) -> bool {
         self.global.output != Format::Json
     }
 
@@ -228,7 +228,7 @@ impl<'a> Invocation<'a> {
     /// Prints a warning to standard error, as a JSON object with `-o json`.
     pub fn warn(&self, text: &str) {
         self.other_lines.mark();
-        if self.speaks_text() {
+        if self.is_text_output() {
             write_stderr(&format!("Warning: {text}"));
         } else {
             write_stderr_verbatim(&json_warning(None, text));
@@ -243,7 +243,7 @@ impl<'a> Invocation<'a> {
     /// Whether notes and progress are shown. They are hidden with `--quiet`, and with JSON output, where standard error
     /// carries only objects.
     pub fn shows_notes(&self) -> bool {
-        self.speaks_text() && !self.global.quiet
+        self.is_text_output() && !self.global.quiet
     }
 
     /// Prints a human-readable note to standard error, if notes are shown.

@@ -9,15 +9,15 @@ use tokio::sync::watch;
 use crate::failure::Failure;
 use crate::full_screen::FullScreen;
 use crate::invocation::Invocation;
-use crate::pager::{After, Pager};
+use crate::pager::{KeyAction, Pager};
 use crate::terminal::{Screen, stdout_screen};
 use crate::text::duration;
 
 /// The redraw interval when nothing else triggers one. Ages increase and image pulls progress without an event.
-pub const TICK: Duration = Duration::from_secs(1);
+pub const REDRAW_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A process terminated by a signal exits with this code plus the signal number.
-const SIGNALLED: u8 = 128;
+const SIGNAL_EXIT_BASE: u8 = 128;
 
 /// Shows each state until the user quits or a signal terminates the process. `text` formats a state, and its second
 /// argument is the filter that the user typed.
@@ -28,7 +28,7 @@ pub async fn show<T>(
     text: impl Fn(&T, &str, &Screen) -> String,
 ) -> Result<(), Failure> {
     let mut resized = listen(SignalKind::window_change())?;
-    let mut end_signals = EndSignals::new()?;
+    let mut termination_signals = TerminationSignals::new()?;
     let terminal = FullScreen::take()?;
     let mut pager = Pager::default();
     loop {
@@ -43,15 +43,15 @@ pub async fn show<T>(
             keys = terminal.keys() => {
                 // The terminal was closed.
                 let Ok(keys) = keys else { return Ok(()) };
-                if keys.into_iter().any(|key| pager.press(key, screen.rows) == After::Quit) {
+                if keys.into_iter().any(|key| pager.press(key, screen.rows) == KeyAction::Quit) {
                     return Ok(());
                 }
             }
-            signal = end_signals.next() => return Err(Failure::Code(SIGNALLED + signal)),
+            signal = termination_signals.next() => return Err(Failure::Code(SIGNAL_EXIT_BASE + signal)),
             _ = resized.recv() => {}
             _ = states.changed() => {}
             _ = connected.changed() => {}
-            () = tokio::time::sleep(TICK) => {}
+            () = tokio::time::sleep(REDRAW_INTERVAL) => {}
         }
     }
 }
@@ -72,14 +72,14 @@ fn listen(kind: SignalKind) -> Result<Signal, Failure> {
 
 /// The signals that terminate the process. They are handled here so that the terminal is restored first. `main` handles
 /// SIGINT.
-struct EndSignals {
+struct TerminationSignals {
     terminated: Signal,
     hung_up: Signal,
 }
 
-impl EndSignals {
+impl TerminationSignals {
     fn new() -> Result<Self, Failure> {
-        Ok(EndSignals { terminated: listen(SignalKind::terminate())?, hung_up: listen(SignalKind::hangup())? })
+        Ok(TerminationSignals { terminated: listen(SignalKind::terminate())?, hung_up: listen(SignalKind::hangup())? })
     }
 
     /// Waits for a signal and returns its number.

@@ -10,6 +10,7 @@ mod blocking;
 mod bundle;
 mod cli;
 mod command;
+mod confirmation;
 mod contexts;
 mod doctor;
 mod failure;
@@ -19,13 +20,11 @@ mod global;
 mod invocation;
 mod linux;
 mod live;
-mod names;
+mod name_completion;
 mod pager;
 mod printer;
 mod private_file;
-mod programs;
 mod progress;
-mod question;
 mod raw_terminal;
 #[cfg(test)]
 mod released;
@@ -33,6 +32,7 @@ mod resumable_stream;
 mod run_log;
 mod secret;
 mod status_stream;
+mod subprocess;
 mod systemd;
 mod terminal;
 mod transfer;
@@ -50,7 +50,8 @@ use jaco_output::{self as view, table, text};
 
 fn main() -> ExitCode {
     // If a shell is requesting completions, print them and exit.
-    let completion = CompleteEnv::with_factory(|| names::for_shell(cli::definition())).var(names::VARIABLE);
+    let completion =
+        CompleteEnv::with_factory(|| name_completion::for_shell(cli::definition())).var(name_completion::VARIABLE);
     match completion.try_complete(std::env::args_os(), std::env::current_dir().ok().as_deref()) {
         Ok(false) => {}
         // Errors are not reported, because the message would appear in the middle of the line that the user is typing.
@@ -65,12 +66,12 @@ fn main() -> ExitCode {
             let json = cli.global.output == printer::Format::Json;
             reporting(json).exit(&run(&cli, &environment))
         }
-        Err(cli::ParseEnd::Print(text)) => reporting(false).exit(&printer::print_plain(&text)),
-        Err(cli::ParseEnd::Usage { error, help }) => {
+        Err(cli::ParseExit::Print(text)) => reporting(false).exit(&printer::print_plain(&text)),
+        Err(cli::ParseExit::Usage { error, help }) => {
             if let Some(help) = help {
                 terminal::write_stderr(&help);
             }
-            reporting(cli::asks_for_json(&arguments)).exit(&Err(Failure::from(error)))
+            reporting(cli::requests_json(&arguments)).exit(&Err(Failure::from(error)))
         }
     }
 }

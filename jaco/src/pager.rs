@@ -66,15 +66,15 @@ pub fn keys(bytes: &[u8]) -> Vec<Key> {
 
 /// What to do after a key press.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum After {
+pub enum KeyAction {
     /// Continue watching.
-    Stay,
+    Continue,
     /// Quit.
     Quit,
 }
 
 /// The maximum filter length. Further input is ignored.
-const LONGEST_FILTER: usize = 60;
+const MAX_FILTER_BYTES: usize = 60;
 
 /// The scroll position and the filter.
 #[derive(Debug, Default)]
@@ -93,14 +93,14 @@ impl Pager {
     }
 
     /// Handles a key press on a terminal with this many rows.
-    pub fn press(&mut self, key: Key, rows: usize) -> After {
+    pub fn press(&mut self, key: Key, rows: usize) -> KeyAction {
         if self.is_typing {
             self.type_filter(key);
-            return After::Stay;
+            return KeyAction::Continue;
         }
         let page = rows.saturating_sub(2).max(1);
         match key {
-            Key::Letter('q') => return After::Quit,
+            Key::Letter('q') => return KeyAction::Quit,
             Key::Letter('/') => (self.is_typing, self.filter) = (true, String::new()),
             Key::Up | Key::Letter('k') => self.first = self.first.saturating_sub(1),
             Key::Down | Key::Letter('j') => self.first = self.first.saturating_add(1),
@@ -111,7 +111,7 @@ impl Pager {
             Key::Escape => self.filter.clear(),
             Key::Enter | Key::Backspace | Key::Letter(_) => {}
         }
-        After::Stay
+        KeyAction::Continue
     }
 
     fn type_filter(&mut self, key: Key) {
@@ -119,7 +119,7 @@ impl Pager {
             Key::Enter => self.is_typing = false,
             Key::Escape => (self.is_typing, self.filter) = (false, String::new()),
             Key::Backspace => drop(self.filter.pop()),
-            Key::Letter(letter) if self.filter.len() < LONGEST_FILTER => self.filter.push(letter),
+            Key::Letter(letter) if self.filter.len() < MAX_FILTER_BYTES => self.filter.push(letter),
             Key::Letter(_) | Key::Up | Key::Down | Key::PageUp | Key::PageDown | Key::Home | Key::End => {}
         }
         self.first = 0;
@@ -127,18 +127,18 @@ impl Pager {
 
     /// Renders the whole screen: the visible part of the text, and a footer with the notice or the key bindings.
     pub fn draw(&mut self, text: &str, notice: Option<&str>, screen: &Screen) -> String {
-        let lines: Vec<String> = text.lines().flat_map(|line| fitting(line, screen.columns)).collect();
-        let room = screen.rows.saturating_sub(1);
-        self.first = self.first.min(lines.len().saturating_sub(room));
+        let lines: Vec<String> = text.lines().flat_map(|line| fit_to_width(line, screen.columns)).collect();
+        let visible_rows = screen.rows.saturating_sub(1);
+        self.first = self.first.min(lines.len().saturating_sub(visible_rows));
         let mut frame = "\x1b[H".to_owned();
-        for line in lines.iter().skip(self.first).take(room) {
+        for line in lines.iter().skip(self.first).take(visible_rows) {
             frame += &format!("{line}\x1b[K\n");
         }
-        let foot = truncate_str(&self.foot(notice, room, lines.len()), screen.columns, "…").into_owned();
-        frame + &format!("\x1b[J\x1b[{};1H\x1b[7m{foot}\x1b[0m", screen.rows.max(1))
+        let footer = truncate_str(&self.footer(notice, visible_rows, lines.len()), screen.columns, "…").into_owned();
+        frame + &format!("\x1b[J\x1b[{};1H\x1b[7m{footer}\x1b[0m", screen.rows.max(1))
     }
 
-    fn foot(&self, notice: Option<&str>, room: usize, lines: usize) -> String {
+    fn footer(&self, notice: Option<&str>, visible_rows: usize, lines: usize) -> String {
         if self.is_typing {
             return format!(" /{}_   Enter applies the filter, Esc clears it ", self.filter);
         }
@@ -146,14 +146,15 @@ impl Pager {
             return format!(" {notice} ");
         }
         let filter = if self.filter.is_empty() { "/ filter".to_owned() } else { format!("/ filter: {}", self.filter) };
-        let last = self.first.saturating_add(room).min(lines);
-        let place = if lines > room { format!("   {}-{last} of {lines}", self.first + 1) } else { String::new() };
-        format!(" q quit   j k ↓ ↑ PgDn PgUp scroll   {filter}{place} ")
+        let last = self.first.saturating_add(visible_rows).min(lines);
+        let position =
+            if lines > visible_rows { format!("   {}-{last} of {lines}", self.first + 1) } else { String::new() };
+        format!(" q quit   j k ↓ ↑ PgDn PgUp scroll   {filter}{position} ")
     }
 }
 
 /// Wraps a line to the terminal width. A wrapped line loses its colors, because a break could split an escape sequence.
-fn fitting(line: &str, columns: usize) -> Vec<String> {
+fn fit_to_width(line: &str, columns: usize) -> Vec<String> {
     if measure_text_width(line) <= columns {
         return vec![line.to_owned()];
     }
@@ -209,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_text_is_scrolled_and_the_foot_names_the_keys() {
+    fn long_text_scrolls_and_the_footer_lists_the_keys() {
         let screen = Screen::plain(80, 24);
         let mut pager = Pager::default();
         let frame = pager.draw(&text(100), None, &screen);
@@ -218,7 +219,7 @@ mod tests {
         );
         assert!(frame.contains("\x1b[24;1H\x1b[7m q quit") && frame.contains("/ filter   1-23 of 100"), "{frame:?}");
         let shown = |pager: &mut Pager, key: Key| {
-            assert_eq!(pager.press(key, 24), After::Stay);
+            assert_eq!(pager.press(key, 24), KeyAction::Continue);
             let frame = pager.draw(&text(100), None, &screen);
             frame.trim_start_matches("\x1b[H").split('\x1b').next().unwrap().to_owned()
         };
@@ -236,27 +237,27 @@ mod tests {
         for (key, first) in steps {
             assert_eq!(shown(&mut pager, key), first, "{key:?}");
         }
-        assert_eq!(pager.press(Key::Letter('q'), 24), After::Quit);
+        assert_eq!(pager.press(Key::Letter('q'), 24), KeyAction::Quit);
     }
 
     #[test]
     fn while_a_filter_is_typed_letters_have_no_other_meaning() {
         let mut pager = Pager::default();
         for key in keys(b"/qjk\x7f") {
-            assert_eq!(pager.press(key, 24), After::Stay);
+            assert_eq!(pager.press(key, 24), KeyAction::Continue);
         }
         assert_eq!(pager.filter(), "qj");
         assert!(pager.draw("", None, &Screen::plain(80, 24)).contains(" /qj_   Enter"));
         pager.press(Key::Enter, 24);
         assert!(pager.draw("", None, &Screen::plain(80, 24)).contains("/ filter: qj"));
-        assert_eq!(pager.press(Key::Letter('q'), 24), After::Quit);
+        assert_eq!(pager.press(Key::Letter('q'), 24), KeyAction::Quit);
         pager.press(Key::Escape, 24);
         assert_eq!(pager.filter(), "");
         for _ in 0..1000 {
             pager.is_typing = true;
             pager.press(Key::Letter('x'), 24);
         }
-        assert_eq!(pager.filter().len(), LONGEST_FILTER);
+        assert_eq!(pager.filter().len(), MAX_FILTER_BYTES);
     }
 
     #[test]
@@ -274,7 +275,7 @@ mod tests {
         let frame = Pager::default().draw("  more: jaco logs a-long-name/web\n", Some("n1 does not answer"), &screen);
         assert!(frame.contains("  more: jaco logs\x1b[K\na-long-name/web"), "{frame:?}");
         assert!(frame.ends_with("\x1b[5;1H\x1b[7m n1 does not answer \x1b[0m"), "{frame:?}");
-        assert_eq!(fitting("\x1b[1ma-long-name.example.org\x1b[0m", 20), ["a-long-name.example.", "org"]);
+        assert_eq!(fit_to_width("\x1b[1ma-long-name.example.org\x1b[0m", 20), ["a-long-name.example.", "org"]);
         Pager::default().draw(&text(9), None, &Screen::plain(0, 0));
     }
 }

@@ -7,18 +7,18 @@ use jaco_fs::{AtomicFile, Durability, create_private_directory};
 use jaco_types::{ErrorCode, UserError};
 
 /// Creates a directory and any missing parents with mode 0700. An existing directory is not changed.
-pub fn make_directory(path: &Path) -> Result<(), UserError> {
-    create_private_directory(path).map_err(|error| failed(path, &error))
+pub fn create_directory(path: &Path) -> Result<(), UserError> {
+    create_private_directory(path).map_err(|error| write_error(path, &error))
 }
 
 /// Writes a file with mode 0600 under a temporary name, syncs it, and renames it into place.
 pub fn write(path: &Path, content: impl AsRef<[u8]>) -> Result<(), UserError> {
     AtomicFile::unique_in(&path.with_file_name(""), ".jaco-")
         .and_then(|file| file.commit_with(content.as_ref(), path, Durability::File))
-        .map_err(|error| failed(path, &error))
+        .map_err(|error| write_error(path, &error))
 }
 
-fn failed(path: &Path, error: &io::Error) -> UserError {
+fn write_error(path: &Path, error: &io::Error) -> UserError {
     UserError::new(ErrorCode::Usage, format!("cannot write {}: {error}", path.display())).with("path", path.display())
 }
 
@@ -33,7 +33,7 @@ mod tests {
     fn a_file_replaces_the_old_one_and_only_its_owner_can_read_it() {
         let directory = tempfile::tempdir().unwrap();
         let inner = directory.path().join("a/b");
-        make_directory(&inner).unwrap();
+        create_directory(&inner).unwrap();
         let path = inner.join("secret");
         fs::write(&path, "old").unwrap();
         write(&path, "new").unwrap();

@@ -16,7 +16,7 @@ use crate::text::{age, natural, one_line};
 
 /// The state of a replica's step. Lines are sorted in this order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Standing {
+pub enum StepState {
     /// The replica has failed.
     Failed,
     /// The replica is not ready yet.
@@ -31,27 +31,27 @@ pub struct Step {
     /// Replica ID.
     pub id: String,
     /// What the replica is doing or waiting for.
-    pub doing: String,
+    pub activity: String,
     /// Progress details, if known. They change so often that piped output omits them.
-    pub measure: Option<String>,
+    pub detail: Option<String>,
     /// The state of the step.
-    pub standing: Standing,
+    pub state: StepState,
 }
 
 impl Step {
     /// Returns the activity and its progress details.
     pub fn text(&self) -> String {
-        match &self.measure {
-            Some(measure) => format!("{} ({measure})", self.doing),
-            None => self.doing.clone(),
+        match &self.detail {
+            Some(detail) => format!("{} ({detail})", self.activity),
+            None => self.activity.clone(),
         }
     }
 
     fn on_screen(&self, screen: &Screen) -> String {
-        let (mark, tone) = match self.standing {
-            Standing::Failed => ("✗", Tone::Bad),
-            Standing::Working => ("…", Tone::Waiting),
-            Standing::Done => ("✓", Tone::Good),
+        let (mark, tone) = match self.state {
+            StepState::Failed => ("✗", Tone::Bad),
+            StepState::Working => ("…", Tone::Waiting),
+            StepState::Done => ("✓", Tone::Good),
         };
         screen.wrap(&format!("{} {}", screen.paint(tone, mark), one_line(&format!("{} {}", self.id, self.text()))))
     }
@@ -60,11 +60,11 @@ impl Step {
 /// Shows the progress of the replicas that a change affects.
 pub struct Progress {
     output: Output,
-    begun: Instant,
+    started_at: Instant,
 }
 
 enum Output {
-    Nowhere,
+    Hidden,
     /// The last text written for each replica, keyed by replica ID.
     Pipe(BTreeMap<String, String>),
     /// The rows that the next update replaces.
@@ -75,17 +75,17 @@ impl Progress {
     /// Creates a progress display, which is hidden unless the invocation shows notes.
     pub fn new(invocation: &Invocation<'_>) -> Self {
         let output = match stderr_screen() {
-            _ if !invocation.shows_notes() => Output::Nowhere,
-            Some(screen) if screen.replaces => Output::Terminal(Redrawn::new(invocation.other_lines())),
+            _ if !invocation.shows_notes() => Output::Hidden,
+            Some(screen) if screen.can_redraw => Output::Terminal(Redrawn::new(invocation.other_lines())),
             Some(_) | None => Output::Pipe(BTreeMap::new()),
         };
-        Progress { output, begun: Instant::now() }
+        Progress { output, started_at: Instant::now() }
     }
 
     /// Creates a hidden progress display.
     #[cfg(test)]
     pub fn hidden() -> Self {
-        Progress { output: Output::Nowhere, begun: Instant::now() }
+        Progress { output: Output::Hidden, started_at: Instant::now() }
     }
 
     /// Returns whether the display shows the elapsed time, and therefore needs updates even without a change.
@@ -96,39 +96,39 @@ impl Progress {
     /// Shows the current steps.
     pub fn update(&mut self, steps: &[Step]) {
         match &mut self.output {
-            Output::Nowhere => {}
+            Output::Hidden => {}
             Output::Pipe(written) => changes(written, steps).iter().for_each(|line| write_stderr(line)),
             Output::Terminal(drawn) => {
                 let Some(screen) = stderr_screen() else { return };
-                drawn.draw(&block(steps, &age(self.begun.elapsed()), &screen).join("\n"), &screen);
+                drawn.draw(&block(steps, &age(self.started_at.elapsed()), &screen).join("\n"), &screen);
             }
         }
     }
 
     /// Prints a message that later updates do not overwrite.
-    pub fn say(&mut self, text: &str) {
+    pub fn print(&mut self, text: &str) {
         self.explain(&wrapped(text, stderr_screen().as_ref()));
     }
 
-    /// Like [`Self::say`], but for preformatted text that includes container output.
+    /// Like [`Self::print`], but for preformatted text that includes container output.
     pub fn explain(&mut self, text: &str) {
-        if !matches!(self.output, Output::Nowhere) && !text.is_empty() {
+        if !matches!(self.output, Output::Hidden) && !text.is_empty() {
             write_stderr_verbatim(text);
             self.keep_lines();
         }
     }
 
     /// Prints a message above the steps, which the next update redraws.
-    pub fn say_above(&mut self, text: &str) {
+    pub fn print_above(&mut self, text: &str) {
         self.output_above(&wrapped(text, stderr_screen().as_ref()));
     }
 
-    /// Like [`Self::say_above`], but for a line of container output, which is not wrapped.
+    /// Like [`Self::print_above`], but for a line of container output, which is not wrapped.
     pub fn output_above(&mut self, line: &str) {
         match &mut self.output {
-            Output::Nowhere => {}
+            Output::Hidden => {}
             Output::Pipe(_) => write_stderr_verbatim(line),
-            Output::Terminal(drawn) => drawn.replace_for_good(line),
+            Output::Terminal(drawn) => drawn.replace_permanently(line),
         }
     }
 
@@ -151,9 +151,9 @@ fn changes(written: &mut BTreeMap<String, String>, steps: &[Step]) -> Vec<String
         stays
     });
     for step in steps {
-        if written.get(&step.id) != Some(&step.doing) {
-            lines.push(one_line(&format!("{}: {}", step.id, step.doing)));
-            written.insert(step.id.clone(), step.doing.clone());
+        if written.get(&step.id) != Some(&step.activity) {
+            lines.push(one_line(&format!("{}: {}", step.id, step.activity)));
+            written.insert(step.id.clone(), step.activity.clone());
         }
     }
     lines
@@ -163,20 +163,20 @@ fn changes(written: &mut BTreeMap<String, String>, steps: &[Step]) -> Vec<String
 /// have scrolled off cannot be redrawn.
 fn block(steps: &[Step], elapsed: &str, screen: &Screen) -> Vec<String> {
     let mut steps: Vec<&Step> = steps.iter().collect();
-    steps.sort_by(|a, b| a.standing.cmp(&b.standing).then_with(|| natural(&a.id, &b.id)));
-    let done = steps.iter().filter(|step| step.standing == Standing::Done).count();
+    steps.sort_by(|a, b| a.state.cmp(&b.state).then_with(|| natural(&a.id, &b.id)));
+    let done = steps.iter().filter(|step| step.state == StepState::Done).count();
     let summary = |hidden: usize| {
         let hidden = if hidden > 0 { format!(", {hidden} not shown") } else { String::new() };
         screen.wrap(&format!("{done} of {} steps done after {elapsed}{hidden}", steps.len()))
     };
     // The cursor takes one row.
-    let mut room = screen.rows.saturating_sub(1 + screen.rows_of(&summary(steps.len()))).max(1);
+    let mut rows_left = screen.rows.saturating_sub(1 + screen.rows_of(&summary(steps.len()))).max(1);
     let mut lines = Vec::new();
     let mut shown = 0;
     'steps: for step in &steps {
         for (position, line) in step.on_screen(screen).lines().enumerate() {
-            let Some(left) = room.checked_sub(screen.rows_of(line)) else { break 'steps };
-            room = left;
+            let Some(left) = rows_left.checked_sub(screen.rows_of(line)) else { break 'steps };
+            rows_left = left;
             lines.push(line.to_owned());
             shown += usize::from(position == 0);
         }
@@ -189,20 +189,20 @@ fn block(steps: &[Step], elapsed: &str, screen: &Screen) -> Vec<String> {
 mod tests {
     use super::*;
 
-    fn step(id: &str, doing: &str, standing: Standing) -> Step {
-        Step { id: id.into(), doing: doing.into(), measure: None, standing }
+    fn step(id: &str, activity: &str, state: StepState) -> Step {
+        Step { id: id.into(), activity: activity.into(), detail: None, state }
     }
 
     #[test]
     fn in_a_pipe_only_changes_are_written() {
         let mut written = BTreeMap::new();
-        let pulling = |measure: &str| Step {
-            measure: Some(measure.into()),
-            ..step("shop-web-0", "pulling web:1", Standing::Working)
+        let pulling = |detail: &str| Step {
+            detail: Some(detail.into()),
+            ..step("shop-web-0", "pulling web:1", StepState::Working)
         };
         assert_eq!(changes(&mut written, &[pulling("layers 1/3")]), ["shop-web-0: pulling web:1"]);
         assert!(changes(&mut written, &[pulling("layers 2/3")]).is_empty());
-        let running = [step("shop-web-0", "running", Standing::Done)];
+        let running = [step("shop-web-0", "running", StepState::Done)];
         assert_eq!(changes(&mut written, &running), ["shop-web-0: running"]);
         assert_eq!(changes(&mut written, &[]), ["shop-web-0: gone"]);
     }
@@ -210,9 +210,9 @@ mod tests {
     #[test]
     fn on_a_terminal_failures_are_first_and_nothing_scrolls() {
         let mut steps: Vec<Step> =
-            (0..40).map(|index| step(&format!("web-{index}"), "running", Standing::Done)).collect();
-        steps.push(step("web-40", &"no such image ".repeat(20), Standing::Failed));
-        steps.push(step("web-41", "starting", Standing::Working));
+            (0..40).map(|index| step(&format!("web-{index}"), "running", StepState::Done)).collect();
+        steps.push(step("web-40", &"no such image ".repeat(20), StepState::Failed));
+        steps.push(step("web-41", "starting", StepState::Working));
         let lines = block(&steps, "12s", &Screen::plain(80, 24));
         assert_eq!(lines.len(), 23);
         assert_eq!(lines[..4].join(" ").matches("image").count(), 20, "the reason is whole");

@@ -51,8 +51,8 @@ fn error_and_exit_codes() {
     for code in ErrorCode::ALL {
         interface.offer(code.as_str(), &format!("exit code {}", code.exit_code()));
     }
-    interface.offer("(differences)", &format!("exit code {}", crate::command::apply::DIFFERENCES));
-    interface.offer("(interrupted)", &format!("exit code {}", crate::failure::INTERRUPTED));
+    interface.offer("(differences)", &format!("exit code {}", crate::command::apply::EXIT_CODE_DIFFERENCES));
+    interface.offer("(interrupted)", &format!("exit code {}", crate::failure::EXIT_CODE_INTERRUPTED));
     interface.check("errors.txt");
 }
 

@@ -12,10 +12,10 @@ use crate::printer::StdoutPrinter;
 use crate::text::duration;
 
 /// How long the daemon may be unreachable, for example during a restart or an upgrade, before that is an error.
-pub const PATIENCE: Duration = Duration::from_secs(15);
+pub const RECONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The delay before each reconnection attempt.
-pub const PAUSE: Duration = Duration::from_millis(200);
+pub const RECONNECT_DELAY: Duration = Duration::from_millis(200);
 
 /// A stream that can be resumed where it left off.
 pub trait Resumable {
@@ -29,7 +29,7 @@ pub trait Resumable {
     async fn open(&mut self, client: &Client, deadline: Deadline) -> Result<Events<Self::Message>, UserError>;
 
     /// Prints the new content of a message.
-    fn take(
+    fn handle(
         &mut self,
         message: Self::Message,
         printer: &mut StdoutPrinter,
@@ -48,29 +48,29 @@ pub async fn follow<R: Resumable>(
 ) -> Result<(), Failure> {
     let client = invocation.connect().await?;
     let stream = source.open(&client, deadline).await?;
-    go_on(source, &client, stream, invocation, deadline).await
+    read_stream(source, &client, stream, invocation, deadline).await
 }
 
 /// Like `follow`, for a stream whose existing messages were already read. Reconnects if the connection was lost since
 /// then.
-pub async fn follow_on<R: Resumable>(
+pub async fn resume<R: Resumable>(
     source: &mut R,
     client: &Client,
     invocation: &Invocation<'_>,
     deadline: Deadline,
 ) -> Result<(), Failure> {
     let opened = match source.open(client, deadline).await {
-        Err(error) if is_lost(&error) => reopen(source, client, Some(error), invocation).await,
+        Err(error) if is_transient(&error) => reopen(source, client, Some(error), invocation).await,
         opened => opened,
     };
     match opened {
-        Ok(stream) => go_on(source, client, stream, invocation, deadline).await,
-        Err(error) if is_gone(&error) => Ok(()),
+        Ok(stream) => read_stream(source, client, stream, invocation, deadline).await,
+        Err(error) if is_deleted(&error) => Ok(()),
         Err(error) => Err(error.into()),
     }
 }
 
-async fn go_on<R: Resumable>(
+async fn read_stream<R: Resumable>(
     source: &mut R,
     client: &Client,
     mut stream: Events<R::Message>,
@@ -80,21 +80,21 @@ async fn go_on<R: Resumable>(
     let mut printer = invocation.printer();
     loop {
         let cause = match deadline.limit(stream.next()).await {
-            None => return Err(out_of_time::<R>(deadline).into()),
+            None => return Err(timeout_error::<R>(deadline).into()),
             Some(Ok(Some(message))) => {
-                source.take(message, &mut printer, invocation)?;
+                source.handle(message, &mut printer, invocation)?;
                 continue;
             }
             // The daemon closes a stream both when it stops and when the deployment is deleted. Reopening the stream
             // shows which one happened.
             Some(Ok(None)) => None,
-            Some(Err(error)) if is_lost(&error) => Some(error),
+            Some(Err(error)) if is_transient(&error) => Some(error),
             Some(Err(error)) => return Err(error.into()),
         };
         stream = match deadline.limit(reopen(source, client, cause, invocation)).await {
-            None => return Err(out_of_time::<R>(deadline).into()),
+            None => return Err(timeout_error::<R>(deadline).into()),
             Some(Ok(stream)) => stream,
-            Some(Err(error)) if is_gone(&error) => return Ok(()),
+            Some(Err(error)) if is_deleted(&error) => return Ok(()),
             Some(Err(error)) => return Err(error.into()),
         };
     }
@@ -107,7 +107,7 @@ async fn reopen<R: Resumable>(
     cause: Option<UserError>,
     invocation: &Invocation<'_>,
 ) -> Result<Events<R::Message>, UserError> {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + RECONNECT_TIMEOUT;
     let mut warned = false;
     let warn_once = |warned: &mut bool, reason: &str| {
         if !std::mem::replace(warned, true) {
@@ -118,15 +118,15 @@ async fn reopen<R: Resumable>(
         warn_once(&mut warned, &error.message);
     }
     loop {
-        tokio::time::sleep(PAUSE).await;
-        match source.open(client, Deadline::after(PATIENCE)).await {
+        tokio::time::sleep(RECONNECT_DELAY).await;
+        match source.open(client, Deadline::after(RECONNECT_TIMEOUT)).await {
             Ok(stream) => {
                 warn_once(&mut warned, "it closed the stream");
                 invocation.warn(&format!("reconnected to the daemon; resuming {}", R::NAME));
                 return Ok(stream);
             }
             // A daemon that has just started may respond before it has loaded its state.
-            Err(error) if is_lost(&error) || error.code == ErrorCode::ClusterUninitialized => {
+            Err(error) if is_transient(&error) || error.code == ErrorCode::ClusterUninitialized => {
                 warn_once(&mut warned, &error.message);
                 if Instant::now() >= end {
                     return Err(error);
@@ -139,18 +139,18 @@ async fn reopen<R: Resumable>(
 
 /// Returns whether an error is transient, so that the stream can be resumed: `unreachable`, `no_leader` (an election),
 /// or a transport failure without a JACO error code.
-pub fn is_lost(error: &UserError) -> bool {
+pub fn is_transient(error: &UserError) -> bool {
     let untyped = || error.details.get("reason").is_some_and(|reason| reason.starts_with("gRPC status"));
     matches!(error.code, ErrorCode::Unreachable | ErrorCode::NoLeader)
         || (error.code == ErrorCode::Internal && untyped())
 }
 
 /// Returns whether an error means that the deployment or service was deleted, which ends the stream successfully.
-fn is_gone(error: &UserError) -> bool {
+fn is_deleted(error: &UserError) -> bool {
     matches!(error.code, ErrorCode::DeploymentNotFound | ErrorCode::UnknownService)
 }
 
-fn out_of_time<R: Resumable>(deadline: Deadline) -> UserError {
+fn timeout_error<R: Resumable>(deadline: Deadline) -> UserError {
     UserError::new(
         ErrorCode::WaitTimeout,
         format!("{} timed out after {}; use --timeout to wait longer", R::NAME, duration(deadline.length())),

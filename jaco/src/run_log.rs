@@ -9,9 +9,9 @@ use tokio::time::Instant;
 
 /// A resumed stream starts this long before the last line, because Docker truncates times to whole seconds and lines
 /// may arrive late.
-pub const OVERLAP: Duration = Duration::from_secs(5);
+pub const OVERLAP_WINDOW: Duration = Duration::from_secs(5);
 /// Timeout for the next line of a read.
-const PATIENCE: Duration = Duration::from_secs(10);
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The newest timestamp among a replica's printed lines, and how many lines have it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -81,11 +81,11 @@ impl RunLog {
         mut print: impl FnMut(LogLine) -> Result<(), E>,
     ) -> Result<Option<String>, E> {
         let id = &run.replica_id;
-        let begun = Instant::now();
+        let started_at = Instant::now();
         if run.host.is_none() || self.finished.contains(id) {
             return Ok(None);
         }
-        let since_ms = self.read_at.get(id).map_or(u64::MAX, |at| (at.elapsed() + OVERLAP).as_millis() as u64);
+        let since_ms = self.read_at.get(id).map_or(u64::MAX, |at| (at.elapsed() + OVERLAP_WINDOW).as_millis() as u64);
         let request = LogsRequest {
             deployment: job.deployment.clone(),
             replica_id: id.clone(),
@@ -94,10 +94,10 @@ impl RunLog {
         };
         self.printed.expect_repeats();
         let mut warned = None;
-        let problem = match client.logs(request, Deadline::after(PATIENCE)).await {
+        let problem = match client.logs(request, Deadline::after(READ_TIMEOUT)).await {
             Err(error) => error.message,
             Ok(mut stream) => loop {
-                match Deadline::after(PATIENCE).limit(stream.next()).await {
+                match Deadline::after(READ_TIMEOUT).limit(stream.next()).await {
                     None => break "its node is not responding".to_owned(),
                     Some(Err(error)) => break error.message,
                     Some(Ok(Some(message))) => match message.event {
@@ -110,7 +110,7 @@ impl RunLog {
                         if let Some(warning) = warned {
                             break warning;
                         }
-                        self.read_at.insert(id.clone(), begun);
+                        self.read_at.insert(id.clone(), started_at);
                         self.finished.extend(run.ended_at_ms.map(|_| id.clone()));
                         return Ok(None);
                     }

@@ -19,7 +19,7 @@ const MAX_BYTES: u64 = 4096;
 const MAX_FILE_BYTES: usize = 32 * 1024;
 
 /// Reads an entire key or certificate file. `-` is standard input.
-pub fn read_whole(path: &Path) -> Result<String, UserError> {
+pub fn read_file(path: &Path) -> Result<String, UserError> {
     let read = |input: &mut dyn Read| io::read_to_string(input.take(MAX_FILE_BYTES as u64 + 1));
     let text = if path == Path::new("-") {
         read(&mut io::stdin())
@@ -131,15 +131,15 @@ impl fmt::Debug for Secret {
 }
 
 fn first_line(input: impl BufRead) -> io::Result<String> {
-    let refused = |reason: &str| io::Error::new(io::ErrorKind::InvalidData, reason);
+    let invalid = |reason: &str| io::Error::new(io::ErrorKind::InvalidData, reason);
     let mut line = Vec::new();
     input.take(MAX_BYTES + 1).read_until(b'\n', &mut line)?;
     if line.len() as u64 > MAX_BYTES {
-        return Err(refused("its first line is too long to be a token"));
+        return Err(invalid("its first line is too long to be a token"));
     }
-    let text = String::from_utf8(line).map_err(|_| refused("its first line is not valid UTF-8"))?;
+    let text = String::from_utf8(line).map_err(|_| invalid("its first line is not valid UTF-8"))?;
     match text.trim() {
-        "" => Err(refused("its first line is empty")),
+        "" => Err(invalid("its first line is empty")),
         text => Ok(text.to_owned()),
     }
 }
@@ -149,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_line_counts_without_blanks_around_it() {
+    fn only_the_trimmed_first_line_is_used() {
         for text in ["sesame", "sesame\n", " sesame \r\nanother\n"] {
             assert_eq!(first_line(text.as_bytes()).unwrap(), "sesame");
         }
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_secret_is_refused_and_not_repeated() {
+    fn invalid_secret_is_rejected_without_being_echoed() {
         for wrong in [&b""[..], b"\nsesame", b"\xff\xfe", "sesame".repeat(1000).as_bytes()] {
             let error = first_line(wrong).unwrap_err().to_string();
             assert!(error.contains("first line") && !error.contains("sesame"), "{error}");

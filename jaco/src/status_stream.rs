@@ -8,25 +8,25 @@ use jaco_types::{ErrorCode, UserError};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::resumable_stream::{PATIENCE, PAUSE, is_lost};
+use crate::resumable_stream::{RECONNECT_DELAY, RECONNECT_TIMEOUT, is_transient};
 
 /// Timeout for each request.
-const CALL: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The polling interval for a daemon that cannot watch the status, because it has no quorum or runs an older release.
-const POLL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An unbounded stream of status snapshots.
 pub struct StatusStream<'a> {
     client: &'a Client,
     request: StatusRequest,
     stream: Option<Events<StatusResponse>>,
-    begun: bool,
+    has_started: bool,
     /// When the daemon stopped responding.
     lost_at: Option<Instant>,
     /// Whether the node closed the watch because it lost quorum, and still has none.
-    is_cut_off: bool,
-    outlasts_elections: bool,
+    has_lost_quorum: bool,
+    tolerates_quorum_loss: bool,
     connected: watch::Sender<bool>,
 }
 
@@ -38,18 +38,18 @@ impl<'a> StatusStream<'a> {
             client,
             request,
             stream: None,
-            begun: false,
+            has_started: false,
             lost_at: None,
-            is_cut_off: false,
-            outlasts_elections: false,
+            has_lost_quorum: false,
+            tolerates_quorum_loss: false,
             connected,
         }
     }
 
     /// Keeps the stream going while the node has no quorum, instead of failing with `quorum_lost`. Use it for waits
     /// that have a deadline.
-    pub fn through_elections(self) -> Self {
-        StatusStream { outlasts_elections: true, ..self }
+    pub fn tolerate_quorum_loss(self) -> Self {
+        StatusStream { tolerates_quorum_loss: true, ..self }
     }
 
     /// Returns whether the last attempt to reach the daemon succeeded.
@@ -69,26 +69,30 @@ impl<'a> StatusStream<'a> {
     /// dropped without losing a change.
     pub async fn next(&mut self, tick: Option<Duration>) -> Result<StatusResponse, UserError> {
         loop {
-            let answer = match tick {
-                Some(tick) if self.begun => match timeout(tick, self.change()).await {
-                    Ok(answer) => answer,
+            let response = match tick {
+                Some(tick) if self.has_started => match timeout(tick, self.change()).await {
+                    Ok(response) => response,
                     // Image pulls progress without a state change.
                     Err(_) => self.read().await,
                 },
                 Some(_) | None => self.change().await,
             };
-            match answer {
+            match response {
                 Ok(status) => {
-                    (self.begun, self.lost_at) = (true, None);
-                    self.is_cut_off &= status.stale_ms.is_some();
+                    (self.has_started, self.lost_at) = (true, None);
+                    self.has_lost_quorum &= status.stale_ms.is_some();
                     self.connected.send_replace(true);
                     return Ok(status);
                 }
-                Err(error) if self.begun && self.outlasts_elections && error.code == ErrorCode::QuorumLost => {
-                    self.cut_off()
+                Err(error) if self.has_started && self.tolerates_quorum_loss && error.code == ErrorCode::QuorumLost => {
+                    self.on_quorum_lost()
                 }
-                Err(error) if self.begun && is_lost(&error) && self.lost(&error).elapsed() < PATIENCE => {
-                    sleep(PAUSE).await;
+                Err(error)
+                    if self.has_started
+                        && is_transient(&error)
+                        && self.on_disconnect(&error).elapsed() < RECONNECT_TIMEOUT =>
+                {
+                    sleep(RECONNECT_DELAY).await;
                 }
                 Err(error) => return Err(error),
             }
@@ -96,17 +100,17 @@ impl<'a> StatusStream<'a> {
     }
 
     async fn change(&mut self) -> Result<StatusResponse, UserError> {
-        if self.is_cut_off {
-            sleep(POLL).await;
+        if self.has_lost_quorum {
+            sleep(POLL_INTERVAL).await;
             return self.read().await;
         }
         let stream = match &mut self.stream {
             Some(stream) => stream,
-            none => match self.client.watch_status(self.request.clone(), Deadline::after(CALL)).await {
+            none => match self.client.watch_status(self.request.clone(), Deadline::after(REQUEST_TIMEOUT)).await {
                 Ok(stream) => none.insert(stream),
                 Err(error) if error.code == ErrorCode::VersionIncompatible => {
-                    if self.begun {
-                        sleep(POLL).await;
+                    if self.has_started {
+                        sleep(POLL_INTERVAL).await;
                     }
                     return self.read().await;
                 }
@@ -115,26 +119,26 @@ impl<'a> StatusStream<'a> {
         };
         let ended = || UserError::new(ErrorCode::Unreachable, "the daemon closed the watch");
         let status = stream.next().await?.ok_or_else(ended)?;
-        self.client.note_staleness(status.stale_ms);
+        self.client.record_staleness(status.stale_ms);
         Ok(status)
     }
 
     async fn read(&self) -> Result<StatusResponse, UserError> {
-        self.client.status(self.request.clone(), Deadline::after(CALL)).await
+        self.client.status(self.request.clone(), Deadline::after(REQUEST_TIMEOUT)).await
     }
 
     /// Switches to polling. A node without a quorum closes the streams of remote clients, because it may have missed a
     /// token revocation, but it still serves single reads. A slow election looks the same, and the cluster recovers
     /// from it.
-    fn cut_off(&mut self) {
+    fn on_quorum_lost(&mut self) {
         self.stream = None;
-        if !std::mem::replace(&mut self.is_cut_off, true) {
+        if !std::mem::replace(&mut self.has_lost_quorum, true) {
             tracing::warn!("the node has no quorum; waiting for it to recover");
         }
     }
 
     /// Records that the daemon is unreachable, and returns since when.
-    fn lost(&mut self, error: &UserError) -> Instant {
+    fn on_disconnect(&mut self, error: &UserError) -> Instant {
         self.stream = None;
         if self.lost_at.is_none() {
             self.connected.send_replace(false);

@@ -77,12 +77,12 @@ impl Redrawn {
 
     /// Replaces the rows with text that is formatted for `screen`.
     pub fn draw(&mut self, text: &str, screen: &Screen) {
-        self.replace_for_good(text);
+        self.replace_permanently(text);
         self.rows = screen.rows_of(text);
     }
 
     /// Replaces the rows with permanent, unwrapped text.
-    pub fn replace_for_good(&mut self, text: &str) {
+    pub fn replace_permanently(&mut self, text: &str) {
         if self.other_lines.take() {
             self.keep();
         }

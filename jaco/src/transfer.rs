@@ -16,20 +16,20 @@ use tokio::sync::mpsc;
 use crate::blocking::in_thread;
 use crate::invocation::Invocation;
 use crate::progress::Meter;
-use call::{Answer, Answers, Call, Input};
-use pipes::{PieceReader, PieceWriter};
+use call::{Call, Input, Response, Responses};
+use pipes::{ChunkReader, ChunkWriter};
 
-pub use call::{Place, VolumeCommand};
-pub use local_file::{check_replaceable, local};
+pub use call::{TargetKind, VolumeCommand};
+pub use local_file::{check_replaceable, local_error};
 
 /// The maximum number of bytes per message.
-pub const PIECE: usize = 64 * 1024;
-const START: Duration = Duration::from_secs(30);
+pub const CHUNK_BYTES: usize = 64 * 1024;
+const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A running action on a container or command on a volume.
 pub struct Transfer {
     pub input: Option<Input>,
-    answers: Answers,
+    responses: Responses,
     meter: Meter,
 }
 
@@ -37,13 +37,13 @@ impl Transfer {
     /// Starts an action. `subject` labels the progress line, which is hidden if `subject` is empty.
     pub async fn start(
         client: &Client,
-        target: (Place, &str),
+        target: (TargetKind, &str),
         action: Action,
         subject: &str,
         invocation: &Invocation<'_>,
     ) -> Result<Self, UserError> {
-        let Call { input, answers } = call::exec(client, target, action, invocation.deadline(START)).await?;
-        Ok(Transfer { input, answers, meter: Meter::new(subject, invocation) })
+        let Call { input, responses } = call::exec(client, target, action, invocation.deadline(START_TIMEOUT)).await?;
+        Ok(Transfer { input, responses, meter: Meter::new(subject, invocation) })
     }
 
     pub async fn of_volume(
@@ -52,8 +52,9 @@ impl Transfer {
         command: VolumeCommand<'_>,
         invocation: &Invocation<'_>,
     ) -> Result<Self, UserError> {
-        let Call { input, answers } = call::volume(client, volume, command, invocation.deadline(START)).await?;
-        Ok(Transfer { input, answers, meter: Meter::new(&crate::view::volume::name(volume), invocation) })
+        let Call { input, responses } =
+            call::volume(client, volume, command, invocation.deadline(START_TIMEOUT)).await?;
+        Ok(Transfer { input, responses, meter: Meter::new(&crate::view::volume::name(volume), invocation) })
     }
 
     /// Backs up several volumes of one node at the same point in time.
@@ -72,8 +73,8 @@ impl Transfer {
             [first, _, ..] => format!("{} volumes of {}", volumes.len(), first.deployment),
             _ => volumes.iter().map(|volume| crate::view::volume::name(volume)).collect(),
         };
-        let events = client.volume_backup_frozen(request, invocation.deadline(START)).await?;
-        Ok(Transfer { input: None, answers: Answers::Volume(events), meter: Meter::new(&subject, invocation) })
+        let events = client.volume_backup_frozen(request, invocation.deadline(START_TIMEOUT)).await?;
+        Ok(Transfer { input: None, responses: Responses::Volume(events), meter: Meter::new(&subject, invocation) })
     }
 
     pub async fn of_compose(
@@ -82,23 +83,23 @@ impl Transfer {
         invocation: &Invocation<'_>,
     ) -> Result<Self, UserError> {
         let meter = Meter::new("docker compose", invocation);
-        let events = client.volume_copy_from_compose(source, invocation.deadline(START)).await?;
-        Ok(Transfer { input: None, answers: Answers::Volume(events), meter })
+        let events = client.volume_copy_from_compose(source, invocation.deadline(START_TIMEOUT)).await?;
+        Ok(Transfer { input: None, responses: Responses::Volume(events), meter })
     }
 
     /// Returns the next chunk of output, or `None` when the action has succeeded or one of its archives is complete.
     /// Cancel-safe.
     pub async fn next(&mut self) -> Result<Option<Vec<u8>>, UserError> {
         loop {
-            match self.answers.next().await? {
-                Answer::Data(piece) => return Ok(Some(piece)),
-                Answer::Progress { doing, bytes } => self.meter.show(&doing, bytes),
-                Answer::Done => {
+            match self.responses.next().await? {
+                Response::Data(chunk) => return Ok(Some(chunk)),
+                Response::Progress { doing, bytes } => self.meter.show(&doing, bytes),
+                Response::Done => {
                     self.meter.finish();
                     return Ok(None);
                 }
-                Answer::NextArchive => return Ok(None),
-                Answer::Other => {}
+                Response::NextArchive => return Ok(None),
+                Response::Other => {}
             }
         }
     }
@@ -108,19 +109,19 @@ impl Transfer {
         &mut self,
         read: impl FnOnce(&mut dyn Read) -> io::Result<()> + Send + 'static,
     ) -> Result<(), UserError> {
-        let (sender, pieces) = mpsc::channel(4);
+        let (sender, chunks) = mpsc::channel(4);
         let reading = in_thread(move || {
-            let mut reader = PieceReader::new(pieces);
+            let mut reader = ChunkReader::new(chunks);
             read(&mut reader).and_then(|()| io::copy(&mut reader, &mut io::sink()))
         });
-        while let Some(piece) = self.next().await? {
-            self.meter.add(piece.len());
-            if sender.send(piece).await.is_err() {
+        while let Some(chunk) = self.next().await? {
+            self.meter.add(chunk.len());
+            if sender.send(chunk).await.is_err() {
                 break;
             }
         }
         drop(sender);
-        reading.await?.map(drop).map_err(local)
+        reading.await?.map(drop).map_err(local_error)
     }
 
     /// Sends the data that `write` produces, and waits for the action to finish. The input is marked as complete only
@@ -129,16 +130,16 @@ impl Transfer {
         mut self,
         write: impl FnOnce(&mut dyn Write) -> io::Result<()> + Send + 'static,
     ) -> Result<(), UserError> {
-        let input = self.input.take().ok_or_else(|| local("the input is already closed"))?;
-        let (sender, mut pieces) = mpsc::channel(4);
+        let input = self.input.take().ok_or_else(|| local_error("the input is already closed"))?;
+        let (sender, mut chunks) = mpsc::channel(4);
         let writing = in_thread(move || {
-            let mut writer = BufWriter::with_capacity(PIECE, PieceWriter(sender));
+            let mut writer = BufWriter::with_capacity(CHUNK_BYTES, ChunkWriter(sender));
             write(&mut writer).and_then(|()| writer.flush())
         });
         loop {
             let next = async {
-                let piece = pieces.recv().await?;
-                Some((piece.len(), input.send(piece).await))
+                let chunk = chunks.recv().await?;
+                Some((chunk.len(), input.send(chunk).await))
             };
             let sent = tokio::select! {
                 biased;
@@ -152,7 +153,7 @@ impl Transfer {
                 None => break,
             }
         }
-        writing.await?.map_err(local)?;
+        writing.await?.map_err(local_error)?;
         // Read responses concurrently, because a daemon that has failed stops reading input.
         let end = async {
             input.end().await;

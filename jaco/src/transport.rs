@@ -5,7 +5,7 @@
 
 use std::path::PathBuf;
 
-use jaco_client::{Choice, RemoteChoice};
+use jaco_client::{EndpointOptions, RemoteOptions};
 use jaco_types::{ErrorCode, UserError};
 
 use crate::contexts::{self, Clusters};
@@ -82,16 +82,20 @@ fn target(global: &Global, environment: Environment<'_>) -> Result<Target, UserE
 }
 
 /// Returns the daemon to connect to, and the credentials for it.
-pub fn choice(global: &Global, token: Option<&Secret>, environment: Environment<'_>) -> Result<Choice, UserError> {
+pub fn choice(
+    global: &Global,
+    token: Option<&Secret>,
+    environment: Environment<'_>,
+) -> Result<EndpointOptions, UserError> {
     let own = match target(global, environment)? {
-        Target::Servers(servers) => RemoteChoice { servers, ..RemoteChoice::default() },
+        Target::Servers(servers) => RemoteOptions { servers, ..RemoteOptions::default() },
         Target::Context(context) => context.clusters.find(&context.name, &context.path)?.choice(),
         Target::Socket(socket) => {
-            refuse_token(token)?;
-            return Ok(Choice { socket, remote: None });
+            reject_token(token)?;
+            return Ok(EndpointOptions { socket, remote: None });
         }
     };
-    Ok(Choice { remote: Some(complete(own, global, token, environment)), socket: None })
+    Ok(EndpointOptions { remote: Some(complete(own, global, token, environment)), socket: None })
 }
 
 /// Returns the context that this command line uses, if any.
@@ -104,7 +108,7 @@ pub fn context_in_use(global: &Global, environment: Environment<'_>) -> Result<O
 
 /// Rejects a token for the control socket. The socket grants broader permissions regardless of the token, which would
 /// mislead the user.
-fn refuse_token(token: Option<&Secret>) -> Result<(), UserError> {
+fn reject_token(token: Option<&Secret>) -> Result<(), UserError> {
     match token {
         None => Ok(()),
         Some(_) => Err(UserError::new(
@@ -117,7 +121,12 @@ fn refuse_token(token: Option<&Secret>) -> Result<(), UserError> {
 
 /// Fills in the credentials, CA and server name. Each comes from the command line, the context (`own`) or the
 /// environment, in that order.
-fn complete(own: RemoteChoice, global: &Global, token: Option<&Secret>, environment: Environment<'_>) -> RemoteChoice {
+fn complete(
+    own: RemoteOptions,
+    global: &Global,
+    token: Option<&Secret>,
+    environment: Environment<'_>,
+) -> RemoteOptions {
     let (certificate, token) = match token {
         Some(token) => (None, Some(token.reveal().to_owned())),
         None if own.certificate.is_some() || own.token.is_some() => (own.certificate, own.token),
@@ -131,7 +140,7 @@ fn complete(own: RemoteChoice, global: &Global, token: Option<&Secret>, environm
         (environment("JACO_CA_CERT").map(PathBuf::from), environment("JACO_CA_FINGERPRINT"))
     };
     let server_name = global.server_name.clone().or(own.server_name).or_else(|| environment("JACO_SERVER_NAME"));
-    RemoteChoice { servers: own.servers, server_name, token, ca_cert, ca_fingerprint, certificate }
+    RemoteOptions { servers: own.servers, server_name, token, ca_cert, ca_fingerprint, certificate }
 }
 
 #[cfg(test)]

@@ -11,12 +11,12 @@ use jaco_proto::v1::{
     NodeStatusResponse, UpgradeOutcome,
 };
 use jaco_types::UserError;
-use jaco_upgrade::{Console, Daemon, Outcome, Programs, Systemd, UNIT};
+use jaco_upgrade::{CommandRunner, Console, Daemon, Outcome, Systemd, UNIT};
 use serde::Serialize;
 
 use crate::invocation::Invocation;
 use crate::printer::Printable;
-use crate::programs;
+use crate::subprocess;
 use crate::systemd::{self, systemctl};
 
 /// The result of an upgrade.
@@ -53,9 +53,9 @@ impl Printable for Upgraded {
 }
 
 /// The host that this process runs on.
-pub struct ThisMachine<'a>(pub &'a Invocation<'a>);
+pub struct LocalHost<'a>(pub &'a Invocation<'a>);
 
-impl Systemd for ThisMachine<'_> {
+impl Systemd for LocalHost<'_> {
     async fn unit_property(&self, name: &str) -> String {
         systemd::property(UNIT, name).await
     }
@@ -73,7 +73,7 @@ impl Systemd for ThisMachine<'_> {
     }
 }
 
-impl Daemon for ThisMachine<'_> {
+impl Daemon for LocalHost<'_> {
     async fn status(&self, limit: Duration) -> Result<(NodeStatusResponse, ClusterStatusResponse), UserError> {
         let client = self.0.connect_locally().await?;
         let own = client.node_status(NodeStatusRequest::default(), Deadline::after(limit)).await?;
@@ -81,21 +81,21 @@ impl Daemon for ThisMachine<'_> {
         Ok((own, cluster))
     }
 
-    async fn take_turn(&self, id: u64, limit: Duration) -> Result<(), UserError> {
+    async fn acquire_upgrade_lock(&self, id: u64, limit: Duration) -> Result<(), UserError> {
         let client = self.0.connect_locally().await?;
         client.begin_upgrade(BeginUpgradeRequest { id }, Deadline::after(limit)).await.map(drop)
     }
 
-    async fn end_turn(&self, id: u64, outcome: UpgradeOutcome, limit: Duration) -> Result<(), UserError> {
+    async fn release_upgrade_lock(&self, id: u64, outcome: UpgradeOutcome, limit: Duration) -> Result<(), UserError> {
         let client = self.0.connect_locally().await?;
         let request = FinishUpgradeRequest { id, outcome: Some(outcome) };
         client.finish_upgrade(request, Deadline::after(limit)).await.map(drop)
     }
 }
 
-impl Programs for ThisMachine<'_> {
+impl CommandRunner for LocalHost<'_> {
     async fn output(&self, command: Command, limit: Duration) -> io::Result<String> {
-        programs::output(&mut command.into(), limit).await
+        subprocess::output(&mut command.into(), limit).await
     }
 
     async fn run_package_manager(&self, mut command: Command, limit: Duration) -> io::Result<()> {
@@ -105,7 +105,7 @@ impl Programs for ThisMachine<'_> {
     }
 }
 
-impl Console for ThisMachine<'_> {
+impl Console for LocalHost<'_> {
     fn note(&self, text: &str) {
         self.0.note(text);
     }
@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_result_says_whether_the_daemon_was_restarted() {
+    fn result_reports_whether_the_daemon_was_restarted() {
         let table = |from: &str, restarted| {
             Upgraded::from(Outcome { from: from.into(), to: "2".into(), restarted, rolled_back: false }).table()
         };

@@ -8,7 +8,7 @@ use flate2::bufread::MultiGzDecoder;
 
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 /// Enough to hold the first entry of a cluster backup.
-const BEGINNING_BYTES: u64 = 16 * 1024;
+const PREFIX_BYTES: u64 = 16 * 1024;
 
 /// Opens a tar archive, optionally gzipped. `-` is standard input.
 pub fn open(path: &Path) -> io::Result<Box<dyn Read + Send>> {
@@ -17,17 +17,17 @@ pub fn open(path: &Path) -> io::Result<Box<dyn Read + Send>> {
     let mut input = BufReader::new(input);
     let mut archive: Box<dyn Read + Send> =
         if input.fill_buf()?.starts_with(&GZIP_MAGIC) { Box::new(MultiGzDecoder::new(input)) } else { Box::new(input) };
-    let mut beginning = Vec::new();
-    archive.by_ref().take(BEGINNING_BYTES).read_to_end(&mut beginning)?;
-    match objection(&beginning) {
-        Some(objection) => Err(io::Error::other(format!("{objection}; nothing was changed"))),
-        None => Ok(Box::new(io::Cursor::new(beginning).chain(archive))),
+    let mut prefix = Vec::new();
+    archive.by_ref().take(PREFIX_BYTES).read_to_end(&mut prefix)?;
+    match rejection_reason(&prefix) {
+        Some(rejection_reason) => Err(io::Error::other(format!("{rejection_reason}; nothing was changed"))),
+        None => Ok(Box::new(io::Cursor::new(prefix).chain(archive))),
     }
 }
 
 /// Returns why a file that starts with these bytes is not a volume archive, if it is not.
-fn objection(beginning: &[u8]) -> Option<&'static str> {
-    let header = beginning.split_at_checked(size_of::<tar::Header>());
+fn rejection_reason(prefix: &[u8]) -> Option<&'static str> {
+    let header = prefix.split_at_checked(size_of::<tar::Header>());
     let header = header.map(|(header, rest)| (tar::Header::from_byte_slice(header), rest));
     let Some((header, rest)) = header.filter(|(header, _)| header.cksum().is_ok()) else {
         return Some("not a tar archive");
@@ -35,9 +35,9 @@ fn objection(beginning: &[u8]) -> Option<&'static str> {
     // A volume may contain its own `meta.json`, so check the content too.
     let content = header.size().ok().and_then(|size| rest.get(..usize::try_from(size).ok()?));
     let meta = content.and_then(|content| serde_json::from_slice::<serde_json::Value>(content).ok());
-    let is_of_cluster = *header.path_bytes() == *b"meta.json"
+    let is_cluster_backup = *header.path_bytes() == *b"meta.json"
         && meta.is_some_and(|meta| ["cluster_id", "snapshot_sha256"].iter().all(|key| meta.get(key).is_some()));
-    is_of_cluster.then_some(
+    is_cluster_backup.then_some(
         "this is a cluster backup, which is restored with `jaco restore`. In a backup set, a volume's file has @ \
          and the node in its name",
     )
@@ -55,18 +55,18 @@ mod tests {
     }
 
     #[test]
-    fn the_backup_of_a_cluster_and_files_that_are_no_archive_are_refused() {
+    fn cluster_backups_and_non_archives_are_rejected() {
         let meta = r#"{"schema_version":1,"cluster_id":"c","snapshot_sha256":"ab"}"#;
-        assert!(objection(&archive("meta.json", meta)).unwrap().contains("`jaco restore`"));
+        assert!(rejection_reason(&archive("meta.json", meta)).unwrap().contains("`jaco restore`"));
         for text in ["", "create table orders;", &"x".repeat(2000)] {
-            assert_eq!(objection(text.as_bytes()), Some("this is no tar archive"));
+            assert_eq!(rejection_reason(text.as_bytes()), Some("this is no tar archive"));
         }
-        assert_eq!(objection(&archive("meta.json", r#"{"cluster_id":"of the application"}"#)), None);
-        assert_eq!(objection(&archive("saved/meta.json", meta)), None);
+        assert_eq!(rejection_reason(&archive("meta.json", r#"{"cluster_id":"of the application"}"#)), None);
+        assert_eq!(rejection_reason(&archive("saved/meta.json", meta)), None);
     }
 
     #[test]
-    fn an_archive_is_passed_on_whole() {
+    fn archive_is_passed_through_intact() {
         let (file, whole) = (tempfile::NamedTempFile::new().unwrap(), archive("large", &"x".repeat(50_000)));
         std::fs::write(&file, &whole).unwrap();
         let mut read = Vec::new();

@@ -1,6 +1,6 @@
 //! Waits until a change has taken effect.
 //!
-//! The daemon determines the outcome of the change. The pure `judge` reads that outcome from one status snapshot, and
+//! The daemon determines the outcome of the change. The pure `evaluate` reads that outcome from one status snapshot, and
 //! `until_running` calls it in a loop.
 
 use std::time::Duration;
@@ -11,7 +11,7 @@ use jaco_proto::v1::{Replica, StatusRequest, StatusResponse};
 use jaco_types::{ErrorCode, OLD_CONTAINER_DETAIL, ReplicaState, UserError};
 use tokio::time::Instant;
 
-use crate::progress::{Progress, Standing, Step};
+use crate::progress::{Progress, Step, StepState};
 use crate::run_log::RunLog;
 use crate::status_stream::StatusStream;
 use crate::terminal::stderr_screen;
@@ -20,18 +20,18 @@ use crate::view::change::Outcome;
 use crate::view::{explain, replica, replica_state};
 
 pub mod daemon_ready;
-mod leaving;
 pub mod mesh;
 pub mod node;
 mod older_daemon;
+mod removal;
 pub mod rollout;
 mod templates;
 
-pub use leaving::until_gone;
+pub use removal::until_gone;
 
 /// The terminal refresh interval when nothing changes. The display shows elapsed time and image pull progress, which
 /// produce no events.
-const LIVE_TICK: Duration = Duration::from_secs(1);
+const LIVE_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The change to wait for.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -57,26 +57,26 @@ enum WaitState {
     /// Older daemons only: all replicas are running, but the containers of these former replicas are not removed yet.
     Leaving(Vec<Replica>),
     /// Older daemons only: a result that becomes final after it has held for this long.
-    IfItLasts(Duration, Box<WaitState>),
+    Provisional(Duration, Box<WaitState>),
 }
 
 /// Tracks how long a provisional result has held. Each kind of result has a distinct duration, which identifies it.
 #[derive(Default)]
-struct Patience(Option<(Duration, Instant)>);
+struct Debouncer(Option<(Duration, Instant)>);
 
-impl Patience {
+impl Debouncer {
     /// Returns the state that applies at `now`, finalizing a provisional result that has held long enough.
     fn settle(&mut self, state: WaitState, now: Instant) -> WaitState {
         let held = self.0.take();
-        let WaitState::IfItLasts(time, judgement) = state else { return state };
+        let WaitState::Provisional(time, result) = state else { return state };
         let since = held.filter(|(known, _)| *known == time).map_or(now, |(_, since)| since);
         self.0 = Some((time, since));
-        if now - since >= time { *judgement } else { WaitState::IfItLasts(time, judgement) }
+        if now - since >= time { *result } else { WaitState::Provisional(time, result) }
     }
 }
 
 /// Reads the daemon's outcome for the target from one snapshot.
-fn judge(status: &StatusResponse, target: &Target) -> WaitState {
+fn evaluate(status: &StatusResponse, target: &Target) -> WaitState {
     // A node without a quorum does not know the outcome of the change.
     if status.index < target.index || status.stale_ms.is_some() {
         return WaitState::Waiting;
@@ -87,7 +87,7 @@ fn judge(status: &StatusResponse, target: &Target) -> WaitState {
     if deployment.attempt < target.attempt {
         return WaitState::Waiting;
     }
-    let Some(outcome) = deployment.outcome.clone() else { return older_daemon::judge(status, deployment, target) };
+    let Some(outcome) = deployment.outcome.clone() else { return older_daemon::evaluate(status, deployment, target) };
     if outcome.revision != target.revision {
         return replaced(target, outcome.revision);
     }
@@ -160,26 +160,26 @@ fn step(wire: &Replica, target: &Target) -> Result<Step, UserError> {
         ReplicaState::Degraded => with_reason("unhealthy"),
         ReplicaState::Updating => with_reason("being replaced"),
         ReplicaState::Failed => with_reason("failed"),
-        ReplicaState::Stopped => return Ok(leaving::step(wire)),
+        ReplicaState::Stopped => return Ok(removal::step(wire)),
     };
     let standing = match state {
         ReplicaState::Running | ReplicaState::Completed
             if is_new(wire, target) && !wire.on_trial && !has_old_container =>
         {
-            Standing::Done
+            StepState::Done
         }
-        ReplicaState::Failed => Standing::Failed,
-        _ if failed => Standing::Failed,
+        ReplicaState::Failed => StepState::Failed,
+        _ if failed => StepState::Failed,
         ReplicaState::Running
         | ReplicaState::Completed
         | ReplicaState::Pulling
         | ReplicaState::Pending
         | ReplicaState::Degraded
         | ReplicaState::Updating
-        | ReplicaState::Stopped => Standing::Working,
+        | ReplicaState::Stopped => StepState::Working,
     };
     let measure = wire.pull.map(|pull| replica::Pull::from(pull).text());
-    Ok(Step { id: wire.id.clone(), doing, measure, standing })
+    Ok(Step { id: wire.id.clone(), activity: doing, detail: measure, state: standing })
 }
 
 /// Returns the dependencies that a replica is waiting for.
@@ -202,11 +202,11 @@ pub async fn until_running(
     progress: &mut Progress,
 ) -> Result<(), UserError> {
     let request = StatusRequest { deployment: target.deployment.clone(), service: String::new() };
-    let mut statuses = StatusStream::new(client, request).through_elections();
+    let mut statuses = StatusStream::new(client, request).tolerate_quorum_loss();
     let mut last = StatusResponse::default();
     let mut logs = RunLog::default();
-    let mut tick = progress.is_live().then_some(LIVE_TICK);
-    let mut patience = Patience::default();
+    let mut tick = progress.is_live().then_some(LIVE_REFRESH_INTERVAL);
+    let mut debouncer = Debouncer::default();
     loop {
         let Some(snapshot) = deadline.limit(statuses.next(tick)).await else {
             progress.explain(&explanation(&last)?);
@@ -216,15 +216,16 @@ pub async fn until_running(
         // Without a terminal, pull progress appears in the reminders and in the timeout error.
         let is_pulling = last.replicas.iter().any(|replica| replica.state() == ReplicaState::Pulling.into());
         if show_job_logs(client, &last, target, &mut logs, progress).await || is_pulling {
-            tick = Some(LIVE_TICK);
+            tick = Some(LIVE_REFRESH_INTERVAL);
         }
         progress.update(&steps(&last, target)?);
-        match patience.settle(judge(&last, target), Instant::now()) {
+        match debouncer.settle(evaluate(&last, target), Instant::now()) {
             WaitState::Reached(notes) => {
                 let notes: String = notes.iter().map(|note| one_line(&format!("Note: {note}")) + "\n").collect();
-                let ask = async |request, limit| client.sandbox_create(request, limit).await;
-                let started = Box::pin(templates::until_each_starts(ask, &last, target, deadline, progress)).await;
-                progress.say(&(notes + &kept_files(&last)));
+                let create_sandbox = async |request, limit| client.sandbox_create(request, limit).await;
+                let started =
+                    Box::pin(templates::until_each_starts(create_sandbox, &last, target, deadline, progress)).await;
+                progress.print(&(notes + &kept_files(&last)));
                 return started;
             }
             WaitState::Aborted(error) => {
@@ -233,8 +234,8 @@ pub async fn until_running(
                 progress.explain(&kept.map_or_else(|| explanation(&last), Ok)?);
                 return Err(error);
             }
-            WaitState::Leaving(left) if leaving::is_held_by_dead_nodes(client, &left, progress).await => return Ok(()),
-            WaitState::Leaving(_) | WaitState::IfItLasts(..) => tick = Some(LIVE_TICK),
+            WaitState::Leaving(left) if removal::is_held_by_dead_nodes(client, &left, progress).await => return Ok(()),
+            WaitState::Leaving(_) | WaitState::Provisional(..) => tick = Some(LIVE_REFRESH_INTERVAL),
             WaitState::Waiting => {}
         }
     }
@@ -250,11 +251,11 @@ async fn show_job_logs(
 ) -> bool {
     for (job, run) in rollout::runs(status, target) {
         let print = |line: jaco_proto::v1::LogLine| {
-            progress.output_above(&format!("{} | {}", job.name, crate::text::only_colours(&line.line)));
+            progress.output_above(&format!("{} | {}", job.name, crate::text::keep_only_colors(&line.line)));
             Ok::<(), std::convert::Infallible>(())
         };
         if let Ok(Some(warning)) = logs.read(client, job, run, print).await {
-            progress.say_above(&format!("Warning: {warning}"));
+            progress.print_above(&format!("Warning: {warning}"));
         }
     }
     rollout::runs(status, target).next().is_some()
@@ -276,7 +277,7 @@ fn explanation(status: &StatusResponse) -> Result<String, UserError> {
 
 /// Returns the timeout error, which lists what each replica is still waiting for.
 fn timed_out(target: &Target, deadline: Deadline, steps: &[Step]) -> UserError {
-    let missing: Vec<&Step> = steps.iter().filter(|step| step.standing != Standing::Done).collect();
+    let missing: Vec<&Step> = steps.iter().filter(|step| step.state != StepState::Done).collect();
     let list = missing.iter().map(|step| format!("{} {}", step.id, step.text())).collect::<Vec<_>>().join("; ");
     let list = if list.is_empty() { "its replicas have not been scheduled".to_owned() } else { list };
     let error = UserError::new(

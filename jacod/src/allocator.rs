@@ -16,14 +16,14 @@ static ALLOCATOR: BySize = BySize;
 
 /// mimalloc keeps larger blocks in 4 MiB pages, one per size class and thread. A few short-lived buffers would soon
 /// touch all of them.
-const LARGEST_SMALL_BYTES: usize = 80 << 10;
+const MAX_SMALL_BYTES: usize = 80 << 10;
 
 /// Allocates small blocks from mimalloc, and large blocks from the system allocator. Commits and proxied requests
 /// allocate many small blocks, and free them on other threads.
 struct BySize;
 
 fn is_small(bytes: usize) -> bool {
-    bytes <= LARGEST_SMALL_BYTES
+    bytes <= MAX_SMALL_BYTES
 }
 
 // SAFETY: a block is freed and resized with the size that it was allocated with, so it always returns to the allocator
@@ -59,7 +59,7 @@ unsafe impl GlobalAlloc for BySize {
 }
 
 /// A busy daemon reuses the same pages, so they must not be released too often.
-const TICK: Duration = Duration::from_secs(10);
+const TRIM_INTERVAL: Duration = Duration::from_secs(10);
 
 #[allow(unsafe_code)] // They have no safe wrappers. `mallopt` is called before any threads start; any thread may call the others.
 unsafe extern "C" {
@@ -72,7 +72,7 @@ unsafe extern "C" {
 
 /// Limits the free memory that glibc retains. By default, it keeps twice the largest block seen per thread, which
 /// `malloc_trim` does not release.
-pub(crate) fn limit_kept_memory() {
+pub(crate) fn limit_retained_memory() {
     #[cfg(target_env = "gnu")]
     {
         const M_TRIM_THRESHOLD: c_int = -1;
@@ -85,7 +85,7 @@ pub(crate) fn limit_kept_memory() {
 /// Releases free pages periodically. Both allocators release pages only while freeing others, so an idle daemon would
 /// keep the memory from its last work.
 pub(crate) fn spawn(supervisor: &Supervisor) {
-    supervisor.spawn_loop(LoopSpec::new(FREED_MEMORY, TICK), Wake::new(), |_: TaskContext| async {
+    supervisor.spawn_loop(LoopSpec::new(FREED_MEMORY, TRIM_INTERVAL), Wake::new(), |_: TaskContext| async {
         mi_collect(true);
         #[cfg(target_env = "gnu")]
         malloc_trim(0);
@@ -95,16 +95,16 @@ pub(crate) fn spawn(supervisor: &Supervisor) {
 
 #[cfg(test)]
 mod tests {
-    use super::LARGEST_SMALL_BYTES;
+    use super::MAX_SMALL_BYTES;
 
     #[test]
     fn a_block_keeps_its_bytes_when_it_changes_its_allocator() {
-        let pattern = Vec::from_iter((0..LARGEST_SMALL_BYTES).map(|at| (at % 251) as u8));
+        let pattern = Vec::from_iter((0..MAX_SMALL_BYTES).map(|at| (at % 251) as u8));
         let mut block = pattern.clone();
-        for spare in [1, 1 << 20, 0, 1 << 20] {
+        for additional in [1, 1 << 20, 0, 1 << 20] {
             block.shrink_to_fit();
-            block.reserve_exact(spare);
-            assert!(block == pattern, "{spare}");
+            block.reserve_exact(additional);
+            assert!(block == pattern, "{additional}");
         }
     }
 }

@@ -6,10 +6,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use jaco_backup::{Backups, ClusterFiles, IMAGES_FOLDER, Input, Launcher, Needs, STORE_FILE};
+use jaco_backup::{Backups, ClusterFiles, HelperResources, IMAGES_DIR, Input, Launcher, STORE_FILE};
 use jaco_consensus::FEATURE_LEVEL;
 use jaco_controlplane::{
-    BackupOrigin, Reader, Sealing, blobs_to_back_up, images_to_back_up, rehearse_restore, write_backup,
+    BackupOrigin, Encryption, Reader, blobs_to_back_up, dry_run_restore, images_to_back_up, write_backup,
 };
 use jaco_identity::RecoveryKey;
 use jaco_image_store::Images;
@@ -18,13 +18,13 @@ use jaco_runtime::{Runtime, Tool};
 use jaco_state::{Clock, SystemClock, View};
 use jaco_task::{Backoff, OnExit, Supervisor};
 use jaco_types::{ErrorCode, UserError};
-use jaco_volumes::{Call, Pieces};
+use jaco_volumes::{Call, ChunkStream};
 
 use crate::VERSION;
 use crate::stop_order::BACKUPS;
 
 /// Schedules have a resolution of one minute.
-const TICK: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Starts the backup schedule. It is a service and not a control loop, because the watchdog would treat a backup that
 /// takes hours as a hung pass.
@@ -34,7 +34,7 @@ pub(crate) fn spawn(supervisor: &Supervisor, backups: &Backups) {
         let backups = backups.clone();
         let follow_schedule = async move {
             loop {
-                tokio::time::sleep(TICK).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
                 Box::pin(backups.run_due()).await?;
             }
         };
@@ -45,17 +45,17 @@ pub(crate) fn spawn(supervisor: &Supervisor, backups: &Backups) {
 pub(crate) struct HelperContainers(pub(crate) Arc<Runtime>);
 
 impl Launcher for HelperContainers {
-    fn start(&self, needs: Needs) -> Call<'_, (Input, Pieces<'static>)> {
-        let Needs { volumes, paths, new_directories, has_network } = needs;
+    fn start(&self, needs: HelperResources) -> Call<'_, (Input, ChunkStream<'static>)> {
+        let HelperResources { volumes, paths, new_directories, has_network } = needs;
         let arguments = vec!["restic-helper".to_owned()];
         Box::pin(self.0.start_tool(Tool { arguments, volumes, paths, new_directories, has_network }))
     }
 }
 
-pub(crate) struct OwnFiles {
+pub(crate) struct LocalFiles {
     pub(crate) blobs: Arc<Blobs>,
     pub(crate) images: Arc<Images>,
-    pub(crate) sealing: Sealing,
+    pub(crate) sealing: Encryption,
     pub(crate) hostname: String,
 }
 
@@ -66,13 +66,13 @@ fn cannot_write(error: impl std::fmt::Display) -> UserError {
     )
 }
 
-impl ClusterFiles for OwnFiles {
-    fn write<'a>(&'a self, view: &'a View, folder: &'a Path) -> Call<'a, Vec<String>> {
+impl ClusterFiles for LocalFiles {
+    fn write<'a>(&'a self, view: &'a View, dir: &'a Path) -> Call<'a, Vec<String>> {
         Box::pin(async move {
-            let mut left_out = Vec::new();
+            let mut skipped = Vec::new();
             for blob in blobs_to_back_up(view) {
                 if let Err(error) = self.blobs.open(blob).await {
-                    left_out.push(format!("project files: {}", error.message));
+                    skipped.push(format!("project files: {}", error.message));
                 }
             }
             let origin = BackupOrigin {
@@ -83,29 +83,29 @@ impl ClusterFiles for OwnFiles {
             let own_view = view.clone();
             let blobs = Arc::clone(&self.blobs);
             let keyring = self.sealing.keyring(view)?;
-            let mut file = BufWriter::new(File::create(folder.join(STORE_FILE)).map_err(cannot_write)?);
+            let mut file = BufWriter::new(File::create(dir.join(STORE_FILE)).map_err(cannot_write)?);
             let write = move || {
                 write_backup(&own_view, &origin, Some((blobs.disk(), &keyring)), &mut file).map_err(cannot_write)?;
                 file.flush().map_err(cannot_write)
             };
             tokio::task::spawn_blocking(write).await.map_err(cannot_write)??;
-            std::fs::create_dir(folder.join(IMAGES_FOLDER)).map_err(cannot_write)?;
+            std::fs::create_dir(dir.join(IMAGES_DIR)).map_err(cannot_write)?;
             for (digest, image) in images_to_back_up(view) {
-                if let Err(error) = self.images.link_into(digest.parse()?, folder.join(IMAGES_FOLDER)).await {
-                    left_out.push(format!("image {image}: {error}"));
+                if let Err(error) = self.images.link_into(digest.parse()?, dir.join(IMAGES_DIR)).await {
+                    skipped.push(format!("image {image}: {error}"));
                 }
             }
-            Ok(left_out)
+            Ok(skipped)
         })
     }
 
-    fn rehearse<'a>(&'a self, folder: &'a Path, key: Option<RecoveryKey>) -> Call<'a, ()> {
-        let file = folder.join(STORE_FILE);
-        let data_dir = folder.join("rehearsal");
+    fn test_restore<'a>(&'a self, dir: &'a Path, key: Option<RecoveryKey>) -> Call<'a, ()> {
+        let file = dir.join(STORE_FILE);
+        let data_dir = dir.join("rehearsal");
         let rehearse = move || {
             std::fs::create_dir(&data_dir).map_err(cannot_write)?;
             let reader = Reader { version: VERSION, feature_level: FEATURE_LEVEL };
-            rehearse_restore(File::open(file).map_err(cannot_write)?, reader, key.as_ref(), &data_dir).map(drop)
+            dry_run_restore(File::open(file).map_err(cannot_write)?, reader, key.as_ref(), &data_dir).map(drop)
         };
         Box::pin(async { tokio::task::spawn_blocking(rehearse).await.map_err(cannot_write)? })
     }

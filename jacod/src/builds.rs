@@ -10,7 +10,7 @@ use jaco_task::{OnExit, Supervisor};
 use crate::config::Config;
 
 pub(crate) const CACHE_TASK: &str = "build-cache";
-const CLEANUP_TICK: Duration = Duration::from_secs(300);
+const CLEANUP_INTERVAL: Duration = Duration::from_secs(300);
 
 pub(crate) fn builder(config: &Config) -> Builder {
     let layout = crate::files::layout(config);
@@ -27,7 +27,7 @@ pub(crate) fn spawn(supervisor: &Supervisor, builder: &Arc<Builder>) {
     supervisor.spawn_service(CACHE_TASK, OnExit::Restart(Default::default()), move |context| {
         let builder = Arc::clone(&builder);
         async move {
-            let mut ticks = tokio::time::interval(CLEANUP_TICK);
+            let mut ticks = tokio::time::interval(CLEANUP_INTERVAL);
             while context.shutdown.run_until_cancelled(ticks.tick()).await.is_some() {
                 let cleanup = context.shutdown.run_until_cancelled(builder.clean_up_cache(CacheCleanup::Routine));
                 if let Some(Err(error)) = cleanup.await {

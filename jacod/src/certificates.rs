@@ -6,36 +6,37 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use jaco_certificates::{Surroundings, nodes_to_confirm};
+use jaco_certificates::{IssuerNetwork, nodes_to_confirm};
 use jaco_client::NodeClient;
-use jaco_controlplane::Sealing;
+use jaco_controlplane::Encryption;
 use jaco_identity::Keyring;
-use jaco_ingress::{Ingress, Unseal};
+use jaco_ingress::{Decryptor, Ingress};
 use jaco_state::{BoxFuture, Store, View};
 use jaco_types::{Deployment, DeploymentName, DeploymentRevision, Domain, HTTP_PORT, NodeId, RouteSpec};
 
 /// A node that has not applied a challenge within this time counts as unreachable.
-pub(crate) const ROUTES_WAIT: Duration = Duration::from_secs(10);
+pub(crate) const ROUTES_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(crate) struct ClusterSurroundings {
+pub(crate) struct IssuerEnvironment {
     pub(crate) ingress: Arc<Ingress>,
     pub(crate) store: Arc<dyn Store>,
     pub(crate) node: NodeId,
     pub(crate) client: NodeClient,
 }
 
-impl Surroundings for ClusterSurroundings {
+impl IssuerNetwork for IssuerEnvironment {
     fn routes_applied(&self, index: u64) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let view = self.store.view();
             let others = nodes_to_confirm(&view, self.node).into_iter();
             let others = join_all(others.map(|node| async {
-                let question = jaco_proto::v1::RoutesAppliedRequest { index };
-                if let Err(error) = self.client.ask(node.id, &node.cluster_address, question, ROUTES_WAIT).await {
+                let request = jaco_proto::v1::RoutesAppliedRequest { index };
+                if let Err(error) = self.client.request(node.id, &node.cluster_address, request, ROUTES_TIMEOUT).await {
                     tracing::info!(node = %node.hostname, %error, "a node did not confirm an ACME challenge");
                 }
             }));
-            let _in_time = tokio::join!(others, tokio::time::timeout(ROUTES_WAIT, self.ingress.until_applied(index)));
+            let _in_time =
+                tokio::join!(others, tokio::time::timeout(ROUTES_TIMEOUT, self.ingress.until_applied(index)));
         })
     }
 
@@ -55,9 +56,9 @@ impl Surroundings for ClusterSurroundings {
 }
 
 #[derive(Debug)]
-pub(crate) struct NodeKey(pub(crate) Sealing);
+pub(crate) struct NodeKey(pub(crate) Encryption);
 
-impl Unseal for NodeKey {
+impl Decryptor for NodeKey {
     fn keyring(&self, view: &View) -> Keyring {
         // The ingress then logs each value that it cannot decrypt.
         self.0.keyring(view).unwrap_or_default()
@@ -65,8 +66,8 @@ impl Unseal for NodeKey {
 
     fn routes(&self, view: &View, deployment: &DeploymentName) -> Option<Vec<RouteSpec>> {
         let active = view.get::<Deployment>(deployment.as_str())?.active_revision;
-        let opened = self.0.open_revision(view, view.get(&DeploymentRevision::key_of(deployment, active))?);
-        let opened = opened.inspect_err(|error| tracing::warn!(%deployment, %error, "cannot decrypt the deployment's routes; routes with secrets respond with 503"));
-        Some(opened.ok()?.spec.routes.clone())
+        let decrypted = self.0.decrypt_revision(view, view.get(&DeploymentRevision::key_of(deployment, active))?);
+        let decrypted = decrypted.inspect_err(|error| tracing::warn!(%deployment, %error, "cannot decrypt the deployment's routes; routes with secrets respond with 503"));
+        Some(decrypted.ok()?.spec.routes.clone())
     }
 }

@@ -28,7 +28,9 @@ use jaco_ingress::AccessLogOptions;
 use jaco_runtime::DockerEngine;
 use jaco_types::{AcmeSettings, Hostname, PublicName};
 
-pub(crate) use address::{Earlier, Interface, candidates, choose_address, interfaces, is_stopgap, public_interfaces};
+pub(crate) use address::{
+    Interface, PreviousAddress, candidates, choose_address, interfaces, is_fallback, public_interfaces,
+};
 pub(crate) use cluster::ClusterSettings;
 pub(crate) use file::default_path;
 
@@ -78,7 +80,7 @@ pub(crate) struct Config {
     /// The address for traffic between nodes: consensus and sessions.
     pub(crate) cluster_addr: SocketAddr,
     /// Whether the host part of these two addresses was selected automatically, and not set in the file.
-    pub(crate) is_address_chosen: bool,
+    pub(crate) is_address_auto_selected: bool,
     /// The address at which other hosts reach these two ports, if it is not assigned to this host.
     pub(crate) advertise_ip: Option<IpAddr>,
     /// Additional DNS names and addresses that clients use to reach this node. They are included in its certificate.
@@ -177,7 +179,7 @@ pub(crate) enum ConfigError {
 
 /// The host properties that validation needs in addition to the file.
 #[derive(Debug, Clone)]
-pub(crate) struct Surroundings {
+pub(crate) struct HostEnvironment {
     /// The system hostname.
     pub(crate) system_hostname: String,
     /// The host's network interfaces.
@@ -188,15 +190,15 @@ pub(crate) struct Surroundings {
 
 impl Config {
     /// Reads and validates the file. If it is missing, the defaults apply.
-    pub(crate) fn load(path: &Path, surroundings: &Surroundings) -> Result<Config, ConfigError> {
+    pub(crate) fn load(path: &Path, environment: &HostEnvironment) -> Result<Config, ConfigError> {
         let unreadable = |source| ConfigError::Unreadable { path: path.to_owned(), source };
         let text = jaco_fs::if_present(std::fs::read_to_string(path)).map_err(unreadable)?.unwrap_or_default();
-        Config::parse(&text, surroundings).map_err(|problems| ConfigError::Invalid { path: path.to_owned(), problems })
+        Config::parse(&text, environment).map_err(|problems| ConfigError::Invalid { path: path.to_owned(), problems })
     }
 
     /// Parses and validates the contents of a file.
-    pub(crate) fn parse(text: &str, surroundings: &Surroundings) -> Result<Config, Vec<String>> {
-        check::check(file::read(text)?, surroundings)
+    pub(crate) fn parse(text: &str, environment: &HostEnvironment) -> Result<Config, Vec<String>> {
+        check::check(file::read(text)?, environment)
     }
 
     /// Uses the data directory from `JACO_DATA_DIR`, if set. For commands that work on a data directory without a

@@ -12,8 +12,8 @@ use jaco_types::{ClusterMeta, UserError};
 use tokio_util::sync::CancellationToken;
 
 use crate::config::Config;
-use crate::own_address;
-use crate::own_node::own_record;
+use crate::node_address;
+use crate::node_record::own_record;
 
 /// This node's participation in its cluster's consensus.
 pub(crate) struct ClusterConsensus {
@@ -60,7 +60,7 @@ pub(crate) fn joining_machine(config: &Config, store: &ReplicatedStore, clock: A
 
 impl ClusterConsensus {
     fn restart_as_node(&self) {
-        own_address::keep(&self.config);
+        node_address::save(&self.config);
         self.rebuild.cancel();
     }
 
@@ -70,23 +70,23 @@ impl ClusterConsensus {
 }
 
 impl Consensus for ClusterConsensus {
-    fn initialise<'a>(
+    fn initialize<'a>(
         &'a self,
         request: v1::InitRequest,
         actor: &'a str,
     ) -> BoxFuture<'a, Result<v1::InitResponse, UserError>> {
         Box::pin(async move {
-            let answer = self.joining_machine().found(request, actor).await?;
+            let response = self.joining_machine().init_cluster(request, actor).await?;
             self.restart_as_node();
-            Ok(v1::InitResponse { address_note: own_address::note_on_choice(&self.config), ..answer })
+            Ok(v1::InitResponse { address_note: node_address::selection_note(&self.config), ..response })
         })
     }
 
     fn join(&self, request: v1::NodeJoinRequest) -> BoxFuture<'_, Result<v1::NodeJoinResponse, UserError>> {
         Box::pin(async move {
-            let answer = self.joining_machine().join(request).await?;
+            let response = self.joining_machine().join(request).await?;
             self.restart_as_node();
-            Ok(v1::NodeJoinResponse { address_note: own_address::note_on_choice(&self.config), ..answer })
+            Ok(v1::NodeJoinResponse { address_note: node_address::selection_note(&self.config), ..response })
         })
     }
 
@@ -94,12 +94,12 @@ impl Consensus for ClusterConsensus {
         self.config.advertised(self.config.cluster_addr).to_string()
     }
 
-    fn since_majority(&self) -> Duration {
-        self.replicated_store.since_majority()
+    fn since_quorum_contact(&self) -> Duration {
+        self.replicated_store.since_quorum_contact()
     }
 
-    fn original(&self) -> Option<String> {
-        let SelfCheck::Copy { original } = self.replicated_store.self_check().borrow().clone() else { return None };
+    fn cloned_from(&self) -> Option<String> {
+        let SelfCheck::Cloned { original } = self.replicated_store.self_check().borrow().clone() else { return None };
         Some(original)
     }
 
@@ -113,9 +113,9 @@ impl Consensus for ClusterConsensus {
         let now = self.sessions.now();
         let now_ms = self.clock.now_ms();
         let last_seen = |heard: Duration| now_ms.saturating_sub(as_millis(now.saturating_sub(heard)));
-        let quorum = has_quorum(leadership, self.since_majority());
-        let mut sightings = self.replicated_store.sightings();
-        let own = self.replicated_store.self_check().borrow().sighting();
+        let quorum = has_quorum(leadership, self.since_quorum_contact());
+        let mut sightings = self.replicated_store.self_check_findings();
+        let own = self.replicated_store.self_check().borrow().finding();
         sightings.extend(own.map(|sighting| (self.replicated_store.node_id(), sighting)));
         ConsensusStatus {
             // Report no leader without a quorum, even if Raft still has one.
@@ -126,7 +126,12 @@ impl Consensus for ClusterConsensus {
             learners: status.learners,
             store: status.store,
             sightings,
-            last_seen_ms: self.sessions.reports().iter().map(|(id, report)| (*id, last_seen(report.heard))).collect(),
+            last_seen_ms: self
+                .sessions
+                .reports()
+                .iter()
+                .map(|(id, report)| (*id, last_seen(report.last_seen)))
+                .collect(),
         }
     }
 }

@@ -5,18 +5,18 @@ mod exec;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use jaco_api::{AnswerStream, Containers, ExecMessages, PermittedExec};
+use jaco_api::{AuthorizedExec, Containers, ExecMessages, ResponseStream};
 use jaco_controlplane::HostSampler;
 use jaco_proto::v1;
 use jaco_runtime::{ReplicaProgress, Runtime, Usage};
 use jaco_state::BoxFuture;
 use jaco_types::{ImageInfo, ReplicaId, UserError};
 
-pub(crate) struct OwnContainers {
+pub(crate) struct LocalContainers {
     pub(crate) runtime: Arc<Runtime>,
 }
 
-impl Containers for OwnContainers {
+impl Containers for LocalContainers {
     fn reports(&self) -> Vec<v1::ReplicaReport> {
         let report = |(id, progress): (&ReplicaId, &ReplicaProgress)| v1::ReplicaReport {
             id: id.to_string(),
@@ -55,10 +55,10 @@ impl Containers for OwnContainers {
     fn measure(&self) -> BoxFuture<'_, v1::MeasureUsageResponse> {
         Box::pin(async move {
             let usage = self.runtime.usage().await;
-            let processors = HostSampler::capacity().0 as f64 / 1e9;
+            let cpus = HostSampler::capacity().0 as f64 / 1e9;
             let machine = usage.machine.as_ref().map(usage_to_wire);
             v1::MeasureUsageResponse {
-                machine: machine.map(|usage| v1::Usage { processors_limit: processors, ..usage }),
+                machine: machine.map(|usage| v1::Usage { processors_limit: cpus, ..usage }),
                 replicas: usage.replicas.iter().map(|(id, usage)| (id.to_string(), usage_to_wire(usage))).collect(),
             }
         })
@@ -66,16 +66,16 @@ impl Containers for OwnContainers {
 
     fn exec(
         &self,
-        command: PermittedExec,
+        command: AuthorizedExec,
         messages: ExecMessages,
-    ) -> BoxFuture<'_, Result<AnswerStream<v1::ExecResponse>, UserError>> {
+    ) -> BoxFuture<'_, Result<ResponseStream<v1::ExecResponse>, UserError>> {
         Box::pin(exec::start(&self.runtime, command, messages))
     }
 }
 
 fn usage_to_wire(usage: &Usage) -> v1::Usage {
     v1::Usage {
-        processors: usage.processors,
+        processors: usage.cpus,
         processors_limit: 0.0,
         memory_bytes: usage.memory_bytes,
         memory_limit_bytes: usage.memory_limit_bytes,

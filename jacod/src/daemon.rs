@@ -48,10 +48,10 @@ use self::cycle::End;
 use self::process::Process;
 use crate::config::Config;
 use crate::logging::Logging;
-use crate::{own_address, self_check, wipe};
+use crate::{node_address, startup_check, wipe};
 
 /// How long to wait for containers to stop between cycles if Docker is failing.
-const CONTAINERS_STOP_DEADLINE: Duration = Duration::from_secs(120);
+const CONTAINERS_STOP_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Runs the daemon until it receives a signal or a fatal error occurs.
 pub(crate) async fn run(config: Config, logging: Logging) -> anyhow::Result<()> {
@@ -60,7 +60,7 @@ pub(crate) async fn run(config: Config, logging: Logging) -> anyhow::Result<()> 
         match run_cycle(&mut process).await? {
             End::Stop => return Ok(()),
             End::Rebuild => tracing::info!("cluster membership changed; restarting all components"),
-            End::Disowned { cluster_id } => disown(&process.config, &cluster_id).await,
+            End::CheckFailed { cluster_id } => stop_after_failed_check(&process.config, &cluster_id).await,
             End::Removed { cluster_id } => leave_cluster(&process, &cluster_id).await?,
         }
     }
@@ -70,24 +70,24 @@ pub(crate) async fn run(config: Config, logging: Logging) -> anyhow::Result<()> 
 async fn run_cycle(process: &mut Process) -> anyhow::Result<End> {
     let cycle = build::build(process).await?;
     if cycle.parts.cluster.is_some() {
-        own_address::keep(&process.config);
+        node_address::save(&process.config);
     }
     process.watchdog.watch(&cycle.parts.base.supervisor);
     let outcome = cycle.run(&mut process.signals).await;
     let is_last = matches!(outcome, Ok(End::Stop) | Err(_));
-    process.watchdog.rest();
+    process.watchdog.end_cycle();
     cycle.stop(is_last).await;
     outcome
 }
 
-async fn disown(config: &Config, cluster_id: &str) {
+async fn stop_after_failed_check(config: &Config, cluster_id: &str) {
     tracing::warn!(
         "this host is a clone of its node or was restored from a snapshot; stopping its containers and restarting \
          all components"
     );
-    let stopped = self_check::stop_containers(config, cluster_id);
+    let stopped = startup_check::stop_containers(config, cluster_id);
     // The next cycle retries, unless the node has caught up by then.
-    let _elapsed = tokio::time::timeout(CONTAINERS_STOP_DEADLINE, stopped).await;
+    let _elapsed = tokio::time::timeout(CONTAINERS_STOP_TIMEOUT, stopped).await;
 }
 
 async fn leave_cluster(process: &Process, cluster_id: &str) -> anyhow::Result<()> {

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use jaco_api::{Api, Site};
-use jaco_ingress::{DASHBOARD_REQUESTS, DashboardRequest};
+use jaco_ingress::{DashboardRequest, MAX_DASHBOARD_REQUESTS};
 use jaco_task::{OnExit, Supervisor, TaskContext};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -14,7 +14,7 @@ use crate::stop_order::DASHBOARD_SITE;
 pub(crate) type Queue = Arc<Mutex<Option<mpsc::Receiver<DashboardRequest>>>>;
 
 pub(crate) fn queue() -> (mpsc::Sender<DashboardRequest>, Queue) {
-    let (sender, receiver) = mpsc::channel(DASHBOARD_REQUESTS as usize);
+    let (sender, receiver) = mpsc::channel(MAX_DASHBOARD_REQUESTS as usize);
     (sender, Arc::new(Mutex::new(Some(receiver))))
 }
 
@@ -37,15 +37,15 @@ async fn serve(api: Api, mut requests: mpsc::Receiver<DashboardRequest>) {
     // Wait for the first request: most clusters have no dashboard domain and should not pay for one.
     let mut next = requests.recv().await;
     let site = Site::new(api);
-    let answering = async {
+    let serving = async {
         // The ingress limits the number of concurrent requests.
-        let mut answers = JoinSet::new();
+        let mut responses = JoinSet::new();
         while let Some(request) = next {
-            while answers.try_join_next().is_some() {}
+            while responses.try_join_next().is_some() {}
             let site = site.clone();
-            answers.spawn(request.answer_by(|request, client| Box::pin(site.answer(request, client))));
+            responses.spawn(request.respond_with(|request, client| Box::pin(site.reply(request, client))));
             next = requests.recv().await;
         }
     };
-    tokio::join!(answering, site.guard());
+    tokio::join!(serving, site.reauthorize_streams());
 }

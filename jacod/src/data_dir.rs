@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn the_error_for_a_folder_that_the_unit_keeps_closed_says_how_to_open_it() {
+    fn error_for_a_directory_blocked_by_the_unit_explains_how_to_allow_it() {
         let closed = advice_on(ErrorKind::ReadOnlyFilesystem, "/srv/jaco").unwrap();
         for part in ["systemctl edit jaco", "[Service]", "ReadWritePaths=/srv/jaco", "install -d -o jaco"] {
             assert!(closed.contains(part), "{part}: {closed}");

@@ -13,7 +13,7 @@ use jaco_state::Store;
 use jaco_types::NodeId;
 
 /// The measurement interval. Rates are averaged over this interval.
-pub(crate) const DEMAND_TICK: Duration = Duration::from_secs(3);
+pub(crate) const DEMAND_INTERVAL: Duration = Duration::from_secs(3);
 
 pub(crate) struct DemandMeter {
     pub(crate) store: Arc<dyn Store>,
@@ -29,7 +29,7 @@ impl DemandMeter {
     }
 
     pub(crate) fn note_pressure(&self, pressure: f64) {
-        self.measured().note_pressure(pressure);
+        self.measured().record_utilization(pressure);
     }
 
     pub(crate) async fn measure(&self) {
@@ -37,7 +37,7 @@ impl DemandMeter {
         self.measured().count_requests(&view, self.counters(), Instant::now());
         let is_needed = self.measured().needs_usage(&view, self.node);
         let replicas = if is_needed { self.runtime.usage().await.replicas } else { BTreeMap::new() };
-        self.measured().note_usage(replicas.into_iter().map(|(id, used)| (id, replica_demand(&used))));
+        self.measured().record_usage(replicas.into_iter().map(|(id, used)| (id, replica_demand(&used))));
     }
 
     pub(crate) fn demand(&self) -> Option<v1::Demand> {
@@ -55,9 +55,9 @@ impl DemandMeter {
 fn route_counters(stats: &RouteStats) -> RouteCounters {
     let by_status = stats.finished.requests;
     let [.., errors] = by_status;
-    RouteCounters { answers: by_status.iter().sum(), errors, in_flight: stats.in_flight.max(stats.at_replicas) }
+    RouteCounters { responses: by_status.iter().sum(), errors, in_flight: stats.in_flight.max(stats.at_replicas) }
 }
 
 fn replica_demand(used: &Usage) -> v1::ReplicaDemand {
-    v1::ReplicaDemand { nano_cpus: (used.processors * 1e9) as u64, memory_bytes: used.memory_bytes }
+    v1::ReplicaDemand { nano_cpus: (used.cpus * 1e9) as u64, memory_bytes: used.memory_bytes }
 }

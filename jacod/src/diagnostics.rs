@@ -24,7 +24,7 @@ use crate::logging::Logging;
 use crate::metrics::{ApplyDuration, Metrics};
 
 /// The total timeout for all Docker queries.
-const ENGINE: Duration = Duration::from_secs(8);
+const ENGINE_TIMEOUT: Duration = Duration::from_secs(8);
 /// The labels that are included. JACO sets their values itself.
 const LABELS: [&str; 8] = [
     label::CLUSTER_ID,
@@ -37,9 +37,9 @@ const LABELS: [&str; 8] = [
     label::EPOCH,
 ];
 /// Maximum number of containers that are described.
-const CONTAINERS: usize = 500;
+const MAX_CONTAINERS: usize = 500;
 /// Maximum size of one file. A larger file is truncated, with a note.
-const LARGEST: usize = 1 << 20;
+const MAX_FILE_BYTES: usize = 1 << 20;
 
 /// The components whose state operators can inspect.
 pub(crate) struct NodeDiagnostics {
@@ -62,7 +62,7 @@ impl Diagnostics for NodeDiagnostics {
                 name: task.name,
                 state: task.state.as_str().to_owned(),
                 runs: task.runs,
-                errors_in_a_row: task.errors_in_a_row,
+                errors_in_a_row: task.consecutive_errors,
                 last_error: task.last_error,
                 last_run_at_ms: task.since_last_run.map(|since| now_ms.saturating_sub(millis(since))),
                 lag_ms: millis(task.lag),
@@ -92,7 +92,7 @@ impl Diagnostics for NodeDiagnostics {
         Box::pin(async move { self.metrics.replicas.fetch(address, &path).await })
     }
 
-    fn apply_took(&self, took: Duration) {
+    fn record_apply_duration(&self, took: Duration) {
         self.applies.observe(took);
     }
 
@@ -103,8 +103,8 @@ impl Diagnostics for NodeDiagnostics {
             let metrics =
                 self.metrics.text().await.unwrap_or_else(|error| format!("cannot encode the metrics: {error}\n"));
             let engine = DockerEngine::new(self.config.docker_socket.display().to_string());
-            let engine = tokio::time::timeout(ENGINE, describe_engine(&engine, view.cluster())).await;
-            let late = |_elapsed| json!({ "error": format!("Docker did not respond within {ENGINE:?}") });
+            let engine = tokio::time::timeout(ENGINE_TIMEOUT, describe_engine(&engine, view.cluster())).await;
+            let late = |_elapsed| json!({ "error": format!("Docker did not respond within {ENGINE_TIMEOUT:?}") });
             vec![
                 file("config.yaml", config.to_yaml().into_bytes()),
                 json_file("engine.json", &engine.unwrap_or_else(late)),
@@ -119,8 +119,8 @@ impl Diagnostics for NodeDiagnostics {
 }
 
 fn file(name: &str, mut data: Vec<u8>) -> DiagnosticFile {
-    if data.len() > LARGEST {
-        data.truncate(LARGEST);
+    if data.len() > MAX_FILE_BYTES {
+        data.truncate(MAX_FILE_BYTES);
         data.extend_from_slice(b"\n(truncated)\n");
     }
     DiagnosticFile { name: name.to_owned(), data }
@@ -152,7 +152,7 @@ async fn describe_engine(engine: &dyn Engine, cluster: Option<&ClusterMeta>) -> 
 
 async fn containers(engine: &dyn Engine, cluster_id: &str) -> Result<Vec<Value>, EngineError> {
     let mut found = Vec::new();
-    for id in engine.list(label::CLUSTER_ID, cluster_id).await?.iter().take(CONTAINERS) {
+    for id in engine.list(label::CLUSTER_ID, cluster_id).await?.iter().take(MAX_CONTAINERS) {
         // Skip a container that was removed in the meantime.
         if let Some(container) = engine.inspect(id).await? {
             found.push(describe(&container));
@@ -189,7 +189,7 @@ fn raft(status: &Status) -> Value {
             "voter": member.voter,
             "matched": member.matched,
             "lag": member.lag,
-            "heard_ms_ago": member.heard.map(millis),
+            "heard_ms_ago": member.since_response.map(millis),
         })
     });
     json!({

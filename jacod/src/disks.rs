@@ -15,30 +15,29 @@ const MIN_FREE_INODES: u64 = 10_000;
 
 /// Measures the data disk and Docker's disk, which is the disk of the first Docker directory that is not on the same
 /// disk as `data_dir`. Blocks.
-pub(crate) fn measure_disks(data_dir: &Path, engine_folders: [&Path; 2]) -> Option<Disks> {
-    let measure = |folder: &Path| {
-        let disk = rustix::fs::statvfs(folder).ok()?;
+pub(crate) fn measure_disks(data_dir: &Path, engine_dirs: [&Path; 2]) -> Option<Disks> {
+    let measure = |dir: &Path| {
+        let disk = rustix::fs::statvfs(dir).ok()?;
         let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
         let used_bytes = bytes(disk.f_blocks.saturating_sub(disk.f_bfree));
         let free_bytes = bytes(disk.f_bavail);
-        Some(Disk { folder: folder.display().to_string(), used_bytes, free_bytes })
+        Some(Disk { directory: dir.display().to_string(), used_bytes, free_bytes })
     };
-    let device = |folder: &Path| rustix::fs::stat(folder).ok().map(|found| found.st_dev);
-    let engine_folder =
-        engine_folders.into_iter().find(|folder| device(folder).is_some_and(|own| Some(own) != device(data_dir)));
-    Some(Disks { data: measure(data_dir)?, engine: engine_folder.and_then(measure) })
+    let device = |dir: &Path| rustix::fs::stat(dir).ok().map(|found| found.st_dev);
+    let engine_dir = engine_dirs.into_iter().find(|dir| device(dir).is_some_and(|own| Some(own) != device(data_dir)));
+    Some(Disks { data: measure(data_dir)?, engine: engine_dir.and_then(measure) })
 }
 
 /// Reports the first of these directories whose disk is read-only or too full for a new container. With `has_pressure`,
 /// a disk needs twice as much free space to recover, so that the report does not flap. Blocks.
-pub(crate) fn pressure(folders: &[&Path], has_pressure: bool) -> Option<String> {
+pub(crate) fn pressure(dirs: &[&Path], has_pressure: bool) -> Option<String> {
     let factor = if has_pressure { 2 } else { 1 };
     let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
-    folders.iter().find_map(|folder| {
-        let mount = rustix::fs::statx(CWD, *folder, AtFlags::empty(), StatxFlags::MNT_ID).ok()?.stx_mnt_id;
+    dirs.iter().find_map(|dir| {
+        let mount = rustix::fs::statx(CWD, *dir, AtFlags::empty(), StatxFlags::MNT_ID).ok()?.stx_mnt_id;
         let read_only = is_read_only(&mounts, mount).then_some("is read-only; check `dmesg` for a disk failure");
-        let lack = read_only.or_else(|| lack(&rustix::fs::statvfs(*folder).ok()?, factor))?;
-        Some(format!("the disk containing {} {lack}", folder.display()))
+        let shortage = read_only.or_else(|| shortage(&rustix::fs::statvfs(*dir).ok()?, factor))?;
+        Some(format!("the disk containing {} {shortage}", dir.display()))
     })
 }
 
@@ -51,7 +50,7 @@ fn is_read_only(mounts: &str, mount: u64) -> bool {
 }
 
 /// Describes what a disk is running out of. A file system without a limit, such as btrfs for inodes, reports a total of 0.
-fn lack(disk: &StatVfs, factor: u64) -> Option<&'static str> {
+fn shortage(disk: &StatVfs, factor: u64) -> Option<&'static str> {
     let is_low = |free: u64, total: u64, minimum: u64| free < factor * minimum.min(total / 100);
     if is_low(disk.f_favail, disk.f_files, MIN_FREE_INODES) {
         return Some("has almost no free inodes; find directories with many small files using `du --inodes`");
@@ -74,25 +73,25 @@ pub(crate) fn pressure_report(view: &View, node: NodeId, pressure: Option<String
 }
 
 /// Returns this node's time series, or none if the history cannot be read. Blocks.
-pub(crate) fn own_curves(history: &History, request: &v1::UsageHistoryRequest, now_ms: u64) -> Vec<v1::Curve> {
+pub(crate) fn local_series(history: &History, request: &v1::UsageHistoryRequest, now_ms: u64) -> Vec<v1::Curve> {
     let Ok(window) = jaco_usage::window(request, now_ms) else { return Vec::new() };
-    let question = v1::NodeHistoryRequest { with_node: true, ..window };
-    history.read(&question).map(|answer| answer.curves).unwrap_or_default()
+    let query = v1::NodeHistoryRequest { with_node: true, ..window };
+    history.read(&query).map(|response| response.curves).unwrap_or_default()
 }
 
 #[cfg(test)]
 mod tests {
     use jaco_problems::DiskWatches;
-    use jaco_usage::{SAMPLE_MS, Sample, Used};
+    use jaco_usage::{ResourceUsage, SAMPLE_MS, Sample};
 
     use super::*;
 
     #[test]
-    fn the_disk_of_the_layers_is_measured_if_the_engines_other_data_is_beside_ours() {
-        let folder = tempfile::tempdir().unwrap();
-        let engine = |layers: &Path| measure_disks(folder.path(), [folder.path(), layers]).unwrap().engine;
-        assert_eq!(engine(Path::new("/dev")).unwrap().folder, "/dev");
-        assert!(engine(folder.path()).is_none());
+    fn layer_disk_is_measured_if_docker_data_root_shares_the_data_disk() {
+        let dir = tempfile::tempdir().unwrap();
+        let engine = |layers: &Path| measure_disks(dir.path(), [dir.path(), layers]).unwrap().engine;
+        assert_eq!(engine(Path::new("/dev")).unwrap().directory, "/dev");
+        assert!(engine(dir.path()).is_none());
     }
 
     #[test]
@@ -109,7 +108,7 @@ mod tests {
             let mut disk = rustix::fs::statvfs("/").unwrap();
             (disk.f_frsize, disk.f_blocks, disk.f_bavail) = (1 << 20, 100_000, free_mib);
             (disk.f_favail, disk.f_files) = (f_favail, f_files);
-            lack(&disk, factor)
+            shortage(&disk, factor)
         };
         assert_eq!([1, 2].map(|factor| lack_with(300, (0, 0), factor)), [None, Some("is full")]);
         assert!(lack_with(50_000, (99, 10_000), 1).unwrap().contains("inodes"));
@@ -117,18 +116,18 @@ mod tests {
     }
 
     #[test]
-    fn the_engines_disk_is_foreseen_to_be_full_after_an_hour_of_growth() {
-        let folder = tempfile::tempdir().unwrap();
-        let history = History::new(folder.path().to_owned());
+    fn docker_disk_is_predicted_to_fill_after_an_hour_of_growth() {
+        let dir = tempfile::tempdir().unwrap();
+        let history = History::new(dir.path().to_owned());
         let mut watches = DiskWatches::default();
         let mut first_warning = None;
         for sample in 0..400 {
             let now_ms = 1_798_761_600_000 + sample * SAMPLE_MS;
             let engine_bytes = (sample + 1) * (10 << 20);
-            history.record(Sample::new(now_ms, Used::default(), (1 << 30, Some(engine_bytes))), true);
-            let disk = |used_bytes| Disk { folder: "/".into(), used_bytes, free_bytes: (20 << 30) - used_bytes };
+            history.record(Sample::new(now_ms, ResourceUsage::default(), (1 << 30, Some(engine_bytes))), true);
+            let disk = |used_bytes| Disk { directory: "/".into(), used_bytes, free_bytes: (20 << 30) - used_bytes };
             let disks = Disks { data: disk(1 << 30), engine: Some(disk(engine_bytes)) };
-            let disks = watches.report(disks, |request| own_curves(&history, request, now_ms), now_ms);
+            let disks = watches.report(disks, |request| local_series(&history, request, now_ms), now_ms);
             assert_eq!(disks[0].full_in_ms, None);
             first_warning = first_warning.or(disks[1].full_in_ms.map(|left_ms| (sample / 6, left_ms / 3_600_000)));
         }

@@ -10,13 +10,13 @@ use tokio::sync::{Mutex, mpsc};
 
 use crate::stop_order::FAILED_REQUESTS;
 
-const QUEUED: usize = 256;
+const QUEUE_CAPACITY: usize = 256;
 
 /// The queue outlives each run of the task, which locks it.
 pub(crate) type Queue = Arc<Mutex<mpsc::Receiver<FailedRequest>>>;
 
 pub(crate) fn queue() -> (mpsc::Sender<FailedRequest>, Queue) {
-    let (sender, receiver) = mpsc::channel(QUEUED);
+    let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
     (sender, Arc::new(Mutex::new(receiver)))
 }
 

@@ -6,16 +6,16 @@ use std::process::Command;
 use std::sync::Arc;
 
 use jaco_controlplane::BootClock;
-use jaco_guard::{GuardOptions, GuardedContainer, OrdersDir};
+use jaco_guard::{GuardDir, GuardOptions, GuardedContainer};
 use jaco_runtime::{Exclusive, Guard, GuardOrders, Lease, LeaseHandle};
 
 use crate::config::Config;
 
 /// Returns the directory in which the daemon writes the guard's lease and container list. It is next to the control
 /// socket, which is on tmpfs.
-pub(crate) fn orders_dir(config: &Config) -> OrdersDir {
+pub(crate) fn orders_dir(config: &Config) -> GuardDir {
     let beside = config.unix_socket.parent().unwrap_or(std::path::Path::new("/run/jaco"));
-    OrdersDir::new(beside.join("guard"))
+    GuardDir::new(beside.join("guard"))
 }
 
 /// Returns what the runtime needs for exclusive replicas. The node's session renews `lease`.
@@ -41,7 +41,7 @@ pub(crate) fn guard(arguments: &GuardArguments) -> anyhow::Result<()> {
 }
 
 struct GuardProcess {
-    orders: OrdersDir,
+    orders: GuardDir,
     engine_socket: PathBuf,
 }
 
@@ -71,9 +71,9 @@ impl Guard for GuardProcess {
 }
 
 impl GuardProcess {
-    fn to_file(&self, orders: &GuardOrders) -> jaco_guard::GuardOrders {
+    fn to_file(&self, orders: &GuardOrders) -> jaco_guard::GuardSpec {
         let lease = orders.lease;
-        jaco_guard::GuardOrders {
+        jaco_guard::GuardSpec {
             lease_until: lease.map(|lease| lease.until).unwrap_or_default(),
             stop_within: lease.map(|lease| lease.stop_within).unwrap_or_default(),
             containers: orders
@@ -91,7 +91,7 @@ fn text(error: impl Into<anyhow::Error>) -> String {
     format!("{:#}", error.into())
 }
 
-fn from_file(orders: jaco_guard::GuardOrders) -> GuardOrders {
+fn from_file(orders: jaco_guard::GuardSpec) -> GuardOrders {
     let has_lease = !orders.lease_until.is_zero();
     GuardOrders {
         lease: has_lease.then_some(Lease { until: orders.lease_until, stop_within: orders.stop_within }),

@@ -4,12 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jaco_consensus::ReplicatedStore;
-use jaco_controlplane::Sealing;
+use jaco_controlplane::Encryption;
 use jaco_image_store::{
-    BlobRequest, Cleanup, Cluster, Digest, Images, Login, Options, Origin, Pieces, Repository, unless_cleanup_can_wait,
+    BlobRequest, BlobStream, Cleanup, Cluster, Digest, Images, Login, Options, Repository, Upstream,
+    ignore_transient_cleanup_error,
 };
 use jaco_runtime::engine::{EngineImages, Registries};
-use jaco_runtime::{DockerEngine, ImageOptions, Runtime, SpecOpener};
+use jaco_runtime::{DockerEngine, ImageOptions, Runtime, SpecDecryptor};
 use jaco_state::{BoxFuture, Clock, Store};
 use jaco_task::{LoopSpec, OnExit, Supervisor, TaskContext, Wake};
 use jaco_types::{Node, NodeId, UserError};
@@ -23,33 +24,33 @@ use crate::runtime::StoredSpecs;
 
 pub(crate) const IMAGE_TASKS: [&str; 6] =
     [crate::builds::CACHE_TASK, "image-copies", "pulled-images", "engine-images", "image-cleanup", "image-transfers"];
-const CLEANUP_TICK: Duration = Duration::from_secs(300);
+const CLEANUP_INTERVAL: Duration = Duration::from_secs(300);
 /// The free disk space, in percent, below which Kubernetes also removes images.
-const SHORT_BELOW_PERCENT: u64 = 15;
+const LOW_DISK_PERCENT: u64 = 15;
 /// How long Docker's registry settings are cached, so that one query serves all blobs of a pull. The query spawns
 /// several processes.
-const SETTINGS_KEPT: Duration = Duration::from_secs(10);
+const REGISTRY_SETTINGS_TTL: Duration = Duration::from_secs(10);
 
-struct Surroundings {
+struct ClusterAccess {
     others: OtherDaemons,
     replicated_store: ReplicatedStore,
-    logins: Option<StoredSpecs>,
+    credentials: Option<StoredSpecs>,
     engine: Arc<DockerEngine>,
     registries: Mutex<Option<(Instant, Registries)>>,
 }
 
-impl Surroundings {
+impl ClusterAccess {
     async fn registries(&self) -> Option<Registries> {
-        let mut kept = self.registries.lock().await;
-        if kept.as_ref().is_none_or(|(asked_at, _)| asked_at.elapsed() > SETTINGS_KEPT) {
-            *kept = Some((Instant::now(), self.engine.registries().await.ok()?));
+        let mut cached = self.registries.lock().await;
+        if cached.as_ref().is_none_or(|(queried_at, _)| queried_at.elapsed() > REGISTRY_SETTINGS_TTL) {
+            *cached = Some((Instant::now(), self.engine.registries().await.ok()?));
         }
-        kept.as_ref().map(|(_, registries)| registries.clone())
+        cached.as_ref().map(|(_, registries)| registries.clone())
     }
 }
 
-impl Cluster for Surroundings {
-    fn read<'a>(&'a self, node: &'a Node, request: BlobRequest) -> BoxFuture<'a, Result<Pieces, UserError>> {
+impl Cluster for ClusterAccess {
+    fn read<'a>(&'a self, node: &'a Node, request: BlobRequest) -> BoxFuture<'a, Result<BlobStream, UserError>> {
         Box::pin(jaco_api::read_image_blob(&self.others, node, request))
     }
 
@@ -57,22 +58,23 @@ impl Cluster for Surroundings {
         Box::pin(jaco_api::keep_image(&self.others, node, image))
     }
 
-    fn whole_images<'a>(&'a self, node: &'a Node) -> BoxFuture<'a, Result<Vec<Digest>, UserError>> {
-        Box::pin(jaco_api::whole_images(&self.others, node))
+    fn complete_images<'a>(&'a self, node: &'a Node) -> BoxFuture<'a, Result<Vec<Digest>, UserError>> {
+        Box::pin(jaco_api::complete_images(&self.others, node))
     }
 
     fn voters(&self) -> Vec<NodeId> {
         self.replicated_store.status().voters
     }
 
-    fn origin<'a>(&'a self, repository: &'a Repository) -> BoxFuture<'a, Option<Origin>> {
+    fn upstream<'a>(&'a self, repository: &'a Repository) -> BoxFuture<'a, Option<Upstream>> {
         Box::pin(async move {
             let registries = self.registries().await?;
             if registries.is_mirrored(repository.registry()) {
                 return None;
             }
-            let login = self.logins.as_ref().and_then(|logins| logins.login(&repository.to_string()));
-            Some(Origin {
+            let login =
+                self.credentials.as_ref().and_then(|credentials| credentials.registry_auth(&repository.to_string()));
+            Some(Upstream {
                 repository: repository.clone(),
                 login: login
                     .map(|login| Login { username: login.username, password: login.password.reveal().to_owned() }),
@@ -93,52 +95,57 @@ pub(crate) fn build(
     replicated_store: &ReplicatedStore,
     clock: &Arc<dyn Clock>,
     Outbound { others, proxies }: Outbound,
-    sealing: Option<Sealing>,
+    sealing: Option<Encryption>,
 ) -> Arc<Images> {
     let store: Arc<dyn Store> = Arc::new(replicated_store.clone());
-    let surroundings = Surroundings {
+    let access = ClusterAccess {
         others,
         replicated_store: replicated_store.clone(),
-        logins: sealing.map(|sealing| StoredSpecs { store: Arc::clone(&store), sealing }),
+        credentials: sealing.map(|sealing| StoredSpecs { store: Arc::clone(&store), sealing }),
         engine: config.engine(),
         registries: Mutex::default(),
     };
     Images::new(Options {
         data_dir: config.data_dir.clone(),
         reserve: crate::data_dir::reserve,
-        short_below_percent: SHORT_BELOW_PERCENT,
+        low_disk_percent: LOW_DISK_PERCENT,
         certs_d: "/etc/docker/certs.d".into(),
         proxies,
         node: replicated_store.node_id(),
         store,
         clock: Arc::clone(clock),
-        cluster: Arc::new(surroundings),
+        cluster: Arc::new(access),
     })
 }
 
 pub(crate) fn options(config: &Config, images: &Arc<Images>) -> ImageOptions {
-    ImageOptions { store: Some(Arc::clone(images)), ledger: Some(config.data_dir.join("images/engine.json")) }
+    ImageOptions { store: Some(Arc::clone(images)), inventory: Some(config.data_dir.join("images/engine.json")) }
 }
 
 pub(crate) fn spawn(supervisor: &Supervisor, store: &Arc<dyn Store>, runtime: &Arc<Runtime>, images: &Arc<Images>) {
     let [_, copies, pulled, engine, cleanup, transfers] = IMAGE_TASKS;
-    spawn_woken(supervisor, store, copies, &Arc::new(Arc::clone(images)), |images| Box::pin(images.make_copies()));
+    spawn_woken(supervisor, store, copies, &Arc::new(Arc::clone(images)), |images| {
+        Box::pin(images.fetch_missing_copies())
+    });
     spawn_woken(supervisor, store, engine, runtime, |runtime| {
-        Box::pin(async { runtime.clean_up_images(Cleanup::Routine).await.map(drop).or_else(unless_cleanup_can_wait) })
+        Box::pin(async {
+            runtime.clean_up_images(Cleanup::Routine).await.map(drop).or_else(ignore_transient_cleanup_error)
+        })
     });
     // This is a service, because pushing a large image takes longer than a control loop pass is allowed to.
-    let of_pulled = Arc::clone(runtime);
+    let pulled_runtime = Arc::clone(runtime);
     supervisor.spawn_service(pulled, OnExit::Restart(Default::default()), move |context| {
-        let runtime = Arc::clone(&of_pulled);
+        let runtime = Arc::clone(&pulled_runtime);
         async move {
             context.shutdown.run_until_cancelled(runtime.store_pulled_images()).await;
             Ok::<(), UserError>(())
         }
     });
-    let of_cleanup = Arc::clone(images);
-    supervisor.spawn_loop(LoopSpec::new(cleanup, CLEANUP_TICK), Wake::new(), move |context: TaskContext| {
-        let images = Arc::clone(&of_cleanup);
-        let pass = async move { images.clean_up(Cleanup::Routine).await.map(drop).or_else(unless_cleanup_can_wait) };
+    let cleanup_images = Arc::clone(images);
+    supervisor.spawn_loop(LoopSpec::new(cleanup, CLEANUP_INTERVAL), Wake::new(), move |context: TaskContext| {
+        let images = Arc::clone(&cleanup_images);
+        let pass =
+            async move { images.clean_up(Cleanup::Routine).await.map(drop).or_else(ignore_transient_cleanup_error) };
         async move { context.shutdown.run_until_cancelled(pass).await.unwrap_or(Ok(())) }
     });
     let images = Arc::clone(images);

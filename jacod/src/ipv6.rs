@@ -5,24 +5,24 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use socket2::{Domain, Socket, Type};
 
 /// Returns the dual-stack wildcard address if `address` is the IPv4 wildcard.
-fn widened(address: SocketAddr) -> SocketAddr {
+fn dual_stack(address: SocketAddr) -> SocketAddr {
     if address.ip() == Ipv4Addr::UNSPECIFIED { (Ipv6Addr::UNSPECIFIED, address.port()).into() } else { address }
 }
 
 /// A kernel may be built or booted without IPv6.
-fn host_has_it() -> bool {
+fn host_has_ipv6() -> bool {
     TcpListener::bind((Ipv6Addr::UNSPECIFIED, 0)).is_ok()
 }
 
 /// Returns the address on which published ports listen.
 pub(crate) fn port_address(is_wanted: bool) -> IpAddr {
-    if is_wanted && host_has_it() { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() }
+    if is_wanted && host_has_ipv6() { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() }
 }
 
 /// Returns the address on which the ingress listens for this configured address. If another process uses the port for
 /// IPv6 only, it keeps it.
 pub(crate) fn listener_address(configured: SocketAddr, is_wanted: bool) -> SocketAddr {
-    let wide = widened(configured);
+    let wide = dual_stack(configured);
     if !is_wanted || wide == configured {
         return configured;
     }
@@ -41,8 +41,8 @@ pub(crate) fn listener_address(configured: SocketAddr, is_wanted: bool) -> Socke
 
 /// Returns the addresses at which retained listeners still match the configured address. `is_wanted` is `None` until
 /// the cluster's default is known.
-pub(crate) fn fitting(configured: SocketAddr, is_wanted: Option<bool>) -> Vec<SocketAddr> {
-    let wide = widened(configured);
+pub(crate) fn matching_addresses(configured: SocketAddr, is_wanted: Option<bool>) -> Vec<SocketAddr> {
+    let wide = dual_stack(configured);
     match is_wanted {
         Some(false) => vec![configured],
         Some(true) if is_free_for_ipv6(wide) => vec![wide],
@@ -66,23 +66,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_address_for_all_of_ipv4_is_widened_and_only_if_that_is_wanted() {
+    fn only_the_ipv4_wildcard_becomes_dual_stack_and_only_if_enabled() {
         let [all, one]: [SocketAddr; 2] = ["0.0.0.0:0", "127.0.0.1:0"].map(|text| text.parse().unwrap());
         assert_eq!([listener_address(all, false), listener_address(one, true)], [all, one]);
-        assert_eq!(listener_address(all, true).is_ipv6(), host_has_it());
-        assert_eq!((fitting(all, Some(false)), fitting(all, None)), (vec![all], vec![all, widened(all)]));
+        assert_eq!(listener_address(all, true).is_ipv6(), host_has_ipv6());
+        assert_eq!(
+            (matching_addresses(all, Some(false)), matching_addresses(all, None)),
+            (vec![all], vec![all, dual_stack(all)])
+        );
     }
 
     #[test]
-    fn a_kept_listener_for_ipv4_gives_way_only_if_the_port_can_be_had_for_ipv6() {
+    fn retained_ipv4_listener_is_replaced_only_if_the_port_is_free_for_ipv6() {
         let kept = TcpListener::bind("0.0.0.0:0").unwrap();
         let narrow = kept.local_addr().unwrap();
-        assert_eq!(fitting(narrow, Some(true)).contains(&narrow), !host_has_it());
+        assert_eq!(matching_addresses(narrow, Some(true)).contains(&narrow), !host_has_ipv6());
         let _other = Socket::new(Domain::IPV6, Type::STREAM, None).and_then(|other| {
             other.set_only_v6(true)?;
-            other.bind(&widened(narrow).into())?;
+            other.bind(&dual_stack(narrow).into())?;
             other.listen(1).map(|()| other)
         });
-        assert!(fitting(narrow, Some(true)).contains(&narrow));
+        assert!(matching_addresses(narrow, Some(true)).contains(&narrow));
     }
 }

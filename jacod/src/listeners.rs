@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use crate::config::Config;
 
 /// The delay after a failed `accept`, because the process may be out of file descriptors.
-const PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Non-blocking listening sockets. Connections wait in their queues between cycles.
 #[derive(Debug)]
@@ -58,7 +58,7 @@ fn bind(key: &str, address: SocketAddr) -> anyhow::Result<TcpListener> {
 }
 
 /// Closes each connection immediately, until canceled.
-pub(crate) async fn refuse(listener: tokio::net::TcpListener, shutdown: CancellationToken) {
+pub(crate) async fn reject_all(listener: tokio::net::TcpListener, shutdown: CancellationToken) {
     let closing = async {
         loop {
             match listener.accept().await {
@@ -68,7 +68,7 @@ pub(crate) async fn refuse(listener: tokio::net::TcpListener, shutdown: Cancella
                 }
                 Err(error) => {
                     tracing::debug!(%error, "cannot accept a connection");
-                    tokio::time::sleep(PAUSE).await;
+                    tokio::time::sleep(ACCEPT_BACKOFF).await;
                 }
             }
         }

@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_debug_line_is_refused_once_and_for_all_until_the_level_changes() {
+    fn debug_callsite_stays_disabled_until_the_level_changes() {
         let span = tracing::subscriber::with_default(tracing_subscriber::registry(), || tracing::debug_span!("step"));
         let debug_line = span.metadata().unwrap();
         let with_own_filter = tracing_subscriber::fmt::layer().with_filter(tracing::metadata::LevelFilter::TRACE);

@@ -24,9 +24,10 @@ mod listeners;
 mod logging;
 mod metrics;
 mod network;
+mod node_address;
+mod node_health;
+mod node_record;
 mod other_nodes;
-mod own_address;
-mod own_node;
 mod previews;
 mod proxies;
 mod recover;
@@ -36,17 +37,16 @@ mod restore;
 mod restore_repository;
 mod runtime;
 mod sandboxes;
-mod self_check;
 mod sessions;
 mod shutdown;
 mod sockets;
+mod startup_check;
 mod stop_order;
 mod stored_logs;
 mod traffic;
 mod trust;
 mod usage_history;
 mod verify_backup;
-mod vitals;
 mod volumes;
 mod watchdog;
 mod wipe;
@@ -64,14 +64,14 @@ use jaco_types::UserError;
 use nix::sys::signal::{SigSet, Signal};
 use sd_notify::NotifyState;
 
-use crate::config::{ClusterSettings, Config, Surroundings, interfaces};
+use crate::config::{ClusterSettings, Config, HostEnvironment, interfaces};
 use crate::logging::Logging;
 
 /// The daemon's version.
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// Maximum length of a status message for systemd, which accepts messages of up to 4 KiB.
-const LONGEST_STATUS: usize = 2048;
+const MAX_STATUS_BYTES: usize = 2048;
 
 /// The JACO node daemon: runs containers and replicates the cluster state.
 #[derive(Debug, Parser)]
@@ -164,7 +164,7 @@ fn main() -> ExitCode {
             // Logging may not be initialized yet, so always print the full error chain to stderr.
             let reason = format!("{error:#}");
             if arguments.command.is_none() {
-                tell_manager(&reason);
+                notify_failure(&reason);
             }
             report(&format!("jacod: {reason}"));
             ExitCode::FAILURE
@@ -173,9 +173,9 @@ fn main() -> ExitCode {
 }
 
 /// Reports the failure reason to systemd. Clients read it from there when the control socket does not respond.
-fn tell_manager(reason: &str) {
+fn notify_failure(reason: &str) {
     let line = reason.lines().map(str::trim).collect::<Vec<_>>().join(" | ");
-    let line = line.get(..line.floor_char_boundary(LONGEST_STATUS)).unwrap_or_default();
+    let line = line.get(..line.floor_char_boundary(MAX_STATUS_BYTES)).unwrap_or_default();
     sockets::notify(&[NotifyState::Status(&format!("{FAILED_STATUS}{line}"))]);
 }
 
@@ -192,7 +192,7 @@ fn start(arguments: &Arguments) -> anyhow::Result<ExitCode> {
         anyhow::Ok(config)
     };
     match command {
-        Command::Config => return Ok(print(in_force(&config()?).trim_end())),
+        Command::Config => return Ok(print(effective_config(&config()?).trim_end())),
         Command::Restore(arguments) => return Ok(finish(restore::run(arguments, &config_for_data()?), arguments.json)),
         Command::RestoreRepository(arguments) => {
             let config = config_for_data()?;
@@ -216,7 +216,7 @@ fn start(arguments: &Arguments) -> anyhow::Result<ExitCode> {
 }
 
 fn load_config(arguments: &Arguments) -> anyhow::Result<Config> {
-    let mut config = Config::load(&arguments.config, &surroundings()?)?;
+    let mut config = Config::load(&arguments.config, &host_environment()?)?;
     config.version = arguments.as_version.clone();
     config.feature_level = arguments.feature_level;
     config.certificate_validity = arguments.certificate_life.unwrap_or(config.certificate_validity);
@@ -224,7 +224,7 @@ fn load_config(arguments: &Arguments) -> anyhow::Result<Config> {
 }
 
 fn run_daemon(config: Config) -> anyhow::Result<()> {
-    allocator::limit_kept_memory();
+    allocator::limit_retained_memory();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         // Disk usage is measured every 10 s. By default, the thread for that would exit just before it is needed again.
@@ -249,9 +249,9 @@ fn raw_output() -> std::io::Result<std::fs::File> {
 }
 
 /// Renders the effective configuration: the file's values, overridden by the cluster-wide settings.
-fn in_force(config: &Config) -> String {
+fn effective_config(config: &Config) -> String {
     match ClusterSettings::read(&config.data_dir) {
-        Ok(Some(membership)) => config.to_yaml_in_force(&membership),
+        Ok(Some(membership)) => config.to_effective_yaml(&membership),
         Ok(None) => config.to_yaml(),
         Err(error) => {
             let note = format!(
@@ -263,9 +263,9 @@ fn in_force(config: &Config) -> String {
     }
 }
 
-fn surroundings() -> anyhow::Result<Surroundings> {
+fn host_environment() -> anyhow::Result<HostEnvironment> {
     let hostname = nix::unistd::gethostname().context("cannot read the system hostname")?;
-    Ok(Surroundings {
+    Ok(HostEnvironment {
         system_hostname: hostname.to_string_lossy().into_owned(),
         interfaces: interfaces().context("cannot read the host's IP addresses")?,
         log_override: std::env::var("JACO_LOG").ok().filter(|level| !level.is_empty()),

@@ -13,7 +13,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use jaco_consensus::{Observer, ReplicatedStore};
 use jaco_controlplane::Scheduling;
 use jaco_ingress::Ingress;
-use jaco_problems::{Lookout, Selection};
+use jaco_problems::{ProblemDetector, Selection};
 use jaco_runtime::Runtime;
 use jaco_state::{Clock, Store, SystemClock};
 use jaco_task::{Supervisor, TaskContext};
@@ -45,10 +45,10 @@ use replicas::ReplicaScraper;
 pub(crate) use revocations::Revocations;
 
 /// Maximum number of concurrent connections: enough for a few scrapers and a person.
-const CONNECTIONS: usize = 32;
+const MAX_CONNECTIONS: usize = 32;
 
 /// A hung Docker daemon must not withhold the other metrics from a scraper, which times out after 10 s.
-const MEASUREMENT: Duration = Duration::from_secs(5);
+const USAGE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Measures commit latency, from the proposal until this node applies it.
 #[derive(Clone)]
@@ -88,7 +88,7 @@ pub(crate) struct Sources {
     pub(crate) scheduling: Scheduling,
     pub(crate) runtime: Arc<Runtime>,
     pub(crate) ingress: Arc<Ingress>,
-    pub(crate) lookout: Arc<Lookout>,
+    pub(crate) detector: Arc<ProblemDetector>,
     /// Returns the free space on the data directory's disk, in bytes.
     pub(crate) free_bytes: Box<dyn Fn() -> Option<u64> + Send + Sync>,
     pub(crate) supervisor: Supervisor,
@@ -105,7 +105,7 @@ pub(crate) struct Metrics {
     registry: Registry,
     ready: Arc<AtomicBool>,
     runtime: Arc<Runtime>,
-    lookout: Arc<Lookout>,
+    detector: Arc<ProblemDetector>,
     replicated_store: ReplicatedStore,
     pub(crate) replicas: ReplicaScraper,
 }
@@ -128,10 +128,10 @@ impl Metrics {
             "Time from a token revocation until this node applies it",
             sources.revocations.0.clone(),
         );
-        let (ready, lookout) = (Arc::clone(&sources.ready), Arc::clone(&sources.lookout));
+        let (ready, detector) = (Arc::clone(&sources.ready), Arc::clone(&sources.detector));
         let (runtime, replicated_store) = (Arc::clone(&sources.runtime), sources.replicated_store.clone());
-        registry.register_collector(Box::new(Figures(sources)));
-        Metrics { registry, ready, runtime, lookout, replicated_store, replicas: ReplicaScraper::new() }
+        registry.register_collector(Box::new(ComponentMetrics(sources)));
+        Metrics { registry, ready, runtime, detector, replicated_store, replicas: ReplicaScraper::new() }
     }
 
     /// Serves requests on the listener until `context` stops.
@@ -145,7 +145,7 @@ impl Metrics {
             let accepted = tokio::select! {
                 () = context.shutdown.cancelled() => return Ok(()),
                 Some(_) = connections.join_next() => continue,
-                accepted = listener.accept(), if connections.len() < CONNECTIONS => accepted,
+                accepted = listener.accept(), if connections.len() < MAX_CONNECTIONS => accepted,
             };
             let (stream, _) = match accepted {
                 Ok(accepted) => accepted,
@@ -158,7 +158,7 @@ impl Metrics {
             let metrics = Arc::clone(&self);
             connections.spawn(async move {
                 let metrics = &*metrics;
-                let service = service_fn(|request| async move { Ok::<_, Infallible>(metrics.answer(request).await) });
+                let service = service_fn(|request| async move { Ok::<_, Infallible>(metrics.handle(request).await) });
                 // A client that disconnects early is not an error.
                 let _ = hyper::server::conn::http1::Builder::new()
                     .timer(TokioTimer::new())
@@ -171,21 +171,21 @@ impl Metrics {
 
     /// Returns the current metrics in the Prometheus text format.
     pub(crate) async fn text(&self) -> Result<String, std::fmt::Error> {
-        let usage = tokio::time::timeout(MEASUREMENT, self.runtime.usage()).await.unwrap_or_default();
+        let usage = tokio::time::timeout(USAGE_TIMEOUT, self.runtime.usage()).await.unwrap_or_default();
         let mut measured = Registry::with_prefix("jaco");
         measured.register_collector(Box::new(usage::Measured::new(
             &usage,
             &self.replicated_store.view(),
             self.replicated_store.node_id(),
         )));
-        let findings = self.lookout.look(&self.replicated_store.view(), Selection::default()).await;
+        let findings = self.detector.detect(&self.replicated_store.view(), Selection::default()).await;
         measured.register_collector(Box::new(problems::Problems(findings.shown().collect())));
         let mut text = String::new();
         encode_registry(&mut text, &self.registry)?;
         encode(&mut text, &measured).map(|()| text)
     }
 
-    async fn answer(&self, request: Request<Incoming>) -> Response<Full<Bytes>> {
+    async fn handle(&self, request: Request<Incoming>) -> Response<Full<Bytes>> {
         match (request.method(), request.uri().path()) {
             (&Method::GET, "/metrics") => match self.text().await {
                 Ok(text) => reply(StatusCode::OK, jaco_api::OPENMETRICS, text),
@@ -212,15 +212,15 @@ fn reply(status: StatusCode, content_type: &'static str, text: String) -> Respon
 }
 
 /// Collects the values that other components already track. They are read on each request.
-struct Figures(Sources);
+struct ComponentMetrics(Sources);
 
-impl std::fmt::Debug for Figures {
+impl std::fmt::Debug for ComponentMetrics {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("ComponentMetrics")
     }
 }
 
-impl Collector for Figures {
+impl Collector for ComponentMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
         self.consensus(&mut encoder)?;
         self.replicas(&mut encoder)?;
@@ -264,14 +264,14 @@ fn gauges(
     })
 }
 
-impl Figures {
+impl ComponentMetrics {
     fn consensus(&self, encoder: &mut DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
         let status = self.0.replicated_store.status();
         gauge(encoder, "raft_applied_index", "Last Raft log index applied on this node", status.applied_index)?;
         gauge(encoder, "raft_term", "Current Raft term", status.term)?;
         gauge(encoder, "raft_is_leader", "1 while this node is the leader", u64::from(status.is_leader))?;
-        let has_majority = self.0.replicated_store.since_majority() <= jaco_api::CUT_OFF_AFTER;
-        gauge(encoder, "raft_has_majority", "1 while this node is in contact with a quorum", has_majority.into())?;
+        let has_quorum = self.0.replicated_store.since_quorum_contact() <= jaco_api::PARTITION_TIMEOUT;
+        gauge(encoder, "raft_has_majority", "1 while this node is in contact with a quorum", has_quorum.into())?;
         gauge(encoder, "store_bytes", "Total size of all records in the cluster state", status.store.bytes)?;
         gauge(encoder, "store_quota_bytes", "Cluster state size at which an apply is rejected", status.store.quota)?;
         let stats = self.0.scheduling.stats();
@@ -281,7 +281,7 @@ impl Figures {
             encoder,
             "scheduler_refusals",
             "Plans rejected because the cluster state changed in the meantime",
-            stats.refusals,
+            stats.rejections,
         )
     }
 

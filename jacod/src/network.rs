@@ -13,16 +13,16 @@ use jaco_runtime::{NetworkProblem, Networks};
 use jaco_state::{BoxFuture, Store, View};
 use jaco_types::{DISK_PRESSURE_DETAIL, ErrorCode, MeshPeer, Node, NodeId, NodeStatus, UserError};
 
-use crate::certificates::ROUTES_WAIT;
+use crate::certificates::ROUTES_TIMEOUT;
 use crate::config::Config;
-use crate::sockets::KeptDns;
+use crate::sockets::RetainedDns;
 
 pub(crate) fn build(
     config: &Config,
     store: Arc<dyn Store>,
     node: NodeId,
     ingress: &Ingress,
-    dns: Arc<KeptDns>,
+    dns: Arc<RetainedDns>,
 ) -> Discovery {
     Discovery::new(Options {
         engine: config.engine(),
@@ -37,24 +37,24 @@ pub(crate) fn build(
         dns_forwarders: config.dns_forwarders.clone(),
         dns_forwarder_timeout: config.dns_forwarder_timeout,
         unavailable_ports: ingress.unavailable_ports(),
-        echoes: ingress.echoes(),
+        pings: ingress.pings(),
     })
 }
 
-pub(crate) struct OwnNetwork {
+pub(crate) struct LocalNetwork {
     pub(crate) discovery: Arc<Discovery>,
     pub(crate) ingress: Arc<Ingress>,
     pub(crate) store: Arc<dyn Store>,
     pub(crate) node: NodeId,
 }
 
-impl NodeNetwork for OwnNetwork {
+impl NodeNetwork for LocalNetwork {
     fn check_mesh(&self, quick: bool) -> BoxFuture<'_, Result<v1::CheckMeshResponse, UserError>> {
         Box::pin(async move {
             let check = self.discovery.check_mesh(quick).await?;
             let view = self.store.view();
             let others = view.list::<Node>().filter(|node| node.id != self.node);
-            let mut paths: Vec<_> = others.map(|node| path(&view, node, check.answered.get(&node.id))).collect();
+            let mut paths: Vec<_> = others.map(|node| path(&view, node, check.responded.get(&node.id))).collect();
             paths.sort_by(|a, b| a.hostname.cmp(&b.hostname));
             let device = match check.device {
                 Some(DeviceKind::Kernel) => Device::Kernel,
@@ -98,7 +98,7 @@ impl NodeNetwork for OwnNetwork {
 
     fn routes_applied(&self, index: u64) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            tokio::time::timeout(ROUTES_WAIT, self.ingress.until_applied(index)).await.unwrap_or_default()
+            tokio::time::timeout(ROUTES_TIMEOUT, self.ingress.until_applied(index)).await.unwrap_or_default()
         })
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
-use jaco_api::{AnswerStream, Answers, ExecMessages, OtherNodes, PermittedExec};
+use jaco_api::{AuthorizedExec, ExecMessages, OtherNodes, ResponseStream, Responses};
 use jaco_client::{NodeCallError, NodeClient};
 use jaco_proto::v1;
 use jaco_state::BoxFuture;
@@ -27,7 +27,7 @@ impl OtherDaemons {
         &self,
         node: &Node,
         request: v1::NodeLogsRequest,
-    ) -> Result<Answers<v1::LogsResponse>, UserError> {
+    ) -> Result<Responses<v1::LogsResponse>, UserError> {
         let opened = self.client()?.logs(node.id, &node.cluster_address, request).await;
         let lines = opened.map_err(|error| unreachable(node, error))?;
         Ok(lines.map_err(|status| jaco_proto::from_status(&status)).boxed())
@@ -39,22 +39,23 @@ impl OtherNodes for OtherDaemons {
         Box::pin(async move { self.client().ok()?.is_at(node, address).await })
     }
 
-    fn note_move(&self, node: jaco_types::NodeId, address: String) {
+    fn override_address(&self, node: jaco_types::NodeId, address: String) {
         if let Ok(client) = self.client() {
-            client.note_move(node, address);
+            client.set_address_hint(node, address);
         }
     }
 
-    fn ask<'a>(
+    fn send_request<'a>(
         &'a self,
         node: &'a Node,
         path: &'static str,
-        question: Bytes,
+        request: Bytes,
         deadline: Duration,
     ) -> BoxFuture<'a, Result<Bytes, UserError>> {
         Box::pin(async move {
-            let answer = self.client()?.ask_encoded(node.id, &node.cluster_address, path, question, deadline).await;
-            answer.map_err(|error| unreachable(node, error))
+            let response =
+                self.client()?.request_encoded(node.id, &node.cluster_address, path, request, deadline).await;
+            response.map_err(|error| unreachable(node, error))
         })
     }
 
@@ -63,21 +64,21 @@ impl OtherNodes for OtherDaemons {
         node: &'a Node,
         path: &'static str,
         messages: BoxStream<'static, Bytes>,
-    ) -> BoxFuture<'a, Result<Answers<Bytes>, UserError>> {
+    ) -> BoxFuture<'a, Result<Responses<Bytes>, UserError>> {
         Box::pin(async move {
-            let answers = self.client()?.open_encoded(node.id, &node.cluster_address, path, messages).await;
-            let answers = answers.map_err(|error| unreachable(node, error))?;
+            let responses = self.client()?.open_encoded(node.id, &node.cluster_address, path, messages).await;
+            let responses = responses.map_err(|error| unreachable(node, error))?;
             let node = node.clone();
-            Ok(answers.map_err(move |error| unreachable(&node, error)).boxed())
+            Ok(responses.map_err(move |error| unreachable(&node, error)).boxed())
         })
     }
 
     fn exec(
         &self,
         node: Node,
-        command: PermittedExec,
+        command: AuthorizedExec,
         messages: ExecMessages,
-    ) -> BoxFuture<'_, Result<AnswerStream<v1::ExecResponse>, UserError>> {
+    ) -> BoxFuture<'_, Result<ResponseStream<v1::ExecResponse>, UserError>> {
         Box::pin(async move {
             use v1::node_exec_request::Message;
 
@@ -89,16 +90,16 @@ impl OtherNodes for OtherDaemons {
             let further = messages.map(Message::Further);
             let messages = stream::iter([Message::Start(start)]).chain(further);
             let messages = messages.map(|message| v1::NodeExecRequest { message: Some(message) });
-            let answers = jaco_api::open(self, &node, messages.boxed()).await?;
-            Ok(answers.map_err(|error| jaco_proto::to_status(&error)).boxed())
+            let responses = jaco_api::open_node_stream(self, &node, messages.boxed()).await?;
+            Ok(responses.map_err(|error| jaco_proto::to_status(&error)).boxed())
         })
     }
 }
 
 fn unreachable(node: &Node, error: NodeCallError) -> UserError {
     match error {
-        NodeCallError::Answered(error) => error,
-        NodeCallError::Unreachable { .. } | NodeCallError::Lost { .. } => UserError::new(
+        NodeCallError::Remote(error) => error,
+        NodeCallError::Unreachable { .. } | NodeCallError::NoResponse { .. } => UserError::new(
             ErrorCode::Unreachable,
             format!("{} is not responding: {error}; run `jaco node list` to check whether it is down", node.hostname),
         )

@@ -13,7 +13,7 @@ use serde::Serialize;
 
 use crate::VERSION;
 use crate::config::Config;
-use crate::own_node::own_record;
+use crate::node_record::own_record;
 
 /// The flags of `jacod restore`.
 #[derive(Debug, clap::Args)]
@@ -96,13 +96,12 @@ pub(crate) fn run_from(
         repository,
     };
     let add_images = |data_dir: &Path| {
-        let Some(folder) = &arguments.images else { return Ok(()) };
-        jaco_image_store::restore_blobs(folder, data_dir).map_err(|error| {
-            let folder = folder.display();
+        let Some(dir) = &arguments.images else { return Ok(()) };
+        jaco_image_store::restore_blobs(dir, data_dir).map_err(|error| {
+            let dir = dir.display();
             let state = arguments.input.display();
-            let text = format!(
-                "cannot restore {folder}: {error}; use `--input {state}` to restore everything except the images"
-            );
+            let text =
+                format!("cannot restore {dir}: {error}; use `--input {state}` to restore everything except the images");
             UserError { message: text, ..error.into() }
         })
     };
@@ -124,13 +123,13 @@ pub(crate) fn open_backup(path: &Path) -> Result<File, UserError> {
 }
 
 pub(crate) fn read_recovery_key(path: &Path) -> Result<RecoveryKey, UserError> {
-    let refused = |reason: String| {
+    let invalid = |reason: String| {
         UserError::new(ErrorCode::ValidationFailed, format!("{}: {reason}", path.display()))
             .with("field", "recovery-key-file")
     };
-    let text = fs::read_to_string(path).map_err(|error| refused(error.to_string()))?;
+    let text = fs::read_to_string(path).map_err(|error| invalid(error.to_string()))?;
     let text = zeroize::Zeroizing::new(text);
-    RecoveryKey::parse(&text).map_err(|error| refused(error.to_string()))
+    RecoveryKey::parse(&text).map_err(|error| invalid(error.to_string()))
 }
 
 #[cfg(test)]

@@ -8,8 +8,8 @@ use std::io::Read;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use jaco_backup::{IMAGES_FOLDER, LostCluster, STORE_FILE};
-use jaco_controlplane::{Reader, foresee_in_use, foresee_not_empty, open_with_recovery_key, read_backup};
+use jaco_backup::{IMAGES_DIR, LostCluster, STORE_FILE};
+use jaco_controlplane::{Reader, decrypt_data_keys, precheck_empty, precheck_not_in_use, read_backup};
 use jaco_proto::v1::RepositoryLogin;
 use jaco_types::{ErrorCode, UserError};
 use prost::Message;
@@ -91,22 +91,22 @@ impl std::fmt::Display for Outcome {
 
 pub(crate) async fn run(arguments: &Arguments, config: &Config) -> Result<Outcome, UserError> {
     if arguments.check_lock {
-        foresee_in_use(&config.data_dir)?;
+        precheck_not_in_use(&config.data_dir)?;
     }
     if arguments.check_data_dir {
-        foresee_not_empty(&config.data_dir)?;
+        precheck_empty(&config.data_dir)?;
     }
     let key = read_recovery_key(&arguments.recovery_key_file)?;
-    let login = read_login()?;
-    let lost = LostCluster::open(&arguments.repository, login, &key).await?;
+    let credentials = read_credentials()?;
+    let lost = LostCluster::open(&arguments.repository, credentials, &key).await?;
     let backup = lost.newest(arguments.at_ms)?;
-    let folder = folder_beside(&config.data_dir)?;
+    let dir = temp_dir_beside(&config.data_dir)?;
     let hostname = arguments.name.clone().unwrap_or_else(|| config.hostname.to_string());
     if !arguments.dry_run {
-        let fetched = lost.fetch(backup, folder.path()).await?;
+        let fetched = lost.fetch(backup, dir.path()).await?;
         let files = RestoreArguments {
             input: fetched.join(STORE_FILE),
-            images: Some(fetched.join(IMAGES_FOLDER)),
+            images: Some(fetched.join(IMAGES_DIR)),
             name: hostname,
             recovery_key_file: arguments.recovery_key_file.clone(),
             old_nodes_are_off: arguments.old_nodes_are_off,
@@ -115,11 +115,11 @@ pub(crate) async fn run(arguments: &Arguments, config: &Config) -> Result<Outcom
         return restore::run_from(&files, config, Some(lost.repository.clone())).map(Outcome::Restored);
     }
     jaco_types::Hostname::new(hostname.as_str())?;
-    let file = folder.path().join(STORE_FILE);
+    let file = dir.path().join(STORE_FILE);
     lost.fetch_store(backup, &file).await?;
     let reader = Reader { version: VERSION, feature_level: config.feature_level };
     let view = read_backup(open_backup(&file)?, reader).map_err(|error| error.user_error())?.machine.view();
-    open_with_recovery_key(&view, &key)?;
+    decrypt_data_keys(&view, &key)?;
     let volumes = lost.needed_volumes(&view, arguments.at_ms).into_iter().map(|(name, node, saved)| PlannedVolume {
         name,
         node,
@@ -130,21 +130,21 @@ pub(crate) async fn run(arguments: &Arguments, config: &Config) -> Result<Outcom
         cluster_name: view.cluster().map(|cluster| cluster.name.clone()).unwrap_or_default(),
         hostname,
         ended_at_ms: backup.ended_at_ms(),
-        is_whole: backup.is_whole,
+        is_whole: backup.is_complete,
         volumes: volumes.collect(),
         warning: lost.warning(),
     })
 }
 
 /// Creates a temporary directory next to the data directory, because the images may not fit into a tmpfs.
-fn folder_beside(data_dir: &Path) -> Result<tempfile::TempDir, UserError> {
+fn temp_dir_beside(data_dir: &Path) -> Result<tempfile::TempDir, UserError> {
     let absolute = std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.to_owned());
-    let parent = absolute.ancestors().skip(1).find(|folder| folder.is_dir()).unwrap_or(Path::new("/"));
-    let made = tempfile::Builder::new()
+    let parent = absolute.ancestors().skip(1).find(|dir| dir.is_dir()).unwrap_or(Path::new("/"));
+    let created = tempfile::Builder::new()
         .prefix(".jaco-restore-")
         .permissions(PermissionsExt::from_mode(0o700))
         .tempdir_in(parent);
-    made.map_err(|error| {
+    created.map_err(|error| {
         UserError::new(
             ErrorCode::PermissionDenied,
             format!("cannot create a directory in {}: {error}; run the command with sudo", parent.display()),
@@ -152,10 +152,10 @@ fn folder_beside(data_dir: &Path) -> Result<tempfile::TempDir, UserError> {
     })
 }
 
-fn read_login() -> Result<RepositoryLogin, UserError> {
+fn read_credentials() -> Result<RepositoryLogin, UserError> {
     let mut bytes = Vec::new();
-    let login = std::io::stdin().read_to_end(&mut bytes).ok().and_then(|_| RepositoryLogin::decode(&*bytes).ok());
-    login.ok_or_else(|| {
+    let credentials = std::io::stdin().read_to_end(&mut bytes).ok().and_then(|_| RepositoryLogin::decode(&*bytes).ok());
+    credentials.ok_or_else(|| {
         UserError::new(ErrorCode::Usage, "no repository credentials on standard input; run `jaco restore --repository`")
     })
 }

@@ -3,22 +3,22 @@
 use std::sync::Arc;
 
 use jaco_consensus::ReplicatedStore;
-use jaco_controlplane::{HostSampler, Sealing};
-use jaco_runtime::engine::Login;
-use jaco_runtime::{Counters, LeaseHandle, Options as RuntimeOptions, Runtime, SpecOpener};
+use jaco_controlplane::{Encryption, HostSampler};
+use jaco_runtime::engine::RegistryAuth;
+use jaco_runtime::{Counters, LeaseHandle, Options as RuntimeOptions, Runtime, SpecDecryptor};
 use jaco_state::Store;
 use jaco_types::secret::SecretText;
 use jaco_types::{DeploymentName, DeploymentRevision, DeploymentSpec, RegistryCredential, Secret};
 
 use crate::config::Config;
-use crate::stored_logs::OwnLogs;
+use crate::stored_logs::LocalLogs;
 use crate::traffic::ClusterTraffic;
 
 /// What the runtime stores in the data directory.
 pub(crate) struct OnDisk {
     pub(crate) files: jaco_runtime::FileOptions,
     pub(crate) images: jaco_runtime::ImageOptions,
-    pub(crate) logs: Arc<OwnLogs>,
+    pub(crate) logs: Arc<LocalLogs>,
 }
 
 /// Builds the runtime for the configured Docker daemon.
@@ -27,7 +27,7 @@ pub(crate) fn build(
     replicated_store: &ReplicatedStore,
     traffic: ClusterTraffic,
     lease: LeaseHandle,
-    sealing: Option<Sealing>,
+    sealing: Option<Encryption>,
     OnDisk { files, images, logs }: OnDisk,
 ) -> Runtime {
     let store: Arc<dyn Store> = Arc::new(replicated_store.clone());
@@ -50,30 +50,30 @@ pub(crate) fn build(
 /// Reads the specs of stored revisions, and decrypts their encrypted parts with this node's key.
 pub(crate) struct StoredSpecs {
     pub(crate) store: Arc<dyn Store>,
-    pub(crate) sealing: Sealing,
+    pub(crate) sealing: Encryption,
 }
 
-impl SpecOpener for StoredSpecs {
+impl SpecDecryptor for StoredSpecs {
     fn secret(&self, secret: &Secret) -> Option<SecretText> {
-        self.sealing.keyring(&self.store.view()).ok()?.open_text(secret, &secret.value).ok()
+        self.sealing.keyring(&self.store.view()).ok()?.decrypt_text(secret, &secret.value).ok()
     }
 
-    fn login(&self, image: &str) -> Option<Login> {
+    fn registry_auth(&self, image: &str) -> Option<RegistryAuth> {
         let view = self.store.view();
         let login = RegistryCredential::for_image(view.list(), image)?;
-        Some(Login {
+        Some(RegistryAuth {
             username: login.username.clone(),
-            password: self.sealing.keyring(&view).ok()?.open_text(login, &login.password).ok()?,
+            password: self.sealing.keyring(&view).ok()?.decrypt_text(login, &login.password).ok()?,
         })
     }
 
-    fn open(&self, deployment: &DeploymentName, revision: u64) -> Result<Arc<DeploymentSpec>, String> {
+    fn decrypt(&self, deployment: &DeploymentName, revision: u64) -> Result<Arc<DeploymentSpec>, String> {
         let view = self.store.view();
         let stored = view.get::<DeploymentRevision>(&DeploymentRevision::key_of(deployment, revision));
         let stored = stored.ok_or_else(|| format!("revision {revision} of {deployment} no longer exists"))?;
         self.sealing
-            .open_revision(&view, stored)
-            .map(|clear| Arc::clone(&clear.spec))
+            .decrypt_revision(&view, stored)
+            .map(|decrypted| Arc::clone(&decrypted.spec))
             .map_err(|error| error.to_string())
     }
 }
@@ -81,7 +81,7 @@ impl SpecOpener for StoredSpecs {
 /// Returns the resource usage counters of the entire host.
 fn machine_counters() -> Option<Counters> {
     HostSampler::counters().map(|host| Counters {
-        busy: host.busy,
+        cpu_time: host.busy,
         memory_bytes: host.memory_bytes,
         memory_limit_bytes: host.memory_total_bytes,
         received_bytes: host.received_bytes,

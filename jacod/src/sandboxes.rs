@@ -18,7 +18,7 @@ use crate::other_nodes::OtherDaemons;
 use crate::stop_order::{SANDBOX_GATEWAY, SANDBOXES};
 
 /// The caller applies its own, shorter timeout.
-const OFFER_LIMIT: Duration = Duration::from_secs(30);
+const OFFER_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Peers for OtherDaemons {
     fn offer<'a>(
@@ -26,7 +26,7 @@ impl Peers for OtherDaemons {
         node: &'a Node,
         request: v1::OfferSandboxRequest,
     ) -> BoxFuture<'a, Result<v1::OfferSandboxResponse, UserError>> {
-        Box::pin(jaco_api::ask(self, node, request, OFFER_LIMIT))
+        Box::pin(jaco_api::call_node(self, node, request, OFFER_TIMEOUT))
     }
 }
 

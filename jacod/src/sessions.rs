@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use jaco_consensus::ReplicatedStore;
 use jaco_controlplane::{
-    HostSampler, Lease, NodeSample, SessionEvents, SessionIdentity, SessionSource, SyncMeter, reported_authorities,
+    HostSampler, Lease, NodeSample, SessionEvents, SessionIdentity, SessionSource, SyncMeter, trusted_ca_fingerprints,
 };
 use jaco_identity::{LiveAuthorities, LiveCredential};
 use jaco_runtime::LeaseHandle;
@@ -14,14 +14,14 @@ use tokio_util::sync::CancellationToken;
 
 use crate::config::{Config, interfaces, public_interfaces};
 use crate::demand::DemandMeter;
-use crate::own_node::own_record;
+use crate::node_record::own_record;
 use crate::trust::Trust;
 
 /// A node with many containers has many interfaces, so they are not listed for every heartbeat.
 const ADDRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Collects the data that this node reports to the leader.
-pub(crate) struct NodeFacts {
+pub(crate) struct NodeReporter {
     replicated_store: ReplicatedStore,
     meter: Arc<DemandMeter>,
     config: Config,
@@ -33,7 +33,7 @@ pub(crate) struct NodeFacts {
     addresses: Mutex<(Vec<Ipv4Addr>, Option<Instant>)>,
 }
 
-impl NodeFacts {
+impl NodeReporter {
     pub(crate) fn new(
         replicated_store: ReplicatedStore,
         meter: Arc<DemandMeter>,
@@ -42,7 +42,7 @@ impl NodeFacts {
     ) -> Self {
         let host = HostSampler::new(config.node_status_interval);
         let (credential, authorities) = (Arc::clone(&trust.credential), Arc::clone(&trust.authorities));
-        NodeFacts {
+        NodeReporter {
             replicated_store,
             meter,
             config,
@@ -55,7 +55,7 @@ impl NodeFacts {
     }
 }
 
-impl SessionSource for NodeFacts {
+impl SessionSource for NodeReporter {
     fn identity(&self) -> SessionIdentity {
         let own = own_record(&self.config, self.replicated_store.node_id(), 0);
         let (nano_cpus, memory_bytes) = HostSampler::capacity();
@@ -71,7 +71,7 @@ impl SessionSource for NodeFacts {
             memory_bytes,
             allowed_binds: own.allowed_binds,
             generic_resources: self.config.resources.clone(),
-            pressure_interval: self.config.node_status_interval,
+            sample_interval: self.config.node_status_interval,
         }
     }
 
@@ -89,7 +89,7 @@ impl SessionSource for NodeFacts {
     }
 
     fn authorities(&self) -> Vec<String> {
-        reported_authorities(&self.credential, &self.authorities)
+        trusted_ca_fingerprints(&self.credential, &self.authorities)
     }
 
     fn public_addresses(&self) -> Vec<Ipv4Addr> {
@@ -113,7 +113,7 @@ pub(crate) struct SessionReceiver {
 
 impl SessionEvents for SessionReceiver {
     fn confirmed(&self) {
-        self.replicated_store.note_majority();
+        self.replicated_store.record_quorum_contact();
     }
 
     fn lease(&self, lease: Lease) {

@@ -12,8 +12,8 @@ use crate::config::Config;
 use crate::sockets;
 
 /// How often systemd is asked to extend the stop timeout, and by how much.
-const ASK_EVERY: Duration = Duration::from_secs(5);
-const MORE_MICROSECONDS: u32 = 30_000_000;
+const EXTEND_INTERVAL: Duration = Duration::from_secs(5);
+const EXTENSION_MICROS: u32 = 30_000_000;
 
 /// Returns immediately if only the daemon is stopping.
 pub(crate) async fn stop_containers(config: &Config, runtime: &Runtime) {
@@ -22,14 +22,14 @@ pub(crate) async fn stop_containers(config: &Config, runtime: &Runtime) {
         return;
     }
     tracing::info!("the host is shutting down; stopping its containers first");
-    let ask_for_time = async {
+    let extend_timeout = async {
         loop {
-            sockets::notify(&[NotifyState::ExtendTimeoutUsec(MORE_MICROSECONDS)]);
-            tokio::time::sleep(ASK_EVERY).await;
+            sockets::notify(&[NotifyState::ExtendTimeoutUsec(EXTENSION_MICROS)]);
+            tokio::time::sleep(EXTEND_INTERVAL).await;
         }
     };
     tokio::select! {
         () = runtime.shut_down() => {}
-        () = ask_for_time => {}
+        () = extend_timeout => {}
     }
 }

@@ -40,7 +40,7 @@ pub(crate) struct Inherited {
 pub(crate) enum SocketError {
     /// The control socket's directory cannot be created.
     #[error("cannot create the directory for the control socket {path}")]
-    Folder {
+    Directory {
         /// The socket.
         path: PathBuf,
         /// The cause.
@@ -92,8 +92,8 @@ impl Inherited {
 
     /// Returns the ingress listeners retained by systemd that are bound to one of these addresses.
     pub(crate) fn http(&mut self, scheme: Scheme, addresses: &[SocketAddr]) -> Vec<TcpListener> {
-        let kept = self.take_named(&[&listener_name(scheme)]).into_iter().map(TcpListener::from).collect();
-        close_others(scheme, kept, addresses)
+        let retained = self.take_named(&[&listener_name(scheme)]).into_iter().map(TcpListener::from).collect();
+        close_others(scheme, retained, addresses)
     }
 
     pub(crate) fn helper(&mut self) -> Option<std::os::unix::net::UnixListener> {
@@ -101,15 +101,16 @@ impl Inherited {
     }
 
     /// Returns the resolver's sockets, if systemd retained them on this port.
-    pub(crate) fn dns(&mut self, port: u16) -> KeptDns {
+    pub(crate) fn dns(&mut self, port: u16) -> RetainedDns {
         let [udp, tcp] = DNS.map(|name| self.take_named(&[name]).pop());
         let has_any = udp.is_some() || tcp.is_some();
-        let kept = udp.zip(tcp).map(|(udp, tcp)| DnsSockets { udp: udp.into(), tcp: tcp.into() });
-        let kept = kept.filter(|kept| kept.udp.local_addr().is_ok_and(|address| address.port() == port));
-        if has_any && kept.is_none() {
-            DNS.into_iter().for_each(give_up);
+        let retained = udp.zip(tcp).map(|(udp, tcp)| DnsSockets { udp: udp.into(), tcp: tcp.into() });
+        let retained =
+            retained.filter(|retained| retained.udp.local_addr().is_ok_and(|address| address.port() == port));
+        if has_any && retained.is_none() {
+            DNS.into_iter().for_each(remove_from_fd_store);
         }
-        KeptDns { port, sockets: Mutex::new(kept) }
+        RetainedDns { port, sockets: Mutex::new(retained) }
     }
 
     /// Returns the published port sockets retained by systemd.
@@ -146,9 +147,9 @@ fn protocol_of(name: &str) -> Option<Protocol> {
 }
 
 /// Closes the retained listeners that are not bound to one of these addresses, and returns the rest.
-pub(crate) fn close_others(scheme: Scheme, kept: Vec<TcpListener>, addresses: &[SocketAddr]) -> Vec<TcpListener> {
+pub(crate) fn close_others(scheme: Scheme, retained: Vec<TcpListener>, addresses: &[SocketAddr]) -> Vec<TcpListener> {
     let (matching, stale): (Vec<TcpListener>, Vec<TcpListener>) =
-        kept.into_iter().partition(|listener| listener.local_addr().is_ok_and(|bound| addresses.contains(&bound)));
+        retained.into_iter().partition(|listener| listener.local_addr().is_ok_and(|bound| addresses.contains(&bound)));
     if !stale.is_empty() {
         tracing::info!(
             listeners = stale.len(),
@@ -163,14 +164,14 @@ pub(crate) fn close_others(scheme: Scheme, kept: Vec<TcpListener>, addresses: &[
             }
         }
         // This closes every descriptor with this name. Those in use are stored again.
-        give_up(&listener_name(scheme));
+        remove_from_fd_store(&listener_name(scheme));
     }
     matching
 }
 
 pub(crate) fn bind_control(path: &Path) -> Result<std::os::unix::net::UnixListener, SocketError> {
-    if let Some(folder) = path.parent() {
-        std::fs::create_dir_all(folder).map_err(|source| SocketError::Folder { path: path.to_owned(), source })?;
+    if let Some(dir) = path.parent() {
+        std::fs::create_dir_all(dir).map_err(|source| SocketError::Directory { path: path.to_owned(), source })?;
     }
     if std::os::unix::net::UnixStream::connect(path).is_ok() {
         return Err(SocketError::InUse { path: path.to_owned() });
@@ -191,43 +192,43 @@ pub(crate) fn bind_control(path: &Path) -> Result<std::os::unix::net::UnixListen
 }
 
 /// Stores the ingress's HTTP listeners in systemd's file descriptor store. Does nothing if there is no such store.
-pub(crate) fn keep_http(scheme: Scheme, listeners: &[impl AsFd]) {
+pub(crate) fn retain_http(scheme: Scheme, listeners: &[impl AsFd]) {
     for listener in listeners {
-        hand_over(&listener_name(scheme), listener.as_fd());
+        add_to_fd_store(&listener_name(scheme), listener.as_fd());
     }
 }
 
 /// Retains the resolver's sockets, so that queries queue up in them while the daemon restarts.
-pub(crate) struct KeptDns {
+pub(crate) struct RetainedDns {
     port: u16,
     sockets: Mutex<Option<DnsSockets>>,
 }
 
-impl KeptDns {
+impl RetainedDns {
     /// Returns duplicates of the sockets, binding them on the first call.
     pub(crate) fn sockets(&self) -> std::io::Result<DnsSockets> {
-        let mut kept = self.sockets.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(sockets) = &*kept {
+        let mut retained = self.sockets.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(sockets) = &*retained {
             return sockets.try_clone();
         }
-        let sockets = kept.insert(DnsSockets::bind(self.port)?);
+        let sockets = retained.insert(DnsSockets::bind(self.port)?);
         DNS.into_iter()
             .zip([sockets.udp.as_fd(), sockets.tcp.as_fd()])
-            .for_each(|(name, socket)| hand_over(name, socket));
+            .for_each(|(name, socket)| add_to_fd_store(name, socket));
         sockets.try_clone()
     }
 
     pub(crate) fn close(&self) {
         *self.sockets.lock().unwrap_or_else(PoisonError::into_inner) = None;
-        DNS.into_iter().for_each(give_up);
+        DNS.into_iter().for_each(remove_from_fd_store);
     }
 }
 
 /// Retains the sockets of published ports: in this process for the next cycle, and in systemd for the next process.
 #[derive(Debug, Default)]
-pub(crate) struct KeptPorts(Mutex<BTreeMap<(Protocol, u16), OwnedFd>>);
+pub(crate) struct RetainedPorts(Mutex<BTreeMap<(Protocol, u16), OwnedFd>>);
 
-impl KeptPorts {
+impl RetainedPorts {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<(Protocol, u16), OwnedFd>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -252,12 +253,12 @@ impl KeptPorts {
                     tracing::debug!(port, %error, "a published port was already closed");
                 }
             }
-            give_up(&port_name(protocol, port));
+            remove_from_fd_store(&port_name(protocol, port));
         }
     }
 }
 
-impl PortKeeper for KeptPorts {
+impl PortKeeper for RetainedPorts {
     fn keep(&self, protocol: Protocol, port: u16, socket: BorrowedFd<'_>) {
         match socket.try_clone_to_owned() {
             Ok(duplicate) => {
@@ -268,17 +269,17 @@ impl PortKeeper for KeptPorts {
                                               node joins or leaves a cluster")
             }
         }
-        hand_over(&port_name(protocol, port), socket);
+        add_to_fd_store(&port_name(protocol, port), socket);
     }
 
     fn forget(&self, protocol: Protocol, port: u16) {
         self.lock().remove(&(protocol, port));
-        give_up(&port_name(protocol, port));
+        remove_from_fd_store(&port_name(protocol, port));
     }
 }
 
 /// Stores a socket in systemd's file descriptor store. Repeating this is harmless, because systemd drops duplicates.
-fn hand_over(name: &str, socket: BorrowedFd<'_>) {
+fn add_to_fd_store(name: &str, socket: BorrowedFd<'_>) {
     let state = [NotifyState::FdStore, NotifyState::FdName(name)];
     if let Err(error) = sd_notify::notify_with_fds(&state, &[socket]) {
         tracing::warn!(%error, name, "cannot pass a socket to systemd");
@@ -286,7 +287,7 @@ fn hand_over(name: &str, socket: BorrowedFd<'_>) {
 }
 
 /// Closes every descriptor that systemd stores under this name.
-fn give_up(name: &str) {
+fn remove_from_fd_store(name: &str) {
     notify(&[NotifyState::FdStoreRemove, NotifyState::FdName(name)]);
 }
 

@@ -1,7 +1,7 @@
 //! Defines the names of the daemon's tasks, and the order in which they stop.
 
 use jaco_certificates::ISSUER;
-use jaco_controlplane::{CERTIFICATE, DATA_KEY, LEADER_LOOPS, UPGRADES};
+use jaco_controlplane::{CERTIFICATE_LOOP, DATA_KEY_LOOP, LEADER_LOOPS, UPGRADES_LOOP};
 use jaco_network::NETWORK_LOOPS;
 
 /// The task that reconciles desired replicas with deployments.
@@ -34,10 +34,31 @@ pub(crate) const STOP_ORDER: &[&[&str]] = &[
     LEADER_LOOPS,
     // Tasks that accept requests stop before those that execute them.
     &[API, API_TLS, DASHBOARD_SITE, SANDBOX_GATEWAY],
-    &[ALERTS, BACKUPS, SANDBOXES, DEMAND, UPGRADES, FREED_MEMORY, FAILED_REQUESTS, crate::usage_history::USAGE_HISTORY],
+    &[
+        ALERTS,
+        BACKUPS,
+        SANDBOXES,
+        DEMAND,
+        UPGRADES_LOOP,
+        FREED_MEMORY,
+        FAILED_REQUESTS,
+        crate::usage_history::USAGE_HISTORY,
+    ],
     &crate::files::FILE_LOOPS,
     &crate::previews::PREVIEW_LOOPS,
-    &[ISSUER, SCHEDULER, RUNTIME, NETWORK_LOOPS, ROUTES, PORTS, METRICS, REVOCATIONS, CERTIFICATE, DATA_KEY, AUTHORITY],
+    &[
+        ISSUER,
+        SCHEDULER,
+        RUNTIME,
+        NETWORK_LOOPS,
+        ROUTES,
+        PORTS,
+        METRICS,
+        REVOCATIONS,
+        CERTIFICATE_LOOP,
+        DATA_KEY_LOOP,
+        AUTHORITY,
+    ],
     // After the runtime: otherwise its pulls would fail and be reported, and its container removals wait for the last
     // log lines.
     &crate::images::IMAGE_TASKS,

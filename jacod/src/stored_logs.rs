@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use jaco_http_client::Proxies;
-use jaco_logs::{Answers, ExportSettings, Followed, LogServer, Logs, Options, Parts, Peers, Reading, Space};
+use jaco_logs::{
+    DiskSpace, ExportSettings, FollowedContainers, LogServer, Logs, Options, Parts, Peers, ReadOptions, ResponseStream,
+};
 use jaco_proto::v1;
 use jaco_runtime::{DockerEngine, LogOptions, StoredLogs};
 use jaco_state::{BoxFuture, Clock, Store};
@@ -18,7 +20,7 @@ use crate::other_nodes::OtherDaemons;
 
 pub(crate) const LOG_TASKS: [&str; 4] = ["logs", "log-copies", "log-limits", EXPORT];
 const EXPORT: &str = "log-export";
-const COPY_DEADLINE: Duration = Duration::from_secs(5);
+const COPY_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) fn build(
     config: &Config,
@@ -27,30 +29,30 @@ pub(crate) fn build(
     clock: &Arc<dyn Clock>,
     others: OtherDaemons,
 ) -> Logs {
-    let folder = config.data_dir.join("logs");
+    let dir = config.data_dir.join("logs");
     let options = Options {
-        folder: folder.clone(),
+        dir: dir.clone(),
         quota_bytes: config.log_quota,
         retention: config.log_retention,
-        space: Arc::new(move || space_at(&folder)),
+        space: Arc::new(move || space_at(&dir)),
     };
     Logs::new(Parts {
         node,
         hostname: config.hostname.clone(),
         store: Arc::clone(store),
         clock: Arc::clone(clock),
-        engine: Arc::new(OwnEngine { engine: config.engine(), store: Arc::clone(store) }),
+        engine: Arc::new(LocalEngine { engine: config.engine(), store: Arc::clone(store) }),
         peers: Arc::new(others),
         options,
     })
 }
 
 /// Returns the disk space at a path. A disk that cannot be measured counts as empty, so that no lines are deleted.
-fn space_at(folder: &Path) -> Space {
-    let Some((free, size)) = folder.ancestors().find_map(|folder| jaco_fs::disk_space(folder).ok()) else {
-        return Space { free: u64::MAX, reserve: 0 };
+fn space_at(dir: &Path) -> DiskSpace {
+    let Some((free, size)) = dir.ancestors().find_map(|dir| jaco_fs::disk_space(dir).ok()) else {
+        return DiskSpace { free: u64::MAX, reserve: 0 };
     };
-    Space { free, reserve: crate::data_dir::reserve(size) }
+    DiskSpace { free, reserve: crate::data_dir::reserve(size) }
 }
 
 pub(crate) fn spawn(supervisor: &Supervisor, logs: &Logs, export: Option<ExportSettings>, proxies: Proxies) {
@@ -64,7 +66,7 @@ pub(crate) fn spawn(supervisor: &Supervisor, logs: &Logs, export: Option<ExportS
                 Ok(())
             })
         },
-        |logs| Box::pin(logs.keep_limits()),
+        |logs| Box::pin(logs.enforce_limits()),
     ];
     for (name, task) in LOG_TASKS.into_iter().zip(tasks) {
         let logs = logs.clone();
@@ -80,7 +82,7 @@ fn spawn_export(supervisor: &Supervisor, logs: Logs, settings: Option<ExportSett
         let (logs, settings, proxies) = (logs.clone(), settings.clone(), proxies.clone());
         let export = async move {
             let Some(settings) = settings else {
-                logs.forget_export().await?;
+                logs.reset_export().await?;
                 return std::future::pending().await;
             };
             logs.export(LogServer::new(settings, proxies)).await
@@ -90,14 +92,14 @@ fn spawn_export(supervisor: &Supervisor, logs: Logs, settings: Option<ExportSett
 }
 
 /// Adapts the stored logs for the runtime.
-pub(crate) struct OwnLogs {
+pub(crate) struct LocalLogs {
     logs: Logs,
-    followed: std::sync::Mutex<Followed>,
+    followed: std::sync::Mutex<FollowedContainers>,
 }
 
-impl OwnLogs {
-    pub(crate) fn new(logs: Logs) -> Arc<OwnLogs> {
-        Arc::new(OwnLogs { logs, followed: Default::default() })
+impl LocalLogs {
+    pub(crate) fn new(logs: Logs) -> Arc<LocalLogs> {
+        Arc::new(LocalLogs { logs, followed: Default::default() })
     }
 
     pub(crate) fn follow_sandboxes(&self, containers: Vec<LoggedContainer>) {
@@ -108,7 +110,7 @@ impl OwnLogs {
     }
 }
 
-impl StoredLogs for OwnLogs {
+impl StoredLogs for LocalLogs {
     fn follow(&self, containers: Vec<LoggedContainer>) {
         let mut followed = self.followed.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         self.logs.follow(followed.set_replicas(containers));
@@ -119,13 +121,13 @@ impl StoredLogs for OwnLogs {
     }
 }
 
-struct OwnEngine {
+struct LocalEngine {
     engine: Arc<DockerEngine>,
     store: Arc<dyn Store>,
 }
 
-impl jaco_logs::Engine for OwnEngine {
-    fn read(&self, container: &str, reading: Reading) -> Answers<LogLine> {
+impl jaco_logs::Engine for LocalEngine {
+    fn read(&self, container: &str, reading: ReadOptions) -> ResponseStream<LogLine> {
         let options = LogOptions {
             follow: reading.follow,
             since: reading.since_ms.map(|since_ms| since_ms / 1000),
@@ -137,13 +139,13 @@ impl jaco_logs::Engine for OwnEngine {
 }
 
 impl Peers for OtherDaemons {
-    fn search(&self, node: &Node, request: v1::NodeLogSearch) -> Answers<v1::LogsResponse> {
+    fn search(&self, node: &Node, request: v1::NodeLogSearch) -> ResponseStream<v1::LogsResponse> {
         let (others, node) = (self.clone(), node.clone());
-        let opened = async move { jaco_api::open(&others, &node, stream::iter([request]).boxed()).await };
+        let opened = async move { jaco_api::open_node_stream(&others, &node, stream::iter([request]).boxed()).await };
         stream::once(opened).try_flatten().boxed()
     }
 
-    fn read_engine(&self, node: &Node, request: v1::NodeLogsRequest) -> Answers<v1::LogsResponse> {
+    fn read_engine(&self, node: &Node, request: v1::NodeLogsRequest) -> ResponseStream<v1::LogsResponse> {
         let (others, node) = (self.clone(), node.clone());
         stream::once(async move { others.engine_log(&node, request).await }).try_flatten().boxed()
     }
@@ -153,6 +155,6 @@ impl Peers for OtherDaemons {
         node: &'a Node,
         request: v1::CopyLogsRequest,
     ) -> BoxFuture<'a, Result<v1::LogCursor, UserError>> {
-        Box::pin(jaco_api::ask(self, node, request, COPY_DEADLINE))
+        Box::pin(jaco_api::call_node(self, node, request, COPY_TIMEOUT))
     }
 }

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use anyhow::Context;
 use jaco_identity::{
-    Acceptor, ClientOptions, Connector, Credential, JoinRecord, LiveAuthorities, LiveCredential, NodeDirectory,
-    SealSecretKey, ServerOptions, SystemWallClock, Trust as TrustedAuthorities,
+    Acceptor, ClientOptions, Connector, Credential, EncryptionSecretKey, JoinRecord, LiveAuthorities, LiveCredential,
+    NodeDirectory, ServerOptions, SystemWallClock, Trust as TrustedAuthorities,
 };
 
 /// A TLS handshake that takes longer is aborted.
-pub(crate) const HANDSHAKE: Duration = Duration::from_secs(5);
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A node's certificate, keys and trusted CAs. A node that is not part of a cluster has none.
 #[derive(Debug)]
@@ -19,7 +19,7 @@ pub(crate) struct Trust {
     pub(crate) record: JoinRecord,
     pub(crate) authorities: Arc<LiveAuthorities>,
     pub(crate) credential: Arc<LiveCredential>,
-    pub(crate) seal_key: SealSecretKey,
+    pub(crate) seal_key: EncryptionSecretKey,
 }
 
 impl Trust {
@@ -37,7 +37,7 @@ impl Trust {
             record,
             authorities: LiveAuthorities::new(&installed.authorities)?,
             credential: LiveCredential::new(credential),
-            seal_key: directory.seal_key()?,
+            seal_key: directory.encryption_key()?,
         }))
     }
 
@@ -46,7 +46,7 @@ impl Trust {
             authorities: Arc::clone(&self.authorities),
             credential: Arc::clone(&self.credential),
             clock: Arc::new(SystemWallClock),
-            handshake_timeout: HANDSHAKE,
+            handshake_timeout: HANDSHAKE_TIMEOUT,
         }
     }
 
@@ -66,7 +66,7 @@ impl Trust {
             trust: TrustedAuthorities::Authorities(Arc::clone(&self.authorities)),
             credential: Some(Arc::clone(&self.credential)),
             clock: Arc::new(SystemWallClock),
-            handshake_timeout: HANDSHAKE,
+            handshake_timeout: HANDSHAKE_TIMEOUT,
         })?)
     }
 }

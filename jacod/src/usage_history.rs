@@ -7,17 +7,19 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use jaco_ingress::{Finished, Ingress, RouteStats};
-use jaco_problems::{DiskWatches, RecentAnswers};
+use jaco_problems::{DiskWatches, RecentResponses};
 use jaco_proto::v1;
 use jaco_runtime::{DockerEngine, NodeUsage, Runtime, Usage, UsagePeriod};
 use jaco_state::{Clock, Store, commit};
 use jaco_task::{Backoff, OnExit, Supervisor, TaskContext};
 use jaco_types::{EngineInfo, NodeId, ReplicaObserved, Route, Stored, VolumeCopy};
-use jaco_usage::{Answers, History, SAMPLE_MS, Sample, Used, VolumeSchedule, has_room, is_measured, next_sample_ms};
+use jaco_usage::{
+    History, RequestCounters, ResourceUsage, SAMPLE_MS, Sample, VolumeSchedule, has_space, is_measured, next_sample_ms,
+};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use crate::disks::{measure_disks, own_curves, pressure, pressure_report};
+use crate::disks::{local_series, measure_disks, pressure, pressure_report};
 
 pub(crate) const USAGE_HISTORY: &str = "usage-history";
 
@@ -26,7 +28,7 @@ type Sizes = BTreeMap<String, u64>;
 
 pub(crate) struct Sampler {
     pub(crate) history: Arc<History>,
-    pub(crate) vitals: watch::Sender<v1::Vitals>,
+    pub(crate) node_health: watch::Sender<v1::Vitals>,
     pub(crate) node: NodeId,
     pub(crate) store: Arc<dyn Store>,
     pub(crate) clock: Arc<dyn Clock>,
@@ -47,7 +49,7 @@ impl Sampler {
                 tokio::select! {
                     () = context.shutdown.cancelled() => {}
                     () = sampler.take_samples(&sizes, &engine) => {}
-                    () = sampler.ask_engine(&sizes, &engine) => {}
+                    () = sampler.poll_engine(&sizes, &engine) => {}
                     () = sampler.report_disk_pressure(&engine) => {}
                 }
                 drop(tokio::task::spawn_blocking(move || sampler.history.write()).await);
@@ -59,7 +61,7 @@ impl Sampler {
     async fn take_samples(&self, sizes: &watch::Sender<Sizes>, engine: &watch::Sender<EngineInfo>) {
         let mut period = UsagePeriod::default();
         let mut counted = (Instant::now(), self.ingress.stats().routes);
-        let mut recent_answers = RecentAnswers::default();
+        let mut recent_responses = RecentResponses::default();
         let mut disk_watches = DiskWatches::default();
         // This starts the first period, which would otherwise have no sample and lose its requests.
         self.runtime.usage_in(&mut period).await;
@@ -80,19 +82,19 @@ impl Sampler {
             let mut sample = Sample::new(end_ms - SAMPLE_MS, used(&machine), used_bytes);
             self.add_containers(&mut sample, &usage, &sizes.borrow());
             for route in self.store.view().list::<Route>() {
-                let answers = all_answers(&counted.1, &route.key()).since(all_answers(&before, &route.key()));
-                sample.add_route(route, answers, counted.0 - then);
-                recent_answers.add(route.key(), end_ms, answers.requests, answers.errors);
+                let responses = response_totals(&counted.1, &route.key()).since(response_totals(&before, &route.key()));
+                sample.add_route(route, responses, counted.0 - then);
+                recent_responses.add(route.key(), end_ms, responses.requests, responses.errors);
             }
             let history = Arc::clone(&self.history);
             let recorded = tokio::task::spawn_blocking(move || {
-                history.record(sample, has_room(disks.data.free_bytes));
-                (disk_watches.report(disks, |request| own_curves(&history, request, end_ms), end_ms), disk_watches)
+                history.record(sample, has_space(disks.data.free_bytes));
+                (disk_watches.report(disks, |request| local_series(&history, request, end_ms), end_ms), disk_watches)
             });
             let disks;
             (disks, disk_watches) = recorded.await.unwrap_or_default();
-            let (routes, ignored_limits) = (recent_answers.report(end_ms), Vec::from_iter(ignored_limits));
-            self.vitals.send_replace(v1::Vitals { disks, routes, ignored_limits, ..Default::default() });
+            let (routes, ignored_limits) = (recent_responses.report(end_ms), Vec::from_iter(ignored_limits));
+            self.node_health.send_replace(v1::Vitals { disks, routes, ignored_limits, ..Default::default() });
         }
     }
 
@@ -131,16 +133,16 @@ impl Sampler {
     }
 
     /// Runs the Docker queries that may be slow, so that no sample waits for them.
-    async fn ask_engine(&self, sizes: &watch::Sender<Sizes>, engine: &watch::Sender<EngineInfo>) {
+    async fn poll_engine(&self, sizes: &watch::Sender<Sizes>, engine: &watch::Sender<EngineInfo>) {
         let mut schedule = VolumeSchedule::default();
         loop {
             // If Docker does not respond, keep the previous info: its disk still exists.
             if let Some(info) = self.engine.info().await {
                 engine.send_replace(info.clone());
             }
-            sleep(VolumeSchedule::TICK).await;
-            let began = Instant::now();
-            if !schedule.look(self.store.view().on_node::<VolumeCopy>(self.node), began) {
+            sleep(VolumeSchedule::POLL_INTERVAL).await;
+            let started = Instant::now();
+            if !schedule.poll(self.store.view().on_node::<VolumeCopy>(self.node), started) {
                 continue;
             }
             let measured = self.engine.volume_sizes().await;
@@ -148,14 +150,14 @@ impl Sampler {
                 tracing::warn!(%error, "cannot measure volume sizes");
                 Sizes::new()
             }));
-            sleep(VolumeSchedule::pause_after(began.elapsed())).await;
+            sleep(VolumeSchedule::cooldown_after(started.elapsed())).await;
         }
     }
 }
 
-fn used(usage: &Usage) -> Used {
-    Used {
-        processors: usage.processors,
+fn used(usage: &Usage) -> ResourceUsage {
+    ResourceUsage {
+        cpus: usage.cpus,
         memory_bytes: usage.memory_bytes,
         received_per_second: usage.received_per_second,
         sent_per_second: usage.sent_per_second,
@@ -165,12 +167,12 @@ fn used(usage: &Usage) -> Used {
 }
 
 /// Returns a route's response totals since the ingress created it.
-fn all_answers(routes: &BTreeMap<String, RouteStats>, route: &str) -> Answers {
+fn response_totals(routes: &BTreeMap<String, RouteStats>, route: &str) -> RequestCounters {
     let Some(Finished { requests, duration_micros, .. }) = routes.get(route).map(|stats| &stats.finished) else {
-        return Answers::default();
+        return RequestCounters::default();
     };
     let [.., errors] = *requests;
-    Answers { requests: requests.iter().sum(), errors, took: Duration::from_micros(*duration_micros) }
+    RequestCounters { requests: requests.iter().sum(), errors, duration: Duration::from_micros(*duration_micros) }
 }
 
 #[cfg(test)]
@@ -178,10 +180,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_statuses_are_answers_and_only_the_last_are_errors() {
+    fn all_status_classes_count_as_responses_and_only_5xx_as_errors() {
         let finished = Finished { requests: [1, 10, 2, 3, 4], duration_micros: 7, ..Finished::default() };
         let routes = BTreeMap::from([("a.test".to_owned(), RouteStats { finished, ..RouteStats::default() })]);
-        let expected = Answers { requests: 20, errors: 4, took: Duration::from_micros(7) };
-        assert_eq!(["a.test", "b.test"].map(|route| all_answers(&routes, route)), [expected, Answers::default()]);
+        let expected = RequestCounters { requests: 20, errors: 4, duration: Duration::from_micros(7) };
+        assert_eq!(
+            ["a.test", "b.test"].map(|route| response_totals(&routes, route)),
+            [expected, RequestCounters::default()]
+        );
     }
 }

@@ -7,22 +7,22 @@ use std::time::Duration;
 use jaco_proto::v1;
 use jaco_runtime::{ComposeUse, ListedVolume, Runtime};
 use jaco_types::{DataOwner, DeploymentName, DeploymentSpec, ReplicaIndex, ServiceName};
-use jaco_volumes::{Call, Disk, Hold, OpenVolume, Pieces, Room, Round, Settled, Staged};
+use jaco_volumes::{Call, ChunkStream, Disk, DiskUsage, OpenVolume, Settled, Staged, SyncPass, VolumeLock};
 
-pub(crate) struct OwnDisk(pub(crate) Arc<Runtime>);
+pub(crate) struct LocalDisk(pub(crate) Arc<Runtime>);
 
-struct OwnVolume(jaco_runtime::OpenVolume);
+struct LocalVolume(jaco_runtime::OpenVolume);
 
-struct OwnStaged(jaco_runtime::StagedVolume);
+struct LocalStaged(jaco_runtime::StagedVolume);
 
-struct OwnSettled(jaco_runtime::Settled);
+struct LocalSettled(jaco_runtime::Settled);
 
-impl Disk for OwnDisk {
+impl Disk for LocalDisk {
     fn list(&self) -> Call<'_, Vec<v1::Volume>> {
         Box::pin(async { Ok(self.0.volumes().await?.into_iter().map(describe).collect()) })
     }
 
-    fn of_compose<'a>(&'a self, project: &'a str) -> Call<'a, Vec<v1::ComposeVolume>> {
+    fn compose_volumes<'a>(&'a self, project: &'a str) -> Call<'a, Vec<v1::ComposeVolume>> {
         let describe = |found: jaco_runtime::ComposeVolume| {
             let project = project.to_owned();
             let name = found.name;
@@ -42,11 +42,11 @@ impl Disk for OwnDisk {
         Box::pin(self.0.compose_project_of(name))
     }
 
-    fn compose_projects_from<'a>(&'a self, folder: &'a str) -> Call<'a, BTreeSet<String>> {
-        Box::pin(self.0.compose_projects_from(folder))
+    fn compose_projects_from<'a>(&'a self, dir: &'a str) -> Call<'a, BTreeSet<String>> {
+        Box::pin(self.0.compose_projects_from(dir))
     }
 
-    fn of_compose_with_key<'a>(&'a self, key: &'a str) -> Call<'a, Vec<v1::ComposeVolume>> {
+    fn compose_volumes_with_key<'a>(&'a self, key: &'a str) -> Call<'a, Vec<v1::ComposeVolume>> {
         let describe = |(name, project)| v1::ComposeVolume { project, name, key: key.to_owned(), ..Default::default() };
         Box::pin(async move { Ok(self.0.compose_volumes_with_key(key).await?.into_iter().map(describe).collect()) })
     }
@@ -69,31 +69,31 @@ impl Disk for OwnDisk {
     }
 
     fn open<'a>(&'a self, name: &'a str) -> Call<'a, Box<dyn OpenVolume>> {
-        Box::pin(async { Ok(Box::new(OwnVolume(self.0.open_volume(name).await?)) as Box<dyn OpenVolume>) })
+        Box::pin(async { Ok(Box::new(LocalVolume(self.0.open_volume(name).await?)) as Box<dyn OpenVolume>) })
     }
 
-    fn until_free<'a>(&'a self, name: &'a str, report: &'a (dyn Fn(&str) + Sync)) -> Call<'a, ()> {
+    fn wait_until_free<'a>(&'a self, name: &'a str, report: &'a (dyn Fn(&str) + Sync)) -> Call<'a, ()> {
         Box::pin(self.0.until_volume_is_free(name, report))
     }
 
     fn open_for_move<'a>(&'a self, spec: &'a DeploymentSpec, name: &'a str) -> Call<'a, Box<dyn OpenVolume>> {
-        Box::pin(async { Ok(Box::new(OwnVolume(self.0.open_for_move(spec, name).await?)) as Box<dyn OpenVolume>) })
+        Box::pin(async { Ok(Box::new(LocalVolume(self.0.open_for_move(spec, name).await?)) as Box<dyn OpenVolume>) })
     }
 
     fn open_for_restore<'a>(&'a self, spec: &'a DeploymentSpec, name: &'a str) -> Call<'a, Box<dyn OpenVolume>> {
-        Box::pin(async { Ok(Box::new(OwnVolume(self.0.open_for_restore(spec, name).await?)) as Box<dyn OpenVolume>) })
+        Box::pin(async { Ok(Box::new(LocalVolume(self.0.open_for_restore(spec, name).await?)) as Box<dyn OpenVolume>) })
     }
 
     fn remove<'a>(&'a self, name: &'a str) -> Call<'a, ()> {
         Box::pin(self.0.remove_volume(name))
     }
 
-    fn hold<'a>(&'a self, names: &'a [String], report: &'a (dyn Fn(&str) + Sync)) -> Call<'a, Hold> {
-        Box::pin(async move { Ok(Box::new(self.0.hold(names, report).await?) as Hold) })
+    fn lock_volumes<'a>(&'a self, names: &'a [String], report: &'a (dyn Fn(&str) + Sync)) -> Call<'a, VolumeLock> {
+        Box::pin(async move { Ok(Box::new(self.0.write_lock(names, report).await?) as VolumeLock) })
     }
 
     fn stage<'a>(&'a self, name: &'a str) -> Call<'a, Box<dyn Staged>> {
-        Box::pin(async { Ok(Box::new(OwnStaged(self.0.stage_volume(name).await?)) as Box<dyn Staged>) })
+        Box::pin(async { Ok(Box::new(LocalStaged(self.0.stage_volume(name).await?)) as Box<dyn Staged>) })
     }
 
     fn remove_cached_copies(&self) -> Call<'_, bool> {
@@ -101,11 +101,11 @@ impl Disk for OwnDisk {
     }
 
     fn scratch<'a>(&'a self, key: &'a str) -> Call<'a, Box<dyn Staged>> {
-        Box::pin(async { Ok(Box::new(OwnStaged(self.0.scratch_volume(key).await?)) as Box<dyn Staged>) })
+        Box::pin(async { Ok(Box::new(LocalStaged(self.0.scratch_volume(key).await?)) as Box<dyn Staged>) })
     }
 
     fn settle<'a>(&'a self, names: &'a [String], report: &'a (dyn Fn(&str) + Sync)) -> Call<'a, Box<dyn Settled>> {
-        Box::pin(async move { Ok(Box::new(OwnSettled(self.0.settle(names, report).await?)) as Box<dyn Settled>) })
+        Box::pin(async move { Ok(Box::new(LocalSettled(self.0.settle(names, report).await?)) as Box<dyn Settled>) })
     }
 
     fn run_pre_backup<'a>(&'a self, names: &'a [String]) -> Call<'a, bool> {
@@ -114,7 +114,7 @@ impl Disk for OwnDisk {
 }
 
 fn describe(ListedVolume { volume, kept_files, bytes }: ListedVolume) -> v1::Volume {
-    let (deployment, source) = volume.origin();
+    let (deployment, source) = volume.qualified_name();
     let deployment = deployment.to_owned();
     let source = source.to_owned();
     v1::Volume {
@@ -129,20 +129,20 @@ fn describe(ListedVolume { volume, kept_files, bytes }: ListedVolume) -> v1::Vol
     }
 }
 
-impl OpenVolume for OwnVolume {
-    fn measure(&mut self) -> Call<'_, Room> {
+impl OpenVolume for LocalVolume {
+    fn measure(&mut self) -> Call<'_, DiskUsage> {
         Box::pin(self.0.measure())
     }
 
-    fn pack(&mut self) -> Call<'_, Pieces<'_>> {
+    fn pack(&mut self) -> Call<'_, ChunkStream<'_>> {
         Box::pin(self.0.pack())
     }
 
-    fn keep_aside(&mut self) -> Call<'_, ()> {
-        Box::pin(self.0.keep_aside())
+    fn save_content(&mut self) -> Call<'_, ()> {
+        Box::pin(self.0.save_content())
     }
 
-    fn restore<'a>(&'a mut self, archive: Pieces<'a>) -> Call<'a, ()> {
+    fn restore<'a>(&'a mut self, archive: ChunkStream<'a>) -> Call<'a, ()> {
         Box::pin(self.0.restore(archive))
     }
 
@@ -154,11 +154,11 @@ impl OpenVolume for OwnVolume {
         Box::pin(self.0.end_fill())
     }
 
-    fn changes(&mut self) -> Call<'_, Pieces<'_>> {
+    fn changes(&mut self) -> Call<'_, ChunkStream<'_>> {
         Box::pin(self.0.changes())
     }
 
-    fn receive<'a>(&'a mut self, changes: Pieces<'a>) -> Call<'a, ()> {
+    fn receive<'a>(&'a mut self, changes: ChunkStream<'a>) -> Call<'a, ()> {
         Box::pin(self.0.receive(changes))
     }
 
@@ -166,25 +166,25 @@ impl OpenVolume for OwnVolume {
         Box::pin(self.0.hand_over())
     }
 
-    fn take_over<'a>(&'a mut self, ledger: &'a [u8]) -> Call<'a, ()> {
-        Box::pin(self.0.take_over(ledger))
+    fn take_over<'a>(&'a mut self, manifest: &'a [u8]) -> Call<'a, ()> {
+        Box::pin(self.0.take_over(manifest))
     }
 }
 
-impl Staged for OwnStaged {
+impl Staged for LocalStaged {
     fn name(&self) -> String {
         self.0.name()
     }
 
-    fn measure(&mut self) -> Call<'_, Room> {
+    fn measure(&mut self) -> Call<'_, DiskUsage> {
         Box::pin(self.0.measure())
     }
 
-    fn refresh(&mut self, round: Round) -> Call<'_, ()> {
+    fn refresh(&mut self, round: SyncPass) -> Call<'_, ()> {
         Box::pin(self.0.refresh(round))
     }
 
-    fn pack(&mut self) -> Call<'_, Pieces<'_>> {
+    fn pack(&mut self) -> Call<'_, ChunkStream<'_>> {
         Box::pin(self.0.pack())
     }
 
@@ -197,7 +197,7 @@ impl Staged for OwnStaged {
     }
 }
 
-impl Settled for OwnSettled {
+impl Settled for LocalSettled {
     fn freeze_for<'a>(self: Box<Self>, limit: Duration, work: Call<'a, ()>) -> Call<'a, ()> {
         Box::pin(self.0.freeze_for(limit, work))
     }

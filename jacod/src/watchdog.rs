@@ -15,11 +15,11 @@ use tokio::time::Instant;
 use crate::sockets;
 
 /// A task without progress for this long is hung: every call in a pass has a much shorter timeout.
-const STALLED: Duration = Duration::from_secs(120);
+const STALL_TIMEOUT: Duration = Duration::from_secs(120);
 /// Maximum time between two cycles, when there are no tasks. The wipe after a node removal may take 90 s.
-const BETWEEN: Duration = Duration::from_secs(300);
+const BETWEEN_CYCLES_TIMEOUT: Duration = Duration::from_secs(300);
 /// How many times the watchdog is fed per systemd watchdog timeout.
-const FEEDS: u32 = 3;
+const FEEDS_PER_TIMEOUT: u32 = 3;
 
 /// The task that feeds the watchdog. It stops when this value is dropped.
 pub(crate) struct Watchdog {
@@ -40,10 +40,10 @@ impl Watchdog {
         Watchdog::feeding(sd_notify::watchdog_enabled(), || sockets::notify(&[NotifyState::Watchdog]))
     }
 
-    fn feeding(patience: Option<Duration>, feed: impl Fn() + Send + 'static) -> Self {
+    fn feeding(timeout: Option<Duration>, feed: impl Fn() + Send + 'static) -> Self {
         let watched = Arc::new(Mutex::new(Watched::Between(Instant::now())));
         let mut task = JoinSet::new();
-        if let Some(patience) = patience {
+        if let Some(timeout) = timeout {
             let watched = Arc::clone(&watched);
             task.spawn(async move {
                 loop {
@@ -53,7 +53,7 @@ impl Watchdog {
                     } else {
                         tracing::error!(tasks = ?hanging, "tasks are hung; systemd will restart jacod");
                     }
-                    tokio::time::sleep(patience / FEEDS).await;
+                    tokio::time::sleep(timeout / FEEDS_PER_TIMEOUT).await;
                 }
             });
         }
@@ -66,7 +66,7 @@ impl Watchdog {
     }
 
     /// Ends the cycle: there are no tasks until the next one.
-    pub(crate) fn rest(&self) {
+    pub(crate) fn end_cycle(&self) {
         *lock(&self.watched) = Watched::Between(Instant::now());
     }
 }
@@ -78,8 +78,8 @@ fn lock(watched: &Mutex<Watched>) -> std::sync::MutexGuard<'_, Watched> {
 impl Watched {
     fn hanging(&self) -> Vec<String> {
         match self {
-            Watched::Cycle(tasks) => tasks.stalled(STALLED),
-            Watched::Between(since) if since.elapsed() > BETWEEN => vec!["start".to_owned()],
+            Watched::Cycle(tasks) => tasks.stalled(STALL_TIMEOUT),
+            Watched::Between(since) if since.elapsed() > BETWEEN_CYCLES_TIMEOUT => vec!["start".to_owned()],
             Watched::Between(_) => Vec::new(),
         }
     }
@@ -94,13 +94,13 @@ mod tests {
 
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_secs(30);
+    const WATCHDOG_TIMEOUT: Duration = Duration::from_secs(30);
 
     #[tokio::test(start_paused = true)]
-    async fn the_watchdog_is_fed_as_long_as_every_loop_goes_on() {
+    async fn watchdog_is_fed_while_every_loop_makes_progress() {
         let fed = Arc::new(AtomicU32::new(0));
         let counter = Arc::clone(&fed);
-        let watchdog = Watchdog::feeding(Some(PATIENCE), move || {
+        let watchdog = Watchdog::feeding(Some(WATCHDOG_TIMEOUT), move || {
             counter.fetch_add(1, Ordering::Relaxed);
         });
         let feeds_within = async |time: Duration| {
@@ -110,7 +110,7 @@ mod tests {
         };
         let tasks = Supervisor::new();
         let (hang, hangs) = tokio::sync::watch::channel(false);
-        tasks.spawn_loop(LoopSpec::new("loop", PATIENCE), Wake::new(), move |_context: TaskContext| {
+        tasks.spawn_loop(LoopSpec::new("loop", WATCHDOG_TIMEOUT), Wake::new(), move |_context: TaskContext| {
             let mut hangs = hangs.clone();
             async move {
                 let _ended = hangs.wait_for(|hangs| !hangs).await;
@@ -118,14 +118,14 @@ mod tests {
             }
         });
         watchdog.watch(&tasks);
-        assert!(feeds_within(10 * STALLED).await >= 10 * 12);
+        assert!(feeds_within(10 * STALL_TIMEOUT).await >= 10 * 12);
         hang.send_replace(true);
-        feeds_within(STALLED + 2 * PATIENCE).await;
-        assert_eq!(feeds_within(10 * PATIENCE).await, 0);
+        feeds_within(STALL_TIMEOUT + 2 * WATCHDOG_TIMEOUT).await;
+        assert_eq!(feeds_within(10 * WATCHDOG_TIMEOUT).await, 0);
         hang.send_replace(false);
-        assert!(feeds_within(10 * PATIENCE).await >= 29);
-        watchdog.rest();
-        assert!(feeds_within(BETWEEN + PATIENCE).await > 0);
-        assert_eq!(feeds_within(10 * PATIENCE).await, 0, "a life that never begins");
+        assert!(feeds_within(10 * WATCHDOG_TIMEOUT).await >= 29);
+        watchdog.end_cycle();
+        assert!(feeds_within(BETWEEN_CYCLES_TIMEOUT + WATCHDOG_TIMEOUT).await > 0);
+        assert_eq!(feeds_within(10 * WATCHDOG_TIMEOUT).await, 0, "a life that never begins");
     }
 }

@@ -9,10 +9,10 @@ use jaco_runtime::DockerEngine;
 use crate::config::Config;
 
 /// The retry delay while Docker is not responding.
-const RETRY: Duration = Duration::from_secs(2);
+const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// If Docker keeps failing for longer, the containers are left to the operator. A container that is slow to stop is not
 /// a failure.
-const PATIENCE: Duration = Duration::from_secs(60);
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Removes the cluster's containers from this node and moves its state aside.
 ///
@@ -21,7 +21,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 pub(crate) async fn wipe(config: &Config, cluster_id: &str, now_ms: u64) -> anyhow::Result<()> {
     // The guard keeps its container list, and the firewall its rules, as long as a container may remain.
     if remove_containers(config, cluster_id).await {
-        if let Err(error) = crate::fencing::orders_dir(config).write(&jaco_guard::GuardOrders::default()) {
+        if let Err(error) = crate::fencing::orders_dir(config).write(&jaco_guard::GuardSpec::default()) {
             tracing::warn!(%error, "cannot clear the guard's lease and container list");
         }
         if let Err(error) = jaco_network::remove_from_host(config.engine(), config.helper_socket()).await {
@@ -46,7 +46,7 @@ async fn remove_containers(config: &Config, cluster_id: &str) -> bool {
     let mut fails_since = None;
     while let Err(error) = jaco_runtime::wipe(&engine, cluster_id).await {
         tracing::warn!(%error, "cannot remove all containers of the cluster that this node left yet");
-        if fails_since.get_or_insert_with(Instant::now).elapsed() >= PATIENCE {
+        if fails_since.get_or_insert_with(Instant::now).elapsed() >= REMOVAL_TIMEOUT {
             tracing::error!(
                 cluster_id,
                 "containers of the cluster that this node left remain; manually remove the containers labeled with \
@@ -54,7 +54,7 @@ async fn remove_containers(config: &Config, cluster_id: &str) -> bool {
             );
             return false;
         }
-        tokio::time::sleep(RETRY).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
     true
 }

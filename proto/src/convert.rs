@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_state_survives_the_way_over_the_wire() {
+    fn every_state_round_trips() {
         for state in ReplicaState::ALL {
             assert_eq!(ReplicaState::try_from(v1::ReplicaState::from(*state)), Ok(*state));
         }

@@ -10,42 +10,49 @@ use crate::v1::ErrorDetail;
 
 /// Maximum sizes in bytes of the message, and of all details combined. A status is sent in HTTP/2 headers, and both
 /// sides reject a header list larger than 16 KiB, so a longer error would appear as a broken connection.
-const TEXT_BYTES: usize = 2048;
-const DETAILS_BYTES: usize = 4096;
+const MAX_TEXT_BYTES: usize = 2048;
+const MAX_DETAILS_BYTES: usize = 4096;
 
 /// Converts an error to a status. JACO's own binaries read the details; the status code is for other gRPC clients.
 /// Strings that are too long for a header are truncated.
 pub fn to_status(error: &UserError) -> Status {
-    let mut left = DETAILS_BYTES;
+    let mut left = MAX_DETAILS_BYTES;
     let mut details = BTreeMap::new();
     for (name, value) in &error.details {
-        let value = cut(value, TEXT_BYTES.min(left.saturating_sub(name.len())));
+        let value = truncate(value, MAX_TEXT_BYTES.min(left.saturating_sub(name.len())));
         if name.len() + value.len() > left {
             break;
         }
         left -= name.len() + value.len();
         details.insert(name.clone(), value);
     }
-    let detail =
-        ErrorDetail { code: error.code.as_str().to_owned(), message: cut(&error.message, TEXT_BYTES), details };
-    Status::with_details(grpc_code(error.code), cut(&error.message, STATUS_BYTES), detail.encode_to_vec().into())
+    let detail = ErrorDetail {
+        code: error.code.as_str().to_owned(),
+        message: truncate(&error.message, MAX_TEXT_BYTES),
+        details,
+    };
+    Status::with_details(
+        grpc_code(error.code),
+        truncate(&error.message, MAX_STATUS_BYTES),
+        detail.encode_to_vec().into(),
+    )
 }
 
 /// Maximum size in bytes of the message for other gRPC clients. Each byte may expand to three in the header.
-const STATUS_BYTES: usize = 512;
+const MAX_STATUS_BYTES: usize = 512;
 
 /// Truncates `text` to at most `bytes`. Truncated text ends in `…`.
-fn cut(text: &str, bytes: usize) -> String {
-    const MARK: &str = "…";
+fn truncate(text: &str, bytes: usize) -> String {
+    const ELLIPSIS: &str = "…";
     if text.len() <= bytes {
         return text.to_owned();
     }
-    let end = text.floor_char_boundary(bytes.saturating_sub(MARK.len()));
-    let mut cut = text.get(..end).unwrap_or_default().to_owned();
+    let end = text.floor_char_boundary(bytes.saturating_sub(ELLIPSIS.len()));
+    let mut truncate = text.get(..end).unwrap_or_default().to_owned();
     if end > 0 {
-        cut.push_str(MARK);
+        truncate.push_str(ELLIPSIS);
     }
-    cut
+    truncate
 }
 
 /// Converts a status to an error. If it contains no typed error, because the transport failed or the server is not
@@ -104,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_code_survives_the_way_over_the_wire() {
+    fn every_code_round_trips() {
         for code in ErrorCode::ALL {
             let error = UserError::new(*code, "what happened").with("field", "a.b");
             assert_eq!(from_status(&to_status(&error)), error);
@@ -112,18 +119,18 @@ mod tests {
     }
 
     #[test]
-    fn an_error_too_long_for_a_header_is_cut_and_keeps_its_code() {
+    fn oversized_error_is_truncated_and_keeps_its_code() {
         let error = UserError::new(ErrorCode::ValidationFailed, "ä".repeat(100_000))
             .with("a", "x".repeat(100_000))
             .with("b", "y".repeat(100_000))
             .with("z", "end");
         let status = to_status(&error);
-        assert!(status.details().len() <= TEXT_BYTES + DETAILS_BYTES + 200, "{}", status.details().len());
-        assert!(status.message().len() <= STATUS_BYTES);
+        assert!(status.details().len() <= MAX_TEXT_BYTES + MAX_DETAILS_BYTES + 200, "{}", status.details().len());
+        assert!(status.message().len() <= MAX_STATUS_BYTES);
         let read = from_status(&status);
         assert_eq!(read.code, error.code);
         assert!(read.message.starts_with("ää") && read.message.ends_with('…'));
-        assert_eq!(read.details["a"].len(), TEXT_BYTES);
+        assert_eq!(read.details["a"].len(), MAX_TEXT_BYTES);
     }
 
     #[test]

@@ -5,7 +5,7 @@
 mod context;
 mod convert;
 mod error;
-mod question;
+mod internal_request;
 pub mod rpc;
 
 /// Generated code of package `jaco.v1`.
@@ -16,7 +16,7 @@ pub mod v1 {
 
 pub use convert::{Unknown, remark_from_wire, remark_to_wire};
 pub use error::{from_status, to_status};
-pub use question::{Question, decode_answer};
+pub use internal_request::{InternalRequest, decode_response};
 
 /// The path of every RPC (such as `/jaco.v1.Cluster/Status`), and whether its response is a stream.
 pub const CALLS: &[(&str, bool)] = include!(concat!(env!("OUT_DIR"), "/calls.rs"));

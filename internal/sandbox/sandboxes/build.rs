@@ -11,7 +11,7 @@ const SOURCE: &str = "../sandbox-agent";
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rerun-if-changed={SOURCE}/src");
     let out = std::env::var("OUT_DIR")?;
-    let (library, program) = (format!("{out}/libjaco_sandbox_agent.rlib"), format!("{out}/agent"));
+    let (library, binary) = (format!("{out}/libjaco_sandbox_agent.rlib"), format!("{out}/agent"));
     compile(&["src/lib.rs", "--crate-name=jaco_sandbox_agent", "--crate-type=rlib", "-o", &library])?;
     compile(&[
         "src/main.rs",
@@ -19,7 +19,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         "-Cstrip=symbols",
         &format!("--extern=jaco_sandbox_agent={library}"),
         "-o",
-        &program,
+        &binary,
     ])
 }
 

@@ -97,7 +97,7 @@ pub fn option(word: &str) -> Option<&'static str> {
 }
 
 /// Returns the hint for grep's context line options.
-pub fn option_of_grep(command: &str, word: &str) -> Option<&'static str> {
+pub fn grep_option(command: &str, word: &str) -> Option<&'static str> {
     let advice = "to see the lines around a match, find its timestamp with -t, then pass --since and --until";
     (command == "jaco logs" && ["-A", "-B", "-C"].contains(&word)).then_some(advice)
 }

@@ -4,7 +4,7 @@ use clap::{Arg, Command};
 use jaco_manifest::reading::nearest;
 
 /// A shorter prefix would match options by accident, as `--to` matches `--token`.
-const SHORTEST_BEGINNING: usize = 3;
+const MIN_PREFIX_LENGTH: usize = 3;
 
 /// Returns the definition of a command such as `jaco volume move`, including the global options.
 pub(super) fn definition_of(path: &str) -> Option<Command> {
@@ -29,15 +29,15 @@ pub(super) fn arguments_for(command: &Command, option: &str) -> Option<String> {
 
 /// Returns the option that the user probably meant. The parser's `suggestion` requires only a slight similarity. That
 /// works for a command's few own options, but yields false matches among the global options.
-pub(super) fn meant(command: &Command, option: &str, suggestion: Option<String>) -> Option<String> {
+pub(super) fn suggest(command: &Command, option: &str, suggestion: Option<String>) -> Option<String> {
     let name = option.strip_prefix("--")?;
     let (global, own): (Vec<&Arg>, Vec<&Arg>) = command
         .get_arguments()
         .filter(|argument| !argument.is_hide_set())
         .partition(|argument| argument.is_global_set());
     let (global, own) = (long_names(&global), long_names(&own));
-    if let Some(whole) = completed(name, &own).or_else(|| completed(name, &global)) {
-        return Some(format!("--{whole}"));
+    if let Some(full_name) = complete_prefix(name, &own).or_else(|| complete_prefix(name, &global)) {
+        return Some(format!("--{full_name}"));
     }
     suggestion.filter(|suggestion| {
         let known = suggestion.trim_start_matches('-');
@@ -50,9 +50,9 @@ fn long_names<'a>(options: &[&'a Arg]) -> Vec<&'a str> {
 }
 
 /// Returns the shortest name that has this prefix.
-fn completed<'a>(beginning: &str, names: &[&'a str]) -> Option<&'a str> {
-    if beginning.len() < SHORTEST_BEGINNING {
+fn complete_prefix<'a>(prefix: &str, names: &[&'a str]) -> Option<&'a str> {
+    if prefix.len() < MIN_PREFIX_LENGTH {
         return None;
     }
-    names.iter().copied().filter(|name| name.starts_with(beginning)).min_by_key(|name| name.len())
+    names.iter().copied().filter(|name| name.starts_with(prefix)).min_by_key(|name| name.len())
 }

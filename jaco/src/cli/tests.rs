@@ -5,10 +5,10 @@ fn parsed(line: &str) -> Cli {
     parse(&words).unwrap_or_else(|end| panic!("{line}: {end:?}"))
 }
 
-fn refused(line: &str) -> String {
+fn usage_error(line: &str) -> String {
     let words: Vec<OsString> = line.split_whitespace().map(Into::into).collect();
     match parse(&words) {
-        Err(ParseEnd::Usage { error, .. }) => {
+        Err(ParseExit::Usage { error, .. }) => {
             assert_eq!(error.code, ErrorCode::Usage);
             assert!(!error.message.contains('\n'), "{}", error.message);
             error.message
@@ -127,29 +127,29 @@ fn every_command_of_the_contract_parses() {
 
 #[test]
 fn wrong_command_lines_are_one_line_usage_errors() {
-    assert!(refused("jaco -o xml status").contains("xml"));
-    assert!(refused("jaco status --timeout 5").contains("not a duration"));
-    assert!(refused("jaco aply x").contains("apply"));
-    assert!(refused("jaco apply a --exit-code").contains("--dry-run"));
-    assert!(refused("jaco apply a --dry-run --wait").contains("--wait"));
-    assert!(refused("jaco rollback d --dry-run --wait").contains("--wait"));
-    assert!(refused("jaco logs shop/").contains("deployment/service"));
-    assert!(refused("jaco status a/b/c").contains("a/b/c"));
-    assert!(refused("jaco completions tcsh").contains("tcsh"));
-    assert!(refused("jaco node log-level loud").contains("loud"));
-    assert!(refused("jaco token issue").contains("--name"));
-    assert!(refused("jaco token issue --name a --role root").contains("root"));
-    assert!(refused("jaco node join").contains("--peer"));
-    assert!(refused("jaco status --server a:1 --context b").contains("--context"));
-    assert!(refused("jaco").contains("command"));
+    assert!(usage_error("jaco -o xml status").contains("xml"));
+    assert!(usage_error("jaco status --timeout 5").contains("not a duration"));
+    assert!(usage_error("jaco aply x").contains("apply"));
+    assert!(usage_error("jaco apply a --exit-code").contains("--dry-run"));
+    assert!(usage_error("jaco apply a --dry-run --wait").contains("--wait"));
+    assert!(usage_error("jaco rollback d --dry-run --wait").contains("--wait"));
+    assert!(usage_error("jaco logs shop/").contains("deployment/service"));
+    assert!(usage_error("jaco status a/b/c").contains("a/b/c"));
+    assert!(usage_error("jaco completions tcsh").contains("tcsh"));
+    assert!(usage_error("jaco node log-level loud").contains("loud"));
+    assert!(usage_error("jaco token issue").contains("--name"));
+    assert!(usage_error("jaco token issue --name a --role root").contains("root"));
+    assert!(usage_error("jaco node join").contains("--peer"));
+    assert!(usage_error("jaco status --server a:1 --context b").contains("--context"));
+    assert!(usage_error("jaco").contains("command"));
 }
 
 #[test]
 fn help_and_version_are_no_errors() {
     let words = |line: &str| line.split_whitespace().map(OsString::from).collect::<Vec<_>>();
-    assert!(matches!(parse(&words("jaco --help")), Err(ParseEnd::Print(text)) if text.contains("Usage:")));
+    assert!(matches!(parse(&words("jaco --help")), Err(ParseExit::Print(text)) if text.contains("Usage:")));
     for line in ["jaco --version", "jaco -V"] {
-        assert!(matches!(parse(&words(line)), Err(ParseEnd::Print(text)) if text == format!("{VERSION}\n")), "{line}");
+        assert!(matches!(parse(&words(line)), Err(ParseExit::Print(text)) if text == format!("{VERSION}\n")), "{line}");
     }
 }
 
@@ -172,7 +172,7 @@ fn every_help_fits_80_columns_and_can_be_requested_in_three_ways() {
     let help = |line: &str| {
         let words: Vec<OsString> = line.split_whitespace().map(Into::into).collect();
         match parse(&words) {
-            Err(ParseEnd::Print(text)) => text,
+            Err(ParseExit::Print(text)) => text,
             other => panic!("{line}: {other:?}"),
         }
     };
@@ -201,11 +201,11 @@ fn on_a_terminal_every_help_fits_and_keeps_its_words_and_commands_whole() {
     let paths = commands().into_iter().map(|(path, _)| path).chain(["jaco".to_owned()]);
     for line in paths.flat_map(|path| [format!("{path} -h"), format!("{path} --help")]) {
         let words: Vec<OsString> = line.split(' ').map(Into::into).collect();
-        let answer = definition().try_get_matches_from(&words).unwrap_err();
-        let piped = help(&answer, &words, None);
+        let parsed_help = definition().try_get_matches_from(&words).unwrap_err();
+        let piped = help(&parsed_help, &words, None);
         for columns in [200, 60] {
             let screen = Screen::plain(columns, 24);
-            let text = help(&answer, &words, Some(screen));
+            let text = help(&parsed_help, &words, Some(screen));
             assert!(text.split_whitespace().eq(piped.split_whitespace()), "{line}:\n{text}");
             for row in text.lines() {
                 let is_command = row.trim_start_matches("Usage:").trim_start().starts_with("jaco ");
@@ -219,7 +219,7 @@ fn on_a_terminal_every_help_fits_and_keeps_its_words_and_commands_whole() {
 
 #[test]
 fn the_overview_has_every_command_once_and_no_hidden_one() {
-    let Err(ParseEnd::Print(overview)) = parse(&["jaco".into(), "help".into()]) else { panic!("no help") };
+    let Err(ParseExit::Print(overview)) = parse(&["jaco".into(), "help".into()]) else { panic!("no help") };
     for command in definition().get_subcommands() {
         let line = format!("\n  {:<13}", command.get_name());
         let expected = usize::from(!command.is_hide_set());
@@ -241,17 +241,17 @@ fn destructive_commands_are_never_suggested() {
         if path == "jaco" && definition().find_subcommand(word).is_some() {
             continue;
         }
-        let message = refused(&format!("{path} {word}"));
+        let message = usage_error(&format!("{path} {word}"));
         let suggested = harmful.iter().find(|command| message.contains(&format!("did you mean `{path} {command}`")));
         assert_eq!(suggested, None, "{message}");
     }
-    assert!(!refused("jaco node remove n1 --forc").contains("--force"));
+    assert!(!usage_error("jaco node remove n1 --forc").contains("--force"));
 }
 
 #[test]
 fn an_argument_that_is_written_as_an_option_gets_the_usage() {
     assert_eq!(
-        refused("jaco volume move shop/db --to n2"),
+        usage_error("jaco volume move shop/db --to n2"),
         "`jaco volume move` has no option --to; write its value alone: `jaco volume move <VOLUME> <NODE>`"
     );
     for (line, usage) in [
@@ -259,21 +259,21 @@ fn an_argument_that_is_written_as_an_option_gets_the_usage() {
         ("jaco delete --deployment shop", "`jaco delete <DEPLOYMENT>`"),
         ("jaco logs shop --service web", "DEPLOYMENT[/SERVICE]|REPLICA"),
     ] {
-        assert!(refused(line).contains(usage), "{}", refused(line));
+        assert!(usage_error(line).contains(usage), "{}", usage_error(line));
     }
 }
 
 #[test]
 fn of_several_similar_commands_the_closest_is_suggested() {
     for word in ["stauts", "statsu", "staus"] {
-        let text = refused(&format!("jaco {word}"));
+        let text = usage_error(&format!("jaco {word}"));
         assert!(text.ends_with("did you mean `jaco status`?"), "{text}");
     }
 }
 
 #[test]
-fn a_global_option_is_suggested_only_for_its_misspelling_or_its_beginning() {
-    for (line, meant) in [
+fn global_option_is_suggested_only_for_a_typo_or_a_prefix() {
+    for (line, expected) in [
         ("jaco status --sever a:1", "--server"),
         ("jaco status --tokn t", "--token"),
         ("jaco status --tok t", "--token"),
@@ -282,15 +282,15 @@ fn a_global_option_is_suggested_only_for_its_misspelling_or_its_beginning() {
         ("jaco status --fromat json", "--format"),
         ("jaco get replicas --ser web", "--service"),
     ] {
-        assert!(refused(line).ends_with(&format!("did you mean {meant}?")), "{}", refused(line));
+        assert!(usage_error(line).ends_with(&format!("did you mean {expected}?")), "{}", usage_error(line));
     }
     for line in ["jaco --to a", "jaco backup --to a", "jaco apply --conf a", "jaco history shop --service web"] {
-        assert!(refused(line).ends_with("--help` lists the options"), "{}", refused(line));
+        assert!(usage_error(line).ends_with("--help` lists the options"), "{}", usage_error(line));
     }
 }
 
 #[test]
-fn a_wrong_value_gets_the_possible_ones_and_the_closest() {
+fn invalid_value_lists_the_valid_ones_and_suggests_the_closest() {
     for (line, expected) in [
         (
             "jaco logs shop --source ingres",
@@ -299,14 +299,14 @@ fn a_wrong_value_gets_the_possible_ones_and_the_closest() {
         ("jaco apply --build=x", "--build takes node or local, not \"x\""),
         ("jaco completions tcsh", "<SHELL> takes bash, zsh or fish, not \"tcsh\""),
     ] {
-        assert_eq!(refused(line), expected);
+        assert_eq!(usage_error(line), expected);
     }
-    assert!(refused("jaco logs shop --source").starts_with("a value is required"));
+    assert!(usage_error("jaco logs shop --source").starts_with("a value is required"));
 }
 
 #[test]
-fn json_is_recognised_on_a_broken_line() {
-    let json = |line: &str| asks_for_json(&line.split_whitespace().map(OsString::from).collect::<Vec<_>>());
+fn json_output_is_detected_on_an_invalid_command_line() {
+    let json = |line: &str| requests_json(&line.split_whitespace().map(OsString::from).collect::<Vec<_>>());
     assert!(json("jaco -o json nonsense") && json("jaco nonsense --format=json") && json("jaco -ojson x"));
     assert!(!json("jaco -o yaml nonsense") && !json("jaco json"));
 }

@@ -7,7 +7,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use super::{advice, options};
 
 /// Commands and options that are never suggested: a typo in a harmless command must not lead to a destructive one.
-const HARMFUL: [&str; 12] = [
+const DESTRUCTIVE: [&str; 12] = [
     "restore",
     "recover",
     "delete",
@@ -22,8 +22,8 @@ const HARMFUL: [&str; 12] = [
     "--drop-old",
 ];
 
-/// Explains a parser error in one line. `deployment_here` returns the deployment defined in the current directory.
-pub fn explain(error: &clap::Error, arguments: &[OsString], deployment_here: &dyn Fn() -> Option<String>) -> String {
+/// Explains a parser error in one line. `current_deployment` returns the deployment defined in the current directory.
+pub fn explain(error: &clap::Error, arguments: &[OsString], current_deployment: &dyn Fn() -> Option<String>) -> String {
     let usage = error.get(ContextKind::Usage).map(ToString::to_string).unwrap_or_default();
     let command = command_of(&usage);
     let first = |kind| error.get(kind).map(values).and_then(|values| values.into_iter().next());
@@ -50,16 +50,16 @@ pub fn explain(error: &clap::Error, arguments: &[OsString], deployment_here: &dy
             if word.starts_with('-') {
                 unknown_option(&command, &word, suggestion(error, ContextKind::SuggestedArg, &word))
             } else {
-                one_word_too_many(&command, &word, arguments, &usage)
+                unexpected_argument(&command, &word, arguments, &usage)
             }
         }),
         // A command that has both an argument and subcommands parses an extra word as a subcommand.
         ErrorKind::ArgumentConflict if usage.contains("/SERVICE") => {
-            first(ContextKind::InvalidSubcommand).map(|word| one_word_too_many(&command, &word, arguments, &usage))
+            first(ContextKind::InvalidSubcommand).map(|word| unexpected_argument(&command, &word, arguments, &usage))
         }
-        ErrorKind::MissingRequiredArgument => {
-            error.get(ContextKind::InvalidArg).map(|missing| missing_words(&command, &values(missing), deployment_here))
-        }
+        ErrorKind::MissingRequiredArgument => error
+            .get(ContextKind::InvalidArg)
+            .map(|missing| missing_arguments(&command, &values(missing), current_deployment)),
         ErrorKind::InvalidValue => unknown_value(error),
         _ => None,
     };
@@ -85,37 +85,38 @@ fn values(value: &ContextValue) -> Vec<String> {
 /// letter: the parser would suggest `history` for `stop`.
 fn suggestion(error: &clap::Error, kind: ContextKind, word: &str) -> Option<String> {
     let first = |word: &str| word.trim_start_matches('-').chars().next();
-    let is_close = |known: &String| !HARMFUL.contains(&known.as_str()) && first(known) == first(word);
+    let is_close = |known: &String| !DESTRUCTIVE.contains(&known.as_str()) && first(known) == first(word);
     // The best match comes last.
     values(error.get(kind)?).into_iter().rfind(is_close)
 }
 
 fn unknown_command(command: &str, word: &str, suggestion: Option<String>) -> String {
     let known = matches!(command, "jaco" | "jaco get").then(|| advice::command(word)).flatten();
-    let way_out = match (known, suggestion) {
+    let hint = match (known, suggestion) {
         (Some(known), _) => known.to_owned(),
         (None, Some(suggestion)) => format!("did you mean `{command} {suggestion}`?"),
         (None, None) if command == "jaco" => "run `jaco help` to list the commands".to_owned(),
         (None, None) => format!("run `{command} --help` to list the commands"),
     };
-    format!("unknown command `{command} {word}`; {way_out}")
+    format!("unknown command `{command} {word}`; {hint}")
 }
 
 fn unknown_option(command: &str, word: &str, suggestion: Option<String>) -> String {
-    let known = advice::option_of_grep(command, word).or(advice::option(word)).map(str::to_owned);
-    let way_out = known
-        .or_else(|| instead_of_option(command, word, suggestion))
+    let known = advice::grep_option(command, word).or(advice::option(word)).map(str::to_owned);
+    let hint = known
+        .or_else(|| suggest_for_option(command, word, suggestion))
         .unwrap_or_else(|| format!("run `{command} --help` to list the options"));
-    format!("unknown option {word} for `{command}`; {way_out}")
+    format!("unknown option {word} for `{command}`; {hint}")
 }
 
 /// Suggests what to use instead of an unknown option.
-fn instead_of_option(command: &str, word: &str, suggestion: Option<String>) -> Option<String> {
+fn suggest_for_option(command: &str, word: &str, suggestion: Option<String>) -> Option<String> {
     let definition = options::definition_of(command)?;
     if let Some(arguments) = options::arguments_for(&definition, word) {
         return Some(format!("pass the value as a positional argument: `{command} {arguments}`"));
     }
-    let meant = options::meant(&definition, word, suggestion).filter(|meant| !HARMFUL.contains(&meant.as_str()))?;
+    let meant =
+        options::suggest(&definition, word, suggestion).filter(|meant| !DESTRUCTIVE.contains(&meant.as_str()))?;
     Some(format!("did you mean {meant}?"))
 }
 
@@ -133,14 +134,14 @@ fn unknown_value(error: &clap::Error) -> Option<String> {
 }
 
 /// Explains an extra positional argument. It is often a service name, which must be written as deployment/service.
-fn one_word_too_many(command: &str, word: &str, arguments: &[OsString], usage: &str) -> String {
+fn unexpected_argument(command: &str, word: &str, arguments: &[OsString], usage: &str) -> String {
     // The word may be the secret itself, so do not echo it.
     if command == "jaco logs purge" {
         return format!("`{command}` reads its text from a prompt, a pipe or --file, never from an argument");
     }
-    let place = arguments.iter().position(|argument| argument == word).unwrap_or_default();
-    let before = place.checked_sub(1).and_then(|before| arguments[before].to_str()).unwrap_or_default();
-    let way_out = if usage.contains("/SERVICE") && !before.is_empty() && !before.contains(['/', '-']) {
+    let position = arguments.iter().position(|argument| argument == word).unwrap_or_default();
+    let before = position.checked_sub(1).and_then(|before| arguments[before].to_str()).unwrap_or_default();
+    let hint = if usage.contains("/SERVICE") && !before.is_empty() && !before.contains(['/', '-']) {
         format!("specify a service as deployment/service: `{command} {before}/{word}`")
     } else if command == "jaco rollback" && word.parse::<u64>().is_ok() {
         format!("specify the revision as `--to {word}`")
@@ -149,13 +150,13 @@ fn one_word_too_many(command: &str, word: &str, arguments: &[OsString], usage: &
     } else {
         format!("run `{command} --help` for usage")
     };
-    format!("unexpected argument {word:?} for `{command}`; {way_out}")
+    format!("unexpected argument {word:?} for `{command}`; {hint}")
 }
 
-fn missing_words(command: &str, missing: &[String], deployment_here: &dyn Fn() -> Option<String>) -> String {
+fn missing_arguments(command: &str, missing: &[String], current_deployment: &dyn Fn() -> Option<String>) -> String {
     let names = missing.join(" and ");
-    let way_out = match missing {
-        [name] if name.starts_with("<DEPLOYMENT") => match deployment_here() {
+    let hint = match missing {
+        [name] if name.starts_with("<DEPLOYMENT") => match current_deployment() {
             Some(here) => format!("for the project in this directory ({here}), run `{command} {here}`"),
             None => "run `jaco get deployments` to list deployments".to_owned(),
         },
@@ -163,7 +164,7 @@ fn missing_words(command: &str, missing: &[String], deployment_here: &dyn Fn() -
         [name] if name == "<HOSTNAME>" => "run `jaco node list` to list nodes".to_owned(),
         _ => format!("run `{command} --help` for usage"),
     };
-    format!("`{command}` requires {names}; {way_out}")
+    format!("`{command}` requires {names}; {hint}")
 }
 
 /// Returns the parser's own error text and tip, without the usage block.

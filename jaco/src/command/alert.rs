@@ -7,15 +7,15 @@ use clap::{Args, Subcommand, ValueEnum};
 use jaco_proto::v1::{AddAlertTargetRequest, ListRequest, RemoveRequest, SilenceAlertsRequest, TestAlertsRequest};
 use jaco_types::{ErrorCode, UserError};
 
-use super::SHORT;
+use super::SHORT_TIMEOUT;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
-use crate::secret::{read_value, read_whole};
+use crate::secret::{read_file, read_value};
 use crate::text::parse_duration;
 use crate::view::alert;
 
 /// Default timeout for `alert test`. A mail server can take 40 s.
-const TEST: Duration = Duration::from_secs(60);
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Subcommands of `alert`.
 #[derive(Debug, Subcommand)]
@@ -43,7 +43,7 @@ pub enum Command {
         /// Node, deployment[/service], route or problem kind [default: all].
         subject: Option<String>,
         /// Duration of the silence, at most 30d.
-        #[arg(long = "for", value_name = "DURATION", value_parser = parse_length, default_value = "1h")]
+        #[arg(long = "for", value_name = "DURATION", value_parser = parse_silence_duration, default_value = "1h")]
         length: Duration,
         /// End the silence now.
         #[arg(long, conflicts_with = "length")]
@@ -102,7 +102,7 @@ enum Service {
 
 impl Service {
     /// Returns the kind's API name and the prompt for its secret.
-    fn words(self) -> (&'static str, &'static str) {
+    fn name_and_prompt(self) -> (&'static str, &'static str) {
         match self {
             Service::Slack => ("slack", "Webhook URL"),
             Service::Discord => ("discord", "Webhook URL"),
@@ -115,7 +115,7 @@ impl Service {
     }
 }
 
-fn parse_length(text: &str) -> Result<Duration, String> {
+fn parse_silence_duration(text: &str) -> Result<Duration, String> {
     Some(parse_duration(text)?)
         .filter(|length| length.as_secs() > 0)
         .ok_or_else(|| "the duration must be at least 1s; use --end to end a silence".to_owned())
@@ -125,22 +125,24 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
     let client = invocation.connect().await?;
     match command {
         Command::Add(arguments) => {
-            let request = addition(arguments).await?;
-            invocation.printer().show(&alert::added(client.alert_add(request, invocation.deadline(SHORT)).await?))
+            let request = add_request(arguments).await?;
+            invocation
+                .printer()
+                .show(&alert::added(client.alert_add(request, invocation.deadline(SHORT_TIMEOUT)).await?))
         }
         Command::List => {
-            let list = client.alert_list(ListRequest {}, invocation.deadline(SHORT)).await?;
+            let list = client.alert_list(ListRequest {}, invocation.deadline(SHORT_TIMEOUT)).await?;
             invocation.printer().show(&alert::AlertList::from(list))
         }
         Command::Remove { name } => {
             let request = RemoveRequest { name: name.clone(), request_id: None };
             invocation
                 .printer()
-                .show(&alert::removed(client.alert_remove(request, invocation.deadline(SHORT)).await?.name))
+                .show(&alert::removed(client.alert_remove(request, invocation.deadline(SHORT_TIMEOUT)).await?.name))
         }
         Command::Test { name } => {
             let request = TestAlertsRequest { name: name.clone().unwrap_or_default() };
-            let tested = client.alert_test(request, invocation.deadline(TEST)).await?;
+            let tested = client.alert_test(request, invocation.deadline(TEST_TIMEOUT)).await?;
             let failure = alert::test_failure(&tested);
             invocation.printer().show(&alert::tested(tested))?;
             failure.map_or(Ok(()), |error| Err(error.into()))
@@ -151,13 +153,13 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
                 SilenceAlertsRequest { subject: subject.clone().unwrap_or_default(), length_ms, request_id: None };
             invocation
                 .printer()
-                .show(&alert::silenced(client.alert_silence(request, invocation.deadline(SHORT)).await?))
+                .show(&alert::silenced(client.alert_silence(request, invocation.deadline(SHORT_TIMEOUT)).await?))
         }
     }
 }
 
-async fn addition(arguments: &AddArguments) -> Result<AddAlertTargetRequest, UserError> {
-    let (service, prompt) = arguments.service.words();
+async fn add_request(arguments: &AddArguments) -> Result<AddAlertTargetRequest, UserError> {
+    let (service, prompt) = arguments.service.name_and_prompt();
     if arguments.misplaced_url.is_some() {
         let text = format!(
             "the URL is a secret and cannot be passed as an argument; run `jaco alert add {service}` and enter it \
@@ -165,7 +167,7 @@ async fn addition(arguments: &AddArguments) -> Result<AddAlertTargetRequest, Use
         );
         return Err(UserError::new(ErrorCode::Usage, text));
     }
-    let roots = arguments.roots.as_deref().map(read_whole).transpose()?;
+    let roots = arguments.roots.as_deref().map(read_file).transpose()?;
     Ok(AddAlertTargetRequest {
         name: arguments.name.clone().unwrap_or_else(|| service.to_owned()),
         service: service.to_owned(),

@@ -16,13 +16,13 @@ use jaco_proto::v1::{
 use jaco_types::{ErrorCode, UserError};
 
 use self::plan::Plan;
-use super::{NORMAL, WAIT, print_remarks, wait_and_show};
+use super::{NORMAL_TIMEOUT, WAIT_TIMEOUT, print_remarks, wait_and_show};
 use crate::blocking::in_thread;
 use crate::failure::Failure;
-use crate::files::builds::{BuildPlace, Builds};
+use crate::files::builds::{BuildLocation, Builds};
 use crate::files::deployed::Candidates;
-use crate::files::manifest::{Texts, compose_folders, compose_project, read};
-use crate::files::paths::{MOUNTED_EMPTY, PathChoices, described, missing, survey, to_wire};
+use crate::files::manifest::{Texts, compose_directories, compose_project, read};
+use crate::files::paths::{MOUNTED_EMPTY, PathChoices, describe, missing, survey, to_wire};
 use crate::files::project::Selection;
 use crate::invocation::Invocation;
 use crate::text::{one_line, parse_duration};
@@ -62,7 +62,7 @@ pub struct Arguments {
     /// Build all services, even unchanged ones; =local builds on this host.
     #[arg(long, value_name = "WHERE", num_args = 0..=1, require_equals = true, default_missing_value = "node")]
     #[arg(hide_possible_values = true)]
-    build: Option<BuildPlace>,
+    build: Option<BuildLocation>,
     #[command(flatten)]
     paths: PathChoices,
     /// On the first apply, import the existing Docker Compose volumes.
@@ -91,7 +91,7 @@ pub struct Arguments {
 }
 
 /// The exit code of `--dry-run --exit-code` when there are differences.
-pub const DIFFERENCES: u8 = 10;
+pub const EXIT_CODE_DIFFERENCES: u8 = 10;
 
 pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let files = match &arguments.preview {
@@ -104,18 +104,18 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
         None => arguments.files.clone(),
     };
     let candidates = Candidates::of(&files, invocation);
-    let asked =
-        if candidates.are_refused() { Err(refused(Vec::new())) } else { look_up(&candidates, invocation).await };
+    let lookup =
+        if candidates.are_rejected() { Err(rejection(Vec::new())) } else { look_up(&candidates, invocation).await };
     // Report errors in the files first, even if the cluster is unreachable.
-    let (mut choice, client) = match asked {
+    let (mut choice, client) = match lookup {
         Ok((client, active)) => (candidates.choose(active), Ok(client)),
-        Err(failure) => (candidates.unasked(), Err(failure)),
+        Err(failure) => (candidates.offline_choice(), Err(failure)),
     };
     let manifest = std::mem::take(&mut choice.manifest);
     let unseen = |remarks: &[Remark]| if arguments.dry_run { remarks.to_vec() } else { choice.unseen(remarks) };
     print_remarks(invocation, &unseen(&manifest.remarks));
-    let Some(texts) = manifest.texts else { return Err(refused(manifest.errors)) };
-    let (mut request, blobs, builds) = request(texts, &choice.filled, arguments, invocation).await?;
+    let Some(texts) = manifest.texts else { return Err(rejection(manifest.errors)) };
+    let (mut request, blobs, builds) = request(texts, &choice.populated_paths, arguments, invocation).await?;
     let client = client?;
     builds.warn_of_unbuilt_bases(invocation);
     if !arguments.dry_run {
@@ -124,39 +124,39 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
         plan.upload.run(&client, invocation).await?;
         copy_from_compose(&client, plan.copies, invocation).await?;
     }
-    let wait_deadline = invocation.deadline(WAIT);
-    let answer = client.apply(request.clone(), invocation.deadline(NORMAL)).await;
-    let answer = if arguments.dry_run { older_daemons::check(&request, answer)? } else { answer? };
+    let wait_deadline = invocation.deadline(WAIT_TIMEOUT);
+    let response = client.apply(request.clone(), invocation.deadline(NORMAL_TIMEOUT)).await;
+    let response = if arguments.dry_run { older_daemons::check(&request, response)? } else { response? };
     if arguments.dry_run {
-        builds.run(&client, answer.needed_builds.clone(), &mut request, invocation).await?;
+        builds.run(&client, response.needed_builds.clone(), &mut request, invocation).await?;
     }
-    let of_daemon = new_remarks(&manifest.remarks, &answer)?;
+    let daemon_remarks = new_remarks(&manifest.remarks, &response)?;
     // Only the daemon's notes about the files can be repeats. The others describe what this apply does.
-    let (of_files, others): (Vec<_>, Vec<_>) =
-        of_daemon.into_iter().partition(|remark| remark.details.contains_key("feature"));
-    print_remarks(invocation, &[unseen(&of_files), others].concat());
+    let (file_remarks, others): (Vec<_>, Vec<_>) =
+        daemon_remarks.into_iter().partition(|remark| remark.details.contains_key("feature"));
+    print_remarks(invocation, &[unseen(&file_remarks), others].concat());
     if arguments.dry_run {
-        if invocation.speaks_text() {
-            for volume in &answer.compose_volumes {
+        if invocation.is_text_output() {
+            for volume in &response.compose_volumes {
                 invocation.note(&format!("Would copy {}.", one_line(&volume.to_string())));
             }
         }
-        let view = DryRun::of_apply(answer, manifest.remarks)?;
+        let view = DryRun::of_apply(response, manifest.remarks)?;
         invocation.printer().show(&view)?;
-        return if view.changed && arguments.exit_code { Err(Failure::Code(DIFFERENCES)) } else { Ok(()) };
+        return if view.changed && arguments.exit_code { Err(Failure::Code(EXIT_CODE_DIFFERENCES)) } else { Ok(()) };
     }
     if !arguments.wait {
-        return invocation.printer().show(&Applied::new(answer, None, manifest.remarks)?);
+        return invocation.printer().show(&Applied::new(response, None, manifest.remarks)?);
     }
     let target = Target {
-        deployment: answer.deployment.clone(),
-        revision: answer.applied_revision,
-        attempt: answer.attempt,
-        index: answer.index,
+        deployment: response.deployment.clone(),
+        revision: response.applied_revision,
+        attempt: response.attempt,
+        index: response.index,
     };
     // A failed wait does not undo the change.
     wait_and_show(&client, &target, wait_deadline, invocation, |outcome| {
-        Applied::new(answer, Some(outcome), manifest.remarks)
+        Applied::new(response, Some(outcome), manifest.remarks)
     })
     .await
 }
@@ -196,7 +196,7 @@ async fn copy_from_compose(
         let text =
             format!("Copied {}. The original Compose volume is kept for rollback.", one_line(&volume.to_string()));
         Transfer::of_compose(client, volume, invocation).await?.next().await?;
-        if invocation.speaks_text() {
+        if invocation.is_text_output() {
             invocation.note(&text);
         }
     }
@@ -204,7 +204,7 @@ async fn copy_from_compose(
 }
 
 /// Returns the failure for rejected files. A rejection without any error would be a bug in the client.
-fn refused(errors: Vec<UserError>) -> Failure {
+fn rejection(errors: Vec<UserError>) -> Failure {
     if errors.is_empty() {
         return UserError::internal("the manifest was rejected", "no reason was given").into();
     }
@@ -234,8 +234,8 @@ async fn request(
         let separator = if texts.compose_yaml.ends_with('\n') { "" } else { "\n" };
         texts.compose_yaml.extend([separator, &empty_comment(path), "\n"]);
     }
-    if !found.plan.is_empty() && invocation.speaks_text() {
-        invocation.note(&crate::view::volume::plan(&Vec::from_iter(found.plan.iter().map(described))));
+    if !found.plan.is_empty() && invocation.is_text_output() {
+        invocation.note(&crate::view::volume::plan(&Vec::from_iter(found.plan.iter().map(describe))));
     }
     let sent = |(path, content): (String, _)| {
         let may_merge = found.merged.contains(&path);
@@ -250,8 +250,8 @@ async fn request(
     let mut request = ApplyRequest {
         // `-p` also sets the project name, as in Docker Compose.
         compose_project: if is_second { String::new() } else { compose_project(&texts, invocation.environment()) },
-        compose_folders: compose_folders(&texts, invocation.environment()),
-        is_compose_project_chosen: !is_second && arguments.files.gives(PROJECT_VARIABLE),
+        compose_folders: compose_directories(&texts, invocation.environment()),
+        is_compose_project_chosen: !is_second && arguments.files.sets_variable(PROJECT_VARIABLE),
         compose_node: arguments.compose_node.clone().unwrap_or_default(),
         is_second,
         is_preview: arguments.preview.is_some(),
@@ -275,8 +275,8 @@ async fn request(
 }
 
 /// Returns the daemon's notes and warnings, except those that the client already reported.
-fn new_remarks(local: &[Remark], answer: &ApplyResponse) -> Result<Vec<Remark>, UserError> {
-    let mut new = remarks(answer.remarks.clone())?;
-    new.retain(|remark| !local.iter().any(|known| known.says_the_same(remark)));
+fn new_remarks(local: &[Remark], response: &ApplyResponse) -> Result<Vec<Remark>, UserError> {
+    let mut new = remarks(response.remarks.clone())?;
+    new.retain(|remark| !local.iter().any(|known| known.is_duplicate_of(remark)));
     Ok(new)
 }

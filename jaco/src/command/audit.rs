@@ -7,7 +7,7 @@ use jaco_client::{Client, Deadline, Events};
 use jaco_proto::v1::{AuditPosition, AuditQueryRequest, AuditQueryResponse};
 use jaco_types::{AUDIT_TYPES, ErrorCode, UserError, audit_type};
 
-use super::NORMAL;
+use super::NORMAL_TIMEOUT;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::printer::StdoutPrinter;
@@ -48,7 +48,7 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     if arguments.follow {
         return follow(&mut Log { request }, invocation, invocation.deadline_if_given()).await;
     }
-    let deadline = invocation.deadline(NORMAL);
+    let deadline = invocation.deadline(NORMAL_TIMEOUT);
     let client = invocation.connect().await?;
     let mut stream = client.audit(request, deadline).await?;
     let mut events = Vec::new();
@@ -76,8 +76,8 @@ struct Log {
 }
 
 impl Log {
-    fn resume_after(&mut self, place: Option<AuditPosition>) {
-        self.request.after = place.or(self.request.after);
+    fn resume_after(&mut self, position: Option<AuditPosition>) {
+        self.request.after = position.or(self.request.after);
     }
 }
 
@@ -95,7 +95,7 @@ impl Resumable for Log {
         client.audit(self.request.clone(), deadline).await
     }
 
-    fn take(
+    fn handle(
         &mut self,
         message: AuditQueryResponse,
         printer: &mut StdoutPrinter,

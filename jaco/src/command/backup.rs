@@ -3,9 +3,9 @@
 //!
 //! The file is renamed to its final name only after it is complete and its checksum is verified.
 
+pub mod credentials;
 mod events;
 mod images;
-pub mod login;
 mod repository;
 pub mod restore;
 mod schedule;
@@ -31,7 +31,7 @@ use crate::printer::Format;
 use crate::view::backup::Backup;
 
 /// Default timeout for writing the entire file.
-const WHOLE: Duration = Duration::from_secs(300);
+const BACKUP_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Arguments of `backup`.
 #[derive(Debug, Args)]
@@ -117,7 +117,7 @@ async fn export(arguments: &Export, invocation: &Invocation<'_>) -> Result<(), F
         schedule::check_directory(arguments.sets.directory())?;
         return set::run(&arguments.sets, invocation).await;
     };
-    let deadline = invocation.deadline(WHOLE);
+    let deadline = invocation.deadline(BACKUP_TIMEOUT);
     let (backup, images) = write(&invocation.connect().await?, file, deadline).await?;
     for image in images.values() {
         invocation
@@ -136,9 +136,9 @@ async fn write(
     let failed = |error: io::Error| cannot_write(file, &error);
     file.file_name().ok_or_else(|| failed(io::ErrorKind::InvalidInput.into()))?;
     let mut partial = Hashing::new(AtomicFile::unique_in(&file.with_file_name(""), ".jaco-backup").map_err(failed)?);
-    let mut pieces = client.backup(deadline).await?;
+    let mut chunks = client.backup(deadline).await?;
     let done = loop {
-        let Some(next) = deadline.limit(pieces.next()).await else {
+        let Some(next) = deadline.limit(chunks.next()).await else {
             let text =
                 format!("the backup timed out after {}s; use --timeout to wait longer", deadline.length().as_secs());
             return Err(UserError::new(ErrorCode::Unreachable, text));
@@ -146,12 +146,12 @@ async fn write(
         match next?.and_then(|message| message.part) {
             Some(Part::Data(data)) => partial.write_all(&data).map_err(failed)?,
             Some(Part::Done(done)) => break done,
-            None => return Err(broken("the connection closed before the backup was complete")),
+            None => return Err(transfer_error("the connection closed before the backup was complete")),
         }
     };
     let (bytes, sha256) = (partial.bytes, partial.hex());
     if (bytes, &sha256) != (done.bytes, &done.sha256) {
-        return Err(broken("the received data does not match its checksum"));
+        return Err(transfer_error("the received data does not match its checksum"));
     }
     partial.inner.commit(file, Durability::Full).map_err(failed)?;
     let backup = Backup {
@@ -164,14 +164,14 @@ async fn write(
     Ok((backup, done.images.into_iter().collect()))
 }
 
-fn broken(reason: &str) -> UserError {
+fn transfer_error(reason: &str) -> UserError {
     UserError::new(ErrorCode::Unreachable, format!("cannot write the backup: {reason}; try again"))
 }
 
 fn cannot_write(path: &Path, error: &io::Error) -> UserError {
-    let reason = match path.parent().filter(|folder| !folder.as_os_str().is_empty()) {
-        Some(folder) if error.kind() == io::ErrorKind::NotFound && !folder.exists() => {
-            format!("directory {} does not exist; create it, mount its disk, or choose another path", folder.display())
+    let reason = match path.parent().filter(|dir| !dir.as_os_str().is_empty()) {
+        Some(dir) if error.kind() == io::ErrorKind::NotFound && !dir.exists() => {
+            format!("directory {} does not exist; create it, mount its disk, or choose another path", dir.display())
         }
         Some(_) | None => error.to_string(),
     };
@@ -215,8 +215,8 @@ mod tests {
     }
 
     #[test]
-    fn an_output_that_is_no_format_is_the_destination_of_a_backup() {
-        for (given, meant) in [
+    fn output_value_that_is_not_a_format_is_the_backup_path() {
+        for (given, expected) in [
             ("jaco backup --output /b", "jaco backup --file /b"),
             ("jaco --output b.tar.gz backup", "jaco --file b.tar.gz backup"),
             ("jaco backup --output=/b -o json", "jaco backup --file=/b -o json"),
@@ -225,7 +225,7 @@ mod tests {
             ("jaco backup --output=table", "jaco backup --output=table"),
             ("jaco status --output /b", "jaco status --output /b"),
         ] {
-            assert_eq!(rewritten(given), meant);
+            assert_eq!(rewritten(given), expected);
         }
     }
 }

@@ -8,10 +8,10 @@ use jaco_proto::v1::{
     ListCertificatesRequest,
 };
 
-use super::NORMAL;
+use super::NORMAL_TIMEOUT;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
-use crate::secret::read_whole;
+use crate::secret::read_file;
 use crate::view::certificate::{Action, Changed, List, Root};
 
 /// Subcommands of `certificate`.
@@ -52,7 +52,7 @@ pub enum Command {
 
 pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let client = invocation.connect().await?;
-    let deadline = invocation.deadline(NORMAL);
+    let deadline = invocation.deadline(NORMAL_TIMEOUT);
     let mut printer = invocation.printer();
     let change = |domain: &String| ChangeCertificateRequest { domain: domain.clone(), request_id: None };
     match command {
@@ -60,8 +60,8 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
             printer.show(&List::from(client.certificate_list(ListCertificatesRequest {}, deadline).await?.certificates))
         }
         Command::Add { chain, key } => {
-            let chain = read_whole(chain)?;
-            let key = key.as_deref().map_or_else(|| Ok(chain.clone()), read_whole)?;
+            let chain = read_file(chain)?;
+            let key = key.as_deref().map_or_else(|| Ok(chain.clone()), read_file)?;
             let added =
                 client.certificate_add(AddCertificateRequest { chain, key, request_id: None }, deadline).await?;
             printer.show(&Changed { action: Action::Added, domains: added.domains })
@@ -87,7 +87,7 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
             };
             let root = Root { domains: authority.domains, root: authority.root };
             printer.show(&root)?;
-            if invocation.speaks_text() {
+            if invocation.is_text_output() {
                 invocation.note(&root.advice());
             }
             Ok(())

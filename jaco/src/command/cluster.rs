@@ -8,7 +8,7 @@ use jaco_client::secrets;
 use jaco_proto::v1::{ClusterStatusRequest, InitRequest, InitResponse};
 use jaco_types::ErrorCode;
 
-use super::{BEGIN, SHORT};
+use super::{BOOTSTRAP_TIMEOUT, SHORT_TIMEOUT};
 use crate::contexts::{PendingContext, Signed};
 use crate::failure::Failure;
 use crate::invocation::Invocation;
@@ -69,19 +69,19 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
 }
 
 async fn init(arguments: &InitArguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
-    let deadline = invocation.deadline(BEGIN);
+    let deadline = invocation.deadline(BOOTSTRAP_TIMEOUT);
     let client = invocation.connect_locally().await?;
     let token = secrets::new_token()?;
     let recovery = secrets::new_recovery_key()?;
-    let order = arguments.context_file.as_deref().map(PendingContext::prepare).transpose()?;
+    let pending_context = arguments.context_file.as_deref().map(PendingContext::prepare).transpose()?;
     let request = InitRequest {
         name: arguments.name.clone(),
         operator_token_hash: token.hash().to_string(),
         recovery_public_key: recovery.public().to_string(),
-        operator_certificate_request: order.as_ref().map(PendingContext::request).unwrap_or_default(),
+        operator_certificate_request: pending_context.as_ref().map(PendingContext::request).unwrap_or_default(),
     };
-    let (answer, settled) = match client.cluster_init(request, deadline).await {
-        Ok(answer) => (answer, daemon_ready::until_initialized(invocation, deadline).await.map(|_| ())),
+    let (response, ready) = match client.cluster_init(request, deadline).await {
+        Ok(response) => (response, daemon_ready::until_initialized(invocation, deadline).await.map(|_| ())),
         // Only this process knows the secrets, so if the cluster was created, they must still be printed.
         Err(error) if error.code == ErrorCode::OutcomeUnknown => {
             let Ok(status) = daemon_ready::until_initialized(invocation, deadline).await else {
@@ -91,27 +91,27 @@ async fn init(arguments: &InitArguments, invocation: &Invocation<'_>) -> Result<
                 "the daemon's response was lost, but the cluster exists; the values below are the ones that this \
                  command requested",
             );
-            let answer = InitResponse {
+            let response = InitResponse {
                 cluster_id: status.cluster_id,
                 cluster_name: status.cluster_name,
                 ..InitResponse::default()
             };
-            (answer, Ok(()))
+            (response, Ok(()))
         }
         Err(error) => return Err(error.into()),
     };
-    if !answer.address_note.is_empty() {
-        invocation.note(&answer.address_note);
+    if !response.address_note.is_empty() {
+        invocation.note(&response.address_note);
     }
-    let unit = if arguments.no_systemd_enable { systemd::Enabled::not_wanted() } else { systemd::enable().await };
-    let context = order.map(|order| order.write(signed(&answer)));
+    let unit = if arguments.no_systemd_enable { systemd::Enabled::skipped() } else { systemd::enable().await };
+    let context = pending_context.map(|pending_context| pending_context.write(signed(&response)));
     let written = matches!(context, Some(Ok(()))).then(|| arguments.context_file.clone()).flatten();
     let view = Initialized {
-        cluster_id: answer.cluster_id,
-        cluster_name: answer.cluster_name,
+        cluster_id: response.cluster_id,
+        cluster_name: response.cluster_name,
         operator_token: token.reveal().to_string(),
         recovery_key: recovery.reveal().to_string(),
-        ca_fingerprint: answer.ca_fingerprint,
+        ca_fingerprint: response.ca_fingerprint,
         systemd_enabled: unit.enabled,
         context_file: written,
         unit: unit.text,
@@ -120,23 +120,23 @@ async fn init(arguments: &InitArguments, invocation: &Invocation<'_>) -> Result<
     if let Some(Err(error)) = context {
         invocation.warn(&format!("the cluster was created, but the context file was not written: {}", error.message));
     }
-    Ok(settled?)
+    Ok(ready?)
 }
 
-fn signed(answer: &InitResponse) -> Signed {
+fn signed(response: &InitResponse) -> Signed {
     Signed {
-        cluster_id: answer.cluster_id.clone(),
-        cluster_name: answer.cluster_name.clone(),
+        cluster_id: response.cluster_id.clone(),
+        cluster_name: response.cluster_name.clone(),
         // The node certificate is valid for this address.
-        servers: vec![answer.grpc_address.clone()],
-        ca_certificate: answer.ca_certificate.clone(),
-        certificate: answer.operator_certificate.clone(),
+        servers: vec![response.grpc_address.clone()],
+        ca_certificate: response.ca_certificate.clone(),
+        certificate: response.operator_certificate.clone(),
     }
 }
 
 async fn status(invocation: &Invocation<'_>) -> Result<(), Failure> {
     let client = invocation.connect().await?;
-    let answer = client.cluster_status(ClusterStatusRequest {}, invocation.deadline(SHORT)).await?;
-    invocation.add_nodes_to_context(&answer.nodes);
-    invocation.printer().show(&Cluster::try_from(answer)?)
+    let response = client.cluster_status(ClusterStatusRequest {}, invocation.deadline(SHORT_TIMEOUT)).await?;
+    invocation.add_nodes_to_context(&response.nodes);
+    invocation.printer().show(&Cluster::try_from(response)?)
 }

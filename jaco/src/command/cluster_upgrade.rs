@@ -16,7 +16,7 @@ use crate::view::facts::{UpgradedNode, UpgradedNodes};
 use crate::view::simple::Listing;
 
 /// Default timeout per node. The leader releases a node's upgrade lock before this expires.
-const EACH_NODE: Duration = Duration::from_secs(720);
+const NODE_TIMEOUT: Duration = Duration::from_secs(720);
 
 pub async fn run(source: &Source, invocation: &Invocation<'_>) -> Result<(), Failure> {
     jaco_types::check_release_url(&source.url)?;
@@ -25,7 +25,7 @@ pub async fn run(source: &Source, invocation: &Invocation<'_>) -> Result<(), Fai
     let mut rows = Vec::new();
     while let Some(hostname) = upgrade.next_node().await.map_err(UserError::from)? {
         let mut meter = Meter::new(&hostname, invocation);
-        let ended = upgrade.upgrade(&hostname, invocation.deadline(EACH_NODE), || meter.show("upgrading", 0)).await;
+        let ended = upgrade.upgrade(&hostname, invocation.deadline(NODE_TIMEOUT), || meter.show("upgrading", 0)).await;
         let UpgradeOutcome { from, to, .. } = ended.map_err(UserError::from)?;
         meter.finish();
         let cells = [hostname.clone(), from.clone(), to.clone()];

@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use crate::failure::Failure;
 use crate::invocation::Invocation;
-use crate::names::VARIABLE;
+use crate::name_completion::VARIABLE;
 use crate::printer::Printable;
 use crate::terminal::Screen;
 

@@ -54,7 +54,7 @@ pub fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), Failure
             let imported = ContextFile { name: name.clone().unwrap_or_else(|| imported.name.clone()), ..imported };
             check_name(&imported.name, &path)?;
             if !replace {
-                check_same_login(&clusters, &imported)?;
+                check_same_credentials(&clusters, &imported)?;
             }
             let context = imported.unpack(directory)?;
             let name = context.name.clone();
@@ -73,7 +73,7 @@ pub fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), Failure
 /// Rejects an unusable name. The context's certificates are stored in a directory with this name, next to the clusters
 /// file.
 fn check_name(name: &str, clusters_file: &Path) -> Result<(), UserError> {
-    if contexts::is_name(name) && clusters_file.file_name().is_none_or(|file| file != name) {
+    if contexts::is_valid_name(name) && clusters_file.file_name().is_none_or(|file| file != name) {
         return Ok(());
     }
     let text = format!(
@@ -84,15 +84,15 @@ fn check_name(name: &str, clusters_file: &Path) -> Result<(), UserError> {
 
 /// Rejects replacing a context with one for a different cluster, identity or token, because the old credentials would
 /// be lost.
-fn check_same_login(clusters: &Clusters, new: &ContextFile) -> Result<(), UserError> {
-    let Some(known) = clusters.contexts.iter().find(|context| context.name == new.name) else { return Ok(()) };
+fn check_same_credentials(clusters: &Clusters, new: &ContextFile) -> Result<(), UserError> {
+    let Some(existing) = clusters.contexts.iter().find(|context| context.name == new.name) else { return Ok(()) };
     // A context whose CA file is unreadable no longer works, so it can be replaced.
-    let authority = known.ca_cert_path.as_ref().and_then(|path| std::fs::read_to_string(path).ok());
-    let is_same_cluster = authority.is_none_or(|authority| authority.trim() == new.ca_cert.trim());
+    let ca_pem = existing.ca_cert_path.as_ref().and_then(|path| std::fs::read_to_string(path).ok());
+    let is_same_cluster = ca_pem.is_none_or(|ca_pem| ca_pem.trim() == new.ca_cert.trim());
     let identity = |certificate: Option<ClientCertificate>| certificate.map(|certificate| certificate.identity);
-    let before = identity(known.client_certificate());
+    let before = identity(existing.client_certificate());
     let after = identity(new.client_cert.as_deref().and_then(ClientCertificate::read));
-    let has_new_token = known.token.is_some() && known.token != new.token;
+    let has_new_token = existing.token.is_some() && existing.token != new.token;
     let of = |identity: Option<String>| identity.map(|identity| format!(" for {identity}")).unwrap_or_default();
     let what = if !is_same_cluster {
         "for a different cluster, or from before the cluster CA was replaced".to_owned()

@@ -13,7 +13,7 @@ use jaco_types::{ErrorCode, UserError};
 
 use crate::failure::Failure;
 use crate::invocation::Invocation;
-use crate::transfer::{Place, Transfer, local};
+use crate::transfer::{TargetKind, Transfer, local_error};
 
 /// Arguments of `cp`.
 #[derive(Debug, Args)]
@@ -30,7 +30,7 @@ pub struct Arguments {
 }
 
 /// The source suffix that selects a directory's contents rather than the directory itself.
-const CONTENT: &str = "/.";
+const CONTENTS_SUFFIX: &str = "/.";
 
 /// A path in a container.
 #[derive(Debug, PartialEq, Eq)]
@@ -50,11 +50,11 @@ fn remote(text: &str) -> Option<Remote<'_>> {
 }
 
 pub async fn run(Arguments { source, destination }: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
-    copy(Place::Replica, source, destination, invocation).await
+    copy(TargetKind::Replica, source, destination, invocation).await
 }
 
 pub(super) async fn copy(
-    place: Place,
+    place: TargetKind,
     source: &str,
     destination: &str,
     invocation: &Invocation<'_>,
@@ -64,8 +64,8 @@ pub(super) async fn copy(
         (None, Some(to)) => upload(place, source, to, invocation).await,
         (Some(_), Some(_)) | (None, None) => {
             let text = match place {
-                Place::Replica => "exactly one of the two paths must be in a container, as in shop/web:/etc/hosts",
-                Place::Sandbox => "exactly one of the two paths must be in a sandbox, as in <id>:notes.txt",
+                TargetKind::Replica => "exactly one of the two paths must be in a container, as in shop/web:/etc/hosts",
+                TargetKind::Sandbox => "exactly one of the two paths must be in a sandbox, as in <id>:notes.txt",
             };
             Err(UserError::new(ErrorCode::Usage, text).into())
         }
@@ -74,7 +74,7 @@ pub(super) async fn copy(
 
 /// Extracts into a staging directory next to the destination, so that an interrupted copy overwrites nothing.
 async fn download(
-    place: Place,
+    place: TargetKind,
     from: Remote<'_>,
     destination: &Path,
     invocation: &Invocation<'_>,
@@ -87,46 +87,46 @@ async fn download(
         )
     };
     let name = Path::new(path).file_name().ok_or_else(nameless)?;
-    let becomes_child = destination.is_dir() && !path.ends_with(CONTENT);
+    let becomes_child = destination.is_dir() && !path.ends_with(CONTENTS_SUFFIX);
     let destination = if becomes_child { destination.join(name) } else { destination.to_owned() };
     let staging = tempfile::Builder::new()
         .prefix(".jaco-cp")
         .tempdir_in(destination.with_file_name(""))
         .map_err(at_path(&destination))
-        .map_err(local)?;
-    let folder = staging.path().to_owned();
+        .map_err(local_error)?;
+    let dir = staging.path().to_owned();
     let action = Action::CopyFrom(Path::new(path).with_file_name(name).display().to_string());
     let subject = format!("{target}:{path}");
     let mut transfer =
         Transfer::start(&invocation.connect().await?, (place, target), action, &subject, invocation).await?;
     match place {
-        Place::Replica => {
-            transfer.receive(move |archive: &mut dyn Read| tar::Archive::new(archive).unpack(folder)).await?;
+        TargetKind::Replica => {
+            transfer.receive(move |archive: &mut dyn Read| tar::Archive::new(archive).unpack(dir)).await?;
         }
-        Place::Sandbox => {
-            let copy = folder.join(name);
-            transfer.receive(move |archive: &mut dyn Read| untrusted::unpack(archive, &folder, &copy)).await?;
+        TargetKind::Sandbox => {
+            let copy = dir.join(name);
+            transfer.receive(move |archive: &mut dyn Read| untrusted::unpack(archive, &dir, &copy)).await?;
         }
     }
-    Ok(merge(&staging.path().join(name), &destination).map_err(at_path(&destination)).map_err(local)?)
+    Ok(merge(&staging.path().join(name), &destination).map_err(at_path(&destination)).map_err(local_error)?)
 }
 
-async fn upload(place: Place, source: &str, to: Remote<'_>, invocation: &Invocation<'_>) -> Result<(), Failure> {
-    let whole = Path::new(source).canonicalize().map_err(at_path(source)).map_err(local)?;
+async fn upload(place: TargetKind, source: &str, to: Remote<'_>, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let absolute = Path::new(source).canonicalize().map_err(at_path(source)).map_err(local_error)?;
     let action = Action::CopyTo(to.path.to_owned());
     let mut transfer =
         Transfer::start(&invocation.connect().await?, (place, to.target), action, source, invocation).await?;
-    let asked_name = transfer.next().await?.unwrap_or_default();
-    let name = if !asked_name.is_empty() {
-        PathBuf::from(&*String::from_utf8_lossy(&asked_name))
-    } else if !source.ends_with(CONTENT)
+    let requested_name = transfer.next().await?.unwrap_or_default();
+    let name = if !requested_name.is_empty() {
+        PathBuf::from(&*String::from_utf8_lossy(&requested_name))
+    } else if !source.ends_with(CONTENTS_SUFFIX)
         && let Some(own_name) = Path::new(source).file_name()
     {
         PathBuf::from(own_name)
     } else {
         PathBuf::from(".")
     };
-    Ok(transfer.send(move |output| pack(&whole, &name, output)).await?)
+    Ok(transfer.send(move |output| pack(&absolute, &name, output)).await?)
 }
 
 fn pack(source: &Path, name: &Path, output: impl io::Write) -> io::Result<()> {
@@ -165,8 +165,8 @@ mod tests {
     fn a_copy_joins_a_directory_and_replaces_a_link_without_following_it() {
         let root = tempfile::tempdir().unwrap();
         let path = |name: &str| root.path().join(name);
-        for folder in ["from", "to"] {
-            fs::create_dir(path(folder)).unwrap();
+        for dir in ["from", "to"] {
+            fs::create_dir(path(dir)).unwrap();
         }
         for (name, text) in [("from/link", "new"), ("to/other", "stays"), ("outside", "stays")] {
             fs::write(path(name), text).unwrap();

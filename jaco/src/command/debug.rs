@@ -32,15 +32,15 @@ use crate::view::replica_detail;
 use crate::view::status::Status;
 
 /// Default timeout for the whole command.
-const WHOLE: Duration = Duration::from_secs(60);
+const TOTAL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout for the requests to one node.
-const PER_NODE: Duration = Duration::from_secs(20);
+const NODE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Timeout for each cluster request and each local host check.
-const PER_STEP: Duration = Duration::from_secs(10);
+const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 /// How many of the newest journal lines the bundle includes.
 const JOURNAL_LINES: &str = "5000";
 /// How many of the newest audit events the bundle includes.
-const EVENTS: usize = 2_000;
+const MAX_EVENTS: usize = 2_000;
 
 /// Arguments of `debug`.
 #[derive(Debug, Args)]
@@ -54,7 +54,7 @@ pub struct Arguments {
 }
 
 pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
-    let deadline = invocation.deadline(WHOLE);
+    let deadline = invocation.deadline(TOTAL_TIMEOUT);
     let (client, cluster) = match connect(invocation, deadline).await {
         Err(Failure::Errors(errors)) if invocation.is_local() => match errors.first() {
             Some(error) if error.code == ErrorCode::Unreachable => {
@@ -79,7 +79,7 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
 
 async fn connect(invocation: &Invocation<'_>, deadline: Deadline) -> Result<(Client, ClusterStatusResponse), Failure> {
     let client = invocation.connect().await?;
-    let cluster = client.cluster_status(ClusterStatusRequest {}, within(deadline, PER_STEP)).await?;
+    let cluster = client.cluster_status(ClusterStatusRequest {}, within(deadline, STEP_TIMEOUT)).await?;
     Ok((client, cluster))
 }
 
@@ -121,14 +121,14 @@ impl Target {
     fn write(
         self,
         mut bundle: Bundle,
-        asked: &str,
+        queried: &str,
         nodes: Vec<Node>,
         invocation: &Invocation<'_>,
     ) -> Result<(), Failure> {
         let about = json!({
             "made_at": crate::text::timestamp(self.seconds * 1000),
             "jaco": { "version": VERSION, "commit": env!("JACO_COMMIT"), "built_at": env!("JACO_BUILT_AT") },
-            "asked": asked,
+            "asked": queried,
             "nodes": nodes,
         });
         bundle.add_json("about.json", &about)?;
@@ -175,19 +175,19 @@ fn targets(cluster: &ClusterStatusResponse, wanted: &[String]) -> Result<BTreeSe
 }
 
 /// The responses from one node.
-struct Answers {
+struct NodeResponses {
     target: String,
     diagnosis: Result<DiagnoseResponse, UserError>,
     status: Result<NodeView, UserError>,
 }
 
-async fn ask(client: Client, target: String, deadline: Deadline) -> Answers {
+async fn query_node(client: Client, target: String, deadline: Deadline) -> NodeResponses {
     let diagnosis = client.diagnose(DiagnoseRequest { hostname: target.clone() }, deadline).await;
     let status = match &diagnosis {
         Ok(_) => client.node_status(NodeStatusRequest { hostname: target.clone() }, deadline).await,
         Err(error) => Err(error.clone()),
     };
-    Answers { target, diagnosis, status: status.and_then(NodeView::try_from) }
+    NodeResponses { target, diagnosis, status: status.and_then(NodeView::try_from) }
 }
 
 /// Queries all nodes concurrently.
@@ -199,15 +199,15 @@ async fn collect_nodes(
     deadline: Deadline,
     bundle: &mut Bundle,
 ) -> Result<Vec<Node>, UserError> {
-    let mut asking = JoinSet::new();
+    let mut queries = JoinSet::new();
     for target in targets {
-        asking.spawn(ask(client.clone(), target, within(deadline, PER_NODE)));
+        queries.spawn(query_node(client.clone(), target, within(deadline, NODE_TIMEOUT)));
     }
     let mut nodes = Vec::new();
-    let mut refusal = None;
-    while let Some(answers) = asking.join_next().await {
-        let Answers { target, diagnosis, status } =
-            answers.map_err(|error| UserError::internal("cannot query a node", error))?;
+    let mut auth_error = None;
+    while let Some(responses) = queries.join_next().await {
+        let NodeResponses { target, diagnosis, status } =
+            responses.map_err(|error| UserError::internal("cannot query a node", error))?;
         match diagnosis {
             Ok(diagnosis) => {
                 let host = diagnosis.hostname;
@@ -220,15 +220,15 @@ async fn collect_nodes(
             Err(error) => {
                 let hostname = if target.is_empty() { "the connected node".to_owned() } else { target };
                 nodes.push(Node { hostname, collected: false, error: Some(error.message.clone()) });
-                let is_about_rights = error.code.exit_code() == ErrorCode::PermissionDenied.exit_code();
-                if is_about_rights {
-                    refusal = Some(error);
+                let is_auth_error = error.code.exit_code() == ErrorCode::PermissionDenied.exit_code();
+                if is_auth_error {
+                    auth_error = Some(error);
                 }
             }
         }
     }
     nodes.sort_by(|a, b| a.hostname.cmp(&b.hostname));
-    match refusal {
+    match auth_error {
         Some(error) if nodes.iter().all(|node| !node.collected) => Err(error),
         Some(_) | None => Ok(nodes),
     }
@@ -249,35 +249,35 @@ async fn collect_cluster(
     bundle: &mut Bundle,
 ) -> Result<(), UserError> {
     add_result(bundle, "cluster/cluster", Cluster::try_from(cluster))?;
-    let status = client.status(StatusRequest::default(), within(deadline, PER_STEP)).await;
+    let status = client.status(StatusRequest::default(), within(deadline, STEP_TIMEOUT)).await;
     add_result(bundle, "cluster/status", status.and_then(Status::try_from))?;
-    let replicas = client.get_replicas(GetReplicasRequest::default(), within(deadline, PER_STEP)).await;
+    let replicas = client.get_replicas(GetReplicasRequest::default(), within(deadline, STEP_TIMEOUT)).await;
     add_result(bundle, "cluster/replicas", replicas.and_then(replica_detail::List::try_from))?;
-    add_result(bundle, "cluster/audit", events(client, within(deadline, PER_STEP)).await)
+    add_result(bundle, "cluster/audit", events(client, within(deadline, STEP_TIMEOUT)).await)
 }
 
 /// Returns the newest audit events.
 async fn events(client: &Client, deadline: Deadline) -> Result<Vec<Event>, UserError> {
     let mut stream = client.audit(AuditQueryRequest::default(), deadline).await?;
     let mut events = Vec::new();
-    let late = || UserError::new(ErrorCode::Unreachable, "timed out waiting for the audit log");
-    while let Some(message) = deadline.limit(stream.next()).await.ok_or_else(late)?? {
+    let timed_out = || UserError::new(ErrorCode::Unreachable, "timed out waiting for the audit log");
+    while let Some(message) = deadline.limit(stream.next()).await.ok_or_else(timed_out)?? {
         events.extend(message.events.into_iter().map(Event::from));
     }
-    Ok(events.split_off(events.len().saturating_sub(EVENTS)))
+    Ok(events.split_off(events.len().saturating_sub(MAX_EVENTS)))
 }
 
 /// Adds the `doctor` checks for this host, and the daemon's journal, which also covers its earlier runs.
 async fn collect_machine(invocation: &Invocation<'_>, bundle: &mut Bundle) -> Result<(), UserError> {
     let config = invocation.daemon_config().unwrap_or_else(|| DEFAULT_PATH.into());
     let paths = Paths { config, data_dir: None, docker_socket: None };
-    let late = || UserError::new(ErrorCode::Unreachable, "the local host checks timed out");
-    let report = Deadline::after(PER_STEP).limit(gather(&paths)).await.ok_or_else(late);
+    let timed_out = || UserError::new(ErrorCode::Unreachable, "the local host checks timed out");
+    let report = Deadline::after(STEP_TIMEOUT).limit(gather(&paths)).await.ok_or_else(timed_out);
     add_result(bundle, "machine/doctor", report.map(|facts| Report::new(evaluate(&facts))))?;
     let mut journal = Command::new("journalctl");
     journal.args(["-u", "jaco", "-n", JOURNAL_LINES, "--no-pager", "-o", "short-iso-precise"]).kill_on_drop(true);
     // Without a journal, the bundle has only the log of the daemon's current run, which the daemon sends itself.
-    match Deadline::after(PER_STEP).limit(journal.output()).await {
+    match Deadline::after(STEP_TIMEOUT).limit(journal.output()).await {
         Some(Ok(output)) if output.status.success() => bundle.add("machine/journal.txt", &output.stdout),
         Some(_) | None => Ok(()),
     }
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn all_nodes_are_asked_unless_some_are_named() {
+    fn all_nodes_are_queried_unless_some_are_named() {
         let chosen = |names: &[&str], wanted: &[&str]| {
             let wanted: Vec<String> = wanted.iter().map(|name| (*name).to_owned()).collect();
             targets(&cluster(names), &wanted).map(|found| found.into_iter().collect::<Vec<_>>().join(","))

@@ -3,7 +3,7 @@
 use clap::Args;
 use jaco_proto::v1::DeleteRequest;
 
-use super::{NORMAL, WAIT};
+use super::{NORMAL_TIMEOUT, WAIT_TIMEOUT};
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::progress::Progress;
@@ -27,17 +27,18 @@ pub struct Arguments {
 
 pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let client = invocation.connect().await?;
-    let wait_deadline = invocation.deadline(WAIT);
+    let wait_deadline = invocation.deadline(WAIT_TIMEOUT);
     let request = DeleteRequest { deployment: arguments.deployment.clone(), request_id: None };
-    let answer = client.delete(request, invocation.deadline(NORMAL)).await?;
-    if !answer.previews.is_empty() && invocation.speaks_text() {
-        invocation.note(&format!("Its previews are kept until they expire: {}", one_line(&answer.previews.join(", "))));
+    let response = client.delete(request, invocation.deadline(NORMAL_TIMEOUT)).await?;
+    if !response.previews.is_empty() && invocation.is_text_output() {
+        invocation
+            .note(&format!("Its previews are kept until they expire: {}", one_line(&response.previews.join(", "))));
     }
-    if !answer.kept_volumes.is_empty() && invocation.speaks_text() {
-        let volumes = one_line(&answer.kept_volumes.join(", "));
+    if !response.kept_volumes.is_empty() && invocation.is_text_output() {
+        let volumes = one_line(&response.kept_volumes.join(", "));
         invocation.note(&format!("These volumes are kept until you run `jaco volume remove`: {volumes}"));
     }
-    if answer.was_preview && invocation.speaks_text() {
+    if response.was_preview && invocation.is_text_output() {
         invocation.note("This is a preview, so its volumes are also deleted, unless another deployment mounts them.");
     } else if invocation.is_verbose() {
         // In `docker compose down`, this flag removes the volumes.
@@ -48,7 +49,7 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     }
     if arguments.wait {
         let mut progress = Progress::new(invocation);
-        until_gone(&client, &answer.deployment, answer.index, wait_deadline, &mut progress).await?;
+        until_gone(&client, &response.deployment, response.index, wait_deadline, &mut progress).await?;
     }
-    invocation.printer().show(&Deleted { deployment: answer.deployment, deleted: true })
+    invocation.printer().show(&Deleted { deployment: response.deployment, deleted: true })
 }

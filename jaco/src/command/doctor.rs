@@ -25,7 +25,7 @@ pub struct Arguments {
 }
 
 /// The exit code when a requirement is not met.
-const MISSING: u8 = 1;
+const EXIT_CODE_MISSING: u8 = 1;
 
 pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
     crate::linux::require("doctor")?;
@@ -35,7 +35,7 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     checks.extend(mesh_checks(test_mesh(invocation).await, Path::new("/sys/class/net/jaco0").exists()));
     let report = Report::new(checks);
     invocation.printer().show(&report)?;
-    if report.healthy { Ok(()) } else { Err(Failure::Code(MISSING)) }
+    if report.healthy { Ok(()) } else { Err(Failure::Code(EXIT_CODE_MISSING)) }
 }
 
 /// Has the local daemon test its mesh connections.
@@ -47,5 +47,5 @@ async fn test_mesh(invocation: &Invocation<'_>) -> Result<CheckMeshResponse, Use
         )
     };
     let client = invocation.connect_locally().await.map_err(unreachable)?;
-    client.check_mesh(CheckMeshRequest::default(), invocation.deadline(super::NORMAL)).await
+    client.check_mesh(CheckMeshRequest::default(), invocation.deadline(super::NORMAL_TIMEOUT)).await
 }

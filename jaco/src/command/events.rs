@@ -10,20 +10,20 @@ use jaco_client::{Client, Deadline};
 use jaco_proto::v1::{AuditEvent, AuditPosition, AuditQueryRequest, Replica, StatusRequest};
 use jaco_types::{ErrorCode, UserError};
 
-use super::{NORMAL, ServiceReference, parse_deployment_or_service};
+use super::{NORMAL_TIMEOUT, ServiceReference, parse_deployment_or_service};
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::live;
-use crate::resumable_stream::is_lost;
+use crate::resumable_stream::is_transient;
 use crate::status_stream::StatusStream;
 use crate::text::parse_duration;
 use crate::view::event::{Event, List};
 
 /// With `-f`, the maximum delay before an event is printed if it changes no deployment.
-const TICK: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Timeout for each request while following.
-const CALL: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Arguments of `events`.
 #[derive(Debug, Args)]
@@ -57,7 +57,7 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     };
     let mut log = Log::new(&client, status.clone(), arguments.since);
     if !arguments.follow {
-        let deadline = invocation.deadline(NORMAL);
+        let deadline = invocation.deadline(NORMAL_TIMEOUT);
         let replicas = client.status(status, deadline).await?.replicas;
         return invocation.printer().show(&List(log.new_events(&replicas, deadline).await?));
     }
@@ -65,13 +65,13 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     let mut statuses = StatusStream::new(&client, status);
     let mut printer = invocation.printer();
     loop {
-        let Some(snapshot) = deadline.limit(statuses.next(Some(TICK))).await else {
+        let Some(snapshot) = deadline.limit(statuses.next(Some(POLL_INTERVAL))).await else {
             return Err(live::timed_out(deadline.length(), statuses.is_connected()).into());
         };
-        match log.new_events(&snapshot?.replicas, Deadline::after(CALL)).await {
+        match log.new_events(&snapshot?.replicas, Deadline::after(REQUEST_TIMEOUT)).await {
             Ok(news) => news.iter().try_for_each(|event| printer.item(event))?,
             // The next snapshot waits for the daemon to return, and the missed events are read then.
-            Err(error) if is_lost(&error) => {}
+            Err(error) if is_transient(&error) => {}
             Err(error) => return Err(error.into()),
         }
     }
@@ -128,23 +128,23 @@ impl<'a> Log<'a> {
         let mut events = Vec::new();
         let mut reached = self.reached;
         loop {
-            let late = || UserError::new(ErrorCode::Unreachable, "timed out waiting for the audit log");
-            let Some(message) = deadline.limit(stream.next()).await.ok_or_else(late)?? else { break };
+            let timed_out = || UserError::new(ErrorCode::Unreachable, "timed out waiting for the audit log");
+            let Some(message) = deadline.limit(stream.next()).await.ok_or_else(timed_out)?? else { break };
             reached = message.reached.or(reached);
             events.extend(message.events);
         }
         self.reached = reached;
-        events.retain(|event| self.is_wanted(event));
+        events.retain(|event| self.matches_target(event));
         Ok(events)
     }
 
     /// Returns whether an event matches the target. A deployment-wide event applies to each of its services.
-    fn is_wanted(&self, event: &AuditEvent) -> bool {
+    fn matches_target(&self, event: &AuditEvent) -> bool {
         let StatusRequest { deployment, service } = &self.target;
-        let is_of_deployment = deployment.is_empty() || event.payload.get("deployment") == Some(deployment);
+        let matches_deployment = deployment.is_empty() || event.payload.get("deployment") == Some(deployment);
         // An abort names the service that caused it, but rolls back all services.
         let is_abort = event.r#type == "rollout_aborted";
-        let is_of_service = service.is_empty() || event.payload.get("service").is_none_or(|name| name == service);
-        is_of_deployment && (is_abort || is_of_service)
+        let matches_service = service.is_empty() || event.payload.get("service").is_none_or(|name| name == service);
+        matches_deployment && (is_abort || matches_service)
     }
 }

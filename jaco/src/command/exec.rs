@@ -11,11 +11,11 @@ use jaco_types::{ErrorCode, UserError};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc::{Sender, WeakSender};
 
-use super::NORMAL;
+use super::NORMAL_TIMEOUT;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::raw_terminal::{self, RawTerminal};
-use crate::transfer::Place;
+use crate::transfer::TargetKind;
 
 /// Arguments of `exec`.
 #[derive(Debug, Args)]
@@ -67,11 +67,11 @@ pub struct Options {
 }
 
 /// Maximum number of standard input bytes per message.
-const PIECE: usize = 32 * 1024;
+const CHUNK_BYTES: usize = 32 * 1024;
 
 /// Exit codes of a process terminated by a signal: 128 plus the signal number.
-const HUNG_UP: u8 = 129;
-const TERMINATED: u8 = 143;
+const EXIT_CODE_SIGHUP: u8 = 129;
+const EXIT_CODE_SIGTERM: u8 = 143;
 
 fn parse_variable(text: &str) -> Result<String, String> {
     match text.split_once('=') {
@@ -82,7 +82,7 @@ fn parse_variable(text: &str) -> Result<String, String> {
 
 pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
     start(
-        Place::Replica,
+        TargetKind::Replica,
         &arguments.options,
         ExecStart { target: arguments.target.clone(), command: arguments.command.clone(), ..ExecStart::default() },
         invocation,
@@ -93,7 +93,7 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
 pub async fn one_off(arguments: &RunArguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let action = Some(exec_start::Action::Run(OneOff { command: arguments.command.clone() }));
     start(
-        Place::Replica,
+        TargetKind::Replica,
         &arguments.options,
         ExecStart { target: arguments.target.clone(), action, ..ExecStart::default() },
         invocation,
@@ -102,7 +102,7 @@ pub async fn one_off(arguments: &RunArguments, invocation: &Invocation<'_>) -> R
 }
 
 pub(super) async fn start(
-    place: Place,
+    place: TargetKind,
     options: &Options,
     what: ExecStart,
     invocation: &Invocation<'_>,
@@ -124,7 +124,7 @@ pub(super) async fn start(
         ..what
     };
     let client = invocation.connect().await?;
-    let (sender, answers) = place.exec(&client, start, invocation.deadline(NORMAL)).await?;
+    let (sender, responses) = place.exec(&client, start, invocation.deadline(NORMAL_TIMEOUT)).await?;
     // The terminal is restored when this function returns or is canceled, for example by SIGINT.
     let _raw = (has_terminal && options.interactive).then(RawTerminal::begin).transpose()?;
     let sizes = has_terminal.then(|| sender.downgrade());
@@ -137,7 +137,7 @@ pub(super) async fn start(
     } else {
         drop(sender);
     }
-    relay(answers, sizes, is_one_off).await
+    relay(responses, sizes, is_one_off).await
 }
 
 /// The size assumed for a terminal that does not report one.
@@ -145,15 +145,15 @@ const DEFAULT_SIZE: TerminalSize = TerminalSize { columns: 80, rows: 24 };
 
 /// Forwards standard input until EOF or until the command exits.
 fn send_input(sender: &Sender<ExecRequest>) {
-    let mut piece = vec![0; PIECE];
+    let mut chunk = vec![0; CHUNK_BYTES];
     loop {
-        let count = match io::stdin().lock().read(&mut piece) {
+        let count = match io::stdin().lock().read(&mut chunk) {
             Ok(count) => count,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
             // Treat an error, such as a closed terminal, as EOF.
             Err(_) => 0,
         };
-        let Some(read) = piece.get(..count).filter(|read| !read.is_empty()) else { return };
+        let Some(read) = chunk.get(..count).filter(|read| !read.is_empty()) else { return };
         let message = exec_request::Message::Input(read.to_vec());
         if sender.blocking_send(ExecRequest { message: Some(message) }).is_err() {
             return;
@@ -164,7 +164,7 @@ fn send_input(sender: &Sender<ExecRequest>) {
 /// Prints the command's output and forwards terminal resizes until the command exits. `jaco` then exits with the same
 /// code.
 async fn relay(
-    mut answers: Events<ExecResponse>,
+    mut responses: Events<ExecResponse>,
     sizes: Option<WeakSender<ExecRequest>>,
     is_one_off: bool,
 ) -> Result<(), Failure> {
@@ -174,16 +174,16 @@ async fn relay(
     let mut terminated = listen(SignalKind::terminate())?;
     let mut container = ExecStarted::default();
     loop {
-        let answer = tokio::select! {
-            answer = answers.next() => answer,
+        let response = tokio::select! {
+            response = responses.next() => response,
             _ = resized.recv() => {
                 send_size(sizes.as_ref());
                 continue;
             }
-            _ = hung_up.recv() => return Err(Failure::Code(HUNG_UP)),
-            _ = terminated.recv() => return Err(Failure::Code(TERMINATED)),
+            _ = hung_up.recv() => return Err(Failure::Code(EXIT_CODE_SIGHUP)),
+            _ = terminated.recv() => return Err(Failure::Code(EXIT_CODE_SIGTERM)),
         };
-        match answer.map_err(|error| with_container(error, &container))?.map(|answer| answer.event) {
+        match response.map_err(|error| with_container(error, &container))?.map(|response| response.event) {
             // A one-off container stops when the connection closes, so errors do not need to name it.
             Some(Some(exec_response::Event::Started(_))) if is_one_off => {}
             Some(Some(exec_response::Event::Started(started))) => container = started,

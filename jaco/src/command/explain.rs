@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 use jaco_proto::v1::{ConnectionResult, ExplainConnectionRequest, ExplainRequest};
 
-use super::NORMAL;
+use super::NORMAL_TIMEOUT;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::view::connection::Connection;
@@ -37,12 +37,12 @@ pub enum Command {
 pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let Some(Command::Connection { from, to, port }) = &arguments.command else {
         let request = ExplainRequest { target: arguments.replica.clone().unwrap_or_default() };
-        let answer = invocation.connect().await?.explain(request, invocation.deadline(NORMAL)).await?;
-        return invocation.printer().show(&crate::view::placement::explanation(answer));
+        let response = invocation.connect().await?.explain(request, invocation.deadline(NORMAL_TIMEOUT)).await?;
+        return invocation.printer().show(&crate::view::placement::explanation(response));
     };
     let request = ExplainConnectionRequest { from: from.clone(), to: to.clone(), port: port.map(u32::from) };
-    let answer = invocation.connect().await?.explain_connection(request, invocation.deadline(NORMAL)).await?;
-    let is_answered = answer.result() == ConnectionResult::Answered;
-    invocation.printer().show(&Connection::new(answer, *port))?;
-    if is_answered { Ok(()) } else { Err(Failure::Code(1)) }
+    let response = invocation.connect().await?.explain_connection(request, invocation.deadline(NORMAL_TIMEOUT)).await?;
+    let has_responded = response.result() == ConnectionResult::Answered;
+    invocation.printer().show(&Connection::new(response, *port))?;
+    if has_responded { Ok(()) } else { Err(Failure::Code(1)) }
 }

@@ -6,7 +6,7 @@ use jaco_proto::v1::{
 };
 use jaco_types::{ErrorCode, UserError};
 
-use super::NORMAL;
+use super::NORMAL_TIMEOUT;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::view::{deployment, replica_detail, route};
@@ -70,12 +70,12 @@ pub struct RoutesArguments {
 
 pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let client = invocation.connect().await?;
-    let deadline = invocation.deadline(NORMAL);
+    let deadline = invocation.deadline(NORMAL_TIMEOUT);
     let mut printer = invocation.printer();
     match command {
         Command::Deployments => {
-            let answer = client.get_deployments(GetDeploymentsRequest {}, deadline).await?;
-            printer.show(&deployment::List::try_from(answer)?)
+            let response = client.get_deployments(GetDeploymentsRequest {}, deadline).await?;
+            printer.show(&deployment::List::try_from(response)?)
         }
         Command::Deployment(arguments) => {
             let request = GetDeploymentRequest {

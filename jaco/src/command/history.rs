@@ -3,7 +3,7 @@
 use clap::Args;
 use jaco_proto::v1::HistoryRequest;
 
-use super::NORMAL;
+use super::NORMAL_TIMEOUT;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::view::history::History;
@@ -18,5 +18,5 @@ pub struct Arguments {
 pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let client = invocation.connect().await?;
     let request = HistoryRequest { deployment: arguments.deployment.clone() };
-    invocation.printer().show(&History::from(client.history(request, invocation.deadline(NORMAL)).await?))
+    invocation.printer().show(&History::from(client.history(request, invocation.deadline(NORMAL_TIMEOUT)).await?))
 }

@@ -6,7 +6,7 @@ use clap::Subcommand;
 use jaco_proto::v1::{ListImagesRequest, PruneImagesRequest, RemoveImageRequest};
 use jaco_types::{ErrorCode, UserError};
 
-use super::NORMAL;
+use super::NORMAL_TIMEOUT;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::view::facts::RemovedImage;
@@ -14,7 +14,7 @@ use crate::view::image;
 use crate::view::simple::Sentence;
 
 /// Default timeout for `image prune`. Each node is allowed four minutes.
-const PRUNE: Duration = Duration::from_secs(300);
+const PRUNE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Subcommands of `image`.
 #[derive(Debug, Subcommand)]
@@ -40,17 +40,19 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
     let client = invocation.connect().await?;
     match *command {
         Command::Remove { ref image } => {
-            client.image_remove(RemoveImageRequest { image: image.clone() }, invocation.deadline(NORMAL)).await?;
+            client
+                .image_remove(RemoveImageRequest { image: image.clone() }, invocation.deadline(NORMAL_TIMEOUT))
+                .await?;
             let text =
                 crate::text::one_line(&format!("Removed {image}; the next apply resolves it from its registry."));
             invocation.printer().show(&Sentence::new(text, image, &RemovedImage { image: image.clone() }))
         }
         Command::List => {
-            let listed = client.image_list(ListImagesRequest {}, invocation.deadline(NORMAL)).await?;
+            let listed = client.image_list(ListImagesRequest {}, invocation.deadline(NORMAL_TIMEOUT)).await?;
             invocation.printer().show(&image::list(listed))
         }
         Command::Prune { dry_run } => {
-            let pruned = client.image_prune(PruneImagesRequest { dry_run }, invocation.deadline(PRUNE)).await?;
+            let pruned = client.image_prune(PruneImagesRequest { dry_run }, invocation.deadline(PRUNE_TIMEOUT)).await?;
             invocation.printer().show(&image::pruned(&pruned, dry_run))?;
             let errors = Vec::from_iter(pruned.nodes.iter().filter(|node| !node.error.is_empty()).map(|node| {
                 let text = format!("pruning did not complete on {}: {}", node.hostname, node.error);

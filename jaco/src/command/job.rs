@@ -7,19 +7,19 @@ use jaco_client::Client;
 use jaco_proto::v1::{Job, JobRun, RunJobRequest, StatusRequest, StatusResponse};
 use jaco_types::{ErrorCode, RunState, UserError};
 
-use super::{NORMAL, ServiceReference, parse_deployment_or_service, parse_service};
+use super::{NORMAL_TIMEOUT, ServiceReference, parse_deployment_or_service, parse_service};
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::run_log::RunLog;
 use crate::status_stream::StatusStream;
-use crate::text::{one_line, only_colours};
+use crate::text::{keep_only_colors, one_line};
 use crate::view::facts::StartedRun;
 use crate::view::job;
 use crate::view::log::Line;
 use crate::view::simple::Sentence;
 
 /// How often the log of an active run is polled.
-const LOG_TICK: Duration = Duration::from_secs(1);
+const LOG_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Subcommands of `job`.
 #[derive(Debug, Subcommand)]
@@ -64,7 +64,7 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
     match command {
         Command::List { target } => {
             let target = target.clone().unwrap_or_default();
-            let status = client.status(request(&target), invocation.deadline(NORMAL)).await?;
+            let status = client.status(request(&target), invocation.deadline(NORMAL_TIMEOUT)).await?;
             let listing = if target.service.is_empty() {
                 job::list(&status.jobs)
             } else {
@@ -74,7 +74,8 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
         }
         Command::Run { job, no_wait } => start(&client, job, *no_wait, invocation).await,
         Command::Logs { job, run, follow } => {
-            let run = print_log(&client, Wanted { job, number: *run, index: 0, follow: *follow }, invocation).await?;
+            let run =
+                print_log(&client, RunSelector { job, number: *run, index: 0, follow: *follow }, invocation).await?;
             if run.host.is_none() {
                 invocation.note(&format!("Note: run {} has no container, so it has no logs", run.number));
             }
@@ -90,7 +91,7 @@ async fn start(
     invocation: &Invocation<'_>,
 ) -> Result<(), Failure> {
     let request = RunJobRequest { deployment: job.deployment.clone(), job: job.service.clone(), request_id: None };
-    let started = client.run_job(request, invocation.deadline(NORMAL)).await?;
+    let started = client.run_job(request, invocation.deadline(NORMAL_TIMEOUT)).await?;
     let name = format!("run {} of {}/{}", started.number, job.deployment, job.service);
     if no_wait {
         return invocation.printer().show(&Sentence::new(
@@ -100,9 +101,12 @@ async fn start(
         ));
     }
     invocation.note(&format!("Started {name}. It keeps running if you stop waiting."));
-    let run =
-        print_log(client, Wanted { job, number: Some(started.number), index: started.index, follow: true }, invocation)
-            .await?;
+    let run = print_log(
+        client,
+        RunSelector { job, number: Some(started.number), index: started.index, follow: true },
+        invocation,
+    )
+    .await?;
     if run.state != RunState::Succeeded.as_str() {
         return Err(UserError::new(ErrorCode::JobFailed, format!("{name} failed: {}", run.reason))
             .with("run", run.number)
@@ -131,7 +135,7 @@ fn find_job<'a>(
 }
 
 /// The run whose log is printed.
-struct Wanted<'a> {
+struct RunSelector<'a> {
     job: &'a ServiceReference,
     number: Option<u32>,
     /// A status older than this Raft index does not include the run yet.
@@ -140,23 +144,27 @@ struct Wanted<'a> {
 }
 
 /// Prints a run's log, and returns the run's state from before its last line was read.
-async fn print_log(client: &Client, mut wanted: Wanted<'_>, invocation: &Invocation<'_>) -> Result<JobRun, Failure> {
-    let mut statuses = StatusStream::new(client, request(wanted.job));
+async fn print_log(
+    client: &Client,
+    mut selector: RunSelector<'_>,
+    invocation: &Invocation<'_>,
+) -> Result<JobRun, Failure> {
+    let mut statuses = StatusStream::new(client, request(selector.job));
     let mut log = RunLog::default();
     let mut printer = invocation.printer();
     let deadline = invocation.deadline_if_given();
     let mut last_reason = String::new();
     loop {
-        let status = deadline.limit(statuses.next(Some(LOG_TICK))).await;
+        let status = deadline.limit(statuses.next(Some(LOG_POLL_INTERVAL))).await;
         let status = status.ok_or_else(|| {
             UserError::new(ErrorCode::WaitTimeout, "timed out waiting for the run; it continues in the cluster")
         })??;
-        if status.index < wanted.index {
+        if status.index < selector.index {
             continue;
         }
-        let job = find_job(&status, wanted.job)?;
-        let run =
-            job.runs.iter().rfind(|run| wanted.number.is_none_or(|number| run.number == number)).ok_or_else(|| {
+        let job = find_job(&status, selector.job)?;
+        let run = job.runs.iter().rfind(|run| selector.number.is_none_or(|number| run.number == number)).ok_or_else(
+            || {
                 UserError::new(
                     ErrorCode::ReplicaNotFound,
                     format!(
@@ -164,13 +172,16 @@ async fn print_log(client: &Client, mut wanted: Wanted<'_>, invocation: &Invocat
                         job.deployment, job.name
                     ),
                 )
-            })?;
-        wanted.number = Some(run.number);
+            },
+        )?;
+        selector.number = Some(run.number);
         let warning = log
-            .read(client, job, run, |line| printer.item(&Line { line: only_colours(&line.line), ..Line::from(line) }))
+            .read(client, job, run, |line| {
+                printer.item(&Line { line: keep_only_colors(&line.line), ..Line::from(line) })
+            })
             .await?;
         warning.inspect(|warning| invocation.warn(warning));
-        if run.ended_at_ms.is_some() || !wanted.follow {
+        if run.ended_at_ms.is_some() || !selector.follow {
             return Ok(run.clone());
         }
         if std::mem::replace(&mut last_reason, run.reason.clone()) != run.reason && !run.reason.is_empty() {

@@ -10,7 +10,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use jaco_proto::v1::{GetReplicasRequest, LogField, LogSearch, LogSource, LogsRequest, Replica};
 use jaco_types::{ErrorCode, UserError};
 
-use super::{NORMAL, ServiceReference, parse_deployment_or_service};
+use super::{NORMAL_TIMEOUT, ServiceReference, parse_deployment_or_service};
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::text::{duration, parse_duration, parse_time};
@@ -134,9 +134,9 @@ pub fn purge_as_deployment(words: &[OsString]) -> Option<Vec<OsString>> {
 }
 
 /// Default timeout without `--follow`.
-const WHOLE: Duration = Duration::from_secs(60);
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
 /// Default timeout for a search, which may read all stored logs.
-const SEARCH: Duration = Duration::from_secs(600);
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(600);
 
 impl Arguments {
     /// Returns a hint about the likely cause when a search finds nothing.
@@ -200,7 +200,7 @@ impl Arguments {
 }
 
 /// Prints a sandbox's log from the beginning.
-pub(super) async fn of_sandbox(
+pub(super) async fn run_for_sandbox(
     id: &str,
     follow: bool,
     tail: Option<u32>,
@@ -211,13 +211,13 @@ pub(super) async fn of_sandbox(
     let request = LogsRequest { replica_id: id.to_owned(), since_ms, tail, search, ..LogsRequest::default() };
     let mut lines = Lines::new(request, console::colors_enabled());
     let client = invocation.connect().await?;
-    lines.is_of_sandbox = true;
-    let deadline = if follow { invocation.deadline_if_given() } else { invocation.deadline(WHOLE) };
-    let read = lines.read_whole(&client, deadline, invocation).await;
+    lines.is_sandbox = true;
+    let deadline = if follow { invocation.deadline_if_given() } else { invocation.deadline(READ_TIMEOUT) };
+    let read = lines.read_existing(&client, deadline, invocation).await;
     if follow {
         return lines.follow_after(read, &client, invocation, deadline).await;
     }
-    if read.is_ok() && lines.has_said_nothing() {
+    if read.is_ok() && lines.has_no_output() {
         invocation.note("Note: the log is empty; it contains only the output of the template's `command`");
     }
     read
@@ -232,19 +232,20 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     let mut lines = Lines::new(arguments.request(target)?, console::colors_enabled());
     (lines.is_search, lines.shows_time) = (arguments.is_search(), arguments.timestamps);
     let client = invocation.connect().await?;
-    let usual = if arguments.is_search() { SEARCH } else { WHOLE };
-    let deadline = if arguments.follow { invocation.deadline_if_given() } else { invocation.deadline(usual) };
-    let mut read = lines.read_whole(&client, deadline, invocation).await;
+    let default_timeout = if arguments.is_search() { SEARCH_TIMEOUT } else { READ_TIMEOUT };
+    let deadline = if arguments.follow { invocation.deadline_if_given() } else { invocation.deadline(default_timeout) };
+    let mut read = lines.read_existing(&client, deadline, invocation).await;
     if let Err(Failure::Errors(errors)) = &read
         && let [error] = errors.as_slice()
         && error.code == ErrorCode::DeploymentNotFound
         && target.service.is_empty()
     {
-        let replicas = client.get_replicas(GetReplicasRequest::default(), invocation.deadline(NORMAL)).await?.replicas;
-        read = match of_replica(&lines.request, &replicas) {
+        let replicas =
+            client.get_replicas(GetReplicasRequest::default(), invocation.deadline(NORMAL_TIMEOUT)).await?.replicas;
+        read = match replica_request(&lines.request, &replicas) {
             Ok(request) => {
                 lines.request = request;
-                lines.read_whole(&client, deadline, invocation).await
+                lines.read_existing(&client, deadline, invocation).await
             }
             Err(error) => return Err(with_hint_for_removed(error, arguments).into()),
         };
@@ -259,7 +260,7 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     if lines.has_printed_nothing() && arguments.is_search() {
         invocation
             .note(&format!("Note: no stored log lines match{}", arguments.hint_for_no_match(crate::text::now_ms())));
-    } else if lines.has_said_nothing() && arguments.tail.is_none() {
+    } else if lines.has_no_output() && arguments.tail.is_none() {
         let since = duration(lines.request.since_ms.map_or(DEFAULT_SINCE, Duration::from_millis));
         invocation.note(&format!("Note: no log output in the last {since}; use --tail 100 to see older lines"));
     }
@@ -275,7 +276,7 @@ fn with_hint_for_removed(mut error: UserError, arguments: &Arguments) -> UserErr
 }
 
 /// Builds the request for a single replica, when the name matches a replica rather than a deployment.
-fn of_replica(request: &LogsRequest, replicas: &[Replica]) -> Result<LogsRequest, UserError> {
+fn replica_request(request: &LogsRequest, replicas: &[Replica]) -> Result<LogsRequest, UserError> {
     let name = &request.deployment;
     if let Some(replica) = replicas.iter().find(|replica| replica.id == *name) {
         return Ok(LogsRequest {
@@ -290,12 +291,12 @@ fn of_replica(request: &LogsRequest, replicas: &[Replica]) -> Result<LogsRequest
         services.map(|replica| format!("`jaco logs {}/{}`", replica.deployment, replica.service)).collect();
     commands.sort();
     commands.dedup();
-    let way_out = match commands.as_slice() {
+    let suggestion = match commands.as_slice() {
         [] if name == "purge" => "to purge logs, specify a deployment, as in `jaco logs purge shop`".to_owned(),
         [] => "run `jaco get deployments` to list deployments".to_owned(),
         commands => format!("for the service with that name, run {}", commands.join(", ")),
     };
-    let text = format!("no deployment or replica named {name} found; {way_out}");
+    let text = format!("no deployment or replica named {name} found; {suggestion}");
     Err(UserError::new(ErrorCode::DeploymentNotFound, text).with("deployment", name))
 }
 
@@ -321,16 +322,16 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_value_is_refused_with_what_to_write() {
-        for (flags, way_out) in
+    fn invalid_value_is_rejected_with_a_hint() {
+        for (flags, suggestion) in
             [("--tail many", "or `all`"), ("--revision 0", "`jaco history`"), ("--field a!=b", "only be equal")]
         {
-            assert!(parse(flags).unwrap_err().to_string().contains(way_out), "{flags}");
+            assert!(parse(flags).unwrap_err().to_string().contains(suggestion), "{flags}");
         }
     }
 
     #[test]
-    fn a_search_that_finds_nothing_names_the_likely_mistake() {
+    fn empty_search_hints_at_the_likely_cause() {
         for (flags, hint) in [
             ("--since 2027-01-01T00:00:00Z --grep a|b", "is UTC"),
             ("--since 2020-01-01T00:00:00Z --grep a|b", "needs --regex"),
@@ -342,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_is_no_deployment_may_be_a_replica_or_leads_to_the_service() {
+    fn unknown_deployment_name_selects_a_replica_or_suggests_a_service() {
         let replica = |id: &str, deployment: &str, service: &str| Replica {
             id: id.into(),
             deployment: deployment.into(),
@@ -351,7 +352,10 @@ mod tests {
         };
         let replicas = [replica("shop-web-0", "shop", "web"), replica("blog-web-0", "blog", "web")];
         let request_for = |name: &str| {
-            of_replica(&LogsRequest { deployment: name.into(), tail: Some(3), ..LogsRequest::default() }, &replicas)
+            replica_request(
+                &LogsRequest { deployment: name.into(), tail: Some(3), ..LogsRequest::default() },
+                &replicas,
+            )
         };
         let found = request_for("shop-web-0").unwrap();
         assert_eq!((found.deployment.as_str(), found.service.as_str(), found.tail), ("shop", "web", Some(3)));

@@ -3,7 +3,7 @@
 use clap::Subcommand;
 use jaco_proto::v1::{ChangeNetworkRequest, ListNetworksRequest};
 
-use super::{NORMAL, print_remarks};
+use super::{NORMAL_TIMEOUT, print_remarks};
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::view::network::{Changed, List};
@@ -34,7 +34,7 @@ pub enum Command {
 
 pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let client = invocation.connect().await?;
-    let deadline = invocation.deadline(NORMAL);
+    let deadline = invocation.deadline(NORMAL_TIMEOUT);
     let mut printer = invocation.printer();
     let change = |name: &String| ChangeNetworkRequest { name: name.clone(), request_id: None };
     match command {

@@ -14,10 +14,10 @@ use jaco_proto::v1::{
 };
 
 use self::join::{JoinArguments, parse_validity};
-use super::{SHORT, WAIT};
+use super::{SHORT_TIMEOUT, WAIT_TIMEOUT};
+use crate::confirmation::Countdown;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
-use crate::question::Countdown;
 use crate::view::facts::{Cordoned, NamedNode};
 use crate::view::node::{LogLevel, Node};
 use crate::view::node_list::{NodeList, Uncordoned};
@@ -112,7 +112,7 @@ pub enum Command {
 
 /// Options for moving replicas off a node that is drained or removed.
 #[derive(Debug, Clone, Copy)]
-struct Leaving {
+struct DrainOptions {
     /// Whether stateful replicas move too.
     force: bool,
     /// Whether the command waits until the replicas have moved.
@@ -144,15 +144,19 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
         Command::IssueJoinToken { ttl, show_ca } => join::issue_token(*ttl, *show_ca, invocation).await,
         Command::Join(arguments) => join::run(arguments, invocation).await,
         Command::List => {
-            let answer = invocation.connect().await?.node_list(NodeListRequest {}, invocation.deadline(SHORT)).await?;
-            invocation.add_nodes_to_context(&answer.nodes);
-            invocation.printer().show(&NodeList::try_from(answer)?)
+            let response =
+                invocation.connect().await?.node_list(NodeListRequest {}, invocation.deadline(SHORT_TIMEOUT)).await?;
+            invocation.add_nodes_to_context(&response.nodes);
+            invocation.printer().show(&NodeList::try_from(response)?)
         }
         Command::Cordon { hostname } => {
             invocation
                 .connect()
                 .await?
-                .cordon(CordonRequest { hostname: hostname.clone(), request_id: None }, invocation.deadline(SHORT))
+                .cordon(
+                    CordonRequest { hostname: hostname.clone(), request_id: None },
+                    invocation.deadline(SHORT_TIMEOUT),
+                )
                 .await?;
             let text = format!(
                 "Node {hostname} is cordoned: no new replicas are scheduled on it until `jaco node uncordon \
@@ -162,41 +166,44 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
             invocation.printer().show(&Sentence::new(text, hostname, &facts))
         }
         Command::Drain { hostname, force, no_wait, countdown } => {
-            drain::run(hostname, Leaving { force: *force, waits: !no_wait }, *countdown, invocation).await
+            drain::run(hostname, DrainOptions { force: *force, waits: !no_wait }, *countdown, invocation).await
         }
         Command::Uncordon { hostname, no_wait: _ } => {
             let request = NodeUncordonRequest { hostname: hostname.clone(), request_id: None };
-            let answer = invocation.connect().await?.node_uncordon(request, invocation.deadline(SHORT)).await?;
-            invocation.printer().show(&Uncordoned { hostname: answer.hostname, schedulable: true })
+            let response =
+                invocation.connect().await?.node_uncordon(request, invocation.deadline(SHORT_TIMEOUT)).await?;
+            invocation.printer().show(&Uncordoned { hostname: response.hostname, schedulable: true })
         }
         Command::Label { hostname, changes } => label::run(hostname, changes, invocation).await,
         Command::Remove { hostname, force, no_wait } => {
-            remove::run(hostname, Leaving { force: *force, waits: !no_wait }, invocation).await
+            remove::run(hostname, DrainOptions { force: *force, waits: !no_wait }, invocation).await
         }
         Command::AcceptData { hostname } => accept_data(hostname, invocation).await,
         Command::Reset => reset(invocation).await,
         Command::Status { hostname } => {
             let request = NodeStatusRequest { hostname: hostname.clone() };
-            let answer = invocation.connect().await?.node_status(request, invocation.deadline(SHORT)).await?;
-            invocation.printer().show(&Node::try_from(answer)?)
+            let response = invocation.connect().await?.node_status(request, invocation.deadline(SHORT_TIMEOUT)).await?;
+            invocation.printer().show(&Node::try_from(response)?)
         }
         Command::LogLevel { level, hostname } => {
             let request = SetLogLevelRequest { level: level.as_str().to_owned(), hostname: hostname.clone() };
-            let answer = invocation.connect().await?.set_log_level(request, invocation.deadline(SHORT)).await?;
-            invocation.printer().show(&LogLevel { hostname: answer.hostname, level: answer.level })
+            let response =
+                invocation.connect().await?.set_log_level(request, invocation.deadline(SHORT_TIMEOUT)).await?;
+            invocation.printer().show(&LogLevel { hostname: response.hostname, level: response.level })
         }
     }
 }
 
 async fn accept_data(hostname: &str, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let request = NodeAcceptDataRequest { hostname: hostname.to_owned(), request_id: None };
-    let hostname = invocation.connect().await?.node_accept_data(request, invocation.deadline(SHORT)).await?.hostname;
+    let hostname =
+        invocation.connect().await?.node_accept_data(request, invocation.deadline(SHORT_TIMEOUT)).await?.hostname;
     let text = format!("Replicas on node {hostname} will start with its current data");
     invocation.printer().show(&Sentence::new(text, &hostname, &NamedNode { hostname: hostname.clone() }))
 }
 
 async fn reset(invocation: &Invocation<'_>) -> Result<(), Failure> {
-    let deadline = invocation.deadline(WAIT);
+    let deadline = invocation.deadline(WAIT_TIMEOUT);
     let hostname = invocation.connect_locally().await?.node_reset(NodeResetRequest {}, deadline).await?.hostname;
     daemon_ready::until_uninitialized(invocation, deadline).await?;
     let text =

@@ -12,12 +12,12 @@ use tokio::net::{TcpListener, TcpStream};
 
 use crate::failure::Failure;
 use crate::invocation::Invocation;
-use crate::transfer::{PIECE, Place, Transfer, local};
+use crate::transfer::{CHUNK_BYTES, TargetKind, Transfer, local_error};
 use crate::view::facts::Forwarding;
 use crate::view::simple::Sentence;
 
 /// The daemon's limit on concurrent tunnels per identity. Additional connections wait.
-const CONNECTIONS: usize = 8;
+const MAX_CONNECTIONS: usize = 8;
 
 /// Arguments of `port-forward`.
 #[derive(Debug, Args)]
@@ -34,43 +34,51 @@ pub struct Arguments {
 }
 
 fn parse_ports(text: &str) -> Result<(u16, u16), String> {
-    let (here, there) = text.split_once(':').unwrap_or((text, text));
-    here.parse()
+    let (local_port, remote_port) = text.split_once(':').unwrap_or((text, text));
+    local_port
+        .parse()
         .ok()
-        .zip(there.parse().ok())
+        .zip(remote_port.parse().ok())
         .ok_or_else(|| "expected a port such as 5432, or local and container ports such as 15432:5432".to_owned())
 }
 
 pub async fn run(
-    Arguments { target, ports: (here, there), address }: &Arguments,
+    Arguments { target, ports: (local_port, remote_port), address }: &Arguments,
     invocation: &Invocation<'_>,
 ) -> Result<(), Failure> {
     let client = invocation.connect().await?;
-    let start =
-        || Transfer::start(&client, (Place::Replica, target), Action::ForwardPort((*there).into()), "", invocation);
+    let start = || {
+        Transfer::start(
+            &client,
+            (TargetKind::Replica, target),
+            Action::ForwardPort((*remote_port).into()),
+            "",
+            invocation,
+        )
+    };
     // Report an invalid target immediately, not on the first connection.
     drop(start().await?);
-    let taken = |error| {
+    let bind_error = |error| {
         UserError::new(
             ErrorCode::PortConflict,
             format!(
-                "cannot listen on local port {here}: {error}; choose another port, or use 0:{there} to pick a free \
+                "cannot listen on local port {local_port}: {error}; choose another port, or use 0:{remote_port} to pick a free \
                  one"
             ),
         )
     };
-    let listener = TcpListener::bind((*address, *here)).await.map_err(taken)?;
-    let address = listener.local_addr().map_err(taken)?;
+    let listener = TcpListener::bind((*address, *local_port)).await.map_err(bind_error)?;
+    let address = listener.local_addr().map_err(bind_error)?;
     invocation.printer().show(&Sentence::new(
-        format!("Forwarding {address} to {target}:{there}; press Ctrl-C to stop."),
+        format!("Forwarding {address} to {target}:{remote_port}; press Ctrl-C to stop."),
         address,
         &Forwarding { address: address.to_string() },
     ))?;
     let mut connections = FuturesUnordered::new();
     loop {
         tokio::select! {
-            accepted = listener.accept(), if connections.len() < CONNECTIONS => {
-                let (stream, _) = accepted.map_err(local)?;
+            accepted = listener.accept(), if connections.len() < MAX_CONNECTIONS => {
+                let (stream, _) = accepted.map_err(local_error)?;
                 let started = start();
                 connections.push(async move { relay(stream, started.await?).await });
             }
@@ -82,16 +90,16 @@ pub async fn run(
 async fn relay(stream: TcpStream, mut transfer: Transfer) -> Result<(), UserError> {
     let ((mut reader, mut writer), input) = (stream.into_split(), transfer.input.take());
     let send = async move {
-        let mut piece = vec![0; PIECE];
-        while let (Ok(count @ 1..), Some(input)) = (reader.read(&mut piece).await, &input) {
-            input.send(piece[..count].to_vec()).await;
+        let mut chunk = vec![0; CHUNK_BYTES];
+        while let (Ok(count @ 1..), Some(input)) = (reader.read(&mut chunk).await, &input) {
+            input.send(chunk[..count].to_vec()).await;
         }
         drop(input);
         std::future::pending().await
     };
     let receive = async {
-        while let Some(piece) = transfer.next().await?
-            && writer.write_all(&piece).await.is_ok()
+        while let Some(chunk) = transfer.next().await?
+            && writer.write_all(&chunk).await.is_ok()
         {}
         Ok(())
     };

@@ -3,7 +3,7 @@
 use clap::Args;
 use jaco_proto::v1::GetReplicasRequest;
 
-use super::{NORMAL, ServiceReference, parse_deployment_or_service};
+use super::{NORMAL_TIMEOUT, ServiceReference, parse_deployment_or_service};
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::view::replica_detail::List;
@@ -27,5 +27,7 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
         id: String::new(),
     };
     let client = invocation.connect().await?;
-    invocation.printer().show(&List::try_from(client.get_replicas(request, invocation.deadline(NORMAL)).await?)?)
+    invocation
+        .printer()
+        .show(&List::try_from(client.get_replicas(request, invocation.deadline(NORMAL_TIMEOUT)).await?)?)
 }

@@ -6,7 +6,7 @@ use clap::Subcommand;
 use jaco_proto::v1::{ListRequest, LoginRequest, RemoveRequest};
 use jaco_types::{ErrorCode, UserError};
 
-use super::SHORT;
+use super::SHORT_TIMEOUT;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::secret::read_value;
@@ -54,23 +54,29 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
                 String::from_utf8_lossy(&read_value(None, "Password").await?).trim_end_matches(['\r', '\n']).to_owned();
             let request =
                 LoginRequest { registry: registry.clone(), username: username.clone(), password, request_id: None };
-            let login = client.registry_login(request, invocation.deadline(SHORT)).await?;
+            let login = client.registry_login(request, invocation.deadline(SHORT_TIMEOUT)).await?;
             let text = format!("Stored credential for {} (user {username})", login.registry);
             let updated_at = timestamp(login.updated_at_ms);
             let facts = Login { registry: login.registry, username: login.username, updated_at };
             invocation.printer().show(&Sentence::new(text, &facts.registry, &facts))
         }
         Command::Logout { registry } => {
-            let answer = client
-                .registry_logout(RemoveRequest { name: registry.clone(), request_id: None }, invocation.deadline(SHORT))
+            let response = client
+                .registry_logout(
+                    RemoveRequest { name: registry.clone(), request_id: None },
+                    invocation.deadline(SHORT_TIMEOUT),
+                )
                 .await?;
-            let text =
-                format!("{} credential for {}", if answer.removed { "Removed" } else { "There is no" }, answer.name);
-            let facts = Logout { registry: answer.name, removed: answer.removed };
+            let text = format!(
+                "{} credential for {}",
+                if response.removed { "Removed" } else { "There is no" },
+                response.name
+            );
+            let facts = Logout { registry: response.name, removed: response.removed };
             invocation.printer().show(&Sentence::new(text, &facts.registry, &facts))
         }
-        Command::List => invocation
-            .printer()
-            .show(&credentials::logins(client.registry_list(ListRequest {}, invocation.deadline(SHORT)).await?.logins)),
+        Command::List => invocation.printer().show(&credentials::logins(
+            client.registry_list(ListRequest {}, invocation.deadline(SHORT_TIMEOUT)).await?.logins,
+        )),
     }
 }

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::process::Stdio;
 
 use clap::Args;
-use jaco_backup_sets::set::Found;
+use jaco_backup_sets::set::LocatedBackup;
 use jaco_types::{ErrorCode, UserError};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -48,7 +48,7 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     let (Some(input), Some(hostname)) = (&arguments.input, &arguments.name) else {
         return repository::run(arguments, invocation).await;
     };
-    let found = Found::at(input)?;
+    let found = LocatedBackup::at(input)?;
     let mut words: Vec<OsString> = vec!["restore".into(), "--input".into(), found.state().into()];
     // Pass it as one argument, so that a name that starts with a hyphen is not parsed as a flag.
     let mut name = OsString::from("--name=");
@@ -62,8 +62,8 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     if arguments.old_nodes_are_off {
         words.push("--old-nodes-are-off".into());
     }
-    let restored: Restored = ask(words).await?;
-    let unit = if arguments.no_systemd_enable { systemd::Enabled::not_wanted() } else { systemd::enable().await };
+    let restored: Restored = run_jacod(words).await?;
+    let unit = if arguments.no_systemd_enable { systemd::Enabled::skipped() } else { systemd::enable().await };
     if found.path != *input {
         invocation.note(&format!("Used the newest backup in the directory: {}.", found.path.display()));
     }
@@ -92,21 +92,24 @@ pub(super) async fn show<T: Printable + DeserializeOwned>(
     words: Vec<OsString>,
     invocation: &Invocation<'_>,
 ) -> Result<(), Failure> {
-    invocation.printer().show(&ask::<T>(words).await?)
+    invocation.printer().show(&run_jacod::<T>(words).await?)
 }
 
 /// Runs `jacod` with these arguments and returns its result.
-pub(super) async fn ask<T: DeserializeOwned>(words: Vec<OsString>) -> Result<T, UserError> {
-    ask_with_input(words, None).await
+pub(super) async fn run_jacod<T: DeserializeOwned>(words: Vec<OsString>) -> Result<T, UserError> {
+    run_jacod_with_input(words, None).await
 }
 
-/// Like [`ask`], but also writes `input` to standard input.
-async fn ask_with_input<T: DeserializeOwned>(mut words: Vec<OsString>, input: Option<&[u8]>) -> Result<T, UserError> {
+/// Like [`run_jacod`], but also writes `input` to standard input.
+async fn run_jacod_with_input<T: DeserializeOwned>(
+    mut words: Vec<OsString>,
+    input: Option<&[u8]>,
+) -> Result<T, UserError> {
     words.push("--json".into());
-    let program = crate::programs::daemon();
-    let mut command = tokio::process::Command::new(&program);
+    let executable = crate::subprocess::daemon();
+    let mut command = tokio::process::Command::new(&executable);
     command.args(&words).stdin(if input.is_some() { Stdio::piped() } else { Stdio::null() }).stdout(Stdio::piped());
-    let cannot_start = |error| UserError::internal(format!("cannot start {}", program.display()), error);
+    let cannot_start = |error| UserError::internal(format!("cannot start {}", executable.display()), error);
     let mut child = command.spawn().map_err(cannot_start)?;
     if let Some((mut stdin, input)) = child.stdin.take().zip(input) {
         // If `jacod` does not read its input, it has failed and reports the reason itself.
@@ -114,7 +117,7 @@ async fn ask_with_input<T: DeserializeOwned>(mut words: Vec<OsString>, input: Op
     }
     let output = child.wait_with_output().await.map_err(cannot_start)?;
     read(&output.stdout).unwrap_or_else(|| {
-        Err(UserError::internal(format!("{} exited without a result", program.display()), output.status))
+        Err(UserError::internal(format!("{} exited without a result", executable.display()), output.status))
     })
 }
 

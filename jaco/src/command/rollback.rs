@@ -3,7 +3,7 @@
 use clap::Args;
 use jaco_proto::v1::RollbackRequest;
 
-use super::{NORMAL, WAIT, print_remarks, wait_and_show};
+use super::{NORMAL_TIMEOUT, WAIT_TIMEOUT, print_remarks, wait_and_show};
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::text::one_line;
@@ -39,36 +39,36 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
         dry_run: arguments.dry_run,
         request_id: None,
     };
-    let wait_deadline = invocation.deadline(WAIT);
-    let answer = client.rollback(request, invocation.deadline(NORMAL)).await?;
+    let wait_deadline = invocation.deadline(WAIT_TIMEOUT);
+    let response = client.rollback(request, invocation.deadline(NORMAL_TIMEOUT)).await?;
     if arguments.dry_run {
-        invocation.note(&format!("Would roll back to revision {}:", answer.revision));
-        let view = DryRun::of_rollback(answer)?;
+        invocation.note(&format!("Would roll back to revision {}:", response.revision));
+        let view = DryRun::of_rollback(response)?;
         invocation.printer().show(&view)?;
         print_remarks(invocation, &view.remarks);
         return Ok(());
     }
-    if Diff::from(answer.diff.clone()).is_empty() {
-        let revision = answer.revision;
-        let name = one_line(&answer.deployment);
+    if Diff::from(response.diff.clone()).is_empty() {
+        let revision = response.revision;
+        let name = one_line(&response.deployment);
         invocation.note(&format!(
             "Revision {revision} is identical to the previously active revision.\nRun `jaco history {name}` to find \
              an earlier revision for `--to`."
         ));
     }
     if !arguments.wait {
-        let view = RolledBack::new(answer, None)?;
+        let view = RolledBack::new(response, None)?;
         print_remarks(invocation, &view.remarks);
         return invocation.printer().show(&view);
     }
     let target = Target {
-        deployment: answer.deployment.clone(),
-        revision: answer.revision,
-        attempt: answer.attempt,
-        index: answer.index,
+        deployment: response.deployment.clone(),
+        revision: response.revision,
+        attempt: response.attempt,
+        index: response.index,
     };
     wait_and_show(&client, &target, wait_deadline, invocation, |outcome| {
-        let view = RolledBack::new(answer, Some(outcome))?;
+        let view = RolledBack::new(response, Some(outcome))?;
         print_remarks(invocation, &view.remarks);
         Ok(view)
     })

@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 use jaco_proto::v1::{CommandRolloutRequest, RolloutCommand, StatusRequest};
 
-use super::{NORMAL, ServiceReference, WAIT, parse_deployment_or_service};
+use super::{NORMAL_TIMEOUT, ServiceReference, WAIT_TIMEOUT, parse_deployment_or_service};
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::progress::Progress;
@@ -25,36 +25,36 @@ pub enum Command {
         wait: bool,
     },
     /// Pause a rollout, so that no more replicas are replaced.
-    Pause(Which),
+    Pause(RolloutSelector),
     /// Resume a rollout and retry failed replicas.
-    Resume(Which),
+    Resume(RolloutSelector),
     /// Roll the whole deployment back to the previous revision.
-    Abort(Which),
+    Abort(RolloutSelector),
 }
 
 /// Selects the rollouts that a command applies to.
 #[derive(Debug, Args)]
-pub struct Which {
+pub struct RolloutSelector {
     /// A deployment or one of its services.
     #[arg(value_name = "DEPLOYMENT[/SERVICE]", value_parser = parse_deployment_or_service)]
     target: ServiceReference,
 }
 
 pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), Failure> {
-    let (which, command, done, state) = match command {
+    let (selector, command, done, state) = match command {
         Command::Status { target, wait } => return status(target.clone().unwrap_or_default(), *wait, invocation).await,
-        Command::Pause(which) => (which, RolloutCommand::Pause, "Paused", "paused"),
-        Command::Resume(which) => (which, RolloutCommand::Resume, "Resumed", "in_progress"),
-        Command::Abort(which) => (which, RolloutCommand::Abort, "Aborted", "aborted"),
+        Command::Pause(selector) => (selector, RolloutCommand::Pause, "Paused", "paused"),
+        Command::Resume(selector) => (selector, RolloutCommand::Resume, "Resumed", "in_progress"),
+        Command::Abort(selector) => (selector, RolloutCommand::Abort, "Aborted", "aborted"),
     };
-    let ServiceReference { deployment, service } = which.target.clone();
+    let ServiceReference { deployment, service } = selector.target.clone();
     let request = CommandRolloutRequest {
         deployment: deployment.clone(),
         service,
         command: command.into(),
         ..Default::default()
     };
-    invocation.connect().await?.command_rollout(request, invocation.deadline(NORMAL)).await?;
+    invocation.connect().await?.command_rollout(request, invocation.deadline(NORMAL_TIMEOUT)).await?;
     let text = format!("{done} the rollout; see `jaco rollout status {deployment}`.");
     let facts = RolloutChanged { deployment, state };
     invocation.printer().show(&Sentence::new(text, &facts.deployment, &facts))
@@ -67,7 +67,7 @@ async fn status(
 ) -> Result<(), Failure> {
     let client = invocation.connect().await?;
     let request = StatusRequest { deployment, service };
-    let mut status = client.status(request.clone(), invocation.deadline(NORMAL)).await?;
+    let mut status = client.status(request.clone(), invocation.deadline(NORMAL_TIMEOUT)).await?;
     if wait && let Some(found) = status.deployments.first() {
         // After an abort, wait for the aborted revision, so that scripts see its failure.
         let aborted = crate::wait::rollout::aborted(&status).map(|rollout| rollout.target_revision);
@@ -77,8 +77,8 @@ async fn status(
             attempt: found.attempt,
             index: status.index,
         };
-        until_running(&client, &target, invocation.deadline(WAIT), &mut Progress::new(invocation)).await?;
-        status = client.status(request, invocation.deadline(NORMAL)).await?;
+        until_running(&client, &target, invocation.deadline(WAIT_TIMEOUT), &mut Progress::new(invocation)).await?;
+        status = client.status(request, invocation.deadline(NORMAL_TIMEOUT)).await?;
     }
     invocation.printer().show(&Rollouts::from(status.rollouts))
 }

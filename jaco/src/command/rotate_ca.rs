@@ -21,16 +21,16 @@ pub struct Arguments {
     drop_old: bool,
 }
 
-const DEADLINE: Duration = Duration::from_secs(30);
+const ROTATE_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let client = invocation.connect().await?;
     let request = RotateCaRequest { preview: !arguments.yes, drop_old: arguments.drop_old, request_id: None };
-    let answer = client.rotate_ca(request, invocation.deadline(DEADLINE)).await?;
-    let invalidated = Invalidated::from(&answer);
+    let response = client.rotate_ca(request, invocation.deadline(ROTATE_TIMEOUT)).await?;
+    let invalidated = Invalidated::from(&response);
     if !arguments.yes {
         let text = format!("{}. Pass --yes to replace the CA", invalidated.text());
         return Err(UserError::new(ErrorCode::Usage, text).into());
     }
-    invocation.printer().show(&RotatedCa::new(answer, invalidated))
+    invocation.printer().show(&RotatedCa::new(response, invalidated))
 }

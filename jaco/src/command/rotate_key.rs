@@ -7,10 +7,10 @@ use crate::invocation::Invocation;
 use crate::view::backup::RotatedKey;
 
 /// Default timeout. It is long because every secret is re-encrypted.
-const ROTATE: Duration = Duration::from_secs(60);
+const ROTATE_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub async fn run(invocation: &Invocation<'_>) -> Result<(), Failure> {
     let client = invocation.connect().await?;
-    let answer = client.rotate_key(invocation.deadline(ROTATE)).await?;
-    invocation.printer().show(&RotatedKey { epoch: answer.epoch })
+    let response = client.rotate_key(invocation.deadline(ROTATE_TIMEOUT)).await?;
+    invocation.printer().show(&RotatedKey { epoch: response.epoch })
 }

@@ -8,15 +8,15 @@ use jaco_proto::v1::{
 };
 use jaco_types::{ErrorCode, UserError};
 
-use super::{NORMAL, cp, exec, logs};
+use super::{NORMAL_TIMEOUT, cp, exec, logs};
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::text::parse_duration;
-use crate::transfer::Place;
+use crate::transfer::TargetKind;
 use crate::view::sandbox::{Sandbox, SandboxList};
 
 /// Default timeout for `sandbox create`. A node may have to start a container.
-const CREATE: Duration = Duration::from_secs(40);
+const CREATE_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Subcommands of `sandbox`.
 #[derive(Debug, Subcommand)]
@@ -101,7 +101,7 @@ pub struct Create {
     #[arg(short, long, value_name = "NAME[=VALUE]")]
     env: Vec<String>,
     /// Add metadata that is shown in listings (repeatable).
-    #[arg(long, value_name = "KEY=VALUE", value_parser = parse_note)]
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse_metadata)]
     metadata: Vec<(String, String)>,
     /// Require a token to access the sandbox's URLs.
     #[arg(long)]
@@ -114,7 +114,7 @@ pub struct Create {
     owner: Option<String>,
 }
 
-fn parse_note(text: &str) -> Result<(String, String), &'static str> {
+fn parse_metadata(text: &str) -> Result<(String, String), &'static str> {
     text.split_once('=').map(|(key, value)| (key.to_owned(), value.to_owned())).ok_or("expected KEY=VALUE")
 }
 
@@ -150,11 +150,12 @@ impl Create {
 }
 
 pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), Failure> {
-    let deadline = invocation.deadline(NORMAL);
+    let deadline = invocation.deadline(NORMAL_TIMEOUT);
     match command {
         Command::Create(create) => {
             let request = create.request()?;
-            let created = invocation.connect().await?.sandbox_create(request, invocation.deadline(CREATE)).await?;
+            let created =
+                invocation.connect().await?.sandbox_create(request, invocation.deadline(CREATE_TIMEOUT)).await?;
             invocation.printer().show(&Sandbox::from(created))
         }
         Command::List { deployment, owner } => {
@@ -166,30 +167,30 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
         }
         Command::Exec { options, sandbox, command } => {
             let start = ExecStart { target: sandbox.clone(), command: command.clone(), ..ExecStart::default() };
-            exec::start(Place::Sandbox, options, start, invocation).await
+            exec::start(TargetKind::Sandbox, options, start, invocation).await
         }
-        Command::Cp { source, destination } => cp::copy(Place::Sandbox, source, destination, invocation).await,
-        Command::Logs { sandbox, follow, tail } => logs::of_sandbox(sandbox, *follow, *tail, invocation).await,
+        Command::Cp { source, destination } => cp::copy(TargetKind::Sandbox, source, destination, invocation).await,
+        Command::Logs { sandbox, follow, tail } => logs::run_for_sandbox(sandbox, *follow, *tail, invocation).await,
         Command::Extend { sandbox, ttl } => {
             let request = ExtendSandboxRequest { id: sandbox.clone(), ttl_ms: millis(*ttl), never_shortens: false };
             invocation
                 .printer()
                 .show(&Sandbox::from(invocation.connect().await?.sandbox_extend(request, deadline).await?))
         }
-        Command::Stop { sandboxes } => end(sandboxes, false, invocation).await,
-        Command::Remove { sandboxes } => end(sandboxes, true, invocation).await,
+        Command::Stop { sandboxes } => stop_all(sandboxes, false, invocation).await,
+        Command::Remove { sandboxes } => stop_all(sandboxes, true, invocation).await,
     }
 }
 
 /// Stops or removes sandboxes. One that has already expired must not prevent the others from being stopped.
-async fn end(ids: &[String], forgets: bool, invocation: &Invocation<'_>) -> Result<(), Failure> {
+async fn stop_all(ids: &[String], removes: bool, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let client = invocation.connect().await?;
     let mut printer = invocation.printer();
     let mut errors = Vec::new();
     for id in ids {
         let request = SandboxRequest { id: id.clone() };
-        let deadline = invocation.deadline(NORMAL);
-        let ended = if forgets {
+        let deadline = invocation.deadline(NORMAL_TIMEOUT);
+        let ended = if removes {
             client.sandbox_remove(request, deadline).await
         } else {
             client.sandbox_stop(request, deadline).await

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use jaco_proto::v1::{ListRequest, RemoveRequest, SetSecretRequest};
 
-use super::NORMAL;
+use super::NORMAL_TIMEOUT;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::secret::read_value;
@@ -52,7 +52,7 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
                 must_exist: matches!(command, Command::Rotate(_)),
                 request_id: None,
             };
-            let restarted = client.secret_set(request, invocation.deadline(NORMAL)).await?.restarted;
+            let restarted = client.secret_set(request, invocation.deadline(NORMAL_TIMEOUT)).await?.restarted;
             let more = if restarted.is_empty() {
                 String::new()
             } else {
@@ -62,11 +62,14 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
             invocation.printer().show(&Sentence::new(format!("Stored secret {name}.{more}"), name, &facts))
         }
         Command::List => invocation.printer().show(&credentials::secrets(
-            client.secret_list(ListRequest {}, invocation.deadline(NORMAL)).await?.secrets,
+            client.secret_list(ListRequest {}, invocation.deadline(NORMAL_TIMEOUT)).await?.secrets,
         )),
         Command::Remove { name } => {
             client
-                .secret_remove(RemoveRequest { name: name.clone(), request_id: None }, invocation.deadline(NORMAL))
+                .secret_remove(
+                    RemoveRequest { name: name.clone(), request_id: None },
+                    invocation.deadline(NORMAL_TIMEOUT),
+                )
                 .await?;
             let facts = SecretRemoved { secret: name.clone() };
             invocation.printer().show(&Sentence::new(format!("Removed secret {name}."), name, &facts))

@@ -10,16 +10,16 @@ use jaco_proto::v1::GetUpgradeRequest;
 use jaco_types::{UpgradeState, UserError};
 use jaco_upgrade::{Curl, Layout, OnPackage, Request};
 
-use super::NORMAL;
+use super::NORMAL_TIMEOUT;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
-use crate::programs;
-use crate::upgrade::{ThisMachine, Upgraded};
+use crate::subprocess;
+use crate::upgrade::{LocalHost, Upgraded};
 
 /// Default timeout for all downloads combined.
-const DOWNLOAD_LIMIT: Duration = Duration::from_secs(300);
+const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(300);
 /// Default timeout for a package script to acquire the cluster's upgrade lock.
-const TURN_LIMIT: Duration = Duration::from_secs(600);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Flags that select a release.
 #[derive(Debug, Args)]
@@ -49,14 +49,14 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     crate::linux::require("self-upgrade")?;
     let Source { url, allow_downgrade } = &arguments.source;
     jaco_types::check_release_url(url)?;
-    invocation.refuse_remote_flags()?;
+    invocation.reject_remote_flags()?;
     let request = Request {
         url,
         allow_downgrade: *allow_downgrade,
-        on_package: if arguments.force { OnPackage::Overwrite } else { OnPackage::Refuse },
-        without_majority: arguments.force,
-        download_limit: invocation.deadline(DOWNLOAD_LIMIT).length(),
-        requested_as: None,
+        on_package: if arguments.force { OnPackage::Overwrite } else { OnPackage::Reject },
+        without_quorum: arguments.force,
+        download_timeout: invocation.deadline(DOWNLOAD_TIMEOUT).length(),
+        request_id: None,
     };
     install(&request, &layout(arguments.prefix.as_deref())?, invocation).await
 }
@@ -64,7 +64,7 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
 /// Performs the upgrade that `jaco cluster upgrade` requested for this node, if any.
 pub async fn as_helper(invocation: &Invocation<'_>) -> Result<(), Failure> {
     let client = invocation.connect_locally().await?;
-    let latest = client.get_upgrade(GetUpgradeRequest {}, Deadline::after(NORMAL)).await?.upgrade;
+    let latest = client.get_upgrade(GetUpgradeRequest {}, Deadline::after(NORMAL_TIMEOUT)).await?.upgrade;
     let Some(upgrade) = latest else { return Ok(()) };
     let waits_for_this_node = upgrade.is_own && upgrade.state == UpgradeState::Requested.as_str();
     if !waits_for_this_node {
@@ -74,22 +74,22 @@ pub async fn as_helper(invocation: &Invocation<'_>) -> Result<(), Failure> {
         url: &upgrade.url,
         allow_downgrade: upgrade.allow_downgrade,
         on_package: OnPackage::InstallPackage,
-        without_majority: false,
-        download_limit: invocation.deadline(DOWNLOAD_LIMIT).length(),
-        requested_as: Some(upgrade.id),
+        without_quorum: false,
+        download_timeout: invocation.deadline(DOWNLOAD_TIMEOUT).length(),
+        request_id: Some(upgrade.id),
     };
     install(&request, &layout(None)?, invocation).await
 }
 
 /// Restarts the daemon after a package replaced the binaries.
 pub async fn after_package(invocation: &Invocation<'_>) -> Result<(), Failure> {
-    let turn_limit = invocation.deadline(TURN_LIMIT).length();
-    let outcome = jaco_upgrade::restart_after_package(turn_limit, &layout(None)?, &ThisMachine(invocation)).await?;
+    let lock_timeout = invocation.deadline(LOCK_TIMEOUT).length();
+    let outcome = jaco_upgrade::restart_after_package(lock_timeout, &layout(None)?, &LocalHost(invocation)).await?;
     invocation.printer().show(&Upgraded::from(outcome))
 }
 
 async fn install(request: &Request<'_>, layout: &Layout, invocation: &Invocation<'_>) -> Result<(), Failure> {
-    let outcome = jaco_upgrade::install(request, layout, &ThisMachine(invocation), &Curl).await?;
+    let outcome = jaco_upgrade::install(request, layout, &LocalHost(invocation), &Curl).await?;
     invocation.printer().show(&Upgraded::from(outcome))
 }
 
@@ -97,6 +97,6 @@ async fn install(request: &Request<'_>, layout: &Layout, invocation: &Invocation
 fn layout(directory: Option<&Path>) -> Result<Layout, UserError> {
     match directory {
         Some(directory) => Layout::of_this_node(directory),
-        None => Layout::of_this_node(&programs::daemon().with_file_name("")),
+        None => Layout::of_this_node(&subprocess::daemon().with_file_name("")),
     }
 }

@@ -6,7 +6,9 @@ use clap::Args;
 use jaco_proto::v1::{ApplyResponse, ChangeServicesRequest, ServiceChange};
 use jaco_types::{ErrorCode, UserError};
 
-use super::{NORMAL, ServiceReference, WAIT, parse_deployment_or_service, print_remarks, wait_and_show};
+use super::{
+    NORMAL_TIMEOUT, ServiceReference, WAIT_TIMEOUT, parse_deployment_or_service, print_remarks, wait_and_show,
+};
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::view::change::Outcome;
@@ -45,12 +47,12 @@ pub struct Arguments {
 }
 
 pub async fn scale(arguments: &ScaleArguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
-    let (deployment, replicas) = numbers(&arguments.services, arguments.replicas)?;
+    let (deployment, replicas) = parse_counts(&arguments.services, arguments.replicas)?;
     let names = replicas.iter().map(|(service, count)| format!("{deployment}/{service} to {count}")).collect();
     let change = ServiceChange::Scale.into();
     let request =
         ChangeServicesRequest { deployment, change, replicas, split_data: arguments.split_data, ..Default::default() };
-    carry_out(request, (Verb::Scale, names), arguments.wait, invocation).await
+    send_change(request, (Verb::Scale, names), arguments.wait, invocation).await
 }
 
 pub async fn change(arguments: &Arguments, verb: Verb, invocation: &Invocation<'_>) -> Result<(), Failure> {
@@ -67,32 +69,32 @@ pub async fn change(arguments: &Arguments, verb: Verb, invocation: &Invocation<'
         };
         let services = services.into_iter().collect();
         let request = ChangeServicesRequest { deployment, change: change.into(), services, ..Default::default() };
-        carry_out(request, (verb, names), arguments.wait, invocation).await?;
+        send_change(request, (verb, names), arguments.wait, invocation).await?;
     }
     Ok(())
 }
 
-async fn carry_out(
+async fn send_change(
     request: ChangeServicesRequest,
     (verb, names): (Verb, Vec<String>),
     wait: bool,
     invocation: &Invocation<'_>,
 ) -> Result<(), Failure> {
     let client = invocation.connect().await?;
-    let wait_deadline = invocation.deadline(WAIT);
-    let answer = client.change_services(request, invocation.deadline(NORMAL)).await?;
-    print_remarks(invocation, &remarks(answer.remarks.clone())?);
+    let wait_deadline = invocation.deadline(WAIT_TIMEOUT);
+    let response = client.change_services(request, invocation.deadline(NORMAL_TIMEOUT)).await?;
+    print_remarks(invocation, &remarks(response.remarks.clone())?);
     let target = Target {
-        deployment: answer.deployment.clone(),
-        revision: answer.applied_revision,
-        attempt: answer.attempt,
-        index: answer.index,
+        deployment: response.deployment.clone(),
+        revision: response.applied_revision,
+        attempt: response.attempt,
+        index: response.index,
     };
-    let view = |answer: ApplyResponse, outcome: Option<Outcome>| ServicesChanged::new(answer, outcome, verb, names);
+    let view = |response: ApplyResponse, outcome: Option<Outcome>| ServicesChanged::new(response, outcome, verb, names);
     if !wait {
-        return invocation.printer().show(&view(answer, None)?);
+        return invocation.printer().show(&view(response, None)?);
     }
-    wait_and_show(&client, &target, wait_deadline, invocation, |outcome| view(answer, Some(outcome))).await
+    wait_and_show(&client, &target, wait_deadline, invocation, |outcome| view(response, Some(outcome))).await
 }
 
 /// Groups the targets by deployment. An empty set means the whole deployment.
@@ -109,7 +111,7 @@ fn by_deployment(targets: &[ServiceReference]) -> BTreeMap<String, BTreeSet<Stri
 
 /// Parses the deployment and each service's replica count from `shop/web=3`, `shop web=3`, `shop/web 3` or
 /// `shop/web --replicas 3`.
-fn numbers(words: &[String], default: Option<u32>) -> Result<(String, BTreeMap<String, u32>), UserError> {
+fn parse_counts(words: &[String], default: Option<u32>) -> Result<(String, BTreeMap<String, u32>), UserError> {
     let mut deployment: Option<&str> = None;
     let mut services: Vec<(&str, Option<u32>)> = Vec::new();
     for word in words {
@@ -118,7 +120,7 @@ fn numbers(words: &[String], default: Option<u32>) -> Result<(String, BTreeMap<S
             continue;
         }
         let (name, count) = match word.split_once('=') {
-            Some((name, count)) => (name, Some(number(word, count)?)),
+            Some((name, count)) => (name, Some(parse_count(word, count)?)),
             None => (word.as_str(), None),
         };
         let service = match name.split_once('/') {
@@ -156,7 +158,7 @@ fn numbers(words: &[String], default: Option<u32>) -> Result<(String, BTreeMap<S
     Ok((deployment.to_owned(), numbered.collect::<Result<_, UserError>>()?))
 }
 
-fn number(word: &str, text: &str) -> Result<u32, UserError> {
+fn parse_count(word: &str, text: &str) -> Result<u32, UserError> {
     text.parse().map_err(|_| usage(format!("{word}: {text:?} is not a valid replica count")))
 }
 
@@ -170,13 +172,13 @@ mod tests {
 
     fn read(line: &str, default: Option<u32>) -> Result<String, String> {
         let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-        let (deployment, services) = numbers(&words, default).map_err(|error| error.message)?;
+        let (deployment, services) = parse_counts(&words, default).map_err(|error| error.message)?;
         let services: BTreeMap<_, _> = services.into_iter().collect();
         Ok(services.iter().map(|(name, count)| format!("{deployment}/{name}={count}")).collect::<Vec<_>>().join(" "))
     }
 
     #[test]
-    fn numbers_of_replicas_are_read_as_people_write_them() {
+    fn replica_counts_are_parsed_in_all_supported_forms() {
         for (line, default, expected) in [
             ("shop/web=3", None, "shop/web=3"),
             ("shop web=3 worker=0", None, "shop/web=3 shop/worker=0"),
@@ -199,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_whole_deployment_outweighs_its_services() {
+    fn whole_deployment_target_overrides_its_services() {
         let targets = ["shop/web", "blog/web", "shop"].map(|text| parse_deployment_or_service(text).unwrap());
         let grouped = by_deployment(&targets);
         assert!(grouped["shop"].is_empty() && grouped["blog"].len() == 1, "{grouped:?}");

@@ -8,11 +8,11 @@ use jaco_proto::v1::{GetSettingsRequest, SetSettingsRequest};
 use jaco_types::{ErrorCode, UserError};
 use serde::Serialize;
 
-use super::NORMAL;
+use super::NORMAL_TIMEOUT;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::printer::Printable;
-use crate::secret::read_whole;
+use crate::secret::read_file;
 use crate::terminal::Screen;
 
 const KEYS: &str = "\
@@ -59,16 +59,17 @@ impl Printable for Settings {
 }
 
 pub async fn show(invocation: &Invocation<'_>) -> Result<(), Failure> {
-    let answer = invocation.connect().await?.get_settings(GetSettingsRequest {}, invocation.deadline(NORMAL)).await?;
-    invocation.printer().show(&Settings(answer.values))
+    let response =
+        invocation.connect().await?.get_settings(GetSettingsRequest {}, invocation.deadline(NORMAL_TIMEOUT)).await?;
+    invocation.printer().show(&Settings(response.values))
 }
 
 pub async fn set(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let values: BTreeMap<_, _> = arguments.settings.iter().map(|text| read(text)).collect::<Result<_, _>>()?;
     let request = SetSettingsRequest { values: values.clone(), request_id: None };
-    let mut answer = invocation.connect().await?.set_settings(request, invocation.deadline(NORMAL)).await?;
-    answer.values.retain(|key, _| values.contains_key(key));
-    invocation.printer().show(&Settings(answer.values))
+    let mut response = invocation.connect().await?.set_settings(request, invocation.deadline(NORMAL_TIMEOUT)).await?;
+    response.values.retain(|key, _| values.contains_key(key));
+    invocation.printer().show(&Settings(response.values))
 }
 
 /// Parses one `KEY=VALUE` argument. Errors do not echo it, because it may be a secret passed instead of a file path.
@@ -77,8 +78,8 @@ fn read(text: &str) -> Result<(String, String), UserError> {
     let (key, value) = text.split_once('=').ok_or_else(|| usage("each setting must have the form KEY=VALUE"))?;
     let value = match key {
         _ if value.is_empty() => String::new(),
-        "acme_ca_root" => read_whole(Path::new(value))?,
-        "acme_eab_hmac_key" => read_whole(Path::new(value)).map_err(|_| {
+        "acme_ca_root" => read_file(Path::new(value))?,
+        "acme_eab_hmac_key" => read_file(Path::new(value)).map_err(|_| {
             usage("acme_eab_hmac_key must be a readable file that contains the key, or - for standard input")
         })?,
         _ => value.to_owned(),

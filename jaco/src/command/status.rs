@@ -5,7 +5,7 @@ mod live;
 use clap::Args;
 use jaco_proto::v1::StatusRequest;
 
-use super::{NORMAL, ServiceReference, parse_deployment_or_service, print_remarks};
+use super::{NORMAL_TIMEOUT, ServiceReference, parse_deployment_or_service, print_remarks};
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::live::timed_out;
@@ -40,12 +40,12 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     let client = invocation.connect().await?;
     if arguments.watch {
         let statuses = StatusStream::new(&client, request);
-        let is_live = terminal::stdout_screen().is_some_and(|screen| screen.replaces)
+        let is_live = terminal::stdout_screen().is_some_and(|screen| screen.can_redraw)
             && invocation.format() == Format::Table
             && !invocation.is_quiet();
         return if is_live { live::watch(invocation, statuses).await } else { watch(invocation, statuses).await };
     }
-    let status = Status::try_from(client.status(request, invocation.deadline(NORMAL)).await?)?;
+    let status = Status::try_from(client.status(request, invocation.deadline(NORMAL_TIMEOUT)).await?)?;
     invocation.printer().show(&status)?;
     print_remarks(invocation, &status.remarks);
     Ok(())

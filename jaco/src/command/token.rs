@@ -11,7 +11,7 @@ use jaco_proto::v1::{
 };
 use jaco_types::{DeploymentLimit, ErrorCode, UserError};
 
-use super::SHORT;
+use super::SHORT_TIMEOUT;
 use crate::contexts::{PendingContext, Signed};
 use crate::failure::Failure;
 use crate::invocation::Invocation;
@@ -43,7 +43,7 @@ pub struct IssueArguments {
     /// The operator's role; a scoped token defaults to deployer.
     #[arg(long, value_enum, default_value_t, default_value_if("deployments", ArgPredicate::IsPresent, "deployer"))]
     #[arg(default_value_if("previews_of", ArgPredicate::IsPresent, "deployer"))]
-    role: Rank,
+    role: RoleArgument,
     /// Restrict the token to this deployment (repeatable).
     #[arg(long = "deployment", value_name = "NAME")]
     deployments: Vec<String>,
@@ -63,7 +63,7 @@ pub struct IssueArguments {
 
 /// Roles, from least to most privileged.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
-pub enum Rank {
+pub enum RoleArgument {
     /// Use its own sandboxes, with no other access.
     Sandbox,
     /// Read-only access.
@@ -75,13 +75,13 @@ pub enum Rank {
     Admin,
 }
 
-impl From<Rank> for v1::Role {
-    fn from(rank: Rank) -> v1::Role {
-        match rank {
-            Rank::Sandbox => v1::Role::Sandbox,
-            Rank::Viewer => v1::Role::Viewer,
-            Rank::Deployer => v1::Role::Deployer,
-            Rank::Admin => v1::Role::Admin,
+impl From<RoleArgument> for v1::Role {
+    fn from(role: RoleArgument) -> v1::Role {
+        match role {
+            RoleArgument::Sandbox => v1::Role::Sandbox,
+            RoleArgument::Viewer => v1::Role::Viewer,
+            RoleArgument::Deployer => v1::Role::Deployer,
+            RoleArgument::Admin => v1::Role::Admin,
         }
     }
 }
@@ -91,14 +91,18 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
         Command::Issue(arguments) => issue(arguments, invocation).await,
         Command::Revoke { identity } => {
             let request = RevokeTokenRequest { identity: identity.clone(), request_id: None };
-            let answer = invocation.connect().await?.token_revoke(request, invocation.deadline(SHORT)).await?;
-            let revoked_at = timestamp(answer.revoked_at_ms);
-            invocation.printer().show(&Revoked { identity: answer.identity, revoked_at })
+            let response =
+                invocation.connect().await?.token_revoke(request, invocation.deadline(SHORT_TIMEOUT)).await?;
+            let revoked_at = timestamp(response.revoked_at_ms);
+            invocation.printer().show(&Revoked { identity: response.identity, revoked_at })
         }
         Command::List => {
-            let answer =
-                invocation.connect().await?.token_list(ListTokensRequest {}, invocation.deadline(SHORT)).await?;
-            invocation.printer().show(&Tokens::try_from(answer)?)
+            let response = invocation
+                .connect()
+                .await?
+                .token_list(ListTokensRequest {}, invocation.deadline(SHORT_TIMEOUT))
+                .await?;
+            invocation.printer().show(&Tokens::try_from(response)?)
         }
     }
 }
@@ -117,15 +121,15 @@ impl<'a> Pending<'a> {
             let text = format!("{} already exists; move it or choose another directory", key.display());
             return Err(UserError::new(ErrorCode::Usage, text).with("path", key.display()));
         }
-        private_file::make_directory(directory)?;
+        private_file::create_directory(directory)?;
         let order = PendingCertificate::new()?;
         private_file::write(&key, order.key_pem())?;
         Ok(Pending { directory, order })
     }
 
-    fn finish(&self, answer: &IssueTokenResponse) -> Result<(), UserError> {
-        private_file::write(&self.directory.join("client.crt"), &answer.certificate)?;
-        private_file::write(&self.directory.join("ca.crt"), &answer.ca_certificate)
+    fn finish(&self, response: &IssueTokenResponse) -> Result<(), UserError> {
+        private_file::write(&self.directory.join("client.crt"), &response.certificate)?;
+        private_file::write(&self.directory.join("ca.crt"), &response.ca_certificate)
     }
 
     /// Deletes the key after the daemon rejected the certificate request.
@@ -147,7 +151,7 @@ async fn issue(arguments: &IssueArguments, invocation: &Invocation<'_>) -> Resul
         None => None,
         Some(path) => {
             let order = PendingContext::prepare(path)?;
-            let cluster = client.cluster_status(ClusterStatusRequest {}, invocation.deadline(SHORT)).await?;
+            let cluster = client.cluster_status(ClusterStatusRequest {}, invocation.deadline(SHORT_TIMEOUT)).await?;
             Some((order, cluster))
         }
     };
@@ -162,8 +166,8 @@ async fn issue(arguments: &IssueArguments, invocation: &Invocation<'_>) -> Resul
         certificate_request: certificate_request.unwrap_or_default(),
         request_id: None,
     };
-    let answer = match client.token_issue(request, invocation.deadline(SHORT)).await {
-        Ok(answer) => answer,
+    let response = match client.token_issue(request, invocation.deadline(SHORT_TIMEOUT)).await {
+        Ok(response) => response,
         Err(error) => {
             let may_be_issued = error.code == ErrorCode::OutcomeUnknown;
             if !may_be_issued && let Some(pending) = pending {
@@ -176,14 +180,14 @@ async fn issue(arguments: &IssueArguments, invocation: &Invocation<'_>) -> Resul
             return Err(error.into());
         }
     };
-    let written = pending.map_or(Ok(()), |pending| pending.finish(&answer));
-    let written = written.and(context.map_or(Ok(()), |(order, cluster)| order.write(signed(cluster, &answer))));
+    let written = pending.map_or(Ok(()), |pending| pending.finish(&response));
+    let written = written.and(context.map_or(Ok(()), |(order, cluster)| order.write(signed(cluster, &response))));
     let view = Issued {
-        identity: answer.identity,
+        identity: response.identity,
         token: token.reveal().to_string(),
-        issued_at: timestamp(answer.issued_at_ms),
+        issued_at: timestamp(response.issued_at_ms),
         allows_privileged: arguments.allow_privileged,
-        role: role(answer.role)?,
+        role: role(response.role)?,
         deployments,
         certificate_dir: arguments.certificate.clone(),
         context_file: if written.is_ok() { arguments.context_file.clone() } else { None },
@@ -192,27 +196,29 @@ async fn issue(arguments: &IssueArguments, invocation: &Invocation<'_>) -> Resul
     if limit.is_limited() {
         invocation.note(&format!("{} has the {} role, restricted to {limit}", view.identity, view.role));
     } else {
-        invocation.note(&format!("{} {}", view.identity, rights(arguments.role)));
+        invocation.note(&format!("{} {}", view.identity, describe_permissions(arguments.role)));
     }
     Ok(written?)
 }
 
-fn signed(cluster: ClusterStatusResponse, answer: &IssueTokenResponse) -> Signed {
+fn signed(cluster: ClusterStatusResponse, response: &IssueTokenResponse) -> Signed {
     Signed {
         cluster_id: cluster.cluster_id,
         cluster_name: cluster.cluster_name,
         servers: cluster.nodes.into_iter().map(|node| node.grpc_address).collect(),
-        ca_certificate: answer.ca_certificate.clone(),
-        certificate: answer.certificate.clone(),
+        ca_certificate: response.ca_certificate.clone(),
+        certificate: response.certificate.clone(),
     }
 }
 
 /// Describes a role's permissions to the user who just assigned it.
-fn rights(role: Rank) -> &'static str {
+fn describe_permissions(role: RoleArgument) -> &'static str {
     match role {
-        Rank::Sandbox => "has the sandbox role: it can use its own sandboxes and nothing else",
-        Rank::Viewer => "has the viewer role: it can read everything except secrets, but cannot make changes",
-        Rank::Deployer => "has the deployer role: it can change deployments, but not nodes or operators",
-        Rank::Admin => "has the admin role: it has full access (use --role deployer or --role viewer to restrict it)",
+        RoleArgument::Sandbox => "has the sandbox role: it can use its own sandboxes and nothing else",
+        RoleArgument::Viewer => "has the viewer role: it can read everything except secrets, but cannot make changes",
+        RoleArgument::Deployer => "has the deployer role: it can change deployments, but not nodes or operators",
+        RoleArgument::Admin => {
+            "has the admin role: it has full access (use --role deployer or --role viewer to restrict it)"
+        }
     }
 }

@@ -10,25 +10,25 @@ use jaco_types::UserError;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::{NORMAL, ServiceReference, parse_deployment_or_service};
+use super::{NORMAL_TIMEOUT, ServiceReference, parse_deployment_or_service};
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::live;
 use crate::printer::{Format, Printable};
-use crate::resumable_stream::{PATIENCE, PAUSE, is_lost};
+use crate::resumable_stream::{RECONNECT_DELAY, RECONNECT_TIMEOUT, is_transient};
 use crate::terminal::{self, Screen};
 use crate::text::parse_time;
 use crate::view::usage::Usage;
 use crate::view::usage_history::{UsageHistory, points_for};
 
 /// Refresh interval for `-w`. Nodes sample at most once per second.
-const INTERVAL: Duration = Duration::from_secs(2);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Timeout for each request with `-w`.
-const CALL: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long nodes retain usage history, plus a minute to allow for request latency.
-const KEPT_MS: u64 = (31 * 24 * 60 + 1) * 60_000;
+const RETENTION_MS: u64 = (31 * 24 * 60 + 1) * 60_000;
 
 /// Arguments of `top`.
 #[derive(Debug, Args)]
@@ -75,7 +75,7 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
         only_nodes: arguments.nodes,
     };
     if !arguments.watch {
-        let usage = reader.read(invocation.deadline(NORMAL)).await?;
+        let usage = reader.read(invocation.deadline(NORMAL_TIMEOUT)).await?;
         if usage.replicas.is_empty() && !arguments.nodes {
             invocation.note(
                 "No replica metrics are available: no replicas are running, or their nodes lack cgroup controllers \
@@ -84,8 +84,8 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
         }
         return invocation.printer().show(&usage);
     }
-    let first = reader.read(invocation.deadline(NORMAL)).await?;
-    let is_live = terminal::stdout_screen().is_some_and(|screen| screen.replaces)
+    let first = reader.read(invocation.deadline(NORMAL_TIMEOUT)).await?;
+    let is_live = terminal::stdout_screen().is_some_and(|screen| screen.can_redraw)
         && invocation.format() == Format::Table
         && !invocation.is_quiet();
     let ((sender, states), connected) = (watch::channel(first), watch::Sender::new(true));
@@ -94,9 +94,9 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
         if is_live { live::show(states, connection, invocation, text).await } else { print(states, invocation).await }
     };
     let deadline = invocation.deadline_if_given();
-    let late = || Err(live::timed_out(deadline.length(), *connected.borrow()));
+    let on_timeout = || Err(live::timed_out(deadline.length(), *connected.borrow()));
     tokio::select! {
-        followed = deadline.limit(reader.repeat(&sender, &connected)) => followed.unwrap_or_else(late).map_err(Failure::from),
+        followed = deadline.limit(reader.poll(&sender, &connected)) => followed.unwrap_or_else(on_timeout).map_err(Failure::from),
         shown = shown => shown,
     }
 }
@@ -112,13 +112,13 @@ async fn draw_history(since_ms: u64, arguments: &Arguments, invocation: &Invocat
         until_ms: arguments.until,
         points: arguments.points.unwrap_or_else(|| points_for(screen.map_or(80, |screen| screen.columns))),
     };
-    let history = invocation.connect().await?.usage_history(request, invocation.deadline(NORMAL)).await?;
+    let history = invocation.connect().await?.usage_history(request, invocation.deadline(NORMAL_TIMEOUT)).await?;
     for (hostname, reason) in &history.missing {
         invocation.warn(&format!("usage history from {hostname} is missing: {reason}"));
     }
     if history.curves.is_empty() {
         invocation.note("No usage data for this period. Each node takes a sample every 10 s.");
-    } else if crate::text::now_ms().saturating_sub(since_ms) > KEPT_MS {
+    } else if crate::text::now_ms().saturating_sub(since_ms) > RETENTION_MS {
         invocation.note("Note: usage history is retained for 31 days, so the charts start later than --since.");
     }
     invocation.printer().show(&UsageHistory::new(history, target.is_none() && !arguments.nodes))
@@ -143,17 +143,17 @@ impl UsageReader {
 
     /// Publishes a new state every two seconds. Returns only on an error: the daemon rejects the request, or is
     /// unreachable for 15 s.
-    async fn repeat(&self, states: &watch::Sender<Usage>, connected: &watch::Sender<bool>) -> Result<(), UserError> {
-        let mut last_answer = Instant::now();
+    async fn poll(&self, states: &watch::Sender<Usage>, connected: &watch::Sender<bool>) -> Result<(), UserError> {
+        let mut last_response = Instant::now();
         loop {
-            tokio::time::sleep(if *connected.borrow() { INTERVAL } else { PAUSE }).await;
-            match self.read(Deadline::after(CALL)).await {
+            tokio::time::sleep(if *connected.borrow() { REFRESH_INTERVAL } else { RECONNECT_DELAY }).await;
+            match self.read(Deadline::after(REQUEST_TIMEOUT)).await {
                 Ok(usage) => {
-                    last_answer = Instant::now();
+                    last_response = Instant::now();
                     states.send_replace(usage);
                     connected.send_replace(true);
                 }
-                Err(error) if is_lost(&error) && last_answer.elapsed() < PATIENCE => {
+                Err(error) if is_transient(&error) && last_response.elapsed() < RECONNECT_TIMEOUT => {
                     connected.send_replace(false);
                 }
                 Err(error) => return Err(error),

@@ -16,7 +16,7 @@ use jaco_types::{ErrorCode, UserError};
 use rustix::io::Errno;
 use tokio::net::TcpListener;
 
-use super::SHORT;
+use super::SHORT_TIMEOUT;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::view::facts::DashboardLink;
@@ -55,8 +55,8 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
         return domain::log_out(&client, invocation).await;
     }
     // Report invalid credentials or an outdated node here rather than in the browser.
-    client.own_token(GetOwnTokenRequest {}, invocation.deadline(SHORT)).await?;
-    client.ask_dashboard(http::Request::new(Body::empty())).await?;
+    client.own_token(GetOwnTokenRequest {}, invocation.deadline(SHORT_TIMEOUT)).await?;
+    client.forward_to_dashboard(http::Request::new(Body::empty())).await?;
     let (listeners, port) = listen(arguments.port).await.map_err(|error| {
         let text = format!("cannot listen on local port {}: {error}; choose another port with --port", arguments.port);
         UserError::new(ErrorCode::PortConflict, text)

@@ -75,7 +75,7 @@ pub fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Fai
     let mut manifest = read(&files, invocation.environment());
     if !manifest.errors.is_empty() && !manifest.is_chosen && files.reading.is_none() {
         // Only the cluster knows whether a deployment uses the earlier parsing mode, in which these files may be valid.
-        files.reading = Some(jaco_manifest::Reading::Earlier);
+        files.reading = Some(jaco_manifest::ParsingMode::Earlier);
         let mut earlier = read(&files, invocation.environment());
         if earlier.errors.is_empty() {
             let warning = |error: &UserError| {

@@ -2,21 +2,21 @@
 //! their valid copies.
 
 pub(super) mod backup;
-mod choice;
-mod losses;
+mod data_loss;
 mod prune;
 mod restore;
+mod selector;
 
 use clap::Subcommand;
 use jaco_client::Client;
 use jaco_proto::v1::{ChooseCopyRequest, ListRequest, ListVolumesResponse, RestoreBackupRequest, Volume};
 use jaco_types::{ErrorCode, UserError};
 
-use self::choice::Choice;
-use super::NORMAL;
+use self::selector::VolumeSelector;
+use super::NORMAL_TIMEOUT;
+use crate::confirmation::Countdown;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
-use crate::question::Countdown;
 use crate::transfer::{Transfer, VolumeCommand};
 use crate::view::facts::VolumeDone;
 use crate::view::simple::Sentence;
@@ -29,7 +29,7 @@ pub enum Command {
     #[command(alias = "ls")]
     List,
     /// Show details of a volume.
-    Inspect(Choice),
+    Inspect(VolumeSelector),
     /// Back up a volume to a tar file. Its services stop during the backup, unless one has `pre_backup` or you pass
     /// --freeze.
     Backup(backup::Arguments),
@@ -40,7 +40,7 @@ pub enum Command {
     /// Make a node's copy the valid one. Nothing is deleted.
     Use {
         #[command(flatten)]
-        volume: Choice,
+        volume: VolumeSelector,
         /// Node whose copy to replace, if the replicas use several.
         #[arg(long, value_name = "NODE")]
         instead_of: Option<String>,
@@ -50,7 +50,7 @@ pub enum Command {
     /// The second deployment has the same secrets, but no routes, ports or jobs. The copy itself is kept.
     Open {
         #[command(flatten)]
-        volume: Choice,
+        volume: VolumeSelector,
         /// Name of the second deployment.
         #[arg(long = "as", value_name = "NAME")]
         second: String,
@@ -58,7 +58,7 @@ pub enum Command {
     /// Abandon the valid copy and start its replicas with an empty volume. Nothing is deleted.
     StartEmpty {
         #[command(flatten)]
-        volume: Choice,
+        volume: VolumeSelector,
         #[command(flatten)]
         countdown: Countdown,
     },
@@ -66,7 +66,7 @@ pub enum Command {
     #[command(alias = "mv")]
     Move {
         #[command(flatten)]
-        volume: Choice,
+        volume: VolumeSelector,
         /// Destination node.
         #[arg(value_name = "NODE")]
         to: String,
@@ -75,7 +75,7 @@ pub enum Command {
     #[command(alias = "rm")]
     Remove {
         #[command(flatten)]
-        volume: Choice,
+        volume: VolumeSelector,
         #[command(flatten)]
         countdown: Countdown,
     },
@@ -85,7 +85,7 @@ pub enum Command {
 
 /// Returns the copy that a command refers to, and prints any warnings about it.
 fn find_for<'a>(
-    choice: &Choice,
+    choice: &VolumeSelector,
     listed: &'a ListVolumesResponse,
     command: VolumeCommand<'_>,
     invocation: &Invocation<'_>,
@@ -100,7 +100,7 @@ fn find_for<'a>(
     let volume = match found {
         Ok(volume) => volume,
         Err(error) if error.code == ErrorCode::VolumeNotFound => {
-            return Err(choice.as_missing(listed).unwrap_or(error));
+            return Err(choice.missing_error(listed).unwrap_or(error));
         }
         Err(error) => return Err(error),
     };
@@ -125,7 +125,7 @@ fn find_for<'a>(
     Ok(volume)
 }
 
-fn done(text: String, name: &str, host: &str, invocation: &Invocation<'_>) -> Result<(), Failure> {
+fn print_result(text: String, name: &str, host: &str, invocation: &Invocation<'_>) -> Result<(), Failure> {
     invocation.printer().show(&Sentence::new(
         text,
         name,
@@ -135,7 +135,7 @@ fn done(text: String, name: &str, host: &str, invocation: &Invocation<'_>) -> Re
 
 pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let client = invocation.connect().await?;
-    let listed = client.volume_list(ListRequest {}, invocation.deadline(NORMAL)).await?;
+    let listed = client.volume_list(ListRequest {}, invocation.deadline(NORMAL_TIMEOUT)).await?;
     for (host, reason) in &listed.unanswered {
         invocation.warn(&format!("cannot list the volumes on {host}: {reason}"));
     }
@@ -163,7 +163,7 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
 }
 
 async fn use_copy(
-    choice: &Choice,
+    choice: &VolumeSelector,
     instead_of: Option<&str>,
     client: &Client,
     listed: &ListVolumesResponse,
@@ -175,14 +175,19 @@ async fn use_copy(
         take: copy.host.clone(),
         instead_of: instead_of.unwrap_or_default().to_owned(),
     };
-    let old_host = client.volume_choose(request, invocation.deadline(NORMAL)).await?.instead_of;
+    let old_host = client.volume_choose(request, invocation.deadline(NORMAL_TIMEOUT)).await?.instead_of;
     let replaced = if old_host.is_empty() { String::new() } else { format!(", replacing the copy on {old_host}") };
     let name = name(&copy);
-    done(format!("The copy of {name} on {} is now the valid one{replaced}.", copy.host), &name, &copy.host, invocation)
+    print_result(
+        format!("The copy of {name} on {} is now the valid one{replaced}.", copy.host),
+        &name,
+        &copy.host,
+        invocation,
+    )
 }
 
 async fn open(
-    choice: &Choice,
+    choice: &VolumeSelector,
     second: &str,
     client: &Client,
     listed: &ListVolumesResponse,
@@ -200,20 +205,20 @@ async fn open(
 }
 
 async fn start_empty(
-    choice: &Choice,
+    choice: &VolumeSelector,
     countdown: Countdown,
     client: &Client,
     listed: &ListVolumesResponse,
     invocation: &Invocation<'_>,
 ) -> Result<(), Failure> {
     let copy = choice.any_copy(listed)?;
-    countdown.after(&[losses::of_start_empty(copy)], invocation).await;
+    countdown.warn_and_wait(&[data_loss::start_empty_warning(copy)], invocation).await;
     let request = ChooseCopyRequest {
         engine_name: copy.engine_name.clone(),
         take: String::new(),
         instead_of: choice.node.clone().unwrap_or_default(),
     };
-    let old_host = client.volume_choose(request, invocation.deadline(NORMAL)).await?.instead_of;
+    let old_host = client.volume_choose(request, invocation.deadline(NORMAL_TIMEOUT)).await?.instead_of;
     let next = if listed.paths.contains(copy) {
         "on another node, with whatever that node has at the path"
     } else if copy.has_unknown_path {
@@ -227,7 +232,7 @@ async fn start_empty(
     let shares =
         if has_other_users { "\nOn a node where another replica uses the volume, they share that copy." } else { "" };
     let name = name(copy);
-    done(
+    print_result(
         format!("Abandoned {name} on {old_host}. Its replicas will start {next}.{shares}"),
         &name,
         &old_host,
@@ -236,7 +241,7 @@ async fn start_empty(
 }
 
 async fn move_to(
-    choice: &Choice,
+    choice: &VolumeSelector,
     to: &str,
     client: &Client,
     listed: &ListVolumesResponse,
@@ -252,19 +257,19 @@ async fn move_to(
          example:\n  jaco volume remove {name} --node {}",
         volume.host
     );
-    done(text, &name, to, invocation)
+    print_result(text, &name, to, invocation)
 }
 
 async fn remove(
-    choice: &Choice,
+    choice: &VolumeSelector,
     countdown: Countdown,
     client: &Client,
     listed: &ListVolumesResponse,
     invocation: &Invocation<'_>,
 ) -> Result<(), Failure> {
     let volume = find_for(choice, listed, VolumeCommand::Remove, invocation)?;
-    countdown.after(&[losses::of_removal(volume, listed)], invocation).await;
+    countdown.warn_and_wait(&[data_loss::removal_warning(volume, listed)], invocation).await;
     Transfer::of_volume(client, volume, VolumeCommand::Remove, invocation).await?.next().await?;
     let name = name(volume);
-    done(format!("Removed {name} from {}.", volume.host), &name, &volume.host, invocation)
+    print_result(format!("Removed {name} from {}.", volume.host), &name, &volume.host, invocation)
 }

@@ -49,7 +49,7 @@ impl<'a> PendingContext<'a> {
         if signed.certificate.is_empty() {
             return Err(UserError::new(ErrorCode::Internal, "the daemon sent no client certificate"));
         }
-        let named = contexts::is_name(&signed.cluster_name);
+        let named = contexts::is_valid_name(&signed.cluster_name);
         let file = ContextFile {
             name: if named { signed.cluster_name } else { signed.cluster_id },
             server_addrs: signed.servers,

@@ -22,12 +22,12 @@ fn file(text: &str, mode: u32) -> (tempfile::TempDir, PathBuf) {
     (directory, path)
 }
 
-fn refused<T>(result: Result<T, UserError>) -> UserError {
+fn expect_error<T>(result: Result<T, UserError>) -> UserError {
     result.err().expect("it was accepted")
 }
 
 #[test]
-fn what_is_written_is_read_again() {
+fn clusters_file_round_trips() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("jaco/clusters.yaml");
     assert!(Clusters::read(&path).unwrap().contexts.is_empty(), "no file is an empty one");
@@ -40,22 +40,22 @@ fn what_is_written_is_read_again() {
     let rows: Vec<(&str, &str)> = read.contexts.iter().map(|c| (c.name.as_str(), c.login())).collect();
     assert_eq!(rows, [("prod", "none"), ("test", "token")]);
     assert_eq!(read.find("test", &path).unwrap().choice().servers, "a:7000,b:7000");
-    let error = refused(read.find("nope", &path));
+    let error = expect_error(read.find("nope", &path));
     assert!(error.code == ErrorCode::Usage && error.message.contains("prod, test"), "{error}");
 }
 
 #[test]
-fn a_file_that_others_can_read_is_refused() {
+fn file_with_a_mode_other_than_0600_is_rejected() {
     for mode in [0o644, 0o640, 0o400, 0o700] {
         let (_directory, path) = file("contexts: []\n", mode);
-        let error = refused(Clusters::read(&path));
+        let error = expect_error(Clusters::read(&path));
         assert_eq!(error.code, ErrorCode::PermissionDenied, "{mode:o}");
         assert!(error.message.contains("chmod 600") && error.message.contains(path.to_str().unwrap()), "{error}");
     }
 }
 
 #[test]
-fn an_error_names_the_line_and_repeats_nothing() {
+fn parse_error_names_the_line_without_quoting_it() {
     for text in [
         "contexts:\n- name: a\n  server_addrs: [x:1]\n  tokn: sesame\n",
         "contexts: sesame\n",
@@ -64,14 +64,14 @@ fn an_error_names_the_line_and_repeats_nothing() {
         "contexts:\n- name: sesame2\n",
     ] {
         let (_directory, path) = file(text, 0o600);
-        let error = refused(Clusters::read(&path));
+        let error = expect_error(Clusters::read(&path));
         assert_eq!(error.code, ErrorCode::ValidationFailed);
         assert!(!error.message.contains("sesame") && error.message.contains("line"), "{error}");
     }
     let (_directory, path) = file("contexts:\n- name: a\n  server_addrs: []\n", 0o600);
-    assert!(refused(Clusters::read(&path)).message.contains("server_addrs"));
+    assert!(expect_error(Clusters::read(&path)).message.contains("server_addrs"));
     let (_directory, path) = file("contexts:\n- name: a\n  server_addrs: [x:1]\n  client_cert_path: /c\n", 0o600);
-    assert!(refused(Clusters::read(&path)).message.contains("client_key_path"));
+    assert!(expect_error(Clusters::read(&path)).message.contains("client_key_path"));
 }
 
 #[test]
@@ -103,7 +103,7 @@ fn a_context_file_becomes_files_and_a_context() {
         ContextFile { client_key: Some("client.key".into()), ..whole },
     ] {
         wrong.write(&path).unwrap();
-        assert_eq!(refused(ContextFile::read(&path)).code, ErrorCode::ValidationFailed);
+        assert_eq!(expect_error(ContextFile::read(&path)).code, ErrorCode::ValidationFailed);
     }
 }
 
@@ -143,7 +143,7 @@ fn a_context_outlives_the_removal_of_every_node_that_it_named() {
 }
 
 #[test]
-fn a_context_learns_of_new_nodes_unless_it_reaches_the_cluster_by_other_addresses() {
+fn new_nodes_are_added_only_to_a_context_that_connects_directly() {
     let mut direct = context("direct");
     assert_eq!([direct.add_nodes(&["a:7000", "c:7000"]), direct.add_nodes(&["a:7000", "c:7000"])], [true, false]);
     assert_eq!(direct.server_addrs, ["a:7000", "b:7000", "c:7000"]);

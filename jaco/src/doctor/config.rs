@@ -15,7 +15,7 @@ use tokio::process::Command;
 use super::facts::{FileState, Listener};
 
 /// Timeout for `jacod config`, which only reads one file.
-const PATIENCE: Duration = Duration::from_secs(5);
+const CONFIG_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The keys that `doctor` needs, with the daemon's defaults.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
@@ -64,20 +64,20 @@ pub struct Configured {
 /// Queries `jacod` for the effective settings. If it rejects the file, the settings are read directly from the file.
 pub async fn read(path: &Path, daemon: &Path) -> Configured {
     let from_file = read_file(path);
-    let Some(answer) = ask(path, daemon).await else { return from_file };
+    let Some(output) = query_daemon(path, daemon).await else { return from_file };
     let state = if from_file.file == FileState::Present { FileState::Present } else { FileState::Absent };
-    match answer.and_then(|text| configured(parse(&text)?, state)) {
-        Ok(in_force) => in_force,
-        Err(reason) => Configured { file: FileState::Refused(reason), ..from_file },
+    match output.and_then(|text| configured(parse(&text)?, state)) {
+        Ok(effective) => effective,
+        Err(reason) => Configured { file: FileState::Rejected(reason), ..from_file },
     }
 }
 
 /// Returns the output of `jacod config`, or the reason why it failed. Returns `None` if the binary is missing or times
 /// out.
-async fn ask(path: &Path, daemon: &Path) -> Option<Result<String, String>> {
+async fn query_daemon(path: &Path, daemon: &Path) -> Option<Result<String, String>> {
     let mut command = Command::new(daemon);
     command.arg("--config").arg(path).arg("config").stdin(Stdio::null()).kill_on_drop(true);
-    let output = tokio::time::timeout(PATIENCE, command.output()).await.ok()?.ok()?;
+    let output = tokio::time::timeout(CONFIG_TIMEOUT, command.output()).await.ok()?.ok()?;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
     if output.status.success() {
         return Some(Ok(text(&output.stdout)));
@@ -93,7 +93,7 @@ fn read_file(path: &Path) -> Configured {
         Err(error) if error.kind() == ErrorKind::NotFound => return defaults(),
         Err(error) => Err(error.to_string()),
     };
-    read.unwrap_or_else(|reason| Configured { file: FileState::Refused(reason), ..defaults() })
+    read.unwrap_or_else(|reason| Configured { file: FileState::Rejected(reason), ..defaults() })
 }
 
 fn defaults() -> Configured {
@@ -140,8 +140,8 @@ mod tests {
     }
 
     /// Writes a shell script that stands in for `jacod`.
-    fn program(folder: &Path, script: &str) -> PathBuf {
-        let path = folder.join("jacod");
+    fn fake_daemon(dir: &Path, script: &str) -> PathBuf {
+        let path = dir.join("jacod");
         std::fs::write(&path, format!("#!/bin/sh\n{script}\n")).unwrap();
         std::fs::set_permissions(&path, std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
         path
@@ -149,17 +149,17 @@ mod tests {
 
     #[tokio::test]
     async fn the_settings_that_jacod_reports_are_used() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("jacod.yaml");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("jacod.yaml");
         std::fs::write(&path, "ipam_pool: 10.9.0.0/16\nhttp_addr: 127.0.0.1:8080\n").unwrap();
-        let says = program(folder.path(), "echo '# ipam_pool: of the cluster'; echo 'ipam_pool: 10.8.0.0/16'");
-        let found = read(&path, &says).await;
+        let accepting = fake_daemon(dir.path(), "echo '# ipam_pool: of the cluster'; echo 'ipam_pool: 10.8.0.0/16'");
+        let found = read(&path, &accepting).await;
         assert_eq!((found.pool, found.file), ("10.8.0.0/16".parse().ok(), FileState::Present));
 
-        let refuses = program(folder.path(), "echo 'jacod: listen_addr: no private address' >&2; exit 1");
-        let found = read(&path, &refuses).await;
+        let rejecting = fake_daemon(dir.path(), "echo 'jacod: listen_addr: no private address' >&2; exit 1");
+        let found = read(&path, &rejecting).await;
         assert_eq!((found.pool, found.ports[0].1), ("10.9.0.0/16".parse().ok(), 8080), "as in the file");
-        assert_eq!(found.file, FileState::Refused("listen_addr: no private address".to_owned()));
+        assert_eq!(found.file, FileState::Rejected("listen_addr: no private address".to_owned()));
 
         let found = read(&path, Path::new("/nonexistent/jacod")).await;
         assert_eq!(
@@ -191,7 +191,7 @@ mod tests {
         for (text, expected) in [("http_addr: eighty\n", "http_addr"), ("data_dir: [\n", ""), ("[]\n", "")] {
             let found = of(text);
             assert!(
-                matches!(&found.file, FileState::Refused(reason) if reason.contains(expected)),
+                matches!(&found.file, FileState::Rejected(reason) if reason.contains(expected)),
                 "{text}: {found:?}"
             );
             assert_eq!(found.ports, defaults().ports);

@@ -10,17 +10,17 @@ use std::time::Duration;
 use jaco_types::label;
 use serde_json::Value;
 
-use super::facts::{Engine, LiveRestore, Taken, User};
+use super::facts::{Engine, LiveRestore, NetworkUser, UsedNetwork};
 
 /// Timeout for each read from or write to the Docker socket.
-const PATIENCE: Duration = Duration::from_secs(5);
+const IO_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Maximum response size. Most responses are a few kilobytes, but the network list grows with the number of attached
 /// containers.
-const LONGEST_ANSWER: u64 = 8 * 1024 * 1024;
+const MAX_RESPONSE_BYTES: u64 = 8 * 1024 * 1024;
 
 /// Queries the Docker daemon at this socket. Returns its state and the networks that JACO does not own.
-pub fn ask(socket: &Path) -> (Engine, Vec<Taken>) {
+pub fn query(socket: &Path) -> (Engine, Vec<UsedNetwork>) {
     let version = match get(socket, "/version") {
         Ok(version) => version,
         Err(Failure::Socket(error)) if error.kind() == ErrorKind::NotFound => {
@@ -29,33 +29,34 @@ pub fn ask(socket: &Path) -> (Engine, Vec<Taken>) {
         Err(Failure::Socket(error)) if error.kind() == ErrorKind::PermissionDenied => {
             return (Engine::Denied(socket.to_owned()), Vec::new());
         }
-        Err(failure) => return (Engine::NoAnswer(socket.to_owned(), failure.to_string()), Vec::new()),
+        Err(failure) => return (Engine::Unresponsive(socket.to_owned(), failure.to_string()), Vec::new()),
     };
     let field = |name: &str| version.get(name).and_then(Value::as_str).map(str::to_owned);
     let Some(api) = field("ApiVersion") else {
-        return (Engine::NoAnswer(socket.to_owned(), "the response has no ApiVersion".to_owned()), Vec::new());
+        return (Engine::Unresponsive(socket.to_owned(), "the response has no ApiVersion".to_owned()), Vec::new());
     };
     let info = get(socket, &format!("/v{api}/info")).unwrap_or_default();
-    if let Some(kind) = unsuitable(&version, &info) {
+    if let Some(kind) = unsupported_engine(&version, &info) {
         return (kind, Vec::new());
     }
     let live_restore = live_restore(&info);
     let version = field("Version").unwrap_or_else(|| "(unknown version)".to_owned());
-    let networks = get(socket, &format!("/v{api}/networks")).map(|networks| foreign(&networks)).unwrap_or_default();
-    (Engine::Answers { version, api, live_restore }, networks)
+    let networks =
+        get(socket, &format!("/v{api}/networks")).map(|networks| foreign_networks(&networks)).unwrap_or_default();
+    (Engine::Responding { version, api, live_restore }, networks)
 }
 
 /// The reason why a request failed.
 enum Failure {
     Socket(std::io::Error),
-    Answer(String),
+    Response(String),
 }
 
 impl std::fmt::Display for Failure {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Failure::Socket(error) => error.fmt(f),
-            Failure::Answer(reason) => f.write_str(reason),
+            Failure::Response(reason) => f.write_str(reason),
         }
     }
 }
@@ -63,19 +64,19 @@ impl std::fmt::Display for Failure {
 fn get(socket: &Path, path: &str) -> Result<Value, Failure> {
     let exchange = || {
         let mut stream = UnixStream::connect(socket)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
-        stream.set_write_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(IO_TIMEOUT))?;
+        stream.set_write_timeout(Some(IO_TIMEOUT))?;
         // Use HTTP/1.0, so that the response is not chunked and the connection is not kept alive.
         stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: engine\r\n\r\n").as_bytes())?;
-        let mut answer = Vec::new();
-        stream.take(LONGEST_ANSWER).read_to_end(&mut answer)?;
-        Ok(answer)
+        let mut response = Vec::new();
+        stream.take(MAX_RESPONSE_BYTES).read_to_end(&mut response)?;
+        Ok(response)
     };
-    parse_answer(&exchange().map_err(Failure::Socket)?).map_err(Failure::Answer)
+    parse_response(&exchange().map_err(Failure::Socket)?).map_err(Failure::Response)
 }
 
-fn parse_answer(answer: &[u8]) -> Result<Value, String> {
-    let text = String::from_utf8_lossy(answer);
+fn parse_response(response: &[u8]) -> Result<Value, String> {
+    let text = String::from_utf8_lossy(response);
     let (head, body) = text.split_once("\r\n\r\n").ok_or("the response is not HTTP")?;
     let status = head.split_whitespace().nth(1).unwrap_or_default();
     if status != "200" {
@@ -85,7 +86,7 @@ fn parse_answer(answer: &[u8]) -> Result<Value, String> {
 }
 
 /// Detects an engine that implements the Docker API but cannot run a node's containers.
-fn unsuitable(version: &Value, info: &Value) -> Option<Engine> {
+fn unsupported_engine(version: &Value, info: &Value) -> Option<Engine> {
     let mut components = version["Components"].as_array().into_iter().flatten();
     if components.any(|component| component["Name"].as_str().is_some_and(|name| name.starts_with("Podman"))) {
         return Some(Engine::Podman);
@@ -97,9 +98,9 @@ fn unsuitable(version: &Value, info: &Value) -> Option<Engine> {
 }
 
 /// Returns whether `docker` on this host is Podman's compatibility wrapper script.
-pub fn is_imitated(program: &Path) -> bool {
+pub fn is_podman_wrapper(executable: &Path) -> bool {
     let mut start = Vec::new();
-    let read = std::fs::File::open(program).and_then(|file| file.take(4096).read_to_end(&mut start));
+    let read = std::fs::File::open(executable).and_then(|file| file.take(4096).read_to_end(&mut start));
     read.is_ok() && start.starts_with(b"#!") && String::from_utf8_lossy(&start).contains("podman")
 }
 
@@ -114,7 +115,7 @@ fn live_restore(info: &Value) -> LiveRestore {
 }
 
 /// Returns the IPv4 subnets of the networks without the JACO label.
-fn foreign(networks: &Value) -> Vec<Taken> {
+fn foreign_networks(networks: &Value) -> Vec<UsedNetwork> {
     let mut found = Vec::new();
     for network in networks.as_array().into_iter().flatten() {
         if network["Labels"].get(label::CLUSTER_ID).is_some() {
@@ -123,7 +124,7 @@ fn foreign(networks: &Value) -> Vec<Taken> {
         let name = network["Name"].as_str().unwrap_or_default();
         let subnets = network["IPAM"]["Config"].as_array().into_iter().flatten();
         let subnets = subnets.filter_map(|config| config["Subnet"].as_str()?.parse().ok());
-        found.extend(subnets.map(|network| Taken { network, by: User::Docker(name.to_owned()) }));
+        found.extend(subnets.map(|network| UsedNetwork { network, by: NetworkUser::Docker(name.to_owned()) }));
     }
     found
 }
@@ -133,22 +134,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_answer_is_read() {
-        let answer = b"HTTP/1.0 200 OK\r\nContent-Type: application/json\r\n\r\n{\"ApiVersion\":\"1.41\"}";
-        assert_eq!(parse_answer(answer).unwrap()["ApiVersion"], "1.41");
+    fn response_is_parsed() {
+        let response = b"HTTP/1.0 200 OK\r\nContent-Type: application/json\r\n\r\n{\"ApiVersion\":\"1.41\"}";
+        assert_eq!(parse_response(response).unwrap()["ApiVersion"], "1.41");
     }
 
     #[test]
-    fn an_invalid_answer_is_an_error() {
-        for answer in [&b"SSH-2.0-x"[..], b"HTTP/1.0 500 no\r\n\r\n{}", b"HTTP/1.0 200 OK\r\n\r\nno"] {
-            assert!(parse_answer(answer).is_err());
+    fn invalid_response_is_an_error() {
+        for response in [&b"SSH-2.0-x"[..], b"HTTP/1.0 500 no\r\n\r\n{}", b"HTTP/1.0 200 OK\r\n\r\nno"] {
+            assert!(parse_response(response).is_err());
         }
     }
 
     #[test]
-    fn podman_and_the_snap_are_told_from_docker() {
+    fn podman_and_the_docker_snap_are_detected() {
         let kind = |component: &str, root: &str| {
-            unsuitable(
+            unsupported_engine(
                 &serde_json::json!({ "Components": [{ "Name": component }] }),
                 &serde_json::json!({ "DockerRootDir": root }),
             )
@@ -158,17 +159,17 @@ mod tests {
         assert_eq!(kind("Engine", "/var/snap/docker/common/var-lib-docker"), Some(Engine::Snap));
         let script = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&script, "#!/bin/sh\nexec /usr/bin/podman \"$@\"\n").unwrap();
-        assert!(is_imitated(script.path()) && !is_imitated(Path::new("/bin/sh")));
+        assert!(is_podman_wrapper(script.path()) && !is_podman_wrapper(Path::new("/bin/sh")));
     }
 
     #[test]
     fn a_missing_socket_is_reported() {
         let path = Path::new("/nonexistent/engine.sock");
-        assert_eq!(ask(path), (Engine::NoSocket(path.to_owned()), Vec::new()));
+        assert_eq!(query(path), (Engine::NoSocket(path.to_owned()), Vec::new()));
     }
 
     #[test]
-    fn live_restore_is_told_apart_from_a_swarm() {
+    fn live_restore_off_is_distinguished_from_swarm_mode() {
         let info = |enabled, swarm| {
             live_restore(&serde_json::json!({ "LiveRestoreEnabled": enabled, "Swarm": { "LocalNodeState": swarm } }))
         };
@@ -187,7 +188,7 @@ mod tests {
             network("ours", serde_json::json!({ "jaco.cluster_id": "c" }), &["10.244.0.0/26"]),
             { "Name": "host", "Labels": null, "IPAM": { "Config": null } },
         ]);
-        let by = User::Docker("shop_default".to_owned());
-        assert_eq!(foreign(&networks), [Taken { network: "10.244.3.0/24".parse().unwrap(), by }]);
+        let by = NetworkUser::Docker("shop_default".to_owned());
+        assert_eq!(foreign_networks(&networks), [UsedNetwork { network: "10.244.3.0/24".parse().unwrap(), by }]);
     }
 }

@@ -4,27 +4,28 @@ use jaco_types::size_text;
 use std::time::Duration;
 
 use super::facts::{
-    AppArmor, Cgroup, Clock, Config, Engine, Facts, FileState, Holder, Listener, LiveRestore, Port, Space, Sync,
+    AppArmor, Cgroup, Clock, Config, DiskSpace, Engine, Facts, FileState, Listener, LiveRestore, Port, PortUser,
+    SyncLatency,
 };
 use super::report::{Check, Severity};
 use super::{installation, pool};
 
 /// The oldest Docker Engine API version that the runtime supports (Docker 20.10).
-const OLDEST_API: (u32, u32) = (1, 41);
+const MIN_API_VERSION: (u32, u32) = (1, 41);
 
 /// Every change waits for one fsync of the Raft log. Users notice the delay if the median exceeds this.
-const SLOW_SYNC: Duration = Duration::from_millis(10);
+const SLOW_SYNC_THRESHOLD: Duration = Duration::from_millis(10);
 
 /// Below this much free disk space the check fails, before the disk is so full that the daemon rejects writes.
-const LEAST_SPACE: u64 = 256 * 1024 * 1024;
+const MIN_FREE_BYTES: u64 = 256 * 1024 * 1024;
 
 /// Below this much free disk space, the first large image would fill the disk.
-const LITTLE_SPACE: u64 = 2 * 1024 * 1024 * 1024;
+const LOW_FREE_BYTES: u64 = 2 * 1024 * 1024 * 1024;
 
 /// Returns the check results, always in the same order.
 pub fn evaluate(facts: &Facts) -> Vec<Check> {
     let mut checks = vec![config(&facts.config), engine(&facts.engine)];
-    if let Engine::Answers { live_restore, .. } = facts.engine {
+    if let Engine::Responding { live_restore, .. } = facts.engine {
         checks.extend(live_restore_check(live_restore));
     }
     checks.extend([
@@ -43,7 +44,7 @@ fn ok(name: &str, details: impl Into<String>) -> Check {
     Check { name: name.to_owned(), result: Severity::Ok, details: details.into(), fix: None }
 }
 
-fn bad(name: &str, result: Severity, details: impl Into<String>, fix: impl Into<String>) -> Check {
+fn failed(name: &str, result: Severity, details: impl Into<String>, fix: impl Into<String>) -> Check {
     Check { name: name.to_owned(), result, details: details.into(), fix: Some(fix.into()) }
 }
 
@@ -53,8 +54,8 @@ fn config(config: &Config) -> Check {
     match &config.file {
         FileState::Present => ok(name, path.to_string()),
         FileState::Absent => ok(name, format!("{path} does not exist; using the defaults")),
-        FileState::Refused(reason) => {
-            bad(name, Severity::Missing, format!("jacod cannot start with {path}"), reason.as_str())
+        FileState::Rejected(reason) => {
+            failed(name, Severity::Missing, format!("jacod cannot start with {path}"), reason.as_str())
         }
     }
 }
@@ -65,43 +66,46 @@ fn engine(engine: &Engine) -> Check {
                  systemctl start docker";
     match engine {
         Engine::NoSocket(path) => {
-            bad(name, Severity::Missing, format!("no Docker socket at {}", path.display()), start)
+            failed(name, Severity::Missing, format!("no Docker socket at {}", path.display()), start)
         }
-        Engine::Denied(path) => bad(
+        Engine::Denied(path) => failed(
             name,
             Severity::Missing,
             format!("permission denied for {}", path.display()),
             "run doctor as root or as a member of the docker group",
         ),
-        Engine::NoAnswer(path, reason) => bad(
+        Engine::Unresponsive(path, reason) => failed(
             name,
             Severity::Missing,
             format!("{} is not responding: {reason}", path.display()),
             "check `systemctl status docker`; if it is active, Docker is hanging: run `systemctl restart docker`, \
              which also restarts all containers unless live-restore is enabled",
         ),
-        Engine::Podman => bad(
+        Engine::Podman => failed(
             name,
             Severity::Missing,
             "`docker` is Podman's compatibility wrapper, which JACO does not support",
             "replace the podman-docker package with docker-ce or moby-engine; Podman and its containers can stay",
         ),
-        Engine::Snap => bad(
+        Engine::Snap => failed(
             name,
             Severity::Missing,
             "Docker is installed as a snap, which cannot mount JACO's files into containers",
             "run `snap disable docker`, which stops Docker and its containers but keeps their volumes in \
              /var/snap/docker; then install docker.io",
         ),
-        Engine::Answers { version, api, live_restore: _ } => match api_version(api) {
-            Some(found) if found >= OLDEST_API => ok(name, format!("Docker {version}, API {api}")),
-            Some(_) => bad(
+        Engine::Responding { version, api, live_restore: _ } => match api_version(api) {
+            Some(found) if found >= MIN_API_VERSION => ok(name, format!("Docker {version}, API {api}")),
+            Some(_) => failed(
                 name,
                 Severity::Missing,
-                format!("Docker {version} supports API {api}, but {}.{} is required", OLDEST_API.0, OLDEST_API.1),
+                format!(
+                    "Docker {version} supports API {api}, but {}.{} is required",
+                    MIN_API_VERSION.0, MIN_API_VERSION.1
+                ),
                 "upgrade Docker to 20.10 or later",
             ),
-            None => bad(
+            None => failed(
                 name,
                 Severity::Missing,
                 format!("invalid API version {api:?}"),
@@ -117,7 +121,7 @@ fn live_restore_check(found: LiveRestore) -> Option<Check> {
     match found {
         LiveRestore::On => Some(ok(name, "containers keep running when Docker restarts")),
         LiveRestore::Swarm => Some(ok(name, "disabled, because it is incompatible with Docker Swarm mode")),
-        LiveRestore::Off => Some(bad(
+        LiveRestore::Off => Some(failed(
             name,
             Severity::Warning,
             "containers stop whenever Docker restarts, such as for an upgrade",
@@ -138,7 +142,7 @@ fn apparmor(apparmor: AppArmor) -> Check {
     match (apparmor.in_kernel, apparmor.has_parser) {
         (false, _) => ok(name, "not enabled in the kernel"),
         (true, true) => ok(name, "enabled, and apparmor_parser is installed"),
-        (true, false) => bad(
+        (true, false) => failed(
             name,
             Severity::Missing,
             "AppArmor is enabled but apparmor_parser is missing, so Docker cannot start containers",
@@ -150,7 +154,7 @@ fn apparmor(apparmor: AppArmor) -> Check {
 fn cgroup(cgroup: Cgroup, missing_controllers: &[&str]) -> Check {
     let name = "cgroup";
     match cgroup {
-        Cgroup::V1 | Cgroup::V2 | Cgroup::Hybrid if !missing_controllers.is_empty() => bad(
+        Cgroup::V1 | Cgroup::V2 | Cgroup::Hybrid if !missing_controllers.is_empty() => failed(
             name,
             Severity::Warning,
             format!(
@@ -162,7 +166,7 @@ fn cgroup(cgroup: Cgroup, missing_controllers: &[&str]) -> Check {
         Cgroup::V2 => ok(name, "version 2"),
         Cgroup::V1 => ok(name, "version 1"),
         Cgroup::Hybrid => ok(name, "hybrid (version 1 and version 2)"),
-        Cgroup::Absent => bad(
+        Cgroup::Absent => failed(
             name,
             Severity::Missing,
             "no cgroups are mounted, so resource limits cannot be enforced",
@@ -181,17 +185,17 @@ fn port(port: &Port, config: &Config) -> Check {
     let purpose = port.listener.purpose();
     let fix = format!("stop the process that uses the port, or set {key} in {} ({purpose})", config.path.display());
     match &port.holder {
-        Holder::Nobody => ok(&name, "free"),
+        PortUser::Free => ok(&name, "free"),
         // systemd also holds the daemon's sockets, so that connections are not refused while the daemon restarts.
-        Holder::Processes(names) if names.iter().any(|name| name == "jacod") => ok(&name, "in use by jacod"),
-        Holder::Processes(names) if names.iter().all(|name| name == "systemd") => bad(
+        PortUser::Processes(names) if names.iter().any(|name| name == "jacod") => ok(&name, "in use by jacod"),
+        PortUser::Processes(names) if names.iter().all(|name| name == "systemd") => failed(
             &name,
             result,
             "in use by a systemd socket unit",
             format!("find the unit with `systemctl list-sockets`; then {fix}"),
         ),
-        Holder::Processes(names) => bad(&name, result, format!("in use by {}", names.join(" and ")), fix),
-        Holder::Somebody => bad(
+        PortUser::Processes(names) => failed(&name, result, format!("in use by {}", names.join(" and ")), fix),
+        PortUser::Unknown => failed(
             &name,
             Severity::Warning,
             "in use by a process that only root can see",
@@ -200,7 +204,7 @@ fn port(port: &Port, config: &Config) -> Check {
     }
 }
 
-fn sync(sync: &Result<Sync, String>) -> Check {
+fn sync(sync: &Result<SyncLatency, String>) -> Check {
     let name = "fsync";
     match sync {
         Ok(sync) => {
@@ -211,10 +215,10 @@ fn sync(sync: &Result<Sync, String>) -> Check {
                 millis(sync.worst),
                 sync.directory.display()
             );
-            if sync.median <= SLOW_SYNC {
+            if sync.median <= SLOW_SYNC_THRESHOLD {
                 return ok(name, details);
             }
-            bad(
+            failed(
                 name,
                 Severity::Warning,
                 details,
@@ -222,7 +226,7 @@ fn sync(sync: &Result<Sync, String>) -> Check {
             )
         }
         Err(reason) => {
-            bad(name, Severity::Warning, format!("cannot measure the latency: {reason}"), "run doctor as root")
+            failed(name, Severity::Warning, format!("cannot measure the latency: {reason}"), "run doctor as root")
         }
     }
 }
@@ -231,16 +235,18 @@ fn clock(clock: Clock) -> Check {
     let name = "clock";
     let fix = "apt-get install chrony, or: timedatectl set-ntp true";
     match (clock.before_build, clock.synchronized) {
-        (true, _) => bad(name, Severity::Warning, "the time is wrong: it is earlier than the build time of jaco", fix),
+        (true, _) => {
+            failed(name, Severity::Warning, "the time is wrong: it is earlier than the build time of jaco", fix)
+        }
         (false, Some(true)) => ok(name, "synchronized"),
         (false, Some(false)) => {
-            bad(name, Severity::Warning, "not synchronized; node clocks must be within 2 s of each other", fix)
+            failed(name, Severity::Warning, "not synchronized; node clocks must be within 2 s of each other", fix)
         }
-        (false, None) => bad(name, Severity::Warning, "cannot determine whether the clock is synchronized", fix),
+        (false, None) => failed(name, Severity::Warning, "cannot determine whether the clock is synchronized", fix),
     }
 }
 
-fn space(space: &Result<Space, String>) -> Check {
+fn space(space: &Result<DiskSpace, String>) -> Check {
     let name = "disk space";
     match space {
         Ok(space) => {
@@ -252,16 +258,16 @@ fn space(space: &Result<Space, String>) -> Check {
             );
             let fix = "free up disk space, for example with `jaco image prune`; Docker's own prune commands can \
                        delete the data of stopped containers";
-            if space.available < LEAST_SPACE {
-                return bad(name, Severity::Missing, details, fix);
+            if space.available < MIN_FREE_BYTES {
+                return failed(name, Severity::Missing, details, fix);
             }
-            if space.available < LITTLE_SPACE {
-                return bad(name, Severity::Warning, details, fix);
+            if space.available < LOW_FREE_BYTES {
+                return failed(name, Severity::Warning, details, fix);
             }
             ok(name, details)
         }
         Err(reason) => {
-            bad(name, Severity::Warning, format!("cannot determine the free space: {reason}"), "check `df /var/lib`")
+            failed(name, Severity::Warning, format!("cannot determine the free space: {reason}"), "check `df /var/lib`")
         }
     }
 }
@@ -271,7 +277,7 @@ fn tun(present: bool) -> Check {
     if present {
         return ok(name, "/dev/net/tun exists");
     }
-    bad(
+    failed(
         name,
         Severity::Warning,
         "/dev/net/tun is missing; the mesh requires it if the kernel has no WireGuard support",
@@ -284,7 +290,7 @@ fn builds(can_build: bool) -> Check {
     if can_build {
         return ok(name, "this node can build images");
     }
-    bad(
+    failed(
         name,
         Severity::Warning,
         "`docker` with buildx not found, so only other nodes can run `build:`",
@@ -297,7 +303,7 @@ fn nft(present: bool) -> Check {
     if present {
         return ok(name, "nft is installed");
     }
-    bad(
+    failed(
         name,
         Severity::Warning,
         "nft is missing, so you cannot inspect the network isolation rules",

@@ -16,9 +16,9 @@ pub struct Facts {
     pub missing_controllers: Vec<&'static str>,
     pub ports: Vec<Port>,
     pub addresses: Addresses,
-    pub sync: Result<Sync, String>,
+    pub sync: Result<SyncLatency, String>,
     pub clock: Clock,
-    pub space: Result<Space, String>,
+    pub space: Result<DiskSpace, String>,
     /// Whether `/dev/net/tun` exists.
     pub tun: bool,
     /// Whether `nft` is installed.
@@ -52,13 +52,13 @@ pub enum Engine {
     /// The current user lacks permission to open the socket.
     Denied(PathBuf),
     /// The socket exists but returned no valid response, for this reason.
-    NoAnswer(PathBuf, String),
+    Unresponsive(PathBuf, String),
     /// Podman is emulating Docker.
     Podman,
     /// Docker from the snap package, which can access only a few host paths.
     Snap,
     /// Docker is responding.
-    Answers { version: String, api: String, live_restore: LiveRestore },
+    Responding { version: String, api: String, live_restore: LiveRestore },
 }
 
 /// Whether containers keep running while Docker restarts.
@@ -78,19 +78,19 @@ pub struct Addresses {
     /// `None` if the configured value is not a valid network.
     pub pool: Option<Ipv4Net>,
     /// Docker networks that JACO does not own, and the host's routes.
-    pub taken: Vec<Taken>,
+    pub taken: Vec<UsedNetwork>,
 }
 
 /// A network that is already in use on this host.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Taken {
+pub struct UsedNetwork {
     pub network: Ipv4Net,
-    pub by: User,
+    pub by: NetworkUser,
 }
 
 /// What uses a network.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum User {
+pub enum NetworkUser {
     /// A Docker network with this name.
     Docker(String),
     /// A route through this interface.
@@ -133,7 +133,7 @@ pub enum FileState {
     /// The file does not exist, so the defaults apply.
     Absent,
     /// The daemon rejects the file, for this reason.
-    Refused(String),
+    Rejected(String),
 }
 
 /// The purposes of the daemon's TCP ports.
@@ -175,23 +175,23 @@ impl Listener {
 pub struct Port {
     pub listener: Listener,
     pub number: u16,
-    pub holder: Holder,
+    pub holder: PortUser,
 }
 
 /// The processes that listen on a port.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Holder {
+pub enum PortUser {
     /// The port is free.
-    Nobody,
+    Free,
     /// Processes with these names. Several can share one socket.
     Processes(Vec<String>),
     /// An unknown process. Only root can see its name.
-    Somebody,
+    Unknown,
 }
 
 /// The disk's fsync latency.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Sync {
+pub struct SyncLatency {
     pub directory: PathBuf,
     pub median: Duration,
     pub worst: Duration,
@@ -208,7 +208,7 @@ pub struct Clock {
 
 /// Disk space on the data directory's file system.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Space {
+pub struct DiskSpace {
     pub directory: PathBuf,
     pub available: u64,
     pub total: u64,

@@ -10,20 +10,20 @@ use std::time::{Duration, Instant, SystemTime};
 
 use tokio::process::Command;
 
-use super::facts::{Addresses, AppArmor, Cgroup, Clock, Config, Engine, Facts, Installation, Space, Sync};
-use super::listeners::holders;
+use super::facts::{Addresses, AppArmor, Cgroup, Clock, Config, DiskSpace, Engine, Facts, Installation, SyncLatency};
+use super::listeners::port_users;
 use super::routes::routes;
 use super::{config, engine};
-use crate::{programs, systemd};
+use crate::{subprocess, systemd};
 
 const CGROUP_ROOT: &str = "/sys/fs/cgroup";
 
 /// The number of fsync samples, and the time after which the measurement stops early.
 const SAMPLES: usize = 32;
-const SYNC_LIMIT: Duration = Duration::from_secs(3);
+const SYNC_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The approximate size of a record in the daemon's Raft log.
-const RECORD: usize = 1024;
+const RECORD_BYTES: usize = 1024;
 
 /// The units that a package installs.
 const UNITS: [&str; 8] = [
@@ -53,11 +53,11 @@ pub struct Paths {
 
 /// Collects all facts.
 pub async fn gather(paths: &Paths) -> Facts {
-    let configured = config::read(&paths.config, &programs::daemon()).await;
+    let configured = config::read(&paths.config, &subprocess::daemon()).await;
     let data_dir = paths.data_dir.as_ref().unwrap_or(&configured.data_dir);
-    let directory = nearest(data_dir);
-    let (engine, mut taken) = engine::ask(paths.docker_socket.as_ref().unwrap_or(&configured.docker_socket));
-    let is_podman = matches!(engine, Engine::NoSocket(_)) && engine::is_imitated(Path::new("/usr/bin/docker"));
+    let directory = nearest_existing(data_dir);
+    let (engine, mut taken) = engine::query(paths.docker_socket.as_ref().unwrap_or(&configured.docker_socket));
+    let is_podman = matches!(engine, Engine::NoSocket(_)) && engine::is_podman_wrapper(Path::new("/usr/bin/docker"));
     let engine = if is_podman { Engine::Podman } else { engine };
     taken.extend(routes());
     Facts {
@@ -66,17 +66,17 @@ pub async fn gather(paths: &Paths) -> Facts {
         apparmor: AppArmor {
             in_kernel: fs::read_to_string("/sys/module/apparmor/parameters/enabled")
                 .is_ok_and(|text| text.trim() == "Y"),
-            has_parser: has_program("apparmor_parser"),
+            has_parser: has_executable("apparmor_parser"),
         },
         cgroup: cgroup(Path::new(CGROUP_ROOT)),
         missing_controllers: missing_controllers(Path::new(CGROUP_ROOT)),
-        ports: holders(&configured.ports),
+        ports: port_users(&configured.ports),
         addresses: Addresses { pool: configured.pool, taken },
         sync: measure_sync(&directory).map_err(|error| format!("{}: {error}", directory.display())),
         clock: clock().await,
         space: space(&directory),
         tun: fs::metadata("/dev/net/tun").is_ok_and(|metadata| metadata.file_type().is_char_device()),
-        nft: has_program("nft"),
+        nft: has_executable("nft"),
         can_build: can_build().await,
         installation: installation(data_dir).await,
     }
@@ -86,7 +86,7 @@ async fn installation(data_dir: &Path) -> Installation {
     let is_installed = |unit: &str| UNIT_DIRECTORIES.iter().any(|directory| Path::new(directory).join(unit).exists());
     let users = fs::read_to_string("/etc/passwd").unwrap_or_default();
     Installation {
-        has_daemon: programs::daemon().is_absolute() || has_program("jacod"),
+        has_daemon: subprocess::daemon().is_absolute() || has_executable("jacod"),
         has_systemd: Path::new("/run/systemd/system").is_dir(),
         missing_units: UNITS.into_iter().filter(|unit| !is_installed(unit)).collect(),
         has_user: users.lines().any(|line| line.starts_with("jaco:")),
@@ -96,12 +96,12 @@ async fn installation(data_dir: &Path) -> Installation {
 }
 
 /// Returns the directory itself, or its nearest existing ancestor.
-fn nearest(directory: &Path) -> PathBuf {
+fn nearest_existing(directory: &Path) -> PathBuf {
     directory.ancestors().find(|path| path.is_dir()).unwrap_or(Path::new("/")).to_owned()
 }
 
 /// Returns whether an executable is in `PATH`, or in an `sbin` directory that a user's `PATH` may lack.
-fn has_program(name: &str) -> bool {
+fn has_executable(name: &str) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let mut directories =
         std::env::split_paths(&path).chain(["/usr/sbin", "/sbin", "/usr/local/sbin"].map(PathBuf::from));
@@ -132,7 +132,7 @@ fn missing_controllers(root: &Path) -> Vec<&'static str> {
 }
 
 /// Measures fsync latency by appending and syncing records, as the daemon's Raft log does.
-fn measure_sync(directory: &Path) -> io::Result<Sync> {
+fn measure_sync(directory: &Path) -> io::Result<SyncLatency> {
     let path = directory.join(format!(".jaco-doctor-{}", std::process::id()));
     let file = OpenOptions::new().write(true).create_new(true).open(&path)?;
     let samples = sync_samples(file);
@@ -142,14 +142,14 @@ fn measure_sync(directory: &Path) -> io::Result<Sync> {
     samples.sort();
     let median = samples.get(samples.len() / 2).copied().unwrap_or_default();
     let worst = samples.last().copied().unwrap_or_default();
-    Ok(Sync { directory: directory.to_owned(), median, worst })
+    Ok(SyncLatency { directory: directory.to_owned(), median, worst })
 }
 
 fn sync_samples(mut file: File) -> io::Result<Vec<Duration>> {
     let begin = Instant::now();
-    let record = [0x5a; RECORD];
+    let record = [0x5a; RECORD_BYTES];
     let mut samples = Vec::with_capacity(SAMPLES);
-    while samples.len() < SAMPLES && (samples.is_empty() || begin.elapsed() < SYNC_LIMIT) {
+    while samples.len() < SAMPLES && (samples.is_empty() || begin.elapsed() < SYNC_TIMEOUT) {
         let start = Instant::now();
         file.write_all(&record)?;
         file.sync_data()?;
@@ -165,14 +165,14 @@ async fn clock() -> Clock {
 
 /// Returns whether `docker` can build with BuildKit. Before version 23, it needs no plugin for that.
 async fn can_build() -> bool {
-    let ask = async |arguments: &[&str]| {
+    let run_docker = async |arguments: &[&str]| {
         let mut command = Command::new("docker");
         let output = command.args(arguments).kill_on_drop(true).output();
         let output = tokio::time::timeout(Duration::from_secs(5), output).await.ok()?.ok()?;
         output.status.success().then_some(output.stdout)
     };
-    let is_old = ask(&["--version"]).await.is_some_and(|version| version.starts_with(b"Docker version 20."));
-    is_old || ask(&["buildx", "version"]).await.is_some()
+    let is_old = run_docker(&["--version"]).await.is_some_and(|version| version.starts_with(b"Docker version 20."));
+    is_old || run_docker(&["buildx", "version"]).await.is_some()
 }
 
 /// Returns whether the clock is synchronized, according to systemd.
@@ -187,9 +187,9 @@ async fn synchronized() -> Option<bool> {
     }
 }
 
-fn space(directory: &Path) -> Result<Space, String> {
+fn space(directory: &Path) -> Result<DiskSpace, String> {
     let (available, total) = jaco_fs::disk_space(directory).map_err(|err| format!("{}: {err}", directory.display()))?;
-    Ok(Space { directory: directory.to_owned(), available, total })
+    Ok(DiskSpace { directory: directory.to_owned(), available, total })
 }
 
 #[cfg(test)]
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn every_unit_of_the_packages_is_looked_for() {
+    fn every_packaged_unit_is_checked() {
         let files = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../systemd")).unwrap();
         let mut units: Vec<String> = files.map(|file| file.unwrap().file_name().into_string().unwrap()).collect();
         units.retain(|name| name != "sysusers.conf");
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn control_groups_are_told_apart() {
+    fn cgroup_versions_are_detected() {
         let make = |entries: &[&str]| {
             let root = tempfile::tempdir().unwrap();
             for entry in entries {
@@ -239,8 +239,8 @@ mod tests {
     }
 
     #[test]
-    fn a_data_directory_that_is_not_there_yet_is_measured_above() {
+    fn missing_data_directory_is_measured_at_its_nearest_ancestor() {
         let directory = tempfile::tempdir().unwrap();
-        assert_eq!(nearest(&directory.path().join("a/b")), directory.path());
+        assert_eq!(nearest_existing(&directory.path().join("a/b")), directory.path());
     }
 }

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
-use super::facts::{Holder, Listener, Port};
+use super::facts::{Listener, Port, PortUser};
 
 /// The LISTEN state in `/proc/net/tcp`.
 const LISTEN: &str = "0A";
 
 /// Finds the processes that use these ports. Only root can see the names of other users' processes.
-pub fn holders(ports: &[(Listener, u16)]) -> Vec<Port> {
+pub fn port_users(ports: &[(Listener, u16)]) -> Vec<Port> {
     let mut sockets: BTreeMap<u16, BTreeSet<u64>> = BTreeMap::new();
     for table in ["/proc/net/tcp", "/proc/net/tcp6"] {
         for (port, inode) in listening(&fs::read_to_string(table).unwrap_or_default()) {
@@ -20,9 +20,9 @@ pub fn holders(ports: &[(Listener, u16)]) -> Vec<Port> {
     sockets.retain(|port, _| ports.iter().any(|(_, wanted)| wanted == port));
     let names = processes_with(&sockets.values().flatten().copied().collect());
     let holder = |port: &u16| {
-        let Some(inodes) = sockets.get(port) else { return Holder::Nobody };
+        let Some(inodes) = sockets.get(port) else { return PortUser::Free };
         let found: BTreeSet<&String> = inodes.iter().filter_map(|inode| names.get(inode)).flatten().collect();
-        if found.is_empty() { Holder::Somebody } else { Holder::Processes(found.into_iter().cloned().collect()) }
+        if found.is_empty() { PortUser::Unknown } else { PortUser::Processes(found.into_iter().cloned().collect()) }
     };
     ports.iter().map(|(listener, port)| Port { listener: *listener, number: *port, holder: holder(port) }).collect()
 }
@@ -91,10 +91,10 @@ mod tests {
         let mut second =
             second.arg("60").stdin(std::os::fd::OwnedFd::from(listener.try_clone().unwrap())).spawn().unwrap();
         let own = fs::read_to_string("/proc/self/comm").unwrap().trim().to_owned();
-        let found = holders(&[(Listener::Http, port)]);
+        let found = port_users(&[(Listener::Http, port)]);
         second.kill().unwrap();
         second.wait().unwrap();
-        let Holder::Processes(names) = &found[0].holder else { panic!("{found:?}") };
+        let PortUser::Processes(names) = &found[0].holder else { panic!("{found:?}") };
         assert!(names.contains(&own) && names.contains(&"sleep".to_owned()), "{names:?}");
     }
 }

@@ -12,9 +12,9 @@ fn check(name: &str, result: Severity, details: impl Into<String>, fix: Option<S
 
 /// Returns the mesh checks. `has_device` is whether this host has `jaco0`. Without that device and without a response,
 /// the host is not a node yet.
-pub fn mesh_checks(answer: Result<CheckMeshResponse, UserError>, has_device: bool) -> Vec<Check> {
-    let answer = match answer {
-        Ok(answer) => answer,
+pub fn mesh_checks(response: Result<CheckMeshResponse, UserError>, has_device: bool) -> Vec<Check> {
+    let response = match response {
+        Ok(response) => response,
         Err(error) if !has_device || error.code == ErrorCode::ClusterUninitialized => return Vec::new(),
         Err(error) => {
             let fix = format!(
@@ -25,10 +25,10 @@ pub fn mesh_checks(answer: Result<CheckMeshResponse, UserError>, has_device: boo
         }
     };
     // An unconfirmed node has not started to set up its network, so the other checks would be misleading.
-    if let Some(reason) = answer.problems.get("unconfirmed") {
+    if let Some(reason) = response.problems.get("unconfirmed") {
         return vec![check("unconfirmed", Severity::Missing, "see below", Some(reason.clone()))];
     }
-    let device = match answer.device() {
+    let device = match response.device() {
         Device::Unspecified => None,
         Device::Kernel => Some(check("mesh", Severity::Ok, "kernel WireGuard", None)),
         Device::Userspace => {
@@ -37,13 +37,13 @@ pub fn mesh_checks(answer: Result<CheckMeshResponse, UserError>, has_device: boo
             Some(check("mesh", Severity::Warning, "userspace WireGuard in jacod", Some(fix.to_owned())))
         }
     };
-    let isolation = (!answer.problems.contains_key("isolation"))
+    let isolation = (!response.problems.contains_key("isolation"))
         .then(|| check("isolation", Severity::Ok, "table inet jaco is active", None));
-    let problems = answer.problems.iter().map(|(name, reason)| {
+    let problems = response.problems.iter().map(|(name, reason)| {
         let severity = if name == "host_firewall" { Severity::Warning } else { Severity::Missing };
         check(name, severity, "see below", Some(reason.clone()))
     });
-    isolation.into_iter().chain(problems).chain(device).chain(answer.paths.iter().map(path)).collect()
+    isolation.into_iter().chain(problems).chain(device).chain(response.paths.iter().map(path)).collect()
 }
 
 fn path(path: &MeshPath) -> Check {
@@ -75,13 +75,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_that_waits_for_the_others_says_only_that() {
-        let answer = CheckMeshResponse {
+    fn unconfirmed_node_reports_no_other_checks() {
+        let response = CheckMeshResponse {
             problems: [("unconfirmed".to_owned(), "it has a new address".to_owned())].into(),
             paths: vec![MeshPath { hostname: "b".into(), endpoint: "192.0.2.2:51820".into(), ..Default::default() }],
             ..Default::default()
         };
         let only = check("unconfirmed", Severity::Missing, "see below", Some("it has a new address".into()));
-        assert_eq!(mesh_checks(Ok(answer), false), [only]);
+        assert_eq!(mesh_checks(Ok(response), false), [only]);
     }
 }

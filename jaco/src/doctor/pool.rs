@@ -2,7 +2,7 @@
 
 use ipnet::Ipv4Net;
 
-use super::facts::{Addresses, Config, Taken, User};
+use super::facts::{Addresses, Config, NetworkUser, UsedNetwork};
 use super::report::{Check, Severity};
 
 /// The maximum number of overlapping networks to list. The rest are only counted.
@@ -38,17 +38,17 @@ pub fn check(addresses: &Addresses, config: &Config) -> Check {
 
 /// Skips the routes of Docker and JACO networks. Docker networks are already listed by name, and JACO's belong in the
 /// pool.
-fn foreign(taken: &[Taken]) -> impl Iterator<Item = &Taken> {
+fn foreign(taken: &[UsedNetwork]) -> impl Iterator<Item = &UsedNetwork> {
     taken.iter().filter(|taken| match &taken.by {
-        User::Docker(_) => true,
-        User::Route(interface) => !["br-", "docker", "jaco"].iter().any(|prefix| interface.starts_with(prefix)),
+        NetworkUser::Docker(_) => true,
+        NetworkUser::Route(interface) => !["br-", "docker", "jaco"].iter().any(|prefix| interface.starts_with(prefix)),
     })
 }
 
-fn describe(taken: &Taken) -> String {
+fn describe(taken: &UsedNetwork) -> String {
     match &taken.by {
-        User::Docker(name) => format!("Docker network {name} ({})", taken.network),
-        User::Route(interface) => format!("the route to {} via {interface}", taken.network),
+        NetworkUser::Docker(name) => format!("Docker network {name} ({})", taken.network),
+        NetworkUser::Route(interface) => format!("the route to {} via {interface}", taken.network),
     }
 }
 
@@ -57,7 +57,7 @@ fn overlap(left: Ipv4Net, right: Ipv4Net) -> bool {
 }
 
 /// Returns a /16 network that is unused on this host. 10.243 is reserved for the mesh.
-fn free_pool(taken: &[Taken]) -> Option<Ipv4Net> {
+fn free_pool(taken: &[UsedNetwork]) -> Option<Ipv4Net> {
     let candidates = (244..=255).chain(128..=242).map(|second| [10, second]);
     let candidates = candidates.chain((16..=31).rev().map(|second| [172, second]));
     candidates
@@ -70,16 +70,16 @@ mod tests {
     use super::*;
     use crate::doctor::facts::FileState;
 
-    fn checked(taken: &[(&str, User)]) -> Check {
-        let taken = taken.iter().map(|(network, by)| Taken { network: network.parse().unwrap(), by: by.clone() });
+    fn checked(taken: &[(&str, NetworkUser)]) -> Check {
+        let taken = taken.iter().map(|(network, by)| UsedNetwork { network: network.parse().unwrap(), by: by.clone() });
         let addresses = Addresses { pool: "10.244.0.0/16".parse().ok(), taken: taken.collect() };
         check(&addresses, &Config { path: "/etc/jaco/jacod.yaml".into(), file: FileState::Present })
     }
 
     #[test]
     fn overlapping_networks_and_routes_are_named_with_a_free_pool() {
-        let docker = |name: &str| User::Docker(name.to_owned());
-        let route = |name: &str| User::Route(name.to_owned());
+        let docker = |name: &str| NetworkUser::Docker(name.to_owned());
+        let route = |name: &str| NetworkUser::Route(name.to_owned());
         assert_eq!(
             checked(&[("172.17.0.0/16", docker("bridge")), ("192.168.1.0/24", route("eth0"))]).result,
             Severity::Ok
@@ -96,8 +96,8 @@ mod tests {
     }
 
     #[test]
-    fn routes_of_bridges_are_their_networks() {
-        let route = |name: &str| User::Route(name.to_owned());
+    fn routes_of_docker_and_jaco_interfaces_are_ignored() {
+        let route = |name: &str| NetworkUser::Route(name.to_owned());
         assert_eq!(
             checked(&[("10.244.0.0/26", route("br-1a2b")), ("10.244.1.0/26", route("jaco0"))]).result,
             Severity::Ok

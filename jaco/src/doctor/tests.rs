@@ -4,7 +4,7 @@ use super::*;
 use crate::printer::Printable;
 
 fn engine(api: &str, live_restore: LiveRestore) -> Engine {
-    Engine::Answers { version: "20.10.24".into(), api: api.into(), live_restore }
+    Engine::Responding { version: "20.10.24".into(), api: api.into(), live_restore }
 }
 
 fn healthy() -> Facts {
@@ -21,16 +21,16 @@ fn healthy() -> Facts {
             (Listener::Cluster, 7001),
             (Listener::Metrics, 7002),
         ]
-        .map(|(listener, number)| Port { listener, number, holder: Holder::Nobody })
+        .map(|(listener, number)| Port { listener, number, holder: PortUser::Free })
         .to_vec(),
         addresses: Addresses { pool: "10.244.0.0/16".parse().ok(), taken: Vec::new() },
-        sync: Ok(Sync {
+        sync: Ok(SyncLatency {
             directory: "/var/lib".into(),
             median: Duration::from_micros(800),
             worst: Duration::from_millis(3),
         }),
         clock: Clock { synchronized: Some(true), before_build: false },
-        space: Ok(Space { directory: "/var/lib".into(), available: 50_000_000_000, total: 100_000_000_000 }),
+        space: Ok(DiskSpace { directory: "/var/lib".into(), available: 50_000_000_000, total: 100_000_000_000 }),
         tun: true,
         nft: true,
         can_build: true,
@@ -69,7 +69,7 @@ fn a_healthy_machine_is_all_ok() {
 }
 
 #[test]
-fn an_install_of_the_programs_alone_is_told_what_it_lacks() {
+fn binary_only_install_reports_the_missing_parts() {
     assert_eq!(severity_of("jacod", |facts| facts.installation.has_daemon = false), Severity::Warning);
     assert_eq!(severity_of("service", |facts| facts.installation.has_systemd = false), Severity::Warning);
     assert_eq!(severity_of("service", |facts| facts.installation.has_user = false), Severity::Warning);
@@ -83,11 +83,11 @@ fn an_install_of_the_programs_alone_is_told_what_it_lacks() {
 }
 
 #[test]
-fn without_a_fitting_engine_nothing_works() {
+fn missing_or_unsupported_docker_fails_the_check() {
     let engines = [
         Engine::NoSocket("/s".into()),
         Engine::Denied("/s".into()),
-        Engine::NoAnswer("/s".into(), "timed out".into()),
+        Engine::Unresponsive("/s".into(), "timed out".into()),
         engine("1.40", LiveRestore::On),
         engine("x", LiveRestore::On),
     ];
@@ -112,10 +112,10 @@ fn an_engine_whose_restart_stops_containers_is_a_warning() {
 }
 
 #[test]
-fn the_daemons_message_about_an_invalid_file_is_printed_whole() {
+fn daemon_config_error_is_printed_in_full() {
     let mut facts = healthy();
     let reason = "listen_addr: no private address. Write these two lines:\nlisten_addr: 203.0.113.5:7000\ncluster_addr: 203.0.113.5:7001";
-    facts.config.file = FileState::Refused(reason.into());
+    facts.config.file = FileState::Rejected(reason.into());
     let text = Report::new(evaluate(&facts)).table();
     assert!(text.contains("\nlisten_addr: 203.0.113.5:7000\ncluster_addr: 203.0.113.5:7001\n"), "{text}");
 }
@@ -128,7 +128,7 @@ fn apparmor_needs_its_parser_only_where_the_kernel_has_it() {
 }
 
 #[test]
-fn every_kind_of_cgroup_will_do() {
+fn every_cgroup_version_is_accepted() {
     for cgroup in [Cgroup::V1, Cgroup::V2, Cgroup::Hybrid] {
         assert_eq!(severity_of("cgroup", |facts| facts.cgroup = cgroup), Severity::Ok);
     }
@@ -137,9 +137,9 @@ fn every_kind_of_cgroup_will_do() {
 }
 
 #[test]
-fn ports_are_free_or_our_own() {
+fn ports_must_be_free_or_used_by_jacod() {
     let held = |index: usize, name: &str| {
-        let holder = Holder::Processes(name.split(' ').map(str::to_owned).collect());
+        let holder = PortUser::Processes(name.split(' ').map(str::to_owned).collect());
         move |facts: &mut Facts| facts.ports[index].holder = holder
     };
     assert_eq!(severity_of("port 80", held(0, "jacod")), Severity::Ok);
@@ -147,27 +147,28 @@ fn ports_are_free_or_our_own() {
     assert_eq!(severity_of("port 80", held(0, "systemd")), Severity::Missing);
     assert_eq!(severity_of("port 80", held(0, "nginx")), Severity::Missing);
     assert_eq!(severity_of("port 443", held(1, "nginx")), Severity::Missing);
-    assert_eq!(severity_of("port 7001", |facts| facts.ports[3].holder = Holder::Somebody), Severity::Warning);
+    assert_eq!(severity_of("port 7001", |facts| facts.ports[3].holder = PortUser::Unknown), Severity::Warning);
 }
 
 #[test]
-fn a_port_is_judged_by_what_it_is_for_and_not_by_its_number() {
+fn port_severity_depends_on_its_purpose_not_its_number() {
     let moved = |facts: &mut Facts| {
         facts.ports[0].number = 8080;
-        facts.ports[0].holder = Holder::Processes(vec!["nginx".to_owned()]);
+        facts.ports[0].holder = PortUser::Processes(vec!["nginx".to_owned()]);
     };
     assert_eq!(severity_of("port 8080", moved), Severity::Missing);
-    assert_eq!(severity_of("config", |facts| facts.config.file = FileState::Refused("no".into())), Severity::Missing);
+    assert_eq!(severity_of("config", |facts| facts.config.file = FileState::Rejected("no".into())), Severity::Missing);
     assert_eq!(severity_of("config", |facts| facts.config.file = FileState::Absent), Severity::Ok);
 }
 
 #[test]
 fn slow_or_small_disks_are_reported() {
-    let slow = Sync { directory: "/d".into(), median: Duration::from_millis(30), worst: Duration::from_millis(90) };
+    let slow =
+        SyncLatency { directory: "/d".into(), median: Duration::from_millis(30), worst: Duration::from_millis(90) };
     assert_eq!(severity_of("fsync", |facts| facts.sync = Ok(slow)), Severity::Warning);
     assert_eq!(severity_of("fsync", |facts| facts.sync = Err("denied".into())), Severity::Warning);
     let space = |available| {
-        move |facts: &mut Facts| facts.space = Ok(Space { directory: "/d".into(), available, total: 1 << 40 })
+        move |facts: &mut Facts| facts.space = Ok(DiskSpace { directory: "/d".into(), available, total: 1 << 40 })
     };
     assert_eq!(severity_of("disk space", space(1 << 20)), Severity::Missing);
     assert_eq!(severity_of("disk space", space(1 << 30)), Severity::Warning);
@@ -186,7 +187,7 @@ fn clock_tun_nft_and_buildx_are_warnings() {
 }
 
 #[test]
-fn the_table_ends_with_what_to_do() {
+fn table_ends_with_the_suggested_fixes() {
     let mut facts = healthy();
     facts.nft = false;
     let report = Report::new(evaluate(&facts));

@@ -22,17 +22,17 @@ use super::push::push;
 use crate::blocking::in_thread;
 use crate::invocation::Invocation;
 use crate::terminal::write_stderr_verbatim;
-use crate::text::{one_line, only_colours};
+use crate::text::{keep_only_colors, one_line};
 
-const PIECE_BYTES: usize = 256 * 1024;
+const CHUNK_BYTES: usize = 256 * 1024;
 /// This many entries fit in one message, even with the longest paths and link targets.
-const LISTED_AT_ONCE: usize = 100;
+const LISTING_BATCH_SIZE: usize = 100;
 /// Timeout for starting a build. The node limits the duration of the build itself.
-const CALL: Duration = Duration::from_secs(30);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Where images are built.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub enum BuildPlace {
+pub enum BuildLocation {
     Node,
     Local,
 }
@@ -41,7 +41,7 @@ pub enum BuildPlace {
 pub struct Builds {
     texts: Texts,
     choices: BuildChoices,
-    place: BuildPlace,
+    place: BuildLocation,
     /// Keyed by service name.
     contexts: BTreeMap<String, BuildFiles>,
 }
@@ -57,18 +57,21 @@ impl Builds {
     /// Reads the build contexts. If `--build` was passed, this includes services that also have an `image`.
     pub async fn read(
         texts: Texts,
-        asked: Option<BuildPlace>,
+        requested: Option<BuildLocation>,
         allow_outside: bool,
         invocation: &Invocation<'_>,
     ) -> Result<Self, UserError> {
         let variable = |name| invocation.environment()(name).map(PathBuf::from).filter(|path| path.is_absolute());
         let cache = variable("XDG_CACHE_HOME").or_else(|| Some(variable("HOME")?.join(".cache")));
-        let choices =
-            BuildChoices { all: asked.is_some(), allow_outside, cache: cache.map(|cache| cache.join("jaco/contexts")) };
+        let choices = BuildChoices {
+            all: requested.is_some(),
+            allow_outside,
+            cache: cache.map(|cache| cache.join("jaco/contexts")),
+        };
         let builds = in_thread(move || {
             let found = texts.project().map(|project| contexts(project, &choices)).transpose()?.unwrap_or_default();
             let contexts = found.into_iter().map(|(name, context)| (name.to_string(), context)).collect();
-            Ok::<_, UserError>(Builds { texts, choices, place: asked.unwrap_or(BuildPlace::Node), contexts })
+            Ok::<_, UserError>(Builds { texts, choices, place: requested.unwrap_or(BuildLocation::Node), contexts })
         })
         .await??;
         builds.contexts.values().flat_map(|files| &files.warning).for_each(|text| invocation.warn(&one_line(text)));
@@ -112,14 +115,14 @@ impl Builds {
         // Keyed by fingerprint.
         let mut finished = BTreeMap::new();
         for needed in builds {
-            let all = one_line(&needed.services.join(", "));
-            self.warn_of_ignored_bases(&needed, invocation);
+            let names = one_line(&needed.services.join(", "));
+            self.warn_about_ignored_bases(&needed, invocation);
             if request.dry_run {
-                invocation.note(&format!("Would build {all}"));
+                invocation.note(&format!("Would build {names}"));
                 continue;
             }
-            let built = self.build(client, request, (&needed, &all, &finished), invocation).await;
-            let built = built.map_err(|error| failure(error, &all, invocation))?;
+            let built = self.build(client, request, (&needed, &names, &finished), invocation).await;
+            let built = built.map_err(|error| failure(error, &names, invocation))?;
             for (_, input) in request.builds.iter_mut().filter(|(name, _)| needed.services.contains(name)) {
                 input.ticket = Some(built.ticket.clone());
             }
@@ -148,7 +151,7 @@ impl Builds {
 
     /// Warns if a locally built base image is ignored. A cluster with an older node pulls every base image from its
     /// registry.
-    fn warn_of_ignored_bases(&self, needed: &NeededBuild, invocation: &Invocation<'_>) {
+    fn warn_about_ignored_bases(&self, needed: &NeededBuild, invocation: &Invocation<'_>) {
         let Some((service, files)) = needed.services.first().and_then(|name| self.contexts.get_key_value(name)) else {
             return;
         };
@@ -166,7 +169,7 @@ impl Builds {
         &self,
         client: &Client,
         request: &ApplyRequest,
-        (needed, all, finished): (&NeededBuild, &str, &BTreeMap<String, Finished>),
+        (needed, names, finished): (&NeededBuild, &str, &BTreeMap<String, Finished>),
         invocation: &Invocation<'_>,
     ) -> Result<Finished, UserError> {
         let service = needed.services.first().map_or("", String::as_str);
@@ -178,8 +181,8 @@ impl Builds {
         let files = self.contexts.get(service).ok_or_else(unknown)?;
         let deployment = project.spec.name.to_string();
         let secrets = build_secrets(project, build, &self.choices)?;
-        if self.place == BuildPlace::Local {
-            invocation.note(&format!("Building {all} locally"));
+        if self.place == BuildLocation::Local {
+            invocation.note(&format!("Building {names} locally"));
             let architecture = needed.architecture.clone();
             let is_quiet = invocation.is_quiet();
             let tag = |fingerprint| Some(finished.get(fingerprint)?.local.as_ref()?.tag.clone());
@@ -188,8 +191,9 @@ impl Builds {
             let (mut build, files, mut pull) = ((**build).clone(), files.clone(), request.pull);
             // With `--pull`, Docker would try to pull those local tags from a registry too.
             if !bases.is_empty() && (pull || build.pull) {
-                invocation
-                    .warn(&format!("{all} uses a locally built image, so its other base images are not pulled again"));
+                invocation.warn(&format!(
+                    "{names} uses a locally built image, so its other base images are not pulled again"
+                ));
                 (pull, build.pull) = (false, false);
             }
             let local = LocalBuild { build, files, bases, secrets, architecture, pull, is_quiet };
@@ -216,8 +220,8 @@ impl Builds {
             pull: request.pull,
             bases: needed.bases.iter().map(|(name, fingerprint)| (name.clone(), base(fingerprint))).collect(),
         };
-        let (input, events) = client.build(start, invocation.deadline(CALL)).await?;
-        Ok(Finished { ticket: follow(events, (input, files), all, invocation).await?, local: None })
+        let (input, events) = client.build(start, invocation.deadline(REQUEST_TIMEOUT)).await?;
+        Ok(Finished { ticket: follow(events, (input, files), names, invocation).await?, local: None })
     }
 }
 
@@ -226,7 +230,7 @@ impl Builds {
 async fn follow(
     mut events: Events<BuildEvent>,
     (input, all_files): (mpsc::Sender<BuildRequest>, &BuildFiles),
-    all: &str,
+    names: &str,
     invocation: &Invocation<'_>,
 ) -> Result<BuildTicket, UserError> {
     let (failures, mut failed) = mpsc::channel(1);
@@ -243,7 +247,7 @@ async fn follow(
                 invocation.note(&one_line(&format!("Waiting for another build to finish on {host}")))
             }
             Some(Event::Ready(host)) => {
-                invocation.note(&one_line(&format!("Building {all} on {host}")));
+                invocation.note(&one_line(&format!("Building {names} on {host}")));
                 drop(in_thread(move || context.map(|context| send_listing(&context, &input))));
             }
             Some(Event::AdditionalContext(name)) => {
@@ -265,7 +269,7 @@ async fn follow(
                 invocation.note(&format!("Changed files to send: {}, {bytes}", files.len()));
                 drop(in_thread(move || send_files(&context, &files, &input).map_err(|error| failures.try_send(error))));
             }
-            Some(Event::Output(line)) if invocation.shows_notes() => write_stderr_verbatim(&only_colours(&line)),
+            Some(Event::Output(line)) if invocation.shows_notes() => write_stderr_verbatim(&keep_only_colors(&line)),
             Some(Event::Built(ticket)) => return Ok(ticket),
             Some(Event::Output(_)) | None => {}
         }
@@ -281,39 +285,39 @@ fn send_listing(context: &Context, input: &mpsc::Sender<BuildRequest>) -> bool {
     let part =
         |entries: &[ContextEntry]| ContextListing { entries: entries.iter().map(Into::into).collect(), is_last: false };
     let end = ContextListing { entries: Vec::new(), is_last: true };
-    context.entries.chunks(LISTED_AT_ONCE).map(part).chain([end]).all(|part| send(input, Message::Listing(part)))
+    context.entries.chunks(LISTING_BATCH_SIZE).map(part).chain([end]).all(|part| send(input, Message::Listing(part)))
 }
 
 fn send_files(context: &Context, files: &[ContextEntry], input: &mpsc::Sender<BuildRequest>) -> Result<(), UserError> {
-    let mut piece = Vec::new();
+    let mut chunk = Vec::new();
     for entry in files {
         let unreadable = |error| UserError::new(ErrorCode::ProjectFileInvalid, format!("{}: {error}", entry.path));
         let mut file = context.open(entry).map_err(unreadable)?.take(entry.bytes());
         while file.limit() > 0 {
-            let room = (PIECE_BYTES - piece.len()) as u64;
-            if file.by_ref().take(room).read_to_end(&mut piece).map_err(unreadable)? == 0 {
+            let capacity = (CHUNK_BYTES - chunk.len()) as u64;
+            if file.by_ref().take(capacity).read_to_end(&mut chunk).map_err(unreadable)? == 0 {
                 return Err(unreadable(io::Error::other("the file changed while it was being read")));
             }
-            if piece.len() == PIECE_BYTES && !send(input, Message::Data(std::mem::take(&mut piece))) {
+            if chunk.len() == CHUNK_BYTES && !send(input, Message::Data(std::mem::take(&mut chunk))) {
                 return Ok(());
             }
         }
     }
-    if !piece.is_empty() {
-        send(input, Message::Data(piece));
+    if !chunk.is_empty() {
+        send(input, Message::Data(chunk));
     }
     Ok(())
 }
 
 /// Adds the service names to the error. With `--quiet`, also prints the last build output, which was not shown.
-fn failure(error: UserError, all: &str, invocation: &Invocation<'_>) -> UserError {
+fn failure(error: UserError, names: &str, invocation: &Invocation<'_>) -> UserError {
     if invocation.is_quiet()
-        && invocation.speaks_text()
+        && invocation.is_text_output()
         && let Some(output) = error.details.get("output")
     {
-        output.lines().for_each(|line| write_stderr_verbatim(&only_colours(line)));
+        output.lines().for_each(|line| write_stderr_verbatim(&keep_only_colors(line)));
     }
     let place = error.details.get("host").map(|host| format!(" on {host}")).unwrap_or_default();
-    let message = format!("cannot build {all}{place}, so nothing was applied: {}", error.message);
-    UserError { message, ..error }.with("services", all)
+    let message = format!("cannot build {names}{place}, so nothing was applied: {}", error.message);
+    UserError { message, ..error }.with("services", names)
 }

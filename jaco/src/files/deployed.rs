@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use jaco_client::Client;
 use jaco_manifest::model::Options;
-use jaco_manifest::project_paths::normal;
+use jaco_manifest::project_paths::normalize;
 use jaco_manifest::yaml::{Budget, Node, load};
-use jaco_manifest::{Reading, SourceNames, client_comments, empty_comment, resolve, with_reading_mark};
+use jaco_manifest::{ParsingMode, SourceNames, client_comments, empty_comment, resolve, with_mode_marker};
 use jaco_proto::v1::{GetDeploymentRequest, GetDeploymentResponse};
 use jaco_types::{ErrorCode, UserError};
 
@@ -18,7 +18,7 @@ use crate::invocation::Invocation;
 use crate::view::remark::Remark;
 
 /// Timeout for fetching a deployment, the same as for the apply itself.
-const CALL: Duration = Duration::from_secs(30);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The files parsed in the Compose or the explicitly chosen mode, and also in the earlier mode if that gives a
 /// different result.
@@ -33,7 +33,7 @@ pub struct Choice {
     /// The findings of the active revision, or `None` for a new deployment.
     seen: Option<BTreeSet<Finding>>,
     /// The project paths that the active revision mounts and that existed when it was applied.
-    pub filled: BTreeSet<String>,
+    pub populated_paths: BTreeSet<String>,
 }
 
 /// Identifies a note by its feature and field.
@@ -47,19 +47,19 @@ impl Candidates {
     pub fn of(selection: &Selection, invocation: &Invocation<'_>) -> Candidates {
         let first = read(selection, invocation.environment());
         let mut selection = selection.clone();
-        selection.reading = Some(Reading::Earlier);
+        selection.reading = Some(ParsingMode::Earlier);
         let earlier = (!first.is_chosen).then(|| read(&selection, invocation.environment()));
         Candidates { earlier: earlier.filter(|earlier| sent(earlier) != sent(&first)), first }
     }
 
     /// Returns whether the files are invalid in every parsing mode.
-    pub fn are_refused(&self) -> bool {
+    pub fn are_rejected(&self) -> bool {
         self.first.texts.is_none() && self.earlier.is_none()
     }
 
     /// Returns the choice to use when the cluster cannot be queried.
-    pub fn unasked(self) -> Choice {
-        Choice { manifest: self.first, seen: None, filled: BTreeSet::new() }
+    pub fn offline_choice(self) -> Choice {
+        Choice { manifest: self.first, seen: None, populated_paths: BTreeSet::new() }
     }
 
     /// Fetches the active revision for the deployment name of each parsing mode.
@@ -71,9 +71,9 @@ impl Candidates {
         let active = async |manifest: Option<&Manifest>| {
             let Some(name) = manifest.and_then(|manifest| manifest.name.clone()) else { return Ok(None) };
             let request = GetDeploymentRequest { name, revision: None, with_changes: false };
-            match client.get_deployment(request, invocation.deadline(CALL)).await {
+            match client.get_deployment(request, invocation.deadline(REQUEST_TIMEOUT)).await {
                 Err(error) if error.code == ErrorCode::DeploymentNotFound => Ok(None),
-                answer => answer.map(Some),
+                response => response.map(Some),
             }
         };
         let is_denied = |error: &UserError| error.code == ErrorCode::PermissionDenied;
@@ -108,9 +108,9 @@ impl Candidates {
     /// marker to the compose text.
     pub fn choose(self, [active, of_earlier]: [Option<GetDeploymentResponse>; 2]) -> Choice {
         let reading_of = |active: &Option<GetDeploymentResponse>| {
-            active.as_ref().map(|active| Reading::of_text(&active.compose_yaml))
+            active.as_ref().map(|active| ParsingMode::of_text(&active.compose_yaml))
         };
-        let keeps_earlier = reading_of(&active).or(reading_of(&of_earlier)) == Some(Reading::Earlier);
+        let keeps_earlier = reading_of(&active).or(reading_of(&of_earlier)) == Some(ParsingMode::Earlier);
         let mut manifest = self.first;
         let differs = self.earlier.is_some();
         if keeps_earlier && let Some(mut earlier) = self.earlier {
@@ -118,17 +118,17 @@ impl Candidates {
             return Choice {
                 manifest: earlier,
                 seen: of_earlier.as_ref().map(findings),
-                filled: filled_paths(of_earlier.as_ref()),
+                populated_paths: filled_paths(of_earlier.as_ref()),
             };
         }
         // Leave the text of an earlier-mode deployment unchanged as long as both modes agree.
         let is_chosen = manifest.is_chosen;
-        if let Some(texts) = manifest.texts.as_mut().filter(|texts| texts.reading == Reading::Compose)
-            && (differs || is_chosen || reading_of(&active) != Some(Reading::Earlier))
+        if let Some(texts) = manifest.texts.as_mut().filter(|texts| texts.reading == ParsingMode::Compose)
+            && (differs || is_chosen || reading_of(&active) != Some(ParsingMode::Earlier))
         {
-            texts.compose_yaml = with_reading_mark(&texts.compose_yaml, differs);
+            texts.compose_yaml = with_mode_marker(&texts.compose_yaml, differs);
         }
-        Choice { manifest, seen: active.as_ref().map(findings), filled: filled_paths(active.as_ref()) }
+        Choice { manifest, seen: active.as_ref().map(findings), populated_paths: filled_paths(active.as_ref()) }
     }
 }
 
@@ -157,7 +157,7 @@ fn filled_paths(active: Option<&GetDeploymentResponse>) -> BTreeSet<String> {
     let services = compose.get("services").map(Node::entries).unwrap_or_default().iter();
     let mounts = services.filter_map(|service| service.value.get("volumes")?.as_list()).flatten();
     let sources = mounts.filter_map(|mount| mount.get("source").unwrap_or(mount).as_str()?.split(':').next());
-    sources.map(normal).filter(|path| !client_comments(text).any(|line| line == empty_comment(path))).collect()
+    sources.map(normalize).filter(|path| !client_comments(text).any(|line| line == empty_comment(path))).collect()
 }
 
 impl Choice {

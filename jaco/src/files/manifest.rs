@@ -9,7 +9,7 @@ use jaco_manifest::{Diagnostic, Disk, Files, PROJECT_VARIABLE, ProjectRequest, S
 use jaco_project::Branch;
 use jaco_types::UserError;
 
-use super::project::{Selection, find, folders_name};
+use super::project::{Selection, find, name_from_directory};
 use super::shell;
 use crate::global::Environment;
 use crate::view::remark::Remark;
@@ -22,7 +22,7 @@ pub struct Manifest {
     /// The deployment name, if known. It can be set even if there are errors.
     pub name: Option<String>,
     /// The variables that the files use and that have a different value in the shell.
-    passed_over: Vec<String>,
+    ignored_shell_variables: Vec<String>,
     /// The texts to send, or `None` if there are errors.
     pub texts: Option<Texts>,
     /// The errors, in the order in which they were found.
@@ -36,7 +36,7 @@ pub struct Texts {
     pub jaco_yaml: String,
     pub compose_yaml: String,
     /// The parsing mode that was used.
-    pub reading: jaco_manifest::Reading,
+    pub reading: jaco_manifest::ParsingMode,
     /// The resolved spec, or `None` for a compose file that is validated on its own.
     pub spec: Option<jaco_types::DeploymentSpec>,
     /// The project directory, which relative paths resolve against.
@@ -70,7 +70,7 @@ pub fn read(selection: &Selection, environment: Environment<'_>) -> Manifest {
         Ok(project) => project,
         Err(error) => return Manifest { errors: vec![error], ..Manifest::default() },
     };
-    let key = project.setting("reading").and_then(|word| jaco_manifest::Reading::parse(&word));
+    let key = project.setting("reading").and_then(|word| jaco_manifest::ParsingMode::parse(&word));
     if selection.reading.is_none() && key.is_some() {
         let mut chosen = selection.clone();
         chosen.reading = key;
@@ -78,12 +78,12 @@ pub fn read(selection: &Selection, environment: Environment<'_>) -> Manifest {
     }
     let is_on = |word: String| jaco_manifest::reading::parse_bool(&word) == Some(true);
     // A preview's files may be untrusted, and the CI environment contains its token.
-    let is_asked_by_file = !selection.is_preview && project.setting("shell_variables").is_some_and(is_on);
-    let shell_wins = selection.shell_variables || is_asked_by_file;
+    let is_enabled_by_file = !selection.is_preview && project.setting("shell_variables").is_some_and(is_on);
+    let shell_wins = selection.shell_variables || is_enabled_by_file;
     let mut manifest = check_project(&project.files, &project.request, selection, environment);
-    if shell_wins && !manifest.passed_over.is_empty() {
+    if shell_wins && !manifest.ignored_shell_variables.is_empty() {
         // The values may change the deployment name, and may cause the files to reference more variables.
-        return read(&selection.with_shell_values(&manifest.passed_over, environment), environment);
+        return read(&selection.with_shell_values(&manifest.ignored_shell_variables, environment), environment);
     }
     (manifest.is_chosen, manifest.name) = (selection.reading.is_some(), project.request.project_name);
     manifest.remarks.splice(0..0, project.warning.map(|message| Remark::plain("warning", message)));
@@ -98,17 +98,17 @@ pub fn compose_project(texts: &Texts, environment: Environment<'_>) -> String {
     let of_file = || Some(compose.as_ref()?.get("name")?.as_str()?.to_owned());
     let of_variable =
         texts.variables.get(PROJECT_VARIABLE).map(|name| name.to_string()).or_else(|| environment(PROJECT_VARIABLE));
-    of_variable.or_else(of_file).or_else(|| folders_name(&texts.directory).ok()).unwrap_or_default()
+    of_variable.or_else(of_file).or_else(|| name_from_directory(&texts.directory).ok()).unwrap_or_default()
 }
 
 /// Returns the paths that Docker Compose may have recorded as the project directory. Compose does not resolve symlinks
 /// in the shell's working directory.
-pub fn compose_folders(texts: &Texts, environment: Environment<'_>) -> Vec<String> {
+pub fn compose_directories(texts: &Texts, environment: Environment<'_>) -> Vec<String> {
     let Ok(real) = Path::new(".").join(&texts.directory).canonicalize() else { return Vec::new() };
     let typed = environment("PWD").map(|current| Path::new(&current).join(&texts.directory));
     let typed = typed.filter(|typed| typed.canonicalize().is_ok_and(|target| target == real));
     let typed = typed.map(|typed| PathBuf::from_iter(typed.components())).filter(|typed| *typed != real);
-    [real].into_iter().chain(typed).map(|folder| folder.to_string_lossy().into_owned()).collect()
+    [real].into_iter().chain(typed).map(|dir| dir.to_string_lossy().into_owned()).collect()
 }
 
 /// Validates compose files on their own, without a `jaco.yaml` or a deployment name.
@@ -117,8 +117,11 @@ pub fn read_compose(selection: &Selection, environment: Environment<'_>) -> Mani
         Ok(request) => {
             let request = ProjectRequest { compose: selection.compose.clone(), ..request };
             let manifest = check_project(&Disk::new("."), &request, selection, environment);
-            if selection.shell_variables && !manifest.passed_over.is_empty() {
-                return read_compose(&selection.with_shell_values(&manifest.passed_over, environment), environment);
+            if selection.shell_variables && !manifest.ignored_shell_variables.is_empty() {
+                return read_compose(
+                    &selection.with_shell_values(&manifest.ignored_shell_variables, environment),
+                    environment,
+                );
             }
             manifest
         }
@@ -142,13 +145,13 @@ fn check_project(
         Ok(Some(branch)) => check(&branch.guard(files, request), request, &Options::default()),
         Ok(None) | Err(_) => check(files, request, &Options::default()),
     };
-    let passed_over = Vec::from_iter(shell::passed_over(&checked, request, environment));
-    let shell_warning = shell::warning(&checked, &passed_over);
+    let ignored_shell_variables = Vec::from_iter(shell::ignored_variables(&checked, request, environment));
+    let shell_warning = shell::warning(&checked, &ignored_shell_variables);
     let mut diagnostics = checked.resolution.diagnostics;
     if selection.strict {
         diagnostics.make_strict();
     }
-    let mut manifest = Manifest { passed_over, ..Manifest::default() };
+    let mut manifest = Manifest { ignored_shell_variables, ..Manifest::default() };
     for diagnostic in diagnostics.iter() {
         match diagnostic.severity {
             Severity::Error => manifest.errors.push(diagnostic.to_user_error()),
@@ -172,7 +175,7 @@ fn check_project(
     }
     let mut spec = checked.resolution.spec;
     let withheld = checked.project.as_ref().and_then(|project| {
-        let of_variables = project.withheld.as_ref()?;
+        let of_variables = project.withheld_env_files.as_ref()?;
         Some(jaco_project::withhold(spec.as_mut()?, Path::new(&project.directory), of_variables))
     });
     let valid = if manifest.errors.is_empty() { checked.project } else { None };

@@ -1,7 +1,7 @@
 //! Scans the project's paths according to the command-line flags, and converts the results to API messages and text.
 
 use clap::{Args, ValueHint};
-use jaco_project::{Becomes, Choices, Found, LocalMounts, Planned, Survey};
+use jaco_project::{Becomes, Choices, Found, LocalMounts, PlanEntry, ProjectScan};
 use jaco_proto::v1::project_path;
 use jaco_types::{ErrorCode, UserError, size_text};
 
@@ -32,12 +32,12 @@ pub struct PathChoices {
 
 /// Scans the project's paths, blocking while it reads the files. A compose file that is validated on its own has no
 /// spec, and therefore no paths.
-pub fn survey(texts: &Texts, flags: PathChoices, local_mounts: fn() -> LocalMounts) -> Survey {
-    let Some(project) = texts.project() else { return Survey::default() };
+pub fn survey(texts: &Texts, flags: PathChoices, local_mounts: fn() -> LocalMounts) -> ProjectScan {
+    let Some(project) = texts.project() else { return ProjectScan::default() };
     let PathChoices { copy_data, empty_data, merge_files, keep_files, allow_outside, files_limit } = flags;
     let choices =
         Choices { copy_data, empty_data, merge_files, keep_files, allow_outside, files_limit_mib: files_limit };
-    jaco_project::survey(project, &choices, local_mounts)
+    jaco_project::scan(project, &choices, local_mounts)
 }
 
 /// Returns the error for a read-only directory that does not exist.
@@ -62,12 +62,12 @@ pub fn to_wire(found: Found) -> project_path::Found {
 }
 
 /// Returns a path and a description of how it will be mounted.
-pub fn described(planned: &Planned) -> (String, String) {
+pub fn describe(planned: &PlanEntry) -> (String, String) {
     let becomes = match &planned.becomes {
-        Becomes::Sealed(key) => format!("encrypted as {key}"),
+        Becomes::Secret(key) => format!("encrypted as {key}"),
         Becomes::Files => "project files".to_owned(),
         Becomes::File => "project file".to_owned(),
-        Becomes::FileOfEachReplica => "project file, one copy per replica".to_owned(),
+        Becomes::FilePerReplica => "project file, one copy per replica".to_owned(),
         Becomes::Volume => "volume".to_owned(),
         Becomes::SeededVolume if planned.bytes == 0 => return (planned.path.clone(), "volume".to_owned()),
         Becomes::SeededVolume => "seeded volume".to_owned(),
@@ -89,7 +89,7 @@ mod tests {
 
     #[test]
     fn the_plan_counts_files_only_if_there_are_several() {
-        let line = |(becomes, files)| described(&Planned { path: "./d".to_owned(), becomes, files, bytes: 1_500 }).1;
+        let line = |(becomes, files)| describe(&PlanEntry { path: "./d".to_owned(), becomes, files, bytes: 1_500 }).1;
         assert_eq!(
             [(Becomes::Volume, 0), (Becomes::File, 1), (Becomes::SeededVolume, 2)].map(line),
             ["volume", "project file, 1.5kB", "seeded volume, 2 files, 1.5kB"]

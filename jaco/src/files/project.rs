@@ -13,9 +13,9 @@ use jaco_manifest::{COMPOSE_NAMES, Disk, Files, PROJECT_VARIABLE, ProjectRequest
 use jaco_types::{DeploymentName, UserError};
 
 use self::kind::{Kind, kind_of};
-pub(super) use self::naming::folders_name;
+pub(super) use self::naming::name_from_directory;
 use self::naming::name_in_files;
-use self::path_text::{directory_of, join, quote, wrong};
+use self::path_text::{directory_of, invalid_path, join, quote};
 pub use self::selection::Selection;
 use self::source::Source;
 use crate::global::Environment;
@@ -42,12 +42,12 @@ pub struct Project {
 /// Fails with `validation_failed` if there is nothing to read, if a file is of another kind, or if the files belong to
 /// two deployments. With `-p`, also fails with the first error of a `jaco.yaml` that cannot be parsed.
 pub fn find(selection: &Selection, environment: Environment<'_>) -> Result<Project, UserError> {
-    let mut folder = None;
+    let mut dir = None;
     let mut jaco = None;
     let mut compose = Vec::new();
     for path in selection.paths() {
         let earlier = match kind_of(path)? {
-            Kind::Folder => folder.replace(path.clone()),
+            Kind::Directory => dir.replace(path.clone()),
             Kind::Jaco => jaco.replace(path.clone()),
             Kind::Compose => {
                 compose.push(path.clone());
@@ -57,17 +57,17 @@ pub fn find(selection: &Selection, environment: Environment<'_>) -> Result<Proje
         if let Some(first) = earlier {
             let text =
                 format!("{} and {} are separate deployments; apply them one at a time", quote(&first), quote(path));
-            return Err(wrong(&text, path));
+            return Err(invalid_path(&text, path));
         }
     }
     let mut request = selection.request(environment)?;
-    let mut directory = folder.or_else(|| compose.first().map(|path| directory_of(path))).unwrap_or_default();
+    let mut directory = dir.or_else(|| compose.first().map(|path| directory_of(path))).unwrap_or_default();
     let mut notes = Vec::new();
     let mut warning = None;
     if !selection.has_paths()
         && selection.compose.is_empty()
         && !has_project("", &request)
-        && let Some(above) = project_above()
+        && let Some(above) = parent_project()
     {
         warning = Some(format!("no compose file in this directory; using the project in {}", quote(&above)));
         directory = above;
@@ -93,9 +93,10 @@ pub fn find(selection: &Selection, environment: Environment<'_>) -> Result<Proje
             return Err(problem.to_user_error());
         }
         let text = bytes.and_then(|bytes| String::from_utf8(bytes).ok());
-        let renamed = text.and_then(|text| super::second_name::renamed(&text, name));
-        let refusal = || wrong(&format!("-p requires a line such as `deployment: shop` in {}", quote(&path)), &path);
-        files = Source::with_file(&path, renamed.ok_or_else(refusal)?);
+        let renamed = text.and_then(|text| super::rename::renamed(&text, name));
+        let rejection =
+            || invalid_path(&format!("-p requires a line such as `deployment: shop` in {}", quote(&path)), &path);
+        files = Source::with_file(&path, renamed.ok_or_else(rejection)?);
     }
     let mut project = Project { request, files, notes, warning };
     project.request.project_name = project.setting("deployment");
@@ -141,13 +142,13 @@ fn has_project(directory: &str, request: &ProjectRequest) -> bool {
 }
 
 /// Returns the nearest parent directory that contains a project, as Docker Compose does.
-fn project_above() -> Option<String> {
+fn parent_project() -> Option<String> {
     let levels = std::env::current_dir().ok()?.components().count();
-    (1..levels).map(|up| vec![".."; up].join("/")).find(|folder| has_project(folder, &ProjectRequest::default()))
+    (1..levels).map(|up| vec![".."; up].join("/")).find(|dir| has_project(dir, &ProjectRequest::default()))
 }
 
 /// Returns the deployment that the files in the current directory define, if any.
-pub fn deployment_here() -> Option<String> {
+pub fn current_deployment() -> Option<String> {
     let name = find(&Selection::default(), &|_| None).ok()?.setting("deployment")?;
     DeploymentName::new(name).ok().map(|name| name.to_string())
 }
@@ -162,7 +163,7 @@ fn find_jaco_yaml(directory: &str, compose_named: bool, notes: &mut Vec<String>)
     let Some(path) = found.first() else { return Ok(None) };
     if kind_of(path)? != Kind::Jaco {
         let text = format!("{} looks like a compose file; rename it to compose.yml", quote(path));
-        return Err(wrong(&text, path));
+        return Err(invalid_path(&text, path));
     }
     if let Some(ignored) = found.get(1) {
         notes.push(format!("using {} and ignoring {}", quote(path), quote(ignored)));
@@ -181,7 +182,7 @@ fn without_jaco(
     mut notes: Vec<String>,
 ) -> Result<Project, UserError> {
     if request.compose.is_empty() && !has_project(&directory, &request) {
-        return Err(nothing_in(&directory));
+        return Err(no_project_error(&directory));
     }
     if directory.is_empty()
         && let Some(first) = request.compose.first()
@@ -199,12 +200,12 @@ fn without_jaco(
     Ok(Project { request: ProjectRequest { project_name: name, ..request }, files, notes, warning: None })
 }
 
-fn nothing_in(directory: &str) -> UserError {
+fn no_project_error(directory: &str) -> UserError {
     let place = if directory.is_empty() { "this directory".to_owned() } else { quote(directory) };
     let names = COMPOSE_NAMES.join(", ");
     let text = format!(
         "nothing to deploy in {place}: no jaco.yaml or compose file ({names}) found; specify a file or another \
          directory"
     );
-    wrong(&text, if directory.is_empty() { "." } else { directory })
+    invalid_path(&text, if directory.is_empty() { "." } else { directory })
 }

@@ -15,12 +15,12 @@ use crate::blocking::in_thread;
 use crate::invocation::Invocation;
 use crate::progress::Meter;
 
-const PIECE_BYTES: usize = 256 * 1024;
+const CHUNK_BYTES: usize = 256 * 1024;
 /// Timeout for starting the push. The push itself has none.
-const START: Duration = Duration::from_secs(30);
+const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The result of a completed push.
-pub struct Sent {
+pub struct PushResult {
     pub pushed: Pushed,
     /// The number of distinct layers in the image.
     pub layers: usize,
@@ -28,7 +28,7 @@ pub struct Sent {
     pub sent_bytes: u64,
 }
 
-impl std::fmt::Display for Sent {
+impl std::fmt::Display for PushResult {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "Layers sent: {} of {}, {}", self.sent_layers, self.layers, jaco_types::size_text(self.sent_bytes))
     }
@@ -40,27 +40,27 @@ pub async fn push(
     reference: &str,
     start: PushStart,
     invocation: &Invocation<'_>,
-) -> Result<Sent, UserError> {
+) -> Result<PushResult, UserError> {
     let reference = reference.to_owned();
     let image = in_thread(move || SavedImage::of(&reference)).await??;
     let layers = image.layer_count();
     let start = PushStart { configuration: image.configuration.clone(), ..start };
-    let (input, mut events) = client.push(start, invocation.deadline(START)).await?;
+    let (input, mut events) = client.push(start, invocation.deadline(START_TIMEOUT)).await?;
     let ended = || UserError::new(ErrorCode::Unreachable, "the node ended the push without a result; try again");
     let Some(Event::Wanted(wanted)) = events.next().await?.and_then(|event| event.event) else { return Err(ended()) };
     let sent_layers = wanted.diff_ids.len();
     let mut sent_bytes = 0;
     let (progress, mut reports) = mpsc::unbounded_channel();
     drop(in_thread(move || {
-        let mut pieces = Pieces { input, progress };
-        let sent = wanted.diff_ids.iter().try_for_each(|diff_id| pieces.send_layer(&image, diff_id));
+        let mut chunks = ChunkSender { input, progress };
+        let sent = wanted.diff_ids.iter().try_for_each(|diff_id| chunks.send_layer(&image, diff_id));
         // If the node stops reading, its response explains why.
         if let Some(error) = sent.err().filter(|error| error.kind() != io::ErrorKind::BrokenPipe) {
-            drop(pieces.progress.send(Err(error)));
+            drop(chunks.progress.send(Err(error)));
         }
     }));
     let mut meter = Meter::new("layers", invocation);
-    let answer = loop {
+    let response = loop {
         tokio::select! {
             biased;
             Some(report) = reports.recv() => {
@@ -68,37 +68,37 @@ pub async fn push(
                 sent_bytes += report.map_err(unreadable)? as u64;
                 meter.show("sending", sent_bytes);
             }
-            answer = events.next() => break answer?,
+            response = events.next() => break response?,
         }
     };
     meter.finish();
-    let Some(Event::Pushed(pushed)) = answer.and_then(|event| event.event) else { return Err(ended()) };
-    Ok(Sent { pushed, layers, sent_layers, sent_bytes })
+    let Some(Event::Pushed(pushed)) = response.and_then(|event| event.event) else { return Err(ended()) };
+    Ok(PushResult { pushed, layers, sent_layers, sent_bytes })
 }
 
 /// A blocking writer that splits layers into messages and reports the size of each.
-struct Pieces {
+struct ChunkSender {
     input: mpsc::Sender<PushRequest>,
     progress: mpsc::UnboundedSender<io::Result<usize>>,
 }
 
-impl Pieces {
+impl ChunkSender {
     fn send_layer(&mut self, image: &SavedImage, diff_id: &str) -> io::Result<()> {
-        let mut buffered = BufWriter::with_capacity(PIECE_BYTES, &mut *self);
+        let mut buffered = BufWriter::with_capacity(CHUNK_BYTES, &mut *self);
         image.write_layer(diff_id, &mut buffered)?;
         buffered.into_inner()?.send(&[])
     }
 
-    fn send(&self, piece: &[u8]) -> io::Result<()> {
-        let message = PushRequest { message: Some(Message::Data(piece.to_vec())) };
+    fn send(&self, chunk: &[u8]) -> io::Result<()> {
+        let message = PushRequest { message: Some(Message::Data(chunk.to_vec())) };
         self.input.blocking_send(message).map_err(|_| io::ErrorKind::BrokenPipe)?;
-        self.progress.send(Ok(piece.len())).map_err(|_| io::ErrorKind::BrokenPipe.into())
+        self.progress.send(Ok(chunk.len())).map_err(|_| io::ErrorKind::BrokenPipe.into())
     }
 }
 
-impl Write for Pieces {
+impl Write for ChunkSender {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        bytes.chunks(PIECE_BYTES).try_for_each(|piece| self.send(piece)).map(|()| bytes.len())
+        bytes.chunks(CHUNK_BYTES).try_for_each(|chunk| self.send(chunk)).map(|()| bytes.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {

@@ -24,12 +24,12 @@ pub struct SavedImage {
     /// The image's configuration.
     pub configuration: Vec<u8>,
     /// Keyed by diff ID.
-    layers: BTreeMap<String, Place>,
+    layers: BTreeMap<String, Extent>,
 }
 
 /// The location of a file's content in the archive.
 #[derive(Clone, Copy)]
-struct Place {
+struct Extent {
     offset: u64,
     size: u64,
 }
@@ -77,14 +77,14 @@ impl SavedImage {
 
     fn read(mut archive: File) -> io::Result<SavedImage> {
         let files = list(&mut archive)?;
-        let place =
+        let extent =
             |name: &str| files.get(name).copied().ok_or_else(|| io::Error::other(format!("the archive lacks {name}")));
-        let listed: Vec<Listed> = serde_json::from_slice(&small_file(&archive, place("manifest.json")?)?)?;
+        let listed: Vec<Listed> = serde_json::from_slice(&small_file(&archive, extent("manifest.json")?)?)?;
         let Listed { config, layers } =
             listed.first().ok_or_else(|| io::Error::other("the archive contains no image"))?;
-        let configuration = small_file(&archive, place(config)?)?;
+        let configuration = small_file(&archive, extent(config)?)?;
         let diff_ids = serde_json::from_slice::<Configuration>(&configuration)?.rootfs.diff_ids;
-        let layers = diff_ids.into_iter().zip(layers.iter().flatten()).map(|(id, name)| Ok((id, place(name)?)));
+        let layers = diff_ids.into_iter().zip(layers.iter().flatten()).map(|(id, name)| Ok((id, extent(name)?)));
         Ok(SavedImage { layers: layers.collect::<io::Result<_>>()?, archive, configuration })
     }
 
@@ -95,8 +95,8 @@ impl SavedImage {
 
     /// Writes a layer with gzip compression, the only kind that the oldest supported Docker version can read.
     pub fn write_layer(&self, diff_id: &str, mut output: impl Write) -> io::Result<()> {
-        let place = self.layers.get(diff_id).ok_or_else(|| io::Error::other("the image has no such layer"))?;
-        let mut layer = BufReader::with_capacity(1 << 16, open(&self.archive, *place)?);
+        let extent = self.layers.get(diff_id).ok_or_else(|| io::Error::other("the image has no such layer"))?;
+        let mut layer = BufReader::with_capacity(1 << 16, open(&self.archive, *extent)?);
         let start = layer.fill_buf()?;
         if start.starts_with(&GZIP) {
             return io::copy(&mut layer, &mut output).map(drop);
@@ -110,7 +110,7 @@ impl SavedImage {
 }
 
 /// Indexes the archive's files by name. A layer that occurs twice in an image is a link to the first occurrence.
-fn list(archive: &mut File) -> io::Result<BTreeMap<String, Place>> {
+fn list(archive: &mut File) -> io::Result<BTreeMap<String, Extent>> {
     archive.rewind()?;
     let mut files = BTreeMap::new();
     let mut links = Vec::new();
@@ -119,28 +119,28 @@ fn list(archive: &mut File) -> io::Result<BTreeMap<String, Place>> {
         let name = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
         match entry.link_name_bytes() {
             Some(target) => links.push((name, String::from_utf8_lossy(&target).trim_start_matches("../").to_owned())),
-            None => _ = files.insert(name, Place { offset: entry.raw_file_position(), size: entry.size() }),
+            None => _ = files.insert(name, Extent { offset: entry.raw_file_position(), size: entry.size() }),
         }
     }
     for (name, target) in links {
-        if let Some(place) = files.get(&target).copied() {
-            files.insert(name, place);
+        if let Some(extent) = files.get(&target).copied() {
+            files.insert(name, extent);
         }
     }
     Ok(files)
 }
 
-fn open(mut archive: &File, place: Place) -> io::Result<impl Read> {
-    archive.seek(SeekFrom::Start(place.offset))?;
-    Ok(archive.take(place.size))
+fn open(mut archive: &File, extent: Extent) -> io::Result<impl Read> {
+    archive.seek(SeekFrom::Start(extent.offset))?;
+    Ok(archive.take(extent.size))
 }
 
-fn small_file(archive: &File, place: Place) -> io::Result<Vec<u8>> {
-    if place.size > MAX_JSON_BYTES {
+fn small_file(archive: &File, extent: Extent) -> io::Result<Vec<u8>> {
+    if extent.size > MAX_JSON_BYTES {
         return Err(io::Error::other(format!("a JSON metadata file exceeds {MAX_JSON_BYTES} bytes")));
     }
     let mut bytes = Vec::new();
-    open(archive, place)?.read_to_end(&mut bytes).map(|_| bytes)
+    open(archive, extent)?.read_to_end(&mut bytes).map(|_| bytes)
 }
 
 #[cfg(test)]
@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn plain_linked_and_compressed_layers_all_leave_as_gzip() {
+    fn plain_linked_and_compressed_layers_are_all_written_as_gzip() {
         let mut gzip = GzEncoder::new(Vec::new(), Compression::best());
         gzip.write_all(b"gzip").unwrap();
         let mut archive = tar::Builder::new(tempfile::tempfile().unwrap());

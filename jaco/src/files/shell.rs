@@ -9,7 +9,7 @@ use crate::global::Environment;
 use crate::view::remark::Remark;
 
 /// The maximum number of names in the warning.
-const NAMED: usize = 8;
+const MAX_NAMES: usize = 8;
 
 /// Returns the shell's value of a variable. Unlike for `jaco`'s own settings, an empty value counts as set.
 pub(super) fn value(name: &str, environment: Environment<'_>) -> Option<String> {
@@ -17,7 +17,7 @@ pub(super) fn value(name: &str, environment: Environment<'_>) -> Option<String> 
 }
 
 /// Returns the names of the variables whose shell value is ignored. Variables passed with `-e` are excluded.
-pub(super) fn passed_over(
+pub(super) fn ignored_variables(
     checked: &Checked,
     request: &ProjectRequest,
     environment: Environment<'_>,
@@ -28,7 +28,7 @@ pub(super) fn passed_over(
         .filter_map(|secret| if let SecretSource::Environment(name) = &secret.source { Some(name) } else { None });
     // These variables have special meanings.
     let is_ordinary = |name: &&String| *name != "PWD" && !COMPOSE_VARIABLES.contains(&name.as_str());
-    let used = in_files.chain(of_secrets).chain(missed(checked)).filter(is_ordinary);
+    let used = in_files.chain(of_secrets).chain(missing_variables(checked)).filter(is_ordinary);
     let own = |name: &str| checked.project.as_ref()?.variables.get(name);
     used.filter(|name| !request.variables.contains_key(*name))
         .filter(|name| value(name, environment).is_some_and(|value| own(name) != Some(&value)))
@@ -37,7 +37,7 @@ pub(super) fn passed_over(
 }
 
 /// Returns the variables that an error or a warning reports as missing.
-fn missed(checked: &Checked) -> impl Iterator<Item = &String> {
+fn missing_variables(checked: &Checked) -> impl Iterator<Item = &String> {
     checked
         .resolution
         .diagnostics
@@ -48,15 +48,18 @@ fn missed(checked: &Checked) -> impl Iterator<Item = &String> {
 
 /// Returns a warning about the ignored variables that no diagnostic already mentions. It omits their values, which may
 /// be secrets.
-pub(super) fn warning(checked: &Checked, passed_over: &[String]) -> Option<Remark> {
-    let names: Vec<&str> =
-        passed_over.iter().filter(|name| !missed(checked).any(|known| known == *name)).map(String::as_str).collect();
+pub(super) fn warning(checked: &Checked, ignored_variables: &[String]) -> Option<Remark> {
+    let names: Vec<&str> = ignored_variables
+        .iter()
+        .filter(|name| !missing_variables(checked).any(|known| known == *name))
+        .map(String::as_str)
+        .collect();
     let first = names.first()?;
-    let more = if names.len() > NAMED { " and more" } else { "" };
+    let more = if names.len() > MAX_NAMES { " and more" } else { "" };
     let message = format!(
         "ignoring different values in this shell for {}{more}; pass -e {first} to use one, or --shell-variables to \
          use all",
-        names.get(..NAMED).unwrap_or(&names).join(", ")
+        names.get(..MAX_NAMES).unwrap_or(&names).join(", ")
     );
     Some(Remark::plain("warning", message))
 }

@@ -11,9 +11,9 @@ use jaco_types::{ErrorCode, UserError};
 use crate::invocation::Invocation;
 use crate::progress::Meter;
 
-const PIECE_BYTES: u64 = 512 * 1024;
+const CHUNK_BYTES: u64 = 512 * 1024;
 /// Timeout for each request. The upload as a whole has none.
-const CALL: Duration = Duration::from_secs(60);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The blobs of a project.
 pub struct Upload {
@@ -30,7 +30,7 @@ impl Upload {
     ) -> Result<Self, UserError> {
         let all = BlobList { blobs: blobs.iter().map(|blob| blob.id.to_string()).collect() };
         if !blobs.is_empty() {
-            let missing = client.lacking_blobs(all.clone(), invocation.deadline(CALL)).await?.blobs;
+            let missing = client.lacking_blobs(all.clone(), invocation.deadline(REQUEST_TIMEOUT)).await?.blobs;
             blobs.retain(|blob| missing.iter().any(|id| id == blob.id.as_str()));
         }
         Ok(Upload { all, missing: blobs })
@@ -59,7 +59,7 @@ impl Upload {
                 sent => sent?,
             }
         }
-        while !client.replicate_blobs(self.all.clone(), invocation.deadline(CALL)).await?.done {
+        while !client.replicate_blobs(self.all.clone(), invocation.deadline(REQUEST_TIMEOUT)).await?.done {
             meter.show("replicating to other nodes", 0);
         }
         meter.finish();
@@ -79,10 +79,10 @@ async fn send(
         let read = blob
             .content
             .seek(SeekFrom::Start(offset))
-            .and_then(|_| blob.content.by_ref().take(PIECE_BYTES).read_to_end(&mut data));
+            .and_then(|_| blob.content.by_ref().take(CHUNK_BYTES).read_to_end(&mut data));
         meter.add(read.map_err(|error| UserError::internal("cannot read a temporary file", error))?);
         offset = client
-            .write_blob(BlobPiece { blob: blob.id.to_string(), offset, data }, invocation.deadline(CALL))
+            .write_blob(BlobPiece { blob: blob.id.to_string(), offset, data }, invocation.deadline(REQUEST_TIMEOUT))
             .await?
             .offset;
     }

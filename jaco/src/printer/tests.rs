@@ -60,7 +60,7 @@ fn quiet_changes_only_the_text_format() {
 }
 
 #[test]
-fn a_terminal_gets_a_text_of_its_own() {
+fn terminal_output_has_its_own_layout() {
     let screen = Some(Screen::plain(10, 5));
     let show = |p: &mut Printer<&mut Vec<u8>>| p.show(&sample("x")).unwrap();
     assert_eq!(printed(Format::Table, false, screen, show), "x on 10 columns\n");
@@ -90,7 +90,7 @@ fn text_that_users_copy_is_never_cut() {
 }
 
 #[test]
-fn states_of_a_watch_are_separated_and_in_json_a_line_each() {
+fn watch_states_are_separated_and_one_line_each_in_json() {
     let two = |p: &mut Printer<&mut Vec<u8>>| {
         p.frame(&sample("a")).unwrap();
         p.frame(&sample("b")).unwrap();

@@ -9,14 +9,14 @@ use crate::terminal::{Redrawn, Screen, stderr_screen, write_stderr};
 use crate::text::one_line;
 
 /// The interval between lines for the same stage, if the output cannot be redrawn.
-const NEW_LINE_EVERY: Duration = Duration::from_secs(10);
-const REDRAW_EVERY: Duration = Duration::from_millis(200);
+const NEW_LINE_INTERVAL: Duration = Duration::from_secs(10);
+const REDRAW_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A single progress line. Piped output gets a new line for each stage, and every ten seconds.
 pub struct Meter {
     /// `None` if nothing is shown.
     subject: Option<String>,
-    doing: String,
+    stage: String,
     bytes: u64,
     shown_at: Option<Instant>,
     drawn: Redrawn,
@@ -27,13 +27,13 @@ impl Meter {
     pub fn new(subject: &str, invocation: &Invocation<'_>) -> Self {
         let subject = (!subject.is_empty() && invocation.shows_notes()).then(|| subject.to_owned());
         let drawn = Redrawn::new(invocation.other_lines());
-        Meter { subject, doing: "copying".to_owned(), bytes: 0, shown_at: None, drawn }
+        Meter { subject, stage: "copying".to_owned(), bytes: 0, shown_at: None, drawn }
     }
 
     /// Sets the stage and its byte count. A new stage is shown immediately.
-    pub fn show(&mut self, doing: &str, bytes: u64) {
-        let is_new_stage = self.doing != doing;
-        self.doing = doing.to_owned();
+    pub fn show(&mut self, stage: &str, bytes: u64) {
+        let is_new_stage = self.stage != stage;
+        self.stage = stage.to_owned();
         self.bytes = bytes;
         if is_new_stage || self.is_due() {
             self.print();
@@ -57,13 +57,13 @@ impl Meter {
 
     fn is_due(&self) -> bool {
         let waited = self.shown_at.map_or(Duration::MAX, |at| at.elapsed());
-        waited >= NEW_LINE_EVERY || (waited >= REDRAW_EVERY && replacing_screen().is_some())
+        waited >= NEW_LINE_INTERVAL || (waited >= REDRAW_INTERVAL && replacing_screen().is_some())
     }
 
     fn print(&mut self) {
         let Some(subject) = &self.subject else { return };
         let amount = if self.bytes > 0 { format!(", {}", size_text(self.bytes)) } else { String::new() };
-        let line = one_line(&format!("{subject}: {}{amount}", self.doing));
+        let line = one_line(&format!("{subject}: {}{amount}", self.stage));
         self.shown_at = Some(Instant::now());
         match replacing_screen() {
             Some(screen) => self.drawn.draw(&screen.wrap(&line), &screen),
@@ -73,5 +73,5 @@ impl Meter {
 }
 
 fn replacing_screen() -> Option<Screen> {
-    stderr_screen().filter(|screen| screen.replaces)
+    stderr_screen().filter(|screen| screen.can_redraw)
 }

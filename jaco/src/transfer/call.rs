@@ -9,12 +9,12 @@ use tokio::sync::mpsc;
 
 /// The kind of container that a command or copy targets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Place {
+pub enum TargetKind {
     Replica,
     Sandbox,
 }
 
-impl Place {
+impl TargetKind {
     pub async fn exec(
         self,
         client: &Client,
@@ -22,8 +22,8 @@ impl Place {
         deadline: Deadline,
     ) -> Result<(mpsc::Sender<v1::ExecRequest>, Events<v1::ExecResponse>), UserError> {
         match self {
-            Place::Replica => client.exec(start, deadline).await,
-            Place::Sandbox => client.sandbox_exec(start, deadline).await,
+            TargetKind::Replica => client.exec(start, deadline).await,
+            TargetKind::Sandbox => client.sandbox_exec(start, deadline).await,
         }
     }
 }
@@ -45,13 +45,13 @@ pub enum Input {
 
 impl Input {
     /// Sends a chunk, and returns whether the daemon still accepts input.
-    pub async fn send(&self, piece: Vec<u8>) -> bool {
+    pub async fn send(&self, chunk: Vec<u8>) -> bool {
         match self {
             Input::Exec(input) => {
-                input.send(v1::ExecRequest { message: Some(exec_request::Message::Input(piece)) }).await.is_ok()
+                input.send(v1::ExecRequest { message: Some(exec_request::Message::Input(chunk)) }).await.is_ok()
             }
             Input::Restore(input) => input
-                .send(v1::RestoreVolumeRequest { message: Some(restore_volume_request::Message::Data(piece)) })
+                .send(v1::RestoreVolumeRequest { message: Some(restore_volume_request::Message::Data(chunk)) })
                 .await
                 .is_ok(),
         }
@@ -73,12 +73,12 @@ impl Input {
 }
 
 /// The response stream of a call.
-pub(super) enum Answers {
+pub(super) enum Responses {
     Exec(Events<v1::ExecResponse>),
     Volume(Events<v1::VolumeEvent>),
 }
 
-pub(super) enum Answer {
+pub(super) enum Response {
     Data(Vec<u8>),
     Progress {
         doing: String,
@@ -90,27 +90,27 @@ pub(super) enum Answer {
     Other,
 }
 
-impl Answers {
+impl Responses {
     /// Returns the next response. Cancel-safe.
-    pub(super) async fn next(&mut self) -> Result<Answer, UserError> {
+    pub(super) async fn next(&mut self) -> Result<Response, UserError> {
         let ended = || UserError::new(ErrorCode::Unreachable, "the daemon closed the session");
         Ok(match self {
-            Answers::Exec(answers) => match answers.next().await?.ok_or_else(ended)?.event {
-                Some(exec_response::Event::Stdout(piece)) => Answer::Data(piece),
+            Responses::Exec(responses) => match responses.next().await?.ok_or_else(ended)?.event {
+                Some(exec_response::Event::Stdout(chunk)) => Response::Data(chunk),
                 Some(exec_response::Event::Progress(v1::ExecProgress { doing, bytes })) => {
-                    Answer::Progress { doing, bytes }
+                    Response::Progress { doing, bytes }
                 }
-                Some(exec_response::Event::ExitCode(_)) => Answer::Done,
-                Some(exec_response::Event::Started(_) | exec_response::Event::Stderr(_)) | None => Answer::Other,
+                Some(exec_response::Event::ExitCode(_)) => Response::Done,
+                Some(exec_response::Event::Started(_) | exec_response::Event::Stderr(_)) | None => Response::Other,
             },
-            Answers::Volume(events) => match events.next().await?.ok_or_else(ended)?.event {
-                Some(volume_event::Event::Data(piece)) => Answer::Data(piece),
+            Responses::Volume(events) => match events.next().await?.ok_or_else(ended)?.event {
+                Some(volume_event::Event::Data(chunk)) => Response::Data(chunk),
                 Some(volume_event::Event::Progress(volume_event::Progress { doing, bytes })) => {
-                    Answer::Progress { doing, bytes }
+                    Response::Progress { doing, bytes }
                 }
-                Some(volume_event::Event::Done(_)) => Answer::Done,
-                Some(volume_event::Event::NextArchive(_)) => Answer::NextArchive,
-                None => Answer::Other,
+                Some(volume_event::Event::Done(_)) => Response::Done,
+                Some(volume_event::Event::NextArchive(_)) => Response::NextArchive,
+                None => Response::Other,
             },
         })
     }
@@ -120,25 +120,25 @@ impl Answers {
 pub(super) struct Call {
     /// `None` for a call that takes no data.
     pub(super) input: Option<Input>,
-    pub(super) answers: Answers,
+    pub(super) responses: Responses,
 }
 
 impl Call {
     /// Wraps a volume command that takes no input.
     pub(super) fn without_input(events: Events<v1::VolumeEvent>) -> Self {
-        Call { input: None, answers: Answers::Volume(events) }
+        Call { input: None, responses: Responses::Volume(events) }
     }
 }
 
 pub(super) async fn exec(
     client: &Client,
-    (place, target): (Place, &str),
+    (kind, target): (TargetKind, &str),
     action: Action,
     deadline: Deadline,
 ) -> Result<Call, UserError> {
     let start = v1::ExecStart { target: target.to_owned(), action: Some(action), ..v1::ExecStart::default() };
-    let (input, answers) = place.exec(client, start, deadline).await?;
-    Ok(Call { input: Some(Input::Exec(input)), answers: Answers::Exec(answers) })
+    let (input, responses) = kind.exec(client, start, deadline).await?;
+    Ok(Call { input: Some(Input::Exec(input)), responses: Responses::Exec(responses) })
 }
 
 pub(super) async fn volume(
@@ -163,7 +163,10 @@ pub(super) async fn volume(
         }
         VolumeCommand::Restore { .. } => {
             let started = client.volume_restore(copy, deadline).await;
-            started.map(|(input, events)| Call { input: Some(Input::Restore(input)), answers: Answers::Volume(events) })
+            started.map(|(input, events)| Call {
+                input: Some(Input::Restore(input)),
+                responses: Responses::Volume(events),
+            })
         }
     };
     match started {
@@ -176,7 +179,7 @@ pub(super) async fn volume(
                 VolumeCommand::Restore { .. } => (Verb::Restore, ""),
             };
             let action = v1::VolumeAction { verb: verb.into(), host: volume.host.clone(), to: to.to_owned() };
-            exec(client, (Place::Replica, &volume.engine_name), Action::Volume(action), deadline).await
+            exec(client, (TargetKind::Replica, &volume.engine_name), Action::Volume(action), deadline).await
         }
         started => started,
     }

@@ -6,7 +6,7 @@ use std::path::Path;
 use jaco_types::{ErrorCode, UserError};
 
 /// Converts a local file error into a user error.
-pub fn local(error: impl std::fmt::Display) -> UserError {
+pub fn local_error(error: impl std::fmt::Display) -> UserError {
     UserError::new(ErrorCode::CopyFailed, error.to_string())
 }
 

@@ -5,7 +5,7 @@ use crate::contexts::Context;
 /// Environment variables as name and value pairs.
 type Variables<'a> = &'a [(&'a str, &'a str)];
 
-fn decided(arguments: &[&str], variables: Variables<'_>) -> Result<Choice, UserError> {
+fn decided(arguments: &[&str], variables: Variables<'_>) -> Result<EndpointOptions, UserError> {
     let environment =
         |name: &str| variables.iter().find(|(known, _)| *known == name).map(|(_, value)| (*value).to_owned());
     let words: Vec<_> = ["jaco", "version"].iter().chain(arguments).map(Into::into).collect();
@@ -17,9 +17,9 @@ fn decided(arguments: &[&str], variables: Variables<'_>) -> Result<Choice, UserE
 fn chosen(arguments: &[&str], variables: Variables<'_>) -> String {
     match decided(arguments, variables) {
         Err(error) => error.code.to_string(),
-        Ok(Choice { remote: Some(remote), .. }) => format!("remote {}", remote.servers),
-        Ok(Choice { socket: Some(path), remote: None }) => format!("socket {}", path.display()),
-        Ok(Choice { socket: None, remote: None }) => "socket -".to_owned(),
+        Ok(EndpointOptions { remote: Some(remote), .. }) => format!("remote {}", remote.servers),
+        Ok(EndpointOptions { socket: Some(path), remote: None }) => format!("socket {}", path.display()),
+        Ok(EndpointOptions { socket: None, remote: None }) => "socket -".to_owned(),
     }
 }
 
@@ -82,7 +82,7 @@ fn the_most_explicit_setting_selects_the_daemon() {
 
 /// Covers every row of the table in docs/reference/jaco.md: command line, context, environment and fallback.
 #[test]
-fn login_authority_and_name_come_from_the_command_line_the_context_the_environment_in_this_order() {
+fn remote_settings_come_from_flags_then_context_then_environment() {
     let home = Home::new(Some("full"));
     let environment = [
         home.variable(),
@@ -92,7 +92,7 @@ fn login_authority_and_name_come_from_the_command_line_the_context_the_environme
         ("JACO_SERVER_NAME", "environment-name"),
     ];
     let remote = |arguments: &[&str], variables: Variables<'_>| decided(arguments, variables).unwrap().remote.unwrap();
-    let login = |arguments: &[&str], variables: Variables<'_>| {
+    let credentials = |arguments: &[&str], variables: Variables<'_>| {
         let choice = remote(arguments, variables);
         (choice.certificate.map(|(certificate, _)| certificate.display().to_string()), choice.token)
     };
@@ -103,32 +103,32 @@ fn login_authority_and_name_come_from_the_command_line_the_context_the_environme
     let file = file.to_str().unwrap();
     for context in [&["--context", "full"][..], &[]] {
         let with = |flags: &[&'static str]| [context, flags].concat();
-        assert_eq!(login(&with(&["--token", "flag-token"]), &environment), token("flag-token"));
-        assert_eq!(login(&[context, &["--token-file", file]].concat(), &environment), token("file-token"));
-        assert_eq!(login(&with(&[]), &environment), certificate, "not the environment's token");
+        assert_eq!(credentials(&with(&["--token", "flag-token"]), &environment), token("flag-token"));
+        assert_eq!(credentials(&[context, &["--token-file", file]].concat(), &environment), token("file-token"));
+        assert_eq!(credentials(&with(&[]), &environment), certificate, "not the environment's token");
     }
     let by_variable = [&environment[..], &[("JACO_CONTEXT", "token")]].concat();
-    assert_eq!(login(&[], &by_variable), token("context-token"));
-    assert_eq!(login(&["--context", "token"], &environment), token("context-token"));
-    assert_eq!(login(&["--context", "bare"], &environment), token("environment-token"));
-    assert_eq!(login(&["--server", "a:1"], &environment), token("environment-token"));
-    assert_eq!(login(&["--server", "a:1"], &[]), (None, None));
+    assert_eq!(credentials(&[], &by_variable), token("context-token"));
+    assert_eq!(credentials(&["--context", "token"], &environment), token("context-token"));
+    assert_eq!(credentials(&["--context", "bare"], &environment), token("environment-token"));
+    assert_eq!(credentials(&["--server", "a:1"], &environment), token("environment-token"));
+    assert_eq!(credentials(&["--server", "a:1"], &[]), (None, None));
 
-    let authority = |arguments: &[&str], variables: Variables<'_>| {
+    let ca = |arguments: &[&str], variables: Variables<'_>| {
         let choice = remote(arguments, variables);
         (choice.ca_cert.map(|path| path.display().to_string()), choice.ca_fingerprint)
     };
     let found =
         |file: Option<&str>, fingerprint: Option<&str>| (file.map(str::to_owned), fingerprint.map(str::to_owned));
     let full = ["--context", "full"];
-    assert_eq!(authority(&[&full[..], &["--ca-cert", "/f"]].concat(), &environment), found(Some("/f"), None));
-    assert_eq!(authority(&[&full[..], &["--ca-cert", ""]].concat(), &environment), found(Some(""), None));
-    assert_eq!(authority(&[&full[..], &["--ca-fingerprint", "f"]].concat(), &environment), found(None, Some("f")));
-    assert_eq!(authority(&full, &environment), found(Some("/context.crt"), None));
+    assert_eq!(ca(&[&full[..], &["--ca-cert", "/f"]].concat(), &environment), found(Some("/f"), None));
+    assert_eq!(ca(&[&full[..], &["--ca-cert", ""]].concat(), &environment), found(Some(""), None));
+    assert_eq!(ca(&[&full[..], &["--ca-fingerprint", "f"]].concat(), &environment), found(None, Some("f")));
+    assert_eq!(ca(&full, &environment), found(Some("/context.crt"), None));
     let both = found(Some("/environment.crt"), Some("environment-fingerprint"));
-    assert_eq!(authority(&["--context", "bare"], &environment), both);
-    assert_eq!(authority(&["--server", "a:1"], &environment), both);
-    assert_eq!(authority(&["--server", "a:1"], &[]), (None, None));
+    assert_eq!(ca(&["--context", "bare"], &environment), both);
+    assert_eq!(ca(&["--server", "a:1"], &environment), both);
+    assert_eq!(ca(&["--server", "a:1"], &[]), (None, None));
 
     let name = |arguments: &[&str], variables: Variables<'_>| remote(arguments, variables).server_name;
     let flag = [&full[..], &["--server-name", "flag-name"]].concat();

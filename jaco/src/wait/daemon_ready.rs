@@ -12,9 +12,9 @@ use crate::invocation::Invocation;
 use crate::text::duration;
 
 /// The delay between requests.
-const PAUSE: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Timeout for each request.
-const CALL: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Waits until the daemon belongs to a cluster, and returns the cluster status.
 ///
@@ -39,18 +39,19 @@ async fn until(
     deadline: Deadline,
 ) -> Result<ClusterStatusResponse, UserError> {
     let goal = if initialized { "as a cluster member" } else { "without a cluster" };
-    let ask = async {
+    let poll = async {
         loop {
             if let Ok(client) = invocation.connect_locally().await
-                && let Ok(status) = client.cluster_status(ClusterStatusRequest {}, Deadline::after(CALL)).await
+                && let Ok(status) =
+                    client.cluster_status(ClusterStatusRequest {}, Deadline::after(REQUEST_TIMEOUT)).await
                 && status.initialized == initialized
             {
                 return status;
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
-    deadline.limit(ask).await.ok_or_else(|| {
+    deadline.limit(poll).await.ok_or_else(|| {
         UserError::new(
             ErrorCode::WaitTimeout,
             format!(

@@ -9,22 +9,23 @@ use tokio::time::Instant;
 use crate::invocation::Invocation;
 
 /// Nodes exchange their keys through the cluster state, and a first handshake that is too early is retried after 5 s.
-const PATIENCE: Duration = Duration::from_secs(12);
-const PAUSE: Duration = Duration::from_millis(100);
-const CALL: Duration = Duration::from_secs(10);
+const MESH_TIMEOUT: Duration = Duration::from_secs(12);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns why the mesh does not reach all `expected` nodes, or `None` if it does or the daemon cannot determine it.
 /// Each path is tested with a ping, which covers both directions.
 pub async fn problem(expected: &[&str], invocation: &Invocation<'_>) -> Option<String> {
     let client = invocation.connect_locally().await.ok()?;
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + MESH_TIMEOUT;
     loop {
-        let check = client.check_mesh(CheckMeshRequest { quick: true }, invocation.deadline(CALL)).await.ok()?;
+        let check =
+            client.check_mesh(CheckMeshRequest { quick: true }, invocation.deadline(REQUEST_TIMEOUT)).await.ok()?;
         let problem = problem_in(&check, expected)?;
         if check.problems.contains_key(MESH_DETAIL) || Instant::now() >= end {
             return Some(problem);
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -32,13 +33,14 @@ fn problem_in(check: &CheckMeshResponse, expected: &[&str]) -> Option<String> {
     if let Some(reason) = check.problems.get(MESH_DETAIL) {
         return Some(reason.clone());
     }
-    let silent = check.paths.iter().filter(|path| path.mtu.is_none() && expected.contains(&path.hostname.as_str()));
-    let silent = Vec::from_iter(silent.map(|path| match path.endpoint.as_str() {
+    let unresponsive =
+        check.paths.iter().filter(|path| path.mtu.is_none() && expected.contains(&path.hostname.as_str()));
+    let unresponsive = Vec::from_iter(unresponsive.map(|path| match path.endpoint.as_str() {
         "" => path.hostname.clone(),
         endpoint => format!("{} ({endpoint})", path.hostname),
     }));
-    (!silent.is_empty())
-        .then(|| format!("no response from {}; firewalls must allow UDP in both directions", silent.join(", ")))
+    (!unresponsive.is_empty())
+        .then(|| format!("no response from {}; firewalls must allow UDP in both directions", unresponsive.join(", ")))
 }
 
 #[cfg(test)]
@@ -48,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failed_device_and_a_silent_node_that_should_answer_are_named() {
+    fn failed_device_and_unresponsive_expected_node_are_reported() {
         let path = |hostname: &str, mtu| MeshPath {
             hostname: hostname.into(),
             endpoint: "192.0.2.2:51820".into(),

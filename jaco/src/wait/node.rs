@@ -9,11 +9,11 @@ use jaco_proto::v1::{NodeProgressRequest, NodeProgressResponse};
 use jaco_types::{ErrorCode, UserError};
 use tokio::time::Instant;
 
-use crate::resumable_stream::{PATIENCE, PAUSE, is_lost};
+use crate::resumable_stream::{RECONNECT_DELAY, RECONNECT_TIMEOUT, is_transient};
 use crate::text::duration;
 
 /// Timeout for each request.
-const CALL: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The node state to wait for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub enum Goal {
 ///
 /// Fails with `drain_timeout`, with `conflict` if the operation was canceled, or with `node_not_found` if the node was
 /// removed instead of drained.
-fn judge(goal: Goal, progress: &NodeProgressResponse) -> Result<bool, UserError> {
+fn is_reached(goal: Goal, progress: &NodeProgressResponse) -> Result<bool, UserError> {
     let hostname = &progress.hostname;
     let reached = match goal {
         Goal::Removed => !progress.member,
@@ -84,7 +84,7 @@ pub async fn until_done(
             Some(Err(error)) if goal == Goal::Removed && is_gone(&error) => return Ok(last),
             Some(Err(error)) => return Err(error),
         };
-        let reached = judge(goal, &progress)?;
+        let reached = is_reached(goal, &progress)?;
         if progress.member {
             last = progress;
         }
@@ -125,9 +125,12 @@ impl ProgressReader<'_> {
         let mut lost_at = None;
         loop {
             match self.try_next(hostname).await {
-                Err(error) if is_lost(&error) && lost_at.get_or_insert_with(Instant::now).elapsed() < PATIENCE => {
+                Err(error)
+                    if is_transient(&error)
+                        && lost_at.get_or_insert_with(Instant::now).elapsed() < RECONNECT_TIMEOUT =>
+                {
                     self.events = None;
-                    tokio::time::sleep(PAUSE).await;
+                    tokio::time::sleep(RECONNECT_DELAY).await;
                 }
                 result => return result,
             }
@@ -138,12 +141,12 @@ impl ProgressReader<'_> {
         let request = NodeProgressRequest { hostname: hostname.to_owned() };
         let events = match &mut self.events {
             Some(events) => events,
-            none => match self.client.watch_node_progress(request.clone(), Deadline::after(CALL)).await {
+            none => match self.client.watch_node_progress(request.clone(), Deadline::after(REQUEST_TIMEOUT)).await {
                 Ok(events) => none.insert(events),
                 // A daemon from the previous release does not support this watch.
                 Err(error) if error.code == ErrorCode::VersionIncompatible => {
-                    tokio::time::sleep(PAUSE).await;
-                    return self.client.node_progress(request, Deadline::after(CALL)).await;
+                    tokio::time::sleep(RECONNECT_DELAY).await;
+                    return self.client.node_progress(request, Deadline::after(REQUEST_TIMEOUT)).await;
                 }
                 Err(error) => return Err(error),
             },
@@ -168,26 +171,26 @@ mod tests {
 
     #[test]
     fn a_removal_ends_with_the_membership() {
-        assert_eq!(judge(Goal::Removed, &progress(true, true, &["a"])), Ok(false));
-        assert_eq!(judge(Goal::Removed, &progress(true, true, &[])), Ok(false), "empty, and still a member");
-        assert_eq!(judge(Goal::Removed, &progress(false, false, &[])), Ok(true));
-        let called_off = judge(Goal::Removed, &progress(true, false, &["a"])).unwrap_err();
-        assert_eq!(called_off.code, ErrorCode::Conflict);
+        assert_eq!(is_reached(Goal::Removed, &progress(true, true, &["a"])), Ok(false));
+        assert_eq!(is_reached(Goal::Removed, &progress(true, true, &[])), Ok(false), "empty, and still a member");
+        assert_eq!(is_reached(Goal::Removed, &progress(false, false, &[])), Ok(true));
+        let canceled = is_reached(Goal::Removed, &progress(true, false, &["a"])).unwrap_err();
+        assert_eq!(canceled.code, ErrorCode::Conflict);
     }
 
     #[test]
     fn a_drain_ends_with_the_last_replica() {
-        assert_eq!(judge(Goal::Drained, &progress(true, true, &["a"])), Ok(false));
-        assert_eq!(judge(Goal::Drained, &progress(true, true, &[])), Ok(true));
-        assert_eq!(judge(Goal::Drained, &progress(false, false, &[])).unwrap_err().code, ErrorCode::NodeNotFound);
-        assert_eq!(judge(Goal::Drained, &progress(true, false, &["a"])).unwrap_err().code, ErrorCode::Conflict);
+        assert_eq!(is_reached(Goal::Drained, &progress(true, true, &["a"])), Ok(false));
+        assert_eq!(is_reached(Goal::Drained, &progress(true, true, &[])), Ok(true));
+        assert_eq!(is_reached(Goal::Drained, &progress(false, false, &[])).unwrap_err().code, ErrorCode::NodeNotFound);
+        assert_eq!(is_reached(Goal::Drained, &progress(true, false, &["a"])).unwrap_err().code, ErrorCode::Conflict);
     }
 
     #[test]
-    fn too_slow_a_drain_names_what_is_left() {
+    fn drain_timeout_lists_the_remaining_replicas() {
         for goal in [Goal::Drained, Goal::Removed] {
             let late = NodeProgressResponse { timed_out: true, ..progress(true, false, &["a", "b"]) };
-            let error = judge(goal, &late).unwrap_err();
+            let error = is_reached(goal, &late).unwrap_err();
             assert_eq!((error.code, error.details["remaining"].as_str()), (ErrorCode::DrainTimeout, "a, b"));
         }
     }

@@ -11,13 +11,13 @@ use jaco_types::{ErrorCode, FINAL_DETAIL, RolloutState};
 use super::{Target, WaitState, aborted, is_new, reason_of, replaced, rollout};
 
 /// A node that cannot open a published port reports it within this time.
-const PORTS_TRIED: Duration = Duration::from_secs(2);
+const PORT_CHECK_PERIOD: Duration = Duration::from_secs(2);
 /// Nodes recheck bind mount source paths within this time.
-const PATHS_TRIED: Duration = Duration::from_secs(5);
+const PATH_CHECK_PERIOD: Duration = Duration::from_secs(5);
 /// How long to wait for a failing replica that depends on other services, which may not have been ready.
-const SECOND_CHANCE: Duration = Duration::from_secs(30);
+const DEPENDENCY_GRACE_PERIOD: Duration = Duration::from_secs(30);
 
-pub(super) fn judge(status: &StatusResponse, deployment: &Deployment, target: &Target) -> WaitState {
+pub(super) fn evaluate(status: &StatusResponse, deployment: &Deployment, target: &Target) -> WaitState {
     if let Some(rollout) = rollout::failed(status, target) {
         let mut error = aborted(target, &rollout.reason);
         error.details.extend(rollout.details.clone());
@@ -26,11 +26,11 @@ pub(super) fn judge(status: &StatusResponse, deployment: &Deployment, target: &T
     if deployment.applied_revision != target.revision {
         return replaced(target, deployment.applied_revision);
     }
-    let may_go_back = status
+    let may_roll_back = status
         .rollouts
         .iter()
         .any(|rollout| rollout.state == RolloutState::InProgress.as_str() && rollout.details.is_empty());
-    if may_go_back {
+    if may_roll_back {
         return WaitState::Waiting;
     }
     if let Some(failure) = status_failure(deployment, target).or_else(|| replica_failure(status, target)) {
@@ -46,7 +46,7 @@ pub(super) fn judge(status: &StatusResponse, deployment: &Deployment, target: &T
     } else if !leaving.is_empty() {
         WaitState::Leaving(leaving.into_iter().cloned().collect())
     } else if staying.iter().any(|replica| !replica.ports.is_empty()) {
-        WaitState::IfItLasts(PORTS_TRIED, Box::new(WaitState::Reached(Vec::new())))
+        WaitState::Provisional(PORT_CHECK_PERIOD, Box::new(WaitState::Reached(Vec::new())))
     } else {
         WaitState::Reached(Vec::new())
     }
@@ -56,7 +56,7 @@ fn status_failure(deployment: &Deployment, target: &Target) -> Option<WaitState>
     let reason = ErrorCode::parse(deployment.status_details.get("reason")?)?;
     let failed = WaitState::Aborted(aborted(target, deployment.status_details.get("message")?).with("cause", reason));
     if reason == ErrorCode::BindSourceMissing {
-        return Some(WaitState::IfItLasts(PATHS_TRIED, Box::new(failed)));
+        return Some(WaitState::Provisional(PATH_CHECK_PERIOD, Box::new(failed)));
     }
     [ErrorCode::JobFailed, ErrorCode::PortConflict].contains(&reason).then_some(failed)
 }
@@ -74,5 +74,5 @@ fn replica_failure(status: &StatusResponse, target: &Target) -> Option<WaitState
     let may_recover = code == ErrorCode::RestartExhausted
         && !replica.depends_on.is_empty()
         && !replica.details.contains_key(FINAL_DETAIL);
-    Some(if may_recover { WaitState::IfItLasts(SECOND_CHANCE, Box::new(failed)) } else { failed })
+    Some(if may_recover { WaitState::Provisional(DEPENDENCY_GRACE_PERIOD, Box::new(failed)) } else { failed })
 }

@@ -4,7 +4,7 @@ use jaco_proto::v1::{Job, JobRun, Rollout, StatusResponse};
 use jaco_types::{RolloutState, RunState, RunTrigger};
 
 use super::Target;
-use crate::progress::{Standing, Step};
+use crate::progress::{Step, StepState};
 
 fn in_state(status: &StatusResponse, state: RolloutState) -> impl Iterator<Item = &Rollout> {
     status.rollouts.iter().filter(move |rollout| rollout.state == state.as_str())
@@ -36,12 +36,12 @@ pub(super) fn runs<'a>(status: &'a StatusResponse, target: &Target) -> impl Iter
 
 /// Returns the steps that do not belong to a replica: jobs, waiting rollouts, and unscheduled replicas.
 pub(super) fn steps(status: &StatusResponse, target: &Target) -> Vec<Step> {
-    let step = |id: String, doing: String, standing| Step { id, doing, measure: None, standing };
+    let step = |id: String, doing: String, standing| Step { id, activity: doing, detail: None, state: standing };
     let runs = runs(status, target).map(|(job, run)| {
         let standing = match RunState::parse(&run.state) {
-            Some(RunState::Succeeded) => Standing::Done,
-            Some(RunState::Failed) => Standing::Failed,
-            Some(RunState::Pending | RunState::Running) | None => Standing::Working,
+            Some(RunState::Succeeded) => StepState::Done,
+            Some(RunState::Failed) => StepState::Failed,
+            Some(RunState::Pending | RunState::Running) | None => StepState::Working,
         };
         step(
             format!("job {}", job.name),
@@ -55,9 +55,9 @@ pub(super) fn steps(status: &StatusResponse, target: &Target) -> Vec<Step> {
     };
     let rollouts = status.rollouts.iter().filter(is_shown).map(|rollout| {
         let standing = match RolloutState::parse(&rollout.state) {
-            Some(RolloutState::Completed) => Standing::Done,
-            Some(RolloutState::Aborted) => Standing::Failed,
-            Some(RolloutState::InProgress | RolloutState::Paused) | None => Standing::Working,
+            Some(RolloutState::Completed) => StepState::Done,
+            Some(RolloutState::Aborted) => StepState::Failed,
+            Some(RolloutState::InProgress | RolloutState::Paused) | None => StepState::Working,
         };
         let reason = if rollout.reason.is_empty() { String::new() } else { format!("; {}", rollout.reason) };
         step(
@@ -73,7 +73,7 @@ pub(super) fn steps(status: &StatusResponse, target: &Target) -> Vec<Step> {
                 Some(step(
                     format!("wait of {service} for a node"),
                     format!("see `jaco explain {}/{service}`", deployment.name),
-                    Standing::Working,
+                    StepState::Working,
                 ))
             },
         );

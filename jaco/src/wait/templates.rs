@@ -8,15 +8,15 @@ use jaco_proto::v1::{CreateSandboxRequest, Sandbox, StatusResponse};
 use jaco_types::{ErrorCode, PENDING_DETAIL, UserError};
 
 use super::{Target, aborted, steps, timed_out};
-use crate::progress::{Progress, Standing, Step};
+use crate::progress::{Progress, Step, StepState};
 
 /// Timeout for each request. After 25 s, the daemon responds that a node is still working on it.
-const CALL_LIMIT: Duration = Duration::from_secs(40);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Waits until each sandbox template has started once. Fails with `rollout_aborted`, `wait_timeout`, or any error from
 /// contacting the daemon.
 pub(super) async fn until_each_starts(
-    ask: impl AsyncFn(CreateSandboxRequest, Deadline) -> Result<Sandbox, UserError>,
+    create_sandbox: impl AsyncFn(CreateSandboxRequest, Deadline) -> Result<Sandbox, UserError>,
     status: &StatusResponse,
     target: &Target,
     deadline: Deadline,
@@ -26,19 +26,20 @@ pub(super) async fn until_each_starts(
     let mut steps = steps(status, target)?;
     for template in own.flat_map(|deployment| &deployment.outcome).flat_map(|outcome| &outcome.sandbox_templates) {
         let with_step = |doing: &str, standing| {
-            let step = Step { id: format!("template {template}"), doing: doing.to_owned(), measure: None, standing };
+            let step =
+                Step { id: format!("template {template}"), activity: doing.to_owned(), detail: None, state: standing };
             Vec::from_iter(steps.iter().cloned().chain([step]))
         };
-        let working = with_step("pulling its image and starting a container", Standing::Working);
+        let working = with_step("pulling its image and starting a container", StepState::Working);
         progress.update(&working);
-        steps = match deadline.limit(dry_run(&ask, target, template)).await {
-            Some(Ok(())) => with_step("ready", Standing::Done),
+        steps = match deadline.limit(dry_run(&create_sandbox, target, template)).await {
+            Some(Ok(())) => with_step("ready", StepState::Done),
             // A viewer may wait for a rollout, but may not start anything.
             Some(Err(error)) if error.code == ErrorCode::PermissionDenied => {
-                with_step("not checked: requires the deployer role", Standing::Done)
+                with_step("not checked: requires the deployer role", StepState::Done)
             }
             Some(Err(error)) if error.code == ErrorCode::SandboxUnavailable => {
-                progress.update(&with_step("cannot start", Standing::Failed));
+                progress.update(&with_step("cannot start", StepState::Failed));
                 let why =
                     format!("{}; the revision remains applied until you fix it or run `jaco rollback`", error.message);
                 return Err(aborted(target, &why).with("service", template));
@@ -52,7 +53,7 @@ pub(super) async fn until_each_starts(
 }
 
 async fn dry_run(
-    ask: &impl AsyncFn(CreateSandboxRequest, Deadline) -> Result<Sandbox, UserError>,
+    create_sandbox: &impl AsyncFn(CreateSandboxRequest, Deadline) -> Result<Sandbox, UserError>,
     target: &Target,
     template: &str,
 ) -> Result<(), UserError> {
@@ -60,9 +61,9 @@ async fn dry_run(
     let template = template.to_owned();
     let request = CreateSandboxRequest { deployment, template, dry_run: true, ..CreateSandboxRequest::default() };
     loop {
-        match ask(request.clone(), Deadline::after(CALL_LIMIT)).await {
+        match create_sandbox(request.clone(), Deadline::after(REQUEST_TIMEOUT)).await {
             Err(error) if error.details.contains_key(PENDING_DETAIL) => {}
-            answer => return answer.map(drop),
+            response => return response.map(drop),
         }
     }
 }
@@ -82,7 +83,7 @@ mod tests {
         let deployments = vec![v1::Deployment { name: "boxes".into(), outcome, ..Default::default() }];
         let target = Target { deployment: "boxes".into(), revision: 1, attempt: 1, index: 0 };
         let left = Cell::new(pending);
-        let ask = async |request: CreateSandboxRequest, _| {
+        let create_sandbox = async |request: CreateSandboxRequest, _| {
             assert!(request.dry_run && request.template == "base");
             if left.replace(left.get().saturating_sub(1)) > 0 {
                 tokio::time::sleep(Duration::from_secs(25)).await;
@@ -92,11 +93,13 @@ mod tests {
         };
         let (status, deadline) =
             (StatusResponse { deployments, ..Default::default() }, Deadline::after(Duration::from_secs(120)));
-        until_each_starts(ask, &status, &target, deadline, &mut Progress::hidden()).await.map_err(|error| error.code)
+        until_each_starts(create_sandbox, &status, &target, deadline, &mut Progress::hidden())
+            .await
+            .map_err(|error| error.code)
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_long_pull_is_waited_for_and_only_a_refusal_fails_the_change() {
+    async fn long_pull_is_awaited_and_only_a_rejection_fails_the_change() {
         assert_eq!(wait(4, None).await, Ok(()));
         assert_eq!(wait(5, None).await, Err(ErrorCode::WaitTimeout));
         assert_eq!(wait(1, Some(ErrorCode::SandboxUnavailable)).await, Err(ErrorCode::RolloutAborted));

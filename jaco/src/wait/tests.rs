@@ -16,7 +16,7 @@ fn pending(mut status: StatusResponse) -> StatusResponse {
 }
 
 fn wait_state(status: &StatusResponse) -> WaitState {
-    judge(status, &target())
+    evaluate(status, &target())
 }
 
 fn abort_message(status: &StatusResponse) -> String {
@@ -30,8 +30,8 @@ fn abort_message(status: &StatusResponse) -> String {
 }
 
 #[test]
-fn the_judgement_of_the_daemon_counts_whatever_the_replicas_show() {
-    let judged = |state: State, revision, replicas| {
+fn daemon_outcome_takes_precedence_over_replica_states() {
+    let with_outcome = |state: State, revision, replicas| {
         let error = Some(v1::ErrorDetail { message: "no".into(), ..Default::default() });
         let mut status = status(replicas);
         status.deployments[0].outcome = Some(v1::Outcome {
@@ -43,12 +43,12 @@ fn the_judgement_of_the_daemon_counts_whatever_the_replicas_show() {
         });
         status
     };
-    let reached = judged(State::Reached, 4, vec![failing("shop-web-0")]);
+    let reached = with_outcome(State::Reached, 4, vec![failing("shop-web-0")]);
     assert_eq!(wait_state(&reached), WaitState::Reached(vec!["note".into()]));
     assert_eq!(wait_state(&StatusResponse { stale_ms: Some(6_000), ..reached }), WaitState::Waiting);
-    assert_eq!(wait_state(&judged(State::Waiting, 4, vec![replica("shop-web-0")])), WaitState::Waiting);
-    assert_eq!(abort_message(&judged(State::Failed, 4, vec![replica("shop-web-0")])), "no");
-    assert!(abort_message(&judged(State::Reached, 5, Vec::new())).ends_with("revision 5 took its place"));
+    assert_eq!(wait_state(&with_outcome(State::Waiting, 4, vec![replica("shop-web-0")])), WaitState::Waiting);
+    assert_eq!(abort_message(&with_outcome(State::Failed, 4, vec![replica("shop-web-0")])), "no");
+    assert!(abort_message(&with_outcome(State::Reached, 5, Vec::new())).ends_with("revision 5 took its place"));
 }
 
 #[test]
@@ -59,7 +59,7 @@ fn with_an_older_daemon_it_is_reached_when_active_and_everything_runs() {
 }
 
 #[test]
-fn an_older_snapshot_says_nothing() {
+fn snapshot_from_before_the_change_is_ignored() {
     let mut old = status(vec![replica("shop-web-0")]);
     old.index = 89;
     assert_eq!(wait_state(&old), WaitState::Waiting);
@@ -71,7 +71,7 @@ fn an_older_snapshot_says_nothing() {
 }
 
 #[test]
-fn active_is_not_believed_while_a_replica_is_not_up_to_date() {
+fn active_status_is_ignored_while_a_replica_is_outdated() {
     let old_spec = v1::Replica { spec_current: false, ..replica("shop-web-0") };
     assert_eq!(wait_state(&status(vec![old_spec])), WaitState::Waiting);
     let starting = v1::Replica { state: v1::ReplicaState::Pending.into(), ..replica("shop-web-0") };
@@ -81,7 +81,7 @@ fn active_is_not_believed_while_a_replica_is_not_up_to_date() {
 }
 
 #[test]
-fn containers_that_are_to_go_belong_to_the_change() {
+fn wait_includes_containers_that_are_being_removed() {
     let going = v1::Replica { state: v1::ReplicaState::Stopped.into(), ..replica("shop-web-1") };
     assert_eq!(wait_state(&status(vec![replica("shop-web-0"), going.clone()])), WaitState::Leaving(vec![going]));
 }
@@ -107,26 +107,26 @@ fn an_exhausted_replica_of_this_attempt_aborts() {
 }
 
 #[test]
-fn an_exhausted_replica_that_depends_on_others_has_a_second_chance() {
+fn exhausted_replica_with_dependencies_gets_a_grace_period() {
     let needs_db = v1::DependsOn { service: "db".into(), satisfied: true, ..v1::DependsOn::default() };
     let worker = v1::Replica { depends_on: vec![needs_db], ..failing("shop-worker-0") };
     let failing = wait_state(&pending(status(vec![replica("shop-db-0"), worker])));
-    let (mut patience, begun) = (Patience::default(), Instant::now());
+    let (mut debouncer, begun) = (Debouncer::default(), Instant::now());
     let mut is_aborted = |state: &WaitState, seconds| {
-        matches!(patience.settle(state.clone(), begun + Duration::from_secs(seconds)), WaitState::Aborted(_))
+        matches!(debouncer.settle(state.clone(), begun + Duration::from_secs(seconds)), WaitState::Aborted(_))
     };
     let seen = [(&failing, 0), (&WaitState::Waiting, 10), (&failing, 20), (&failing, 49), (&failing, 50)];
     assert_eq!(seen.map(|(state, seconds)| is_aborted(state, seconds)), [false, false, false, false, true]);
 }
 
 #[test]
-fn with_an_older_daemon_a_permanent_code_aborts_and_ports_get_their_time() {
+fn older_daemon_permanent_error_aborts_and_ports_get_a_check_period() {
     for code in ["bind_source_missing", "privilege_denied", "secret_not_found", "reserved_port"] {
         assert!(abort_message(&pending(status(vec![stuck("shop-web-0", code, "so")]))).contains(code));
     }
     let published = v1::Replica { ports: vec![Default::default()], ..replica("shop-web-0") };
     let reached = Box::new(WaitState::Reached(Vec::new()));
-    assert_eq!(wait_state(&status(vec![published])), WaitState::IfItLasts(Duration::from_secs(2), reached));
+    assert_eq!(wait_state(&status(vec![published])), WaitState::Provisional(Duration::from_secs(2), reached));
 }
 
 #[test]
@@ -162,49 +162,49 @@ fn a_rollout_that_the_cluster_aborted_aborts() {
 }
 
 #[test]
-fn steps_say_what_each_replica_is_doing() {
+fn steps_describe_each_replicas_activity() {
     let wire = |state: v1::ReplicaState| v1::Replica { state: state.into(), ..replica("shop-web-0") };
     let pull = v1::PullProgress { layers_done: 1, layers_total: 3, ..v1::PullProgress::default() };
     let cases = [
-        (wire(v1::ReplicaState::Running), "running", Standing::Done),
-        (v1::Replica { attempt: 6, ..wire(v1::ReplicaState::Running) }, "running", Standing::Working),
+        (wire(v1::ReplicaState::Running), "running", StepState::Done),
+        (v1::Replica { attempt: 6, ..wire(v1::ReplicaState::Running) }, "running", StepState::Working),
         (
             v1::Replica { spec_current: false, ..wire(v1::ReplicaState::Running) },
             "waiting to be replaced",
-            Standing::Working,
+            StepState::Working,
         ),
         (
             v1::Replica { pull: Some(pull), ..wire(v1::ReplicaState::Pulling) },
             "pulling web:1 (layers 1/3)",
-            Standing::Working,
+            StepState::Working,
         ),
-        (wire(v1::ReplicaState::Pulling), "pulling web:1", Standing::Working),
+        (wire(v1::ReplicaState::Pulling), "pulling web:1", StepState::Working),
         (
             v1::Replica { details: map(&[("waiting_on", "db")]), ..wire(v1::ReplicaState::Pending) },
             "waiting for db",
-            Standing::Working,
+            StepState::Working,
         ),
-        (wire(v1::ReplicaState::Pending), "starting", Standing::Working),
-        (wire(v1::ReplicaState::Stopped), "stopping on n1", Standing::Working),
+        (wire(v1::ReplicaState::Pending), "starting", StepState::Working),
+        (wire(v1::ReplicaState::Stopped), "stopping on n1", StepState::Working),
         (
             v1::Replica { has_permanent_problem: true, ..failing("shop-web-0") },
             "failed: restart_exhausted: it ended three times in a row (exit 1)",
-            Standing::Failed,
+            StepState::Failed,
         ),
         (
             stuck("shop-web-0", "image_pull_failed", "manifest unknown"),
             "failed: image_pull_failed: manifest unknown",
-            Standing::Failed,
+            StepState::Failed,
         ),
     ];
     for (replica, doing, standing) in cases {
         let steps = super::steps(&status(vec![replica]), &target()).unwrap();
-        assert_eq!((steps[0].text().as_str(), steps[0].standing), (doing, standing));
+        assert_eq!((steps[0].text().as_str(), steps[0].state), (doing, standing));
     }
 }
 
 #[test]
-fn the_deadline_tells_what_each_replica_waits_for() {
+fn timeout_error_lists_what_each_replica_waits_for() {
     let waiting = v1::Replica {
         details: map(&[("waiting_on", "db")]),
         state: v1::ReplicaState::Pending.into(),
@@ -226,7 +226,7 @@ fn the_deadline_tells_what_each_replica_waits_for() {
 }
 
 #[test]
-fn only_judgements_about_the_change_are_outcomes() {
+fn only_results_about_the_change_are_outcomes() {
     let failed = |code| Err(UserError::new(code, "m"));
     assert_eq!(outcome(&Ok(())), Some(Outcome::Active));
     assert_eq!(outcome(&failed(ErrorCode::RolloutAborted)), Some(Outcome::Aborted));
@@ -235,7 +235,7 @@ fn only_judgements_about_the_change_are_outcomes() {
 }
 
 #[test]
-fn a_published_port_that_another_program_has_aborts() {
+fn published_port_in_use_by_another_process_aborts() {
     let mut now = pending(status(vec![replica("shop-web-0")]));
     let message = "tcp/8080 is not open on n1: another program has it (nginx)";
     now.deployments[0].status_details = map(&[("reason", "port_conflict"), ("message", message)]);

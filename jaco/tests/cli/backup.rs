@@ -30,15 +30,15 @@ fn done(bytes: u64, sha256: &str) -> BackupResponse {
     BackupResponse { part: Some(Part::Done(done)) }
 }
 
-fn names(folder: &Path) -> Vec<String> {
-    fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()
+fn names(dir: &Path) -> Vec<String> {
+    fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()
 }
 
 #[test]
-fn a_backup_is_written_whole_in_either_spelling() {
+fn backup_is_written_completely_with_output_or_file() {
     let fake = Fake::start();
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("b.tar.gz");
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("b.tar.gz");
     let text = path.to_str().unwrap();
     *fake.script.backup.lock().unwrap() = vec![data(b"arch"), data(b"ive"), done(7, DIGEST)];
     let end = run(&mut jaco_at(&fake.socket(), &["backup", "--output", text]));
@@ -53,14 +53,14 @@ fn a_backup_is_written_whole_in_either_spelling() {
         "path": text, "bytes": 7, "snapshot_index": 9, "cluster_id": "c0ffee", "sha256": DIGEST
     });
     assert_eq!(json, expected);
-    assert_eq!(names(folder.path()), ["b.tar.gz"]);
+    assert_eq!(names(dir.path()), ["b.tar.gz"]);
 }
 
 #[test]
 fn an_incomplete_backup_leaves_no_file() {
     let fake = Fake::start();
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("b.tar.gz");
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("b.tar.gz");
     let cases = [
         vec![],
         vec![data(b"archive")],
@@ -68,16 +68,16 @@ fn an_incomplete_backup_leaves_no_file() {
         vec![data(b"archivE"), done(7, DIGEST)],
         vec![BackupResponse { part: None }],
     ];
-    for pieces in cases {
-        *fake.script.backup.lock().unwrap() = pieces.clone();
+    for chunks in cases {
+        *fake.script.backup.lock().unwrap() = chunks.clone();
         let end = run(&mut jaco_at(&fake.socket(), &["backup", "--file", path.to_str().unwrap()]));
-        assert_eq!(end.code, 6, "{pieces:?}: {end:?}");
-        assert!(names(folder.path()).is_empty(), "{pieces:?}: {:?}", names(folder.path()));
+        assert_eq!(end.code, 6, "{chunks:?}: {end:?}");
+        assert!(names(dir.path()).is_empty(), "{chunks:?}: {:?}", names(dir.path()));
     }
     fs::write(&path, "old").unwrap();
     let end = run(&mut jaco_at(&fake.socket(), &["backup", "export", "--file", path.to_str().unwrap()]));
     assert_eq!((end.code, fs::read_to_string(&path).unwrap()), (6, "old".to_owned()), "{end:?}");
-    assert_eq!(names(folder.path()).len(), 1);
+    assert_eq!(names(dir.path()).len(), 1);
     let end = run(&mut jaco_at(&fake.socket(), &["backup", "export"]));
     assert!(end.code == 2 && end.stderr.contains("--file"), "{end:?}");
 }
@@ -85,12 +85,12 @@ fn an_incomplete_backup_leaves_no_file() {
 #[test]
 fn export_writes_a_backup_file_with_either_flag() {
     let fake = Fake::start();
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     *fake.script.backup.lock().unwrap() = vec![data(b"archive"), done(7, DIGEST)];
     for (flag, name) in [("--file", "a.tar.gz"), ("--output", "b.tar.gz")] {
-        let end = run(jaco_at(&fake.socket(), &["backup", "export", flag, name]).current_dir(&folder));
+        let end = run(jaco_at(&fake.socket(), &["backup", "export", flag, name]).current_dir(&dir));
         assert_eq!(end.code, 0, "{end:?}");
-        assert_eq!(fs::read(folder.path().join(name)).unwrap(), b"archive");
+        assert_eq!(fs::read(dir.path().join(name)).unwrap(), b"archive");
     }
 }
 
@@ -106,14 +106,14 @@ fn the_help_shows_configure_and_export_and_hides_their_aliases() {
 }
 
 #[test]
-fn a_backup_into_a_missing_folder_names_the_folder_and_what_to_do() {
+fn backup_to_a_missing_directory_names_it_and_suggests_a_fix() {
     let fake = Fake::start();
     let parent = tempfile::tempdir().unwrap();
-    let folder = parent.path().join("none").display().to_string();
-    let path = format!("{folder}/b.tar.gz");
+    let dir = parent.path().join("none").display().to_string();
+    let path = format!("{dir}/b.tar.gz");
     let end = run(&mut jaco_at(&fake.socket(), &["backup", "--file", &path]));
     let text = format!(
-        "Error: usage: {path} cannot be written: there is no folder {folder}; make it, mount its disk, or choose \
+        "Error: usage: {path} cannot be written: there is no folder {dir}; make it, mount its disk, or choose \
          another path\n"
     );
     assert_eq!((end.code, end.stderr), (2, text));
@@ -142,17 +142,17 @@ fn rotate_ca_first_lists_what_becomes_invalid_and_needs_yes() {
 }
 
 /// Runs a copy of the client next to shell scripts that stand in for `jacod` and `systemctl`.
-fn with_jacod(script: &str, arguments: &[&str]) -> crate::run::End {
-    let folder = tempfile::tempdir().unwrap();
-    let client = folder.path().join("jaco");
+fn with_jacod(script: &str, arguments: &[&str]) -> crate::run::CommandResult {
+    let dir = tempfile::tempdir().unwrap();
+    let client = dir.path().join("jaco");
     fs::copy(env!("CARGO_BIN_EXE_jaco"), &client).unwrap();
-    let daemon = folder.path().join("jacod");
+    let daemon = dir.path().join("jacod");
     fs::write(&daemon, format!("#!/bin/sh\n{script}\n")).unwrap();
     fs::set_permissions(&daemon, fs::Permissions::from_mode(0o755)).unwrap();
-    let systemctl = folder.path().join("systemctl");
+    let systemctl = dir.path().join("systemctl");
     fs::write(&systemctl, "#!/bin/sh\ntest \"$*\" = 'enable jaco.service'\n").unwrap();
     fs::set_permissions(&systemctl, fs::Permissions::from_mode(0o755)).unwrap();
-    let path = format!("{}:/usr/bin:/bin", folder.path().display());
+    let path = format!("{}:/usr/bin:/bin", dir.path().display());
     // Another test may be spawning a child right now, which inherits the files that were opened for writing here. They
     // cannot be executed until that child calls exec.
     let deadline = Instant::now() + Duration::from_secs(10);
@@ -161,7 +161,7 @@ fn with_jacod(script: &str, arguments: &[&str]) -> crate::run::End {
         match command.args(arguments).env_clear().env("PATH", &path).output() {
             Err(error) if error.kind() == ErrorKind::ExecutableFileBusy && Instant::now() < deadline => {}
             output => {
-                let end = crate::run::End::from(output.unwrap());
+                let end = crate::run::CommandResult::from(output.unwrap());
                 if !end.stderr.contains("Text file busy") || Instant::now() >= deadline {
                     return end;
                 }
@@ -211,7 +211,7 @@ fn restore_runs_jacod_and_prints_its_result_in_every_format() {
 }
 
 #[test]
-fn a_restore_from_a_repository_goes_by_its_data_directory_and_not_by_the_daemon_at_the_socket() {
+fn repository_restore_checks_the_data_directory_not_the_daemon_at_the_socket() {
     let script = r#"printf '{"error":{"code":"usage","message":"%s","details":{}}}' "$*"; exit 2"#;
     let fake = Fake::start();
     let socket = fake.socket();
@@ -228,7 +228,7 @@ fn a_restore_from_a_repository_goes_by_its_data_directory_and_not_by_the_daemon_
 }
 
 #[test]
-fn a_recovery_warns_and_is_refused_without_yes() {
+fn recovery_warns_and_is_rejected_without_yes() {
     let script =
         r#"echo '{"result":{"data_dir":"/d","cluster_id":"c","state_index":7,"hostname":"a","old_nodes":["b"]}}'"#;
     let end = with_jacod(script, &["cluster", "recover", "--yes"]);
@@ -240,7 +240,7 @@ fn a_recovery_warns_and_is_refused_without_yes() {
 }
 
 #[test]
-fn flags_of_a_freeze_that_do_not_fit_are_refused_before_anything_is_copied() {
+fn invalid_freeze_flags_are_rejected_before_anything_is_copied() {
     let fake = Fake::start();
     for (flags, named) in [
         ("volume backup shop/data a.tar --freeze-limit 5s", "--freeze"),

@@ -9,7 +9,7 @@ use jaco_proto::v1::{DeploymentStatus, DiagnosticFile, NodeInfo, ReplicaState};
 use jaco_types::{ErrorCode, UserError};
 
 use crate::fake::{Fake, Remote, audit_event, member, state};
-use crate::run::{End, jaco, jaco_at, run};
+use crate::run::{CommandResult, jaco, jaco_at, run};
 
 fn named(name: &str, text: &str) -> DiagnosticFile {
     DiagnosticFile { name: name.into(), data: text.as_bytes().to_vec() }
@@ -34,8 +34,8 @@ fn files(path: &Path) -> BTreeMap<String, String> {
     for entry in archive.entries().unwrap() {
         let mut entry = entry.unwrap();
         let path = entry.path().unwrap().display().to_string();
-        let (folder, inner) = path.split_once('/').unwrap();
-        assert!(folder.starts_with("jaco-debug-"), "{path}");
+        let (top_dir, inner) = path.split_once('/').unwrap();
+        assert!(top_dir.starts_with("jaco-debug-"), "{path}");
         let mut text = String::new();
         entry.read_to_string(&mut text).unwrap();
         found.insert(inner.to_owned(), text);
@@ -43,12 +43,12 @@ fn files(path: &Path) -> BTreeMap<String, String> {
     found
 }
 
-fn debug(fake: &Fake, path: &Path, more: &[&str]) -> End {
+fn debug(fake: &Fake, path: &Path, more: &[&str]) -> CommandResult {
     run(jaco_at(&fake.socket(), &["debug", "--file", path.to_str().unwrap()]).args(more))
 }
 
 #[test]
-fn the_bundle_has_the_diagnostics_of_each_node_and_lists_nodes_that_do_not_answer() {
+fn bundle_has_each_nodes_diagnostics_and_lists_unresponsive_nodes() {
     let fake = fake();
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("b.tar.gz");
@@ -92,7 +92,7 @@ fn the_bundle_never_replaces_a_file_and_has_a_default_name() {
 }
 
 #[test]
-fn json_says_for_each_node_whether_it_was_collected() {
+fn json_reports_whether_each_node_was_collected() {
     let fake = fake();
     let directory = tempfile::tempdir().unwrap();
     let end = debug(&fake, &directory.path().join("b.tar.gz"), &["-o", "json"]);
@@ -114,7 +114,7 @@ fn json_says_for_each_node_whether_it_was_collected() {
 fn without_permission_there_is_an_error_and_no_file() {
     let fake = fake();
     let denied = || UserError::new(ErrorCode::PermissionDenied, "this needs the role admin");
-    fake.script.refusals.lock().unwrap().extend([denied(), denied()]);
+    fake.script.rejections.lock().unwrap().extend([denied(), denied()]);
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("b.tar.gz");
     let end = debug(&fake, &path, &[]);
@@ -140,7 +140,7 @@ fn over_the_network_the_bundle_has_nothing_of_this_machine_and_no_token() {
 }
 
 #[test]
-fn a_machine_whose_daemon_does_not_answer_still_gives_a_bundle() {
+fn bundle_is_written_even_if_the_local_daemon_is_unreachable() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("b.tar.gz");
     let socket = directory.path().join("none.sock");

@@ -7,13 +7,13 @@ use tonic::Status;
 
 use crate::fake::{Fake, member};
 use crate::fake_volumes::volume;
-use crate::run::{End, jaco_at, run};
+use crate::run::{CommandResult, jaco_at, run};
 
 fn drained() -> NodeProgressResponse {
     NodeProgressResponse { hostname: "n2".into(), member: true, under_way: true, ..Default::default() }
 }
 
-fn drain(lists: Vec<Result<ListVolumesResponse, Status>>, flags: &[&str]) -> End {
+fn drain(lists: Vec<Result<ListVolumesResponse, Status>>, flags: &[&str]) -> CommandResult {
     let fake = Fake::start();
     *fake.script.progress.lock().unwrap() = [drained()].into();
     *fake.script.volumes.lists.lock().unwrap() = lists.into();
@@ -25,7 +25,7 @@ fn list(volumes: Vec<Volume>) -> ListVolumesResponse {
 }
 
 #[test]
-fn a_forced_drain_names_each_volume_that_a_service_goes_on_without() {
+fn forced_drain_names_each_abandoned_volume() {
     let elsewhere = Volume { host: "n1".into(), ..volume("cache", &["web"]) };
     let before = ListVolumesResponse {
         missing: vec![volume("lost", &["queue"])],
@@ -48,11 +48,12 @@ fn a_forced_drain_names_each_volume_that_a_service_goes_on_without() {
 }
 
 #[test]
-fn a_drain_says_when_it_could_not_list_the_volumes() {
+fn drain_warns_when_it_cannot_list_the_volumes() {
     let failed = || Err(jaco_proto::to_status(&UserError::new(ErrorCode::Internal, "no list")));
     let used = || Ok(list(vec![volume("data", &["db"])]));
-    let silent = ListVolumesResponse { unanswered: [("n2".into(), "no list".into())].into(), ..Default::default() };
-    for lists in [vec![failed(), used()], vec![used(), failed()], vec![Ok(silent), used()]] {
+    let unresponsive =
+        ListVolumesResponse { unanswered: [("n2".into(), "no list".into())].into(), ..Default::default() };
+    for lists in [vec![failed(), used()], vec![used(), failed()], vec![Ok(unresponsive), used()]] {
         for flags in [&["--force"][..], &[]] {
             let end = drain(lists.clone(), flags);
             assert!(end.code == 0 && end.stdout.starts_with("Drained node n2\n"), "{lists:?}: {end:?}");
@@ -65,7 +66,7 @@ fn a_drain_says_when_it_could_not_list_the_volumes() {
 }
 
 #[test]
-fn a_drain_advises_a_move_from_a_node_that_runs_and_a_restore_for_one_that_is_down() {
+fn drain_suggests_a_move_for_a_live_node_and_a_restore_for_a_down_node() {
     let fake = Fake::start();
     let staying = [("shop-db-0".to_owned(), "its data is there".to_owned())].into();
     let progress = NodeProgressResponse { remaining: vec!["shop-db-0".into()], staying, ..drained() };

@@ -58,7 +58,7 @@ fn the_daemons_errors_keep_code_details_and_exit_class() {
 }
 
 #[test]
-fn a_daemon_that_does_not_answer_is_an_error_at_the_deadline() {
+fn unresponsive_daemon_fails_at_the_deadline() {
     let fake = Fake::start();
     *fake.script.hangs.lock().unwrap() = true;
     let end = run(&mut jaco_at(&fake.socket(), &["cluster", "status", "--timeout", "200ms"]));
@@ -67,17 +67,17 @@ fn a_daemon_that_does_not_answer_is_an_error_at_the_deadline() {
 }
 
 #[test]
-fn a_call_the_daemon_does_not_know_is_a_matter_of_versions() {
+fn unimplemented_call_is_reported_as_version_incompatible() {
     let fake = Fake::start();
     let end = run(&mut jaco_at(&fake.socket(), &["get", "route", "a.example"]));
     assert!(end.code == 7 && end.stderr.starts_with("Error: version_incompatible: "), "{end:?}");
 }
 
 #[test]
-fn a_refusal_is_reported_at_once() {
+fn rejection_is_reported_without_a_retry() {
     let fake = Fake::start();
-    let refusal = UserError::new(ErrorCode::PortConflict, "port 5432 belongs to deployment db").with("port", 5432);
-    fake.script.refusals.lock().unwrap().push_back(refusal);
+    let rejection = UserError::new(ErrorCode::PortConflict, "port 5432 belongs to deployment db").with("port", 5432);
+    fake.script.rejections.lock().unwrap().push_back(rejection);
     let (_directory, manifest) = small_project();
     let end = run(&mut jaco_at(&fake.socket(), &["apply", manifest.to_str().unwrap()]));
     assert_eq!((end.code, end.stdout.as_str()), (7, ""));

@@ -17,7 +17,7 @@ use crate::terminal::{read_until, terminal};
 
 /// Handles an exec call in the fake daemon. It writes the request to standard error, echoes the input, and exits with
 /// the input length as its code.
-pub async fn answer(
+pub async fn handle(
     script: &Arc<Script>,
     mut messages: Streaming<ExecRequest>,
 ) -> Result<Stream<ExecResponse>, Status> {
@@ -99,7 +99,7 @@ fn a_broken_session_names_the_container_where_the_command_may_still_run() {
 }
 
 #[test]
-fn a_broken_session_does_not_say_that_a_one_off_container_goes_on() {
+fn broken_session_does_not_claim_that_a_one_off_container_still_runs() {
     let fake = Fake::start();
     let end = run(&mut jaco_at(&fake.socket(), &["run", "lost", "true"]));
     assert!(end.code == 6 && !end.stderr.contains("may go on"), "{end:?}");
@@ -148,7 +148,7 @@ fn file_with(text: &str) -> File {
 }
 
 #[test]
-fn the_capital_t_of_compose_passes_the_input_on_without_a_terminal() {
+fn compose_capital_t_flag_forwards_input_without_a_tty() {
     let fake = Fake::start();
     for verb in ["exec", "run"] {
         let end = run(jaco_at(&fake.socket(), &[verb, "-T", "shop/web", "psql"]).stdin(file_with("select")));
@@ -159,7 +159,7 @@ fn the_capital_t_of_compose_passes_the_input_on_without_a_terminal() {
 }
 
 #[test]
-fn a_file_on_standard_input_that_is_not_passed_on_gets_a_warning() {
+fn file_on_standard_input_without_interactive_causes_a_warning() {
     let fake = Fake::start();
     let warns = |input: Stdio| {
         let end = run(jaco_at(&fake.socket(), &["exec", "shop/web", "psql"]).stdin(input));

@@ -31,7 +31,7 @@ use tonic::transport::server::Router;
 use tonic::{Request, Response, Status};
 
 pub use self::remote::Remote;
-pub use self::samples::{FINGERPRINT, apply_answer, audit_event, line, member, state};
+pub use self::samples::{FINGERPRINT, apply_response, audit_event, line, member, state};
 pub use self::script::Script;
 use crate::fake_volumes::FakeVolumes;
 use crate::tls;
@@ -123,6 +123,6 @@ pub fn not_found() -> Status {
     jaco_proto::to_status(&error.with("deployment", "shop"))
 }
 
-fn not_here<T>() -> Result<Response<T>, Status> {
+fn not_implemented<T>() -> Result<Response<T>, Status> {
     Err(Status::unimplemented("not part of the fake"))
 }

@@ -15,11 +15,11 @@ pub struct FakeVolumes {
     /// The list responses, in order. The last one repeats.
     pub lists: Mutex<VecDeque<Result<ListVolumesResponse, Status>>>,
     /// The error that rejects a move before it starts.
-    pub move_refusal: Mutex<Option<Status>>,
+    pub move_rejection: Mutex<Option<Status>>,
     /// The error that fails a move after it has started.
     pub move_failure: Mutex<Option<Status>>,
     /// The error that rejects a removal.
-    pub remove_refusal: Mutex<Option<Status>>,
+    pub remove_rejection: Mutex<Option<Status>>,
     /// The Docker names of the removed volumes.
     pub removed: Mutex<Vec<String>>,
 }
@@ -41,7 +41,7 @@ fn ending(failure: Option<Status>) -> Response<Events> {
     Response::new(tokio_stream::iter(vec![failure.map_or(Ok(done), Err)]))
 }
 
-fn not_here<T>() -> Result<Response<T>, Status> {
+fn not_implemented<T>() -> Result<Response<T>, Status> {
     Err(Status::unimplemented("not part of the fake"))
 }
 
@@ -56,40 +56,40 @@ impl Volumes for FakeVolumes {
 
     async fn list(&self, _: Request<ListRequest>) -> Result<Response<ListVolumesResponse>, Status> {
         let mut lists = self.lists.lock().unwrap();
-        let answer = if lists.len() > 1 { lists.pop_front() } else { lists.front().cloned() };
-        answer.transpose().map(|listed| Response::new(listed.unwrap_or_default()))
+        let response = if lists.len() > 1 { lists.pop_front() } else { lists.front().cloned() };
+        response.transpose().map(|listed| Response::new(listed.unwrap_or_default()))
     }
 
     async fn r#move(&self, _: Request<MoveVolumeRequest>) -> Result<Response<Events>, Status> {
-        let refusal = self.move_refusal.lock().unwrap().clone();
-        refusal.map_or_else(|| Ok(ending(self.move_failure.lock().unwrap().clone())), Err)
+        let rejection = self.move_rejection.lock().unwrap().clone();
+        rejection.map_or_else(|| Ok(ending(self.move_failure.lock().unwrap().clone())), Err)
     }
 
     async fn remove(&self, request: Request<VolumeOnNode>) -> Result<Response<Events>, Status> {
-        if let Some(refusal) = self.remove_refusal.lock().unwrap().clone() {
-            return Err(refusal);
+        if let Some(rejection) = self.remove_rejection.lock().unwrap().clone() {
+            return Err(rejection);
         }
         self.removed.lock().unwrap().push(request.into_inner().engine_name);
         Ok(ending(None))
     }
 
     async fn backup(&self, _: Request<VolumeOnNode>) -> Result<Response<Events>, Status> {
-        not_here()
+        not_implemented()
     }
 
     async fn backup_frozen(&self, _: Request<FrozenBackupRequest>) -> Result<Response<Events>, Status> {
-        not_here()
+        not_implemented()
     }
 
     async fn restore(&self, _: Request<Streaming<RestoreVolumeRequest>>) -> Result<Response<Events>, Status> {
-        not_here()
+        not_implemented()
     }
 
     async fn copy_from_compose(&self, _: Request<ComposeVolume>) -> Result<Response<Events>, Status> {
-        not_here()
+        not_implemented()
     }
 
     async fn choose(&self, _: Request<ChooseCopyRequest>) -> Result<Response<ChooseCopyResponse>, Status> {
-        not_here()
+        not_implemented()
     }
 }

@@ -15,7 +15,7 @@ fn version_is_bare_everywhere() {
 }
 
 #[test]
-fn completion_scripts_call_this_program() {
+fn completion_scripts_call_the_jaco_binary() {
     for shell in ["bash", "zsh", "fish"] {
         let end = run(&mut jaco(&["completions", shell]));
         assert!(end.code == 0 && end.stdout.contains("JACO_COMPLETE"), "{shell}: {end:?}");
@@ -57,7 +57,7 @@ fn a_missing_manifest_is_an_error_before_any_connection() {
 }
 
 #[test]
-fn doctor_reports_every_check_and_exits_by_them() {
+fn doctor_reports_every_check_and_sets_the_exit_code() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().to_str().unwrap();
     let config = directory.path().join("jacod.yaml");
@@ -97,7 +97,7 @@ fn doctor_reports_every_check_and_exits_by_them() {
 }
 
 #[test]
-fn completions_honour_the_format() {
+fn completions_honor_the_output_format() {
     let plain = run(&mut jaco(&["completions", "bash"]));
     let json = run(&mut jaco(&["completions", "bash", "-o", "json"])).json();
     assert_eq!((&json["shell"], json["script"].as_str().unwrap()), (&"bash".into(), plain.stdout.as_str()));

@@ -4,6 +4,7 @@
 #![allow(unreachable_pub, missing_docs, reason = "a test has no outside")]
 
 mod backup;
+mod credentials;
 mod debug;
 mod drains;
 mod errors;
@@ -11,10 +12,9 @@ mod exec;
 mod fake;
 mod fake_volumes;
 mod local;
-mod logins;
 mod nodes;
 mod operators;
-mod readings;
+mod parsing_modes;
 mod reads;
 mod run;
 mod searches;
@@ -22,7 +22,7 @@ mod stale;
 mod streams;
 mod terminal;
 mod tls;
-mod typing;
+mod usage;
 mod volumes;
 mod wrapping;
 mod writes;

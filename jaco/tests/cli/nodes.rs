@@ -23,14 +23,14 @@ fn init_shows_its_secrets_once_and_sends_none_of_them() {
     assert!(!sent.contains(token) && !sent.contains(recovery), "{sent}");
     assert_eq!((request.operator_token_hash.len(), request.recovery_public_key.len()), (64, 64));
     assert!(request.operator_certificate_request.is_empty());
-    assert_eq!(*fake.script.beginning.lock().unwrap(), 0, "it waited until the daemon was back");
+    assert_eq!(*fake.script.uninitialized_responses.lock().unwrap(), 0, "it waited until the daemon was back");
     let json = run(&mut jaco_at(&fake.socket(), &["cluster", "init", "--no-systemd-enable", "-o", "json"])).json();
     assert_eq!((&json["ca_fingerprint"], &json["systemd_enabled"]), (&FINGERPRINT.into(), &false.into()));
     assert!(json["operator_token"].is_string() && json["recovery_key"].is_string());
 }
 
 #[test]
-fn init_writes_a_context_for_its_owner_alone() {
+fn init_writes_a_context_file_that_only_its_owner_can_read() {
     let fake = Fake::start();
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("prod.yaml");
@@ -90,7 +90,7 @@ fn join_takes_its_token_from_flag_input_or_environment_and_the_socket_only() {
 }
 
 #[test]
-fn a_join_token_is_made_here_and_ends_with_the_fingerprint() {
+fn join_token_is_generated_locally_and_ends_with_the_fingerprint() {
     let fake = Fake::start();
     let end = run(&mut jaco_at(&fake.socket(), &["node", "issue-join-token", "--ttl", "1h"]));
     let line = end.stdout.lines().find(|line| line.contains(" jaco node join ")).unwrap();
@@ -119,7 +119,7 @@ fn the_node_list_is_separated_by_tabs() {
 }
 
 #[test]
-fn another_node_is_asked_by_name() {
+fn another_node_is_queried_by_name() {
     let fake = Fake::start();
     let end = run(&mut jaco_at(&fake.socket(), &["node", "status", "n2"]));
     assert!(end.stdout.starts_with("Node:      n2\n"), "{end:?}");
@@ -140,7 +140,7 @@ fn progress(member: bool, under_way: bool, remaining: &[&str]) -> NodeProgressRe
 }
 
 #[test]
-fn remove_waits_until_the_node_is_gone_and_says_what_moved() {
+fn remove_waits_for_the_node_and_reports_what_moved() {
     let fake = Fake::start();
     let migrated = MigratedReplica { replica_id: "shop-web-0".into(), from: "n2".into(), to: "n1".into() };
     let last = NodeProgressResponse {
@@ -167,7 +167,7 @@ fn remove_waits_until_the_node_is_gone_and_says_what_moved() {
 }
 
 #[test]
-fn drain_ends_with_the_last_replica_or_says_what_is_left() {
+fn drain_ends_with_the_last_replica_or_reports_what_remains() {
     let fake = Fake::start();
     *fake.script.progress.lock().unwrap() = [progress(true, true, &["a"]), progress(true, true, &[])].into();
     let end = run(&mut jaco_at(&fake.socket(), &["node", "drain", "n2"]));
@@ -180,8 +180,8 @@ fn drain_ends_with_the_last_replica_or_says_what_is_left() {
     *fake.script.progress.lock().unwrap() = [progress(true, true, &["shop-db-0"])].into();
     let end = run(&mut jaco_at(&fake.socket(), &["node", "drain", "n2", "--timeout", "500ms"]));
     assert!(end.code == 8 && end.stderr.starts_with("Error: wait_timeout: "), "{end:?}");
-    let refusal = UserError::new(ErrorCode::DrainNoPlacement, "shop-db-0 has nowhere to go");
-    fake.script.refusals.lock().unwrap().push_back(refusal);
+    let rejection = UserError::new(ErrorCode::DrainNoPlacement, "shop-db-0 has nowhere to go");
+    fake.script.rejections.lock().unwrap().push_back(rejection);
     let end = run(&mut jaco_at(&fake.socket(), &["node", "drain", "n2"]));
     assert_eq!((end.code, end.stderr.as_str()), (7, "Error: drain_no_placement: shop-db-0 has nowhere to go\n"));
     let end = run(&mut jaco_at(&fake.socket(), &["node", "uncordon", "n2"]));

@@ -15,7 +15,7 @@ use crate::tls::operator;
 const TOKEN: &str = "00112233445566778899aabbccddeeff00112233445566778899aabbccddeeff";
 
 #[test]
-fn a_token_is_made_here_and_only_its_hash_is_sent() {
+fn token_is_generated_locally_and_only_its_hash_is_sent() {
     let fake = Fake::start();
     let issue = ["token", "issue", "--name", "ci", "--role", "deployer", "--allow-privileged"];
     let end = run(&mut jaco_at(&fake.socket(), &issue));
@@ -35,7 +35,7 @@ fn a_token_is_made_here_and_only_its_hash_is_sent() {
 }
 
 #[test]
-fn the_code_of_a_link_is_made_here_and_only_its_hash_is_sent() {
+fn login_code_is_generated_locally_and_only_its_hash_is_sent() {
     let fake = Fake::start();
     let end = run(&mut jaco_at(&fake.socket(), &["ui", "--link"]));
     let code = jaco_identity::LoginCode::parse(end.stdout.strip_prefix("https://jaco.test/login#").unwrap()).unwrap();
@@ -44,7 +44,7 @@ fn the_code_of_a_link_is_made_here_and_only_its_hash_is_sent() {
 }
 
 #[test]
-fn a_limit_is_sent_so_that_an_older_daemon_issues_no_token() {
+fn token_scope_is_sent_so_that_an_older_daemon_issues_no_token() {
     let fake = Fake::start();
     let issue = |name, deployment| {
         run(&mut jaco_at(&fake.socket(), &["token", "issue", "--name", name, "--deployment", deployment, "-o", "json"]))
@@ -69,12 +69,12 @@ fn a_limit_is_sent_so_that_an_older_daemon_issues_no_token() {
 fn a_client_certificate_comes_with_its_key_in_files_for_their_owner() {
     let fake = Fake::start();
     let directory = tempfile::tempdir().unwrap();
-    let folder = directory.path().join("ci");
-    let issue = ["token", "issue", "--name", "ci", "--certificate", folder.to_str().unwrap()];
+    let cert_dir = directory.path().join("ci");
+    let issue = ["token", "issue", "--name", "ci", "--certificate", cert_dir.to_str().unwrap()];
     let end = run(&mut jaco_at(&fake.socket(), &issue));
-    assert!(end.code == 0 && end.stdout.contains(folder.to_str().unwrap()), "{end:?}");
+    assert!(end.code == 0 && end.stdout.contains(cert_dir.to_str().unwrap()), "{end:?}");
     for (name, part) in [("client.crt", "THE CERTIFICATE"), ("client.key", "PRIVATE KEY"), ("ca.crt", "THE CA")] {
-        let path = folder.join(name);
+        let path = cert_dir.join(name);
         assert!(fs::read_to_string(&path).unwrap().contains(part), "{name}");
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600, "{name}");
     }
@@ -133,7 +133,7 @@ fn commands_work_over_the_network_with_a_token() {
     let server = Remote::start(&fake);
     let directory = tempfile::tempdir().unwrap();
     let ca = directory.path().join("ca.crt");
-    fs::write(&ca, &server.authority).unwrap();
+    fs::write(&ca, &server.ca).unwrap();
     let end = run(remote(&server, &["cluster", "status"]).env("JACO_CA_CERT", &ca));
     assert!(end.code == 0 && end.stdout.contains("initialized"), "{end:?}");
     assert_eq!(fake.script.authorizations.lock().unwrap().pop().unwrap().unwrap(), format!("Bearer {TOKEN}"));
@@ -159,7 +159,7 @@ fn no_connection_is_made_unverified() {
     let (server, other) = (Remote::start(&fake), Remote::start(&fake));
     let directory = tempfile::tempdir().unwrap();
     let wrong = directory.path().join("ca.crt");
-    fs::write(&wrong, &other.authority).unwrap();
+    fs::write(&wrong, &other.ca).unwrap();
     let garbage = directory.path().join("garbage.crt");
     fs::write(&garbage, "no certificate").unwrap();
     for path in ["", "/nonexistent/ca.crt", garbage.to_str().unwrap()] {
@@ -196,7 +196,7 @@ fn a_context_whose_only_node_is_removed_names_the_others() {
     let at_home = |arguments: &[&str]| run(jaco(arguments).env("HOME", home.path()));
     let path = home.path().join("import.yaml");
     let servers = [server.address.to_string()];
-    let file = json!({"name": "prod", "server_addrs": servers, "ca_cert": server.authority, "token": TOKEN});
+    let file = json!({"name": "prod", "server_addrs": servers, "ca_cert": server.ca, "token": TOKEN});
     fs::write(&path, file.to_string()).unwrap();
     assert_eq!(at_home(&["context", "import", path.to_str().unwrap()]).code, 0);
     let end = at_home(&["node", "remove", "n2"]);
@@ -206,7 +206,7 @@ fn a_context_whose_only_node_is_removed_names_the_others() {
 }
 
 #[test]
-fn a_context_is_not_replaced_by_that_of_another_operator_and_shows_its_end() {
+fn context_is_not_replaced_by_another_operators_and_shows_its_expiry() {
     let now_ms = WallClock::now_ms(&SystemWallClock);
     // A CA does not sign a certificate that is valid before its own.
     let authority = Authority::generate("c0ffee", now_ms - 500 * 24 * 3600 * 1000).unwrap();
@@ -256,7 +256,7 @@ fn contexts_are_imported_listed_and_used() {
         let file = json!({
             "name": name,
             "server_addrs": [server.address.to_string()],
-            "ca_cert": server.authority,
+            "ca_cert": server.ca,
             "token": TOKEN,
         });
         let path = home.path().join("import.yaml");
@@ -265,7 +265,7 @@ fn contexts_are_imported_listed_and_used() {
         assert!(end.code == 0 && end.stdout.starts_with(&format!("Imported context {name} ")), "{end:?}");
     }
     let other = Remote::start(&fake);
-    let file = json!({"name": "prod", "server_addrs": ["n9:7000"], "ca_cert": other.authority});
+    let file = json!({"name": "prod", "server_addrs": ["n9:7000"], "ca_cert": other.ca});
     let import = home.path().join("import.yaml");
     fs::write(&import, file.to_string()).unwrap();
     let end = at_home(&["context", "import", import.to_str().unwrap()]);

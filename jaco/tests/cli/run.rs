@@ -23,13 +23,13 @@ pub fn jaco_at(socket: &Path, arguments: &[&str]) -> Command {
 
 /// The exit code and output of a finished command.
 #[derive(Debug)]
-pub struct End {
+pub struct CommandResult {
     pub code: i32,
     pub stdout: String,
     pub stderr: String,
 }
 
-impl End {
+impl CommandResult {
     /// Parses standard output as one JSON value.
     pub fn json(&self) -> Value {
         serde_json::from_str(&self.stdout).unwrap_or_else(|error| panic!("{error}: {self:?}"))
@@ -44,9 +44,9 @@ impl End {
     }
 }
 
-impl From<Output> for End {
-    fn from(output: Output) -> End {
-        End {
+impl From<Output> for CommandResult {
+    fn from(output: Output) -> CommandResult {
+        CommandResult {
             code: output.status.code().unwrap_or(-1),
             stdout: String::from_utf8(output.stdout).unwrap(),
             stderr: String::from_utf8(output.stderr).unwrap(),
@@ -62,7 +62,7 @@ pub fn by_stdin<'a>(command: &'a mut Command, token: &str) -> &'a mut Command {
 }
 
 /// Runs a command to completion.
-pub fn run(command: &mut Command) -> End {
+pub fn run(command: &mut Command) -> CommandResult {
     command.output().unwrap().into()
 }
 

@@ -23,7 +23,7 @@ fn stored(numbers: &[u64]) -> LogsResponse {
 }
 
 #[test]
-fn a_search_looks_through_all_that_is_stored() {
+fn search_covers_all_stored_logs() {
     let fake = Fake::start();
     *fake.script.logs.lock().unwrap() = vec![stored(&[1])];
     let end = run(&mut jaco_at(&fake.socket(), &["logs", "shop", "--grep", "-x", "-t", "--field", "a.b=c=d"]));
@@ -46,17 +46,17 @@ fn a_search_looks_through_all_that_is_stored() {
 }
 
 #[test]
-fn the_answer_of_a_daemon_that_ignores_the_search_is_not_printed() {
+fn response_of_a_daemon_that_ignores_the_search_is_not_printed() {
     let fake = Fake::start();
-    for answers in [vec![line("unsearched")], Vec::new()] {
-        *fake.script.logs.lock().unwrap() = answers;
+    for responses in [vec![line("unsearched")], Vec::new()] {
+        *fake.script.logs.lock().unwrap() = responses;
         let end = run(&mut jaco_at(&fake.socket(), &["logs", "shop", "--revision", "1"]));
         assert!(end.code != 0 && end.stdout.is_empty() && end.stderr.contains("version_incompatible"), "{end:?}");
     }
 }
 
 #[test]
-fn following_goes_on_from_the_cursor_and_keeps_lines_of_the_same_millisecond() {
+fn follow_resumes_at_the_cursor_and_keeps_lines_with_the_same_timestamp() {
     let mut fake = Fake::start();
     *fake.script.logs.lock().unwrap() = vec![stored(&[1])];
     let mut child = start(&mut jaco_at(&fake.socket(), &["logs", "shop", "-f"]));
@@ -96,7 +96,7 @@ fn a_deployment_may_be_named_purge() {
 }
 
 #[test]
-fn the_flags_of_earlier_releases_ask_for_nothing_that_was_deleted() {
+fn flags_of_earlier_releases_do_not_include_deleted_deployments() {
     let fake = Fake::start();
     run(&mut jaco_at(&fake.socket(), &["logs", "shop", "--since", "1h", "--tail", "3"]));
     assert!(!fake.script.log_requests.lock().unwrap().pop().unwrap().search.unwrap().includes_removed);

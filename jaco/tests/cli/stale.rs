@@ -50,10 +50,10 @@ fn json_objects_have_a_field_and_lists_the_warning_alone() {
 }
 
 #[test]
-fn a_refused_change_prints_only_its_error() {
+fn rejected_change_prints_only_its_error() {
     use jaco_types::{ErrorCode, UserError};
     let fake = fake();
-    fake.script.refusals.lock().unwrap().push_back(UserError::new(ErrorCode::QuorumLost, "too few nodes"));
+    fake.script.rejections.lock().unwrap().push_back(UserError::new(ErrorCode::QuorumLost, "too few nodes"));
     let end = run(&mut jaco_at(&fake.socket(), &["delete", "shop"]));
     assert_eq!((end.code, end.stderr.as_str()), (6, "Error: quorum_lost: too few nodes\n"));
 }

@@ -6,10 +6,10 @@ use jaco_proto::v1::{DeploymentStatus, LogWarning, LogsResponse, ReplicaState, l
 use serde_json::Value;
 
 use crate::fake::{Fake, audit_event, line, state};
-use crate::run::{End, eventually, interrupt, jaco_at, read_until, run, start};
+use crate::run::{CommandResult, eventually, interrupt, jaco_at, read_until, run, start};
 
 #[test]
-fn a_watch_prints_every_change_apart_and_ends_by_sigint() {
+fn watch_prints_each_change_separately_and_exits_on_sigint() {
     let fake = Fake::start();
     fake.script.change(state(DeploymentStatus::Pending, ReplicaState::Pulling));
     let mut child = start(&mut jaco_at(&fake.socket(), &["status", "shop", "-w"]));
@@ -19,12 +19,12 @@ fn a_watch_prints_every_change_apart_and_ends_by_sigint() {
     let second = read_until(&mut child, "\nRoutes:\n");
     assert!(second.contains("---\nDeployments:\n") && second.contains("RUNNING"), "{second}");
     interrupt(&child);
-    let end = End::from(child.wait_with_output().unwrap());
+    let end = CommandResult::from(child.wait_with_output().unwrap());
     assert_eq!((end.code, end.stderr.as_str()), (130, ""));
 }
 
 #[test]
-fn a_watch_works_with_a_daemon_of_the_release_before_and_during_its_upgrade() {
+fn watch_works_with_a_previous_release_daemon_and_across_its_upgrade() {
     let mut fake = Fake::start();
     *fake.script.is_older.lock().unwrap() = true;
     fake.script.change(state(DeploymentStatus::Pending, ReplicaState::Pulling));
@@ -68,7 +68,7 @@ fn a_watch_survives_a_lost_connection_and_gives_up_at_its_deadline() {
     let mut child = start(&mut jaco_at(&fake.socket(), &["status", "-w", "--timeout", "2s"]));
     read_until(&mut child, "\nRoutes:\n");
     fake.script.end_watches();
-    let end = End::from(child.wait_with_output().unwrap());
+    let end = CommandResult::from(child.wait_with_output().unwrap());
     assert_eq!(end.code, 6, "{end:?}");
     assert!(end.stderr.contains("lost the daemon"), "{end:?}");
     assert!(end.stderr.lines().last().unwrap().starts_with("Error: unreachable: "), "{end:?}");
@@ -110,7 +110,7 @@ fn logs_are_lines_and_warnings_go_to_standard_error() {
 }
 
 #[test]
-fn logs_are_of_a_deployment_a_service_or_a_replica_and_a_tail_looks_back_as_far_as_needed() {
+fn logs_select_a_deployment_service_or_replica_and_tail_has_no_age_limit() {
     let fake = Fake::start();
     fake.script.change(state(DeploymentStatus::Active, ReplicaState::Running));
     let mut second = line("other");
@@ -134,7 +134,7 @@ fn logs_are_of_a_deployment_a_service_or_a_replica_and_a_tail_looks_back_as_far_
 }
 
 #[test]
-fn logs_without_a_line_say_how_to_look_back_further() {
+fn empty_logs_suggest_how_to_see_older_lines() {
     let fake = Fake::start();
     let end = run(&mut jaco_at(&fake.socket(), &["logs", "shop"]));
     assert!(end.code == 0 && end.stdout.is_empty() && end.stderr.contains("last 5m; --tail 100"), "{end:?}");
@@ -163,7 +163,7 @@ fn followed_logs_survive_a_restart_of_the_daemon_and_repeat_nothing() {
     fake.start_again();
     assert_eq!(read_until(&mut child, "three\n"), "[shop-web-0@n1] three\n");
     interrupt(&child);
-    let end = End::from(child.wait_with_output().unwrap());
+    let end = CommandResult::from(child.wait_with_output().unwrap());
     assert_eq!(end.code, 130, "{end:?}");
     assert!(end.stderr.contains("lost the daemon") && end.stderr.contains("reached the daemon again"), "{end:?}");
     let requests = fake.script.log_requests.lock().unwrap();
@@ -179,12 +179,12 @@ fn followed_logs_end_with_the_deployment_and_without_complaint() {
     let mut child = start(&mut jaco_at(&fake.socket(), &["logs", "shop/web", "-f"]));
     read_until(&mut child, "last\n");
     *fake.script.status.lock().unwrap() = None;
-    let end = End::from(child.wait_with_output().unwrap());
+    let end = CommandResult::from(child.wait_with_output().unwrap());
     assert_eq!(end.code, 0, "{end:?}");
 }
 
 #[test]
-fn a_followed_audit_log_goes_on_after_the_last_event() {
+fn followed_audit_log_resumes_after_the_last_event() {
     let mut fake = Fake::start();
     fake.script.audit.lock().unwrap().push(audit_event(7, "apply", &[("deployment", "shop")]));
     let mut child = start(&mut jaco_at(&fake.socket(), &["audit", "-f", "-o", "json", "--since", "1h"]));
@@ -201,11 +201,11 @@ fn a_followed_audit_log_goes_on_after_the_last_event() {
     let requests = fake.script.audit_requests.lock().unwrap();
     assert_eq!((requests[0].since_ms, requests[0].after), (Some(3_600_000), None));
     let last = requests.last().unwrap();
-    assert_eq!((last.since_ms, last.after.map(|place| place.raft_index)), (None, Some(7)));
+    assert_eq!((last.since_ms, last.after.map(|position| position.raft_index)), (None, Some(7)));
 }
 
 #[test]
-fn a_reader_that_goes_away_ends_logs_quietly() {
+fn logs_exit_quietly_on_a_broken_pipe() {
     let fake = Fake::start();
     *fake.script.logs.lock().unwrap() = vec![line("again"); 100_000];
     let mut child = start(&mut jaco_at(&fake.socket(), &["logs", "shop/web", "-f"]));
@@ -213,6 +213,6 @@ fn a_reader_that_goes_away_ends_logs_quietly() {
     child.stdout.as_mut().unwrap().read_exact(&mut byte).unwrap();
     drop(child.stdout.take());
     eventually("the client ends", || child.try_wait().unwrap().is_some());
-    let end = End::from(child.wait_with_output().unwrap());
+    let end = CommandResult::from(child.wait_with_output().unwrap());
     assert_eq!((end.code, end.stderr.as_str()), (0, ""));
 }

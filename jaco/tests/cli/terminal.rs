@@ -54,7 +54,7 @@ fn is_restored(terminal: &File) -> bool {
 }
 
 #[test]
-fn a_watch_is_drawn_in_place_obeys_keys_and_gives_the_terminal_back() {
+fn watch_redraws_in_place_handles_keys_and_restores_the_terminal() {
     let fake = Fake::start();
     fake.script.change(state(DeploymentStatus::Pending, ReplicaState::Failed));
     let (mut ours, theirs) = terminal();
@@ -73,7 +73,7 @@ fn a_watch_is_drawn_in_place_obeys_keys_and_gives_the_terminal_back() {
 }
 
 #[test]
-fn signals_give_the_terminal_back_too() {
+fn signals_also_restore_the_terminal() {
     let fake = Fake::start();
     fake.script.change(state(DeploymentStatus::Active, ReplicaState::Running));
     for (signal, code) in [(Signal::INT, 130), (Signal::TERM, 143), (Signal::HUP, 129)] {
@@ -88,7 +88,7 @@ fn signals_give_the_terminal_back_too() {
 }
 
 #[test]
-fn a_command_to_copy_is_whole_on_a_narrow_terminal() {
+fn copyable_command_is_not_wrapped_on_a_narrow_terminal() {
     let fake = Fake::start();
     let (mut ours, theirs) = terminal();
     let mut command = jaco_at(&fake.socket(), &["node", "issue-join-token"]);
@@ -98,16 +98,16 @@ fn a_command_to_copy_is_whole_on_a_narrow_terminal() {
 }
 
 #[test]
-fn colours_are_left_out_where_the_environment_says_so() {
+fn environment_can_disable_colors() {
     let fake = Fake::start();
     fake.script.change(state(DeploymentStatus::Active, ReplicaState::Running));
-    for (name, value, coloured) in [("TERM", "xterm", true), ("TERM", "dumb", false), ("NO_COLOR", "1", false)] {
+    for (name, value, colored) in [("TERM", "xterm", true), ("TERM", "dumb", false), ("NO_COLOR", "1", false)] {
         let (mut ours, theirs) = terminal();
         let mut command = jaco_at(&fake.socket(), &["status"]);
         assert!(on(&mut command, &theirs).env(name, value).status().unwrap().success());
         let text = read_until(&mut ours, "web:1");
-        assert_eq!(text.contains("\x1b[32mRUNNING\x1b[0m"), coloured, "{name}={value}: {text:?}");
-        assert_eq!(text.contains('\x1b'), coloured, "{name}={value}: {text:?}");
+        assert_eq!(text.contains("\x1b[32mRUNNING\x1b[0m"), colored, "{name}={value}: {text:?}");
+        assert_eq!(text.contains('\x1b'), colored, "{name}={value}: {text:?}");
     }
 }
 
@@ -142,7 +142,7 @@ fn a_meter_replaces_its_own_line_but_no_line_of_the_log() {
     for is_logged in [false, true] {
         let fake = Fake::start();
         fake.script.members.lock().unwrap()[0].status = NodeState::Ready.into();
-        fake.script.refusals.lock().unwrap().push_back(UserError::new(ErrorCode::NoLeader, "an election"));
+        fake.script.rejections.lock().unwrap().push_back(UserError::new(ErrorCode::NoLeader, "an election"));
         let (mut ours, theirs) = terminal();
         let mut command = jaco_at(&fake.socket(), &["cluster", "upgrade", "--url", "https://releases.test/1"]);
         command.args(is_logged.then_some("-v")).stderr(theirs.try_clone().unwrap());
@@ -159,7 +159,7 @@ fn a_meter_replaces_its_own_line_but_no_line_of_the_log() {
 fn the_wait_for_a_delete_does_not_erase_a_warning() {
     let fake = Fake::start();
     fake.script.change(StatusResponse { index: 91, ..state(DeploymentStatus::Active, ReplicaState::Running) });
-    *fake.script.is_cut_off.lock().unwrap() = true;
+    *fake.script.has_lost_quorum.lock().unwrap() = true;
     let (mut ours, theirs) = terminal();
     let mut command = jaco_at(&fake.socket(), &["delete", "shop", "--wait"]);
     let mut child = on(&mut command, &theirs).stderr(theirs.try_clone().unwrap()).spawn().unwrap();
@@ -171,7 +171,7 @@ fn the_wait_for_a_delete_does_not_erase_a_warning() {
 }
 
 #[test]
-fn log_lines_have_a_colour_for_each_replica_unless_colours_are_off() {
+fn log_lines_have_a_color_per_replica_unless_colors_are_off() {
     let fake = Fake::start();
     *fake.script.logs.lock().unwrap() = vec![line("one"), line("last")];
     for (variable, expected) in

@@ -40,9 +40,9 @@ pub fn acceptor(hostname: &str, address: &str) -> (Authority, Acceptor) {
     (authority, acceptor.unwrap())
 }
 
-/// Returns an operator's certificate and key in PEM format. The certificate became valid `begun` days ago, for `days`
+/// Returns an operator's certificate and key in PEM format. The certificate became valid `days_ago` days ago, for `days`
 /// days.
-pub fn operator(authority: &Authority, name: &str, (begun, days): (u64, u64)) -> (String, String) {
+pub fn operator(authority: &Authority, name: &str, (days_ago, days): (u64, u64)) -> (String, String) {
     const DAY: Duration = Duration::from_secs(24 * 3600);
     let key = PrivateKey::generate().unwrap();
     let request = CertificateRequest::new(&key, &RequestNames::default()).unwrap();
@@ -51,7 +51,7 @@ pub fn operator(authority: &Authority, name: &str, (begun, days): (u64, u64)) ->
         role: Role::Admin,
         validity: DAY * u32::try_from(days).unwrap(),
     };
-    let begin = SystemWallClock.now_ms() - begun * DAY.as_millis() as u64;
+    let begin = SystemWallClock.now_ms() - days_ago * DAY.as_millis() as u64;
     let certificate = authority.sign_operator(&request, &grant, begin).unwrap();
     (certificate.to_pem(), key.to_pem().to_string())
 }

@@ -43,7 +43,7 @@ fn the_list_has_the_sizes_of_kept_anonymous_volumes_and_of_replaced_content() {
 }
 
 #[test]
-fn prune_names_what_it_deletes_and_says_when_a_rollback_would_start_empty() {
+fn prune_lists_what_it_deletes_and_notes_when_a_rollback_would_start_empty() {
     const NOTE: &str = "If a rollback or scaling brings back a replica that had one, it starts empty.";
     let fake = with_volumes(vec![used(), volume("named", &[]), kept()], vec![replaced()]);
     for (flags, heading, removed) in
@@ -61,7 +61,7 @@ fn prune_names_what_it_deletes_and_says_when_a_rollback_would_start_empty() {
 }
 
 #[test]
-fn prune_spares_an_older_copy_while_the_node_of_the_valid_one_does_not_answer() {
+fn prune_keeps_an_outdated_copy_while_the_valid_copys_node_is_unresponsive() {
     let fake = Fake::start();
     let older = Volume { engine_name: "older".into(), source: "db-0:/data".into(), is_older: true, ..kept() };
     let unanswered = [("n3".to_owned(), "its engine does not answer".to_owned())].into();
@@ -77,7 +77,7 @@ fn prune_spares_an_older_copy_while_the_node_of_the_valid_one_does_not_answer() 
 }
 
 #[test]
-fn on_a_terminal_a_removal_counts_down_unless_it_is_told_not_to() {
+fn removal_counts_down_on_a_terminal_unless_yes_is_passed() {
     let fake = with_volumes(vec![used()], Vec::new());
     let (mut ours, theirs) = crate::terminal::terminal();
     let remove = |flags: &[&str]| {
@@ -95,16 +95,16 @@ fn on_a_terminal_a_removal_counts_down_unless_it_is_told_not_to() {
 }
 
 #[test]
-fn a_removal_says_what_it_deletes_before_it_is_tried() {
+fn removal_warns_about_what_it_deletes_before_the_attempt() {
     let fake = with_volumes(vec![used()], Vec::new());
     let remove = || run(&mut jaco_at(&fake.socket(), &["volume", "remove", "shop/data"]));
     let mounted = UserError::new(ErrorCode::Conflict, "shop-db-0 mounts it");
-    *fake.script.volumes.remove_refusal.lock().unwrap() = Some(jaco_proto::to_status(&mounted));
+    *fake.script.volumes.remove_rejection.lock().unwrap() = Some(jaco_proto::to_status(&mounted));
     let warning = "Warning: this deletes shop/data on n2, the valid copy; without it db starts empty. `jaco volume \
                    backup shop/data FILE --node n2` saves it first\n";
     assert_eq!(remove().stderr, format!("{warning}Error: conflict: shop-db-0 mounts it\n"));
 
-    *fake.script.volumes.remove_refusal.lock().unwrap() = None;
+    *fake.script.volumes.remove_rejection.lock().unwrap() = None;
     let end = remove();
     assert_eq!((end.code, end.stdout.as_str()), (0, "Removed shop/data from n2.\n"));
     assert_eq!(end.stderr, warning);
@@ -119,7 +119,7 @@ fn a_move_whose_source_is_dead_blames_that_node_and_not_the_socket() {
     let end = try_move();
     assert!(end.code != 0 && end.stderr.contains("jaco.sock broke"), "{end:?}");
     // The source node dies during the move, or just before it.
-    for moment in [&volumes.move_failure, &volumes.move_refusal] {
+    for moment in [&volumes.move_failure, &volumes.move_rejection] {
         let dead = UserError::new(ErrorCode::Unreachable, "n2 does not answer").with("hostname", "n2");
         *moment.lock().unwrap() = Some(jaco_proto::to_status(&dead));
         let end = try_move();

@@ -38,8 +38,8 @@ fn in_one_line(text: &str) -> String {
     Vec::from_iter(text.split_whitespace()).join(" ")
 }
 
-fn refused_delete(fake: &Fake, flags: &[&str]) -> Command {
-    fake.script.refusals.lock().unwrap().push_back(UserError::new(ErrorCode::Conflict, REASON));
+fn rejected_delete(fake: &Fake, flags: &[&str]) -> Command {
+    fake.script.rejections.lock().unwrap().push_back(UserError::new(ErrorCode::Conflict, REASON));
     jaco_at(&fake.socket(), &[&["delete", "shop"], flags].concat())
 }
 
@@ -47,25 +47,25 @@ fn refused_delete(fake: &Fake, flags: &[&str]) -> Command {
 fn an_error_breaks_at_80_columns_or_fewer_and_is_one_line_for_programs() {
     let fake = Fake::start();
     assert_eq!(
-        shown(refused_delete(&fake, &[]), 200),
+        shown(rejected_delete(&fake, &[]), 200),
         "Error: conflict: it could not read /etc/storefront/production/settings.yaml,\n  \
          which another program has locked; `jaco get replica shop-web-0` tells\n  everything about it\n"
     );
     assert_eq!(
-        shown(refused_delete(&fake, &[]), 50),
+        shown(rejected_delete(&fake, &[]), 50),
         "Error: conflict: it could not read\n  /etc/storefront/production/settings.yaml, which\n  \
          another program has locked;\n  `jaco get replica shop-web-0` tells everything\n  about it\n"
     );
-    assert_eq!(run(&mut refused_delete(&fake, &[])).stderr, format!("Error: conflict: {REASON}\n"));
+    assert_eq!(run(&mut rejected_delete(&fake, &[])).stderr, format!("Error: conflict: {REASON}\n"));
     let json = ["-o", "json"];
-    assert_eq!(shown(refused_delete(&fake, &json), 50), run(&mut refused_delete(&fake, &json)).stderr);
+    assert_eq!(shown(rejected_delete(&fake, &json), 50), run(&mut rejected_delete(&fake, &json)).stderr);
 }
 
 #[test]
 fn each_stream_is_wrapped_only_if_it_is_the_terminal() {
     let fake = Fake::start();
     let (_ours, theirs) = terminal_of(50);
-    assert_eq!(run(refused_delete(&fake, &[]).stdout(theirs)).stderr, format!("Error: conflict: {REASON}\n"));
+    assert_eq!(run(rejected_delete(&fake, &[]).stdout(theirs)).stderr, format!("Error: conflict: {REASON}\n"));
     let (_ours, theirs) = terminal_of(50);
     let end = run(jaco_at(&fake.socket(), &["node", "issue-join-token"]).stderr(theirs));
     assert_eq!(end.stdout.lines().count(), 2, "{end:?}");
@@ -119,7 +119,7 @@ fn results_fit_the_terminal_and_lose_no_word() {
 }
 
 #[test]
-fn a_plan_hangs_below_its_signs() {
+fn wrapped_plan_lines_have_a_hanging_indent() {
     let fake = Fake::start();
     let update = DiffUpdate {
         kind: "service".into(),

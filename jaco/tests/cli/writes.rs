@@ -8,17 +8,17 @@ use jaco_proto::v1::{ApplyResponse, DeploymentStatus, ErrorDetail, NodeState, Ou
 use jaco_types::{ErrorCode, UserError};
 use serde_json::json;
 
-use crate::fake::{Fake, apply_answer, state};
-use crate::run::{End, eventually, jaco_at, run, small_project, start};
+use crate::fake::{Fake, apply_response, state};
+use crate::run::{CommandResult, eventually, jaco_at, run, small_project, start};
 
-fn apply(fake: &Fake, flags: &[&str]) -> End {
+fn apply(fake: &Fake, flags: &[&str]) -> CommandResult {
     let (_directory, manifest) = small_project();
     let arguments = [&["apply", manifest.to_str().unwrap()], flags].concat();
     run(&mut jaco_at(&fake.socket(), &arguments))
 }
 
 #[test]
-fn apply_sends_the_texts_and_says_the_revision() {
+fn apply_sends_the_files_and_prints_the_revision() {
     let fake = Fake::start();
     let end = apply(&fake, &[]);
     assert_eq!((end.code, end.stdout.as_str(), end.stderr.as_str()), (0, "Applied revision: 5\n", ""));
@@ -34,7 +34,7 @@ fn apply_sends_the_texts_and_says_the_revision() {
 }
 
 #[test]
-fn a_preview_is_sent_only_to_a_daemon_that_knows_previews() {
+fn preview_is_sent_only_to_a_daemon_that_supports_previews() {
     let fake = Fake::start();
     let sent = || fake.script.applied.lock().unwrap().clone().unwrap();
     let end = apply(&fake, &["--preview", "pr-1"]);
@@ -96,7 +96,7 @@ fn apply_with_another_name_sends_the_same_files_as_a_second_deployment() {
 }
 
 #[test]
-fn apply_says_whether_the_command_has_named_the_compose_project() {
+fn apply_reports_whether_the_compose_project_was_set_explicitly() {
     let fake = Fake::start();
     let project = |flags: &[&str]| {
         assert_eq!(apply(&fake, flags).code, 0);
@@ -109,17 +109,17 @@ fn apply_says_whether_the_command_has_named_the_compose_project() {
 }
 
 #[test]
-fn apply_sends_the_folder_without_links_and_as_the_shell_names_it() {
+fn apply_sends_both_the_resolved_and_the_shells_directory_path() {
     let (fake, (_directory, manifest), links) = (Fake::start(), small_project(), tempfile::tempdir().unwrap());
     let (real, link) = (manifest.parent().unwrap().canonicalize().unwrap(), links.path().join("current"));
     std::os::unix::fs::symlink(&real, &link).unwrap();
-    let folders = |current: &std::path::Path| {
+    let directories = |current: &std::path::Path| {
         assert_eq!(run(jaco_at(&fake.socket(), &["apply"]).current_dir(&link).env("PWD", current)).code, 0);
         fake.script.applied.lock().unwrap().clone().unwrap().compose_folders
     };
-    assert_eq!(folders(&link), [real.to_str().unwrap(), link.to_str().unwrap()]);
-    assert_eq!(folders(&real), [real.to_str().unwrap()]);
-    assert_eq!(folders(links.path()), [real.to_str().unwrap()], "a program has changed the folder and not PWD");
+    assert_eq!(directories(&link), [real.to_str().unwrap(), link.to_str().unwrap()]);
+    assert_eq!(directories(&real), [real.to_str().unwrap()]);
+    assert_eq!(directories(links.path()), [real.to_str().unwrap()], "a program has changed the folder and not PWD");
 }
 
 #[test]
@@ -128,7 +128,7 @@ fn an_election_is_waited_out_with_the_same_request_id() {
     let election = || UserError::new(ErrorCode::NoLeader, "an election is running");
     let broken = || UserError::new(ErrorCode::Unreachable, "connection reset");
     let unknown = || UserError::new(ErrorCode::OutcomeUnknown, "the deadline passed");
-    fake.script.refusals.lock().unwrap().extend([election(), election(), unknown(), broken()]);
+    fake.script.rejections.lock().unwrap().extend([election(), election(), unknown(), broken()]);
     let end = apply(&fake, &[]);
     assert_eq!((end.code, end.stdout.as_str()), (0, "Applied revision: 5\n"), "{end:?}");
     let ids = fake.script.request_ids.lock().unwrap();
@@ -165,7 +165,7 @@ fn services_are_scaled_restarted_stopped_and_started() {
 fn an_election_that_does_not_end_is_reported_as_such() {
     let fake = Fake::start();
     let election = UserError::new(ErrorCode::NoLeader, "an election is running");
-    fake.script.refusals.lock().unwrap().extend(vec![election; 100]);
+    fake.script.rejections.lock().unwrap().extend(vec![election; 100]);
     let end = apply(&fake, &["--timeout", "700ms"]);
     assert_eq!((end.code, end.stderr.as_str()), (6, "Error: no_leader: an election is running\n"));
     assert!(fake.script.request_ids.lock().unwrap().len() > 1);
@@ -177,7 +177,7 @@ fn dry_run() {
     assert_eq!(apply(&fake, &["--dry-run"]).code, 0);
     let end = apply(&fake, &["--dry-run", "--exit-code"]);
     assert_eq!((end.code, end.stdout.as_str(), end.stderr.as_str()), (10, "+ service/web\n", ""));
-    *fake.script.apply.lock().unwrap() = ApplyResponse { changed: false, diff: None, ..apply_answer() };
+    *fake.script.apply.lock().unwrap() = ApplyResponse { changed: false, diff: None, ..apply_response() };
     let end = apply(&fake, &["--dry-run", "--exit-code"]);
     assert_eq!((end.code, end.stdout.as_str()), (0, "No changes\n"));
     assert!(fake.script.request_ids.lock().unwrap().is_empty());
@@ -192,16 +192,16 @@ fn wait_ends_when_everything_runs() {
     let child = start(&mut jaco_at(&fake.socket(), &arguments));
     eventually("the client watches", || fake.script.watchers() == 1);
     fake.script.change(state(DeploymentStatus::Active, ReplicaState::Running));
-    let end = End::from(child.wait_with_output().unwrap());
+    let end = CommandResult::from(child.wait_with_output().unwrap());
     assert_eq!((end.code, end.stderr.as_str()), (0, ""), "{end:?}");
     let json = end.json();
     assert_eq!((&json["result"], &json["waited"]), (&json!("active"), &json!(true)));
 }
 
 #[test]
-fn wait_goes_on_while_the_node_has_no_majority() {
+fn wait_continues_while_the_node_has_no_quorum() {
     let fake = Fake::start();
-    *fake.script.is_cut_off.lock().unwrap() = true;
+    *fake.script.has_lost_quorum.lock().unwrap() = true;
     fake.script
         .change(StatusResponse { stale_ms: Some(6_000), ..state(DeploymentStatus::Pending, ReplicaState::Pulling) });
     let (_directory, manifest) = small_project();
@@ -209,7 +209,7 @@ fn wait_goes_on_while_the_node_has_no_majority() {
     let mut read = BufReader::new(child.stderr.take().unwrap()).lines().map(Result::unwrap);
     let warning = read.find(|line| !line.starts_with("shop-web-0")).unwrap();
     assert!(warning.contains("majority") && !warning.starts_with("Error"), "{warning}");
-    *fake.script.is_cut_off.lock().unwrap() = false;
+    *fake.script.has_lost_quorum.lock().unwrap() = false;
     fake.script.change(state(DeploymentStatus::Pending, ReplicaState::Pulling));
     eventually("the client watches again", || fake.script.watchers() == 2);
     fake.script.change(state(DeploymentStatus::Active, ReplicaState::Running));
@@ -218,21 +218,21 @@ fn wait_goes_on_while_the_node_has_no_majority() {
 }
 
 #[test]
-fn a_change_that_may_have_been_made_is_not_reported_as_refused() {
+fn change_with_an_unknown_outcome_is_not_reported_as_rejected() {
     let fake = Fake::start();
-    let refusals = |count| {
+    let rejections = |count| {
         let unknown = UserError::new(ErrorCode::OutcomeUnknown, "the leader has gone");
         [vec![unknown], vec![UserError::new(ErrorCode::QuorumLost, "too few nodes"); count]].concat()
     };
-    fake.script.refusals.lock().unwrap().extend(refusals(2));
+    fake.script.rejections.lock().unwrap().extend(rejections(2));
     assert_eq!(apply(&fake, &[]).code, 0);
-    fake.script.refusals.lock().unwrap().extend(refusals(100));
+    fake.script.rejections.lock().unwrap().extend(rejections(100));
     let end = apply(&fake, &["--timeout", "1s"]);
     assert!(end.stderr.starts_with("Error: outcome_unknown: "), "{end:?}");
 }
 
 #[test]
-fn wait_ends_with_9_when_a_replica_has_failed_for_good() {
+fn wait_exits_with_9_when_a_replica_fails_permanently() {
     let fake = Fake::start();
     let mut failed = state(DeploymentStatus::Pending, ReplicaState::Failed);
     failed.replicas[0].code = Some("restart_exhausted".into());
@@ -298,7 +298,7 @@ fn a_change_to_no_replicas_waits_until_the_containers_are_gone() {
 
 /// Image pull progress produces no event.
 #[test]
-fn wait_asks_again_while_a_replica_pulls_also_without_a_terminal() {
+fn wait_polls_during_an_image_pull_even_without_a_terminal() {
     let (fake, (_directory, manifest)) = (Fake::start(), small_project());
     fake.script.change(state(DeploymentStatus::Pending, ReplicaState::Pulling));
     let arguments = ["apply", manifest.to_str().unwrap(), "--wait", "--timeout", "30s"];
@@ -310,7 +310,7 @@ fn wait_asks_again_while_a_replica_pulls_also_without_a_terminal() {
 }
 
 #[test]
-fn wait_ends_with_8_at_its_deadline_and_says_what_is_missing() {
+fn wait_exits_with_8_on_timeout_and_reports_what_is_missing() {
     let fake = Fake::start();
     fake.script.change(state(DeploymentStatus::Pending, ReplicaState::Pulling));
     let end = apply(&fake, &["--wait", "--timeout", "500ms"]);
@@ -320,7 +320,7 @@ fn wait_ends_with_8_at_its_deadline_and_says_what_is_missing() {
 }
 
 #[test]
-fn rollback_and_delete_say_what_they_did() {
+fn rollback_and_delete_print_their_results() {
     let fake = Fake::start();
     let end = run(&mut jaco_at(&fake.socket(), &["rollback", "shop", "--to", "3"]));
     assert_eq!((end.code, end.stdout.as_str()), (0, "Rolled back to revision: 3\n"));
@@ -340,7 +340,7 @@ fn delete_waits_until_nothing_is_left() {
     let child = start(&mut jaco_at(&fake.socket(), &["delete", "shop", "--wait"]));
     eventually("the client watches", || fake.script.watchers() == 1);
     fake.script.change(None);
-    let end = End::from(child.wait_with_output().unwrap());
+    let end = CommandResult::from(child.wait_with_output().unwrap());
     assert_eq!((end.code, end.stdout.as_str()), (0, "Deleted deployment: shop\n"), "{end:?}");
     assert!(end.stderr.ends_with("shop-web-0: gone\n"), "{end:?}");
     fake.script.change(state(DeploymentStatus::Active, ReplicaState::Stopped));

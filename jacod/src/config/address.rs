@@ -23,7 +23,7 @@ enum Rank {
 
 /// The node's previous address, according to its data directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Earlier {
+pub(crate) enum PreviousAddress {
     /// The host is not a node.
     Nothing,
     /// The node was created by a version that selected the lowest address at each start.
@@ -35,22 +35,22 @@ fn address_file(data_dir: &Path) -> PathBuf {
     data_dir.join("node/address")
 }
 
-impl Earlier {
-    pub(crate) fn read(data_dir: &Path) -> Earlier {
-        match noted(data_dir).first().copied() {
-            Some(address) => Earlier::Address(address),
-            None if data_dir.join("node/join.json").exists() => Earlier::Lowest,
-            None => Earlier::Nothing,
+impl PreviousAddress {
+    pub(crate) fn read(data_dir: &Path) -> PreviousAddress {
+        match saved_addresses(data_dir).first().copied() {
+            Some(address) => PreviousAddress::Address(address),
+            None if data_dir.join("node/join.json").exists() => PreviousAddress::Lowest,
+            None => PreviousAddress::Nothing,
         }
     }
 
-    /// Saves the address for the next start, along with the host's other addresses. A [fallback address](is_stopgap) is
+    /// Saves the address for the next start, along with the host's other addresses. A [fallback address](is_fallback) is
     /// not saved.
-    pub(crate) fn keep(data_dir: &Path, address: Ipv4Addr, interfaces: &[Interface]) -> std::io::Result<()> {
+    pub(crate) fn save(data_dir: &Path, address: Ipv4Addr, interfaces: &[Interface]) -> std::io::Result<()> {
         let others = usable(interfaces).map(|other| other.address).filter(|other| *other != address);
         let all = Vec::from_iter([address].into_iter().chain(others));
-        let is_noted = all == noted(data_dir);
-        if is_noted || interfaces.iter().any(|own| own.address == address && is_stopgap(data_dir, own)) {
+        let is_saved = all == saved_addresses(data_dir);
+        if is_saved || interfaces.iter().any(|own| own.address == address && is_fallback(data_dir, own)) {
             return Ok(());
         }
         let text = String::from_iter(all.iter().map(|address| format!("{address}\n")));
@@ -59,7 +59,7 @@ impl Earlier {
 }
 
 /// Returns the saved addresses: the node's own, followed by the others that its host had.
-fn noted(data_dir: &Path) -> Vec<Ipv4Addr> {
+fn saved_addresses(data_dir: &Path) -> Vec<Ipv4Addr> {
     std::fs::read_to_string(address_file(data_dir))
         .unwrap_or_default()
         .lines()
@@ -69,11 +69,11 @@ fn noted(data_dir: &Path) -> Vec<Ipv4Addr> {
 
 /// Whether an address is only a fallback while the node's own is missing, such as during a late DHCP lease, and not its
 /// replacement.
-pub(crate) fn is_stopgap(data_dir: &Path, interface: &Interface) -> bool {
-    let noted = noted(data_dir);
-    let Some((own, beside)) = noted.split_first() else { return false };
+pub(crate) fn is_fallback(data_dir: &Path, interface: &Interface) -> bool {
+    let saved_addresses = saved_addresses(data_dir);
+    let Some((own, others)) = saved_addresses.split_first() else { return false };
     let is_another = *own != interface.address;
-    let was_there_before = beside.contains(&interface.address);
+    let was_there_before = others.contains(&interface.address);
     is_another && (was_there_before || is_host_bridge(&interface.name))
 }
 
@@ -102,13 +102,13 @@ fn usable(interfaces: &[Interface]) -> impl Iterator<Item = &Interface> {
 
 /// Returns the address to bind and advertise: the node's previous address, as long as the host has it. Returns `None`
 /// if no interface qualifies.
-pub(crate) fn choose_address(interfaces: &[Interface], earlier: Earlier) -> Option<Ipv4Addr> {
-    let kept = match earlier {
-        Earlier::Nothing => None,
-        Earlier::Lowest => {
+pub(crate) fn choose_address(interfaces: &[Interface], previous: PreviousAddress) -> Option<Ipv4Addr> {
+    let kept = match previous {
+        PreviousAddress::Nothing => None,
+        PreviousAddress::Lowest => {
             usable(interfaces).min_by_key(|&interface| (rank(interface), &interface.name, interface.address))
         }
-        Earlier::Address(address) => usable(interfaces).find(|interface| interface.address == address),
+        PreviousAddress::Address(address) => usable(interfaces).find(|interface| interface.address == address),
     };
     kept.or_else(|| candidates(interfaces).first().copied()).map(|interface| interface.address)
 }
@@ -122,7 +122,7 @@ pub(super) struct Addresses {
 
 impl Addresses {
     /// Whether the file leaves the host part of both addresses unspecified.
-    pub(super) fn name_no_host(self) -> bool {
+    pub(super) fn are_unspecified(self) -> bool {
         self.listen.ip().is_unspecified() && self.cluster.ip().is_unspecified()
     }
 }
@@ -132,12 +132,12 @@ impl Addresses {
 pub(super) fn resolve(
     Addresses { listen, cluster }: Addresses,
     interfaces: &[Interface],
-    earlier: Earlier,
+    previous: PreviousAddress,
 ) -> Result<Addresses, String> {
     let explicit = [listen, cluster].into_iter().map(|address| address.ip()).find(|ip| !ip.is_unspecified());
     let chosen = match explicit {
         Some(address) => address,
-        None => choose_address(interfaces, earlier)
+        None => choose_address(interfaces, previous)
             .map(IpAddr::V4)
             .ok_or_else(|| no_private_address(interfaces, listen.port(), cluster.port()))?,
     };

@@ -11,18 +11,18 @@ use ipnet::Ipv4Net;
 use jaco_certificates::check_setting;
 use jaco_types::{AcmeSettings, ClusterMeta, Hostname};
 
-use super::address::{Addresses, Earlier, resolve};
+use super::address::{Addresses, PreviousAddress, resolve};
 use super::file::{FORWARDER_TIMEOUT, File, NODE_STATUS_INTERVAL};
 use super::values::{
     access_log, address_range, check_resources, duration, duration_or_default, host_address, local_address, log_level,
     network, not_53, pool, port, public_names, quota, socket_address,
 };
-use super::{Config, Surroundings, binds};
+use super::{Config, HostEnvironment, binds};
 
 /// Returns the configuration, or every error in the file.
-pub(super) fn check(file: File, surroundings: &Surroundings) -> Result<Config, Vec<String>> {
+pub(super) fn check(file: File, environment: &HostEnvironment) -> Result<Config, Vec<String>> {
     let mut problems = Problems::default();
-    match file.into_config(surroundings, &mut problems) {
+    match file.into_config(environment, &mut problems) {
         Some(config) if problems.0.is_empty() => Ok(config),
         Some(_) | None => Err(problems.0),
     }
@@ -37,7 +37,7 @@ impl Problems {
         self.0.push(format!("{key}: {problem}"));
     }
 
-    fn keep<T>(&mut self, key: &str, result: Result<T, String>) -> Option<T> {
+    fn record<T>(&mut self, key: &str, result: Result<T, String>) -> Option<T> {
         result.map_err(|problem| self.add(key, problem)).ok()
     }
 }
@@ -70,37 +70,38 @@ struct Limits {
 }
 
 impl File {
-    fn into_config(self, surroundings: &Surroundings, problems: &mut Problems) -> Option<Config> {
+    fn into_config(self, environment: &HostEnvironment, problems: &mut Problems) -> Option<Config> {
         let listeners = self.check_listeners(problems);
-        let level_text = surroundings.log_override.as_deref().unwrap_or(&self.log_level);
-        let log_level = problems.keep("log_level", log_level(level_text));
+        let level_text = environment.log_override.as_deref().unwrap_or(&self.log_level);
+        let log_level = problems.record("log_level", log_level(level_text));
         let networks = self.check_networks(problems);
         let limits = self.check_limits(problems);
-        let log_export = self.log_export.as_ref().and_then(|export| problems.keep("log_export", export.check()));
+        let log_export = self.log_export.as_ref().and_then(|export| problems.record("log_export", export.check()));
         let dns_forwarder_timeout = self.check_forwarder_timeout(problems);
         let dns_forwarders = self.check_forwarders(networks.pool, problems);
-        let daemons_paths = [&self.data_dir, &self.docker_socket, &self.unix_socket];
-        let allowed_binds = problems.keep("allowed_binds", binds::check(&self.allowed_binds, &daemons_paths));
-        problems.keep("resources", check_resources(&self.resources));
+        let protected_paths = [&self.data_dir, &self.docker_socket, &self.unix_socket];
+        let allowed_binds = problems.record("allowed_binds", binds::check(&self.allowed_binds, &protected_paths));
+        problems.record("resources", check_resources(&self.resources));
         let default_monitor = self.check_default_monitor(problems);
         let acme = self.check_acme(problems);
         let proxies = self.trusted_proxies.iter();
         let trusted_proxies =
-            proxies.filter_map(|text| problems.keep("trusted_proxies", address_range(text))).collect();
-        let access_log = problems.keep("access_log", access_log(&self.access_log, self.access_log_query));
-        let hostname_text = self.hostname.as_deref().unwrap_or(&surroundings.system_hostname);
-        let hostname = problems.keep("hostname", Hostname::new(hostname_text).map_err(|error| error.to_string()));
-        let public_names = problems.keep("public_names", public_names(&self.public_names));
+            proxies.filter_map(|text| problems.record("trusted_proxies", address_range(text))).collect();
+        let access_log = problems.record("access_log", access_log(&self.access_log, self.access_log_query));
+        let hostname_text = self.hostname.as_deref().unwrap_or(&environment.system_hostname);
+        let hostname = problems.record("hostname", Hostname::new(hostname_text).map_err(|error| error.to_string()));
+        let public_names = problems.record("public_names", public_names(&self.public_names));
         let bound = listeners.node.and_then(|given| {
-            problems.keep("listen_addr", resolve(given, &surroundings.interfaces, Earlier::read(&self.data_dir)))
+            problems
+                .record("listen_addr", resolve(given, &environment.interfaces, PreviousAddress::read(&self.data_dir)))
         });
         let advertise_ip =
-            self.advertise_ip.as_deref().and_then(|text| problems.keep("advertise_ip", host_address(text)));
+            self.advertise_ip.as_deref().and_then(|text| problems.record("advertise_ip", host_address(text)));
         Some(Config {
             data_dir: self.data_dir,
             listen_addr: bound?.listen,
             cluster_addr: bound?.cluster,
-            is_address_chosen: listeners.node?.name_no_host(),
+            is_address_auto_selected: listeners.node?.are_unspecified(),
             advertise_ip,
             public_names: public_names?,
             unix_socket: self.unix_socket,
@@ -140,18 +141,18 @@ impl File {
     }
 
     fn check_listeners(&self, problems: &mut Problems) -> Listeners {
-        let listen = problems.keep("listen_addr", socket_address(&self.listen_addr));
-        let cluster = problems.keep("cluster_addr", socket_address(&self.cluster_addr));
-        let http = problems.keep("http_addr", socket_address(&self.http_addr));
-        let https = problems.keep("https_addr", socket_address(&self.https_addr));
-        let metrics = problems.keep("metrics_addr", local_address(&self.metrics_addr));
+        let listen = problems.record("listen_addr", socket_address(&self.listen_addr));
+        let cluster = problems.record("cluster_addr", socket_address(&self.cluster_addr));
+        let http = problems.record("http_addr", socket_address(&self.http_addr));
+        let https = problems.record("https_addr", socket_address(&self.https_addr));
+        let metrics = problems.record("metrics_addr", local_address(&self.metrics_addr));
         self.check_paths(problems);
         let node = listen.zip(cluster).map(|(listen, cluster)| Addresses { listen, cluster });
         if node.is_some_and(|node| node.listen == node.cluster) {
             problems.add("cluster_addr", "must differ from listen_addr; use another port");
         }
-        let wg_port = problems.keep("wg_port", port(self.wg_port));
-        let dns_port = problems.keep("dns.port", port(self.dns.port).and_then(not_53));
+        let wg_port = problems.record("wg_port", port(self.wg_port));
+        let dns_port = problems.record("dns.port", port(self.dns.port).and_then(not_53));
         Listeners { node, http, https, metrics, wg_port, dns_port }
     }
 
@@ -166,8 +167,8 @@ impl File {
     }
 
     fn check_networks(&self, problems: &mut Problems) -> Networks {
-        let pool = problems.keep("ipam_pool", pool(&self.ipam_pool));
-        let mesh = problems.keep("mesh_cidr", network(&self.mesh_cidr));
+        let pool = problems.record("ipam_pool", pool(&self.ipam_pool));
+        let mesh = problems.record("mesh_cidr", network(&self.mesh_cidr));
         if let (Some(pool), Some(mesh)) = (pool, mesh)
             && (pool.contains(&mesh.network()) || mesh.contains(&pool.network()))
         {
@@ -183,24 +184,24 @@ impl File {
             duration(&self.node_down_after, *ClusterMeta::NODE_DOWN_AFTER.start(), *ClusterMeta::NODE_DOWN_AFTER.end());
         let retention = duration(&self.log_retention, Duration::from_hours(24), Duration::from_hours(24 * 1000));
         Limits {
-            node_status_interval: problems.keep("node_status_interval", interval),
-            node_down_after: problems.keep("node_down_after", down_after),
-            store_quota: problems.keep("store_quota", quota(&self.store_quota, 16)),
-            blob_quota: problems.keep("blob_quota", quota(&self.blob_quota, 4096)),
-            log_quota: problems.keep("log_quota", quota(&self.log_quota, 64)),
-            log_retention: problems.keep("log_retention", retention),
+            node_status_interval: problems.record("node_status_interval", interval),
+            node_down_after: problems.record("node_down_after", down_after),
+            store_quota: problems.record("store_quota", quota(&self.store_quota, 16)),
+            blob_quota: problems.record("blob_quota", quota(&self.blob_quota, 4096)),
+            log_quota: problems.record("log_quota", quota(&self.log_quota, 64)),
+            log_retention: problems.record("log_retention", retention),
         }
     }
 
     fn check_forwarder_timeout(&self, problems: &mut Problems) -> Option<Duration> {
-        let most = Duration::from_secs(60);
-        let timeout = duration_or_default(&self.dns.forwarder_timeout, FORWARDER_TIMEOUT, Duration::ZERO, most);
-        problems.keep("dns.forwarder_timeout", timeout)
+        let max = Duration::from_secs(60);
+        let timeout = duration_or_default(&self.dns.forwarder_timeout, FORWARDER_TIMEOUT, Duration::ZERO, max);
+        problems.record("dns.forwarder_timeout", timeout)
     }
 
     fn check_default_monitor(&self, problems: &mut Problems) -> Option<Duration> {
         let monitor = humantime::parse_duration(&self.default_monitor);
-        problems.keep("default_monitor", monitor.map_err(|_| "must be a duration such as 10s".to_owned()))
+        problems.record("default_monitor", monitor.map_err(|_| "must be a duration such as 10s".to_owned()))
     }
 
     fn check_acme(&self, problems: &mut Problems) -> AcmeSettings {
@@ -210,8 +211,8 @@ impl File {
         let read =
             |path: &PathBuf| std::fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()));
         let root =
-            self.acme_ca_root.as_ref().and_then(|path| problems.keep("acme_ca_root", read(path))).unwrap_or_default();
-        let mut checked = |key, value: &str| problems.keep(key, check_setting(key, value)).unwrap_or_default();
+            self.acme_ca_root.as_ref().and_then(|path| problems.record("acme_ca_root", read(path))).unwrap_or_default();
+        let mut checked = |key, value: &str| problems.record(key, check_setting(key, value)).unwrap_or_default();
         AcmeSettings {
             enabled: self.acme_enabled,
             ca: checked("acme_ca", &self.acme_ca),

@@ -15,9 +15,9 @@ use serde_json::Value;
 use super::Config;
 
 /// The path of the copy, relative to the data directory. It is moved and deleted together with the node certificate.
-const COPY: &str = "node/cluster.json";
+const CLUSTER_FILE: &str = "node/cluster.json";
 /// The node's join record.
-const JOIN: &str = "node/join.json";
+const JOIN_FILE: &str = "node/join.json";
 
 /// This node's name in its cluster, and the cluster record.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,7 +34,8 @@ impl ClusterSettings {
     /// # Errors
     /// Fails if the files are corrupt, or if this user may not read them.
     pub(crate) fn read(data_dir: &Path) -> io::Result<Option<ClusterSettings>> {
-        let (Some(join), Some(cluster)) = (read(&data_dir.join(JOIN))?, read(&data_dir.join(COPY))?) else {
+        let (Some(join), Some(cluster)) = (read(&data_dir.join(JOIN_FILE))?, read(&data_dir.join(CLUSTER_FILE))?)
+        else {
             return Ok(None);
         };
         let acme = serde_json::from_value(cluster["acme"].clone())?;
@@ -53,10 +54,10 @@ fn read(path: &Path) -> io::Result<Option<Value>> {
 }
 
 /// Saves the cluster record for [`ClusterSettings::read`].
-pub(crate) fn keep(data_dir: &Path, cluster: &ClusterMeta, acme: Option<&AcmeSettings>) -> io::Result<()> {
+pub(crate) fn save(data_dir: &Path, cluster: &ClusterMeta, acme: Option<&AcmeSettings>) -> io::Result<()> {
     let mut copy = serde_json::to_value(cluster)?;
     copy["acme"] = serde_json::to_value(acme)?;
-    write_atomic(&data_dir.join(COPY), &serde_json::to_vec_pretty(&copy)?, 0o666, Durability::Unsynced)
+    write_atomic(&data_dir.join(CLUSTER_FILE), &serde_json::to_vec_pretty(&copy)?, 0o666, Durability::Unsynced)
 }
 
 impl Config {
@@ -73,16 +74,16 @@ impl Config {
             }
             seen = Some(versions);
             let acme = view.get(CLUSTER_KEY);
-            for disagreement in [self.disagreements(cluster), self.acme_disagreements(cluster, acme)].concat() {
+            for disagreement in [self.mismatches(cluster), self.acme_mismatches(cluster, acme)].concat() {
                 tracing::warn!(%disagreement, "ignoring a setting in jacod.yaml that differs from the cluster-wide value");
             }
-            if let Err(error) = keep(&self.data_dir, cluster, acme) {
+            if let Err(error) = save(&self.data_dir, cluster, acme) {
                 tracing::warn!(%error, "cannot save the cluster-wide settings; `jacod config` cannot show them");
             }
         }
     }
 
-    fn acme_disagreements(&self, cluster: &ClusterMeta, acme: Option<&AcmeSettings>) -> Vec<String> {
+    fn acme_mismatches(&self, cluster: &ClusterMeta, acme: Option<&AcmeSettings>) -> Vec<String> {
         let [file, shared] =
             [&self.acme, acme.unwrap_or(&self.acme)].map(|acme| jaco_certificates::settings_of(cluster, acme));
         let different =
@@ -94,7 +95,7 @@ impl Config {
 
     /// Returns the keys whose value in the file differs from the cluster record, each with both values. The cluster's
     /// value applies.
-    pub(crate) fn disagreements(&self, cluster: &ClusterMeta) -> Vec<String> {
+    pub(crate) fn mismatches(&self, cluster: &ClusterMeta) -> Vec<String> {
         let mut found = Vec::new();
         let mut compare = |key: &str, file: String, record: String| {
             if file != record {
@@ -121,10 +122,10 @@ impl Config {
 
     /// Serializes the effective configuration of a node in this cluster. Comments list the values that differ from the
     /// node's own file.
-    pub(crate) fn to_yaml_in_force(&self, membership: &ClusterSettings) -> String {
+    pub(crate) fn to_effective_yaml(&self, membership: &ClusterSettings) -> String {
         let ClusterSettings { hostname, cluster, acme } = membership;
-        let mut notes = self.disagreements(cluster);
-        notes.extend(self.acme_disagreements(cluster, acme.as_ref()));
+        let mut notes = self.mismatches(cluster);
+        notes.extend(self.acme_mismatches(cluster, acme.as_ref()));
         let acme = acme.as_ref().unwrap_or(&self.acme).clone();
         if *hostname != self.hostname {
             notes.push(format!("hostname: the node joined as {hostname} and keeps that name"));

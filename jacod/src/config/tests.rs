@@ -1,7 +1,7 @@
 use super::*;
 
-fn surroundings() -> Surroundings {
-    Surroundings {
+fn host_environment() -> HostEnvironment {
+    HostEnvironment {
         system_hostname: "node-a".into(),
         interfaces: vec![Interface { name: "eth0".into(), address: [192, 168, 1, 5].into() }],
         log_override: None,
@@ -9,12 +9,12 @@ fn surroundings() -> Surroundings {
 }
 
 fn problems(text: &str) -> Vec<String> {
-    Config::parse(text, &surroundings()).unwrap_err()
+    Config::parse(text, &host_environment()).unwrap_err()
 }
 
 #[test]
 fn a_missing_file_means_the_defaults() {
-    let config = Config::load(Path::new("/nonexistent/jacod.yaml"), &surroundings()).unwrap();
+    let config = Config::load(Path::new("/nonexistent/jacod.yaml"), &host_environment()).unwrap();
     assert_eq!(config.data_dir, Path::new("/var/lib/jaco"));
     assert_eq!(config.listen_addr, "192.168.1.5:7000".parse().unwrap());
     assert_eq!(config.cluster_addr, "192.168.1.5:7001".parse().unwrap());
@@ -25,16 +25,16 @@ fn a_missing_file_means_the_defaults() {
 }
 
 #[test]
-fn the_configuration_in_force_reads_back_as_itself() {
+fn effective_configuration_round_trips() {
     let config = Config::parse(
         "hostname: other\nstore_quota: 2GiB\ndns:\n  forwarders: [9.9.9.9, '1.1.1.1:5353']\n\
          log_export: {url: 'https://loki.test/otlp/v1/logs', headers_file: /etc/headers}\n",
-        &surroundings(),
+        &host_environment(),
     )
     .unwrap();
     assert_eq!(
-        Config::parse(&config.to_yaml(), &surroundings()).unwrap(),
-        Config { is_address_chosen: false, ..config }
+        Config::parse(&config.to_yaml(), &host_environment()).unwrap(),
+        Config { is_address_auto_selected: false, ..config }
     );
 }
 
@@ -78,12 +78,12 @@ fn each_rule_names_its_key() {
 }
 
 #[test]
-fn allowed_binds_have_one_spelling() {
-    let config = Config::parse("allowed_binds: [/srv//media/, /srv/media-2]", &surroundings()).unwrap();
+fn allowed_binds_are_normalized() {
+    let config = Config::parse("allowed_binds: [/srv//media/, /srv/media-2]", &host_environment()).unwrap();
     assert_eq!(config.allowed_binds.iter().collect::<Vec<_>>(), ["/srv/media", "/srv/media-2"]);
     assert_eq!(
-        Config::parse(&config.to_yaml(), &surroundings()).unwrap(),
-        Config { is_address_chosen: false, ..config }
+        Config::parse(&config.to_yaml(), &host_environment()).unwrap(),
+        Config { is_address_auto_selected: false, ..config }
     );
 }
 
@@ -102,30 +102,30 @@ fn all_problems_are_reported_at_once() {
 
 #[test]
 fn a_duration_of_zero_means_the_default() {
-    let config = |text| Config::parse(text, &surroundings()).unwrap();
+    let config = |text| Config::parse(text, &host_environment()).unwrap();
     let zero = config("node_status_interval: '0'\ndns: {forwarder_timeout: 0s}");
     assert_eq!([zero.node_status_interval, zero.dns_forwarder_timeout].map(|value| value.as_secs()), [30, 2]);
     assert_eq!(zero, config("# no key"));
 }
 
 #[test]
-fn the_host_of_one_address_is_also_that_of_the_other() {
-    let config = Config::parse("cluster_addr: 10.0.0.9:7001", &surroundings()).unwrap();
+fn explicit_host_of_one_address_applies_to_the_other() {
+    let config = Config::parse("cluster_addr: 10.0.0.9:7001", &host_environment()).unwrap();
     assert_eq!(config.listen_addr, "10.0.0.9:7000".parse().unwrap());
-    assert!(!config.is_address_chosen);
+    assert!(!config.is_address_auto_selected);
 }
 
 #[test]
 fn the_environment_overrides_the_level() {
-    let mut around = surroundings();
-    around.log_override = Some("debug".into());
-    assert_eq!(Config::parse("log_level: error", &around).unwrap().log_level, LogLevel::Debug);
+    let mut environment = host_environment();
+    environment.log_override = Some("debug".into());
+    assert_eq!(Config::parse("log_level: error", &environment).unwrap().log_level, LogLevel::Debug);
 }
 
 #[test]
 fn private_lan_before_overlay_and_never_public() {
     let interface = |name: &str, address: [u8; 4]| Interface { name: name.into(), address: address.into() };
-    let choose = |list: &[Interface]| choose_address(list, Earlier::Nothing);
+    let choose = |list: &[Interface]| choose_address(list, PreviousAddress::Nothing);
     assert_eq!(
         choose(&[
             interface("tailscale0", [100, 100, 1, 1]),
@@ -141,27 +141,27 @@ fn private_lan_before_overlay_and_never_public() {
 }
 
 #[test]
-fn no_address_says_which_keys_to_set() {
-    let around = Surroundings { interfaces: Vec::new(), ..surroundings() };
-    let found = Config::parse("", &around).unwrap_err();
+fn missing_address_error_names_the_keys_to_set() {
+    let environment = HostEnvironment { interfaces: Vec::new(), ..host_environment() };
+    let found = Config::parse("", &environment).unwrap_err();
     assert!(found[0].contains("listen_addr and cluster_addr"), "{found:?}");
-    assert!(Config::parse("listen_addr: 127.0.0.1:7000", &around).is_ok());
+    assert!(Config::parse("listen_addr: 127.0.0.1:7000", &environment).is_ok());
 }
 
 #[test]
-fn the_error_for_a_public_address_alone_has_the_two_lines_that_use_it() {
+fn public_only_address_error_includes_the_two_lines_that_select_it() {
     let interface = |name: &str, address: [u8; 4]| Interface { name: name.into(), address: address.into() };
     let interfaces = vec![
         interface("lo", [127, 0, 0, 1]),
         interface("docker0", [172, 17, 0, 1]),
         interface("eth0", [203, 0, 113, 5]),
     ];
-    let around = Surroundings { interfaces, ..surroundings() };
-    let found = Config::parse("listen_addr: 0.0.0.0:9000", &around).unwrap_err();
+    let environment = HostEnvironment { interfaces, ..host_environment() };
+    let found = Config::parse("listen_addr: 0.0.0.0:9000", &environment).unwrap_err();
     assert!(found[0].contains("203.0.113.5 (eth0)"), "{found:?}");
     let lines = found[0].split_once('\n').unwrap().1;
     assert_eq!(lines, "listen_addr: 203.0.113.5:9000\ncluster_addr: 203.0.113.5:7001");
-    let config = Config::parse(lines, &around).unwrap();
+    let config = Config::parse(lines, &environment).unwrap();
     assert_eq!(config.cluster_addr, "203.0.113.5:7001".parse().unwrap());
 }
 
@@ -180,36 +180,36 @@ fn cluster(config: &Config) -> jaco_types::ClusterMeta {
 }
 
 #[test]
-fn keys_of_the_file_that_disagree_with_the_cluster_are_named() {
-    let config = Config::parse("node_down_after: 30s", &surroundings()).unwrap();
+fn keys_that_differ_from_the_cluster_are_reported() {
+    let config = Config::parse("node_down_after: 30s", &host_environment()).unwrap();
     let mut cluster = cluster(&config);
-    assert!(config.disagreements(&cluster).is_empty());
+    assert!(config.mismatches(&cluster).is_empty());
     cluster.node_down_after_ms = 10_000;
     cluster.ipam_pool = "10.0.0.0/12".parse().unwrap();
-    let found = config.disagreements(&cluster);
+    let found = config.mismatches(&cluster);
     assert_eq!(found.len(), 2);
     assert!(found[0].starts_with("ipam_pool: the file says 10.244.0.0/16"), "{found:?}");
 }
 
 #[test]
-fn values_that_the_cluster_fixed_are_in_force() {
-    let folder = tempfile::tempdir().unwrap();
-    let config = Config::parse("http_addr: 127.0.0.1:8080", &surroundings()).unwrap();
-    assert_eq!(ClusterSettings::read(folder.path()).unwrap(), None, "no cluster yet");
-    std::fs::create_dir(folder.path().join("node")).unwrap();
-    cluster::keep(folder.path(), &cluster(&config), None).unwrap();
-    assert_eq!(ClusterSettings::read(folder.path()).unwrap(), None, "not joined");
+fn cluster_wide_settings_override_the_file() {
+    let dir = tempfile::tempdir().unwrap();
+    let config = Config::parse("http_addr: 127.0.0.1:8080", &host_environment()).unwrap();
+    assert_eq!(ClusterSettings::read(dir.path()).unwrap(), None, "no cluster yet");
+    std::fs::create_dir(dir.path().join("node")).unwrap();
+    cluster::save(dir.path(), &cluster(&config), None).unwrap();
+    assert_eq!(ClusterSettings::read(dir.path()).unwrap(), None, "not joined");
     let join = |id: &str| {
         let text = format!(r#"{{"format":1,"cluster_id":"{id}","hostname":"first-name"}}"#);
-        std::fs::write(folder.path().join("node/join.json"), text).unwrap();
+        std::fs::write(dir.path().join("node/join.json"), text).unwrap();
     };
     join("another");
-    assert_eq!(ClusterSettings::read(folder.path()).unwrap(), None, "left over from another cluster");
+    assert_eq!(ClusterSettings::read(dir.path()).unwrap(), None, "left over from another cluster");
     join("id");
-    let membership = ClusterSettings::read(folder.path()).unwrap().unwrap();
-    let text = config.to_yaml_in_force(&membership);
+    let membership = ClusterSettings::read(dir.path()).unwrap().unwrap();
+    let text = config.to_effective_yaml(&membership);
     assert!(text.starts_with("# node_down_after: the file says 10s, the cluster 30s\n# hostname: "), "{text}");
-    let read = Config::parse(&text, &surroundings()).unwrap();
+    let read = Config::parse(&text, &host_environment()).unwrap();
     assert_eq!((read.node_down_after, read.hostname.as_str()), (Duration::from_secs(30), "first-name"));
     assert_eq!(read.http_addr, config.http_addr);
 }
@@ -217,28 +217,28 @@ fn values_that_the_cluster_fixed_are_in_force() {
 #[test]
 fn a_node_keeps_its_address_while_it_has_it() {
     let interface = |name: &str, address: &str| Interface { name: name.into(), address: address.parse().unwrap() };
-    let chosen = |list: &[Interface], earlier| choose_address(list, earlier).unwrap().to_string();
+    let chosen = |list: &[Interface], previous| choose_address(list, previous).unwrap().to_string();
     let droplet = [interface("eth0", "203.0.113.5"), interface("eth0", "10.17.0.5"), interface("eth1", "10.114.0.2")];
     let floating = [interface("eth0", "10.0.0.9"), interface("eth0", "10.0.0.2")];
     let with_bridge = [interface("lxdbr0", "10.9.0.1"), interface("tailscale0", "100.64.0.7")];
     assert_eq!(
-        [&droplet[..], &floating, &with_bridge].map(|list| chosen(list, Earlier::Nothing)),
+        [&droplet[..], &floating, &with_bridge].map(|list| chosen(list, PreviousAddress::Nothing)),
         ["10.114.0.2", "10.0.0.9", "100.64.0.7"]
     );
 
     let directory = tempfile::tempdir().unwrap();
-    let earlier = || Earlier::read(directory.path());
+    let previous = || PreviousAddress::read(directory.path());
     std::fs::create_dir(directory.path().join("node")).unwrap();
     std::fs::write(directory.path().join("node/join.json"), "").unwrap();
-    assert_eq!(chosen(&floating, earlier()), "10.0.0.2", "an upgrade changes no address");
-    Earlier::keep(directory.path(), "10.17.0.5".parse().unwrap(), &droplet).unwrap();
-    assert_eq!([chosen(&droplet, earlier()), chosen(&floating, earlier())], ["10.17.0.5", "10.0.0.9"]);
+    assert_eq!(chosen(&floating, previous()), "10.0.0.2", "an upgrade changes no address");
+    PreviousAddress::save(directory.path(), "10.17.0.5".parse().unwrap(), &droplet).unwrap();
+    assert_eq!([chosen(&droplet, previous()), chosen(&floating, previous())], ["10.17.0.5", "10.0.0.9"]);
 }
 
 #[test]
 fn a_node_behind_nat_binds_one_address_and_announces_another() {
-    let config = Config::parse("advertise_ip: 203.0.113.5\nlog_level: INFO", &surroundings()).unwrap();
-    let node = crate::own_node::own_record(&config, jaco_types::NodeId(1), 0);
+    let config = Config::parse("advertise_ip: 203.0.113.5\nlog_level: INFO", &host_environment()).unwrap();
+    let node = crate::node_record::own_record(&config, jaco_types::NodeId(1), 0);
     assert_eq!(
         [node.address, node.grpc_address, node.cluster_address],
         ["203.0.113.5", "203.0.113.5:7000", "203.0.113.5:7001"]

@@ -61,16 +61,16 @@ pub(super) fn check_resources(resources: &jaco_types::Amounts) -> Result<(), Str
     let is_valid =
         resources.len() <= Node::MAX_GENERIC_RESOURCES && resources.keys().all(|name| Node::is_resource_name(name));
     if !is_valid {
-        let most = Node::MAX_GENERIC_RESOURCES;
+        let max = Node::MAX_GENERIC_RESOURCES;
         return Err(format!(
-            "must have at most {most} resource names such as `gpu`; `cpus` and `memory` are detected automatically"
+            "must have at most {max} resource names such as `gpu`; `cpus` and `memory` are detected automatically"
         ));
     }
     Ok(())
 }
 
 /// Parses a size such as `256MiB` or `2GiB`. Only whole MiB are allowed, because finer values are of no use.
-pub(super) fn quota(text: &str, most_gibibytes: u64) -> Result<u64, String> {
+pub(super) fn quota(text: &str, max_gibibytes: u64) -> Result<u64, String> {
     let number = |digits: &str| digits.trim_end().parse::<u64>().ok();
     let mebibytes = match (text.strip_suffix("MiB"), text.strip_suffix("GiB")) {
         (Some(digits), _) => number(digits),
@@ -78,22 +78,22 @@ pub(super) fn quota(text: &str, most_gibibytes: u64) -> Result<u64, String> {
         (None, None) => None,
     };
     match mebibytes {
-        Some(mebibytes @ 16..) if mebibytes <= most_gibibytes << 10 => Ok(mebibytes << 20),
-        Some(_) => Err(format!("{text} must be between 16MiB and {most_gibibytes}GiB")),
+        Some(mebibytes @ 16..) if mebibytes <= max_gibibytes << 10 => Ok(mebibytes << 20),
+        Some(_) => Err(format!("{text} must be between 16MiB and {max_gibibytes}GiB")),
         None => Err(format!("{text:?} is not a size such as 256MiB or 1GiB")),
     }
 }
 
-pub(super) fn duration(text: &str, least: Duration, most: Duration) -> Result<Duration, String> {
+pub(super) fn duration(text: &str, min: Duration, max: Duration) -> Result<Duration, String> {
     let value = if text == "0" { Ok(Duration::ZERO) } else { humantime::parse_duration(text) };
     let value = value.map_err(|_| format!("{text:?} is not a duration such as 30s or 1m30s"))?;
-    if (least..=most).contains(&value) {
+    if (min..=max).contains(&value) {
         Ok(value)
     } else {
         Err(format!(
             "{text} must be between {} and {}",
-            humantime::format_duration(least),
-            humantime::format_duration(most)
+            humantime::format_duration(min),
+            humantime::format_duration(max)
         ))
     }
 }
@@ -101,12 +101,12 @@ pub(super) fn duration(text: &str, least: Duration, most: Duration) -> Result<Du
 pub(super) fn duration_or_default(
     text: &str,
     default: Duration,
-    least: Duration,
-    most: Duration,
+    min: Duration,
+    max: Duration,
 ) -> Result<Duration, String> {
-    match duration(text, Duration::ZERO, most)? {
+    match duration(text, Duration::ZERO, max)? {
         Duration::ZERO => Ok(default),
-        _ => duration(text, least, most),
+        _ => duration(text, min, max),
     }
 }
 

@@ -4,7 +4,7 @@ use std::future::ready;
 use std::sync::Arc;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use jaco_api::{AnswerStream, ExecMessages, PermittedExec, Subject};
+use jaco_api::{AuthorizedExec, ExecMessages, ResponseStream, Subject};
 use jaco_proto::v1::exec_request::Message;
 use jaco_proto::v1::{exec_response, exec_start};
 use jaco_proto::{to_status, v1};
@@ -16,19 +16,19 @@ use jaco_types::UserError;
 /// response.
 pub(super) async fn start(
     runtime: &Arc<Runtime>,
-    exec: PermittedExec,
+    exec: AuthorizedExec,
     messages: ExecMessages,
-) -> Result<AnswerStream<v1::ExecResponse>, UserError> {
+) -> Result<ResponseStream<v1::ExecResponse>, UserError> {
     if let (Subject::Container(container), None) = (&exec.subject, &exec.start.action) {
-        return start_command(runtime, container, engine_command(exec.start), inputs(messages)).await.map(answers);
+        return start_command(runtime, container, engine_command(exec.start), inputs(messages)).await.map(responses);
     }
-    Ok(answers(match action(exec) {
+    Ok(responses(match action(exec) {
         Ok(action) => start_action(Arc::clone(runtime), action, inputs(messages)),
         Err(error) => stream::iter([Err(error)]).boxed(),
     }))
 }
 
-fn action(PermittedExec { subject, mut start, .. }: PermittedExec) -> Result<Action, UserError> {
+fn action(AuthorizedExec { subject, mut start, .. }: AuthorizedExec) -> Result<Action, UserError> {
     match (start.action.take(), subject) {
         (Some(exec_start::Action::Run(run)), Subject::Service { deployment, revision, service }) => {
             let command = ExecCommand { command: run.command, ..engine_command(start) };
@@ -75,8 +75,8 @@ fn inputs(messages: ExecMessages) -> Inputs {
     messages.filter_map(move |request| ready(input(request))).boxed()
 }
 
-fn answers(events: Events) -> AnswerStream<v1::ExecResponse> {
-    let answer = |event: Event| {
+fn responses(events: Events) -> ResponseStream<v1::ExecResponse> {
+    let response = |event: Event| {
         let event = match event {
             Event::Stdout(bytes) => exec_response::Event::Stdout(bytes),
             Event::Stderr(bytes) => exec_response::Event::Stderr(bytes),
@@ -84,5 +84,5 @@ fn answers(events: Events) -> AnswerStream<v1::ExecResponse> {
         };
         v1::ExecResponse { event: Some(event) }
     };
-    Box::pin(events.map_ok(answer).map_err(|error| to_status(&error)))
+    Box::pin(events.map_ok(response).map_err(|error| to_status(&error)))
 }

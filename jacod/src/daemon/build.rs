@@ -3,7 +3,7 @@
 mod api;
 mod base;
 mod cluster;
-mod entrance;
+mod frontend;
 mod monitoring;
 mod node;
 
@@ -20,25 +20,25 @@ pub(super) async fn build(process: &mut Process) -> anyhow::Result<Cycle> {
     let config = process.config.clone();
     let node_id = jaco_identity::load_or_create_node_id(&config.data_dir, rand::random())?;
     let trust = Trust::load(&config.data_dir)?;
-    let entrance = entrance::start(process, node_id, trust.as_ref())?;
+    let frontend = frontend::start(process, node_id, trust.as_ref())?;
 
     let membership = trust.map(|trust| Membership::new(node_id, trust)).transpose()?;
     let commits = CommitLatency::new();
     let base = base::open(config, node_id, membership.as_ref(), &commits).await?;
-    let node = node::build(base, entrance, membership.as_ref(), &process.dns)?;
+    let node = node::build(base, frontend, membership.as_ref(), &process.dns)?;
 
     // The problem detector reports sandbox failures, and the alerts read from it, so it is built between the two.
     let sandboxes = membership.as_ref().map(|membership| cluster::sandboxes(&node, membership)).transpose()?;
     let monitoring = monitoring::build(&node, sandboxes.clone(), commits);
     let cluster = match membership.zip(sandboxes) {
-        Some((membership, sandboxes)) => Some(cluster::build(&node, membership, sandboxes, &monitoring.lookout)?),
+        Some((membership, sandboxes)) => Some(cluster::build(&node, membership, sandboxes, &monitoring.detector)?),
         None => None,
     };
 
-    let NodeParts { base, entrance, data, workload, control_plane } = node;
+    let NodeParts { base, frontend, data, workload, control_plane } = node;
     let control_socket = process.control.try_clone()?;
     let listeners = process.listeners.try_clone()?;
-    let parts = Parts { base, control_plane, workload, data, entrance, monitoring, cluster, control_socket, listeners };
+    let parts = Parts { base, control_plane, workload, data, frontend, monitoring, cluster, control_socket, listeners };
     let api = api::build(&parts, &process.logging);
     Ok(Cycle { parts, api })
 }

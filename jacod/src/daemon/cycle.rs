@@ -11,14 +11,14 @@ use super::parts::{Base, Parts};
 use super::process::StopSignals;
 use super::tasks;
 use crate::stop_order::STOP_ORDER;
-use crate::{own_address, self_check, shutdown, sockets};
+use crate::{node_address, shutdown, sockets, startup_check};
 
 /// How long the API waits at startup for the node to apply everything that it acknowledged earlier.
-const CATCH_UP: Duration = Duration::from_secs(5);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The timeouts for tasks to stop, and for the ingress to finish its in-flight requests.
-const STOP_DEADLINE: Duration = Duration::from_secs(8);
-const INGRESS_STOP_DEADLINE: Duration = Duration::from_secs(5);
+const STOP_TIMEOUT: Duration = Duration::from_secs(8);
+const INGRESS_STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a cycle ended.
 pub(super) enum End {
@@ -27,7 +27,7 @@ pub(super) enum End {
     /// The node was initialized or joined a cluster.
     Rebuild,
     /// The node was running, and then turned out to be a clone or restored from a snapshot.
-    Disowned {
+    CheckFailed {
         /// The cluster's UUID.
         cluster_id: String,
     },
@@ -70,11 +70,11 @@ impl Cycle {
         let Base { config, replicated_store, .. } = &self.parts.base;
         let mut checks = replicated_store.self_check();
         let cluster_id = cluster.trust.record.cluster_id.clone();
-        if let Some(first) = self_check::until_cleared(&mut checks, config, &cluster_id).await {
+        if let Some(first) = startup_check::until_cleared(&mut checks, config, &cluster_id).await {
             tasks::work::start(&self.parts);
-            self_check::until(&mut checks, |now| now.must_give_up(&first)).await;
+            startup_check::until(&mut checks, |now| now.must_stop_workloads(&first)).await;
         }
-        End::Disowned { cluster_id }
+        End::CheckFailed { cluster_id }
     }
 
     /// Opens the API once this node has applied everything that it acknowledged before it started, so that no response
@@ -84,13 +84,15 @@ impl Cycle {
         let Base { config, replicated_store, .. } = &self.parts.base;
         let caught_up = async {
             let check =
-                self_check::until(&mut replicated_store.self_check(), |check| *check != SelfCheck::Pending).await;
-            if matches!(check, SelfCheck::Copy { .. }) { Ok(()) } else { replicated_store.ready().await.map(drop) }
+                startup_check::until(&mut replicated_store.self_check(), |check| *check != SelfCheck::Pending).await;
+            if matches!(check, SelfCheck::Cloned { .. }) { Ok(()) } else { replicated_store.ready().await.map(drop) }
         };
-        match tokio::time::timeout(CATCH_UP, caught_up).await {
+        match tokio::time::timeout(CATCH_UP_TIMEOUT, caught_up).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => tracing::warn!(%error, "serving the API before this node has caught up"),
-            Err(_elapsed) => tracing::warn!(after = ?CATCH_UP, "serving the API before this node has caught up"),
+            Err(_elapsed) => {
+                tracing::warn!(after = ?CATCH_UP_TIMEOUT, "serving the API before this node has caught up")
+            }
         }
         tasks::api::start(&self.parts, &self.api);
         self.parts.monitoring.ready.store(true, Ordering::Release);
@@ -123,7 +125,7 @@ impl Cycle {
             _ = signals.interrupt.recv() => tracing::info!("received SIGINT; shutting down"),
             () = rebuild.cancelled() => return Ok(End::Rebuild),
             cluster_id = self.removed() => return Ok(End::Removed { cluster_id }),
-            next = own_address::until_replaced(config) => {
+            next = node_address::until_replaced(config) => {
                 anyhow::bail!("the node's address changed to {next}; jacod must restart")
             }
             fatal = supervisor.fatal() => anyhow::bail!("{fatal}"),
@@ -141,12 +143,12 @@ impl Cycle {
         self.parts.monitoring.ready.store(false, Ordering::Release);
         // Transfer leadership first: this node learns about the new leader from its requests, and the node port closes
         // below.
-        replicated_store.hand_over().await;
-        let report = supervisor.stop(&STOP_ORDER.concat(), STOP_DEADLINE).await;
+        replicated_store.step_down().await;
+        let report = supervisor.stop(&STOP_ORDER.concat(), STOP_TIMEOUT).await;
         if !report.aborted.is_empty() {
             tracing::warn!(tasks = ?report.aborted, "tasks did not stop in time");
         }
-        self.parts.entrance.ingress.stop(INGRESS_STOP_DEADLINE).await;
+        self.parts.frontend.ingress.stop(INGRESS_STOP_TIMEOUT).await;
         replicated_store.shutdown().await;
         // This comes last, because containers need DNS and the userspace mesh until the next process takes over.
         self.parts.workload.discovery.close();

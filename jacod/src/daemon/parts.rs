@@ -10,12 +10,12 @@ use jaco_backup::Backups;
 use jaco_builds::Builder;
 use jaco_client::NodeClient;
 use jaco_consensus::ReplicatedStore;
-use jaco_controlplane::{Deployments, Enrolment, Scheduling, SessionTable};
+use jaco_controlplane::{Deployments, Enrollment, Scheduling, SessionTable};
 use jaco_image_store::Images;
 use jaco_ingress::Ingress;
 use jaco_logs::Logs;
 use jaco_network::Discovery;
-use jaco_problems::Lookout;
+use jaco_problems::ProblemDetector;
 use jaco_project_store::Blobs;
 use jaco_proto::v1;
 use jaco_runtime::{LeaseHandle, Runtime};
@@ -32,7 +32,7 @@ use crate::config::Config;
 use crate::listeners::Listeners;
 use crate::metrics::{ApplyDuration, Metrics, Revocations};
 use crate::other_nodes::OtherDaemons;
-use crate::stored_logs::OwnLogs;
+use crate::stored_logs::LocalLogs;
 use crate::trust::Trust;
 use crate::{dashboard_site, failed_requests};
 
@@ -42,7 +42,7 @@ pub(super) struct Parts {
     pub(super) control_plane: ControlPlane,
     pub(super) workload: Workload,
     pub(super) data: Data,
-    pub(super) entrance: Entrance,
+    pub(super) frontend: Frontend,
     pub(super) monitoring: Monitoring,
     /// `None` until the node is part of a cluster.
     pub(super) cluster: Option<ClusterParts>,
@@ -69,7 +69,7 @@ pub(super) struct Base {
 }
 
 /// The ingress, and the channels through which it passes requests to the daemon.
-pub(super) struct Entrance {
+pub(super) struct Frontend {
     pub(super) ingress: Arc<Ingress>,
     pub(super) failed_requests: failed_requests::Queue,
     pub(super) dashboard_requests: dashboard_site::Queue,
@@ -84,7 +84,7 @@ pub(super) struct Data {
     pub(super) images: Arc<Images>,
     pub(super) logs: Logs,
     /// The same logs, as used by the runtime and the sandboxes.
-    pub(super) own_logs: Arc<OwnLogs>,
+    pub(super) own_logs: Arc<LocalLogs>,
     pub(super) history: Arc<History>,
 }
 
@@ -108,8 +108,8 @@ pub(super) struct ControlPlane {
 /// The components that report the health of the node and the cluster.
 pub(super) struct Monitoring {
     /// The latest sample of this node's disks and routes, for the problem detector.
-    pub(super) vitals: watch::Sender<v1::Vitals>,
-    pub(super) lookout: Arc<Lookout>,
+    pub(super) node_health: watch::Sender<v1::Vitals>,
+    pub(super) detector: Arc<ProblemDetector>,
     pub(super) metrics: Arc<Metrics>,
     pub(super) applies: ApplyDuration,
     pub(super) revocations: Revocations,
@@ -122,7 +122,7 @@ pub(super) struct ClusterParts {
     pub(super) trust: Trust,
     /// Connects to other nodes.
     pub(super) dialer: NodeClient,
-    pub(super) enrolment: Enrolment,
+    pub(super) enrolment: Enrollment,
     pub(super) sandboxes: Sandboxes,
     pub(super) alerts: Alerts,
     pub(super) backups: Backups,

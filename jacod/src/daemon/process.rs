@@ -12,7 +12,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use crate::config::Config;
 use crate::listeners::Listeners;
 use crate::logging::Logging;
-use crate::sockets::{Inherited, KeptDns, KeptPorts};
+use crate::sockets::{Inherited, RetainedDns, RetainedPorts};
 use crate::watchdog::Watchdog;
 use crate::{data_dir, ipv6};
 
@@ -22,8 +22,8 @@ pub(super) struct Process {
     pub(super) logging: Arc<Logging>,
     pub(super) inherited: Inherited,
     /// The sockets of published ports, retained across cycles.
-    pub(super) ports: Arc<KeptPorts>,
-    pub(super) dns: Arc<KeptDns>,
+    pub(super) ports: Arc<RetainedPorts>,
+    pub(super) dns: Arc<RetainedDns>,
     pub(super) control: std::os::unix::net::UnixListener,
     pub(super) listeners: Listeners,
     /// The ingress's HTTP listeners, once it has run. They stay open between cycles, so that no connection is refused.
@@ -53,8 +53,8 @@ impl Process {
         let control = inherited.control(&config.unix_socket)?;
         control.set_nonblocking(true)?;
         let listeners = Listeners::bind(&config)?;
-        let http = inherited.http(Scheme::Http, &ipv6::fitting(config.http_addr, config.ipv6));
-        let https = inherited.http(Scheme::Https, &ipv6::fitting(config.https_addr, config.ipv6));
+        let http = inherited.http(Scheme::Http, &ipv6::matching_addresses(config.http_addr, config.ipv6));
+        let https = inherited.http(Scheme::Https, &ipv6::matching_addresses(config.https_addr, config.ipv6));
         let dns = Arc::new(inherited.dns(config.dns_port));
         let signals =
             StopSignals { terminate: signal(SignalKind::terminate())?, interrupt: signal(SignalKind::interrupt())? };

@@ -31,9 +31,9 @@ fn container() -> Container {
         shares: Vec::new(),
         sources: Default::default(),
         anonymous: Default::default(),
-        borrows_volumes: false,
+        has_volumes_from: false,
         has_log: true,
-        left_volumes: Default::default(),
+        unmounted_volumes: Default::default(),
         tty: false,
         health_output: "PLANTED".into(),
         last_log: "PLANTED".into(),
@@ -42,7 +42,7 @@ fn container() -> Container {
 }
 
 #[test]
-fn a_container_is_described_by_what_is_ours() {
+fn container_description_contains_only_jaco_fields() {
     let described = describe(&container());
     assert!(!described.to_string().contains("PLANTED"), "{described:#}");
     assert_eq!(described["labels"][label::REPLICA_ID], "shop-web-0");
@@ -51,9 +51,9 @@ fn a_container_is_described_by_what_is_ours() {
 }
 
 #[test]
-fn a_file_is_bounded_and_says_so() {
-    let large = file("log.jsonl", vec![b'x'; LARGEST + 5]);
-    assert!(large.data.len() < LARGEST + 100 && large.data.ends_with(b"(truncated)\n"));
+fn large_file_is_truncated_with_a_note() {
+    let large = file("log.jsonl", vec![b'x'; MAX_FILE_BYTES + 5]);
+    assert!(large.data.len() < MAX_FILE_BYTES + 100 && large.data.ends_with(b"(truncated)\n"));
     assert_eq!(file("a", b"b".to_vec()).data, b"b");
 }
 

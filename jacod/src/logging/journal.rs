@@ -15,8 +15,8 @@ use tracing_subscriber::layer::Context;
 const SOCKET: &str = "/run/systemd/journal/socket";
 
 /// Maximum sizes of the message text and of each field. An entry must fit into one datagram of about 200 KiB.
-const LONGEST_TEXT: usize = 32 * 1024;
-const LONGEST_FIELD: usize = 4 * 1024;
+const MAX_TEXT_BYTES: usize = 32 * 1024;
+const MAX_FIELD_BYTES: usize = 4 * 1024;
 
 /// The fields that hold the reason for a message. They directly follow it in the text.
 const REASONS: [&str; 2] = ["error", "reason"];
@@ -93,7 +93,7 @@ impl Fields {
 
 fn entry(metadata: &Metadata<'_>, fields: &Fields) -> Vec<u8> {
     let mut entry = Vec::with_capacity(512);
-    put(&mut entry, "MESSAGE", cut(&fields.text(), LONGEST_TEXT));
+    put(&mut entry, "MESSAGE", truncate(&fields.text(), MAX_TEXT_BYTES));
     put(&mut entry, "PRIORITY", priority(*metadata.level()));
     put(&mut entry, "SYSLOG_IDENTIFIER", "jacod");
     put(&mut entry, "SUBSYSTEM", subsystem(metadata.target()));
@@ -106,7 +106,7 @@ fn entry(metadata: &Metadata<'_>, fields: &Fields) -> Vec<u8> {
     }
     for (name, value) in &fields.others {
         if let Some(name) = field_name(name) {
-            put(&mut entry, &name, cut(value, LONGEST_FIELD));
+            put(&mut entry, &name, truncate(value, MAX_FIELD_BYTES));
         }
     }
     entry
@@ -125,8 +125,8 @@ fn put(entry: &mut Vec<u8>, name: &str, value: &str) {
     entry.push(b'\n');
 }
 
-fn cut(text: &str, longest: usize) -> &str {
-    text.get(..text.floor_char_boundary(longest)).unwrap_or(text)
+fn truncate(text: &str, max_bytes: usize) -> &str {
+    text.get(..text.floor_char_boundary(max_bytes)).unwrap_or(text)
 }
 
 /// Returns the journal's name for a field: uppercase letters, digits and underscores, starting with a letter. Returns
@@ -165,9 +165,9 @@ mod tests {
     use super::*;
 
     /// Captures the entries that would be sent.
-    struct Kept(Arc<Mutex<Vec<String>>>);
+    struct Captured(Arc<Mutex<Vec<String>>>);
 
-    impl<S: Subscriber> Layer<S> for Kept {
+    impl<S: Subscriber> Layer<S> for Captured {
         fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
             let mut fields = Fields::default();
             event.record(&mut fields);
@@ -177,9 +177,9 @@ mod tests {
     }
 
     fn entries(log: impl FnOnce()) -> Vec<String> {
-        let kept = Arc::new(Mutex::new(Vec::new()));
-        tracing::subscriber::with_default(tracing_subscriber::registry().with(Kept(Arc::clone(&kept))), log);
-        std::mem::take(&mut *kept.lock().unwrap())
+        let captured = Arc::new(Mutex::new(Vec::new()));
+        tracing::subscriber::with_default(tracing_subscriber::registry().with(Captured(Arc::clone(&captured))), log);
+        std::mem::take(&mut *captured.lock().unwrap())
     }
 
     #[test]
@@ -227,11 +227,11 @@ mod tests {
     fn an_entry_fits_into_a_datagram() {
         let long = "é".repeat(1 << 20);
         let found = entries(|| tracing::error!(long, "it failed"));
-        assert!(found[0].len() < LONGEST_TEXT + LONGEST_FIELD + 1024, "{}", found[0].len());
+        assert!(found[0].len() < MAX_TEXT_BYTES + MAX_FIELD_BYTES + 1024, "{}", found[0].len());
     }
 
     #[test]
-    fn names_are_those_that_the_journal_takes() {
+    fn field_names_are_valid_journal_names() {
         assert_eq!(field_name("cluster.id"), Some("CLUSTER_ID".to_owned()));
         assert_eq!(field_name("_pid"), Some("PID".to_owned()));
         assert_eq!((field_name("message"), field_name("__")), (None, None));

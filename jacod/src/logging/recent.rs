@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tracing_subscriber::fmt::MakeWriter;
 
 /// Maximum total size of the buffered lines.
-const KEPT: usize = 1 << 20;
+const MAX_BYTES: usize = 1 << 20;
 
 /// The newest lines. Clones share them.
 #[derive(Debug, Clone, Default)]
@@ -30,7 +30,7 @@ impl Recent {
         let mut lines = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         lines.bytes += line.len();
         lines.lines.push_back(line.to_vec());
-        while lines.bytes > KEPT {
+        while lines.bytes > MAX_BYTES {
             let Some(oldest) = lines.lines.pop_front() else { return };
             lines.bytes -= oldest.len();
         }
@@ -69,7 +69,7 @@ mod tests {
             recent.push(&line(number));
         }
         let text = String::from_utf8(recent.text()).unwrap();
-        assert!(text.len() <= KEPT && text.len() > KEPT - 2000, "{}", text.len());
+        assert!(text.len() <= MAX_BYTES && text.len() > MAX_BYTES - 2000, "{}", text.len());
         assert!(text.lines().last().unwrap().starts_with("001999 "));
         assert!(!text.starts_with("000000"));
     }

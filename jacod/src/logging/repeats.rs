@@ -14,12 +14,12 @@ use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
 
 /// The interval at which a repeated warning is logged again.
-const AGAIN: Duration = Duration::from_secs(600);
+const REPEAT_INTERVAL: Duration = Duration::from_secs(600);
 /// Maximum number of tracked warnings. Beyond that, the least recently seen one is evicted.
-const REMEMBERED: usize = 256;
+const MAX_TRACKED: usize = 256;
 /// Numbers with at most this many digits are ignored when comparing warnings, because they change constantly: indexes,
 /// terms, ports and times. Node IDs are longer.
-const CHANGING: usize = 9;
+const MAX_IGNORED_DIGITS: usize = 9;
 
 /// Whether a warning is logged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,7 +30,7 @@ enum LogDecision {
         left_out: u64,
     },
     /// Suppressed.
-    LeaveOut,
+    Suppress,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -42,21 +42,21 @@ struct Known {
 
 /// The tracked warnings.
 #[derive(Debug, Default)]
-struct Memory(HashMap<String, Known>);
+struct Tracker(HashMap<String, Known>);
 
-impl Memory {
-    fn judge(&mut self, text: &str, now: Instant) -> LogDecision {
-        let key = recognisable(text);
+impl Tracker {
+    fn decide(&mut self, text: &str, now: Instant) -> LogDecision {
+        let key = dedup_key(text);
         if let Some(known) = self.0.get_mut(&key) {
             known.seen = now;
-            if now.saturating_duration_since(known.passed) < AGAIN {
+            if now.saturating_duration_since(known.passed) < REPEAT_INTERVAL {
                 known.left_out += 1;
-                return LogDecision::LeaveOut;
+                return LogDecision::Suppress;
             }
             known.passed = now;
             return LogDecision::Pass { left_out: std::mem::take(&mut known.left_out) };
         }
-        if self.0.len() >= REMEMBERED {
+        if self.0.len() >= MAX_TRACKED {
             let oldest = self.0.iter().min_by_key(|(_, known)| known.seen).map(|(key, _)| key.clone());
             oldest.and_then(|key| self.0.remove(&key));
         }
@@ -66,7 +66,7 @@ impl Memory {
 }
 
 /// Returns the text without the numbers that differ between occurrences.
-fn recognisable(text: &str) -> String {
+fn dedup_key(text: &str) -> String {
     let mut key = String::with_capacity(text.len());
     let mut digits = String::new();
     for c in text.chars().chain(['\0']) {
@@ -74,7 +74,7 @@ fn recognisable(text: &str) -> String {
             digits.push(c);
             continue;
         }
-        if digits.len() > CHANGING {
+        if digits.len() > MAX_IGNORED_DIGITS {
             key.push_str(&digits);
         } else if !digits.is_empty() {
             key.push('#');
@@ -87,7 +87,7 @@ fn recognisable(text: &str) -> String {
 
 /// Suppresses repeated library warnings. JACO's own crates avoid repetition themselves.
 #[derive(Debug, Default)]
-pub(super) struct Repeats(Mutex<Memory>);
+pub(super) struct Repeats(Mutex<Tracker>);
 
 impl<S: Subscriber> Layer<S> for Repeats {
     fn event_enabled(&self, event: &Event<'_>, _: Context<'_, S>) -> bool {
@@ -97,9 +97,9 @@ impl<S: Subscriber> Layer<S> for Repeats {
         }
         let mut text = Text(metadata.target().to_owned());
         event.record(&mut text);
-        let decision = self.0.lock().unwrap_or_else(PoisonError::into_inner).judge(&text.0, Instant::now());
+        let decision = self.0.lock().unwrap_or_else(PoisonError::into_inner).decide(&text.0, Instant::now());
         match decision {
-            LogDecision::LeaveOut => false,
+            LogDecision::Suppress => false,
             LogDecision::Pass { left_out: 0 } => true,
             LogDecision::Pass { left_out } => {
                 tracing::warn!(target: "jacod::logging", left_out, by = metadata.target(), "suppressed repetitions of the following message");
@@ -130,22 +130,22 @@ mod tests {
 
     #[test]
     fn a_repeated_warning_is_logged_at_first_and_every_ten_minutes_with_its_number() {
-        let mut memory = Memory::default();
+        let mut tracker = Tracker::default();
         let begin = Instant::now();
-        let mut at = |seconds: u64, text: &str| memory.judge(text, begin + Duration::from_secs(seconds));
+        let mut at = |seconds: u64, text: &str| tracker.decide(text, begin + Duration::from_secs(seconds));
         let dead = |index: u64| format!("append to 12345678901234567890 at {index}: refused (os error 111)");
         assert_eq!(at(0, &dead(1)), LogDecision::Pass { left_out: 0 });
         for second in 1..600 {
-            assert_eq!(at(second, &dead(second)), LogDecision::LeaveOut, "{second}");
+            assert_eq!(at(second, &dead(second)), LogDecision::Suppress, "{second}");
         }
         assert_eq!(at(600, &dead(600)), LogDecision::Pass { left_out: 599 });
-        assert_eq!(at(601, &dead(601)), LogDecision::LeaveOut);
+        assert_eq!(at(601, &dead(601)), LogDecision::Suppress);
         assert_eq!(at(1200, &dead(602)), LogDecision::Pass { left_out: 1 });
     }
 
     #[test]
     fn another_node_or_another_reason_makes_another_warning() {
-        let mut memory = Memory::default();
+        let mut tracker = Tracker::default();
         let now = Instant::now();
         let texts = [
             "append to 12345678901234567890: refused",
@@ -153,25 +153,25 @@ mod tests {
             "append to 12345678901234567890: timed out",
         ];
         for text in texts {
-            assert_eq!(memory.judge(text, now), LogDecision::Pass { left_out: 0 }, "{text}");
+            assert_eq!(tracker.decide(text, now), LogDecision::Pass { left_out: 0 }, "{text}");
         }
-        assert_eq!(memory.judge(texts[0], now), LogDecision::LeaveOut);
+        assert_eq!(tracker.decide(texts[0], now), LogDecision::Suppress);
     }
 
     #[test]
-    fn the_number_of_remembered_warnings_is_limited_and_the_oldest_is_forgotten_first() {
-        let mut memory = Memory::default();
+    fn tracked_warnings_are_limited_and_the_oldest_is_evicted_first() {
+        let mut tracker = Tracker::default();
         let begin = Instant::now();
         let word = |number: usize| ["a", "b"].iter().cycle().take(number + 1).copied().collect::<String>();
-        for number in 0..REMEMBERED {
-            memory.judge(&word(number), begin + Duration::from_millis(number as u64));
+        for number in 0..MAX_TRACKED {
+            tracker.decide(&word(number), begin + Duration::from_millis(number as u64));
         }
         let later = begin + Duration::from_secs(1);
-        assert_eq!(memory.judge(&word(0), later), LogDecision::LeaveOut, "it has just been heard again");
-        memory.judge("one more", later);
-        assert_eq!(memory.0.len(), REMEMBERED);
-        assert_eq!(memory.judge(&word(0), later), LogDecision::LeaveOut);
-        assert_eq!(memory.judge(&word(1), later), LogDecision::Pass { left_out: 0 }, "it was forgotten");
+        assert_eq!(tracker.decide(&word(0), later), LogDecision::Suppress, "it has just been heard again");
+        tracker.decide("one more", later);
+        assert_eq!(tracker.0.len(), MAX_TRACKED);
+        assert_eq!(tracker.decide(&word(0), later), LogDecision::Suppress);
+        assert_eq!(tracker.decide(&word(1), later), LogDecision::Pass { left_out: 0 }, "it was forgotten");
     }
 
     /// Counts the events that arrive.

@@ -31,11 +31,11 @@ where
          127.0.0.1:4317"
     );
     let exporter = SpanExporter::builder().with_tonic().with_endpoint(url).build().context(VARIABLE)?;
-    let facts = [
+    let attributes = [
         KeyValue::new("service.version", config.version.clone()),
         KeyValue::new("host.name", config.hostname.to_string()),
     ];
-    let resource = Resource::builder().with_service_name("jacod").with_attributes(facts).build();
+    let resource = Resource::builder().with_service_name("jacod").with_attributes(attributes).build();
     let provider = SdkTracerProvider::builder().with_batch_exporter(exporter).with_resource(resource).build();
     let layer =
         tracing_opentelemetry::layer().with_tracer(provider.tracer("jacod")).with_location(false).with_threads(false);

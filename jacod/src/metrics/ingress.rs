@@ -17,7 +17,7 @@ pub(super) fn ingress(encoder: &mut DescriptorEncoder<'_>, stats: &Stats) -> Res
         encoder,
         "ingress_refused_connections",
         "Connections rejected because of a limit",
-        stats.refused_connections,
+        stats.rejected_connections,
     )?;
     counter(encoder, "ingress_retries", "Retried requests", stats.retries)?;
     counter(encoder, "ingress_upstream_failures", "Upstream failures", stats.upstream_failures)?;

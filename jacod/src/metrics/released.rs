@@ -33,7 +33,7 @@ const NODE: NodeId = NodeId(1);
 async fn names_types_and_labels() {
     let folder = tempfile::tempdir().unwrap();
     let store = ReplicatedStore::open(StoreOptions::new(folder.path(), NODE)).await.unwrap();
-    store.initialise(cluster_meta(), one_of_each_record()).await.unwrap();
+    store.initialize(cluster_meta(), one_of_each_record()).await.unwrap();
     let ingress = Arc::new(Ingress::start(jaco_ingress::Options::new(Vec::new())).unwrap());
     let supervisor = Supervisor::new();
     supervisor.spawn_service("idle", OnExit::StopNode, |context: TaskContext| async move {
@@ -50,7 +50,7 @@ async fn names_types_and_labels() {
         applies: ApplyDuration::new(),
         revocations: Revocations::new(),
         ready: Arc::default(),
-        lookout: Arc::new(jaco_problems::Lookout::new(
+        detector: Arc::new(jaco_problems::ProblemDetector::new(
             NODE,
             jaco_testkit::hostname("node-a"),
             Arc::new(jaco_state::SystemClock::new()),
@@ -112,7 +112,7 @@ fn runtime_without_engine(folder: &Path, store: &ReplicatedStore, ingress: &Ingr
         dns_forwarders: Vec::new(),
         dns_forwarder_timeout: Duration::ZERO,
         unavailable_ports: ingress.unavailable_ports(),
-        echoes: ingress.echoes(),
+        pings: ingress.pings(),
     });
     Runtime::new(jaco_runtime::Options::new(engine, Arc::new(store.clone()), Arc::new(discovery), NODE))
 }
@@ -121,18 +121,18 @@ fn runtime_without_engine(folder: &Path, store: &ReplicatedStore, ingress: &Ingr
 struct CutOff;
 
 impl jaco_problems::Sources for CutOff {
-    fn own_vitals(&self) -> jaco_proto::v1::Vitals {
+    fn own_health(&self) -> jaco_proto::v1::Vitals {
         Default::default()
     }
 
-    fn vitals_of<'a>(
+    fn health_of<'a>(
         &'a self,
         _: &'a jaco_types::Node,
     ) -> jaco_state::BoxFuture<'a, Result<jaco_proto::v1::Vitals, jaco_types::UserError>> {
         unreachable!("there is no other node")
     }
 
-    fn cut_off_for(&self) -> Option<Duration> {
+    fn no_quorum_for(&self) -> Option<Duration> {
         Some(Duration::MAX)
     }
 }

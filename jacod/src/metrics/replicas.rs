@@ -14,16 +14,16 @@ use jaco_types::{ErrorCode, UserError};
 use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-const LARGEST: usize = 4 << 20;
-/// The memory budget for all responses. A fetch reserves [`LARGEST`], and then holds only its actual size until the
+const MAX_RESPONSE_BYTES: usize = 4 << 20;
+/// The memory budget for all responses. A fetch reserves [`MAX_RESPONSE_BYTES`], and then holds only its actual size until the
 /// scraper has read it.
-const MEMORY: usize = 32 * LARGEST;
+const MAX_TOTAL_BYTES: usize = 32 * MAX_RESPONSE_BYTES;
 /// Shorter than a scraper's 10 s timeout, so that it receives the reason.
-const DEADLINE: Duration = Duration::from_secs(8);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(8);
 
 pub(crate) struct ReplicaScraper(Arc<Semaphore>);
 
-/// A response, which counts against [`MEMORY`] until the scraper has read it.
+/// A response, which counts against [`MAX_TOTAL_BYTES`] until the scraper has read it.
 struct Counted {
     body: Bytes,
     _permit: OwnedSemaphorePermit,
@@ -37,22 +37,22 @@ impl AsRef<[u8]> for Counted {
 
 impl ReplicaScraper {
     pub(super) fn new() -> Self {
-        ReplicaScraper(Arc::new(Semaphore::new(MEMORY)))
+        ReplicaScraper(Arc::new(Semaphore::new(MAX_TOTAL_BYTES)))
     }
 
     pub(crate) async fn fetch(&self, address: SocketAddr, path: &str) -> Result<Bytes, UserError> {
-        let mut permit = Arc::clone(&self.0).try_acquire_many_owned(LARGEST as u32).map_err(|_| {
+        let mut permit = Arc::clone(&self.0).try_acquire_many_owned(MAX_RESPONSE_BYTES as u32).map_err(|_| {
             UserError::new(ErrorCode::RequestTooLarge, "too many concurrent replica metrics requests on this node")
         })?;
         let fetched =
-            tokio::time::timeout(DEADLINE, get(address, path)).await.context("the request timed out").flatten();
+            tokio::time::timeout(FETCH_TIMEOUT, get(address, path)).await.context("the request timed out").flatten();
         let body = fetched.map_err(|error| {
             UserError::new(
                 ErrorCode::Unreachable,
                 format!("cannot fetch metrics from the replica on port {}: {error:#}", address.port()),
             )
         })?;
-        drop(permit.split(LARGEST.saturating_sub(body.len())));
+        drop(permit.split(MAX_RESPONSE_BYTES.saturating_sub(body.len())));
         Ok(Bytes::from_owner(Counted { body, _permit: permit }))
     }
 }
@@ -66,13 +66,16 @@ async fn get(address: SocketAddr, path: &str) -> anyhow::Result<Bytes> {
     let (mut sender, connection) =
         hyper::client::conn::http1::handshake(TokioIo::new(TcpStream::connect(address).await?)).await?;
     // The connection closes when this block drops the sender.
-    let answer = async move {
+    let reply = async move {
         let response = sender.send_request(request).await?;
         ensure!(response.status() == StatusCode::OK, "the replica responded with {}", response.status());
-        let body = Limited::new(response.into_body(), LARGEST).collect().await.map_err(anyhow::Error::from_boxed)?;
+        let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES)
+            .collect()
+            .await
+            .map_err(anyhow::Error::from_boxed)?;
         Ok(body.to_bytes())
     };
-    tokio::join!(answer, connection).0
+    tokio::join!(reply, connection).0
 }
 
 #[cfg(test)]
@@ -87,8 +90,8 @@ mod tests {
         let replica = async {
             let (mut stream, _) = listener.accept().await.unwrap();
             assert!(stream.read(&mut [0; 1024]).await.unwrap() > 0);
-            let answer = format!("HTTP/1.1 {status} X\r\ncontent-length: {size}\r\n\r\n{}", "1".repeat(size));
-            stream.write_all(answer.as_bytes()).await.ok();
+            let reply = format!("HTTP/1.1 {status} X\r\ncontent-length: {size}\r\n\r\n{}", "1".repeat(size));
+            stream.write_all(reply.as_bytes()).await.ok();
             std::future::pending().await
         };
         tokio::select! {
@@ -98,13 +101,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn answers_are_limited_in_size_and_in_memory_until_they_are_taken() {
+    async fn responses_are_limited_in_size_and_total_memory_until_they_are_read() {
         let scraper = ReplicaScraper::new();
-        assert!(fetch_from(&scraper, 200, LARGEST + 1).await.unwrap_err().message.contains("limit"));
+        assert!(fetch_from(&scraper, 200, MAX_RESPONSE_BYTES + 1).await.unwrap_err().message.contains("limit"));
         assert!(fetch_from(&scraper, 302, 0).await.unwrap_err().message.contains("302"));
         let mut waiting = Vec::new();
         // Small responses that a scraper never reads must not block others.
-        for size in [3; 100].into_iter().chain([LARGEST; 31]) {
+        for size in [3; 100].into_iter().chain([MAX_RESPONSE_BYTES; 31]) {
             waiting.push(fetch_from(&scraper, 200, size).await.unwrap());
         }
         assert_eq!(fetch_from(&scraper, 200, 3).await.unwrap_err().code, ErrorCode::RequestTooLarge);
@@ -113,7 +116,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_replica_that_never_answers_is_given_up() {
+    async fn unresponsive_replica_times_out() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let error = ReplicaScraper::new().fetch(listener.local_addr().unwrap(), "/metrics").await.unwrap_err();
         assert!(error.message.contains("too slow"), "{error}");

@@ -3,9 +3,9 @@ use jaco_ingress::{DURATION_BUCKETS_MICROS, Stats};
 use super::*;
 
 #[derive(Debug)]
-struct IngressFigures(Stats);
+struct IngressMetrics(Stats);
 
-impl Collector for IngressFigures {
+impl Collector for IngressMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
         ingress::ingress(&mut encoder, &self.0)
     }
@@ -13,7 +13,7 @@ impl Collector for IngressFigures {
 
 fn text_of(stats: Stats) -> String {
     let mut registry = Registry::with_prefix("jaco");
-    registry.register_collector(Box::new(IngressFigures(stats)));
+    registry.register_collector(Box::new(IngressMetrics(stats)));
     let mut text = String::new();
     encode(&mut text, &registry).unwrap();
     text
@@ -35,7 +35,7 @@ fn the_last_bucket_of_durations_has_no_bound() {
 }
 
 #[test]
-fn answers_that_clients_do_not_take_are_seen() {
+fn unread_response_bytes_are_reported() {
     let text = text_of(Stats { waiting_bytes: 65_536, ..Stats::default() });
     assert!(text.lines().any(|line| line == "jaco_ingress_waiting_bytes 65536"), "{text}");
 }

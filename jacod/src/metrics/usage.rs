@@ -9,10 +9,10 @@ use prometheus_client::encoding::DescriptorEncoder;
 
 use super::{Labels, gauges};
 
-type Figure = (&'static str, &'static str, fn(&Usage) -> f64);
+type UsageMetric = (&'static str, &'static str, fn(&Usage) -> f64);
 
-const FIGURES: [Figure; 5] = [
-    ("cpus_used", "CPUs in use", |usage| usage.processors),
+const USAGE_METRICS: [UsageMetric; 5] = [
+    ("cpus_used", "CPUs in use", |usage| usage.cpus),
     ("memory_bytes", "Memory in use, excluding caches", |usage| usage.memory_bytes as f64),
     ("memory_limit_bytes", "Memory limit", |usage| usage.memory_limit_bytes as f64),
     ("received_bytes_per_second", "Network bytes received per second", |usage| usage.received_per_second as f64),
@@ -48,7 +48,7 @@ impl Measured {
 impl Collector for Measured {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> std::fmt::Result {
         for (subject, series) in [("node", &self.node), ("container", &self.containers)] {
-            for (name, help, value) in FIGURES {
+            for (name, help, value) in USAGE_METRICS {
                 let values = series.iter().map(|(labels, usage)| (labels.clone(), value(usage)));
                 gauges(&mut encoder, &format!("{subject}_{name}"), help, values)?;
             }

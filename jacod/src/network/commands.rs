@@ -9,12 +9,12 @@ use crate::config::Config;
 use crate::sockets::Inherited;
 
 /// A socket-activated helper exits after this long without a request. This is longer than the daemon's resync interval.
-const IDLE: Duration = Duration::from_secs(120);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(crate) fn helper(config: &Config) -> anyhow::Result<()> {
     crate::logging::start_for_helper(config)?;
     let (listener, idle) = match Inherited::take()?.helper() {
-        Some(listener) => (listener, IDLE),
+        Some(listener) => (listener, IDLE_TIMEOUT),
         None => (crate::sockets::bind_control(&config.helper_socket())?, Duration::MAX),
     };
     listener.set_nonblocking(true)?;

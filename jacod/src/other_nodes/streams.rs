@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
-use jaco_api::{ask, open};
+use jaco_api::{call_node, open_node_stream};
 use jaco_proto::v1;
 use jaco_types::Node;
-use jaco_volumes::{Answers, Call};
+use jaco_volumes::{Call, CallResponses};
 
 use super::OtherDaemons;
 
@@ -16,8 +16,8 @@ impl jaco_backup::Tunnels for OtherDaemons {
         &'a self,
         node: &'a Node,
         requests: BoxStream<'static, v1::RepositoryBytes>,
-    ) -> Call<'a, Answers<v1::RepositoryBytes>> {
-        Box::pin(open(self, node, requests))
+    ) -> Call<'a, CallResponses<v1::RepositoryBytes>> {
+        Box::pin(open_node_stream(self, node, requests))
     }
 }
 
@@ -26,16 +26,16 @@ impl jaco_backup::Peers for OtherDaemons {
         &'a self,
         node: &'a Node,
         orders: BoxStream<'static, v1::PartOrder>,
-    ) -> Call<'a, Answers<v1::PartAnswer>> {
-        Box::pin(open(self, node, orders))
+    ) -> Call<'a, CallResponses<v1::PartAnswer>> {
+        Box::pin(open_node_stream(self, node, orders))
     }
 
-    fn lead<'a>(&'a self, node: &'a Node, request: v1::BackupTaskRequest) -> Call<'a, Answers<v1::BackupEvent>> {
-        Box::pin(open(self, node, stream::iter([request]).boxed()))
+    fn lead<'a>(&'a self, node: &'a Node, request: v1::BackupTaskRequest) -> Call<'a, CallResponses<v1::BackupEvent>> {
+        Box::pin(open_node_stream(self, node, stream::iter([request]).boxed()))
     }
 
     fn volumes<'a>(&'a self, node: &'a Node, deadline: Duration) -> Call<'a, Vec<v1::Volume>> {
-        Box::pin(async move { ask(self, node, v1::ListRequest {}, deadline).await.map(|listed| listed.volumes) })
+        Box::pin(async move { call_node(self, node, v1::ListRequest {}, deadline).await.map(|listed| listed.volumes) })
     }
 }
 
@@ -44,7 +44,7 @@ impl jaco_volumes::Peers for OtherDaemons {
         &'a self,
         node: &'a Node,
         messages: BoxStream<'static, v1::ReceiveVolumeRequest>,
-    ) -> Call<'a, Answers<v1::ReceiveVolumeResponse>> {
-        Box::pin(open(self, node, messages))
+    ) -> Call<'a, CallResponses<v1::ReceiveVolumeResponse>> {
+        Box::pin(open_node_stream(self, node, messages))
     }
 }

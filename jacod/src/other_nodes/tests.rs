@@ -21,7 +21,7 @@ use tokio_util::task::TaskTracker;
 
 use super::OtherDaemons;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A running node.
 struct RunningNode {
@@ -98,14 +98,14 @@ fn claim(key: &str, actor: &str) -> Transaction {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn three_stores_are_one_over_tls() {
+async fn three_stores_replicate_over_tls() {
     let authority = Authority::generate(CLUSTER_ID, 1_790_000_000_000).unwrap();
     let (first, second, third) = (start(&authority, 1).await, start(&authority, 2).await, start(&authority, 3).await);
     let mut transaction = Transaction::new("system");
     for running in [&first, &second, &third] {
         transaction.put(running.node.clone());
     }
-    first.store.initialise(cluster_meta(), transaction).await.unwrap();
+    first.store.initialize(cluster_meta(), transaction).await.unwrap();
     for running in [&second, &third] {
         let target = RaftTarget { node_id: running.node.id, address: running.node.cluster_address.clone() };
         first.store.add_learner(target).await.unwrap();
@@ -114,7 +114,7 @@ async fn three_stores_are_one_over_tls() {
 
     let commit = first.store.propose(claim("tcp/1", "local")).await.unwrap();
     for running in [&second, &third] {
-        let view = tokio::time::timeout(PATIENCE, running.store.reached(commit.index)).await.unwrap().unwrap();
+        let view = tokio::time::timeout(TIMEOUT, running.store.reached(commit.index)).await.unwrap().unwrap();
         assert!(view.get::<Claim>("port:tcp/1").is_some());
     }
 
@@ -124,27 +124,27 @@ async fn three_stores_are_one_over_tls() {
     assert!(third.store.linearizable_view().await.unwrap().get::<Claim>("port:tcp/2").is_some());
 
     // The leader authorizes the write again: under its own identity, a node may write only its observations.
-    let refused = second.store.propose(claim("tcp/9", "system")).await;
-    assert!(matches!(refused, Err(ProposeError::NotPermitted { .. })), "{refused:?}");
+    let rejected = second.store.propose(claim("tcp/9", "system")).await;
+    assert!(matches!(rejected, Err(ProposeError::NotPermitted { .. })), "{rejected:?}");
 
     a_certificate_alone_admits_no_node(&authority, &second.node).await;
-    a_node_that_missed_a_join_asks_one_it_knows([&first, &second, &third]).await;
-    another_key_than_that_of_the_record_is_refused(&authority, &first.node).await;
+    node_that_missed_a_join_queries_a_known_node([&first, &second, &third]).await;
+    key_that_differs_from_the_node_record_is_rejected(&authority, &first.node).await;
 
     // A call reaches the other daemon, which has only a store and rejects the call as unsupported.
     let others = OtherDaemons(Some(second.node_client.clone()));
     let status = async |node: Node| {
-        jaco_api::ask(&others, &node, jaco_proto::v1::NodeStatusRequest::default(), Duration::from_secs(5)).await
+        jaco_api::call_node(&others, &node, jaco_proto::v1::NodeStatusRequest::default(), Duration::from_secs(5)).await
     };
-    let answer = status(third.node.clone()).await.unwrap_err();
-    assert_eq!(answer.code, ErrorCode::NotSupportedYet, "{answer}");
+    let error = status(third.node.clone()).await.unwrap_err();
+    assert_eq!(error.code, ErrorCode::NotSupportedYet, "{error}");
 
     let closed = jaco_testkit::dead_address();
     let away = Node { id: NodeId(9), cluster_address: closed.to_string(), ..first.node.clone() };
-    let answer = status(away).await.unwrap_err();
-    assert_eq!(answer.code, ErrorCode::Unreachable, "{answer:?}");
-    assert_eq!(answer.details.get("hostname").map(String::as_str), Some("n1"), "{answer:?}");
-    assert!(answer.message.contains("jaco node list"), "{answer}");
+    let error = status(away).await.unwrap_err();
+    assert_eq!(error.code, ErrorCode::Unreachable, "{error:?}");
+    assert_eq!(error.details.get("hostname").map(String::as_str), Some("n1"), "{error:?}");
+    assert!(error.message.contains("jaco node list"), "{error}");
 
     // A leader that stops transfers its leadership, and the others continue.
     first.stop().await;
@@ -165,17 +165,17 @@ async fn a_certificate_alone_admits_no_node(authority: &Authority, callee: &Node
         let (node_client, _credential) = dialer(authority, node, &key);
         let address = &callee.cluster_address;
         let status =
-            node_client.ask(callee.id, address, jaco_proto::v1::NodeStatusRequest::default(), PATIENCE).await.err();
+            node_client.request(callee.id, address, jaco_proto::v1::NodeStatusRequest::default(), TIMEOUT).await.err();
         let consensus =
-            node_client.call(callee.id, address, bytes::Bytes::from_static(b"vote for me"), PATIENCE).await.err();
-        for refused in [status, consensus] {
-            let Some(NodeCallError::Answered(error)) = refused else { panic!("{refused:?}") };
+            node_client.call(callee.id, address, bytes::Bytes::from_static(b"vote for me"), TIMEOUT).await.err();
+        for rejected in [status, consensus] {
+            let Some(NodeCallError::Remote(error)) = rejected else { panic!("{rejected:?}") };
             assert_eq!(error.code, ErrorCode::NodeUnknown, "{error}");
         }
     }
 }
 
-async fn a_node_that_missed_a_join_asks_one_it_knows([first, second, third]: [&RunningNode; 3]) {
+async fn node_that_missed_a_join_queries_a_known_node([first, second, third]: [&RunningNode; 3]) {
     let old = jaco_state::MemoryStore::new(Arc::new(SystemClock::new()));
     let mut transaction = Transaction::new("system");
     let cluster = first.store.view().cluster().cloned().unwrap();
@@ -205,15 +205,15 @@ async fn a_node_that_missed_a_join_asks_one_it_knows([first, second, third]: [&R
 }
 
 /// A call fails if the responding node impersonates another one.
-async fn another_key_than_that_of_the_record_is_refused(authority: &Authority, callee: &Node) {
+async fn key_that_differs_from_the_node_record_is_rejected(authority: &Authority, callee: &Node) {
     let (node_client, _credential) = dialer(authority, callee, &PrivateKey::generate().unwrap());
     node_client.expect_keys(|_node| Some(vec!["ab".repeat(32)]));
-    let refused = node_client
-        .ask(callee.id, &callee.cluster_address, jaco_proto::v1::NodeStatusRequest::default(), PATIENCE)
+    let rejected = node_client
+        .request(callee.id, &callee.cluster_address, jaco_proto::v1::NodeStatusRequest::default(), TIMEOUT)
         .await
         .unwrap_err();
     assert!(
-        matches!(&refused, NodeCallError::Unreachable { reason, .. } if reason.contains("its record")),
-        "{refused:?}"
+        matches!(&rejected, NodeCallError::Unreachable { reason, .. } if reason.contains("its record")),
+        "{rejected:?}"
     );
 }

@@ -4,29 +4,29 @@ use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
 
 use jaco_consensus::{DataDirLock, Options, ReplicatedStore};
-use jaco_controlplane::{BackupOrigin, Sealing, Staging, open_with_recovery_key, write_backup};
-use jaco_identity::{NodeDirectory, SealSecretKey, load_node_id, load_or_create_node_id};
+use jaco_controlplane::{BackupOrigin, Encryption, Staging, decrypt_data_keys, write_backup};
+use jaco_identity::{EncryptionSecretKey, NodeDirectory, load_node_id, load_or_create_node_id};
 use jaco_proto::v1;
 use jaco_state::{Store, Transaction, View};
 use jaco_types::{JoinToken, Tombstone};
 
 use super::*;
-use crate::config::{Interface, Surroundings};
+use crate::config::{HostEnvironment, Interface};
 use crate::consensus::joining_machine;
 use crate::recover::{self, RecoverArguments};
 use crate::trust::Trust;
 
 fn config(data_dir: &Path, hostname: &str) -> Config {
-    let surroundings = Surroundings {
+    let environment = HostEnvironment {
         system_hostname: hostname.to_owned(),
         interfaces: vec![Interface { name: "eth0".into(), address: [192, 168, 1, 5].into() }],
         log_override: None,
     };
-    Config::parse(&format!("data_dir: {}\n", data_dir.display()), &surroundings).unwrap()
+    Config::parse(&format!("data_dir: {}\n", data_dir.display()), &environment).unwrap()
 }
 
 struct Cluster {
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
     config: Config,
     id: NodeId,
     recovery: RecoveryKey,
@@ -37,22 +37,22 @@ struct Cluster {
 impl Cluster {
     /// Returns a stopped cluster with this node and one other.
     async fn stopped() -> Cluster {
-        let folder = tempfile::tempdir().unwrap();
-        let config = config(folder.path(), "node-a");
-        let id = load_or_create_node_id(folder.path(), 0xa).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let config = config(dir.path(), "node-a");
+        let id = load_or_create_node_id(dir.path(), 0xa).unwrap();
         let clock = Arc::new(SystemClock::new());
         let now_ms = clock.now_ms();
-        let store = ReplicatedStore::open(Options::new(folder.path(), id)).await.unwrap();
+        let store = ReplicatedStore::open(Options::new(dir.path(), id)).await.unwrap();
         let recovery = RecoveryKey::generate().unwrap();
         let request = v1::InitRequest {
             name: "prod".to_owned(),
             recovery_public_key: recovery.public().to_string(),
             ..v1::InitRequest::default()
         };
-        joining_machine(&config, &store, clock).found(request, "local").await.unwrap();
-        let seal = NodeDirectory::open(folder.path()).unwrap().seal_key().unwrap();
-        let sealing = Sealing::new(id, seal);
-        let other = SealSecretKey::generate().unwrap();
+        joining_machine(&config, &store, clock).init_cluster(request, "local").await.unwrap();
+        let seal = NodeDirectory::open(dir.path()).unwrap().encryption_key().unwrap();
+        let sealing = Encryption::new(id, seal);
+        let other = EncryptionSecretKey::generate().unwrap();
         let mut join = Transaction::new("system");
         let other_id = NodeId(0xb);
         for record in sealing.copies_for(&store.view(), other_id, &other.public()).unwrap() {
@@ -71,7 +71,7 @@ impl Cluster {
         let view = store.view();
         store.shutdown().await;
         let authority = sealing.authority(&view).unwrap().key_pem().to_string();
-        Cluster { folder, config, id, recovery, view, authority }
+        Cluster { dir, config, id, recovery, view, authority }
     }
 
     fn backup(&self) -> Vec<u8> {
@@ -107,24 +107,24 @@ fn target(backup: &[u8], recovery: &str) -> Target {
 }
 
 /// Lists everything in a data directory except the lock.
-fn names(folder: &Path) -> Vec<String> {
-    let names = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
+fn names(dir: &Path) -> Vec<String> {
+    let names = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
     let mut names: Vec<String> = names.filter(|name| name != "lock").collect();
     names.sort();
     names
 }
 
 /// Asserts that no file in a data directory contains a cluster secret in plaintext. The node's own keys do not count.
-fn assert_nothing_is_given_away(data_dir: &Path, cluster: &Cluster) {
+fn assert_no_plaintext_secrets(data_dir: &Path, cluster: &Cluster) {
     let body = cluster.authority.lines().find(|line| !line.starts_with("-----")).unwrap();
     let secrets = [body.to_owned(), cluster.recovery.reveal().to_string()];
-    let mut folders = vec![data_dir.to_owned()];
+    let mut dirs = vec![data_dir.to_owned()];
     let mut searched = 0;
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(folder).unwrap() {
+    while let Some(dir) = dirs.pop() {
+        for entry in fs::read_dir(dir).unwrap() {
             let path = entry.unwrap().path();
             if path.is_dir() {
-                folders.push(path);
+                dirs.push(path);
                 continue;
             }
             let content = String::from_utf8_lossy(&fs::read(&path).unwrap()).into_owned();
@@ -178,13 +178,13 @@ async fn a_backup_becomes_a_cluster_of_one_on_a_fresh_host() {
     let members: Vec<&Node> = view.list::<Node>().collect();
     assert_eq!(members.len(), 1);
     assert_eq!((members[0].hostname.as_str(), members[0].id), ("fresh", trust.record.node_id));
-    let buried: Vec<NodeId> = view.list::<Tombstone>().map(|tombstone| tombstone.node).collect();
-    assert_eq!(buried, [NodeId(0xa), NodeId(0xb)]);
+    let tombstones: Vec<NodeId> = view.list::<Tombstone>().map(|tombstone| tombstone.node).collect();
+    assert_eq!(tombstones, [NodeId(0xa), NodeId(0xb)]);
     assert_eq!(view.count::<JoinToken>(), 0);
     assert_eq!(view.audit().filter(|event| event.event == "restore_completed").count(), 1);
-    let sealing = Sealing::new(trust.record.node_id, trust.seal_key);
+    let sealing = Encryption::new(trust.record.node_id, trust.seal_key);
     assert_eq!(sealing.authority(&view).unwrap().key_pem().as_str(), cluster.authority);
-    assert_nothing_is_given_away(target.data.path(), &cluster);
+    assert_no_plaintext_secrets(target.data.path(), &cluster);
     // A second restore is rejected, because the directory is no longer empty.
     let error = run(&target.arguments, &target.config).unwrap_err();
     assert_eq!(error.code, ErrorCode::RestoreNotEmpty);
@@ -217,10 +217,10 @@ async fn a_node_of_a_cluster_is_not_overwritten_and_a_running_daemon_is_not_dist
     let cluster = Cluster::stopped().await;
     let mut target = target(&cluster.backup(), &cluster.recovery.reveal());
     target.config = cluster.config.clone();
-    let before = names(cluster.folder.path());
+    let before = names(cluster.dir.path());
     assert_eq!(run(&target.arguments, &target.config).unwrap_err().code, ErrorCode::RestoreNotEmpty);
-    assert_eq!(names(cluster.folder.path()), before);
-    let daemon = DataDirLock::acquire(cluster.folder.path()).unwrap();
+    assert_eq!(names(cluster.dir.path()), before);
+    let daemon = DataDirLock::acquire(cluster.dir.path()).unwrap();
     let error = run(&target.arguments, &target.config).unwrap_err();
     assert_eq!(error.code, ErrorCode::Conflict, "{error:?}");
     let recover = RecoverArguments { yes: true, old_nodes_are_off: false, json: false };
@@ -235,30 +235,30 @@ async fn one_of_two_nodes_becomes_a_cluster_of_its_own() {
     let error = recover::run(&unsure, &cluster.config).unwrap_err();
     assert_eq!(error.code, ErrorCode::Usage);
     assert!(error.message.contains("refused until each has joined anew"), "{}", error.message);
-    assert_eq!(names(cluster.folder.path()), ["node", "raft"]);
+    assert_eq!(names(cluster.dir.path()), ["node", "raft"]);
 
     let sure = RecoverArguments { yes: true, ..unsure };
     let recovered = recover::run(&sure, &cluster.config).unwrap();
     assert!(recovered.to_string().contains("node-b"), "{recovered}");
-    assert_eq!(names(cluster.folder.path()), ["before-recover-1", "node", "raft"]);
-    let (trust, view) = start(cluster.folder.path()).await;
+    assert_eq!(names(cluster.dir.path()), ["before-recover-1", "node", "raft"]);
+    let (trust, view) = start(cluster.dir.path()).await;
     assert_eq!(trust.record.node_id, cluster.id);
     assert_ne!(trust.record.incarnation, cluster.view.incarnation());
     let members: Vec<NodeId> = view.list::<Node>().map(|node| node.id).collect();
     assert_eq!(members, [cluster.id]);
     assert_eq!(view.audit().filter(|event| event.event == "cluster_recovered").count(), 1);
-    let sealing = Sealing::new(cluster.id, trust.seal_key);
+    let sealing = Encryption::new(cluster.id, trust.seal_key);
     assert_eq!(sealing.authority(&view).unwrap().key_pem().as_str(), cluster.authority);
-    assert_nothing_is_given_away(cluster.folder.path(), &cluster);
+    assert_no_plaintext_secrets(cluster.dir.path(), &cluster);
     // The recovery key still decrypts the encrypted values.
-    open_with_recovery_key(&view, &cluster.recovery).unwrap();
+    decrypt_data_keys(&view, &cluster.recovery).unwrap();
 }
 
 #[test]
 fn a_node_without_a_cluster_has_nothing_to_recover() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let sure = RecoverArguments { yes: true, old_nodes_are_off: true, json: true };
-    let error = recover::run(&sure, &config(folder.path(), "node-a")).unwrap_err();
+    let error = recover::run(&sure, &config(dir.path(), "node-a")).unwrap_err();
     assert_eq!(error.code, ErrorCode::ClusterUninitialized);
 }
 
@@ -270,23 +270,23 @@ async fn error_of_plan(config: &Config, flags: &[&str]) -> ErrorCode {
         #[command(flatten)]
         arguments: crate::restore_repository::Arguments,
     }
-    let folder = tempfile::tempdir().unwrap();
-    let key = format!("--recovery-key-file={}", folder.path().join("key").display());
-    let repository = format!("--repository={}", folder.path().display());
+    let dir = tempfile::tempdir().unwrap();
+    let key = format!("--recovery-key-file={}", dir.path().join("key").display());
+    let repository = format!("--repository={}", dir.path().display());
     let words = ["restore-repository", "--dry-run", key.as_str(), repository.as_str()];
     let line = <Line as clap::Parser>::try_parse_from(words.iter().chain(flags)).unwrap();
     Box::pin(crate::restore_repository::run(&line.arguments, config)).await.unwrap_err().code
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_plan_before_a_restore_from_a_repository_refuses_a_stopped_member_and_a_dry_run_does_not() {
+async fn check_data_dir_rejects_a_stopped_member_but_a_plain_dry_run_does_not() {
     const CHECK: &[&str] = &["--check-data-dir"];
     let cluster = Cluster::stopped().await;
     assert_eq!(error_of_plan(&cluster.config, CHECK).await, ErrorCode::RestoreNotEmpty);
     assert_eq!(error_of_plan(&cluster.config, &[]).await, ErrorCode::ValidationFailed);
 
-    let folder = tempfile::tempdir().unwrap();
-    let data_dir = folder.path().join("data");
+    let dir = tempfile::tempdir().unwrap();
+    let data_dir = dir.path().join("data");
     let fresh = config(&data_dir, "node-z");
     assert_eq!(error_of_plan(&fresh, CHECK).await, ErrorCode::ValidationFailed);
     assert!(!data_dir.exists());
@@ -295,10 +295,10 @@ async fn the_plan_before_a_restore_from_a_repository_refuses_a_stopped_member_an
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_plan_before_a_restore_refuses_a_daemon_only_in_its_own_data_directory() {
+async fn check_lock_rejects_only_a_daemon_in_the_same_data_directory() {
     const CHECK: &[&str] = &["--check-data-dir", "--check-lock"];
-    let folder = tempfile::tempdir().unwrap();
-    let (used_dir, other_dir) = (folder.path().join("used"), folder.path().join("other"));
+    let dir = tempfile::tempdir().unwrap();
+    let (used_dir, other_dir) = (dir.path().join("used"), dir.path().join("other"));
     let (used, other) = (config(&used_dir, "node-z"), config(&other_dir, "node-z"));
     let daemon = DataDirLock::acquire(&used_dir).unwrap();
     assert_eq!(error_of_plan(&used, CHECK).await, ErrorCode::Conflict);

@@ -10,21 +10,23 @@ use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
 use jaco_network::Discovery;
 use jaco_runtime::engine::Container;
-use jaco_runtime::{LogOptions, Runtime, SandboxContainer, SpecOpener, StoredLogs};
-use jaco_sandboxes::{AGENT_PATH, Found, Inspected, Machine, Order, Template, check_memory, labels_of, provide_files};
+use jaco_runtime::{LogOptions, Runtime, SandboxContainer, SpecDecryptor, StoredLogs};
+use jaco_sandboxes::{
+    AGENT_PATH, InspectedContainer, Machine, SandboxInfo, SandboxSpec, Template, check_memory, labels_of, provide_files,
+};
 use jaco_state::{BoxFuture, Clock, SystemClock};
 use jaco_types::{Egress, ErrorCode, LoggedContainer, ServiceSpec, UserError, label};
 
 use crate::runtime::StoredSpecs;
-use crate::stored_logs::OwnLogs;
+use crate::stored_logs::LocalLogs;
 
-const INSPECTIONS_AT_ONCE: usize = 8;
+const MAX_CONCURRENT_INSPECTIONS: usize = 8;
 
-pub(crate) struct OwnMachine {
+pub(crate) struct LocalMachine {
     pub(crate) runtime: Arc<Runtime>,
     pub(crate) discovery: Arc<Discovery>,
     pub(crate) specs: StoredSpecs,
-    pub(crate) logs: Arc<OwnLogs>,
+    pub(crate) logs: Arc<LocalLogs>,
     pub(crate) cluster_id: String,
     /// The absolute path of the directory for the files that containers mount.
     pub(crate) directory: PathBuf,
@@ -34,14 +36,14 @@ fn unavailable(reason: impl Into<String>) -> UserError {
     UserError::new(ErrorCode::SandboxUnavailable, reason)
 }
 
-impl OwnMachine {
+impl LocalMachine {
     /// Returns the template's service, with its command and environment variables.
     fn service(&self, template: &Template) -> Result<ServiceSpec, UserError> {
-        let spec = self.specs.open(&template.deployment, template.revision).map_err(unavailable)?;
+        let spec = self.specs.decrypt(&template.deployment, template.revision).map_err(unavailable)?;
         spec.services.get(&template.name).cloned().ok_or_else(|| unavailable("the template no longer exists"))
     }
 
-    async fn start_container(&self, order: &Order) -> Result<Found, UserError> {
+    async fn start_container(&self, order: &SandboxSpec) -> Result<SandboxInfo, UserError> {
         check_memory(free_memory())?;
         let template = &order.template;
         let service = self.service(template)?;
@@ -69,8 +71,8 @@ impl OwnMachine {
         self.sandbox(&started).ok_or_else(|| unavailable("Docker returned the sandbox container without its labels"))
     }
 
-    fn sandbox(&self, container: &Container) -> Option<Found> {
-        let inspected = Inspected {
+    fn sandbox(&self, container: &Container) -> Option<SandboxInfo> {
+        let inspected = InspectedContainer {
             id: &container.id,
             labels: &container.labels,
             started_at_ms: container.started_at_ms,
@@ -86,7 +88,7 @@ fn free_memory() -> Option<u64> {
     counters.map(|host| host.memory_total_bytes.saturating_sub(host.memory_bytes))
 }
 
-impl Machine for OwnMachine {
+impl Machine for LocalMachine {
     fn has_been_used(&self) -> bool {
         self.directory.exists()
     }
@@ -106,11 +108,11 @@ impl Machine for OwnMachine {
         })
     }
 
-    fn start<'a>(&'a self, order: &'a Order) -> BoxFuture<'a, Result<Found, UserError>> {
+    fn start<'a>(&'a self, order: &'a SandboxSpec) -> BoxFuture<'a, Result<SandboxInfo, UserError>> {
         Box::pin(self.start_container(order))
     }
 
-    fn why_ended<'a>(&'a self, container: &'a str) -> BoxFuture<'a, Option<String>> {
+    fn exit_reason<'a>(&'a self, container: &'a str) -> BoxFuture<'a, Option<String>> {
         Box::pin(async move {
             let ended = self.runtime.engine().inspect(container).await.ok()?.filter(|found| !found.is_up())?;
             let last = self
@@ -126,7 +128,7 @@ impl Machine for OwnMachine {
         })
     }
 
-    fn remove<'a>(&'a self, found: &'a Found) -> BoxFuture<'a, Result<(), UserError>> {
+    fn remove<'a>(&'a self, found: &'a SandboxInfo) -> BoxFuture<'a, Result<(), UserError>> {
         Box::pin(async move {
             if found.log.is_some() {
                 self.runtime.engine().stop(&found.container, Duration::ZERO).await?;
@@ -136,18 +138,18 @@ impl Machine for OwnMachine {
         })
     }
 
-    fn list(&self) -> BoxFuture<'_, Result<Vec<Found>, UserError>> {
+    fn list(&self) -> BoxFuture<'_, Result<Vec<SandboxInfo>, UserError>> {
         Box::pin(async move {
             let engine = self.runtime.engine();
             let ids = stream::iter(engine.list(label::SANDBOXES_OF, &self.cluster_id).await?);
             let inspections =
-                ids.map(|id| async move { engine.inspect(&id).await }).buffer_unordered(INSPECTIONS_AT_ONCE);
+                ids.map(|id| async move { engine.inspect(&id).await }).buffer_unordered(MAX_CONCURRENT_INSPECTIONS);
             let containers: Vec<Option<Container>> = inspections.try_collect().await?;
             Ok(containers.iter().flatten().filter_map(|container| self.sandbox(container)).collect())
         })
     }
 
-    fn endings(&self) -> BoxStream<'_, String> {
+    fn exits(&self) -> BoxStream<'_, String> {
         let since = SystemClock::new().now_ms() / 1000;
         let events = self.runtime.engine().events(label::SANDBOXES_OF, &self.cluster_id, since.saturating_sub(1));
         let events = events.take_while(|event| ready(event.is_ok())).filter_map(|event| ready(event.ok()));

@@ -4,8 +4,8 @@ use super::*;
 
 #[test]
 fn a_bound_socket_has_its_mode_and_a_stale_one_is_replaced() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("run/jaco.sock");
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("run/jaco.sock");
     drop(bind_control(&path).unwrap());
     assert!(path.exists(), "a socket file stays behind a process that was killed");
     let listener = bind_control(&path).unwrap();
@@ -15,9 +15,9 @@ fn a_bound_socket_has_its_mode_and_a_stale_one_is_replaced() {
 }
 
 #[test]
-fn a_folder_that_cannot_be_made_names_the_socket() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("file");
+fn directory_creation_error_names_the_socket() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("file");
     std::fs::write(&file, b"").unwrap();
     let error = bind_control(&file.join("below/jaco.sock")).unwrap_err();
     assert!(error.to_string().contains("jaco.sock"), "{error}");
@@ -74,21 +74,21 @@ fn inherited_descriptors_are_sorted_by_name() {
 }
 
 #[test]
-fn kept_listeners_of_another_address_are_taken_out_of_service() {
+fn retained_listeners_for_another_address_are_closed() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let old = listener.local_addr().unwrap();
-    let at_the_manager = listener.try_clone().unwrap();
+    let in_fd_store = listener.try_clone().unwrap();
     let mut inherited =
         Inherited { by_name: BTreeMap::from([("ingress-http".to_owned(), vec![OwnedFd::from(listener)])]) };
     assert!(inherited.http(Scheme::Http, &[SocketAddr::from(([127, 0, 0, 2], old.port()))]).is_empty());
     assert!(TcpStream::connect(old).is_err(), "it still takes connections");
     TcpListener::bind(old).expect("it is in the way of a new one");
-    drop(at_the_manager);
+    drop(in_fd_store);
 }
 
 #[test]
 fn published_ports_stay_open_from_one_cycle_to_the_next_and_close_when_the_node_is_removed() {
-    let ports = KeptPorts::default();
+    let ports = RetainedPorts::default();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     ports.keep(Protocol::Tcp, address.port(), listener.as_fd());

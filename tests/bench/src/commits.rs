@@ -229,7 +229,7 @@ fn append(file: &File, from: u64, end: u64, bytes: usize, length: Duration) -> a
 /// A store of one voter, as the daemon opens it.
 pub(crate) async fn open(data_dir: &Path) -> anyhow::Result<Arc<ReplicatedStore>> {
     let store = ReplicatedStore::open(Options::new(data_dir, NodeId(1))).await?;
-    store.initialise(cluster_meta(), Transaction::new("bench")).await?;
+    store.initialize(cluster_meta(), Transaction::new("bench")).await?;
     Ok(Arc::new(store))
 }
 

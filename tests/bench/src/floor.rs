@@ -10,11 +10,11 @@ use anyhow::Context;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use jaco_manifest::model::Options;
 use jaco_manifest::{SourceNames, resolve};
-use jaco_runtime::container::{CreateInput, CreateRequest, DEFAULT_GRACE, config};
+use jaco_runtime::container::{CreateInput, CreateRequest, DEFAULT_GRACE_PERIOD, config};
 use jaco_runtime::engine::{ApiVersion, EngineContainers, EngineNetworks, NewNetwork};
 use jaco_runtime::{DockerEngine, Engine};
 use jaco_testkit::{ready_node, replica_desired, revision_of, service_name};
-use jaco_types::{DeploymentRevision, NetworkName, Node, Scope, label};
+use jaco_types::{DeploymentRevision, NetworkName, NetworkScope, Node, label};
 
 /// Containers that are created at once, as in the daemon's runtime.
 const AT_ONCE: usize = 8;
@@ -40,7 +40,7 @@ impl Floor {
         let engine = DockerEngine::new(socket.display().to_string());
         let api = engine.version().await?.api;
         let revision = revision(compose_yaml)?;
-        let network = Scope::of(&revision.deployment, &NetworkName::new("default")?).engine_name();
+        let network = NetworkScope::of(&revision.deployment, &NetworkName::new("default")?).engine_name();
         Ok(Floor { engine, api, revision, node: ready_node(1, "bench-node").node, network, next_index: Cell::new(0) })
     }
 
@@ -70,7 +70,7 @@ impl Floor {
 
     /// Stops a container with its stop signal.
     pub(crate) async fn stop(&self, id: &str) -> anyhow::Result<()> {
-        Ok(self.engine.stop(id, DEFAULT_GRACE).await?)
+        Ok(self.engine.stop(id, DEFAULT_GRACE_PERIOD).await?)
     }
 
     /// Stops a container and removes it.

@@ -188,7 +188,9 @@ mod tests {
         assert!(view.list::<Deployment>().all(|deployment| deployment.status == DeploymentStatus::Active));
         let share = u64::from(replicas).div_ceil(nodes - 3 * at_once) as usize;
         for node in view.list::<NodeStatus>() {
-            assert!(view.on_node::<ReplicaDesired>(node.id).count() <= if node.is_silent() { 0 } else { share + 2 });
+            assert!(
+                view.on_node::<ReplicaDesired>(node.id).count() <= if node.is_unresponsive() { 0 } else { share + 2 }
+            );
         }
     }
 }

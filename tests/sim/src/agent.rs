@@ -12,7 +12,7 @@ use jaco_testkit::{JumpingClock, SeededStore, replica_observed};
 use jaco_types::{
     ENGINE_DETAIL, ErrorCode, ExclusiveSlot, MESH_ISOLATED_DETAIL, Node, NodeId, NodeSchedulability, NodeState,
     NodeStatus, PERMANENT_DETAIL, REPEATED_DETAIL, ReplicaDesired, ReplicaId, ReplicaObserved, ReplicaRole,
-    ReplicaState, ServiceSpec, Stored, Tombstone, TrialState, VolumeCopy,
+    ReplicaState, ServiceSpec, Stored, Tombstone, VerificationState, VolumeCopy,
 };
 use tokio::time::Instant;
 
@@ -132,7 +132,8 @@ impl Agent {
             view = current;
         }
         let is_wanted = self.desired(&view).any(|wanted| wanted.id == desired.id);
-        let is_valid = view.copy_on(VOLUME, self.node).is_none_or(|copy| copy.objection(before.is_some()).is_none());
+        let is_valid =
+            view.copy_on(VOLUME, self.node).is_none_or(|copy| copy.unusable_reason(before.is_some()).is_none());
         if !is_wanted || !is_valid || before == Some(Phase::Receiving) || phase() != before || self.daemon.is_held() {
             return false;
         }
@@ -227,7 +228,7 @@ impl Agent {
         }
         let current =
             container.filter(|container| container.generation == desired.generation && container.gone_at.is_none());
-        let Some(container) = current else { return on_trial(ReplicaState::Pending, TrialState::Open) };
+        let Some(container) = current else { return on_trial(ReplicaState::Pending, VerificationState::Open) };
         let is_done = container.done_at <= Instant::now();
         match container.program {
             Program::Migration(_) if is_done || self.world.is_broken(Sabotage::EarlyResults) => {
@@ -236,10 +237,10 @@ impl Agent {
             Program::Web { crashes: true, .. } if !self.world.is_broken(Sabotage::BlindTrials) => ReplicaObserved {
                 code: Some(ErrorCode::ContainerExited),
                 failures: 1,
-                ..on_trial(ReplicaState::Failed, TrialState::Failed)
+                ..on_trial(ReplicaState::Failed, VerificationState::Failed)
             },
             Program::Migration(_) | Program::Web { .. } if !is_done => {
-                on_trial(ReplicaState::Running, TrialState::Open)
+                on_trial(ReplicaState::Running, VerificationState::Open)
             }
             Program::Migration(_) | Program::Web { .. } | Program::Database | Program::Other => {
                 plain(ReplicaState::Running)

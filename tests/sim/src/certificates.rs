@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use jaco_consensus::{BoxStream, PeerRequest, PeerResponse, RaftTarget, Transport, TransportError};
 use jaco_controlplane::{
-    NODE_CERTIFICATE_VALIDITY, Standing, is_named_at_join, nodes_for_joiner, nodes_to_ask, standing,
-    trusts_certificates,
+    MembershipStatus, NODE_CERTIFICATE_VALIDITY, is_listed_at_join, membership_status, nodes_for_joiner,
+    nodes_to_query, trusts_certificates,
 };
 use jaco_identity::{JoinedNode, MAX_VALIDITY, renewal_reason};
 use jaco_state::{BoxFuture, Store};
@@ -144,15 +144,15 @@ async fn accepts(world: &World, judge: NodeId, caller: NodeId) -> bool {
     }
     let Some(member) = world.member(judge) else { return true };
     let view = member.store.view();
-    match standing(&view, caller, &certificate.public_key, INCARNATION) {
-        Standing::Known => true,
-        Standing::Removed | Standing::OtherIncarnation => false,
-        Standing::Unknown(_) => {
+    match membership_status(&view, caller, &certificate.public_key, INCARNATION) {
+        MembershipStatus::Known => true,
+        MembershipStatus::Removed | MembershipStatus::OtherIncarnation => false,
+        MembershipStatus::Unknown(_) => {
             let named = world.certificates.named_to(judge);
-            if is_named_at_join(&view, judge, &named, caller, &certificate.public_key) {
+            if is_listed_at_join(&view, judge, &named, caller, &certificate.public_key) {
                 return true;
             }
-            let mut witnesses = nodes_to_ask(&view, &named);
+            let mut witnesses = nodes_to_query(&view, &named);
             witnesses.retain(|witness, _| *witness != judge && *witness != caller);
             let confirmed = ask(world, &witnesses, judge, caller, &certificate.public_key).await;
             confirmed.unwrap_or_else(|| witnesses.len() == 1 && trusts_certificates(&view, caller))
@@ -174,7 +174,7 @@ async fn ask(
         let request = tokio::time::timeout(Duration::from_secs(1), async {
             world.network.pass(judge, witness).await && world.network.pass(witness, judge).await
         });
-        let knows = standing(&member.store.view(), caller, public_key, INCARNATION) == Standing::Known;
+        let knows = membership_status(&member.store.view(), caller, public_key, INCARNATION) == MembershipStatus::Known;
         if request.await == Ok(true) {
             if knows {
                 return Some(true);
@@ -191,8 +191,8 @@ pub(crate) fn may_open_session(world: &World, from: NodeId, to: NodeId) -> bool 
     let valid =
         |node, judge| certificates.of(node).is_some_and(|certificate| certificates.is_valid(&certificate, judge));
     let Some((member, certificate)) = world.member(to).zip(certificates.of(from)) else { return false };
-    let judged = standing(&member.store.view(), from, &certificate.public_key, INCARNATION);
-    valid(from, to) && valid(to, from) && matches!(judged, Standing::Known | Standing::Removed)
+    let judged = membership_status(&member.store.view(), from, &certificate.public_key, INCARNATION);
+    valid(from, to) && valid(to, from) && matches!(judged, MembershipStatus::Known | MembershipStatus::Removed)
 }
 
 /// A node's transport to the other nodes, over connections that both ends must accept.

@@ -162,7 +162,7 @@ impl Client {
                     self.acknowledged(token, &commit);
                     return Outcome::Committed;
                 }
-                Err(ProposeError::Refused { .. }) => return Outcome::Refused,
+                Err(ProposeError::CheckFailed { .. }) => return Outcome::Refused,
                 Err(ProposeError::OutcomeUnknown | ProposeError::Stopped) => outcome = Outcome::Unknown,
                 // This attempt wrote nothing, but an earlier one may have.
                 Err(

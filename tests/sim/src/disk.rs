@@ -8,7 +8,9 @@ use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
 use jaco_proto::v1;
 use jaco_types::{DeploymentSpec, ErrorCode, Node, NodeId, UserError};
-use jaco_volumes::{Answers, Call, Disk, Hold, OpenVolume, Peers, Pieces, Room, Settled, Staged, cut_off};
+use jaco_volumes::{
+    Call, CallResponses, ChunkStream, Disk, DiskUsage, OpenVolume, Peers, Settled, Staged, VolumeLock, interrupted,
+};
 
 use crate::database::{Phase, Volume};
 use crate::random::Random;
@@ -60,7 +62,7 @@ impl HostDisk {
     /// Takes a moment, and fails once the daemon has ended.
     async fn work(&self) -> Result<(), UserError> {
         tokio::time::sleep(self.random.millis(1, 60)).await;
-        if self.daemon.runs() { Ok(()) } else { Err(cut_off("the daemon has ended")) }
+        if self.daemon.runs() { Ok(()) } else { Err(interrupted("the daemon has ended")) }
     }
 
     async fn with_volume<T>(&self, act: impl FnOnce(&mut Volume) -> T) -> Result<T, UserError> {
@@ -120,10 +122,10 @@ impl Disk for HostDisk {
         })
     }
 
-    fn hold<'a>(&'a self, _: &'a [String], _: &'a (dyn Fn(&str) + Sync)) -> Call<'a, Hold> {
+    fn lock_volumes<'a>(&'a self, _: &'a [String], _: &'a (dyn Fn(&str) + Sync)) -> Call<'a, VolumeLock> {
         Box::pin(async {
             self.daemon.is_held.store(!self.world.is_broken(Sabotage::NoHold), Ordering::Relaxed);
-            let held: Hold = Box::new(Held(self.daemon.clone()));
+            let held: VolumeLock = Box::new(Held(self.daemon.clone()));
             while self.daemon.is_held() && self.world.hosts_running(Program::Database).contains(&self.node) {
                 self.work().await?;
             }
@@ -137,7 +139,7 @@ impl Disk for HostDisk {
         refused(ErrorCode::Internal)
     }
 
-    fn of_compose<'a>(&'a self, _: &'a str) -> Call<'a, Vec<v1::ComposeVolume>> {
+    fn compose_volumes<'a>(&'a self, _: &'a str) -> Call<'a, Vec<v1::ComposeVolume>> {
         refused(ErrorCode::Internal)
     }
 
@@ -149,7 +151,7 @@ impl Disk for HostDisk {
         refused(ErrorCode::Internal)
     }
 
-    fn of_compose_with_key<'a>(&'a self, _: &'a str) -> Call<'a, Vec<v1::ComposeVolume>> {
+    fn compose_volumes_with_key<'a>(&'a self, _: &'a str) -> Call<'a, Vec<v1::ComposeVolume>> {
         refused(ErrorCode::Internal)
     }
 
@@ -195,13 +197,16 @@ impl Drop for Opened {
 }
 
 impl OpenVolume for Opened {
-    fn measure(&mut self) -> Call<'_, Room> {
-        let room =
-            |volume: &mut Volume| Room { used_bytes: volume.rows.len() as u64, free_bytes: 1 << 30, is_empty: false };
+    fn measure(&mut self) -> Call<'_, DiskUsage> {
+        let room = |volume: &mut Volume| DiskUsage {
+            used_bytes: volume.rows.len() as u64,
+            free_bytes: 1 << 30,
+            is_empty: false,
+        };
         Box::pin(self.disk.with_volume(room))
     }
 
-    fn changes(&mut self) -> Call<'_, Pieces<'_>> {
+    fn changes(&mut self) -> Call<'_, ChunkStream<'_>> {
         Box::pin(async {
             let rows = self.disk.with_volume(|volume| volume.rows.clone()).await?;
             let new = rows.get(std::mem::replace(&mut self.sent, rows.len())..).unwrap_or_default();
@@ -209,7 +214,7 @@ impl OpenVolume for Opened {
         })
     }
 
-    fn receive<'a>(&'a mut self, mut changes: Pieces<'a>) -> Call<'a, ()> {
+    fn receive<'a>(&'a mut self, mut changes: ChunkStream<'a>) -> Call<'a, ()> {
         Box::pin(async move {
             while let Some(piece) = changes.try_next().await? {
                 self.disk.with_volume(|volume| volume.rows.extend(piece)).await?;
@@ -226,7 +231,7 @@ impl OpenVolume for Opened {
         Box::pin(self.disk.with_volume(|volume| volume.phase = Phase::Moved))
     }
 
-    fn pack(&mut self) -> Call<'_, Pieces<'_>> {
+    fn pack(&mut self) -> Call<'_, ChunkStream<'_>> {
         refused(ErrorCode::Internal)
     }
 
@@ -238,11 +243,11 @@ impl OpenVolume for Opened {
         Box::pin(async { Ok(()) })
     }
 
-    fn keep_aside(&mut self) -> Call<'_, ()> {
+    fn save_content(&mut self) -> Call<'_, ()> {
         refused(ErrorCode::Internal)
     }
 
-    fn restore<'a>(&'a mut self, _: Pieces<'a>) -> Call<'a, ()> {
+    fn restore<'a>(&'a mut self, _: ChunkStream<'a>) -> Call<'a, ()> {
         refused(ErrorCode::Internal)
     }
 }
@@ -252,9 +257,9 @@ impl Peers for HostDisk {
         &'a self,
         node: &'a Node,
         messages: BoxStream<'static, v1::ReceiveVolumeRequest>,
-    ) -> Call<'a, Answers<v1::ReceiveVolumeResponse>> {
+    ) -> Call<'a, CallResponses<v1::ReceiveVolumeResponse>> {
         Box::pin(async {
-            let other = self.world.member(node.id).ok_or_else(|| cut_off("the node is not there"))?;
+            let other = self.world.member(node.id).ok_or_else(|| interrupted("the node is not there"))?;
             let answers = other.volumes.receive(self.carry((self.node, node.id), messages));
             Ok(self.carry((node.id, self.node), answers))
         })

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use jaco_consensus::{Limits, MemoryMark, MemorySnapshots, OpenError, Options, SelfCheck};
+use jaco_consensus::{Limits, MemorySequenceFile, MemorySnapshots, OpenError, Options, SelfCheck};
 use jaco_controlplane::{
     ClusterWrites, DialError, LeaderLoops, Lease, NodeSample, Scheduling, SessionClient, SessionDialer, SessionEvents,
     SessionIdentity, SessionSource, SessionStream, SessionTable, SessionTableOptions,
@@ -95,7 +95,7 @@ pub(crate) struct Host {
     pub(crate) log: Arc<VolatileLog>,
     snapshots: Arc<MemorySnapshots>,
     /// The mark of its disk.
-    pub(crate) mark: Arc<MemoryMark>,
+    pub(crate) mark: Arc<MemorySequenceFile>,
     guard: Arc<Guard>,
     random: Random,
     running: Option<Running>,
@@ -149,7 +149,7 @@ impl Host {
             machine,
             log: Arc::new(self.log.image(self.random.next())?),
             snapshots: Arc::new(snapshots),
-            mark: Arc::new(MemoryMark::clone(&self.mark)),
+            mark: Arc::new(MemorySequenceFile::clone(&self.mark)),
             clock: self.clock.clone(),
             ..Host::new(self.id, self.random.split())
         })
@@ -167,10 +167,10 @@ impl Host {
 
     fn options(&self, world: &Arc<World>) -> Options {
         let limits = Limits {
-            deadline: Duration::from_secs(3),
+            request_timeout: Duration::from_secs(3),
             snapshot_after_entries: 60 + self.random.below(120),
-            kept_entries: 40,
-            mark_interval: MARK_INTERVAL,
+            retained_entries: 40,
+            sequence_number_interval: MARK_INTERVAL,
             ..Limits::default()
         };
         Options {
@@ -186,7 +186,7 @@ impl Host {
             incarnation: Some(INCARNATION),
             log: Some(self.log.clone()),
             snapshots: Some(self.snapshots.clone()),
-            mark: Some(self.mark.clone()),
+            sequence_file: Some(self.mark.clone()),
             limits,
             ..Options::new("never-touched", self.id)
         }
@@ -201,7 +201,7 @@ impl Host {
             world.fail(Failure::unexpected(format!("node {}: {error}", self.id)));
         }
         if world.is_broken(Sabotage::EarlySync) {
-            self.log.lie();
+            self.log.acknowledge_early();
             self.log.set_sync(LYING_SYNC);
         }
         if world.is_broken(Sabotage::LostMarks) {
@@ -244,7 +244,7 @@ impl Host {
         supervisor.spawn_service("session", OnExit::StopNode, move |context| {
             let (session, mut checks) = (session.clone(), checked.self_check());
             async move {
-                let _closed = checks.wait_for(SelfCheck::may_announce).await.is_err();
+                let _closed = checks.wait_for(SelfCheck::may_open_session).await.is_err();
                 session.run(context).await
             }
         });
@@ -259,7 +259,7 @@ impl Host {
         };
         let mut checks = store.self_check();
         tasks.spawn(async move {
-            let _closed = checks.wait_for(SelfCheck::may_work).await.is_err();
+            let _closed = checks.wait_for(SelfCheck::may_run_workloads).await.is_err();
             agent.run().await;
         });
         tasks.spawn(certificates::keep(world.clone(), self.id, store.clone(), self.random.split()));
@@ -283,7 +283,7 @@ impl Host {
         running.daemon.end();
         if self.machine != self.id {
             world.network.detach(self.machine);
-            self.log.cut_power(0);
+            self.log.power_off(0);
             return running.store.halt().await;
         }
         match how {
@@ -292,13 +292,13 @@ impl Host {
                 world.network.detach(self.id);
                 world.leave(self.id);
                 // All queued writes reach the disk.
-                self.log.cut_power(1000);
+                self.log.power_off(1000);
             }
             End::Killed | End::PowerCut => {
                 world.network.detach(self.id);
                 world.leave(self.id);
                 let share = if how == End::Killed { 1000 } else { self.random.below(1001) };
-                self.log.cut_power(share);
+                self.log.power_off(share);
                 running.store.halt().await;
             }
         }
@@ -345,7 +345,7 @@ impl SessionSource for Source {
             memory_bytes: 0,
             allowed_binds: Default::default(),
             generic_resources: Default::default(),
-            pressure_interval: Default::default(),
+            sample_interval: Default::default(),
         }
     }
 

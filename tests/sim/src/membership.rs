@@ -55,7 +55,8 @@ pub(crate) async fn remove(world: Arc<World>, random: Random, node: NodeId) {
     let force = random.percent(50);
     world.give_up(node);
     let plan = |view: &View| {
-        intent::operate(view, &hostname(node), NodeOperationKind::Remove, force, view.now_ms(), "local").map(Some)
+        intent::request_node_operation(view, &hostname(node), NodeOperationKind::Remove, force, view.now_ms(), "local")
+            .map(Some)
     };
     persist(&world, &random, &format!("removes node {node} (force: {force})"), plan).await;
 }

@@ -184,7 +184,7 @@ impl Run {
         let init = intent::init(&View::empty(), meta.clone(), node_record(first), "local");
         let mut transaction = init.map_err(Failure::unexpected)?;
         transaction.put(data_key([first]));
-        store.initialise(meta, transaction).await.map_err(Failure::unexpected)?;
+        store.initialize(meta, transaction).await.map_err(Failure::unexpected)?;
         let size = 3 + self.random.below(2);
         for _ in 1..size {
             let node = self.new_host();
@@ -361,7 +361,7 @@ impl Run {
         self.world.trace.note("the trouble is over");
         self.world.network.heal();
         self.world.certificates.correct_calendars();
-        self.world.network.set_weather(NetworkConditions::default());
+        self.world.network.set_conditions(NetworkConditions::default());
         self.world.network.forge([], |_to, _request| None);
         for host in self.hosts.values() {
             host.log.set_sync(Duration::from_millis(1)..Duration::from_millis(3));

@@ -109,7 +109,8 @@ pub(crate) async fn team(world: Arc<World>, random: Random) {
                 let Some((node, _)) = random.pick(&world.members()) else { continue };
                 let host = crate::host::hostname(node);
                 let plan = |view: &View| {
-                    intent::operate(view, &host, NodeOperationKind::Drain, false, view.now_ms(), "local").map(Some)
+                    intent::request_node_operation(view, &host, NodeOperationKind::Drain, false, view.now_ms(), "local")
+                        .map(Some)
                 };
                 persist(&world, &random, &format!("drains node {node}"), plan).await;
             }

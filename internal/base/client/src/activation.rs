@@ -16,34 +16,34 @@ pub const FAILED_STATUS: &str = "failed: ";
 
 const UNIT: &str = "jaco.service";
 /// Interval between queries to systemd.
-const PAUSE: Duration = Duration::from_millis(150);
+const POLL_INTERVAL: Duration = Duration::from_millis(150);
 /// After this timeout the client makes its call anyway, which then waits for the daemon until its own deadline.
-const PATIENCE: Duration = Duration::from_secs(10);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
 /// A daemon that restarts this many times without responding is considered failed.
-const RESTARTS: u32 = 3;
+const MAX_RESTARTS: u32 = 3;
 
 /// The HTTP/2 connection preface, with an empty SETTINGS frame. The daemon responds with its own settings.
-const GREETING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 
 /// Waits until the daemon behind this socket responds. Also returns `Ok` if systemd does not own the socket or reports
 /// no failure.
 ///
 /// # Errors
 /// `unreachable`, with the reason, if systemd started the daemon and it failed.
-pub(crate) async fn until_answered(socket: &Path) -> Result<(), UserError> {
+pub(crate) async fn wait_for_daemon(socket: &Path) -> Result<(), UserError> {
     let Ok(mut stream) = UnixStream::connect(socket).await else { return Ok(()) };
     // The peer of a connection is the process that created the listening socket, which is PID 1 for systemd.
     if stream.peer_cred().ok().and_then(|process| process.pid()) != Some(1) {
         return Ok(());
     }
-    if stream.write_all(GREETING).await.is_err() {
+    if stream.write_all(HTTP2_PREFACE).await.is_err() {
         return Ok(());
     }
-    let mut answer = [0_u8; 1];
+    let mut response = [0_u8; 1];
     tokio::select! {
-        _ = stream.read(&mut answer) => Ok(()),
+        _ = stream.read(&mut response) => Ok(()),
         reason = failure() => Err(UserError::new(ErrorCode::Unreachable, reason).with("socket", socket.display())),
-        () = tokio::time::sleep(PATIENCE) => Ok(()),
+        () = tokio::time::sleep(STARTUP_TIMEOUT) => Ok(()),
     }
 }
 
@@ -51,8 +51,8 @@ pub(crate) async fn until_answered(socket: &Path) -> Result<(), UserError> {
 async fn failure() -> String {
     let mut first = None;
     loop {
-        tokio::time::sleep(PAUSE).await;
-        let Some(unit) = Unit::ask().await else { continue };
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let Some(unit) = Unit::query().await else { continue };
         let before = *first.get_or_insert(unit.restarts);
         if let Some(reason) = unit.failure(before) {
             return reason;
@@ -70,7 +70,7 @@ struct Unit {
 }
 
 impl Unit {
-    async fn ask() -> Option<Unit> {
+    async fn query() -> Option<Unit> {
         let mut command = Command::new("systemctl");
         command.args(["show", UNIT, "--property=ActiveState,StatusText,NRestarts"]).kill_on_drop(true);
         let output = command.output().await.ok().filter(|output| output.status.success())?;
@@ -93,7 +93,7 @@ impl Unit {
         if let Some(reason) = self.status.strip_prefix(FAILED_STATUS) {
             return Some(format!("jacod failed: {reason} ({more})"));
         }
-        let fails = self.active == "failed" || self.restarts.saturating_sub(before) >= RESTARTS;
+        let fails = self.active == "failed" || self.restarts.saturating_sub(before) >= MAX_RESTARTS;
         fails.then(|| format!("systemd started jacod, but it exited before responding; {more}"))
     }
 }
@@ -120,17 +120,17 @@ mod tests {
     }
 
     #[test]
-    fn a_daemon_that_ends_without_a_reason_is_given_up_after_some_restarts() {
+    fn a_crash_looping_daemon_is_reported_as_failed() {
         assert_eq!(unit("activating", "", 6).failure(4), None);
         assert!(unit("activating", "", 7).failure(4).unwrap().contains("journalctl -u jaco"));
         assert!(unit("failed", "", 0).failure(0).is_some());
     }
 
     #[tokio::test]
-    async fn a_socket_that_systemd_did_not_make_is_not_waited_for() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("jaco.sock");
+    async fn a_socket_not_owned_by_systemd_is_not_waited_for() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("jaco.sock");
         let _listener = tokio::net::UnixListener::bind(&path).unwrap();
-        tokio::time::timeout(Duration::from_secs(5), until_answered(&path)).await.unwrap().unwrap();
+        tokio::time::timeout(Duration::from_secs(5), wait_for_daemon(&path)).await.unwrap().unwrap();
     }
 }

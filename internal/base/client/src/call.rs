@@ -16,7 +16,7 @@ use tonic::client::Grpc;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::codec::{Encoded, Messages};
-use crate::retry::{PATIENCE, Repeat, is_worth_repeating, pause};
+use crate::retry::{RETRY_TIMEOUT, RetryMode, backoff, is_retryable};
 use crate::transport::Transport;
 use crate::{Client, Deadline};
 
@@ -27,11 +27,11 @@ impl Client {
     pub(crate) async fn unary<Q: Message, A: Message + Default>(
         &self,
         rpc: &Rpc<Q, A>,
-        repeat: Repeat,
+        retry_mode: RetryMode,
         request: &Q,
         deadline: Deadline,
     ) -> Result<A, UserError> {
-        decode(self.unary_encoded(rpc.path, repeat, request.encode_to_vec().into(), deadline).await?)
+        decode(self.unary_encoded(rpc.path, retry_mode, request.encode_to_vec().into(), deadline).await?)
     }
 
     pub(crate) async fn server_streaming<Q: Message, A: Message + Default>(
@@ -49,7 +49,7 @@ impl Client {
     fn unary_encoded(
         &self,
         path: &'static str,
-        repeat: Repeat,
+        retry_mode: RetryMode,
         request: Bytes,
         deadline: Deadline,
     ) -> BoxFuture<'_, Result<Bytes, UserError>> {
@@ -57,7 +57,7 @@ impl Client {
             let request = head.map(|()| request.clone());
             async move { self.ready().await?.unary(request, PathAndQuery::from_static(path), Encoded).await }
         };
-        self.call(repeat, deadline, send).boxed()
+        self.call(retry_mode, deadline, send).boxed()
     }
 
     pub(crate) fn streaming_encoded(
@@ -70,7 +70,7 @@ impl Client {
             let request = head.map(|()| Messages(requests()));
             async move { self.ready().await?.streaming(request, PathAndQuery::from_static(path), Encoded).await }
         };
-        self.call(Repeat::Stream, deadline, send).boxed()
+        self.call(RetryMode::Stream, deadline, send).boxed()
     }
 
     async fn ready(&self) -> Result<Grpc<Transport>, Status> {
@@ -84,11 +84,11 @@ impl Client {
     /// not work that the daemon has already started.
     async fn call<T, Attempt: Future<Output = Result<Response<T>, Status>>>(
         &self,
-        repeat: Repeat,
+        retry_mode: RetryMode,
         deadline: Deadline,
         send: impl Fn(Request<()>) -> Attempt,
     ) -> Result<T, UserError> {
-        let patience = Instant::now() + PATIENCE;
+        let retry_deadline = Instant::now() + RETRY_TIMEOUT;
         let mut last: Option<UserError> = None;
         // The error of an attempt that may have applied the write. A later no-leader error says nothing about that
         // attempt.
@@ -99,16 +99,16 @@ impl Client {
                 message.metadata_mut().insert("authorization", authorization.clone());
             }
             if let Some(left) = deadline.left()
-                && repeat != Repeat::Stream
+                && retry_mode != RetryMode::Stream
             {
                 // Give the daemon a slightly later deadline, so that the client times out first and reports its own
                 // error.
                 message.set_timeout(left + Duration::from_millis(500));
             }
             let status = match deadline.limit(send(message)).await {
-                Some(Ok(answer)) => {
-                    self.staleness.note(answer.metadata());
-                    return Ok(answer.into_inner());
+                Some(Ok(response)) => {
+                    self.staleness.record(response.metadata());
+                    return Ok(response.into_inner());
                 }
                 Some(Err(status)) => status,
                 None => break,
@@ -119,14 +119,14 @@ impl Client {
             let mut error = jaco_proto::from_status(&status);
             if matches!(error.code, ErrorCode::NoLeader | ErrorCode::QuorumLost) {
                 error = in_doubt.clone().unwrap_or(error);
-            } else if repeat == Repeat::Deduplicated && is_worth_repeating(repeat, error.code) {
-                in_doubt = Some(self.final_error(repeat, error.clone()));
+            } else if retry_mode == RetryMode::Deduplicated && is_retryable(retry_mode, error.code) {
+                in_doubt = Some(self.final_error(retry_mode, error.clone()));
             }
-            let wait = pause(attempt);
-            if !is_worth_repeating(repeat, error.code) || Instant::now() + wait > patience {
+            let wait = backoff(attempt);
+            if !is_retryable(retry_mode, error.code) || Instant::now() + wait > retry_deadline {
                 // A status with details comes from the daemon, so its `unreachable` does not refer to this connection.
                 let is_from_daemon = !status.details().is_empty();
-                return Err(if is_from_daemon { error } else { self.final_error(repeat, error) });
+                return Err(if is_from_daemon { error } else { self.final_error(retry_mode, error) });
             }
             tracing::debug!(code = %error.code, attempt, "call failed, retrying");
             last = Some(error);
@@ -136,14 +136,14 @@ impl Client {
         }
         Err(match last {
             // The last error is more useful to the user than a timeout.
-            Some(error) => self.final_error(repeat, error),
-            None => self.deadline_error(repeat, deadline.length()),
+            Some(error) => self.final_error(retry_mode, error),
+            None => self.deadline_error(retry_mode, deadline.length()),
         })
     }
 
-    fn final_error(&self, repeat: Repeat, error: UserError) -> UserError {
-        match (repeat, error.code) {
-            (Repeat::Deduplicated | Repeat::NotIdempotent, ErrorCode::Unreachable) => UserError::new(
+    fn final_error(&self, retry_mode: RetryMode, error: UserError) -> UserError {
+        match (retry_mode, error.code) {
+            (RetryMode::Deduplicated | RetryMode::NotIdempotent, ErrorCode::Unreachable) => UserError::new(
                 ErrorCode::OutcomeUnknown,
                 format!(
                     "lost the connection to {} before it responded: the change may or may not have been applied; \
@@ -160,14 +160,14 @@ impl Client {
         }
     }
 
-    fn deadline_error(&self, repeat: Repeat, length: Duration) -> UserError {
+    fn deadline_error(&self, retry_mode: RetryMode, length: Duration) -> UserError {
         let seconds = length.as_secs_f64();
-        match repeat {
-            Repeat::Read | Repeat::Stream => UserError::new(
+        match retry_mode {
+            RetryMode::Read | RetryMode::Stream => UserError::new(
                 ErrorCode::Unreachable,
                 format!("no response from {} within {seconds}s; use --timeout to wait longer", self.endpoint),
             ),
-            Repeat::Deduplicated | Repeat::NotIdempotent => UserError::new(
+            RetryMode::Deduplicated | RetryMode::NotIdempotent => UserError::new(
                 ErrorCode::OutcomeUnknown,
                 format!(
                     "no response from {} within {seconds}s: the change may or may not have been applied; check with \
@@ -204,7 +204,7 @@ impl<T> Events<T> {
         let message = self.stream.message().await.map_err(|status| {
             let error = jaco_proto::from_status(&status);
             // A status with details comes from the daemon, so its `unreachable` refers to another node.
-            if status.details().is_empty() { self.client.final_error(Repeat::Read, error) } else { error }
+            if status.details().is_empty() { self.client.final_error(RetryMode::Read, error) } else { error }
         })?;
         message.map(self.decode).transpose()
     }

@@ -60,7 +60,7 @@ impl Client {
     }
 
     /// Records the staleness reported in a message body, as in the messages of [`Client::watch_status`].
-    pub fn note_staleness(&self, stale_ms: Option<u64>) {
+    pub fn record_staleness(&self, stale_ms: Option<u64>) {
         self.staleness.set(stale_ms);
     }
 
@@ -71,7 +71,7 @@ impl Client {
 }
 
 async fn connect_socket(path: &Path) -> Result<Channel, UserError> {
-    activation::until_answered(path).await?;
+    activation::wait_for_daemon(path).await?;
     // HTTP/2 requires an authority, which a Unix socket does not have. The daemon ignores this one.
     let channel = ChannelEndpoint::from_static("http://jaco.internal");
     let connector_path = path.to_owned();

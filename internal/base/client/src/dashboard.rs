@@ -12,7 +12,7 @@ use crate::Client;
 /// `https://`.
 ///
 /// Browsers send `Origin` with every request except GET, and with a GET made by a cross-origin script.
-pub fn is_from_own_page(request: &http::request::Parts, scheme: &str) -> bool {
+pub fn is_same_origin(request: &http::request::Parts, scheme: &str) -> bool {
     let text = |name| request.headers.get(name).map(|value| value.to_str().unwrap_or_default());
     match text(header::ORIGIN) {
         Some(origin) => origin.strip_prefix(scheme).is_some_and(|host| Some(host) == text(header::HOST)),
@@ -24,7 +24,7 @@ impl Client {
     /// Forwards a request to the dashboard and returns the response, whatever its status. The request is not retried.
     ///
     /// Errors: `unreachable`; `version_incompatible` if the daemon has no dashboard.
-    pub async fn ask_dashboard(&self, mut request: Request<Body>) -> Result<Response<Body>, UserError> {
+    pub async fn forward_to_dashboard(&self, mut request: Request<Body>) -> Result<Response<Body>, UserError> {
         let address = request.uri().path_and_query().map_or("/", |address| address.as_str());
         let address = format!("{DASHBOARD_PREFIX}{address}").parse();
         *request.uri_mut() = address.map_err(|_| UserError::new(ErrorCode::Usage, "invalid dashboard URL"))?;
@@ -37,15 +37,15 @@ impl Client {
         }
         let doubt =
             if request.method() == http::Method::GET { "" } else { ": the change may or may not have been applied" };
-        let answer = self.transport.clone().oneshot(request).await.map_err(|error| {
+        let response = self.transport.clone().oneshot(request).await.map_err(|error| {
             UserError::new(ErrorCode::Unreachable, format!("no response from {}{doubt}", self.endpoint))
                 .with("reason", error)
         })?;
-        if !answer.headers().contains_key(DASHBOARD_HEADER) {
+        if !response.headers().contains_key(DASHBOARD_HEADER) {
             let text = "this node's release does not include the dashboard; upgrade it, or select another node with \
                         --server";
             return Err(UserError::new(ErrorCode::VersionIncompatible, text));
         }
-        Ok(answer)
+        Ok(response)
     }
 }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use jaco_identity::{Fingerprint, NodeName, OperatorToken};
 use jaco_types::{ErrorCode, UserError};
 
-use crate::transport::OwnServices;
+use crate::transport::InProcessServices;
 
 /// Default path of the daemon's control socket.
 pub const DEFAULT_SOCKET: &str = "/var/run/jaco/jaco.sock";
@@ -15,16 +15,16 @@ pub const DEFAULT_CA_CERT: &str = "/var/lib/jaco/node/ca.crt";
 
 /// The user's connection options, merged from flags, environment variables and the context.
 #[derive(Debug, Clone, Default)]
-pub struct Choice {
+pub struct EndpointOptions {
     /// The control socket, or `None` for the default. Ignored if `remote` is set.
     pub socket: Option<PathBuf>,
     /// Remote nodes to connect to instead of the socket.
-    pub remote: Option<RemoteChoice>,
+    pub remote: Option<RemoteOptions>,
 }
 
 /// The user's options for connecting to remote nodes.
 #[derive(Clone, Default)]
-pub struct RemoteChoice {
+pub struct RemoteOptions {
     /// Comma-separated list of `host:port`. The first server that responds is used.
     pub servers: String,
     /// The name or address expected in the node certificate, if it differs from the host in `servers`.
@@ -41,9 +41,9 @@ pub struct RemoteChoice {
 }
 
 /// Omits the token.
-impl std::fmt::Debug for RemoteChoice {
+impl std::fmt::Debug for RemoteOptions {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let RemoteChoice { servers, server_name, token, ca_cert, ca_fingerprint, certificate } = self;
+        let RemoteOptions { servers, server_name, token, ca_cert, ca_fingerprint, certificate } = self;
         f.debug_struct("RemoteOptions")
             .field("servers", servers)
             .field("server_name", server_name)
@@ -63,7 +63,7 @@ pub enum Endpoint {
     /// Remote daemons.
     Remote(Remote),
     /// The daemon that this client runs in.
-    InProcess(OwnServices),
+    InProcess(InProcessServices),
 }
 
 /// Remote daemons: their addresses, the expected CA, and the user's credentials.
@@ -71,7 +71,7 @@ pub enum Endpoint {
 pub struct Remote {
     pub(crate) servers: Vec<Server>,
     pub(crate) trust: RemoteTrust,
-    pub(crate) login: Login,
+    pub(crate) credentials: Credentials,
 }
 
 /// A node's API address, and the name expected in its certificate.
@@ -92,7 +92,7 @@ pub(crate) enum RemoteTrust {
 
 /// The credentials that authenticate the user to the daemon.
 #[derive(Debug, Clone)]
-pub(crate) enum Login {
+pub(crate) enum Credentials {
     /// A bearer token.
     Token(OperatorToken),
     /// A client certificate with its key.
@@ -110,21 +110,24 @@ impl Endpoint {
     /// # Errors
     /// `usage` if a server is not `host:port` or the fingerprint is invalid; `token_invalid` if the token is invalid,
     /// or neither a token nor a client certificate is set.
-    pub fn choose(choice: &Choice) -> Result<Endpoint, UserError> {
-        match &choice.remote {
-            None => Ok(Endpoint::Socket(choice.socket.clone().unwrap_or_else(|| PathBuf::from(DEFAULT_SOCKET)))),
+    pub fn from_options(options: &EndpointOptions) -> Result<Endpoint, UserError> {
+        match &options.remote {
+            None => Ok(Endpoint::Socket(options.socket.clone().unwrap_or_else(|| PathBuf::from(DEFAULT_SOCKET)))),
             Some(remote) => Remote::new(remote).map(Endpoint::Remote),
         }
     }
 }
 
 impl Remote {
-    fn new(choice: &RemoteChoice) -> Result<Remote, UserError> {
-        let servers = choice.servers.split(',').map(|server| Server::new(server.trim(), choice.server_name.as_deref()));
+    fn new(options: &RemoteOptions) -> Result<Remote, UserError> {
+        let servers =
+            options.servers.split(',').map(|server| Server::new(server.trim(), options.server_name.as_deref()));
         let servers = servers.collect::<Result<_, _>>()?;
-        let login = match (&choice.certificate, &choice.token) {
-            (Some((certificate, key)), _) => Login::Certificate { certificate: certificate.clone(), key: key.clone() },
-            (None, Some(token)) => Login::Token(OperatorToken::parse(token).map_err(|error| error.user_error())?),
+        let credentials = match (&options.certificate, &options.token) {
+            (Some((certificate, key)), _) => {
+                Credentials::Certificate { certificate: certificate.clone(), key: key.clone() }
+            }
+            (None, Some(token)) => Credentials::Token(OperatorToken::parse(token).map_err(|error| error.user_error())?),
             (None, None) => {
                 return Err(UserError::new(
                     ErrorCode::TokenInvalid,
@@ -133,13 +136,13 @@ impl Remote {
                 ));
             }
         };
-        let fingerprint = choice.ca_fingerprint.as_deref().map(fingerprint).transpose()?;
-        let trust = match (&choice.ca_cert, fingerprint) {
+        let fingerprint = options.ca_fingerprint.as_deref().map(fingerprint).transpose()?;
+        let trust = match (&options.ca_cert, fingerprint) {
             (Some(file), fingerprint) => RemoteTrust::File(file.clone(), fingerprint),
             (None, Some(fingerprint)) => RemoteTrust::Fingerprint(fingerprint),
             (None, None) => RemoteTrust::File(DEFAULT_CA_CERT.into(), None),
         };
-        Ok(Remote { servers, trust, login })
+        Ok(Remote { servers, trust, credentials })
     }
 }
 
@@ -205,12 +208,12 @@ impl std::fmt::Display for Endpoint {
 mod tests {
     use super::*;
 
-    fn remote(servers: &str) -> RemoteChoice {
-        RemoteChoice { servers: servers.into(), token: Some("ab".repeat(32)), ..RemoteChoice::default() }
+    fn remote(servers: &str) -> RemoteOptions {
+        RemoteOptions { servers: servers.into(), token: Some("ab".repeat(32)), ..RemoteOptions::default() }
     }
 
-    fn chosen(choice: RemoteChoice) -> Result<Remote, UserError> {
-        match Endpoint::choose(&Choice { remote: Some(choice), socket: Some("/s".into()) })? {
+    fn chosen(options: RemoteOptions) -> Result<Remote, UserError> {
+        match Endpoint::from_options(&EndpointOptions { remote: Some(options), socket: Some("/s".into()) })? {
             Endpoint::Remote(remote) => Ok(remote),
             other @ (Endpoint::Socket(_) | Endpoint::InProcess(_)) => panic!("{other}"),
         }
@@ -218,9 +221,9 @@ mod tests {
 
     #[test]
     fn the_socket_is_the_default_one_unless_given() {
-        assert_eq!(Endpoint::choose(&Choice::default()).unwrap().to_string(), DEFAULT_SOCKET);
-        let choice = Choice { socket: Some("/tmp/a.sock".into()), ..Choice::default() };
-        assert_eq!(Endpoint::choose(&choice).unwrap().to_string(), "/tmp/a.sock");
+        assert_eq!(Endpoint::from_options(&EndpointOptions::default()).unwrap().to_string(), DEFAULT_SOCKET);
+        let options = EndpointOptions { socket: Some("/tmp/a.sock".into()), ..EndpointOptions::default() };
+        assert_eq!(Endpoint::from_options(&options).unwrap().to_string(), "/tmp/a.sock");
     }
 
     #[test]
@@ -232,47 +235,50 @@ mod tests {
     }
 
     #[test]
-    fn each_server_is_known_by_the_host_that_is_dialled_unless_a_name_is_given() {
-        let names = |choice: RemoteChoice| -> Vec<String> {
-            chosen(choice).unwrap().servers.iter().map(|server| server.name.to_string()).collect()
+    fn the_server_name_defaults_to_the_dialed_host() {
+        let names = |options: RemoteOptions| -> Vec<String> {
+            chosen(options).unwrap().servers.iter().map(|server| server.name.to_string()).collect()
         };
         assert_eq!(names(remote("a:7000,10.0.0.1:7000,[fd00::1]:7000")), ["a", "10.0.0.1", "fd00::1"]);
-        let named = RemoteChoice { server_name: Some("n1".into()), ..remote("localhost:1,localhost:2") };
+        let named = RemoteOptions { server_name: Some("n1".into()), ..remote("localhost:1,localhost:2") };
         assert_eq!(names(named), ["n1", "n1"]);
-        let wrong = RemoteChoice { server_name: Some(String::new()), ..remote("a:1") };
+        let wrong = RemoteOptions { server_name: Some(String::new()), ..remote("a:1") };
         let error = chosen(wrong).unwrap_err();
         assert!(error.code == ErrorCode::Usage && error.message.contains("--server-name"), "{error}");
     }
 
     #[test]
     fn a_remote_daemon_needs_a_token_or_a_client_certificate() {
-        let error = chosen(RemoteChoice { token: None, ..remote("a:1") }).unwrap_err();
+        let error = chosen(RemoteOptions { token: None, ..remote("a:1") }).unwrap_err();
         assert_eq!(error.code, ErrorCode::TokenInvalid);
         assert!(error.message.contains("--token") && error.message.contains("JACO_TOKEN"));
-        let error = chosen(RemoteChoice { token: Some("secret".into()), ..remote("a:1") }).unwrap_err();
+        let error = chosen(RemoteOptions { token: Some("secret".into()), ..remote("a:1") }).unwrap_err();
         assert!(error.code == ErrorCode::TokenInvalid && !error.message.contains("secret"), "{error}");
         let certificate = Some(("c".into(), "k".into()));
-        let by_certificate = RemoteChoice { token: None, certificate: certificate.clone(), ..remote("a:1") };
-        assert!(matches!(chosen(by_certificate).unwrap().login, Login::Certificate { .. }));
-        let both = RemoteChoice { certificate, ..remote("a:1") };
+        let by_certificate = RemoteOptions { token: None, certificate: certificate.clone(), ..remote("a:1") };
+        assert!(matches!(chosen(by_certificate).unwrap().credentials, Credentials::Certificate { .. }));
+        let both = RemoteOptions { certificate, ..remote("a:1") };
         assert!(!format!("{both:?}").contains("abab"), "{both:?}");
-        assert!(matches!(chosen(both).unwrap().login, Login::Certificate { .. }), "nothing can be stolen from it");
+        assert!(
+            matches!(chosen(both).unwrap().credentials, Credentials::Certificate { .. }),
+            "nothing can be stolen from it"
+        );
     }
 
     #[test]
-    fn a_remote_daemon_is_always_verified_against_an_authority() {
+    fn a_remote_daemon_is_always_verified_against_a_ca() {
         let file = |remote: Remote| match remote.trust {
             RemoteTrust::File(path, fingerprint) => (path.display().to_string(), fingerprint.is_some()),
             RemoteTrust::Fingerprint(_) => panic!("a fingerprint"),
         };
         assert_eq!(file(chosen(remote("a:1")).unwrap()), (DEFAULT_CA_CERT.to_owned(), false));
-        let empty = RemoteChoice { ca_cert: Some("".into()), ..remote("a:1") };
+        let empty = RemoteOptions { ca_cert: Some("".into()), ..remote("a:1") };
         assert_eq!(file(chosen(empty).unwrap()), (String::new(), false));
-        let pinned = RemoteChoice { ca_fingerprint: Some("cd".repeat(32)), ..remote("a:1") };
+        let pinned = RemoteOptions { ca_fingerprint: Some("cd".repeat(32)), ..remote("a:1") };
         assert!(matches!(chosen(pinned.clone()).unwrap().trust, RemoteTrust::Fingerprint(_)));
-        let both = RemoteChoice { ca_cert: Some("/ca".into()), ..pinned };
+        let both = RemoteOptions { ca_cert: Some("/ca".into()), ..pinned };
         assert_eq!(file(chosen(both).unwrap()), ("/ca".to_owned(), true));
-        let wrong = RemoteChoice { ca_fingerprint: Some("cd".into()), ..remote("a:1") };
+        let wrong = RemoteOptions { ca_fingerprint: Some("cd".into()), ..remote("a:1") };
         assert_eq!(chosen(wrong).unwrap_err().code, ErrorCode::Usage);
     }
 }

@@ -17,7 +17,7 @@ use tonic::Streaming;
 use crate::{Client, Deadline, Events};
 
 /// Maximum number of input messages queued for sending.
-const QUEUED_INPUT: usize = 4;
+const MAX_QUEUED_INPUT: usize = 4;
 
 /// A started call: the sender for further requests, and the response stream.
 type Exchange<M, A> = Result<(mpsc::Sender<M>, Events<A>), UserError>;
@@ -26,12 +26,12 @@ impl Client {
     /// Starts a command in a container. The returned sender carries its input; dropping the sender closes the input.
     /// The deadline applies only to starting the call.
     pub async fn exec(&self, start: ExecStart, deadline: Deadline) -> Exchange<ExecRequest, ExecResponse> {
-        self.exchange(&rpc::deploy::EXEC, &first_of_exec(start), deadline).await
+        self.exchange(&rpc::deploy::EXEC, &exec_start_request(start), deadline).await
     }
 
     /// Like [`Client::exec`], for the sandbox whose ID is `target`.
     pub async fn sandbox_exec(&self, start: ExecStart, deadline: Deadline) -> Exchange<ExecRequest, ExecResponse> {
-        self.exchange(&rpc::sandboxes::EXEC, &first_of_exec(start), deadline).await
+        self.exchange(&rpc::sandboxes::EXEC, &exec_start_request(start), deadline).await
     }
 
     /// Starts replacing the contents of a volume. The returned sender carries the archive, followed by an end marker.
@@ -63,7 +63,7 @@ impl Client {
         deadline: Deadline,
     ) -> Exchange<M, A> {
         let first = Bytes::from(first.encode_to_vec());
-        let (sender, receiver) = mpsc::channel(QUEUED_INPUT);
+        let (sender, receiver) = mpsc::channel(MAX_QUEUED_INPUT);
         // All attempts share the input. The caller gets the sender only after an attempt has succeeded, so a failed one loses no input.
         let input = Arc::new(Mutex::new(receiver));
         let requests = Box::new(move || {
@@ -72,11 +72,11 @@ impl Client {
                 stream::poll_fn(move |context| input.lock().unwrap_or_else(PoisonError::into_inner).poll_recv(context));
             stream::iter([first.clone()]).chain(rest.map(|message: M| message.encode_to_vec().into())).boxed()
         });
-        let answers = self.streaming_encoded(rpc.path, requests, deadline).await?;
-        Ok((sender, Events::new(answers, self)))
+        let responses = self.streaming_encoded(rpc.path, requests, deadline).await?;
+        Ok((sender, Events::new(responses, self)))
     }
 }
 
-fn first_of_exec(start: ExecStart) -> ExecRequest {
+fn exec_start_request(start: ExecStart) -> ExecRequest {
     ExecRequest { message: Some(exec_request::Message::Start(start)) }
 }

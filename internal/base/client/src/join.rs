@@ -73,7 +73,7 @@ pub async fn join(
         .with("reason", reason)
     };
     match deadline.limit(ClusterClient::new(channel).join(request)).await {
-        Some(Ok(answer)) => Ok((answer.into_inner(), authority)),
+        Some(Ok(response)) => Ok((response.into_inner(), authority)),
         Some(Err(status)) => {
             let error = jaco_proto::from_status(&status);
             Err(match error.code {
@@ -115,7 +115,7 @@ mod tests {
     }
 
     /// Attempts a join that must fail, and returns the error.
-    async fn refused(peer: &Server, token: &JoinToken) -> UserError {
+    async fn join_error(peer: &Server, token: &JoinToken) -> UserError {
         let deadline = Deadline::after(Duration::from_secs(10));
         let error = join(peer, token, v1::JoinRequest::default(), deadline).await.unwrap_err();
         assert!(error.message.contains(&peer.address), "{error}");
@@ -123,20 +123,20 @@ mod tests {
     }
 
     /// Returns the error of a join to a port whose connection is handled by the given closure.
-    async fn refused_by<F: Future<Output = ()>>(answer: impl FnOnce(TcpStream) -> F) -> UserError {
+    async fn join_error_with<F: Future<Output = ()>>(response: impl FnOnce(TcpStream) -> F) -> UserError {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let peer = Server::new(&listener.local_addr().unwrap().to_string(), None).unwrap();
         let accepting = async {
             let (stream, _) = listener.accept().await.unwrap();
-            answer(stream).await;
+            response(stream).await;
         };
         let token = token();
-        tokio::join!(refused(&peer, &token), accepting).0
+        tokio::join!(join_error(&peer, &token), accepting).0
     }
 
     #[tokio::test]
     async fn a_node_that_may_have_no_cluster_is_reported_as_such() {
-        let error = refused_by(|stream| async move { drop(stream) }).await;
+        let error = join_error_with(|stream| async move { drop(stream) }).await;
         assert_eq!(error.code, ErrorCode::Unreachable);
         for part in ["belongs to no cluster", "jaco cluster status", "7000"] {
             assert!(error.message.contains(part), "{part:?} is not in {error}");
@@ -146,7 +146,7 @@ mod tests {
     #[tokio::test]
     async fn a_port_with_another_protocol_is_reported_as_such() {
         use tokio::io::AsyncWriteExt;
-        let error = refused_by(|mut stream| async move {
+        let error = join_error_with(|mut stream| async move {
             stream.write_all(b"SSH-2.0-OpenSSH_9.2\r\n").await.unwrap();
         })
         .await;
@@ -168,7 +168,7 @@ mod tests {
             assert!(acceptor.accept(stream).await.is_err(), "nobody without a certificate comes in");
         };
         let token = token_of(&node);
-        let (error, ()) = tokio::join!(refused(&peer, &token), accepting);
+        let (error, ()) = tokio::join!(join_error(&peer, &token), accepting);
         assert_eq!(error.code, ErrorCode::Unreachable, "{error}");
         assert!(error.message.contains("members talk to each other") && error.message.contains("7000"), "{error}");
     }
@@ -179,7 +179,7 @@ mod tests {
         let token = token_of(&node);
         for name in [None, Some("n1")] {
             let peer = Server::new(&node.address(), name).unwrap();
-            let (error, ()) = tokio::join!(refused(&peer, &token), node.is_sent_nothing());
+            let (error, ()) = tokio::join!(join_error(&peer, &token), node.assert_receives_nothing());
             assert_eq!(error.code, ErrorCode::CaFingerprintMismatch, "{error}");
             for part in ["n2, 10.0.0.2", name.unwrap_or("127.0.0.1"), "--server-name", "public_names"] {
                 assert!(error.message.contains(part), "{part:?} is not in {error}");
@@ -192,7 +192,7 @@ mod tests {
         let not_listening = tokio::net::TcpSocket::new_v4().unwrap();
         not_listening.bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let peer = Server::new(&not_listening.local_addr().unwrap().to_string(), None).unwrap();
-        let error = refused(&peer, &token()).await;
+        let error = join_error(&peer, &token()).await;
         assert_eq!(error.code, ErrorCode::Unreachable);
         assert!(error.message.contains("refused"), "{error}");
     }

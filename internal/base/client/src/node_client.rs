@@ -4,7 +4,7 @@
 //! operation uses a dedicated connection. A connection is closed when its peer is unresponsive for 3 s, whether or not
 //! it is in use, and the next call reconnects. Idle connections are closed too, except between two voters.
 
-mod questions;
+mod requests;
 
 use std::collections::HashMap;
 use std::error::Error as _;
@@ -39,24 +39,25 @@ const KEEPALIVE_TIMEOUT: Duration = Duration::from_millis(1900);
 
 /// How long an idle connection stays open. Idle connections still send pings, and every node eventually calls every
 /// other.
-const KEPT_UNUSED: Duration = Duration::from_secs(15);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Maximum number of concurrent log streams from one node. The node accepts slightly more calls per connection.
 const LOGS: usize = 1000;
 
 /// HTTP/2 flow control windows of a connection.
 #[derive(Debug, Clone, Copy)]
-struct Flow {
+struct FlowControl {
     /// Unread bytes that the peer may send on one stream.
     stream_window: u32,
     /// Unread bytes that the peer may send on all streams combined.
     connection_window: u32,
 }
 
-impl Flow {
-    const CONTROL: Flow = Flow { stream_window: 1 << 20, connection_window: 4 << 20 };
+impl FlowControl {
+    const CONTROL: FlowControl = FlowControl { stream_window: 1 << 20, connection_window: 4 << 20 };
     /// The connection window covers the windows of all log streams, so that stalled readers do not block the others.
-    const LOGS: Flow = Flow { stream_window: 32 << 10, connection_window: (32 << 10) * (LOGS as u32 + 1) };
+    const LOGS: FlowControl =
+        FlowControl { stream_window: 32 << 10, connection_window: (32 << 10) * (LOGS as u32 + 1) };
 }
 
 /// Why a call to another node failed.
@@ -72,7 +73,7 @@ pub enum NodeCallError {
     },
     /// No response arrived. The node may have received the request.
     #[error("no response from {address}: {reason}")]
-    Lost {
+    NoResponse {
         /// The node's address.
         address: String,
         /// The cause of the failure.
@@ -80,14 +81,14 @@ pub enum NodeCallError {
     },
     /// The node returned an error.
     #[error("{}", .0.message)]
-    Answered(UserError),
+    Remote(UserError),
 }
 
 /// Another node's responses to a stream of Raft messages.
 pub type MessageStream = Pin<Box<dyn Stream<Item = Result<Bytes, NodeCallError>> + Send>>;
 
 /// The response stream of a call to another node. Dropping it cancels the call.
-pub type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+pub type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 type NodeKeys = dyn Fn(NodeId) -> Option<Vec<String>> + Send + Sync;
 
@@ -101,7 +102,7 @@ struct Inner {
     connector: Connector,
     /// Returns the SHA-256 hashes (lowercase hex) of the keys that a node may use, or `None` for an unknown node.
     keys: OnceLock<Box<NodeKeys>>,
-    shared: Mutex<HashMap<(NodeId, Purpose), Kept>>,
+    shared: Mutex<HashMap<(NodeId, Purpose), PooledConnection>>,
     /// Addresses to try before the ones that callers pass.
     moved: Mutex<HashMap<NodeId, String>>,
 }
@@ -119,21 +120,21 @@ enum Purpose {
 }
 
 /// A pooled connection.
-struct Kept {
+struct PooledConnection {
     /// Each open stream holds a clone.
-    connection: Arc<Shared>,
+    connection: Arc<SharedConnection>,
     used_at: Instant,
 }
 
 /// A connection that many calls share.
-struct Shared {
+struct SharedConnection {
     address: String,
     channel: Channel,
     /// Limits the number of concurrent log streams.
     logs: Arc<Semaphore>,
 }
 
-impl Shared {
+impl SharedConnection {
     fn client(&self) -> InternalClient<Channel> {
         let client = InternalClient::new(self.channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES);
         client.max_encoding_message_size(MAX_MESSAGE_BYTES)
@@ -164,22 +165,22 @@ impl NodeClient {
     pub async fn is_at(&self, node: NodeId, address: &str) -> Option<bool> {
         match self.inner.open_at(node, address).await {
             Ok(_stream) => Some(true),
-            Err(OpenError::Late | OpenError::Tcp(_)) => None,
+            Err(OpenError::Timeout | OpenError::Tcp(_)) => None,
             Err(_other_node) => Some(false),
         }
     }
 
     /// Sets an address to try first for the node. A wrong address is harmless, because every connection verifies the
     /// node's identity.
-    pub fn note_move(&self, node: NodeId, address: String) {
+    pub fn set_address_hint(&self, node: NodeId, address: String) {
         self.inner.moved().insert(node, address);
     }
 
     /// Closes idle connections, except the Raft connections to the nodes in `ready_for`. Calls in flight continue.
-    pub fn close_unused(&self, ready_for: &[NodeId]) {
+    pub fn close_idle(&self, ready_for: &[NodeId]) {
         let mut connections = self.inner.shared.lock().unwrap_or_else(PoisonError::into_inner);
-        connections.retain(|(node, purpose), kept| {
-            let is_used = Arc::strong_count(&kept.connection) > 1 || kept.used_at.elapsed() < KEPT_UNUSED;
+        connections.retain(|(node, purpose), pooled| {
+            let is_used = Arc::strong_count(&pooled.connection) > 1 || pooled.used_at.elapsed() < IDLE_TIMEOUT;
             is_used || (*purpose == Purpose::Control && ready_for.contains(node))
         });
     }
@@ -193,7 +194,7 @@ impl NodeClient {
         deadline: Duration,
     ) -> Result<Bytes, NodeCallError> {
         let mut client = self.shared(node, address, Purpose::Control)?.client();
-        Ok(within(address, deadline, client.peer(v1::PeerMessage { message })).await?.message)
+        Ok(with_deadline(address, deadline, client.peer(v1::PeerMessage { message })).await?.message)
     }
 
     /// Sends a stream of Raft messages, whose responses arrive in order. The call ends when the messages run out, on
@@ -208,15 +209,15 @@ impl NodeClient {
         let messages = Messages(messages.map(|message| v1::PeerMessage { message }).boxed());
         Box::pin(async move {
             let connection = connection?;
-            let answers = match connection.client().peer_stream(messages).await {
-                Ok(answers) => answers.into_inner(),
+            let responses = match connection.client().peer_stream(messages).await {
+                Ok(responses) => responses.into_inner(),
                 Err(status) => return Err(failure(&address, &status)),
             };
-            let answers: MessageStream = Box::pin(answers.map(move |answer| {
+            let responses: MessageStream = Box::pin(responses.map(move |response| {
                 let _used_until_the_end = &connection;
-                answer.map(|message| message.message).map_err(|status| failure(&address, &status))
+                response.map(|message| message.message).map_err(|status| failure(&address, &status))
             }));
-            Ok(answers)
+            Ok(responses)
         })
     }
 
@@ -226,13 +227,13 @@ impl NodeClient {
         node: NodeId,
         address: String,
         messages: Pin<Box<dyn Stream<Item = v1::SessionRequest> + Send>>,
-    ) -> Pin<Box<dyn Future<Output = Result<Answers<v1::SessionResponse>, NodeCallError>> + Send>> {
+    ) -> Pin<Box<dyn Future<Output = Result<ResponseStream<v1::SessionResponse>, NodeCallError>> + Send>> {
         let connection = self.shared(node, &address, Purpose::Control);
         let messages = Messages(messages);
         Box::pin(async move {
             let connection = connection?;
-            let answers = connection.client().session(messages).await.map_err(|status| failure(&address, &status))?;
-            Ok(holding(connection, answers.into_inner()))
+            let responses = connection.client().session(messages).await.map_err(|status| failure(&address, &status))?;
+            Ok(holding(connection, responses.into_inner()))
         })
     }
 
@@ -242,12 +243,12 @@ impl NodeClient {
         node: NodeId,
         address: &str,
         request: v1::NodeLogsRequest,
-    ) -> Result<Answers<v1::LogsResponse>, NodeCallError> {
+    ) -> Result<ResponseStream<v1::LogsResponse>, NodeCallError> {
         let connection = self.shared(node, address, Purpose::Logs)?;
         let permit = Arc::clone(&connection.logs).try_acquire_owned().map_err(|_| {
             let text =
                 format!("this node is already streaming {LOGS} logs from that node; close some log streams first");
-            NodeCallError::Answered(UserError::new(ErrorCode::RequestTooLarge, text).with("limit", LOGS))
+            NodeCallError::Remote(UserError::new(ErrorCode::RequestTooLarge, text).with("limit", LOGS))
         })?;
         let lines = connection.client().logs(request).await.map_err(|status| failure(address, &status))?;
         Ok(holding((connection, permit), lines.into_inner()))
@@ -255,19 +256,23 @@ impl NodeClient {
 
     /// Returns the shared connection to a node for this purpose. It is created on first use, and recreated when the
     /// node's address changes.
-    fn shared(&self, node: NodeId, address: &str, purpose: Purpose) -> Result<Arc<Shared>, NodeCallError> {
+    fn shared(&self, node: NodeId, address: &str, purpose: Purpose) -> Result<Arc<SharedConnection>, NodeCallError> {
         let mut connections = self.inner.shared.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(kept) = connections.get_mut(&(node, purpose)).filter(|kept| kept.connection.address == address) {
-            kept.used_at = Instant::now();
-            return Ok(Arc::clone(&kept.connection));
+        if let Some(pooled) =
+            connections.get_mut(&(node, purpose)).filter(|pooled| pooled.connection.address == address)
+        {
+            pooled.used_at = Instant::now();
+            return Ok(Arc::clone(&pooled.connection));
         }
         let flow = match purpose {
-            Purpose::Control | Purpose::Blobs => Flow::CONTROL,
-            Purpose::Logs => Flow::LOGS,
+            Purpose::Control | Purpose::Blobs => FlowControl::CONTROL,
+            Purpose::Logs => FlowControl::LOGS,
         };
         let channel = self.channel(node, address, flow, CancellationToken::new())?;
-        let shared = Arc::new(Shared { address: address.to_owned(), channel, logs: Arc::new(Semaphore::new(LOGS)) });
-        connections.insert((node, purpose), Kept { connection: Arc::clone(&shared), used_at: Instant::now() });
+        let shared =
+            Arc::new(SharedConnection { address: address.to_owned(), channel, logs: Arc::new(Semaphore::new(LOGS)) });
+        connections
+            .insert((node, purpose), PooledConnection { connection: Arc::clone(&shared), used_at: Instant::now() });
         Ok(shared)
     }
 
@@ -276,7 +281,7 @@ impl NodeClient {
         &self,
         node: NodeId,
         address: &str,
-        flow: Flow,
+        flow: FlowControl,
         closed: CancellationToken,
     ) -> Result<Channel, NodeCallError> {
         let wrong = |error: tonic::transport::Error| NodeCallError::Unreachable {
@@ -308,10 +313,10 @@ impl NodeClient {
 }
 
 /// Keeps a value alive until the response stream is dropped.
-fn holding<T: 'static>(held: impl Send + 'static, answers: Streaming<T>) -> Answers<T> {
-    Box::pin(answers.map(move |answer| {
+fn holding<T: 'static>(held: impl Send + 'static, responses: Streaming<T>) -> ResponseStream<T> {
+    Box::pin(responses.map(move |response| {
         let _held_until_the_end = &held;
-        answer
+        response
     }))
 }
 
@@ -319,13 +324,13 @@ fn holding<T: 'static>(held: impl Send + 'static, answers: Streaming<T>) -> Answ
 #[derive(Debug, thiserror::Error)]
 enum OpenError {
     #[error("connection timed out after {CONNECT_TIMEOUT:?}")]
-    Late,
+    Timeout,
     #[error("{0}")]
     Tcp(#[source] std::io::Error),
     #[error("{0}")]
     Tls(#[from] jaco_identity::ConnectError),
     #[error("node {0} presented a key that does not match its node record")]
-    OtherKey(NodeId),
+    KeyMismatch(NodeId),
     #[error("the daemon is shutting down")]
     Closed,
 }
@@ -348,7 +353,7 @@ impl Inner {
 
     async fn open_at(&self, node: NodeId, address: &str) -> Result<TlsStream<TcpStream>, OpenError> {
         let connected = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
-        let stream = connected.map_err(|_| OpenError::Late)?.map_err(OpenError::Tcp)?;
+        let stream = connected.map_err(|_| OpenError::Timeout)?.map_err(OpenError::Tcp)?;
         stream.set_nodelay(true).map_err(OpenError::Tcp)?;
         let stream = self.connector.connect(stream, ExpectedNode::Only(node)).await?;
         let expected = self.keys.get().and_then(|keys| keys(node));
@@ -356,7 +361,7 @@ impl Inner {
             (Some(expected), RemoteIdentity::Node { public_key, .. })
                 if !expected.contains(&public_key.to_string()) =>
             {
-                Err(OpenError::OtherKey(node))
+                Err(OpenError::KeyMismatch(node))
             }
             (Some(_) | None, _) => Ok(stream),
         }
@@ -364,17 +369,18 @@ impl Inner {
 }
 
 /// Waits for the response to a call until the deadline.
-async fn within<T>(
+async fn with_deadline<T>(
     address: &str,
     deadline: Duration,
     call: impl Future<Output = Result<Response<T>, Status>>,
 ) -> Result<T, NodeCallError> {
     match tokio::time::timeout(deadline, call).await {
-        Ok(Ok(answer)) => Ok(answer.into_inner()),
+        Ok(Ok(response)) => Ok(response.into_inner()),
         Ok(Err(status)) => Err(failure(address, &status)),
-        Err(_elapsed) => {
-            Err(NodeCallError::Lost { address: address.to_owned(), reason: format!("timed out after {deadline:?}") })
-        }
+        Err(_elapsed) => Err(NodeCallError::NoResponse {
+            address: address.to_owned(),
+            reason: format!("timed out after {deadline:?}"),
+        }),
     }
 }
 
@@ -391,12 +397,12 @@ fn failure(address: &str, status: &Status) -> NodeCallError {
     if status.details().is_empty() && status.code() == tonic::Code::Unimplemented {
         let text =
             format!("the node at {address} runs an older jacod that does not support this call; upgrade it first");
-        return NodeCallError::Answered(UserError::new(ErrorCode::VersionIncompatible, text));
+        return NodeCallError::Remote(UserError::new(ErrorCode::VersionIncompatible, text));
     }
     if status.details().is_empty() {
-        return NodeCallError::Lost { address: address.to_owned(), reason: status.message().to_owned() };
+        return NodeCallError::NoResponse { address: address.to_owned(), reason: status.message().to_owned() };
     }
-    NodeCallError::Answered(jaco_proto::from_status(status))
+    NodeCallError::Remote(jaco_proto::from_status(status))
 }
 
 #[cfg(test)]

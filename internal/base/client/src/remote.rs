@@ -7,15 +7,15 @@ use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
 use jaco_identity::{
-    Certificate, ClientOptions, ConnectError, Connector, Credential, ExpectedNode, LiveCredential, PrivateKey, Refusal,
-    SystemWallClock, TlsStream, Trust,
+    Certificate, ClientOptions, ConnectError, Connector, Credential, ExpectedNode, LiveCredential, PrivateKey,
+    SystemWallClock, TlsStream, Trust, VerifyError,
 };
 use jaco_types::{ErrorCode, UserError};
 use tokio::net::TcpStream;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::{Channel, Endpoint as ChannelEndpoint};
 
-use crate::endpoint::{Login, Remote, RemoteTrust, Server};
+use crate::endpoint::{Credentials, Remote, RemoteTrust, Server};
 
 /// If the TCP connection takes longer than this, the address is wrong or blocked.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -33,14 +33,14 @@ pub(crate) type Authorization = MetadataValue<Ascii>;
 /// CA or name, in which case no secret was sent and no other server is tried; `unreachable`.
 pub(crate) async fn connect(remote: &Remote) -> Result<(Channel, Option<Authorization>), UserError> {
     let (trust, authority) = trust(&remote.trust).await?;
-    let (credential, authorization) = match &remote.login {
-        Login::Token(token) => {
+    let (credential, authorization) = match &remote.credentials {
+        Credentials::Token(token) => {
             let header = Authorization::try_from(format!("Bearer {}", token.reveal().as_str()));
             let mut header = header.map_err(|error| UserError::internal("cannot send the token", error))?;
             header.set_sensitive(true);
             (None, Some(header))
         }
-        Login::Certificate { certificate, key } => {
+        Credentials::Certificate { certificate, key } => {
             let credential = credential(certificate, key, authority.as_ref()).await?;
             (Some(LiveCredential::new(credential)), None)
         }
@@ -132,7 +132,7 @@ impl Dialer {
 /// immediately.
 pub(crate) fn handshake_error(server: &Server, error: &ConnectError) -> UserError {
     let inner = error.user_error();
-    if let ConnectError::Refused(Refusal::OtherName { expected, found }) = error {
+    if let ConnectError::Rejected(VerifyError::NameMismatch { expected, found }) = error {
         let found = found.join(", ");
         let message = format!(
             "{server} presented a certificate for {found}, not {expected}; no secrets were sent. If this is the \
@@ -148,7 +148,7 @@ pub(crate) fn handshake_error(server: &Server, error: &ConnectError) -> UserErro
         ConnectError::Protocol { .. } | ConnectError::Timeout { .. } => {
             format!("{server}: {}; check that this is jacod's API port (default 7000)", inner.message)
         }
-        ConnectError::FingerprintMismatch { .. } | ConnectError::Refused(_) => format!("{server}: {}", inner.message),
+        ConnectError::FingerprintMismatch { .. } | ConnectError::Rejected(_) => format!("{server}: {}", inner.message),
     };
     UserError { message, ..inner }
 }
@@ -208,18 +208,18 @@ async fn credential(certificate: &Path, key: &Path, authority: Option<&Certifica
 mod tests {
     use super::*;
     use crate::testing::TestNode;
-    use crate::{Choice, Endpoint, RemoteChoice};
+    use crate::{Endpoint, EndpointOptions, RemoteOptions};
 
     /// Returns a remote endpoint with a token and the fingerprint of the node's CA.
     fn remote(node: &TestNode, servers: String, server_name: Option<&str>) -> Remote {
-        let remote = RemoteChoice {
+        let remote = RemoteOptions {
             servers,
             server_name: server_name.map(str::to_owned),
             token: Some("ab".repeat(32)),
             ca_fingerprint: Some(node.fingerprint.to_string()),
-            ..RemoteChoice::default()
+            ..RemoteOptions::default()
         };
-        match Endpoint::choose(&Choice { socket: None, remote: Some(remote) }).unwrap() {
+        match Endpoint::from_options(&EndpointOptions { socket: None, remote: Some(remote) }).unwrap() {
             Endpoint::Remote(remote) => remote,
             other @ (Endpoint::Socket(_) | Endpoint::InProcess(_)) => panic!("{other}"),
         }
@@ -230,7 +230,7 @@ mod tests {
         let node = TestNode::start("n2", "10.0.0.2").await;
         for name in [None, Some("n1")] {
             let remote = remote(&node, node.address(), name);
-            let (connected, ()) = tokio::join!(connect(&remote), node.is_sent_nothing());
+            let (connected, ()) = tokio::join!(connect(&remote), node.assert_receives_nothing());
             let error = connected.unwrap_err();
             assert_eq!(error.code, ErrorCode::CaFingerprintMismatch, "{error}");
             let expected = name.unwrap_or("127.0.0.1");
@@ -249,7 +249,7 @@ mod tests {
         let next = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let servers = format!("{dead},{},{}", node.address(), next.local_addr().unwrap());
         let remote = remote(&node, servers, None);
-        let (connected, ()) = tokio::join!(connect(&remote), node.is_sent_nothing());
+        let (connected, ()) = tokio::join!(connect(&remote), node.assert_receives_nothing());
         assert_eq!(connected.unwrap_err().code, ErrorCode::CaFingerprintMismatch);
         next.set_nonblocking(true).unwrap();
         assert_eq!(next.accept().unwrap_err().kind(), std::io::ErrorKind::WouldBlock);

@@ -4,7 +4,7 @@ use jaco_proto::rpc;
 use jaco_proto::v1::*;
 use jaco_types::UserError;
 
-use crate::retry::Repeat;
+use crate::retry::RetryMode;
 use crate::{Client, Deadline, Events};
 
 macro_rules! calls {
@@ -268,10 +268,10 @@ impl Client {
     /// Applies a deployment, or only returns the diff (`dry_run`). Generates the request ID.
     pub async fn apply(&self, mut request: ApplyRequest, deadline: Deadline) -> Result<ApplyResponse, UserError> {
         if request.dry_run {
-            return self.unary(&rpc::deploy::APPLY, Repeat::Read, &request, deadline).await;
+            return self.unary(&rpc::deploy::APPLY, RetryMode::Read, &request, deadline).await;
         }
         request.request_id = Some(self.new_request_id(deadline).await?);
-        self.unary(&rpc::deploy::APPLY, Repeat::Deduplicated, &request, deadline).await
+        self.unary(&rpc::deploy::APPLY, RetryMode::Deduplicated, &request, deadline).await
     }
 
     /// Activates a stored revision, or only returns the diff (`dry_run`). Generates a request ID if the request has
@@ -282,12 +282,12 @@ impl Client {
         deadline: Deadline,
     ) -> Result<RollbackResponse, UserError> {
         if request.dry_run {
-            return self.unary(&rpc::deploy::ROLLBACK, Repeat::Read, &request, deadline).await;
+            return self.unary(&rpc::deploy::ROLLBACK, RetryMode::Read, &request, deadline).await;
         }
         if request.request_id.is_none() {
             request.request_id = Some(self.new_request_id(deadline).await?);
         }
-        self.unary(&rpc::deploy::ROLLBACK, Repeat::Deduplicated, &request, deadline).await
+        self.unary(&rpc::deploy::ROLLBACK, RetryMode::Deduplicated, &request, deadline).await
     }
 
     /// Streams a backup in chunks, the last of which carries its size and hash. The deadline applies only to the first
@@ -299,6 +299,6 @@ impl Client {
     /// Rotates the data key. Generates the request ID.
     pub async fn rotate_key(&self, deadline: Deadline) -> Result<RotateKeyResponse, UserError> {
         let request = RotateKeyRequest { request_id: Some(self.new_request_id(deadline).await?) };
-        self.unary(&rpc::cluster::ROTATE_KEY, Repeat::Deduplicated, &request, deadline).await
+        self.unary(&rpc::cluster::ROTATE_KEY, RetryMode::Deduplicated, &request, deadline).await
     }
 }

@@ -59,10 +59,10 @@ impl ClientCertificate {
     /// Parses a PEM certificate. Returns `None` if it is not an operator certificate.
     pub fn read(pem: &str) -> Option<ClientCertificate> {
         let certificate = Certificate::from_pem(pem).ok()?;
-        let facts = certificate.facts();
-        match &facts.subject {
+        let info = certificate.info();
+        match &info.subject {
             Subject::Operator { identity, .. } => {
-                Some(ClientCertificate { identity: identity.to_string(), not_after_ms: facts.not_after_ms })
+                Some(ClientCertificate { identity: identity.to_string(), not_after_ms: info.not_after_ms })
             }
             Subject::Authority { .. } | Subject::Node { .. } => None,
         }

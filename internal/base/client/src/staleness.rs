@@ -20,7 +20,7 @@ impl Staleness {
     }
 
     /// Records the staleness header of a response.
-    pub(crate) fn note(&self, headers: &MetadataMap) {
+    pub(crate) fn record(&self, headers: &MetadataMap) {
         let millis =
             headers.get(STALE_HEADER).and_then(|value| value.to_str().ok()).map(|text| text.parse().unwrap_or(1));
         self.set(millis);
@@ -36,17 +36,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_answer_counts() {
+    fn the_last_response_wins() {
         let staleness = Staleness::default();
         let mut headers = MetadataMap::new();
         assert_eq!(staleness.get(), None);
         headers.insert(STALE_HEADER, "14000".parse().unwrap());
-        staleness.note(&headers);
+        staleness.record(&headers);
         assert_eq!(staleness.get(), Some(Duration::from_secs(14)));
         headers.insert(STALE_HEADER, "of a newer daemon".parse().unwrap());
-        staleness.note(&headers);
+        staleness.record(&headers);
         assert!(staleness.get().is_some(), "it is old, for whatever time");
-        staleness.note(&MetadataMap::new());
+        staleness.record(&MetadataMap::new());
         assert_eq!(staleness.get(), None);
     }
 }

@@ -51,7 +51,7 @@ impl TestNode {
 
     /// Accepts one connection, and asserts that the client aborts the handshake before sending any data. After the
     /// ClientHello, only an alert and a ChangeCipherSpec may arrive, which together are shorter than any token.
-    pub(crate) async fn is_sent_nothing(&self) {
+    pub(crate) async fn assert_receives_nothing(&self) {
         let (stream, _) = self.listener.accept().await.unwrap();
         let mut received = Vec::new();
         let stream = InspectReader::new(stream, |bytes| received.extend_from_slice(bytes));

@@ -12,12 +12,12 @@ use tower::util::BoxCloneSyncService;
 use tower::{Service, ServiceExt};
 
 /// The API services of this process. They must identify the caller themselves, since the client sends no credentials.
-pub type OwnServices = BoxCloneSyncService<Request<Body>, Response<Body>, Infallible>;
+pub type InProcessServices = BoxCloneSyncService<Request<Body>, Response<Body>, Infallible>;
 
 #[derive(Debug, Clone)]
 pub(crate) enum Transport {
     Connection(Channel),
-    InProcess(OwnServices),
+    InProcess(InProcessServices),
 }
 
 impl Service<Request<Body>> for Transport {

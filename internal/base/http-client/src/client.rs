@@ -13,21 +13,21 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 use url::{Position, Url};
 
-use crate::connection::{connect, connect_in_turn, login, server_name, socket_uri, within};
+use crate::connection::{connect, connect_in_turn, server_name, socket_uri, url_credentials, within};
 use crate::exchange::{Connection, Stream};
-use crate::pause::retry_after;
 use crate::proxy::{Proxies, proxy_error, tunnel};
+use crate::retry::retry_after;
 use crate::text::cause;
 
 /// Timeout for a whole request, including the DNS lookup. A single dead DNS server costs 5 s.
-pub const TIME_LIMIT: Duration = Duration::from_secs(20);
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 /// Timeout for the response body. The status is already known, and a slow body must not cause an accepted message to be
 /// sent again.
-const BODY_TIME_LIMIT: Duration = Duration::from_secs(2);
+const BODY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The maximum size of a response body.
-const ANSWER_BYTES: usize = 64 << 10;
+const MAX_RESPONSE_BYTES: usize = 64 << 10;
 /// How long the system's root certificates are cached.
-const ROOTS_LIFE: Duration = Duration::from_mins(10);
+const ROOTS_TTL: Duration = Duration::from_mins(10);
 /// Each CA set has its own copy of the system CAs.
 const MAX_ROOT_SETS: usize = 8;
 /// Shorter than the timeouts of all callers, so that the error for an unresponsive proxy names the proxy.
@@ -72,7 +72,7 @@ pub struct Reply {
     /// The status code.
     pub status: StatusCode,
     /// The delay from the `Retry-After` header.
-    pub pause: Option<Duration>,
+    pub retry_after: Option<Duration>,
     /// Empty if the body was too large, timed out or was interrupted. Never show it: the server may be one that users
     /// cannot access themselves.
     pub body: Bytes,
@@ -110,16 +110,16 @@ impl Client {
     pub async fn send(&self, mut request: Request, extra_roots: &str) -> Result<Reply, NoReply> {
         let sent = async {
             request.headers.remove(USER_AGENT);
-            if let Some((user, password)) = login(&request.url) {
+            if let Some((user, password)) = url_credentials(&request.url) {
                 let basic = format!("Basic {}", STANDARD.encode(format!("{user}:{password}")));
                 request.headers.insert(AUTHORIZATION, basic.parse().map_err(io::Error::other)?);
             }
             let connection = self.open(&request.url, extra_roots, None).await?;
-            let mut response = connection.send(request.into_http()?, TIME_LIMIT).await?;
-            let body = within(BODY_TIME_LIMIT, response.read(ANSWER_BYTES)).await.unwrap_or_default();
-            Ok(Reply { status: response.status, pause: retry_after(&response.headers, SystemTime::now()), body })
+            let mut response = connection.send(request.into_http()?, REQUEST_TIMEOUT).await?;
+            let body = within(BODY_TIMEOUT, response.read(MAX_RESPONSE_BYTES)).await.unwrap_or_default();
+            Ok(Reply { status: response.status, retry_after: retry_after(&response.headers, SystemTime::now()), body })
         };
-        within(TIME_LIMIT, Box::pin(sent)).await.map_err(|error| NoReply(cause(&error)))
+        within(REQUEST_TIMEOUT, Box::pin(sent)).await.map_err(|error| NoReply(cause(&error)))
     }
 
     /// Connects to the server of `url`, through a proxy if one applies. With `address_timeout`, the server's addresses are tried in turn
@@ -156,7 +156,7 @@ impl Client {
     /// Returns a TLS connector that trusts the system roots and `extra_roots`. Fails if those are not PEM.
     pub async fn connector(&self, extra_roots: &str) -> io::Result<WebConnector> {
         let mut cached = self.connectors.lock().await;
-        cached.retain(|(_, loaded_at, _)| loaded_at.elapsed() < ROOTS_LIFE);
+        cached.retain(|(_, loaded_at, _)| loaded_at.elapsed() < ROOTS_TTL);
         if let Some((.., connector)) = cached.iter().find(|(roots, ..)| roots == extra_roots) {
             return Ok(connector.clone());
         }

@@ -49,10 +49,10 @@ pub fn server_name(url: &Url) -> &str {
 }
 
 /// Returns the username and password in a URL. One of them may be empty.
-pub fn login(url: &Url) -> Option<(String, String)> {
+pub fn url_credentials(url: &Url) -> Option<(String, String)> {
     let decoded = |text| percent_decode_str(text).decode_utf8_lossy().into_owned();
-    let has_login = !url.username().is_empty() || url.password().is_some();
-    has_login.then(|| (decoded(url.username()), decoded(url.password().unwrap_or_default())))
+    let has_credentials = !url.username().is_empty() || url.password().is_some();
+    has_credentials.then(|| (decoded(url.username()), decoded(url.password().unwrap_or_default())))
 }
 
 /// The host and port of a URL, under the given scheme.

@@ -10,15 +10,15 @@
 mod client;
 mod connection;
 mod exchange;
-mod pause;
 mod proxy;
+mod retry;
 #[cfg(test)]
 mod tests;
 mod text;
 
-pub use client::{Client, NoReply, Reply, Request, TIME_LIMIT};
-pub use connection::{connect, host_and_port, login, parse_url, server_name, within};
+pub use client::{Client, NoReply, REQUEST_TIMEOUT, Reply, Request};
+pub use connection::{connect, host_and_port, parse_url, server_name, url_credentials, within};
 pub use exchange::{Connection, Response};
-pub use pause::retry_after;
 pub use proxy::Proxies;
+pub use retry::retry_after;
 pub use text::{cause, printable};

@@ -7,19 +7,19 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
-use crate::{Client, NoReply, Reply, Request, TIME_LIMIT, parse_url};
+use crate::{Client, NoReply, REQUEST_TIMEOUT, Reply, Request, parse_url};
 
 const WEB: [&str; 2] = ["https", "http"];
 
 /// Returns the reply, and the request as the server received it. The server keeps the connection open.
-async fn ask(url: &str, answer: &str) -> (Result<Reply, NoReply>, String) {
+async fn send(url: &str, response: &str) -> (Result<Reply, NoReply>, String) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = parse_url(&url.replace("HOST", &listener.local_addr().unwrap().to_string()), WEB).unwrap();
     let serve = async {
         let (mut stream, mut head) = (listener.accept().await.unwrap().0, vec![0; 4096]);
         let length = stream.read(&mut head).await.unwrap();
-        drop(stream.write_all(answer.as_bytes()).await);
-        if answer.is_empty() {
+        drop(stream.write_all(response.as_bytes()).await);
+        if response.is_empty() {
             tokio::time::pause();
         }
         (stream, String::from_utf8_lossy(&head[..length]).into_owned())
@@ -30,43 +30,44 @@ async fn ask(url: &str, answer: &str) -> (Result<Reply, NoReply>, String) {
 }
 
 #[tokio::test]
-async fn a_login_in_the_url_travels_as_a_header() {
-    let (reply, head) = ask("http://me:p%2Fw@HOST/hook?a=b", "HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok").await;
+async fn url_credentials_are_sent_as_a_header() {
+    let (reply, head) = send("http://me:p%2Fw@HOST/hook?a=b", "HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok").await;
     assert_eq!(reply.unwrap().body, "ok");
     assert!(head.starts_with("POST /hook?a=b HTTP/1.1\r\n") && head.contains("Basic bWU6cC93\r\n"), "{head}");
     assert!(!head.contains("me:"), "{head}");
 }
 
 #[tokio::test]
-async fn a_redirect_is_not_followed_and_the_servers_words_are_not_repeated() {
-    let (reply, _) = ask("http://HOST/", "HTTP/1.1 307 inner words\r\nlocation: /b\r\ncontent-length: 0\r\n\r\n").await;
+async fn a_redirect_is_not_followed_and_server_text_is_not_quoted() {
+    let (reply, _) =
+        send("http://HOST/", "HTTP/1.1 307 inner words\r\nlocation: /b\r\ncontent-length: 0\r\n\r\n").await;
     assert_eq!(reply.unwrap().status_text(), "it answers 307 Temporary Redirect, and redirects are not followed");
-    let (reply, _) = ask("http://HOST/secret", "SSH-2.0-inner words\r\n").await;
+    let (reply, _) = send("http://HOST/secret", "SSH-2.0-inner words\r\n").await;
     let error = reply.err().unwrap().to_string();
     assert!(!error.contains("inner") && !error.contains("secret"), "{error}");
 }
 
 #[tokio::test]
 async fn the_status_counts_although_the_body_is_endless() {
-    let answer = format!("HTTP/1.1 429 Slow\r\nretry-after: 7\r\n\r\n{}", "x".repeat(100_000));
-    let reply = ask("http://HOST/", &answer).await.0.unwrap();
-    assert_eq!((reply.status.as_u16(), reply.pause, reply.body.len()), (429, Some(Duration::from_secs(7)), 0));
+    let response = format!("HTTP/1.1 429 Slow\r\nretry-after: 7\r\n\r\n{}", "x".repeat(100_000));
+    let reply = send("http://HOST/", &response).await.0.unwrap();
+    assert_eq!((reply.status.as_u16(), reply.retry_after, reply.body.len()), (429, Some(Duration::from_secs(7)), 0));
 }
 
 #[tokio::test]
-async fn a_server_that_hangs_is_given_up() {
-    let error = ask("http://HOST/", "").await.0.err().unwrap();
-    assert_eq!(error.to_string(), format!("no answer for {} s", TIME_LIMIT.as_secs()));
+async fn a_hanging_server_times_out() {
+    let error = send("http://HOST/", "").await.0.err().unwrap();
+    assert_eq!(error.to_string(), format!("no answer for {} s", REQUEST_TIMEOUT.as_secs()));
 }
 
 #[tokio::test]
-async fn https_sends_nothing_in_clear() {
-    let (reply, head) = ask("https://HOST/secret", "HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n").await;
+async fn https_sends_nothing_in_plaintext() {
+    let (reply, head) = send("https://HOST/secret", "HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n").await;
     assert!(reply.is_err() && !head.contains("secret"));
 }
 
 #[test]
-fn a_bad_url_is_refused_without_its_text() {
+fn an_invalid_url_is_rejected_without_quoting_it() {
     for (text, expected) in [
         ("example.com/hunter2", "must begin with https:// or http://"),
         ("file:///hunter2", "must begin with"),

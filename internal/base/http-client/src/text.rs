@@ -16,7 +16,7 @@ pub fn cause(error: &io::Error) -> String {
 /// Reduces untrusted text to one short line without terminal control characters.
 pub fn printable(text: &str) -> String {
     const MAX_CHARACTERS: usize = 200;
-    let turns_text = |c: char| matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    let is_bidi_control = |c: char| matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
     let line = text.split_whitespace().collect::<Vec<_>>().join(" ");
-    line.chars().filter(|c| !c.is_control() && !turns_text(*c)).take(MAX_CHARACTERS).collect()
+    line.chars().filter(|c| !c.is_control() && !is_bidi_control(*c)).take(MAX_CHARACTERS).collect()
 }

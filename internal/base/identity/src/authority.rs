@@ -24,22 +24,22 @@ use crate::subject::{Subject, is_cluster_id};
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Validity of the CA certificate: 20 years.
-pub const AUTHORITY_VALIDITY: Duration = Duration::from_secs(20 * 365 * DAY.as_secs() + 5 * DAY.as_secs());
+pub const CA_VALIDITY: Duration = Duration::from_secs(20 * 365 * DAY.as_secs() + 5 * DAY.as_secs());
 
 /// Maximum validity of a node or operator certificate: one year.
 pub const MAX_VALIDITY: Duration = Duration::from_secs(365 * DAY.as_secs());
 
 /// Minimum time by which a certificate is backdated, so that machines whose clocks are slightly behind accept it.
-pub const BACK_DATING: Duration = Duration::from_secs(60 * 60);
+pub const MIN_BACKDATING: Duration = Duration::from_secs(60 * 60);
 
 /// How far the CA certificate is backdated, in case the first node's clock was ahead.
-const AUTHORITY_BACK_DATING: Duration = MAX_VALIDITY;
+const CA_BACKDATING: Duration = MAX_VALIDITY;
 
 /// Maximum number of addresses in a node certificate. The same limit applies to names.
 const MAX_ADDRESSES: usize = 64;
 
 /// The year 2500. A later time means that the clock is wrong, and dates could overflow.
-pub(crate) const LATEST_MS: u64 = 16_725_225_600_000;
+pub(crate) const MAX_TIME_MS: u64 = 16_725_225_600_000;
 
 /// The contents of a node certificate. The cluster ID comes from the CA.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -144,17 +144,17 @@ pub struct Authority {
 }
 
 impl Authority {
-    /// Generates a CA for a cluster, valid for [`AUTHORITY_VALIDITY`] from `now_ms`.
+    /// Generates a CA for a cluster, valid for [`CA_VALIDITY`] from `now_ms`.
     pub fn generate(cluster_id: &str, now_ms: u64) -> Result<Authority, AuthorityError> {
         if !is_cluster_id(cluster_id) {
             return Err(AuthorityError::ClusterId { given: cluster_id.chars().take(80).collect() });
         }
-        if now_ms >= LATEST_MS {
+        if now_ms >= MAX_TIME_MS {
             return Err(AuthorityError::Clock { now_ms });
         }
         let library = |error: rcgen::Error| AuthorityError::Library { reason: error.to_string() };
         let subject = Subject::Authority { cluster_id: cluster_id.to_owned() };
-        let period = Period::starting(now_ms, AUTHORITY_VALIDITY, AUTHORITY_BACK_DATING);
+        let period = Period::starting(now_ms, CA_VALIDITY, CA_BACKDATING);
         let mut params =
             parameters(&subject, &format!("JACO {cluster_id}"), period, Vec::new(), serial()?).map_err(library)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -170,8 +170,8 @@ impl Authority {
     }
 
     fn assemble(certificate: Certificate, key: PrivateKey) -> Result<Authority, AuthorityError> {
-        let facts = certificate.facts();
-        if !matches!(facts.subject, Subject::Authority { .. }) || facts.public_key != key.public_key() {
+        let info = certificate.info();
+        if !matches!(info.subject, Subject::Authority { .. }) || info.public_key != key.public_key() {
             return Err(AuthorityError::Mismatch);
         }
         let issuer = Issuer::from_ca_cert_der(certificate.pki_der(), key.pair()?)
@@ -196,7 +196,7 @@ impl Authority {
 
     /// Returns the cluster's UUID.
     pub fn cluster_id(&self) -> &str {
-        self.certificate.facts().subject.cluster_id()
+        self.certificate.info().subject.cluster_id()
     }
 
     /// Signs a node certificate for server and client authentication. The CSR may contain only names and addresses from
@@ -228,7 +228,7 @@ impl Authority {
         let sans = alternative_names(&names).map_err(library)?;
         let usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         let period =
-            self.period(grant.validity, MAX_VALIDITY.saturating_sub(grant.validity).max(BACK_DATING), now_ms)?;
+            self.period(grant.validity, MAX_VALIDITY.saturating_sub(grant.validity).max(MIN_BACKDATING), now_ms)?;
         let params = parameters(&subject, grant.hostname.as_str(), period, sans, serial()?).map_err(library)?;
         self.sign(request, params, usages)
     }
@@ -246,23 +246,23 @@ impl Authority {
             identity: grant.identity.clone(),
             role: grant.role,
         };
-        let period = self.period(grant.validity, BACK_DATING, now_ms)?;
+        let period = self.period(grant.validity, MIN_BACKDATING, now_ms)?;
         let params = parameters(&subject, grant.identity.as_str(), period, Vec::new(), serial()?).map_err(library)?;
         self.sign(request, params, vec![ExtendedKeyUsagePurpose::ClientAuth])
     }
 
     /// Returns the validity period of a certificate signed now, clamped to that of the CA.
-    fn period(&self, validity: Duration, back_dating: Duration, now_ms: u64) -> Result<Period, SignError> {
+    fn period(&self, validity: Duration, backdating: Duration, now_ms: u64) -> Result<Period, SignError> {
         if validity < Duration::from_secs(1) || validity > MAX_VALIDITY {
             return Err(SignError::Validity { asked: validity });
         }
-        let facts = self.certificate.facts();
-        if now_ms < facts.not_before_ms || now_ms >= facts.not_after_ms {
+        let info = self.certificate.info();
+        if now_ms < info.not_before_ms || now_ms >= info.not_after_ms {
             return Err(SignError::AuthorityNotValid);
         }
-        let period = Period::starting(now_ms, validity, back_dating);
-        let first = facts.not_before_ms / 1000;
-        let last = facts.not_after_ms / 1000;
+        let period = Period::starting(now_ms, validity, backdating);
+        let first = info.not_before_ms / 1000;
+        let last = info.not_after_ms / 1000;
         Ok(Period { not_before: period.not_before.max(first), not_after: period.not_after.min(last) })
     }
 
@@ -295,10 +295,10 @@ struct Period {
 }
 
 impl Period {
-    fn starting(now_ms: u64, validity: Duration, back_dating: Duration) -> Period {
+    fn starting(now_ms: u64, validity: Duration, backdating: Duration) -> Period {
         let now = now_ms / 1000;
         Period {
-            not_before: now.saturating_sub(back_dating.as_secs()),
+            not_before: now.saturating_sub(backdating.as_secs()),
             not_after: now.saturating_add(validity.as_secs()),
         }
     }

@@ -16,7 +16,7 @@ const MAX_BYTES: usize = 16 * 1024;
 
 /// The parsed fields of a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Facts {
+pub struct CertificateInfo {
     /// The certificate's subject.
     pub subject: Subject,
     /// Hash of the subject's public key.
@@ -44,7 +44,7 @@ pub enum CertificateError {
     },
     /// The certificate was not issued by a JACO cluster.
     #[error("certificate was not issued by a JACO cluster: {reason}")]
-    Foreign {
+    NotJaco {
         /// What is missing or wrong.
         reason: String,
     },
@@ -56,14 +56,14 @@ pub enum CertificateError {
 #[derive(Clone, PartialEq, Eq)]
 pub struct Certificate {
     der: CertificateDer<'static>,
-    facts: Facts,
+    info: CertificateInfo,
 }
 
 impl Certificate {
     /// Parses a DER-encoded certificate.
     pub fn from_der(der: &[u8]) -> Result<Certificate, CertificateError> {
-        let facts = read(der)?;
-        Ok(Certificate { der: CertificateDer::from(der.to_vec()), facts })
+        let info = read(der)?;
+        Ok(Certificate { der: CertificateDer::from(der.to_vec()), info })
     }
 
     /// Parses the first certificate in a PEM text.
@@ -102,18 +102,18 @@ impl Certificate {
     }
 
     /// Returns the parsed fields.
-    pub fn facts(&self) -> &Facts {
-        &self.facts
+    pub fn info(&self) -> &CertificateInfo {
+        &self.info
     }
 }
 
 impl fmt::Debug for Certificate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Certificate").field("info", &self.facts).finish_non_exhaustive()
+        f.debug_struct("Certificate").field("info", &self.info).finish_non_exhaustive()
     }
 }
 
-fn read(der: &[u8]) -> Result<Facts, CertificateError> {
+fn read(der: &[u8]) -> Result<CertificateInfo, CertificateError> {
     let malformed = |reason: String| CertificateError::Malformed { reason };
     if der.len() > MAX_BYTES {
         return Err(malformed(format!("{} bytes exceeds the limit of {MAX_BYTES}", der.len())));
@@ -123,7 +123,7 @@ fn read(der: &[u8]) -> Result<Facts, CertificateError> {
         return Err(malformed(format!("{} trailing bytes", rest.len())));
     }
     let validity = certificate.validity();
-    Ok(Facts {
+    Ok(CertificateInfo {
         subject: subject_of(&certificate)?,
         public_key: PublicKeyHash::of_der(certificate.public_key().raw),
         serial: hex::encode(certificate.raw_serial()),
@@ -162,7 +162,7 @@ fn addresses_of(certificate: &X509Certificate<'_>) -> Vec<IpAddr> {
 
 /// Parses the subject from the certificate's only URI SAN.
 fn subject_of(certificate: &X509Certificate<'_>) -> Result<Subject, CertificateError> {
-    let foreign = |reason: String| CertificateError::Foreign { reason };
+    let foreign = |reason: String| CertificateError::NotJaco { reason };
     let names = certificate
         .subject_alternative_name()
         .map_err(|error| CertificateError::Malformed { reason: error.to_string() })?

@@ -15,24 +15,24 @@ use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 use crate::certificate::{Certificate, CertificateError};
+use crate::encryption::EncryptionSecretKey;
 use crate::hash::Fingerprint;
 use crate::key::{KeyError, PrivateKey};
 use crate::replace;
-use crate::seal::SealSecretKey;
 use crate::subject::Subject;
 use crate::tls::LiveAuthorities;
 
 const KEY: &str = "node.key";
 const NEXT_KEY: &str = "node.next.key";
 const CERTIFICATE: &str = "node.crt";
-const AUTHORITY: &str = "ca.crt";
+const CA_CERTIFICATE: &str = "ca.crt";
 const JOIN: &str = "join.json";
-const SEAL_KEY: &str = "seal.key";
+const ENCRYPTION_KEY: &str = "seal.key";
 
 /// The group may traverse the directory to read `ca.crt`, but not list it. Private files have mode 0600.
-pub(crate) const DIRECTORY: u32 = 0o710;
-const SECRET: u32 = 0o600;
-const GROUP_READABLE: u32 = 0o640;
+pub(crate) const DIRECTORY_MODE: u32 = 0o710;
+const PRIVATE_MODE: u32 = 0o600;
+const GROUP_READABLE_MODE: u32 = 0o640;
 
 const JOIN_FORMAT: u32 = 1;
 
@@ -49,7 +49,7 @@ pub enum FileError {
     },
     /// The content is invalid, or does not belong in this file.
     #[error("{} is corrupt: {reason}; nothing was changed; restore the file, or rejoin this node to the cluster", path.display())]
-    Damaged {
+    Corrupt {
         /// The file.
         path: PathBuf,
         /// What is wrong. Never includes the content.
@@ -144,7 +144,8 @@ impl NodeDirectory {
     pub fn open(data_dir: &Path) -> Result<NodeDirectory, FileError> {
         let owner = Owner::of(data_dir).map_err(|source| FileError::Io { path: data_dir.to_owned(), source })?;
         let path = data_dir.join("node");
-        replace::directory(&path, DIRECTORY, owner).map_err(|source| FileError::Io { path: path.clone(), source })?;
+        replace::directory(&path, DIRECTORY_MODE, owner)
+            .map_err(|source| FileError::Io { path: path.clone(), source })?;
         Ok(NodeDirectory { path, owner })
     }
 
@@ -154,8 +155,8 @@ impl NodeDirectory {
     }
 
     /// Returns the path of the CA certificate, whether or not the file exists.
-    pub fn authority_path(&self) -> PathBuf {
-        self.path.join(AUTHORITY)
+    pub fn ca_path(&self) -> PathBuf {
+        self.path.join(CA_CERTIFICATE)
     }
 
     /// Returns the key for the next certificate: the key of an unfinished request, or a new one. The key is on disk
@@ -166,30 +167,30 @@ impl NodeDirectory {
         }
         let path = self.path.join(NEXT_KEY);
         let key = PrivateKey::generate().map_err(|error| FileError::Key { path, reason: error.to_string() })?;
-        self.write(NEXT_KEY, key.to_pem().as_bytes(), SECRET)?;
+        self.write(NEXT_KEY, key.to_pem().as_bytes(), PRIVATE_MODE)?;
         Ok(key)
     }
 
     /// Replaces the CAs that the node trusts from its next start.
     pub fn trust(&self, authorities: &[Certificate]) -> Result<(), FileError> {
         let text: String = authorities.iter().map(Certificate::to_pem).collect();
-        self.write(AUTHORITY, text.as_bytes(), GROUP_READABLE)
+        self.write(CA_CERTIFICATE, text.as_bytes(), GROUP_READABLE_MODE)
     }
 
     /// Installs a renewed certificate for the current key. It must be signed by a trusted CA.
     pub fn renew(&self, certificate: &Certificate) -> Result<(), FileError> {
-        self.write(CERTIFICATE, certificate.to_pem().as_bytes(), GROUP_READABLE)
+        self.write(CERTIFICATE, certificate.to_pem().as_bytes(), GROUP_READABLE_MODE)
     }
 
     /// Installs a certificate for the pending or current key. The node then trusts only `authority`, which signed it.
     pub fn install(&self, certificate: &Certificate, authority: &Certificate) -> Result<(), FileError> {
-        let public_key = certificate.facts().public_key;
+        let public_key = certificate.info().public_key;
         let pending = self.read_key(NEXT_KEY)?.is_some_and(|key| key.public_key() == public_key);
         if !pending && self.read_key(KEY)?.is_none_or(|key| key.public_key() != public_key) {
             return Err(FileError::KeyMissing { path: self.path.join(CERTIFICATE) });
         }
         self.trust(std::slice::from_ref(authority))?;
-        self.write(CERTIFICATE, certificate.to_pem().as_bytes(), GROUP_READABLE)?;
+        self.write(CERTIFICATE, certificate.to_pem().as_bytes(), GROUP_READABLE_MODE)?;
         if pending { self.adopt_pending_key() } else { Ok(()) }
     }
 
@@ -200,10 +201,11 @@ impl NodeDirectory {
         for authority in &authorities {
             self.check_subjects(&certificate, authority)?;
         }
-        let trusted = LiveAuthorities::new(&authorities).map_err(|error| self.damaged(AUTHORITY, error.to_string()))?;
-        let not_signed = || self.damaged(AUTHORITY, format!("none of its CAs signed {CERTIFICATE}"));
+        let trusted =
+            LiveAuthorities::new(&authorities).map_err(|error| self.corrupt(CA_CERTIFICATE, error.to_string()))?;
+        let not_signed = || self.corrupt(CA_CERTIFICATE, format!("none of its CAs signed {CERTIFICATE}"));
         let authority = trusted.issuer(&certificate).ok_or_else(not_signed)?;
-        let public_key = certificate.facts().public_key;
+        let public_key = certificate.info().public_key;
         if let Some(key) = self.read_key(KEY)?.filter(|key| key.public_key() == public_key) {
             return Ok(Some(Installed { certificate, key, authority, authorities }));
         }
@@ -217,13 +219,13 @@ impl NodeDirectory {
     }
 
     fn check_subjects(&self, certificate: &Certificate, authority: &Certificate) -> Result<(), FileError> {
-        let node = &certificate.facts().subject;
-        let root = &authority.facts().subject;
+        let node = &certificate.info().subject;
+        let root = &authority.info().subject;
         if !matches!(node, Subject::Node { .. }) || node.cluster_id() != root.cluster_id() {
-            return Err(self.damaged(CERTIFICATE, format!("unexpected certificate subject {node}")));
+            return Err(self.corrupt(CERTIFICATE, format!("unexpected certificate subject {node}")));
         }
         if !matches!(root, Subject::Authority { .. }) {
-            return Err(self.damaged(AUTHORITY, format!("unexpected certificate subject {root}")));
+            return Err(self.corrupt(CA_CERTIFICATE, format!("unexpected certificate subject {root}")));
         }
         Ok(())
     }
@@ -231,36 +233,39 @@ impl NodeDirectory {
     /// Writes the join record.
     pub fn write_join(&self, record: &JoinRecord) -> Result<(), FileError> {
         let mut text = serde_json::to_string_pretty(&StoredJoin { format: JOIN_FORMAT, record })
-            .map_err(|error| self.damaged(JOIN, error.to_string()))?;
+            .map_err(|error| self.corrupt(JOIN, error.to_string()))?;
         text.push('\n');
-        self.write(JOIN, text.as_bytes(), SECRET)
+        self.write(JOIN, text.as_bytes(), PRIVATE_MODE)
     }
 
     /// Reads the join record, or returns `None` if the node never joined.
     pub fn read_join(&self) -> Result<Option<JoinRecord>, FileError> {
         let Some(bytes) = self.read(JOIN)? else { return Ok(None) };
-        let damaged = |reason: String| self.damaged(JOIN, reason);
-        let stored: StoredFormat = serde_json::from_slice(&bytes).map_err(|error| damaged(error.to_string()))?;
+        let corrupt = |reason: String| self.corrupt(JOIN, reason);
+        let stored: StoredFormat = serde_json::from_slice(&bytes).map_err(|error| corrupt(error.to_string()))?;
         if stored.format != JOIN_FORMAT {
-            return Err(damaged(format!(
+            return Err(corrupt(format!(
                 "unsupported format {} (this version reads format {JOIN_FORMAT})",
                 stored.format
             )));
         }
-        let record: JoinRecord = serde_json::from_slice(&bytes).map_err(|error| damaged(error.to_string()))?;
-        record.ca_fingerprint.parse::<Fingerprint>().map_err(|error| damaged(format!("ca_fingerprint: {error}")))?;
+        let record: JoinRecord = serde_json::from_slice(&bytes).map_err(|error| corrupt(error.to_string()))?;
+        record.ca_fingerprint.parse::<Fingerprint>().map_err(|error| corrupt(format!("ca_fingerprint: {error}")))?;
         Ok(Some(record))
     }
 
     /// Returns the node's key-encryption key, generating it on first use. It never leaves this directory.
-    pub fn seal_key(&self) -> Result<SealSecretKey, FileError> {
-        if let Some(bytes) = self.read(SEAL_KEY)? {
-            let text = std::str::from_utf8(&bytes).map_err(|_| self.damaged(SEAL_KEY, "not valid UTF-8".to_owned()))?;
-            return SealSecretKey::from_file_text(text).map_err(|error| self.damaged(SEAL_KEY, error.to_string()));
+    pub fn encryption_key(&self) -> Result<EncryptionSecretKey, FileError> {
+        if let Some(bytes) = self.read(ENCRYPTION_KEY)? {
+            let text =
+                std::str::from_utf8(&bytes).map_err(|_| self.corrupt(ENCRYPTION_KEY, "not valid UTF-8".to_owned()))?;
+            return EncryptionSecretKey::from_file_text(text)
+                .map_err(|error| self.corrupt(ENCRYPTION_KEY, error.to_string()));
         }
-        let path = self.path.join(SEAL_KEY);
-        let key = SealSecretKey::generate().map_err(|error| FileError::Key { path, reason: error.to_string() })?;
-        self.write(SEAL_KEY, key.to_file_text().as_bytes(), SECRET)?;
+        let path = self.path.join(ENCRYPTION_KEY);
+        let key =
+            EncryptionSecretKey::generate().map_err(|error| FileError::Key { path, reason: error.to_string() })?;
+        self.write(ENCRYPTION_KEY, key.to_file_text().as_bytes(), PRIVATE_MODE)?;
         Ok(key)
     }
 
@@ -268,7 +273,7 @@ impl NodeDirectory {
     /// first, because without it the node does not start as a cluster member, even if a crash leaves other files
     /// behind.
     pub fn clear(&self) -> Result<(), FileError> {
-        for name in [CERTIFICATE, JOIN, KEY, NEXT_KEY, SEAL_KEY, AUTHORITY] {
+        for name in [CERTIFICATE, JOIN, KEY, NEXT_KEY, ENCRYPTION_KEY, CA_CERTIFICATE] {
             let path = self.path.join(name);
             if_present(fs::remove_file(&path)).map_err(|source| FileError::Io { path, source })?;
         }
@@ -284,22 +289,23 @@ impl NodeDirectory {
 
     fn read_certificate(&self, name: &str) -> Result<Option<Certificate>, FileError> {
         let Some(bytes) = self.read(name)? else { return Ok(None) };
-        let text = std::str::from_utf8(&bytes).map_err(|_| self.damaged(name, "not valid UTF-8".to_owned()))?;
+        let text = std::str::from_utf8(&bytes).map_err(|_| self.corrupt(name, "not valid UTF-8".to_owned()))?;
         let read = Certificate::from_pem(text);
-        read.map(Some).map_err(|error: CertificateError| self.damaged(name, error.to_string()))
+        read.map(Some).map_err(|error: CertificateError| self.corrupt(name, error.to_string()))
     }
 
     fn read_authorities(&self) -> Result<Option<Vec<Certificate>>, FileError> {
-        let Some(bytes) = self.read(AUTHORITY)? else { return Ok(None) };
-        let text = std::str::from_utf8(&bytes).map_err(|_| self.damaged(AUTHORITY, "not valid UTF-8".to_owned()))?;
+        let Some(bytes) = self.read(CA_CERTIFICATE)? else { return Ok(None) };
+        let text =
+            std::str::from_utf8(&bytes).map_err(|_| self.corrupt(CA_CERTIFICATE, "not valid UTF-8".to_owned()))?;
         let read = Certificate::all_from_pem(text);
-        read.map(Some).map_err(|error: CertificateError| self.damaged(AUTHORITY, error.to_string()))
+        read.map(Some).map_err(|error: CertificateError| self.corrupt(CA_CERTIFICATE, error.to_string()))
     }
 
     fn read_key(&self, name: &str) -> Result<Option<PrivateKey>, FileError> {
         let Some(bytes) = self.read(name)? else { return Ok(None) };
-        let text = std::str::from_utf8(&bytes).map_err(|_| self.damaged(name, "not valid UTF-8".to_owned()))?;
-        PrivateKey::from_pem(text).map(Some).map_err(|error: KeyError| self.damaged(name, error.to_string()))
+        let text = std::str::from_utf8(&bytes).map_err(|_| self.corrupt(name, "not valid UTF-8".to_owned()))?;
+        PrivateKey::from_pem(text).map(Some).map_err(|error: KeyError| self.corrupt(name, error.to_string()))
     }
 
     fn read(&self, name: &str) -> Result<Option<Zeroizing<Vec<u8>>>, FileError> {
@@ -312,8 +318,8 @@ impl NodeDirectory {
         replace::file(&path, content, mode, self.owner).map_err(|source| FileError::Io { path, source })
     }
 
-    fn damaged(&self, name: &str, reason: String) -> FileError {
-        FileError::Damaged { path: self.path.join(name), reason }
+    fn corrupt(&self, name: &str, reason: String) -> FileError {
+        FileError::Corrupt { path: self.path.join(name), reason }
     }
 }
 

@@ -16,6 +16,7 @@
 mod authority;
 mod certificate;
 mod clock;
+mod encryption;
 mod files;
 mod hash;
 mod hexadecimal;
@@ -26,7 +27,6 @@ mod random;
 mod renewal;
 mod replace;
 mod request;
-mod seal;
 mod subject;
 mod tls;
 mod token;
@@ -36,10 +36,14 @@ mod web;
 mod fixture;
 
 pub use authority::{
-    AUTHORITY_VALIDITY, Authority, AuthorityError, BACK_DATING, MAX_VALIDITY, NodeGrant, OperatorGrant, SignError,
+    Authority, AuthorityError, CA_VALIDITY, MAX_VALIDITY, MIN_BACKDATING, NodeGrant, OperatorGrant, SignError,
 };
-pub use certificate::{Certificate, CertificateError, Facts};
+pub use certificate::{Certificate, CertificateError, CertificateInfo};
 pub use clock::{SystemWallClock, WallClock};
+pub use encryption::{
+    Ciphertext, DataKey, DataKeyCopy, EncryptionContext, EncryptionError, EncryptionPublicKey, EncryptionSecretKey,
+    KeyCopyError, Keyring, RecoveryKey, RecoveryKeyError,
+};
 pub use files::{FileError, Installed, JoinRecord, JoinedNode, NodeDirectory};
 pub use hash::{Fingerprint, PublicKeyHash};
 pub use hexadecimal::InvalidHex;
@@ -49,16 +53,12 @@ pub use node_id::{NodeIdError, load_node_id, load_or_create_node_id};
 pub use random::RandomError;
 pub use renewal::{RenewalReason, renewal_reason};
 pub use request::{CertificateRequest, RequestError, RequestNames};
-pub use seal::{
-    CopyError, DataKey, DataKeyCopy, Keyring, RecoveryKey, RecoveryKeyError, SealError, SealPublicKey, SealSecretKey,
-    Sealed, SealedFor,
-};
 pub use subject::{InvalidSubject, Subject};
 pub use tls::{
     AcceptError, Acceptor, ClientHello, ClientOptions, ConfigError, ConnectError, Connector, Credential,
     CredentialError, EXPIRED_NODE_GRACE, ExpectedNode, HelloReader, InvalidNodeName, LiveAuthorities, LiveCredential,
-    NodeName, Refusal, RemoteIdentity, ServerOptions, SessionTickets, TlsStream, Trust, WebAcceptor, WebConnector,
+    NodeName, RemoteIdentity, ServerOptions, SessionTickets, TlsStream, Trust, VerifyError, WebAcceptor, WebConnector,
     WebStream,
 };
 pub use token::{InvalidJoinToken, InvalidToken, JoinSecret, JoinToken, OperatorToken, TokenHash};
-pub use web::{WebCertificate, WebError, WebFacts};
+pub use web::{WebCertificate, WebCertificateInfo, WebError};

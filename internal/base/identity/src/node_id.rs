@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use jaco_fs::Owner;
 use jaco_types::NodeId;
 
-use crate::files::DIRECTORY;
+use crate::files::DIRECTORY_MODE;
 use crate::replace;
 
 /// Why the node ID could not be read or created.
@@ -27,7 +27,7 @@ pub enum NodeIdError {
         "{path} does not contain a valid node ID; nothing was changed; restore the file, or move the data directory \
          aside and rejoin the cluster"
     )]
-    Damaged {
+    Corrupt {
         /// The file.
         path: PathBuf,
     },
@@ -40,7 +40,7 @@ pub enum NodeIdError {
 pub fn load_node_id(data_dir: &Path) -> Result<Option<NodeId>, NodeIdError> {
     let path = data_dir.join("node/id");
     match std::fs::read_to_string(&path) {
-        Ok(text) => NodeId::try_from(text.trim().to_owned()).map(Some).map_err(|_| NodeIdError::Damaged { path }),
+        Ok(text) => NodeId::try_from(text.trim().to_owned()).map(Some).map_err(|_| NodeIdError::Corrupt { path }),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
         Err(source) => Err(NodeIdError::Io { path, source }),
     }
@@ -54,11 +54,11 @@ pub fn load_or_create_node_id(data_dir: &Path, fresh: u64) -> Result<NodeId, Nod
     if let Some(id) = load_node_id(data_dir)? {
         return Ok(id);
     }
-    let folder = data_dir.join("node");
-    let path = folder.join("id");
+    let dir = data_dir.join("node");
+    let path = dir.join("id");
     let failed = |source| NodeIdError::Io { path: path.clone(), source };
     let owner = Owner::of(data_dir).map_err(failed)?;
-    replace::directory(&folder, DIRECTORY, owner).map_err(failed)?;
+    replace::directory(&dir, DIRECTORY_MODE, owner).map_err(failed)?;
     let id = NodeId(fresh);
     replace::file(&path, format!("{id}\n").as_bytes(), 0o600, owner).map_err(failed)?;
     Ok(id)
@@ -70,19 +70,19 @@ mod tests {
 
     #[test]
     fn an_id_is_created_once_and_kept() {
-        let folder = tempfile::tempdir().unwrap();
-        assert_eq!(load_node_id(folder.path()).unwrap(), None);
-        assert_eq!(load_or_create_node_id(folder.path(), 7).unwrap(), NodeId(7));
-        assert_eq!(load_or_create_node_id(folder.path(), 8).unwrap(), NodeId(7));
+        let dir = tempfile::tempdir().unwrap();
+        assert_eq!(load_node_id(dir.path()).unwrap(), None);
+        assert_eq!(load_or_create_node_id(dir.path(), 7).unwrap(), NodeId(7));
+        assert_eq!(load_or_create_node_id(dir.path(), 8).unwrap(), NodeId(7));
     }
 
     #[test]
-    fn a_damaged_id_is_refused_and_left_alone() {
-        let folder = tempfile::tempdir().unwrap();
-        load_or_create_node_id(folder.path(), 7).unwrap();
-        let path = folder.path().join("node/id");
+    fn a_corrupt_id_is_rejected_and_left_unchanged() {
+        let dir = tempfile::tempdir().unwrap();
+        load_or_create_node_id(dir.path(), 7).unwrap();
+        let path = dir.path().join("node/id");
         std::fs::write(&path, "nonsense").unwrap();
-        assert!(matches!(load_or_create_node_id(folder.path(), 8), Err(NodeIdError::Damaged { .. })));
+        assert!(matches!(load_or_create_node_id(dir.path(), 8), Err(NodeIdError::Corrupt { .. })));
         assert_eq!(std::fs::read_to_string(&path).unwrap(), "nonsense");
     }
 }

@@ -15,7 +15,7 @@ pub enum RenewalReason {
 
 impl RenewalReason {
     /// Returns whether other nodes reject the certificate on new connections.
-    pub fn is_refused(self) -> bool {
+    pub fn is_rejected(self) -> bool {
         match self {
             RenewalReason::Expired | RenewalReason::NotYetValid => true,
             RenewalReason::Age => false,

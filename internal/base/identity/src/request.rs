@@ -40,19 +40,19 @@ pub enum RequestError {
     },
     /// The CSR was not signed with its own key.
     #[error("the signature of the certificate signing request does not match its public key")]
-    NotProven,
+    InvalidSignature,
     /// The CSR contains a name or address that does not belong to the caller.
     #[error(
         "the certificate signing request contains {name}, but may contain only the caller's own hostname and \
          addresses"
     )]
-    OtherName {
+    NameNotAllowed {
         /// The disallowed name.
         name: String,
     },
     /// The CSR requests privileges that are never granted.
     #[error("the certificate signing request asks for {what}, which is not allowed")]
-    Rights {
+    Privileges {
         /// The requested privileges.
         what: &'static str,
     },
@@ -100,7 +100,7 @@ impl CertificateRequest {
             return Err(malformed(format!("{} trailing bytes", rest.len())));
         }
         let parsed = CertificateSigningRequestParams::from_der(&der.into()).map_err(|error| match error {
-            rcgen::Error::InvalidCertificationRequestSignature => RequestError::NotProven,
+            rcgen::Error::InvalidCertificationRequestSignature => RequestError::InvalidSignature,
             other => malformed(other.to_string()),
         })?;
         let key = raw.certification_request_info.subject_pki.raw;
@@ -131,7 +131,7 @@ impl CertificateRequest {
     pub fn check(&self, caller: &RequestNames) -> Result<(), RequestError> {
         let params = &self.parsed.params;
         if matches!(params.is_ca, IsCa::Ca(_)) {
-            return Err(RequestError::Rights { what: "CA privileges" });
+            return Err(RequestError::Privileges { what: "CA privileges" });
         }
         let own = |name: &str| {
             let mut names = caller.hostname.iter().chain(&caller.names);
@@ -141,7 +141,7 @@ impl CertificateRequest {
             let text = dn_text(value);
             let expected = caller.hostname.as_ref().map(|host| common_name(host.as_str()));
             if *kind != DnType::CommonName || expected.is_none_or(|expected| !expected.eq_ignore_ascii_case(&text)) {
-                return Err(RequestError::OtherName { name: text });
+                return Err(RequestError::NameNotAllowed { name: text });
             }
         }
         for name in &params.subject_alt_names {
@@ -152,7 +152,7 @@ impl CertificateRequest {
                 _ => false,
             };
             if !allowed {
-                return Err(RequestError::OtherName { name: san_text(name) });
+                return Err(RequestError::NameNotAllowed { name: san_text(name) });
             }
         }
         Ok(())

@@ -23,11 +23,11 @@ mod authorities;
 mod connect;
 mod credential;
 mod name;
-mod refusal;
 mod remote;
 mod stream;
 mod tickets;
 mod verify;
+mod verify_error;
 mod web;
 
 pub use accept::{AcceptError, Acceptor, ServerOptions};
@@ -35,11 +35,11 @@ pub use authorities::LiveAuthorities;
 pub use connect::{ClientOptions, ConnectError, Connector, Trust};
 pub use credential::{Credential, CredentialError, LiveCredential};
 pub use name::{InvalidNodeName, NodeName};
-pub use refusal::Refusal;
 pub use remote::RemoteIdentity;
 pub use stream::TlsStream;
 pub use tickets::SessionTickets;
 pub use verify::{EXPIRED_NODE_GRACE, ExpectedNode};
+pub use verify_error::VerifyError;
 pub use web::{ClientHello, HelloReader, WebAcceptor, WebConnector, WebStream};
 
 use std::fmt;
@@ -59,7 +59,7 @@ const ALPN: &[u8] = b"h2";
 pub enum ConfigError {
     /// The supposed CA certificate belongs to a node or an operator.
     #[error("the certificate of {subject} is not a cluster CA certificate")]
-    NotAnAuthority {
+    NotACa {
         /// The certificate's subject.
         subject: String,
     },

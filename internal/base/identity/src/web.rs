@@ -19,14 +19,14 @@ use rustls::sign::CertifiedKey;
 use serde::{Deserialize, Serialize};
 use x509_parser::prelude::{FromDer, ParsedExtension, X509Certificate};
 
-use crate::authority::{BACK_DATING, LATEST_MS, serial};
+use crate::authority::{MAX_TIME_MS, MIN_BACKDATING, serial};
 use crate::certificate::{dns_names_of, milliseconds};
 use crate::key::pem;
 
 /// Maximum size of a chain. Every node keeps it in memory, and sends it in each full handshake.
 const MAX_CHAIN_BYTES: usize = 32 * 1024;
-const ROOT_LIFE: Duration = Duration::from_hours(20 * 365 * 24);
-const LEAF_LIFE: Duration = Duration::from_hours(30 * 24);
+const ROOT_VALIDITY: Duration = Duration::from_hours(20 * 365 * 24);
+const LEAF_VALIDITY: Duration = Duration::from_hours(30 * 24);
 
 /// Why a certificate cannot be used or created. The message is user-facing and never includes a key.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -50,7 +50,7 @@ pub struct WebCertificate {
 
 /// The parsed fields of a chain's leaf certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct WebFacts {
+pub struct WebCertificateInfo {
     /// The chain, stripped of anything else in the input, such as a private key.
     pub chain: String,
     /// DNS names.
@@ -108,7 +108,7 @@ fn parse<'a>(chain: &'a [CertificateDer<'_>]) -> Result<Vec<X509Certificate<'a>>
     chain.iter().map(|der| Ok(X509Certificate::from_der(der).map_err(|_| no_certificate())?.1)).collect()
 }
 
-impl WebFacts {
+impl WebCertificateInfo {
     /// Parses a PEM chain.
     pub fn read(text: &str) -> Result<Self, WebError> {
         let chain = read_chain(text)?;
@@ -120,7 +120,7 @@ impl WebFacts {
             ParsedExtension::AuthorityKeyIdentifier(found) => found.key_identifier.as_ref(),
             _ => None,
         });
-        Ok(WebFacts {
+        Ok(WebCertificateInfo {
             chain: chain.iter().map(|der| pem("CERTIFICATE", der).to_string()).collect(),
             domains: dns_names_of(first).iter().filter_map(|name| Domain::new(name).ok()).collect(),
             issuer: issuer.chars().filter(|c| !c.is_control()).take(128).collect(),
@@ -135,7 +135,7 @@ impl WebFacts {
 
 impl WebCertificate {
     /// Checks that the key matches the certificate, and that any intermediates include its issuer.
-    pub fn check(&self) -> Result<WebFacts, WebError> {
+    pub fn check(&self) -> Result<WebCertificateInfo, WebError> {
         certified_key(self)?;
         if let [first, rest @ ..] = parse(&read_chain(&self.chain)?)?.as_slice()
             && !rest.is_empty()
@@ -145,12 +145,12 @@ impl WebCertificate {
                 "the chain's intermediate certificates do not include the issuer of the first certificate",
             ));
         }
-        WebFacts::read(&self.chain)
+        WebCertificateInfo::read(&self.chain)
     }
 
     /// Generates a root CA that can sign only for these domains and their subdomains.
     pub fn new_root(name: &str, domains: &[Domain], now_ms: u64) -> Result<Self, WebError> {
-        let mut params = parameters(None, now_ms, ROOT_LIFE)?;
+        let mut params = parameters(None, now_ms, ROOT_VALIDITY)?;
         params.distinguished_name.push(DnType::CommonName, name);
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
@@ -168,7 +168,7 @@ impl WebCertificate {
     /// Issues a 30-day certificate signed by this root CA.
     pub fn issue(&self, domain: &Domain, now_ms: u64) -> Result<Self, WebError> {
         let issuer = Issuer::from_ca_cert_pem(&self.chain, key_pair(&self.key)?).map_err(WebError::of)?;
-        let mut params = parameters(Some(domain), now_ms, LEAF_LIFE)?;
+        let mut params = parameters(Some(domain), now_ms, LEAF_VALIDITY)?;
         params.distinguished_name.push(DnType::OrganizationName, "JACO");
         params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -178,7 +178,7 @@ impl WebCertificate {
 
     /// Generates a certificate with no DNS names, so that the ingress can respond to an unknown host with 404.
     pub fn placeholder(now_ms: u64) -> Result<Self, WebError> {
-        let mut params = parameters(None, now_ms, ROOT_LIFE)?;
+        let mut params = parameters(None, now_ms, ROOT_VALIDITY)?;
         params.distinguished_name.push(DnType::CommonName, "JACO has no certificate for this name");
         with_new_key(|key| params.self_signed(key))
     }
@@ -207,10 +207,10 @@ fn with_new_key(
     Ok(WebCertificate { chain: sign(&key_pair(&key)?).map_err(WebError::of)?.pem(), key })
 }
 
-fn parameters(domain: Option<&Domain>, now_ms: u64, life: Duration) -> Result<CertificateParams, WebError> {
-    let now = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(now_ms.min(LATEST_MS) / 1000);
+fn parameters(domain: Option<&Domain>, now_ms: u64, validity: Duration) -> Result<CertificateParams, WebError> {
+    let now = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(now_ms.min(MAX_TIME_MS) / 1000);
     let mut params = CertificateParams::new(Vec::from_iter(domain.map(Domain::to_string))).map_err(WebError::of)?;
-    (params.not_before, params.not_after) = (now - BACK_DATING, now + life);
+    (params.not_before, params.not_after) = (now - MIN_BACKDATING, now + validity);
     params.serial_number = Some(serial().map_err(WebError::of)?);
     params.distinguished_name = DistinguishedName::new();
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];

@@ -20,9 +20,9 @@
 //! Time comes from tokio and jitter is a parameter, so that a simulation can control both.
 
 mod backoff;
+mod failure_log;
 mod keyed_lock;
-mod pace;
-mod repeat;
+mod pass_limiter;
 mod run;
 mod shared_pass;
 mod status;
@@ -33,12 +33,12 @@ mod tests;
 mod wake;
 
 pub use backoff::Backoff;
+pub use failure_log::{FailureLog, FailureReport};
 pub use keyed_lock::KeyedLock;
-pub use pace::Pace;
-pub use repeat::{FailureLog, FailureReport};
+pub use pass_limiter::PassLimiter;
 pub use run::{LoopBody, LoopSpec, OnExit, TaskContext};
 pub use shared_pass::SharedPass;
-pub use status::{Pulse, TaskState, TaskStatus};
+pub use status::{TaskHeartbeat, TaskState, TaskStatus};
 pub use stop::StopReport;
 pub use supervisor::{FatalExit, Supervisor};
 pub use tokio_util::sync::CancellationToken;

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::backoff::{Backoff, Jitter};
-use crate::status::{Pulse, TaskRecord, TaskState};
+use crate::status::{TaskHeartbeat, TaskRecord, TaskState};
 use crate::wake::Wake;
 
 /// The name and timing of a control loop.
@@ -78,7 +78,7 @@ pub struct TaskContext {
     pub shutdown: CancellationToken,
     /// Signals that a service is still making progress. Control loops do not need it, because each completed pass
     /// signals the same.
-    pub pulse: Pulse,
+    pub heartbeat: TaskHeartbeat,
     next_run: Arc<Mutex<Option<Instant>>>,
 }
 
@@ -86,15 +86,15 @@ impl TaskContext {
     /// Creates a context without a supervisor, for code that runs a single pass itself.
     pub fn standalone(name: &str) -> Self {
         let shutdown = CancellationToken::new();
-        let pulse = Pulse::default();
-        TaskContext { name: name.into(), shutdown, pulse, next_run: Arc::default() }
+        let heartbeat = TaskHeartbeat::default();
+        TaskContext { name: name.into(), shutdown, heartbeat, next_run: Arc::default() }
     }
 
     fn new(record: &TaskRecord) -> Self {
         TaskContext {
             name: record.name.as_str().into(),
             shutdown: record.shutdown.clone(),
-            pulse: record.pulse.clone(),
+            heartbeat: record.heartbeat.clone(),
             next_run: Arc::default(),
         }
     }
@@ -171,11 +171,11 @@ pub(crate) type StartWaker = dyn FnMut(Wake) -> BoxFuture<'static, ()> + Send;
 /// The shared time grid to which the ticks of all control loops are aligned. Wake-ups dominate an idle process's CPU
 /// usage, so the loops wake it together.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Beat {
+pub(crate) struct TickGrid {
     pub(crate) first: Instant,
 }
 
-impl Beat {
+impl TickGrid {
     const INTERVAL: Duration = Duration::from_millis(500);
 
     /// Returns the last grid point within `time` from now. A time shorter than the grid interval is not aligned.
@@ -184,8 +184,8 @@ impl Beat {
         if time < Self::INTERVAL {
             return latest;
         }
-        let past_beat = latest.saturating_duration_since(self.first).as_nanos() % Self::INTERVAL.as_nanos();
-        latest - Duration::from_nanos(past_beat.try_into().unwrap_or(0))
+        let past_tick = latest.saturating_duration_since(self.first).as_nanos() % Self::INTERVAL.as_nanos();
+        latest - Duration::from_nanos(past_tick.try_into().unwrap_or(0))
     }
 }
 
@@ -195,22 +195,22 @@ pub(crate) async fn run_loop(
     mut body: Box<dyn DynLoopBody>,
     record: Arc<TaskRecord>,
     jitter: Jitter,
-    beat: Beat,
+    tick_grid: TickGrid,
 ) {
     let shutdown = record.shutdown.clone();
     let context = TaskContext::new(&record);
     while !shutdown.is_cancelled() {
         record.begin_run();
-        let outcome = guarded(body.run(&context)).await;
+        let outcome = catch_failure(body.run(&context)).await;
         let next_run = context.take_next_run();
         let wait = match outcome {
             Ok(()) => {
                 record.succeeded();
-                let tick = beat.last_within(body.period().unwrap_or(spec.period));
+                let tick = tick_grid.last_within(body.period().unwrap_or(spec.period));
                 tokio::select! {
                     biased;
                     () = shutdown.cancelled() => return,
-                    () = wake.notified() => settle(&spec, &wake, &shutdown).await,
+                    () = wake.notified() => wait_for_debounce(&spec, &wake, &shutdown).await,
                     () = tokio::time::sleep_until(next_run.map_or(tick, |at| at.min(tick))) => {}
                 }
                 continue;
@@ -231,7 +231,7 @@ pub(crate) async fn run_loop(
 /// periodic tick.
 pub(crate) async fn run_waker(mut start: Box<StartWaker>, wake: Wake, record: Arc<TaskRecord>) {
     loop {
-        let outcome = guarded(async {
+        let outcome = catch_failure(async {
             start(wake.clone()).await;
             Ok(())
         });
@@ -243,7 +243,7 @@ pub(crate) async fn run_waker(mut start: Box<StartWaker>, wake: Wake, record: Ar
 
 /// Waits until no wake-up has arrived for the debounce time, but no longer than `max_wait` after the oldest pending
 /// one.
-async fn settle(spec: &LoopSpec, wake: &Wake, shutdown: &CancellationToken) {
+async fn wait_for_debounce(spec: &LoopSpec, wake: &Wake, shutdown: &CancellationToken) {
     let latest = wake.pending_since().unwrap_or_else(Instant::now) + spec.max_wait;
     loop {
         let quiet_at = (Instant::now() + spec.debounce).min(latest);
@@ -268,7 +268,7 @@ pub(crate) async fn run_service(
     while !shutdown.is_cancelled() {
         record.begin_run();
         let began = Instant::now();
-        let outcome = guarded(async { start(context.clone()).await }).await;
+        let outcome = catch_failure(async { start(context.clone()).await }).await;
         if shutdown.is_cancelled() {
             if let Err(text) = outcome {
                 tracing::debug!(task = %record.name, error = %text, "task failed during shutdown");
@@ -284,7 +284,7 @@ pub(crate) async fn run_service(
             }
             OnExit::Restart(backoff) => {
                 if began.elapsed() > backoff.max {
-                    record.forget_failures();
+                    record.reset_failures();
                 }
                 let wait = backoff.delay(record.failed(&text), jitter());
                 record.set_state(TaskState::Backoff);
@@ -295,16 +295,16 @@ pub(crate) async fn run_service(
 }
 
 /// Runs a future to completion, and returns an error or a panic as a string.
-async fn guarded(future: impl Future<Output = Result<(), String>>) -> Result<(), String> {
+async fn catch_failure(future: impl Future<Output = Result<(), String>>) -> Result<(), String> {
     // Continuing after a panic is safe: the next run is a full pass, so it also sees state that the panic left
     // half-changed.
     match AssertUnwindSafe(future).catch_unwind().await {
         Ok(outcome) => outcome,
-        Err(panic) => Err(format!("panic: {}", panic_text(panic.as_ref()))),
+        Err(panic) => Err(format!("panic: {}", panic_message(panic.as_ref()))),
     }
 }
 
-fn panic_text(panic: &(dyn Any + Send)) -> &str {
+fn panic_message(panic: &(dyn Any + Send)) -> &str {
     panic
         .downcast_ref::<&'static str>()
         .copied()

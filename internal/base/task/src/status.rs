@@ -7,7 +7,7 @@ use tokio::task::AbortHandle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::repeat::FailureLog;
+use crate::failure_log::FailureLog;
 use crate::wake::Wake;
 
 /// What a task is doing.
@@ -43,7 +43,7 @@ pub struct TaskStatus {
     /// What the task is doing.
     pub state: TaskState,
     /// The number of failures since the last success, including panics.
-    pub errors_in_a_row: u32,
+    pub consecutive_errors: u32,
     /// The number of failures since the task was spawned.
     pub errors_total: u64,
     /// The last failure's message. A success does not clear it.
@@ -56,12 +56,12 @@ pub struct TaskStatus {
     pub lag: Duration,
 }
 
-/// Signals that a service is still making progress. A service with an internal loop calls [`Pulse::beat`] in each
+/// Signals that a service is still making progress. A service with an internal loop calls [`TaskHeartbeat::beat`] in each
 /// iteration. After its first heartbeat, the service counts as stalled if the heartbeats stop.
 #[derive(Debug, Clone, Default)]
-pub struct Pulse(Arc<Mutex<Option<Instant>>>);
+pub struct TaskHeartbeat(Arc<Mutex<Option<Instant>>>);
 
-impl Pulse {
+impl TaskHeartbeat {
     /// Reports that the service is making progress.
     pub fn beat(&self) {
         self.set(Some(Instant::now()));
@@ -85,14 +85,14 @@ pub(crate) struct TaskRecord {
     pub(crate) ended: CancellationToken,
     abort: OnceLock<AbortHandle>,
     wake: Option<Wake>,
-    pub(crate) pulse: Pulse,
+    pub(crate) heartbeat: TaskHeartbeat,
     progress: Mutex<Progress>,
 }
 
 #[derive(Debug)]
 struct Progress {
     state: TaskState,
-    errors_in_a_row: u32,
+    consecutive_errors: u32,
     errors_total: u64,
     last_error: Option<String>,
     runs: u64,
@@ -105,7 +105,7 @@ impl TaskRecord {
     pub(crate) fn new(name: String, shutdown: CancellationToken, wake: Option<Wake>) -> Self {
         let progress = Progress {
             state: TaskState::Idle,
-            errors_in_a_row: 0,
+            consecutive_errors: 0,
             errors_total: 0,
             last_error: None,
             runs: 0,
@@ -115,7 +115,15 @@ impl TaskRecord {
         };
         let ended = CancellationToken::new();
         let abort = OnceLock::new();
-        TaskRecord { name, shutdown, ended, abort, wake, pulse: Pulse::default(), progress: Mutex::new(progress) }
+        TaskRecord {
+            name,
+            shutdown,
+            ended,
+            abort,
+            wake,
+            heartbeat: TaskHeartbeat::default(),
+            progress: Mutex::new(progress),
+        }
     }
 
     pub(crate) fn set_abort(&self, handle: AbortHandle) {
@@ -139,8 +147,8 @@ impl TaskRecord {
 
     pub(crate) fn begin_run(&self) {
         let now = Instant::now();
-        let woken_at = self.wake.as_ref().and_then(Wake::answer);
-        self.pulse.set(None);
+        let woken_at = self.wake.as_ref().and_then(Wake::take_pending);
+        self.heartbeat.set(None);
         self.with(|progress| {
             progress.state = TaskState::Running;
             progress.runs += 1;
@@ -152,32 +160,32 @@ impl TaskRecord {
     pub(crate) fn succeeded(&self) {
         let ended = self.with(|progress| {
             progress.state = TaskState::Idle;
-            progress.errors_in_a_row = 0;
+            progress.consecutive_errors = 0;
             progress.log.recovered(Instant::now())
         });
         if let Some(report) = ended {
-            tracing::info!(task = %self.name, failures = report.count, lasting = ?report.lasting, "task recovered");
+            tracing::info!(task = %self.name, failures = report.count, lasting = ?report.duration, "task recovered");
         }
     }
 
     /// Counts and logs a failure. Returns the number of consecutive failures.
     pub(crate) fn failed(&self, text: &str) -> u32 {
         let (failures, report) = self.with(|progress| {
-            progress.errors_in_a_row = progress.errors_in_a_row.saturating_add(1);
+            progress.consecutive_errors = progress.consecutive_errors.saturating_add(1);
             progress.errors_total += 1;
             let report = progress.log.failed(text, Instant::now());
             progress.last_error = Some(text.to_owned());
-            (progress.errors_in_a_row, report)
+            (progress.consecutive_errors, report)
         });
         if let Some(report) = report {
-            tracing::warn!(task = %self.name, error = text, times = report.count, lasting = ?report.lasting, "task failed");
+            tracing::warn!(task = %self.name, error = text, times = report.count, lasting = ?report.duration, "task failed");
         }
         failures
     }
 
     /// Resets the consecutive failure count of a service that has since run for long enough.
-    pub(crate) fn forget_failures(&self) {
-        self.with(|progress| progress.errors_in_a_row = 0);
+    pub(crate) fn reset_failures(&self) {
+        self.with(|progress| progress.consecutive_errors = 0);
     }
 
     /// Returns whether the task hangs: a control loop has been in the same pass, or a service has sent no heartbeat,
@@ -185,7 +193,7 @@ impl TaskRecord {
     pub(crate) fn is_stalled(&self, limit: Duration) -> bool {
         let (state, last_run) = self.with(|progress| (progress.state, progress.last_run));
         let is_loop = self.wake.is_some();
-        let since = if is_loop { last_run } else { self.pulse.last() };
+        let since = if is_loop { last_run } else { self.heartbeat.last() };
         state == TaskState::Running && since.is_some_and(|since| since.elapsed() > limit)
     }
 
@@ -195,7 +203,7 @@ impl TaskRecord {
         self.with(|progress| TaskStatus {
             name: self.name.clone(),
             state: progress.state,
-            errors_in_a_row: progress.errors_in_a_row,
+            consecutive_errors: progress.consecutive_errors,
             errors_total: progress.errors_total,
             last_error: progress.last_error.clone(),
             runs: progress.runs,
@@ -206,9 +214,9 @@ impl TaskRecord {
 }
 
 /// Marks a task as exited when dropped, which also covers aborted tasks.
-pub(crate) struct EndMark(pub(crate) std::sync::Arc<TaskRecord>);
+pub(crate) struct ExitGuard(pub(crate) std::sync::Arc<TaskRecord>);
 
-impl Drop for EndMark {
+impl Drop for ExitGuard {
     fn drop(&mut self) {
         self.0.set_state(TaskState::Stopped);
         self.0.ended.cancel();

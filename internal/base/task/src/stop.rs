@@ -57,4 +57,4 @@ pub(crate) fn stage_deadline(deadline: Instant, is_last: bool) -> Instant {
 
 /// How long to wait for aborted tasks. A task exits at its next await point, which it never reaches if it blocks its
 /// thread.
-pub(crate) const ABORT_WAIT: Duration = Duration::from_millis(500);
+pub(crate) const ABORT_TIMEOUT: Duration = Duration::from_millis(500);

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::backoff::Jitter;
 use crate::run::{self, LoopBody, LoopSpec, OnExit, TaskContext};
-use crate::status::{EndMark, TaskRecord, TaskStatus};
+use crate::status::{ExitGuard, TaskRecord, TaskStatus};
 use crate::stop::{self, StopReport};
 use crate::wake::Wake;
 
@@ -43,7 +43,7 @@ struct Inner {
     fatal: watch::Sender<Option<FatalExit>>,
     jitter: Jitter,
     /// Initialized by the first control loop, because that runs inside the runtime whose clock applies.
-    beat: OnceLock<run::Beat>,
+    tick_grid: OnceLock<run::TickGrid>,
 }
 
 struct Tasks {
@@ -69,12 +69,17 @@ impl Supervisor {
         let tasks = Tasks { set: JoinSet::new(), records: Vec::new(), draining: false };
         let (fatal, _) = watch::channel(None);
         Supervisor {
-            inner: Arc::new(Inner { tasks: Mutex::new(tasks), fatal, jitter: Arc::new(jitter), beat: OnceLock::new() }),
+            inner: Arc::new(Inner {
+                tasks: Mutex::new(tasks),
+                fatal,
+                jitter: Arc::new(jitter),
+                tick_grid: OnceLock::new(),
+            }),
         }
     }
 
-    fn beat(&self) -> run::Beat {
-        *self.inner.beat.get_or_init(|| run::Beat { first: tokio::time::Instant::now() })
+    fn tick_grid(&self) -> run::TickGrid {
+        *self.inner.tick_grid.get_or_init(|| run::TickGrid { first: tokio::time::Instant::now() })
     }
 
     /// Starts a control loop: `body` runs immediately, then on each `wake` and on the periodic tick. Must be called
@@ -97,14 +102,14 @@ impl Supervisor {
     fn start_loop(&self, spec: LoopSpec, wake: Wake, body: Box<dyn run::DynLoopBody>, waker: Box<run::StartWaker>) {
         let record = TaskRecord::new(spec.name.clone(), CancellationToken::new(), Some(wake.clone()));
         let jitter = Arc::clone(&self.inner.jitter);
-        let beat = self.beat();
-        self.own(record, |record| async move {
+        let tick_grid = self.tick_grid();
+        self.spawn_task(record, |record| async move {
             let waker = run::run_waker(waker, wake.clone(), Arc::clone(&record));
             tokio::select! {
                 // The waker subscribes before the first pass reads the state, so that no change is missed in between.
                 biased;
                 () = waker => {}
-                () = run::run_loop(spec, wake, body, record, jitter, beat) => {}
+                () = run::run_loop(spec, wake, body, record, jitter, tick_grid) => {}
             }
         });
     }
@@ -135,10 +140,10 @@ impl Supervisor {
                 true
             });
         };
-        self.own(record, |record| run::run_service(on_exit, start, record, jitter, report));
+        self.spawn_task(record, |record| run::run_service(on_exit, start, record, jitter, report));
     }
 
-    fn own<F>(&self, record: TaskRecord, task: impl FnOnce(Arc<TaskRecord>) -> F)
+    fn spawn_task<F>(&self, record: TaskRecord, task: impl FnOnce(Arc<TaskRecord>) -> F)
     where
         F: Future<Output = ()> + Send + 'static,
     {
@@ -150,10 +155,10 @@ impl Supervisor {
         }
         while tasks.set.try_join_next().is_some() {}
         tasks.records.retain(|known| known.name != record.name || !known.ended.is_cancelled());
-        let mark = EndMark(Arc::clone(&record));
+        let guard = ExitGuard(Arc::clone(&record));
         let future = task(Arc::clone(&record));
         let abort = tasks.set.spawn(async move {
-            let _mark = mark;
+            let _guard = guard;
             future.await;
         });
         record.set_abort(abort);
@@ -171,7 +176,7 @@ impl Supervisor {
     }
 
     /// Returns the names of the tasks that hang: control loops whose current pass has taken longer than `limit`, and
-    /// services whose last [`Pulse`](crate::Pulse) is older than that.
+    /// services whose last [`TaskHeartbeat`](crate::TaskHeartbeat) is older than that.
     pub fn stalled(&self, limit: Duration) -> Vec<String> {
         self.tasks()
             .records
@@ -226,7 +231,7 @@ impl Supervisor {
 
     async fn join_all(&self) {
         let mut set = std::mem::take(&mut self.tasks().set);
-        let joined = timeout(stop::ABORT_WAIT, async { while set.join_next().await.is_some() {} }).await;
+        let joined = timeout(stop::ABORT_TIMEOUT, async { while set.join_next().await.is_some() {} }).await;
         if joined.is_err() {
             tracing::warn!(tasks = set.len(), "aborted tasks are still blocked; continuing shutdown without them");
         }

@@ -61,7 +61,7 @@ async fn loops_that_began_apart_tick_together_and_never_late() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_pass_can_ask_for_the_time_of_the_next_one() {
+async fn a_pass_can_schedule_the_next_one() {
     let (sender, mut runs) = mpsc::unbounded_channel();
     let supervisor = supervisor();
     let began = Instant::now();
@@ -79,7 +79,7 @@ async fn a_pass_can_ask_for_the_time_of_the_next_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_loop_is_woken_by_the_future_beside_it_also_after_that_has_panicked() {
+async fn a_waker_wakes_its_loop_even_after_a_panic() {
     let (sender, mut runs) = mpsc::unbounded_channel();
     let supervisor = supervisor();
     let (changes, changed) = tokio::sync::watch::channel(0);
@@ -106,7 +106,7 @@ async fn a_loop_is_woken_by_the_future_beside_it_also_after_that_has_panicked() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn wake_ups_are_gathered_until_they_are_quiet() {
+async fn wake_ups_are_debounced() {
     let (sender, mut runs) = mpsc::unbounded_channel();
     let (supervisor, wake) = (supervisor(), Wake::new());
     let spec = LoopSpec::new("gathering", TICK).debounce(ms(20), ms(200));
@@ -123,7 +123,7 @@ async fn wake_ups_are_gathered_until_they_are_quiet() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_storm_of_wake_ups_cannot_hold_a_run_back() {
+async fn continuous_wake_ups_cannot_delay_a_run_indefinitely() {
     let (sender, mut runs) = mpsc::unbounded_channel();
     let (supervisor, wake) = (supervisor(), Wake::new());
     let spec = LoopSpec::new("stormy", TICK).debounce(ms(20), ms(200));
@@ -192,11 +192,11 @@ async fn errors_and_panics_are_counted_and_retried_with_backoff() {
     supervisor.spawn_loop(spec, Wake::new(), body);
     sleep(ms(150)).await;
     let status = status_of(&supervisor, "failing");
-    assert_eq!((status.state, status.errors_in_a_row), (TaskState::Backoff, 2));
+    assert_eq!((status.state, status.consecutive_errors), (TaskState::Backoff, 2));
     assert_eq!(status.last_error.as_deref(), Some("panic: out of range"));
     sleep(ms(1000)).await;
     let status = status_of(&supervisor, "failing");
-    assert_eq!((status.state, status.errors_in_a_row, status.errors_total, status.runs), (TaskState::Idle, 0, 3, 4));
+    assert_eq!((status.state, status.consecutive_errors, status.errors_total, status.runs), (TaskState::Idle, 0, 3, 4));
     let waits: Vec<u128> = times.lock().unwrap().windows(2).map(|pair| (pair[1] - pair[0]).as_millis()).collect();
     assert_eq!(waits, [100, 200, 300], "doubling, up to the longest wait");
 }
@@ -220,7 +220,7 @@ async fn a_body_may_be_a_struct_with_state() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_fatal_service_ends_the_node_with_its_reason() {
+async fn a_fatal_service_exit_stops_the_node_with_its_reason() {
     let supervisor = supervisor();
     supervisor.spawn_service("log", OnExit::StopNode, |_context| async {
         sleep(ms(50)).await;
@@ -232,7 +232,7 @@ async fn a_fatal_service_ends_the_node_with_its_reason() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_service_that_returns_without_being_asked_to_is_a_failure_as_well() {
+async fn a_service_that_returns_unexpectedly_counts_as_failed() {
     let supervisor = supervisor();
     supervisor.spawn_service("quiet", OnExit::StopNode, |_context| async { Ok::<(), Infallible>(()) });
     assert_eq!(supervisor.fatal().await.reason, "ended without being asked to");
@@ -255,7 +255,7 @@ async fn a_service_is_started_again_and_a_long_run_clears_its_failures() {
     sleep(ms(350)).await;
     assert_eq!(starts.load(Ordering::SeqCst), 3, "after 100 and 200 ms");
     sleep(Duration::from_secs(60)).await;
-    assert_eq!(status_of(&supervisor, "stream").errors_in_a_row, 1);
+    assert_eq!(status_of(&supervisor, "stream").consecutive_errors, 1);
     assert!(timeout(ms(1), supervisor.fatal()).await.is_err());
 }
 
@@ -279,7 +279,7 @@ fn spawn_stopping(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_drain_follows_its_order_and_counts_every_task() {
+async fn shutdown_follows_its_order_and_reports_every_task() {
     let supervisor = supervisor();
     let stopped = Arc::new(Mutex::new(Vec::new()));
     spawn_stopping(&supervisor, "store", ms(10), &stopped);
@@ -312,7 +312,7 @@ async fn a_task_that_hangs_is_aborted_and_leaves_time_for_the_others() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_run_under_way_is_finished_before_the_loop_stops() {
+async fn a_run_in_progress_finishes_before_the_loop_stops() {
     let supervisor = supervisor();
     let finished = Arc::new(AtomicU32::new(0));
     let seen = Arc::clone(&finished);
@@ -330,7 +330,7 @@ async fn a_run_under_way_is_finished_before_the_loop_stops() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nothing_starts_once_the_drain_has_begun() {
+async fn no_task_starts_after_shutdown_has_begun() {
     let supervisor = supervisor();
     supervisor.stop(&[], Duration::from_secs(1)).await;
     let (sender, mut runs) = mpsc::unbounded_channel();
@@ -373,12 +373,12 @@ async fn a_repeated_failure_is_logged_at_start_at_change_and_every_ten_minutes()
     }
     assert_eq!(lines, [(0, 1), (10, 1), (610, 601), (1210, 1201)]);
     let report = log.recovered(Instant::now()).unwrap();
-    assert_eq!((report.count, report.lasting), (1290, Duration::from_secs(1290)));
+    assert_eq!((report.count, report.duration), (1290, Duration::from_secs(1290)));
     assert_eq!(log.recovered(Instant::now()), None);
 }
 
 #[test]
-fn backoff_doubles_up_to_its_longest_wait_and_never_overflows() {
+fn backoff_doubles_up_to_its_maximum_and_never_overflows() {
     let backoff = Backoff::new(ms(100), Duration::from_secs(10));
     assert_eq!(backoff.delay(0, 1.0), Duration::ZERO);
     assert_eq!(backoff.delay(1, 0.0), ms(50));
@@ -400,7 +400,7 @@ async fn hanging_tasks_are_stalled_and_waiting_ones_are_not() {
     let service = |name: &'static str, beats: u32| {
         supervisor.spawn_service(name, OnExit::StopNode, move |context: TaskContext| async move {
             for _ in 0..beats {
-                context.pulse.beat();
+                context.heartbeat.beat();
                 sleep(TICK).await;
             }
             context.shutdown.cancelled().await;

@@ -53,7 +53,7 @@ impl Wake {
     ///
     /// The notification is cleared before the time. A notification between these two steps causes an unnecessary run at
     /// worst, and is never lost.
-    pub(crate) fn answer(&self) -> Option<Instant> {
+    pub(crate) fn take_pending(&self) -> Option<Instant> {
         let _ = self.inner.notify.notified().now_or_never();
         self.inner.since.lock().unwrap_or_else(PoisonError::into_inner).take()
     }

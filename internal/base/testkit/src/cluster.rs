@@ -11,14 +11,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jaco_consensus::{
-    InitialiseError, Limits, MemoryLog, MemoryMark, MemorySnapshots, OpenError, Options, RaftTarget, ReplicatedStore,
-    SeededRuntime, Timing,
+    InitializeError, Limits, MemoryLog, MemorySequenceFile, MemorySnapshots, OpenError, Options, RaftTarget,
+    ReplicatedStore, SeededRuntime, Timing,
 };
 use jaco_state::{Leadership, Store, Transaction};
 use jaco_types::{Actor, NodeId};
 
 pub use log::VolatileLog;
-pub use network::{Fate, MemoryNetwork, NetworkConditions};
+pub use network::{Delivery, MemoryNetwork, NetworkConditions};
 pub use seeded::{JumpingClock, SeededRandomness, TokioClock};
 
 use crate::records::{INCARNATION, cluster_meta};
@@ -32,7 +32,7 @@ pub enum ClusterError {
     /// A store did not open.
     Open(OpenError),
     /// The first node could not be initialized.
-    Initialise(InitialiseError),
+    Initialize(InitializeError),
     /// The described event did not happen in time.
     TimedOut(&'static str),
 }
@@ -45,7 +45,7 @@ pub struct MemoryDisk {
     /// Its snapshots.
     pub snapshots: Arc<MemorySnapshots>,
     /// Its sequence number file.
-    pub mark: Arc<MemoryMark>,
+    pub sequence_file: Arc<MemorySequenceFile>,
 }
 
 impl MemoryDisk {
@@ -57,7 +57,7 @@ impl MemoryDisk {
         Ok(MemoryDisk {
             log: Arc::new(log::duplicate(&self.log)?),
             snapshots: Arc::new(MemorySnapshots::clone(&self.snapshots)),
-            mark: Arc::new(MemoryMark::clone(&self.mark)),
+            sequence_file: Arc::new(MemorySequenceFile::clone(&self.sequence_file)),
         })
     }
 }
@@ -104,7 +104,7 @@ impl MemoryCluster {
     /// See [`ClusterError`].
     pub async fn grow(&mut self, size: u64) -> Result<(), ClusterError> {
         let first = self.open(NodeId(1)).await.map_err(ClusterError::Open)?;
-        first.initialise(cluster_meta(), Transaction::new(Actor::System)).await.map_err(ClusterError::Initialise)?;
+        first.initialize(cluster_meta(), Transaction::new(Actor::System)).await.map_err(ClusterError::Initialize)?;
         for id in 2..=size {
             self.open(NodeId(id)).await.map_err(ClusterError::Open)?;
             if first.add_learner(target(NodeId(id))).await.is_err() {
@@ -132,7 +132,7 @@ impl MemoryCluster {
             incarnation: Some(INCARNATION),
             log: Some(disk.log.clone()),
             snapshots: Some(disk.snapshots.clone()),
-            mark: Some(disk.mark.clone()),
+            sequence_file: Some(disk.sequence_file.clone()),
             limits: self.limits,
             timing: Timing::default(),
             ..Options::new("never-touched", node)

@@ -6,9 +6,9 @@
 mod clock;
 #[cfg(feature = "cluster")]
 mod cluster;
-mod disturbed_store;
+mod executables;
+mod faulty_store;
 mod ports;
-mod programs;
 mod records;
 mod store;
 mod store_wrapper;
@@ -17,17 +17,17 @@ mod wait;
 pub use clock::ManualClock;
 #[cfg(feature = "cluster")]
 pub use cluster::{
-    ClusterError, Fate, JumpingClock, MemoryCluster, MemoryDisk, MemoryNetwork, NetworkConditions, SeededRandomness,
-    SeededStore, TokioClock, VolatileLog, target,
+    ClusterError, Delivery, JumpingClock, MemoryCluster, MemoryDisk, MemoryNetwork, NetworkConditions,
+    SeededRandomness, SeededStore, TokioClock, VolatileLog, target,
 };
-pub use disturbed_store::{DisturbedStore, Disturber};
+pub use executables::has_executables;
+pub use faulty_store::{FaultInjector, FaultyStore};
 pub use ports::dead_address;
-pub use programs::has_programs;
 pub use records::{
     CLUSTER_ID, Deployed, INCARNATION, ReadyNode, backup_settings, blank_certificate, claim, cluster_meta, data_key,
     deployed, deployment_name, deployment_spec, hostname, ready_node, replica_desired, replica_observed, revision_of,
     route, sandbox, service, service_name,
 };
-pub use store::{TestStore, cluster_store, each_record_gone_and_back, empty_store};
+pub use store::{TestStore, cluster_store, delete_and_restore_each_record, empty_store};
 pub use store_wrapper::{AsStore, StoreWrapper};
 pub use wait::eventually;

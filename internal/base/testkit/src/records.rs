@@ -10,10 +10,10 @@ use std::sync::Arc;
 use jaco_state::Transaction;
 use jaco_types::{
     BackupSettings, Claim, ClaimKind, ClusterMeta, ContainerSpec, DataKey, Deployment, DeploymentName,
-    DeploymentRevision, DeploymentSpec, DeploymentStatus, Domain, Hostname, IssuedCertificate, NetworkAttachment,
-    NetworkName, NetworkSpec, Node, NodeId, NodeSchedulability, NodeState, NodeStatus, Placement, PullPolicy,
-    ReplaceOrder, ReplicaDesired, ReplicaId, ReplicaIndex, ReplicaObserved, ReplicaRole, ReplicaState, Reschedule,
-    RestartMode, RevisionCounter, RevisionKind, Route, RouteTls, SealedValue, ServiceName, ServiceSpec,
+    DeploymentRevision, DeploymentSpec, DeploymentStatus, Domain, EncryptedValue, Hostname, IssuedCertificate,
+    NetworkAttachment, NetworkName, NetworkSpec, Node, NodeId, NodeSchedulability, NodeState, NodeStatus, Placement,
+    PullPolicy, ReplaceOrder, ReplicaDesired, ReplicaId, ReplicaIndex, ReplicaObserved, ReplicaRole, ReplicaState,
+    Reschedule, RestartMode, RevisionCounter, RevisionKind, Route, RouteTls, ServiceName, ServiceSpec,
 };
 
 /// The cluster ID in [`cluster_meta`].
@@ -289,7 +289,7 @@ pub fn backup_settings(repository: &str) -> BackupSettings {
     BackupSettings {
         repository: repository.to_owned(),
         node: None,
-        secrets: SealedValue { epoch: 1, bytes: String::new() },
+        secrets: EncryptedValue { epoch: 1, bytes: String::new() },
         since_ms: 0,
         is_paused: false,
         is_restored: false,
@@ -313,7 +313,7 @@ pub fn sandbox(id: &str, deployment: &str) -> jaco_types::Sandbox {
         node: NodeId(1),
         created_at_ms: 1,
         expires_at_ms: 9_000_000,
-        token: jaco_types::SealedValue { epoch: 1, bytes: String::new() },
+        token: jaco_types::EncryptedValue { epoch: 1, bytes: String::new() },
         is_private: false,
         metadata: Default::default(),
         stopped: None,
@@ -325,7 +325,7 @@ pub fn sandbox(id: &str, deployment: &str) -> jaco_types::Sandbox {
 pub fn blank_certificate() -> IssuedCertificate {
     IssuedCertificate {
         chain: String::new(),
-        key: SealedValue { epoch: 1, bytes: String::new() },
+        key: EncryptedValue { epoch: 1, bytes: String::new() },
         issuer: String::new(),
         serial: String::new(),
         not_before_ms: 0,

@@ -65,10 +65,10 @@ pub fn cluster_store(hostnames: &[&str]) -> TestStore {
 /// # Panics
 /// If the store rejects a write, or has a record of an unknown kind.
 #[allow(clippy::unwrap_used)] // Either failure is a bug in the test.
-pub fn each_record_gone_and_back(store: &MemoryStore, mut check: impl FnMut(&View, &str)) {
-    let whole = store.view();
-    check(&whole, "at the start");
-    for record in whole.records() {
+pub fn delete_and_restore_each_record(store: &MemoryStore, mut check: impl FnMut(&View, &str)) {
+    let original = store.view();
+    check(&original, "at the start");
+    for record in original.records() {
         let (kind, key) = (Kind::from_number(record.kind).unwrap(), &record.key);
         let gone = Write::Delete { kind, key: key.to_string() };
         for (write, step) in [(gone, "gone"), (Write::Put(record.entity.clone().unwrap()), "back")] {

@@ -62,7 +62,7 @@ impl<W: StoreWrapper> Store for AsStore<W> {
         self.0.inner().leadership()
     }
 
-    fn lead_gained(&self) -> tokio::sync::watch::Receiver<()> {
-        self.0.inner().lead_gained()
+    fn leadership_gained(&self) -> tokio::sync::watch::Receiver<()> {
+        self.0.inner().leadership_gained()
     }
 }

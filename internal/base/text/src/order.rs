@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 /// A run of digits or non-digits in a name, compared as a unit.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum Piece<'t> {
+enum Segment<'t> {
     /// The digit count and the digits, without leading zeros, so that a longer number is greater.
     Number(usize, &'t str),
     Text(&'t str),
@@ -12,16 +12,17 @@ enum Piece<'t> {
 
 /// Compares names in natural order: `web-2` before `web-10`.
 pub fn natural(left: &str, right: &str) -> Ordering {
-    pieces(left).cmp(pieces(right)).then_with(|| left.cmp(right))
+    segments(left).cmp(segments(right)).then_with(|| left.cmp(right))
 }
 
-fn pieces(mut rest: &str) -> impl Iterator<Item = Piece<'_>> {
+fn segments(mut rest: &str) -> impl Iterator<Item = Segment<'_>> {
     std::iter::from_fn(move || {
         let is_number = rest.chars().next()?.is_ascii_digit();
-        let (piece, after) = rest.split_at(rest.find(|c: char| c.is_ascii_digit() != is_number).unwrap_or(rest.len()));
+        let (segment, after) =
+            rest.split_at(rest.find(|c: char| c.is_ascii_digit() != is_number).unwrap_or(rest.len()));
         rest = after;
-        let digits = piece.trim_start_matches('0');
-        Some(if is_number { Piece::Number(digits.len(), digits) } else { Piece::Text(piece) })
+        let digits = segment.trim_start_matches('0');
+        Some(if is_number { Segment::Number(digits.len(), digits) } else { Segment::Text(segment) })
     })
 }
 
@@ -30,7 +31,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_in_the_order_that_people_count_in() {
+    fn names_sort_in_natural_order() {
         let mut names =
             ["web-10", "web-2", "db-1", "web-02", "web", "web-2-a", "web-99999999999999999999999", "9", "10"];
         names.sort_by(|a, b| natural(a, b));

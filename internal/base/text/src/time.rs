@@ -4,14 +4,14 @@ use std::time::{Duration, SystemTime};
 
 /// Parses `300ms 30s 5m 1h30m 7d` and decimals such as `1.5h`. A number without a unit is rejected, except 0.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    let wrong = || format!("{text:?} is not a duration; use a value such as 300ms, 30s, 5m or 1h30m");
+    let invalid = || format!("{text:?} is not a duration; use a value such as 300ms, 30s, 5m or 1h30m");
     if text == "0" {
         return Ok(Duration::ZERO);
     }
     let mut rest = text;
     let mut total = Duration::ZERO;
     while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or_else(wrong)?;
+        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or_else(invalid)?;
         let (number, tail) = rest.split_at(digits);
         let letters = tail.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(tail.len());
         let (unit, next) = tail.split_at(letters);
@@ -21,27 +21,27 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
             "m" => 60.0,
             "h" => 3600.0,
             "d" => 86_400.0,
-            _ => return Err(wrong()),
+            _ => return Err(invalid()),
         };
-        let number: f64 = number.parse().map_err(|_| wrong())?;
-        let part = Duration::try_from_secs_f64(number * seconds).map_err(|_| wrong())?;
-        total = total.checked_add(part).ok_or_else(wrong)?;
+        let number: f64 = number.parse().map_err(|_| invalid())?;
+        let part = Duration::try_from_secs_f64(number * seconds).map_err(|_| invalid())?;
+        total = total.checked_add(part).ok_or_else(invalid)?;
         rest = next;
     }
-    if text.is_empty() { Err(wrong()) } else { Ok(total) }
+    if text.is_empty() { Err(invalid()) } else { Ok(total) }
 }
 
 /// Parses a time or an age, and returns milliseconds since the Unix epoch.
 pub fn parse_time(text: &str) -> Result<u64, String> {
-    let wrong = || {
+    let invalid = || {
         "expected a time such as \"2026-12-29 14:05\" (UTC) or 2026-12-29T15:05+01:00, or an age such as 2h".to_owned()
     };
     if let Ok(age) = parse_duration(text.trim_end_matches(" ago")) {
         return Ok(now_ms().saturating_sub(u64::try_from(age.as_millis()).unwrap_or(u64::MAX)));
     }
     let in_utc = |_| jiff::tz::TimeZone::UTC.to_timestamp(text.parse()?);
-    let time = text.parse::<jiff::Timestamp>().or_else(in_utc).map_err(|_| wrong())?;
-    time.as_millisecond().try_into().map_err(|_| wrong())
+    let time = text.parse::<jiff::Timestamp>().or_else(in_utc).map_err(|_| invalid())?;
+    time.as_millisecond().try_into().map_err(|_| invalid())
 }
 
 /// Formats a duration: `1h30m`, `45s`, `300ms`.
@@ -71,7 +71,7 @@ pub fn age(length: Duration) -> String {
 }
 
 /// The last millisecond of the year 9999. RFC 3339 cannot represent later times.
-const LAST_MILLISECOND: u64 = 253_402_300_799_999;
+const MAX_TIMESTAMP_MS: u64 = 253_402_300_799_999;
 
 /// Returns the current time in milliseconds since the Unix epoch. Ages are measured against it.
 pub fn now_ms() -> u64 {
@@ -81,7 +81,7 @@ pub fn now_ms() -> u64 {
 /// Formats a time as RFC 3339 in UTC, with milliseconds if they are nonzero. A time after the year 9999 is clamped to
 /// the end of that year.
 pub fn timestamp(ms: u64) -> String {
-    let at = SystemTime::UNIX_EPOCH + Duration::from_millis(ms.min(LAST_MILLISECOND));
+    let at = SystemTime::UNIX_EPOCH + Duration::from_millis(ms.min(MAX_TIMESTAMP_MS));
     if ms.is_multiple_of(1000) {
         humantime::format_rfc3339_seconds(at).to_string()
     } else {

@@ -19,7 +19,7 @@ pub enum Actor {
 
 impl Actor {
     /// The daemon components. Their names are reserved, so operators cannot use them.
-    const PARTS: [Actor; 4] = [Actor::Local, Actor::System, Actor::Runtime, Actor::Ingress];
+    const COMPONENTS: [Actor; 4] = [Actor::Local, Actor::System, Actor::Runtime, Actor::Ingress];
 
     /// Returns the stored string form.
     pub fn as_str(&self) -> &str {
@@ -43,7 +43,7 @@ impl Actor {
 
 impl From<&str> for Actor {
     fn from(text: &str) -> Self {
-        let part = Actor::PARTS.into_iter().find(|part| part.as_str() == text);
+        let part = Actor::COMPONENTS.into_iter().find(|part| part.as_str() == text);
         part.unwrap_or_else(|| Actor::Operator(text.to_owned()))
     }
 }
@@ -60,8 +60,8 @@ mod tests {
     use crate::OperatorName;
 
     #[test]
-    fn every_text_is_one_actor_and_operators_cannot_pass_for_a_part_of_the_daemon() {
-        for part in Actor::PARTS {
+    fn actors_round_trip_and_operators_cannot_use_component_names() {
+        for part in Actor::COMPONENTS {
             assert_eq!(Actor::from(part.as_str()), part);
             assert!(OperatorName::new(part.as_str()).is_err(), "{part}");
         }

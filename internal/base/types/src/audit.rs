@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn types_are_found_in_any_case_and_stand_once() {
+    fn types_are_case_insensitive_and_unique() {
         assert_eq!(audit_type("Node_Join"), Some("node_join"));
         assert_eq!([audit_type("aplly"), audit_type("")], [None, None]);
         let distinct: std::collections::BTreeSet<_> = AUDIT_TYPES.into_iter().collect();

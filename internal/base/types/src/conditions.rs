@@ -52,7 +52,7 @@ impl NodeConditions {
 }
 
 /// Whether each peer responds to this node's pings over the mesh. Empty while no peer is being pinged.
-pub type Echoes = BTreeMap<NodeId, bool>;
+pub type PingResults = BTreeMap<NodeId, bool>;
 
 /// Whether one node should send traffic to the containers of another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -102,7 +102,7 @@ impl NodeStatus {
     }
 
     /// Whether the node is down or evicted, so that its replicas may have replacements on other nodes.
-    pub fn is_given_up(&self) -> bool {
+    pub fn is_down_or_evicted(&self) -> bool {
         self.state == NodeState::Down || self.is_evicted()
     }
 
@@ -110,12 +110,13 @@ impl NodeStatus {
     ///
     /// They are lost only if the leader and the ping agree: a firewall may drop pings, and containers outlive their
     /// daemon.
-    pub fn reachability(&self, echoes: &Echoes) -> Reachability {
-        let echo = echoes.get(&self.id).copied();
-        let is_lost = echo.map_or(self.state == NodeState::Down, |has_answered| !has_answered && self.is_given_up());
+    pub fn reachability(&self, pings: &PingResults) -> Reachability {
+        let ping = pings.get(&self.id).copied();
+        let is_lost =
+            ping.map_or(self.state == NodeState::Down, |has_responded| !has_responded && self.is_down_or_evicted());
         if is_lost {
             Reachability::Lost
-        } else if self.is_silent() || echo == Some(false) || !self.conditions().can_serve() {
+        } else if self.is_unresponsive() || ping == Some(false) || !self.conditions().can_serve() {
             Reachability::Suspect
         } else {
             Reachability::Reachable
@@ -129,8 +130,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn containers_are_lost_only_if_the_leader_has_given_them_up_and_they_do_not_answer() {
-        for (state, details, [unprobed, answering, silent]) in [
+    fn containers_are_lost_only_if_the_node_is_down_or_evicted_and_fails_pings() {
+        for (state, details, [unprobed, responsive, unresponsive]) in [
             (NodeState::Ready, &[][..], [Reachable, Reachable, Suspect]),
             (NodeState::Ready, &[DISK_PRESSURE_DETAIL], [Reachable, Reachable, Suspect]),
             (NodeState::Joining, &[ENGINE_DETAIL], [Suspect, Suspect, Suspect]),
@@ -142,8 +143,8 @@ mod tests {
             let details = details.iter().map(|key| ((*key).to_owned(), String::new())).collect();
             let status = NodeStatus { id: NodeId(2), state, details, short_silences: Default::default() };
             let seen = [None, Some(true), Some(false)]
-                .map(|echo| status.reachability(&Echoes::from_iter(echo.map(|echo| (status.id, echo)))));
-            assert_eq!(seen, [unprobed, answering, silent], "{status:?}");
+                .map(|ping| status.reachability(&PingResults::from_iter(ping.map(|ping| (status.id, ping)))));
+            assert_eq!(seen, [unprobed, responsive, unresponsive], "{status:?}");
         }
     }
 }

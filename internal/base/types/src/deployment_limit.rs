@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::spec::BEFORE_LABEL;
+use crate::spec::LABEL_SEPARATOR;
 use crate::{DeploymentName, ErrorCode, UserError, split_preview_name};
 
 /// The deployments that an identity may access. They do not have to exist. An empty set means unrestricted.
@@ -50,7 +50,7 @@ impl DeploymentLimit {
 
     /// Returns the entry that matches all previews of a deployment, such as `shop--*`.
     pub fn entry_for_previews(original: &str) -> String {
-        format!("{original}{BEFORE_LABEL}*")
+        format!("{original}{LABEL_SEPARATOR}*")
     }
 
     /// Whether access is restricted to certain deployments.
@@ -97,21 +97,21 @@ impl DeploymentLimit {
         if self.allows(deployment) {
             return Ok(());
         }
-        Err(self.refusal(identity, &format!("may not access deployment {deployment:.80}")))
+        Err(self.denied(identity, &format!("may not access deployment {deployment:.80}")))
     }
 
     /// Returns the `permission_denied` error for an identity with this limit. `what` completes the sentence "ci is
     /// scoped to shop, and …".
-    pub fn refusal(&self, identity: &str, what: &str) -> UserError {
+    pub fn denied(&self, identity: &str, what: &str) -> UserError {
         UserError::new(ErrorCode::PermissionDenied, format!("{identity} is scoped to {self}, and {what}"))
             .with("identity", identity)
             .with("deployments", self)
     }
 
     /// Returns the [error](Self::denied) for a spec that adds `what` under `field`.
-    pub fn refusal_to_add(&self, identity: &str, field: &str, what: &str) -> UserError {
+    pub fn denied_to_add(&self, identity: &str, field: &str, what: &str) -> UserError {
         let what = format!("may not add {what}; an unscoped identity must apply it first");
-        self.refusal(identity, &what).with("field", field)
+        self.denied(identity, &what).with("field", field)
     }
 }
 
@@ -141,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_limit_to_previews_reaches_neither_their_original_nor_those_of_another() {
+    fn preview_pattern_allows_neither_the_original_nor_other_previews() {
         let limit = DeploymentLimit::to(&["shop--*"]).unwrap();
         assert!(limit.is_limited() && limit.allows("shop--pr-1"));
         for name in ["shop", "shop--", "shop--*", "shop--eu--pr-1", "shop---x", "shop-pr-1", "blog--pr-1"] {
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_allows_whole_names_only_and_is_never_empty() {
+    fn limit_matches_exact_names_and_is_never_empty() {
         let limit = DeploymentLimit::to(&["shop", "blog", "shop"]).unwrap();
         assert_eq!(limit.to_string(), "blog,shop");
         assert_eq!(

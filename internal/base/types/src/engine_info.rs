@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_layers_are_in_containerds_root_only_with_its_store_and_a_containerd_of_its_own() {
+    fn layers_use_containerd_root_only_with_its_image_store_and_a_separate_containerd() {
         let (store, packaged) = (["driver-type", "io.containerd.snapshotter.v1"], "/run/containerd/containerd.sock");
         for (status, address, config, expected) in [
             (store, packaged, "#root = '/a'\n[grpc]\nroot = '/b'", "/var/lib/containerd"),
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_limit_that_the_engine_denies_is_ignored() {
+    fn only_limits_that_docker_reports_as_unsupported_are_ignored() {
         let info = EngineInfo::read(&json!({"MemoryLimit": false, "CpuCfsQuota": true}), "");
         assert_eq!(Vec::from_iter(info.ignored_limits), ["memory"]);
     }

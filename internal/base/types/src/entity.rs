@@ -14,6 +14,7 @@ mod cluster;
 mod credentials;
 mod dashboard;
 mod deployment;
+mod encrypted;
 mod image;
 mod job;
 mod key;
@@ -25,43 +26,40 @@ mod replica;
 mod rollout;
 mod rules;
 mod sandbox;
-mod sealed;
 mod upgrade;
 mod volume;
 
-pub use access::{Authority, DataKey, NextAuthority, RecoveryRecipient, SealedValue, Token};
+pub use access::{Authority, DataKey, EncryptedValue, NextAuthority, RecoveryRecipient, Token};
 pub use alert::{Alert, AlertSilence, AlertState, AlertTarget, DeliveryFailure, TargetTest};
 pub use backup::{
-    BackupChoices, BackupFailure, BackupPolicy, BackupResult, BackupSettings, BackupSubject, Retention, SavedVolume,
+    BackupFailure, BackupOverrides, BackupPolicy, BackupResult, BackupSettings, BackupSubject, Retention, SavedVolume,
 };
 pub use certificate::{
     AcmeAccount, AcmeOrder, AcmeSettings, CertificateFailure, CertificateSource, CustomCertificate, FailureClass,
     InternalAuthority, IssuedCertificate, ManagedCertificate, TicketSecrets,
 };
 pub use cluster::{
-    Amounts, CPUS, Claim, ClaimKind, ClusterMeta, HostPaths, MEMORY, Node, NodeSchedulability, NodeStatus,
-    ShortSilences,
+    Amounts, CPUS, Claim, ClaimKind, ClusterMeta, HostPaths, MEMORY, Node, NodeSchedulability, NodeStatus, ShortOutages,
 };
 pub use credentials::{RegistryCredential, Secret};
 pub use dashboard::{DashboardLogin, DashboardSite};
 pub use deployment::{Deployment, DeploymentRevision, PortRoute, RevisionCounter, RevisionKind, Route};
+pub use encrypted::{EncryptedValues, RevisionTexts};
 pub use image::{LatePin, PushedImage};
 pub use job::{Job, JobRun, JobTimer};
 pub use key::{CLUSTER_KEY, Entity, Kind, Stored};
-pub use mark::{Mark, NodeMark};
+pub use mark::{NodeMark, SequenceNumber};
 pub use membership::{ExclusiveSlot, JoinToken, Joiner, MigratedReplica, NodeOperation, NodeOperationKind, Tombstone};
 pub use network::{AddressBlock, ExternalNetwork, MeshPeer, Subnet};
 pub use preview::Preview;
 pub use replica::{
-    Endpoint, LastEnding, Mishaps, Outgoing, ReplaceOrder, ReplicaDesired, ReplicaIndex, ReplicaObserved, ReplicaRole,
-    StateChange,
+    Endpoint, FailureHistory, LastEnding, Outgoing, ReplaceOrder, ReplicaDesired, ReplicaIndex, ReplicaObserved,
+    ReplicaRole, StateChange,
 };
-pub use rollout::{MoreErrors, RevisionOutcomes, Rollout, Trial, TrialState, service_key};
-pub use rules::{KindRules, Part, Visibility};
+pub use rollout::{ErrorRateIncrease, HealthVerification, RevisionOutcomes, Rollout, VerificationState, service_key};
+pub use rules::{Component, KindRules, Visibility};
 pub use sandbox::Sandbox;
-pub use sealed::{RevisionTexts, SealedValues};
 pub use upgrade::{Upgrade, UpgradeOutcome};
 pub use volume::{
-    CopyKind, CopyState, DataOwner, Divergence, LONGEST_FREEZE, OwnedData, OwnerIndex, VolumeCopy, Writer,
-    is_random_name,
+    CopyKind, CopyState, DataOwner, Divergence, MAX_FREEZE, OwnedData, OwnerIndex, VolumeCopy, Writer, is_random_name,
 };

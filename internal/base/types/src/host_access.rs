@@ -21,7 +21,7 @@ use crate::spec::{
 pub use rules::{is_time_zone_path, node_path};
 
 /// Lower ports are reserved for the host's own services, such as SSH on port 22.
-const FIRST_FREE_PORT: u16 = 1024;
+const FIRST_UNPRIVILEGED_PORT: u16 = 1024;
 
 /// Maximum number of paths that a node may allow every deployment to mount.
 pub const MAX_ALLOWED_BINDS: usize = 64;
@@ -113,7 +113,7 @@ impl HostAccess {
         } = service;
         depends_on.values().for_each(|Dependency { condition: _, required: _, restart: _ }| ());
         for PublishedPort { protocol: _, host_port, target: _ } in ports {
-            if *host_port < FIRST_FREE_PORT {
+            if *host_port < FIRST_UNPRIVILEGED_PORT {
                 self.add("ports", host_port.to_string());
             }
         }
@@ -185,7 +185,7 @@ impl HostAccess {
             logging,
             resources,
         } = container;
-        healthcheck.iter().for_each(rules::judge_healthcheck);
+        healthcheck.iter().for_each(rules::review_healthcheck);
         volumes_from.iter().for_each(|VolumesFrom { service: _, read_only: _ }| ());
         let attachment = |NetworkAttachment {
                               aliases: _,
@@ -199,7 +199,7 @@ impl HostAccess {
 
         // Annotations control the low-level runtime: devices, systemd unit properties, and output files.
         self.add_unless("annotations", annotations.keys(), |_| false);
-        let tmpfs = tmpfs.iter().filter(|(_, options)| !rules::are_own_tmpfs_options(options));
+        let tmpfs = tmpfs.iter().filter(|(_, options)| !rules::are_safe_tmpfs_options(options));
         tmpfs.for_each(|(target, options)| self.add("tmpfs", format!("{target}:{options}")));
         match network_mode {
             NetworkMode::Host => self.add("network_mode", "host"),
@@ -208,7 +208,7 @@ impl HostAccess {
         self.add_unless("cap_add", cap_add, rules::is_default_capability);
         devices.iter().for_each(|device| self.add("devices", rules::device(device)));
         self.add_unless("device_cgroup_rules", device_cgroup_rules, |_| false);
-        let other_devices = device_requests.iter().filter_map(rules::other_than_gpu);
+        let other_devices = device_requests.iter().filter_map(rules::non_gpu_device);
         other_devices.for_each(|device| self.add("gpus", device));
         let is_own = |mode: &str| ["private", "shareable", "none"].contains(&mode) || mode.starts_with("service:");
         self.add_unless("ipc", ipc, is_own);
@@ -220,13 +220,13 @@ impl HostAccess {
         // The node's default runtime may be a sandbox, which another runtime would bypass. A manifest that wants the
         // default does not need to name it.
         self.add_unless("runtime", runtime, |_| false);
-        self.add_unless("sysctls", sysctls.keys(), rules::is_own_sysctl);
+        self.add_unless("sysctls", sysctls.keys(), rules::is_namespaced_sysctl);
         for (name, Ulimit { soft: _, hard: _ }) in ulimits {
             if rules::is_priority_limit(name) {
                 self.add("ulimits", name);
             }
         }
-        logging.iter().flat_map(rules::foreign_logging).for_each(|setting| self.add("logging", setting));
+        logging.iter().flat_map(rules::unsafe_log_settings).for_each(|setting| self.add("logging", setting));
         self.resources(resources);
         if *privileged {
             self.privileged.entry("privileged").or_default().push("true".to_owned());
@@ -273,7 +273,7 @@ impl HostAccess {
                     if !driver_opts.is_empty() || bound_path.is_some() {
                         self.add("volumes", format!("{source} (driver_opts)"));
                     }
-                    if subpath.as_deref().is_some_and(rules::leaves_volume) {
+                    if subpath.as_deref().is_some_and(rules::escapes_volume) {
                         self.add("volumes", format!("{source} (subpath)"));
                     }
                 }

@@ -44,16 +44,16 @@ pub use name::{
     SandboxId, SecretName, ServiceName, VolumeName, is_email_address,
 };
 pub use naming::{
-    AWAITS_HEALTH_DETAIL, BESIDE_COMPOSE_PREFIX, CLOCK_SKEW_DETAIL, CUT_OFF_DETAIL, DATA_WAITS_DETAIL, FINAL_DETAIL,
-    KEPT_FILES_DETAIL, MESH_DETAIL, MESH_PEERS_DETAIL, OLD_CONTAINER_DETAIL, PENDING_DETAIL, PERMANENT_DETAIL,
-    PUT_BACK_DETAIL, REPEATED_DETAIL, SANDBOX_RELAY_PORT, SHUTDOWN_DETAIL, TRACE_TARGET, derived_volume_name,
-    given_volume_name, label, rule, store_key, volume_name,
+    AWAITS_HEALTH_DETAIL, BESIDE_COMPOSE_PREFIX, CLOCK_SKEW_DETAIL, DATA_WAITS_DETAIL, FINAL_DETAIL,
+    INTERRUPTED_DETAIL, KEPT_FILES_DETAIL, MESH_DETAIL, MESH_PEERS_DETAIL, OLD_CONTAINER_DETAIL, PENDING_DETAIL,
+    PERMANENT_DETAIL, REPEATED_DETAIL, SANDBOX_RELAY_PORT, SHUTDOWN_DETAIL, SNAPSHOT_RESTORED_DETAIL, TRACE_TARGET,
+    derived_volume_name, given_volume_name, label, rule, store_key, volume_name,
 };
 pub use node_text::{InvalidNodeText, NodeText};
 pub use pool_usage::PoolUsage;
 pub use release::{check_release_url, parse_version};
-pub use role::{Requester, Rights, Role};
-pub use scope::Scope;
+pub use role::{Permissions, Requester, Role};
+pub use scope::NetworkScope;
 pub use size::size_text;
 pub use spec::*;
 pub use status::{DeploymentStatus, NodeState, ReplicaState, RolloutState, RunState, RunTrigger, UpgradeState};

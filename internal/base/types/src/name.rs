@@ -99,7 +99,7 @@ macro_rules! name_type {
 
 name_type!(
     /// The name of a cluster secret.
-    SecretName, "secret name", "it must consist of 1 to 128 letters, digits, `_`, `.` or `-`", compose_key
+    SecretName, "secret name", "it must consist of 1 to 128 letters, digits, `_`, `.` or `-`", is_compose_key
 );
 
 name_type!(
@@ -139,7 +139,7 @@ impl BlobId {
 }
 
 /// Whether the text is a valid Docker container name, `[A-Za-z0-9][A-Za-z0-9_.-]*`, of at most `max` bytes.
-fn engine_name(text: &str, max: usize) -> bool {
+fn is_container_name(text: &str, max: usize) -> bool {
     text.len() <= max
         && text.starts_with(|c: char| c.is_ascii_alphanumeric())
         && text.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '-'))
@@ -147,7 +147,7 @@ fn engine_name(text: &str, max: usize) -> bool {
 
 /// Whether the text is a valid key under `services`, `networks` or `volumes` in a compose file: `[A-Za-z0-9._-]+`, at
 /// most 128 bytes.
-fn compose_key(text: &str) -> bool {
+fn is_compose_key(text: &str) -> bool {
     !text.is_empty()
         && text.len() <= 128
         && text.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '-'))
@@ -155,7 +155,7 @@ fn compose_key(text: &str) -> bool {
 
 /// Whether the text is a DNS hostname: labels of letters, digits and inner hyphens, at most 253 bytes. Underscores are
 /// accepted, because real hostnames contain them.
-fn host_name(text: &str) -> bool {
+fn is_hostname(text: &str) -> bool {
     !text.is_empty()
         && text.len() <= 253
         && text.split('.').all(|label| {
@@ -173,42 +173,42 @@ name_type!(
     "deployment name",
     "it must start with a letter or digit, contain only letters, digits, `_`, `.` or `-`, and have at most 63 \
      characters",
-    |text| engine_name(text, 63)
+    |text| is_container_name(text, 63)
 );
 name_type!(
     /// A compose service key.
     ServiceName,
     "service name",
     "it must consist of 1 to 128 letters, digits, `_`, `.` or `-`",
-    compose_key
+    is_compose_key
 );
 name_type!(
     /// A compose network key; the implicit one is `default`.
     NetworkName,
     "network name",
     "it must consist of 1 to 128 letters, digits, `_`, `.` or `-`",
-    compose_key
+    is_compose_key
 );
 name_type!(
     /// A compose volume key.
     VolumeName,
     "volume name",
     "it must consist of 1 to 128 letters, digits, `_`, `.` or `-`",
-    compose_key
+    is_compose_key
 );
 name_type!(
     /// A node's hostname, which is its name in the cluster.
     Hostname,
     "hostname",
     "it must be a DNS name of at most 253 characters, with labels of letters, digits and inner hyphens",
-    host_name
+    is_hostname
 );
 name_type!(
     /// An additional name or address that clients use to reach a node, besides its hostname and its own addresses.
     PublicName,
     "public name",
     "it must be a DNS name or an IP address",
-    |text| text.parse::<std::net::IpAddr>().is_ok() || host_name(text)
+    |text| text.parse::<std::net::IpAddr>().is_ok() || is_hostname(text)
 );
 name_type!(
     /// A replica ID, which is also its container name: `<deployment>-<service>-<index or host>`.
@@ -216,7 +216,7 @@ name_type!(
     "replica ID",
     "it must start with a letter or digit, contain only letters, digits, `_`, `.` or `-`, and have at most 255 \
      characters",
-    |text| engine_name(text, 255)
+    |text| is_container_name(text, 255)
 );
 name_type!(
     /// The name of an operator identity, which tokens and client certificates are bound to.
@@ -226,7 +226,7 @@ name_type!(
      characters, and not be a reserved name (local, system, scheduler, rollout, runtime, ingress, discovery)",
     |text| {
         let plain: String = text.chars().map(|c| if c == '@' { '-' } else { c }).collect();
-        !OperatorName::is_reserved(text) && !text.starts_with('@') && engine_name(&plain, 63)
+        !OperatorName::is_reserved(text) && !text.starts_with('@') && is_container_name(&plain, 63)
     }
 );
 
@@ -235,8 +235,8 @@ impl OperatorName {
     ///
     /// The reserved names are those that the audit log uses for daemon components, and every name that contains `:`.
     pub fn is_reserved(text: &str) -> bool {
-        const FURTHER_PARTS: [&str; 3] = ["scheduler", "rollout", "discovery"];
-        text.contains(':') || !matches!(Actor::from(text), Actor::Operator(_)) || FURTHER_PARTS.contains(&text)
+        const OTHER_COMPONENTS: [&str; 3] = ["scheduler", "rollout", "discovery"];
+        text.contains(':') || !matches!(Actor::from(text), Actor::Operator(_)) || OTHER_COMPONENTS.contains(&text)
     }
 }
 
@@ -250,7 +250,7 @@ impl Domain {
     /// Validates the domain, converts it to lower case, and removes a trailing dot.
     pub fn new(text: &str) -> Result<Self, InvalidName> {
         let folded = text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase();
-        if host_name(folded.strip_prefix("*.").unwrap_or(&folded)) {
+        if is_hostname(folded.strip_prefix("*.").unwrap_or(&folded)) {
             Ok(Domain(folded))
         } else {
             Err(InvalidName {
@@ -289,7 +289,7 @@ pub fn is_email_address(text: &str) -> bool {
         (1..=64).contains(&local.len())
             && local.chars().all(|c| c.is_ascii_graphic() && !matches!(c, '<' | '>' | ',' | ';' | '(' | ')' | '"'))
             && host.contains('.')
-            && host_name(&host.to_ascii_lowercase())
+            && is_hostname(&host.to_ascii_lowercase())
     })
 }
 
@@ -363,17 +363,17 @@ impl ReplicaId {
     /// Returns the ID of the replica's old copy: the record under which it keeps serving on its old node while it is
     /// rescheduled. The runtime also renames the old container to this ID.
     pub fn old_copy(&self) -> Result<Self, InvalidName> {
-        ReplicaId::new(format!("{self}{OLD_COPY}"))
+        ReplicaId::new(format!("{self}{OLD_COPY_SUFFIX}"))
     }
 
     /// Returns the ID of the replica's standby.
-    pub fn spare(&self) -> Result<Self, InvalidName> {
+    pub fn standby(&self) -> Result<Self, InvalidName> {
         ReplicaId::new(format!("{self}.spare"))
     }
 }
 
 /// The ID suffix of old copies.
-pub(crate) const OLD_COPY: &str = ".old";
+pub(crate) const OLD_COPY_SUFFIX: &str = ".old";
 
 #[cfg(test)]
 mod tests;

@@ -72,7 +72,7 @@ pub const SANDBOX_RELAY_PORT: u16 = 654;
 pub const KEPT_FILES_DETAIL: &str = "kept_files";
 
 /// Job or migration detail: the run was interrupted by a signal from Docker, so its exit code is meaningless.
-pub const CUT_OFF_DETAIL: &str = "cut_off";
+pub const INTERRUPTED_DETAIL: &str = "cut_off";
 
 /// Replica detail: the container has started but has not passed its health check yet.
 pub const AWAITS_HEALTH_DETAIL: &str = "awaits_health";
@@ -100,7 +100,7 @@ pub const MESH_DETAIL: &str = "mesh";
 /// Node status detail: the nodes that do not respond over the mesh.
 pub const MESH_PEERS_DETAIL: &str = "mesh_peers";
 /// Node status detail: the node was restored from a snapshot and has not caught up yet.
-pub const PUT_BACK_DETAIL: &str = "put_back";
+pub const SNAPSHOT_RESTORED_DETAIL: &str = "put_back";
 /// Node status detail: the node was restored from a snapshot, and no operator has accepted its data yet.
 pub const DATA_WAITS_DETAIL: &str = "data_waits";
 

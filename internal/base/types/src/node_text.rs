@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 /// Maximum length of a version, in bytes.
-const VERSION_BYTES: usize = 64;
+const MAX_VERSION_BYTES: usize = 64;
 
 /// A self-reported field of a node's record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,7 +26,7 @@ pub enum InvalidNodeText {
     #[error("it is not in the form address:port")]
     Endpoint,
     /// Not a version.
-    #[error("a version must consist of at most {VERSION_BYTES} letters, digits and . + - _ ~")]
+    #[error("a version must consist of at most {MAX_VERSION_BYTES} letters, digits and . + - _ ~")]
     Version,
 }
 
@@ -41,7 +41,7 @@ impl NodeText {
             NodeText::Endpoint => text.parse::<SocketAddr>().map(|_| ()).map_err(|_| InvalidNodeText::Endpoint),
             NodeText::Version => {
                 let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b".+-_~".contains(&byte);
-                let fits = text.len() <= VERSION_BYTES && text.bytes().all(is_plain);
+                let fits = text.len() <= MAX_VERSION_BYTES && text.bytes().all(is_plain);
                 if fits { Ok(()) } else { Err(InvalidNodeText::Version) }
             }
         }

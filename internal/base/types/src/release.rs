@@ -2,7 +2,7 @@
 
 use crate::{ErrorCode, UserError};
 
-const LONGEST_URL: usize = 1024;
+const MAX_URL_BYTES: usize = 1024;
 
 /// Parses `major.minor.patch`, ignoring any suffix.
 pub fn parse_version(text: &str) -> Option<(u64, u64, u64)> {
@@ -20,7 +20,7 @@ pub fn parse_version(text: &str) -> Option<(u64, u64, u64)> {
 pub fn check_release_url(url: &str) -> Result<(), UserError> {
     let host = url.strip_prefix("https://").and_then(|rest| rest.split('/').next());
     let is_plain =
-        url.len() <= LONGEST_URL && url.bytes().all(|byte| byte.is_ascii_graphic() && !b"?#".contains(&byte));
+        url.len() <= MAX_URL_BYTES && url.bytes().all(|byte| byte.is_ascii_graphic() && !b"?#".contains(&byte));
     if is_plain && host.is_some_and(|host| !host.is_empty() && !host.contains('@')) {
         return Ok(());
     }
@@ -36,7 +36,7 @@ mod tests {
     #[test]
     fn only_plain_https_urls_name_a_release() {
         assert!(check_release_url("https://example.org:8443/jaco/0.1.0/").is_ok());
-        let long = format!("https://a/{}", "a".repeat(LONGEST_URL));
+        let long = format!("https://a/{}", "a".repeat(MAX_URL_BYTES));
         for url in [
             "http://a/",
             "file:///a",

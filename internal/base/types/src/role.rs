@@ -55,24 +55,24 @@ impl Role {
 
 /// An identity's permissions: its role, and whether it may run privileged containers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Rights {
+pub struct Permissions {
     /// The role.
     pub role: Role,
     /// Whether the identity may apply privileged services, provided that its role may apply at all.
     pub allows_privileged: bool,
 }
 
-impl Rights {
+impl Permissions {
     /// All permissions. Every caller on the control socket has these.
-    pub const ALL: Rights = Rights { role: Role::Admin, allows_privileged: true };
+    pub const ALL: Permissions = Permissions { role: Role::Admin, allows_privileged: true };
 
     /// Whether the identity's manifests may use settings that grant host access.
-    pub fn may_reach_host(self) -> bool {
+    pub fn has_host_access(self) -> bool {
         self.allows_privileged || self.role.allows(Role::Admin)
     }
 
     /// Whether these permissions include `given`, so that their holder may grant them to another identity.
-    pub fn covers(self, given: Rights) -> bool {
+    pub fn covers(self, given: Permissions) -> bool {
         self.role.allows(given.role) && (self.allows_privileged || !given.allows_privileged)
     }
 }
@@ -83,7 +83,7 @@ pub struct Requester {
     /// The name that the audit log shows.
     pub identity: String,
     /// The identity's permissions.
-    pub rights: Rights,
+    pub permissions: Permissions,
     /// The deployments that the identity may change.
     pub deployments: DeploymentLimit,
 }
@@ -91,12 +91,12 @@ pub struct Requester {
 impl Requester {
     /// Returns the requester for a caller on a node's control socket.
     pub fn local() -> Requester {
-        Requester::unlimited("local", Rights::ALL)
+        Requester::unscoped("local", Permissions::ALL)
     }
 
     /// Returns a requester that may access every deployment.
-    pub fn unlimited(identity: &str, rights: Rights) -> Requester {
-        Requester { identity: identity.to_owned(), rights, deployments: DeploymentLimit::NONE }
+    pub fn unscoped(identity: &str, permissions: Permissions) -> Requester {
+        Requester { identity: identity.to_owned(), permissions, deployments: DeploymentLimit::NONE }
     }
 }
 

@@ -9,7 +9,7 @@ use crate::name::{DeploymentName, NetworkName};
 
 /// Identifies one network across all nodes. Containers can reach each other only if they share a network.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Scope {
+pub struct NetworkScope {
     /// The deployment that the network belongs to; `None` for an external network.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deployment: Option<DeploymentName>,
@@ -17,15 +17,15 @@ pub struct Scope {
     pub network: NetworkName,
 }
 
-impl Scope {
+impl NetworkScope {
     /// Identifies a deployment's own network.
     pub fn of(deployment: &DeploymentName, network: &NetworkName) -> Self {
-        Scope { deployment: Some(deployment.clone()), network: network.clone() }
+        NetworkScope { deployment: Some(deployment.clone()), network: network.clone() }
     }
 
     /// Identifies an external network.
     pub fn external(name: &NetworkName) -> Self {
-        Scope { deployment: None, network: name.clone() }
+        NetworkScope { deployment: None, network: name.clone() }
     }
 
     /// Returns the deployment name; empty for an external network.
@@ -51,7 +51,7 @@ impl Scope {
     }
 }
 
-impl fmt::Display for Scope {
+impl fmt::Display for NetworkScope {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.deployment {
             Some(deployment) => write!(f, "{deployment}/{}", self.network),

@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn names_of_secrets_are_recognised() {
+    fn secret_names_are_recognized() {
         for name in ["DB_PASSWORD", "api-key", "REDIS_PASS", "requirepass", "smtp.auth", "SENTRY_DSN", "AccessToken"] {
             assert!(is_secret_name(name), "{name}");
         }

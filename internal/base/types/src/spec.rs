@@ -48,14 +48,16 @@ pub use files::{
 };
 pub use hash::SpecHash;
 pub use host_path::{is_data_path, is_socket_path, paths_overlap};
-pub use image::{ImageConfig, ImageInfo, OWN_IMAGES, also_runs, own_architecture, repository_and_tag};
+pub use image::{
+    INTERNAL_REGISTRY, ImageConfig, ImageInfo, compatible_architecture, own_architecture, repository_and_tag,
+};
 pub use job::{Concurrency, JobSpec, Schedule, ScheduleError};
 pub use lifecycle::{Hook, Hooks, RestartLimits, RestartMode};
 pub use mount::{Mount, TmpfsMount, VolumesFrom};
 pub use network::{FixedSubnet, NetworkSpec, VolumeSpec};
 pub use node_rules::{Constraint, NodeRules};
-pub(crate) use preview::BEFORE_LABEL;
-pub use preview::{PreviewMark, PreviewRules, preview_name, split_preview_name};
+pub(crate) use preview::LABEL_SEPARATOR;
+pub use preview::{PreviewMarker, PreviewRules, preview_name, split_preview_name};
 pub use probe::{Check, Probe};
 pub use rollout::{FailureAction, RolloutPolicy};
 pub use route::{Encoding, ForwardAuth, HeaderChanges, RateLimit, Redirect, RouteOptions, RouteSpec, RouteTls};

@@ -3,7 +3,7 @@
 use std::fmt;
 
 /// The quota usage, in percent, at which operators are warned.
-const WARNED_FROM: u64 = 80;
+const WARNING_PERCENT: u64 = 80;
 
 /// The size of the cluster state and its quota. Operators' changes must not exceed the quota.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -22,7 +22,7 @@ impl StoreUsage {
 
     /// Whether the usage warrants a warning.
     pub fn is_nearly_full(self) -> bool {
-        self.percent() >= WARNED_FROM
+        self.percent() >= WARNING_PERCENT
     }
 }
 

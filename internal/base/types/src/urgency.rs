@@ -8,11 +8,11 @@ pub enum Urgency {
     /// The replica is failing or unhealthy.
     Failing,
     /// The replica is not running yet.
-    Coming,
+    Starting,
     /// The replica is running.
     Running,
     /// The replica is being removed.
-    Going,
+    Stopping,
 }
 
 impl Urgency {
@@ -22,9 +22,9 @@ impl Urgency {
         match state {
             ReplicaState::Failed | ReplicaState::Degraded => Urgency::Failing,
             ReplicaState::Pending | ReplicaState::Pulling | ReplicaState::Updating if fails => Urgency::Failing,
-            ReplicaState::Pending | ReplicaState::Pulling | ReplicaState::Updating => Urgency::Coming,
+            ReplicaState::Pending | ReplicaState::Pulling | ReplicaState::Updating => Urgency::Starting,
             ReplicaState::Running | ReplicaState::Completed => Urgency::Running,
-            ReplicaState::Stopped => Urgency::Going,
+            ReplicaState::Stopped => Urgency::Stopping,
         }
     }
 }

@@ -74,9 +74,9 @@ fn floor(path: &Path, preallocated: bool, length: Duration) -> Value {
         file.write_all_at(&vec![0; 64 << 20], 0).expect("64 MiB of disk space should be free");
         file.sync_all().expect("sync");
     }
-    let begun = Instant::now();
+    let run_started = Instant::now();
     let (mut offset, mut latencies) = (0, Vec::new());
-    while begun.elapsed() < length {
+    while run_started.elapsed() < length {
         let started = Instant::now();
         file.write_all_at(&bytes, offset).expect("write");
         file.sync_data().expect("sync");
@@ -86,23 +86,23 @@ fn floor(path: &Path, preallocated: bool, length: Duration) -> Value {
             offset = 0;
         }
     }
-    summary(latencies, begun.elapsed())
+    summary(latencies, run_started.elapsed())
 }
 
 async fn commits(data_dir: &Path, writers: usize, length: Duration) -> Value {
     let store = ReplicatedStore::open(Options::new(data_dir, NodeId(1))).await.expect("a fresh store");
-    store.initialise(meta(), Transaction::new("bench")).await.expect("a fresh cluster");
+    store.initialize(meta(), Transaction::new("bench")).await.expect("a fresh cluster");
     let store = Arc::new(store);
     let before = store.status().log.syncs;
-    let processor = processor_time();
+    let cpu = cpu_time();
     let mut tasks = JoinSet::new();
-    let begun = Instant::now();
+    let run_started = Instant::now();
     for writer in 0..writers {
         let store = store.clone();
         tasks.spawn(async move {
             let mut latencies = Vec::new();
             let mut sequence = 0u64;
-            while begun.elapsed() < length {
+            while run_started.elapsed() < length {
                 let started = Instant::now();
                 let mut transaction = Transaction::new("bench");
                 transaction.put(record(writer, sequence % 64));
@@ -114,11 +114,11 @@ async fn commits(data_dir: &Path, writers: usize, length: Duration) -> Value {
         });
     }
     let latencies: Vec<Duration> = tasks.join_all().await.into_iter().flatten().collect();
-    let took = begun.elapsed();
-    let processor = processor_time() - processor;
+    let took = run_started.elapsed();
+    let cpu = cpu_time() - cpu;
     let commits = latencies.len() as f64;
     let mut result = summary(latencies, took);
-    result["processor_us_per_commit"] = json!(processor.as_secs_f64() * 1e6 / commits);
+    result["processor_us_per_commit"] = json!(cpu.as_secs_f64() * 1e6 / commits);
     result["writers"] = json!(writers);
     result["syncs"] = json!(store.status().log.syncs - before);
     store.shutdown().await;
@@ -126,7 +126,7 @@ async fn commits(data_dir: &Path, writers: usize, length: Duration) -> Value {
 }
 
 /// Returns this process's CPU time, user plus system.
-fn processor_time() -> Duration {
+fn cpu_time() -> Duration {
     let spent = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
     Duration::new(spent.tv_sec as u64, spent.tv_nsec as u32)
 }

@@ -11,7 +11,7 @@ use rustix::fs::FlockOperation;
 
 /// How long to wait for the lock of a process that has exited. A forked child holds its parent's descriptors, and
 /// therefore the lock, until it calls `exec`. That takes milliseconds, even if the parent is killed in the meantime.
-const CHILD_STARTS_WITHIN: Duration = Duration::from_secs(3);
+const CHILD_EXEC_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// An exclusive lock on a data directory. It is released when the process exits, even after a crash.
 #[derive(Debug)]
@@ -65,7 +65,7 @@ impl DataDirLock {
                 return Err(failed(error.into()));
             }
             let pid = fs::read_to_string(&path).ok().and_then(|text| text.trim().parse::<u32>().ok());
-            if !pid.is_some_and(has_ended) || begin.elapsed() > CHILD_STARTS_WITHIN {
+            if !pid.is_some_and(has_exited) || begin.elapsed() > CHILD_EXEC_TIMEOUT {
                 let holder = pid.map(|pid| format!(" (pid {pid})")).unwrap_or_default();
                 return Err(LockError::InUse { path: data_dir.to_owned(), holder });
             }
@@ -84,7 +84,7 @@ impl DataDirLock {
 }
 
 /// Returns whether a process has exited or is a zombie.
-fn has_ended(pid: u32) -> bool {
+fn has_exited(pid: u32) -> bool {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     stat.rsplit_once(") ").is_none_or(|(_, fields)| fields.starts_with(['Z', 'X']))
 }
@@ -137,13 +137,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_lock_that_a_killed_process_has_left_to_its_child_is_waited_for() {
-        let folder = tempfile::tempdir().unwrap();
+    fn waits_for_a_lock_inherited_by_the_child_of_a_killed_process() {
+        let dir = tempfile::tempdir().unwrap();
         let script = "exec 9>lock; flock 9; echo $$ >&9; sleep 0.5 & echo; kill -9 $$";
         let mut command = Command::new("sh");
-        let mut parent = command.args(["-c", script]).current_dir(&folder).stdout(Stdio::piped()).spawn().unwrap();
+        let mut parent = command.args(["-c", script]).current_dir(&dir).stdout(Stdio::piped()).spawn().unwrap();
         parent.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
         parent.wait().unwrap();
-        DataDirLock::acquire(folder.path()).unwrap();
+        DataDirLock::acquire(dir.path()).unwrap();
     }
 }

@@ -26,7 +26,7 @@ pub enum OpenError {
     Owner(#[from] OwnerError),
     /// The sequence number file could not be read.
     #[error("cannot read {}", path.display())]
-    Mark {
+    SequenceFile {
         /// The file.
         path: PathBuf,
         /// The underlying error.
@@ -98,10 +98,10 @@ impl TooOld {
 
 /// Why a cluster could not be initialized.
 #[derive(Debug, thiserror::Error)]
-pub enum InitialiseError {
+pub enum InitializeError {
     /// A `ClusterMeta` is already committed.
     #[error("this node already belongs to a cluster")]
-    AlreadyInitialised,
+    AlreadyInitialized,
     /// Raft rejected the initialization.
     #[error("cannot initialize Raft: {reason}")]
     Raft {
@@ -113,16 +113,16 @@ pub enum InitialiseError {
     Propose(#[from] ProposeError),
 }
 
-impl InitialiseError {
+impl InitializeError {
     /// Returns the user-facing error.
     pub fn user_error(&self) -> UserError {
         match self {
-            InitialiseError::AlreadyInitialised => UserError::new(
+            InitializeError::AlreadyInitialized => UserError::new(
                 ErrorCode::ClusterAlreadyInitialized,
                 "this node already belongs to a cluster; run `jaco cluster status` to see it",
             ),
-            InitialiseError::Raft { reason } => UserError::internal("cannot initialize the cluster", reason),
-            InitialiseError::Propose(error) => error.user_error(),
+            InitializeError::Raft { reason } => UserError::internal("cannot initialize the cluster", reason),
+            InitializeError::Propose(error) => error.user_error(),
         }
     }
 }

@@ -20,27 +20,26 @@
 
 pub mod data_dir;
 mod error;
-mod fullness;
 mod log;
-mod marks;
 mod offline;
 mod options;
 mod owner;
+mod quota_monitor;
 mod raft;
 mod replicated_store;
 mod runtime;
+mod self_check;
 mod snapshot;
 mod time;
 mod transport;
 
 pub use data_dir::{DataDirLock, LockError};
-pub use error::{Fatal, InitialiseError, OpenError, TooOld};
+pub use error::{Fatal, InitializeError, OpenError, TooOld};
 pub use log::{
-    Completion, Demand, FileLog, FileLogOptions, LogEntry, LogId, LogOpenError, LogState, LogStorage, LogUsage,
-    LogWrite, Member, Membership, MemoryLog, Payload, Room, Vote, VoterSet,
+    Completion, FileLog, FileLogOptions, LogEntry, LogId, LogOpenError, LogState, LogStorage, LogUsage, LogWrite,
+    Member, Membership, MemoryLog, Payload, ReserveOutcome, Vote, VoterSet, WriteKind,
 };
-pub use marks::{Clearance, MemoryMark, SelfCheck, Sighting};
-pub use offline::{OfflineState, WriteStateError, has_data_gone_back, read_state, write_state};
+pub use offline::{OfflineState, WriteStateError, has_reverted_data, read_state, write_state};
 pub use options::{
     FEATURE_LEVEL, ForwardedWrites, Limits, NoForwardedWrites, NoObserver, Observer, Options, Randomness,
     SystemRandomness, Timing,
@@ -48,8 +47,9 @@ pub use options::{
 pub use owner::OwnerError;
 pub use replicated_store::{MemberStatus, MembershipError, Phase, Predecessor, ReplicatedStore, Status};
 pub use runtime::{Runtime, SeededRuntime, TaskRandomness, TokioRuntime};
+pub use self_check::{MemorySequenceFile, SelfCheck, SelfCheckFinding, StartupAction};
 pub use snapshot::{MemorySnapshots, SnapshotOpenError, SnapshotStorage};
 pub use transport::{
     BoxStream, MessageError, NoPeers, PEER_FORMAT, PeerRequest, PeerResponse, PeerService, PeerTransport, RaftTarget,
-    Refusal, RefusalCode, Transport, TransportError,
+    Rejection, RejectionCode, Transport, TransportError,
 };

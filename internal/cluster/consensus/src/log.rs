@@ -69,7 +69,7 @@ pub enum LogWrite {
 
 /// The kind of transaction that needs log space.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Demand {
+pub enum WriteKind {
     /// An ordinary transaction.
     Ordinary,
     /// A transaction with only deletes. It may use part of the reserve, so that a full disk can be cleaned up.
@@ -78,7 +78,7 @@ pub enum Demand {
 
 /// The result of a request to reserve log space.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Room {
+pub enum ReserveOutcome {
     /// The space is reserved.
     Granted,
     /// Space is still being preallocated, or is reserved by other writes. Retry after [`LogStorage::space_changed`] or
@@ -124,11 +124,11 @@ pub trait LogStorage: Send + Sync + 'static {
     /// Queues a write. `done` is called when it is durable or has failed.
     fn submit(&self, write: LogWrite, done: Completion);
 
-    /// Reserves space for a record of `bytes`. Granted space counts as used until [`LogStorage::give_back`].
-    fn reserve(&self, bytes: u64, demand: Demand) -> Room;
+    /// Reserves space for a record of `bytes`. Granted space counts as used until [`LogStorage::release`].
+    fn reserve(&self, bytes: u64, kind: WriteKind) -> ReserveOutcome;
 
     /// Releases space from [`LogStorage::reserve`], after the record was written or abandoned.
-    fn give_back(&self, bytes: u64);
+    fn release(&self, bytes: u64);
 
     /// Returns why the log no longer accepts writes, or `None` while it does.
     fn failure(&self) -> Option<String>;

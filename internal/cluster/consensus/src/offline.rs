@@ -7,19 +7,19 @@ use std::path::Path;
 use std::sync::mpsc;
 
 use jaco_state::{Entry, EntryMeta, StateMachine, View};
-use jaco_types::{Mark, NodeId};
+use jaco_types::{NodeId, SequenceNumber};
 
 use crate::error::OpenError;
 use crate::log::{
     FileLog, FileLogOptions, LogEntry, LogId, LogOpenError, LogStorage, LogWrite, Member, Membership, Payload, Vote,
     VoterSet,
 };
-use crate::marks::{MarkFile, rules};
 use crate::owner::{Incarnation, OwnerError, open_owner};
+use crate::self_check::{SequenceFile, rules};
 use crate::snapshot::{SnapshotMeta, SnapshotOpenError, SnapshotStore};
 
 /// The approximate number of bytes read from the log at a time.
-const PIECE: u64 = 4 << 20;
+const READ_BYTES: u64 = 4 << 20;
 
 /// The state in a data directory.
 #[derive(Debug)]
@@ -59,11 +59,12 @@ pub fn read_state(data_dir: &Path, node: NodeId) -> Result<Option<OfflineState>,
 ///
 /// # Errors
 /// The sequence number file cannot be read.
-pub fn has_data_gone_back(data_dir: &Path, node: NodeId, view: &View) -> Result<bool, OpenError> {
-    let path = MarkFile::path_in(data_dir);
-    let stored = MarkFile::Disk(path.clone()).read().map_err(|source| OpenError::Mark { path, source })?;
-    let is_put_back = stored.is_put_back || Mark::from(stored.mark).lacks(rules::known_mark(view, node));
-    Ok(is_put_back && rules::has_data(view, node))
+pub fn has_reverted_data(data_dir: &Path, node: NodeId, view: &View) -> Result<bool, OpenError> {
+    let path = SequenceFile::path_in(data_dir);
+    let stored = SequenceFile::Disk(path.clone()).read().map_err(|source| OpenError::SequenceFile { path, source })?;
+    let is_restored =
+        stored.is_put_back || SequenceNumber::from(stored.mark).lacks(rules::known_sequence_number(view, node));
+    Ok(is_restored && rules::has_data(view, node))
 }
 
 fn replay(machine: &mut StateMachine, log: &FileLog, directory: &Path) -> Result<(), OpenError> {
@@ -78,10 +79,10 @@ fn replay(machine: &mut StateMachine, log: &FileLog, directory: &Path) -> Result
     let end = state.last.map_or(0, |last| last.index + 1);
     while next < end {
         let unreadable = |source| OpenError::Directory { path: directory.join("log"), source };
-        let piece = log.read(next..end, PIECE).map_err(unreadable)?;
-        let Some(last) = piece.last() else { return Err(unreadable(io::Error::other("the Raft log has a gap"))) };
+        let entries = log.read(next..end, READ_BYTES).map_err(unreadable)?;
+        let Some(last) = entries.last() else { return Err(unreadable(io::Error::other("the Raft log has a gap"))) };
         next = last.id.index + 1;
-        for entry in piece {
+        for entry in entries {
             apply(machine, entry).map_err(unreadable)?;
         }
     }

@@ -8,7 +8,7 @@ use jaco_state::{Clock, Command, HubLimits, SystemClock, View};
 use jaco_types::NodeId;
 
 use crate::log::LogStorage;
-use crate::marks::MemoryMark;
+use crate::self_check::MemorySequenceFile;
 use crate::snapshot::SnapshotStorage;
 use crate::transport::{NoPeers, Transport};
 
@@ -41,7 +41,7 @@ pub trait ForwardedWrites: Send + Sync + 'static {
     ///
     /// # Errors
     /// The reason for the rejection, as a user-facing message.
-    fn judge(&self, view: &View, from: NodeId, command: &Command) -> Result<(), String>;
+    fn authorize(&self, view: &View, from: NodeId, command: &Command) -> Result<(), String>;
 }
 
 /// Rejects every write from another node. Intended for a store without peers.
@@ -53,7 +53,7 @@ impl ForwardedWrites for NoForwardedWrites {
         false
     }
 
-    fn judge(&self, _view: &View, from: NodeId, _command: &Command) -> Result<(), String> {
+    fn authorize(&self, _view: &View, from: NodeId, _command: &Command) -> Result<(), String> {
         Err(format!("this store does not accept writes from other nodes (received one from node {from})"))
     }
 }
@@ -74,14 +74,14 @@ impl Observer for NoObserver {}
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
     /// The timeout for a proposal or a linearizable read.
-    pub deadline: Duration,
+    pub request_timeout: Duration,
     /// The number of entries since the newest snapshot that triggers a new snapshot.
     pub snapshot_after_entries: u64,
     /// The number of command bytes since the newest snapshot that triggers a new snapshot.
     pub snapshot_after_bytes: u64,
     /// The minimum number of entries retained before the end of the newest snapshot, for followers that are slightly
     /// behind.
-    pub kept_entries: u64,
+    pub retained_entries: u64,
     /// The size of a log segment in bytes. The active segment and a preallocated one always exist. Values below 4.25
     /// MiB are raised to 4.25 MiB.
     pub segment_bytes: u64,
@@ -93,7 +93,7 @@ pub struct Limits {
     pub store_quota_bytes: u64,
     /// How often a node writes a new sequence number, while the cluster state is changing or the node holds data. A
     /// restore that goes back less far may go undetected.
-    pub mark_interval: Duration,
+    pub sequence_number_interval: Duration,
     /// Limits for watches.
     pub hub: HubLimits,
 }
@@ -101,15 +101,15 @@ pub struct Limits {
 impl Default for Limits {
     fn default() -> Self {
         Limits {
-            deadline: Duration::from_secs(10),
+            request_timeout: Duration::from_secs(10),
             snapshot_after_entries: 50_000,
             snapshot_after_bytes: 32 << 20,
-            kept_entries: 1_000,
+            retained_entries: 1_000,
             segment_bytes: 8 << 20,
             min_free_bytes: 32 << 20,
             space_check_interval: Duration::from_millis(500),
             store_quota_bytes: 256 << 20,
-            mark_interval: Duration::from_secs(300),
+            sequence_number_interval: Duration::from_secs(300),
             hub: HubLimits::default(),
         }
     }
@@ -132,7 +132,7 @@ pub struct Timing {
 impl Timing {
     /// Returns how long a proposal or read waits for a leader. Callers must not notice an ordinary election, even one
     /// with a second round.
-    pub(crate) fn wait_for_leader(&self) -> Duration {
+    pub(crate) fn leader_wait_timeout(&self) -> Duration {
         3 * self.election_max + 2 * self.retry
     }
 }
@@ -181,11 +181,11 @@ pub struct Options {
     pub feature_level: u32,
     /// A log to use instead of files in the data directory.
     pub log: Option<Arc<dyn LogStorage>>,
-    /// Snapshot storage to use instead of files in the data directory. If `log`, `snapshots` and `mark` are all set,
+    /// Snapshot storage to use instead of files in the data directory. If `log`, `snapshots` and `sequence_file` are all set,
     /// the data directory is not used at all, and `incarnation` is required to reopen the store.
     pub snapshots: Option<Arc<dyn SnapshotStorage>>,
     /// Sequence number storage to use instead of a file in the data directory.
-    pub mark: Option<Arc<MemoryMark>>,
+    pub sequence_file: Option<Arc<MemorySequenceFile>>,
     /// Limits and thresholds.
     pub limits: Limits,
     /// Raft timing.
@@ -209,7 +209,7 @@ impl Options {
             feature_level: FEATURE_LEVEL,
             log: None,
             snapshots: None,
-            mark: None,
+            sequence_file: None,
             limits: Limits::default(),
             timing: Timing::default(),
         }

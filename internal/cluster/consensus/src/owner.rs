@@ -36,7 +36,7 @@ pub enum OwnerError {
     },
     /// The file is corrupt.
     #[error("{} is corrupt. Nothing was changed; restore this node from a backup, or join it to the cluster again", path.display())]
-    Damaged {
+    Corrupt {
         /// The file.
         path: PathBuf,
     },
@@ -80,7 +80,7 @@ pub(crate) fn open_owner(directory: &Path, node_id: NodeId, incarnation: Incarna
     let path = directory.join("identity");
     match fs::read(&path) {
         Ok(bytes) => {
-            let identity = decode(&bytes).ok_or_else(|| OwnerError::Damaged { path: path.clone() })?;
+            let identity = decode(&bytes).ok_or_else(|| OwnerError::Corrupt { path: path.clone() })?;
             if identity.node_id != node_id.0 {
                 return Err(OwnerError::OtherNode { path, found: NodeId(identity.node_id), expected: node_id });
             }
@@ -114,8 +114,8 @@ fn encode(identity: &StoredOwner) -> Vec<u8> {
 fn decode(bytes: &[u8]) -> Option<StoredOwner> {
     let number = |at: usize| Some(u32::from_le_bytes(bytes.get(at..at + 4)?.try_into().ok()?));
     let body = bytes.get(16..)?;
-    let right = bytes.starts_with(MAGIC) && number(8)? == FORMAT_VERSION && number(12)? == crc32fast::hash(body);
-    right.then(|| StoredOwner::decode(body).ok()).flatten()
+    let is_valid = bytes.starts_with(MAGIC) && number(8)? == FORMAT_VERSION && number(12)? == crc32fast::hash(body);
+    is_valid.then(|| StoredOwner::decode(body).ok()).flatten()
 }
 
 #[cfg(test)]

@@ -2,11 +2,11 @@
 //!
 //! In the workspace, only this module, `runtime` and `replicated_store` use openraft.
 
-mod answer_deadline;
 mod convert;
 mod log_adapter;
 mod machine;
 mod network;
+mod response_deadline;
 mod revocable_stream;
 mod types;
 mod wire;
@@ -16,10 +16,10 @@ mod tests;
 
 pub(crate) use convert::{RaftMembershipError, membership_from_raft, vote_from_raft, vote_to_raft};
 pub(crate) use log_adapter::LogAdapter;
-pub(crate) use machine::{Machine, MachineShared, SnapshotAfter, raft_snapshot};
+pub(crate) use machine::{Machine, MachineShared, SnapshotThreshold, raft_snapshot};
 pub(crate) use network::PeerNetwork;
 pub(crate) use types::{Proposal, RaftNode, Reply, Types};
 pub(crate) use wire::{
-    AppendShape, append_response_from_raft, append_to_raft, appended_from_raft, transfer_to_raft,
-    transferred_from_raft, vote_answer_from_raft, vote_request_to_raft,
+    AppendRange, append_response_from_raft, append_to_raft, appended_from_raft, transfer_to_raft,
+    transferred_from_raft, vote_reply_from_raft, vote_request_to_raft,
 };

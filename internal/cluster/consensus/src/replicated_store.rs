@@ -6,18 +6,18 @@ mod compaction;
 mod forward;
 mod leader;
 mod lease_alarm;
-mod majority;
-mod marking;
 mod membership;
 mod open;
 mod open_joined;
+mod peer_check;
 mod predecessor;
 mod propose;
+mod quorum_contact;
 mod read;
 mod receive;
+mod self_check_loop;
 mod status;
 mod timer;
-mod witnesses;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -36,12 +36,12 @@ pub use membership::MembershipError;
 pub use predecessor::Predecessor;
 pub use status::{MemberStatus, Status};
 
-use crate::error::{Fatal, InitialiseError, OpenError, TooOld};
+use crate::error::{Fatal, InitializeError, OpenError, TooOld};
 use crate::log::LogStorage;
-use crate::marks::{Gate, SelfCheck, Sighting};
 use crate::options::{ForwardedWrites, Limits, Observer, Options, Timing};
 use crate::raft::{Machine, MachineShared, PeerNetwork, RaftNode, Types};
 use crate::runtime::{Runtime, TokioRuntime, blocking};
+use crate::self_check::{Gate, SelfCheck, SelfCheckFinding};
 use crate::time::ClusterTime;
 
 type RaftHandle<R> = Raft<Types<R>, Machine<R>>;
@@ -51,7 +51,7 @@ type RaftHandle<R> = Raft<Types<R>, Machine<R>>;
 pub enum Phase {
     /// No `ClusterMeta` is committed here. The node must be initialized (again, if an attempt was interrupted) or join
     /// a cluster.
-    Uninitialised,
+    Uninitialized,
     /// The node belongs to a cluster.
     InCluster,
 }
@@ -95,12 +95,12 @@ struct Inner<R: Runtime> {
     /// Notified every heartbeat interval while this node hears from no leader, or is an unconfirmed leader.
     leader_missed: tokio::sync::Notify,
     last_read: timer::LastRead,
-    majority: majority::MajorityContact,
+    quorum_contact: quorum_contact::QuorumContact,
     forwarded_writes: Arc<dyn ForwardedWrites>,
     limits: Limits,
     timing: Timing,
     observer: Arc<dyn Observer>,
-    lead_gained: watch::Sender<()>,
+    leadership_gained: watch::Sender<()>,
     fatal: watch::Sender<Option<Fatal>>,
     stopping: watch::Sender<bool>,
     tasks: Mutex<JoinSet<()>>,
@@ -140,7 +140,7 @@ impl<R: Runtime> ReplicatedStore<R> {
 
     /// Returns whether the node belongs to a cluster, according to its view.
     pub fn phase(&self) -> Phase {
-        if self.view().cluster().is_some() { Phase::InCluster } else { Phase::Uninitialised }
+        if self.view().cluster().is_some() { Phase::InCluster } else { Phase::Uninitialized }
     }
 
     /// Returns this node's ID.
@@ -172,31 +172,31 @@ impl<R: Runtime> ReplicatedStore<R> {
     /// directory's incarnation ID. Calling it again completes an interrupted attempt.
     ///
     /// # Errors
-    /// [`InitialiseError::AlreadyInitialised`] if a `ClusterMeta` is committed. Otherwise, whatever prevented the
+    /// [`InitializeError::AlreadyInitialized`] if a `ClusterMeta` is committed. Otherwise, whatever prevented the
     /// transaction from committing.
-    pub async fn initialise(&self, meta: ClusterMeta, mut first: Transaction) -> Result<Commit, InitialiseError> {
+    pub async fn initialize(&self, meta: ClusterMeta, mut first: Transaction) -> Result<Commit, InitializeError> {
         if self.phase() == Phase::InCluster {
-            return Err(InitialiseError::AlreadyInitialised);
+            return Err(InitializeError::AlreadyInitialized);
         }
-        let initialised = self.inner.raft.is_initialized().await.map_err(|_| ProposeError::Stopped)?;
-        if !initialised {
+        let initialized = self.inner.raft.is_initialized().await.map_err(|_| ProposeError::Stopped)?;
+        if !initialized {
             let peer = RaftNode { address: self.inner.address.clone() };
             let members = BTreeMap::from([(self.inner.node_id.0, peer)]);
             match self.inner.raft.initialize(members).await {
                 Ok(()) => {}
-                Err(error) => return Err(InitialiseError::Raft { reason: error.to_string() }),
+                Err(error) => return Err(InitializeError::Raft { reason: error.to_string() }),
             }
         }
         // After this read, the node is the leader and has applied every entry from an earlier attempt.
         if read::linearizable(&self.inner).await?.cluster().is_some() {
-            return Err(InitialiseError::AlreadyInitialised);
+            return Err(InitializeError::AlreadyInitialized);
         }
         let meta = ClusterMeta { incarnation: self.inner.incarnation, ..meta };
         first.check_absent::<ClusterMeta>(meta.key()).put(meta);
         match self.propose(first).await {
             Ok(commit) => Ok(commit),
-            Err(ProposeError::Refused { .. }) if self.phase() == Phase::InCluster => {
-                Err(InitialiseError::AlreadyInitialised)
+            Err(ProposeError::CheckFailed { .. }) if self.phase() == Phase::InCluster => {
+                Err(InitializeError::AlreadyInitialized)
             }
             Err(error) => Err(error.into()),
         }
@@ -218,20 +218,20 @@ impl<R: Runtime> ReplicatedStore<R> {
 
     /// Returns when the Raft task has responded to a request, which shows that it does not hang. Also returns if Raft
     /// has failed, which [`ReplicatedStore::fatal`] reports.
-    pub async fn answers(&self) {
+    pub async fn ping(&self) {
         let _fatal = self.inner.raft.with_raft_state(|_state| ()).await;
     }
 
     /// Transfers leadership to another voter, if one is alive. Call it while this node still serves requests, because
     /// it learns from the new leader's requests that it was replaced.
-    pub async fn hand_over(&self) {
-        self.inner.hand_over().await;
+    pub async fn step_down(&self) {
+        self.inner.step_down().await;
     }
 
     /// Transfers leadership to another voter, if one is alive. Then stops Raft, writes all queued records, and stops
     /// all tasks and threads. Later calls to the store fail with [`ProposeError::Stopped`]. Idempotent.
     pub async fn shutdown(&self) {
-        self.inner.hand_over().await;
+        self.inner.step_down().await;
         self.halt().await;
     }
 
@@ -254,13 +254,13 @@ impl<R: Runtime> ReplicatedStore<R> {
     }
 
     /// Returns the time since this node was last in contact with a quorum, or zero while it is the leader.
-    pub fn since_majority(&self) -> Duration {
-        self.inner.majority.age(self.inner.leadership())
+    pub fn since_quorum_contact(&self) -> Duration {
+        self.inner.quorum_contact.age(self.inner.leadership())
     }
 
     /// Records that this node received a response from a leader that a quorum had confirmed.
-    pub fn note_majority(&self) {
-        self.inner.majority.note(self.inner.leadership());
+    pub fn record_quorum_contact(&self) {
+        self.inner.quorum_contact.record(self.inner.leadership());
     }
 
     /// Returns a receiver for the current and future results of this node's self-check.
@@ -270,8 +270,8 @@ impl<R: Runtime> ReplicatedStore<R> {
 
     /// Returns the nodes that recently reported being restored from a snapshot, and the clones that contacted this
     /// node.
-    pub fn sightings(&self) -> Vec<(NodeId, Sighting)> {
-        self.inner.gate.sightings()
+    pub fn self_check_findings(&self) -> Vec<(NodeId, SelfCheckFinding)> {
+        self.inner.gate.findings()
     }
 
     /// Returns the statistics for status output and metrics.
@@ -323,7 +323,7 @@ impl<R: Runtime> Store for ReplicatedStore<R> {
     }
 
     fn linearizable_view(&self) -> BoxFuture<'_, Result<View, ProposeError>> {
-        Box::pin(read::prompt(&self.inner))
+        Box::pin(read::linearizable_fail_fast(&self.inner))
     }
 
     fn reached(&self, index: u64) -> BoxFuture<'_, Result<View, ProposeError>> {
@@ -342,7 +342,7 @@ impl<R: Runtime> Store for ReplicatedStore<R> {
         self.inner.leadership()
     }
 
-    fn lead_gained(&self) -> watch::Receiver<()> {
-        self.inner.lead_gained.subscribe()
+    fn leadership_gained(&self) -> watch::Receiver<()> {
+        self.inner.leadership_gained.subscribe()
     }
 }

@@ -73,9 +73,9 @@ impl rand::TryRng for TaskRandomness {
     }
 
     fn try_fill_bytes(&mut self, buffer: &mut [u8]) -> Result<(), Infallible> {
-        for piece in buffer.chunks_mut(8) {
+        for chunk in buffer.chunks_mut(8) {
             let bytes = self.0.next_u64().to_le_bytes();
-            piece.iter_mut().zip(bytes).for_each(|(to, from)| *to = from);
+            chunk.iter_mut().zip(bytes).for_each(|(to, from)| *to = from);
         }
         Ok(())
     }

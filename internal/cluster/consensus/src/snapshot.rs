@@ -32,14 +32,14 @@ const MAGIC: &[u8; 8] = b"JACORSNP";
 /// The envelope's format version.
 const FORMAT_VERSION: u32 = 2;
 /// The number of snapshots to retain.
-const KEPT: usize = 2;
+const RETAINED_SNAPSHOTS: usize = 2;
 /// Extension of complete snapshots.
 const EXTENSION: &str = "snap";
 /// Extension of snapshots that are being received from another node.
 const PART_EXTENSION: &str = "part";
 /// The maximum length of the envelope's message. Real messages are far smaller, so a greater length indicates
 /// corruption.
-const MAX_META: u32 = 1 << 20;
+const MAX_META_BYTES: u32 = 1 << 20;
 
 /// Extension of complete snapshots that were unreadable and were replaced by an older one.
 const UNREADABLE_EXTENSION: &str = "unreadable";
@@ -60,7 +60,7 @@ pub(crate) struct SnapshotMeta {
 
 impl SnapshotMeta {
     /// Returns the index and term of the last entry, or zeros for the empty state.
-    pub(crate) fn place(&self) -> (u64, u64) {
+    pub(crate) fn position(&self) -> (u64, u64) {
         self.last.map_or((0, 0), |last| (last.index, last.term))
     }
 }
@@ -101,7 +101,7 @@ pub enum SnapshotOpenError {
     },
     /// The envelope is corrupt.
     #[error("Raft snapshot {} is corrupt: {reason}", path.display())]
-    Damaged {
+    Corrupt {
         /// File.
         path: PathBuf,
         /// What is wrong.
@@ -144,7 +144,7 @@ pub enum SnapshotOpenError {
          restore`)",
         with_causes(newest)
     )]
-    NoOther {
+    NoFallback {
         /// What is wrong with the newest snapshot.
         newest: Box<SnapshotOpenError>,
         /// The index up to which the log was purged.
@@ -200,8 +200,8 @@ impl SnapshotStore {
         }
         let (machine, header) =
             read_snapshot(reader).map_err(|source| SnapshotOpenError::State { path: path.clone(), source })?;
-        if (header.index, header.term) != meta.place() {
-            return Err(SnapshotOpenError::Damaged {
+        if (header.index, header.term) != meta.position() {
+            return Err(SnapshotOpenError::Corrupt {
                 path,
                 reason: "the header and the state refer to different log entries",
             });
@@ -262,7 +262,7 @@ impl SnapshotStore {
 
     fn remove_old(&self) -> io::Result<()> {
         let names = self.list(EXTENSION)?;
-        for name in names.iter().rev().skip(KEPT) {
+        for name in names.iter().rev().skip(RETAINED_SNAPSHOTS) {
             self.storage.remove(name)?;
         }
         let Some(newest) = names.last() else { return Ok(()) };
@@ -281,53 +281,53 @@ impl SnapshotStore {
 
 /// Returns the file name of a snapshot. Names sort by index, then term.
 fn name_of(meta: &SnapshotMeta) -> String {
-    let (index, term) = meta.place();
+    let (index, term) = meta.position();
     format!("{index:016x}-{term:016x}.{EXTENSION}")
 }
 
 fn envelope(incarnation: u64, meta: &SnapshotMeta) -> Vec<u8> {
-    let mut guarded = incarnation.to_le_bytes().to_vec();
-    guarded.extend_from_slice(&(meta.encoded_len() as u32).to_le_bytes());
-    guarded.extend_from_slice(&meta.encode_to_vec());
+    let mut checksummed = incarnation.to_le_bytes().to_vec();
+    checksummed.extend_from_slice(&(meta.encoded_len() as u32).to_le_bytes());
+    checksummed.extend_from_slice(&meta.encode_to_vec());
     let mut bytes = MAGIC.to_vec();
     bytes.extend_from_slice(&FORMAT_VERSION.to_le_bytes());
-    bytes.extend_from_slice(&crc32fast::hash(&guarded).to_le_bytes());
-    bytes.extend_from_slice(&guarded);
+    bytes.extend_from_slice(&crc32fast::hash(&checksummed).to_le_bytes());
+    bytes.extend_from_slice(&checksummed);
     bytes
 }
 
 fn read_envelope(path: &Path, reader: &mut impl Read) -> Result<(u64, SnapshotMeta), SnapshotOpenError> {
-    let damaged = |reason| SnapshotOpenError::Damaged { path: path.to_owned(), reason };
+    let corrupt = |reason| SnapshotOpenError::Corrupt { path: path.to_owned(), reason };
     let mut read = |length: usize| {
         let mut bytes = vec![0; length];
         reader.read_exact(&mut bytes).map(|()| bytes).map_err(|source| match source.kind() {
-            io::ErrorKind::UnexpectedEof => damaged("the header is truncated"),
+            io::ErrorKind::UnexpectedEof => corrupt("the header is truncated"),
             _ => SnapshotOpenError::Io { path: path.to_owned(), source },
         })
     };
     let number = |bytes: Vec<u8>| bytes.try_into().map(u32::from_le_bytes).unwrap_or_default();
     if read(8)? != MAGIC {
-        return Err(damaged("invalid magic number"));
+        return Err(corrupt("invalid magic number"));
     }
     let format = number(read(4)?);
     if format != FORMAT_VERSION {
         return Err(SnapshotOpenError::OtherFormat { path: path.to_owned(), found: format });
     }
     let crc = number(read(4)?);
-    let mut guarded = read(8)?;
-    let incarnation = guarded.as_slice().try_into().map(u64::from_le_bytes).unwrap_or_default();
+    let mut checksummed = read(8)?;
+    let incarnation = checksummed.as_slice().try_into().map(u64::from_le_bytes).unwrap_or_default();
     let length = read(4)?;
-    guarded.extend_from_slice(&length);
+    checksummed.extend_from_slice(&length);
     let length = number(length);
-    if length > MAX_META {
-        return Err(damaged("invalid header length"));
+    if length > MAX_META_BYTES {
+        return Err(corrupt("invalid header length"));
     }
     let message = read(length as usize)?;
-    guarded.extend_from_slice(&message);
-    if crc != crc32fast::hash(&guarded) {
-        return Err(damaged("header checksum mismatch"));
+    checksummed.extend_from_slice(&message);
+    if crc != crc32fast::hash(&checksummed) {
+        return Err(corrupt("header checksum mismatch"));
     }
-    let meta = SnapshotMeta::decode(message.as_slice()).map_err(|_error| damaged("cannot decode the header"))?;
+    let meta = SnapshotMeta::decode(message.as_slice()).map_err(|_error| corrupt("cannot decode the header"))?;
     Ok((incarnation, meta))
 }
 

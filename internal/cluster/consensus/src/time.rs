@@ -81,7 +81,7 @@ impl ClusterTime {
             Some(anchor) if anchor.term == term => anchor,
             Some(_) | None => *state.anchor.insert(Anchor { term, stamp: wall.max(applied), at: monotonic }),
         };
-        let now = agreed(wall, other_clocks)
+        let now = quorum_time(wall, other_clocks)
             .unwrap_or_else(|| wall.min(anchor.stamp.saturating_add(millis(monotonic.saturating_sub(anchor.at)))));
         state.last = now.max(applied).max(state.last);
         state.last
@@ -90,7 +90,7 @@ impl ClusterTime {
 
 /// Returns the latest time that the clocks of a quorum have reached. Returns `None` for a single voter, and while too
 /// few clocks are known.
-fn agreed(own: u64, other_clocks: &[Option<u64>]) -> Option<u64> {
+fn quorum_time(own: u64, other_clocks: &[Option<u64>]) -> Option<u64> {
     if other_clocks.is_empty() {
         return None;
     }

@@ -9,7 +9,7 @@ mod check;
 mod message;
 mod peer_transport;
 mod proposal;
-mod refusal;
+mod rejection;
 
 use std::pin::Pin;
 use std::time::Duration;
@@ -19,18 +19,18 @@ use futures_util::Stream;
 use jaco_state::BoxFuture;
 use jaco_types::NodeId;
 
-pub(crate) use check::{CheckAnswer, CheckRequest, EncodedMark, Evidence, Machine, Preface};
+pub(crate) use check::{CheckReply, CheckRequest, EncodedSequenceNumber, Evidence, MachineInfo, SelfCheckHeader};
 pub(crate) use message::{
-    AppendAnswer, AppendRequest, ChunkAnswer, Flushed, MissingLog, OtherVote, PeerAnswer, PeerCall, ReadIndex,
-    ReadIndexAnswer, SnapshotChunk, SnapshotId, TransferAnswer, TransferOutcome, TransferRequest, VoteAnswer,
-    VoteRequest, append_answer,
+    AppendReply, AppendRequest, ChunkReply, Flushed, MissingLog, OtherVote, PeerCall, PeerReply, ReadIndex,
+    ReadIndexReply, SnapshotChunk, SnapshotId, TransferOutcome, TransferReply, TransferRequest, VoteReply, VoteRequest,
+    append_reply,
 };
 pub use message::{MessageError, PEER_FORMAT, PeerRequest, PeerResponse};
 pub use peer_transport::PeerTransport;
 pub(crate) use proposal::{
-    Committed, FailedPosition, ProposalAnswer, ProposalOutcome, ProposalRequest, ProposalsAnswer, ProposalsRequest,
+    Committed, FailedCheck, ProposalOutcome, ProposalReply, ProposalRequest, ProposalsReply, ProposalsRequest,
 };
-pub use refusal::{Refusal, RefusalCode};
+pub use rejection::{Rejection, RejectionCode};
 
 /// A stream that can move between threads.
 pub type BoxStream<T> = Pin<Box<dyn Stream<Item = T> + Send + 'static>>;
@@ -55,7 +55,7 @@ pub enum TransportError {
     },
     /// The node rejected the request.
     #[error("the node rejected the request: {}", .0.message)]
-    Refused(Refusal),
+    Rejected(Rejection),
     /// The request timed out or the connection broke. The node may have executed the request.
     #[error("timed out waiting for a response")]
     TimedOut,
@@ -90,7 +90,7 @@ pub trait Transport: Send + Sync + 'static {
 #[derive(Debug, Clone, Copy, Default)]
 pub struct NoPeers;
 
-fn alone() -> TransportError {
+fn no_peers_error() -> TransportError {
     TransportError::Unreachable { reason: "this node has no peers".to_owned() }
 }
 
@@ -101,7 +101,7 @@ impl Transport for NoPeers {
         _request: PeerRequest,
         _deadline: Duration,
     ) -> BoxFuture<'static, Result<PeerResponse, TransportError>> {
-        Box::pin(std::future::ready(Err(alone())))
+        Box::pin(std::future::ready(Err(no_peers_error())))
     }
 
     fn stream(
@@ -109,7 +109,7 @@ impl Transport for NoPeers {
         _target: RaftTarget,
         _requests: BoxStream<PeerRequest>,
     ) -> BoxFuture<'static, Result<BoxStream<Result<PeerResponse, TransportError>>, TransportError>> {
-        Box::pin(std::future::ready(Err(alone())))
+        Box::pin(std::future::ready(Err(no_peers_error())))
     }
 }
 
@@ -117,7 +117,7 @@ impl Transport for NoPeers {
 ///
 /// `from` is the node in the connection's certificate. A request that claims another sender is rejected.
 pub trait PeerService: Send + Sync + 'static {
-    /// Handles one request. The response to a request that cannot be served is a [`Refusal`].
+    /// Handles one request. The response to a request that cannot be served is a [`Rejection`].
     fn receive(&self, from: NodeId, request: PeerRequest) -> BoxFuture<'static, PeerResponse>;
 
     /// Handles a stream of requests in order: either a leader's entries or forwarded proposals, as determined by the

@@ -15,7 +15,7 @@ mod write;
 
 use serde::{Deserialize, Serialize};
 
-pub use project_files::{BlobPiece, blobs_to_back_up};
+pub use project_files::{BlobChunk, blobs_to_back_up};
 pub use read::{Backup, ReadBackupError, Reader, read_backup};
 pub use write::{BackupOrigin, BackupSummary, write_backup};
 

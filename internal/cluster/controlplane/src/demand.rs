@@ -5,7 +5,7 @@
 //! demand of all nodes.
 
 mod rates;
-mod route_answers;
+mod route_responses;
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -14,11 +14,11 @@ use jaco_proto::v1;
 use jaco_state::View;
 use jaco_types::{DeploymentName, NodeId, ReplicaDesired, ReplicaId, Route, ServiceName, Stored, service_key};
 
-use self::rates::{Counted, RequestRates};
-use self::route_answers::{AnswerCounter, Counts, Reading};
+use self::rates::{CounterSample, RequestRates};
+use self::route_responses::{Counts, ResponseCounter, RouteSample};
 
 /// At or above this utilization, all containers are measured. It is below the rebalancer's threshold.
-const BUSY: f64 = 0.7;
+const BUSY_THRESHOLD: f64 = 0.7;
 /// Maximum number of services in a heartbeat. The same limit applies to replicas.
 const MAX_ENTRIES: usize = 2_000;
 
@@ -26,7 +26,7 @@ const MAX_ENTRIES: usize = 2_000;
 #[derive(Debug, Clone, Copy)]
 pub struct RouteCounters {
     /// Responses sent since the route was added to the ingress.
-    pub answers: u64,
+    pub responses: u64,
     /// Responses with a 5xx status.
     pub errors: u64,
     /// Requests in flight.
@@ -42,7 +42,7 @@ pub struct MeasuredDemand {
     /// Request rates of the routes of autoscaled services.
     rates: RequestRates,
     replicas: BTreeMap<String, v1::ReplicaDemand>,
-    answers: AnswerCounter,
+    responses: ResponseCounter,
 }
 
 fn is_autoscaled(view: &View, deployment: &DeploymentName, service: &ServiceName) -> bool {
@@ -51,8 +51,8 @@ fn is_autoscaled(view: &View, deployment: &DeploymentName, service: &ServiceName
 
 impl MeasuredDemand {
     /// Records the node's utilization, from 0 to 1.
-    pub fn note_pressure(&mut self, pressure: f64) {
-        self.is_busy = pressure >= BUSY;
+    pub fn record_utilization(&mut self, utilization: f64) {
+        self.is_busy = utilization >= BUSY_THRESHOLD;
     }
 
     /// Returns whether the leader needs the resource usage of this node's containers.
@@ -64,19 +64,19 @@ impl MeasuredDemand {
     }
 
     /// Records the resource usage of this node's replicas.
-    pub fn note_usage(&mut self, replicas: impl Iterator<Item = (ReplicaId, v1::ReplicaDemand)>) {
+    pub fn record_usage(&mut self, replicas: impl Iterator<Item = (ReplicaId, v1::ReplicaDemand)>) {
         self.replicas = replicas.take(MAX_ENTRIES).map(|(id, used)| (id.into(), used)).collect();
     }
 
     /// Computes the request rates of autoscaled services since the previous call.
     pub fn count_requests(&mut self, view: &View, counters: impl Fn(&str) -> Option<RouteCounters>, now: Instant) {
         let routes = view.list::<Route>().filter(|route| is_autoscaled(view, &route.deployment, &route.service));
-        let counts = routes.take(MAX_ENTRIES).map(|route| Counted {
+        let counts = routes.take(MAX_ENTRIES).map(|route| CounterSample {
             route: route.key(),
             service: service_key(&route.deployment, &route.service),
-            requests: counters(&route.key()).map_or(0, |counted| counted.answers),
+            requests: counters(&route.key()).map_or(0, |counted| counted.responses),
         });
-        self.rates.follow(counts, now);
+        self.rates.update(counts, now);
     }
 
     /// Returns the latest measurement, or `None` if there is nothing to report. In-flight requests are counted now,
@@ -92,13 +92,13 @@ impl MeasuredDemand {
         }
         // A deployment's state requires scanning all its rollouts and replicas, so compute it once for all its routes.
         let mut of_deployments = BTreeMap::new();
-        let readings = view.list::<Route>().take(MAX_ENTRIES).filter_map(|route| {
-            let RouteCounters { answers, errors, .. } = counters(&route.key())?;
-            let read = || Reading::of(view, &route.deployment);
+        let samples = view.list::<Route>().take(MAX_ENTRIES).filter_map(|route| {
+            let RouteCounters { responses, errors, .. } = counters(&route.key())?;
+            let read = || RouteSample::of(view, &route.deployment);
             let state = (*of_deployments.entry(&route.deployment).or_insert_with(read))?;
-            Some((route.key(), state.with(Counts { answers, errors })))
+            Some((route.key(), state.with(Counts { responses, errors })))
         });
-        let routes = self.answers.follow(readings, now);
+        let routes = self.responses.update(samples, now);
         let services = self.rates.by_service(|route| counters(route).map_or(0, |counted| counted.in_flight));
         let demand = v1::Demand { services, replicas: self.replicas.clone(), routes };
         (demand != v1::Demand::default()).then_some(demand)
@@ -128,20 +128,20 @@ mod tests {
         cluster.store.view()
     }
 
-    fn counters(answers: u64, in_flight: u64) -> impl Fn(&str) -> Option<RouteCounters> {
-        move |_: &str| Some(RouteCounters { answers, errors: 0, in_flight })
+    fn counters(responses: u64, in_flight: u64) -> impl Fn(&str) -> Option<RouteCounters> {
+        move |_: &str| Some(RouteCounters { responses, errors: 0, in_flight })
     }
 
     #[test]
-    fn containers_are_measured_only_under_pressure_or_beside_an_autoscaled_replica() {
+    fn containers_are_measured_only_on_busy_nodes_or_with_autoscaled_replicas() {
         let fixed = view_with(None);
         let autoscaled = view_with(Some(Autoscale::default()));
         let mut measured = MeasuredDemand::default();
-        measured.note_pressure(0.69);
+        measured.record_utilization(0.69);
         assert!(!measured.needs_usage(&fixed, NodeId(1)));
         assert!(measured.needs_usage(&autoscaled, NodeId(1)));
         assert!(!measured.needs_usage(&autoscaled, NodeId(2)));
-        measured.note_pressure(0.7);
+        measured.record_utilization(0.7);
         assert!(measured.needs_usage(&fixed, NodeId(1)));
     }
 
@@ -168,9 +168,9 @@ mod tests {
         let view = view_with(None);
         let mut measured = MeasuredDemand::default();
         let replica = |number| (ReplicaId::new(format!("shop-web-{number}")).unwrap(), v1::ReplicaDemand::default());
-        measured.note_usage((0..=MAX_ENTRIES).map(replica));
+        measured.record_usage((0..=MAX_ENTRIES).map(replica));
         assert_eq!(measured.report(&view, counters(0, 0), Instant::now()).unwrap().replicas.len(), MAX_ENTRIES);
-        measured.note_usage(std::iter::empty());
+        measured.record_usage(std::iter::empty());
         assert_eq!(measured.report(&view, counters(0, 0), Instant::now()), None);
     }
 }

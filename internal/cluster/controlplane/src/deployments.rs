@@ -7,7 +7,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use jaco_scheduler::Rehearsal;
+use jaco_scheduler::DryRunPlan;
 pub use jaco_scheduler::intent::ServiceChange;
 use jaco_scheduler::intent::{self, ApplyRequest};
 use jaco_state::{Clock, Commit, RequestId, Store, Transaction, View, Write};
@@ -16,10 +16,10 @@ use jaco_types::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::error::{DeploymentError, Step, cannot_open};
+use crate::encryption::Encryption;
+use crate::error::{DeploymentError, Step, decrypt_error};
 use crate::feature_level::SERVICE_CHANGES_LEVEL;
 use crate::scheduler_command::commit_once;
-use crate::sealing::Sealing;
 use crate::secrets::{update_versions, users_of_secret};
 
 /// Commands that change deployments. Cheap to clone.
@@ -28,7 +28,7 @@ pub struct Deployments {
     store: Arc<dyn Store>,
     clock: Arc<dyn Clock>,
     /// `None` until the node belongs to a cluster.
-    sealing: Option<Sealing>,
+    encryption: Option<Encryption>,
 }
 
 /// A validated manifest to apply.
@@ -87,7 +87,7 @@ pub struct Applied {
     /// Log index of the commit; 0 for a dry run.
     pub index: u64,
     /// For a dry run: the replicas that would be placed and replaced.
-    pub rehearsal: Option<Rehearsal>,
+    pub dry_run: Option<DryRunPlan>,
 }
 
 /// The result stored with the commit, so that a retried request gets the same response.
@@ -107,7 +107,7 @@ struct Prepared {
 impl Deployments {
     /// Creates the command interface for this store. The clock timestamps revisions.
     pub fn new(store: Arc<dyn Store>, clock: Arc<dyn Clock>) -> Self {
-        Deployments { store, clock, sealing: None }
+        Deployments { store, clock, encryption: None }
     }
 
     /// Returns this node's wall time.
@@ -117,41 +117,41 @@ impl Deployments {
 
     /// Enables encryption of new revisions and decryption of stored ones.
     #[must_use]
-    pub fn with_sealing(self, sealing: Option<Sealing>) -> Self {
-        Deployments { sealing, ..self }
+    pub fn with_encryption(self, encryption: Option<Encryption>) -> Self {
+        Deployments { encryption, ..self }
     }
 
     /// Decrypts a stored revision.
     ///
     /// Errors: `internal` if this node cannot decrypt it.
-    pub fn open<'a>(
+    pub fn decrypt_revision<'a>(
         &self,
         view: &View,
         revision: &'a DeploymentRevision,
     ) -> Result<Cow<'a, DeploymentRevision>, UserError> {
-        match &self.sealing {
-            Some(sealing) => sealing.open_revision(view, revision),
+        match &self.encryption {
+            Some(encryption) => encryption.decrypt_revision(view, revision),
             None if revision.sealed.is_none() => Ok(Cow::Borrowed(revision)),
-            None => Err(cannot_open("this node has no data key").into()),
+            None => Err(decrypt_error("this node has no data key").into()),
         }
     }
 
-    /// Decrypts a registry password. Errors: same as [`Self::open`].
-    pub fn open_password(
+    /// Decrypts a registry password. Errors: same as [`Self::decrypt_revision`].
+    pub fn decrypt_password(
         &self,
         view: &View,
-        login: &jaco_types::RegistryCredential,
+        credentials: &jaco_types::RegistryCredential,
     ) -> Result<jaco_types::secret::SecretText, UserError> {
-        let sealing = self.sealing.as_ref().ok_or_else(|| cannot_open("this node has no data key"))?;
-        Ok(sealing.keyring(view)?.open_text(login, &login.password).map_err(cannot_open)?)
+        let encryption = self.encryption.as_ref().ok_or_else(|| decrypt_error("this node has no data key"))?;
+        Ok(encryption.keyring(view)?.decrypt_text(credentials, &credentials.password).map_err(decrypt_error)?)
     }
 
     /// Returns the result that an apply would have on this view, without writing anything.
-    pub fn rehearse_apply(&self, view: &View, command: &ApplyCommand) -> Result<Applied, UserError> {
+    pub fn dry_run_apply(&self, view: &View, command: &ApplyCommand) -> Result<Applied, UserError> {
         let prepared = prepare_apply(view, &self.request(command))?;
         let before = self.stored(view, &command.spec.name, prepared.reply.previous_revision)?;
         let after = (Arc::new(command.spec.clone()), command.compose_yaml.clone());
-        with_rehearsal(view, prepared.transaction, applied(prepared.reply, before, after, 0))
+        with_dry_run(view, prepared.transaction, applied(prepared.reply, before, after, 0))
     }
 
     /// Applies the spec as the next revision of its deployment.
@@ -167,7 +167,7 @@ impl Deployments {
     }
 
     /// Returns the result that a rollback would have on this view, without writing anything.
-    pub fn rehearse_rollback(
+    pub fn dry_run_rollback(
         &self,
         view: &View,
         deployment: &str,
@@ -176,7 +176,7 @@ impl Deployments {
     ) -> Result<Applied, UserError> {
         let name = deployment_name(deployment)?;
         let prepared = prepare_rollback(view, &name, to, by, self.clock.now_ms())?;
-        with_rehearsal(view, prepared.transaction, self.stored_change(view, &name, prepared.reply, 0)?)
+        with_dry_run(view, prepared.transaction, self.stored_change(view, &name, prepared.reply, 0)?)
     }
 
     /// Reactivates a stored revision: `to`, or the previously active one.
@@ -305,8 +305,8 @@ impl Deployments {
     ) -> Result<(Commit, Reply), UserError> {
         let plan = |view: &View| {
             let Prepared { mut transaction, reply } = prepare(view)?;
-            if let Some(sealing) = &self.sealing {
-                sealing.seal_revisions(view, &mut transaction)?;
+            if let Some(encryption) = &self.encryption {
+                encryption.encrypt_revisions(view, &mut transaction)?;
             }
             let bytes = serde_json::to_vec(&reply).map_err(|error| Step::EncodeReply.failed(error))?;
             transaction.reply(bytes);
@@ -329,7 +329,7 @@ impl Deployments {
     ) -> Result<Option<DeploymentRevision>, UserError> {
         let key = revision.map(|revision| DeploymentRevision::key_of(name, revision));
         let found = key.and_then(|key| view.get::<DeploymentRevision>(&key));
-        found.map(|found| self.open(view, found).map(Cow::into_owned)).transpose()
+        found.map(|found| self.decrypt_revision(view, found).map(Cow::into_owned)).transpose()
     }
 
     /// Returns the result of a change that activated a stored revision.
@@ -346,7 +346,7 @@ impl Deployments {
     }
 }
 
-fn with_rehearsal(view: &View, mut transaction: Transaction, applied: Applied) -> Result<Applied, UserError> {
+fn with_dry_run(view: &View, mut transaction: Transaction, applied: Applied) -> Result<Applied, UserError> {
     // A real apply compresses these texts. Uncompressed, they might exceed the transaction size limit.
     for write in &mut transaction.writes {
         if let Write::Put(Entity::DeploymentRevision(revision)) = write {
@@ -354,15 +354,16 @@ fn with_rehearsal(view: &View, mut transaction: Transaction, applied: Applied) -
         }
     }
     let after = view.with(transaction).map_err(|error| error.user_error())?;
-    Ok(Applied { rehearsal: jaco_scheduler::rehearse(&after, &applied.after.name), ..applied })
+    Ok(Applied { dry_run: jaco_scheduler::plan_dry_run(&after, &applied.after.name), ..applied })
 }
 
 fn missing(name: &DeploymentName, revision: u64) -> DeploymentError {
-    DeploymentError::LostRevision { name: name.clone(), revision }
+    DeploymentError::MissingRevision { name: name.clone(), revision }
 }
 
 fn deployment_name(text: &str) -> Result<DeploymentName, DeploymentError> {
-    DeploymentName::new(text).map_err(|problem| DeploymentError::ImpossibleName { given: text.to_owned(), problem })
+    DeploymentName::new(text)
+        .map_err(|problem| DeploymentError::InvalidDeploymentName { given: text.to_owned(), problem })
 }
 
 fn prepare_apply(view: &View, request: &ApplyRequest) -> Result<Prepared, UserError> {
@@ -412,7 +413,7 @@ fn applied(
         revision: reply.revision,
         previous_revision: reply.previous_revision,
         attempt: reply.attempt,
-        rehearsal: None,
+        dry_run: None,
         index,
     }
 }

@@ -4,10 +4,10 @@
 //! adds the error code and details. Scheduler rejections and write errors arrive as a [`jaco_types::UserError`] and
 //! pass through unchanged.
 
-mod faults;
-mod refusals;
+mod internal;
+mod rejections;
 mod writes;
 
-pub(crate) use faults::{Fault, Step, cannot_open};
-pub(crate) use refusals::{ClusterError, DeploymentError, RestoreError, SecretError, UpgradeError};
-pub(crate) use writes::WriteRefusal;
+pub(crate) use internal::{InternalError, Step, decrypt_error};
+pub(crate) use rejections::{ClusterError, DeploymentError, RestoreError, SecretError, UpgradeError};
+pub(crate) use writes::WriteRejection;

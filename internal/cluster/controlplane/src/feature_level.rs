@@ -14,10 +14,10 @@ pub(crate) const PUBLIC_NAMES_LEVEL: u32 = 2;
 /// First feature level at which a node record lists the host paths that any deployment may bind mount.
 pub(crate) const ALLOWED_BINDS_LEVEL: u32 = 2;
 /// First feature level at which every node can trust two CAs.
-pub(crate) const AUTHORITY_CHANGE_LEVEL: u32 = 2;
+pub(crate) const CA_ROTATION_LEVEL: u32 = 2;
 /// First feature level with encrypted revisions. An older node would start containers without their environment
 /// variables.
-pub(crate) const SEALED_REVISIONS_LEVEL: u32 = 2;
+pub(crate) const ENCRYPTED_REVISIONS_LEVEL: u32 = 2;
 /// First feature level with revisions created by `scale`, `restart`, `stop` and `start`. An older node cannot read
 /// them.
 pub(crate) const SERVICE_CHANGES_LEVEL: u32 = 2;

@@ -5,7 +5,7 @@
 //! other write requires a currently active identity with the necessary role. Joins and re-encryption with a new key
 //! have no identity, so they run on the leader and are never forwarded as writes.
 //!
-//! Invariant: a command that passes unchecked (see [`is_overtaken`]) always fails when it is applied.
+//! Invariant: a command that passes unchecked (see [`is_outdated`]) always fails when it is applied.
 
 mod own_records;
 #[cfg(test)]
@@ -13,15 +13,15 @@ mod tests;
 
 use bytes::Bytes;
 use jaco_consensus::ForwardedWrites;
-use jaco_scheduler::intent::{AllowedBinds, judge_host_access};
+use jaco_scheduler::intent::{AllowedBinds, authorize_host_access};
 use jaco_state::{Check, Command, View};
 use jaco_types::{
-    Actor, Claim, ClaimKind, DashboardLogin, Deployment, DeploymentRevision, Entity, Kind, NodeId, PushedImage,
-    ReplicaDesired, Requester, Rights, Role, Sandbox, Stored, Token,
+    Actor, Claim, ClaimKind, DashboardLogin, Deployment, DeploymentRevision, Entity, Kind, NodeId, Permissions,
+    PushedImage, ReplicaDesired, Requester, Role, Sandbox, Stored, Token,
 };
 
 use self::own_records::{is_new_key_of_old_node, is_own};
-use crate::error::WriteRefusal;
+use crate::error::WriteRejection;
 
 /// One write in a command: a put or a delete.
 struct Change<'a> {
@@ -63,8 +63,8 @@ impl ForwardedWrites for ClusterWrites {
         actor_is_node(command)
     }
 
-    fn judge(&self, view: &View, from: NodeId, command: &Command) -> Result<(), String> {
-        authorise(view, from, command).map_err(|refusal| refusal.to_string())
+    fn authorize(&self, view: &View, from: NodeId, command: &Command) -> Result<(), String> {
+        authorize(view, from, command).map_err(|rejection| rejection.to_string())
     }
 }
 
@@ -74,46 +74,46 @@ fn actor_is_node(command: &Command) -> bool {
 }
 
 /// Authorizes a command sent by node `from`. `view` includes every change that this leader has acknowledged.
-fn authorise(view: &View, from: NodeId, command: &Command) -> Result<(), WriteRefusal> {
-    if is_overtaken(view, command) {
+fn authorize(view: &View, from: NodeId, command: &Command) -> Result<(), WriteRejection> {
+    if is_outdated(view, command) {
         return Ok(());
     }
-    let maker = command.actor();
-    let actor = maker.as_str();
+    let author = command.actor();
+    let actor = author.as_str();
     let changes: Vec<Change<'_>> = command.written().map(|written| Change::read(command, written)).collect();
-    if maker.is_node() {
+    if author.is_node() {
         let Some(foreign) = changes.iter().find(|change| !is_own(view, from, change, &changes)) else { return Ok(()) };
-        if maker == Actor::System && is_new_key_of_old_node(view, &changes) {
+        if author == Actor::System && is_new_key_of_old_node(view, &changes) {
             return Ok(());
         }
         // These actor names are reserved. No operator can have one, so no permission allows the write.
         if view.get::<Token>(actor).is_none() {
-            return Err(WriteRefusal::NotOfNode { node: from, record: describe(foreign) });
+            return Err(WriteRejection::NotOwnedByNode { node: from, record: describe(foreign) });
         }
     }
     let by = requester(view, actor)?;
-    let role = by.rights.role;
+    let role = by.permissions.role;
     let is_login = !changes.is_empty() && changes.iter().all(|change| change.kind == Some(Kind::DashboardLogin));
     if role == Role::Viewer && !is_login {
-        return Err(WriteRefusal::Viewer(by.identity));
+        return Err(WriteRejection::Viewer(by.identity));
     }
     let needed_role = |change: &Change<'_>| change.kind.map_or(Role::Admin, |kind| kind.rules().changed_by);
     if let Some(change) = changes.iter().find(|change| !role.allows(needed_role(change))) {
-        return Err(WriteRefusal::RoleTooLow { identity: by.identity, role, record: describe(change) });
+        return Err(WriteRejection::RoleTooLow { identity: by.identity, role, record: describe(change) });
     }
-    if let Some(change) = changes.iter().find(|change| !is_within_limit(view, &by, change)) {
-        return Err(WriteRefusal::BeyondLimit {
+    if let Some(change) = changes.iter().find(|change| !is_in_scope(view, &by, change)) {
+        return Err(WriteRejection::OutOfScope {
             identity: by.identity,
             limit: by.deployments,
             record: describe(change),
         });
     }
-    changes.iter().try_for_each(|change| judge_content(view, &by, change, &changes))
+    changes.iter().try_for_each(|change| authorize_content(view, &by, change, &changes))
 }
 
 /// Returns whether the record is in the requester's scope, both before and after the change. A domain claim is exempt,
 /// because it passes between the deployments that share the domain.
-fn is_within_limit(view: &View, by: &Requester, change: &Change<'_>) -> bool {
+fn is_in_scope(view: &View, by: &Requester, change: &Change<'_>) -> bool {
     let before = change.kind.and_then(|kind| view.record(kind as u32, change.key)?.entity.as_ref());
     let is_within = |record: &Entity| {
         record.deployment().is_some_and(|name| by.deployments.allows(name))
@@ -127,33 +127,38 @@ fn is_within_limit(view: &View, by: &Requester, change: &Change<'_>) -> bool {
 /// Rejects records that exceed the requester's permissions, such as a more privileged token or a deployment with host
 /// access. The sender may run a version without this check, or may not yet know that the requester's permissions
 /// changed.
-fn judge_content(view: &View, by: &Requester, change: &Change<'_>, all: &[Change<'_>]) -> Result<(), WriteRefusal> {
+fn authorize_content(
+    view: &View,
+    by: &Requester,
+    change: &Change<'_>,
+    all: &[Change<'_>],
+) -> Result<(), WriteRejection> {
     let identity = || by.identity.clone();
-    let is_unread = change.kind.is_some() && !change.is_delete && change.record.is_none();
-    if is_unread && by.rights != Rights::ALL {
-        return Err(WriteRefusal::Unreadable { identity: identity(), record: describe(change) });
+    let is_undecodable = change.kind.is_some() && !change.is_delete && change.record.is_none();
+    if is_undecodable && by.permissions != Permissions::ALL {
+        return Err(WriteRejection::Unreadable { identity: identity(), record: describe(change) });
     }
-    if change.put::<ReplicaDesired>().is_some() && !by.rights.role.allows(Role::Admin) {
-        return Err(WriteRefusal::PlacesReplica { identity: identity(), record: describe(change) });
+    if change.put::<ReplicaDesired>().is_some() && !by.permissions.role.allows(Role::Admin) {
+        return Err(WriteRejection::PlacesReplica { identity: identity(), record: describe(change) });
     }
-    if by.rights.role == Role::Sandbox && writes_foreign_sandbox(view, by, change) {
-        return Err(WriteRefusal::ForeignSandbox(identity()));
+    if by.permissions.role == Role::Sandbox && writes_foreign_sandbox(view, by, change) {
+        return Err(WriteRejection::ForeignSandbox(identity()));
     }
     if let Some(token) = change.put::<Token>().filter(|token| token.revoked_at_ms.is_none())
-        && !by.rights.covers(token.rights())
+        && !by.permissions.covers(token.permissions())
     {
-        return Err(WriteRefusal::TokenWithMoreRights(identity()));
+        return Err(WriteRejection::PrivilegeEscalation(identity()));
     }
     if change.put::<PushedImage>().is_some_and(|push| push.pusher() != *by) {
-        return Err(WriteRefusal::ForeignPush(identity()));
+        return Err(WriteRejection::ForeignPush(identity()));
     }
     if change.put::<DashboardLogin>().is_some_and(|login| login.identity != by.identity) {
-        return Err(WriteRefusal::ForeignLogin(identity()));
+        return Err(WriteRejection::ForeignLogin(identity()));
     }
-    let Some(revision) = revision_to_judge(view, change, all) else { return Ok(()) };
+    let Some(revision) = revision_to_authorize(view, change, all) else { return Ok(()) };
     // The allowed bind mounts apply only if nodes check them again before starting a container.
     let allowed = if revision.limited_binds { AllowedBinds::of(view) } else { AllowedBinds::default() };
-    judge_host_access(&revision.spec, by, &allowed).map(|_admitted| ()).map_err(WriteRefusal::ReachesHost)
+    authorize_host_access(&revision.spec, by, &allowed).map(|_admitted| ()).map_err(WriteRejection::HostAccess)
 }
 
 /// Returns whether a change affects a sandbox that has another owner, before or after the change.
@@ -166,7 +171,11 @@ fn writes_foreign_sandbox(view: &View, by: &Requester, change: &Change<'_>) -> b
 }
 
 /// Returns the revision that a change writes, or the stored revision that it activates.
-fn revision_to_judge<'a>(view: &'a View, change: &'a Change<'_>, all: &[Change<'_>]) -> Option<&'a DeploymentRevision> {
+fn revision_to_authorize<'a>(
+    view: &'a View,
+    change: &'a Change<'_>,
+    all: &[Change<'_>],
+) -> Option<&'a DeploymentRevision> {
     if let Some(written) = change.put::<DeploymentRevision>() {
         return Some(written);
     }
@@ -184,7 +193,7 @@ fn describe(change: &Change<'_>) -> String {
 /// Returns whether one of the command's preconditions can never hold again, so that it will fail when applied, whatever
 /// it writes. Such a command is let through, so that the proposer sees a conflict and retries instead of getting a
 /// permission error.
-fn is_overtaken(view: &View, command: &Command) -> bool {
+fn is_outdated(view: &View, command: &Command) -> bool {
     command.checks().any(|check| match check {
         // A version is a log index, so it never recurs once the record has been written or deleted at a higher index.
         Check::Version { kind, key, version } => {
@@ -195,13 +204,13 @@ fn is_overtaken(view: &View, command: &Command) -> bool {
 }
 
 /// Looks up an identity and its current permissions.
-fn requester(view: &View, actor: &str) -> Result<Requester, WriteRefusal> {
+fn requester(view: &View, actor: &str) -> Result<Requester, WriteRejection> {
     if actor == Actor::Local.as_str() {
         return Ok(Requester::local());
     }
     match view.get::<Token>(actor) {
         Some(token) if token.revoked_at_ms.is_none() => Ok(token.requester()),
-        Some(_) => Err(WriteRefusal::Revoked(actor.to_owned())),
-        None => Err(WriteRefusal::UnknownIdentity(actor.to_owned())),
+        Some(_) => Err(WriteRejection::Revoked(actor.to_owned())),
+        None => Err(WriteRejection::UnknownIdentity(actor.to_owned())),
     }
 }

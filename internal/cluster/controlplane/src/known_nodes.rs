@@ -5,7 +5,7 @@
 //! therefore queries the nodes that it knows. If it knows only one, and that one has been replaced,
 //! [`trusts_certificates`] decides.
 
-mod questions;
+mod queries;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -20,11 +20,11 @@ use jaco_proto::v1;
 use jaco_state::{Leadership, Store, View};
 use jaco_types::{Node, NodeId, Tombstone};
 
-use questions::Questions;
+use queries::Queries;
 
 /// The membership status of a node certificate's subject, according to the cluster state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Standing {
+pub enum MembershipStatus {
     /// A cluster member with this key.
     Known,
     /// A node that was removed.
@@ -38,26 +38,26 @@ pub enum Standing {
 /// Looks up the membership status of a node certificate's subject.
 ///
 /// The certificate alone proves nothing, because an attacker with a copy of any node's disk can sign certificates.
-pub fn standing(view: &View, node: NodeId, public_key: &str, incarnation: u64) -> Standing {
+pub fn membership_status(view: &View, node: NodeId, public_key: &str, incarnation: u64) -> MembershipStatus {
     let key = node.to_string();
     let Some(cluster) = view.cluster() else {
-        return Standing::Unknown("the responding node has not received the cluster state yet");
+        return MembershipStatus::Unknown("the responding node has not received the cluster state yet");
     };
     if incarnation != cluster.incarnation {
-        return Standing::OtherIncarnation;
+        return MembershipStatus::OtherIncarnation;
     }
     if view.get::<Tombstone>(&key).is_some() {
-        return Standing::Removed;
+        return MembershipStatus::Removed;
     }
     match view.get::<Node>(&key) {
-        Some(known) if known.public_keys.iter().any(|known| known == public_key) => Standing::Known,
-        Some(_) => Standing::Unknown("the responding node has a different key on record for the calling node"),
-        None => Standing::Unknown("the responding node has no record of the calling node yet"),
+        Some(known) if known.public_keys.iter().any(|known| known == public_key) => MembershipStatus::Known,
+        Some(_) => MembershipStatus::Unknown("the responding node has a different key on record for the calling node"),
+        None => MembershipStatus::Unknown("the responding node has no record of the calling node yet"),
     }
 }
 
 /// Timeout for a confirmation query.
-const QUESTION: Duration = Duration::from_secs(1);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Determines whether an unknown node belongs to the cluster.
 pub struct KnownNodes {
@@ -67,13 +67,13 @@ pub struct KnownNodes {
     /// The nodes listed in this node's join response. Empty on the first node, and after a join with an earlier
     /// version.
     joined: Vec<JoinedNode>,
-    questions: Questions,
+    queries: Queries,
 }
 
 impl KnownNodes {
     /// Creates the checker for node `own`. `joined` holds the nodes listed in its join response.
     pub fn new(own: NodeId, store: Arc<dyn Store>, client: NodeClient, joined: Vec<JoinedNode>) -> Self {
-        KnownNodes { own, store, client, joined, questions: Questions::default() }
+        KnownNodes { own, store, client, joined, queries: Queries::default() }
     }
 
     /// Returns whether the node with this key belongs to the cluster: either this node's join response listed it, or a
@@ -82,31 +82,33 @@ impl KnownNodes {
     /// `address` is the caller's source address. Concurrent queries are limited per address.
     pub async fn confirm(&self, node: NodeId, public_key: &str, address: IpAddr) -> bool {
         let view = self.store.view();
-        if is_named_at_join(&view, self.own, &self.joined, node, public_key) {
+        if is_listed_at_join(&view, self.own, &self.joined, node, public_key) {
             return true;
         }
         // The leader's state is complete, so no other node knows more.
         if matches!(self.store.leadership(), Leadership::Leader { .. }) {
             return false;
         }
-        self.questions.ask((node, public_key.to_owned()), address, self.ask(&view, node, public_key)).await
+        self.queries
+            .confirm((node, public_key.to_owned()), address, self.query_known_nodes(&view, node, public_key))
+            .await
     }
 
     /// Queries every known node. One confirmation is enough.
-    async fn ask(&self, view: &View, node: NodeId, public_key: &str) -> bool {
-        let mut questions: FuturesUnordered<_> = nodes_to_ask(view, &self.joined)
+    async fn query_known_nodes(&self, view: &View, node: NodeId, public_key: &str) -> bool {
+        let mut queries: FuturesUnordered<_> = nodes_to_query(view, &self.joined)
             .into_iter()
             .filter(|(known, _)| *known != self.own && *known != node)
             .map(|(known, address)| {
                 let request = v1::ConfirmNodeRequest { node_id: node.0, public_key: public_key.to_owned() };
-                async move { self.client.ask(known, &address, request, QUESTION).await }
+                async move { self.client.request(known, &address, request, QUERY_TIMEOUT).await }
             })
             .collect();
-        let mut is_alone = questions.len() == 1;
-        while let Some(answer) = questions.next().await {
-            match answer {
-                Ok(answer) if answer.confirmed => return true,
-                Ok(_) | Err(NodeCallError::Answered(_)) => is_alone = false,
+        let mut is_alone = queries.len() == 1;
+        while let Some(response) = queries.next().await {
+            match response {
+                Ok(response) if response.confirmed => return true,
+                Ok(_) | Err(NodeCallError::Remote(_)) => is_alone = false,
                 Err(_) => {}
             }
         }
@@ -142,7 +144,7 @@ pub fn nodes_for_joiner(view: &View, joiner: NodeId) -> Vec<JoinedNode> {
 /// Returns whether this node accepts `node` without confirmation because of its own join. Until its state includes that
 /// join, it may also lack the leader's record, so the nodes listed in the join response are accepted. Earlier versions
 /// listed none; in that case every node is accepted until the first copy of the cluster state arrives.
-pub fn is_named_at_join(view: &View, own: NodeId, joined: &[JoinedNode], node: NodeId, public_key: &str) -> bool {
+pub fn is_listed_at_join(view: &View, own: NodeId, joined: &[JoinedNode], node: NodeId, public_key: &str) -> bool {
     let own = own.to_string();
     if view.get::<Node>(&own).is_some() || view.get::<Tombstone>(&own).is_some() {
         return false;
@@ -153,7 +155,7 @@ pub fn is_named_at_join(view: &View, own: NodeId, joined: &[JoinedNode], node: N
 
 /// Returns the nodes that can confirm another node, with their cluster addresses. The state of a newly joined node may
 /// contain only nodes that have since been removed, so the nodes from its join response are included.
-pub fn nodes_to_ask(view: &View, joined: &[JoinedNode]) -> BTreeMap<NodeId, String> {
+pub fn nodes_to_query(view: &View, joined: &[JoinedNode]) -> BTreeMap<NodeId, String> {
     let joined = joined.iter().map(|node| (node.node_id, node.address.clone()));
     let joined = joined.filter(|(node, _)| view.get::<Tombstone>(&node.to_string()).is_none());
     let records = view.list::<Node>().filter(|node| !node.cluster_address.is_empty());
@@ -176,7 +178,7 @@ mod tests {
             address: String::new(),
         };
         let joined: Vec<_> = joined.iter().map(named).collect();
-        is_named_at_join(view, OWN, &joined, NodeId(caller.0), caller.1)
+        is_listed_at_join(view, OWN, &joined, NodeId(caller.0), caller.1)
     }
 
     #[test]

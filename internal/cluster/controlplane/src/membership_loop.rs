@@ -21,27 +21,27 @@ use std::time::Duration;
 
 use jaco_state::{Leadership, Store};
 use jaco_task::{Backoff, LoopSpec, OnExit, Supervisor, Wake};
-use jaco_types::Part;
+use jaco_types::Component;
 
 pub use liveness::LivenessPass;
 pub use members::{MembershipPass, MembershipPassError};
 pub use operations::OperationsPass;
 pub use raft::RaftMembership;
 
-use crate::follow::wake_on_changes;
 use crate::scaling::ScalingPass;
 use crate::sessions::SessionTable;
+use crate::wake::wake_on_changes;
 
 /// Interval of the loop that detects unresponsive nodes.
-const LIVENESS_TICK: Duration = Duration::from_millis(500);
+const LIVENESS_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval of the membership loop. It is short, because no event reports that a learner has caught up or that a disk is slow.
-const MEMBERS_TICK: Duration = Duration::from_secs(1);
+const MEMBERSHIP_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval of the loop for drains and removals.
-const OPERATIONS_TICK: Duration = Duration::from_secs(5);
+const OPERATIONS_INTERVAL: Duration = Duration::from_secs(5);
 /// Interval of the autoscaling and rebalancing loop while no service is autoscaled.
-const SCALING_TICK: Duration = Duration::from_secs(3);
+const SCALING_INTERVAL: Duration = Duration::from_secs(3);
 /// Interval of the liveness and membership loops on a follower. Becoming the leader wakes them.
-const FOLLOWER_TICK: Duration = Duration::from_secs(5);
+const FOLLOWER_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Task names, in shutdown order.
 pub const LEADER_LOOPS: &[&str] = &["session-confirm", "liveness", "membership", "node-operations", "scaling"];
@@ -84,26 +84,27 @@ impl LeaderLoops {
             async move { table.confirm(context).await }
         });
         // Retry soon: after a short election, liveness checks must resume at once.
-        let spec =
-            |name, tick| LoopSpec::new(name, tick).backoff(Backoff::new(Duration::from_millis(100), MEMBERS_TICK));
+        let spec = |name, tick| {
+            LoopSpec::new(name, tick).backoff(Backoff::new(Duration::from_millis(100), MEMBERSHIP_INTERVAL))
+        };
         let loops = self.clone();
-        supervisor.spawn_woken_loop(spec("liveness", LIVENESS_TICK), self.liveness(), move |wake| {
+        supervisor.spawn_woken_loop(spec("liveness", LIVENESS_INTERVAL), self.liveness(), move |wake| {
             loops.clone().wake_liveness(wake)
         });
         supervisor.spawn_loop(
-            spec("scaling", SCALING_TICK),
+            spec("scaling", SCALING_INTERVAL),
             Wake::new(),
             ScalingPass::new(Arc::clone(&self.store), self.table.clone()),
         );
         let store = Arc::clone(&self.store);
-        let woken = move |wake| wake_on_changes(Arc::clone(&store), wake, Part::Membership);
-        supervisor.spawn_woken_loop(spec("membership", MEMBERS_TICK), self.members(), woken.clone());
-        supervisor.spawn_woken_loop(spec("node-operations", OPERATIONS_TICK), self.operations(), woken);
+        let woken = move |wake| wake_on_changes(Arc::clone(&store), wake, Component::Membership);
+        supervisor.spawn_woken_loop(spec("membership", MEMBERSHIP_INTERVAL), self.members(), woken.clone());
+        supervisor.spawn_woken_loop(spec("node-operations", OPERATIONS_INTERVAL), self.operations(), woken);
     }
 
     /// Wakes the loop when an unresponsive node returns, or when this node becomes the leader.
     async fn wake_liveness(self, wake: Wake) {
-        let mut lead_gained = self.store.lead_gained();
+        let mut lead_gained = self.store.leadership_gained();
         loop {
             tokio::select! {
                 biased;
@@ -116,6 +117,6 @@ impl LeaderLoops {
 }
 
 /// Returns the longer interval to use while another node is the leader.
-fn follower_tick(store: &dyn Store) -> Option<Duration> {
-    matches!(store.leadership(), Leadership::Follower { leader: Some(_) }).then_some(FOLLOWER_TICK)
+fn follower_interval(store: &dyn Store) -> Option<Duration> {
+    matches!(store.leadership(), Leadership::Follower { leader: Some(_) }).then_some(FOLLOWER_INTERVAL)
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use jaco_fs::{create_private_directory, sync_directory};
 
 /// How long the most recently moved state is retained.
-const KEPT_FOR: Duration = Duration::from_secs(7 * 24 * 3600);
+const RETENTION_PERIOD: Duration = Duration::from_secs(7 * 24 * 3600);
 /// Holds the state while it is being moved.
 const LEAVING: &str = "leaving";
 const LEFT: &str = "left-";
@@ -39,7 +39,7 @@ pub fn move_aside(data_dir: &Path, now_ms: u64) -> io::Result<Option<PathBuf>> {
 pub fn finish_moving_aside(data_dir: &Path, now_ms: u64) -> io::Result<Option<PathBuf>> {
     let leaving = data_dir.join(LEAVING);
     if !leaving.try_exists()? {
-        forget_old(data_dir, now_ms)?;
+        remove_old_states(data_dir, now_ms)?;
         return Ok(None);
     }
     // The newest state must have the highest number, even if the clock was ahead earlier.
@@ -56,7 +56,7 @@ pub fn finish_moving_aside(data_dir: &Path, now_ms: u64) -> io::Result<Option<Pa
     }
     std::fs::rename(&leaving, &kept)?;
     sync_directory(data_dir)?;
-    forget_old(data_dir, now_ms)?;
+    remove_old_states(data_dir, now_ms)?;
     Ok(Some(kept))
 }
 
@@ -73,7 +73,7 @@ fn left(data_dir: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
 }
 
 /// Removes all states but the newest, which is removed a week after the first start that saw it.
-fn forget_old(data_dir: &Path, now_ms: u64) -> io::Result<()> {
+fn remove_old_states(data_dir: &Path, now_ms: u64) -> io::Result<()> {
     let mut kept = left(data_dir)?;
     let Some((_, newest)) = kept.pop() else { return Ok(()) };
     for (_, path) in kept {
@@ -82,7 +82,7 @@ fn forget_old(data_dir: &Path, now_ms: u64) -> io::Result<()> {
     let seen = newest.join(SEEN);
     match std::fs::read_to_string(&seen).ok().and_then(|text| text.trim().parse::<u64>().ok()) {
         None => std::fs::write(&seen, now_ms.to_string()),
-        Some(since) if Duration::from_millis(now_ms.saturating_sub(since)) > KEPT_FOR => {
+        Some(since) if Duration::from_millis(now_ms.saturating_sub(since)) > RETENTION_PERIOD => {
             std::fs::remove_dir_all(newest)
         }
         Some(_) => Ok(()),
@@ -102,8 +102,8 @@ mod tests {
 
     fn data_dir_of_a_node() -> tempfile::TempDir {
         let data = tempfile::tempdir().unwrap();
-        for folder in ["raft/log", "node", "ingress/cache", "other"] {
-            std::fs::create_dir_all(data.path().join(folder)).unwrap();
+        for dir in ["raft/log", "node", "ingress/cache", "other"] {
+            std::fs::create_dir_all(data.path().join(dir)).unwrap();
         }
         for file in ["raft/log/1", "node/id", "ingress/cache/routes.json", "other/kept"] {
             std::fs::write(data.path().join(file), "x").unwrap();

@@ -13,37 +13,37 @@ use std::time::Duration;
 
 use jaco_client::NodeClient;
 use jaco_identity::{
-    Certificate, CertificateRequest, Credential, Facts, LiveAuthorities, LiveCredential, NodeDirectory, RequestNames,
-    renewal_reason,
+    Certificate, CertificateInfo, CertificateRequest, Credential, LiveAuthorities, LiveCredential, NodeDirectory,
+    RequestNames, renewal_reason,
 };
 use jaco_proto::v1;
 use jaco_state::{BoxFuture, Clock, Store, Transaction, View};
 use jaco_task::{Backoff, LoopSpec, Supervisor};
-use jaco_types::{Actor, Authority, Node, NodeId, Part};
+use jaco_types::{Actor, Authority, Component, Node, NodeId};
 
-use crate::enrolment::Enrolment;
-use crate::follow::wake_on_changes;
+use crate::enrollment::Enrollment;
 use crate::signing::has_names;
+use crate::wake::wake_on_changes;
 
 /// The control loop's name, for the supervisor's status and shutdown order.
-pub const CERTIFICATE: &str = "node-certificate";
+pub const CERTIFICATE_LOOP: &str = "node-certificate";
 
 /// How often the loop checks the certificate and the cluster CA. It checks more often if certificates are valid for
 /// only minutes.
-const TICK: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Maximum backoff after failures.
-const LONGEST_RETRY: Duration = Duration::from_secs(60);
-const TICKS_IN_VALIDITY: u32 = 30;
+const MAX_BACKOFF: Duration = Duration::from_secs(60);
+const CHECKS_PER_VALIDITY: u32 = 30;
 /// Backoff after the first failure. A third of the validity period remains for retries.
-const FIRST_RETRY: Duration = Duration::from_secs(1);
+const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
 /// Timeout for a signing request to another node.
-const SIGN: Duration = Duration::from_secs(10);
+const SIGN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns the schedule of loop `name` for certificates that are valid for `validity`.
 fn spec(name: &str, validity: Duration) -> LoopSpec {
-    let tick = TICK.min(validity / TICKS_IN_VALIDITY);
-    let longest = if tick < TICK { tick } else { LONGEST_RETRY };
-    LoopSpec::new(name, tick).backoff(Backoff::new(FIRST_RETRY.min(tick), longest))
+    let tick = CHECK_INTERVAL.min(validity / CHECKS_PER_VALIDITY);
+    let max_backoff = if tick < CHECK_INTERVAL { tick } else { MAX_BACKOFF };
+    LoopSpec::new(name, tick).backoff(Backoff::new(INITIAL_BACKOFF.min(tick), max_backoff))
 }
 
 /// Requests a certificate from other nodes.
@@ -56,8 +56,8 @@ impl Signers for NodeClient {
     fn sign<'a>(&'a self, node: &'a Node, request: &'a [u8]) -> BoxFuture<'a, Result<String, String>> {
         let request = v1::SignNodeCertRequest { certificate_request: request.to_vec() };
         Box::pin(async move {
-            let signed = self.ask(node.id, &node.grpc_address, request, SIGN).await;
-            signed.map(|answer| answer.certificate).map_err(|error| error.to_string())
+            let signed = self.request(node.id, &node.grpc_address, request, SIGN_TIMEOUT).await;
+            signed.map(|response| response.certificate).map_err(|error| error.to_string())
         })
     }
 }
@@ -74,7 +74,7 @@ pub struct Renewal {
     /// The CAs that connections currently trust.
     pub authorities: Arc<LiveAuthorities>,
     /// Signs with the CA key from the cluster state.
-    pub enrolment: Enrolment,
+    pub enrollment: Enrollment,
     /// Other nodes, which sign when this one cannot.
     pub signers: Arc<dyn Signers>,
     /// The cluster state.
@@ -87,10 +87,10 @@ impl Renewal {
     /// Starts the loop. Changes to node records wake it.
     pub fn spawn(self, supervisor: &Supervisor) {
         let store = Arc::clone(&self.store);
-        let spec = spec(CERTIFICATE, self.enrolment.certificate_validity());
+        let spec = spec(CERTIFICATE_LOOP, self.enrollment.certificate_validity());
         // Clients verify the dialed address against the certificate. They learn a node's new address as soon as its
         // record changes, so the certificate must be updated immediately.
-        let waker = move |wake| wake_on_changes(Arc::clone(&store), wake, Part::Certificate);
+        let waker = move |wake| wake_on_changes(Arc::clone(&store), wake, Component::Certificate);
         supervisor.spawn_woken_loop(spec, move |_context| self.clone().pass(), waker);
     }
 
@@ -99,22 +99,22 @@ impl Renewal {
     pub(crate) async fn pass(self) -> Result<(), String> {
         // Return a failure only at the end: without a leader the node must still renew its certificate, which it may
         // need in order to reach one.
-        let followed = self.follow_authorities().await;
+        let synced = self.sync_trusted_cas().await;
         let current = self.credential.current();
-        let facts = current.certificate().facts();
-        let times = (facts.not_before_ms, facts.not_after_ms);
-        let reason = renewal_reason(times, self.enrolment.certificate_validity(), self.clock.now_ms());
-        if reason.is_none() && self.has_every_name(facts) && self.is_of_signing_authority(&current) {
-            return followed;
+        let info = current.certificate().info();
+        let times = (info.not_before_ms, info.not_after_ms);
+        let reason = renewal_reason(times, self.enrollment.certificate_validity(), self.clock.now_ms());
+        if reason.is_none() && self.has_every_name(info) && self.is_from_signing_ca(&current) {
+            return synced;
         }
         let this = self.clone();
         let request = blocking(move || this.request()).await?;
-        let signed = match self.enrolment.renew(self.node, &request) {
+        let signed = match self.enrollment.renew(self.node, &request) {
             Ok(signed) => signed,
             // Fall back to other nodes only once they would reject the current certificate. Until then, keep retrying
             // locally.
-            Err(error) if reason.is_some_and(|reason| reason.is_refused()) => {
-                let signed = self.ask_others(&request).await;
+            Err(error) if reason.is_some_and(|reason| reason.is_rejected()) => {
+                let signed = self.sign_remotely(&request).await;
                 signed
                     .map_err(|others| format!("{error}; no other node could sign the certificate either: {others}"))?
             }
@@ -124,20 +124,20 @@ impl Renewal {
         blocking(move || this.install(&signed)).await?;
         tracing::info!(?reason, "renewed the node certificate");
         self.audit().await;
-        followed
+        synced
     }
 
     /// Returns whether the certificate contains every name and address in this node's record.
-    fn has_every_name(&self, facts: &Facts) -> bool {
+    fn has_every_name(&self, info: &CertificateInfo) -> bool {
         let view = self.store.view();
-        view.get::<Node>(&self.node.to_string()).is_none_or(|node| has_names(facts, node))
+        view.get::<Node>(&self.node.to_string()).is_none_or(|node| has_names(info, node))
     }
 
     /// Makes this node trust exactly the CAs in the cluster state, now and after a restart.
     ///
     /// This node's copy of the state can be older than the files that it wrote, so the trusted CAs change only after a
     /// linearizable read.
-    async fn follow_authorities(&self) -> Result<(), String> {
+    async fn sync_trusted_cas(&self) -> Result<(), String> {
         let trusted = self.authorities.certificates();
         let is_current = |view: &View| authorities(view).is_none_or(|wanted| is_same_set(&wanted, &trusted));
         if is_current(&self.store.view()) {
@@ -164,7 +164,7 @@ impl Renewal {
     }
 
     /// Returns whether the certificate was issued by the current signing CA.
-    fn is_of_signing_authority(&self, current: &Credential) -> bool {
+    fn is_from_signing_ca(&self, current: &Credential) -> bool {
         let view = self.store.view();
         let signing =
             view.list::<Authority>().next().and_then(|record| Certificate::from_pem(&record.certificate).ok());
@@ -183,16 +183,16 @@ impl Renewal {
     }
 
     /// Sends the CSR to each other known node in turn, until one signs it.
-    async fn ask_others(&self, request: &CertificateRequest) -> Result<String, String> {
+    async fn sign_remotely(&self, request: &CertificateRequest) -> Result<String, String> {
         let view = self.store.view();
-        let mut refusals = Vec::new();
+        let mut errors = Vec::new();
         for node in view.list::<Node>().filter(|node| node.id != self.node) {
             match self.signers.sign(node, request.der()).await {
                 Ok(certificate) => return Ok(certificate),
-                Err(reason) => refusals.push(format!("{}: {reason}", node.hostname)),
+                Err(reason) => errors.push(format!("{}: {reason}", node.hostname)),
             }
         }
-        Err(if refusals.is_empty() { "there are no other nodes".to_owned() } else { refusals.join(", ") })
+        Err(if errors.is_empty() { "there are no other nodes".to_owned() } else { errors.join(", ") })
     }
 
     /// Creates a CSR with the node's key and no names. The certificate gets the names in the node record, even if the

@@ -14,17 +14,17 @@
 //! [`begin_incarnation`]: new_incarnation::begin_incarnation
 //! [`FirstNode`]: first_node::FirstNode
 
+mod dry_run;
 mod first_node;
 mod from_backup;
 mod new_incarnation;
 mod recover;
-mod rehearsal;
 mod staging;
 
-pub use from_backup::{Restore, foresee_in_use, foresee_not_empty};
-pub use new_incarnation::{FoundRepository, open_with_recovery_key};
+pub use dry_run::dry_run_restore;
+pub use from_backup::{Restore, precheck_empty, precheck_not_in_use};
+pub use new_incarnation::{FoundRepository, decrypt_data_keys};
 pub use recover::{Recovered, Recovery};
-pub use rehearsal::rehearse_restore;
 pub use staging::Staging;
 
 #[cfg(test)]

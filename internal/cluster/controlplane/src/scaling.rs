@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use jaco_scheduler::{Autoscaler, Pressure, Rebalancer, ReplicaUsage, UNREACHABLE_AFTER, Usage, note_more_errors};
+use jaco_scheduler::{
+    Autoscaler, Rebalancer, ReplicaUsage, UNREACHABLE_TIMEOUT, Usage, Utilization, record_error_rate_increases,
+};
 use jaco_state::{Leadership, ProposeError, Store, View, commit};
 use jaco_task::{LoopBody, TaskContext};
 use jaco_types::{Deployment, NodeId, ReplicaDesired, Rollout, Route};
@@ -15,7 +17,7 @@ use crate::sessions::{NodeReport, SessionTable};
 
 /// Loop interval while a service is autoscaled or rolling out. It is short because requests to a service that is scaled
 /// to zero wait in the meantime.
-const BUSY_TICK: Duration = Duration::from_millis(500);
+const BUSY_INTERVAL: Duration = Duration::from_millis(500);
 /// A utilization sample is stale after this many of its node's sampling intervals.
 const STALE_INTERVALS: u64 = 3;
 
@@ -48,9 +50,9 @@ impl LoopBody for ScalingPass {
         let usage = usage(&view, self.table.reports(), now);
         let mut transactions = self.autoscaler.pass(&view, term, now, &usage);
         transactions.extend(self.rebalancer.pass(&view, term, now, &usage));
-        transactions.extend(note_more_errors(&view, term, &usage));
+        transactions.extend(record_error_rate_increases(&view, term, &usage));
         if self.autoscaler.has_services() || view.list::<Rollout>().any(Rollout::is_open) {
-            context.run_again_at(Instant::now() + BUSY_TICK);
+            context.run_again_at(Instant::now() + BUSY_INTERVAL);
         }
         for transaction in transactions {
             commit(&self.store, transaction).await?;
@@ -64,9 +66,9 @@ fn usage(view: &View, reports: BTreeMap<NodeId, NodeReport>, now: Duration) -> U
     let mut usage = Usage::default();
     for (node, report) in reports {
         let stale_after = Duration::from_millis(report.hello.pressure_interval_ms.saturating_mul(STALE_INTERVALS));
-        let fresh = report.pressure.filter(|(.., at)| now.saturating_sub(*at) <= stale_after);
-        usage.nodes.extend(fresh.map(|(cpu, memory, _)| (node, Pressure { cpu, memory })));
-        if now.saturating_sub(report.heard) >= UNREACHABLE_AFTER {
+        let fresh = report.utilization.filter(|(.., at)| now.saturating_sub(*at) <= stale_after);
+        usage.nodes.extend(fresh.map(|(cpu, memory, _)| (node, Utilization { cpu, memory })));
+        if now.saturating_sub(report.last_seen) >= UNREACHABLE_TIMEOUT {
             continue;
         }
         let Some(demand) = report.demand else { continue };
@@ -80,7 +82,7 @@ fn usage(view: &View, reports: BTreeMap<NodeId, NodeReport>, now: Duration) -> U
             let deployment =
                 view.get::<Route>(&name).and_then(|route| view.get::<Deployment>(route.deployment.as_str()));
             if deployment.is_some_and(|deployment| deployment.attempt == counted.attempt) {
-                let sum = usage.answers.entry(name).or_default();
+                let sum = usage.responses.entry(name).or_default();
                 sum.before.add(counted.answers_before, counted.errors_before);
                 sum.since.add(counted.answers, counted.errors);
             }

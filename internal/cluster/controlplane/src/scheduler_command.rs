@@ -50,7 +50,7 @@ pub(crate) async fn commit_once(
     match update(store, Retry::default(), plan).await {
         Ok(commit) => commit.ok_or_else(|| Step::Propose.failed("the plan produced no transaction").into()),
         // Planning may have failed because the request was already committed. In that case, return that commit.
-        Err(UpdateError::Plan(refusal)) => request.and_then(|id| store.view().commit_of(&id)).ok_or(refusal),
+        Err(UpdateError::Plan(rejection)) => request.and_then(|id| store.view().commit_of(&id)).ok_or(rejection),
         Err(error) => Err(error.into_user_error()),
     }
 }

@@ -6,15 +6,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use jaco_scheduler::{Facts, Plan, Planner};
 use jaco_state::{Leadership, ProposeError, Store, Transaction, View, commit};
 use jaco_task::{LoopBody, LoopSpec, Supervisor, TaskContext};
-use jaco_types::Part;
+use jaco_types::Component;
 use tokio::time::Instant;
 
-use crate::follow::wake_on_changes;
 use crate::sessions::{Handover, SessionTable, handovers};
+use crate::wake::wake_on_changes;
 
 /// Maximum number of consecutive passes before yielding to other tasks. Each pass builds on the commits of the previous
 /// one.
-const PASSES: u32 = 64;
+const MAX_PASSES: u32 = 64;
 
 /// This node's scheduler. It plans and proposes only while the node is the leader. Cheap to clone.
 #[derive(Clone)]
@@ -35,7 +35,7 @@ pub struct SchedulingPass {
 struct Counters {
     passes: AtomicU64,
     commits: AtomicU64,
-    refusals: AtomicU64,
+    rejections: AtomicU64,
 }
 
 /// Scheduler counters since the daemon started.
@@ -46,7 +46,7 @@ pub struct SchedulingStats {
     /// Transactions committed.
     pub commits: u64,
     /// Transactions rejected because the state had changed.
-    pub refusals: u64,
+    pub rejections: u64,
 }
 
 /// A plan could not be committed.
@@ -71,7 +71,7 @@ impl Scheduling {
         SchedulingStats {
             passes: self.counters.passes.load(Ordering::Relaxed),
             commits: self.counters.commits.load(Ordering::Relaxed),
-            refusals: self.counters.refusals.load(Ordering::Relaxed),
+            rejections: self.counters.rejections.load(Ordering::Relaxed),
         }
     }
 
@@ -94,7 +94,7 @@ impl Scheduling {
         let committed = commit(&self.store, transaction).await;
         self.settle(&taken, &committed);
         let counter =
-            if committed.map_err(SchedulingError)? { &self.counters.commits } else { &self.counters.refusals };
+            if committed.map_err(SchedulingError)? { &self.counters.commits } else { &self.counters.rejections };
         counter.fetch_add(1, Ordering::Relaxed);
         Ok(())
     }
@@ -105,7 +105,7 @@ impl Scheduling {
             Err(ProposeError::OutcomeUnknown | ProposeError::Stopped) => false,
             Ok(_)
             | Err(
-                ProposeError::Refused { .. }
+                ProposeError::CheckFailed { .. }
                 | ProposeError::NoLeader
                 | ProposeError::QuorumLost
                 | ProposeError::DiskFull
@@ -126,7 +126,7 @@ impl Scheduling {
     pub fn spawn(&self, supervisor: &Supervisor, spec: LoopSpec) {
         let store = Arc::clone(&self.store);
         supervisor.spawn_woken_loop(spec, self.pass(), move |wake| {
-            wake_on_changes(Arc::clone(&store), wake, Part::Scheduler)
+            wake_on_changes(Arc::clone(&store), wake, Component::Scheduler)
         });
     }
 }
@@ -136,7 +136,7 @@ impl LoopBody for SchedulingPass {
 
     /// Plans until nothing is left to do. Returns early on shutdown or loss of leadership.
     async fn run(&mut self, context: &TaskContext) -> Result<(), SchedulingError> {
-        for _ in 0..PASSES {
+        for _ in 0..MAX_PASSES {
             let Leadership::Leader { term } = self.scheduling.store.leadership() else { return Ok(()) };
             let view = self.scheduling.store.view();
             if view.cluster().is_none() || context.shutdown.is_cancelled() {
@@ -152,19 +152,19 @@ impl LoopBody for SchedulingPass {
                 return Ok(());
             }
             let mut committed = 0;
-            let mut refused = None;
+            let mut rejected = None;
             for transaction in transactions {
                 match self.scheduling.commit(&view, &facts, transaction).await {
                     Ok(()) => committed += 1,
                     // The error affects only one deployment, and must not block the others.
-                    Err(SchedulingError(error)) if is_of_transaction(&error) => {
+                    Err(SchedulingError(error)) if is_transaction_specific(&error) => {
                         tracing::warn!(%error, "skipping a deployment because its changes were rejected");
-                        refused = Some(SchedulingError(error));
+                        rejected = Some(SchedulingError(error));
                     }
                     Err(error) => return Err(error),
                 }
             }
-            if let (0, Some(error)) = (committed, refused) {
+            if let (0, Some(error)) = (committed, rejected) {
                 return Err(error);
             }
         }
@@ -173,9 +173,9 @@ impl LoopBody for SchedulingPass {
 }
 
 /// Returns whether a proposal failed because of its own content, so that a different one may still succeed.
-fn is_of_transaction(error: &ProposeError) -> bool {
+fn is_transaction_specific(error: &ProposeError) -> bool {
     match error {
-        ProposeError::Refused { .. }
+        ProposeError::CheckFailed { .. }
         | ProposeError::RequestTooOld
         | ProposeError::NotPermitted { .. }
         | ProposeError::TooLarge { .. }

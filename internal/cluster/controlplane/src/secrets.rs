@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use jaco_identity::Keyring;
-use jaco_scheduler::intent::{self, AllowedBinds, find_secret, judge_host_access};
+use jaco_scheduler::intent::{self, AllowedBinds, authorize_host_access, find_secret};
 use jaco_state::{Growth, RequestId, Retry, Store, Transaction, UpdateError, View, update};
 use jaco_types::secret::SecretText;
 use jaco_types::{
@@ -11,13 +11,13 @@ use jaco_types::{
     ReplicaDesired, Requester, Secret, SecretName, SecretSource, UserError,
 };
 
-use crate::error::{SecretError, cannot_open};
-use crate::sealing::Sealing;
+use crate::encryption::Encryption;
+use crate::error::{SecretError, decrypt_error};
 
 /// Limited because every pull scans all registry credentials.
-const MAX_LOGINS: usize = 256;
+const MAX_CREDENTIALS: usize = 256;
 /// Maximum combined size of a username and password. A cloud service account key file is about 2.5 KiB.
-const MAX_LOGIN_BYTES: usize = 16 * 1024;
+const MAX_CREDENTIAL_BYTES: usize = 16 * 1024;
 
 /// An operator command that changes one record.
 #[derive(Debug)]
@@ -44,7 +44,7 @@ impl RecordChange {
     pub async fn commit(
         &self,
         store: &dyn Store,
-        sealing: &Sealing,
+        encryption: &Encryption,
         by: &Requester,
         request: Option<RequestId>,
         now_ms: u64,
@@ -55,7 +55,7 @@ impl RecordChange {
             }
             intent::check_projects_level(view)?;
             let mut transaction = Transaction::new(by.identity.as_str());
-            let keyring = sealing.keyring_for(&mut transaction, view)?;
+            let keyring = encryption.keyring_for(&mut transaction, view)?;
             let mut edit = Edit { transaction, view, keyring, now_ms };
             match self {
                 RecordChange::SetSecret { name, value, must_exist } => edit.set_secret(name, value, *must_exist, by)?,
@@ -93,16 +93,18 @@ impl Edit<'_> {
         check_size([value])?;
         // A config can make a container run any command, so its author needs that container's permissions.
         for spec in users_of_secret(self.view, name) {
-            judge_host_access(spec, by, &AllowedBinds::of(self.view))?;
+            authorize_host_access(spec, by, &AllowedBinds::of(self.view))?;
         }
         match find_secret(self.view, name) {
             Err(missing) if must_exist => return Err(missing),
-            Ok(present) if self.keyring.open_text(present, &present.value).is_ok_and(|present| present == *value) => {
+            Ok(current)
+                if self.keyring.decrypt_text(current, &current.value).is_ok_and(|current| current == *value) =>
+            {
                 return Ok(());
             }
             Ok(_) | Err(_) => {}
         }
-        let value = self.keyring.seal_text::<Secret>(name.as_str(), value).map_err(cannot_open)?;
+        let value = self.keyring.encrypt_text::<Secret>(name.as_str(), value).map_err(decrypt_error)?;
         self.transaction.within_quota(Growth::default());
         self.transaction.audit("secret_set", [("secret", name.as_str())]);
         self.transaction.put(Secret { name: name.clone(), value, version: rand::random(), updated_at_ms: self.now_ms });
@@ -119,12 +121,12 @@ impl Edit<'_> {
     }
 
     fn login(&mut self, registry: &str, username: &str, password: &SecretText) -> Result<(), UserError> {
-        let is_full = self.view.count::<RegistryCredential>() >= MAX_LOGINS
+        let is_full = self.view.count::<RegistryCredential>() >= MAX_CREDENTIALS
             && self.view.get::<RegistryCredential>(registry).is_none();
-        if is_full || username.len() + password.reveal().len() > MAX_LOGIN_BYTES {
-            return Err(SecretError::NoRoomForLogin { most: MAX_LOGINS, most_bytes: MAX_LOGIN_BYTES }.into());
+        if is_full || username.len() + password.reveal().len() > MAX_CREDENTIAL_BYTES {
+            return Err(SecretError::CredentialLimit { max: MAX_CREDENTIALS, max_bytes: MAX_CREDENTIAL_BYTES }.into());
         }
-        let password = self.keyring.seal_text::<RegistryCredential>(registry, password).map_err(cannot_open)?;
+        let password = self.keyring.encrypt_text::<RegistryCredential>(registry, password).map_err(decrypt_error)?;
         self.transaction.audit("registry_credential_upsert", [("registry", registry), ("username", username)]);
         self.transaction.put(RegistryCredential {
             registry: registry.to_owned(),

@@ -13,9 +13,11 @@
 //! - A node gets no lease while an exclusive slot is being taken from it.
 //! - The leader's session state is discarded when its term ends.
 
+mod admission;
 mod cgroup;
 mod clock;
 mod confirm;
+mod delays;
 mod dial;
 #[cfg(test)]
 mod golden;
@@ -23,9 +25,7 @@ mod handover;
 mod lease_holdback;
 mod machine_load;
 mod node;
-mod pauses;
 mod publish;
-mod refusal;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -35,7 +35,7 @@ pub use dial::{DialError, SessionDialer, SessionStream};
 pub(crate) use handover::{Handover, handovers};
 pub use machine_load::{HostSampler, SyncMeter};
 pub use node::{Lease, NodeSample, SessionClient, SessionEvents, SessionIdentity, SessionSource};
-pub(crate) use publish::{is_heard, publish};
+pub(crate) use publish::{is_responsive, publish};
 pub use table::{NodeReport, SessionTable, SessionTableOptions};
 
 use std::time::Duration;
@@ -45,9 +45,9 @@ use jaco_proto::v1::session_request::Message as Request;
 use jaco_proto::v1::session_response::Message as Response;
 
 /// Interval between heartbeats.
-pub const HEARTBEAT: Duration = Duration::from_secs(1);
+pub const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// A node has the condition `clock_skew` when its clock differs from the leader's by more than this.
-pub const CLOCK_SKEW: Duration = Duration::from_secs(2);
+pub const MAX_CLOCK_SKEW: Duration = Duration::from_secs(2);
 
 fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use jaco_identity::{Authority, Certificate, CertificateRequest, Facts, NodeGrant, OperatorGrant, SignError};
+use jaco_identity::{Authority, Certificate, CertificateInfo, CertificateRequest, NodeGrant, OperatorGrant, SignError};
 use jaco_scheduler::intent::NewToken;
 use jaco_state::View;
 use jaco_types::{Hostname, Node, PublicName, UserError};
@@ -30,11 +30,11 @@ pub fn sign_node(
     let (names, addresses) = names(node);
     let hostname = node.hostname.clone();
     let grant = NodeGrant { node_id: node.id, incarnation, hostname, names, addresses, validity };
-    authority.sign_node(request, &grant, now_ms).map_err(not_signed)
+    authority.sign_node(request, &grant, now_ms).map_err(sign_error)
 }
 
 /// Returns whether a certificate contains every name and address in the node's record.
-pub fn has_names(certificate: &Facts, node: &Node) -> bool {
+pub fn has_names(certificate: &CertificateInfo, node: &Node) -> bool {
     let (names, addresses) = names(node);
     let has = |name: &Hostname| certificate.names.iter().any(|known| known.eq_ignore_ascii_case(name.as_str()));
     has(&node.hostname)
@@ -42,7 +42,7 @@ pub fn has_names(certificate: &Facts, node: &Node) -> bool {
         && addresses.iter().all(|address| certificate.addresses.contains(address))
 }
 
-fn not_signed(error: SignError) -> UserError {
+fn sign_error(error: SignError) -> UserError {
     match error {
         SignError::Request(request) => request.user_error(),
         error => Step::Sign.failed(error).into(),
@@ -61,7 +61,7 @@ pub fn sign_operator(
 ) -> Result<Certificate, UserError> {
     let grant =
         OperatorGrant { identity: token.identity.clone(), role: token.role, validity: OPERATOR_CERTIFICATE_VALIDITY };
-    authority.sign_operator(request, &grant, now_ms).map_err(not_signed)
+    authority.sign_operator(request, &grant, now_ms).map_err(sign_error)
 }
 
 /// Returns the deduplicated DNS names (other than the hostname) and IP addresses in a node's record.
@@ -81,9 +81,9 @@ fn names(node: &Node) -> (Vec<Hostname>, Vec<IpAddr>) {
 ///
 /// # Errors
 /// `cluster_uninitialized` if there is none yet.
-pub fn authority_certificate(view: &View) -> Result<String, UserError> {
+pub fn ca_certificate_pem(view: &View) -> Result<String, UserError> {
     view.list::<jaco_types::Authority>()
         .next()
         .map(|authority| authority.certificate.clone())
-        .ok_or_else(|| ClusterError::Uninitialised.into())
+        .ok_or_else(|| ClusterError::Uninitialized.into())
 }

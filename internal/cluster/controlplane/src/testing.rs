@@ -1,12 +1,12 @@
 //! Builds test clusters as `jaco cluster init` would, with access to all their secrets.
 
-use jaco_identity::{Authority, Keyring, OperatorToken, RecoveryKey, SealSecretKey};
-use jaco_scheduler::intent::{self, Founding, NewToken};
+use jaco_identity::{Authority, EncryptionSecretKey, Keyring, OperatorToken, RecoveryKey};
+use jaco_scheduler::intent::{self, InitialCredentials, NewToken};
 use jaco_state::{Command, EntryMeta, Outcome, StateMachine, Transaction, View};
 use jaco_testkit::{CLUSTER_ID, cluster_meta, ready_node};
 use jaco_types::{Actor, JoinToken, Node, NodeId, OperatorName, RecoveryRecipient, Role, Token};
 
-use crate::sealing::{Sealing, first_data_key};
+use crate::encryption::{Encryption, first_data_key};
 
 /// 2023-11-14. The CA certificate is valid at this time.
 pub(crate) const NOW_MS: u64 = 1_700_000_000_000;
@@ -16,7 +16,7 @@ pub(crate) struct Founded {
     pub(crate) machine: StateMachine,
     pub(crate) first: Transaction,
     pub(crate) node: Node,
-    pub(crate) seal: SealSecretKey,
+    pub(crate) encryption_key: EncryptionSecretKey,
     pub(crate) recovery: RecoveryKey,
     pub(crate) authority_key: String,
     pub(crate) token: String,
@@ -25,17 +25,21 @@ pub(crate) struct Founded {
 impl Founded {
     /// Creates a single-node cluster.
     pub(crate) fn new(id: u64, name: &str) -> Founded {
-        let seal = SealSecretKey::generate().unwrap();
-        Founded::by(node_with_keys(id, name, &seal), seal, &Authority::generate(CLUSTER_ID, NOW_MS).unwrap())
+        let encryption_key = EncryptionSecretKey::generate().unwrap();
+        Founded::with_ca(
+            node_with_keys(id, name, &encryption_key),
+            encryption_key,
+            &Authority::generate(CLUSTER_ID, NOW_MS).unwrap(),
+        )
     }
 
     /// Creates a single-node cluster with this CA.
-    pub(crate) fn by(node: Node, seal: SealSecretKey, authority: &Authority) -> Founded {
+    pub(crate) fn with_ca(node: Node, encryption_key: EncryptionSecretKey, authority: &Authority) -> Founded {
         let recovery = RecoveryKey::generate().unwrap();
         let meta = cluster_meta();
         let token = OperatorToken::generate().unwrap();
         let (data_key, authority_key) =
-            first_data_key(&meta, authority, node.id, &seal.public(), &recovery.public()).unwrap();
+            first_data_key(&meta, authority, node.id, &encryption_key.public(), &recovery.public()).unwrap();
         let mut first = intent::init(&View::empty(), meta, node.clone(), "local").unwrap();
         let operator = NewToken {
             identity: OperatorName::new("bootstrap").unwrap(),
@@ -45,17 +49,24 @@ impl Founded {
             deployments: Default::default(),
             certificate_keys: Default::default(),
         };
-        let founding = Founding {
-            authority: authority.certificate().to_pem(),
-            authority_key,
+        let founding = InitialCredentials {
+            ca_certificate: authority.certificate().to_pem(),
+            ca_key: authority_key,
             data_key,
             recovery: RecoveryRecipient { public_key: recovery.public().to_string() },
             operator: Some(operator),
         };
-        intent::found(&mut first, founding, NOW_MS);
+        intent::add_initial_credentials(&mut first, founding, NOW_MS);
         let (authority_key, token) = (authority.key_pem().to_string(), token.reveal().to_string());
-        let mut founded =
-            Founded { machine: StateMachine::new(), first: first.clone(), node, seal, recovery, authority_key, token };
+        let mut founded = Founded {
+            machine: StateMachine::new(),
+            first: first.clone(),
+            node,
+            encryption_key,
+            recovery,
+            authority_key,
+            token,
+        };
         founded.commit(first);
         founded
     }
@@ -64,12 +75,12 @@ impl Founded {
         self.machine.view()
     }
 
-    pub(crate) fn sealing(&self) -> Sealing {
-        Sealing::new(self.node.id, self.seal.clone())
+    pub(crate) fn encryption(&self) -> Encryption {
+        Encryption::new(self.node.id, self.encryption_key.clone())
     }
 
     pub(crate) fn keyring(&self) -> Keyring {
-        self.sealing().keyring(&self.view()).unwrap()
+        self.encryption().keyring(&self.view()).unwrap()
     }
 
     /// Applies a transaction that must commit.
@@ -81,23 +92,27 @@ impl Founded {
     }
 
     /// Joins another node. Returns its record and its key-encryption key.
-    pub(crate) fn join(&mut self, id: u64, name: &str) -> (Node, SealSecretKey) {
-        let seal = SealSecretKey::generate().unwrap();
-        let node = node_with_keys(id, name, &seal);
+    pub(crate) fn join(&mut self, id: u64, name: &str) -> (Node, EncryptionSecretKey) {
+        let encryption_key = EncryptionSecretKey::generate().unwrap();
+        let node = node_with_keys(id, name, &encryption_key);
         let mut transaction = Transaction::new(Actor::System);
-        for record in self.sealing().copies_for(&self.view(), node.id, &seal.public()).unwrap() {
+        for record in self.encryption().copies_for(&self.view(), node.id, &encryption_key.public()).unwrap() {
             transaction.put(record);
         }
         let ready = ready_node(id, name);
         transaction.put(node.clone()).put(ready.status).put(ready.schedulability);
         self.commit(transaction);
-        (node, seal)
+        (node, encryption_key)
     }
 }
 
 /// Returns a node record with its keys.
-pub(crate) fn node_with_keys(id: u64, name: &str, seal: &SealSecretKey) -> Node {
-    Node { public_keys: vec![format!("{id:064x}")], seal_key: seal.public().to_string(), ..ready_node(id, name).node }
+pub(crate) fn node_with_keys(id: u64, name: &str, encryption_key: &EncryptionSecretKey) -> Node {
+    Node {
+        public_keys: vec![format!("{id:064x}")],
+        seal_key: encryption_key.public().to_string(),
+        ..ready_node(id, name).node
+    }
 }
 
 /// Returns an issued join token.

@@ -13,25 +13,25 @@ use jaco_scheduler::intent::find_node;
 use jaco_state::{Leadership, ProposeError, Retry, Store, Transaction, View, commit, update};
 use jaco_task::{LoopBody, LoopSpec, Supervisor, TaskContext};
 use jaco_types::{
-    Actor, CLUSTER_KEY, ClusterMeta, ErrorCode, Hostname, Node, NodeId, Part, Upgrade, UpgradeOutcome, UpgradeState,
-    UserError, check_release_url,
+    Actor, CLUSTER_KEY, ClusterMeta, Component, ErrorCode, Hostname, Node, NodeId, Upgrade, UpgradeOutcome,
+    UpgradeState, UserError, check_release_url,
 };
 use tokio::time::Instant;
 
 use crate::error::UpgradeError;
-use crate::follow::wake_on_changes;
+use crate::wake::wake_on_changes;
 
 /// Name of the control loop.
-pub const UPGRADES: &str = "upgrades";
+pub const UPGRADES_LOOP: &str = "upgrades";
 
 /// Timeout for a node to start a requested upgrade.
-const BEGIN_WITHIN: Duration = Duration::from_secs(30);
+const BEGIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for a node to finish, or to repeat its `Begin`, which it does between the download and the install.
-const FINISH_WITHIN: Duration = Duration::from_secs(600);
-const OPEN_TICK: Duration = Duration::from_secs(1);
-const IDLE_TICK: Duration = Duration::from_secs(60);
+const FINISH_TIMEOUT: Duration = Duration::from_secs(600);
+const ACTIVE_INTERVAL: Duration = Duration::from_secs(1);
+const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 /// Maximum number of characters in each text field of an outcome.
-const OUTCOME_CHARACTERS: usize = 1000;
+const MAX_OUTCOME_CHARACTERS: usize = 1000;
 
 /// A change to the upgrade record. Each step carries its upgrade's ID, and is idempotent.
 #[derive(Debug, Clone)]
@@ -99,7 +99,7 @@ impl UpgradeStep {
             }
             (UpgradeStep::Finish { .. }, Some(_)) => return Ok(None),
             (UpgradeStep::Begin { .. }, Some(_)) | (UpgradeStep::Finish { .. }, None) => {
-                return Err(UpgradeError::TurnIsLost.into());
+                return Err(UpgradeError::LockLost.into());
             }
         }
         Ok(Some(transaction))
@@ -119,24 +119,24 @@ fn hostname(view: &View, upgrade: &Upgrade) -> String {
 
 fn ensure_none_open(view: &View, open: Option<&Upgrade>) -> Result<(), UpgradeError> {
     let Some(open) = open else { return Ok(()) };
-    Err(UpgradeError::TurnIsTaken { hostname: hostname(view, open) })
+    Err(UpgradeError::LockHeld { hostname: hostname(view, open) })
 }
 
 fn finish(transaction: &mut Transaction, view: &View, upgrade: &Upgrade, outcome: &UpgradeOutcome) {
     let [from, to, message] = [&outcome.from, &outcome.to, &outcome.message]
-        .map(|text| String::from_iter(text.chars().take(OUTCOME_CHARACTERS)));
+        .map(|text| String::from_iter(text.chars().take(MAX_OUTCOME_CHARACTERS)));
     let (state, event) = match outcome.code {
         None => (UpgradeState::Succeeded, "upgrade_succeeded"),
         Some(_) => (UpgradeState::Failed, "upgrade_failed"),
     };
     if outcome.code.is_some() || from != to {
-        let facts = [
+        let details = [
             ("hostname", hostname(view, upgrade)),
             ("from", from.clone()),
             ("to", to.clone()),
             ("reason", message.clone()),
         ];
-        transaction.audit(event, facts.into_iter().filter(|(_, value)| !value.is_empty()));
+        transaction.audit(event, details.into_iter().filter(|(_, value)| !value.is_empty()));
     }
     transaction.put(Upgrade {
         state,
@@ -148,10 +148,10 @@ fn finish(transaction: &mut Transaction, view: &View, upgrade: &Upgrade, outcome
 /// Returns the transaction that fails an upgrade that has timed out in its current state. Pure.
 fn expire(view: &View, term: u64, upgrade: &Upgrade, waited: Duration) -> Option<Transaction> {
     let message = match upgrade.state {
-        UpgradeState::Requested if waited >= BEGIN_WITHIN => {
+        UpgradeState::Requested if waited >= BEGIN_TIMEOUT => {
             "the node did not start the upgrade; run `systemctl status jaco-upgrade.socket jaco-upgrade` on it"
         }
-        UpgradeState::Running if waited >= FINISH_WITHIN => {
+        UpgradeState::Running if waited >= FINISH_TIMEOUT => {
             "the node did not report the upgrade result; run `journalctl -u jaco-upgrade -u jaco` on it"
         }
         UpgradeState::Requested | UpgradeState::Running | UpgradeState::Succeeded | UpgradeState::Failed => {
@@ -180,7 +180,7 @@ impl<F: Fn() + Send + Sync + 'static> LoopBody for UpgradePass<F> {
     async fn run(&mut self, context: &TaskContext) -> Result<(), ProposeError> {
         let view = self.store.view();
         let Some(upgrade) = view.get::<Upgrade>(CLUSTER_KEY).filter(|upgrade| upgrade.is_open()) else { return Ok(()) };
-        context.run_again_at(Instant::now() + OPEN_TICK);
+        context.run_again_at(Instant::now() + ACTIVE_INTERVAL);
         if upgrade.node == self.node && upgrade.state == UpgradeState::Requested {
             (self.start_helper)();
         }
@@ -204,6 +204,6 @@ pub fn spawn_upgrade_loop(
     start_helper: impl Fn() + Send + Sync + 'static,
 ) {
     let pass = UpgradePass { store: Arc::clone(&store), node, start_helper, seen: None };
-    let woken = move |wake| wake_on_changes(Arc::clone(&store), wake, Part::Upgrade);
-    supervisor.spawn_woken_loop(LoopSpec::new(UPGRADES, IDLE_TICK), pass, woken);
+    let woken = move |wake| wake_on_changes(Arc::clone(&store), wake, Component::Upgrade);
+    supervisor.spawn_woken_loop(LoopSpec::new(UPGRADES_LOOP, IDLE_INTERVAL), pass, woken);
 }

@@ -21,24 +21,25 @@ pub struct PeerRouting {
 impl PeerRouting {
     /// Sends a withdrawal request, concurrently, to every node that can route to the container. Returns when each has
     /// responded or is unresponsive, or when `timeout` expires.
-    pub async fn withdraw(&self, container_id: &str, limit: Duration) {
+    pub async fn withdraw(&self, container_id: &str, timeout: Duration) {
         let view = self.store.view();
         let others = routing_nodes(&view, self.node).into_iter();
-        let withdrawals = join_all(others.map(|node| self.withdraw_on(node, container_id, limit)));
+        let withdrawals = join_all(others.map(|node| self.withdraw_on(node, container_id, timeout)));
         withdrawals.await;
     }
 
     /// Waits for another node to update its ingress and DNS, as long as the leader considers that node responsive.
-    async fn withdraw_on(&self, node: &Node, container_id: &str, limit: Duration) {
+    async fn withdraw_on(&self, node: &Node, container_id: &str, timeout: Duration) {
         let Some(client) = &self.client else { return };
         let mut watcher = self.store.watch(WatchFrom::Now);
-        let until_silent = async { while is_heard(&self.store.view(), node.id) && watcher.next().await.is_some() {} };
-        let limit_ms = u32::try_from(limit.as_millis()).unwrap_or(u32::MAX);
-        let question = jaco_proto::v1::WithdrawRequest { container_id: container_id.to_owned(), limit_ms };
+        let until_unresponsive =
+            async { while is_responsive(&self.store.view(), node.id) && watcher.next().await.is_some() {} };
+        let limit_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
+        let request = jaco_proto::v1::WithdrawRequest { container_id: container_id.to_owned(), limit_ms };
         tokio::select! {
             biased;
-            () = until_silent => {}
-            answer = client.ask(node.id, &node.cluster_address, question, limit) => if let Err(error) = answer {
+            () = until_unresponsive => {}
+            response = client.request(node.id, &node.cluster_address, request, timeout) => if let Err(error) = response {
                 tracing::debug!(node = %node.hostname, %error, "a node did not confirm that it stopped routing to a container");
             }
         }
@@ -53,8 +54,8 @@ fn routing_nodes(view: &View, own: NodeId) -> Vec<&Node> {
     view.list::<Node>().filter(|node| node.id != own).collect()
 }
 
-fn is_heard(view: &View, node: NodeId) -> bool {
-    view.get::<NodeStatus>(&node.to_string()).is_some_and(|status| !status.is_silent())
+fn is_responsive(view: &View, node: NodeId) -> bool {
+    view.get::<NodeStatus>(&node.to_string()).is_some_and(|status| !status.is_unresponsive())
 }
 
 #[cfg(test)]
@@ -77,17 +78,17 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_waited_for_until_it_is_silent_or_gone() {
+    fn a_node_is_waited_for_until_it_is_unresponsive_or_gone() {
         let cluster = cluster_store(&["a"]);
-        let is_heard_in = |state| {
+        let is_responsive_in = |state| {
             let written = cluster.write(|transaction| {
                 transaction.put(NodeStatus { state, ..ready_node(1, "a").status });
             });
             written.unwrap();
-            is_heard(&cluster.store.view(), NodeId(1))
+            is_responsive(&cluster.store.view(), NodeId(1))
         };
         let states = [NodeState::Ready, NodeState::Draining, NodeState::Unreachable, NodeState::Down];
-        assert_eq!(states.map(is_heard_in), [true, true, false, false]);
-        assert!(!is_heard(&cluster.store.view(), NodeId(2)));
+        assert_eq!(states.map(is_responsive_in), [true, true, false, false]);
+        assert!(!is_responsive(&cluster.store.view(), NodeId(2)));
     }
 }

@@ -31,7 +31,7 @@ async fn an_idle_cluster_writes_nothing_and_every_node_holds_a_lease() {
         }
     }
     assert_eq!(lab.status(1).last_index, before, "heartbeats leave nothing in the log");
-    lab.end().await;
+    lab.shutdown().await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -45,33 +45,33 @@ async fn the_heartbeats_of_all_nodes_are_confirmed_together_whenever_their_sessi
     let leases = lab.table(lab.leader().unwrap()).facts().leases.unwrap();
     let times = Vec::from_iter(leases.leased_at.into_values());
     assert_eq!(times, [times[0]; 5]);
-    lab.end().await;
+    lab.shutdown().await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_dead_node_is_unreachable_then_down_and_comes_back_as_joining() {
     let mut lab = Lab::start(3).await;
     lab.until("all hold a lease", |lab| (1..=3).all(|id| lab.lease_left(id) > SECOND)).await;
-    lab.cut(3, true, true);
+    lab.partition(3, true, true);
     let cut = Instant::now();
     lab.until("unreachable", |lab| lab.state(3) == Some(NodeState::Unreachable)).await;
     assert!(cut.elapsed() >= 2 * SECOND && cut.elapsed() < 5 * SECOND, "{:?}", cut.elapsed());
     lab.until("down", |lab| lab.state(3) == Some(NodeState::Down)).await;
     assert!(cut.elapsed() >= 9 * SECOND && cut.elapsed() < 12 * SECOND, "{:?}", cut.elapsed());
     assert_eq!(lab.state(2), Some(NodeState::Ready));
-    lab.cut(3, false, false);
+    lab.partition(3, false, false);
     lab.until("it is heard again", |lab| lab.state(3) == Some(NodeState::Joining)).await;
-    lab.end().await;
+    lab.shutdown().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_returns_is_heard_within_a_second_and_gets_its_entries_with_the_next_stream() {
+async fn a_returning_node_is_seen_within_a_second_and_catches_up_on_the_next_stream() {
     // Unlike TCP, this network does not retransmit. A stream opened during the partition takes 2.4 s to fail, followed
     // by Raft's backoff.
     let next_stream = Duration::from_millis(2_400 + 300);
     let mut lab = Lab::start(3).await;
     for tenths in [150, 153, 156, 159, 162] {
-        lab.cut_store(3);
+        lab.isolate(3);
         tokio::time::sleep(SECOND / 10 * tenths).await;
         assert_eq!(lab.state(3), Some(NodeState::Down));
         lab.heal();
@@ -80,11 +80,11 @@ async fn a_node_that_returns_is_heard_within_a_second_and_gets_its_entries_with_
         tokio::time::sleep(next_stream - SECOND).await;
         assert_eq!(lab.status(3).applied_index, lab.status(1).applied_index, "{tenths}");
     }
-    lab.end().await;
+    lab.shutdown().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_election_is_no_mass_failure_and_ends_no_lease() {
+async fn an_election_keeps_surviving_nodes_ready_and_their_leases_valid() {
     let mut lab = Lab::start(3).await;
     lab.until("all hold a lease", |lab| (1..=3).all(|id| lab.lease_left(id) > SECOND)).await;
     let leader = lab.leader().unwrap();
@@ -112,39 +112,39 @@ async fn an_election_is_no_mass_failure_and_ends_no_lease() {
     for id in &others {
         assert_eq!(lab.state(*id), Some(NodeState::Ready));
     }
-    lab.end().await;
+    lab.shutdown().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_deposed_leader_that_answers_is_not_down_before_its_session_had_its_time() {
+async fn a_responsive_deposed_leader_is_not_down_before_its_session_times_out() {
     let mut lab = Lab::start(3).await;
     lab.until("all hold a lease", |lab| (1..=3).all(|id| lab.lease_left(id) > SECOND)).await;
     let leader = lab.leader().unwrap();
     // The leader is partitioned during an election. After that, only its sessions are blocked.
-    lab.cut_store(leader);
+    lab.isolate(leader);
     lab.until("another one leads", |lab| lab.leader().is_some_and(|now| now != leader)).await;
     let elected = Instant::now();
     lab.heal();
-    lab.cut(leader, true, true);
+    lab.partition(leader, true, true);
     while elected.elapsed() < 11 * SECOND {
         assert_ne!(lab.state(leader), Some(NodeState::Down), "{:?} after the election", elected.elapsed());
         tokio::time::sleep(SECOND / 10).await;
     }
     lab.until("down", |lab| lab.state(leader) == Some(NodeState::Down)).await;
     assert!(elected.elapsed() < 13 * SECOND, "{:?}", elected.elapsed());
-    lab.end().await;
+    lab.shutdown().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_hears_no_answers_is_silent_though_the_leader_hears_it() {
+async fn a_node_that_receives_no_responses_goes_down_despite_its_heartbeats() {
     let mut lab = Lab::start(3).await;
     lab.until("all hold a lease", |lab| (1..=3).all(|id| lab.lease_left(id) > SECOND)).await;
     let leader = lab.leader().unwrap();
     let follower = (1..=3).find(|id| *id != leader).unwrap();
-    lab.cut(follower, false, true);
+    lab.partition(follower, false, true);
     lab.until("down", |lab| lab.state(follower) == Some(NodeState::Down)).await;
     assert_eq!(lab.lease_left(follower), Duration::ZERO);
-    lab.end().await;
+    lab.shutdown().await;
 }
 
 /// The core of fencing: whichever direction is partitioned, no other node may start the replica before the owner must
@@ -158,7 +158,7 @@ async fn no_other_node_may_start_before_the_lease_and_the_time_to_stop_have_ende
         let (owner, successor) = ((1..=3).find(|id| *id != leader).unwrap(), leader);
         let replica = ReplicaId::new("db-main-0").unwrap();
         let slot = ExclusiveSlot { replica, owner: NodeId(owner), epoch: 1, stop_within: None, released: false };
-        lab.cut(owner, up, down);
+        lab.partition(owner, up, down);
         let terms = LeaseTerms::default();
         let allowed = loop {
             let facts = lab.table(successor).facts();
@@ -171,7 +171,7 @@ async fn no_other_node_may_start_before_the_lease_and_the_time_to_stop_have_ende
         let ended = lab.lease(owner).unwrap().until + terms.grace;
         assert!(allowed > ended, "allowed at {allowed:?}, stopped for certain at {ended:?} ({up}, {down})");
         assert!(allowed < ended + 6 * SECOND, "and not for ever: {allowed:?} after {ended:?} ({up}, {down})");
-        lab.end().await;
+        lab.shutdown().await;
     }
 }
 
@@ -182,7 +182,7 @@ async fn a_new_leader_waits_from_its_own_election() {
     let owner = lab.leader().unwrap();
     let replica = ReplicaId::new("db-main-0").unwrap();
     let slot = ExclusiveSlot { replica, owner: NodeId(owner), epoch: 1, stop_within: None, released: false };
-    lab.cut_store(owner);
+    lab.isolate(owner);
     let terms = LeaseTerms::default();
     lab.until("another one leads", |lab| lab.leader().is_some_and(|leader| leader != owner)).await;
     let leader = lab.leader().unwrap();
@@ -196,7 +196,7 @@ async fn a_new_leader_waits_from_its_own_election() {
     let ended = lab.lease(owner).unwrap().until + terms.grace;
     assert!(allowed > ended, "allowed at {allowed:?}, stopped for certain at {ended:?}");
     assert!(allowed < ended + 10 * SECOND);
-    lab.end().await;
+    lab.shutdown().await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -209,7 +209,8 @@ async fn raft_follows_the_records_as_nodes_come_and_go() {
     // Retry like the real command, since the leader may be writing the node's first report to its record.
     let remove = async |id: u64| {
         let plan = |view: &View| {
-            intent::operate(view, &hostname_of(id), NodeOperationKind::Remove, false, 5, "local").map(Some)
+            intent::request_node_operation(view, &hostname_of(id), NodeOperationKind::Remove, false, 5, "local")
+                .map(Some)
         };
         update(lab.store(1), Retry::seeded(1), plan).await.unwrap();
     };
@@ -226,7 +227,7 @@ async fn raft_follows_the_records_as_nodes_come_and_go() {
         lab.store(rest).view().get::<Tombstone>(&NodeId(leader).to_string()).is_some()
     })
     .await;
-    lab.end().await;
+    lab.shutdown().await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -251,7 +252,7 @@ async fn addresses_and_clocks_are_published_once() {
     assert_eq!(lab.status(1).last_index, index);
     lab.shift_clock(2, 0);
     lab.until("and ends", |lab| !details(lab).contains_key("clock_skew")).await;
-    lab.end().await;
+    lab.shutdown().await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -263,7 +264,7 @@ async fn a_leader_with_a_slow_disk_hands_over() {
     lab.until("another one leads", |lab| lab.leader().is_some_and(|now| now != leader)).await;
     tokio::time::sleep(30 * SECOND).await;
     assert_ne!(lab.leader(), Some(leader), "it does not get it back while it is slow");
-    lab.end().await;
+    lab.shutdown().await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -284,7 +285,7 @@ async fn a_node_that_joined_and_never_reported_is_removed_after_ten_minutes() {
     tokio::time::sleep(15 * SECOND).await;
     assert!(!is_member(&lab));
     lab.until("and raft forgets it", |lab| lab.status(1).members.len() == 1).await;
-    lab.end().await;
+    lab.shutdown().await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -293,14 +294,15 @@ async fn a_node_that_was_removed_while_it_was_away_learns_of_it_when_it_is_back(
     lab.until("all hold a lease", |lab| (1..=4).all(|id| lab.lease_left(id) > SECOND)).await;
     let leader = lab.leader().unwrap();
     let away = (1..=4).find(|id| *id != leader).unwrap();
-    lab.cut_store(away);
+    lab.isolate(away);
     lab.until("down", |lab| lab.state(away) == Some(NodeState::Down)).await;
     let view = lab.store(leader).view();
-    let remove = intent::operate(&view, &hostname_of(away), NodeOperationKind::Remove, true, 5, "local").unwrap();
+    let remove =
+        intent::request_node_operation(&view, &hostname_of(away), NodeOperationKind::Remove, true, 5, "local").unwrap();
     lab.store(leader).propose(remove).await.unwrap();
     lab.until("it is gone", |lab| lab.store(leader).view().get::<Tombstone>(&NodeId(away).to_string()).is_some()).await;
     assert!(!lab.was_removed(away));
     lab.heal();
     lab.until("it is told", |lab| lab.was_removed(away)).await;
-    lab.end().await;
+    lab.shutdown().await;
 }

@@ -13,15 +13,15 @@ use jaco_types::{BlobId, UserError};
 use crate::error::BlobError;
 
 /// Blobs are transferred in chunks of this size.
-pub const PIECE_BYTES: u64 = 512 * 1024;
+pub const CHUNK_BYTES: u64 = 512 * 1024;
 /// File extension of an incomplete blob.
 const PARTIAL: &str = "part";
 const UNUSED_RETENTION: Duration = Duration::from_hours(24);
-const PARTIAL_KEPT: Duration = Duration::from_hours(1);
+const PARTIAL_RETENTION: Duration = Duration::from_hours(1);
 /// An upload that has been idle for this long is deleted if another upload needs its quota.
-const PARTIAL_IDLE: Duration = Duration::from_secs(60);
+const PARTIAL_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Each blob counts as at least this size, so that the quota also limits the number of blobs.
-const LEAST_BYTES: u64 = 256 * 1024;
+const MIN_COUNTED_BYTES: u64 = 256 * 1024;
 /// Disk space that blobs leave free for the Raft log.
 const RESERVE_BYTES: u64 = 16 << 20;
 
@@ -39,7 +39,7 @@ fn is_partial(path: &Path) -> bool {
 
 /// Returns the size that a blob counts against the quota.
 fn counted_bytes(blob: &BlobId) -> u64 {
-    blob.bytes().max(LEAST_BYTES)
+    blob.bytes().max(MIN_COUNTED_BYTES)
 }
 
 fn has_digest(file: &mut File, blob: &BlobId) -> io::Result<bool> {
@@ -97,23 +97,23 @@ impl BlobDisk {
         let file = if offset == 0 { self.open(blob) } else { File::open(self.path(blob)).ok() };
         let Some(mut file) = file else { return Ok(Vec::new()) };
         file.seek(SeekFrom::Start(offset))?;
-        let mut piece = Vec::new();
-        file.take(PIECE_BYTES).read_to_end(&mut piece)?;
-        Ok(piece)
+        let mut chunk = Vec::new();
+        file.take(CHUNK_BYTES).read_to_end(&mut chunk)?;
+        Ok(chunk)
     }
 
     /// Appends a chunk if it is the next one, and returns the offset to continue at. When that equals the blob's size,
     /// the blob is verified and on disk.
-    pub fn write(&self, blob: &BlobId, offset: u64, piece: &[u8], quota: u64) -> Result<u64, UserError> {
-        Ok(self.store_piece(blob, offset, piece, quota)?)
+    pub fn write(&self, blob: &BlobId, offset: u64, chunk: &[u8], quota: u64) -> Result<u64, UserError> {
+        Ok(self.store_chunk(blob, offset, chunk, quota)?)
     }
 
     /// Like [`BlobDisk::write`], for callers that need to distinguish its errors.
-    pub(crate) fn store_piece(&self, blob: &BlobId, offset: u64, piece: &[u8], quota: u64) -> Result<u64, BlobError> {
+    pub(crate) fn store_chunk(&self, blob: &BlobId, offset: u64, chunk: &[u8], quota: u64) -> Result<u64, BlobError> {
         if self.has(blob) {
             return Ok(blob.bytes());
         }
-        let stored = self.append(self.open_partial(blob, quota)?, blob, offset, piece);
+        let stored = self.append(self.open_partial(blob, quota)?, blob, offset, chunk);
         if stored.is_err() {
             drop(fs::remove_file(self.partial_path(blob)));
         }
@@ -121,13 +121,13 @@ impl BlobDisk {
     }
 
     /// Appends to the partial file, and renames it once it is complete.
-    fn append(&self, mut file: File, blob: &BlobId, offset: u64, piece: &[u8]) -> Result<u64, BlobError> {
-        let is_next_piece = file.metadata()?.len() == offset;
-        if is_next_piece {
-            file.write_all(piece)?;
+    fn append(&self, mut file: File, blob: &BlobId, offset: u64, chunk: &[u8]) -> Result<u64, BlobError> {
+        let is_next_chunk = file.metadata()?.len() == offset;
+        if is_next_chunk {
+            file.write_all(chunk)?;
         }
         let length = file.metadata()?.len();
-        self.check_room(blob.bytes().saturating_sub(length))?;
+        self.check_disk_space(blob.bytes().saturating_sub(length))?;
         if length < blob.bytes() {
             return Ok(length);
         }
@@ -138,9 +138,9 @@ impl BlobDisk {
         Ok(length)
     }
 
-    fn check_room(&self, needed: u64) -> Result<(), BlobError> {
+    fn check_disk_space(&self, needed: u64) -> Result<(), BlobError> {
         let fits = disk_space(&self.store.0)?.0 >= needed.saturating_add(RESERVE_BYTES);
-        if fits { Ok(()) } else { Err(BlobError::NoRoom) }
+        if fits { Ok(()) } else { Err(BlobError::DiskFull) }
     }
 
     /// Returns the quota usage. An incomplete blob counts with its declared size.
@@ -150,7 +150,7 @@ impl BlobDisk {
 
     fn remove_idle_partials(&self) {
         for Stored { path, used_at, .. } in self.files() {
-            if is_partial(&path) && used_at.elapsed().is_ok_and(|age| age > PARTIAL_IDLE) {
+            if is_partial(&path) && used_at.elapsed().is_ok_and(|age| age > PARTIAL_IDLE_TIMEOUT) {
                 drop(fs::remove_file(path));
             }
         }
@@ -194,8 +194,8 @@ impl BlobDisk {
                 File::open(&path)?.set_modified(now)?;
                 continue;
             }
-            let kept_for = if is_partial(&path) { PARTIAL_KEPT } else { UNUSED_RETENTION };
-            let has_expired = now.duration_since(last_use).is_ok_and(|unused_for| unused_for >= kept_for);
+            let retention = if is_partial(&path) { PARTIAL_RETENTION } else { UNUSED_RETENTION };
+            let has_expired = now.duration_since(last_use).is_ok_and(|unused_for| unused_for >= retention);
             if has_expired {
                 fs::remove_file(path)?;
             }

@@ -9,7 +9,7 @@ use jaco_types::{BlobId, ErrorCode, Hostname, UserError};
 pub(crate) enum BlobError {
     /// The disk is full, or the blob would use the space reserved for the Raft log.
     #[error("not enough disk space on the node for the project files")]
-    NoRoom,
+    DiskFull,
     #[error(
         "the node stores {} MiB of project files, and another {} MiB would exceed its quota of {} MiB",
         mebibytes(*.used_bytes),
@@ -39,7 +39,7 @@ fn listed(refusals: &[(Hostname, UserError)]) -> String {
 impl From<io::Error> for BlobError {
     fn from(error: io::Error) -> Self {
         match error.kind() {
-            io::ErrorKind::StorageFull => BlobError::NoRoom,
+            io::ErrorKind::StorageFull => BlobError::DiskFull,
             _ => BlobError::Io(error),
         }
     }
@@ -49,7 +49,7 @@ impl From<BlobError> for UserError {
     fn from(error: BlobError) -> Self {
         let advised = |code, advice: &str| UserError::new(code, format!("{error}; {advice}"));
         match &error {
-            BlobError::NoRoom => advised(ErrorCode::DiskFull, "free up space under its data_dir"),
+            BlobError::DiskFull => advised(ErrorCode::DiskFull, "free up space under its data_dir"),
             BlobError::OverQuota { quota_bytes, .. } => {
                 let advice = "raise blob_quota in jacod.yaml on every node, or wait: files that no revision uses \
                               are deleted after a day";

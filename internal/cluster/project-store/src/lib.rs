@@ -13,5 +13,5 @@ mod replication;
 #[cfg(test)]
 mod tests;
 
-pub use disk::{BlobDisk, PIECE_BYTES};
+pub use disk::{BlobDisk, CHUNK_BYTES};
 pub use replication::{BlobPeers, Blobs};

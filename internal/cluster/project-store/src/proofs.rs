@@ -11,7 +11,7 @@ use jaco_types::BlobId;
 use sha2::{Digest, Sha256};
 
 /// Maximum number of proofs per sender; the oldest is evicted first. A project has at most 256 blobs.
-const BLOBS_OF_SENDER: usize = 1024;
+const MAX_BLOBS_PER_SENDER: usize = 1024;
 
 /// The prefix of a blob that a sender has uploaded so far.
 #[derive(Clone, Default)]
@@ -22,17 +22,17 @@ pub(crate) struct Proof {
 
 impl Proof {
     /// Extends the proof with one chunk. Returns `None` if that completes the blob and the content does not match.
-    pub(crate) fn extended(mut self, blob: &BlobId, piece: &[u8]) -> Option<Proof> {
-        self.hash.update(piece);
-        self.bytes += piece.len() as u64;
+    pub(crate) fn extended(mut self, blob: &BlobId, chunk: &[u8]) -> Option<Proof> {
+        self.hash.update(chunk);
+        self.bytes += chunk.len() as u64;
         let has_ended = self.bytes >= blob.bytes();
-        if has_ended && !self.is_whole(blob) {
+        if has_ended && !self.is_complete(blob) {
             return None;
         }
         Some(self)
     }
 
-    pub(crate) fn is_whole(&self, blob: &BlobId) -> bool {
+    pub(crate) fn is_complete(&self, blob: &BlobId) -> bool {
         BlobId::of(self.hash.clone().finalize().into(), self.bytes) == *blob
     }
 }
@@ -57,7 +57,7 @@ impl Proofs {
         let mut all = self.lock();
         let proofs = all.entry(sender.to_owned()).or_default();
         proofs.retain(|(known, _)| known != blob);
-        proofs.truncate(BLOBS_OF_SENDER - 1);
+        proofs.truncate(MAX_BLOBS_PER_SENDER - 1);
         proofs.push_front((blob.clone(), proof));
     }
 }

@@ -85,29 +85,29 @@ impl Blobs {
     }
 
     /// Returns the given blobs that are missing on this node. The others are retained for another day.
-    pub async fn lacking(&self, blobs: &[BlobId]) -> Result<Vec<BlobId>, UserError> {
+    pub async fn missing(&self, blobs: &[BlobId]) -> Result<Vec<BlobId>, UserError> {
         let blobs = blobs.to_vec();
         let now = self.now();
         Ok(self.on_disk(move |disk| Ok(blobs.into_iter().filter(|blob| !disk.touch(blob, now)).collect())).await?)
     }
 
     /// Stores a chunk of an upload; see [`BlobDisk::write`].
-    pub async fn write(&self, blob: &BlobId, offset: u64, piece: Vec<u8>) -> Result<u64, UserError> {
-        Ok(self.write_within(self.quota, blob, offset, piece).await?)
+    pub async fn write(&self, blob: &BlobId, offset: u64, chunk: Vec<u8>) -> Result<u64, UserError> {
+        Ok(self.write_within(self.quota, blob, offset, chunk).await?)
     }
 
     /// Like [`Blobs::write`], for a sender that must upload every byte. The responses do not reveal whether this node
     /// already has the blob.
-    pub async fn write_as(&self, sender: &str, blob: &BlobId, offset: u64, piece: Vec<u8>) -> Result<u64, UserError> {
-        let _turn = self.proving.lock(&format!("{blob} {sender}")).await;
+    pub async fn write_as(&self, sender: &str, blob: &BlobId, offset: u64, chunk: Vec<u8>) -> Result<u64, UserError> {
+        let _guard = self.proving.lock(&format!("{blob} {sender}")).await;
         let proof = self.proofs.get(sender, blob);
-        if proof.is_whole(blob) {
-            return self.write(blob, offset, piece).await;
+        if proof.is_complete(blob) {
+            return self.write(blob, offset, chunk).await;
         }
         if offset != proof.bytes {
             return Ok(proof.bytes);
         }
-        match self.extend_proof(proof, blob, &piece).await {
+        match self.extend_proof(proof, blob, &chunk).await {
             Ok(proof) => {
                 let proven_bytes = proof.bytes;
                 self.proofs.set(sender, blob, proof);
@@ -121,16 +121,16 @@ impl Blobs {
     }
 
     /// Adds the next chunk to a proof, and stores the part of it that is not on disk yet.
-    async fn extend_proof(&self, proof: Proof, blob: &BlobId, piece: &[u8]) -> Result<Proof, BlobError> {
+    async fn extend_proof(&self, proof: Proof, blob: &BlobId, chunk: &[u8]) -> Result<Proof, BlobError> {
         let offset = proof.bytes;
-        let proof = proof.extended(blob, piece).ok_or_else(|| BlobError::Mismatch(blob.clone()))?;
+        let proof = proof.extended(blob, chunk).ok_or_else(|| BlobError::Mismatch(blob.clone()))?;
         // Another upload may have stopped in the middle of this chunk.
         let stored = self.write_within(self.quota, blob, offset, Vec::new()).await?;
         let Some(known) = stored.checked_sub(offset) else {
             // Earlier chunks are missing on disk, so the sender must start over.
             return Ok(Proof::default());
         };
-        if let Some(rest) = usize::try_from(known).ok().and_then(|known| piece.get(known..)) {
+        if let Some(rest) = usize::try_from(known).ok().and_then(|known| chunk.get(known..)) {
             self.write_within(self.quota, blob, stored, rest.to_vec()).await?;
         }
         Ok(proof)
@@ -138,15 +138,15 @@ impl Blobs {
 
     /// Returns whether this sender has uploaded the entire blob with [`Blobs::write_as`].
     pub fn was_sent_by(&self, sender: &str, blob: &BlobId) -> bool {
-        self.proofs.get(sender, blob).is_whole(blob)
+        self.proofs.get(sender, blob).is_complete(blob)
     }
 
-    async fn write_within(&self, quota: u64, blob: &BlobId, offset: u64, piece: Vec<u8>) -> Result<u64, BlobError> {
-        let turn = self.writing.lock(blob.as_str()).await;
+    async fn write_within(&self, quota: u64, blob: &BlobId, offset: u64, chunk: Vec<u8>) -> Result<u64, BlobError> {
+        let guard = self.writing.lock(blob.as_str()).await;
         let blob = blob.clone();
         self.on_disk(move |disk| {
-            let _until_written = turn;
-            disk.store_piece(&blob, offset, &piece, quota)
+            let _until_written = guard;
+            disk.store_chunk(&blob, offset, &chunk, quota)
         })
         .await
     }
@@ -168,19 +168,19 @@ impl Blobs {
 
     /// Ensures that this node has the blobs. `first` is tried before the other nodes.
     pub async fn fetch(&self, blobs: &[BlobId], first: Option<NodeId>) -> Result<(), UserError> {
-        for blob in self.lacking(blobs).await? {
+        for blob in self.missing(blobs).await? {
             self.fetch_one(&blob, first, self.quota).await?;
         }
         Ok(())
     }
 
     async fn fetch_one(&self, blob: &BlobId, first: Option<NodeId>, quota: u64) -> Result<(), BlobError> {
-        let _turn = self.fetching.lock(blob.as_str()).await;
+        let _guard = self.fetching.lock(blob.as_str()).await;
         let view = self.store.view();
-        let is_silent = |node: &Node| view.get(&node.id.to_string()).is_none_or(NodeStatus::is_silent);
+        let is_unresponsive = |node: &Node| view.get(&node.id.to_string()).is_none_or(NodeStatus::is_unresponsive);
         let mut others: Vec<&Node> = view.list::<Node>().filter(|node| node.id != self.node).collect();
         // Each node uses a different order, to spread the load.
-        others.sort_by_key(|node| (Some(node.id) != first, is_silent(node), node.id.0 ^ self.node.0));
+        others.sort_by_key(|node| (Some(node.id) != first, is_unresponsive(node), node.id.0 ^ self.node.0));
         for node in others {
             match self.fetch_from(node, blob, quota).await {
                 // The partial file from an earlier attempt may have been corrupt, for example after a power failure.
@@ -195,11 +195,11 @@ impl Blobs {
     async fn fetch_from(&self, node: &Node, blob: &BlobId, quota: u64) -> Result<(), BlobError> {
         let mut offset = self.write_within(quota, blob, 0, Vec::new()).await?;
         while offset < blob.bytes() {
-            let Ok(piece) = self.peers.read(node, blob, offset).await else { break };
-            if piece.is_empty() {
+            let Ok(chunk) = self.peers.read(node, blob, offset).await else { break };
+            if chunk.is_empty() {
                 break;
             }
-            offset = self.write_within(quota, blob, offset, piece).await?;
+            offset = self.write_within(quota, blob, offset, chunk).await?;
         }
         Ok(())
     }
@@ -212,13 +212,13 @@ impl Blobs {
         self.fetch(blobs, None).await?;
         let view = self.store.view();
         let others = view.list::<Node>().filter(|node| node.id != self.node);
-        let mut asked: FuturesUnordered<_> =
+        let mut requests: FuturesUnordered<_> =
             others.map(|node| async move { (node, self.peers.fetch(node, blobs).await) }).collect();
         let mut copies = 1;
         let needed = view.count::<Node>() / 2 + 1;
         let mut refusals = Vec::new();
         while copies < needed {
-            match asked.next().await {
+            match requests.next().await {
                 Some((_, Ok(()))) => copies += 1,
                 Some((node, Err(error))) => refusals.push((node.hostname.clone(), error)),
                 None => return Err(BlobError::TooFewCopies { needed, refusals }.into()),

@@ -7,7 +7,7 @@ use jaco_state::View;
 use jaco_types::{Constraint, DeploymentSpec, HostPaths, Node, NodeId, Placement, Reschedule, ServiceSpec, VolumeCopy};
 
 use crate::cluster::Cluster;
-use crate::data::is_left_behind;
+use crate::data::is_unassigned;
 
 /// Why a node is excluded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -17,14 +17,14 @@ pub(crate) enum Exclusion<'a> {
     Architecture,
     MissingPath(&'a str),
     /// The node has an outdated copy of the volume with this source.
-    OlderCopy(&'a str),
+    OutdatedCopy(&'a str),
     /// The node was restored from a snapshot, so new data would be blocked there along with the old data.
-    DataWaits,
+    DataNotAccepted,
     /// The node has not confirmed that it has no data under this preview's name. Data that the preview created there
     /// would never be deleted.
-    BeforePreview,
+    UncheckedForPreview,
     /// Some node has not checked a host path yet. Without this wait, the fastest node would receive all replicas.
-    Undecided,
+    PathCheckPending,
 }
 
 pub(crate) type Excluded<'a> = BTreeMap<NodeId, Exclusion<'a>>;
@@ -43,16 +43,16 @@ pub(crate) fn excluded<'a>(
         let copies =
             Vec::from_iter(view.copies_of(&spec.engine_volume(key)).filter(|copy| cluster.get(copy.node).is_some()));
         // These copies become outdated in the pass that abandons the valid copy.
-        let is_given_up = service.reschedule != Reschedule::Always
-            && copies.iter().any(|copy| !copy.writers.is_empty() && cluster.gives_up_volumes(copy.node));
-        let older = copies.iter().filter(|copy| copy.is_superseded() || (is_given_up && is_left_behind(view, copy)));
-        excluded.extend(older.map(|copy| (copy.node, Exclusion::OlderCopy(spec.volume_source(key)))));
+        let is_abandoned = service.reschedule != Reschedule::Always
+            && copies.iter().any(|copy| !copy.writers.is_empty() && cluster.abandons_volumes(copy.node));
+        let outdated = copies.iter().filter(|copy| copy.is_superseded() || (is_abandoned && is_unassigned(view, copy)));
+        excluded.extend(outdated.map(|copy| (copy.node, Exclusion::OutdatedCopy(spec.volume_source(key)))));
     }
     let unfit = view.list::<Node>().filter(|node| !service.runs_on(&node.architecture));
     let mut unfit = Excluded::from_iter(unfit.map(|node| (node.id, Exclusion::Architecture)));
     if let Some(preview) = view.preview(&spec.name) {
         let unchecked = view.list::<Node>().filter(|node| !preview.began_empty_on.contains(&node.id));
-        unfit.extend(unchecked.map(|node| (node.id, Exclusion::BeforePreview)));
+        unfit.extend(unchecked.map(|node| (node.id, Exclusion::UncheckedForPreview)));
     }
     if paths.is_empty() && service.node_rules.constraints.is_empty() {
         excluded.extend(unfit);
@@ -64,14 +64,14 @@ pub(crate) fn excluded<'a>(
     let is_undecided = cluster.eligible().any(|node| paths.iter().any(|path| has(node.id, path).is_none()));
     let exclusion = |node: &Node| {
         let is_missing =
-            |path: &&&String| has(node.id, path) == Some(false) && !may_make(view, spec, service, node.id, path);
+            |path: &&&String| has(node.id, path) == Some(false) && !may_create_path(view, spec, service, node.id, path);
         let missing = paths.iter().find(is_missing).map(|path| Exclusion::MissingPath(path));
         service
             .node_rules
             .unmet_by(node)
             .map(Exclusion::Constraint)
             .or(missing)
-            .or(is_undecided.then_some(Exclusion::Undecided))
+            .or(is_undecided.then_some(Exclusion::PathCheckPending))
     };
     excluded.extend(view.list::<Node>().filter_map(|node| Some((node.id, exclusion(node)?))));
     excluded.extend(unfit);
@@ -80,12 +80,12 @@ pub(crate) fn excluded<'a>(
 
 /// Whether a node may create a missing host path. This is allowed only on first use, because a path that is missing
 /// later may be an unmounted disk or the data of a lost node.
-fn may_make(view: &View, spec: &DeploymentSpec, service: &ServiceSpec, node: NodeId, path: &str) -> bool {
-    let is_lacked =
+fn may_create_path(view: &View, spec: &DeploymentSpec, service: &ServiceSpec, node: NodeId, path: &str) -> bool {
+    let lacks_path =
         |node: &Node| view.get::<HostPaths>(&node.id.to_string()).is_some_and(|known| known.has(path) == Some(false));
     let is_nowhere = || {
         !view.copies_of(&VolumeCopy::name_of_host_path(path)).any(|copy| copy.is_written)
-            && view.list::<Node>().all(is_lacked)
+            && view.list::<Node>().all(lacks_path)
     };
     // With several named hosts, each host has its own path.
     spec.paths_to_make.contains(path)
@@ -95,15 +95,17 @@ fn may_make(view: &View, spec: &DeploymentSpec, service: &ServiceSpec, node: Nod
 
 impl Exclusion<'_> {
     /// Returns the start of a sentence that the caller completes with hostnames.
-    pub(crate) fn described(self) -> String {
+    pub(crate) fn describe(self) -> String {
         match self {
             Exclusion::Constraint(constraint) => format!("constraint `{constraint}` is not satisfied by"),
             Exclusion::Architecture => "its image does not support the CPU architecture of".to_owned(),
             Exclusion::MissingPath(path) => format!("{path} does not exist on"),
-            Exclusion::OlderCopy(volume) => format!("an outdated copy of volume {volume} blocks placement on"),
-            Exclusion::DataWaits => "data is waiting for `jaco node accept-data` on".to_owned(),
-            Exclusion::BeforePreview => "an earlier deployment with the same name may have left data on".to_owned(),
-            Exclusion::Undecided => "its host paths are still being checked on".to_owned(),
+            Exclusion::OutdatedCopy(volume) => format!("an outdated copy of volume {volume} blocks placement on"),
+            Exclusion::DataNotAccepted => "data is waiting for `jaco node accept-data` on".to_owned(),
+            Exclusion::UncheckedForPreview => {
+                "an earlier deployment with the same name may have left data on".to_owned()
+            }
+            Exclusion::PathCheckPending => "its host paths are still being checked on".to_owned(),
         }
     }
 }

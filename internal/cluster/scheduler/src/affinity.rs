@@ -12,14 +12,14 @@ use jaco_types::{
 };
 
 use crate::admission::Excluded;
-use crate::cluster::{Availability, Cluster, may_move};
+use crate::cluster::{Availability, Cluster, may_reschedule};
 use crate::data::{engine_name, follows_paths};
-use crate::dependencies::companions;
-use crate::resources::Need;
+use crate::dependencies::colocated_services;
+use crate::resources::Reservation;
 
 /// A resource that two services can share.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Common<'a> {
+enum SharedResource<'a> {
     /// Each other's container namespaces or volumes. Identified by the first of the services that are connected in this
     /// way.
     Containers(&'a ServiceName),
@@ -57,7 +57,7 @@ impl<'a> SharedNodes<'a> {
         let mut chosen = BTreeMap::new();
         for (group, services) in services_of {
             let node = current.get(group).copied().or_else(|| pinned_node(&services, cluster));
-            let Some(node) = node.or_else(|| roomiest_node(&services, cluster, excluded)) else { continue };
+            let Some(node) = node.or_else(|| least_loaded_node(&services, cluster, excluded)) else { continue };
             let is_active = cluster.availability(node) == Availability::Active;
             // A service with `reschedule: always` runs apart from the others instead of waiting for their node.
             let waits = |service: &ServiceSpec| {
@@ -88,11 +88,11 @@ impl<'a> SharedNodes<'a> {
         }
         for name in crate::dependencies::planning_order(spec).into_iter().rev() {
             let own = excluded.get(name).cloned().unwrap_or_default();
-            for companion in spec.services.get(name).into_iter().flat_map(companions) {
-                if let Some((companion, _)) =
-                    spec.services.get_key_value(&companion).filter(|(_, service)| service.placement.is_free())
+            for colocated in spec.services.get(name).into_iter().flat_map(colocated_services) {
+                if let Some((colocated, _)) =
+                    spec.services.get_key_value(&colocated).filter(|(_, service)| service.placement.is_free())
                 {
-                    excluded.entry(companion).or_default().extend(&own);
+                    excluded.entry(colocated).or_default().extend(&own);
                 }
             }
         }
@@ -114,9 +114,9 @@ pub(crate) fn groups(spec: &DeploymentSpec, has_mesh: bool) -> BTreeMap<&Service
     // Services that share namespaces or use `volumes_from` are co-located replica by replica, on any node. They
     // therefore count as one unit, and only a group of several units needs a common node.
     let units = first_of_group(services().map(|(name, service)| {
-        let companions = companions(service);
+        let companions = colocated_services(service);
         let companions = companions.iter().filter_map(|name| spec.services.get_key_value(name)).map(|(name, _)| name);
-        (name, companions.chain([name]).map(Common::Containers).collect())
+        (name, companions.chain([name]).map(SharedResource::Containers).collect())
     }));
     let tied_by_paths = services().filter(|(_, service)| follows_paths(service));
     let written: BTreeSet<&str> = tied_by_paths
@@ -125,16 +125,18 @@ pub(crate) fn groups(spec: &DeploymentSpec, has_mesh: bool) -> BTreeMap<&Service
         .map(|(path, _)| path)
         .collect();
     let mut groups = first_of_group(services().map(|(name, service)| {
-        let mut common = BTreeSet::from([Common::Containers(units.get(name).copied().unwrap_or(name))]);
-        common.extend(volumes(spec, service).map(Common::Volume));
+        let mut common = BTreeSet::from([SharedResource::Containers(units.get(name).copied().unwrap_or(name))]);
+        common.extend(volumes(spec, service).map(SharedResource::Volume));
         if follows_paths(service) {
             for (own, _) in service.data_paths() {
-                common.extend(written.iter().filter(|path| paths_overlap(own, path)).map(|path| Common::Path(path)));
+                common.extend(
+                    written.iter().filter(|path| paths_overlap(own, path)).map(|path| SharedResource::Path(path)),
+                );
             }
         }
         let is_on_one_node =
             |key: &&NetworkName| !has_mesh || spec.networks.get(*key).is_some_and(|network| network.fixed.is_some());
-        common.extend(service.container.networks.keys().filter(is_on_one_node).map(Common::Network));
+        common.extend(service.container.networks.keys().filter(is_on_one_node).map(SharedResource::Network));
         (name, common)
     }));
     let mut units_of: BTreeMap<&ServiceName, BTreeSet<Option<&&ServiceName>>> = BTreeMap::new();
@@ -164,13 +166,13 @@ fn volumes<'a>(spec: &'a DeploymentSpec, service: &'a ServiceSpec) -> impl Itera
 /// Maps each service to the first service of its group. Services are in one group if they share a resource, directly or
 /// transitively.
 fn first_of_group<'a>(
-    services: impl Iterator<Item = (&'a ServiceName, BTreeSet<Common<'a>>)>,
+    services: impl Iterator<Item = (&'a ServiceName, BTreeSet<SharedResource<'a>>)>,
 ) -> BTreeMap<&'a ServiceName, &'a ServiceName> {
-    let services: BTreeMap<&ServiceName, BTreeSet<Common<'_>>> = services.collect();
-    let mut users: BTreeMap<Common<'_>, Vec<&'a ServiceName>> = BTreeMap::new();
+    let services: BTreeMap<&ServiceName, BTreeSet<SharedResource<'_>>> = services.collect();
+    let mut users: BTreeMap<SharedResource<'_>, Vec<&'a ServiceName>> = BTreeMap::new();
     for (name, common) in &services {
-        for thing in common {
-            users.entry(*thing).or_default().push(name);
+        for resource in common {
+            users.entry(*resource).or_default().push(name);
         }
     }
     let mut first_of = BTreeMap::new();
@@ -180,7 +182,9 @@ fn first_of_group<'a>(
             if !first_of.contains_key(name) {
                 first_of.insert(name, first);
                 // Remove the entry so that each shared resource is visited once, however many services use it.
-                next.extend(services.get(name).into_iter().flatten().filter_map(|thing| users.remove(thing)).flatten());
+                next.extend(
+                    services.get(name).into_iter().flatten().filter_map(|resource| users.remove(resource)).flatten(),
+                );
             }
         }
     }
@@ -205,7 +209,7 @@ fn current_nodes<'a>(
             continue;
         };
         let availability = cluster.availability(record.node);
-        let must_stay = !may_move(cluster, service, record);
+        let must_stay = !may_reschedule(cluster, service, record);
         let stays = match availability {
             Availability::Active => true,
             Availability::Draining | Availability::Down => must_stay,
@@ -247,12 +251,12 @@ fn pinned_node(services: &[(&ServiceName, &ServiceSpec)], cluster: &Cluster<'_>)
 }
 
 /// Returns the least loaded node with capacity for the whole group or, if there is none, the least loaded node.
-fn roomiest_node(
+fn least_loaded_node(
     services: &[(&ServiceName, &ServiceSpec)],
     cluster: &Cluster<'_>,
     excluded: &BTreeMap<&ServiceName, Excluded<'_>>,
 ) -> Option<NodeId> {
-    let need = Need::of_all(services.iter().map(|(_, service)| *service));
+    let need = Reservation::of_all(services.iter().map(|(_, service)| *service));
     let is_excluded =
         |node| services.iter().any(|(name, _)| excluded.get(name).is_some_and(|nodes| nodes.contains_key(&node)));
     // On a tie, `min_by_key` returns the first node, and nodes are sorted by hostname.

@@ -10,10 +10,10 @@ use jaco_types::{
 };
 
 use crate::facts::Facts;
-use crate::resources::{Lack, Load, Need};
+use crate::resources::{Load, Reservation, Shortfall};
 
 /// How long a node must stay up before replicas return to it, as a multiple of `node_down_after`.
-const HOLD_DOWN: u32 = 2;
+const HOLD_DOWN_FACTOR: u32 = 2;
 
 /// Whether a node keeps its current replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,8 +58,8 @@ pub(crate) struct ClusterNode<'a> {
     pub(crate) is_abandoned: bool,
     /// Whether the node is responsive and has caught up, so that its observations are current.
     pub(crate) is_reporting: bool,
-    /// See [`jaco_types::ShortSilences`].
-    pub(crate) unsteady_until_ms: Option<u64>,
+    /// See [`jaco_types::ShortOutages`].
+    pub(crate) unstable_until_ms: Option<u64>,
     /// Whether the node has only just returned or is flapping.
     is_held_down: bool,
     /// See [`NodeStatus::is_healthy`]. An unhealthy node receives only replicas that cannot be placed anywhere else.
@@ -83,16 +83,16 @@ impl ClusterNode<'_> {
     /// Whether the node may receive replicas merely because its load is low. A node that keeps failing also has a low
     /// load.
     pub(crate) fn is_fit_for_balancing(&self) -> bool {
-        self.is_healthy && self.unsteady_until_ms.is_none() && !self.is_held_down
+        self.is_healthy && self.unstable_until_ms.is_none() && !self.is_held_down
     }
 
     /// Whether the node can accept another replica with these resource requirements.
-    pub(crate) fn can_take(&self, need: &Need) -> bool {
-        self.eligible && self.lack(need).is_none()
+    pub(crate) fn can_take(&self, need: &Reservation) -> bool {
+        self.eligible && self.shortfall(need).is_none()
     }
 
-    pub(crate) fn lack(&self, need: &Need) -> Option<Lack> {
-        self.load.lack(need, &self.capacity)
+    pub(crate) fn shortfall(&self, need: &Reservation) -> Option<Shortfall> {
+        self.load.shortfall(need, &self.capacity)
     }
 }
 
@@ -126,12 +126,12 @@ impl<'a> Cluster<'a> {
         let positions = nodes.iter().enumerate().map(|(position, node)| (node.id, position)).collect();
         let has_rollouts = view.cluster().is_some_and(|cluster| cluster.has_rollouts());
         // A drained node is shut down deliberately.
-        let mut silent = nodes.iter().filter(|node| {
+        let mut unresponsive = nodes.iter().filter(|node| {
             node.state == NodeState::Unreachable || (node.state == NodeState::Down && !node.has_operation)
         });
-        let only_unreachable = silent
+        let only_unreachable = unresponsive
             .next()
-            .filter(|node| has_rollouts && node.state == NodeState::Unreachable && silent.next().is_none())
+            .filter(|node| has_rollouts && node.state == NodeState::Unreachable && unresponsive.next().is_none())
             .map(|node| node.id);
         Cluster {
             has_mesh: view.cluster().is_some_and(|cluster| cluster.has_mesh()),
@@ -147,7 +147,7 @@ impl<'a> Cluster<'a> {
     pub(crate) fn with_load(view: &'a View) -> Self {
         let mut load: BTreeMap<NodeId, Load> = BTreeMap::new();
         view.list::<ReplicaDesired>()
-            .for_each(|replica| load.entry(replica.node).or_default().add(&Need::of_replica(view, replica)));
+            .for_each(|replica| load.entry(replica.node).or_default().add(&Reservation::of_replica(view, replica)));
         Cluster::new(view, &load, &Facts { wall_ms: view.now_ms(), ..Facts::default() })
     }
 
@@ -210,7 +210,7 @@ impl<'a> Cluster<'a> {
 
     /// Whether an operator has chosen to start the node's replicas on empty volumes. Removing a node does not imply
     /// this choice.
-    pub(crate) fn gives_up_volumes(&self, id: NodeId) -> bool {
+    pub(crate) fn abandons_volumes(&self, id: NodeId) -> bool {
         self.get(id).is_some_and(|node| node.forced == Some(NodeOperationKind::Drain))
     }
 
@@ -220,24 +220,24 @@ impl<'a> Cluster<'a> {
     }
 
     /// Whether a node is down and no operator has abandoned it. Its containers may still be running.
-    pub(crate) fn is_missed(&self, id: NodeId) -> bool {
+    pub(crate) fn may_still_run(&self, id: NodeId) -> bool {
         self.get(id).is_some_and(|node| node.availability == Availability::Down && !node.is_abandoned)
     }
 
     /// Whether an operator has declared that the containers of an unresponsive node no longer count.
-    pub(crate) fn is_given_up(&self, id: NodeId) -> bool {
+    pub(crate) fn is_presumed_dead(&self, id: NodeId) -> bool {
         self.get(id).is_none_or(|node| node.is_abandoned && node.availability == Availability::Down)
     }
 
     /// Adds a replica to a node's load.
-    pub(crate) fn add_load(&mut self, id: NodeId, need: &Need) {
+    pub(crate) fn add_load(&mut self, id: NodeId, need: &Reservation) {
         if let Some(node) = self.get_mut(id) {
             node.load.add(need);
         }
     }
 
     /// Removes a replica from a node's load.
-    pub(crate) fn remove_load(&mut self, id: NodeId, need: &Need) {
+    pub(crate) fn remove_load(&mut self, id: NodeId, need: &Reservation) {
         if let Some(node) = self.get_mut(id) {
             node.load.remove(need);
         }
@@ -276,9 +276,9 @@ fn read_node<'a>(
             }
         }
     };
-    let hold_down = view.cluster().map(|cluster| cluster.node_down_after() * HOLD_DOWN).unwrap_or_default();
+    let hold_down = view.cluster().map(|cluster| cluster.node_down_after() * HOLD_DOWN_FACTOR).unwrap_or_default();
     let has_returned_within =
-        |length_ms| status.is_some_and(|status| status.short_silences.has_returned_within(length_ms, facts.wall_ms));
+        |length_ms| status.is_some_and(|status| status.short_silences.has_recovered_within(length_ms, facts.wall_ms));
     ClusterNode {
         id: node.id,
         hostname: &node.hostname,
@@ -292,7 +292,7 @@ fn read_node<'a>(
         is_abandoned: is_drained
             && operation.is_some_and(|operation| operation.force || operation.kind == NodeOperationKind::Remove),
         is_reporting: !matches!(state, NodeState::Unreachable | NodeState::Down | NodeState::Joining),
-        unsteady_until_ms: status.and_then(|status| status.short_silences.unsteady_until_ms(facts.wall_ms)),
+        unstable_until_ms: status.and_then(|status| status.short_silences.unstable_until_ms(facts.wall_ms)),
         is_held_down: has_returned_within(u64::try_from(hold_down.as_millis()).unwrap_or(u64::MAX))
             || (has_returned_within(jaco_state::FLAP_WINDOW_MS) && is_flapping(&node.hostname)),
         is_healthy: status.is_none_or(NodeStatus::is_healthy),
@@ -310,7 +310,7 @@ fn read_node<'a>(
 
 /// Whether a replica may be rescheduled when its node is drained or down. A stateful replica stays with its data unless
 /// the manifest or an operator allows rescheduling.
-pub(crate) fn may_move(cluster: &Cluster<'_>, spec: &ServiceSpec, record: &ReplicaDesired) -> bool {
+pub(crate) fn may_reschedule(cluster: &Cluster<'_>, spec: &ServiceSpec, record: &ReplicaDesired) -> bool {
     cluster.is_forced(record.node)
         || match spec.reschedule {
             Reschedule::Always => true,

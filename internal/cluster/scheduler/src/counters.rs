@@ -9,9 +9,9 @@ use jaco_types::{Actor, Deployment, DeploymentName, RevisionCounter};
 
 /// How long a counter outlives its deployment, in milliseconds. A deployment that is recreated within this time
 /// continues the old revision numbers.
-pub(crate) const KEPT_MS: u64 = 30 * 24 * 3600 * 1000;
+pub(crate) const COUNTER_TTL_MS: u64 = 30 * 24 * 3600 * 1000;
 /// Maximum number of counters that one transaction writes. The next pass writes the rest.
-const AT_ONCE: usize = 500;
+const MAX_COUNTERS_PER_TRANSACTION: usize = 500;
 
 /// The revision counters that have no deployment. Updated incrementally from view to view, so that a pass does not scan
 /// all counters.
@@ -25,7 +25,7 @@ pub(crate) struct OrphanedCounters {
 
 impl OrphanedCounters {
     /// Handles a changed counter.
-    pub(crate) fn follow_counter(&mut self, change: &Change, view: &View) {
+    pub(crate) fn on_counter_change(&mut self, change: &Change, view: &View) {
         if let Some(RevisionCounter { deployment, deleted_at_ms, .. }) = change.before() {
             self.undated.remove(deployment);
             self.dated.remove(&(deleted_at_ms.unwrap_or_default(), deployment.clone()));
@@ -36,7 +36,7 @@ impl OrphanedCounters {
     }
 
     /// Handles a created, changed or deleted deployment.
-    pub(crate) fn follow_deployment(&mut self, change: &Change, view: &View) {
+    pub(crate) fn on_deployment_change(&mut self, change: &Change, view: &View) {
         let [before, after] =
             [change.before(), change.after()].map(|record: Option<&Deployment>| record.map(|record| &record.name));
         if let Some(name) = after {
@@ -58,11 +58,11 @@ impl OrphanedCounters {
     /// Stamps undated counters with the cluster time, and deletes expired counters.
     pub(crate) fn plan(&self, view: &View, term: u64) -> Option<Transaction> {
         let now_ms = view.now_ms();
-        let is_due = |deleted_at_ms: u64| deleted_at_ms.saturating_add(KEPT_MS) <= now_ms;
+        let is_due = |deleted_at_ms: u64| deleted_at_ms.saturating_add(COUNTER_TTL_MS) <= now_ms;
         let mut transaction = Transaction::new(Actor::System);
         transaction.check_term(term);
         let due = self.dated.iter().take_while(|(deleted_at_ms, _)| is_due(*deleted_at_ms)).map(|(_, name)| name);
-        for name in self.undated.iter().chain(due).take(AT_ONCE) {
+        for name in self.undated.iter().chain(due).take(MAX_COUNTERS_PER_TRANSACTION) {
             let key = name.as_str();
             let Some(counter) = view.get::<RevisionCounter>(key) else { continue };
             transaction.check_absent::<Deployment>(key);

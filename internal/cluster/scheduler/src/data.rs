@@ -4,17 +4,17 @@
 //! because they would start with empty volumes on any other node. A volume name refers to a separate volume on each
 //! node, so two replicas may have their data on different nodes.
 
+pub(crate) mod anonymous;
 pub(crate) mod awaited;
 mod binding;
 mod data_mounts;
 mod data_nodes;
 mod divergence;
-pub(crate) mod holder;
-mod homes;
+mod locations;
 mod missing;
+pub(crate) mod ownership;
 mod precedence;
 mod unassigned;
-pub(crate) mod unnamed;
 mod writers;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,21 +26,21 @@ use jaco_types::{
 };
 
 pub(crate) use self::binding::{ReplicaData, ambiguous, nodes_of};
-pub use self::data_mounts::namesake_on;
-pub(crate) use self::data_mounts::{DataMount, data_mounts, engine_name, has_filled_name, renamed_on};
+pub use self::data_mounts::renamed_copy_on;
+pub(crate) use self::data_mounts::{DataMount, data_mounts, engine_name, has_templated_name, renamed_on};
 pub(crate) use self::data_nodes::update::nodes_after;
 pub(crate) use self::data_nodes::{DataNodes, own_key};
 pub(crate) use self::divergence::diverged;
-pub(crate) use self::homes::{homes, is_left_behind, mounts, writers_without_home};
+pub(crate) use self::locations::{data_locations, is_unassigned, mounts, writers_without_copy};
 pub use self::missing::{lost_data, node_name};
 pub(crate) use self::precedence::{follows_paths, foreign_writers, is_listed};
-pub use self::unassigned::question_about_copies;
+pub use self::unassigned::unassigned_copy_warning;
 pub(crate) use self::writers::record;
-use crate::dependencies::{companions, planning_order};
+use crate::dependencies::{colocated_services, planning_order};
 
 /// Binds each co-located service to the data of its followers, the replicas that share its namespaces or volumes and
 /// must run on the same node.
-pub(crate) fn bind_companions<'a>(
+pub(crate) fn bind_colocated<'a>(
     spec: &'a DeploymentSpec,
     data: &mut BTreeMap<&'a ServiceName, BTreeMap<u32, ReplicaData>>,
 ) {
@@ -53,10 +53,10 @@ pub(crate) fn bind_companions<'a>(
         for (number, data) in data.get(name).into_iter().flatten() {
             bound.extend(data.written.iter().take(1).chain(&data.of_followers).map(|node| (*number, *node)));
         }
-        for (companion, service) in companions(follower).iter().filter_map(free) {
+        for (colocated, service) in colocated_services(follower).iter().filter_map(free) {
             for (number, node) in &bound {
                 let Some(number) = number.checked_rem(service.replicas) else { continue };
-                data.entry(companion).or_default().entry(number).or_default().of_followers.insert(*node);
+                data.entry(colocated).or_default().entry(number).or_default().of_followers.insert(*node);
             }
         }
     }
@@ -97,12 +97,14 @@ pub(crate) fn stopped_services(view: &View, node: NodeId) -> BTreeSet<String> {
             };
             let is_on_node = |mount: DataMount<'_>| {
                 mount.is_written
-                    && homes(view, &revision.spec, name, &mount).range(..replicas).any(|(_, home)| home.node == node)
+                    && data_locations(view, &revision.spec, name, &mount)
+                        .range(..replicas)
+                        .any(|(_, home)| home.node == node)
             };
             let is_here =
                 |(number, copy): (u32, &VolumeCopy)| number < replicas && copy.node == node && copy.is_written;
             let has_data = data_mounts(&revision.spec, service).any(is_on_node)
-                || unnamed::copies_for(view, &revision.spec, name).into_iter().any(is_here);
+                || anonymous::copies_for(view, &revision.spec, name).into_iter().any(is_here);
             if service.reschedule != Reschedule::Always && has_data {
                 services.insert(format!("{}/{name}", deployment.name));
             }
@@ -117,15 +119,15 @@ pub fn is_kept_by_data(view: &View, spec: &DeploymentSpec, replica: &ReplicaDesi
     let Some(service) = spec.services.get(&replica.service) else { return false };
     let Some(number) = replica.index.number().filter(|number| *number < service.replicas) else { return false };
     let is_kept_by = |mount: DataMount<'_>| {
-        let mut exchanged = homes::exchanges(view, spec, &replica.service, &mount).into_iter();
+        let mut exchanged = locations::exchanges(view, spec, &replica.service, &mount).into_iter();
         mount.is_written
             && mount.recorded.is_some_and(|data| data.holds_its_data(spec))
             && !exchanged.any(|[(own, _), _]| own == number)
     };
-    let has_unnamed = view.on_node::<VolumeCopy>(replica.node).any(|copy| copy.is_taken_by(spec, replica));
+    let has_anonymous = view.on_node::<VolumeCopy>(replica.node).any(|copy| copy.is_mounted_by(spec, replica));
     view.records_volumes()
         && service.reschedule != Reschedule::Always
-        && (has_unnamed || data_mounts(spec, service).any(is_kept_by))
+        && (has_anonymous || data_mounts(spec, service).any(is_kept_by))
 }
 
 /// Returns the written copies that a service of this spec would mount, including those from a former service name or a
@@ -146,7 +148,10 @@ pub(crate) fn written_by(view: &View, replica: &ReplicaDesired) -> Vec<String> {
     let sees_shares = spec.services.get(&replica.service).is_some_and(|own| own.reschedule == Reschedule::Always);
     let is_share = |copy: &VolumeCopy| {
         copy.is_external()
-            || spec.volumes.keys().any(|key| !spec.holds_its_data(key) && spec.is_volume_of(key, &copy.volume))
+            || spec
+                .volumes
+                .keys()
+                .any(|key| !spec.is_self_contained_volume(key) && spec.is_volume_of(key, &copy.volume))
     };
     let copies = view.on_node::<VolumeCopy>(replica.node).filter(|copy| copy.is_written_by(replica));
     let copies = copies.filter(|copy| !(sees_shares && is_share(copy)));

@@ -15,8 +15,8 @@ const DATABASE_DIRECTORIES: &str = "/bitnami/mariadb /bitnami/mongodb /bitnami/m
 
 pub(crate) fn is_database_image(image: &str) -> bool {
     let (repository, _) = repository_and_tag(image.split('@').next().unwrap_or(image));
-    let program = repository.rsplit('/').next().unwrap_or(repository);
-    DATABASE_IMAGES.split_whitespace().any(|known| known == program)
+    let image_name = repository.rsplit('/').next().unwrap_or(repository);
+    DATABASE_IMAGES.split_whitespace().any(|known| known == image_name)
 }
 
 pub(crate) fn is_database_directory(path: &str) -> bool {

@@ -8,7 +8,7 @@ use crate::service_plan::{PlannedReplica, ServicePlan};
 
 /// Returns the services whose namespaces or volumes this service shares. Their containers must be co-located on one
 /// node.
-pub(crate) fn companions(service: &ServiceSpec) -> BTreeSet<ServiceName> {
+pub(crate) fn colocated_services(service: &ServiceSpec) -> BTreeSet<ServiceName> {
     let container = &service.container;
     let mut names = BTreeSet::new();
     match &container.network_mode {
@@ -43,7 +43,7 @@ pub(crate) fn planning_order(spec: &DeploymentSpec) -> Vec<&ServiceName> {
     let needs: BTreeMap<&ServiceName, BTreeSet<ServiceName>> = spec
         .services
         .iter()
-        .map(|(name, service)| (name, service.depends_on.keys().cloned().chain(companions(service)).collect()))
+        .map(|(name, service)| (name, service.depends_on.keys().cloned().chain(colocated_services(service)).collect()))
         .collect();
     let mut order = Vec::with_capacity(needs.len());
     let mut done: BTreeSet<&ServiceName> = BTreeSet::new();
@@ -89,13 +89,16 @@ pub(crate) fn unmet(
 }
 
 /// Whether all replicas of a service are waiting for a failed node.
-pub(crate) fn is_stranded(plan: &ServicePlan<'_>) -> bool {
+pub(crate) fn all_replicas_on_failed_nodes(plan: &ServicePlan<'_>) -> bool {
     !plan.replicas.is_empty() && plan.replicas.iter().all(|replica| replica.node_lost || replica.is_unobserved)
 }
 
 /// Returns the dependencies with `restart: true` whose rollout is open. A service that restarted before their last
 /// replica is replaced would connect to an old replica again.
-pub(crate) fn unsettled(service: &ServiceSpec, planned: &BTreeMap<&ServiceName, ServicePlan<'_>>) -> Vec<ServiceName> {
+pub(crate) fn still_updating(
+    service: &ServiceSpec,
+    planned: &BTreeMap<&ServiceName, ServicePlan<'_>>,
+) -> Vec<ServiceName> {
     let restarting = service.depends_on.iter().filter(|(_, dependency)| dependency.required && dependency.restart);
     let is_open =
         |name: &&ServiceName| planned.get(name).is_some_and(|plan| !plan.is_skipped && plan.has_open_rollout());
@@ -108,9 +111,9 @@ fn is_met(dependency: Dependency, plan: &ServicePlan<'_>, serves: bool) -> bool 
         if replica.awaits_health {
             // The dependency's health may depend on the waiting service, in which case its verification could never
             // pass.
-            return condition.is_met_before_health() && !(replica.is_on_trial && serves);
+            return condition.is_met_before_health() && !(replica.is_verifying && serves);
         }
-        !replica.is_on_trial && replica.state.is_some_and(|state| condition.is_met_by(state))
+        !replica.is_verifying && replica.state.is_some_and(|state| condition.is_met_by(state))
     };
     let reached = plan.replicas.iter().filter(|replica| replica.is_current && !replica.node_lost).filter(meets).count();
     let all = plan.wanted.map_or(plan.replicas.len(), |wanted| wanted as usize);

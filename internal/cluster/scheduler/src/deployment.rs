@@ -11,23 +11,23 @@ use jaco_types::{
     ServiceName, Stored,
 };
 
-use crate::changeover::{Changeover, new_rollout};
 use crate::cluster::Cluster;
+use crate::constraints::{PlacementConstraints, by_service};
+use crate::deployment_update::{DeploymentUpdate, new_rollout};
 use crate::jobs::pre_deploy::PreDeploy;
 use crate::jobs::{JobsInput, plan_jobs};
 use crate::pass::Pass;
-use crate::resources::Need;
+use crate::resources::Reservation;
 use crate::service::{ServiceInput, observed, plan_service};
 use crate::service_plan::{Change, Obstacle, PlannedReplica, ServicePlan};
-use crate::ties::{Ties, by_service};
 use crate::{data, dependencies, draft, failure, intent, one_shots, status};
 
 /// Number of newest revisions that a deployment keeps even if nothing refers to them.
-const REVISIONS_KEPT: usize = 10;
+const REVISION_HISTORY_LIMIT: usize = 10;
 
 /// The planning result for one deployment.
 #[derive(Default)]
-pub(crate) struct Planned {
+pub(crate) struct DeploymentPlan {
     pub(crate) transactions: Vec<Transaction>,
     /// Whether work remains that a change to another deployment or node may unblock.
     pub(crate) open: bool,
@@ -49,7 +49,7 @@ pub(crate) fn plan_deployment(
     cluster: &mut Cluster<'_>,
     deployment: &Deployment,
     existing: &[&ReplicaDesired],
-) -> Planned {
+) -> DeploymentPlan {
     let Some(revision) =
         pass.view.get::<DeploymentRevision>(&DeploymentRevision::key_of(&deployment.name, deployment.active_revision))
     else {
@@ -57,15 +57,15 @@ pub(crate) fn plan_deployment(
         let (status, status_details) = status::pending(ErrorCode::RevisionNotFound.as_str());
         let record = Deployment { status, status_details, ..deployment.clone() };
         if record == *deployment {
-            return Planned::default();
+            return DeploymentPlan::default();
         }
         let transaction = draft::transaction(pass.view, pass.term, &deployment.name, &[Change::put(record)]);
-        return Planned { transactions: vec![transaction], ..Planned::default() };
+        return DeploymentPlan { transactions: vec![transaction], ..DeploymentPlan::default() };
     };
     let spec = &with_autoscaled_counts(deployment, &revision.spec);
-    let changeover = Changeover::of(pass.view, deployment, revision);
-    let pre_deploy = PreDeploy::of(pass.view, deployment, spec, &changeover);
-    DeploymentPlanner { pass, deployment, spec, existing, changeover, pre_deploy }.plan(cluster)
+    let update = DeploymentUpdate::of(pass.view, deployment, revision);
+    let pre_deploy = PreDeploy::of(pass.view, deployment, spec, &update);
+    DeploymentPlanner { pass, deployment, spec, existing, update, pre_deploy }.plan(cluster)
 }
 
 fn with_autoscaled_counts<'a>(deployment: &Deployment, stored: &'a DeploymentSpec) -> Cow<'a, DeploymentSpec> {
@@ -84,19 +84,19 @@ struct DeploymentPlanner<'a> {
     deployment: &'a Deployment,
     spec: &'a DeploymentSpec,
     existing: &'a [&'a ReplicaDesired],
-    changeover: Changeover<'a>,
+    update: DeploymentUpdate<'a>,
     pre_deploy: PreDeploy<'a>,
 }
 
 impl<'a> DeploymentPlanner<'a> {
-    fn plan(&self, cluster: &mut Cluster<'_>) -> Planned {
+    fn plan(&self, cluster: &mut Cluster<'_>) -> DeploymentPlan {
         let DeploymentPlanner { pass, deployment, spec, .. } = *self;
         let (runs, replicas): (Vec<_>, Vec<_>) = self.existing.iter().copied().partition(|record| record.is_run());
         let mut changes = self.remove_dropped_services(cluster, &replicas);
         let mut services = self.plan_services(cluster, &replicas);
         self.fail_blocked_rollouts(&mut services);
         if let Some(abort) = self.abort(&mut services) {
-            return Planned { transactions: vec![abort], ..Planned::default() };
+            return DeploymentPlan { transactions: vec![abort], ..DeploymentPlan::default() };
         }
         let counter = pass.view.get::<RevisionCounter>(deployment.name.as_str());
         let mut data_nodes = data::nodes_after(pass.view, spec, &services);
@@ -106,22 +106,26 @@ impl<'a> DeploymentPlanner<'a> {
             &runs,
             &mut data_nodes,
         );
-        let mut of_data = Vec::new();
+        let mut data_changes = Vec::new();
         if pass.view.records_volumes() {
-            of_data = data::record(pass.view, cluster, spec, &services, &mut data_nodes);
-            of_data.extend(data::unnamed::leave_behind(pass.view, cluster, spec, &services));
-            of_data.extend(data::unnamed::forget_unused_files(pass.view, spec));
+            data_changes = data::record(pass.view, cluster, spec, &services, &mut data_nodes);
+            data_changes.extend(data::anonymous::leave_behind(pass.view, cluster, spec, &services));
+            data_changes.extend(data::anonymous::forget_unused_files(pass.view, spec));
         }
         if let Some(counter) = counter.filter(|counter| counter.data_nodes != data_nodes) {
-            of_data.push(Change::put(RevisionCounter { data_nodes, ..counter.clone() }));
+            data_changes.push(Change::put(RevisionCounter { data_nodes, ..counter.clone() }));
         }
         // Data changes come first: a replica that abandons its data must not be deleted before that is stored.
         // Otherwise, the next pass could recreate it on the node with its old data.
-        changes.splice(..0, of_data);
+        changes.splice(..0, data_changes);
         let record = self.updated_record(cluster, &services);
         let awaited_jobs = self.pre_deploy.awaited.iter().copied().cloned().collect();
-        let mut planned =
-            Planned { open: jobs.is_waiting, wake_at_ms: jobs.wake_at_ms, awaited_jobs, ..Planned::default() };
+        let mut planned = DeploymentPlan {
+            open: jobs.is_waiting,
+            wake_at_ms: jobs.wake_at_ms,
+            awaited_jobs,
+            ..DeploymentPlan::default()
+        };
         for (name, plan) in services {
             planned.open |= plan.needs_another_pass;
             planned.again_at = planned.again_at.into_iter().chain(plan.again_at).min();
@@ -135,7 +139,7 @@ impl<'a> DeploymentPlanner<'a> {
                 .extend(plan.rollout.filter(|rollout| pass.view.get(&rollout.key()) != Some(rollout)).map(Change::put));
             changes.extend(plan.changes);
         }
-        Planned { transactions: self.transactions(&changes, &jobs.changes, record), ..planned }
+        DeploymentPlan { transactions: self.transactions(&changes, &jobs.changes, record), ..planned }
     }
 
     /// Removes the replicas and rollouts of services that are not in the active revision.
@@ -145,13 +149,13 @@ impl<'a> DeploymentPlanner<'a> {
         // A failed migration must leave everything unchanged. However, if the migration needs a new service, that
         // service may be a renamed database, whose predecessor must be removed first.
         let keeps_until_migrated =
-            !self.pre_deploy.awaited.is_empty() && !self.pre_deploy.needs_new_service(&self.changeover);
+            !self.pre_deploy.awaited.is_empty() && !self.pre_deploy.needs_new_service(&self.update);
         let stays = |record: &ReplicaDesired| {
-            let Some(service) = self.changeover.before(&record.service) else { return false };
-            let mut added = self.spec.services.iter().filter(|(name, _)| self.changeover.before(name).is_none());
-            let may_have_heir =
-                service.has_named_data() || added.any(|(_, new)| data::unnamed::write_same_file(service, new));
-            let keeps_for_abort = !may_have_heir && self.changeover.keeps(cluster, record);
+            let Some(service) = self.update.before(&record.service) else { return false };
+            let mut added = self.spec.services.iter().filter(|(name, _)| self.update.before(name).is_none());
+            let may_have_successor =
+                service.has_named_data() || added.any(|(_, new)| data::anonymous::write_same_file(service, new));
+            let keeps_for_abort = !may_have_successor && self.update.keeps(cluster, record);
             keeps_until_migrated || keeps_for_abort
         };
         let removed: Vec<_> = replicas.iter().filter(|record| is_dropped(&record.service) && !stays(record)).collect();
@@ -162,22 +166,22 @@ impl<'a> DeploymentPlanner<'a> {
             .collect();
         for record in removed {
             changes.push(Change::Delete { id: record.id.clone() });
-            cluster.remove_load(record.node, &Need::of_replica(view, record));
+            cluster.remove_load(record.node, &Reservation::of_replica(view, record));
         }
         changes
     }
 
     fn plan_services(&self, cluster: &mut Cluster<'_>, replicas: &[&'a ReplicaDesired]) -> ServicePlans<'a> {
         let DeploymentPlanner { pass: &Pass { view, facts, .. }, deployment, spec, .. } = *self;
-        let without_spares: Vec<_> =
+        let without_standbys: Vec<_> =
             replicas.iter().copied().filter(|record| record.role != ReplicaRole::Spare).collect();
-        let mut ties = Ties::of_services(view, cluster, spec, &without_spares);
+        let mut constraints = PlacementConstraints::of_services(view, cluster, spec, &without_standbys);
         let by_service = by_service(replicas);
         let mut planned = BTreeMap::new();
         for name in dependencies::planning_order(spec) {
             let Some(service) = spec.services.get(name) else { continue };
             let mut job = self.pre_deploy.awaited_by(name);
-            if job.is_some() && !self.changeover.changes(name, service) {
+            if job.is_some() && !self.update.changes(name, service) {
                 job = None;
             }
             let own = by_service.get(name).map_or(&[][..], Vec::as_slice);
@@ -192,26 +196,27 @@ impl<'a> DeploymentPlanner<'a> {
                     .is_some_and(|dependency| dependency.condition == DependencyCondition::Completed)
             };
             let awaits_migration = job.is_some() || unmet.iter().any(must_complete);
-            let is_stranded =
-                |name: &&ServiceName| !must_complete(name) && planned.get(name).is_some_and(dependencies::is_stranded);
+            let is_stranded = |name: &&ServiceName| {
+                !must_complete(name) && planned.get(name).is_some_and(dependencies::all_replicas_on_failed_nodes)
+            };
             let input = ServiceInput {
                 view,
                 facts,
                 deployment,
                 name,
                 spec: service,
-                stranded: Vec::from_iter(unmet.iter().filter(is_stranded).cloned()),
+                unmet_on_failed_nodes: Vec::from_iter(unmet.iter().filter(is_stranded).cloned()),
                 unmet: job.cloned().into_iter().chain(unmet).collect(),
-                unsettled: if serves { dependencies::unsettled(service, &planned) } else { Vec::new() },
-                companions: dependencies::companions(service)
+                still_updating: if serves { dependencies::still_updating(service, &planned) } else { Vec::new() },
+                colocated: dependencies::colocated_services(service)
                     .iter()
-                    .filter_map(|companion| planned.get(companion))
+                    .filter_map(|colocated| planned.get(colocated))
                     .collect(),
-                ties: ties.remove(name).unwrap_or_default(),
-                changeover: &self.changeover,
+                constraints: constraints.remove(name).unwrap_or_default(),
+                update: &self.update,
                 awaits_migration,
-                takes_over: self.changeover.takes_over(spec, name, service),
-                gets_requests: !service.ports.is_empty() || spec.routes.iter().any(|route| route.service == *name),
+                takes_over: self.update.takes_over(spec, name, service),
+                receives_requests: !service.ports.is_empty() || spec.routes.iter().any(|route| route.service == *name),
                 services: &spec.services,
             };
             let plan = plan_service(&input, cluster, own);
@@ -230,9 +235,8 @@ impl<'a> DeploymentPlanner<'a> {
                 .values()
                 .any(|service| service.depends_on.get(name).is_some_and(|dependency| dependency.required))
         };
-        let is_changed = |name: &ServiceName| {
-            self.spec.services.get(name).is_some_and(|service| self.changeover.changes(name, service))
-        };
+        let is_changed =
+            |name: &ServiceName| self.spec.services.get(name).is_some_and(|service| self.update.changes(name, service));
         let cannot_start = |replica: &&PlannedReplica<'_>| {
             replica.record.trial.is_none()
                 && matches!(replica.code, Some(ErrorCode::RestartExhausted | ErrorCode::ImagePullFailed))
@@ -240,7 +244,7 @@ impl<'a> DeploymentPlanner<'a> {
         let mut failing =
             services.values().flat_map(|plan| &plan.replicas).filter(cannot_start).map(|replica| &replica.record);
         let blocker = failing.find(|record| {
-            self.changeover.has_way_back() && is_changed(&record.service) && is_dependency(&record.service)
+            self.update.can_roll_back() && is_changed(&record.service) && is_dependency(&record.service)
         });
         let Some(failure) = blocker.and_then(|record| observed(self.pass.view, record)).map(failure::of_replica) else {
             return;
@@ -248,12 +252,12 @@ impl<'a> DeploymentPlanner<'a> {
         for rollout in
             services.values_mut().filter(|plan| !plan.held_for.is_empty()).filter_map(|plan| plan.rollout.as_mut())
         {
-            let goes_back = self
+            let rolls_back = self
                 .spec
                 .services
                 .get(&rollout.service)
-                .is_some_and(|service| self.changeover.policy(service).failure_action == FailureAction::Rollback);
-            if goes_back && rollout.worked_before && rollout.state == RolloutState::InProgress {
+                .is_some_and(|service| self.update.policy(service).failure_action == FailureAction::Rollback);
+            if rolls_back && rollout.worked_before && rollout.state == RolloutState::InProgress {
                 rollout.state = RolloutState::Aborted;
                 rollout.reason = failure.reason.clone();
                 rollout.details = failure.details.clone();
@@ -283,7 +287,7 @@ impl<'a> DeploymentPlanner<'a> {
                 ..new_rollout(self.deployment, job, self.spec.services.get(job)?, facts.wall_ms)
             })
         })?;
-        let aborted = match self.changeover.forbids_abort(view, self.spec) {
+        let aborted = match self.update.abort_blocker(view, self.spec) {
             Some(reason) => Err(reason),
             None => intent::abort(draft::begin(view, term, &self.spec.name), view, self.deployment, cause)
                 .map_err(|error| error.message),
@@ -304,7 +308,7 @@ impl<'a> DeploymentPlanner<'a> {
             !rollout.worked_before && rollout.has_failure() && rollout.state == RolloutState::InProgress
         };
         let is_undecided = |rollout: &Rollout| rollout.is_open() && !is_failed_repair(rollout);
-        let is_under_way =
+        let is_in_progress =
             |plan: &ServicePlan<'_>| plan.rollout.as_ref().is_some_and(is_undecided) || plan.has_no_eligible_node;
         // Replicas that an update scales away are removed only after its revision becomes the last stable revision.
         let has_nothing_to_run = |plan: &ServicePlan<'_>| {
@@ -312,12 +316,12 @@ impl<'a> DeploymentPlanner<'a> {
         };
         let has_run = services.values().flat_map(|plan| &plan.replicas).any(PlannedReplica::works)
             || services.values().all(has_nothing_to_run);
-        has_run && self.pre_deploy.awaited.is_empty() && !services.values().any(is_under_way)
+        has_run && self.pre_deploy.awaited.is_empty() && !services.values().any(is_in_progress)
     }
 
     /// Returns the deployment record with its status and outcomes after the pass.
     fn updated_record(&self, cluster: &Cluster<'_>, services: &ServicePlans<'_>) -> Deployment {
-        let (status, status_details) = status::judge(services, &self.pre_deploy);
+        let (status, status_details) = status::evaluate(services, &self.pre_deploy);
         let active = self.deployment.active_revision;
         let mut outcomes = self.deployment.outcomes.clone();
         if cluster.has_rollouts && self.has_completed(services) {
@@ -335,7 +339,7 @@ impl<'a> DeploymentPlanner<'a> {
         Deployment { status, status_details, outcomes, ..self.deployment.clone() }
     }
 
-    /// Returns the revisions that can be deleted. The newest [`REVISIONS_KEPT`] are retained, as are those that a
+    /// Returns the revisions that can be deleted. The newest [`REVISION_HISTORY_LIMIT`] are retained, as are those that a
     /// replica or sandbox runs and those that an abort or rollback would return to.
     fn expired_revisions(&self) -> Vec<u64> {
         let deployment = self.deployment;
@@ -360,14 +364,19 @@ impl<'a> DeploymentPlanner<'a> {
             .of_deployment::<DeploymentRevision>(&deployment.name)
             .map(|revision| revision.revision)
             .collect();
-        let older = numbers.len().saturating_sub(REVISIONS_KEPT);
+        let older = numbers.len().saturating_sub(REVISION_HISTORY_LIMIT);
         numbers.into_iter().take(older).filter(|number| !needed.contains(number)).collect()
     }
 
-    fn transactions(&self, changes: &[Change], of_jobs: &[Vec<Change>], mut record: Deployment) -> Vec<Transaction> {
+    fn transactions(
+        &self,
+        changes: &[Change],
+        job_changes: &[Vec<Change>],
+        mut record: Deployment,
+    ) -> Vec<Transaction> {
         let Pass { view, term, .. } = self.pass;
         let name = &self.deployment.name;
-        let groups = draft::chunks(changes).into_iter().chain(of_jobs.iter().map(Vec::as_slice));
+        let groups = draft::chunks(changes).into_iter().chain(job_changes.iter().map(Vec::as_slice));
         let mut transactions: Vec<Transaction> =
             groups.map(|changes| draft::transaction(view, *term, name, changes)).collect();
         // With several transactions, one of them may be rejected, so the next pass writes the status.

@@ -11,11 +11,11 @@ use crate::service_plan::Change;
 
 /// Maximum total weight of the changes in one transaction. A replica's record and checks stay below 2 KiB even with the
 /// longest names, so this is well within the 1 MiB transaction limit.
-const CHANGES_PER_TRANSACTION: usize = 400;
+const MAX_TRANSACTION_WEIGHT: usize = 400;
 /// Weight of a change that also writes the replica's old copy and its observation.
-const WEIGHT_OF_A_MOVE: usize = 5;
+const RESCHEDULE_WEIGHT: usize = 5;
 /// Weight of a record such as a rollout, which may contain a container's last log lines.
-const WEIGHT_OF_A_RECORD: usize = 5;
+const RECORD_WEIGHT: usize = 5;
 
 /// Returns a transaction without writes, which is rejected if the leader or the deployment has changed.
 pub(crate) fn begin(view: &View, term: u64, deployment: &DeploymentName) -> Transaction {
@@ -83,8 +83,8 @@ fn store_old_copy(view: &View, transaction: &mut Transaction, id: &ReplicaId, ol
 /// Splits the changes into chunks that each fit into one transaction.
 pub(crate) fn chunks(changes: &[Change]) -> Vec<&[Change]> {
     let weight_of = |change: &Change| match change {
-        Change::Put(put) if put.old_copy.is_some() => WEIGHT_OF_A_MOVE,
-        Change::Record(_) => WEIGHT_OF_A_RECORD,
+        Change::Put(put) if put.old_copy.is_some() => RESCHEDULE_WEIGHT,
+        Change::Record(_) => RECORD_WEIGHT,
         Change::Put(_) | Change::Delete { .. } | Change::Audit { .. } => 1,
     };
     let mut chunks = Vec::new();
@@ -92,7 +92,7 @@ pub(crate) fn chunks(changes: &[Change]) -> Vec<&[Change]> {
     let mut weight = 0;
     let mut end = 0;
     for change in changes {
-        if weight + weight_of(change) > CHANGES_PER_TRANSACTION {
+        if weight + weight_of(change) > MAX_TRANSACTION_WEIGHT {
             let (chunk, after) = rest.split_at(end);
             chunks.push(chunk);
             (rest, end, weight) = (after, 0, 0);

@@ -14,11 +14,11 @@ use jaco_types::{Actor, EVICTED_DETAIL, Node, NodeId, NodeStatus};
 const EVICTION_INTERVAL: Duration = Duration::from_secs(30);
 /// How long to wait for Docker to recover, as a multiple of `node_down_after`. A Docker restart takes 10 s to stop the
 /// containers, plus startup time.
-const ENGINE_WAIT: u32 = 2;
+const ENGINE_TIMEOUT_FACTOR: u32 = 2;
 /// How long a node must be able to serve before its eviction ends. A restarted daemon takes over 10 s to detect a
 /// blocked mesh again.
-const RECOVERY_WAIT: Duration = Duration::from_secs(20);
-const EVICTED: &str = "replicas that can be rescheduled start on other nodes";
+const RECOVERY_PERIOD: Duration = Duration::from_secs(20);
+const EVICTED_MESSAGE: &str = "replicas that can be rescheduled start on other nodes";
 
 /// One leader's knowledge of the nodes that cannot serve. Times are on the leader's own clock.
 #[derive(Debug, Default)]
@@ -33,28 +33,28 @@ pub struct Evictions {
 
 impl Evictions {
     /// Returns the transactions that start or end evictions. `now` is the time since this leader's election.
-    pub fn judge(&mut self, view: &View, term: u64, now: Duration) -> Vec<Transaction> {
+    pub fn evaluate(&mut self, view: &View, term: u64, now: Duration) -> Vec<Transaction> {
         let Some(cluster) = view.cluster().filter(|cluster| cluster.has_conditions()) else { return Vec::new() };
         if term != self.term {
             *self = Evictions { term, ..Evictions::default() };
         }
-        let heard = view.list::<NodeStatus>().filter(|status| !status.is_silent());
-        let (serving, failing): (Vec<_>, Vec<_>) = heard.partition(|status| status.conditions().can_serve());
+        let responsive = view.list::<NodeStatus>().filter(|status| !status.is_unresponsive());
+        let (serving, failing): (Vec<_>, Vec<_>) = responsive.partition(|status| status.conditions().can_serve());
         let since = |status: &NodeStatus| self.failing_since.get(&status.id).copied().unwrap_or(now);
         // Time during a widespread fault does not count. Otherwise, the last node to recover would be evicted.
-        let is_of_minority = serving.len() > failing.len();
-        let counted = failing.iter().filter(|_| is_of_minority);
+        let is_minority_failing = serving.len() > failing.len();
+        let counted = failing.iter().filter(|_| is_minority_failing);
         self.failing_since = counted.map(|status| (status.id, since(status))).collect();
 
         let since = |status: &NodeStatus| self.serving_since.get(&status.id).copied().unwrap_or(now);
         let recovering = serving.iter().filter(|status| status.is_evicted());
         self.serving_since = recovering.map(|status| (status.id, since(status))).collect();
         let recovered = serving.iter().filter(|status| {
-            self.serving_since.get(&status.id).is_some_and(|since| now.saturating_sub(*since) >= RECOVERY_WAIT)
+            self.serving_since.get(&status.id).is_some_and(|since| now.saturating_sub(*since) >= RECOVERY_PERIOD)
         });
         let mut transactions = Vec::from_iter(recovered.map(|status| set_evicted(view, term, status, false)));
         let is_overdue = |status: &&&NodeStatus| {
-            let wait = cluster.node_down_after() * if status.conditions().can_run { 1 } else { ENGINE_WAIT };
+            let wait = cluster.node_down_after() * if status.conditions().can_run { 1 } else { ENGINE_TIMEOUT_FACTOR };
             self.failing_since.get(&status.id).is_some_and(|since| now.saturating_sub(*since) >= wait)
         };
         if let Some(status) = failing.iter().filter(|status| !status.is_evicted()).find(is_overdue)
@@ -75,12 +75,12 @@ fn set_evicted(view: &View, term: u64, status: &NodeStatus, is_evicted: bool) ->
     transaction.check_term(term).check_unchanged::<NodeStatus>(key.clone(), view.version::<NodeStatus>(&key));
     let mut status = status.clone();
     if is_evicted {
-        status.details.insert(EVICTED_DETAIL.to_owned(), EVICTED.to_owned());
+        status.details.insert(EVICTED_DETAIL.to_owned(), EVICTED_MESSAGE.to_owned());
         transaction.audit("node_evicted", view.get::<Node>(&key).map(|node| ("hostname", node.hostname.to_string())));
     } else {
         status.details.remove(EVICTED_DETAIL);
         // A node that fails repeatedly becomes unstable, so that spread rebalancing returns no replicas to it.
-        status.short_silences = status.short_silences.one_more(view.now_ms());
+        status.short_silences = status.short_silences.incremented(view.now_ms());
     }
     transaction.put(status);
     transaction

@@ -19,7 +19,7 @@ pub enum MayStart {
     /// Not before this time on the leader's clock, unless the owner confirms earlier that its container is gone.
     NotBefore(Duration),
     /// Not until the owner confirms that its container is gone, because its lease is unknown.
-    WhenGivenBack,
+    WhenReleased,
 }
 
 /// Whether `node` may run the replica of this slot. `slot` is `None` if the replica has never had one.
@@ -35,9 +35,9 @@ pub(crate) fn free_from(slot: &ExclusiveSlot, facts: &Facts) -> MayStart {
     // No leader of this cluster incarnation granted a lease to a node of an earlier incarnation, so that lease's expiry
     // is unknown.
     if slot.owner == ExclusiveSlot::OLD_INCARNATION {
-        return MayStart::WhenGivenBack;
+        return MayStart::WhenReleased;
     }
-    let Some(leases) = &facts.leases else { return MayStart::WhenGivenBack };
+    let Some(leases) = &facts.leases else { return MayStart::WhenReleased };
     let leased_at = leases.leased_at.get(&slot.owner).copied();
     let until = leased_at
         .map_or(leases.elected, |at| at.max(leases.elected))
@@ -71,7 +71,7 @@ pub struct Assignment<'a> {
 /// for the earlier record in a write that is still in flight. That write is then rejected, because it checks the slot's
 /// version. `stop_within` grows immediately, and shrinks only when no container that needs the longer time can be
 /// running on the node.
-pub fn take(slot: Option<&ExclusiveSlot>, assignment: &Assignment<'_>, index: u64) -> Option<ExclusiveSlot> {
+pub fn acquire(slot: Option<&ExclusiveSlot>, assignment: &Assignment<'_>, index: u64) -> Option<ExclusiveSlot> {
     let Assignment { replica, node, stop_within, is_new, nothing_older_runs } = *assignment;
     if let Some(held) = slot.filter(|slot| slot.owner == node && !slot.released) {
         let stop_within = match held.stop_within {

@@ -9,32 +9,36 @@ use jaco_types::{
     ReplicaIndex, ReplicaRole, Reschedule, ServiceName, UserError,
 };
 
-use crate::cluster::{Cluster, may_move};
-use crate::dependencies::{companions, planning_order};
+use crate::cluster::{Cluster, may_reschedule};
+use crate::constraints::PlacementConstraints;
+use crate::dependencies::{colocated_services, planning_order};
 use crate::deployment::plan_deployment;
 use crate::error::DeploymentError;
 use crate::facts::Facts;
 use crate::pass::Pass;
-use crate::refusal::{BoundBy, PlacementRequest, Refusal};
-use crate::ties::Ties;
+use crate::rejection::{BoundBy, NodeRejection, PlacementRequest};
 
 /// The replicas of one deployment and their placement constraints.
-pub(crate) struct Survey<'a> {
+pub(crate) struct PlacementSnapshot<'a> {
     spec: &'a DeploymentSpec,
     replicas: Vec<&'a ReplicaDesired>,
-    pub(crate) ties: BTreeMap<&'a ServiceName, Ties<'a>>,
+    pub(crate) constraints: BTreeMap<&'a ServiceName, PlacementConstraints<'a>>,
 }
 
-impl<'a> Survey<'a> {
+impl<'a> PlacementSnapshot<'a> {
     pub(crate) fn of(view: &'a View, cluster: &Cluster<'_>, deployment: &DeploymentName) -> Option<Self> {
         let spec = view.active_spec(deployment)?;
         let replicas: Vec<_> =
             view.replicas_of(&spec.name).filter(|replica| replica.role == ReplicaRole::Current).collect();
-        Some(Survey { spec, ties: Ties::of_services(view, cluster, spec, &replicas), replicas })
+        Some(PlacementSnapshot {
+            spec,
+            constraints: PlacementConstraints::of_services(view, cluster, spec, &replicas),
+            replicas,
+        })
     }
 
     pub(crate) fn request(&self, name: &ServiceName, index: &ReplicaIndex) -> Option<PlacementRequest<'_>> {
-        let (service, ties) = self.spec.services.get(name).zip(self.ties.get(name))?;
+        let (service, constraints) = self.spec.services.get(name).zip(self.constraints.get(name))?;
         let mut counts = BTreeMap::new();
         self.replicas
             .iter()
@@ -42,20 +46,20 @@ impl<'a> Survey<'a> {
             .for_each(|replica| *counts.entry(replica.node).or_default() += 1);
         Some(PlacementRequest {
             service,
-            excluded: &ties.excluded,
-            bound: ties.bound(index.number().unwrap_or(0)),
+            excluded: &constraints.excluded,
+            bound: constraints.bound(index.number().unwrap_or(0)),
             counts,
         })
     }
 
     /// Returns the replica whose namespaces or volumes this replica shares.
-    fn companion(&self, name: &ServiceName, index: &ReplicaIndex) -> Option<&'a ReplicaDesired> {
-        companions(self.spec.services.get(name)?).iter().find_map(|companion| {
-            let number = index.number()?.checked_rem(self.spec.services.get(companion)?.replicas)?;
+    fn colocated(&self, name: &ServiceName, index: &ReplicaIndex) -> Option<&'a ReplicaDesired> {
+        colocated_services(self.spec.services.get(name)?).iter().find_map(|colocated| {
+            let number = index.number()?.checked_rem(self.spec.services.get(colocated)?.replicas)?;
             self.replicas
                 .iter()
                 .copied()
-                .find(|replica| replica.service == *companion && replica.index.number() == Some(number))
+                .find(|replica| replica.service == *colocated && replica.index.number() == Some(number))
         })
     }
 }
@@ -74,16 +78,16 @@ pub struct Explanation {
     /// The reasons why that node was chosen, as sentences.
     pub reasons: Vec<String>,
     /// Every other node, with the reason why it is ineligible, if any.
-    pub others: Vec<(Hostname, Option<Refusal>)>,
+    pub others: Vec<(Hostname, Option<NodeRejection>)>,
 }
 
 /// Finds a replica that the manifests specify. `deployment/service` selects the service's first unplaced replica, or
 /// else its first replica.
-fn find_place(view: &View, target: &str) -> Option<(ReplicaId, DeploymentName, ServiceName, ReplicaIndex)> {
+fn find_replica(view: &View, target: &str) -> Option<(ReplicaId, DeploymentName, ServiceName, ReplicaIndex)> {
     if let Some(found) = view.get::<ReplicaDesired>(target).cloned() {
         return Some((found.id, found.deployment, found.service, found.index));
     }
-    let mut places = Vec::new();
+    let mut candidates = Vec::new();
     for deployment in view.list::<Deployment>().filter(|deployment| target.starts_with(deployment.name.as_str())) {
         for (name, service) in view.active_spec(&deployment.name).into_iter().flat_map(|spec| &spec.services) {
             let indexes: Vec<ReplicaIndex> = if service.placement == Placement::Global {
@@ -92,7 +96,7 @@ fn find_place(view: &View, target: &str) -> Option<(ReplicaId, DeploymentName, S
                 (0..deployment.replicas_of(name, service)).map(ReplicaIndex::Index).collect()
             };
             let is_named = target == jaco_types::service_key(&deployment.name, name);
-            places.extend(indexes.into_iter().filter_map(|index| {
+            candidates.extend(indexes.into_iter().filter_map(|index| {
                 let id = ReplicaId::new(format!("{}-{name}-{index}", deployment.name))
                     .ok()
                     .filter(|id| is_named || id.as_str() == target)?;
@@ -100,7 +104,7 @@ fn find_place(view: &View, target: &str) -> Option<(ReplicaId, DeploymentName, S
             }));
         }
     }
-    places.into_iter().min_by_key(|(id, ..)| view.get::<ReplicaDesired>(id.as_str()).is_some())
+    candidates.into_iter().min_by_key(|(id, ..)| view.get::<ReplicaDesired>(id.as_str()).is_some())
 }
 
 /// Explains the placement of a replica, specified by its id or as `deployment/service`.
@@ -108,31 +112,31 @@ fn find_place(view: &View, target: &str) -> Option<(ReplicaId, DeploymentName, S
 /// Errors: `replica_not_found`.
 pub fn explain(view: &View, target: &str) -> Result<Explanation, UserError> {
     let not_found = || DeploymentError::NoSuchReplica(target.to_owned());
-    let (id, deployment, service, index) = find_place(view, target).ok_or_else(not_found)?;
+    let (id, deployment, service, index) = find_replica(view, target).ok_or_else(not_found)?;
     let cluster = Cluster::with_load(view);
-    let survey = Survey::of(view, &cluster, &deployment).ok_or_else(not_found)?;
+    let survey = PlacementSnapshot::of(view, &cluster, &deployment).ok_or_else(not_found)?;
     let mut request = survey.request(&service, &index).ok_or_else(not_found)?;
     request.bound =
-        request.bound.or(survey.companion(&service, &index).map(|companion| (companion.node, BoundBy::Services)));
+        request.bound.or(survey.colocated(&service, &index).map(|colocated| (colocated.node, BoundBy::Services)));
     let record = view.get::<ReplicaDesired>(id.as_str());
     let others = cluster.nodes().filter(|node| record.is_none_or(|record| record.node != node.id));
     Ok(Explanation {
         host: record.map(|record| record.hostname.clone()),
         reasons: record
             .into_iter()
-            .flat_map(|record| [Some(why_there(record, &request)), last_move(view, record)])
+            .flat_map(|record| [Some(placement_reason(record, &request)), last_reschedule(view, record)])
             .flatten()
             .collect(),
-        others: others.map(|node| (node.hostname.clone(), request.refusal(&cluster, node))).collect(),
+        others: others.map(|node| (node.hostname.clone(), request.rejection(&cluster, node))).collect(),
         replica: id,
         deployment,
         service,
     })
 }
 
-fn why_there(record: &ReplicaDesired, request: &PlacementRequest<'_>) -> String {
+fn placement_reason(record: &ReplicaDesired, request: &PlacementRequest<'_>) -> String {
     if let Some((_, by)) = request.bound.filter(|(node, _)| *node == record.node) {
-        return format!("That is {}.", by.described());
+        return format!("That is {}.", by.describe());
     }
     match (record.role, &request.service.placement) {
         (ReplicaRole::OldCopy, _) => "It keeps serving there until the replica is running on its new node.",
@@ -154,7 +158,7 @@ fn why_there(record: &ReplicaDesired, request: &PlacementRequest<'_>) -> String 
 }
 
 /// Describes the rescheduling that brought a replica to its node, if the audit log still has the event.
-fn last_move(view: &View, record: &ReplicaDesired) -> Option<String> {
+fn last_reschedule(view: &View, record: &ReplicaDesired) -> Option<String> {
     let has = |event: &jaco_state::AuditRecord, key: &str, value: &str| {
         event.payload.get(key).is_some_and(|found| found == value)
     };
@@ -173,7 +177,7 @@ fn last_move(view: &View, record: &ReplicaDesired) -> Option<String> {
 
 /// The immediate effects of a change, as predicted by a dry run.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Rehearsal {
+pub struct DryRunPlan {
     /// New and rescheduled replicas, with their nodes.
     pub placed: BTreeMap<ReplicaId, Hostname>,
     /// Replicas that get a new container.
@@ -185,7 +189,7 @@ pub struct Rehearsal {
 }
 
 /// Runs one planning pass over a view that contains an uncommitted change.
-pub fn rehearse(view: &View, name: &DeploymentName) -> Option<Rehearsal> {
+pub fn plan_dry_run(view: &View, name: &DeploymentName) -> Option<DryRunPlan> {
     let (deployment, spec) = view.get::<Deployment>(name.as_str()).zip(view.active_spec(name))?;
     let existing: Vec<_> = view.replicas_of(name).collect();
     let pass = Pass { view, term: 0, facts: &Facts { wall_ms: view.now_ms(), ..Facts::default() } };
@@ -204,35 +208,36 @@ pub fn rehearse(view: &View, name: &DeploymentName) -> Option<Rehearsal> {
         })
     };
     let restarted = existing.iter().filter(restarts).map(|replica| replica.id.clone()).collect();
-    Some(Rehearsal { placed: placed.collect(), restarted, unplaced: planned.unplaced, jobs: planned.awaited_jobs })
+    Some(DryRunPlan { placed: placed.collect(), restarted, unplaced: planned.unplaced, jobs: planned.awaited_jobs })
 }
 
 /// Returns the replicas that cannot leave a draining node, each with the reason.
-pub fn staying(view: &View, node: NodeId) -> BTreeMap<ReplicaId, String> {
+pub fn unmovable_replicas(view: &View, node: NodeId) -> BTreeMap<ReplicaId, String> {
     let deployments: std::collections::BTreeSet<_> =
         view.on_node::<ReplicaDesired>(node).map(|replica| &replica.deployment).collect();
-    let mut staying = BTreeMap::new();
+    let mut unmovable_replicas = BTreeMap::new();
     if deployments.is_empty() {
-        return staying;
+        return unmovable_replicas;
     }
     let cluster = Cluster::with_load(view);
-    for survey in deployments.into_iter().filter_map(|name| Survey::of(view, &cluster, name)) {
+    for survey in deployments.into_iter().filter_map(|name| PlacementSnapshot::of(view, &cluster, name)) {
         // In this order, a service comes after the services that it must be co-located with.
         for name in planning_order(survey.spec) {
             for replica in survey.replicas.iter().filter(|replica| replica.node == node && replica.service == *name) {
-                let companion =
-                    survey.companion(name, &replica.index).filter(|companion| staying.contains_key(&companion.id));
-                let reason = companion
-                    .map(|companion| format!("it must be co-located with {}", companion.id))
-                    .or_else(|| why_it_stays(&cluster, &survey, replica));
-                staying.extend(reason.map(|reason| (replica.id.clone(), reason)));
+                let colocated = survey
+                    .colocated(name, &replica.index)
+                    .filter(|colocated| unmovable_replicas.contains_key(&colocated.id));
+                let reason = colocated
+                    .map(|colocated| format!("it must be co-located with {}", colocated.id))
+                    .or_else(|| unmovable_reason(&cluster, &survey, replica));
+                unmovable_replicas.extend(reason.map(|reason| (replica.id.clone(), reason)));
             }
         }
     }
-    staying
+    unmovable_replicas
 }
 
-fn why_it_stays(cluster: &Cluster<'_>, survey: &Survey<'_>, replica: &ReplicaDesired) -> Option<String> {
+fn unmovable_reason(cluster: &Cluster<'_>, survey: &PlacementSnapshot<'_>, replica: &ReplicaDesired) -> Option<String> {
     let request = survey
         .request(&replica.service, &replica.index)
         .filter(|request| request.service.placement != Placement::Global)?;
@@ -240,10 +245,10 @@ fn why_it_stays(cluster: &Cluster<'_>, survey: &Survey<'_>, replica: &ReplicaDes
         _ if request.service.reschedule == Reschedule::Never && !cluster.is_forced(replica.node) => {
             "it has `reschedule: never`"
         }
-        _ if !may_move(cluster, request.service, replica) => "its data is on this node",
+        _ if !may_reschedule(cluster, request.service, replica) => "its data is on this node",
         Some((_, BoundBy::Data)) => "its data is on this node",
         Some((_, BoundBy::Services)) => "it shares a volume or a network with a replica that cannot be rescheduled",
-        None if cluster.eligible().any(|node| request.refusal(cluster, node).is_none()) => return None,
+        None if cluster.eligible().any(|node| request.rejection(cluster, node).is_none()) => return None,
         None => return Some(format!("no other node is eligible; see `jaco explain {}`", replica.id)),
     };
     Some(reason.to_owned())

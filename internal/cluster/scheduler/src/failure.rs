@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use jaco_state::View;
 use jaco_types::{
-    CUT_OFF_DETAIL, ErrorCode, NodeStatus, PORTS_DETAIL, PublishedPort, ReplicaObserved, read_unavailable_ports,
+    ErrorCode, INTERRUPTED_DETAIL, NodeStatus, PORTS_DETAIL, PublishedPort, ReplicaObserved, read_unavailable_ports,
 };
 
 /// Maximum number of characters copied from a node's message.
-const MESSAGE_CHARACTERS: usize = 400;
+const MAX_MESSAGE_CHARS: usize = 400;
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Failure {
@@ -20,11 +20,11 @@ pub(crate) struct Failure {
 pub(crate) fn cause(observed: &ReplicaObserved) -> String {
     match (observed.details.get("exit_code"), &observed.message) {
         (Some(_), _) if observed.details.contains_key("oom_killed") => "it ran out of memory".to_owned(),
-        (Some(_), _) if observed.details.contains_key(CUT_OFF_DETAIL) => {
+        (Some(_), _) if observed.details.contains_key(INTERRUPTED_DETAIL) => {
             "it was terminated by a signal, for example from `docker stop`".to_owned()
         }
         (Some(code), _) => format!("it exited with code {code}"),
-        (None, Some(message)) if !observed.awaits_health() => message.chars().take(MESSAGE_CHARACTERS).collect(),
+        (None, Some(message)) if !observed.awaits_health() => message.chars().take(MAX_MESSAGE_CHARS).collect(),
         (None, _) => "it did not become healthy in time".to_owned(),
     }
 }
@@ -39,7 +39,7 @@ pub(crate) fn of_replica(observed: &ReplicaObserved) -> Failure {
     Failure { reason: format!("{} failed: {}", observed.id, cause(observed)), details }
 }
 
-pub(crate) fn of_answers(found: &jaco_types::MoreErrors) -> Failure {
+pub(crate) fn of_error_rate(found: &jaco_types::ErrorRateIncrease) -> Failure {
     let details = [("route".to_owned(), found.route.clone())].into();
     Failure { reason: format!("{found}, which exceeds its `max_5xx`"), details }
 }
@@ -52,8 +52,8 @@ pub(crate) fn of_port(view: &View, port: &PublishedPort) -> Option<Failure> {
             .get(PORTS_DETAIL)
             .is_some_and(|text| read_unavailable_ports(text).contains_key(&(port.protocol, port.host_port)))
     };
-    let mut heard = view.list::<NodeStatus>().filter(|status| !status.is_silent()).peekable();
-    (heard.peek().is_some() && heard.all(is_taken)).then(|| Failure {
+    let mut responsive = view.list::<NodeStatus>().filter(|status| !status.is_unresponsive()).peekable();
+    (responsive.peek().is_some() && responsive.all(is_taken)).then(|| Failure {
         reason: format!(
             "no node can open port {}/{}: it is in use by another process",
             port.host_port,

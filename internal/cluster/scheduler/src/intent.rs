@@ -9,13 +9,13 @@
 //! rejection, which yields the error to show to the user.
 
 mod access;
+mod adjust_spec;
 mod apply;
 mod change_services;
 mod claims;
 mod data_images;
 mod delete;
 mod exec;
-mod fit_spec;
 mod growth;
 mod host_access;
 mod init;
@@ -28,44 +28,46 @@ mod pending;
 mod pins;
 mod projects;
 mod pushes;
-mod put_back;
-mod reach;
+mod restored_nodes;
 mod rollback;
 mod rollouts;
 mod routes;
 mod sandboxes;
+mod scope;
 mod volume_copies;
 mod volume_users;
 mod volumes;
 
-pub use access::{Founding, NewToken, found, issue_token, revoke_token};
+pub use access::{InitialCredentials, NewToken, add_initial_credentials, issue_token, revoke_token};
+pub use adjust_spec::{drop_unsupported_restarts, protect_used_paths};
 pub use apply::{Applied, ApplyRequest, apply};
 pub use change_services::ServiceChange;
 pub use data_images::{Configs, ImageChange, changed_images, image_changes};
 pub use delete::{Deleted, delete};
-pub use exec::judge_exec;
-pub use fit_spec::{drop_unsupported_restarts, spare_used_paths};
-pub use host_access::{Admitted, AllowedBinds, judge_host_access};
+pub use exec::authorize_exec;
+pub use host_access::{Admitted, AllowedBinds, authorize_host_access};
 pub use init::init;
-pub use joins::{Admission, Joining, MAX_JOIN_TOKEN_LIFE, admit, issue_join_token, join};
-pub use lost_copies::{NewHomes, new_homes};
-pub use membership::{cordon, find_node, operate, uncordon};
+pub use joins::{Admission, Joining, MAX_JOIN_TOKEN_TTL, admit, issue_join_token, join};
+pub use lost_copies::{RestoreTargets, restore_targets};
+pub use membership::{cordon, find_node, request_node_operation, uncordon};
 pub use networks::{create_network, remove_network};
 pub use one_off::one_off_node;
 pub use pins::{Lookups, NOT_BUILT, Pinning};
 pub use projects::{check_projects_level, find_secret, label_node};
-pub use pushes::{forget_pushes, judge_push, push_image, remove_image};
-pub use put_back::accept_data;
-pub use reach::{closed_repositories, judge_image_names, judge_reach, judge_unpinned_images};
+pub use pushes::{forget_pushes, push_image, remove_image, validate_push};
+pub use restored_nodes::accept_data;
 pub use rollback::{RolledBack, rollback};
 pub(crate) use rollouts::abort;
 pub use rollouts::{RolloutCommand, command_rollouts, run_job};
-pub use volume_copies::{CopyChoice, GivenUp, check_keeps_volumes, forget_copy, take_restored};
+pub use scope::{authorize_image_names, authorize_scope, authorize_unpinned_images, forbidden_repositories};
+pub use volume_copies::{AbandonedCopy, CopyChoice, check_keeps_volumes, forget_copy, take_restored};
 pub use volume_users::{data_nodes, needs_copy};
 pub use volumes::VolumeMove;
 
-pub use crate::data::awaited::{copies_to_await, has_heir, heir_on, is_awaited_by, is_of_host};
-pub use crate::data::holder::{borrows, dependent, holder, is_left_to, is_own_in, makes_volume, sole_claimant};
+pub use crate::data::awaited::{copies_to_await, has_replacement, is_awaited_by, is_per_host, replacement_on};
+pub use crate::data::ownership::{
+    creates_volume, dependent_deployment, is_left_to, may_borrow, owning_deployment, sole_claimant, spec_creates_volume,
+};
 
 use jaco_state::View;
 use jaco_types::{Deployment, DeploymentName, UserError};

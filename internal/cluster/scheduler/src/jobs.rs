@@ -18,13 +18,13 @@ use jaco_types::{
 use crate::cluster::Cluster;
 use crate::data::DataNodes;
 use crate::pass::Pass;
-use crate::resources::Need;
+use crate::resources::Reservation;
 use crate::service_plan::{Change, ServicePlan};
 use pre_deploy::PreDeploy;
 
 /// A timer that was set this far in the future indicates a wrong clock. Smaller differences are waited out, so that no
 /// run is repeated.
-const WRONG_CLOCK_MS: u64 = 3_600_000;
+const MAX_CLOCK_SKEW_MS: u64 = 3_600_000;
 
 /// The input for planning one deployment's jobs.
 pub(crate) struct JobsInput<'a> {
@@ -79,7 +79,7 @@ pub(crate) fn plan_jobs(
         plan.changes.push(changes);
     }
     for replica in replicas.iter().filter(|replica| !kept.contains(&replica.id)) {
-        cluster.remove_load(replica.node, &Need::of_replica(view, replica));
+        cluster.remove_load(replica.node, &Reservation::of_replica(view, replica));
         plan.changes.push(vec![Change::Delete { id: replica.id.clone() }]);
     }
     plan.changes.extend(
@@ -104,11 +104,11 @@ pub(crate) fn record(view: &View, deployment: &Deployment, name: &ServiceName) -
 
 /// Adds a pending run. Returns its number, or `None` if the job's `concurrency` does not allow another run.
 pub(crate) fn add_run(view: &View, job: &mut Job, spec: &JobSpec, trigger: RunTrigger, now_ms: u64) -> Option<u32> {
-    let most = match spec.concurrency {
+    let max_active = match spec.concurrency {
         Concurrency::Forbid => 1,
         Concurrency::Allow | Concurrency::Replace => JobSpec::MAX_ACTIVE_RUNS,
     };
-    if job.runs.iter().filter(|run| run.is_active()).count() >= most {
+    if job.runs.iter().filter(|run| run.is_active()).count() >= max_active {
         return None;
     }
     // A container of an earlier deployment with the same name must not be mistaken for this run.
@@ -152,7 +152,7 @@ impl JobPlanner<'_> {
         if self.input.pre_deploy.needs_run(&self.job.name) {
             add_run(self.input.pass.view, &mut self.job, self.spec, RunTrigger::PreDeploy, self.now_ms);
         }
-        self.forget_old_runs(cluster);
+        self.prune_old_runs(cluster);
     }
 
     /// Adds a run if the timer is due. After an outage, a single run makes up for all missed runs.
@@ -161,7 +161,7 @@ impl JobPlanner<'_> {
         let schedule = if is_in_service { self.spec.schedule.as_ref() } else { None };
         self.job
             .timer
-            .take_if(|timer| Some(&timer.schedule) != schedule || timer.set_at_ms > self.now_ms + WRONG_CLOCK_MS);
+            .take_if(|timer| Some(&timer.schedule) != schedule || timer.set_at_ms > self.now_ms + MAX_CLOCK_SKEW_MS);
         let is_due = self.job.timer.take_if(|timer| timer.due_at_ms <= self.now_ms).is_some();
         if is_due
             && add_run(self.input.pass.view, &mut self.job, self.spec, RunTrigger::Schedule, self.now_ms).is_none()
@@ -175,7 +175,7 @@ impl JobPlanner<'_> {
         }
     }
 
-    fn forget_old_runs(&mut self, cluster: &Cluster<'_>) {
+    fn prune_old_runs(&mut self, cluster: &Cluster<'_>) {
         let ended = self.job.runs.iter().rev().filter(|run| !run.is_active());
         // Keep the last `pre_deploy` run, because it proves that the job does not need to run again.
         let proof = pre_deploy::last_run(&self.job).map(|run| run.number);

@@ -5,9 +5,9 @@
 //!   replicas with deployments, nodes and observed state. They cover placement, scaling, rolling updates, dependencies,
 //!   deployment status and the pruning of old revisions.
 //! - [`Autoscaler`] and [`Rebalancer`]: decisions based on usage metrics.
-//! - [`explain()`], [`rehearse`] and [`staying`]: explanations of placement decisions.
+//! - [`explain()`], [`plan_dry_run`] and [`unmovable_replicas`]: explanations of placement decisions.
 //! - [`intent`]: turns a user request into a transaction, or rejects it with an error.
-//! - [`NodeOperations`], [`judge`] and [`membership_step`]: node drains and removals, node liveness, and Raft
+//! - [`NodeOperations`], [`evaluate_liveness`] and [`membership_step`]: node drains and removals, node liveness, and Raft
 //!   membership.
 //!
 //! The header of `rollout.rs` describes rollouts end to end, including the roles of the runtime and the API.
@@ -44,15 +44,17 @@
 mod admission;
 mod affinity;
 mod autoscaler;
-mod changeover;
 mod cluster;
+mod constraints;
 mod counters;
 mod data;
 mod databases;
 mod dependencies;
 mod deployment;
+mod deployment_update;
 mod draft;
 mod error;
+mod error_rate;
 mod eviction;
 pub mod exclusive;
 mod explain;
@@ -61,7 +63,6 @@ mod failure;
 pub mod intent;
 mod jobs;
 mod liveness;
-mod more_errors;
 mod node_operations;
 mod one_shots;
 mod pass;
@@ -69,7 +70,7 @@ mod placement;
 mod plan;
 pub mod previews;
 mod rebalancer;
-mod refusal;
+mod rejection;
 mod resources;
 mod rollout;
 mod service;
@@ -79,25 +80,26 @@ mod split_data;
 mod status;
 #[cfg(test)]
 mod tests;
-mod ties;
 mod tombstone;
 mod unused_slots;
 mod usage;
 mod voters;
 
 pub use autoscaler::Autoscaler;
-pub use data::{is_kept_by_data, lost_data, namesake_on, node_name, question_about_copies};
+pub use data::{is_kept_by_data, lost_data, node_name, renamed_copy_on, unassigned_copy_warning};
+pub use error_rate::record_error_rate_increases;
 pub use eviction::Evictions;
-pub use explain::{Explanation, Rehearsal, explain, rehearse, staying};
+pub use explain::{DryRunPlan, Explanation, explain, plan_dry_run, unmovable_replicas};
 pub use facts::{Capacity, Facts, LeaseTerms, Leases};
-pub use liveness::{RECONNECT, Sessions, UNREACHABLE_AFTER, judge};
-pub use more_errors::note_more_errors;
-pub use node_operations::{MOVE_LIMIT, NodeOperations, NodeOperationsPlan, check_drain, has_vacated, remove_unheard};
+pub use liveness::{RECONNECT_PERIOD, Sessions, UNREACHABLE_TIMEOUT, evaluate_liveness};
+pub use node_operations::{
+    DRAIN_TIMEOUT, NodeOperations, NodeOperationsPlan, check_drain, has_vacated, remove_never_reported,
+};
 pub use plan::{Plan, Planner, plan};
 pub use rebalancer::Rebalancer;
-pub use refusal::Refusal;
+pub use rejection::NodeRejection;
 pub use shared_data::shared_data_warnings;
-pub use split_data::{can_be_opened_unused, is_scaled_down, refuse_split_database, scaling_warnings};
-pub use tombstone::replace_by_tombstone;
-pub use usage::{Answers, Pressure, ReplicaUsage, Requests, RouteAnswers, Usage};
+pub use split_data::{can_open_unused_copy, check_split_database, is_scaled_down, scaling_warnings};
+pub use tombstone::replace_with_tombstone;
+pub use usage::{ReplicaUsage, Requests, ResponseStats, RouteResponseStats, Usage, Utilization};
 pub use voters::{MembershipStep, NodeRaftState, Suffrage, membership_step, voters_for};

@@ -11,19 +11,19 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use jaco_state::{Transaction, View};
-use jaco_types::{Actor, Node, NodeId, NodeSchedulability, NodeState, NodeStatus, ShortSilences};
+use jaco_types::{Actor, Node, NodeId, NodeSchedulability, NodeState, NodeStatus, ShortOutages};
 
 #[cfg(test)]
 mod tests;
 
 /// Time without a heartbeat after which a node is unreachable: three heartbeat intervals.
-pub const UNREACHABLE_AFTER: Duration = Duration::from_secs(3);
+pub const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time that nodes need to connect to a new leader, including jitter.
-pub const RECONNECT: Duration = Duration::from_secs(2);
+pub const RECONNECT_PERIOD: Duration = Duration::from_secs(2);
 
 /// Maximum time before the election that counts toward the previous leader's unresponsiveness. An election takes about
 /// a second. During a longer gap, this node may have been disconnected itself.
-const BEFORE_ELECTION: Duration = Duration::from_secs(3);
+const MAX_PRE_ELECTION_GAP: Duration = Duration::from_secs(3);
 
 /// The leader's view of its sessions with the nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -31,7 +31,7 @@ pub struct Sessions {
     /// How long this node has been the leader.
     pub leading_for: Duration,
     /// The time since each node's last heartbeat. Nodes that this leader has not heard from yet are absent.
-    pub silent_for: BTreeMap<NodeId, Duration>,
+    pub unresponsive_for: BTreeMap<NodeId, Duration>,
     /// The previous leader, and the time since its last message, either as leader or in response to this leader.
     pub predecessor: Option<(NodeId, Duration)>,
     /// The leader's wall clock. A view's time is that of its last entry, which may be the one that marked the node as
@@ -41,7 +41,7 @@ pub struct Sessions {
 
 /// Returns the transactions that update the state of nodes that have become unresponsive or have recovered. `own` is
 /// the leader, which needs no session.
-pub fn judge(view: &View, term: u64, own: NodeId, sessions: &Sessions) -> Vec<Transaction> {
+pub fn evaluate_liveness(view: &View, term: u64, own: NodeId, sessions: &Sessions) -> Vec<Transaction> {
     let Some(cluster) = view.cluster() else { return Vec::new() };
     let down_after = cluster.node_down_after();
     view.list::<Node>()
@@ -49,19 +49,19 @@ pub fn judge(view: &View, term: u64, own: NodeId, sessions: &Sessions) -> Vec<Tr
             let status = view.get::<NodeStatus>(&node.id.to_string())?;
             // Evaluate the leader too, because its record may still say `down` from before its election.
             let session =
-                if node.id == own { Some(Duration::ZERO) } else { sessions.silent_for.get(&node.id).copied() };
+                if node.id == own { Some(Duration::ZERO) } else { sessions.unresponsive_for.get(&node.id).copied() };
             let has_reported = view.get::<NodeSchedulability>(&node.id.to_string()).is_some();
             let predecessor = sessions.predecessor.filter(|(predecessor, _)| *predecessor == node.id);
-            let as_predecessor = predecessor.map(|(_, silence)| silence);
-            let silence = Silence { session, as_predecessor, leading_for: sessions.leading_for, has_reported };
-            let to = new_state(status.state, &silence, down_after)?;
+            let as_predecessor = predecessor.map(|(_, gap)| gap);
+            let gap = LastContact { session, as_predecessor, leading_for: sessions.leading_for, has_reported };
+            let to = new_state(status.state, &gap, down_after)?;
             Some(change(view, term, sessions.wall_ms, node, status, to))
         })
         .collect()
 }
 
 /// Everything that the leader knows about how long a node has been unresponsive.
-struct Silence {
+struct LastContact {
     /// The time since the node's last heartbeat, or `None` if this leader has not heard from it yet.
     session: Option<Duration>,
     /// If the node is the previous leader: the time since its last message.
@@ -72,15 +72,15 @@ struct Silence {
     has_reported: bool,
 }
 
-impl Silence {
+impl LastContact {
     /// Returns how long the node has definitely been unresponsive.
-    fn certain(&self) -> Duration {
-        let without_session = || self.leading_for.saturating_sub(RECONNECT);
+    fn unresponsive_time(&self) -> Duration {
+        let without_session = || self.leading_for.saturating_sub(RECONNECT_PERIOD);
         match (self.session, self.as_predecessor) {
-            (Some(silence), _) => silence,
+            (Some(gap), _) => gap,
             // Not earlier, because the previous leader may still be connecting to this one.
-            (None, Some(silence)) if self.leading_for >= UNREACHABLE_AFTER => {
-                silence.min(self.leading_for.saturating_add(BEFORE_ELECTION)).max(without_session())
+            (None, Some(gap)) if self.leading_for >= UNREACHABLE_TIMEOUT => {
+                gap.min(self.leading_for.saturating_add(MAX_PRE_ELECTION_GAP)).max(without_session())
             }
             (None, Some(_) | None) => without_session(),
         }
@@ -88,17 +88,17 @@ impl Silence {
 }
 
 /// Returns the state that a node transitions to from `state`, or `None` if it is unchanged.
-fn new_state(state: NodeState, silence: &Silence, down_after: Duration) -> Option<NodeState> {
-    let session = silence.session;
-    let silent = match silence.certain() {
-        silence if silence >= down_after => Some(NodeState::Down),
-        silence if silence >= UNREACHABLE_AFTER => Some(NodeState::Unreachable),
+fn new_state(state: NodeState, gap: &LastContact, down_after: Duration) -> Option<NodeState> {
+    let session = gap.session;
+    let timed_out_state = match gap.unresponsive_time() {
+        gap if gap >= down_after => Some(NodeState::Down),
+        gap if gap >= UNREACHABLE_TIMEOUT => Some(NodeState::Unreachable),
         _ => None,
     };
-    match (state, silent) {
-        // A node that has never reported has no replicas to lose. `remove_unheard` removes it later.
-        (NodeState::Joining, Some(_)) if session.is_none() && !silence.has_reported => None,
-        (NodeState::Down, _) if session.is_some_and(|silence| silence < UNREACHABLE_AFTER) => Some(NodeState::Joining),
+    match (state, timed_out_state) {
+        // A node that has never reported has no replicas to lose. `remove_never_reported` removes it later.
+        (NodeState::Joining, Some(_)) if session.is_none() && !gap.has_reported => None,
+        (NodeState::Down, _) if session.is_some_and(|gap| gap < UNREACHABLE_TIMEOUT) => Some(NodeState::Joining),
         // A node stays down until it sends a heartbeat. A new leader's grace period does not bring it back.
         (NodeState::Down, _) => None,
         (NodeState::Unreachable, None) if session.is_some() => Some(NodeState::Joining),
@@ -110,8 +110,8 @@ fn new_state(state: NodeState, silence: &Silence, down_after: Duration) -> Optio
             | NodeState::IsolationUnavailable
             | NodeState::DrainTimeout
             | NodeState::Draining,
-            silent,
-        ) => silent,
+            timed_out_state,
+        ) => timed_out_state,
     }
 }
 
@@ -127,8 +127,8 @@ fn change(view: &View, term: u64, now_ms: u64, node: &Node, status: &NodeStatus,
     // cause.
     let counts = status.state == NodeState::Unreachable || status.short_silences.has_recent(now_ms);
     let short_silences = match (has_returned, counts) {
-        (true, true) => status.short_silences.one_more(now_ms),
-        (true, false) => ShortSilences::uncounted(now_ms),
+        (true, true) => status.short_silences.incremented(now_ms),
+        (true, false) => ShortOutages::uncounted(now_ms),
         (false, _) => status.short_silences,
     };
     transaction.put(NodeStatus { state: to, short_silences, ..status.clone() });

@@ -7,7 +7,7 @@
 //! An operation is stored as a record, so a new leader continues it. Only the time since the last progress is kept in
 //! the leader's memory, and it restarts under a new leader.
 
-mod emptying;
+mod drain;
 mod removal;
 #[cfg(test)]
 mod tests;
@@ -21,21 +21,21 @@ use jaco_types::{
     NodeStatus, Placement, ReplicaDesired, ReplicaId, ReplicaRole,
 };
 
-pub(crate) use emptying::check_stopped_data;
-pub use emptying::{check_drain, has_vacated};
+pub(crate) use drain::check_stopped_data;
+pub use drain::{check_drain, has_vacated};
 use removal::finish_removal;
-pub use removal::remove_unheard;
+pub use removal::remove_never_reported;
 
 /// How long a drain or removal may go without rescheduling a replica. It then times out, and the node stays in the
 /// cluster.
-pub const MOVE_LIMIT: Duration = Duration::from_secs(300);
+pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(300);
 /// Maximum number of replicas that a message lists.
-const NAMED: usize = 20;
+const MAX_LISTED_REPLICAS: usize = 20;
 
 fn join<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
     let names: Vec<&str> = names.into_iter().collect();
-    let shown = names.iter().take(NAMED).copied().collect::<Vec<_>>().join(",");
-    if names.len() > NAMED { format!("{shown},… ({} total)", names.len()) } else { shown }
+    let shown = names.iter().take(MAX_LISTED_REPLICAS).copied().collect::<Vec<_>>().join(",");
+    if names.len() > MAX_LISTED_REPLICAS { format!("{shown},… ({} total)", names.len()) } else { shown }
 }
 
 /// Returns the replicas assigned to a node, excluding the old copies of replicas that are being rescheduled off it.
@@ -74,9 +74,9 @@ impl NodeOperations {
         NodeOperations::default()
     }
 
-    /// Resets the timers, so that every operation has the full [`MOVE_LIMIT`] again. Call this at the start of a new
+    /// Resets the timers, so that every operation has the full [`DRAIN_TIMEOUT`] again. Call this at the start of a new
     /// term.
-    pub fn forget(&mut self) {
+    pub fn reset(&mut self) {
         self.progress.clear();
     }
 
@@ -110,15 +110,15 @@ impl NodeOperations {
             }
             // An empty node never times out, because it is waiting for a Raft membership change or an operator rather
             // than for replicas.
-            let limit = progress.since.saturating_add(MOVE_LIMIT);
-            let is_late = remaining > 0 && now >= limit;
-            if is_late {
-                show_timeout(view, &mut transaction, &updated);
+            let deadline = progress.since.saturating_add(DRAIN_TIMEOUT);
+            let has_timed_out = remaining > 0 && now >= deadline;
+            if has_timed_out {
+                mark_timed_out(view, &mut transaction, &updated);
             } else if remaining > 0 {
-                plan.again_at = Some(plan.again_at.map_or(limit, |earliest| earliest.min(limit)));
+                plan.again_at = Some(plan.again_at.map_or(deadline, |earliest| earliest.min(deadline)));
             }
-            if is_late || updated != *operation {
-                transaction.put(NodeOperation { timed_out: is_late, ..updated });
+            if has_timed_out || updated != *operation {
+                transaction.put(NodeOperation { timed_out: has_timed_out, ..updated });
                 plan.transactions.push(transaction);
             }
         }
@@ -128,14 +128,14 @@ impl NodeOperations {
 
 /// Returns a measure of the remaining work. A drain does not wait for replicas that cannot be rescheduled.
 fn remaining(view: &View, operation: &NodeOperation) -> usize {
-    let staying = match operation.kind {
-        NodeOperationKind::Drain => crate::staying(view, operation.node),
+    let unmovable = match operation.kind {
+        NodeOperationKind::Drain => crate::unmovable_replicas(view, operation.node),
         NodeOperationKind::Remove => BTreeMap::new(),
     };
     view.on_node::<ReplicaDesired>(operation.node)
         .map(|replica| &replica.id)
         .chain(&operation.replicas)
-        .filter(|id| !staying.contains_key(*id))
+        .filter(|id| !unmovable.contains_key(*id))
         .count()
 }
 
@@ -194,7 +194,7 @@ fn expected_replicas(view: &View) -> BTreeSet<ReplicaId> {
 }
 
 /// Sets the node's state to `drain_timeout`.
-fn show_timeout(view: &View, transaction: &mut Transaction, operation: &NodeOperation) {
+fn mark_timed_out(view: &View, transaction: &mut Transaction, operation: &NodeOperation) {
     let key = operation.node.to_string();
     if let Some(status) = view.get::<NodeStatus>(&key).filter(|status| status.state == NodeState::Draining) {
         transaction.check_unchanged::<NodeStatus>(key.clone(), view.version::<NodeStatus>(&key));

@@ -10,7 +10,7 @@ use jaco_types::{
     DeploymentSpec, ReplicaDesired, ReplicaObserved, ReplicaState, RevisionOutcomes, ServiceName, SpecHash,
 };
 
-use crate::dependencies::companions;
+use crate::dependencies::colocated_services;
 use crate::service::observed;
 use crate::service_plan::ServicePlan;
 
@@ -24,19 +24,19 @@ pub(crate) fn to_skip(
     // A revision from before feature level 7 has no record of its one-shot services.
     let had_completed = |name: &ServiceName| {
         outcomes.completed.get(&revision).is_some_and(|names| names.contains(name))
-            || (outcomes.ran.contains(&revision) && spec.awaits_end_of(name))
+            || (outcomes.ran.contains(&revision) && spec.awaits_completion_of(name))
     };
     // A service cannot start without the container whose volumes it mounts.
-    let lenders: BTreeSet<ServiceName> = spec.services.values().flat_map(companions).collect();
+    let providers: BTreeSet<ServiceName> = spec.services.values().flat_map(colocated_services).collect();
     let mut skipped = BTreeMap::new();
-    for (name, service) in spec.services.iter().filter(|(name, _)| had_completed(name) && !lenders.contains(*name)) {
+    for (name, service) in spec.services.iter().filter(|(name, _)| had_completed(name) && !providers.contains(*name)) {
         let hash = service.hash();
         let replicas: Vec<_> = view.replicas_of(&spec.name).filter(|replica| replica.service == *name).collect();
         // No other version has run since, so the service may run again if a new node or a new volume requires it.
         let is_untouched = replicas.iter().all(|replica| replica.spec_hash == hash)
             && any_seen(view, &replicas, |seen| seen.state == ReplicaState::Completed);
         // A database that someone stopped looks as if it had completed.
-        let serves_data = !spec.awaits_end_of(name)
+        let serves_data = !spec.awaits_completion_of(name)
             && any_seen(view, &replicas, |seen| seen.has_anonymous_volumes && !seen.has_ended());
         if outcomes.skipped.get(name) == Some(&hash) || !(is_untouched || serves_data) {
             skipped.insert(name.clone(), hash);
@@ -45,8 +45,8 @@ pub(crate) fn to_skip(
     skipped
 }
 
-fn any_seen(view: &View, replicas: &[&ReplicaDesired], is_so: impl Fn(&ReplicaObserved) -> bool) -> bool {
-    replicas.iter().filter_map(|replica| observed(view, replica)).any(is_so)
+fn any_seen(view: &View, replicas: &[&ReplicaDesired], predicate: impl Fn(&ReplicaObserved) -> bool) -> bool {
+    replicas.iter().filter_map(|replica| observed(view, replica)).any(predicate)
 }
 
 /// Removes services from the skip list if this spec changes them, so that they run again. Stopping a service is not a

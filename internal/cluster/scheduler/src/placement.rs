@@ -6,8 +6,8 @@ use jaco_types::{ErrorCode, Hostname, NodeId, NodeRules, Placement, ServiceSpec}
 
 use crate::admission::{Excluded, Exclusion};
 use crate::cluster::{Cluster, ClusterNode};
-use crate::refusal::PlacementRequest;
-use crate::resources::{Lack, Need};
+use crate::rejection::PlacementRequest;
+use crate::resources::{Reservation, Shortfall};
 
 /// Why some replicas of a service cannot be placed, for the deployment status.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,7 +20,7 @@ pub(crate) struct Shortage {
     /// The requested hostnames that are not eligible, or the number of unplaced replicas.
     pub(crate) missing: String,
     /// The resource that is insufficient on the nodes.
-    pub(crate) lack: Option<Lack>,
+    pub(crate) shortfall: Option<Shortfall>,
     /// A description of the cause, or `None` if the nodes are simply not ready.
     pub(crate) message: Option<String>,
     /// The reason why each node is ineligible.
@@ -29,7 +29,7 @@ pub(crate) struct Shortage {
 
 /// The next step of spread rebalancing, which evens out a service's replica counts across nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Levelling {
+pub(crate) enum SpreadStep {
     /// No step is needed, because the nodes differ by at most one replica.
     Even,
     /// No step is possible, because no node with fewer replicas can accept one.
@@ -42,7 +42,7 @@ pub(crate) enum Levelling {
 pub(crate) struct Placer<'a> {
     mode: &'a Placement,
     rules: &'a NodeRules,
-    need: Need,
+    need: Reservation,
     /// This service's replica count per node.
     pub(crate) counts: BTreeMap<NodeId, usize>,
     /// Only for `spread`: the eligible nodes as (replicas of this service, load, position), so that the best node sorts
@@ -67,7 +67,7 @@ impl<'a> Placer<'a> {
                 .collect(),
             Placement::Pack | Placement::Hosts(_) | Placement::Global => BTreeSet::new(),
         };
-        Placer { mode: &service.placement, rules: &service.node_rules, need: Need::of(service), counts, spread }
+        Placer { mode: &service.placement, rules: &service.node_rules, need: Reservation::of(service), counts, spread }
     }
 
     /// Chooses an allowed node for the replica with this index, and adds the replica to that node's load.
@@ -82,7 +82,7 @@ impl<'a> Placer<'a> {
             .rules
             .max_replicas_per_node
             .into_iter()
-            .flat_map(|most| self.counts.iter().filter(move |(_, count)| **count >= most as usize))
+            .flat_map(|max| self.counts.iter().filter(move |(_, count)| **count >= max as usize))
             .map(|(node, _)| *node)
             .collect();
         let can_take = |node: NodeId| {
@@ -100,8 +100,8 @@ impl<'a> Placer<'a> {
 
     fn choose(&mut self, cluster: &Cluster<'_>, number: u32, can_take: impl Fn(NodeId) -> bool) -> Option<NodeId> {
         match self.mode {
-            Placement::Spread if !self.rules.spread_over.is_empty() => self.least_by_labels(cluster, can_take),
-            Placement::Spread => self.least_of_service(cluster, can_take),
+            Placement::Spread if !self.rules.spread_over.is_empty() => self.fewest_by_labels(cluster, can_take),
+            Placement::Spread => self.fewest_replicas(cluster, can_take),
             Placement::Pack => self.fullest(cluster, can_take),
             Placement::Hosts(hosts) => self.listed(cluster, hosts, number, can_take),
             // A global replica's id determines its node, so there is nothing to choose.
@@ -112,30 +112,34 @@ impl<'a> Placer<'a> {
     /// Returns the spread rebalancing step if two eligible nodes differ by at least two replicas. The source is the
     /// node with the most replicas of the service, with ties going to the most loaded node and then the last by
     /// hostname. The destination is the node with the fewest replicas that can accept one.
-    pub(crate) fn levelling(&self, cluster: &Cluster<'_>, is_allowed: impl Fn(&ClusterNode<'_>) -> bool) -> Levelling {
+    pub(crate) fn spread_step(
+        &self,
+        cluster: &Cluster<'_>,
+        is_allowed: impl Fn(&ClusterNode<'_>) -> bool,
+    ) -> SpreadStep {
         let count = |node: NodeId| self.counts.get(&node).copied().unwrap_or(0);
         let fullest =
             cluster.eligible().max_by_key(|node| (count(node.id), node.load.replicas, cluster.position(node.id)));
-        let Some(from) = fullest.map(|node| node.id) else { return Levelling::Even };
+        let Some(from) = fullest.map(|node| node.id) else { return SpreadStep::Even };
         let emptier = || {
             cluster.eligible().filter(|node| {
                 count(node.id) + 2 <= count(from)
                     && is_allowed(node)
-                    && self.rules.max_replicas_per_node.is_none_or(|most| count(node.id) < most as usize)
+                    && self.rules.max_replicas_per_node.is_none_or(|max| count(node.id) < max as usize)
             })
         };
         let to = emptier()
             .filter(|node| node.can_take(&self.need) && node.is_fit_for_balancing())
             .min_by_key(|node| (count(node.id), node.load.replicas));
         match to {
-            Some(to) => Levelling::Move { from, to: to.id },
-            None if emptier().next().is_some() => Levelling::Full,
-            None => Levelling::Even,
+            Some(to) => SpreadStep::Move { from, to: to.id },
+            None if emptier().next().is_some() => SpreadStep::Full,
+            None => SpreadStep::Even,
         }
     }
 
     /// Returns the node with the fewest replicas of the service. Ties are broken by lowest load, then by hostname.
-    fn least_of_service(&mut self, cluster: &Cluster<'_>, is_allowed: impl Fn(NodeId) -> bool) -> Option<NodeId> {
+    fn fewest_replicas(&mut self, cluster: &Cluster<'_>, is_allowed: impl Fn(NodeId) -> bool) -> Option<NodeId> {
         let (entry, node) = self.spread.iter().find_map(|entry| {
             let node = cluster.at(entry.2)?.id;
             is_allowed(node).then_some((*entry, node))
@@ -148,7 +152,7 @@ impl<'a> Placer<'a> {
 
     /// Returns the node whose value of the first label has the fewest replicas. Ties are broken by the following
     /// labels, then as without labels.
-    fn least_by_labels(&self, cluster: &Cluster<'_>, is_allowed: impl Fn(NodeId) -> bool) -> Option<NodeId> {
+    fn fewest_by_labels(&self, cluster: &Cluster<'_>, is_allowed: impl Fn(NodeId) -> bool) -> Option<NodeId> {
         let values = |node: NodeId| -> Vec<Option<&String>> {
             self.rules.spread_over.iter().map(|label| cluster.get(node)?.labels.get(label)).collect()
         };
@@ -202,69 +206,72 @@ impl<'a> Placer<'a> {
 /// Explains why `unplaced` replicas of a service cannot be placed.
 pub(crate) fn shortage(request: &PlacementRequest<'_>, cluster: &Cluster<'_>, unplaced: usize) -> Shortage {
     let PlacementRequest { service, excluded, bound, .. } = *request;
-    let need = &Need::of(service);
+    let need = &Reservation::of(service);
     let may_go_to = |node: &ClusterNode<'_>| match &service.placement {
         Placement::Hosts(hosts) => hosts.contains(node.hostname),
         Placement::Spread | Placement::Pack | Placement::Global => bound.is_none_or(|(bound, _)| bound == node.id),
     };
-    let (refused, ready): (Vec<_>, Vec<_>) =
+    let (excluded_nodes, ready): (Vec<_>, Vec<_>) =
         cluster.eligible().filter(|node| may_go_to(node)).partition(|node| excluded.contains_key(&node.id));
     let lacks_path = |node: &&ClusterNode<'_>| matches!(excluded.get(&node.id), Some(Exclusion::MissingPath(_)));
-    let is_decided = !excluded.values().any(|exclusion| *exclusion == Exclusion::Undecided);
-    let code = if ready.is_empty() && is_decided && refused.iter().any(lacks_path) {
+    let is_decided = !excluded.values().any(|exclusion| *exclusion == Exclusion::PathCheckPending);
+    let code = if ready.is_empty() && is_decided && excluded_nodes.iter().any(lacks_path) {
         ErrorCode::BindSourceMissing
     } else {
         ErrorCode::CannotSatisfyHostPlacement
     };
-    let with_room = || ready.iter().filter(|node| node.can_take(need)).map(|node| node.hostname);
-    let lacks: Vec<Lack> = ready.iter().map(|node| node.lack(need)).collect::<Option<_>>().unwrap_or_default();
-    let lack = lacks
+    let with_capacity = || ready.iter().filter(|node| node.can_take(need)).map(|node| node.hostname);
+    let shortfalls: Vec<Shortfall> =
+        ready.iter().map(|node| node.shortfall(need)).collect::<Option<_>>().unwrap_or_default();
+    let shortfall = shortfalls
         .iter()
-        .max_by_key(|lack| lack.total)
-        .filter(|largest| lacks.iter().all(|lack| lack.resource == largest.resource))
+        .max_by_key(|shortfall| shortfall.total)
+        .filter(|largest| shortfalls.iter().all(|shortfall| shortfall.resource == largest.resource))
         .cloned();
-    let bound = bound.and_then(|(node, by)| Some(format!("{}, {}", cluster.get(node)?.hostname, by.described())));
-    let message = match (&lack, &bound) {
-        (Some(lack), _) => Some(not_enough(lack, bound.as_deref())),
-        (None, _) if ready.is_empty() && !refused.is_empty() => Some(exclusions(cluster, excluded)),
+    let bound = bound.and_then(|(node, by)| Some(format!("{}, {}", cluster.get(node)?.hostname, by.describe())));
+    let message = match (&shortfall, &bound) {
+        (Some(shortfall), _) => Some(shortfall_message(shortfall, bound.as_deref())),
+        (None, _) if ready.is_empty() && !excluded_nodes.is_empty() => Some(exclusions(cluster, excluded)),
         (None, Some(node)) if ready.is_empty() => Some(format!("it is waiting for {node}")),
         (None, _) if ready.is_empty() => None,
         (None, _) => service
             .node_rules
             .max_replicas_per_node
-            .map(|most| format!("every candidate node has reached max_replicas_per_node ({max})")),
+            .map(|max| format!("every candidate node has reached max_replicas_per_node ({max})")),
     };
     let (requested, eligible, missing) = match &service.placement {
         Placement::Hosts(hosts) => {
             let (eligible, missing): (Vec<&Hostname>, Vec<&Hostname>) =
-                hosts.iter().partition(|host| with_room().any(|with_room| with_room == *host));
+                hosts.iter().partition(|host| with_capacity().any(|with_capacity| with_capacity == *host));
             (join(hosts), join(eligible), join(missing))
         }
-        Placement::Spread | Placement::Pack => (service.replicas.to_string(), join(with_room()), unplaced.to_string()),
-        Placement::Global => ("every ready node".to_owned(), join(with_room()), unplaced.to_string()),
+        Placement::Spread | Placement::Pack => {
+            (service.replicas.to_string(), join(with_capacity()), unplaced.to_string())
+        }
+        Placement::Global => ("every ready node".to_owned(), join(with_capacity()), unplaced.to_string()),
     };
-    Shortage { code, requested, eligible, missing, lack, message, nodes: request.summary(cluster) }
+    Shortage { code, requested, eligible, missing, shortfall, message, nodes: request.summary(cluster) }
 }
 
 /// Formats each exclusion reason with the nodes that it applies to.
 fn exclusions(cluster: &Cluster<'_>, excluded: &Excluded<'_>) -> String {
     let mut hosts: BTreeMap<String, Vec<&Hostname>> = BTreeMap::new();
     for (node, exclusion) in cluster.eligible().filter_map(|node| Some((node, excluded.get(&node.id)?))) {
-        hosts.entry(exclusion.described()).or_default().push(node.hostname);
+        hosts.entry(exclusion.describe()).or_default().push(node.hostname);
     }
     hosts.into_iter().map(|(reason, hosts)| format!("{reason} {}", join(hosts))).collect::<Vec<_>>().join("; ")
 }
 
-fn not_enough(lack: &Lack, bound: Option<&str>) -> String {
+fn shortfall_message(shortfall: &Shortfall, bound: Option<&str>) -> String {
     let node = bound.map_or("the largest node".to_owned(), |node| format!("{node},"));
-    let rest = if lack.never_fits() { "" } else { ", and not enough of it is free" };
-    format!("a replica reserves {}; {node} has {}{rest}", lack.wanted_text(), lack.amount(lack.total))
+    let rest = if shortfall.never_fits() { "" } else { ", and not enough of it is free" };
+    format!("a replica reserves {}; {node} has {}{rest}", shortfall.wanted_text(), shortfall.amount(shortfall.total))
 }
 
 /// Joins up to twenty hostnames with commas.
 fn join<'h>(hosts: impl IntoIterator<Item = &'h Hostname>) -> String {
-    const SHOWN: usize = 20;
+    const MAX_LISTED: usize = 20;
     let names: Vec<&str> = hosts.into_iter().map(Hostname::as_str).collect();
-    let shown = names.iter().take(SHOWN).copied().collect::<Vec<_>>().join(",");
-    if names.len() > SHOWN { format!("{shown},… ({} total)", names.len()) } else { shown }
+    let shown = names.iter().take(MAX_LISTED).copied().collect::<Vec<_>>().join(",");
+    if names.len() > MAX_LISTED { format!("{shown},… ({} total)", names.len()) } else { shown }
 }

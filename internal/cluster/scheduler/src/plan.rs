@@ -5,17 +5,17 @@ use std::time::Duration;
 
 use jaco_state::{Change, Transaction, View};
 use jaco_types::{
-    Deployment, DeploymentName, DeploymentRevision, DeploymentStatus, ExclusiveSlot, Job, Kind, NodeId, NodeMark,
-    NodeStatus, Part, ReplicaDesired, ReplicaId, ReplicaObserved, Rollout, VolumeCopy,
+    Component, Deployment, DeploymentName, DeploymentRevision, DeploymentStatus, ExclusiveSlot, Job, Kind, NodeId,
+    NodeMark, NodeStatus, ReplicaDesired, ReplicaId, ReplicaObserved, Rollout, VolumeCopy,
 };
 
 use crate::cluster::Cluster;
 use crate::counters::OrphanedCounters;
-use crate::deployment::{Planned, plan_deployment};
+use crate::deployment::{DeploymentPlan, plan_deployment};
 use crate::draft::remove_orphans;
 use crate::facts::Facts;
 use crate::pass::Pass;
-use crate::resources::{Load, Need};
+use crate::resources::{Load, Reservation};
 use crate::unused_slots::UnusedSlots;
 
 /// The changes that the leader proposes.
@@ -74,7 +74,7 @@ impl Planner {
     /// Plans all changes that the leader of `term` must make in this view. Views may arrive in any order, even from
     /// different stores.
     pub fn plan_with(&mut self, view: &View, term: u64, facts: &Facts) -> Plan {
-        self.follow(view);
+        self.apply_changes(view);
         let clock_went_back = std::mem::replace(&mut self.last_wall_ms, facts.wall_ms) > facts.wall_ms;
         self.open.extend(
             self.timers
@@ -92,7 +92,10 @@ impl Planner {
             let pass = Pass { view, term, facts };
             let planned = match deployment {
                 Some(deployment) => plan_deployment(&pass, &mut cluster, deployment, &existing),
-                None => Planned { transactions: remove_orphans(view, term, &name, &existing), ..Planned::default() },
+                None => DeploymentPlan {
+                    transactions: remove_orphans(view, term, &name, &existing),
+                    ..DeploymentPlan::default()
+                },
             };
             self.timers.remove(&name);
             self.timers.extend(planned.wake_at_ms.map(|at_ms| (name.clone(), at_ms)));
@@ -119,46 +122,46 @@ impl Planner {
     }
 
     /// Updates the cached state with the changes between the last view and this one.
-    fn follow(&mut self, view: &View) {
-        let mut concerns_all = false;
-        let mut fell_silent = false;
+    fn apply_changes(&mut self, view: &View) {
+        let mut affects_all = false;
+        let mut became_unresponsive = false;
         let mut paths_changed = false;
         for change in view.changes_since(&self.last_view) {
             let Some(kind) = change.known_kind() else { continue };
             match kind {
                 Kind::NodeStatus | Kind::NodeSchedulability
-                    if view.get::<NodeStatus>(&change.key).is_some_and(NodeStatus::is_silent) =>
+                    if view.get::<NodeStatus>(&change.key).is_some_and(NodeStatus::is_unresponsive) =>
                 {
-                    fell_silent = true
+                    became_unresponsive = true
                 }
-                Kind::NodeSchedulability => concerns_all = true,
+                Kind::NodeSchedulability => affects_all = true,
                 // Status details change often, but decisions depend only on the conditions derived from them.
                 Kind::NodeStatus => {
                     let state = |status: Option<&NodeStatus>| {
                         status.map(|status| (status.state, status.conditions(), status.is_evicted()))
                     };
-                    concerns_all |= state(change.before()) != state(change.after());
+                    affects_all |= state(change.before()) != state(change.after());
                 }
                 Kind::NodeMark => {
                     let data_waits = |record: Option<&NodeMark>| record.is_some_and(|record| record.data_waits);
-                    concerns_all |= data_waits(change.before()) != data_waits(change.after());
+                    affects_all |= data_waits(change.before()) != data_waits(change.after());
                 }
                 Kind::ExclusiveSlot => {
                     self.reopen_by_slot(&change, view);
-                    self.unused_slots.follow_slot(&change, view);
+                    self.unused_slots.on_slot_change(&change, view);
                 }
                 Kind::Deployment => {
                     self.reopen::<Deployment>(&change, |deployment| &deployment.name);
-                    self.orphaned_counters.follow_deployment(&change, view);
+                    self.orphaned_counters.on_deployment_change(&change, view);
                     paths_changed |= changes_writers_of_paths(&change, view);
                 }
-                Kind::RevisionCounter => self.orphaned_counters.follow_counter(&change, view),
+                Kind::RevisionCounter => self.orphaned_counters.on_counter_change(&change, view),
                 Kind::DeploymentRevision => self.reopen::<DeploymentRevision>(&change, |revision| &revision.deployment),
                 Kind::ReplicaObserved => self.reopen::<ReplicaObserved>(&change, |observed| &observed.deployment),
                 Kind::ReplicaDesired => {
                     self.reopen::<ReplicaDesired>(&change, |replica| &replica.deployment);
                     self.count(&change, view);
-                    self.unused_slots.follow_replica(&change, view);
+                    self.unused_slots.on_replica_change(&change, view);
                 }
                 Kind::Rollout => self.reopen::<Rollout>(&change, |rollout| &rollout.deployment),
                 Kind::VolumeCopy => {
@@ -172,17 +175,17 @@ impl Planner {
                 Kind::Job => self.reopen::<Job>(&change, |job| &job.deployment),
                 // The table of record kinds lists the other kinds that affect scheduling, such as nodes. These may
                 // affect every deployment.
-                other => concerns_all |= other.wakes(Part::Scheduler),
+                other => affects_all |= other.wakes(Component::Scheduler),
             }
         }
-        if concerns_all {
+        if affects_all {
             self.open.extend(view.list::<Deployment>().map(|deployment| deployment.name.clone()));
         }
         if paths_changed {
             self.reopen_users_of_paths(view);
         }
-        if fell_silent {
-            self.reopen_by_silent_nodes(view);
+        if became_unresponsive {
+            self.reopen_by_unresponsive_nodes(view);
         }
         self.last_view = view.clone();
     }
@@ -200,8 +203,8 @@ impl Planner {
 
     /// Reopens the deployments with replicas on unresponsive nodes. Such nodes offer no new capacity, so no other
     /// deployment is affected.
-    fn reopen_by_silent_nodes(&mut self, view: &View) {
-        for status in view.list::<NodeStatus>().filter(|status| status.is_silent()) {
+    fn reopen_by_unresponsive_nodes(&mut self, view: &View) {
+        for status in view.list::<NodeStatus>().filter(|status| status.is_unresponsive()) {
             self.open.extend(view.on_node::<ReplicaDesired>(status.id).map(|replica| replica.deployment.clone()));
         }
     }
@@ -227,7 +230,7 @@ impl Planner {
                     self.replicas.remove(&before.deployment);
                 }
             }
-            let need = Need::of_replica(&self.last_view, before);
+            let need = Reservation::of_replica(&self.last_view, before);
             if let Some(load) = self.load.get_mut(&before.node) {
                 load.remove(&need);
                 if load.replicas == 0 {
@@ -237,7 +240,7 @@ impl Planner {
         }
         if let Some(after) = change.after::<ReplicaDesired>() {
             self.replicas.entry(after.deployment.clone()).or_default().insert(after.id.clone());
-            self.load.entry(after.node).or_default().add(&Need::of_replica(view, after));
+            self.load.entry(after.node).or_default().add(&Reservation::of_replica(view, after));
         }
     }
 }

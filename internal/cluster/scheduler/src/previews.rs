@@ -15,8 +15,8 @@
 //!   started or deleted there until it has confirmed that it has no such data;
 //! - while the record exists, no other deployment can use that name.
 
+mod cleanup;
 mod confine;
-mod ending;
 mod routes;
 
 use std::collections::BTreeSet;
@@ -27,10 +27,10 @@ use jaco_types::{
     UserError, VolumeCopy, given_volume_name, host_access,
 };
 
-use crate::error::{Excess, Forbidden, MissingFeature, PreviewError};
+use crate::error::{Forbidden, MissingFeature, PreviewError, ScopeViolation};
 
+pub use cleanup::{clean_up_previews, record_cleared, record_empty};
 pub use confine::confine;
-pub use ending::{end_previews, note_cleared, note_empty};
 
 /// Returns the active spec of a deployment that may have previews.
 fn original<'v>(view: &'v View, name: &DeploymentName) -> Result<&'v DeploymentSpec, PreviewError> {
@@ -53,26 +53,26 @@ fn check_level(view: &View) -> Result<(), MissingFeature> {
 /// any other deployment for name conflicts with previews.
 ///
 /// Errors: `permission_denied`, `privilege_denied`, `conflict`, `deployment_not_found`, `version_incompatible`.
-pub(crate) fn judge(view: &View, spec: &DeploymentSpec, by: &Requester) -> Result<(), UserError> {
-    let Some(mark) = &spec.preview else { return judge_ordinary(view, spec, by) };
+pub(crate) fn validate(view: &View, spec: &DeploymentSpec, by: &Requester) -> Result<(), UserError> {
+    let Some(marker) = &spec.preview else { return validate_regular(view, spec, by) };
     check_level(view)?;
-    if !by.deployments.allows_previews_of(&mark.original) {
-        return Err(Excess::PreviewOf(mark.original.clone()).refusal(by));
+    if !by.deployments.allows_previews_of(&marker.original) {
+        return Err(ScopeViolation::PreviewOf(marker.original.clone()).to_user_error(by));
     }
-    let rules = rules_of(original(view, &mark.original)?);
-    if let Some(what) = beyond_rules(spec, &rules) {
-        return Err(PreviewError::BeyondRules { original: mark.original.clone(), what }.into());
+    let rules = rules_of(original(view, &marker.original)?);
+    if let Some(what) = find_forbidden(spec, &rules) {
+        return Err(PreviewError::NotAllowed { original: marker.original.clone(), what }.into());
     }
     // This also applies to admins, who may be previewing untrusted files.
     if let Some((service, access)) = host_access(spec, |_| rules.paths.clone()).pop_first() {
         let fields = Vec::from_iter(access.fields());
-        return Err(PreviewError::ReachesHost { service: service.clone(), fields }.into());
+        return Err(PreviewError::HostAccessDenied { service: service.clone(), fields }.into());
     }
     Ok(())
 }
 
 /// Returns the first item in a confined spec that the original no longer allows.
-fn beyond_rules(spec: &DeploymentSpec, rules: &PreviewRules) -> Option<Forbidden> {
+fn find_forbidden(spec: &DeploymentSpec, rules: &PreviewRules) -> Option<Forbidden> {
     if let Some(name) = spec.external_secrets().find(|name| !rules.secrets.values().any(|given| given == *name)) {
         return Some(Forbidden::Secret(name.clone()));
     }
@@ -90,14 +90,14 @@ fn beyond_rules(spec: &DeploymentSpec, rules: &PreviewRules) -> Option<Forbidden
     None
 }
 
-fn judge_ordinary(view: &View, spec: &DeploymentSpec, by: &Requester) -> Result<(), UserError> {
+fn validate_regular(view: &View, spec: &DeploymentSpec, by: &Requester) -> Result<(), UserError> {
     let name = &spec.name;
     if let Some(rules) = &spec.preview_rules {
         check_level(view)?;
-        check_opened_volumes(view, name, rules, by)?;
+        check_shared_volumes(view, name, rules, by)?;
     }
     if by.deployments.original_of(name).is_some() {
-        return Err(Excess::NotAsPreview(name.clone()).refusal(by));
+        return Err(ScopeViolation::NotAsPreview(name.clone()).to_user_error(by));
     }
     if view.preview(name).is_some() {
         return Err(PreviewError::NameOfPreview(name.clone()).into());
@@ -105,25 +105,25 @@ fn judge_ordinary(view: &View, spec: &DeploymentSpec, by: &Requester) -> Result<
     // A token for previews matches by name alone, and would gain access to this deployment.
     let mut tokens = view.list::<Token>().filter(|token| token.revoked_at_ms.is_none());
     if let Some(original) = tokens.find_map(|token| token.deployments.original_of(name)) {
-        return Err(PreviewError::NameKept { name: name.clone(), original: original.clone() }.into());
+        return Err(PreviewError::NameReserved { name: name.clone(), original: original.clone() }.into());
     }
     Ok(())
 }
 
 /// An external volume can contain any data on a node, so only a requester who could mount it may share it with
 /// previews.
-fn check_opened_volumes(
+fn check_shared_volumes(
     view: &View,
     name: &DeploymentName,
     rules: &PreviewRules,
     by: &Requester,
 ) -> Result<(), PreviewError> {
-    if by.rights.may_reach_host() {
+    if by.permissions.has_host_access() {
         return Ok(());
     }
-    let opened = view.active_spec(name).map(rules_of).unwrap_or_default().volumes;
-    let Some(added) = rules.volumes.difference(&opened).next() else { return Ok(()) };
-    Err(PreviewError::OpensVolume { identity: by.identity.clone(), volume: added.clone() })
+    let shared = view.active_spec(name).map(rules_of).unwrap_or_default().volumes;
+    let Some(added) = rules.volumes.difference(&shared).next() else { return Ok(()) };
+    Err(PreviewError::VolumeNeedsHostAccess { identity: by.identity.clone(), volume: added.clone() })
 }
 
 /// Adds a preview's record to its apply transaction, or updates its expiry time.
@@ -136,14 +136,15 @@ pub(crate) fn record_apply(
     nodes_without_data: &BTreeSet<NodeId>,
     now_ms: u64,
 ) -> Result<(), PreviewError> {
-    let Some(mark) = &spec.preview else { return Ok(()) };
+    let Some(marker) = &spec.preview else { return Ok(()) };
     let name = &spec.name;
     // This node's clock may be behind.
-    let expires_at_ms = now_ms.max(view.now_ms()).saturating_add(mark.ttl_ms);
+    let expires_at_ms = now_ms.max(view.now_ms()).saturating_add(marker.ttl_ms);
     let preview = match view.preview(name) {
         Some(ended) if ended.has_ended => {
-            let hosts = Vec::from_iter(ending::awaited_nodes(view, ended).iter().map(|node| node.hostname.to_string()));
-            return Err(PreviewError::StillEnding { name: name.clone(), hosts });
+            let hosts =
+                Vec::from_iter(cleanup::awaited_nodes(view, ended).iter().map(|node| node.hostname.to_string()));
+            return Err(PreviewError::CleanupPending { name: name.clone(), hosts });
         }
         Some(present) => {
             transaction.check_unchanged::<Preview>(present.key(), view.version::<Preview>(&present.key()));
@@ -151,8 +152,8 @@ pub(crate) fn record_apply(
         }
         None => {
             check_name_is_unused(view, spec)?;
-            let original = mark.original.clone();
-            let slot = take_slot(transaction, view, &mark.original)?;
+            let original = marker.original.clone();
+            let slot = take_slot(transaction, view, &marker.original)?;
             Preview {
                 name: name.clone(),
                 original,
@@ -164,8 +165,9 @@ pub(crate) fn record_apply(
             }
         }
     };
-    let is_own =
-        |volume: &str| spec.volumes.keys().any(|key| spec.holds_its_data(key) && spec.is_volume_of(key, volume));
+    let is_own = |volume: &str| {
+        spec.volumes.keys().any(|key| spec.is_self_contained_volume(key) && spec.is_volume_of(key, volume))
+    };
     if let Some(copy) = view.list::<VolumeCopy>().find(|copy| copy.deployment != *name && is_own(&copy.volume)) {
         return Err(PreviewError::ForeignVolume(copy.volume.clone()));
     }
@@ -180,14 +182,14 @@ fn check_name_is_unused(view: &View, spec: &DeploymentSpec) -> Result<(), Previe
         return Err(PreviewError::NameOfDeployment(name.clone()));
     }
     if let Some(copy) = view.list::<VolumeCopy>().find(|copy| copy.deployment == *name && !copy.is_external()) {
-        return Err(PreviewError::LeftVolume(copy.name()));
+        return Err(PreviewError::LeftoverVolume(copy.name()));
     }
     Ok(())
 }
 
 fn take_slot(transaction: &mut Transaction, view: &View, of: &DeploymentName) -> Result<u32, PreviewError> {
     let limit = rules_of(original(view, of)?).max;
-    let living = view.list::<Preview>().filter(|preview| preview.original == *of && !preview.has_ended).count();
+    let active_count = view.list::<Preview>().filter(|preview| preview.original == *of && !preview.has_ended).count();
     let mut free = None;
     for slot in 0..Preview::SLOTS {
         let key = Preview::key_of(of, slot);
@@ -197,7 +199,7 @@ fn take_slot(transaction: &mut Transaction, view: &View, of: &DeploymentName) ->
         }
         transaction.check_unchanged::<Preview>(key, version);
     }
-    if living >= limit as usize {
+    if active_count >= limit as usize {
         return Err(PreviewError::TooMany { original: of.clone(), limit });
     }
     free.ok_or_else(|| PreviewError::NoFreeSlot(of.clone()))

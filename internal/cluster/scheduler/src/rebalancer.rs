@@ -10,25 +10,25 @@ use jaco_types::{
 };
 
 use crate::cluster::{Cluster, ClusterNode};
-use crate::explain::Survey;
-use crate::refusal::PlacementRequest;
-use crate::resources::Need;
+use crate::explain::PlacementSnapshot;
+use crate::rejection::PlacementRequest;
+use crate::resources::Reservation;
 use crate::service_plan::{Change, Put};
-use crate::usage::{Pressure, ReplicaUsage, Usage};
+use crate::usage::{ReplicaUsage, Usage, Utilization};
 
 /// Time between two decisions.
-const CYCLE: Duration = Duration::from_secs(30);
+const REBALANCE_INTERVAL: Duration = Duration::from_secs(30);
 /// Time constant of the moving average.
-const SMOOTHING: Duration = Duration::from_secs(300);
+const SMOOTHING_WINDOW: Duration = Duration::from_secs(300);
 /// The utilization that a node must reach for [`HOT_CYCLES`] consecutive cycles.
-const HOT: f64 = 0.85;
+const HOT_THRESHOLD: f64 = 0.85;
 const HOT_CYCLES: u32 = 2;
 /// Minimum utilization difference between the busiest and the least busy node.
-const GAP: f64 = 0.25;
+const MIN_GAP: f64 = 0.25;
 /// Minimum reduction in the busy node's utilization that a move must achieve.
-const RELIEF: f64 = 0.10;
+const MIN_RELIEF: f64 = 0.10;
 /// The destination node must stay below this utilization.
-const TARGET_CAP: f64 = 0.75;
+const MAX_TARGET_UTILIZATION: f64 = 0.75;
 const REPLICA_COOLDOWN: Duration = Duration::from_secs(600);
 const NODE_COOLDOWN: Duration = Duration::from_secs(120);
 /// The same skip is written to the audit log at most once per this period.
@@ -76,23 +76,23 @@ pub struct Rebalancer {
 
 #[derive(Debug, Clone, Copy, Default)]
 struct Smoothed {
-    pressure: Pressure,
+    utilization: Utilization,
     hot_cycles: u32,
 }
 
 /// The source or destination of a move, with its utilization before and after.
 #[derive(Clone, Copy)]
-struct End<'a> {
+struct MoveEnd<'a> {
     node: &'a ClusterNode<'a>,
-    before: Pressure,
-    after: Pressure,
+    before: Utilization,
+    after: Utilization,
 }
 
 #[derive(Clone, Copy)]
 struct Move<'a> {
     replica: &'a ReplicaDesired,
-    src: End<'a>,
-    dst: End<'a>,
+    src: MoveEnd<'a>,
+    dst: MoveEnd<'a>,
 }
 
 impl Move<'_> {
@@ -115,7 +115,7 @@ impl Move<'_> {
             ("dst", dst.node.hostname.as_str()),
             ("dominant", if src.before.cpu >= src.before.memory { "cpu" } else { "memory" }),
         ];
-        let figures = [
+        let metrics = [
             ("relief", self.relief()),
             ("score", self.score()),
             ("src_pressure_before", src.before.level()),
@@ -123,7 +123,7 @@ impl Move<'_> {
             ("dst_pressure_before", dst.before.level()),
             ("dst_pressure_after", dst.after.level()),
         ];
-        [names.map(|(key, name)| (key, name.to_owned())), figures.map(|(key, value)| (key, format!("{value:.2}")))]
+        [names.map(|(key, name)| (key, name.to_owned())), metrics.map(|(key, value)| (key, format!("{value:.2}")))]
             .concat()
     }
 }
@@ -149,7 +149,7 @@ impl Rebalancer {
             .into_iter()
             .max_by(|a, b| rank(&a.1).cmp(&rank(&b.1)).then(a.0.score().total_cmp(&b.0.score())));
         let (mut payload, skip) = match best {
-            Some((chosen, None)) => return Some(self.carry_out(view, term, now, chosen)),
+            Some((chosen, None)) => return Some(self.start_move(view, term, now, chosen)),
             Some((nearest, Some(skip))) => (nearest.payload(), skip),
             None => (vec![("src", src.hostname.to_string())], Skip::NoCandidate),
         };
@@ -164,23 +164,31 @@ impl Rebalancer {
     }
 
     fn begin_cycle(&mut self, now: Duration, usage: &Usage) {
-        self.next_cycle = now + CYCLE;
+        self.next_cycle = now + REBALANCE_INTERVAL;
         self.moved.retain(|_, until| *until > now);
         self.targets.retain(|_, until| *until > now);
         self.skips.retain(|_, until| *until > now);
         self.nodes.retain(|node, _| usage.nodes.contains_key(node));
         for (node, sample) in &usage.nodes {
-            // The average starts below `HOT`, so that a brief spike after an election does not trigger a move.
-            let first = Pressure { cpu: sample.cpu.min(TARGET_CAP), memory: sample.memory.min(TARGET_CAP) };
-            let known = self.nodes.entry(*node).or_insert(Smoothed { pressure: first, hot_cycles: 0 });
-            known.pressure = known.pressure.plus(CYCLE.div_duration_f64(SMOOTHING), sample.plus(-1.0, known.pressure));
-            known.hot_cycles = if known.pressure.level() >= HOT { known.hot_cycles.saturating_add(1) } else { 0 };
+            // The average starts below `HOT_THRESHOLD`, so that a brief spike after an election does not trigger a move.
+            let first = Utilization {
+                cpu: sample.cpu.min(MAX_TARGET_UTILIZATION),
+                memory: sample.memory.min(MAX_TARGET_UTILIZATION),
+            };
+            let known = self.nodes.entry(*node).or_insert(Smoothed { utilization: first, hot_cycles: 0 });
+            known.utilization = known
+                .utilization
+                .plus(REBALANCE_INTERVAL.div_duration_f64(SMOOTHING_WINDOW), sample.plus(-1.0, known.utilization));
+            known.hot_cycles =
+                if known.utilization.level() >= HOT_THRESHOLD { known.hot_cycles.saturating_add(1) } else { 0 };
         }
     }
 
     fn hot_node(&self) -> Option<NodeId> {
-        let (node, hottest) = self.nodes.iter().max_by(|a, b| a.1.pressure.level().total_cmp(&b.1.pressure.level()))?;
-        let has_gap = self.nodes.values().any(|other| hottest.pressure.level() - other.pressure.level() >= GAP);
+        let (node, hottest) =
+            self.nodes.iter().max_by(|a, b| a.1.utilization.level().total_cmp(&b.1.utilization.level()))?;
+        let has_gap =
+            self.nodes.values().any(|other| hottest.utilization.level() - other.utilization.level() >= MIN_GAP);
         (hottest.hot_cycles >= HOT_CYCLES && has_gap).then_some(*node)
     }
 
@@ -197,9 +205,9 @@ impl Rebalancer {
             if view.get::<Deployment>(replica.deployment.as_str())?.status != DeploymentStatus::Active {
                 return None;
             }
-            let survey = Survey::of(view, cluster, &replica.deployment)?;
-            let request = survey.request(&replica.service, &replica.index)?;
-            let is_free = survey.ties.get(&replica.service)?.is_free(request.service);
+            let snapshot = PlacementSnapshot::of(view, cluster, &replica.deployment)?;
+            let request = snapshot.request(&replica.service, &replica.index)?;
+            let is_free = snapshot.constraints.get(&replica.service)?.is_free(request.service);
             if !is_free || cluster.has_anonymous_volumes(replica) {
                 return None;
             }
@@ -220,14 +228,14 @@ impl Rebalancer {
     }
 
     /// Returns the effect on a node of gaining (`sign` 1) or losing (-1) a replica with this usage.
-    fn end<'a>(&self, node: &'a ClusterNode<'a>, sign: f64, used: ReplicaUsage) -> Option<End<'a>> {
+    fn end<'a>(&self, node: &'a ClusterNode<'a>, sign: f64, used: ReplicaUsage) -> Option<MoveEnd<'a>> {
         let share = |amount: u64, resource| Some(amount as f64 / *node.capacity.get(resource)? as f64);
-        let before = self.nodes.get(&node.id)?.pressure;
-        Some(End {
+        let before = self.nodes.get(&node.id)?.utilization;
+        Some(MoveEnd {
             node,
             before,
             after: before
-                .plus(sign, Pressure { cpu: share(used.nano_cpus, CPUS)?, memory: share(used.memory, MEMORY)? }),
+                .plus(sign, Utilization { cpu: share(used.nano_cpus, CPUS)?, memory: share(used.memory, MEMORY)? }),
         })
     }
 
@@ -240,27 +248,30 @@ impl Rebalancer {
         let keeps_placement = count(dst.id) < count(src.id)
             && (service.placement == Placement::Spread || count(src.id) == 1)
             && service.node_rules.spread_over.iter().all(|label| src.labels.get(label) == dst.labels.get(label));
-        let has_room = dst.lack(&Need::of(service)).is_none();
+        let has_capacity = dst.shortfall(&Reservation::of(service)).is_none();
         let checks = [
-            (option.relief() >= RELIEF, Skip::ReliefFloor),
+            (option.relief() >= MIN_RELIEF, Skip::ReliefFloor),
             (!self.moved.contains_key(&option.replica.id), Skip::CooldownReplica),
-            (dst.is_fit_for_balancing() && (!has_room || request.refusal(cluster, dst).is_none()), Skip::NoEligibleDst),
+            (
+                dst.is_fit_for_balancing() && (!has_capacity || request.rejection(cluster, dst).is_none()),
+                Skip::NoEligibleDst,
+            ),
             (keeps_placement, Skip::AntiAffinity),
-            (has_room, Skip::ResourceLimits),
-            (option.dst.after.level() < TARGET_CAP, Skip::DstCap),
+            (has_capacity, Skip::ResourceLimits),
+            (option.dst.after.level() < MAX_TARGET_UTILIZATION, Skip::DstCap),
             (!self.targets.contains_key(&dst.id), Skip::CooldownNode),
         ];
         checks.into_iter().find_map(|(passes, skip)| (!passes).then_some(skip))
     }
 
     /// Starts a start-first move. The planner completes it like any other.
-    fn carry_out(&mut self, view: &View, term: u64, now: Duration, chosen: Move<'_>) -> Transaction {
+    fn start_move(&mut self, view: &View, term: u64, now: Duration, chosen: Move<'_>) -> Transaction {
         let Move { replica, src, dst } = chosen;
         self.moved.insert(replica.id.clone(), now + REPLICA_COOLDOWN);
         self.targets.insert(dst.node.id, now + NODE_COOLDOWN);
         // The averages would reflect the move only after minutes, and more replicas would be rescheduled in the
         // meantime.
-        self.nodes.extend([src, dst].map(|end| (end.node.id, Smoothed { pressure: end.after, hot_cycles: 0 })));
+        self.nodes.extend([src, dst].map(|end| (end.node.id, Smoothed { utilization: end.after, hot_cycles: 0 })));
         let record = ReplicaDesired {
             node: dst.node.id,
             hostname: dst.node.hostname.clone(),

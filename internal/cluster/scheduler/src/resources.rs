@@ -7,9 +7,9 @@ use jaco_types::{Amounts, CPUS, MEMORY, Placement, ReplicaDesired, ReplicaRole, 
 
 /// The resources that a replica reserves.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Need(Amounts);
+pub(crate) struct Reservation(Amounts);
 
-impl Need {
+impl Reservation {
     /// Returns the service's reservations. For a packed service, a limit is used in place of a missing reservation, so
     /// that its replicas fill a node up to their limits.
     pub(crate) fn of(service: &ServiceSpec) -> Self {
@@ -20,33 +20,33 @@ impl Need {
             (MEMORY, declared.memory_reservation.or(if_packed(declared.memory))),
         ];
         let built_in = built_in.into_iter().filter_map(|(name, amount)| amount.map(|amount| (name.to_owned(), amount)));
-        Need(built_in.chain(service.generic_resources.clone()).collect())
+        Reservation(built_in.chain(service.generic_resources.clone()).collect())
     }
 
     /// Returns the reservation of a desired replica, according to the revision that it should run.
     pub(crate) fn of_replica(view: &View, replica: &ReplicaDesired) -> Self {
         if replica.role == ReplicaRole::EndedRun {
-            return Need::default();
+            return Reservation::default();
         }
         let spec = view.spec(&replica.deployment, replica.revision);
-        spec.and_then(|spec| spec.services.get(&replica.service)).map(Need::of).unwrap_or_default()
+        spec.and_then(|spec| spec.services.get(&replica.service)).map(Reservation::of).unwrap_or_default()
     }
 
     /// Returns the total reservation of all replicas of these services.
     pub(crate) fn of_all<'a>(services: impl Iterator<Item = &'a ServiceSpec>) -> Self {
         let mut sum = Amounts::new();
         for service in services {
-            for (name, amount) in Need::of(service).0 {
+            for (name, amount) in Reservation::of(service).0 {
                 let total = sum.entry(name).or_default();
                 *total = total.saturating_add(amount.saturating_mul(service.replicas.into()));
             }
         }
-        Need(sum)
+        Reservation(sum)
     }
 
     /// Returns the amounts by which this reservation exceeds another.
-    pub(crate) fn beyond(&self, other: &Need) -> Need {
-        Need(
+    pub(crate) fn beyond(&self, other: &Reservation) -> Reservation {
+        Reservation(
             self.0
                 .iter()
                 .map(|(name, amount)| (name.clone(), amount.saturating_sub(other.0.get(name).copied().unwrap_or(0))))
@@ -63,17 +63,17 @@ pub(crate) struct Load {
 }
 
 impl Load {
-    pub(crate) fn add(&mut self, need: &Need) {
+    pub(crate) fn add(&mut self, need: &Reservation) {
         self.replicas += 1;
         self.change(need, u64::saturating_add);
     }
 
-    pub(crate) fn remove(&mut self, need: &Need) {
+    pub(crate) fn remove(&mut self, need: &Reservation) {
         self.replicas = self.replicas.saturating_sub(1);
         self.change(need, u64::saturating_sub);
     }
 
-    fn change(&mut self, need: &Need, operation: fn(u64, u64) -> u64) {
+    fn change(&mut self, need: &Reservation, operation: fn(u64, u64) -> u64) {
         for (name, amount) in &need.0 {
             let reserved = self.reserved.entry(name.clone()).or_default();
             *reserved = operation(*reserved, *amount);
@@ -82,28 +82,28 @@ impl Load {
 
     /// Returns a resource that is insufficient for another replica, preferring one that would be insufficient even on
     /// an empty node.
-    pub(crate) fn lack(&self, need: &Need, capacity: &Amounts) -> Option<Lack> {
-        let lacks = need.0.iter().filter_map(|(name, &wanted)| {
+    pub(crate) fn shortfall(&self, need: &Reservation, capacity: &Amounts) -> Option<Shortfall> {
+        let shortfalls = need.0.iter().filter_map(|(name, &wanted)| {
             // Every node has CPUs and memory, even before it has reported how much.
             let total =
                 capacity.get(name).copied().unwrap_or(if name == CPUS || name == MEMORY { u64::MAX } else { 0 });
             let free = total.saturating_sub(self.reserved.get(name).copied().unwrap_or(0));
-            (wanted > free).then(|| Lack { resource: name.clone(), wanted, free, total })
+            (wanted > free).then(|| Shortfall { resource: name.clone(), wanted, free, total })
         });
-        lacks.max_by_key(Lack::never_fits)
+        shortfalls.max_by_key(Shortfall::never_fits)
     }
 }
 
 /// A resource of which a replica needs more than a node has left.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Lack {
+pub(crate) struct Shortfall {
     pub(crate) resource: String,
     pub(crate) wanted: u64,
     pub(crate) free: u64,
     pub(crate) total: u64,
 }
 
-impl Lack {
+impl Shortfall {
     /// Whether the replica would not fit even if the node were empty.
     pub(crate) fn never_fits(&self) -> bool {
         self.wanted > self.total

@@ -1,12 +1,12 @@
 //! Plans the replicas of one service: their count, nodes and settings, and which of them change in this pass.
 
-mod companion;
+mod colocation;
 mod evictions;
+mod instances;
 mod moves;
-mod places;
 mod rolling;
 mod skipped;
-mod spares;
+mod standbys;
 mod timed_wait;
 
 use std::borrow::Cow;
@@ -14,20 +14,20 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_state::View;
 use jaco_types::{
-    Deployment, ExclusiveSlot, NodeId, Placement, ReplaceOrder, ReplicaDesired, ReplicaId, ReplicaIndex,
-    ReplicaObserved, ReplicaRole, ReplicaState, RolloutPolicy, ServiceName, ServiceSpec, SpecHash, Trial,
+    Deployment, ExclusiveSlot, HealthVerification, NodeId, Placement, ReplaceOrder, ReplicaDesired, ReplicaId,
+    ReplicaIndex, ReplicaObserved, ReplicaRole, ReplicaState, RolloutPolicy, ServiceName, ServiceSpec, SpecHash,
 };
 
-use self::companion::Bonds;
-use crate::changeover::Changeover;
-use crate::cluster::{Availability, Cluster, may_move};
+use self::colocation::ColocationRules;
+use crate::cluster::{Availability, Cluster, may_reschedule};
+use crate::constraints::PlacementConstraints;
+use crate::deployment_update::DeploymentUpdate;
 use crate::exclusive;
 use crate::facts::Facts;
 use crate::placement::{self, Placer};
-use crate::refusal::{BoundBy, PlacementRequest};
-use crate::resources::Need;
+use crate::rejection::{BoundBy, PlacementRequest};
+use crate::resources::Reservation;
 use crate::service_plan::{Change, Obstacle, PlannedReplica, Put, ServicePlan};
-use crate::ties::Ties;
 
 /// The input for planning a service.
 pub(crate) struct ServiceInput<'a, 'p> {
@@ -39,18 +39,18 @@ pub(crate) struct ServiceInput<'a, 'p> {
     /// Required dependencies that are not met yet.
     pub(crate) unmet: Vec<ServiceName>,
     /// The unmet dependencies that are waiting for a failed node.
-    pub(crate) stranded: Vec<ServiceName>,
+    pub(crate) unmet_on_failed_nodes: Vec<ServiceName>,
     /// Services that hold back only this service's rollout. New and rescheduled replicas start regardless.
-    pub(crate) unsettled: Vec<ServiceName>,
+    pub(crate) still_updating: Vec<ServiceName>,
     /// The plans of the co-located services, whose namespaces or volumes this service's containers share.
-    pub(crate) companions: Vec<&'p ServicePlan<'a>>,
-    pub(crate) ties: Ties<'a>,
-    pub(crate) changeover: &'p Changeover<'a>,
+    pub(crate) colocated: Vec<&'p ServicePlan<'a>>,
+    pub(crate) constraints: PlacementConstraints<'a>,
+    pub(crate) update: &'p DeploymentUpdate<'a>,
     /// Whether `unmet` includes a `pre_deploy` job or a service that must complete first.
     pub(crate) awaits_migration: bool,
     /// Whether a route or a published port forwards to the service.
-    pub(crate) gets_requests: bool,
-    /// See [`Changeover::takes_over`].
+    pub(crate) receives_requests: bool,
+    /// See [`DeploymentUpdate::takes_over`].
     pub(crate) takes_over: bool,
     /// All services of the deployment.
     pub(crate) services: &'a BTreeMap<ServiceName, ServiceSpec>,
@@ -58,7 +58,7 @@ pub(crate) struct ServiceInput<'a, 'p> {
 
 /// An instance that the service should have, whether or not its replica exists yet: one per replica index, or one per
 /// node for a global service.
-struct Place<'a> {
+struct Instance<'a> {
     index: ReplicaIndex,
     id: ReplicaId,
     /// The replica index, or 0 for a global service.
@@ -85,13 +85,13 @@ impl ExistingReplica<'_> {
         !(self.same_spec && self.stays)
     }
 
-    fn is_on_trial(&self) -> bool {
+    fn is_verifying(&self) -> bool {
         self.observed.is_some_and(|observed| observed.trial.is_some())
     }
 
     /// Whether the replica is serving and has passed health verification, or has completed.
     fn is_good(&self) -> bool {
-        (self.serves && !self.is_on_trial()) || is_completed(self.observed)
+        (self.serves && !self.is_verifying()) || is_completed(self.observed)
     }
 
     /// Returns the revision of the container that receives the replica's requests, which is the old container until the
@@ -104,7 +104,7 @@ impl ExistingReplica<'_> {
     /// is.
     fn can_stop_safely(&self) -> bool {
         !self.serves
-            || (self.stays && self.is_on_trial() && self.observed.is_some_and(|observed| observed.outgoing.is_some()))
+            || (self.stays && self.is_verifying() && self.observed.is_some_and(|observed| observed.outgoing.is_some()))
     }
 }
 
@@ -131,10 +131,10 @@ pub(crate) fn plan_service<'a>(
     let mut planner = ServicePlanner {
         input,
         hash: input.spec.hash(),
-        order: if input.ties.is_awaited { ReplaceOrder::StopFirst } else { input.spec.move_order() },
-        policy: input.changeover.policy(input.spec),
-        need: Need::of(input.spec),
-        bonds: Bonds::new(&input.companions),
+        order: if input.constraints.is_awaited { ReplaceOrder::StopFirst } else { input.spec.move_order() },
+        policy: input.update.policy(input.spec),
+        need: Reservation::of(input.spec),
+        colocation: ColocationRules::new(&input.colocated),
         plan: ServicePlan { wanted, ..ServicePlan::default() },
         waiting: 0,
         moving: BTreeSet::new(),
@@ -145,26 +145,27 @@ pub(crate) fn plan_service<'a>(
         return planner.plan;
     }
     planner.plan.rollout = planner.current_rollout(cluster, existing);
-    let [existing, old_copies, spares] = [ReplicaRole::Current, ReplicaRole::OldCopy, ReplicaRole::Spare]
+    let [existing, old_copies, standbys] = [ReplicaRole::Current, ReplicaRole::OldCopy, ReplicaRole::Spare]
         .map(|role| Vec::from_iter(existing.iter().copied().filter(|record| record.role == role)));
-    let (places, surplus) = planner.places(cluster, &existing);
-    planner.drop_surplus(cluster, &places, surplus);
-    planner.end_moves(cluster, &places, old_copies);
-    let kept = places
+    let (instances, surplus) = planner.instances(cluster, &existing);
+    planner.drop_surplus(cluster, &instances, surplus);
+    planner.finish_moves(cluster, &instances, old_copies);
+    let kept = instances
         .iter()
-        .filter_map(|place| place.replica.as_ref())
+        .filter_map(|instance| instance.replica.as_ref())
         .filter(|replica| replica.stays)
         .map(|replica| replica.record.node);
     // A replica from a lost node may use the capacity reserved by its standby, which is removed as soon as the replica
     // is serving.
     let has_lost = existing.iter().any(|record| !cluster.availability(record.node).is_alive());
-    let lenders = if has_lost { &spares[..] } else { &[] };
-    let lent: Vec<_> = lenders.iter().map(|spare| (spare.node, Need::of_replica(input.view, spare))).collect();
-    lent.iter().for_each(|(node, need)| cluster.remove_load(*node, need));
+    let reclaimable = if has_lost { &standbys[..] } else { &[] };
+    let reclaimed: Vec<_> =
+        reclaimable.iter().map(|standby| (standby.node, Reservation::of_replica(input.view, standby))).collect();
+    reclaimed.iter().for_each(|(node, need)| cluster.remove_load(*node, need));
     let mut placer = Placer::new(input.spec, cluster, kept);
-    planner.plan_places(cluster, &mut placer, &places);
-    lent.iter().for_each(|(node, need)| cluster.add_load(*node, need));
-    planner.plan_spares(cluster, &mut placer, &places, spares);
+    planner.plan_instances(cluster, &mut placer, &instances);
+    reclaimed.iter().for_each(|(node, need)| cluster.add_load(*node, need));
+    planner.plan_standbys(cluster, &mut placer, &instances, standbys);
     planner.plan
 }
 
@@ -174,8 +175,8 @@ struct ServicePlanner<'a, 'i, 'p> {
     /// The replacement order for rescheduling between nodes.
     order: ReplaceOrder,
     policy: RolloutPolicy,
-    need: Need,
-    bonds: Bonds,
+    need: Reservation,
+    colocation: ColocationRules,
     plan: ServicePlan<'a>,
     /// The number of missing replicas that must wait until an earlier container is gone.
     waiting: usize,
@@ -187,21 +188,21 @@ struct ServicePlanner<'a, 'i, 'p> {
 
 impl<'a> ServicePlanner<'a, '_, '_> {
     /// Creates, replaces, reschedules or keeps the replica of each instance.
-    fn plan_places(&mut self, cluster: &mut Cluster<'_>, placer: &mut Placer<'_>, places: &[Place<'a>]) {
-        let created = self.create_missing(cluster, placer, places);
-        let replaced = self.choose_replacements(cluster, places, created.len());
-        let levelled = self.next_levelling_move(cluster, placer, places, created.is_empty() && replaced.is_empty());
+    fn plan_instances(&mut self, cluster: &mut Cluster<'_>, placer: &mut Placer<'_>, instances: &[Instance<'a>]) {
+        let created = self.create_missing(cluster, placer, instances);
+        let replaced = self.choose_replacements(cluster, instances, created.len());
+        let spread_move = self.next_spread_move(cluster, placer, instances, created.is_empty() && replaced.is_empty());
         let mut unplaced = Vec::new();
-        for (position, place) in places.iter().enumerate() {
-            if place.replica.as_ref().is_some_and(|replica| self.evict(cluster, placer, place, replica)) {
+        for (position, instance) in instances.iter().enumerate() {
+            if instance.replica.as_ref().is_some_and(|replica| self.evict(cluster, placer, instance, replica)) {
                 continue;
             }
-            match (&place.replica, created.get(&position), levelled) {
-                (None, Some(node), _) => self.create(cluster, place, *node),
-                (None, None, _) => unplaced.push(place),
+            match (&instance.replica, created.get(&position), spread_move) {
+                (None, Some(node), _) => self.create(cluster, instance, *node),
+                (None, None, _) => unplaced.push(instance),
                 (Some(replica), ..) if replaced.contains(&position) => {
-                    if !self.replace(cluster, placer, place, replica) {
-                        unplaced.push(place);
+                    if !self.replace(cluster, placer, instance, replica) {
+                        unplaced.push(instance);
                     }
                 }
                 (Some(replica), _, Some((moved, node))) if moved == position => {
@@ -212,10 +213,10 @@ impl<'a> ServicePlanner<'a, '_, '_> {
                 (Some(replica), ..) => self.refresh(cluster, replica),
             }
         }
-        let ties = &self.input.ties;
-        let missing_data = |place: &&Place<'a>| match place.pinned {
-            Some(node) => ties.waiting_nodes.get(&node),
-            None => ties.missing_data(place.number).or(ties.waiting_nodes.values().next()),
+        let constraints = &self.input.constraints;
+        let missing_data = |instance: &&Instance<'a>| match instance.pinned {
+            Some(node) => constraints.waiting_nodes.get(&node),
+            None => constraints.missing_data(instance.number).or(constraints.waiting_nodes.values().next()),
         };
         if let Some(why) = unplaced.iter().find_map(missing_data) {
             self.plan.obstacle = Some(Obstacle::DataMissing(why.clone()));
@@ -225,11 +226,11 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         if self.plan.obstacle.is_none() && (count > 0 || nowhere_to_run) {
             let bound = unplaced
                 .iter()
-                .find_map(|place| Some((self.data_node(place)?, BoundBy::Data)))
+                .find_map(|instance| Some((self.data_node(instance)?, BoundBy::Data)))
                 .or_else(|| Some((self.shared_node()?, BoundBy::Services)));
             let request = PlacementRequest {
                 service: self.input.spec,
-                excluded: &self.input.ties.excluded,
+                excluded: &self.input.constraints.excluded,
                 bound,
                 counts: placer.counts.clone(),
             };
@@ -248,7 +249,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
 
     /// Returns the order in which a container is replaced on its node.
     fn replace_order(&self) -> ReplaceOrder {
-        if self.input.ties.is_awaited {
+        if self.input.constraints.is_awaited {
             ReplaceOrder::StopFirst
         } else {
             self.input.spec.replace_order(self.policy.order)
@@ -261,24 +262,24 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         self.plan.changes.push(Change::Audit { event, payload: subject.into_iter().chain(facts).collect() });
     }
 
-    fn create(&mut self, cluster: &Cluster<'_>, place: &Place<'a>, node: NodeId) {
+    fn create(&mut self, cluster: &Cluster<'_>, instance: &Instance<'a>, node: NodeId) {
         let Some(hostname) = cluster.get(node).map(|node| node.hostname.clone()) else { return };
-        let from_baseline = self.baseline_while_frozen(place);
-        let trial = if from_baseline.is_some() { None } else { self.trial() };
-        let waiting_on = if from_baseline.is_some() { Vec::new() } else { self.input.unmet.clone() };
+        let last_stable = self.last_stable_while_frozen(instance);
+        let trial = if last_stable.is_some() { None } else { self.verification() };
+        let waiting_on = if last_stable.is_some() { Vec::new() } else { self.input.unmet.clone() };
         let (revision, spec_hash) =
-            from_baseline.unwrap_or_else(|| (self.input.deployment.active_revision, self.hash.clone()));
+            last_stable.unwrap_or_else(|| (self.input.deployment.active_revision, self.hash.clone()));
         let record = ReplicaDesired {
-            id: place.id.clone(),
+            id: instance.id.clone(),
             deployment: self.input.deployment.name.clone(),
             service: self.input.name.clone(),
-            index: place.index.clone(),
+            index: instance.index.clone(),
             role: ReplicaRole::Current,
             node,
             hostname,
             revision,
             spec_hash,
-            generation: self.first_generation(&place.id),
+            generation: self.first_generation(&instance.id),
             attempt: self.input.deployment.attempt,
             order: self.replace_order(),
             waiting_on,
@@ -294,24 +295,25 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         &mut self,
         cluster: &mut Cluster<'_>,
         placer: &mut Placer<'_>,
-        place: &Place<'a>,
+        instance: &Instance<'a>,
         replica: &ExistingReplica<'a>,
     ) -> bool {
-        let before = Need::of_replica(self.input.view, replica.record);
-        let fits = cluster.get(replica.record.node).is_some_and(|node| node.lack(&self.need.beyond(&before)).is_none());
-        if replica.stays && fits && self.input.ties.missing_data(place.number).is_none() {
+        let before = Reservation::of_replica(self.input.view, replica.record);
+        let fits =
+            cluster.get(replica.record.node).is_some_and(|node| node.shortfall(&self.need.beyond(&before)).is_none());
+        if replica.stays && fits && self.input.constraints.missing_data(instance.number).is_none() {
             cluster.remove_load(replica.record.node, &before);
             cluster.add_load(replica.record.node, &self.need);
             let record = self.renewed(cluster, replica, replica.record.node);
             self.put(cluster, Put { record, placed: None, old_copy: None, slot: None }, true);
             return true;
         }
-        let owner = self.preferred_owner(cluster, place);
+        let owner = self.preferred_owner(cluster, instance);
         // A replica that no longer fits on its node never abandons data for that reason.
         let may_leave = !replica.stays
             || (self.input.spec.reschedule != jaco_types::Reschedule::Never
                 && !cluster.keeps_data(self.input.spec, replica.record));
-        let placed = placer.place(cluster, place.number, |node| may_leave && self.may_go_to(owner, place, node));
+        let placed = placer.place(cluster, instance.number, |node| may_leave && self.may_go_to(owner, instance, node));
         let Some(node) = placed else {
             self.refresh(cluster, replica);
             return false;
@@ -351,7 +353,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             attempt: self.input.deployment.attempt,
             order: self.replace_order(),
             waiting_on: if is_failover { self.still_unmet(replica.record) } else { self.input.unmet.clone() },
-            trial: self.trial(),
+            trial: self.verification(),
             outgoing_revision: if cluster.has_rollouts { replica.serving_revision() } else { None },
             ..replica.record.clone()
         }
@@ -385,11 +387,11 @@ impl<'a> ServicePlanner<'a, '_, '_> {
 
     /// Returns the health verification request for a container that is kept. A container without one never gets one,
     /// and a container that has passed loses it when the rollout ends.
-    fn remaining_trial(&self, replica: &ExistingReplica<'a>) -> Option<Trial> {
+    fn remaining_trial(&self, replica: &ExistingReplica<'a>) -> Option<HealthVerification> {
         let own = replica.record.trial?;
-        match self.trial() {
+        match self.verification() {
             Some(of_rollout) => Some(of_rollout),
-            None if replica.is_on_trial() => Some(own),
+            None if replica.is_verifying() => Some(own),
             None => None,
         }
     }
@@ -413,7 +415,8 @@ impl<'a> ServicePlanner<'a, '_, '_> {
     /// Returns the dependencies that a replica keeps waiting for. A running container would not stop because a
     /// dependency's node failed, so a replica does not start waiting for such a dependency either.
     fn still_unmet(&self, record: &ReplicaDesired) -> Vec<ServiceName> {
-        let is_awaited = |name: &&ServiceName| record.waiting_on.contains(name) || !self.input.stranded.contains(name);
+        let is_awaited =
+            |name: &&ServiceName| record.waiting_on.contains(name) || !self.input.unmet_on_failed_nodes.contains(name);
         self.input.unmet.iter().filter(is_awaited).cloned().collect()
     }
 
@@ -426,7 +429,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
 
     fn delete(&mut self, cluster: &mut Cluster<'_>, record: &ReplicaDesired) {
         self.plan.changes.push(Change::Delete { id: record.id.clone() });
-        cluster.remove_load(record.node, &Need::of_replica(self.input.view, record));
+        cluster.remove_load(record.node, &Reservation::of_replica(self.input.view, record));
     }
 
     fn planned(&self, cluster: &Cluster<'_>, record: Cow<'a, ReplicaDesired>, is_settled: bool) -> PlannedReplica<'a> {
@@ -444,7 +447,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         PlannedReplica {
             is_current: record.revision == self.input.deployment.active_revision && record.spec_hash == self.hash,
             is_settled,
-            is_on_trial: observed.is_some_and(|observed| observed.trial.is_some()),
+            is_verifying: observed.is_some_and(|observed| observed.trial.is_some()),
             awaits_health: observed.is_some_and(ReplicaObserved::awaits_health),
             is_unobserved,
             node_lost: !cluster.availability(record.node).is_alive() && !is_completed(observed),

@@ -73,7 +73,7 @@ pub(crate) struct PlannedReplica<'a> {
     /// Whether it was running when Docker became unavailable on its node.
     pub(crate) is_unobserved: bool,
     /// Whether its container has yet to pass health verification.
-    pub(crate) is_on_trial: bool,
+    pub(crate) is_verifying: bool,
     /// Whether its container has started but has not passed its health check yet.
     pub(crate) awaits_health: bool,
     /// Its state, if the observation matches the record's generation.
@@ -89,7 +89,7 @@ impl PlannedReplica<'_> {
     /// completed.
     pub(crate) fn works(&self) -> bool {
         self.is_current
-            && !self.is_on_trial
+            && !self.is_verifying
             && matches!(self.state, Some(ReplicaState::Running | ReplicaState::Completed))
     }
 }

@@ -17,7 +17,10 @@ use crate::data::{follows_paths, foreign_writers, node_name};
 pub fn shared_data_warnings(view: &View, spec: &DeploymentSpec) -> Vec<String> {
     let known = view.active_spec(&spec.name).map(of_files).unwrap_or_default();
     let new = of_files(spec).into_iter().filter(|(subject, _)| known.iter().all(|(old, _)| old != subject));
-    new.map(|(_, warning)| warning).chain(running_apart(view, spec)).chain(drawn_by_others(view, spec)).collect()
+    new.map(|(_, warning)| warning)
+        .chain(running_apart(view, spec))
+        .chain(bound_by_other_deployments(view, spec))
+        .collect()
 }
 
 /// Returns a host path that both services mount and at least one of them writes to.
@@ -111,7 +114,7 @@ fn volumes_to_leave(spec: &DeploymentSpec, (name, service): Service<'_>) -> Vec<
         return Vec::new();
     }
     let written = service.container.mounts.iter().filter_map(|mount| match mount {
-        Mount::Volume { source, read_only: false, .. } if spec.holds_its_data(source) => {
+        Mount::Volume { source, read_only: false, .. } if spec.is_self_contained_volume(source) => {
             Some(format!("{}/{}", spec.name, spec.volume_source(source)))
         }
         Mount::Anonymous { .. } => Some(format!("its anonymous volume at {}", mount.target())),
@@ -153,7 +156,7 @@ fn running_apart(view: &View, spec: &DeploymentSpec) -> Vec<String> {
 
 /// Warns about replicas that are placed according to another deployment's host path. The warning appears when a service
 /// gains the bind mount or a second replica.
-fn drawn_by_others(view: &View, spec: &DeploymentSpec) -> Vec<String> {
+fn bound_by_other_deployments(view: &View, spec: &DeploymentSpec) -> Vec<String> {
     let has_several =
         |service: &ServiceSpec| follows_paths(service) && (service.replicas > 1 || service.autoscale.is_some());
     let warning = |(name, service): Service<'_>| {

@@ -16,7 +16,7 @@ use jaco_types::{
 
 use crate::data::{node_name, written_copies};
 use crate::databases::{is_database_directory, is_database_image};
-use crate::error::{SplitDatabase, TwinDatabase};
+use crate::error::{DuplicateDatabase, SplitDatabase};
 
 /// A volume or a host path that a service writes to.
 struct Written {
@@ -35,7 +35,7 @@ enum WrittenKind {
     /// A placeholder gives each replica its own volume or path.
     PerReplica,
     /// A host path, an external volume or a network share, which may be the same on all nodes.
-    Outside,
+    MaybeShared,
 }
 
 /// A service in a new revision.
@@ -50,7 +50,7 @@ struct Change<'a> {
 /// files.
 ///
 /// Errors: `conflict`.
-pub fn refuse_split_database(view: &View, spec: &DeploymentSpec) -> Result<(), UserError> {
+pub fn check_split_database(view: &View, spec: &DeploymentSpec) -> Result<(), UserError> {
     // `reschedule: always` declares the data disposable, like that of a cache.
     let keeps_data = |service: &ServiceSpec| service.reschedule != Reschedule::Always;
     for change in changes(view, spec).filter(|change| keeps_data(change.service) && change.grows() && change.exists()) {
@@ -60,8 +60,8 @@ pub fn refuse_split_database(view: &View, spec: &DeploymentSpec) -> Result<(), U
         }
     }
     for change in changes(view, spec).filter(|change| change.copies().next().is_some()) {
-        if let Some((other, data)) = change.new_twin(|other| keeps_data(change.service) || keeps_data(other)) {
-            return Err(TwinDatabase { services: [other.clone(), change.name.clone()], data }.into());
+        if let Some((other, data)) = change.new_duplicate(|other| keeps_data(change.service) || keeps_data(other)) {
+            return Err(DuplicateDatabase { services: [other.clone(), change.name.clone()], data }.into());
         }
     }
     Ok(())
@@ -69,8 +69,12 @@ pub fn refuse_split_database(view: &View, spec: &DeploymentSpec) -> Result<(), U
 
 /// Returns the warnings for stateful services that this spec scales up, scales down, or runs twice on the same files.
 pub fn scaling_warnings(view: &View, spec: &DeploymentSpec) -> Vec<String> {
-    let warnings =
-        |change: Change<'_>| [change.on_growth(), change.on_twin()].into_iter().flatten().chain(change.on_shrinking());
+    let warnings = |change: Change<'_>| {
+        [change.scale_up_warning(), change.duplicate_warning()]
+            .into_iter()
+            .flatten()
+            .chain(change.scale_down_warnings())
+    };
     changes(view, spec).flat_map(warnings).collect()
 }
 
@@ -92,14 +96,14 @@ fn max_replicas(service: &ServiceSpec) -> u32 {
 }
 
 /// Returns the mount on which both services run the same database, regardless of which one has additional mounts.
-fn twin_mount<'a>(one: &'a ServiceSpec, other: &'a ServiceSpec) -> Option<&'a Mount> {
+fn duplicate_database_mount<'a>(one: &'a ServiceSpec, other: &'a ServiceSpec) -> Option<&'a Mount> {
     shared_database(one, other).or_else(|| shared_database(other, one))
 }
 
 /// Returns the mount that holds the database of `one`, if `other` runs the same database. A service with a different
 /// command may be a client, such as a backup.
 fn shared_database<'a>(one: &'a ServiceSpec, other: &ServiceSpec) -> Option<&'a Mount> {
-    let program = |service: &ServiceSpec| {
+    let invocation = |service: &ServiceSpec| {
         let ContainerSpec { image, entrypoint, command, .. } = &service.container;
         (repository_and_tag(image).0.to_owned(), entrypoint.clone(), command.clone())
     };
@@ -117,20 +121,20 @@ fn shared_database<'a>(one: &'a ServiceSpec, other: &ServiceSpec) -> Option<&'a 
         is_database_image(&one.container.image) && !has_directory && written().all(|mount| is_shared(&mount));
     let directory = written().filter(is_shared).find(|mount| is_database_directory(mount.target()));
     let mount = directory.or_else(|| written().next().filter(|_| shares_all));
-    mount.filter(|_| max_replicas(one) > 0 && max_replicas(other) > 0 && program(one) == program(other))
+    mount.filter(|_| max_replicas(one) > 0 && max_replicas(other) > 0 && invocation(one) == invocation(other))
 }
 
 impl Change<'_> {
     /// Returns an earlier service in the spec that runs the same database on the same volume, unless that is already
     /// the case in the active revision.
-    fn new_twin(&self, counts: impl Fn(&ServiceSpec) -> bool) -> Option<(&ServiceName, String)> {
-        let was_twin = |name: &ServiceName| {
+    fn new_duplicate(&self, counts: impl Fn(&ServiceSpec) -> bool) -> Option<(&ServiceName, String)> {
+        let was_duplicate = |name: &ServiceName| {
             let other = self.view.active_spec(&self.spec.name).and_then(|active| active.services.get(name));
-            self.active().zip(other).is_some_and(|(own, other)| twin_mount(own, other).is_some())
+            self.active().zip(other).is_some_and(|(own, other)| duplicate_database_mount(own, other).is_some())
         };
         changes(self.view, self.spec).take_while(|other| other.name != self.name).find_map(|other| {
-            let mount =
-                twin_mount(self.service, other.service).filter(|_| counts(other.service) && !was_twin(other.name))?;
+            let mount = duplicate_database_mount(self.service, other.service)
+                .filter(|_| counts(other.service) && !was_duplicate(other.name))?;
             let source = match mount {
                 Mount::Volume { source, .. } => self.spec.engine_volume(source),
                 Mount::Bind { source, .. } => source.clone(),
@@ -143,8 +147,8 @@ impl Change<'_> {
         })
     }
 
-    fn on_twin(&self) -> Option<String> {
-        let (other, data) = self.new_twin(|_| true)?;
+    fn duplicate_warning(&self) -> Option<String> {
+        let (other, data) = self.new_duplicate(|_| true)?;
         Some(format!(
             "{other} and {} run the same database on {data}, which will corrupt it; give each service its own volume",
             self.name
@@ -184,14 +188,17 @@ impl Change<'_> {
                 Mount::Volume { source, .. } => {
                     let kind = match Placeholder::is_numbered(&self.spec.engine_volume(source)) {
                         true => WrittenKind::PerReplica,
-                        false if self.spec.holds_its_data(source) => WrittenKind::Volume,
-                        false => WrittenKind::Outside,
+                        false if self.spec.is_self_contained_volume(source) => WrittenKind::Volume,
+                        false => WrittenKind::MaybeShared,
                     };
                     (format!("volume {}", self.spec.volume_source(source)), kind)
                 }
                 Mount::Bind { source, .. } if is_data_path(source) => {
-                    let kind =
-                        if Placeholder::is_numbered(source) { WrittenKind::PerReplica } else { WrittenKind::Outside };
+                    let kind = if Placeholder::is_numbered(source) {
+                        WrittenKind::PerReplica
+                    } else {
+                        WrittenKind::MaybeShared
+                    };
                     (format!("host path {source}"), kind)
                 }
                 Mount::Anonymous { .. } => return Some(anonymous(mount.target())),
@@ -217,7 +224,7 @@ impl Change<'_> {
         is_database_directory(&data.target) || (is_database_image(&self.service.container.image) && !is_replicated)
     }
 
-    fn on_growth(&self) -> Option<String> {
+    fn scale_up_warning(&self) -> Option<String> {
         let grows_further =
             self.active().map(max_replicas).is_some_and(|before| before > 1 && max_replicas(self.service) > before);
         if !self.grows() && !grows_further {
@@ -229,15 +236,17 @@ impl Change<'_> {
             let what = &data.name;
             let is_database = self.is_database(&data);
             match data.kind {
-                WrittenKind::Volume | WrittenKind::Outside if is_database && !exists && !is_global => Some(format!(
-                    "the replicas of {name} do not form a single database: each node has its own copy of {what}, \
+                WrittenKind::Volume | WrittenKind::MaybeShared if is_database && !exists && !is_global => {
+                    Some(format!(
+                        "the replicas of {name} do not form a single database: each node has its own copy of {what}, \
                      and replicas on the same node share its files. Run one replica or, if the database handles \
                      replication itself, give each replica its own volume with a `name:` that contains `{{{{ \
                      .Replica.Index }}}}`"
-                )),
+                    ))
+                }
                 // A new global service, or a new service with placeholders or anonymous volumes, is designed to have
                 // separate data per replica.
-                WrittenKind::PerReplica | WrittenKind::Anonymous | WrittenKind::Outside if !exists => None,
+                WrittenKind::PerReplica | WrittenKind::Anonymous | WrittenKind::MaybeShared if !exists => None,
                 WrittenKind::Volume if !exists && is_global => None,
                 WrittenKind::PerReplica if grows_further => None,
                 WrittenKind::PerReplica | WrittenKind::Anonymous => Some(format!(
@@ -252,7 +261,7 @@ impl Change<'_> {
                     "the replicas of {name} share {what} only if they run on the same node. On any other node, the \
                      volume starts empty, and JACO does not copy data between nodes"
                 )),
-                WrittenKind::Outside => Some(format!(
+                WrittenKind::MaybeShared => Some(format!(
                     "all replicas of {name} write to {what}; unless it is a network share, each node has different \
                      files there"
                 )),
@@ -263,7 +272,7 @@ impl Change<'_> {
 
     /// Returns the warnings for scaling down. Scaling to 0 causes none, because the service then has no clients that
     /// could miss the data.
-    fn on_shrinking(&self) -> Vec<String> {
+    fn scale_down_warnings(&self) -> Vec<String> {
         let (now, before) = (max_replicas(self.service), self.active().map_or(0, max_replicas));
         if now == 0 || now >= before {
             return Vec::new();
@@ -276,7 +285,7 @@ impl Change<'_> {
         };
         let warning = |copy: &VolumeCopy| {
             let (volume, host) = (copy.name(), node_name(self.view, copy.node));
-            let how_to_read = match can_be_opened_unused(self.spec, copy) {
+            let how_to_read = match can_open_unused_copy(self.spec, copy) {
                 true => format!(". To copy the data back, run `jaco volume open {volume} --node {host} --as NAME`"),
                 false => String::new(),
             };
@@ -294,7 +303,7 @@ impl Change<'_> {
 /// replica is still wanted.
 pub fn is_scaled_down(view: &View, copy: &VolumeCopy) -> bool {
     let is_removed = |writer: &Writer| {
-        let present = view.get::<Deployment>(writer.deployment.as_str()).zip(view.present_writer(writer, copy));
+        let present = view.get::<Deployment>(writer.deployment.as_str()).zip(view.current_writer(writer, copy));
         present.is_some_and(|(deployment, service)| {
             let stopped = service.stopped.as_ref().map(|stopped| stopped.replicas);
             writer.number >= stopped.unwrap_or_else(|| deployment.replicas_of(&writer.service, service)).max(1)
@@ -305,8 +314,8 @@ pub fn is_scaled_down(view: &View, copy: &VolumeCopy) -> bool {
 
 /// Whether a remaining replica would mount this unused copy in a second deployment. No other replica would mount a
 /// per-replica volume.
-pub fn can_be_opened_unused(spec: &DeploymentSpec, copy: &VolumeCopy) -> bool {
-    spec.volumes.keys().any(|key| spec.holds_its_data(key) && spec.engine_volume(key) == copy.volume)
+pub fn can_open_unused_copy(spec: &DeploymentSpec, copy: &VolumeCopy) -> bool {
+    spec.volumes.keys().any(|key| spec.is_self_contained_volume(key) && spec.engine_volume(key) == copy.volume)
 }
 
 fn anonymous(path: &str) -> Written {

@@ -8,7 +8,7 @@ use crate::jobs::pre_deploy::PreDeploy;
 use crate::service_plan::{Obstacle, PlannedReplica, ServicePlan};
 
 /// A deployment status and its details.
-pub(crate) type Judgement = (DeploymentStatus, BTreeMap<String, String>);
+pub(crate) type StatusWithDetails = (DeploymentStatus, BTreeMap<String, String>);
 
 /// The reason used when nothing is wrong and replicas are merely starting, moving or stopping.
 pub(crate) const WAITING: &str = "waiting";
@@ -16,7 +16,10 @@ pub(crate) const WAITING: &str = "waiting";
 /// Returns the deployment status. It is active if every replica runs the active revision, and otherwise pending with
 /// the most serious reason: a replica that cannot be created, then a failure, then the error code of a replica that is
 /// not running yet, then plain waiting. Ties are broken by service and replica index.
-pub(crate) fn judge(services: &BTreeMap<&ServiceName, ServicePlan<'_>>, pre_deploy: &PreDeploy<'_>) -> Judgement {
+pub(crate) fn evaluate(
+    services: &BTreeMap<&ServiceName, ServicePlan<'_>>,
+    pre_deploy: &PreDeploy<'_>,
+) -> StatusWithDetails {
     let obstacles = services.iter().filter_map(|(name, plan)| Some((name, plan.obstacle.as_ref()?)));
     // Missing data comes first, because it also holds back the services that must share its node.
     let reason = obstacles
@@ -28,7 +31,7 @@ pub(crate) fn judge(services: &BTreeMap<&ServiceName, ServicePlan<'_>>, pre_depl
             })
         })
         .or_else(|| first_replica(services, failure))
-        .or_else(|| first_replica(services, holdup))
+        .or_else(|| first_replica(services, pending_code))
         .or_else(|| services.iter().find_map(|(name, plan)| waiting(name, plan)))
         .or_else(|| Some(details([("reason", WAITING), ("waiting_on", pre_deploy.awaited.first()?.as_str())])));
     match reason {
@@ -38,7 +41,7 @@ pub(crate) fn judge(services: &BTreeMap<&ServiceName, ServicePlan<'_>>, pre_depl
 }
 
 /// Returns a pending status with this reason.
-pub(crate) fn pending(reason: &str) -> Judgement {
+pub(crate) fn pending(reason: &str) -> StatusWithDetails {
     (DeploymentStatus::Pending, details([("reason", reason)]))
 }
 
@@ -65,13 +68,13 @@ fn obstacle_details(service: &ServiceName, obstacle: &Obstacle) -> BTreeMap<Stri
                 ("nodes", &shortage.nodes),
             ]);
             facts.extend(shortage.message.as_ref().map(|message| ("message".to_owned(), message.clone())));
-            if let Some(lack) = &shortage.lack {
-                let facts_of_lack = [
-                    ("resource", lack.resource.as_str()),
-                    ("wanted", &lack.amount(lack.wanted)),
-                    ("largest", &lack.amount(lack.total)),
+            if let Some(shortfall) = &shortage.shortfall {
+                let shortfall_details = [
+                    ("resource", shortfall.resource.as_str()),
+                    ("wanted", &shortfall.amount(shortfall.wanted)),
+                    ("largest", &shortfall.amount(shortfall.total)),
                 ];
-                facts.extend(details(facts_of_lack));
+                facts.extend(details(shortfall_details));
             }
             facts
         }
@@ -121,7 +124,7 @@ fn failure(replica: &PlannedReplica<'_>) -> Option<&'static str> {
 }
 
 /// Returns the error code of a replica that is not running yet.
-fn holdup(replica: &PlannedReplica<'_>) -> Option<&'static str> {
+fn pending_code(replica: &PlannedReplica<'_>) -> Option<&'static str> {
     if runs(replica) { None } else { replica.code.map(ErrorCode::as_str) }
 }
 

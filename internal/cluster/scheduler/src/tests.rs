@@ -3,11 +3,15 @@
 //! Plans are committed to a [`MemoryStore`], and [`World`] simulates the nodes.
 
 mod affinity;
+mod anonymous;
+mod anonymous_histories;
 mod awaited;
-mod changeovers;
 mod copies;
 mod data;
 mod dependencies;
+mod deployment_updates;
+mod error_messages;
+mod error_rate;
 mod events;
 mod evictions;
 mod exclusive;
@@ -16,7 +20,6 @@ mod host_access;
 mod host_paths;
 mod intents;
 mod jobs;
-mod more_errors;
 mod moves;
 mod nodes;
 mod one_shots;
@@ -28,18 +31,15 @@ mod previews;
 mod projects;
 mod property;
 mod reasons;
-mod refusals;
+mod removed_hosts;
 mod replicas;
 mod rolling;
 mod rollouts;
 mod sandboxes;
 mod scale;
 mod scaling;
-mod spares;
+mod standbys;
 mod status;
-mod struck_hosts;
-mod unnamed;
-mod unnamed_histories;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -216,14 +216,14 @@ impl World {
         assert!((0..20).any(|_| !self.plan_once()), "the planner does not come to an end");
     }
 
-    fn observe_trial(&self, id: &str, state: ReplicaState, trial: TrialState) {
+    fn observe_verification(&self, id: &str, state: ReplicaState, trial: VerificationState) {
         self.put(ReplicaObserved { trial: Some(trial), ..observation(&self.replica(id), state, None) });
     }
 
     /// Fails a replica's health verification, and plans.
     fn fail(&self, id: &str) {
         self.plan_all();
-        self.observe_trial(id, ReplicaState::Failed, TrialState::Failed);
+        self.observe_verification(id, ReplicaState::Failed, VerificationState::Failed);
         self.plan_all();
     }
 

@@ -8,10 +8,10 @@ use jaco_types::{
 
 /// Maximum number of public keys in a tombstone, which keeps the newest. A node has one key, but an old record may have
 /// two.
-const BURIED_KEYS: usize = 2;
+const MAX_TOMBSTONE_KEYS: usize = 2;
 
 /// Replaces a node's records with a tombstone.
-pub fn replace_by_tombstone(transaction: &mut Transaction, view: &View, node: &Node, now_ms: u64) {
+pub fn replace_with_tombstone(transaction: &mut Transaction, view: &View, node: &Node, now_ms: u64) {
     let key = node.id.to_string();
     for peer in view.on_node::<MeshPeer>(node.id) {
         transaction
@@ -27,10 +27,10 @@ pub fn replace_by_tombstone(transaction: &mut Transaction, view: &View, node: &N
         transaction.delete::<HostPaths>(key.clone());
     }
     // Delete the marker even if the view has none, because the node's first marker may be in flight.
-    if view.cluster().is_some_and(ClusterMeta::has_marks) {
+    if view.cluster().is_some_and(ClusterMeta::has_sequence_numbers) {
         transaction.delete::<NodeMark>(key.clone());
     }
-    let older_keys = node.public_keys.len().saturating_sub(BURIED_KEYS);
+    let older_keys = node.public_keys.len().saturating_sub(MAX_TOMBSTONE_KEYS);
     transaction
         .delete::<Node>(key.clone())
         .delete::<NodeStatus>(key.clone())

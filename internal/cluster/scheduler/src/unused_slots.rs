@@ -10,7 +10,7 @@ use crate::exclusive::{MayStart, free_from};
 use crate::facts::Facts;
 
 /// Maximum number of slots that one transaction deletes. The next pass deletes the rest.
-const AT_ONCE: usize = 500;
+const MAX_SLOTS_PER_TRANSACTION: usize = 500;
 
 /// The slots that have no replica. Updated incrementally from view to view, so that a pass does not scan all slots.
 #[derive(Debug, Clone, Default)]
@@ -18,18 +18,18 @@ pub(crate) struct UnusedSlots(BTreeSet<ReplicaId>);
 
 impl UnusedSlots {
     /// Handles a changed slot.
-    pub(crate) fn follow_slot(&mut self, change: &Change, view: &View) {
+    pub(crate) fn on_slot_change(&mut self, change: &Change, view: &View) {
         let slots = [change.before::<ExclusiveSlot>(), change.after::<ExclusiveSlot>()];
-        slots.into_iter().flatten().for_each(|slot| self.judge(&slot.replica, view));
+        slots.into_iter().flatten().for_each(|slot| self.refresh(&slot.replica, view));
     }
 
     /// Handles a created, changed or deleted replica.
-    pub(crate) fn follow_replica(&mut self, change: &Change, view: &View) {
+    pub(crate) fn on_replica_change(&mut self, change: &Change, view: &View) {
         let replicas = [change.before::<ReplicaDesired>(), change.after::<ReplicaDesired>()];
-        replicas.into_iter().flatten().for_each(|replica| self.judge(&replica.id, view));
+        replicas.into_iter().flatten().for_each(|replica| self.refresh(&replica.id, view));
     }
 
-    fn judge(&mut self, id: &ReplicaId, view: &View) {
+    fn refresh(&mut self, id: &ReplicaId, view: &View) {
         let is_unused =
             view.get::<ExclusiveSlot>(id.as_str()).is_some() && view.get::<ReplicaDesired>(id.as_str()).is_none();
         if is_unused {
@@ -44,7 +44,7 @@ impl UnusedSlots {
         let mut transaction = Transaction::new(Actor::System);
         transaction.check_term(term);
         let slots = self.0.iter().filter_map(|id| view.get::<ExclusiveSlot>(id.as_str()));
-        for slot in slots.filter(|slot| free_from(slot, facts) == MayStart::Now).take(AT_ONCE) {
+        for slot in slots.filter(|slot| free_from(slot, facts) == MayStart::Now).take(MAX_SLOTS_PER_TRANSACTION) {
             let key = slot.replica.as_str();
             transaction.check_absent::<ReplicaDesired>(key);
             transaction.check_unchanged::<ExclusiveSlot>(key, view.version::<ExclusiveSlot>(key));

@@ -8,33 +8,33 @@ use jaco_types::{NodeId, ReplicaId};
 #[derive(Debug, Clone, Default)]
 pub struct Usage {
     /// The utilization of each node.
-    pub nodes: BTreeMap<NodeId, Pressure>,
+    pub nodes: BTreeMap<NodeId, Utilization>,
     /// The usage of replicas that belong to autoscaled services or run on busy nodes.
     pub replicas: BTreeMap<ReplicaId, ReplicaUsage>,
     /// The requests to autoscaled services, summed over all nodes, by [`jaco_types::service_key`].
     pub requests: BTreeMap<String, Requests>,
     /// The response counts of routes whose deployments changed recently, summed over all nodes, by domain and path.
-    pub answers: BTreeMap<String, RouteAnswers>,
+    pub responses: BTreeMap<String, RouteResponseStats>,
 }
 
 /// A route's response counts in the minutes before its deployment's current attempt, and since then.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[allow(missing_docs)]
-pub struct RouteAnswers {
-    pub before: Answers,
-    pub since: Answers,
+pub struct RouteResponseStats {
+    pub before: ResponseStats,
+    pub since: ResponseStats,
 }
 
 /// Response counts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Answers {
+pub struct ResponseStats {
     /// Responses with any status.
     pub all: u64,
     /// Responses with a 5xx status.
     pub errors: u64,
 }
 
-impl Answers {
+impl ResponseStats {
     /// Adds the counts of another node.
     pub fn add(&mut self, all: u64, errors: u64) {
         (self.all, self.errors) = (self.all.saturating_add(all), self.errors.saturating_add(errors));
@@ -48,20 +48,20 @@ impl Answers {
 /// The fractions of a node's resources that are in use, from 0 to 1.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 #[allow(missing_docs)]
-pub struct Pressure {
+pub struct Utilization {
     pub cpu: f64,
     pub memory: f64,
 }
 
-impl Pressure {
+impl Utilization {
     /// Returns the utilization of the busier resource.
     pub fn level(self) -> f64 {
         self.cpu.max(self.memory)
     }
 
     /// Returns this utilization plus `factor` times `other`.
-    pub(crate) fn plus(self, factor: f64, other: Pressure) -> Pressure {
-        Pressure { cpu: self.cpu + factor * other.cpu, memory: self.memory + factor * other.memory }
+    pub(crate) fn plus(self, factor: f64, other: Utilization) -> Utilization {
+        Utilization { cpu: self.cpu + factor * other.cpu, memory: self.memory + factor * other.memory }
     }
 }
 

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 
 /// The maximum number of retained audit events.
-pub const AUDIT_LIMIT: usize = 10_000;
+pub const MAX_AUDIT_EVENTS: usize = 10_000;
 
 /// One audit log event.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,7 +55,7 @@ impl AuditLog {
         let position = (record.raft_index, record.sequence);
         self.groups.entry((record.event.clone(), record.identity.clone())).or_default().insert(position);
         self.records.insert(position, record);
-        while self.records.len() > AUDIT_LIMIT {
+        while self.records.len() > MAX_AUDIT_EVENTS {
             // Ties go to the group with the oldest event, so that every node evicts the same event.
             let most_frequent =
                 self.groups.iter().max_by_key(|(_, positions)| (positions.len(), Reverse(positions.get_min())));
@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn many_events_of_one_type_and_identity_push_out_no_others() {
+    fn many_events_of_one_type_and_identity_evict_no_others() {
         let mut log = AuditLog::default();
         let mut index = 0;
         let mut push = |event: &str| {
@@ -109,10 +109,10 @@ mod tests {
             }));
         };
         ["token_issue", "apply", "restart"].into_iter().for_each(&mut push);
-        (0..2 * AUDIT_LIMIT).for_each(|_| push("restart"));
+        (0..2 * MAX_AUDIT_EVENTS).for_each(|_| push("restart"));
         let kept: Vec<(u64, &str)> = log.iter().map(|record| (record.raft_index, record.event.as_str())).collect();
-        assert_eq!(kept.len(), AUDIT_LIMIT);
+        assert_eq!(kept.len(), MAX_AUDIT_EVENTS);
         assert_eq!(kept[..3], [(1, "token_issue"), (2, "apply"), (3, "restart")]);
-        assert_eq!(kept[3].0, AUDIT_LIMIT as u64 + 7, "and the newest of the others");
+        assert_eq!(kept[3].0, MAX_AUDIT_EVENTS as u64 + 7, "and the newest of the others");
     }
 }

@@ -74,12 +74,14 @@ impl Command {
     /// # Errors
     /// [`ProposeError::QuotaExceeded`].
     pub fn check_quota(&self, view: impl FnOnce() -> View, quota: u64) -> Result<(), ProposeError> {
-        let Some(Growth { follows, free }) = self.growth else { return Ok(()) };
+        let Some(Growth { follow_up_bytes: follows, exempt_bytes: free }) = self.growth else { return Ok(()) };
         let view = view();
         let used = view.record_bytes();
         // This upper bound is cheaper than the exact size, and sufficient for most transactions.
-        let at_most = (self.size as u64).saturating_add(follows);
-        if used.saturating_add(at_most) <= quota || self.request_id().is_some_and(|id| view.commit_of(&id).is_some()) {
+        let upper_bound = (self.size as u64).saturating_add(follows);
+        if used.saturating_add(upper_bound) <= quota
+            || self.request_id().is_some_and(|id| view.commit_of(&id).is_some())
+        {
             return Ok(());
         }
         let added = self.added_bytes(&view).saturating_add(follows);
@@ -126,7 +128,7 @@ impl Command {
     pub fn written(&self) -> impl Iterator<Item = (u32, &str, Option<&Bytes>)> {
         self.message.writes.iter().filter_map(|write| match &write.variant {
             Some(WriteVariant::Put(put)) => Some((put.kind, put.key.as_str(), Some(&put.body))),
-            Some(WriteVariant::Delete(place)) => Some((place.kind, place.key.as_str(), None)),
+            Some(WriteVariant::Delete(target)) => Some((target.kind, target.key.as_str(), None)),
             None => None,
         })
     }
@@ -159,9 +161,11 @@ impl Command {
     pub fn check(&self, position: usize) -> Option<Check> {
         let known = |kind: u32| Kind::from_number(kind);
         match self.message.checks.get(position)?.variant.as_ref()? {
-            CheckVariant::Absent(place) => known(place.kind).map(|kind| Check::Absent { kind, key: place.key.clone() }),
-            CheckVariant::Version(place) => {
-                known(place.kind).map(|kind| Check::Version { kind, key: place.key.clone(), version: place.version })
+            CheckVariant::Absent(target) => {
+                known(target.kind).map(|kind| Check::Absent { kind, key: target.key.clone() })
+            }
+            CheckVariant::Version(target) => {
+                known(target.kind).map(|kind| Check::Version { kind, key: target.key.clone(), version: target.version })
             }
             CheckVariant::Term(term) => Some(Check::Term(*term)),
         }
@@ -169,9 +173,9 @@ impl Command {
 
     /// Returns the error for a failed check at this position. If this version does not recognize the check, the outcome
     /// counts as unknown.
-    pub fn refused(&self, position: usize, index: u64) -> ProposeError {
+    pub fn check_failed(&self, position: usize, index: u64) -> ProposeError {
         match self.check(position) {
-            Some(failed) => ProposeError::Refused { failed, index },
+            Some(failed) => ProposeError::CheckFailed { failed, index },
             None => ProposeError::OutcomeUnknown,
         }
     }

@@ -83,9 +83,9 @@ pub(crate) fn stored_bytes(message: &impl prost::Message) -> Bytes {
 }
 
 /// A clock that always returns the same time.
-pub(crate) struct Still(pub(crate) u64);
+pub(crate) struct FixedClock(pub(crate) u64);
 
-impl Clock for Still {
+impl Clock for FixedClock {
     fn now_ms(&self) -> u64 {
         self.0
     }

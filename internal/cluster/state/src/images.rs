@@ -17,7 +17,7 @@ impl View {
             self.list::<Node>().all(|node| platform.split('/').nth(1) == Some(node.architecture.as_str()))
         };
         self.cluster().is_some_and(ClusterMeta::pins_images)
-            && service.container.names_a_tag()
+            && service.container.is_tag_reference()
             && service.image_source == ImageSource::Registry
             && service.container.platform.as_ref().is_none_or(is_native)
     }
@@ -48,7 +48,7 @@ impl View {
     }
 
     /// Returns the services of all retained revisions, each [with its late-pinned digest](Self::with_late_pin).
-    pub fn kept_services(&self) -> impl Iterator<Item = (&DeploymentRevision, &ServiceName, Cow<'_, ServiceSpec>)> {
+    pub fn retained_services(&self) -> impl Iterator<Item = (&DeploymentRevision, &ServiceName, Cow<'_, ServiceSpec>)> {
         self.list::<DeploymentRevision>().flat_map(move |revision| {
             let services = revision.spec.services.iter();
             services
@@ -85,6 +85,6 @@ impl View {
     /// Returns whether a pushed image has expired without being used by an apply. `now_ms` is the time since the Unix
     /// epoch.
     pub fn is_expired(&self, push: &PushedImage, now_ms: u64) -> bool {
-        now_ms.saturating_sub(push.pushed_at_ms) >= PushedImage::KEPT_UNUSED_MS && !self.uses_tag_of(push)
+        now_ms.saturating_sub(push.pushed_at_ms) >= PushedImage::UNUSED_TTL_MS && !self.uses_tag_of(push)
     }
 }

@@ -23,13 +23,13 @@ mod command;
 #[cfg(test)]
 mod fixture;
 mod images;
-mod limited_view;
 mod machine;
 mod memory_store;
 mod previews;
 mod propose;
 mod record;
 mod request;
+mod scoped_view;
 mod snapshot;
 mod store;
 mod stored;
@@ -38,7 +38,7 @@ mod update;
 mod view;
 mod watch;
 
-pub use audit::{AUDIT_LIMIT, AuditRecord};
+pub use audit::{AuditRecord, MAX_AUDIT_EVENTS};
 pub use clock::{Clock, SystemClock};
 pub use command::{Command, ENTRY_FORMAT, Entry, EntryError, Stamp};
 pub use machine::{EntryMeta, Outcome, StateMachine};

@@ -38,7 +38,7 @@ pub enum Outcome {
         batch: Option<Batch>,
     },
     /// A check failed, and nothing was written.
-    Refused {
+    CheckFailed {
         /// The position of the first failed check in the transaction.
         failed: usize,
     },
@@ -54,7 +54,7 @@ impl Outcome {
     pub fn into_result(self, command: &Command, index: u64) -> Result<Commit, ProposeError> {
         match self {
             Outcome::Committed { commit, .. } | Outcome::Repeated(commit) => Ok(commit),
-            Outcome::Refused { failed } => Err(command.refused(failed, index)),
+            Outcome::CheckFailed { failed } => Err(command.check_failed(failed, index)),
             Outcome::RequestTooOld => Err(ProposeError::RequestTooOld),
         }
     }
@@ -115,11 +115,11 @@ impl StateMachine {
         let contents = Arc::make_mut(&mut self.view.0);
         contents.now_ms = contents.now_ms.max(meta.time_ms);
         let request = command.request_id();
-        if let Some(outcome) = request.and_then(|id| judge_request(contents, id)) {
+        if let Some(outcome) = request.and_then(|id| deduplicate_request(contents, id)) {
             return outcome;
         }
         if let Some(failed) = first_failed_check(contents, meta.term, command) {
-            return Outcome::Refused { failed };
+            return Outcome::CheckFailed { failed };
         }
         let batch = Batch {
             index: meta.index,
@@ -140,7 +140,7 @@ impl StateMachine {
 }
 
 /// Returns the outcome of a request that must not be executed, or `None` if it should be executed.
-fn judge_request(contents: &Contents, id: RequestId) -> Option<Outcome> {
+fn deduplicate_request(contents: &Contents, id: RequestId) -> Option<Outcome> {
     if let Some(commit) = contents.requests.find(&id.token) {
         return Some(Outcome::Repeated(commit));
     }
@@ -153,8 +153,8 @@ fn judge_request(contents: &Contents, id: RequestId) -> Option<Outcome> {
 fn first_failed_check(contents: &Contents, term: u64, command: &Command) -> Option<usize> {
     let version = |kind: u32, key: &str| Some(contents.kinds.get(&kind)?.get(key)?.version);
     command.stored().checks.iter().position(|check| match &check.variant {
-        Some(CheckVariant::Absent(place)) => version(place.kind, &place.key).is_some(),
-        Some(CheckVariant::Version(place)) => version(place.kind, &place.key) != Some(place.version),
+        Some(CheckVariant::Absent(target)) => version(target.kind, &target.key).is_some(),
+        Some(CheckVariant::Version(target)) => version(target.kind, &target.key) != Some(target.version),
         Some(CheckVariant::Term(expected)) => *expected != term,
         // An unknown check always fails. Decoding rejects such a command anyway.
         None => true,
@@ -185,8 +185,8 @@ fn write_one(contents: &mut Contents, write: &StoredWrite) -> Option<(u32, Arc<s
             let record = Record::new(put.kind, key.clone(), contents.index, own_bytes(&put.body));
             Some((put.kind, key, contents.insert(record)))
         }
-        WriteVariant::Delete(place) => {
-            Some((place.kind, Arc::from(place.key.as_str()), contents.remove(place.kind, &place.key)))
+        WriteVariant::Delete(target) => {
+            Some((target.kind, Arc::from(target.key.as_str()), contents.remove(target.kind, &target.key)))
         }
     }
 }

@@ -28,7 +28,7 @@ struct Inner {
 pub struct MemoryStore {
     inner: Mutex<Inner>,
     hub: Hub,
-    lead_gained: watch::Sender<()>,
+    leadership_gained: watch::Sender<()>,
     clock: Arc<dyn Clock>,
 }
 
@@ -44,7 +44,7 @@ impl MemoryStore {
         let term = machine.view().term().max(1);
         let inner =
             Inner { machine, leadership: Leadership::Leader { term }, term, failures: VecDeque::new(), stopped: false };
-        MemoryStore { inner: Mutex::new(inner), hub, lead_gained: watch::Sender::default(), clock }
+        MemoryStore { inner: Mutex::new(inner), hub, leadership_gained: watch::Sender::default(), clock }
     }
 
     /// Does the same as [`Store::propose`], without an async runtime.
@@ -62,7 +62,7 @@ impl MemoryStore {
         let mut outcome = inner.machine.apply(meta, &command);
         let batch = match &mut outcome {
             Outcome::Committed { batch, .. } => batch.take(),
-            Outcome::Refused { .. } | Outcome::Repeated(_) | Outcome::RequestTooOld => None,
+            Outcome::CheckFailed { .. } | Outcome::Repeated(_) | Outcome::RequestTooOld => None,
         };
         // Publish under the lock, so that changes are published in the order in which they were applied.
         self.hub.publish(inner.machine.view(), batch);
@@ -81,7 +81,7 @@ impl MemoryStore {
         inner.leadership = leadership;
         if let Leadership::Leader { term } = leadership {
             inner.term = term;
-            self.lead_gained.send_replace(());
+            self.leadership_gained.send_replace(());
         }
     }
 
@@ -132,8 +132,8 @@ impl Store for MemoryStore {
         self.lock().leadership
     }
 
-    fn lead_gained(&self) -> watch::Receiver<()> {
-        self.lead_gained.subscribe()
+    fn leadership_gained(&self) -> watch::Receiver<()> {
+        self.leadership_gained.subscribe()
     }
 }
 

@@ -10,7 +10,7 @@ pub enum ProposeError {
     /// A check failed, and nothing was written. To retry, wait until this node's view has reached `index`, and
     /// recompute the transaction.
     #[error("precondition failed at index {index}: {failed}")]
-    Refused {
+    CheckFailed {
         /// The first check that failed.
         failed: Check,
         /// The log index at which the check was evaluated.
@@ -80,7 +80,7 @@ impl ProposeError {
     /// Returns the user-facing error.
     pub fn user_error(&self) -> UserError {
         match self {
-            ProposeError::Refused { failed, index } => UserError::new(
+            ProposeError::CheckFailed { failed, index } => UserError::new(
                 ErrorCode::Conflict,
                 "the request repeatedly conflicted with concurrent changes to the cluster state; nothing was \
                  changed, try again",

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message;
 
-use crate::audit::{AUDIT_LIMIT, AuditLog, AuditRecord};
+use crate::audit::{AuditLog, AuditRecord, MAX_AUDIT_EVENTS};
 use crate::machine::StateMachine;
 use crate::record::Record;
 use crate::request::{CommittedRequest, RequestTable, horizon};
@@ -27,9 +27,9 @@ const MAGIC: &[u8; 8] = b"JACOSNAP";
 pub const SNAPSHOT_FORMAT: u32 = 1;
 /// The maximum frame size. A frame's content comes from a single transaction, and the margin covers the fields that
 /// apply adds.
-const MAX_FRAME: usize = MAX_TRANSACTION_BYTES + 64 * 1024;
+const MAX_FRAME_BYTES: usize = MAX_TRANSACTION_BYTES + 64 * 1024;
 /// The size of the write and read buffers in bytes.
-const BUFFER: usize = 64 * 1024;
+const BUFFER_BYTES: usize = 64 * 1024;
 
 /// A snapshot's incarnation ID, log position and size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -72,7 +72,7 @@ pub enum SnapshotError {
     Truncated,
     /// The snapshot is corrupt.
     #[error("the snapshot is corrupt: {reason}")]
-    Damaged {
+    Corrupt {
         /// What is wrong with the snapshot.
         reason: String,
     },
@@ -81,8 +81,8 @@ pub enum SnapshotError {
     Io(#[source] io::Error),
 }
 
-fn damaged(reason: impl Into<String>) -> SnapshotError {
-    SnapshotError::Damaged { reason: reason.into() }
+fn corrupt(reason: impl Into<String>) -> SnapshotError {
+    SnapshotError::Corrupt { reason: reason.into() }
 }
 
 /// Writes a view as a snapshot, in chunks of about 64 KiB, and flushes the writer. The caller must sync it to disk.
@@ -92,7 +92,8 @@ fn damaged(reason: impl Into<String>) -> SnapshotError {
 pub fn write_snapshot(view: &View, writer: impl Write) -> io::Result<SnapshotHeader> {
     let contents = &*view.0;
     let incarnation = view.incarnation();
-    let mut sink = Sink { writer, buffer: Vec::with_capacity(2 * BUFFER), crc: crc32fast::Hasher::new(), written: 0 };
+    let mut sink =
+        Sink { writer, buffer: Vec::with_capacity(2 * BUFFER_BYTES), crc: crc32fast::Hasher::new(), written: 0 };
     sink.buffer.extend_from_slice(MAGIC);
     sink.buffer.extend_from_slice(&SNAPSHOT_FORMAT.to_le_bytes());
     sink.buffer.extend_from_slice(&incarnation.to_le_bytes());
@@ -151,13 +152,15 @@ struct Sink<W> {
 impl<W: Write> Sink<W> {
     fn frame(&mut self, message: &impl Message) -> io::Result<()> {
         let length = message.encoded_len();
-        if length > MAX_FRAME {
-            return Err(io::Error::other(format!("frame size of {length} bytes exceeds the limit of {MAX_FRAME}")));
+        if length > MAX_FRAME_BYTES {
+            return Err(io::Error::other(format!(
+                "frame size of {length} bytes exceeds the limit of {MAX_FRAME_BYTES}"
+            )));
         }
         let short = u32::try_from(length).map_err(io::Error::other)?;
         self.buffer.extend_from_slice(&short.to_le_bytes());
         message.encode_raw(&mut self.buffer);
-        if self.buffer.len() >= BUFFER { self.drain() } else { Ok(()) }
+        if self.buffer.len() >= BUFFER_BYTES { self.drain() } else { Ok(()) }
     }
 
     fn drain(&mut self) -> io::Result<()> {
@@ -182,7 +185,7 @@ impl<W: Write> Sink<W> {
 /// See [`SnapshotError`]. An incomplete snapshot yields no state at all.
 pub fn read_snapshot(reader: impl Read) -> Result<(StateMachine, SnapshotHeader), SnapshotError> {
     let mut source =
-        Source { reader: io::BufReader::with_capacity(BUFFER, reader), crc: crc32fast::Hasher::new(), read: 0 };
+        Source { reader: io::BufReader::with_capacity(BUFFER_BYTES, reader), crc: crc32fast::Hasher::new(), read: 0 };
     let incarnation = source.prefix()?;
     let header: StoredHeader = source.frame("header")?;
     let mut contents =
@@ -193,7 +196,7 @@ pub fn read_snapshot(reader: impl Read) -> Result<(StateMachine, SnapshotHeader)
     let bytes = source.finish()?;
     let machine = StateMachine::from_contents(contents);
     if machine.view().incarnation() != incarnation {
-        return Err(damaged("its incarnation ID does not match its cluster record"));
+        return Err(corrupt("its incarnation ID does not match its cluster record"));
     }
     Ok((machine, SnapshotHeader { incarnation, index: header.index, term: header.term, bytes }))
 }
@@ -206,16 +209,16 @@ fn read_records<R: Read>(
     let mut last: Option<(u32, Arc<str>)> = None;
     for _ in 0..header.records {
         let stored: StoredRecord = source.frame("record")?;
-        let place = (stored.kind, Arc::<str>::from(stored.key.as_str()));
-        if last.as_ref().is_some_and(|last| *last >= place) {
-            return Err(damaged("its records are out of order"));
+        let position = (stored.kind, Arc::<str>::from(stored.key.as_str()));
+        if last.as_ref().is_some_and(|last| *last >= position) {
+            return Err(corrupt("its records are out of order"));
         }
         if stored.version > header.index {
-            return Err(damaged("a record is newer than the snapshot"));
+            return Err(corrupt("a record is newer than the snapshot"));
         }
-        let record = Record::new(stored.kind, place.1.clone(), stored.version, stored.body);
+        let record = Record::new(stored.kind, position.1.clone(), stored.version, stored.body);
         contents.insert(record);
-        last = Some(place);
+        last = Some(position);
     }
     Ok(())
 }
@@ -224,11 +227,11 @@ fn read_requests<R: Read>(source: &mut Source<R>, header: &StoredHeader) -> Resu
     let mut requests = RequestTable::default();
     for _ in 0..header.requests {
         let stored: StoredRequest = source.frame("request")?;
-        let token = token(&stored.token).ok_or_else(|| damaged("a request token is not 16 bytes long"))?;
+        let token = token(&stored.token).ok_or_else(|| corrupt("a request token is not 16 bytes long"))?;
         let in_order = requests.newest().is_none_or(|newest| newest < stored.index);
         let in_window = stored.index > horizon(header.index) && stored.index <= header.index;
         if !in_order || !in_window || requests.contains(&token) {
-            return Err(damaged("its request IDs are out of order"));
+            return Err(corrupt("its request IDs are out of order"));
         }
         requests.insert(CommittedRequest { index: stored.index, time_ms: stored.time_ms, token, reply: stored.reply });
     }
@@ -236,15 +239,15 @@ fn read_requests<R: Read>(source: &mut Source<R>, header: &StoredHeader) -> Resu
 }
 
 fn read_audit<R: Read>(source: &mut Source<R>, header: &StoredHeader) -> Result<AuditLog, SnapshotError> {
-    if header.audit > AUDIT_LIMIT as u64 {
-        return Err(damaged("its audit events exceed the retention limit"));
+    if header.audit > MAX_AUDIT_EVENTS as u64 {
+        return Err(corrupt("its audit events exceed the retention limit"));
     }
     let mut audit = AuditLog::default();
     for _ in 0..header.audit {
         let stored: StoredAudit = source.frame("audit event")?;
-        let place = (stored.raft_index, stored.sequence);
-        if audit.newest().is_some_and(|newest| newest >= place) || stored.raft_index > header.index {
-            return Err(damaged("its audit events are out of order"));
+        let position = (stored.raft_index, stored.sequence);
+        if audit.newest().is_some_and(|newest| newest >= position) || stored.raft_index > header.index {
+            return Err(corrupt("its audit events are out of order"));
         }
         audit.push(Arc::new(AuditRecord {
             time_ms: stored.time_ms,
@@ -290,20 +293,20 @@ impl<R: Read> Source<R> {
         }
         match u32::from_le_bytes(self.array()?) {
             SNAPSHOT_FORMAT => Ok(u64::from_le_bytes(self.array()?)),
-            0 => Err(damaged("invalid format version 0")),
+            0 => Err(corrupt("invalid format version 0")),
             found => Err(SnapshotError::NewerFormat { found, supported: SNAPSHOT_FORMAT }),
         }
     }
 
     fn frame<M: Message + Default>(&mut self, what: &'static str) -> Result<M, SnapshotError> {
         let length = u32::from_le_bytes(self.array()?) as usize;
-        if length > MAX_FRAME {
-            return Err(damaged(format!("{what} size of {length} bytes exceeds the limit of {MAX_FRAME}")));
+        if length > MAX_FRAME_BYTES {
+            return Err(corrupt(format!("{what} size of {length} bytes exceeds the limit of {MAX_FRAME_BYTES}")));
         }
         let mut bytes = vec![0; length];
         self.exact(&mut bytes)?;
         let message =
-            M::decode(Bytes::from(bytes)).map_err(|error| damaged(format!("cannot decode {what}: {error}")))?;
+            M::decode(Bytes::from(bytes)).map_err(|error| corrupt(format!("cannot decode {what}: {error}")))?;
         // The decoder skips unknown fields, so the message is then shorter than the bytes that it was decoded from.
         if message.encoded_len() == length { Ok(message) } else { Err(SnapshotError::Unknown { what }) }
     }
@@ -312,12 +315,12 @@ impl<R: Read> Source<R> {
     fn finish(mut self) -> Result<u64, SnapshotError> {
         let expected = self.crc.clone().finalize();
         if u32::from_le_bytes(self.array()?) != expected {
-            return Err(damaged("checksum mismatch"));
+            return Err(corrupt("checksum mismatch"));
         }
         let mut byte = [0];
         match self.exact(&mut byte) {
             Err(SnapshotError::Truncated) => Ok(self.read),
-            Ok(()) => Err(damaged("unexpected data after the end of the snapshot")),
+            Ok(()) => Err(corrupt("unexpected data after the end of the snapshot")),
             Err(error) => Err(error),
         }
     }

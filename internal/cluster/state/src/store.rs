@@ -57,7 +57,7 @@ pub trait Store: Send + Sync + 'static {
 
     /// Returns a receiver that is notified soon after [`Store::leadership`] becomes [`Leadership::Leader`]: after an
     /// election, and when a quorum confirms the same leader again. No record changes at those moments.
-    fn lead_gained(&self) -> watch::Receiver<()>;
+    fn leadership_gained(&self) -> watch::Receiver<()>;
 }
 
 impl<S: Store + ?Sized> Store for Arc<S> {
@@ -89,7 +89,7 @@ impl<S: Store + ?Sized> Store for Arc<S> {
         (**self).leadership()
     }
 
-    fn lead_gained(&self) -> watch::Receiver<()> {
-        (**self).lead_gained()
+    fn leadership_gained(&self) -> watch::Receiver<()> {
+        (**self).leadership_gained()
     }
 }

@@ -84,10 +84,10 @@ pub struct AuditEvent {
 pub struct Growth {
     /// The size in bytes of further records that the daemon will write because of the change, such as those of new
     /// replicas.
-    pub follows: u64,
+    pub follow_up_bytes: u64,
     /// The number of bytes that the change may add even above the quota. Used for changes that only rewrite existing
     /// records.
-    pub free: u64,
+    pub exempt_bytes: u64,
 }
 
 /// Checks, and the writes to execute if all of them pass.

@@ -18,9 +18,9 @@ pub struct Retry {
     pub attempts: u32,
     /// The upper bound of the delay before the second attempt, which doubles with each further attempt. The default is
     /// 2 ms, about one commit.
-    pub first_pause: Duration,
+    pub initial_delay: Duration,
     /// The upper bound of every delay. The default is 100 ms.
-    pub longest_pause: Duration,
+    pub max_delay: Duration,
     /// The seed for the random delays. Competing writers need different seeds, so that they do not collide again.
     pub seed: u64,
 }
@@ -28,13 +28,13 @@ pub struct Retry {
 impl Retry {
     /// Returns the default policy with this seed, for the simulation, whose runs must be reproducible.
     pub fn seeded(seed: u64) -> Self {
-        Retry { attempts: 8, first_pause: Duration::from_millis(2), longest_pause: Duration::from_millis(100), seed }
+        Retry { attempts: 8, initial_delay: Duration::from_millis(2), max_delay: Duration::from_millis(100), seed }
     }
 
     /// Returns a uniformly distributed delay between zero and the upper bound for this attempt (0 is the first
     /// attempt).
-    fn pause(&self, attempt: u32) -> Duration {
-        let bound = self.first_pause.saturating_mul(1 << attempt.min(16)).min(self.longest_pause);
+    fn delay(&self, attempt: u32) -> Duration {
+        let bound = self.initial_delay.saturating_mul(1 << attempt.min(16)).min(self.max_delay);
         // 24 bits of the mixed seed, as a fraction of 1.
         let fraction = (mix(self.seed.wrapping_add(u64::from(attempt))) >> 40) as f64 / f64::from(1u32 << 24);
         bound.mul_f64(fraction)
@@ -96,13 +96,13 @@ where
         let Some(transaction) = plan(&view).map_err(UpdateError::Plan)? else { return Ok(None) };
         let (failed, index) = match store.propose(transaction).await {
             Ok(commit) => return Ok(Some(commit)),
-            Err(ProposeError::Refused { failed, index }) => (failed, index),
+            Err(ProposeError::CheckFailed { failed, index }) => (failed, index),
             Err(error) => return Err(UpdateError::Propose(error)),
         };
         if attempt + 1 >= retry.attempts {
-            return Err(UpdateError::Propose(ProposeError::Refused { failed, index }));
+            return Err(UpdateError::Propose(ProposeError::CheckFailed { failed, index }));
         }
-        tokio::time::sleep(retry.pause(attempt)).await;
+        tokio::time::sleep(retry.delay(attempt)).await;
         view = store.reached(index).await.map_err(UpdateError::Propose)?;
         attempt += 1;
     }
@@ -115,7 +115,7 @@ where
 pub async fn commit<S: Store + ?Sized>(store: &S, transaction: Transaction) -> Result<bool, ProposeError> {
     match store.propose(transaction).await {
         Ok(_) => Ok(true),
-        Err(ProposeError::Refused { index, .. }) => store.reached(index).await.map(|_view| false),
+        Err(ProposeError::CheckFailed { index, .. }) => store.reached(index).await.map(|_view| false),
         Err(error) => Err(error),
     }
 }

@@ -17,7 +17,7 @@ use crate::record::{Change, Record};
 use crate::request::RequestTable;
 use crate::transaction::{Commit, RequestId};
 
-const FLAP_COUNT: usize = 3;
+const FLAP_THRESHOLD: usize = 3;
 /// How long an outage counts in [`View::flapping_hosts`].
 pub const FLAP_WINDOW_MS: u64 = 10 * 60_000;
 
@@ -214,17 +214,17 @@ impl View {
         &'a self,
         deployment: &DeploymentName,
     ) -> impl Iterator<Item = &'a T> + use<'a, T> {
-        self.below(deployment.as_str())
+        self.list_under(deployment.as_str())
     }
 
     /// Returns the copies of the volume with this Docker name.
     pub fn copies_of<'a>(&'a self, volume: &str) -> impl Iterator<Item = &'a VolumeCopy> + use<'a> {
-        self.below(volume)
+        self.list_under(volume)
     }
 
     /// Returns a record of the anonymous volume or writable file mount with this name, on any node. Returns `None` for
     /// a named volume.
-    pub fn unnamed_copy(&self, volume: &str) -> Option<&VolumeCopy> {
+    pub fn anonymous_copy(&self, volume: &str) -> Option<&VolumeCopy> {
         self.copies_of(volume).filter(|copy| copy.owner().is_some()).min_by_key(|copy| copy.is_superseded())
     }
 
@@ -236,14 +236,14 @@ impl View {
         service: &jaco_types::ServiceName,
         volume: &str,
     ) -> bool {
-        if let Some(copy) = self.unnamed_copy(volume) {
+        if let Some(copy) = self.anonymous_copy(volume) {
             return copy.is_for(spec, service);
         }
         let Some(own) = spec.services.get(service) else { return false };
         let binds_it = |(path, _): (&str, bool)| {
             let is_of_replica = |copy: &VolumeCopy| {
                 let mut numbers = copy.writers.iter().map(|writer| writer.number);
-                numbers.any(|number| self.filled_on(copy.node, path, spec, (service, number)) == copy.source)
+                numbers.any(|number| self.expand_on_node(copy.node, path, spec, (service, number)) == copy.source)
             };
             VolumeCopy::name_of_host_path(path) == volume || self.copies_of(volume).any(is_of_replica)
         };
@@ -274,12 +274,15 @@ impl View {
         for record in recent.filter(|record| ["node_down", "node_evicted"].contains(&record.event.as_str())) {
             outages.entry(record.payload.get("hostname").map_or("", String::as_str)).or_default().push(record.time_ms);
         }
-        outages.into_iter().filter_map(|(host, times)| Some((host, *times.iter().nth_back(FLAP_COUNT - 1)?))).collect()
+        outages
+            .into_iter()
+            .filter_map(|(host, times)| Some((host, *times.iter().nth_back(FLAP_THRESHOLD - 1)?)))
+            .collect()
     }
 
     /// Expands the placeholders in a path or volume name, for the replica with this service and replica index on a
     /// node.
-    pub fn filled_on(
+    pub fn expand_on_node(
         &self,
         node: NodeId,
         text: &str,
@@ -297,11 +300,11 @@ impl View {
             return self.copies_of(&VolumeCopy::name_of_host_path(path)).collect();
         }
         let all = self.list_prefix::<VolumeCopy>(VolumeCopy::HOST_PATH_PREFIX);
-        all.filter(|copy| copy.is_host_path() && Placeholder::may_become(path, &copy.source)).collect()
+        all.filter(|copy| copy.is_host_path() && Placeholder::may_expand_to(path, &copy.source)).collect()
     }
 
     /// Returns the service of a copy's writer, if its active revision still mounts that data.
-    pub fn present_writer(&self, writer: &jaco_types::Writer, copy: &VolumeCopy) -> Option<&jaco_types::ServiceSpec> {
+    pub fn current_writer(&self, writer: &jaco_types::Writer, copy: &VolumeCopy) -> Option<&jaco_types::ServiceSpec> {
         let spec = self.active_spec(&writer.deployment)?;
         let service = spec.services.get(&writer.service)?;
         self.has_data_in(spec, &writer.service, &copy.volume).then_some(service)
@@ -340,7 +343,7 @@ impl View {
 
     /// Returns whether a node was restored from a snapshot, and its stateful replicas are waiting for an operator to
     /// accept the data.
-    pub fn data_waits(&self, node: NodeId) -> bool {
+    pub fn awaits_data_acceptance(&self, node: NodeId) -> bool {
         self.get::<jaco_types::NodeMark>(&node.to_string()).is_some_and(|record| record.data_waits)
     }
 
@@ -349,7 +352,7 @@ impl View {
         self.cluster().is_some_and(ClusterMeta::records_volumes)
     }
 
-    fn below<'a, T: Stored + 'a>(&'a self, name: &str) -> impl Iterator<Item = &'a T> + use<'a, T> {
+    fn list_under<'a, T: Stored + 'a>(&'a self, name: &str) -> impl Iterator<Item = &'a T> + use<'a, T> {
         // `0` is the character after `/`.
         let keys = Arc::<str>::from(format!("{name}/"))..Arc::from(format!("{name}0"));
         self.0

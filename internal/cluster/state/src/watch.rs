@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-use jaco_types::{ErrorCode, Part, UserError};
+use jaco_types::{Component, ErrorCode, UserError};
 use tokio::sync::watch;
 
 use crate::record::Batch;
@@ -47,7 +47,7 @@ pub enum Event {
 impl Event {
     /// Returns whether this event should wake a daemon component. A snapshot always does, because changes may have been
     /// missed.
-    pub fn wakes(&self, part: Part) -> bool {
+    pub fn wakes(&self, part: Component) -> bool {
         match self {
             Event::Snapshot(_) => true,
             Event::Batch(batch) => {

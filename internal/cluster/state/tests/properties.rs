@@ -127,7 +127,7 @@ fn step() -> impl Strategy<Value = Step> {
 #[derive(Debug, Clone, PartialEq)]
 enum Expected {
     Committed(Bytes),
-    Refused(usize),
+    CheckFailed(usize),
     Repeated(u64, Bytes),
     TooOld,
 }
@@ -194,7 +194,7 @@ impl Model {
             Check::Term(term) => *term == self.term,
         };
         if let Some(failed) = transaction.checks.iter().position(|check| !holds(check)) {
-            return Expected::Refused(failed);
+            return Expected::CheckFailed(failed);
         }
         for write in &transaction.writes {
             match write {
@@ -260,7 +260,7 @@ fn snapshot(machine: &StateMachine) -> Vec<u8> {
 fn expected_of(outcome: &Outcome) -> Expected {
     match outcome {
         Outcome::Committed { commit, .. } => Expected::Committed(commit.reply.clone()),
-        Outcome::Refused { failed } => Expected::Refused(*failed),
+        Outcome::CheckFailed { failed } => Expected::CheckFailed(*failed),
         Outcome::Repeated(commit) => Expected::Repeated(commit.index, commit.reply.clone()),
         Outcome::RequestTooOld => Expected::TooOld,
     }
@@ -301,7 +301,7 @@ fn check_changes(before: &View, after: &View, outcome: &Outcome) {
     let differences = after.changes_since(before);
     let named = match outcome {
         Outcome::Committed { batch, .. } => batch.as_ref().map_or(&[][..], |batch| &batch.changes[..]),
-        Outcome::Refused { .. } | Outcome::Repeated(_) | Outcome::RequestTooOld => &[],
+        Outcome::CheckFailed { .. } | Outcome::Repeated(_) | Outcome::RequestTooOld => &[],
     };
     assert_eq!(differences, named);
     for change in named {
@@ -335,9 +335,9 @@ proptest! {
     }
 }
 
-struct Still;
+struct FixedClock;
 
-impl Clock for Still {
+impl Clock for FixedClock {
     fn now_ms(&self) -> u64 {
         0
     }
@@ -397,10 +397,10 @@ impl Follower {
                 assert!(batch.index > self.last, "batch {} after {}", batch.index, self.last);
                 self.last = batch.index;
                 for change in &batch.changes {
-                    let place = (change.kind, change.key.clone());
+                    let key = (change.kind, change.key.clone());
                     let had = match &change.after {
-                        Some(after) => self.mirror.insert(place, after.clone()),
-                        None => self.mirror.remove(&place),
+                        Some(after) => self.mirror.insert(key, after.clone()),
+                        None => self.mirror.remove(&key),
                     };
                     assert_eq!(had, change.before, "a change is missing before {}", batch.index);
                 }
@@ -445,7 +445,7 @@ proptest! {
     #[test]
     fn a_watch_has_no_gap(steps in vec(watch_step(), 1..80), ring_batches in 0usize..6, ring_bytes in 0usize..8_000) {
         let limits = HubLimits { ring_batches, ring_bytes, client_watchers: WATCHERS };
-        let store = MemoryStore::with_state(Arc::new(Still), StateMachine::new(), limits);
+        let store = MemoryStore::with_state(Arc::new(FixedClock), StateMachine::new(), limits);
         let follow = |from| Follower { watcher: store.watch_client(from).unwrap(), mirror: Mirror::new(), last: 0 };
         let mut followers: Vec<_> = (0..WATCHERS).map(|_| follow(WatchFrom::Now)).collect();
         for follower in &mut followers {

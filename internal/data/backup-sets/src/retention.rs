@@ -7,12 +7,12 @@ use std::{fs, io};
 
 use jaco_file_copy::at_path;
 
-use crate::set::{Index, folders};
+use crate::set::{Index, set_dirs};
 
 /// Returns the sets in a directory with their indexes, newest first. A set with an unreadable index is omitted, and
 /// therefore never removed.
 fn list(directory: &Path) -> io::Result<Vec<(PathBuf, Index)>> {
-    Ok(folders(directory)?.into_iter().filter_map(|set| Index::read(&set).ok().map(|index| (set, index))).collect())
+    Ok(set_dirs(directory)?.into_iter().filter_map(|set| Index::read(&set).ok().map(|index| (set, index))).collect())
 }
 
 /// Removes the sets that the new set has made obsolete, and returns how many there were.
@@ -27,19 +27,19 @@ pub fn remove_old(directory: &Path, new: &Path, like: &Index, keep: usize) -> io
         let is_same_kind = index.has_volumes == like.has_volumes;
         is_same_cluster && is_same_kind && !seems_newer
     });
-    let too_old = too_old(&sets, keep);
-    for set in &too_old {
+    let expired = expired(&sets, keep);
+    for set in &expired {
         fs::remove_dir_all(set).map_err(at_path(set))?;
     }
-    Ok(too_old.len())
+    Ok(expired.len())
 }
 
 /// Returns the sets to remove. Keeps the `keep` newest sets, the `keep` newest complete sets, and every set that has
 /// the last copy of a volume whose later backups failed.
-fn too_old(newest_first: &[(PathBuf, Index)], keep: usize) -> Vec<&Path> {
+fn expired(newest_first: &[(PathBuf, Index)], keep: usize) -> Vec<&Path> {
     let mut newer_complete = 0;
     let mut saved_since = BTreeSet::new();
-    let mut too_old = Vec::new();
+    let mut expired = Vec::new();
     for (position, (path, index)) in newest_first.iter().enumerate() {
         let is_complete = index.missing.is_empty();
         let is_recent = position < keep;
@@ -47,12 +47,12 @@ fn too_old(newest_first: &[(PathBuf, Index)], keep: usize) -> Vec<&Path> {
         let has_last_copy =
             newer_complete == 0 && index.volumes.iter().any(|volume| !saved_since.contains(&volume.file));
         if !(is_recent || is_recent_complete || has_last_copy) {
-            too_old.push(path.as_path());
+            expired.push(path.as_path());
         }
         newer_complete += usize::from(is_complete);
         saved_since.extend(index.volumes.iter().map(|volume| &volume.file));
     }
-    too_old
+    expired
 }
 
 #[cfg(test)]
@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn neither_incomplete_sets_nor_a_wrong_clock_nor_another_cluster_cost_a_good_backup() {
+    fn partial_sets_wrong_clocks_and_other_clusters_never_displace_a_good_backup() {
         let directory = tempfile::tempdir().unwrap();
         let directory = directory.path();
         let years = || {

@@ -64,7 +64,7 @@ impl Index {
 }
 
 /// Returns the directory for a set that is created now.
-pub fn folder_for_now(directory: &Path) -> PathBuf {
+pub fn new_set_dir(directory: &Path) -> PathBuf {
     let now = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
     directory.join(format!("{PREFIX}{}", now.replace(':', "")))
 }
@@ -72,13 +72,13 @@ pub fn folder_for_now(directory: &Path) -> PathBuf {
 /// Returns the directory of the newest set. Sets dated in the future come from a wrong clock, and count only if there
 /// are no others.
 pub fn newest(directory: &Path) -> io::Result<Option<PathBuf>> {
-    let folders = folders(directory)?;
-    let now = folder_for_now(directory);
-    Ok(folders.iter().find(|folder| **folder <= now).or(folders.first()).cloned())
+    let set_dirs = set_dirs(directory)?;
+    let now = new_set_dir(directory);
+    Ok(set_dirs.iter().find(|dir| **dir <= now).or(set_dirs.first()).cloned())
 }
 
 /// Returns the set directories in a directory, newest first.
-pub fn folders(directory: &Path) -> io::Result<Vec<PathBuf>> {
+pub fn set_dirs(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let is_set = |entry: &fs::DirEntry| {
         let name = entry.file_name().to_string_lossy().into_owned();
         // A set that an operator renamed is kept indefinitely.
@@ -88,31 +88,31 @@ pub fn folders(directory: &Path) -> io::Result<Vec<PathBuf>> {
         has_our_name && entry.file_type().is_ok_and(|kind| kind.is_dir())
     };
     let entries = fs::read_dir(directory).map_err(at_path(directory))?.flatten().filter(is_set);
-    let mut folders: Vec<_> = entries.map(|entry| entry.path()).collect();
-    folders.sort_by(|a, b| b.cmp(a));
-    Ok(folders)
+    let mut set_dirs: Vec<_> = entries.map(|entry| entry.path()).collect();
+    set_dirs.sort_by(|a, b| b.cmp(a));
+    Ok(set_dirs)
 }
 
 /// A backup that a user specified by path.
-pub struct Found {
+pub struct LocatedBackup {
     /// The backup file, or the set's directory.
     pub path: PathBuf,
     /// Whether the backup is a set.
     pub is_set: bool,
 }
 
-impl Found {
+impl LocatedBackup {
     /// Resolves `path`, which is a backup file, a set, or a directory of sets. For a directory of sets, selects the
     /// newest.
     ///
     /// Errors: `validation_failed` if the directory contains no backup or cannot be read.
-    pub fn at(path: &Path) -> Result<Found, UserError> {
+    pub fn at(path: &Path) -> Result<LocatedBackup, UserError> {
         if !path.is_dir() || path.join(STATE).exists() {
-            return Ok(Found { path: path.to_owned(), is_set: path.is_dir() });
+            return Ok(LocatedBackup { path: path.to_owned(), is_set: path.is_dir() });
         }
         let newest =
             newest(path).map_err(FindError::Unreadable)?.ok_or_else(|| FindError::NoBackup(path.to_owned()))?;
-        Ok(Found { path: newest, is_set: true })
+        Ok(LocatedBackup { path: newest, is_set: true })
     }
 
     /// Returns the path of the cluster state file.

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use jaco_types::{ErrorCode, UserError};
 
 use crate::remove_old;
-use crate::set::{Found, INDEX, Index, STATE, SavedVolume, folders};
+use crate::set::{INDEX, Index, LocatedBackup, STATE, SavedVolume, set_dirs};
 
 fn set_of(directory: &Path, year: u32) -> PathBuf {
     directory.join(format!("jaco-{year}-01-01T000000Z"))
@@ -34,7 +34,7 @@ fn index(saved: &[&str], missing: &[&str]) -> Index {
 }
 
 /// Writes these sets for the years from 2001 on, and applies a retention of one. Returns the remaining years.
-fn left_of(oldest_first: &[Index]) -> Vec<u32> {
+fn remaining_years(oldest_first: &[Index]) -> Vec<u32> {
     let directory = tempfile::tempdir().unwrap();
     let sets = Vec::from_iter((2001..).zip(oldest_first));
     for (year, index) in &sets {
@@ -52,14 +52,14 @@ fn left_of(oldest_first: &[Index]) -> Vec<u32> {
 fn the_last_copy_of_a_volume_stays_until_a_newer_set_has_it_or_is_complete() {
     let with_db = || index(&["db"], &["web"]);
     let with_web = || index(&["web"], &["db"]);
-    assert_eq!(left_of(&[with_db(), with_db(), with_web(), with_web()]), [2002, 2004]);
-    assert_eq!(left_of(&[with_db(), with_web(), index(&["web"], &[])]), [2003]);
+    assert_eq!(remaining_years(&[with_db(), with_db(), with_web(), with_web()]), [2002, 2004]);
+    assert_eq!(remaining_years(&[with_db(), with_web(), index(&["web"], &[])]), [2003]);
 }
 
 #[test]
 fn data_that_is_left_out_on_purpose_does_not_make_a_set_incomplete() {
     let without_path = Index { left_out: vec!["/srv/db".into()], ..index(&["db"], &[]) };
-    assert_eq!(left_of(&[index(&["db"], &[]), without_path]), [2002]);
+    assert_eq!(remaining_years(&[index(&["db"], &[]), without_path]), [2002]);
 }
 
 #[test]
@@ -75,14 +75,14 @@ fn a_renamed_set_a_link_and_a_set_without_a_readable_index_are_never_removed() {
     fs::write(damaged.join(INDEX), "{").unwrap();
     assert_eq!(remove_old(directory, &new, &Index::default(), 1).unwrap(), 1);
     assert!(renamed.exists() && link.exists());
-    assert_eq!(folders(directory).unwrap(), [new, damaged]);
+    assert_eq!(set_dirs(directory).unwrap(), [new, damaged]);
 }
 
 #[test]
-fn a_path_means_a_file_a_set_or_the_newest_set_that_is_not_from_the_future() {
+fn path_resolves_to_a_file_a_set_or_the_newest_set_not_in_the_future() {
     let directory = tempfile::tempdir().unwrap();
     let directory = directory.path();
-    let state_at = |path: &Path| Found::at(path).unwrap().state();
+    let state_at = |path: &Path| LocatedBackup::at(path).unwrap().state();
     let [older, newer, future] = [2001, 2002, 9000].map(|year| set_of(directory, year));
     write(&future, &Index::default());
     assert_eq!(state_at(directory), future.join(STATE), "there is no other");
@@ -94,9 +94,9 @@ fn a_path_means_a_file_a_set_or_the_newest_set_that_is_not_from_the_future() {
 }
 
 #[test]
-fn a_directory_without_a_backup_is_refused_by_name() {
+fn error_names_the_directory_that_has_no_backup() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path();
     let text = format!("{} holds no backup: neither cluster.tar.gz nor a folder jaco-<time>", path.display());
-    assert_eq!(Found::at(path).err(), Some(UserError::new(ErrorCode::ValidationFailed, text)));
+    assert_eq!(LocatedBackup::at(path).err(), Some(UserError::new(ErrorCode::ValidationFailed, text)));
 }

@@ -12,7 +12,7 @@ use crate::error::{AccessError, AddressError};
 const MIN_BUCKET_BYTES: usize = 3;
 const MAX_ADDRESS_BYTES: usize = 1024;
 /// The credentials are stored in a single record.
-const MAX_LOGIN_BYTES: usize = 64 * 1024;
+const MAX_CREDENTIALS_BYTES: usize = 64 * 1024;
 /// Unless both are set, restic searches for credentials itself, including at the cloud metadata endpoint.
 const S3_KEYS: [&str; 2] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"];
 const S3_OPTIONS: [&str; 2] = ["AWS_SESSION_TOKEN", "AWS_DEFAULT_REGION"];
@@ -44,27 +44,27 @@ impl Address {
     /// Errors: `validation_failed`. The message never includes the input, which may contain a password.
     pub fn parse(text: &str) -> Result<Address, UserError> {
         if text.len() > MAX_ADDRESS_BYTES || text.contains(char::is_control) {
-            return Err(AddressError::Form.into());
+            return Err(AddressError::InvalidFormat.into());
         }
         if let Some(rest) = text.strip_prefix("s3:") {
             let rest = rest.strip_prefix("https://").or(rest.strip_prefix("http://")).unwrap_or(rest);
             if rest.contains('@') {
-                return Err(AddressError::HasLogin.into());
+                return Err(AddressError::ContainsCredentials.into());
             }
             let has_bucket = rest.split_once('/').is_some_and(|(host, bucket)| !host.is_empty() && !bucket.is_empty());
             // restic would retry for 45 s.
             if has_bucket && rest.split('/').nth(1).is_some_and(|bucket| bucket.len() < MIN_BUCKET_BYTES) {
                 return Err(AddressError::ShortBucket.into());
             }
-            return if has_bucket { Ok(Address::S3(text.to_owned())) } else { Err(AddressError::Form.into()) };
+            return if has_bucket { Ok(Address::S3(text.to_owned())) } else { Err(AddressError::InvalidFormat.into()) };
         }
         if let Some(rest) = text.strip_prefix("sftp:") {
-            return SftpAddress::parse(rest).map(Address::Sftp).ok_or_else(|| AddressError::Form.into());
+            return SftpAddress::parse(rest).map(Address::Sftp).ok_or_else(|| AddressError::InvalidFormat.into());
         }
         let path = text.trim_end_matches('/');
         // Docker treats a colon as the end of a bind mount path.
         if !path.starts_with('/') || path.contains(':') || path.split('/').any(|part| part == "." || part == "..") {
-            return Err(AddressError::Form.into());
+            return Err(AddressError::InvalidFormat.into());
         }
         Ok(Address::Directory(path.to_owned()))
     }
@@ -102,8 +102,8 @@ impl SftpAddress {
             None => server.split_at(server.find(':').unwrap_or(server.len())),
         };
         let port = if port.is_empty() { 22 } else { port.strip_prefix(':')?.parse().ok()? };
-        let is_word = |word: &str, further: &str| {
-            let is_plain = word.chars().all(|letter| letter.is_ascii_alphanumeric() || further.contains(letter));
+        let is_word = |word: &str, extra: &str| {
+            let is_plain = word.chars().all(|letter| letter.is_ascii_alphanumeric() || extra.contains(letter));
             is_plain && !word.is_empty() && !word.starts_with('-')
         };
         // restic does not expand a tilde, and the other three characters have a special meaning in a URL.
@@ -130,11 +130,11 @@ impl Secrets {
     /// Builds the secrets from credentials. The password is still empty.
     ///
     /// Errors: `validation_failed` if the credentials do not match the repository type.
-    pub fn of_login(address: &Address, login: v1::RepositoryLogin) -> Result<Secrets, UserError> {
+    pub fn from_credentials(address: &Address, login: v1::RepositoryLogin) -> Result<Secrets, UserError> {
         let v1::RepositoryLogin { variables, ssh_key, known_hosts, authority } = login;
         let bytes = variables.values().chain([&ssh_key, &known_hosts, &authority]).map(String::len).sum::<usize>();
-        if bytes > MAX_LOGIN_BYTES {
-            return Err(AddressError::LoginTooLarge { bytes, limit: MAX_LOGIN_BYTES }.into());
+        if bytes > MAX_CREDENTIALS_BYTES {
+            return Err(AddressError::CredentialsTooLarge { bytes, limit: MAX_CREDENTIALS_BYTES }.into());
         }
         let is_s3 = matches!(address, Address::S3(_));
         let is_sftp = matches!(address, Address::Sftp(_));
@@ -147,10 +147,10 @@ impl Secrets {
             return Err(AddressError::OnlyForSftp.into());
         }
         if is_s3 && (!S3_KEYS.into_iter().all(has) || !variables.keys().all(is_known)) {
-            return Err(AddressError::S3Login { needed: S3_KEYS, optional: S3_OPTIONS }.into());
+            return Err(AddressError::S3Credentials { needed: S3_KEYS, optional: S3_OPTIONS }.into());
         }
         if is_sftp && (!ssh_key.contains("PRIVATE KEY") || known_hosts.trim().is_empty()) {
-            return Err(AddressError::SftpLogin.into());
+            return Err(AddressError::SftpCredentials.into());
         }
         Ok(Secrets {
             variables: variables.into_iter().map(|(name, value)| (name, value.into())).collect(),
@@ -170,14 +170,16 @@ impl Secrets {
 
     /// Serializes the secrets for encryption.
     pub fn to_text(&self) -> Result<SecretText, UserError> {
-        let text = serde_json::to_string(self).map_err(|error| AccessError::LoginNotStored(error.to_string()))?;
+        let text = serde_json::to_string(self).map_err(|error| AccessError::CredentialsNotStored(error.to_string()))?;
         Ok(SecretText::from(text))
     }
 
     /// Redacts all secrets in the output of a process.
-    pub(crate) fn hide_in(&self, text: &str) -> String {
-        let of_login = self.variables.iter().filter(|(name, _)| *name != "AWS_DEFAULT_REGION").map(|(_, value)| value);
-        let secrets = of_login.chain([&self.password]).map(SecretText::reveal).filter(|secret| !secret.is_empty());
+    pub(crate) fn redact(&self, text: &str) -> String {
+        let from_credentials =
+            self.variables.iter().filter(|(name, _)| *name != "AWS_DEFAULT_REGION").map(|(_, value)| value);
+        let secrets =
+            from_credentials.chain([&self.password]).map(SecretText::reveal).filter(|secret| !secret.is_empty());
         secrets.fold(text.to_owned(), |text, secret| text.replace(secret, jaco_types::secret::HIDDEN))
     }
 }
@@ -189,7 +191,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_is_stored_in_a_form_that_reads_the_same() {
+    fn stored_address_round_trips() {
         for (given, stored) in [
             ("/mnt/backups/", "/mnt/backups"),
             ("s3:https://s3.example.com/bucket/prefix", "s3:https://s3.example.com/bucket/prefix"),
@@ -205,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_address_is_refused_and_not_repeated() {
+    fn invalid_address_is_rejected_and_not_echoed() {
         let wrong = "/ backups /a/../b /a:b s3:host s3:host/ab/c s3:https://key:hunter2@host/bucket sftp:box:/srv sftp://u:hunter2@box/a \
                      sftp:u@-oProxyCommand=x:/a sftp:u@box:~/a sftp://u@box:99999/a rclone:remote:a";
         for text in wrong.split(' ').chain(["", "sftp:u,v@box:/a", "/a\n"]) {
@@ -215,12 +217,12 @@ mod tests {
     }
 
     #[test]
-    fn a_login_has_all_that_its_address_needs_and_nothing_else() {
+    fn credentials_must_match_the_repository_type() {
         let fits = |address: &str, names: &[&str], ssh_key: &str| {
             let variables = names.iter().map(|name| ((*name).to_owned(), "value".to_owned())).collect();
             let (ssh_key, known_hosts) = (ssh_key.to_owned(), ssh_key.to_owned());
             let login = v1::RepositoryLogin { variables, ssh_key, known_hosts, authority: String::new() };
-            Secrets::of_login(&Address::parse(address).unwrap(), login).is_ok()
+            Secrets::from_credentials(&Address::parse(address).unwrap(), login).is_ok()
         };
         assert!(fits("/a", &[], "") && fits("s3:h/bucket", &S3_KEYS, "") && fits("sftp:u@h:a", &[], "PRIVATE KEY"));
         assert!(

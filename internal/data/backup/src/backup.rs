@@ -15,20 +15,20 @@ use jaco_types::{BackupResult, BackupSubject, Deployment, DeploymentName, NodeId
 use tokio::sync::SetOnce;
 use tokio::time::Instant;
 
-use crate::catalog::{Tags, maker_tag};
+use crate::catalog::{Tags, creator_tag};
 use crate::error::BackupError;
 use crate::lockstep::PartCall;
 use crate::ownership::Labels;
-use crate::part::SETTLED_LIMIT;
-use crate::restic::{Command, Label, failure};
-use crate::{Backups, Report, added_bytes, cluster_key, copies, drill, joined, settings};
+use crate::part::SETTLED_TIMEOUT;
+use crate::restic::{Command, SnapshotMetadata, failure};
+use crate::{Backups, Report, added_bytes, cluster_key, copies, join_errors, restore_test, settings};
 
 /// Batch size for volumes that no service uses. Jobs may have left hundreds of them.
-const UNUSED_AT_ONCE: usize = 16;
+const UNUSED_BATCH_SIZE: usize = 16;
 /// How many times the nodes try to find a moment at which none of them runs a job.
-const MOST_ATTEMPTS: usize = 3;
+const MAX_ATTEMPTS: usize = 3;
 /// A staging copy older than this is synced again first, to keep the freeze short.
-const FRESH_FOR: Duration = Duration::from_secs(1);
+const STAGING_FRESH_PERIOD: Duration = Duration::from_secs(1);
 
 /// The result of a run for one subject.
 #[derive(Debug, Clone, Default)]
@@ -53,18 +53,18 @@ impl Outcome {
 }
 
 /// Volume copies of one deployment that are captured at the same point in time, by node.
-type Moment<'v> = BTreeMap<NodeId, Vec<&'v VolumeCopy>>;
+type ConsistencyGroup<'v> = BTreeMap<NodeId, Vec<&'v VolumeCopy>>;
 
-fn moments<'v>(view: &View, all: &[&'v VolumeCopy]) -> Vec<Moment<'v>> {
+fn consistency_groups<'v>(view: &View, all: &[&'v VolumeCopy]) -> Vec<ConsistencyGroup<'v>> {
     let (used, unused): (Vec<&VolumeCopy>, Vec<_>) = all.iter().partition(|copy| copies::is_used(view, copy));
     let by_node = |group: &[&'v VolumeCopy]| {
-        let mut moment = Moment::new();
+        let mut moment = ConsistencyGroup::new();
         group.iter().for_each(|copy| moment.entry(copy.node).or_default().push(copy));
         moment
     };
     // Volumes in use come last: a backup's timestamp is that of its last group, and operators select backups by
     // timestamp.
-    unused.chunks(UNUSED_AT_ONCE).chain([&used[..]]).map(by_node).filter(|moment| !moment.is_empty()).collect()
+    unused.chunks(UNUSED_BATCH_SIZE).chain([&used[..]]).map(by_node).filter(|moment| !moment.is_empty()).collect()
 }
 
 fn has_pre_backup(view: &View, name: &DeploymentName) -> bool {
@@ -87,10 +87,10 @@ pub(crate) async fn back_up(
     let began = Instant::now();
     let began_ms = backups.now_ms();
     report("cluster state", "copying", 0);
-    let folder = backups.clear_work_folder().await?;
-    let left_out = backups.parts().files.write(view, folder).await?;
+    let dir = backups.clear_work_dir().await?;
+    let omitted = backups.parts().files.write(view, dir).await?;
     let mut store = Outcome { took: began.elapsed(), ..Outcome::default() };
-    store.errors.extend(left_out.into_iter().map(|text| UserError::from(BackupError::StoreLacks(text))));
+    store.errors.extend(omitted.into_iter().map(|text| UserError::from(BackupError::ItemOmitted(text))));
 
     let tags = Tags { cluster: cluster_key(view), run: format!("{:016x}", rand::random::<u64>()) };
     let is_writable = SetOnce::new();
@@ -100,10 +100,10 @@ pub(crate) async fn back_up(
     let save_volumes = async {
         let to_save = copies::to_save(view, settings);
         for (name, mut all) in to_save.into_iter().filter(|(name, _)| deployments.contains(*name)) {
-            all.retain(|copy| !labels.give_to_preview(view, copy));
+            all.retain(|copy| !labels.belongs_to_preview(view, copy));
             let began = Instant::now();
             let mut outcome = Outcome::default();
-            for moment in moments(view, &all) {
+            for moment in consistency_groups(view, &all) {
                 run.save(name, moment, settings.policy(Some(name)).freeze_limit, &mut outcome).await;
             }
             outcomes.insert(name, Outcome { took: began.elapsed(), ..outcome });
@@ -115,11 +115,14 @@ pub(crate) async fn back_up(
     let began = Instant::now();
     report("cluster state", "sending", 0);
     let parts = outcomes.iter().map(|(name, outcome)| (*name, outcome.errors.is_empty(), &outcome.parts[..]));
-    let label =
-        Label { host: backups.own_host(), time_ms: began_ms, tags: run.tags.of_store(store.errors.is_empty(), parts) };
-    let command = Command::SaveCluster(folder.to_owned(), label);
+    let label = SnapshotMetadata {
+        host: backups.own_host(),
+        time_ms: began_ms,
+        tags: run.tags.for_cluster_state(store.errors.is_empty(), parts),
+    };
+    let command = Command::SaveCluster(dir.to_owned(), label);
     let sent = backups.write(&access, &command, &|traffic| report("cluster state", "sending", traffic.read)).await;
-    if sent.as_ref().is_err_and(|error| failure::is(error, "unread")) {
+    if sent.as_ref().is_err_and(|error| failure::has_reason(error, "unread")) {
         // restic kept the snapshot, although its tags claim that it is complete.
         let catalog = backups.catalog(view, &access).await?;
         let own = catalog.backups.into_iter().filter(|backup| backup.run == run.tags.run);
@@ -127,13 +130,13 @@ pub(crate) async fn back_up(
     }
     let of_parts = || outcomes.values().flat_map(|outcome| outcome.errors.iter().cloned());
     // A part's error may be the root cause, for example when the repository is full.
-    let printed = sent.map_err(|error| joined([error.clone()].into_iter().chain(of_parts())).unwrap_or(error))?;
-    store.added_bytes = added_bytes(&printed);
+    let output = sent.map_err(|error| join_errors([error.clone()].into_iter().chain(of_parts())).unwrap_or(error))?;
+    store.added_bytes = added_bytes(&output);
     store.took += began.elapsed();
     let of_volumes = outcomes.into_iter().map(|(name, outcome)| (BackupSubject::Volumes(name.clone()), outcome));
     let mut outcomes = BTreeMap::from_iter(of_volumes.chain([(BackupSubject::Store, store)]));
     if view.list::<BackupResult>().any(|result| result.has_met_damage) {
-        for (subject, error) in drill::try_run(backups, view, &run.tags.run, report).await? {
+        for (subject, error) in restore_test::verify_run(backups, view, &run.tags.run, report).await? {
             outcomes.entry(subject).and_modify(|outcome| outcome.reject(error));
         }
     }
@@ -162,7 +165,13 @@ struct Part<'v> {
 }
 
 impl<'a> Run<'a> {
-    async fn save(&mut self, name: &DeploymentName, moment: Moment<'a>, freeze_limit: Duration, outcome: &mut Outcome) {
+    async fn save(
+        &mut self,
+        name: &DeploymentName,
+        moment: ConsistencyGroup<'a>,
+        freeze_limit: Duration,
+        outcome: &mut Outcome,
+    ) {
         if has_pre_backup(self.view, name) {
             // A repository error aborts the run immediately, which would interrupt a dump.
             self.is_writable.wait().await;
@@ -189,20 +198,20 @@ impl<'a> Run<'a> {
             })
         };
         self.step(&mut parts, outcome, save).await;
-        parts.iter_mut().for_each(|part| self.note_volumes(part, outcome));
+        parts.iter_mut().for_each(|part| self.record_volumes(part, outcome));
         parts.retain(|part| !part.volumes.is_empty());
 
         // Do not freeze any service until the repository is known to be writable.
         let staged_at = Instant::now();
         self.is_writable.wait().await;
         let waits = parts.len() > 1;
-        let must_catch_up = waits || staged_at.elapsed() > FRESH_FOR;
-        for _ in 0..if must_catch_up { MOST_ATTEMPTS } else { 0 } {
+        let must_catch_up = waits || staged_at.elapsed() > STAGING_FRESH_PERIOD;
+        for _ in 0..if must_catch_up { MAX_ATTEMPTS } else { 0 } {
             // The node that finished first has stale copies by now, and has allowed jobs to start again.
             self.step(&mut parts, outcome, |_| Order::CatchUp(Default::default())).await;
             let began = Instant::now();
             self.step(&mut parts, outcome, |_| Order::Settle(Default::default())).await;
-            if began.elapsed() < SETTLED_LIMIT / 2 {
+            if began.elapsed() < SETTLED_TIMEOUT / 2 {
                 break;
             }
         }
@@ -211,9 +220,9 @@ impl<'a> Run<'a> {
         let time_ms = self.backups.now_ms().next_multiple_of(1000);
         let revision = self.view.get::<Deployment>(name.as_str()).map_or(0, |deployment| deployment.active_revision);
         let upload = |part: &Part<'_>| {
-            let mut tags = self.tags.of_part(part.number, name, revision, &part.volumes);
-            let confirmed = part.copies.iter().filter(|copy| self.labels.confirm(self.view, copy));
-            tags.extend(confirmed.map(|copy| maker_tag(&copy.volume, &copy.deployment)));
+            let mut tags = self.tags.for_part(part.number, name, revision, &part.volumes);
+            let confirmed = part.copies.iter().filter(|copy| self.labels.confirms_owner(self.view, copy));
+            tags.extend(confirmed.map(|copy| creator_tag(&copy.volume, &copy.deployment)));
             Order::Upload(Upload { tags, time_ms })
         };
         self.step(&mut parts, outcome, upload).await;
@@ -242,14 +251,14 @@ impl<'a> Run<'a> {
 
     /// Records the volumes that the node found. One that was deleted outside JACO fails the backup only if a replica
     /// needs it.
-    fn note_volumes(&self, part: &mut Part<'_>, outcome: &mut Outcome) {
+    fn record_volumes(&self, part: &mut Part<'_>, outcome: &mut Outcome) {
         for copy in &part.copies {
             match part.reached.bytes.get(&copy.volume) {
                 Some(bytes) => part.volumes.push(copies::saved(self.view, copy, *bytes, 0)),
                 None if copies::is_needed(self.view, copy) => {
                     let name = copy.name();
                     let host = copies::host_of(self.view, copy.node);
-                    outcome.errors.push(BackupError::VolumeGone { name, host }.into());
+                    outcome.errors.push(BackupError::VolumeMissing { name, host }.into());
                 }
                 None => {}
             }

@@ -12,7 +12,7 @@ use jaco_types::{DeploymentName, SavedVolume, ServiceName, UserError};
 use serde::Deserialize;
 
 use crate::error::BackupError;
-use crate::restic::Printed;
+use crate::restic::ResticOutput;
 
 const FORMAT: &str = "jaco-format=1";
 /// Marks a new snapshot that could not be restored. The snapshot is treated as absent, but a damaged cluster state
@@ -56,8 +56,8 @@ pub(crate) struct Catalog {
     /// The parts of failed or unfinished runs, each with its timestamp.
     pub(crate) unconfirmed: Vec<(String, u64)>,
     /// The creating deployments recorded in the tags, by snapshot and then by volume.
-    makers: BTreeMap<String, BTreeMap<String, DeploymentName>>,
-    /// See [`Printed::omission`].
+    creators: BTreeMap<String, BTreeMap<String, DeploymentName>>,
+    /// See [`ResticOutput::omission`].
     omission: Option<String>,
 }
 
@@ -71,7 +71,7 @@ pub struct Backup {
     /// When the cluster state was copied, in milliseconds since the Unix epoch.
     pub taken_at_ms: u64,
     /// Whether the backup contains every image.
-    pub is_whole: bool,
+    pub is_complete: bool,
     /// The deployments whose volumes the backup contains.
     pub deployments: BTreeMap<DeploymentName, SavedDeployment>,
 }
@@ -87,7 +87,7 @@ impl Backup {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SavedDeployment {
     /// Whether the backup contains all the volumes that it should.
-    pub is_whole: bool,
+    pub is_complete: bool,
     /// The revision that was active at backup time, or 0 for a deleted deployment.
     pub revision: u64,
     /// The volumes, each with its snapshot ID. Never empty.
@@ -120,12 +120,12 @@ pub(crate) fn cluster_key(public_key: &str) -> String {
 }
 
 impl Tags {
-    fn with(&self, further: impl IntoIterator<Item = String>) -> Vec<String> {
+    fn with(&self, extra: impl IntoIterator<Item = String>) -> Vec<String> {
         let common = [FORMAT.to_owned(), format!("jaco-cluster={}", self.cluster), format!("jaco-backup={}", self.run)];
-        common.into_iter().chain(further).collect()
+        common.into_iter().chain(extra).collect()
     }
 
-    pub(crate) fn of_part(
+    pub(crate) fn for_part(
         &self,
         part: u32,
         deployment: &DeploymentName,
@@ -142,29 +142,29 @@ impl Tags {
     }
 
     /// For each deployment, `parts` gives whether its backup is complete, and the numbers of the parts that succeeded.
-    pub(crate) fn of_store<'a>(
+    pub(crate) fn for_cluster_state<'a>(
         &self,
-        is_whole: bool,
+        is_complete: bool,
         parts: impl Iterator<Item = (&'a DeploymentName, bool, &'a [u32])>,
     ) -> Vec<String> {
-        let word = |is_whole| if is_whole { "whole" } else { "partial" };
-        let has = parts.map(|(deployment, is_whole, numbers)| {
+        let word = |is_complete| if is_complete { "whole" } else { "partial" };
+        let has = parts.map(|(deployment, is_complete, numbers)| {
             let numbers = Vec::from_iter(numbers.iter().map(u32::to_string)).join("+");
-            format!("jaco-has={deployment};{};{numbers}", word(is_whole))
+            format!("jaco-has={deployment};{};{numbers}", word(is_complete))
         });
-        self.with([format!("jaco-store={}", word(is_whole))].into_iter().chain(has))
+        self.with([format!("jaco-store={}", word(is_complete))].into_iter().chain(has))
     }
 }
 
 /// Returns the tag that records which deployment created a volume, according to its label at backup time.
-pub(crate) fn maker_tag(volume: &str, maker: &DeploymentName) -> String {
-    format!("jaco-maker={volume};{maker}")
+pub(crate) fn creator_tag(volume: &str, creator: &DeploymentName) -> String {
+    format!("jaco-maker={volume};{creator}")
 }
 
-fn read_makers(part: &Snapshot) -> BTreeMap<String, DeploymentName> {
+fn parse_creators(part: &Snapshot) -> BTreeMap<String, DeploymentName> {
     let read = |tag: &str| {
-        let (volume, maker) = tag.split_once(';')?;
-        Some((volume.to_owned(), DeploymentName::new(maker).ok()?))
+        let (volume, creator) = tag.split_once(';')?;
+        Some((volume.to_owned(), DeploymentName::new(creator).ok()?))
     };
     part.values("maker").filter_map(read).collect()
 }
@@ -207,7 +207,7 @@ fn read_volume(tag: &str, snapshot: &Snapshot) -> Option<SavedVolume> {
 
 impl Catalog {
     /// `printed` is the output of `restic snapshots --json`.
-    pub(crate) fn read(printed: Printed, cluster: &str) -> Result<Catalog, UserError> {
+    pub(crate) fn read(printed: ResticOutput, cluster: &str) -> Result<Catalog, UserError> {
         let all: Option<Vec<Snapshot>> =
             serde_json::from_slice(&printed.output).map_err(BackupError::UnreadableList)?;
         let is_own = |snapshot: &&Snapshot| {
@@ -219,8 +219,9 @@ impl Catalog {
         let mut backups = Vec::from_iter(own().filter_map(|store| read_backup(store, &mut parts)));
         backups.sort_by_key(|backup| std::cmp::Reverse(backup.taken_at_ms));
         let unconfirmed = parts.values().filter_map(|part| Some((part.id.clone(), part.time_ms()?))).collect();
-        let makers = own().map(|part| (part.id.clone(), read_makers(part))).filter(|(_, makers)| !makers.is_empty());
-        Ok(Catalog { backups, unconfirmed, makers: makers.collect(), omission: printed.omission })
+        let creators =
+            own().map(|part| (part.id.clone(), parse_creators(part))).filter(|(_, creators)| !creators.is_empty());
+        Ok(Catalog { backups, unconfirmed, creators: creators.collect(), omission: printed.omission })
     }
 
     /// Errors: `repository_unavailable` if the listing omits snapshots. The parts of an unlisted cluster state snapshot
@@ -236,18 +237,21 @@ impl Catalog {
     }
 
     /// Appends that warning to an error, which an unlisted backup may have caused.
-    pub(crate) fn qualified(&self, error: UserError) -> UserError {
+    pub(crate) fn add_warning(&self, error: UserError) -> UserError {
         let Some(warning) = self.warning() else { return error };
         UserError { message: format!("{}. Also, {}", error.message, warning.trim_end_matches('.')), ..error }
     }
 
     /// Returns the deployment that created a backed-up volume, if the backup could read its label.
-    pub(crate) fn maker(&self, snapshot: &str, volume: &str) -> Option<&DeploymentName> {
-        self.makers.get(snapshot)?.get(volume)
+    pub(crate) fn creator(&self, snapshot: &str, volume: &str) -> Option<&DeploymentName> {
+        self.creators.get(snapshot)?.get(volume)
     }
 
     /// Returns the backups of a deployment, newest first.
-    pub(crate) fn of<'a>(&'a self, deployment: &'a DeploymentName) -> impl Iterator<Item = &'a SavedDeployment> {
+    pub(crate) fn backups_of<'a>(
+        &'a self,
+        deployment: &'a DeploymentName,
+    ) -> impl Iterator<Item = &'a SavedDeployment> {
         self.backups.iter().filter_map(move |backup| backup.deployments.get(deployment))
     }
 
@@ -260,22 +264,22 @@ impl Catalog {
 /// Parses a cluster state snapshot, and removes the parts that it confirms from `parts`.
 fn read_backup<'a>(store: &'a Snapshot, parts: &mut BTreeMap<(&'a str, &'a str), &'a Snapshot>) -> Option<Backup> {
     let run = store.value("backup")?;
-    let is_whole = store.value("store")? == "whole" && !store.is_damaged();
+    let is_complete = store.value("store")? == "whole" && !store.is_damaged();
     let mut read_deployment = |tag: &'a str| {
         let [name, word, numbers] = *Vec::from_iter(tag.split(';')).first_chunk()?;
-        let mut saved = SavedDeployment { is_whole: word == "whole", revision: 0, volumes: Vec::new() };
+        let mut saved = SavedDeployment { is_complete: word == "whole", revision: 0, volumes: Vec::new() };
         for number in numbers.split_terminator('+') {
             let is_damaged = parts.get(&(run, number)).is_some_and(|part| part.is_damaged());
             // The part is missing if an operator deleted it with `restic forget`.
             let Some(part) = (if is_damaged { None } else { parts.remove(&(run, number)) }) else {
-                saved.is_whole = false;
+                saved.is_complete = false;
                 continue;
             };
             saved.revision = part.value("revision").and_then(|revision| revision.parse().ok()).unwrap_or(0);
             for tag in part.values("volume") {
                 match read_volume(tag, part) {
                     Some(volume) => saved.volumes.push((part.id.clone(), volume)),
-                    None => saved.is_whole = false,
+                    None => saved.is_complete = false,
                 }
             }
         }
@@ -286,7 +290,7 @@ fn read_backup<'a>(store: &'a Snapshot, parts: &mut BTreeMap<(&'a str, &'a str),
         run: run.to_owned(),
         snapshot: store.id.clone(),
         taken_at_ms: store.time_ms()?,
-        is_whole,
+        is_complete,
         deployments,
     })
 }
@@ -324,45 +328,48 @@ mod tests {
     fn read(snapshots: &[&[&str]], cluster: &str) -> Catalog {
         let entry = |(id, tags)| json!({"id": format!("s{id}"), "time": "1970-01-01T01:01:00+01:00", "hostname": "a", "tags": tags});
         let output = json!(Vec::from_iter(snapshots.iter().enumerate().map(entry))).to_string().into();
-        Catalog::read(Printed { output, omission: None }, cluster).unwrap()
+        Catalog::read(ResticOutput { output, omission: None }, cluster).unwrap()
     }
 
     #[test]
-    fn the_stored_tags_are_written_and_read_as_they_are_here() {
+    fn tag_format_is_stable() {
         let (tags, shop) = (Tags { cluster: "c1".into(), run: "r1".into() }, deployment_name("shop"));
-        assert_eq!(tags.of_part(0, &shop, 4, &[volume()]), PART);
-        assert_eq!(tags.of_store(true, [(&shop, true, &[0][..])].into_iter()), STORE);
-        let saved = SavedDeployment { is_whole: true, revision: 4, volumes: vec![("s0".into(), volume())] };
+        assert_eq!(tags.for_part(0, &shop, 4, &[volume()]), PART);
+        assert_eq!(tags.for_cluster_state(true, [(&shop, true, &[0][..])].into_iter()), STORE);
+        let saved = SavedDeployment { is_complete: true, revision: 4, volumes: vec![("s0".into(), volume())] };
         let backup = Backup {
             run: "r1".into(),
             snapshot: "s1".into(),
             taken_at_ms: 60_000,
-            is_whole: true,
+            is_complete: true,
             deployments: [(shop, saved)].into(),
         };
         assert_eq!(read(&[&PART, &STORE], "c1"), Catalog { backups: vec![backup], ..Catalog::default() });
     }
 
     #[test]
-    fn the_tag_of_a_maker_is_written_and_read_as_it_is_here() {
+    fn creator_tag_format_is_stable() {
         let (tag, blog) = ("jaco-maker=jaco_shop_data;blog", deployment_name("blog"));
-        assert_eq!(maker_tag("jaco_shop_data", &blog), tag);
+        assert_eq!(creator_tag("jaco_shop_data", &blog), tag);
         let catalog = read(&[&[&PART[..], &[tag]].concat(), &STORE], "c1");
-        assert_eq!([catalog.maker("s0", "jaco_shop_data"), catalog.maker("s0", "other")], [Some(&blog), None]);
+        assert_eq!([catalog.creator("s0", "jaco_shop_data"), catalog.creator("s0", "other")], [Some(&blog), None]);
     }
 
     #[test]
-    fn a_part_counts_only_if_the_store_names_it() {
+    fn part_is_valid_only_if_the_cluster_state_snapshot_lists_it() {
         let catalog = read(&[&PART, &STORE[..4]], "c1");
         assert!(catalog.deployments().is_empty() && catalog.unconfirmed == [("s0".to_owned(), 60_000)]);
         let with_two = [&STORE[..4], &["jaco-has=shop;whole;0+1"]].concat();
-        assert!(!read(&[&PART, &with_two], "c1").of(&deployment_name("shop")).next().unwrap().is_whole);
+        assert!(!read(&[&PART, &with_two], "c1").backups_of(&deployment_name("shop")).next().unwrap().is_complete);
     }
 
     #[test]
-    fn the_snapshots_of_others_are_not_seen() {
+    fn foreign_snapshots_are_ignored() {
         assert_eq!(read(&[&PART, &STORE], "c2"), Catalog::default());
         assert_eq!(read(&[&PART[1..], &STORE[1..], &[]], "c1"), Catalog::default());
-        assert_eq!(Catalog::read(Printed { output: "null\n".into(), omission: None }, "c1"), Ok(Catalog::default()));
+        assert_eq!(
+            Catalog::read(ResticOutput { output: "null\n".into(), omission: None }, "c1"),
+            Ok(Catalog::default())
+        );
     }
 }

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use jaco_scheduler::intent::{
-    borrows, dependent, holder, is_awaited_by, is_of_host, is_own_in, needs_copy, sole_claimant,
+    dependent_deployment, is_awaited_by, is_per_host, may_borrow, needs_copy, owning_deployment, sole_claimant,
+    spec_creates_volume,
 };
 use jaco_state::View;
 use jaco_types::{
@@ -21,7 +22,10 @@ pub(crate) fn with_data(view: &View) -> impl Iterator<Item = &VolumeCopy> {
 
 /// Whether [`with_data`] includes this copy.
 pub(crate) fn has_data(view: &View, copy: &VolumeCopy) -> bool {
-    copy.is_written && !copy.is_superseded() && !copy.is_external() && view.preview(holder(view, copy)).is_none()
+    copy.is_written
+        && !copy.is_superseded()
+        && !copy.is_external()
+        && view.preview(owning_deployment(view, copy)).is_none()
 }
 
 /// Returns the copies to back up, by deployment. A copy that was lost with its node is included only while a replica
@@ -33,7 +37,7 @@ pub(crate) fn to_save<'v>(
     let mut found: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for copy in with_data(view).filter(|copy| !settings.left_out.contains(&copy.name())) {
         // The data on the other hosts of a global service is complete without this copy.
-        let is_left_by_host = copy.awaits_restore() && is_of_host(view, copy);
+        let is_left_by_host = copy.awaits_restore() && is_per_host(view, copy);
         if !view.is_lost(copy.node) || (is_needed(view, copy) && !is_left_by_host) {
             found.entry(listed_under(view, copy)).or_default().push(copy);
         }
@@ -44,7 +48,7 @@ pub(crate) fn to_save<'v>(
 /// Returns the deployment whose backups must include a copy. A lost copy counts toward the deployment that waits for
 /// it, so that its backups are marked partial.
 pub(crate) fn listed_under<'c>(view: &View, copy: &'c VolumeCopy) -> &'c DeploymentName {
-    if view.is_lost(copy.node) { dependent(view, copy) } else { holder(view, copy) }
+    if view.is_lost(copy.node) { dependent_deployment(view, copy) } else { owning_deployment(view, copy) }
 }
 
 /// Returns the hostname of a current or former node.
@@ -56,14 +60,14 @@ pub(crate) fn host_of(view: &View, node: NodeId) -> String {
 
 /// Whether a service in the active revision mounts this copy.
 pub(crate) fn is_used(view: &View, copy: &VolumeCopy) -> bool {
-    let Some(spec) = view.active_spec(holder(view, copy)) else { return false };
+    let Some(spec) = view.active_spec(owning_deployment(view, copy)) else { return false };
     let is_left_by_run = copy.owner().is_some() && copy.writers.is_empty();
     !is_left_by_run && spec.services.keys().any(|service| view.has_data_in(spec, service, &copy.volume))
 }
 
 /// Whether a replica has to wait if this copy is missing.
 pub(crate) fn is_needed(view: &View, copy: &VolumeCopy) -> bool {
-    let Some(spec) = view.active_spec(dependent(view, copy)) else { return false };
+    let Some(spec) = view.active_spec(dependent_deployment(view, copy)) else { return false };
     spec.services.iter().any(|(name, service)| match copy.owner() {
         Some(_) if copy.awaits_restore() => is_awaited_by(view, spec, name, copy),
         Some(owner) => {
@@ -97,7 +101,7 @@ pub(crate) fn saved(view: &View, copy: &VolumeCopy, bytes: u64, saved_at_ms: u64
 
 /// How well a backed-up volume matches a copy. The fields are in order of priority.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Likeness {
+struct MatchScore {
     has_same_replica: bool,
     has_same_name: bool,
     is_same_node: bool,
@@ -124,24 +128,24 @@ pub(crate) fn find_saved<'a, T>(
             copy.writers.iter().any(|writer| writer.number == saved.1) && !valid().any(|other| has(other, saved));
         has(copy, saved) || is_renamed
     };
-    let likeness = |saved: &SavedVolume| {
+    let score = |saved: &SavedVolume| {
         // An anonymous volume that was restarted empty has a different Docker volume name.
         if saved.volume != copy.volume && saved.source != copy.source {
             return None;
         }
         let has_same_replica = saved.writers.iter().any(is_same_replica);
         let is_same_node = saved.host == host;
-        let is_meant = match (copy.writers.is_empty(), saved.writers.is_empty()) {
+        let is_match = match (copy.writers.is_empty(), saved.writers.is_empty()) {
             (false, false) => has_same_replica,
             // The backed-up volume may have been a stale copy that no replica used.
             (false, true) => is_same_node,
             (true, _) => is_same_node || valid().count() == 1,
         };
-        is_meant.then_some(Likeness { has_same_replica, has_same_name: saved.volume == copy.volume, is_same_node })
+        is_match.then_some(MatchScore { has_same_replica, has_same_name: saved.volume == copy.volume, is_same_node })
     };
-    let ranked = Vec::from_iter(candidates.filter_map(|candidate| Some((likeness(volume_of(candidate))?, candidate))));
-    let best = ranked.iter().map(|(likeness, _)| *likeness).max()?;
-    let mut found = ranked.into_iter().filter(|(likeness, _)| *likeness == best).map(|(_, candidate)| candidate);
+    let ranked = Vec::from_iter(candidates.filter_map(|candidate| Some((score(volume_of(candidate))?, candidate))));
+    let best = ranked.iter().map(|(score, _)| *score).max()?;
+    let mut found = ranked.into_iter().filter(|(score, _)| *score == best).map(|(_, candidate)| candidate);
     match (found.next(), found.next()) {
         (Some(only), None) => Some(only),
         // Several matches are ambiguous.
@@ -150,7 +154,7 @@ pub(crate) fn find_saved<'a, T>(
 }
 
 /// The data of a copy in a backup.
-pub(crate) struct Found<'c> {
+pub(crate) struct BackupMatch<'c> {
     /// The deployment under which the volume was backed up.
     pub(crate) deployment: &'c DeploymentName,
     /// See [`SavedDeployment::revision`].
@@ -165,9 +169,9 @@ pub(crate) fn find_in<'c>(
     copy: &VolumeCopy,
     deployment: &'c DeploymentName,
     backup: &'c SavedDeployment,
-) -> Option<Found<'c>> {
+) -> Option<BackupMatch<'c>> {
     let (snapshot, saved) = find_saved(view, copy, backup.volumes.iter(), |(_, volume)| volume)?;
-    Some(Found { deployment, revision: backup.revision, snapshot, saved })
+    Some(BackupMatch { deployment, revision: backup.revision, snapshot, saved })
 }
 
 /// Returns the copy's record with its sole claimant as the creator, if the newest backup agrees. Use it only if no
@@ -179,8 +183,8 @@ pub(crate) fn corrected_by_backup(view: &View, catalog: &Catalog, copy: &VolumeC
         .filter(|(name, _)| *name == claimant || **name == copy.deployment)
         .filter_map(|(name, backup)| find_in(view, copy, name, backup))
         .find(|found| found.saved.volume == copy.volume)?;
-    let has_other_maker = catalog.maker(newest.snapshot, &copy.volume).is_some_and(|maker| maker != claimant);
-    if newest.deployment != claimant || has_other_maker {
+    let has_other_creator = catalog.creator(newest.snapshot, &copy.volume).is_some_and(|creator| creator != claimant);
+    if newest.deployment != claimant || has_other_creator {
         return None;
     }
     Some(VolumeCopy { deployment: claimant.clone(), ..copy.clone() })
@@ -195,8 +199,8 @@ pub(crate) fn find_newest<'c>(
     catalog: &'c Catalog,
     copy: &VolumeCopy,
     at_ms: Option<u64>,
-) -> Option<Found<'c>> {
-    let holder = holder(view, copy);
+) -> Option<BackupMatch<'c>> {
+    let holder = owning_deployment(view, copy);
     let is_writer = |name: &DeploymentName| copy.writers.iter().any(|writer| writer.deployment == *name);
     for run in &catalog.backups {
         let mut backups = Vec::from_iter(&run.deployments);
@@ -207,9 +211,13 @@ pub(crate) fn find_newest<'c>(
                 find_in(view, copy, deployment, backup)
             } else if is_writer(deployment) && *holder == copy.deployment {
                 let revision = backup.revision;
-                let mut all =
-                    backup.volumes.iter().map(|(snapshot, saved)| Found { deployment, revision, snapshot, saved });
-                all.find(|found| may_be_of_maker(view, catalog, copy, found))
+                let mut all = backup.volumes.iter().map(|(snapshot, saved)| BackupMatch {
+                    deployment,
+                    revision,
+                    snapshot,
+                    saved,
+                });
+                all.find(|found| may_belong_to_creator(view, catalog, copy, found))
             } else {
                 None
             };
@@ -223,33 +231,33 @@ pub(crate) fn find_newest<'c>(
 
 /// Whether a volume that was backed up under another deployment may be this copy. That deployment may once have had its
 /// own volume of the same name, which the current label cannot reveal.
-fn may_be_of_maker(view: &View, catalog: &Catalog, copy: &VolumeCopy, found: &Found<'_>) -> bool {
-    let maker = &copy.deployment;
+fn may_belong_to_creator(view: &View, catalog: &Catalog, copy: &VolumeCopy, found: &BackupMatch<'_>) -> bool {
+    let creator = &copy.deployment;
     let saved = found.saved;
     if saved.volume != copy.volume || saved.host != host_of(view, copy.node) {
         return false;
     }
-    if let Some(tagged) = catalog.maker(found.snapshot, &saved.volume) {
-        return tagged == maker;
+    if let Some(tagged) = catalog.creator(found.snapshot, &saved.volume) {
+        return tagged == creator;
     }
     let spec_then = view.spec(found.deployment, found.revision);
-    if spec_then.is_some() && borrows(view, spec_then, &copy.volume, maker) {
+    if spec_then.is_some() && may_borrow(view, spec_then, &copy.volume, creator) {
         return true;
     }
     // A global service is not recorded as a writer, so a backup cannot list its replicas.
-    let replicas = Vec::from_iter(copy.writers.iter().filter(|writer| writer.deployment == *maker));
+    let replicas = Vec::from_iter(copy.writers.iter().filter(|writer| writer.deployment == *creator));
     let names_its_replica = replicas.is_empty()
         || replicas.iter().any(|writer| saved.writers.contains(&(writer.service.clone(), writer.number)));
     // A backup lists a replica without its deployment, and two deployments may use the same service name.
-    names_its_replica && !came_after(view, maker, saved)
+    names_its_replica && !claimed_after_backup(view, creator, saved)
 }
 
 /// Whether a deployment's revisions prove that it started using a volume name only after the backup.
-fn came_after(view: &View, name: &DeploymentName, saved: &SavedVolume) -> bool {
+fn claimed_after_backup(view: &View, name: &DeploymentName, saved: &SavedVolume) -> bool {
     let revisions = Vec::from_iter(view.of_deployment::<DeploymentRevision>(name));
     let are_all_kept = revisions.last().is_some_and(|last| last.revision == revisions.len() as u64);
     let mut earlier = revisions.iter().filter(|revision| revision.applied_at_ms <= saved.saved_at_ms);
-    are_all_kept && !earlier.any(|revision| is_own_in(&revision.spec, &saved.volume))
+    are_all_kept && !earlier.any(|revision| spec_creates_volume(&revision.spec, &saved.volume))
 }
 
 /// Returns a note about the first of these nodes that has a diverged copy.
@@ -268,7 +276,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn backups_leave_out_a_preview_but_not_a_deployment_that_is_named_like_one() {
+    fn backups_skip_a_preview_but_not_a_deployment_named_like_one() {
         let (cluster, [name, namesake]) = (cluster_store(&["a"]), ["shop--pr-1", "shop--eu"].map(deployment_name));
         let copy = |of: &DeploymentName| VolumeCopy {
             is_written: true,

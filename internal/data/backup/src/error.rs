@@ -7,8 +7,8 @@ mod setup;
 mod staging;
 mod task;
 
-pub(crate) use node::{PartError, ProgramError};
-pub(crate) use restore::{RestoreError, SecondError};
+pub(crate) use node::{PartError, ProcessError};
+pub(crate) use restore::{RestoreError, SecondDeploymentError};
 pub(crate) use setup::{AccessError, AddressError, InitError, SettingsError};
-pub(crate) use staging::with_advice_on_settings;
+pub(crate) use staging::with_settings_hint;
 pub(crate) use task::{BackupError, TaskError};

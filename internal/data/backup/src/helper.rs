@@ -23,18 +23,18 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde::{Deserialize, Serialize};
 
 use frames::Kind;
-use sftp::DurableOrder;
+use sftp::SyncingWriter;
 
 /// The socket in the child's working directory through which restic reaches the tunnel.
 const SOCKET: &str = "tunnel.sock";
 /// How long restic gets to release its repository lock before it is killed.
-const GRACE: Duration = Duration::from_secs(5);
-const TRAFFIC_TICK: Duration = Duration::from_secs(1);
-const PIECE: usize = 256 * 1024;
+const STOP_GRACE_PERIOD: Duration = Duration::from_secs(5);
+const TRAFFIC_REPORT_INTERVAL: Duration = Duration::from_secs(1);
+const CHUNK_SIZE: usize = 256 * 1024;
 
 /// The process that a helper should run.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Order {
+pub(crate) struct HelperRequest {
     pub(crate) program: PathBuf,
     pub(crate) arguments: Vec<String>,
     pub(crate) environment: BTreeMap<String, SecretText>,
@@ -53,7 +53,7 @@ pub(crate) enum TunnelEnd {
 }
 
 enum Event {
-    Ended(i32),
+    Exited(i32),
     DaemonGone,
 }
 
@@ -66,88 +66,88 @@ impl Output {
     }
 
     /// Forwards everything from `source` as frames of this kind.
-    fn pass_on(&self, kind: Kind, mut source: impl Read) -> io::Result<()> {
-        let mut piece = vec![0; PIECE];
-        while let count @ 1.. = source.read(&mut piece)? {
-            self.send(kind, &piece[..count])?;
+    fn forward(&self, kind: Kind, mut source: impl Read) -> io::Result<()> {
+        let mut chunk = vec![0; CHUNK_SIZE];
+        while let count @ 1.. = source.read(&mut chunk)? {
+            self.send(kind, &chunk[..count])?;
         }
         Ok(())
     }
 
-    fn pass_on_in_thread(&self, kind: Kind, source: impl Read + Send + 'static) -> JoinHandle<io::Result<()>> {
+    fn forward_in_thread(&self, kind: Kind, source: impl Read + Send + 'static) -> JoinHandle<io::Result<()>> {
         let output = self.clone();
-        thread::spawn(move || output.pass_on(kind, source))
+        thread::spawn(move || output.forward(kind, source))
     }
 }
 
 /// Executes one request. Threads that read the input or the tunnel exit when those close.
 pub fn serve(mut input: impl Read + Send + 'static, output: impl Write + Send + 'static) -> io::Result<()> {
-    let (_, order) = frames::read(&mut input)?;
-    let order: Order =
-        serde_json::from_slice(&order).map_err(|_| io::Error::other("cannot parse the helper request"))?;
+    let (_, request) = frames::read(&mut input)?;
+    let request: HelperRequest =
+        serde_json::from_slice(&request).map_err(|_| io::Error::other("cannot parse the helper request"))?;
     let output = Output(Arc::new(Mutex::new(output)));
-    let folder = tempfile::tempdir_in("/dev/shm")?;
-    for (name, content) in &order.files {
-        let mut file = File::options().write(true).create_new(true).mode(0o600).open(folder.path().join(name))?;
+    let dir = tempfile::tempdir_in("/dev/shm")?;
+    for (name, content) in &request.files {
+        let mut file = File::options().write(true).create_new(true).mode(0o600).open(dir.path().join(name))?;
         file.write_all(content.reveal().as_bytes())?;
     }
-    let (give_tunnel, tunnel) = mpsc::channel::<Box<dyn Write + Send>>();
-    if let Some(TunnelEnd::Client) = order.tunnel {
-        let listener = UnixListener::bind(folder.path().join(SOCKET))?;
+    let (tunnel_sender, tunnel) = mpsc::channel::<Box<dyn Write + Send>>();
+    if let Some(TunnelEnd::Client) = request.tunnel {
+        let listener = UnixListener::bind(dir.path().join(SOCKET))?;
         let output = output.clone();
-        let give_tunnel = give_tunnel.clone();
+        let tunnel_sender = tunnel_sender.clone();
         thread::spawn(move || {
             // `restic init` connects twice in sequence. OpenSSH's server accepts the second handshake like the first.
             for connection in listener.incoming() {
                 let connection = connection?;
-                drop(give_tunnel.send(Box::new(connection.try_clone()?)));
-                output.pass_on(Kind::Tunnel, connection)?;
+                drop(tunnel_sender.send(Box::new(connection.try_clone()?)));
+                output.forward(Kind::Tunnel, connection)?;
             }
             io::Result::Ok(())
         });
     }
-    let mut child = Command::new(&order.program)
-        .args(&order.arguments)
+    let mut child = Command::new(&request.program)
+        .args(&request.arguments)
         .env_clear()
-        .envs(order.environment.iter().map(|(name, value)| (name, value.reveal())))
-        .current_dir(folder.path())
+        .envs(request.environment.iter().map(|(name, value)| (name, value.reveal())))
+        .current_dir(dir.path())
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()?;
-    let mut kind_of_output = Kind::Output;
-    if let (Some(TunnelEnd::Server(directory)), Some(stdin)) = (&order.tunnel, child.stdin.take()) {
-        drop(give_tunnel.send(Box::new(DurableOrder::new(stdin, sync_of(directory)?))));
+    let mut kind_of_output = Kind::Stdout;
+    if let (Some(TunnelEnd::Server(directory)), Some(stdin)) = (&request.tunnel, child.stdin.take()) {
+        drop(tunnel_sender.send(Box::new(SyncingWriter::new(stdin, sync_fn(directory)?))));
         kind_of_output = Kind::Tunnel;
     }
-    let of_output = child.stdout.take().map(|stdout| output.pass_on_in_thread(kind_of_output, stdout));
-    let of_errors = child.stderr.take().map(|stderr| output.pass_on_in_thread(Kind::Errors, stderr));
+    let stdout_thread = child.stdout.take().map(|stdout| output.forward_in_thread(kind_of_output, stdout));
+    let stderr_thread = child.stderr.take().map(|stderr| output.forward_in_thread(Kind::Stderr, stderr));
     let (report, events) = mpsc::channel();
     let report_input = report.clone();
     thread::spawn(move || {
-        drop(follow_input(input, &tunnel));
+        drop(forward_input(input, &tunnel));
         drop(report_input.send(Event::DaemonGone));
     });
     let Some(code) = supervise(child, &output, report, &events) else { return Ok(()) };
-    for passing in of_output.into_iter().chain(of_errors) {
-        passing.join().map_err(|_| io::Error::other("the process output was lost"))??;
+    for forwarder in stdout_thread.into_iter().chain(stderr_thread) {
+        forwarder.join().map_err(|_| io::Error::other("the process output was lost"))??;
     }
-    if let Some(TunnelEnd::Server(directory)) = &order.tunnel {
-        sync_of(directory)?()?;
+    if let Some(TunnelEnd::Server(directory)) = &request.tunnel {
+        sync_fn(directory)?()?;
     }
-    output.send(Kind::Ended, &code.to_be_bytes())?;
+    output.send(Kind::Exited, &code.to_be_bytes())?;
     // Docker drops the last output if the helper exits while input is still in flight.
     events.recv().ok();
     Ok(())
 }
 
-fn sync_of(directory: &Path) -> io::Result<impl FnMut() -> io::Result<()> + Send + use<>> {
+fn sync_fn(directory: &Path) -> io::Result<impl FnMut() -> io::Result<()> + Send + use<>> {
     let directory = File::open(directory)?;
     Ok(move || Ok(rustix::fs::syncfs(&directory)?))
 }
 
 /// Forwards tunnel frames until the input closes.
-fn follow_input(mut input: impl Read, tunnel: &Receiver<Box<dyn Write + Send>>) -> io::Result<()> {
+fn forward_input(mut input: impl Read, tunnel: &Receiver<Box<dyn Write + Send>>) -> io::Result<()> {
     let mut open = None;
     loop {
         let (kind, content) = frames::read(&mut input)?;
@@ -165,10 +165,10 @@ fn follow_input(mut input: impl Read, tunnel: &Receiver<Box<dyn Write + Send>>) 
 /// Returns the child's exit code, or `None` if the child was terminated because the daemon disconnected.
 fn supervise(mut child: Child, output: &Output, report: Sender<Event>, events: &Receiver<Event>) -> Option<i32> {
     let process = Pid::from_child(&child);
-    thread::spawn(move || report.send(Event::Ended(child.wait().ok().and_then(|end| end.code()).unwrap_or(-1))));
+    thread::spawn(move || report.send(Event::Exited(child.wait().ok().and_then(|end| end.code()).unwrap_or(-1))));
     loop {
-        match events.recv_timeout(TRAFFIC_TICK) {
-            Ok(Event::Ended(code)) => return Some(code),
+        match events.recv_timeout(TRAFFIC_REPORT_INTERVAL) {
+            Ok(Event::Exited(code)) => return Some(code),
             Err(RecvTimeoutError::Timeout) => {
                 if traffic(process).is_some_and(|counts| output.send(Kind::Traffic, &counts).is_err()) {
                     break;
@@ -178,7 +178,7 @@ fn supervise(mut child: Child, output: &Output, report: Sender<Event>, events: &
         }
     }
     kill_process(process, Signal::INT).ok();
-    if !matches!(events.recv_timeout(GRACE), Ok(Event::Ended(_))) {
+    if !matches!(events.recv_timeout(STOP_GRACE_PERIOD), Ok(Event::Exited(_))) {
         kill_process(process, Signal::KILL).ok();
     }
     None
@@ -202,9 +202,9 @@ pub fn connect(mut input: impl Read + Send + 'static, mut output: impl Write) ->
 
 /// Avoids `io::copy`, which would use splice and keep a pipe locked while it waits.
 fn copy(from: &mut impl Read, to: &mut impl Write) -> io::Result<()> {
-    let mut piece = vec![0; PIECE];
-    while let count @ 1.. = from.read(&mut piece)? {
-        to.write_all(&piece[..count])?;
+    let mut chunk = vec![0; CHUNK_SIZE];
+    while let count @ 1.. = from.read(&mut chunk)? {
+        to.write_all(&chunk[..count])?;
     }
     Ok(())
 }

@@ -22,7 +22,7 @@ use crate::{Backups, Report, done, results, schedule, status};
 pub(crate) fn check_recovery_key(view: &View, text: &str) -> Result<RecoveryKey, UserError> {
     let key = RecoveryKey::parse(text).map_err(|error| InitError::MalformedKey(error.to_string()))?;
     if view.list::<RecoveryRecipient>().all(|recipient| recipient.public_key != key.public().to_string()) {
-        return Err(InitError::OtherKey.into());
+        return Err(InitError::WrongKey.into());
     }
     Ok(key)
 }
@@ -40,8 +40,8 @@ pub(crate) async fn init(
     let key = check_recovery_key(&view, &request.recovery_key)?;
     let address = Address::parse(&request.address)?;
     let node = directory_node(&view, &address, &request.node)?;
-    let secrets =
-        Secrets::of_login(&address, request.login.unwrap_or_default())?.with_password(&key.repository_password());
+    let secrets = Secrets::from_credentials(&address, request.login.unwrap_or_default())?
+        .with_password(&key.repository_password());
     let other_node = node.filter(|node| node.id != backups.parts().node).cloned();
     let mut access = Access { address, other_node, secrets };
     let host = node.map(|node| node.hostname.clone());
@@ -51,15 +51,15 @@ pub(crate) async fn init(
 
     report("repository", "opening", 0);
     // The configured repository may be missing only because its disk is not mounted.
-    let may_make = !is_recorded || request.anew;
-    let Opened { key_hint, is_new } = open_or_make(backups, &access, &key, may_make).await?;
+    let may_create = !is_recorded || request.anew;
+    let Opened { key_hint, is_new } = open_or_create(backups, &access, &key, may_create).await?;
     access.secrets.key_hint = key_hint;
     let plan = |view: &View| record(backups, view, &access, host.clone(), is_new || !is_recorded, actor).map(Some);
     update(&*backups.parts().store, Retry::default(), plan).await.map_err(UpdateError::into_user_error)?;
 
     if !is_new {
         let view = backups.current_view().await?;
-        results::learn(backups, &view, &backups.catalog(&view, &backups.access(&view)?).await?).await?;
+        results::import_from_catalog(backups, &view, &backups.catalog(&view, &backups.access(&view)?).await?).await?;
     }
 
     report("repository", "checking access from each node", 0);
@@ -90,30 +90,30 @@ struct Opened {
     is_new: bool,
 }
 
-async fn open_or_make(
+async fn open_or_create(
     backups: &Backups,
     access: &Access,
     key: &RecoveryKey,
-    may_make: bool,
+    may_create: bool,
 ) -> Result<Opened, UserError> {
-    let refusal = match backups.write(access, &Command::Lock, &|_| {}).await {
+    let error = match backups.write(access, &Command::Lock, &|_| {}).await {
         Ok(keys) => return Ok(Opened { key_hint: current_key(&keys), is_new: false }),
-        Err(refusal) => refusal,
+        Err(error) => error,
     };
     let by_recovery_key = Access { secrets: access.secrets.with_password(&key.reveal()), ..access.clone() };
-    let is_new = failure::is(&refusal, "missing");
-    if is_new && !may_make {
+    let is_new = failure::has_reason(&error, "missing");
+    if is_new && !may_create {
         let text = format!(
             "the cluster's repository is missing from {}; mount its disk, or pass --anew to create an empty one",
             access.name()
         );
-        return Err(UserError { message: text, ..refusal });
+        return Err(UserError { message: text, ..error });
     }
     if is_new {
         // Initialize with the recovery key, so that it can open the repository at all times.
         backups.restic(&by_recovery_key, &Command::Init).await?;
-    } else if !failure::is(&refusal, "wrong_key") {
-        return Err(refusal);
+    } else if !failure::has_reason(&error, "wrong_key") {
+        return Err(error);
     }
     backups.restic(&by_recovery_key, &Command::AddKey(access.secrets.password.clone())).await?;
     let keys = backups.write(access, &Command::Lock, &|_| {}).await?;
@@ -121,13 +121,13 @@ async fn open_or_make(
 }
 
 /// Returns the current key's ID, or an empty string if it is unknown, which only slows restic down.
-fn current_key(printed: &[u8]) -> String {
+fn current_key(output: &[u8]) -> String {
     #[derive(Deserialize)]
     struct Key {
         current: bool,
         id: String,
     }
-    let keys: Vec<Key> = serde_json::from_slice(printed).unwrap_or_default();
+    let keys: Vec<Key> = serde_json::from_slice(output).unwrap_or_default();
     keys.into_iter().find(|key| key.current).map(|key| key.id).unwrap_or_default()
 }
 
@@ -138,13 +138,13 @@ fn record(
     view: &View,
     access: &Access,
     node: Option<Hostname>,
-    is_another: bool,
+    is_different: bool,
     actor: &str,
 ) -> Result<Transaction, UserError> {
     let mut transaction = Transaction::new(actor);
     let keyring = backups.parts().sealing.keyring_for(&mut transaction, view)?;
-    let secrets = keyring.seal_text::<BackupSettings>(CLUSTER_KEY, &access.secrets.to_text()?);
-    let secrets = secrets.map_err(|error| AccessError::LoginNotSealed(error.to_string()))?;
+    let secrets = keyring.encrypt_text::<BackupSettings>(CLUSTER_KEY, &access.secrets.to_text()?);
+    let secrets = secrets.map_err(|error| AccessError::CredentialsNotEncrypted(error.to_string()))?;
     let repository = access.address.to_string();
     transaction.audit("backup_repository_set", [("repository", repository.clone())]);
     let mut settings = match view.get::<BackupSettings>(CLUSTER_KEY) {
@@ -159,10 +159,10 @@ fn record(
             cluster: Default::default(),
             deployments: Default::default(),
             left_out: Default::default(),
-            drill: Some(schedule::weekly_drill()),
+            drill: Some(schedule::weekly_restore_test()),
         },
     };
-    if is_another {
+    if is_different {
         settings.since_ms = backups.now_ms();
         for result in view.list::<BackupResult>() {
             if result.is_running {
@@ -187,6 +187,6 @@ async fn probe_nodes(backups: &Backups, view: &View) -> Vec<String> {
         let mut call = PartCall::open(backups, view, node.id, "repository").await?;
         call.step(Order::Probe(Default::default()), &|_, _, _| {}).await
     };
-    let answers = futures_util::future::join_all(others.map(probe)).await;
-    answers.into_iter().filter_map(Result::err).map(|error| format!("backups will fail {}", error.message)).collect()
+    let responses = futures_util::future::join_all(others.map(probe)).await;
+    responses.into_iter().filter_map(Result::err).map(|error| format!("backups will fail {}", error.message)).collect()
 }

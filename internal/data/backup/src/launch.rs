@@ -6,19 +6,19 @@ use std::pin::Pin;
 use bytes::{Bytes, BytesMut};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use jaco_types::UserError;
-use jaco_volumes::{Call, Pieces};
+use jaco_volumes::{Call, ChunkStream};
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-use crate::error::ProgramError;
+use crate::error::ProcessError;
 use crate::helper::frames::{self, Kind};
-use crate::helper::{self, Order};
+use crate::helper::{self, HelperRequest};
 
 /// The standard input of a helper.
 pub type Input = Pin<Box<dyn AsyncWrite + Send>>;
 
 /// The resources that a helper needs. Each mount includes its path inside the helper and whether it is writable.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Needs {
+pub struct HelperResources {
     /// Volumes on this node.
     pub volumes: Vec<(String, String, bool)>,
     /// Host paths on this node.
@@ -29,18 +29,18 @@ pub struct Needs {
     pub has_network: bool,
 }
 
-impl Needs {
+impl HelperResources {
     /// Mounts a file or executable read-only at the same path.
     pub(crate) fn read(&mut self, path: &Path) {
         self.paths.push((path.to_owned(), path.display().to_string(), false));
     }
 
     /// Mounts a repository directory at the same path, so that restic's messages show the real path.
-    pub(crate) fn directory(&mut self, path: &str, is_written: bool, creates: bool) {
+    pub(crate) fn directory(&mut self, path: &str, is_writable: bool, creates: bool) {
         if creates {
             self.new_directories.push(path.to_owned());
         } else {
-            self.paths.push((path.into(), path.to_owned(), is_written));
+            self.paths.push((path.into(), path.to_owned(), is_writable));
         }
     }
 }
@@ -48,34 +48,34 @@ impl Needs {
 /// Starts [`helper::serve`] in a container or thread.
 pub trait Launcher: Send + Sync + 'static {
     /// Returns the helper's standard input and output.
-    fn start(&self, needs: Needs) -> Call<'_, (Input, Pieces<'static>)>;
+    fn start(&self, resources: HelperResources) -> Call<'_, (Input, ChunkStream<'static>)>;
 }
 
 /// Runs the helper in a thread, without isolation. Used for a cluster restore, when no daemon is running yet.
 pub struct InProcess;
 
 impl Launcher for InProcess {
-    fn start(&self, _: Needs) -> Call<'_, (Input, Pieces<'static>)> {
+    fn start(&self, _: HelperResources) -> Call<'_, (Input, ChunkStream<'static>)> {
         Box::pin(async {
-            let (own, other) = std::os::unix::net::UnixStream::pair().map_err(broken)?;
-            let other_input = other.try_clone().map_err(broken)?;
+            let (own, other) = std::os::unix::net::UnixStream::pair().map_err(helper_error)?;
+            let other_input = other.try_clone().map_err(helper_error)?;
             std::thread::spawn(move || {
-                let ended = helper::serve(other_input, other.try_clone()?);
-                other.shutdown(std::net::Shutdown::Both).and(ended)
+                let result = helper::serve(other_input, other.try_clone()?);
+                other.shutdown(std::net::Shutdown::Both).and(result)
             });
-            own.set_nonblocking(true).map_err(broken)?;
-            let (output, input) = tokio::net::UnixStream::from_std(own).map_err(broken)?.into_split();
-            let pieces = stream::try_unfold(output, |mut output| async move {
-                let mut piece = BytesMut::with_capacity(64 * 1024);
-                Ok((output.read_buf(&mut piece).await.map_err(broken)? > 0).then(|| (piece.freeze(), output)))
+            own.set_nonblocking(true).map_err(helper_error)?;
+            let (output, input) = tokio::net::UnixStream::from_std(own).map_err(helper_error)?.into_split();
+            let chunks = stream::try_unfold(output, |mut output| async move {
+                let mut chunk = BytesMut::with_capacity(64 * 1024);
+                Ok((output.read_buf(&mut chunk).await.map_err(helper_error)? > 0).then(|| (chunk.freeze(), output)))
             });
-            Ok((Box::pin(input) as Input, pieces.boxed()))
+            Ok((Box::pin(input) as Input, chunks.boxed()))
         })
     }
 }
 
-fn broken(reason: impl std::fmt::Display) -> UserError {
-    ProgramError::HelperEnded(reason.to_string()).into()
+fn helper_error(reason: impl std::fmt::Display) -> UserError {
+    ProcessError::HelperExited(reason.to_string()).into()
 }
 
 /// Sends frames to a helper. Dropping this and its [`FromHelper`] terminates the child process.
@@ -83,24 +83,24 @@ pub(crate) struct ToHelper(Input);
 
 /// Receives frames from a helper.
 pub(crate) struct FromHelper {
-    pieces: Pieces<'static>,
+    chunks: ChunkStream<'static>,
     buffer: BytesMut,
 }
 
 pub(crate) async fn launch(
     launcher: &dyn Launcher,
-    needs: Needs,
-    order: &Order,
+    resources: HelperResources,
+    request: &HelperRequest,
 ) -> Result<(ToHelper, FromHelper), UserError> {
-    let (input, pieces) = launcher.start(needs).await?;
+    let (input, chunks) = launcher.start(resources).await?;
     let mut input = ToHelper(input);
-    input.send(Kind::Order, &serde_json::to_vec(order).map_err(broken)?).await?;
-    Ok((input, FromHelper { pieces, buffer: BytesMut::new() }))
+    input.send(Kind::Request, &serde_json::to_vec(request).map_err(helper_error)?).await?;
+    Ok((input, FromHelper { chunks, buffer: BytesMut::new() }))
 }
 
 impl ToHelper {
     pub(crate) async fn send(&mut self, kind: Kind, content: &[u8]) -> Result<(), UserError> {
-        self.0.write_all(&frames::encode(kind, content)).await.map_err(broken)
+        self.0.write_all(&frames::encode(kind, content)).await.map_err(helper_error)
     }
 }
 
@@ -108,24 +108,23 @@ impl FromHelper {
     /// Returns the next frame. Cancel safe.
     pub(crate) async fn next(&mut self) -> Result<(Kind, Bytes), UserError> {
         loop {
-            if let Some(frame) = frames::take(&mut self.buffer).map_err(broken)? {
+            if let Some(frame) = frames::take(&mut self.buffer).map_err(helper_error)? {
                 return Ok(frame);
             }
-            let piece = self.pieces.try_next().await?.ok_or_else(|| broken("it was killed"))?;
-            self.buffer.extend_from_slice(&piece);
+            let chunk = self.chunks.try_next().await?.ok_or_else(|| helper_error("it was killed"))?;
+            self.buffer.extend_from_slice(&chunk);
         }
     }
 }
 
 /// Returns the canonical path of an executable on this node. `package` is its Debian package name.
-pub(crate) fn find_program(name: &str, package: &str) -> Result<PathBuf, UserError> {
-    const FURTHER: [&str; 5] =
+pub(crate) fn find_executable(name: &str, package: &str) -> Result<PathBuf, UserError> {
+    const EXTRA_DIRS: [&str; 5] =
         ["/usr/local/bin", "/usr/bin", "/usr/lib/openssh", "/usr/libexec/openssh", "/usr/lib/ssh"];
     let search_path = std::env::var_os("PATH").unwrap_or_default();
-    let mut folders = std::env::split_paths(&search_path).chain(FURTHER.map(PathBuf::from));
-    folders
-        .find_map(|folder| folder.join(name).canonicalize().ok().filter(|path| path.is_file()))
-        .ok_or_else(|| ProgramError::NotInstalled { name: name.to_owned(), package: package.to_owned() }.into())
+    let mut dirs = std::env::split_paths(&search_path).chain(EXTRA_DIRS.map(PathBuf::from));
+    dirs.find_map(|dir| dir.join(name).canonicalize().ok().filter(|path| path.is_file()))
+        .ok_or_else(|| ProcessError::NotInstalled { name: name.to_owned(), package: package.to_owned() }.into())
 }
 
 /// Whether Docker rejected a container because a host path does not exist.

@@ -10,18 +10,18 @@ mod address;
 mod backup;
 mod catalog;
 mod copies;
-mod drill;
+mod creators;
 mod error;
 pub mod helper;
 mod init;
 mod launch;
 mod lockstep;
 mod lost_cluster;
-mod makers;
 mod ownership;
 mod part;
 mod restic;
 mod restore;
+mod restore_test;
 mod results;
 mod retention;
 mod schedule;
@@ -37,22 +37,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::BoxStream;
-use jaco_controlplane::{Deployments, Sealing};
+use jaco_controlplane::{Deployments, Encryption};
 use jaco_identity::RecoveryKey;
 use jaco_proto::v1::backup_event::{self, Event};
 use jaco_proto::{remark_to_wire, v1};
 use jaco_state::{Retry, Store, UpdateError, View, update};
 use jaco_types::{ErrorCode, Node, NodeId, RecoveryRecipient, Requester, UserError, time_text};
-use jaco_volumes::{Answers, Call, Output, Volumes};
+use jaco_volumes::{Call, CallResponses, Output, Volumes};
 use tokio_util::task::TaskTracker;
 
 pub use address::{Address, Secrets};
 use catalog::Catalog;
 pub use catalog::{Backup, SavedDeployment};
 use error::{AccessError, TaskError};
-pub use launch::{InProcess, Input, Launcher, Needs};
+pub use launch::{HelperResources, InProcess, Input, Launcher};
 pub use lost_cluster::LostCluster;
-pub use restic::{Access, Command, IMAGES_FOLDER, Label, Printed, Program, Restic, STORE_FILE, Traffic, Tunnels};
+pub use restic::{
+    Access, Command, IMAGES_DIR, Restic, ResticBinary, ResticOutput, STORE_FILE, SnapshotMetadata, Traffic, Tunnels,
+};
 pub use status::{status, volumes};
 
 /// Progress callback. Takes the subject, the current activity, and the bytes processed so far.
@@ -60,14 +62,14 @@ type Report<'a> = &'a (dyn Fn(&str, &str, u64) + Sync);
 
 /// Client for calls to other nodes.
 pub trait Peers: Send + Sync + 'static {
-    /// Calls [`Backups::do_part`] on a node.
+    /// Calls [`Backups::start_part`] on a node.
     fn part<'a>(
         &'a self,
         node: &'a Node,
         orders: BoxStream<'static, v1::PartOrder>,
-    ) -> Call<'a, Answers<v1::PartAnswer>>;
+    ) -> Call<'a, CallResponses<v1::PartAnswer>>;
     /// Calls [`Backups::lead`] on a node.
-    fn lead<'a>(&'a self, node: &'a Node, request: v1::BackupTaskRequest) -> Call<'a, Answers<v1::BackupEvent>>;
+    fn lead<'a>(&'a self, node: &'a Node, request: v1::BackupTaskRequest) -> Call<'a, CallResponses<v1::BackupEvent>>;
     /// Calls [`Volumes::list`] on a node, with `deadline` as the timeout.
     fn volumes<'a>(&'a self, node: &'a Node, deadline: Duration) -> Call<'a, Vec<v1::Volume>>;
 }
@@ -75,10 +77,10 @@ pub trait Peers: Send + Sync + 'static {
 /// Writes and checks the files that a backup contains besides volumes.
 pub trait ClusterFiles: Send + Sync + 'static {
     /// Writes the cluster state and project files to [`STORE_FILE`] in `dir`, and the images that are in no registry to
-    /// [`IMAGES_FOLDER`]. Returns the items that it had to omit, each with the reason.
-    fn write<'a>(&'a self, view: &'a View, folder: &'a Path) -> Call<'a, Vec<String>>;
+    /// [`IMAGES_DIR`]. Returns the items that it had to omit, each with the reason.
+    fn write<'a>(&'a self, view: &'a View, dir: &'a Path) -> Call<'a, Vec<String>>;
     /// Test-restores the [`STORE_FILE`] in `dir` into that same directory.
-    fn rehearse<'a>(&'a self, folder: &'a Path, key: Option<RecoveryKey>) -> Call<'a, ()>;
+    fn test_restore<'a>(&'a self, dir: &'a Path, key: Option<RecoveryKey>) -> Call<'a, ()>;
 }
 
 /// The dependencies of [`Backups`].
@@ -86,7 +88,7 @@ pub trait ClusterFiles: Send + Sync + 'static {
 pub struct Parts {
     pub node: NodeId,
     pub store: Arc<dyn Store>,
-    pub sealing: Sealing,
+    pub sealing: Encryption,
     pub deployments: Deployments,
     pub volumes: Volumes,
     pub restic: Arc<dyn Restic>,
@@ -95,7 +97,7 @@ pub struct Parts {
     pub peers: Arc<dyn Peers>,
     pub files: Arc<dyn ClusterFiles>,
     /// A scratch directory under the data directory. Each task empties it.
-    pub work_folder: PathBuf,
+    pub work_dir: PathBuf,
 }
 
 /// The backup service of one node. Cheap to clone.
@@ -108,7 +110,7 @@ pub struct Backups(Arc<Inner>);
 struct Inner {
     parts: Parts,
     /// Held while this node coordinates a task.
-    turn: tokio::sync::Mutex<()>,
+    task_lock: tokio::sync::Mutex<()>,
     /// Read-locked by each restore that this node coordinates. Restores take no repository lock, so a prune checks this
     /// lock on every node.
     restores: tokio::sync::RwLock<()>,
@@ -120,16 +122,16 @@ impl Backups {
     pub fn new(parts: Parts) -> Self {
         Backups(Arc::new(Inner {
             parts,
-            turn: Default::default(),
+            task_lock: Default::default(),
             restores: Default::default(),
             calls: TaskTracker::new(),
         }))
     }
 
     /// Serves `Backups.Init`.
-    pub fn init(&self, request: v1::InitRepositoryRequest, actor: String) -> Answers<v1::BackupEvent> {
+    pub fn init(&self, request: v1::InitRepositoryRequest, actor: String) -> CallResponses<v1::BackupEvent> {
         self.start(|backups, output| async move {
-            output.while_wanted(init::init(&backups, request, &actor, &reporter(&output))).await
+            output.until_disconnected(init::init(&backups, request, &actor, &reporter(&output))).await
         })
     }
 
@@ -142,11 +144,11 @@ impl Backups {
     }
 
     /// Serves `Backups.List`.
-    pub fn list(&self, request: v1::ListBackupsRequest) -> Answers<v1::BackupEvent> {
+    pub fn list(&self, request: v1::ListBackupsRequest) -> CallResponses<v1::BackupEvent> {
         self.start(|backups, output| async move {
             let view = backups.parts().store.view();
-            let catalog = output.while_wanted(backups.catalog(&view, &backups.access(&view)?)).await?;
-            for listed in status::listed(&catalog, &request.deployment) {
+            let catalog = output.until_disconnected(backups.catalog(&view, &backups.access(&view)?)).await?;
+            for listed in status::list_rows(&catalog, &request.deployment) {
                 output.send(event(Event::Listed(listed))).await;
             }
             Ok(done(Vec::new(), Vec::from_iter(catalog.warning())))
@@ -154,7 +156,7 @@ impl Backups {
     }
 
     /// Serves `Backups.Run`, forwarding the request to the leader if necessary.
-    pub async fn run(&self, request: v1::BackupTaskRequest) -> Result<Answers<v1::BackupEvent>, UserError> {
+    pub async fn run(&self, request: v1::BackupTaskRequest) -> Result<CallResponses<v1::BackupEvent>, UserError> {
         let view = self.current_view().await?;
         match self.parts().store.leadership() {
             jaco_state::Leadership::Leader { .. } => Ok(self.lead(request)),
@@ -167,7 +169,7 @@ impl Backups {
     }
 
     /// Serves `Backups.Run` on the leader itself.
-    pub fn lead(&self, request: v1::BackupTaskRequest) -> Answers<v1::BackupEvent> {
+    pub fn lead(&self, request: v1::BackupTaskRequest) -> CallResponses<v1::BackupEvent> {
         self.start(|backups, output| async move { tasks::run_for_operator(&backups, request, &output).await })
     }
 
@@ -183,23 +185,26 @@ impl Backups {
         request: v1::RestoreBackupRequest,
         by: Requester,
         listed: v1::ListVolumesResponse,
-        judge: fn(&View, &str, &str) -> Result<(), UserError>,
-    ) -> Answers<v1::BackupEvent> {
+        authorize: fn(&View, &str, &str) -> Result<(), UserError>,
+    ) -> CallResponses<v1::BackupEvent> {
         self.start(move |backups, output| async move {
             let restore = restore::Restore { backups: &backups, request: &request, by: &by, listed: &listed };
-            output.while_wanted(restore.run(judge, &output)).await
+            output.until_disconnected(restore.run(authorize, &output)).await
         })
     }
 
     /// Starts this node's part of a backup, restore or restore test.
-    pub fn do_part(&self, orders: BoxStream<'static, v1::PartOrder>) -> Answers<v1::PartAnswer> {
-        self.start(|backups, output| async move { part::carry_out(&backups, orders, &output).await })
+    pub fn start_part(&self, orders: BoxStream<'static, v1::PartOrder>) -> CallResponses<v1::PartAnswer> {
+        self.start(|backups, output| async move { part::execute(&backups, orders, &output).await })
     }
 
     /// Serves a directory on this node to restic on another node.
-    pub fn serve_directory(&self, requests: BoxStream<'static, v1::RepositoryBytes>) -> Answers<v1::RepositoryBytes> {
+    pub fn serve_directory(
+        &self,
+        requests: BoxStream<'static, v1::RepositoryBytes>,
+    ) -> CallResponses<v1::RepositoryBytes> {
         self.start(|backups, output| async move {
-            output.while_wanted(tunnel::serve(&*backups.parts().launcher, requests, &output)).await
+            output.until_disconnected(tunnel::serve(&*backups.parts().launcher, requests, &output)).await
         })
     }
 
@@ -207,12 +212,12 @@ impl Backups {
     fn start<T: Send + 'static, F: Future<Output = Result<T, UserError>> + Send + 'static>(
         &self,
         work: impl FnOnce(Backups, Arc<Output<T>>) -> F,
-    ) -> Answers<T> {
-        let (output, answers) = Output::new();
+    ) -> CallResponses<T> {
+        let (output, responses) = Output::new();
         let output = Arc::new(output);
         let work = Box::pin(work(self.clone(), Arc::clone(&output)));
         self.0.calls.spawn(async move { output.end(work.await).await });
-        answers
+        responses
     }
 
     fn parts(&self) -> &Parts {
@@ -238,10 +243,10 @@ impl Backups {
             .parts()
             .sealing
             .keyring(view)?
-            .open_text(settings, &settings.secrets)
-            .map_err(|error| AccessError::LoginNotOpened(error.to_string()))?;
-        let secrets =
-            serde_json::from_str(text.reveal()).map_err(|_| AccessError::LoginNotOpened("invalid JSON".to_owned()))?;
+            .decrypt_text(settings, &settings.secrets)
+            .map_err(|error| AccessError::CredentialsNotDecrypted(error.to_string()))?;
+        let secrets = serde_json::from_str(text.reveal())
+            .map_err(|_| AccessError::CredentialsNotDecrypted("invalid JSON".to_owned()))?;
         let mut other_node = None;
         if let Some(host) = &settings.node {
             let found = view.list::<Node>().find(|node| node.hostname == *host && !view.is_lost(node.id));
@@ -263,14 +268,14 @@ impl Backups {
         command: &Command,
         progress: &(dyn Fn(Traffic) + Sync),
     ) -> Result<Vec<u8>, UserError> {
-        let ended = match self.parts().restic.run(access, command, progress).await {
-            Err(error) if restic::failure::is(&error, "locked") => {
+        let result = match self.parts().restic.run(access, command, progress).await {
+            Err(error) if restic::failure::has_reason(&error, "locked") => {
                 self.restic(access, &Command::Unlock).await?;
                 self.parts().restic.run(access, command, progress).await
             }
-            ended => ended,
+            result => result,
         };
-        Ok(ended?.output)
+        Ok(result?.output)
     }
 
     async fn catalog(&self, view: &View, access: &Access) -> Result<Catalog, UserError> {
@@ -278,12 +283,12 @@ impl Backups {
     }
 
     /// Empties the work directory for the task that holds the lock, including files left by a crashed daemon.
-    async fn clear_work_folder(&self) -> Result<&Path, UserError> {
-        let folder = &self.parts().work_folder;
-        drop(tokio::fs::remove_dir_all(folder).await);
-        let made = tokio::fs::DirBuilder::new().mode(0o700).create(folder).await;
-        made.map_err(|cause| TaskError::WorkFolder { folder: folder.clone(), cause })?;
-        Ok(folder)
+    async fn clear_work_dir(&self) -> Result<&Path, UserError> {
+        let dir = &self.parts().work_dir;
+        drop(tokio::fs::remove_dir_all(dir).await);
+        let created = tokio::fs::DirBuilder::new().mode(0o700).create(dir).await;
+        created.map_err(|cause| TaskError::WorkDir { dir: dir.clone(), cause })?;
+        Ok(dir)
     }
 }
 
@@ -303,7 +308,7 @@ fn done(lines: Vec<String>, warnings: Vec<String>) -> v1::BackupEvent {
 
 fn reporter(output: &Output<v1::BackupEvent>) -> impl Fn(&str, &str, u64) + Sync {
     |subject, doing, bytes| {
-        output.offer(event(Event::Progress(backup_event::Progress {
+        output.try_send(event(Event::Progress(backup_event::Progress {
             subject: subject.to_owned(),
             doing: doing.to_owned(),
             bytes,
@@ -313,8 +318,8 @@ fn reporter(output: &Output<v1::BackupEvent>) -> impl Fn(&str, &str, u64) + Sync
 
 /// Returns the bytes that a new snapshot added, according to restic's summary. Old versions report the size before
 /// compression.
-fn added_bytes(printed: &[u8]) -> u64 {
-    let objects = serde_json::Deserializer::from_slice(printed).into_iter::<serde_json::Value>().map_while(Result::ok);
+fn added_bytes(output: &[u8]) -> u64 {
+    let objects = serde_json::Deserializer::from_slice(output).into_iter::<serde_json::Value>().map_while(Result::ok);
     objects
         .filter_map(|object| object.get("data_added_packed").or(object.get("data_added"))?.as_u64())
         .last()
@@ -322,14 +327,14 @@ fn added_bytes(printed: &[u8]) -> u64 {
 }
 
 /// Combines several errors into one that has the code of the first.
-fn joined(errors: impl IntoIterator<Item = UserError>) -> Option<UserError> {
+fn join_errors(errors: impl IntoIterator<Item = UserError>) -> Option<UserError> {
     /// Limits the length of the message, which is stored and shown in the status.
-    const MOST: usize = 5;
+    const MAX_MESSAGES: usize = 5;
     let mut errors = errors.into_iter();
     let first = errors.next()?;
     let mut messages = vec![first.message.clone()];
     for error in errors {
-        if !messages.contains(&error.message) && messages.len() < MOST {
+        if !messages.contains(&error.message) && messages.len() < MAX_MESSAGES {
             messages.push(error.message);
         }
     }

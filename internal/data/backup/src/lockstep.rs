@@ -6,7 +6,7 @@ use jaco_proto::v1::part_order::Order;
 use jaco_proto::v1::{PartAnswer, PartOrder};
 use jaco_state::View;
 use jaco_types::{Node, NodeId, UserError};
-use jaco_volumes::Answers;
+use jaco_volumes::CallResponses;
 use tokio::sync::mpsc;
 
 use crate::error::PartError;
@@ -18,11 +18,11 @@ pub(crate) struct PartCall {
     /// Identifies the part in progress output.
     subject: String,
     orders: mpsc::UnboundedSender<PartOrder>,
-    answers: Answers<PartAnswer>,
+    responses: CallResponses<PartAnswer>,
 }
 
 /// Prefixes an error with the name of its node.
-fn on(host: &str, error: UserError) -> UserError {
+fn with_host(host: &str, error: UserError) -> UserError {
     UserError { message: format!("on {host}: {}", error.message), ..error }.with("host", host)
 }
 
@@ -36,13 +36,13 @@ impl PartCall {
         let host = copies::host_of(view, node);
         let (orders, mut sent) = mpsc::unbounded_channel();
         let sent = stream::poll_fn(move |context| sent.poll_recv(context)).boxed();
-        let answers = match view.get::<Node>(&node.to_string()) {
-            _ if node == backups.parts().node => Ok(backups.do_part(sent)),
+        let responses = match view.get::<Node>(&node.to_string()) {
+            _ if node == backups.parts().node => Ok(backups.start_part(sent)),
             Some(record) if !view.is_lost(node) => backups.parts().peers.part(record, sent).await,
             Some(_) | None => Err(PartError::NodeLost { host: host.clone() }.into()),
         };
-        let answers = answers.map_err(|error| on(&host, error))?;
-        Ok(PartCall { subject: format!("{subject} on {host}"), host, orders, answers })
+        let responses = responses.map_err(|error| with_host(&host, error))?;
+        Ok(PartCall { subject: format!("{subject} on {host}"), host, orders, responses })
     }
 
     /// Sends a command and waits until the node has executed it.
@@ -50,9 +50,9 @@ impl PartCall {
         // A node that stopped accepting commands has already sent its error.
         drop(self.orders.send(PartOrder { order: Some(order) }));
         loop {
-            let answer = self.answers.try_next().await;
-            let answer = answer.and_then(|answer| answer.ok_or_else(|| PartError::ConnectionEnded.into()));
-            match answer.map_err(|error| on(&self.host, error))?.answer {
+            let response = self.responses.try_next().await;
+            let response = response.and_then(|response| response.ok_or_else(|| PartError::ConnectionClosed.into()));
+            match response.map_err(|error| with_host(&self.host, error))?.answer {
                 Some(Answer::Progress(progress)) => report(&self.subject, &progress.doing, progress.bytes),
                 Some(Answer::Reached(reached)) => return Ok(reached),
                 None => {}

@@ -14,7 +14,7 @@ use crate::address::{Address, Secrets};
 use crate::catalog::{Backup, Catalog, cluster_key};
 use crate::error::BackupError;
 use crate::launch::InProcess;
-use crate::restic::{Access, CLUSTER_PATH, Command, Printed, Program, Restic};
+use crate::restic::{Access, CLUSTER_PATH, Command, Restic, ResticBinary, ResticOutput};
 use crate::{copies, time_text};
 
 /// The repository of a cluster that no longer exists.
@@ -25,15 +25,15 @@ pub struct LostCluster {
     catalog: Catalog,
 }
 
-async fn restic(access: &Access, command: &Command) -> Result<Printed, UserError> {
-    Program { launcher: Arc::new(InProcess), tunnels: None }.run(access, command, &|_| {}).await
+async fn restic(access: &Access, command: &Command) -> Result<ResticOutput, UserError> {
+    ResticBinary { launcher: Arc::new(InProcess), tunnels: None }.run(access, command, &|_| {}).await
 }
 
 impl LostCluster {
     /// Opens the repository and lists its backups. This type never writes to the repository.
     pub async fn open(address: &str, login: v1::RepositoryLogin, key: &RecoveryKey) -> Result<LostCluster, UserError> {
         let address = Address::parse(address)?;
-        let secrets = Secrets::of_login(&address, login)?;
+        let secrets = Secrets::from_credentials(&address, login)?;
         let own_secrets = secrets.with_password(&key.repository_password()).to_text()?;
         let access = Access { address, other_node: None, secrets: secrets.with_password(&key.reveal()) };
         // This times out on an unresponsive server much sooner than the listing would.
@@ -56,10 +56,10 @@ impl LostCluster {
     pub fn newest(&self, at_ms: Option<u64>) -> Result<&Backup, UserError> {
         let found = self.catalog.backups.iter().find(|backup| at_ms.is_none_or(|at_ms| backup.ended_at_ms() <= at_ms));
         let none = || match self.catalog.backups.last() {
-            Some(oldest) => BackupError::AllLater { oldest: time_text(oldest.ended_at_ms()) },
-            None => BackupError::NoneOfCluster { repository: self.access.name() },
+            Some(oldest) => BackupError::BeforeOldestBackup { oldest: time_text(oldest.ended_at_ms()) },
+            None => BackupError::NoBackupsOfCluster { repository: self.access.name() },
         };
-        found.ok_or_else(|| self.catalog.qualified(none().into()))
+        found.ok_or_else(|| self.catalog.add_warning(none().into()))
     }
 
     /// Returns a warning if the repository may contain backups that could not be listed.
@@ -87,8 +87,8 @@ impl LostCluster {
     }
 
     /// Downloads the cluster state and the images under `dir`, and returns the directory that contains them.
-    pub async fn fetch(&self, backup: &Backup, folder: &Path) -> Result<PathBuf, UserError> {
-        restic(&self.access, &Command::Unpack(backup.snapshot.clone(), folder.to_owned())).await?;
-        Ok(folder.join(CLUSTER_PATH.trim_start_matches('/')))
+    pub async fn fetch(&self, backup: &Backup, dir: &Path) -> Result<PathBuf, UserError> {
+        restic(&self.access, &Command::Unpack(backup.snapshot.clone(), dir.to_owned())).await?;
+        Ok(dir.join(CLUSTER_PATH.trim_start_matches('/')))
     }
 }

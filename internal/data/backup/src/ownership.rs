@@ -7,7 +7,7 @@
 //! The label is the only proof, and it is lost with its node. Therefore:
 //!
 //! 1. Before each backup, the leader queries the nodes for the labels and corrects the creators in the records. A
-//!    volume is backed up under its [`holder`], which is derived from the creator.
+//!    volume is backed up under its [`owning_deployment`], which is derived from the creator.
 //! 2. The snapshot has a creator tag for each volume whose label confirmed its record.
 //! 3. A restore uses that tag, or else the label that the node reports.
 //! 4. Without either, a deployment owns the volume only if no other deployment claims it. Otherwise its [`Ownership`]
@@ -18,7 +18,7 @@
 use std::collections::BTreeMap;
 
 use jaco_proto::v1;
-use jaco_scheduler::intent::{borrows, holder, makes_volume};
+use jaco_scheduler::intent::{creates_volume, may_borrow, owning_deployment};
 use jaco_scheduler::node_name;
 use jaco_state::View;
 use jaco_types::{DeploymentName, DeploymentSpec, VolumeCopy};
@@ -29,7 +29,7 @@ pub(crate) enum Ownership {
     /// The deployment created the volume, or may use its creator's volume.
     Ours,
     /// Another deployment created the volume.
-    Anothers { maker: DeploymentName },
+    Foreign { creator: DeploymentName },
     /// Another deployment also claims the volume, and no label is known.
     Unknown { rival: DeploymentName },
 }
@@ -50,15 +50,21 @@ impl<'a> Claimant<'a> {
 
     /// Determines ownership from the `creator` in the label. Without a label, looks for a competing deployment in the
     /// volume's `records`.
-    pub(crate) fn ownership(&self, volume: &str, maker: Option<&DeploymentName>, records: &[&VolumeCopy]) -> Ownership {
-        let is_foreign = |other: &DeploymentName| other != self.name && !borrows(self.view, self.spec, volume, other);
-        if let Some(maker) = maker {
-            return if is_foreign(maker) { Ownership::Anothers { maker: maker.clone() } } else { Ownership::Ours };
+    pub(crate) fn ownership(
+        &self,
+        volume: &str,
+        creator: Option<&DeploymentName>,
+        records: &[&VolumeCopy],
+    ) -> Ownership {
+        let is_foreign =
+            |other: &DeploymentName| other != self.name && !may_borrow(self.view, self.spec, volume, other);
+        if let Some(creator) = creator {
+            return if is_foreign(creator) { Ownership::Foreign { creator: creator.clone() } } else { Ownership::Ours };
         }
-        let claims_it = |name: &&DeploymentName| makes_volume(self.view, name, volume);
-        let recorded_makers = records.iter().map(|copy| &copy.deployment);
+        let claims_it = |name: &&DeploymentName| creates_volume(self.view, name, volume);
+        let recorded_creators = records.iter().map(|copy| &copy.deployment);
         let writers = records.iter().flat_map(|copy| &copy.writers).map(|writer| &writer.deployment);
-        match recorded_makers.chain(writers.filter(claims_it)).find(|other| is_foreign(other)) {
+        match recorded_creators.chain(writers.filter(claims_it)).find(|other| is_foreign(other)) {
             Some(rival) => Ownership::Unknown { rival: rival.clone() },
             None => Ownership::Ours,
         }
@@ -77,7 +83,7 @@ pub(crate) struct Labels(BTreeMap<String, BTreeMap<String, Origin>>);
 /// The contents of a volume's labels.
 #[derive(Debug)]
 struct Origin {
-    maker: DeploymentName,
+    creator: DeploymentName,
     /// See [`VolumeCopy::source`].
     source: String,
 }
@@ -87,16 +93,16 @@ impl Labels {
     pub(crate) fn of(volumes: &[v1::Volume]) -> Labels {
         let mut labels = Labels::default();
         for volume in volumes {
-            let Ok(maker) = DeploymentName::new(&volume.deployment) else { continue };
-            let origin = Origin { maker, source: volume.source.clone() };
+            let Ok(creator) = DeploymentName::new(&volume.deployment) else { continue };
+            let origin = Origin { creator, source: volume.source.clone() };
             labels.0.entry(volume.host.clone()).or_default().insert(volume.engine_name.clone(), origin);
         }
         labels
     }
 
     /// Returns the deployment that created a volume on a host.
-    pub(crate) fn maker(&self, volume: &str, host: &str) -> Option<&DeploymentName> {
-        Some(&self.0.get(host)?.get(volume)?.maker)
+    pub(crate) fn creator(&self, volume: &str, host: &str) -> Option<&DeploymentName> {
+        Some(&self.0.get(host)?.get(volume)?.creator)
     }
 
     fn origin_of(&self, view: &View, copy: &VolumeCopy) -> Option<&Origin> {
@@ -108,23 +114,24 @@ impl Labels {
 
     /// Returns the copy's record corrected to match its label, or `None` if the label does not contradict the record.
     pub(crate) fn correction(&self, view: &View, copy: &VolumeCopy) -> Option<VolumeCopy> {
-        let origin = self.origin_of(view, copy).filter(|origin| origin.maker != copy.deployment)?;
-        Some(VolumeCopy { deployment: origin.maker.clone(), source: origin.source.clone(), ..copy.clone() })
+        let origin = self.origin_of(view, copy).filter(|origin| origin.creator != copy.deployment)?;
+        Some(VolumeCopy { deployment: origin.creator.clone(), source: origin.source.clone(), ..copy.clone() })
     }
 
     /// Whether the label proves that a copy holds a preview's data, which the owning deployment may not use.
-    pub(crate) fn give_to_preview(&self, view: &View, copy: &VolumeCopy) -> bool {
-        let Some(Origin { maker, .. }) = self.origin_of(view, copy) else { return false };
-        view.preview(maker).is_some() && !borrows(view, view.active_spec(holder(view, copy)), &copy.volume, maker)
+    pub(crate) fn belongs_to_preview(&self, view: &View, copy: &VolumeCopy) -> bool {
+        let Some(Origin { creator, .. }) = self.origin_of(view, copy) else { return false };
+        view.preview(creator).is_some()
+            && !may_borrow(view, view.active_spec(owning_deployment(view, copy)), &copy.volume, creator)
     }
 
     /// Whether the label proves that a copy holds the data of its owning deployment.
-    pub(crate) fn confirm(&self, view: &View, copy: &VolumeCopy) -> bool {
-        let is_maker_right = self.origin_of(view, copy).is_some_and(|origin| origin.maker == copy.deployment);
-        let holder = holder(view, copy);
+    pub(crate) fn confirms_owner(&self, view: &View, copy: &VolumeCopy) -> bool {
+        let is_creator_correct = self.origin_of(view, copy).is_some_and(|origin| origin.creator == copy.deployment);
+        let holder = owning_deployment(view, copy);
         // A deleted deployment has no spec that could show that it declared the volume external.
-        let is_holder_right = *holder == copy.deployment || view.active_spec(holder).is_some();
-        is_maker_right && is_holder_right
+        let is_owner_correct = *holder == copy.deployment || view.active_spec(holder).is_some();
+        is_creator_correct && is_owner_correct
     }
 }
 

@@ -22,62 +22,63 @@ use crate::restic::Command;
 
 /// How long volumes stay settled while another node copies or waits for a job. It is short because no container can
 /// start or stop on settled volumes.
-pub(crate) const SETTLED_LIMIT: Duration = Duration::from_secs(30);
+pub(crate) const SETTLED_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The node's end of the streaming call for a part.
-struct Orders<'a> {
-    orders: BoxStream<'static, PartOrder>,
+struct CommandStream<'a> {
+    commands: BoxStream<'static, PartOrder>,
     output: &'a Output<PartAnswer>,
 }
 
-impl Orders<'_> {
+impl CommandStream<'_> {
     /// Returns the next command. Cancel safe.
     async fn next(&mut self) -> Result<Order, UserError> {
-        self.orders.next().await.and_then(|order| order.order).ok_or_else(|| PartError::GivenUp.into())
+        self.commands.next().await.and_then(|order| order.order).ok_or_else(|| PartError::Aborted.into())
     }
 
     /// Acknowledges the last command and waits for the next.
-    async fn confirm(&mut self, reached: Reached) -> Result<Order, UserError> {
+    async fn acknowledge(&mut self, reached: Reached) -> Result<Order, UserError> {
         self.output.send(PartAnswer { answer: Some(Answer::Reached(reached)) }).await;
         self.next().await
     }
 }
 
-fn progress(output: &Output<PartAnswer>, doing: &str, bytes: u64) {
-    let progress = backup_event::Progress { subject: String::new(), doing: doing.to_owned(), bytes };
-    output.offer(PartAnswer { answer: Some(Answer::Progress(progress)) });
+fn progress(output: &Output<PartAnswer>, activity: &str, bytes: u64) {
+    let progress = backup_event::Progress { subject: String::new(), doing: activity.to_owned(), bytes };
+    output.try_send(PartAnswer { answer: Some(Answer::Progress(progress)) });
 }
 
 /// Executes the commands and returns the response to the last one.
-pub(crate) async fn carry_out(
+pub(crate) async fn execute(
     backups: &Backups,
-    orders: BoxStream<'static, PartOrder>,
+    commands: BoxStream<'static, PartOrder>,
     output: &Output<PartAnswer>,
 ) -> Result<PartAnswer, UserError> {
-    let mut orders = Orders { orders, output };
-    let first = orders.next().await?;
+    let mut commands = CommandStream { commands, output };
+    let first = commands.next().await?;
     let view = backups.current_view().await?;
     // Duplicating a copy needs no repository.
     let access = backups.access(&view);
     drop(view);
     let reached = match first {
-        Order::Probe(_) => {
-            output.while_wanted(backups.write(&access?, &Command::Lock, &|_| {})).await.map(|_| Reached::default())
-        }
+        Order::Probe(_) => output
+            .until_disconnected(backups.write(&access?, &Command::Lock, &|_| {}))
+            .await
+            .map(|_| Reached::default()),
         Order::AllowPrune(_) => match backups.0.restores.try_write() {
             Ok(_) => Ok(Reached::default()),
-            Err(_) => Err(PartError::RestoreRuns.into()),
+            Err(_) => Err(PartError::RestoreRunning.into()),
         },
-        Order::Save(order) => save::save(backups, &access?, &order, orders).await,
-        Order::Fetch(order) => fetch::restore(backups, &access?, &order, orders).await,
-        Order::Drill(order) => fetch::drill(backups, &access?, &order, output).await,
-        Order::Duplicate(order) => output.while_wanted(duplicate::duplicate(backups, &order, output)).await,
+        Order::Save(order) => save::save(backups, &access?, &order, commands).await,
+        Order::Fetch(order) => fetch::restore(backups, &access?, &order, commands).await,
+        Order::Drill(order) => fetch::test_restore(backups, &access?, &order, output).await,
+        Order::Duplicate(order) => output.until_disconnected(duplicate::duplicate(backups, &order, output)).await,
         Order::CatchUp(_)
         | Order::Settle(_)
         | Order::Freeze(_)
         | Order::Upload(_)
         | Order::Hold(_)
-        | Order::Replace(_) => Err(PartError::GivenUp.into()),
+        | Order::Replace(_) => Err(PartError::Aborted.into()),
     };
     reached.map(|reached| PartAnswer { answer: Some(Answer::Reached(reached)) })
 }

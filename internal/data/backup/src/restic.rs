@@ -2,7 +2,7 @@
 
 mod arguments;
 pub(crate) mod failure;
-mod program;
+mod process;
 
 use std::path::PathBuf;
 
@@ -11,14 +11,14 @@ use jaco_types::secret::SecretText;
 use jaco_volumes::Call;
 
 use crate::address::{Address, Secrets};
-pub use program::{Program, Tunnels};
+pub use process::{ResticBinary, Tunnels};
 
 /// The directory in a snapshot that contains the cluster state and the images. It has the layout of a backup set.
 pub(crate) const CLUSTER_PATH: &str = "/jaco/cluster";
 /// The name of the cluster state file in that directory.
 pub const STORE_FILE: &str = "cluster.tar.gz";
 /// The name of the image subdirectory in that directory.
-pub const IMAGES_FOLDER: &str = "images";
+pub const IMAGES_DIR: &str = "images";
 
 /// Returns the path of a volume in a snapshot.
 pub(crate) fn volume_path(engine_name: &str) -> String {
@@ -48,7 +48,7 @@ impl Access {
 
 /// The metadata of a new snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Label {
+pub struct SnapshotMetadata {
     /// The node's hostname.
     pub host: String,
     /// When the data was captured, in milliseconds since the Unix epoch.
@@ -71,9 +71,9 @@ pub enum Command {
     /// Prints the snapshots.
     Snapshots,
     /// Creates a snapshot of volumes on this node, each under the given path. Prints a summary.
-    SaveVolumes(Vec<(String, String)>, Label),
+    SaveVolumes(Vec<(String, String)>, SnapshotMetadata),
     /// Creates a snapshot of a directory, under [`CLUSTER_PATH`]. Prints a summary.
-    SaveCluster(PathBuf, Label),
+    SaveCluster(PathBuf, SnapshotMetadata),
     /// Restores paths from a snapshot into empty volumes on this node. Each pair is a volume name and a path.
     Fetch(String, Vec<(String, String)>),
     /// Restores a snapshot into a directory in this process's file system.
@@ -103,7 +103,7 @@ pub struct Traffic {
 
 /// The output of a successful run.
 #[derive(Debug, Default)]
-pub struct Printed {
+pub struct ResticOutput {
     /// restic's standard output.
     pub output: Vec<u8>,
     /// The first warning that snapshots were omitted from a listing, with secrets redacted. restic still exits with
@@ -122,5 +122,5 @@ pub trait Restic: Send + Sync + 'static {
         access: &'a Access,
         command: &'a Command,
         progress: &'a (dyn Fn(Traffic) + Sync),
-    ) -> Call<'a, Printed>;
+    ) -> Call<'a, ResticOutput>;
 }

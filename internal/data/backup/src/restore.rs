@@ -7,7 +7,7 @@
 
 mod new_node;
 mod plan;
-mod second;
+mod second_deployment;
 mod superseded;
 
 use std::collections::BTreeMap;
@@ -16,8 +16,10 @@ use futures_util::future::try_join_all;
 use jaco_proto::v1::backup_event::Event;
 use jaco_proto::v1::part_order::{Fetch, Order, fetch};
 use jaco_proto::v1::{self, restore_plan};
-use jaco_scheduler::intent::{CopyChoice, GivenUp, check_keeps_volumes, holder, makes_volume, take_restored};
-use jaco_scheduler::{namesake_on, node_name};
+use jaco_scheduler::intent::{
+    AbandonedCopy, CopyChoice, check_keeps_volumes, creates_volume, owning_deployment, take_restored,
+};
+use jaco_scheduler::{node_name, renamed_copy_on};
 use jaco_state::{Retry, Transaction, UpdateError, View, update};
 use jaco_types::{BackupResult, BackupSubject, DeploymentName, NodeId, Requester, SavedVolume, UserError, VolumeCopy};
 use jaco_volumes::Output;
@@ -26,7 +28,7 @@ use crate::catalog::Catalog;
 use crate::error::RestoreError;
 use crate::lockstep::PartCall;
 use crate::ownership::Labels;
-use crate::{Backups, Report, copies, done, event, joined, reporter, results, time_text};
+use crate::{Backups, Report, copies, done, event, join_errors, reporter, results, time_text};
 
 /// What a restore will do.
 #[derive(Debug, Default)]
@@ -82,7 +84,7 @@ pub(crate) struct Restore<'a> {
 impl Restore<'_> {
     pub(crate) async fn run(
         &self,
-        judge: fn(&View, &str, &str) -> Result<(), UserError>,
+        authorize: fn(&View, &str, &str) -> Result<(), UserError>,
         output: &Output<v1::BackupEvent>,
     ) -> Result<v1::BackupEvent, UserError> {
         let backups = self.backups;
@@ -94,13 +96,13 @@ impl Restore<'_> {
         let catalog = if request.from_copies {
             Catalog::default()
         } else if view.get::<BackupResult>(&BackupSubject::Prune.key()).is_some_and(|prune| prune.is_running) {
-            return Err(RestoreError::PruneRuns.into());
+            return Err(RestoreError::PruneRunning.into());
         } else {
             backups.catalog(&view, &backups.access(&view)?).await?
         };
         let labels = Labels::of(&self.listed.volumes);
         let with_data = corrected_copies(&view, &labels, &catalog);
-        let facts = plan::Facts {
+        let facts = plan::PlanInputs {
             view: &view,
             catalog: &catalog,
             listed: self.listed,
@@ -108,17 +110,20 @@ impl Restore<'_> {
             with_data: &with_data,
             request,
         };
-        let second =
-            (!request.second.is_empty() || request.from_copies).then(|| second::Second::plan(&facts, backups, self.by));
-        let second = second.transpose().map_err(|error| catalog.qualified(error))?;
-        let in_place =
-            if second.is_some() { Plan::default() } else { facts.plan().map_err(|error| catalog.qualified(error))? };
+        let second = (!request.second.is_empty() || request.from_copies)
+            .then(|| second_deployment::SecondDeployment::plan(&facts, backups, self.by));
+        let second = second.transpose().map_err(|error| catalog.add_warning(error))?;
+        let in_place = if second.is_some() {
+            Plan::default()
+        } else {
+            facts.plan().map_err(|error| catalog.add_warning(error))?
+        };
         let plan = second.as_ref().map_or(&in_place, |second| &second.plan);
         for step in &plan.steps {
             // The operator needs permission for both the source data and the target volume.
             [&step.saved.volume, &step.copy.volume]
                 .into_iter()
-                .try_for_each(|volume| judge(&view, self.by.identity.as_str(), volume))?;
+                .try_for_each(|volume| authorize(&view, self.by.identity.as_str(), volume))?;
             check_keeps_volumes(&view, step.node)?;
         }
         let mut rendered = plan.render(&view);
@@ -126,12 +131,12 @@ impl Restore<'_> {
         if !request.plan.is_empty() && request.plan != rendered.digest {
             return Err(RestoreError::PlanChanged.into());
         }
-        let could_do_nothing = plan.steps.is_empty() && second.is_none();
+        let is_empty_plan = plan.steps.is_empty() && second.is_none();
         if request.dry_run
-            && could_do_nothing
-            && let Some(error) = joined(plan.unmet.clone())
+            && is_empty_plan
+            && let Some(error) = join_errors(plan.unmet.clone())
         {
-            return Err(catalog.qualified(error));
+            return Err(catalog.add_warning(error));
         }
         output.send(event(Event::Plan(rendered))).await;
         if request.dry_run {
@@ -140,18 +145,20 @@ impl Restore<'_> {
 
         self.audit(&view, plan).await?;
         if !request.from_copies {
-            results::learn(backups, &view, &catalog).await?;
+            results::import_from_catalog(backups, &view, &catalog).await?;
         }
         if let Some(second) = &second {
             second.apply(backups).await?;
         }
-        self.carry_out(&view, plan, &report).await
+        self.execute(&view, plan, &report).await
     }
 
     /// Restores one deployment at a time. A failure in one does not stop the others.
-    async fn carry_out(&self, view: &View, plan: &Plan, report: Report<'_>) -> Result<v1::BackupEvent, UserError> {
+    async fn execute(&self, view: &View, plan: &Plan, report: Report<'_>) -> Result<v1::BackupEvent, UserError> {
         let mut by_deployment: BTreeMap<&DeploymentName, Vec<&Step>> = BTreeMap::new();
-        plan.steps.iter().for_each(|step| by_deployment.entry(holder(view, &step.copy)).or_default().push(step));
+        plan.steps
+            .iter()
+            .for_each(|step| by_deployment.entry(owning_deployment(view, &step.copy)).or_default().push(step));
         let mut lines = Vec::new();
         let mut errors = Vec::new();
         for (name, steps) in by_deployment {
@@ -169,7 +176,7 @@ impl Restore<'_> {
             error.message += &format!(". Run `jaco delete {second}` before you retry");
         }
         errors.extend(plan.unmet.iter().cloned());
-        match joined(errors) {
+        match join_errors(errors) {
             Some(error) if lines.is_empty() => Err(error),
             Some(error) => Err(UserError {
                 message: format!("{}. The other volumes in the plan were restored", error.message),
@@ -221,7 +228,7 @@ impl Restore<'_> {
                 saved_name: step.saved.volume.clone(),
                 engine_name: step.copy.volume.clone(),
                 bytes: step.saved.bytes,
-                deployment: made_for(view, &step.copy).map(ToString::to_string).unwrap_or_default(),
+                deployment: label_deployment(view, &step.copy).map(ToString::to_string).unwrap_or_default(),
             });
         }
         let first_order = if self.request.from_copies { Order::Duplicate } else { Order::Fetch };
@@ -234,14 +241,16 @@ impl Restore<'_> {
         }
         let mut calls = try_join_all(fetches).await?;
         if self.request.from_copies {
-            return self.commit(|view| Ok(superseded::end_divergence(view, steps, self.by.identity.as_str()))).await;
+            return self
+                .commit(|view| Ok(superseded::resolve_divergence(view, steps, self.by.identity.as_str())))
+                .await;
         }
         self.check_is_unchanged(view, steps).await?;
         try_join_all(calls.iter_mut().map(|call| call.step(Order::Hold(Default::default()), report))).await?;
         // A failure on one node must not interrupt the others at this point.
         let replacements = calls.iter_mut().map(|call| call.step(Order::Replace(Default::default()), report));
         if let Some(error) =
-            joined(futures_util::future::join_all(replacements).await.into_iter().filter_map(Result::err))
+            join_errors(futures_util::future::join_all(replacements).await.into_iter().filter_map(Result::err))
         {
             let message = format!(
                 "{}. Some of its volumes may already have been replaced, so run the command again",
@@ -252,13 +261,13 @@ impl Restore<'_> {
         let moved = steps.iter().filter(|step| step.copy.node != step.node);
         let (awaited, others): (Vec<&Step>, Vec<_>) = moved.partition(|step| step.copy.awaits_restore());
         for step in others {
-            self.make_valid(step).await?;
+            self.mark_valid(step).await?;
         }
-        self.end_wait(&awaited).await
+        self.mark_awaited_valid(&awaited).await
     }
 
     /// Marks the copies that a restored cluster was waiting for as valid.
-    async fn end_wait(&self, steps: &[&Step]) -> Result<(), UserError> {
+    async fn mark_awaited_valid(&self, steps: &[&Step]) -> Result<(), UserError> {
         if steps.is_empty() {
             return Ok(());
         }
@@ -287,21 +296,21 @@ impl Restore<'_> {
             if replaces_lost_node && !view.is_lost(copy.node) {
                 return Err(RestoreError::NodeIsBack { name: copy.name(), host }.into());
             }
-            let has_left = view.copy_on(&copy.volume, copy.node).is_none_or(|now| now.is_superseded());
-            if has_left {
-                return Err(RestoreError::CopyLeft { name: copy.name(), host }.into());
+            let has_moved = view.copy_on(&copy.volume, copy.node).is_none_or(|now| now.is_superseded());
+            if has_moved {
+                return Err(RestoreError::CopyMoved { name: copy.name(), host }.into());
             }
         }
         Ok(())
     }
 
     /// Marks the restored copy as valid. The copy on a node that may come back becomes a diverged copy.
-    async fn make_valid(&self, Step { copy, node, saved, .. }: &Step) -> Result<(), UserError> {
+    async fn mark_valid(&self, Step { copy, node, saved, .. }: &Step) -> Result<(), UserError> {
         let plan = |view: &View| {
             let own = || VolumeCopy::new(copy.volume.clone(), *node, copy.deployment.clone(), copy.source.clone());
-            let taken = namesake_on(view, &copy.volume, *node).unwrap_or_else(own);
+            let taken = renamed_copy_on(view, &copy.volume, *node).unwrap_or_else(own);
             let instead_of = (!copy.writers.is_empty())
-                .then_some(GivenUp::Restored { node: copy.node, saved_at_ms: saved.saved_at_ms });
+                .then_some(AbandonedCopy::Restored { node: copy.node, saved_at_ms: saved.saved_at_ms });
             let choice = CopyChoice {
                 volume: taken.volume.clone(),
                 take: Some(taken),
@@ -317,7 +326,7 @@ impl Restore<'_> {
 /// Returns the copies that hold data, each with the creator from its label or else from its newest backup. A dry run
 /// must not write, so the stored records stay unchanged until the next backup.
 fn corrected_copies(view: &View, labels: &Labels, catalog: &Catalog) -> Vec<VolumeCopy> {
-    let correction = |copy: &VolumeCopy| match labels.maker(&copy.volume, &node_name(view, copy.node)) {
+    let correction = |copy: &VolumeCopy| match labels.creator(&copy.volume, &node_name(view, copy.node)) {
         Some(_) => labels.correction(view, copy),
         None => copies::corrected_by_backup(view, catalog, copy),
     };
@@ -327,9 +336,9 @@ fn corrected_copies(view: &View, labels: &Labels, catalog: &Catalog) -> Vec<Volu
 
 /// Returns the deployment to put in a restored volume's label, or `None` if neither the owning nor the creating
 /// deployment declares it as its own named volume.
-fn made_for<'c>(view: &View, copy: &'c VolumeCopy) -> Option<&'c DeploymentName> {
+fn label_deployment<'c>(view: &View, copy: &'c VolumeCopy) -> Option<&'c DeploymentName> {
     if copy.owner().is_some() {
         return None;
     }
-    [holder(view, copy), &copy.deployment].into_iter().find(|name| makes_volume(view, name, &copy.volume))
+    [owning_deployment(view, copy), &copy.deployment].into_iter().find(|name| creates_volume(view, name, &copy.volume))
 }

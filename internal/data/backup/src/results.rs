@@ -29,7 +29,7 @@ pub(crate) fn newest_volumes(view: &View, now: &[SavedVolume], before: &[SavedVo
 /// and a reused repository contains earlier backups.
 ///
 /// `read_in` is the view whose repository the catalog was read from.
-pub(crate) async fn learn(backups: &Backups, read_in: &View, catalog: &Catalog) -> Result<(), UserError> {
+pub(crate) async fn import_from_catalog(backups: &Backups, read_in: &View, catalog: &Catalog) -> Result<(), UserError> {
     let version = read_in.version::<BackupSettings>(CLUSTER_KEY);
     let plan = |view: &View| -> Result<_, UserError> {
         if view.version::<BackupSettings>(CLUSTER_KEY) != version {
@@ -50,11 +50,11 @@ pub(crate) async fn learn(backups: &Backups, read_in: &View, catalog: &Catalog) 
 }
 
 fn newer_results(view: &View, settings: &BackupSettings, catalog: &Catalog) -> Vec<BackupResult> {
-    let store = catalog.backups.iter().find(|backup| backup.is_whole);
+    let store = catalog.backups.iter().find(|backup| backup.is_complete);
     let mut found = Vec::from_iter(store.map(|backup| (BackupSubject::Store, backup.taken_at_ms, Vec::new())));
     for name in copies::to_save(view, settings).into_keys() {
         found.extend(catalog.backups.iter().find_map(|backup| {
-            let saved = backup.deployments.get(name).filter(|saved| saved.is_whole)?;
+            let saved = backup.deployments.get(name).filter(|saved| saved.is_complete)?;
             let volumes = saved.volumes.iter().map(|(_, volume)| volume.clone()).collect();
             Some((BackupSubject::Volumes(name.clone()), backup.taken_at_ms, volumes))
         }));

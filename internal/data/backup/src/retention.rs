@@ -18,38 +18,38 @@ use crate::copies;
 
 /// A part without a cluster state snapshot may belong to a run that is still in progress, such as one of a restored
 /// cluster.
-const UNCONFIRMED_STAY_MS: u64 = 2 * 24 * 3600 * 1000;
+const UNCONFIRMED_TTL_MS: u64 = 2 * 24 * 3600 * 1000;
 
 /// The properties of a backup that the retention policy considers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Taken {
+struct Candidate {
     time_ms: u64,
-    is_whole: bool,
+    is_complete: bool,
 }
 
 /// Returns the snapshots to delete. Cluster state snapshots come first, so that an interrupted deletion leaves no
 /// backup that appears complete.
-pub(crate) fn spent_snapshots(view: &View, catalog: &Catalog, settings: &BackupSettings, now_ms: u64) -> Vec<String> {
+pub(crate) fn expired_snapshots(view: &View, catalog: &Catalog, settings: &BackupSettings, now_ms: u64) -> Vec<String> {
     let kept_parts = kept_parts(view, catalog, settings, now_ms);
     let taken = Vec::from_iter(
-        catalog.backups.iter().map(|backup| Taken { time_ms: backup.taken_at_ms, is_whole: backup.is_whole }),
+        catalog.backups.iter().map(|backup| Candidate { time_ms: backup.taken_at_ms, is_complete: backup.is_complete }),
     );
     let kept_stores = kept_positions(&taken, settings.policy(None).keep, now_ms);
-    let mut spent_stores = Vec::new();
-    let mut spent_parts = Vec::new();
+    let mut expired_stores = Vec::new();
+    let mut expired_parts = Vec::new();
     for (position, backup) in catalog.backups.iter().enumerate() {
         let parts = Vec::from_iter(backup.deployments.values().flat_map(|saved| saved.snapshots()));
         let is_kept_by_policy = kept_stores.contains(&position);
         // A part is valid only together with its cluster state snapshot.
         let confirms_kept_part = parts.iter().any(|part| kept_parts.contains(part));
         if !is_kept_by_policy && !confirms_kept_part {
-            spent_stores.push(backup.snapshot.clone());
+            expired_stores.push(backup.snapshot.clone());
         }
-        spent_parts.extend(parts.into_iter().filter(|part| !kept_parts.contains(part)).cloned());
+        expired_parts.extend(parts.into_iter().filter(|part| !kept_parts.contains(part)).cloned());
     }
     let newest = catalog.backups.first().map_or(0, |backup| backup.taken_at_ms).min(now_ms);
-    let abandoned = catalog.unconfirmed.iter().filter(|(_, time_ms)| time_ms + UNCONFIRMED_STAY_MS < newest);
-    spent_stores.into_iter().chain(spent_parts).chain(abandoned.map(|(id, _)| id.clone())).collect()
+    let abandoned = catalog.unconfirmed.iter().filter(|(_, time_ms)| time_ms + UNCONFIRMED_TTL_MS < newest);
+    expired_stores.into_iter().chain(expired_parts).chain(abandoned.map(|(id, _)| id.clone())).collect()
 }
 
 /// Returns the volume snapshots to keep, either under their deployment's policy or as the last backup of a copy.
@@ -61,9 +61,10 @@ fn kept_parts<'c>(
 ) -> BTreeSet<&'c String> {
     let mut kept = BTreeSet::new();
     for name in catalog.deployments() {
-        let all = Vec::from_iter(catalog.of(name));
-        let taken =
-            Vec::from_iter(all.iter().map(|saved| Taken { time_ms: saved.taken_at_ms(), is_whole: saved.is_whole }));
+        let all = Vec::from_iter(catalog.backups_of(name));
+        let taken = Vec::from_iter(
+            all.iter().map(|saved| Candidate { time_ms: saved.taken_at_ms(), is_complete: saved.is_complete }),
+        );
         let positions = kept_positions(&taken, settings.policy(Some(name)).keep, now_ms);
         kept.extend(positions.into_iter().filter_map(|position| all.get(position)).flat_map(|saved| saved.snapshots()));
     }
@@ -73,7 +74,7 @@ fn kept_parts<'c>(
         // A restore rejects a backup whose creator is uncertain, but it may be the only backup, and restic can still
         // read it.
         for name in copy.writers.iter().map(|writer| &writer.deployment).chain([&copy.deployment]) {
-            let last = catalog.of(name).find_map(|saved| copies::find_in(view, copy, name, saved));
+            let last = catalog.backups_of(name).find_map(|saved| copies::find_in(view, copy, name, saved));
             kept.extend(last.map(|found| found.snapshot));
         }
         let corrected = copies::corrected_by_backup(view, catalog, copy);
@@ -84,21 +85,21 @@ fn kept_parts<'c>(
 }
 
 /// `backups` is sorted newest first. The policy is also applied to the complete backups on their own.
-fn kept_positions(backups: &[Taken], keep: Retention, now_ms: u64) -> BTreeSet<usize> {
+fn kept_positions(backups: &[Candidate], keep: Retention, now_ms: u64) -> BTreeSet<usize> {
     // A timestamp in the future comes from a wrong clock. Such a backup is kept, and displaces no other.
     let (future, past): (Vec<_>, Vec<_>) =
         backups.iter().copied().enumerate().partition(|(_, taken)| taken.time_ms > now_ms);
-    let whole = Vec::from_iter(past.iter().copied().filter(|(_, taken)| taken.is_whole));
+    let complete = Vec::from_iter(past.iter().copied().filter(|(_, taken)| taken.is_complete));
     let mut kept = BTreeSet::from_iter(future.into_iter().map(|(position, _)| position));
     kept.extend(by_policy(&past, keep));
-    kept.extend(by_policy(&whole, keep));
+    kept.extend(by_policy(&complete, keep));
     kept
 }
 
 /// Takes backups with their positions, newest first, and returns the positions to keep.
-fn by_policy(backups: &[(usize, Taken)], keep: Retention) -> Vec<usize> {
+fn by_policy(backups: &[(usize, Candidate)], keep: Retention) -> Vec<usize> {
     let newest = backups.first().map_or(0, |(_, taken)| taken.time_ms);
-    let is_recent = |taken: &Taken| u128::from(newest.saturating_sub(taken.time_ms)) <= keep.within.as_millis();
+    let is_recent = |taken: &Candidate| u128::from(newest.saturating_sub(taken.time_ms)) <= keep.within.as_millis();
     let mut kept = Vec::from_iter(backups.iter().filter(|(_, taken)| is_recent(taken)).map(|(position, _)| *position));
     let mut keep_last_of = |count: u32, period: fn(Date) -> (i16, i16)| {
         let mut seen = BTreeSet::new();
@@ -128,16 +129,17 @@ mod tests {
     const NEW_YEAR_2027: u64 = 1_798_761_600_000;
 
     #[test]
-    fn the_last_backup_of_each_period_stays() {
+    fn last_backup_of_each_period_is_kept() {
         let keep = Retention { within: Duration::from_hours(2), daily: 2, weekly: 2, monthly: 3 };
-        let hourly = Vec::from_iter((1..2000).map(|age| Taken { time_ms: NEW_YEAR_2027 - age * HOUR, is_whole: true }));
+        let hourly =
+            Vec::from_iter((1..2000).map(|age| Candidate { time_ms: NEW_YEAR_2027 - age * HOUR, is_complete: true }));
         let kept = Vec::from_iter(kept_positions(&hourly, keep, NEW_YEAR_2027));
         assert_eq!(kept, [0, 1, 2, 24, 4 * 24, 31 * 24, 61 * 24]);
         assert_eq!(Vec::from_iter(kept_positions(&hourly, keep, NEW_YEAR_2027 + 9000 * HOUR)), kept, "a year later");
     }
 
     #[test]
-    fn the_last_backup_of_a_volume_stays_also_if_it_is_unknown_whose_data_it_has() {
+    fn last_backup_of_a_volume_is_kept_even_if_its_owner_is_unknown() {
         use jaco_state::Store;
         use jaco_testkit::{backup_settings, cluster_store, deployed, deployment_name, deployment_spec, service};
         use jaco_types::{NodeId, SavedVolume, VolumeCopy, Writer};
@@ -162,12 +164,12 @@ mod tests {
             let host = "earlier".to_owned();
             let saved =
                 SavedVolume { volume: volume.into(), source: volume.into(), host, writers, bytes: 1, saved_at_ms };
-            let saved = SavedDeployment { is_whole: true, revision: 1, volumes: vec![(volume.to_owned(), saved)] };
+            let saved = SavedDeployment { is_complete: true, revision: 1, volumes: vec![(volume.to_owned(), saved)] };
             Backup {
                 snapshot: format!("store with {volume}"),
                 run: volume.into(),
                 taken_at_ms: saved_at_ms,
-                is_whole: true,
+                is_complete: true,
                 deployments: [(deployment_name("app"), saved)].into(),
             }
         };
@@ -177,26 +179,26 @@ mod tests {
         catalog.backups.push(of_app("cache", NEW_YEAR_2027 - 23 * HOUR));
         let mut settings = backup_settings("/backups");
         settings.cluster.keep_within_ms = Some(0);
-        let spent = spent_snapshots(&cluster.store.view(), &catalog, &settings, NEW_YEAR_2027);
-        assert_eq!(spent, ["store with cache", "cache"]);
+        let expired = expired_snapshots(&cluster.store.view(), &catalog, &settings, NEW_YEAR_2027);
+        assert_eq!(expired, ["store with cache", "cache"]);
     }
 
     proptest! {
         #[test]
-        fn neither_partial_backups_nor_those_from_the_future_push_out_a_whole_one(
+        fn partial_and_future_backups_never_displace_a_complete_one(
             ages in prop::collection::btree_map(0..3000_u64, any::<bool>(), 1..60),
             (within, daily, weekly) in (0..50_u64, 0..4_u32, 0..3_u32),
         ) {
             let keep = Retention { within: Duration::from_hours(within), daily, weekly, monthly: 1 };
             let now_ms = NEW_YEAR_2027 - 500 * HOUR;
-            let taken = |(age, is_whole): (u64, bool)| Taken { time_ms: NEW_YEAR_2027 - age * HOUR, is_whole };
+            let taken = |(age, is_complete): (u64, bool)| Candidate { time_ms: NEW_YEAR_2027 - age * HOUR, is_complete };
             let all = Vec::from_iter(ages.into_iter().map(taken));
-            let whole = Vec::from_iter(all.iter().copied().filter(|taken| taken.is_whole && taken.time_ms <= now_ms));
-            let kept = |backups: &[Taken]| {
+            let complete = Vec::from_iter(all.iter().copied().filter(|taken| taken.is_complete && taken.time_ms <= now_ms));
+            let kept = |backups: &[Candidate]| {
                 BTreeSet::from_iter(kept_positions(backups, keep, now_ms).into_iter().map(|position| backups[position]))
             };
-            prop_assert!(kept(&whole).is_subset(&kept(&all)));
-            prop_assert!(whole.first().is_none_or(|newest| kept(&all).contains(newest)));
+            prop_assert!(kept(&complete).is_subset(&kept(&all)));
+            prop_assert!(complete.first().is_none_or(|newest| kept(&all).contains(newest)));
         }
     }
 }

@@ -11,7 +11,7 @@ const DAY_MS: u64 = 24 * 60 * MINUTE_MS;
 const OVERDUE_AFTER_MS: u64 = 30 * MINUTE_MS;
 
 /// Returns the default restore test schedule. Backups never read stored data back, so nothing else detects bit rot.
-pub(crate) fn weekly_drill() -> Schedule {
+pub(crate) fn weekly_restore_test() -> Schedule {
     Schedule { cron: "0 5 * * 0".to_owned(), time_zone: "UTC".to_owned() }
 }
 
@@ -72,10 +72,10 @@ impl Timing<'_> {
         let next_ms = self.next_after(last_ms)?;
         // An interrupted run is retried only once, because a run that makes the node lose leadership must not repeat
         // forever.
-        let is_repeated = self.result.is_some_and(|result| result.cut_offs == 1 && !result.is_running);
+        let should_retry = self.result.is_some_and(|result| result.cut_offs == 1 && !result.is_running);
         // A run recorded with a wrong clock must not postpone the next run until that future time.
         let was_in_future = last_ms > now_ms + OVERDUE_AFTER_MS;
-        Some(if is_repeated || was_in_future { now_ms } else { next_ms.max(now_ms) })
+        Some(if should_retry || was_in_future { now_ms } else { next_ms.max(now_ms) })
     }
 
     pub(crate) fn is_overdue(&self, now_ms: u64) -> bool {
@@ -96,9 +96,9 @@ pub(crate) fn due(view: &View, settings: &BackupSettings, now_ms: u64) -> Vec<Ba
     }
     let all = timings(view, settings);
     // Old backups may be all that is left of a damaged repository, so do not prune it.
-    let is_in_doubt = all.iter().any(|timing| timing.subject == BackupSubject::Drill && timing.has_failed());
+    let restore_test_failed = all.iter().any(|timing| timing.subject == BackupSubject::Drill && timing.has_failed());
     let is_due = |timing: &&Timing<'_>| {
-        timing.next_ms(now_ms) == Some(now_ms) && !(is_in_doubt && timing.subject == BackupSubject::Prune)
+        timing.next_ms(now_ms) == Some(now_ms) && !(restore_test_failed && timing.subject == BackupSubject::Prune)
     };
     let is_backup = |timing: &&Timing<'_>| matches!(timing.subject, BackupSubject::Store | BackupSubject::Volumes(_));
     let (backups, others): (Vec<_>, Vec<_>) = all.iter().filter(is_due).partition(is_backup);

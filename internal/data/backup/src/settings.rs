@@ -5,14 +5,14 @@ use std::time::Duration;
 use jaco_proto::v1;
 use jaco_state::{Growth, Transaction, View};
 use jaco_types::{
-    BackupChoices, BackupSettings, CLUSTER_KEY, Deployment, DeploymentName, LONGEST_FREEZE, Schedule, UserError,
+    BackupOverrides, BackupSettings, CLUSTER_KEY, Deployment, DeploymentName, MAX_FREEZE, Schedule, UserError,
     VolumeCopy,
 };
 
 use crate::error::{AccessError, SettingsError};
 
 /// Each backup copies entire volumes on their node and freezes their services.
-const SHORTEST_INTERVAL_MS: u64 = 15 * 60_000;
+const MIN_INTERVAL_MS: u64 = 15 * 60_000;
 const MAX_ENTRIES: usize = 1000;
 
 /// Errors: `backup_not_found` if the cluster has no repository.
@@ -36,7 +36,7 @@ pub(crate) fn change(
     };
     let chosen = choices(request, now_ms)?;
     *earlier = if request.resets { chosen } else { chosen.or(earlier) };
-    after.deployments.retain(|_, choices| *choices != BackupChoices::default());
+    after.deployments.retain(|_, choices| *choices != BackupOverrides::default());
     for name in &request.leave_out {
         check_volume(view, name)?;
         after.left_out.insert(name.clone());
@@ -86,22 +86,22 @@ pub(crate) fn known_deployment(
 
 /// Accepts a volume that no node has created yet, so that it can be excluded before its first backup.
 fn check_volume(view: &View, name: &str) -> Result<(), UserError> {
-    let is_of_spec = name.split_once('/').is_some_and(|(deployment, source)| {
+    let is_in_spec = name.split_once('/').is_some_and(|(deployment, source)| {
         let spec = DeploymentName::new(deployment).ok().and_then(|deployment| view.active_spec(&deployment));
         spec.is_some_and(|spec| spec.volumes.keys().any(|key| spec.volume_source(key) == source))
     });
-    if is_of_spec || view.list::<VolumeCopy>().any(|copy| copy.name() == name) {
+    if is_in_spec || view.list::<VolumeCopy>().any(|copy| copy.name() == name) {
         return Ok(());
     }
     Err(SettingsError::NoVolume(name.to_owned()).into())
 }
 
-fn choices(request: &v1::ChangeBackupsRequest, now_ms: u64) -> Result<BackupChoices, UserError> {
-    if request.freeze_limit_ms.is_some_and(|limit| limit == 0 || Duration::from_millis(limit) > LONGEST_FREEZE) {
+fn choices(request: &v1::ChangeBackupsRequest, now_ms: u64) -> Result<BackupOverrides, UserError> {
+    if request.freeze_limit_ms.is_some_and(|limit| limit == 0 || Duration::from_millis(limit) > MAX_FREEZE) {
         return Err(SettingsError::FreezeLimit.into());
     }
     let chosen = request.schedule.as_ref().map(|given| schedule(given, now_ms)).transpose()?;
-    Ok(BackupChoices {
+    Ok(BackupOverrides {
         is_off: chosen.as_ref().map(Option::is_none),
         schedule: chosen.flatten(),
         keep_within_ms: request.keep_within_ms,
@@ -123,7 +123,7 @@ fn schedule(given: &v1::BackupSchedule, now_ms: u64) -> Result<Option<Schedule>,
     let first = schedule.next_after(now_ms).map_err(SettingsError::Schedule)?;
     let times =
         Vec::from_iter(std::iter::successors(Some(first), |time| schedule.next_after(*time).ok()).take(SAMPLES));
-    if times.windows(2).any(|pair| pair[1] - pair[0] < SHORTEST_INTERVAL_MS) {
+    if times.windows(2).any(|pair| pair[1] - pair[0] < MIN_INTERVAL_MS) {
         return Err(SettingsError::TooOften { cron: given.cron.clone() }.into());
     }
     Ok(Some(schedule))

@@ -13,38 +13,38 @@ use crate::schedule::{Timing, timings};
 /// Returns the backup status of all deployments or of one, or `None` if the cluster has no repository.
 ///
 /// If `is_scoped` is set, the caller may see only the deployments in the view.
-pub fn status(view: &View, deployment: Option<&str>, is_limited: bool, now_ms: u64) -> Option<v1::BackupStatus> {
+pub fn status(view: &View, deployment: Option<&str>, is_scoped: bool, now_ms: u64) -> Option<v1::BackupStatus> {
     let settings = view.get::<BackupSettings>(CLUSTER_KEY)?;
     let is_shown = |timing: &Timing<'_>| match timing.subject.deployment() {
         Some(name) => deployment.is_none_or(|wanted| wanted == name.as_str()),
-        None => deployment.is_none() && !is_limited,
+        None => deployment.is_none() && !is_scoped,
     };
     let timings = Vec::from_iter(timings(view, settings).into_iter().filter(is_shown));
     let volumes = volumes(view, deployment);
     // Report a failure of the entire run only once.
-    let of_store =
+    let store_error =
         timings.iter().find(|timing| timing.subject == BackupSubject::Store).and_then(|store| reason(store, false));
     let is_repeated = |timing: &Timing<'_>| {
-        timing.subject.deployment().is_some() && of_store.is_some() && reason(timing, false) == of_store
+        timing.subject.deployment().is_some() && store_error.is_some() && reason(timing, false) == store_error
     };
     let mut warnings = Vec::from_iter(
         timings
             .iter()
             .filter(|timing| !is_repeated(timing))
-            .filter_map(|timing| warning(timing, settings, is_limited, now_ms)),
+            .filter_map(|timing| warning(timing, settings, is_scoped, now_ms)),
     );
     if settings.is_paused {
         warnings.push(
             "backups are paused; if no other cluster writes to the repository, run `jaco backup resume`".to_owned(),
         );
     }
-    warnings.extend(beside_repository(settings, &volumes));
-    let shown = |text: String| if is_limited { String::new() } else { text };
+    warnings.extend(same_node_warning(settings, &volumes));
+    let shown = |text: String| if is_scoped { String::new() } else { text };
     Some(v1::BackupStatus {
         repository: shown(settings.repository.clone()),
         node: shown(settings.node.iter().map(ToString::to_string).collect()),
         is_paused: settings.is_paused,
-        tasks: timings.iter().map(|timing| task(timing, settings, is_limited, now_ms)).collect(),
+        tasks: timings.iter().map(|timing| task(timing, settings, is_scoped, now_ms)).collect(),
         volumes,
         warnings,
     })
@@ -78,7 +78,7 @@ fn volume(view: &View, copy: &VolumeCopy) -> backup_status::Volume {
     }
 }
 
-fn task(timing: &Timing<'_>, settings: &BackupSettings, is_limited: bool, now_ms: u64) -> backup_status::Task {
+fn task(timing: &Timing<'_>, settings: &BackupSettings, is_scoped: bool, now_ms: u64) -> backup_status::Task {
     let never = BackupResult::new(timing.subject.clone());
     let result = timing.result.unwrap_or(&never);
     let policy = settings.policy(timing.subject.deployment());
@@ -102,7 +102,7 @@ fn task(timing: &Timing<'_>, settings: &BackupSettings, is_limited: bool, now_ms
         is_running: result.is_running,
         is_overdue: timing.is_overdue(now_ms),
         error_code: result.failure.as_ref().map(|failure| failure.code.clone()).unwrap_or_default(),
-        error: reason(timing, is_limited).unwrap_or_default(),
+        error: reason(timing, is_scoped).unwrap_or_default(),
         took_ms: result.took_ms,
         frozen_ms: result.frozen_ms,
         added_bytes: result.added_bytes,
@@ -111,19 +111,19 @@ fn task(timing: &Timing<'_>, settings: &BackupSettings, is_limited: bool, now_ms
 }
 
 /// Returns the last error. A scoped caller sees only its code, because the message may name the repository.
-fn reason(timing: &Timing<'_>, is_limited: bool) -> Option<String> {
+fn reason(timing: &Timing<'_>, is_scoped: bool) -> Option<String> {
     let failure = timing.result?.failure.as_ref()?;
-    Some(if is_limited { format!("{}; details require the admin role", failure.code) } else { failure.message.clone() })
+    Some(if is_scoped { format!("{}; details require the admin role", failure.code) } else { failure.message.clone() })
 }
 
-fn warning(timing: &Timing<'_>, settings: &BackupSettings, is_limited: bool, now_ms: u64) -> Option<String> {
+fn warning(timing: &Timing<'_>, settings: &BackupSettings, is_scoped: bool, now_ms: u64) -> Option<String> {
     let (subject, command) = match &timing.subject {
         BackupSubject::Store => ("backup".to_owned(), "now".to_owned()),
         BackupSubject::Volumes(name) => (format!("backup of {name}"), format!("now {name}")),
         BackupSubject::Drill => ("restore test".to_owned(), "verify".to_owned()),
         BackupSubject::Prune => ("prune of old backups".to_owned(), "prune".to_owned()),
     };
-    if let Some(reason) = reason(timing, is_limited) {
+    if let Some(reason) = reason(timing, is_scoped) {
         return Some(format!("the last {subject} failed: {reason}"));
     }
     let is_running = timing.result.is_some_and(|result| result.is_running);
@@ -131,7 +131,7 @@ fn warning(timing: &Timing<'_>, settings: &BackupSettings, is_limited: bool, now
     (timing.is_overdue(now_ms) && !settings.is_paused).then(|| format!("the {subject} is overdue; {advice}"))
 }
 
-fn beside_repository(settings: &BackupSettings, volumes: &[backup_status::Volume]) -> Option<String> {
+fn same_node_warning(settings: &BackupSettings, volumes: &[backup_status::Volume]) -> Option<String> {
     let node = settings.node.as_ref()?;
     let beside = volumes.iter().filter(|volume| volume.host == node.as_str() && !volume.is_left_out);
     let names = Vec::from_iter(beside.map(|volume| volume.name.as_str()));
@@ -144,7 +144,7 @@ fn beside_repository(settings: &BackupSettings, volumes: &[backup_status::Volume
 }
 
 /// Returns the rows of `jaco backup list` for one deployment, or for all deployments and the cluster state.
-pub(crate) fn listed(catalog: &Catalog, deployment: &str) -> Vec<v1::ListedBackup> {
+pub(crate) fn list_rows(catalog: &Catalog, deployment: &str) -> Vec<v1::ListedBackup> {
     let mut rows = Vec::new();
     for backup in &catalog.backups {
         for (name, saved) in
@@ -161,7 +161,7 @@ pub(crate) fn listed(catalog: &Catalog, deployment: &str) -> Vec<v1::ListedBacku
             rows.push(v1::ListedBackup {
                 deployment: name.to_string(),
                 taken_at_ms: saved.taken_at_ms(),
-                is_whole: saved.is_whole,
+                is_whole: saved.is_complete,
                 revision: saved.revision,
                 snapshots: saved.snapshots().into_iter().cloned().collect(),
                 volumes: saved.volumes.iter().map(volume).collect(),
@@ -169,7 +169,7 @@ pub(crate) fn listed(catalog: &Catalog, deployment: &str) -> Vec<v1::ListedBacku
         }
         if deployment.is_empty() {
             let taken_at_ms = backup.taken_at_ms;
-            let is_whole = backup.is_whole;
+            let is_whole = backup.is_complete;
             let snapshots = vec![backup.snapshot.clone()];
             rows.push(v1::ListedBackup { taken_at_ms, is_whole, snapshots, ..Default::default() });
         }

@@ -25,17 +25,18 @@ use crate::restic::Command;
 use crate::restic::failure::is_damage;
 use crate::results::{newest_volumes, result_of};
 use crate::{
-    Backups, Report, copies, done, drill, init, joined, makers, reporter, retention, schedule, settings, status,
+    Backups, Report, copies, creators, done, init, join_errors, reporter, restore_test, retention, schedule, settings,
+    status,
 };
 
 /// How often a task checks whether it must abort.
-const INTERRUPTION_CHECK: Duration = Duration::from_secs(1);
+const INTERRUPTION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Batch size for `restic forget`, which takes the snapshot IDs as arguments.
-const FORGOTTEN_AT_ONCE: usize = 1000;
+const FORGET_BATCH_SIZE: usize = 1000;
 
 enum Task {
     Backup { deployments: BTreeSet<DeploymentName>, labels: Labels },
-    Drill(Option<RecoveryKey>),
+    RestoreTest(Option<RecoveryKey>),
     Prune,
 }
 
@@ -45,7 +46,7 @@ impl Task {
             Task::Backup { deployments, .. } => {
                 deployments.iter().cloned().map(BackupSubject::Volumes).chain([BackupSubject::Store]).collect()
             }
-            Task::Drill(_) => vec![BackupSubject::Drill],
+            Task::RestoreTest(_) => vec![BackupSubject::Drill],
             Task::Prune => vec![BackupSubject::Prune],
         }
     }
@@ -61,20 +62,20 @@ pub(crate) async fn run_for_operator(
     if is_backup && settings::settings(&view)?.is_paused {
         return Err(TaskError::Paused.into());
     }
-    let Ok(_turn) = backups.0.turn.try_lock() else {
+    let Ok(_lock) = backups.0.task_lock.try_lock() else {
         // Waiting would not help an invalid request, so report that first.
-        wanted_task(&view, request.task, Labels::default())?;
-        return Err(TaskError::AnotherRuns.into());
+        requested_task(&view, request.task, Labels::default())?;
+        return Err(TaskError::AlreadyRunning.into());
     };
     let mut labels = Labels::default();
     if is_backup {
         // The creators determine which deployments have data.
-        labels = makers::correct(backups).await?;
+        labels = creators::correct_records(backups).await?;
         view = backups.current_view().await?;
     }
-    let task = wanted_task(&view, request.task, labels)?;
+    let task = requested_task(&view, request.task, labels)?;
     let cancelled = async {
-        drop(output.while_wanted(std::future::pending::<Result<(), _>>()).await);
+        drop(output.until_disconnected(std::future::pending::<Result<(), _>>()).await);
         UserError::from(TaskError::Cancelled)
     };
     let lines = run(backups, task, request.identity.as_str().into(), cancelled, &reporter(output)).await?;
@@ -85,12 +86,12 @@ pub(crate) async fn run_for_operator(
     Ok(done(lines, status.map(|status| status.warnings).unwrap_or_default()))
 }
 
-fn wanted_task(view: &View, wanted: Option<backup_task_request::Task>, labels: Labels) -> Result<Task, UserError> {
+fn requested_task(view: &View, wanted: Option<backup_task_request::Task>, labels: Labels) -> Result<Task, UserError> {
     use backup_task_request::Task as Wanted;
     let settings = settings::settings(view)?;
     match wanted {
-        Some(Wanted::Drill(drill)) if drill.recovery_key.is_empty() => Ok(Task::Drill(None)),
-        Some(Wanted::Drill(drill)) => Ok(Task::Drill(Some(init::check_recovery_key(view, &drill.recovery_key)?))),
+        Some(Wanted::Drill(drill)) if drill.recovery_key.is_empty() => Ok(Task::RestoreTest(None)),
+        Some(Wanted::Drill(drill)) => Ok(Task::RestoreTest(Some(init::check_recovery_key(view, &drill.recovery_key)?))),
         Some(Wanted::Backup(_) | Wanted::Prune(_)) if settings.is_paused => Err(TaskError::Paused.into()),
         Some(Wanted::Backup(backup)) => {
             let named = backup.deployments.iter().map(|name| settings::known_deployment(view, settings, name));
@@ -117,16 +118,16 @@ pub(crate) async fn run_due(backups: &Backups) -> Result<(), UserError> {
     if !has_work(&backups.parts().store.view()) {
         return Ok(());
     }
-    let Ok(_turn) = backups.0.turn.try_lock() else { return Ok(()) };
+    let Ok(_lock) = backups.0.task_lock.try_lock() else { return Ok(()) };
     backups.current_view().await?;
-    record(backups, term, Actor::System, end_cut_off).await?;
+    record(backups, term, Actor::System, mark_interrupted).await?;
     let is_backup = matches!(due_subjects(backups)?.first(), Some(BackupSubject::Store | BackupSubject::Volumes(_)));
     // The creators determine which deployments have data, and therefore which are due.
-    let labels = if is_backup { makers::correct(backups).await? } else { Labels::default() };
+    let labels = if is_backup { creators::correct_records(backups).await? } else { Labels::default() };
     let due = due_subjects(backups)?;
     let task = match due.first() {
         None => return Ok(()),
-        Some(BackupSubject::Drill) => Task::Drill(None),
+        Some(BackupSubject::Drill) => Task::RestoreTest(None),
         Some(BackupSubject::Prune) => Task::Prune,
         Some(BackupSubject::Store | BackupSubject::Volumes(_)) => {
             Task::Backup { deployments: due.iter().filter_map(BackupSubject::deployment).cloned().collect(), labels }
@@ -144,9 +145,9 @@ fn due_subjects(backups: &Backups) -> Result<Vec<BackupSubject>, UserError> {
 }
 
 /// Marks running tasks as interrupted. The caller holds the task lock, so they belong to a previous leader or daemon.
-fn end_cut_off(view: &View, transaction: &mut Transaction) {
+fn mark_interrupted(view: &View, transaction: &mut Transaction) {
     for result in view.list::<BackupResult>().filter(|result| result.is_running) {
-        let error = UserError::from(TaskError::CutOff);
+        let error = UserError::from(TaskError::Interrupted);
         let failure = Some(failure(transaction, &result.subject, &error));
         transaction.put(BackupResult { is_running: false, cut_offs: result.cut_offs + 1, failure, ..result.clone() });
     }
@@ -173,40 +174,40 @@ async fn run(
     };
     record(backups, term, actor.clone(), begin).await?;
     let view = backups.parts().store.view();
-    let writes = !matches!(task, Task::Drill(_));
-    let ended = tokio::select! {
-        ended = Box::pin(work(backups, &view, task, report)) => {
+    let writes = !matches!(task, Task::RestoreTest(_));
+    let result = tokio::select! {
+        result = Box::pin(work(backups, &view, task, report)) => {
             // Skipped after an interruption, when restic may still be reading the directory and would upload the
             // remains. The next task empties it then.
-            drop(tokio::fs::remove_dir_all(&backups.parts().work_folder).await);
-            ended
+            drop(tokio::fs::remove_dir_all(&backups.parts().work_dir).await);
+            result
         }
         error = cancelled => Err(error),
         error = interruption(backups, term, writes) => Err(error),
     };
-    let (mut outcomes, lines) = ended.clone().unwrap_or_default();
+    let (mut outcomes, lines) = result.clone().unwrap_or_default();
     for subject in &subjects {
-        let errors = Vec::from_iter(ended.as_ref().err().cloned());
+        let errors = Vec::from_iter(result.as_ref().err().cloned());
         outcomes.entry(subject.clone()).or_insert_with(|| Outcome {
             errors,
             took: began.elapsed(),
             ..Outcome::default()
         });
     }
-    record(backups, term, actor, |view, transaction| end(view, transaction, &outcomes)).await?;
-    ended?;
+    record(backups, term, actor, |view, transaction| record_outcomes(view, transaction, &outcomes)).await?;
+    result?;
     let named = |(subject, outcome): (BackupSubject, Outcome)| {
         let name = subject.deployment().map_or("the cluster state".to_owned(), ToString::to_string);
-        joined(outcome.errors)
+        join_errors(outcome.errors)
             .map(|error| UserError { message: format!("the backup of {name} failed: {}", error.message), ..error })
     };
-    joined(outcomes.into_iter().filter_map(named)).map_or(Ok(lines), Err)
+    join_errors(outcomes.into_iter().filter_map(named)).map_or(Ok(lines), Err)
 }
 
 /// Completes when this node loses leadership, or when backups are paused during a task that writes.
 async fn interruption(backups: &Backups, term: u64, writes: bool) -> UserError {
     let store = &backups.parts().store;
-    let mut checks = tokio::time::interval(INTERRUPTION_CHECK);
+    let mut checks = tokio::time::interval(INTERRUPTION_CHECK_INTERVAL);
     loop {
         checks.tick().await;
         let view = store.view();
@@ -234,7 +235,9 @@ async fn work(
             let lines = outcomes.iter().map(|(subject, outcome)| summary(subject, outcome)).collect();
             Ok((outcomes, lines))
         }
-        Task::Drill(key) => Ok((BTreeMap::new(), drill::drill(backups, view, key, report).await?)),
+        Task::RestoreTest(key) => {
+            Ok((BTreeMap::new(), restore_test::run_restore_test(backups, view, key, report).await?))
+        }
         Task::Prune => Ok((BTreeMap::new(), vec![prune(backups, view, report).await?])),
     }
 }
@@ -260,13 +263,13 @@ async fn prune(backups: &Backups, view: &View, report: Report<'_>) -> Result<Str
     }
     let catalog = backups.catalog(view, &access).await?;
     catalog.check_complete()?;
-    let spent = retention::spent_snapshots(view, &catalog, settings::settings(view)?, backups.now_ms());
-    for snapshots in spent.chunks(FORGOTTEN_AT_ONCE) {
+    let expired = retention::expired_snapshots(view, &catalog, settings::settings(view)?, backups.now_ms());
+    for snapshots in expired.chunks(FORGET_BATCH_SIZE) {
         backups.write(&access, &Command::Forget(snapshots.to_vec()), &|_| {}).await?;
     }
     // Prune even if no snapshot expired, because a failed run leaves data behind.
     backups.write(&access, &Command::Prune, &|_| {}).await?;
-    Ok(format!("Snapshots deleted: {}.", spent.len()))
+    Ok(format!("Snapshots deleted: {}.", expired.len()))
 }
 
 /// Commits result records. They need no version check: only the leader of one term writes a running task's result, and
@@ -302,10 +305,10 @@ fn failure(transaction: &mut Transaction, subject: &BackupSubject, error: &UserE
     BackupFailure { code: error.code.as_str().to_owned(), message: error.message.clone() }
 }
 
-fn end(view: &View, transaction: &mut Transaction, outcomes: &BTreeMap<BackupSubject, Outcome>) {
+fn record_outcomes(view: &View, transaction: &mut Transaction, outcomes: &BTreeMap<BackupSubject, Outcome>) {
     for (subject, outcome) in outcomes {
         let before = result_of(view, subject);
-        let failure = joined(outcome.errors.clone()).map(|error| failure(transaction, subject, &error));
+        let failure = join_errors(outcome.errors.clone()).map(|error| failure(transaction, subject, &error));
         let reads_all = matches!(subject, BackupSubject::Drill | BackupSubject::Prune);
         let meets_damage = reads_all && outcome.errors.iter().any(is_damage);
         transaction.put(BackupResult {
@@ -326,11 +329,11 @@ fn end(view: &View, transaction: &mut Transaction, outcomes: &BTreeMap<BackupSub
         transaction.audit("backup_taken", [("deployments", names.join(","))]);
     }
     let with_data = BTreeSet::from_iter(copies::with_data(view).map(|copy| copies::listed_under(view, copy)));
-    let is_spent = |result: &&BackupResult| {
+    let is_obsolete = |result: &&BackupResult| {
         !outcomes.contains_key(&result.subject)
             && result.subject.deployment().is_some_and(|name| !with_data.contains(name))
     };
-    for result in view.list::<BackupResult>().filter(is_spent) {
+    for result in view.list::<BackupResult>().filter(is_obsolete) {
         transaction.delete::<BackupResult>(result.key());
     }
 }

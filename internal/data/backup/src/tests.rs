@@ -5,7 +5,7 @@ mod disk;
 mod diverged;
 mod labels;
 mod lost_cluster;
-mod program;
+mod process;
 mod repository;
 mod restores;
 mod rig;

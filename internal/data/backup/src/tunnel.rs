@@ -10,10 +10,10 @@ use jaco_types::UserError;
 use jaco_volumes::Output;
 
 use crate::address::Address;
-use crate::error::ProgramError;
+use crate::error::ProcessError;
 use crate::helper::frames::Kind;
-use crate::helper::{Order, TunnelEnd};
-use crate::launch::{Launcher, Needs, find_program, is_missing_path, launch};
+use crate::helper::{HelperRequest, TunnelEnd};
+use crate::launch::{HelperResources, Launcher, find_executable, is_missing_path, launch};
 use crate::restic::failure;
 
 /// Serves the directory, and returns the last response once everything is synced to disk.
@@ -24,38 +24,39 @@ pub(crate) async fn serve(
 ) -> Result<RepositoryBytes, UserError> {
     let first = requests.next().await.unwrap_or_default();
     let address = Address::parse(&first.directory)?;
-    let Address::Directory(directory) = &address else { return Err(ProgramError::NoDirectory.into()) };
-    let program = find_program("sftp-server", "openssh-sftp-server")?;
-    let mut needs = Needs::default();
-    needs.directory(directory, true, first.creates);
-    needs.read(&program);
+    let Address::Directory(directory) = &address else { return Err(ProcessError::NoDirectory.into()) };
+    let program = find_executable("sftp-server", "openssh-sftp-server")?;
+    let mut resources = HelperResources::default();
+    resources.directory(directory, true, first.creates);
+    resources.read(&program);
     // The server refuses to run as a user that has no name.
-    needs.read("/etc/passwd".as_ref());
-    let order = Order { program, tunnel: Some(TunnelEnd::Server(directory.into())), ..Order::default() };
-    let launched = launch(launcher, needs, &order).await;
+    resources.read("/etc/passwd".as_ref());
+    let order =
+        HelperRequest { program, tunnel: Some(TunnelEnd::Server(directory.into())), ..HelperRequest::default() };
+    let launched = launch(launcher, resources, &order).await;
     let (mut input, mut frames) =
         launched.map_err(|error| if is_missing_path(&error) { failure::missing(directory) } else { error })?;
     let requesting = async {
         loop {
-            let request = requests.next().await.ok_or(ProgramError::CallerGone)?;
+            let request = requests.next().await.ok_or(ProcessError::ClientDisconnected)?;
             if request.is_end {
                 return input.send(Kind::TunnelEnd, &[]).await;
             }
             input.send(Kind::Tunnel, &request.data).await?;
         }
     };
-    let answering = async {
+    let responding = async {
         loop {
             match frames.next().await? {
                 (Kind::Tunnel, data) => output.send(RepositoryBytes { data, ..Default::default() }).await,
-                (Kind::Ended, code) if code.iter().all(|byte| *byte == 0) => return Ok(()),
-                (Kind::Ended, _) => {
-                    return Err(ProgramError::SftpServer { directory: directory.clone() }.into());
+                (Kind::Exited, code) if code.iter().all(|byte| *byte == 0) => return Ok(()),
+                (Kind::Exited, _) => {
+                    return Err(ProcessError::SftpServer { directory: directory.clone() }.into());
                 }
-                (Kind::Order | Kind::TunnelEnd | Kind::Output | Kind::Errors | Kind::Traffic, _) => {}
+                (Kind::Request | Kind::TunnelEnd | Kind::Stdout | Kind::Stderr | Kind::Traffic, _) => {}
             }
         }
     };
-    tokio::try_join!(requesting, answering)?;
+    tokio::try_join!(requesting, responding)?;
     Ok(RepositoryBytes { is_end: true, ..Default::default() })
 }

@@ -10,7 +10,7 @@ use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, XattrFlags};
 use crate::entry::{Entry, EntryKind, attributes, if_present, invalid, is_copied_attribute};
 
 /// Files are written and compared in blocks of this size.
-pub(crate) const BLOCK: u64 = 256 * 1024;
+pub(crate) const BLOCK_SIZE: u64 = 256 * 1024;
 
 /// A directory that is being written.
 pub(crate) struct Directory<'a> {
@@ -27,15 +27,15 @@ impl<'a> Directory<'a> {
 
     /// Returns the full path of an entry. Rejects `..`, and paths that traverse a link or a file.
     pub(crate) fn locate(&self, path: impl AsRef<Path>) -> io::Result<PathBuf> {
-        let mut whole = self.root.to_owned();
+        let mut full_path = self.root.to_owned();
         for part in path.as_ref().components().filter(|part| *part != Component::CurDir) {
-            let is_passable = if_present(whole.symlink_metadata())?.is_none_or(|parent| parent.is_dir());
-            if !is_passable || !matches!(part, Component::Normal(_)) {
+            let is_traversable = if_present(full_path.symlink_metadata())?.is_none_or(|parent| parent.is_dir());
+            if !is_traversable || !matches!(part, Component::Normal(_)) {
                 return Err(invalid("the path escapes the directory or traverses a link"));
             }
-            whole.push(part);
+            full_path.push(part);
         }
-        Ok(whole)
+        Ok(full_path)
     }
 
     /// Writes an entry, replacing whatever is at its path. An existing directory keeps its content.
@@ -64,7 +64,7 @@ impl<'a> Directory<'a> {
             EntryKind::HardLink(first) => return fs::hard_link(self.locate(first)?, &path),
             EntryKind::File => create(&path)?,
             EntryKind::Link(target) => std::os::unix::fs::symlink(target, &path)?,
-            EntryKind::Fifo => crate::linux::make_fifo(&path)?,
+            EntryKind::Fifo => crate::linux::create_fifo(&path)?,
         }
         set_metadata(&path, entry)
     }
@@ -116,9 +116,9 @@ pub(crate) fn is_zero(block: &[u8]) -> bool {
 
 /// Writes blocks of zeros as holes, so that a sparse file does not grow.
 fn write_sparse(file: &File, content: &mut dyn Read, size: u64) -> io::Result<()> {
-    let mut block = vec![0; size.min(BLOCK) as usize];
-    for offset in (0..size).step_by(BLOCK as usize) {
-        block.truncate((size - offset).min(BLOCK) as usize);
+    let mut block = vec![0; size.min(BLOCK_SIZE) as usize];
+    for offset in (0..size).step_by(BLOCK_SIZE as usize) {
+        block.truncate((size - offset).min(BLOCK_SIZE) as usize);
         content.read_exact(&mut block)?;
         if !is_zero(&block) {
             file.write_all_at(&block, offset)?;

@@ -118,12 +118,12 @@ impl Entry {
             mode: metadata.mode() & 0o7777,
             modified: Some((metadata.mtime(), metadata.mtime_nsec())),
             attributes: attributes(&root.join(path))?,
-            ..Entry::of_project(path, kind, metadata)
+            ..Entry::for_project_file(path, kind, metadata)
         }))
     }
 
     /// Describes a project file. Timestamps are omitted, so that a fresh checkout has the same digest.
-    pub fn of_project(path: &Path, kind: EntryKind, metadata: &Metadata) -> Entry {
+    pub fn for_project_file(path: &Path, kind: EntryKind, metadata: &Metadata) -> Entry {
         let size = if kind == EntryKind::File { metadata.len() } else { 0 };
         Entry {
             path: path.into(),
@@ -143,11 +143,11 @@ pub(crate) fn is_copied_attribute(name: &str) -> bool {
 }
 
 pub(crate) fn attributes(path: &Path) -> io::Result<Vec<(String, Vec<u8>)>> {
-    const LARGEST: usize = 64 * 1024;
+    const MAX_XATTR_BYTES: usize = 64 * 1024;
     if rustix::fs::llistxattr_query(path).unwrap_or(0) == 0 {
         return Ok(Vec::new());
     }
-    let mut buffer = vec![0; LARGEST];
+    let mut buffer = vec![0; MAX_XATTR_BYTES];
     let length = rustix::fs::llistxattr(path, &mut buffer[..])?;
     let names = String::from_utf8_lossy(&buffer[..length]).into_owned();
     let read = |name: &str| {

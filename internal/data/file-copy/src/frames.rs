@@ -19,8 +19,8 @@ pub(crate) fn write_frame(output: &mut impl Write, content: &[u8]) -> io::Result
 }
 
 /// Decodes the length prefix of a frame. A length above `max_bytes` is `InvalidData`.
-pub fn frame_length(head: [u8; 4], max_bytes: usize) -> io::Result<usize> {
-    let length = u32::from_be_bytes(head) as usize;
+pub fn frame_length(header: [u8; 4], max_bytes: usize) -> io::Result<usize> {
+    let length = u32::from_be_bytes(header) as usize;
     if length > max_bytes {
         return Err(invalid("the frame is too large"));
     }
@@ -29,9 +29,9 @@ pub fn frame_length(head: [u8; 4], max_bytes: usize) -> io::Result<usize> {
 
 /// Reads a frame whose content is at most `max_bytes` long.
 pub fn read_frame(input: &mut impl Read, max_bytes: usize) -> io::Result<Vec<u8>> {
-    let mut head = [0; 4];
-    input.read_exact(&mut head)?;
-    let mut content = vec![0; frame_length(head, max_bytes)?];
+    let mut header = [0; 4];
+    input.read_exact(&mut header)?;
+    let mut content = vec![0; frame_length(header, max_bytes)?];
     input.read_exact(&mut content).map(|()| content)
 }
 

@@ -9,10 +9,10 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use crate::directory::{BLOCK, Directory, clear, sync};
+use crate::directory::{BLOCK_SIZE, Directory, clear, sync};
 pub use crate::frames::MAX_FRAME_BYTES;
 use crate::frames::{BodyReader, BodyWriter, read_json, write_frame, write_json};
-use crate::{Round, Seeded, mirror, restore, room, seed, tarball};
+use crate::{Seeded, SyncPass, disk_usage, mirror, restore, seed, tarball};
 
 /// A request from the daemon.
 #[derive(Debug, Serialize, Deserialize)]
@@ -35,7 +35,7 @@ pub enum Operation {
     /// Writes the secrets in the body. Files directly in the root keep their inode, because containers mount them
     /// individually, so writing them is not atomic.
     WriteSecrets,
-    /// Responds with the directory's [`crate::Room`] as JSON.
+    /// Responds with the directory's [`crate::DiskUsage`] as JSON.
     Measure,
     /// Syncs what other processes have written to the directory to disk.
     Sync,
@@ -54,7 +54,7 @@ pub enum Operation {
         /// The destination directory.
         target: PathBuf,
         /// Whether more sync passes may follow.
-        round: Round,
+        round: SyncPass,
     },
     /// Applies a response to [`Operation::SendChanges`].
     ReceiveChanges,
@@ -79,8 +79,8 @@ pub struct Failure {
 pub fn serve(mut input: impl Read, mut output: impl Write) -> io::Result<()> {
     let mut sender = mirror::Sender::default();
     while let Some(request) = read_json(&mut input)? {
-        let answer = BufWriter::with_capacity(BLOCK as usize, BodyWriter(&mut output));
-        let reply: Reply = perform(request, BodyReader::new(&mut input), answer, &mut sender).map_err(|error| {
+        let response = BufWriter::with_capacity(BLOCK_SIZE as usize, BodyWriter(&mut output));
+        let reply: Reply = perform(request, BodyReader::new(&mut input), response, &mut sender).map_err(|error| {
             Failure { message: error.to_string(), is_disk_full: error.kind() == io::ErrorKind::StorageFull }
         });
         write_frame(&mut output, &[])?;
@@ -97,7 +97,7 @@ pub fn serve(mut input: impl Read, mut output: impl Write) -> io::Result<()> {
 fn perform(
     Request { root, operation }: Request,
     mut body: impl Read,
-    mut answer: impl Write,
+    mut response: impl Write,
     sender: &mut mirror::Sender,
 ) -> io::Result<Seeded> {
     let mut seeded = Seeded::default();
@@ -117,19 +117,19 @@ fn perform(
         Operation::Fill => clear(&root).and_then(|()| tarball::unpack(&root, &mut body))?,
         Operation::Seed(before) => seeded = seed::seed(&root, &mut body, before)?,
         Operation::WriteSecrets => write_secrets(&root, &mut body)?,
-        Operation::Measure => serde_json::to_writer(&mut answer, &room::measure(&root)?)?,
+        Operation::Measure => serde_json::to_writer(&mut response, &disk_usage::measure(&root)?)?,
         Operation::Sync => sync(&root)?,
-        Operation::Pack => tarball::pack(&root, &mut answer)?,
+        Operation::Pack => tarball::pack(&root, &mut response)?,
         Operation::Restore => restore::restore(&root, &mut body)?,
         Operation::RestoreFile => restore::restore_file(&root, &mut body)?,
         Operation::FinishRestore => restore::finish(&root)?,
-        Operation::SendChanges => sender.round(&root, &mut answer)?,
-        Operation::Stage { target, round } => sender.round_into(&root, &target, round)?,
+        Operation::SendChanges => sender.pass(&root, &mut response)?,
+        Operation::Stage { target, round } => sender.pass_into(&root, &target, round)?,
         Operation::ReceiveChanges => mirror::receive(&root, &mut body)?,
-        Operation::ReceiveFileChanges => restore::keeping_metadata(&root, || mirror::receive(&root, &mut body))?,
+        Operation::ReceiveFileChanges => restore::preserving_metadata(&root, || mirror::receive(&root, &mut body))?,
     }
     io::copy(&mut body, &mut io::sink())?;
-    answer.flush().map(|()| seeded)
+    response.flush().map(|()| seeded)
 }
 
 /// Locks the directory until the returned file is dropped.

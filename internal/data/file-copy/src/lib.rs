@@ -8,23 +8,23 @@
 //! archive is an error.
 
 mod directory;
+mod disk_usage;
 mod entry;
 mod frames;
 pub mod helper;
 mod linux;
 mod mirror;
 mod restore;
-mod room;
 mod seed;
 mod sparse;
 mod tarball;
 #[cfg(test)]
 mod tests;
 
+pub use disk_usage::DiskUsage;
 pub use entry::{Entry, EntryKind, at_path, walk};
 pub use frames::{frame_length, read_frame};
-pub use mirror::Round;
-pub use room::Room;
+pub use mirror::SyncPass;
 pub use seed::{Seeded, changed_paths};
 pub use tarball::Packer;
 

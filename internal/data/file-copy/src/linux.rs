@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 
 #[cfg(target_os = "linux")]
-pub(crate) fn make_fifo(path: &Path) -> io::Result<()> {
+pub(crate) fn create_fifo(path: &Path) -> io::Result<()> {
     Ok(rustix::fs::mkfifoat(rustix::fs::CWD, path, rustix::fs::Mode::RUSR)?)
 }
 
@@ -15,7 +15,7 @@ pub(crate) fn sync_file_system(root: &Path) -> io::Result<()> {
 }
 
 #[cfg(not(target_os = "linux"))]
-pub(crate) fn make_fifo(_path: &Path) -> io::Result<()> {
+pub(crate) fn create_fifo(_path: &Path) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
 }
 

@@ -18,22 +18,22 @@ use twox_hash::XxHash3_128;
 
 pub(crate) use self::receivers::receive;
 use self::receivers::{Change, Receiver, Stream};
-use crate::directory::{BLOCK, Directory, is_zero};
+use crate::directory::{BLOCK_SIZE, Directory, is_zero};
 use crate::entry::{Entry, EntryKind, at_path, if_present, open, walk};
 use crate::sparse::extents;
 
 /// Files of at least this size are copied in parallel. A local copy is limited by the kernel's per-page work, and a
 /// file allows one writer at a time.
-const LARGE_FILE_BYTES: u64 = 8 * BLOCK;
+const LARGE_FILE_BYTES: u64 = 8 * BLOCK_SIZE;
 /// Leaves the remaining CPUs to the services.
-const MOST_THREADS: usize = 4;
+const MAX_THREADS: usize = 4;
 /// The coarsest timestamp granularity of file systems. A file that changed this recently may change again and keep its
 /// timestamp.
-const TIME_STEP_SECONDS: u64 = 2;
+const TIMESTAMP_GRANULARITY_SECS: u64 = 2;
 
 /// Whether another sync pass may follow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Round {
+pub enum SyncPass {
     /// Another pass follows. To prepare for it, this pass syncs the changed source files to disk.
     Live,
     /// The final pass. It skips that sync, because processes are waiting for it to finish.
@@ -54,7 +54,7 @@ impl ChangeTime {
 
     /// Whether any later write is certain to change the timestamp.
     fn is_settled(self) -> bool {
-        UNIX_EPOCH.elapsed().is_ok_and(|now| now.as_secs() >= self.seconds.unsigned_abs() + TIME_STEP_SECONDS)
+        UNIX_EPOCH.elapsed().is_ok_and(|now| now.as_secs() >= self.seconds.unsigned_abs() + TIMESTAMP_GRANULARITY_SECS)
     }
 }
 
@@ -95,20 +95,20 @@ impl Sender {
     /// failure.
     ///
     /// Before the first pass, the directory may contain anything, such as an earlier copy.
-    pub(crate) fn round_into(&mut self, root: &Path, target: &Path, round: Round) -> io::Result<()> {
+    pub(crate) fn pass_into(&mut self, root: &Path, target: &Path, pass: SyncPass) -> io::Result<()> {
         if self.0.is_empty() {
             self.0 = read_copy(root, target)?;
         }
         let mut directory = Directory::new(target);
-        let large = self.send_all_but_large(root, &mut directory, round)?;
+        let large = self.send_all_but_large(root, &mut directory, pass)?;
         let copy = |file| send_large_file(root, file, &mut Directory::new(target));
-        self.0.extend(side_by_side(large, |file| file.entry.size, copy)?);
+        self.0.extend(in_parallel(large, |file| file.entry.size, copy)?);
         directory.complete()
     }
 
-    pub(crate) fn round(&mut self, root: &Path, output: &mut impl Write) -> io::Result<()> {
+    pub(crate) fn pass(&mut self, root: &Path, output: &mut impl Write) -> io::Result<()> {
         let mut stream = Stream(output);
-        for file in self.send_all_but_large(root, &mut stream, Round::Live)? {
+        for file in self.send_all_but_large(root, &mut stream, SyncPass::Live)? {
             self.0.extend([send_large_file(root, file, &mut stream)?]);
         }
         Ok(())
@@ -119,7 +119,7 @@ impl Sender {
         &mut self,
         root: &Path,
         receiver: &mut impl Receiver,
-        round: Round,
+        pass: SyncPass,
     ) -> io::Result<Vec<StaleFile>> {
         let mut before = std::mem::take(&mut self.0);
         let mut first_names = HashMap::new();
@@ -135,7 +135,7 @@ impl Sender {
             let known = before.remove(path).flatten();
             self.0.insert(path.to_owned(), None);
             if entry.kind != EntryKind::File {
-                return receiver.take(Change::Put(entry)).map(|()| true);
+                return receiver.apply(Change::Put(entry)).map(|()| true);
             }
             let change_time = ChangeTime::of(metadata);
             let blocks = match known.filter(|known| known.inode == metadata.ino()) {
@@ -144,9 +144,9 @@ impl Sender {
                     return Ok(true);
                 }
                 Some(known) => known.blocks,
-                None => receiver.take(Change::Put(Entry { size: 0, ..entry.clone() })).map(|()| Vec::new())?,
+                None => receiver.apply(Change::Put(Entry { size: 0, ..entry.clone() })).map(|()| Vec::new())?,
             };
-            let is_trusted = round == Round::Live && change_time.is_settled();
+            let is_trusted = pass == SyncPass::Live && change_time.is_settled();
             let file = StaleFile { entry, inode: metadata.ino(), changed: is_trusted.then_some(change_time), blocks };
             if file.entry.size >= LARGE_FILE_BYTES {
                 large.push(file);
@@ -156,8 +156,8 @@ impl Sender {
             Ok(true)
         })?;
         // The walk removed every path that it sent or kept, so the remaining paths were deleted.
-        for gone in before.into_keys() {
-            receiver.take(Change::Remove(gone.into()))?;
+        for deleted in before.into_keys() {
+            receiver.apply(Change::Remove(deleted.into()))?;
         }
         Ok(large)
     }
@@ -188,17 +188,17 @@ fn read_copy(root: &Path, target: &Path) -> io::Result<BTreeMap<PathBuf, Option<
         })?;
         Ok((path, Some(SentFile { inode: source_inode, changed: None, blocks })))
     };
-    entries.extend(side_by_side(files, |file| file.size, read)?);
+    entries.extend(in_parallel(files, |file| file.size, read)?);
     Ok(entries)
 }
 
 /// Processes files in parallel. The results are unordered.
-fn side_by_side<F: Send, R: Send>(
+fn in_parallel<F: Send, R: Send>(
     mut files: Vec<F>,
     size: impl Fn(&F) -> u64,
     work: impl Fn(F) -> io::Result<R> + Sync,
 ) -> io::Result<Vec<R>> {
-    let threads = std::thread::available_parallelism().map_or(1, usize::from).min(MOST_THREADS).min(files.len());
+    let threads = std::thread::available_parallelism().map_or(1, usize::from).min(MAX_THREADS).min(files.len());
     // Start with the largest files, so that the threads finish at about the same time.
     files.sort_by_key(size);
     let waiting = Mutex::new(files);
@@ -215,11 +215,11 @@ fn side_by_side<F: Send, R: Send>(
 
 /// Calls `visit` with each nonzero block and its offset. Returns `size`, or less if the file ends earlier.
 fn read_blocks(mut file: &File, size: u64, mut visit: impl FnMut(u64, &[u8]) -> io::Result<()>) -> io::Result<u64> {
-    let mut block = Vec::with_capacity(size.min(BLOCK) as usize);
-    for extent in extents(file, size, BLOCK)? {
+    let mut block = Vec::with_capacity(size.min(BLOCK_SIZE) as usize);
+    for extent in extents(file, size, BLOCK_SIZE)? {
         file.seek(SeekFrom::Start(extent.start))?;
-        for offset in extent.step_by(BLOCK as usize) {
-            let wanted = BLOCK.min(size - offset);
+        for offset in extent.step_by(BLOCK_SIZE as usize) {
+            let wanted = BLOCK_SIZE.min(size - offset);
             block.clear();
             let read = file.take(wanted).read_to_end(&mut block)? as u64;
             if !is_zero(&block) {
@@ -268,9 +268,9 @@ fn send_file(
     for (offset, _) in known {
         let has_become_zeros = offset < size && blocks.binary_search_by_key(&offset, |(offset, _)| *offset).is_err();
         if has_become_zeros {
-            receiver.write(&entry.path, offset, &vec![0; BLOCK.min(size - offset) as usize])?;
+            receiver.write(&entry.path, offset, &vec![0; BLOCK_SIZE.min(size - offset) as usize])?;
         }
     }
-    receiver.take(Change::Complete(Entry { size, ..entry }))?;
+    receiver.apply(Change::Complete(Entry { size, ..entry }))?;
     Ok((path, Some(SentFile { inode, changed, blocks })))
 }

@@ -21,34 +21,34 @@ pub(crate) const MOVING: &str = ".jaco-restore-moving";
 
 /// Restores an archive. Any earlier restore must have been finished.
 pub(crate) fn restore(root: &Path, archive: impl Read) -> io::Result<()> {
-    exchange(root, archive, |_| Ok(()))
+    swap_content(root, archive, |_| Ok(()))
 }
 
 /// Restores the directory of a single file. The directory keeps its owner, because the daemon must be able to enter it.
 pub(crate) fn restore_file(root: &Path, archive: impl Read) -> io::Result<()> {
-    exchange(root, archive, |folder| {
-        let is_file = folder.join(SINGLE_FILE).symlink_metadata().is_ok_and(|found| found.is_file());
-        if !is_file || fs::read_dir(folder)?.count() != 1 {
+    swap_content(root, archive, |dir| {
+        let is_file = dir.join(SINGLE_FILE).symlink_metadata().is_ok_and(|found| found.is_file());
+        if !is_file || fs::read_dir(dir)?.count() != 1 {
             return Err(invalid(
                 "expected the archive of a single file, but this is the archive of a volume; nothing was changed",
             ));
         }
-        copy_metadata(root, folder)
+        copy_metadata(root, dir)
     })
 }
 
 /// Runs `work`, and then restores the directory's owner and mode.
-pub(crate) fn keeping_metadata(root: &Path, work: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+pub(crate) fn preserving_metadata(root: &Path, work: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
     let before = Entry::read(root, Path::new(""), &root.metadata()?, &mut HashMap::new())?;
     work().and(before.map_or(Ok(()), |entry| set_metadata(root, &entry)))
 }
 
 /// Swaps in the archive's content. `check` validates the new content before it is committed.
-fn exchange(root: &Path, archive: impl Read, check: impl FnOnce(&Path) -> io::Result<()>) -> io::Result<()> {
+fn swap_content(root: &Path, archive: impl Read, check: impl FnOnce(&Path) -> io::Result<()>) -> io::Result<()> {
     remove_markers(root)?;
-    let folder = root.join(UNPACKING);
-    fs::create_dir(&folder)?;
-    let unpacked = unpack_into(root, &folder, archive, check);
+    let dir = root.join(UNPACKING);
+    fs::create_dir(&dir)?;
+    let unpacked = unpack_into(root, &dir, archive, check);
     // This deletes the old content only if the directory was renamed to `UNPACKED`. Otherwise it deletes the directory.
     let finished = finish(root);
     unpacked.and(finished)
@@ -57,28 +57,28 @@ fn exchange(root: &Path, archive: impl Read, check: impl FnOnce(&Path) -> io::Re
 /// Unpacks into `dir`, and renames it once its content is complete. That rename commits the new content.
 fn unpack_into(
     root: &Path,
-    folder: &Path,
+    dir: &Path,
     mut archive: impl Read,
     check: impl FnOnce(&Path) -> io::Result<()>,
 ) -> io::Result<()> {
-    copy_metadata(root, folder)?;
-    tarball::unpack(folder, &mut archive)?;
+    copy_metadata(root, dir)?;
+    tarball::unpack(dir, &mut archive)?;
     // The sender ends the input cleanly only if its checksum matched.
     io::copy(&mut archive, &mut io::sink())?;
-    remove_markers(folder)?;
-    check(folder)?;
-    fs::rename(folder, root.join(UNPACKED))
+    remove_markers(dir)?;
+    check(dir)?;
+    fs::rename(dir, root.join(UNPACKED))
 }
 
 /// Removes directories with these names that a container or an archive created, because they would mislead [`finish`].
-fn remove_markers(folder: &Path) -> io::Result<()> {
-    [UNPACKING, UNPACKED, MOVING].iter().try_for_each(|name| remove(&folder.join(name)))
+fn remove_markers(dir: &Path) -> io::Result<()> {
+    [UNPACKING, UNPACKED, MOVING].iter().try_for_each(|name| remove(&dir.join(name)))
 }
 
 /// Rolls back a swap whose new content is incomplete, and completes any other. Safe to interrupt and retry.
 pub(crate) fn finish(root: &Path) -> io::Result<()> {
     let has = |name| root.join(name).symlink_metadata().is_ok_and(|found| found.is_dir());
-    let children = |folder: &Path| fs::read_dir(folder)?.collect::<io::Result<Vec<_>>>();
+    let children = |dir: &Path| fs::read_dir(dir)?.collect::<io::Result<Vec<_>>>();
     remove(&root.join(UNPACKING))?;
     if has(UNPACKED) {
         sync(root)?;

@@ -112,9 +112,9 @@ fn index(archive: impl Read) -> io::Result<BTreeMap<String, (Content, u32)>> {
 /// replaced with a file.
 fn may_replace(old: Option<&Shipped>, present: &Content, new: &Content) -> bool {
     let is_up_to_date = present == new;
-    let is_left_alone = present == old.map_or(&Content::Absent, |old| &old.content);
+    let is_unmodified = present == old.map_or(&Content::Absent, |old| &old.content);
     let is_directory = *present == Content::Directory;
-    is_up_to_date || (is_left_alone && !is_directory)
+    is_up_to_date || (is_unmodified && !is_directory)
 }
 
 fn shipped(entry: &Entry, bytes: &[u8]) -> io::Result<Shipped> {

@@ -67,7 +67,7 @@ impl<W: Write> Packer<W> {
             })
             .collect();
         let exact_time = entry.modified.filter(|(seconds, nanos)| *seconds <= 0 || *nanos != 0);
-        named.extend(exact_time.map(|time| (MTIME.to_owned(), write_time(time).into_bytes())));
+        named.extend(exact_time.map(|time| (MTIME.to_owned(), format_time(time).into_bytes())));
         self.0.append_pax_extensions(named.iter().map(|(name, value)| (name.as_str(), value.as_slice())))?;
         let (kind, target) = match &entry.kind {
             EntryKind::File => (EntryType::Regular, None),
@@ -202,7 +202,7 @@ fn describe(path: &Path, found: &mut tar::Entry<'_, impl Read>) -> io::Result<En
         } else if let Some(name) = key.strip_prefix(ATTRIBUTE) {
             attributes.push((name.to_owned(), pax.value_bytes().to_vec()));
         } else if key == MTIME {
-            exact_time = pax.value().ok().and_then(read_time);
+            exact_time = pax.value().ok().and_then(parse_time);
         } else if key.starts_with("GNU.sparse.") {
             // The `tar` crate would return the sparse map as file content.
             return Err(invalid("sparse files in the PAX format are not supported; use `tar --sparse --format=gnu`"));
@@ -224,13 +224,13 @@ fn describe(path: &Path, found: &mut tar::Entry<'_, impl Read>) -> io::Result<En
 }
 
 /// Formats a timestamp as fractional seconds since the Unix epoch.
-fn write_time((seconds, nanos): (i64, i64)) -> String {
+fn format_time((seconds, nanos): (i64, i64)) -> String {
     let time = i128::from(seconds) * NANOS_PER_SECOND + i128::from(nanos);
     let sign = if time < 0 { "-" } else { "" };
     format!("{sign}{}.{:09}", time.abs() / NANOS_PER_SECOND, time.abs() % NANOS_PER_SECOND)
 }
 
-fn read_time(text: &str) -> Option<(i64, i64)> {
+fn parse_time(text: &str) -> Option<(i64, i64)> {
     let (seconds, fraction) = text.split_once('.').unwrap_or((text, ""));
     let time: i128 = format!("{seconds}{fraction:0<9.9}").parse().ok()?;
     Some((time.div_euclid(NANOS_PER_SECOND).try_into().ok()?, time.rem_euclid(NANOS_PER_SECOND).try_into().ok()?))

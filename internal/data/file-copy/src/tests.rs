@@ -70,15 +70,15 @@ fn a_restore_keeps_file_capabilities() {
 }
 
 #[test]
-fn a_restore_that_is_cut_off_anywhere_leaves_the_old_content_or_the_new() {
+fn restore_interrupted_anywhere_leaves_the_old_content_or_the_new() {
     let (archive, target) = (packed(&tree("echo 1 >a; echo 2 >b")), tree("echo old >a"));
     let before = listing(&target);
     for length in (0..archive.len()).step_by(256) {
         assert!(restore::restore(target.path(), &archive[..length]).is_err(), "{length}");
         assert_eq!(listing(&target), before);
     }
-    for (folder, files) in [(restore::UNPACKED, "a b ../old"), (restore::MOVING, "../a b")] {
-        let crashed = tree(&format!("mkdir {folder}; cd {folder}; touch {files}"));
+    for (dir, files) in [(restore::UNPACKED, "a b ../old"), (restore::MOVING, "../a b")] {
+        let crashed = tree(&format!("mkdir {dir}; cd {dir}; touch {files}"));
         restore::finish(crashed.path()).unwrap();
         assert_eq!(shell(&crashed, "ls -A"), "a\nb\n");
     }
@@ -86,15 +86,15 @@ fn a_restore_that_is_cut_off_anywhere_leaves_the_old_content_or_the_new() {
 
 #[test]
 fn neither_zeros_nor_false_markers_make_a_restore_lose_data() {
-    let whole = packed(&tree(&format!("mkdir -p {}/e; touch a b", restore::MOVING)));
-    let mut damaged = whole.clone();
+    let intact = packed(&tree(&format!("mkdir -p {}/e; touch a b", restore::MOVING)));
+    let mut damaged = intact.clone();
     damaged[512..1536].fill(0);
     let target = tree(&format!("touch old; mkdir {}", restore::UNPACKED));
     for wrong in [vec![0; 4096], damaged] {
         assert!(restore::restore(target.path(), &wrong[..]).is_err());
         assert_eq!(shell(&target, "ls -A"), "old\n");
     }
-    restore::restore(target.path(), &whole[..]).unwrap();
+    restore::restore(target.path(), &intact[..]).unwrap();
     assert_eq!(shell(&target, "ls -A"), "a\nb\n");
 }
 
@@ -110,7 +110,7 @@ fn a_file_is_restored_only_from_the_archive_of_a_file_and_its_directory_stays_pr
 }
 
 #[test]
-fn no_archive_reaches_outside() {
+fn archive_cannot_write_outside_its_directory() {
     let outside = tree("echo 1 >file");
     let before = listing(&outside);
     let link = EntryKind::Link(outside.path().into());
@@ -135,7 +135,7 @@ fn no_archive_reaches_outside() {
 }
 
 #[test]
-fn a_seed_updates_what_the_container_left_alone_and_names_the_rest() {
+fn seed_updates_unmodified_files_and_reports_the_rest() {
     let volume = tree("touch half-written");
     let first =
         packed(&tree("mkdir d; for f in alone changed deleted dropped dropped-changed d/x; do echo 1 >$f; done"));
@@ -198,29 +198,29 @@ fn a_file_that_was_kept_is_updated_once_the_container_has_put_it_back() {
     assert!(seeded.kept.is_empty());
 }
 
-fn round(sender: &mut mirror::Sender, source: &Path, target: &Path) -> usize {
+fn sync_pass(sender: &mut mirror::Sender, source: &Path, target: &Path) -> usize {
     let mut changes = Vec::new();
-    sender.round(source, &mut changes).unwrap();
+    sender.pass(source, &mut changes).unwrap();
     mirror::receive(target, &changes[..]).unwrap();
     changes.len()
 }
 
 #[test]
-fn a_later_round_sends_only_the_changed_blocks() {
+fn later_pass_sends_only_the_changed_blocks() {
     let (source, target, mut sender) = (tree("head -c 4M /dev/urandom >a"), tree(""), mirror::Sender::default());
-    assert!(round(&mut sender, source.path(), target.path()) > 4 << 20);
+    assert!(sync_pass(&mut sender, source.path(), target.path()) > 4 << 20);
     shell(&source, "echo changed | dd of=a seek=3000 conv=notrunc");
-    assert!(round(&mut sender, source.path(), target.path()) < 300_000);
+    assert!(sync_pass(&mut sender, source.path(), target.path()) < 300_000);
     assert_eq!(listing(&target), listing(&source));
 }
 
 #[test]
-fn a_staged_copy_has_the_archive_of_its_source_after_the_last_round() {
+fn staging_copy_matches_its_source_after_the_last_pass() {
     let source = tree("chmod 700 .; chown 70:70 .; mkdir d; head -c 1M /dev/urandom >d/a; ln d/a b; echo 1 >gone");
     let (staged, mut sender) = (tree(""), mirror::Sender::default());
-    sender.round_into(source.path(), staged.path(), mirror::Round::Live).unwrap();
+    sender.pass_into(source.path(), staged.path(), mirror::SyncPass::Live).unwrap();
     shell(&source, "echo x | dd of=d/a bs=1 seek=300000 conv=notrunc; rm gone; echo 2 >d/new");
-    sender.round_into(source.path(), staged.path(), mirror::Round::Last).unwrap();
+    sender.pass_into(source.path(), staged.path(), mirror::SyncPass::Last).unwrap();
     assert_eq!(listing(&staged), listing(&source));
     assert!(packed(&staged) == packed(&source));
 }
@@ -229,19 +229,20 @@ fn a_staged_copy_has_the_archive_of_its_source_after_the_last_round() {
 fn an_earlier_copy_is_changed_in_place_and_neither_size_nor_time_is_trusted() {
     let source = tree("head -c 3M /dev/urandom >a; cp a b; echo 1 >c; touch -d 2001-01-01 a b c");
     let cached = tree("");
-    mirror::Sender::default().round_into(source.path(), cached.path(), mirror::Round::Last).unwrap();
+    mirror::Sender::default().pass_into(source.path(), cached.path(), mirror::SyncPass::Last).unwrap();
     let held = std::fs::File::open(cached.path().join("a")).unwrap();
     shell(&source, "echo x | dd of=a bs=1 seek=300000 conv=notrunc; echo 2 >c; touch -d 2001-01-01 a c");
     shell(&cached, "echo rot | dd of=b conv=notrunc; touch -d 2001-01-01 b; mkdir left; touch left/over");
-    mirror::Sender::default().round_into(source.path(), cached.path(), mirror::Round::Last).unwrap();
+    mirror::Sender::default().pass_into(source.path(), cached.path(), mirror::SyncPass::Last).unwrap();
     assert_eq!(listing(&cached), listing(&source));
     assert_eq!(std::os::unix::fs::MetadataExt::nlink(&held.metadata().unwrap()), 1, "it was made anew");
 }
 
 #[test]
-fn a_staged_copy_that_cannot_be_written_fails_with_the_cause() {
+fn unwritable_staging_copy_fails_with_the_cause() {
     let (source, place) = (tree("head -c 4M /dev/urandom >a"), tree("touch file"));
-    let error = mirror::Sender::default().round_into(source.path(), &place.path().join("file/x"), mirror::Round::Live);
+    let error =
+        mirror::Sender::default().pass_into(source.path(), &place.path().join("file/x"), mirror::SyncPass::Live);
     assert!(error.unwrap_err().to_string().contains("the root is no directory"));
 }
 
@@ -269,14 +270,14 @@ fn command() -> impl Strategy<Value = String> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(40))]
     #[test]
-    fn the_mirror_is_exact_after_every_round(rounds in prop::collection::vec(prop::collection::vec(command(), 1..8), 4)) {
+    fn mirror_is_exact_after_every_pass(passes in prop::collection::vec(prop::collection::vec(command(), 1..8), 4)) {
         let (source, target, mut sender) = (tree(""), tree(""), mirror::Sender::default());
         let (staged, mut stager, cached) = (tree(""), mirror::Sender::default(), tree(""));
-        for commands in rounds {
+        for commands in passes {
             shell(&source, &commands.join(";"));
-            round(&mut sender, source.path(), target.path());
-            stager.round_into(source.path(), staged.path(), mirror::Round::Live).unwrap();
-            mirror::Sender::default().round_into(source.path(), cached.path(), mirror::Round::Last).unwrap();
+            sync_pass(&mut sender, source.path(), target.path());
+            stager.pass_into(source.path(), staged.path(), mirror::SyncPass::Live).unwrap();
+            mirror::Sender::default().pass_into(source.path(), cached.path(), mirror::SyncPass::Last).unwrap();
             let expected = listing(&source);
             for copy in [&target, &staged, &cached] {
                 prop_assert_eq!(&listing(copy), &expected);
@@ -286,10 +287,10 @@ proptest! {
 }
 
 #[test]
-fn holes_and_further_names_take_no_room() {
+fn holes_and_hard_links_use_no_disk_space() {
     let root = tree("head -c 1M /dev/urandom >file; ln file name; truncate -s 1G holes");
-    let room = crate::room::measure(root.path()).unwrap();
-    assert!((1 << 20..3 << 19).contains(&room.used_bytes) && room.free_bytes > 0, "{room:?}");
+    let usage = crate::disk_usage::measure(root.path()).unwrap();
+    assert!((1 << 20..3 << 19).contains(&usage.used_bytes) && usage.free_bytes > 0, "{usage:?}");
 }
 
 #[test]

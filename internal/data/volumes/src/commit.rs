@@ -12,61 +12,63 @@ use jaco_types::{Hostname, Node, NodeId, UserError};
 use crate::error::MoveError;
 
 /// Delay between attempts to reach a leader.
-const PAUSE: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// A move as it was planned when it started.
-pub(crate) struct Decision {
+pub(crate) struct PlannedMove {
     volume: String,
     from: NodeId,
     pub(crate) to: Node,
     pub(crate) planned: VolumeMove,
 }
 
-impl Decision {
+impl PlannedMove {
     pub(crate) fn new(view: &View, volume: &str, from: NodeId, to: &Hostname) -> Result<Self, UserError> {
         let to = find_node(view, to)?.clone();
-        Ok(Decision { planned: VolumeMove::plan(view, volume, from, &to)?, volume: volume.to_owned(), from, to })
+        Ok(PlannedMove { planned: VolumeMove::plan(view, volume, from, &to)?, volume: volume.to_owned(), from, to })
     }
 
     /// Rejects the move unless it would still be planned the same way.
     pub(crate) fn check(&self, view: &View) -> Result<(), UserError> {
-        if Decision::new(view, &self.volume, self.from, &self.to.hostname)?.planned == self.planned {
+        if PlannedMove::new(view, &self.volume, self.from, &self.to.hostname)?.planned == self.planned {
             return Ok(());
         }
         Err(MoveError::PlanChanged.into())
     }
 }
 
-pub(crate) async fn commit(store: &dyn Store, decision: &Decision, identity: &str) -> Result<(), UserError> {
+pub(crate) async fn commit(store: &dyn Store, decision: &PlannedMove, identity: &str) -> Result<(), UserError> {
     let transaction = |view: &View| decision.check(view).map(|()| Some(decision.planned.transaction(view, identity)));
     match update(store, Retry::default(), transaction).await {
         Ok(_) => Ok(()),
-        Err(UpdateError::Propose(ProposeError::OutcomeUnknown)) => settle(store, &decision.planned, identity).await,
+        Err(UpdateError::Propose(ProposeError::OutcomeUnknown)) => {
+            resolve_outcome(store, &decision.planned, identity).await
+        }
         Err(error) => Err(error.into_user_error()),
     }
 }
 
 /// Either finds the move's transaction in the cluster state, or ensures that it can never be applied.
-async fn settle(store: &dyn Store, planned: &VolumeMove, identity: &str) -> Result<(), UserError> {
+async fn resolve_outcome(store: &dyn Store, planned: &VolumeMove, identity: &str) -> Result<(), UserError> {
     tracing::warn!(volumes = ?planned.volumes, "services stay stopped until a leader confirms whether their volume move was committed");
     loop {
         let mut is_committed = false;
-        let call_off = |view: &View| {
+        let abort = |view: &View| {
             is_committed = planned.is_committed(view);
             if is_committed {
                 return Ok(None);
             }
-            Ok::<_, UserError>(planned.call_off(view, identity))
+            Ok::<_, UserError>(planned.cancel(view, identity))
         };
-        match update(store, Retry::default(), call_off).await {
+        match update(store, Retry::default(), abort).await {
             Ok(_) if is_committed => return Ok(()),
-            Ok(_) => return Err(MoveError::CalledOff.into()),
+            Ok(_) => return Err(MoveError::Aborted.into()),
             // The source volume's state file makes the next daemon check with a leader before it starts a container
             // there.
             Err(UpdateError::Propose(ProposeError::Stopped | ProposeError::NodeRemoved)) => {
                 return Err(ProposeError::OutcomeUnknown.user_error());
             }
-            Err(_) => tokio::time::sleep(PAUSE).await,
+            Err(_) => tokio::time::sleep(RETRY_DELAY).await,
         }
     }
 }

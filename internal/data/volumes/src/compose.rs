@@ -11,7 +11,7 @@ use crate::Volumes;
 impl Volumes {
     /// Returns the Docker Compose volumes on this node that belong to these projects or have these names, and similar
     /// volumes of other projects.
-    pub async fn of_compose(
+    pub async fn compose_volumes(
         &self,
         wanted: &v1::ComposeVolumesRequest,
     ) -> Result<v1::ComposeVolumesResponse, UserError> {
@@ -19,28 +19,30 @@ impl Volumes {
         const MAX_OTHER_PROJECTS: usize = 8;
         let mut volumes = Vec::new();
         for project in &wanted.projects {
-            volumes.extend(self.disk.of_compose(project).await?);
+            volumes.extend(self.disk.compose_volumes(project).await?);
         }
         for name in &wanted.names {
             if volumes.iter().all(|volume| volume.name != *name)
                 && let Some(project) = self.disk.compose_project_of(name).await?
             {
-                volumes.extend(self.disk.of_compose(&project).await?.into_iter().filter(|volume| volume.name == *name));
+                volumes.extend(
+                    self.disk.compose_volumes(&project).await?.into_iter().filter(|volume| volume.name == *name),
+                );
             }
         }
         let mut projects = BTreeSet::new();
-        let mut from_folder = Vec::new();
+        let mut from_dir = Vec::new();
         let mut with_key = Vec::new();
-        for folder in &wanted.folders {
-            projects.extend(self.disk.compose_projects_from(folder).await?);
+        for dir in &wanted.folders {
+            projects.extend(self.disk.compose_projects_from(dir).await?);
         }
         for project in projects.iter().filter(|project| !wanted.projects.contains(project)).take(MAX_OTHER_PROJECTS) {
-            from_folder.extend(self.disk.of_compose(project).await?);
+            from_dir.extend(self.disk.compose_volumes(project).await?);
         }
         for key in &wanted.keys {
-            with_key.extend(self.disk.of_compose_with_key(key).await?);
+            with_key.extend(self.disk.compose_volumes_with_key(key).await?);
         }
         with_key.retain(|volume| !wanted.projects.contains(&volume.project));
-        Ok(v1::ComposeVolumesResponse { volumes, from_folder, with_key, ..Default::default() })
+        Ok(v1::ComposeVolumesResponse { volumes, from_folder: from_dir, with_key, ..Default::default() })
     }
 }

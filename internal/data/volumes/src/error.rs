@@ -3,19 +3,19 @@
 use jaco_types::{DeploymentName, Divergence, ErrorCode, UserError, size_text};
 
 /// Returns the error for a stream or call that ended prematurely.
-pub fn cut_off(text: impl Into<String>) -> UserError {
+pub fn interrupted(text: impl Into<String>) -> UserError {
     UserError::new(ErrorCode::Unreachable, text)
 }
 
 /// A stream or call that ended prematurely.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum CutOff {
+pub(crate) enum Interrupted {
     #[error("the client disconnected")]
-    CallerGone,
+    ClientDisconnected,
     #[error("the client stopped sending data, so nothing was changed")]
-    ClientSendsNothing,
+    ClientStoppedSending,
     #[error("the client stopped reading data, so the backup is incomplete")]
-    ClientTakesNothing,
+    ClientStoppedReading,
     /// The source node's messages ended in the middle of a move step, or are out of order.
     #[error("the transfer was interrupted, so nothing was changed")]
     Incomplete,
@@ -24,9 +24,9 @@ pub(crate) enum CutOff {
     Unconfirmed,
 }
 
-impl From<CutOff> for UserError {
-    fn from(error: CutOff) -> Self {
-        cut_off(error.to_string())
+impl From<Interrupted> for UserError {
+    fn from(error: Interrupted) -> Self {
+        interrupted(error.to_string())
     }
 }
 
@@ -37,22 +37,22 @@ pub(crate) enum MoveError {
     PlanChanged,
     /// The commit received no response, and another transaction ensured that it can never take effect.
     #[error("the cluster lost its leader while committing the move, so nothing was moved; try again")]
-    CalledOff,
+    Aborted,
     #[error("nothing was moved because of an error on the destination node: {}", .0.message)]
-    NewNode(UserError),
+    Destination(UserError),
 }
 
 impl From<MoveError> for UserError {
     fn from(error: MoveError) -> Self {
         let message = error.to_string();
         match error {
-            MoveError::PlanChanged | MoveError::CalledOff => UserError::new(ErrorCode::Conflict, message),
-            MoveError::NewNode(cause) => UserError { message, ..cause },
+            MoveError::PlanChanged | MoveError::Aborted => UserError::new(ErrorCode::Conflict, message),
+            MoveError::Destination(cause) => UserError { message, ..cause },
         }
     }
 }
 
-/// The reason why the destination node rejects a move. These messages follow that of [`MoveError::NewNode`], so "it" is
+/// The reason why the destination node rejects a move. These messages follow that of [`MoveError::Destination`], so "it" is
 /// that node.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ReceiveError {
@@ -65,9 +65,9 @@ pub(crate) enum ReceiveError {
         .free_bytes >> 20,
         .needed_bytes.div_ceil(1 << 20)
     )]
-    NoRoom { needed_bytes: u64, free_bytes: u64 },
+    InsufficientSpace { needed_bytes: u64, free_bytes: u64 },
     #[error("the volume's list of project files is too long")]
-    LedgerTooLong,
+    StateFileTooLarge,
 }
 
 impl From<ReceiveError> for UserError {
@@ -77,8 +77,10 @@ impl From<ReceiveError> for UserError {
             ReceiveError::NotMounted { .. } | ReceiveError::HasValidCopy { .. } => {
                 UserError::new(ErrorCode::Conflict, message)
             }
-            ReceiveError::NoRoom { needed_bytes, free_bytes } => disk_full(message, needed_bytes, free_bytes),
-            ReceiveError::LedgerTooLong => UserError::new(ErrorCode::RequestTooLarge, message),
+            ReceiveError::InsufficientSpace { needed_bytes, free_bytes } => {
+                disk_full(message, needed_bytes, free_bytes)
+            }
+            ReceiveError::StateFileTooLarge => UserError::new(ErrorCode::RequestTooLarge, message),
         }
     }
 }
@@ -91,7 +93,7 @@ pub(crate) enum TargetError {
         "on that node the volume is named {name} and already holds other data; choose another node, or run `jaco \
          volume remove {name}`"
     )]
-    NamesakeHasData { name: String },
+    RenamedVolumeHasData { name: String },
     #[error(
         "{host} has a diverged copy of {name} with {writes}; choose another node. {}",
         Divergence::advice(name, host)
@@ -112,7 +114,7 @@ pub(crate) enum TargetError {
         "{first} and {second} both lost a volume named {volume}, and the node cannot determine which of them to \
          create it for; rename the volume in one deployment, and restore the other"
     )]
-    LostByTwo { volume: String, first: DeploymentName, second: DeploymentName },
+    AmbiguousOwner { volume: String, first: DeploymentName, second: DeploymentName },
 }
 
 impl From<TargetError> for UserError {
@@ -124,14 +126,14 @@ impl From<TargetError> for UserError {
 /// The volume that a command targets was created by a different deployment.
 #[derive(Debug, thiserror::Error)]
 #[error("volume {volume} on that node belongs to deployment {owner}, so it was left unchanged; {advice}")]
-pub(crate) struct OfOtherDeployment {
+pub(crate) struct OwnedByOtherDeployment {
     pub(crate) volume: String,
     pub(crate) owner: String,
     pub(crate) advice: String,
 }
 
-impl From<OfOtherDeployment> for UserError {
-    fn from(error: OfOtherDeployment) -> Self {
+impl From<OwnedByOtherDeployment> for UserError {
+    fn from(error: OwnedByOtherDeployment) -> Self {
         UserError::new(ErrorCode::Conflict, error.to_string())
     }
 }
@@ -140,19 +142,19 @@ impl From<OfOtherDeployment> for UserError {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FreezeError {
     #[error(
-        "the freeze limit must be greater than 0 and at most {most_seconds}s, because requests would fail during a \
+        "the freeze limit must be greater than 0 and at most {max_seconds}s, because requests would fail during a \
          longer freeze"
     )]
-    LimitOutOfRange { most_seconds: u64 },
-    #[error("a freeze can include at most {most} volumes; back them up one at a time with `jaco volume backup`")]
-    TooManyVolumes { most: usize },
+    LimitOutOfRange { max_seconds: u64 },
+    #[error("a freeze can include at most {max} volumes; back them up one at a time with `jaco volume backup`")]
+    TooManyVolumes { max: usize },
     #[error(
         "a backup with `--freeze` needs {} for a staging copy on the volume's node, but only {} is available; free \
          up space, or omit `--freeze`",
         size_text(*.needed_bytes),
         size_text(*.free_bytes)
     )]
-    NoRoom { needed_bytes: u64, free_bytes: u64 },
+    InsufficientSpace { needed_bytes: u64, free_bytes: u64 },
 }
 
 impl From<FreezeError> for UserError {
@@ -161,7 +163,7 @@ impl From<FreezeError> for UserError {
         match error {
             FreezeError::LimitOutOfRange { .. } => UserError::new(ErrorCode::ValidationFailed, message),
             FreezeError::TooManyVolumes { .. } => UserError::new(ErrorCode::RequestTooLarge, message),
-            FreezeError::NoRoom { needed_bytes, free_bytes } => disk_full(message, needed_bytes, free_bytes),
+            FreezeError::InsufficientSpace { needed_bytes, free_bytes } => disk_full(message, needed_bytes, free_bytes),
         }
     }
 }

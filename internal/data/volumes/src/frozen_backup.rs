@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use jaco_proto::v1;
-use jaco_types::{LONGEST_FREEZE, UserError};
+use jaco_types::{MAX_FREEZE, UserError};
 
 use crate::error::FreezeError;
 use crate::node::Disk;
@@ -24,11 +24,11 @@ pub struct FrozenBackup {
 impl FrozenBackup {
     /// Errors: `validation_failed` if the limit is 0 or above 50 s, and `request_too_large` for more than 64 volumes.
     pub fn new(other_volumes: Vec<String>, limit: Duration) -> Result<Self, UserError> {
-        if limit.is_zero() || limit > LONGEST_FREEZE {
-            return Err(FreezeError::LimitOutOfRange { most_seconds: LONGEST_FREEZE.as_secs() }.into());
+        if limit.is_zero() || limit > MAX_FREEZE {
+            return Err(FreezeError::LimitOutOfRange { max_seconds: MAX_FREEZE.as_secs() }.into());
         }
-        if other_volumes.len() >= Staging::MOST_VOLUMES {
-            return Err(FreezeError::TooManyVolumes { most: Staging::MOST_VOLUMES }.into());
+        if other_volumes.len() >= Staging::MAX_VOLUMES {
+            return Err(FreezeError::TooManyVolumes { max: Staging::MAX_VOLUMES }.into());
         }
         Ok(FrozenBackup { other_volumes, limit })
     }
@@ -51,27 +51,27 @@ pub(crate) async fn back_up(
     output: &Output<v1::VolumeEvent>,
 ) -> Result<(), UserError> {
     let mut staging = Staging::default();
-    let report = |doing: &str| output.progress(doing, 0);
-    let ended = async {
+    let report = |activity: &str| output.progress(activity, 0);
+    let result = async {
         let copy_live = async {
             staging.begin(disk, names, &report).await?;
             staging.catch_up(disk, &report).await
         };
-        let settled = output.while_wanted(copy_live).await?;
+        let settled = output.until_disconnected(copy_live).await?;
         // The freeze is short and continues without the client, so that the node knows when the containers resume.
         let took = staging.freeze(settled, limit, async { Ok(()) }, &report).await?;
         report(&format!("sending the copy after a freeze of {:.1} s", took.as_secs_f32()));
-        output.while_wanted(send(&mut staging, output)).await
+        output.until_disconnected(send(&mut staging, output)).await
     };
-    let ended = ended.await;
+    let result = result.await;
     staging.discard().await;
-    ended
+    result
 }
 
 async fn send(staging: &mut Staging, output: &Output<v1::VolumeEvent>) -> Result<(), UserError> {
     for (position, copy) in staging.copies().iter_mut().enumerate() {
         if position > 0 {
-            output.send_in_time(v1::volume_event::Event::NextArchive(v1::DataEnd {})).await?;
+            output.send_with_timeout(v1::volume_event::Event::NextArchive(v1::DataEnd {})).await?;
         }
         output.send_archive(copy.pack().await?).await?;
     }

@@ -22,7 +22,7 @@
 //!              confirmed the records, and that start makes it InUse
 //!   ```
 //!
-//! - A **lock** ([`Hold`]) makes the runtime stop the containers on some volumes and keep them stopped, after waiting
+//! - A **lock** ([`VolumeLock`]) makes the runtime stop the containers on some volumes and keep them stopped, after waiting
 //!   for the jobs on them. It exists only in memory and is released when dropped, so a dead command cannot keep a
 //!   service down.
 //!
@@ -105,14 +105,14 @@ mod commit;
 mod compose;
 mod error;
 mod frozen_backup;
-mod making;
 mod node;
 mod output;
 mod previews;
 mod receiver;
-mod rounds;
+mod restore_target;
 mod sender;
 mod staging;
+mod sync_passes;
 #[cfg(test)]
 mod tests;
 
@@ -129,17 +129,17 @@ use jaco_types::{DeploymentName, NodeId, UserError};
 use tokio_util::task::TaskTracker;
 
 pub use command::{Command, Restore, Verb};
-pub use error::cut_off;
+pub use error::interrupted;
 pub use frozen_backup::FrozenBackup;
-pub use jaco_file_copy::{Room, Round};
-pub use node::{Answers, Call, Disk, Hold, OpenVolume, Peers, Pieces, Settled, Staged};
+pub use jaco_file_copy::{DiskUsage, SyncPass};
+pub use node::{Call, CallResponses, ChunkStream, Disk, OpenVolume, Peers, Settled, Staged, VolumeLock};
 pub use output::Output;
 pub use staging::Staging;
 
-use error::{CutOff, OfOtherDeployment, TargetError};
+use error::{Interrupted, OwnedByOtherDeployment, TargetError};
 
 /// A client that neither sends nor reads data for this long must not keep a service stopped.
-const SILENCE_LIMIT: Duration = Duration::from_secs(120);
+const CLIENT_IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The volume service of one node. Cheap to clone.
 #[derive(Clone)]
@@ -176,12 +176,12 @@ impl Volumes {
     }
 
     /// Starts a command. Only a restore reads `archive`. The last response is `done` or an error.
-    pub fn start(&self, command: Command, archive: Pieces<'static>) -> Answers<v1::VolumeEvent> {
+    pub fn start(&self, command: Command, archive: ChunkStream<'static>) -> CallResponses<v1::VolumeEvent> {
         let (output, events) = Output::new();
         let volumes = self.clone();
         self.tasks.spawn(async move {
-            let ended = volumes.carry_out(&command, archive, &output).await;
-            output.end(ended.map(|()| v1::volume_event::Event::Done(v1::volume_event::Done {}).into())).await;
+            let result = volumes.execute(&command, archive, &output).await;
+            output.end(result.map(|()| v1::volume_event::Event::Done(v1::volume_event::Done {}).into())).await;
         });
         events
     }
@@ -190,11 +190,11 @@ impl Volumes {
     pub fn receive(
         &self,
         messages: BoxStream<'static, v1::ReceiveVolumeRequest>,
-    ) -> Answers<v1::ReceiveVolumeResponse> {
+    ) -> CallResponses<v1::ReceiveVolumeResponse> {
         let (output, confirmations) = Output::new();
         let volumes = self.clone();
         self.tasks.spawn(async move {
-            if let Err(error) = output.while_wanted(receiver::receive(&volumes, messages, &output)).await {
+            if let Err(error) = output.until_disconnected(receiver::receive(&volumes, messages, &output)).await {
                 output.end(Err(error)).await;
             }
         });
@@ -217,15 +217,15 @@ impl Volumes {
         report: &(dyn Fn(&str) + Sync),
     ) -> Result<RestoreTarget, UserError> {
         let before = self.store.view();
-        let volume = making::target(&before, name, self.node, deployment)?.volume;
+        let volume = restore_target::target(&before, name, self.node, deployment)?.volume;
         let claim = self.claim_for_restore(&volume)?;
-        self.disk.until_free(&volume, report).await?;
+        self.disk.wait_until_free(&volume, report).await?;
         let view = self.store.view();
         let is_valid = |view: &View| view.copy_on(&volume, self.node).is_some_and(|copy| !copy.is_superseded());
         if is_valid(&before) && !is_valid(&view) {
             return Err(TargetError::MovedMeanwhile { volume }.into());
         }
-        let target = making::target(&view, name, self.node, deployment)?;
+        let target = restore_target::target(&view, name, self.node, deployment)?;
         if let Some(deployment) = deployment {
             self.check_belongs_to(&target.volume, deployment).await?;
         }
@@ -248,44 +248,44 @@ impl Volumes {
     }
 
     /// Returns the deployment that created a volume on this node, if it is not the `expected` one.
-    async fn other_owner(&self, volume: &str, meant: &DeploymentName) -> Result<Option<String>, UserError> {
-        Ok(self.disk.deployment_of(volume).await?.filter(|owner| owner.as_str() != meant.as_str()))
+    async fn other_owner(&self, volume: &str, expected: &DeploymentName) -> Result<Option<String>, UserError> {
+        Ok(self.disk.deployment_of(volume).await?.filter(|owner| owner.as_str() != expected.as_str()))
     }
 
-    async fn check_belongs_to(&self, volume: &str, meant: &DeploymentName) -> Result<(), UserError> {
-        let Some(owner) = self.other_owner(volume, meant).await? else { return Ok(()) };
-        let advice = if self.store.view().active_spec(meant).is_some() {
-            format!("rename the volume in {meant}")
+    async fn check_belongs_to(&self, volume: &str, expected: &DeploymentName) -> Result<(), UserError> {
+        let Some(owner) = self.other_owner(volume, expected).await? else { return Ok(()) };
+        let advice = if self.store.view().active_spec(expected).is_some() {
+            format!("rename the volume in {expected}")
         } else {
-            format!("apply {meant} with a different volume name, then restore that volume")
+            format!("apply {expected} with a different volume name, then restore that volume")
         };
-        Err(OfOtherDeployment { volume: volume.to_owned(), owner, advice }.into())
+        Err(OwnedByOtherDeployment { volume: volume.to_owned(), owner, advice }.into())
     }
 
-    async fn carry_out(
+    async fn execute(
         &self,
         command: &Command,
-        archive: Pieces<'static>,
+        archive: ChunkStream<'static>,
         output: &Output<v1::VolumeEvent>,
     ) -> Result<(), UserError> {
         let name = &command.volume;
         match &command.verb {
-            Verb::Backup => output.while_wanted(self.back_up(name, output)).await,
+            Verb::Backup => output.until_disconnected(self.back_up(name, output)).await,
             Verb::FrozenBackup(backup) => {
                 frozen_backup::back_up(&*self.disk, &command.volumes(), backup.limit(), output).await
             }
-            Verb::Restore(restore) => output.while_wanted(self.restore(name, archive, restore, output)).await,
+            Verb::Restore(restore) => output.until_disconnected(self.restore(name, archive, restore, output)).await,
             Verb::Remove => {
-                output.while_wanted(self.disk.remove(name)).await?;
+                output.until_disconnected(self.disk.remove(name)).await?;
                 let forget = |view: &View| Ok::<_, UserError>(forget_copy(view, name, self.node, &command.identity));
                 update(&*self.store, Retry::default(), forget).await.map(drop).map_err(UpdateError::into_user_error)
             }
             Verb::CopyFromCompose(source) => {
                 output.progress(&format!("copying {}", source.name), 0);
-                output.while_wanted(self.disk.copy_from_compose(source, name)).await
+                output.until_disconnected(self.disk.copy_from_compose(source, name)).await
             }
             Verb::Move(to) => {
-                let copied = output.while_wanted(sender::copy(self, name, to, output)).await?;
+                let copied = output.until_disconnected(sender::copy(self, name, to, output)).await?;
                 output.progress("committing the move", 0);
                 // `copied` owns the lock, which must be held until the commit's outcome is known, so this continues
                 // without the client.
@@ -296,17 +296,17 @@ impl Volumes {
         }
     }
 
-    async fn hold(&self, names: &[String], output: &Output<v1::VolumeEvent>) -> Result<Hold, UserError> {
-        self.disk.hold(names, &|doing| output.progress(doing, 0)).await
+    async fn lock(&self, names: &[String], output: &Output<v1::VolumeEvent>) -> Result<VolumeLock, UserError> {
+        self.disk.lock_volumes(names, &|activity| output.progress(activity, 0)).await
     }
 
     async fn back_up(&self, name: &str, output: &Output<v1::VolumeEvent>) -> Result<(), UserError> {
         let mut volume = self.disk.open(name).await?;
         output.progress("preparing the services", 0);
         let names = [name.to_owned()];
-        let hold = if self.disk.run_pre_backup(&names).await? { None } else { Some(self.hold(&names, output).await?) };
+        let lock = if self.disk.run_pre_backup(&names).await? { None } else { Some(self.lock(&names, output).await?) };
         output.progress(
-            if hold.is_some() { "copying while services are stopped" } else { "copying after pre_backup" },
+            if lock.is_some() { "copying while services are stopped" } else { "copying after pre_backup" },
             0,
         );
         output.send_archive(volume.pack().await?).await
@@ -315,23 +315,23 @@ impl Volumes {
     async fn restore(
         &self,
         name: &str,
-        archive: Pieces<'static>,
+        archive: ChunkStream<'static>,
         restore: &Restore,
         output: &Output<v1::VolumeEvent>,
     ) -> Result<(), UserError> {
-        let report = |doing: &str| output.progress(doing, 0);
+        let report = |activity: &str| output.progress(activity, 0);
         let mut target = self.open_for_restore(name, restore.deployment.as_ref(), &report).await?;
-        let held = [target.name.clone()];
-        let _hold = self.hold(&held, output).await?;
+        let locked = [target.name.clone()];
+        let _lock = self.lock(&locked, output).await?;
         if !restore.discards_content {
             output.progress("saving the current content while services are stopped", 0);
-            target.volume.keep_aside().await?;
+            target.volume.save_content().await?;
         }
         output.progress("copying while services are stopped", 0);
         let archive = stream::try_unfold(archive, |mut archive| async move {
-            let piece = tokio::time::timeout(SILENCE_LIMIT, archive.try_next()).await;
-            let piece = piece.map_err(|_| CutOff::ClientSendsNothing)??;
-            Ok(piece.map(|piece| (piece, archive)))
+            let chunk = tokio::time::timeout(CLIENT_IDLE_TIMEOUT, archive.try_next()).await;
+            let chunk = chunk.map_err(|_| Interrupted::ClientStoppedSending)??;
+            Ok(chunk.map(|chunk| (chunk, archive)))
         });
         target.volume.restore(archive.boxed()).await
     }

@@ -5,43 +5,43 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
-use jaco_file_copy::{Room, Round};
+use jaco_file_copy::{DiskUsage, SyncPass};
 use jaco_proto::v1;
 use jaco_state::BoxFuture;
 use jaco_types::{DeploymentSpec, Node, UserError};
 
 /// A stream of data chunks. An error means that the data is incomplete.
-pub type Pieces<'a> = BoxStream<'a, Result<Bytes, UserError>>;
+pub type ChunkStream<'a> = BoxStream<'a, Result<Bytes, UserError>>;
 
 /// The responses to a call, possibly ending with an error. Dropping the stream cancels the call.
-pub type Answers<T> = BoxStream<'static, Result<T, UserError>>;
+pub type CallResponses<T> = BoxStream<'static, Result<T, UserError>>;
 
 /// A fallible asynchronous call.
 pub type Call<'a, T> = BoxFuture<'a, Result<T, UserError>>;
 
 /// Keeps the containers on some volumes stopped until it is dropped.
-pub type Hold = Box<dyn Send + Sync>;
+pub type VolumeLock = Box<dyn Send + Sync>;
 
 /// The volumes on this node, identified by their Docker volume names.
 pub trait Disk: Send + Sync + 'static {
     /// Returns all cluster-managed volumes.
     fn list(&self) -> Call<'_, Vec<v1::Volume>>;
     /// Returns the volumes that Docker Compose created for a project.
-    fn of_compose<'a>(&'a self, project: &'a str) -> Call<'a, Vec<v1::ComposeVolume>>;
+    fn compose_volumes<'a>(&'a self, project: &'a str) -> Call<'a, Vec<v1::ComposeVolume>>;
     /// Copies a Docker Compose volume into a new cluster volume. Fails while a container is running on the source.
     fn copy_from_compose<'a>(&'a self, source: &'a v1::ComposeVolume, name: &'a str) -> Call<'a, ()>;
     /// Returns the project for which Docker Compose created a volume, if any.
     fn compose_project_of<'a>(&'a self, name: &'a str) -> Call<'a, Option<String>>;
     /// Returns the projects that have a container that Docker Compose created from the files in `dir`.
-    fn compose_projects_from<'a>(&'a self, folder: &'a str) -> Call<'a, BTreeSet<String>>;
+    fn compose_projects_from<'a>(&'a self, dir: &'a str) -> Call<'a, BTreeSet<String>>;
     /// Returns the volumes that Docker Compose created for this key, in any project. `is_in_use` is not set.
-    fn of_compose_with_key<'a>(&'a self, key: &'a str) -> Call<'a, Vec<v1::ComposeVolume>>;
+    fn compose_volumes_with_key<'a>(&'a self, key: &'a str) -> Call<'a, Vec<v1::ComposeVolume>>;
     /// Returns the deployment in a volume's label, or `None` if the volume or the label does not exist.
     fn deployment_of<'a>(&'a self, name: &'a str) -> Call<'a, Option<String>>;
     /// Opens a volume. Only one command at a time can have it open.
     fn open<'a>(&'a self, name: &'a str) -> Call<'a, Box<dyn OpenVolume>>;
     /// Waits until no command has the volume open, and calls `report` if it has to wait.
-    fn until_free<'a>(&'a self, _name: &'a str, _report: &'a (dyn Fn(&str) + Sync)) -> Call<'a, ()> {
+    fn wait_until_free<'a>(&'a self, _name: &'a str, _report: &'a (dyn Fn(&str) + Sync)) -> Call<'a, ()> {
         Box::pin(async { Ok(()) })
     }
     /// Creates an empty volume for a move, and pulls the images of its services. Erases the copy left behind by an
@@ -53,7 +53,7 @@ pub trait Disk: Send + Sync + 'static {
     /// Deletes a volume that no replica mounts.
     fn remove<'a>(&'a self, name: &'a str) -> Call<'a, ()>;
     /// Stops the containers on open volumes, and reports what it is waiting for.
-    fn hold<'a>(&'a self, names: &'a [String], report: &'a (dyn Fn(&str) + Sync)) -> Call<'a, Hold>;
+    fn lock_volumes<'a>(&'a self, names: &'a [String], report: &'a (dyn Fn(&str) + Sync)) -> Call<'a, VolumeLock>;
     /// Opens a volume, and starts a staging copy of it on this node's disk.
     fn stage<'a>(&'a self, name: &'a str) -> Call<'a, Box<dyn Staged>>;
     /// Deletes the copies that [`Staged::cache`] kept. Returns whether there were any.
@@ -73,26 +73,26 @@ pub trait Disk: Send + Sync + 'static {
 /// A volume that a command has exclusive access to.
 pub trait OpenVolume: Send {
     /// Returns the volume's disk usage and the free space on its disk.
-    fn measure(&mut self) -> Call<'_, Room>;
+    fn measure(&mut self) -> Call<'_, DiskUsage>;
     /// Returns the volume's content as a tar archive.
-    fn pack(&mut self) -> Call<'_, Pieces<'_>>;
+    fn pack(&mut self) -> Call<'_, ChunkStream<'_>>;
     /// Saves a copy of the volume's content, which is kept for a week.
-    fn keep_aside(&mut self) -> Call<'_, ()>;
+    fn save_content(&mut self) -> Call<'_, ()>;
     /// Atomically replaces the volume's content.
-    fn restore<'a>(&'a mut self, archive: Pieces<'a>) -> Call<'a, ()>;
+    fn restore<'a>(&'a mut self, archive: ChunkStream<'a>) -> Call<'a, ()>;
     /// Empties the volume if it was created for a restore, and returns whether it was. If so, restic may write to it
     /// directly.
     fn begin_fill(&mut self) -> Call<'_, bool>;
     /// Syncs what restic wrote to disk, and then allows containers to start on the volume.
     fn end_fill(&mut self) -> Call<'_, ()>;
     /// Returns the changes since the last call, or everything the first time.
-    fn changes(&mut self) -> Call<'_, Pieces<'_>>;
+    fn changes(&mut self) -> Call<'_, ChunkStream<'_>>;
     /// Applies the changes from another node's volume, and syncs them to disk.
-    fn receive<'a>(&'a mut self, changes: Pieces<'a>) -> Call<'a, ()>;
+    fn receive<'a>(&'a mut self, changes: ChunkStream<'a>) -> Call<'a, ()>;
     /// Marks the volume as moved, unless no container has run on it, and returns its state file.
     fn hand_over(&mut self) -> Call<'_, Vec<u8>>;
     /// Marks the volume as complete, using the state file from the source node.
-    fn take_over<'a>(&'a mut self, ledger: &'a [u8]) -> Call<'a, ()>;
+    fn take_over<'a>(&'a mut self, state_file: &'a [u8]) -> Call<'a, ()>;
 }
 
 /// A volume that a command has exclusive access to, with a staging copy on the same node.
@@ -100,11 +100,11 @@ pub trait Staged: Send {
     /// Returns the Docker volume name of the copy.
     fn name(&self) -> String;
     /// Returns the volume's disk usage and the free space on the copy's disk.
-    fn measure(&mut self) -> Call<'_, Room>;
+    fn measure(&mut self) -> Call<'_, DiskUsage>;
     /// Writes the changes since the last call to the copy, or everything the first time.
-    fn refresh(&mut self, round: Round) -> Call<'_, ()>;
+    fn refresh(&mut self, pass: SyncPass) -> Call<'_, ()>;
     /// Returns the copy as a tar archive.
-    fn pack(&mut self) -> Call<'_, Pieces<'_>>;
+    fn pack(&mut self) -> Call<'_, ChunkStream<'_>>;
     /// Deletes the copy. If that fails, or the daemon dies first, the node deletes it later.
     fn discard(self: Box<Self>) -> Call<'static, ()>;
     /// Keeps the copy for the next backup if the node has ample disk space, and deletes it otherwise.
@@ -126,5 +126,5 @@ pub trait Peers: Send + Sync + 'static {
         &'a self,
         node: &'a Node,
         messages: BoxStream<'static, v1::ReceiveVolumeRequest>,
-    ) -> Call<'a, Answers<v1::ReceiveVolumeResponse>>;
+    ) -> Call<'a, CallResponses<v1::ReceiveVolumeResponse>>;
 }

@@ -5,31 +5,31 @@ use jaco_proto::v1;
 use jaco_types::UserError;
 use tokio::sync::mpsc;
 
-use crate::SILENCE_LIMIT;
-use crate::error::CutOff;
-use crate::node::{Answers, Pieces};
+use crate::CLIENT_IDLE_TIMEOUT;
+use crate::error::Interrupted;
+use crate::node::{CallResponses, ChunkStream};
 
 /// The number of responses that can be queued for the caller.
-const QUEUED: usize = 4;
+const QUEUE_CAPACITY: usize = 4;
 
 /// The sending end of a response stream.
 pub struct Output<T>(mpsc::Sender<Result<T, UserError>>);
 
 impl<T: Send + 'static> Output<T> {
     /// Creates the sender, and the stream for the caller.
-    pub fn new() -> (Self, Answers<T>) {
-        let (sender, mut receiver) = mpsc::channel(QUEUED);
+    pub fn new() -> (Self, CallResponses<T>) {
+        let (sender, mut receiver) = mpsc::channel(QUEUE_CAPACITY);
         (Output(sender), stream::poll_fn(move |context| receiver.poll_recv(context)).boxed())
     }
 
-    /// Sends a response. Use [`Output::while_wanted`] to detect that the caller has disconnected.
-    pub async fn send(&self, answer: T) {
-        self.end(Ok(answer)).await;
+    /// Sends a response. Use [`Output::until_disconnected`] to detect that the caller has disconnected.
+    pub async fn send(&self, response: T) {
+        self.end(Ok(response)).await;
     }
 
     /// Sends a response only if that does not block, so that a slow caller cannot stall the work.
-    pub fn offer(&self, answer: T) {
-        drop(self.0.try_send(Ok(answer)));
+    pub fn try_send(&self, response: T) {
+        drop(self.0.try_send(Ok(response)));
     }
 
     /// Sends the last response or an error.
@@ -38,10 +38,13 @@ impl<T: Send + 'static> Output<T> {
     }
 
     /// Runs `work`, and cancels it if the caller disconnects.
-    pub async fn while_wanted<R>(&self, work: impl Future<Output = Result<R, UserError>>) -> Result<R, UserError> {
+    pub async fn until_disconnected<R>(
+        &self,
+        work: impl Future<Output = Result<R, UserError>>,
+    ) -> Result<R, UserError> {
         tokio::select! {
             biased;
-            () = self.0.closed() => Err(CutOff::CallerGone.into()),
+            () = self.0.closed() => Err(Interrupted::ClientDisconnected.into()),
             result = work => result,
         }
     }
@@ -49,20 +52,20 @@ impl<T: Send + 'static> Output<T> {
 
 impl Output<v1::VolumeEvent> {
     /// Sends a backup event, and times out if the client has stopped reading.
-    pub(crate) async fn send_in_time(&self, event: v1::volume_event::Event) -> Result<(), UserError> {
-        let sent = tokio::time::timeout(SILENCE_LIMIT, self.send(event.into())).await;
-        sent.map_err(|_| CutOff::ClientTakesNothing.into())
+    pub(crate) async fn send_with_timeout(&self, event: v1::volume_event::Event) -> Result<(), UserError> {
+        let sent = tokio::time::timeout(CLIENT_IDLE_TIMEOUT, self.send(event.into())).await;
+        sent.map_err(|_| Interrupted::ClientStoppedReading.into())
     }
 
-    pub(crate) async fn send_archive(&self, mut archive: Pieces<'_>) -> Result<(), UserError> {
-        while let Some(piece) = archive.try_next().await? {
-            self.send_in_time(v1::volume_event::Event::Data(piece.into())).await?;
+    pub(crate) async fn send_archive(&self, mut archive: ChunkStream<'_>) -> Result<(), UserError> {
+        while let Some(chunk) = archive.try_next().await? {
+            self.send_with_timeout(v1::volume_event::Event::Data(chunk.into())).await?;
         }
         Ok(())
     }
 
-    pub(crate) fn progress(&self, doing: &str, bytes: u64) {
-        let progress = v1::volume_event::Progress { doing: doing.to_owned(), bytes };
-        self.offer(v1::volume_event::Event::Progress(progress).into());
+    pub(crate) fn progress(&self, activity: &str, bytes: u64) {
+        let progress = v1::volume_event::Progress { doing: activity.to_owned(), bytes };
+        self.try_send(v1::volume_event::Event::Progress(progress).into());
     }
 }

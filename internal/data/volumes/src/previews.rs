@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use jaco_proto::v1;
 use jaco_scheduler::intent::forget_copy;
-use jaco_scheduler::previews::{note_cleared, note_empty};
+use jaco_scheduler::previews::{record_cleared, record_empty};
 use jaco_state::{Retry, Transaction, UpdateError, View, update};
 use jaco_types::{Actor, ErrorCode, Preview, UserError, VolumeCopy};
 
@@ -13,7 +13,7 @@ use crate::Volumes;
 impl Volumes {
     /// Checks for preexisting data under the name of each preview that started without a response from this node, and
     /// records if there is none.
-    pub async fn look_for_data_before_previews(&self) -> Result<(), UserError> {
+    pub async fn check_preexisting_preview_data(&self) -> Result<(), UserError> {
         let view = self.store.view();
         let is_unchecked = |preview: &&Preview| !preview.has_ended && !preview.began_empty_on.contains(&self.node);
         let unchecked = Vec::from_iter(view.list::<Preview>().filter(is_unchecked));
@@ -23,7 +23,7 @@ impl Volumes {
         let on_disk = self.disk.list().await?;
         for preview in unchecked {
             if volumes_under_name(&on_disk, preview).next().is_none() {
-                self.write(|view| note_empty(view, &preview.name, self.node)).await?;
+                self.write(|view| record_empty(view, &preview.name, self.node)).await?;
             }
         }
         Ok(())
@@ -49,7 +49,7 @@ impl Volumes {
             return false;
         }
         let was_cleared = preview.cleared_by.contains(&self.node);
-        let has_data = || view.on_node::<VolumeCopy>(self.node).any(|copy| view.is_data_of(preview, copy));
+        let has_data = || view.on_node::<VolumeCopy>(self.node).any(|copy| view.is_preview_data(preview, copy));
         !was_cleared || has_data()
     }
 
@@ -60,22 +60,22 @@ impl Volumes {
         let Some(preview) = view.preview(&ended.name).filter(|preview| self.must_clear(&view, preview)) else {
             return Ok(());
         };
-        let recorded = view.on_node::<VolumeCopy>(self.node).filter(|copy| view.is_data_of(preview, copy));
+        let recorded = view.on_node::<VolumeCopy>(self.node).filter(|copy| view.is_preview_data(preview, copy));
         let mut names = BTreeSet::from_iter(recorded.map(|copy| &copy.volume));
         if preview.began_empty_on.contains(&self.node) {
             let has_no_record = |name: &&String| view.copy_on(name, self.node).is_none();
             let unrecorded = volumes_under_name(&on_disk, preview).filter(has_no_record);
-            names.extend(unrecorded.filter(|name| !view.is_mounted_beside(preview, name)));
+            names.extend(unrecorded.filter(|name| !view.is_mounted_outside_preview(preview, name)));
         }
         let mut result = Ok(());
         for name in names {
-            result = result.and(self.remove_of(preview, name).await);
+            result = result.and(self.remove_preview_volume(preview, name).await);
         }
         result?;
-        self.write(|view| note_cleared(view, preview, self.node)).await
+        self.write(|view| record_cleared(view, preview, self.node)).await
     }
 
-    async fn remove_of(&self, preview: &Preview, volume: &str) -> Result<(), UserError> {
+    async fn remove_preview_volume(&self, preview: &Preview, volume: &str) -> Result<(), UserError> {
         if let Some(owner) = self.other_owner(volume, &preview.name).await? {
             // Delete the record anyway, or the preview would never be cleared. The runtime writes a new record from the
             // label.

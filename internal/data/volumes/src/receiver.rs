@@ -3,7 +3,7 @@
 
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
-use jaco_file_copy::Room;
+use jaco_file_copy::DiskUsage;
 use jaco_file_copy::helper::MAX_FRAME_BYTES;
 use jaco_proto::v1;
 use jaco_proto::v1::receive_volume_request::{Message, RoundEnd, Start};
@@ -12,8 +12,8 @@ use jaco_scheduler::intent::VolumeMove;
 use jaco_types::{UserError, VolumeCopy};
 
 use crate::Volumes;
-use crate::error::{CutOff, ReceiveError};
-use crate::node::Pieces;
+use crate::error::{Interrupted, ReceiveError};
+use crate::node::ChunkStream;
 use crate::output::Output;
 
 type Messages = BoxStream<'static, v1::ReceiveVolumeRequest>;
@@ -31,7 +31,7 @@ pub(crate) async fn receive(
     let Some(Message::Start(Start { engine_name, needed_bytes })) =
         messages.next().await.and_then(|first| first.message)
     else {
-        return Err(CutOff::Incomplete.into());
+        return Err(Interrupted::Incomplete.into());
     };
     let view = volumes.store.linearizable_view().await.map_err(|error| error.user_error())?;
     let Some(spec) = VolumeMove::owner(&view, &engine_name).cloned() else {
@@ -45,52 +45,52 @@ pub(crate) async fn receive(
     }
     drop(view);
     // A move replaces an outdated copy, but only if the new data will fit.
-    if let Ok(mut older) = volumes.disk.open(&engine_name).await {
-        let room = older.measure().await?;
-        check_room(needed_bytes, room.free_bytes.saturating_add(room.used_bytes))?;
+    if let Ok(mut outdated) = volumes.disk.open(&engine_name).await {
+        let usage = outdated.measure().await?;
+        check_disk_space(needed_bytes, usage.free_bytes.saturating_add(usage.used_bytes))?;
     }
     let mut volume = volumes.disk.open_for_move(&spec, &engine_name).await?;
-    check_room(needed_bytes, volume.measure().await?.free_bytes)?;
+    check_disk_space(needed_bytes, volume.measure().await?.free_bytes)?;
     output.send(confirmation(Step::Ready)).await;
     let mut end = None;
     while end != Some(Message::RoundEnd(RoundEnd { is_last: true })) {
         volume.receive(until_end(&mut messages, &mut end)).await?;
         output.send(confirmation(Step::RoundOnDisk)).await;
     }
-    let mut ledger = Vec::new();
-    let mut pieces = until_end(&mut messages, &mut end);
-    while let Some(piece) = pieces.try_next().await? {
-        ledger.extend_from_slice(&piece);
-        if ledger.len() > MAX_FRAME_BYTES {
-            return Err(ReceiveError::LedgerTooLong.into());
+    let mut state_file = Vec::new();
+    let mut chunks = until_end(&mut messages, &mut end);
+    while let Some(chunk) = chunks.try_next().await? {
+        state_file.extend_from_slice(&chunk);
+        if state_file.len() > MAX_FRAME_BYTES {
+            return Err(ReceiveError::StateFileTooLarge.into());
         }
     }
-    drop(pieces);
-    volume.take_over(&ledger).await?;
+    drop(chunks);
+    volume.take_over(&state_file).await?;
     output.send(confirmation(Step::LedgerOnDisk)).await;
     // Keep the volume open, because a removal or restore would change the data that the commit makes valid.
     messages.next().await;
     Ok(())
 }
 
-fn check_room(used_bytes: u64, free_bytes: u64) -> Result<(), ReceiveError> {
-    let needed_bytes = Room::needed_for(used_bytes);
+fn check_disk_space(used_bytes: u64, free_bytes: u64) -> Result<(), ReceiveError> {
+    let needed_bytes = DiskUsage::needed_for(used_bytes);
     if needed_bytes > free_bytes {
-        return Err(ReceiveError::NoRoom { needed_bytes, free_bytes });
+        return Err(ReceiveError::InsufficientSpace { needed_bytes, free_bytes });
     }
     Ok(())
 }
 
 /// Streams the data up to the next end message, which is stored in `end`.
-fn until_end<'a>(messages: &'a mut Messages, end: &'a mut Option<Message>) -> Pieces<'a> {
+fn until_end<'a>(messages: &'a mut Messages, end: &'a mut Option<Message>) -> ChunkStream<'a> {
     let next = |(messages, end): (&'a mut Messages, &'a mut Option<Message>)| async move {
         match messages.next().await.and_then(|request| request.message) {
-            Some(Message::Data(piece)) => Ok(Some((piece.into(), (messages, end)))),
+            Some(Message::Data(chunk)) => Ok(Some((chunk.into(), (messages, end)))),
             Some(last @ (Message::RoundEnd(_) | Message::LedgerEnd(_))) => {
                 *end = Some(last);
                 Ok(None)
             }
-            Some(Message::Start(_)) | None => Err(CutOff::Incomplete.into()),
+            Some(Message::Start(_)) | None => Err(Interrupted::Incomplete.into()),
         }
     };
     stream::try_unfold((messages, end), next).boxed()

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use jaco_file_copy::Round;
+use jaco_file_copy::SyncPass;
 use jaco_proto::v1;
 use jaco_proto::v1::receive_volume_request::{Message, RoundEnd, Start};
 use jaco_proto::v1::receive_volume_response::Step;
@@ -13,24 +13,24 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use crate::Volumes;
-use crate::commit::Decision;
-use crate::error::{CutOff, MoveError};
-use crate::node::{Answers, Hold, OpenVolume, Pieces};
+use crate::commit::PlannedMove;
+use crate::error::{Interrupted, MoveError};
+use crate::node::{CallResponses, ChunkStream, OpenVolume, VolumeLock};
 use crate::output::Output;
-use crate::rounds::LiveRounds;
+use crate::sync_passes::LivePasses;
 
 /// The chunk size for sending the state file.
-const LEDGER_PIECE: usize = 256 * 1024;
+const STATE_FILE_CHUNK_SIZE: usize = 256 * 1024;
 /// The number of messages that can be queued for the network.
-const QUEUED: usize = 4;
+const QUEUE_CAPACITY: usize = 4;
 /// How long a finished move waits for the destination node to close its volumes. The result does not depend on this.
-const CLOSING_LIMIT: Duration = Duration::from_secs(5);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A move whose data is on the destination node. Until this is dropped, no container runs on the source volumes and no
 /// other command can open them.
 pub(crate) struct Copied {
-    pub(crate) decision: Decision,
-    hold: Hold,
+    pub(crate) decision: PlannedMove,
+    lock: VolumeLock,
     transfers: Vec<Transfer>,
 }
 
@@ -38,11 +38,11 @@ impl Copied {
     /// Releases the lock and ends the calls. Waits for the destination node, so that the operator's next command finds
     /// the volumes free there.
     pub(crate) async fn end(self) {
-        drop(self.hold);
+        drop(self.lock);
         // Dropping the rest of a transfer closes its message stream.
-        let answers = Vec::from_iter(self.transfers.into_iter().map(|transfer| transfer.receiver.answers));
-        let closed = stream::iter(answers).flatten().count();
-        if tokio::time::timeout(CLOSING_LIMIT, closed).await.is_err() {
+        let responses = Vec::from_iter(self.transfers.into_iter().map(|transfer| transfer.receiver.responses));
+        let closed = stream::iter(responses).flatten().count();
+        if tokio::time::timeout(CLOSE_TIMEOUT, closed).await.is_err() {
             tracing::debug!("the destination node of a volume move did not end its calls in time");
         }
     }
@@ -57,7 +57,7 @@ struct Transfer {
 /// The call to the destination node.
 struct Receiver {
     messages: mpsc::Sender<Message>,
-    answers: Answers<v1::ReceiveVolumeResponse>,
+    responses: CallResponses<v1::ReceiveVolumeResponse>,
 }
 
 pub(crate) async fn copy(
@@ -66,7 +66,7 @@ pub(crate) async fn copy(
     to: &Hostname,
     output: &Output<v1::VolumeEvent>,
 ) -> Result<Copied, UserError> {
-    let decision = Decision::new(&volumes.store.view(), name, volumes.node, to)?;
+    let decision = PlannedMove::new(&volumes.store.view(), name, volumes.node, to)?;
     let names = Vec::from_iter(decision.planned.volumes.iter().cloned());
     for volume in &names {
         volumes.check_belongs_to(volume, &decision.planned.deployment).await?;
@@ -75,25 +75,25 @@ pub(crate) async fn copy(
         volumes
             .store
             .view()
-            .unnamed_copy(name)
+            .anonymous_copy(name)
             .map_or_else(|| jaco_types::given_volume_name(name).to_owned(), |copy| copy.name())
     };
     output.progress(&format!("preparing {} on {to}", Vec::from_iter(names.iter().map(shown)).join(", ")), 0);
     let mut transfers = begin(volumes, &names, &decision.to).await?;
-    let mut rounds = LiveRounds::default();
-    while rounds.need_another() {
-        rounds.note(send_round(&mut transfers, Round::Live, output).await?);
+    let mut passes = LivePasses::default();
+    while passes.need_another() {
+        passes.record(send_pass(&mut transfers, SyncPass::Live, output).await?);
     }
     // Check the plan first, to avoid stopping the services needlessly.
     decision.check(&volumes.store.view())?;
-    let hold = volumes.hold(&names, output).await?;
-    send_round(&mut transfers, Round::Last, output).await?;
+    let lock = volumes.lock(&names, output).await?;
+    send_pass(&mut transfers, SyncPass::Last, output).await?;
     for Transfer { volume, receiver } in &mut transfers {
-        let ledger = volume.hand_over().await?;
-        let pieces: Vec<_> = ledger.chunks(LEDGER_PIECE).map(|piece| Ok(piece.to_vec().into())).collect();
-        receiver.send(stream::iter(pieces).boxed(), Message::LedgerEnd(v1::DataEnd {}), Step::LedgerOnDisk).await?;
+        let state_file = volume.hand_over().await?;
+        let chunks: Vec<_> = state_file.chunks(STATE_FILE_CHUNK_SIZE).map(|chunk| Ok(chunk.to_vec().into())).collect();
+        receiver.send(stream::iter(chunks).boxed(), Message::LedgerEnd(v1::DataEnd {}), Step::LedgerOnDisk).await?;
     }
-    Ok(Copied { decision, hold, transfers })
+    Ok(Copied { decision, lock, transfers })
 }
 
 /// Opens the volumes on both nodes. The destination checks its disk space for all of them before any data is sent.
@@ -102,7 +102,7 @@ async fn begin(volumes: &Volumes, names: &[String], to: &Node) -> Result<Vec<Tra
     let mut needed_bytes = 0;
     for name in names {
         let mut volume = match volumes.disk.open(name).await {
-            Err(error) if error.code == ErrorCode::VolumeNotFound && is_still_to_make(volumes, name, to) => continue,
+            Err(error) if error.code == ErrorCode::VolumeNotFound && is_not_yet_created(volumes, name, to) => continue,
             opened => opened?,
         };
         needed_bytes += volume.measure().await?.used_bytes;
@@ -110,20 +110,20 @@ async fn begin(volumes: &Volumes, names: &[String], to: &Node) -> Result<Vec<Tra
     }
     let mut transfers = Vec::new();
     for (name, volume) in opened {
-        let (messages, mut queued) = mpsc::channel(QUEUED);
+        let (messages, mut queued) = mpsc::channel(QUEUE_CAPACITY);
         let start = Message::Start(Start { engine_name: name.clone(), needed_bytes });
         let all = stream::iter([start]).chain(stream::poll_fn(move |context| queued.poll_recv(context)));
         let all = all.map(|message| v1::ReceiveVolumeRequest { message: Some(message) }).boxed();
-        let mut answers = volumes.peers.receive(to, all).await.map_err(MoveError::NewNode)?;
-        confirmation(&mut answers, Step::Ready).await?;
-        transfers.push(Transfer { volume, receiver: Receiver { messages, answers } });
+        let mut responses = volumes.peers.receive(to, all).await.map_err(MoveError::Destination)?;
+        confirmation(&mut responses, Step::Ready).await?;
+        transfers.push(Transfer { volume, receiver: Receiver { messages, responses } });
     }
     Ok(transfers)
 }
 
 /// Whether a volume has never had data on either node, such as one that a new revision adds. Its replica creates it on
 /// the destination node. An anonymous volume that no container mounts does not block the move either.
-fn is_still_to_make(volumes: &Volumes, name: &str, to: &Node) -> bool {
+fn is_not_yet_created(volumes: &Volumes, name: &str, to: &Node) -> bool {
     let view = volumes.store.view();
     let is_needed = |copy: &VolumeCopy| {
         let is_unmounted_anonymous = copy.owner().is_some() && copy.writers.is_empty();
@@ -134,13 +134,13 @@ fn is_still_to_make(volumes: &Volumes, name: &str, to: &Node) -> bool {
 }
 
 /// Sends the changes of all volumes, and returns the elapsed time.
-async fn send_round(
+async fn send_pass(
     transfers: &mut [Transfer],
-    round: Round,
+    pass: SyncPass,
     output: &Output<v1::VolumeEvent>,
 ) -> Result<Duration, UserError> {
-    let is_last = round == Round::Last;
-    let doing = if is_last {
+    let is_last = pass == SyncPass::Last;
+    let activity = if is_last {
         "copying the last changes while services are stopped"
     } else {
         "copying while services are running"
@@ -148,9 +148,9 @@ async fn send_round(
     let began = Instant::now();
     let mut bytes = 0;
     for Transfer { volume, receiver } in transfers {
-        let changes = volume.changes().await?.inspect_ok(|piece| {
-            bytes += piece.len() as u64;
-            output.progress(doing, bytes);
+        let changes = volume.changes().await?.inspect_ok(|chunk| {
+            bytes += chunk.len() as u64;
+            output.progress(activity, bytes);
         });
         receiver.send(changes.boxed(), Message::RoundEnd(RoundEnd { is_last }), Step::RoundOnDisk).await?;
     }
@@ -159,23 +159,23 @@ async fn send_round(
 
 impl Receiver {
     /// Sends data followed by its end message, and waits for the destination node to confirm the step.
-    async fn send(&mut self, mut pieces: Pieces<'_>, end: Message, step: Step) -> Result<(), UserError> {
+    async fn send(&mut self, mut chunks: ChunkStream<'_>, end: Message, step: Step) -> Result<(), UserError> {
         // If a message cannot be sent, the response stream reports the cause.
         let sending = async {
-            while let Some(piece) = pieces.try_next().await? {
-                drop(self.messages.send(Message::Data(piece.into())).await);
+            while let Some(chunk) = chunks.try_next().await? {
+                drop(self.messages.send(Message::Data(chunk.into())).await);
             }
             drop(self.messages.send(end).await);
             Ok(())
         };
-        tokio::try_join!(confirmation(&mut self.answers, step), sending).map(drop)
+        tokio::try_join!(confirmation(&mut self.responses, step), sending).map(drop)
     }
 }
 
-async fn confirmation(answers: &mut Answers<v1::ReceiveVolumeResponse>, step: Step) -> Result<(), UserError> {
-    let answer = answers.try_next().await.map_err(MoveError::NewNode)?;
-    if answer.is_none_or(|answer| answer.step() != step) {
-        return Err(MoveError::NewNode(CutOff::Unconfirmed.into()).into());
+async fn confirmation(responses: &mut CallResponses<v1::ReceiveVolumeResponse>, step: Step) -> Result<(), UserError> {
+    let response = responses.try_next().await.map_err(MoveError::Destination)?;
+    if response.is_none_or(|response| response.step() != step) {
+        return Err(MoveError::Destination(Interrupted::Unconfirmed.into()).into());
     }
     Ok(())
 }

@@ -4,16 +4,16 @@
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use jaco_file_copy::{Room, Round};
+use jaco_file_copy::{DiskUsage, SyncPass};
 use jaco_types::UserError;
 use tokio::time::Instant;
 
 use crate::error::FreezeError;
 use crate::node::{Disk, Settled, Staged};
-use crate::rounds::{LiveRounds, SHORT_ROUND};
+use crate::sync_passes::{LivePasses, SHORT_PASS_DURATION};
 
 /// How many times the sync passes restart because a job changed the volumes. Jobs may run back to back indefinitely.
-const MOST_CATCH_UPS: usize = 2;
+const MAX_CATCH_UPS: usize = 2;
 
 type Report<'a> = &'a (dyn Fn(&str) + Sync);
 
@@ -26,7 +26,7 @@ pub struct Staging {
 
 impl Staging {
     /// The maximum number of volumes. Each needs two helper containers.
-    pub const MOST_VOLUMES: usize = 64;
+    pub const MAX_VOLUMES: usize = 64;
 
     /// Opens the volumes and runs `pre_backup`. Returns the disk usage of each volume.
     ///
@@ -43,12 +43,12 @@ impl Staging {
         }
         report("preparing the services");
         disk.run_pre_backup(names).await?;
-        let mut rooms = self.measure().await?;
-        if check_room(&rooms).is_err() && disk.remove_cached_copies().await? {
-            rooms = self.measure().await?;
+        let mut usages = self.measure().await?;
+        if check_disk_space(&usages).is_err() && disk.remove_cached_copies().await? {
+            usages = self.measure().await?;
         }
-        check_room(&rooms)?;
-        Ok(rooms.iter().map(|room| room.used_bytes).collect())
+        check_disk_space(&usages)?;
+        Ok(usages.iter().map(|usage| usage.used_bytes).collect())
     }
 
     /// Syncs the copies as closely as possible while the services are running.
@@ -56,15 +56,15 @@ impl Staging {
         let mut catch_ups = 0;
         loop {
             report("creating a staging copy while services are running");
-            let mut rounds = LiveRounds::default();
-            while rounds.need_another() {
+            let mut passes = LivePasses::default();
+            while passes.need_another() {
                 let began = Instant::now();
-                self.refresh(Round::Live).await?;
-                rounds.note(began.elapsed());
+                self.refresh(SyncPass::Live).await?;
+                passes.record(began.elapsed());
             }
             let began = Instant::now();
             let settled = disk.settle(&self.names, report).await?;
-            if began.elapsed() < SHORT_ROUND || catch_ups == MOST_CATCH_UPS {
+            if began.elapsed() < SHORT_PASS_DURATION || catch_ups == MAX_CATCH_UPS {
                 return Ok(settled);
             }
             catch_ups += 1;
@@ -83,7 +83,7 @@ impl Staging {
         let mut took = Duration::ZERO;
         let work = async {
             let began = Instant::now();
-            self.refresh(Round::Last).await?;
+            self.refresh(SyncPass::Last).await?;
             afterwards.await?;
             took = began.elapsed();
             Ok(())
@@ -113,21 +113,21 @@ impl Staging {
         }
     }
 
-    async fn measure(&mut self) -> Result<Vec<Room>, UserError> {
+    async fn measure(&mut self) -> Result<Vec<DiskUsage>, UserError> {
         try_join_all(self.copies.iter_mut().map(|copy| copy.measure())).await
     }
 
-    async fn refresh(&mut self, round: Round) -> Result<(), UserError> {
-        try_join_all(self.copies.iter_mut().map(|copy| copy.refresh(round))).await.map(drop)
+    async fn refresh(&mut self, pass: SyncPass) -> Result<(), UserError> {
+        try_join_all(self.copies.iter_mut().map(|copy| copy.refresh(pass))).await.map(drop)
     }
 }
 
 /// Checks the free disk space, because a full disk would break the node's other services.
-fn check_room(rooms: &[Room]) -> Result<(), FreezeError> {
-    let needed_bytes = Room::needed_for(rooms.iter().map(|room| room.used_bytes).sum());
-    let free_bytes = rooms.iter().map(|room| room.free_bytes).min().unwrap_or(0);
+fn check_disk_space(usages: &[DiskUsage]) -> Result<(), FreezeError> {
+    let needed_bytes = DiskUsage::needed_for(usages.iter().map(|usage| usage.used_bytes).sum());
+    let free_bytes = usages.iter().map(|usage| usage.free_bytes).min().unwrap_or(0);
     if needed_bytes > free_bytes {
-        return Err(FreezeError::NoRoom { needed_bytes, free_bytes });
+        return Err(FreezeError::InsufficientSpace { needed_bytes, free_bytes });
     }
     Ok(())
 }

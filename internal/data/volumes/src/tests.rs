@@ -15,63 +15,64 @@ use self::rig::{Commit, NAMES, NEW, OLD, Rig};
 use super::*;
 
 /// More messages than a move exchanges in either direction.
-const MOST_MESSAGES: u64 = 200;
+const MAX_MESSAGES: u64 = 200;
 
 fn a_move() -> Verb {
     Verb::Move(jaco_testkit::hostname("new"))
 }
 
-async fn ended(events: Answers<v1::VolumeEvent>) -> Result<Vec<u8>, UserError> {
+async fn wait_for_result(events: CallResponses<v1::VolumeEvent>) -> Result<Vec<u8>, UserError> {
     let events: Vec<_> = events.map_ok(|event| event.event.unwrap()).try_collect().await?;
     assert!(matches!(events.last(), Some(Event::Done(_))), "{events:?}");
-    let data = |event| if let Event::Data(piece) = event { piece } else { Vec::new() };
+    let data = |event| if let Event::Data(chunk) = event { chunk } else { Vec::new() };
     Ok(events.into_iter().flat_map(data).collect())
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cut_after_any_message_between_the_nodes_loses_no_write() {
-    for messages in 0..MOST_MESSAGES {
+async fn interruption_after_any_message_between_the_nodes_loses_no_write() {
+    for messages in 0..MAX_MESSAGES {
         let rig = Rig::new();
         rig.messages_left.store(messages, Ordering::Relaxed);
-        let result = ended(rig.start(a_move(), [])).await;
-        rig.assert_whole_on(if result.is_ok() { NEW } else { OLD }).await;
+        let result = wait_for_result(rig.start(a_move(), [])).await;
+        rig.assert_intact_on(if result.is_ok() { NEW } else { OLD }).await;
         let Err(error) = result else {
             assert!(messages > 20, "a move of two volumes has more than {messages} messages");
             return;
         };
         assert!(error.message.starts_with("nothing was moved, because of the new node"), "{error}");
         rig.messages_left.store(u64::MAX, Ordering::Relaxed);
-        ended(rig.start(a_move(), [])).await.unwrap();
-        rig.assert_whole_on(NEW).await;
+        wait_for_result(rig.start(a_move(), [])).await.unwrap();
+        rig.assert_intact_on(NEW).await;
     }
     panic!("no move has succeeded");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_that_goes_at_any_moment_loses_no_write() {
+async fn client_disconnect_at_any_time_loses_no_write() {
     let mut ends = Vec::new();
     for millis in (0..3_000).step_by(5) {
         let rig = Rig::new();
         *rig.commit.lock().unwrap() = Commit::Slow;
-        drop(tokio::time::timeout(Duration::from_millis(millis), ended(rig.start(a_move(), []))).await);
+        drop(tokio::time::timeout(Duration::from_millis(millis), wait_for_result(rig.start(a_move(), []))).await);
         sleep(Duration::from_secs(5)).await;
         ends.push(rig.data_node());
-        rig.assert_whole_on(rig.data_node()).await;
+        rig.assert_intact_on(rig.data_node()).await;
     }
     ends.dedup();
     assert_eq!(ends, [OLD, NEW]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_commit_without_an_answer_keeps_the_services_stopped_until_it_is_decided() {
-    for (commit, node) in [(Commit::AnswerLost, NEW), (Commit::ArrivesAfter(3), NEW), (Commit::ArrivesAfter(600), OLD)]
+async fn commit_without_a_response_keeps_services_stopped_until_its_outcome_is_known() {
+    for (commit, node) in
+        [(Commit::ResponseLost, NEW), (Commit::ArrivesAfter(3), NEW), (Commit::ArrivesAfter(600), OLD)]
     {
         let rig = Rig::new();
         *rig.commit.lock().unwrap() = commit;
-        let result = ended(rig.start(a_move(), [])).await;
+        let result = wait_for_result(rig.start(a_move(), [])).await;
         assert_eq!(result.is_ok(), node == NEW, "{commit:?}: {result:?}");
         sleep(Duration::from_secs(700)).await;
-        rig.assert_whole_on(node).await;
+        rig.assert_intact_on(node).await;
     }
 }
 
@@ -88,23 +89,23 @@ async fn no_other_command_gets_the_new_copy_until_its_move_is_decided() {
         sleep(Duration::from_secs(5)).await;
         assert_eq!(rig.disk(NEW).lock().open, NAMES);
 
-        assert_eq!(ended(events).await.is_ok(), node == NEW);
+        assert_eq!(wait_for_result(events).await.is_ok(), node == NEW);
         assert!(rig.disk(NEW).lock().open.is_empty(), "the operator's next command would be refused");
-        rig.assert_whole_on(node).await;
+        rig.assert_intact_on(node).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_node_without_room_for_all_volumes_gets_no_byte_and_nothing_stops() {
+async fn destination_without_enough_space_receives_no_data_and_nothing_stops() {
     let rig = Rig::new();
     rig.disk(NEW).lock().free_bytes = 2 * rig::FIRST_BYTES as u64;
     let older = [(NAMES[0].to_owned(), vec![1])].into();
     rig.disk(NEW).lock().volumes.clone_from(&older);
-    let error = ended(rig.start(a_move(), [])).await.unwrap_err();
+    let error = wait_for_result(rig.start(a_move(), [])).await.unwrap_err();
     assert!(error.code == ErrorCode::DiskFull && error.message.contains("make room"), "{error}");
     assert_eq!(rig.disk(NEW).lock().volumes, older);
     assert_eq!(rig.disk(OLD).lock().stops, 0);
-    rig.assert_whole_on(OLD).await;
+    rig.assert_intact_on(OLD).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -113,42 +114,44 @@ async fn a_deployment_that_is_deleted_during_a_move_stays_where_it_was() {
     let events = rig.start(a_move(), []);
     sleep(Duration::from_millis(50)).await;
     rig.delete_deployment();
-    assert_eq!(ended(events).await.unwrap_err().code, ErrorCode::Conflict);
+    assert_eq!(wait_for_result(events).await.unwrap_err().code, ErrorCode::Conflict);
     assert_eq!(rig.disk(OLD).lock().stops, 0);
-    rig.assert_whole_on(OLD).await;
+    rig.assert_intact_on(OLD).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_backup_is_of_one_moment_and_a_client_that_takes_nothing_ends_it() {
+async fn backup_is_consistent_and_times_out_if_the_client_stops_reading() {
     let rig = Rig::new();
-    let archive = ended(rig.start(Verb::Backup, [])).await.unwrap();
+    let archive = wait_for_result(rig.start(Verb::Backup, [])).await.unwrap();
     assert_eq!(archive, rig.disk(OLD).lock().volumes[NAMES[0]]);
     sleep(Duration::from_secs(30)).await;
     let unread = rig.start(Verb::Backup, []);
     sleep(Duration::from_secs(1)).await;
-    assert_eq!(rig.disk(OLD).lock().holds, 1);
-    sleep(SILENCE_LIMIT).await;
-    rig.assert_whole_on(OLD).await;
-    assert!(ended(unread).await.unwrap_err().message.contains("incomplete"));
+    assert_eq!(rig.disk(OLD).lock().locks, 1);
+    sleep(CLIENT_IDLE_TIMEOUT).await;
+    rig.assert_intact_on(OLD).await;
+    assert!(wait_for_result(unread).await.unwrap_err().message.contains("incomplete"));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_restore_changes_nothing_unless_its_archive_arrives_whole() {
-    let (rig, piece) = (Rig::new(), || Ok(bytes::Bytes::from_static(b"new")));
-    ended(rig.start(Verb::Restore(Restore::default()), [piece(), Err(cut_off("gone"))])).await.unwrap_err();
-    rig.assert_whole_on(OLD).await;
+async fn restore_changes_nothing_unless_its_archive_arrives_intact() {
+    let (rig, chunk) = (Rig::new(), || Ok(bytes::Bytes::from_static(b"new")));
+    wait_for_result(rig.start(Verb::Restore(Restore::default()), [chunk(), Err(interrupted("gone"))]))
+        .await
+        .unwrap_err();
+    rig.assert_intact_on(OLD).await;
     let command =
         Command { volume: NAMES[0].to_owned(), verb: Verb::Restore(Restore::default()), identity: "local".to_owned() };
-    let silent = stream::iter([piece()]).chain(stream::pending()).boxed();
-    assert!(ended(rig.old.start(command, silent)).await.unwrap_err().message.contains("stopped sending"));
-    rig.assert_whole_on(OLD).await;
-    ended(rig.start(Verb::Restore(Restore::default()), [piece(), piece()])).await.unwrap();
+    let stalled = stream::iter([chunk()]).chain(stream::pending()).boxed();
+    assert!(wait_for_result(rig.old.start(command, stalled)).await.unwrap_err().message.contains("stopped sending"));
+    rig.assert_intact_on(OLD).await;
+    wait_for_result(rig.start(Verb::Restore(Restore::default()), [chunk(), chunk()])).await.unwrap();
     assert!(rig.disk(OLD).lock().volumes[NAMES[0]].starts_with(b"newnew"));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_restore_waits_for_a_backup_and_does_not_write_to_the_copy_that_a_move_has_left() {
-    let restore = |rig: &Rig| ended(rig.start(Verb::Restore(Restore::default()), [Ok("restored".into())]));
+    let restore = |rig: &Rig| wait_for_result(rig.start(Verb::Restore(Restore::default()), [Ok("restored".into())]));
     let is_restored = |rig: &Rig| rig.disk(OLD).lock().volumes[NAMES[0]].starts_with(b"restored");
     let rig = Rig::new();
     let backup = rig.old.disk().open(NAMES[0]).await.unwrap();
@@ -164,20 +167,20 @@ async fn a_restore_waits_for_a_backup_and_does_not_write_to_the_copy_that_a_move
     while rig.disk(OLD).lock().open.is_empty() {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
-    let (moved, refused) = tokio::join!(ended(moving), restore(&rig));
+    let (moved, rejected) = tokio::join!(wait_for_result(moving), restore(&rig));
     moved.unwrap();
-    assert!(refused.unwrap_err().message.contains("was moved") && !is_restored(&rig));
+    assert!(rejected.unwrap_err().message.contains("was moved") && !is_restored(&rig));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_restore_keeps_what_it_replaces_unless_it_is_told_not_to() {
+async fn restore_saves_the_replaced_content_unless_discard_is_set() {
     let rig = Rig::new();
     for (content, discards_content) in [("first", true), ("second", false), ("third", true)] {
-        ended(rig.start(Verb::Restore(Restore { discards_content, deployment: None }), [Ok(content.into())]))
+        wait_for_result(rig.start(Verb::Restore(Restore { discards_content, deployment: None }), [Ok(content.into())]))
             .await
             .unwrap();
     }
-    let kept = rig.disk(OLD).lock().kept_aside.clone();
+    let kept = rig.disk(OLD).lock().saved_contents.clone();
     assert!(kept.len() == 1 && kept[0].starts_with(b"first"), "{kept:?}");
 }
 
@@ -186,19 +189,19 @@ async fn a_move_goes_on_without_a_volume_only_if_that_never_had_data() {
     for (is_written, node) in [(true, OLD), (false, NEW)] {
         let rig = Rig::new();
         rig.lose(NAMES[1], is_written);
-        assert_eq!(ended(rig.start(a_move(), [])).await.is_ok(), !is_written);
+        assert_eq!(wait_for_result(rig.start(a_move(), [])).await.is_ok(), !is_written);
         assert_eq!(rig.data_node(), node);
     }
 }
 
 #[test]
-fn a_refusal_of_the_new_node_keeps_its_code_and_details() {
-    let no_room = error::ReceiveError::NoRoom { needed_bytes: 1_500_000, free_bytes: 1_400_000 };
+fn destination_error_keeps_its_code_and_details() {
+    let no_space = error::ReceiveError::InsufficientSpace { needed_bytes: 1_500_000, free_bytes: 1_400_000 };
     let text = "nothing was moved, because of the new node: it has 1 MiB free for volumes, and the move needs 2 MiB; \
                 make room, or choose another node";
     let expected =
         UserError::new(ErrorCode::DiskFull, text).with("needed_bytes", 1_500_000).with("free_bytes", 1_400_000);
-    assert_eq!(UserError::from(error::MoveError::NewNode(no_room.into())), expected);
+    assert_eq!(UserError::from(error::MoveError::Destination(no_space.into())), expected);
 }
 
 /// The sender planned this move just before another move committed.
@@ -207,16 +210,16 @@ async fn a_move_does_not_clear_the_valid_copy_of_its_new_node() {
     use v1::receive_volume_request::{Message, Start};
     let (rig, start) = (Rig::new(), Start { engine_name: NAMES[0].to_owned(), needed_bytes: 0 });
     let messages = stream::iter([v1::ReceiveVolumeRequest { message: Some(Message::Start(start)) }]).boxed();
-    let answers: Result<Vec<_>, _> = rig.old.receive(messages).try_collect().await;
-    rig.assert_whole_on(OLD).await;
-    assert_eq!(answers.unwrap_err().code, ErrorCode::Conflict);
+    let responses: Result<Vec<_>, _> = rig.old.receive(messages).try_collect().await;
+    rig.assert_intact_on(OLD).await;
+    assert_eq!(responses.unwrap_err().code, ErrorCode::Conflict);
 }
 
 #[tokio::test(start_paused = true)]
-async fn of_another_compose_project_only_what_is_asked_for_is_told_and_nothing_twice() {
+async fn only_requested_volumes_of_other_compose_projects_are_listed_once_each() {
     let rig = Rig::new();
-    let made = [("shop", "shop_data"), ("shop", "pg"), ("blog", "uploads"), ("blog", "blog_data")];
-    rig.disk(OLD).lock().of_compose = Vec::from(made.map(|(project, name)| v1::ComposeVolume {
+    let created = [("shop", "shop_data"), ("shop", "pg"), ("blog", "uploads"), ("blog", "blog_data")];
+    rig.disk(OLD).lock().of_compose = Vec::from(created.map(|(project, name)| v1::ComposeVolume {
         project: project.into(),
         name: name.into(),
         key: name.rsplit('_').next().unwrap().into(),
@@ -229,7 +232,7 @@ async fn of_another_compose_project_only_what_is_asked_for_is_told_and_nothing_t
         folders: ["/srv/shop", "/srv/blog", "/srv/blog"].map(String::from).into(),
         keys: vec!["data".into()],
     };
-    let found = rig.old.of_compose(&wanted).await.unwrap();
+    let found = rig.old.compose_volumes(&wanted).await.unwrap();
     let names = |volumes: Vec<v1::ComposeVolume>| Vec::from_iter(volumes.into_iter().map(|volume| volume.name));
     assert_eq!(names(found.volumes), ["shop_data", "pg", "uploads"]);
     assert_eq!(names(found.from_folder), ["uploads", "blog_data"]);

@@ -10,7 +10,7 @@ use serde_json::json;
 use crate::job::{Job, Login};
 
 /// The node-specific parameters of a build.
-pub(crate) struct Names<'a> {
+pub(crate) struct BuildParams<'a> {
     /// A directory, a URL, or `-` for an archive on standard input.
     pub(crate) context: &'a str,
     /// The Dockerfile's path in the context, or its path on the node if the context is a directory.
@@ -20,7 +20,7 @@ pub(crate) struct Names<'a> {
     /// A secret cache namespace that only this deployment's builds know.
     pub(crate) namespace: &'a str,
     /// The directories of the additional contexts, by name.
-    pub(crate) folders: &'a BTreeMap<String, String>,
+    pub(crate) dirs: &'a BTreeMap<String, String>,
 }
 
 /// Returns the file name of the build secret with this index, in the Docker CLI's working directory.
@@ -29,9 +29,12 @@ pub(crate) fn secret_file(index: usize) -> String {
 }
 
 /// Each value is joined to its flag with `=`, so that it cannot be mistaken for a flag.
-pub(crate) fn arguments(job: &Job, Names { context, dockerfile, tag, namespace, folders }: &Names<'_>) -> Vec<String> {
+pub(crate) fn arguments(
+    job: &Job,
+    BuildParams { context, dockerfile, tag, namespace, dirs }: &BuildParams<'_>,
+) -> Vec<String> {
     let images = job.base_references.iter().map(|(name, image)| (name.clone(), format!("docker-image://{image}")));
-    let contexts = images.chain((*folders).clone()).collect();
+    let contexts = images.chain((*dirs).clone()).collect();
     let mut arguments = vec![
         "build".to_owned(),
         "--progress=plain".to_owned(),
@@ -49,8 +52,8 @@ pub(crate) fn arguments(job: &Job, Names { context, dockerfile, tag, namespace, 
 
 /// Returns the source policy that denies a build access to these repositories. BuildKit applies it to every image that
 /// a build references, in any way.
-pub(crate) fn source_policy(closed: &BTreeSet<String>) -> String {
-    let names = closed.iter().flat_map(|repository| [format!("{repository}:*"), format!("{repository}@*")]);
+pub(crate) fn source_policy(denied: &BTreeSet<String>) -> String {
+    let names = denied.iter().flat_map(|repository| [format!("{repository}:*"), format!("{repository}@*")]);
     let rule = |name| json!({"action": "DENY", "selector": {"identifier": format!("docker-image://{name}")}});
     json!({ "rules": Vec::from_iter(names.map(rule)) }).to_string()
 }
@@ -59,7 +62,7 @@ pub(crate) fn source_policy(closed: &BTreeSet<String>) -> String {
 ///
 /// Docker supports one set of credentials per host. This uses the credentials for the entire host, or else the only
 /// ones for that host.
-pub(crate) fn configuration(folder: &Path, logins: &[Login]) -> String {
+pub(crate) fn configuration(dir: &Path, logins: &[Login]) -> String {
     let mut by_host: BTreeMap<&str, Vec<&Login>> = BTreeMap::new();
     for login in logins {
         by_host.entry(login.registry.split('/').next().unwrap_or_default()).or_default().push(login);
@@ -71,7 +74,7 @@ pub(crate) fn configuration(folder: &Path, logins: &[Login]) -> String {
         Some((key.to_owned(), json!({ "auth": auth.reveal() })))
     };
     let auths = serde_json::Map::from_iter(by_host.into_iter().filter_map(entry));
-    json!({ "auths": auths, "cliPluginsExtraDirs": [folder.to_string_lossy()] }).to_string()
+    json!({ "auths": auths, "cliPluginsExtraDirs": [dir.to_string_lossy()] }).to_string()
 }
 
 #[cfg(test)]
@@ -99,18 +102,18 @@ mod tests {
             base_references: [("base".to_owned(), "r.test/a@b".to_owned())].into(),
             secrets: [("npm".to_owned(), b"hidden".to_vec())].into(),
             logins: Vec::new(),
-            closed_repositories: BTreeSet::new(),
+            denied_repositories: BTreeSet::new(),
             pull: true,
         };
         assert_eq!(
             arguments(
                 &job,
-                &Names {
+                &BuildParams {
                     context: "git://git.test/a#b",
                     dockerfile: "d/File",
                     tag: "t:1",
                     namespace: "ns",
-                    folders: &[("lib".to_owned(), "/lib".to_owned())].into()
+                    dirs: &[("lib".to_owned(), "/lib".to_owned())].into()
                 }
             )
             .join("|"),
@@ -123,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_gets_its_own_login_or_its_only_one() {
+    fn host_uses_its_host_wide_credentials_or_its_only_ones() {
         let logins = ["docker.io/team", "a.test/x", "a.test", "b.test/x", "b.test/y"].map(|registry| Login {
             registry: registry.into(),
             username: registry.into(),

@@ -17,24 +17,24 @@ use sha2::{Digest, Sha256};
 use tokio::sync::Semaphore;
 
 use crate::cache::Cache;
-use crate::docker::{Docker, Found, Places};
+use crate::docker::{Docker, DockerCli, DockerPaths};
 use crate::engine_cache::{CacheCleanup, EngineCache, now_ms};
-use crate::error::{BuildError, CleanupError, Unable};
-use crate::job::{Events, Job, Needs, report};
+use crate::error::{BuildError, CannotBuild, CleanupError};
+use crate::job::{Events, Job, RequiredFeatures, report};
 use crate::listing::Usage;
 use crate::reserve::{Memory, shortage};
 use crate::run::Run;
-use crate::transfer::{Messages, Transfer, Turn};
+use crate::transfer::{BuildSlot, Messages, Transfer};
 use crate::tree;
 
 /// The maximum number of running and queued builds on a node.
 const MAX_QUEUED: usize = 16;
 /// An apply collects its results immediately, and has at most one per service.
-const KEPT_RESULTS: usize = 1024;
+const MAX_RESULTS: usize = 1024;
 
 /// Timeout for checking whether this node can build. Only the first check is slow, because it runs the Docker CLI three
 /// times.
-pub const STATUS_LIMIT: Duration = Duration::from_secs(20);
+pub const STATUS_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The configuration of a [`Builder`].
 pub struct Options {
@@ -51,9 +51,9 @@ pub struct Options {
     /// Measures the machine's memory.
     pub memory: fn() -> Option<Memory>,
     /// The build timeout, not counting time in the queue.
-    pub time_limit: Duration,
+    pub build_timeout: Duration,
     /// How long a client may be idle while it sends a context.
-    pub patience: Duration,
+    pub client_idle_timeout: Duration,
     /// The disk quota for all cached contexts.
     pub quota_bytes: u64,
 }
@@ -68,8 +68,8 @@ impl Options {
             docker_socket,
             search_path: std::env::var_os("PATH").unwrap_or_default(),
             memory: || None,
-            time_limit: Duration::from_secs(3600),
-            patience: Duration::from_secs(60),
+            build_timeout: Duration::from_secs(3600),
+            client_idle_timeout: Duration::from_secs(60),
             quota_bytes: 4 << 30,
         }
     }
@@ -85,13 +85,13 @@ struct KeptResult {
 /// Builds images on this node.
 pub struct Builder {
     options: Options,
-    places: Places,
+    paths: DockerPaths,
     cache: Cache,
     engine_cache: EngineCache,
     /// The cached Docker CLI lookup, which takes longer than a small build. Reset after a failed build.
-    found: Mutex<Option<Found>>,
+    found: Mutex<Option<DockerCli>>,
     queue: Semaphore,
-    turn: Arc<Semaphore>,
+    slot: Arc<Semaphore>,
     /// Oldest first.
     results: Mutex<VecDeque<KeptResult>>,
 }
@@ -102,7 +102,7 @@ impl Builder {
         // The directory usually does not exist.
         drop(std::fs::remove_dir_all(&options.private));
         Builder {
-            places: Places {
+            paths: DockerPaths {
                 search_path: options.search_path.clone(),
                 socket: options.docker_socket.clone(),
                 private: options.private.clone(),
@@ -111,27 +111,27 @@ impl Builder {
             engine_cache: EngineCache::new(options.docker_socket.clone(), options.directory.join("times.json")),
             found: Mutex::default(),
             queue: Semaphore::new(MAX_QUEUED),
-            turn: Arc::new(Semaphore::new(1)),
+            slot: Arc::new(Semaphore::new(1)),
             results: Mutex::default(),
             options,
         }
     }
 
     /// Reports whether this node can build, and how suitable it is for a deployment.
-    pub async fn status(&self, deployment: &DeploymentName, needs: Needs) -> v1::BuilderStatusResponse {
+    pub async fn status(&self, deployment: &DeploymentName, needs: RequiredFeatures) -> v1::BuilderStatusResponse {
         let (cache, deployment) = (self.cache.clone(), deployment.clone());
         let last_use = tokio::task::spawn_blocking(move || cache.last_use(&deployment)).await.unwrap_or_default();
         let since_epoch = last_use.and_then(|time| time.duration_since(SystemTime::UNIX_EPOCH).ok());
-        let problem = match tokio::time::timeout(STATUS_LIMIT, self.docker(needs)).await {
+        let problem = match tokio::time::timeout(STATUS_TIMEOUT, self.docker(needs)).await {
             Ok(Ok(_)) => String::new(),
             Ok(Err(unable)) => unable.to_string(),
-            Err(_) => Unable::SlowProgram(STATUS_LIMIT).to_string(),
+            Err(_) => CannotBuild::CliTimeout(STATUS_TIMEOUT).to_string(),
         };
         v1::BuilderStatusResponse {
             problem,
             last_build_ms: since_epoch.and_then(|time| time.as_millis().try_into().ok()).unwrap_or_default(),
             available_memory_bytes: (self.options.memory)().map_or(0, |memory| memory.available_bytes),
-            is_busy: self.turn.available_permits() == 0,
+            is_busy: self.slot.available_permits() == 0,
         }
     }
 
@@ -155,22 +155,23 @@ impl Builder {
         (messages, events): (Messages, &Events),
         store: impl FnOnce(String) -> Stored,
     ) -> Result<String, UserError> {
-        let _place = self.queue.try_acquire().map_err(|_| BuildError::QueueFull { limit: MAX_QUEUED })?;
-        let turn = self.take_turn(events).await?;
-        let docker = self.docker(job.needs()).await.map_err(BuildError::Unable)?;
+        let _queue_permit = self.queue.try_acquire().map_err(|_| BuildError::QueueFull { limit: MAX_QUEUED })?;
+        let slot = self.acquire_slot(events).await?;
+        let docker = self.docker(job.required_features()).await.map_err(BuildError::CannotBuild)?;
         let tag = self.new_tag(&docker).await.map_err(BuildError::from)?;
-        let transfer = Transfer { messages, events, patience: self.options.patience, used: Usage::default() };
+        let transfer =
+            Transfer { messages, events, idle_timeout: self.options.client_idle_timeout, used: Usage::default() };
         let began_at = now_ms();
-        let limit = self.options.time_limit.as_millis().try_into().unwrap_or(i64::MAX);
-        self.engine_cache.note_build(began_at..=began_at.saturating_add(limit)).await;
+        let limit = self.options.build_timeout.as_millis().try_into().unwrap_or(i64::MAX);
+        self.engine_cache.record_build(began_at..=began_at.saturating_add(limit)).await;
         let built = tokio::select! {
             biased;
-            () = events.closed() => Err(BuildError::ClientGone),
+            () = events.closed() => Err(BuildError::ClientDisconnected),
             error = self.shortage() => Err(error),
-            () = tokio::time::sleep(self.options.time_limit) => Err(BuildError::OutOfTime(self.options.time_limit)),
-            built = self.run(&turn, &docker, (&job, &tag), transfer) => built,
+            () = tokio::time::sleep(self.options.build_timeout) => Err(BuildError::TimedOut(self.options.build_timeout)),
+            built = self.run(&slot, &docker, (&job, &tag), transfer) => built,
         };
-        self.engine_cache.note_build(began_at..=now_ms()).await;
+        self.engine_cache.record_build(began_at..=now_ms()).await;
         if built.is_err() {
             *self.found() = None;
         }
@@ -179,12 +180,12 @@ impl Builder {
             Err(error) => Err(error),
         };
         let root = self.tree_root();
-        let ((), removed) = tokio::join!(self.remove_tags(&docker), turn.blocking(move || tree::remove(&root)));
+        let ((), removed) = tokio::join!(self.remove_tags(&docker), slot.blocking(move || tree::remove(&root)));
         if let Err(error) = removed.map_err(UserError::from) {
             tracing::warn!(%error, "cannot remove the build context directory; it stays until the next build");
         }
         let (fingerprint, image) = stored?;
-        Ok(self.remember(job.deployment, fingerprint, image))
+        Ok(self.store_result(job.deployment, fingerprint, image))
     }
 
     /// Removes this node's builds from Docker's build cache, and returns the bytes freed.
@@ -195,25 +196,25 @@ impl Builder {
     }
 
     /// Returns the Docker CLI to use for a build.
-    async fn docker(&self, needs: Needs) -> Result<Docker, Unable> {
+    async fn docker(&self, needs: RequiredFeatures) -> Result<Docker, CannotBuild> {
         // Query the Docker daemon every time, because it may have been replaced with a version that ignores the source
         // policy.
         let engine = match self.engine_cache.api_version().await {
-            Err(error) if error.kind() == io::ErrorKind::TimedOut => return Err(Unable::SilentEngine),
-            answer => answer.ok(),
+            Err(error) if error.kind() == io::ErrorKind::TimedOut => return Err(CannotBuild::DaemonUnresponsive),
+            response => response.ok(),
         };
         // If the daemon is unavailable, a new lookup reports what is missing.
         let known = self.found().clone().filter(|found| engine.is_some() && found.is_current());
         let found = match known {
             Some(found) => found,
             None => {
-                let found = Docker::find(&self.places).await;
+                let found = Docker::find(&self.paths).await;
                 *self.found() = found.as_ref().ok().cloned();
                 found?
             }
         };
         found.check(needs, engine)?;
-        Docker::new(found, &self.places)
+        Docker::new(found, &self.paths)
     }
 
     async fn shortage(&self) -> BuildError {
@@ -221,34 +222,34 @@ impl Builder {
         shortage(self.options.memory, [own, self.engine_cache.root().await.unwrap_or(own)]).await
     }
 
-    fn found(&self) -> MutexGuard<'_, Option<Found>> {
+    fn found(&self) -> MutexGuard<'_, Option<DockerCli>> {
         self.found.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn take_turn(&self, events: &Events) -> Result<Turn, BuildError> {
-        if self.turn.available_permits() == 0 {
+    async fn acquire_slot(&self, events: &Events) -> Result<BuildSlot, BuildError> {
+        if self.slot.available_permits() == 0 {
             report(events, Event::Waiting(self.options.hostname.to_string())).await?;
         }
         tokio::select! {
-            permit = Arc::clone(&self.turn).acquire_owned() => {
-                Ok(Turn(Arc::new(permit.map_err(|_| BuildError::ClientGone)?)))
+            permit = Arc::clone(&self.slot).acquire_owned() => {
+                Ok(BuildSlot(Arc::new(permit.map_err(|_| BuildError::ClientDisconnected)?)))
             }
-            () = events.closed() => Err(BuildError::ClientGone),
+            () = events.closed() => Err(BuildError::ClientDisconnected),
         }
     }
 
     /// Runs the build and returns its fingerprint.
     async fn run(
         &self,
-        turn: &Turn,
+        slot: &BuildSlot,
         docker: &Docker,
         (job, tag): (&Job, &str),
         transfer: Transfer<'_>,
     ) -> Result<String, BuildError> {
         let namespace = &self.namespace(&job.deployment)?;
-        docker.entrust(job, namespace)?;
+        docker.write_secrets(job, namespace)?;
         report(transfer.events, Event::Ready(self.options.hostname.to_string())).await?;
-        Run { turn, docker, job, tag, namespace, cache: &self.cache, root: self.tree_root() }.build(transfer).await
+        Run { slot, docker, job, tag, namespace, cache: &self.cache, root: self.tree_root() }.build(transfer).await
     }
 
     fn tree_root(&self) -> PathBuf {
@@ -273,27 +274,27 @@ impl Builder {
     /// after a crash.
     async fn new_tag(&self, docker: &Docker) -> io::Result<String> {
         self.remove_tags(docker).await;
-        let notes = self.options.directory.join("tags");
+        let records_dir = self.options.directory.join("tags");
         let id = random_id();
-        std::fs::create_dir_all(&notes)?;
-        std::fs::write(notes.join(&id), "")?;
+        std::fs::create_dir_all(&records_dir)?;
+        std::fs::write(records_dir.join(&id), "")?;
         Ok(tag_of(&id))
     }
 
     async fn remove_tags(&self, docker: &Docker) {
-        for note in std::fs::read_dir(self.options.directory.join("tags")).into_iter().flatten().flatten() {
-            let tag = tag_of(&note.file_name().to_string_lossy());
-            if !docker.remove_tag(&tag).await || std::fs::remove_file(note.path()).is_err() {
+        for record in std::fs::read_dir(self.options.directory.join("tags")).into_iter().flatten().flatten() {
+            let tag = tag_of(&record.file_name().to_string_lossy());
+            if !docker.remove_tag(&tag).await || std::fs::remove_file(record.path()).is_err() {
                 tracing::warn!(tag, "cannot remove a temporary build tag; it stays until the next build");
             }
         }
     }
 
     /// Stores a build result for its deployment's apply, and returns the ticket.
-    pub fn remember(&self, deployment: DeploymentName, fingerprint: String, image: ImageInfo) -> String {
+    pub fn store_result(&self, deployment: DeploymentName, fingerprint: String, image: ImageInfo) -> String {
         let mut results = self.results();
         let ticket = random_id();
-        if results.len() >= KEPT_RESULTS {
+        if results.len() >= MAX_RESULTS {
             results.pop_front();
         }
         let image = v1::BuiltImageResponse {

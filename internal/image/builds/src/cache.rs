@@ -23,7 +23,7 @@ const PARTIAL: &str = "partial";
 /// File sizes are rounded up to whole blocks.
 const BLOCK_BYTES: u64 = 4096;
 /// Each directory counts as at least this fraction of the quota, which limits the number of directories.
-const MAX_FOLDERS: u64 = 256;
+const MAX_DIRS: u64 = 256;
 
 /// The cached contexts of all deployments.
 #[derive(Clone)]
@@ -35,7 +35,7 @@ pub(crate) struct Cache {
     checked: Arc<Mutex<HashSet<PathBuf>>>,
 }
 
-struct Folder {
+struct ContextDir {
     path: PathBuf,
     bytes: u64,
     used_at: SystemTime,
@@ -61,8 +61,8 @@ impl Cache {
 
     /// Returns when any of the deployment's contexts was last used.
     pub(crate) fn last_use(&self, deployment: &DeploymentName) -> Option<SystemTime> {
-        let is_its = |folder: &Folder| folder.path.file_stem().is_some_and(|stem| stem == deployment.as_str());
-        self.folders().into_iter().filter(is_its).map(|folder| folder.used_at).max()
+        let is_own = |dir: &ContextDir| dir.path.file_stem().is_some_and(|stem| stem == deployment.as_str());
+        self.dirs().into_iter().filter(is_own).map(|dir| dir.used_at).max()
     }
 
     /// Frees up space for a context, and returns its directory and the missing files. `context` is only a cache key.
@@ -72,12 +72,12 @@ impl Cache {
         context: &str,
         entries: &[ContextEntry],
     ) -> io::Result<(PathBuf, Vec<Wanted>)> {
-        let folder = self.root.join(format!("{deployment}.{:.16}", hex::encode(Sha256::digest(context))));
-        fs::create_dir_all(&folder)?;
+        let dir = self.root.join(format!("{deployment}.{:.16}", hex::encode(Sha256::digest(context))));
+        fs::create_dir_all(&dir)?;
         let checked = || self.checked.lock().unwrap_or_else(PoisonError::into_inner);
-        if !checked().contains(&folder) {
-            remove_damaged(&folder)?;
-            checked().insert(folder.clone());
+        if !checked().contains(&dir) {
+            remove_damaged(&dir)?;
+            checked().insert(dir.clone());
         }
         let mut names = HashSet::new();
         let mut wanted = Vec::new();
@@ -86,49 +86,49 @@ impl Cache {
             let ContextContent::File { bytes, digest } = entry.content else { continue };
             if bytes > 0 && names.insert(digest) {
                 total += bytes.next_multiple_of(BLOCK_BYTES);
-                let is_here = folder.join(file_name(&digest)).metadata().is_ok_and(|file| file.len() == bytes);
+                let is_here = dir.join(file_name(&digest)).metadata().is_ok_and(|file| file.len() == bytes);
                 if !is_here {
                     wanted.push(Wanted { index, bytes, digest });
                 }
             }
         }
-        remove_unlisted(&folder, &names)?;
-        let total = total.max(self.quota_bytes / MAX_FOLDERS);
-        self.make_room(&folder, total)?;
-        fs::write(folder.join(SIZE), total.to_string())?;
-        Ok((folder, wanted))
+        remove_unlisted(&dir, &names)?;
+        let total = total.max(self.quota_bytes / MAX_DIRS);
+        self.evict(&dir, total)?;
+        fs::write(dir.join(SIZE), total.to_string())?;
+        Ok((dir, wanted))
     }
 
-    fn make_room(&self, own: &Path, mut total: u64) -> io::Result<()> {
-        let mut others = self.folders();
-        others.retain(|folder| folder.path != own);
-        others.sort_by_key(|folder| std::cmp::Reverse(folder.used_at));
-        for folder in others {
-            total = total.saturating_add(folder.bytes);
+    fn evict(&self, own: &Path, mut total: u64) -> io::Result<()> {
+        let mut others = self.dirs();
+        others.retain(|dir| dir.path != own);
+        others.sort_by_key(|dir| std::cmp::Reverse(dir.used_at));
+        for dir in others {
+            total = total.saturating_add(dir.bytes);
             if total > self.quota_bytes {
-                fs::remove_dir_all(&folder.path)?;
-                self.checked.lock().unwrap_or_else(PoisonError::into_inner).remove(&folder.path);
+                fs::remove_dir_all(&dir.path)?;
+                self.checked.lock().unwrap_or_else(PoisonError::into_inner).remove(&dir.path);
             }
         }
         Ok(())
     }
 
     /// A directory whose size file was lost in a crash counts as old and over the quota.
-    fn folders(&self) -> Vec<Folder> {
+    fn dirs(&self) -> Vec<ContextDir> {
         let read = |path: PathBuf| {
             let size = path.join(SIZE);
             let facts =
                 || Some((fs::read_to_string(&size).ok()?.parse().ok()?, size.metadata().ok()?.modified().ok()?));
             let (bytes, used_at) = facts().unwrap_or((u64::MAX, SystemTime::UNIX_EPOCH));
-            Folder { path, bytes, used_at }
+            ContextDir { path, bytes, used_at }
         };
         fs::read_dir(&self.root).into_iter().flatten().flatten().map(|entry| read(entry.path())).collect()
     }
 }
 
 /// Removes every file that is not named after one of these digests.
-fn remove_unlisted(folder: &Path, listed: &HashSet<[u8; 32]>) -> io::Result<()> {
-    for file in fs::read_dir(folder)? {
+fn remove_unlisted(dir: &Path, listed: &HashSet<[u8; 32]>) -> io::Result<()> {
+    for file in fs::read_dir(dir)? {
         let file = file?;
         let mut digest = [0; 32];
         let is_named_after_digest = hex::decode_to_slice(file.file_name().as_encoded_bytes(), &mut digest).is_ok();
@@ -141,8 +141,8 @@ fn remove_unlisted(folder: &Path, listed: &HashSet<[u8; 32]>) -> io::Result<()> 
 }
 
 /// Removes every file whose name does not match its digest.
-fn remove_damaged(folder: &Path) -> io::Result<()> {
-    for entry in fs::read_dir(folder)? {
+fn remove_damaged(dir: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(dir)? {
         let entry = entry?;
         if entry.file_name() != *file_name(&sha256(File::open(entry.path())?)?.digest()) {
             fs::remove_file(entry.path())?;
@@ -153,15 +153,15 @@ fn remove_damaged(folder: &Path) -> io::Result<()> {
 
 /// Splits a byte stream into the requested files. A file is renamed into place only once its digest is verified.
 pub(crate) struct Receiver {
-    folder: PathBuf,
+    dir: PathBuf,
     wanted: VecDeque<Wanted>,
     /// The partly written file. Its `Wanted::bytes` is the number of bytes remaining.
     partial: Option<Hashing<File>>,
 }
 
 impl Receiver {
-    pub(crate) fn new(folder: PathBuf, wanted: Vec<Wanted>) -> Self {
-        Receiver { folder, wanted: wanted.into(), partial: None }
+    pub(crate) fn new(dir: PathBuf, wanted: Vec<Wanted>) -> Self {
+        Receiver { dir, wanted: wanted.into(), partial: None }
     }
 
     pub(crate) fn is_done(&self) -> bool {
@@ -174,16 +174,16 @@ impl Receiver {
             let wanted = self.wanted.front_mut().ok_or_else(mismatch)?;
             let mut file = match self.partial.take() {
                 Some(begun) => begun,
-                None => Hashing::new(File::create(self.folder.join(PARTIAL))?),
+                None => Hashing::new(File::create(self.dir.join(PARTIAL))?),
             };
-            let (piece, rest) = data.split_at(data.len().min(usize::try_from(wanted.bytes).unwrap_or(usize::MAX)));
-            file.write_all(piece)?;
+            let (chunk, rest) = data.split_at(data.len().min(usize::try_from(wanted.bytes).unwrap_or(usize::MAX)));
+            file.write_all(chunk)?;
             data = rest;
-            wanted.bytes -= piece.len() as u64;
+            wanted.bytes -= chunk.len() as u64;
             if wanted.bytes > 0 {
                 self.partial = Some(file);
             } else if file.digest() == wanted.digest {
-                fs::rename(self.folder.join(PARTIAL), self.folder.join(file_name(&wanted.digest)))?;
+                fs::rename(self.dir.join(PARTIAL), self.dir.join(file_name(&wanted.digest)))?;
                 self.wanted.pop_front();
             } else {
                 return Err(mismatch());

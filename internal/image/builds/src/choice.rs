@@ -40,13 +40,13 @@ pub fn architecture_for(service: &ServiceSpec, nodes: &[&Node], replicas: impl F
 }
 
 /// Returns the nodes that are eligible to build for this architecture.
-pub fn may_build<'a>(nodes: &[&'a Node], architecture: &str) -> Vec<&'a Node> {
-    let mut fitting = nodes.to_vec();
-    fitting.retain(|node| node.architecture == architecture && label(node) != Some("false"));
-    if fitting.iter().any(|node| label(node).is_some()) {
-        fitting.retain(|node| label(node).is_some());
+pub fn eligible_nodes<'a>(nodes: &[&'a Node], architecture: &str) -> Vec<&'a Node> {
+    let mut eligible = nodes.to_vec();
+    eligible.retain(|node| node.architecture == architecture && label(node) != Some("false"));
+    if eligible.iter().any(|node| label(node).is_some()) {
+        eligible.retain(|node| label(node).is_some());
     }
-    fitting
+    eligible
 }
 
 fn label(node: &Node) -> Option<&str> {
@@ -66,7 +66,7 @@ pub struct Candidate<'a> {
 /// How suitable a node is. The fields are in order of priority.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
-    is_open: bool,
+    is_schedulable: bool,
     last_build_ms: u64,
     is_follower: bool,
     is_idle: bool,
@@ -81,7 +81,7 @@ pub fn choose<'a>(candidates: &[Candidate<'a>], architecture: &str) -> Result<&'
     let rank = |candidate: &Candidate<'a>| {
         let status = candidate.status.as_ref().ok().filter(|status| status.problem.is_empty())?;
         let rank = Rank {
-            is_open: !candidate.node.cordoned,
+            is_schedulable: !candidate.node.cordoned,
             last_build_ms: status.last_build_ms,
             is_follower: !candidate.is_leader,
             is_idle: !status.is_busy,
@@ -98,7 +98,7 @@ pub fn choose<'a>(candidates: &[Candidate<'a>], architecture: &str) -> Result<&'
     if candidates.is_empty() {
         return Err(BuildError::NoNodeOfArchitecture(architecture.to_owned()).into());
     }
-    Err(BuildError::NoAbleNode(candidates.iter().take(5).map(reason).collect()).into())
+    Err(BuildError::NoCapableNode(candidates.iter().take(5).map(reason).collect()).into())
 }
 
 #[cfg(test)]
@@ -143,7 +143,7 @@ mod tests {
         ];
         let names = |architecture| {
             String::from_iter(
-                may_build(&Vec::from_iter(&nodes), architecture).iter().map(|node| node.hostname.as_str()),
+                eligible_nodes(&Vec::from_iter(&nodes), architecture).iter().map(|node| node.hostname.as_str()),
             )
         };
         assert_eq!(["amd64", "arm64", "s390x"].map(names), ["b", "c", ""]);

@@ -17,30 +17,30 @@ use tokio::process::{Child, Command};
 
 use crate::arguments::{configuration, secret_file, source_policy};
 use crate::engine_cache::ApiVersion;
-use crate::error::{BuildError, Unable};
-use crate::job::{Events, Job, Needs, report};
+use crate::error::{BuildError, CannotBuild};
+use crate::job::{Events, Job, RequiredFeatures, report};
 
 /// From this version on, the CLI can use BuildKit only through the buildx plugin.
-const FIRST_WITHOUT_BUILDKIT: u32 = 23;
+const MIN_VERSION_NEEDING_BUILDX: u32 = 23;
 /// From this version on, Docker also applies a source policy when it reads an image configuration. Older versions
 /// ignore it.
-const FIRST_WITH_POLICY: (u32, ApiVersion) = (25, ApiVersion { major: 1, minor: 44 });
-const FIRST_WITH_NAMED_CONTEXTS: (u32, ApiVersion) = (23, ApiVersion { major: 1, minor: 42 });
+const MIN_VERSION_FOR_POLICY: (u32, ApiVersion) = (25, ApiVersion { major: 1, minor: 44 });
+const MIN_VERSION_FOR_NAMED_CONTEXTS: (u32, ApiVersion) = (23, ApiVersion { major: 1, minor: 42 });
 const POLICY_FILE: &str = "policy.json";
 /// Timeout for commands other than builds.
-const SHORT: Duration = Duration::from_secs(10);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longer output lines are split.
 const MAX_LINE_BYTES: u64 = 1000;
 /// The number of output lines included in an error. The error is sent in a header, so their total size is limited too.
-const LAST_LINES: usize = 40;
-const LAST_BYTES: usize = 2000;
+const MAX_TAIL_LINES: usize = 40;
+const MAX_TAIL_BYTES: usize = 2000;
 /// Environment variables that the CLI inherits, because it requests registry tokens itself.
-const INHERITED: [&str; 8] =
+const INHERITED_ENV: [&str; 8] =
     ["HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY", "http_proxy", "https_proxy", "no_proxy", "SSL_CERT_FILE", "SSL_CERT_DIR"];
 
 /// The paths for finding and running the Docker CLI.
 #[derive(Clone)]
-pub(crate) struct Places {
+pub(crate) struct DockerPaths {
     pub(crate) search_path: OsString,
     pub(crate) socket: PathBuf,
     /// An in-memory directory.
@@ -49,26 +49,26 @@ pub(crate) struct Places {
 
 /// The result of a Docker CLI lookup.
 #[derive(Clone)]
-pub(crate) struct Found {
-    folder: PathBuf,
+pub(crate) struct DockerCli {
+    dir: PathBuf,
     major_version: Option<u32>,
     file: FileIdentity,
 }
 
-impl Found {
+impl DockerCli {
     /// Whether the executable is still the file that was inspected.
     pub(crate) fn is_current(&self) -> bool {
-        FileIdentity::of_program_in(&self.folder).as_ref() == Some(&self.file)
+        FileIdentity::of_binary_in(&self.dir).as_ref() == Some(&self.file)
     }
 
     /// Fails if the CLI or the daemon's API version is too old for a build.
-    pub(crate) fn check(&self, needs: Needs, engine: Option<ApiVersion>) -> Result<(), Unable> {
+    pub(crate) fn check(&self, needs: RequiredFeatures, engine: Option<ApiVersion>) -> Result<(), CannotBuild> {
         let has = |(program, api)| self.major_version >= Some(program) && engine >= Some(api);
-        if needs.source_policy && !has(FIRST_WITH_POLICY) {
-            return Err(Unable::NoSourcePolicy);
+        if needs.source_policy && !has(MIN_VERSION_FOR_POLICY) {
+            return Err(CannotBuild::NoSourcePolicy);
         }
-        if needs.named_contexts && !has(FIRST_WITH_NAMED_CONTEXTS) {
-            return Err(Unable::NoNamedContexts);
+        if needs.named_contexts && !has(MIN_VERSION_FOR_NAMED_CONTEXTS) {
+            return Err(CannotBuild::NoNamedContexts);
         }
         Ok(())
     }
@@ -82,79 +82,79 @@ struct FileIdentity {
 }
 
 impl FileIdentity {
-    fn of_program_in(folder: &Path) -> Option<FileIdentity> {
-        let file = std::fs::metadata(folder.join("docker")).ok().filter(std::fs::Metadata::is_file)?;
+    fn of_binary_in(dir: &Path) -> Option<FileIdentity> {
+        let file = std::fs::metadata(dir.join("docker")).ok().filter(std::fs::Metadata::is_file)?;
         Some(FileIdentity { inode: file.ino(), changed_at: (file.ctime(), file.ctime_nsec()) })
     }
 }
 
 /// A Docker CLI that can build. Dropping this removes its configuration, including the secrets.
 pub(crate) struct Docker {
-    folder: PathBuf,
+    dir: PathBuf,
     home: TempDir,
-    places: Places,
+    paths: DockerPaths,
 }
 
 impl Docker {
     /// Finds the first `docker` on the search path that supports BuildKit.
-    pub(crate) async fn find(places: &Places) -> Result<Found, Unable> {
-        let mut problem = Unable::NoProgram;
-        for folder in std::env::split_paths(&places.search_path) {
-            let Some(file) = FileIdentity::of_program_in(&folder) else { continue };
-            let docker = Docker::in_folder(folder.clone(), places)?;
+    pub(crate) async fn find(paths: &DockerPaths) -> Result<DockerCli, CannotBuild> {
+        let mut problem = CannotBuild::NoCli;
+        for dir in std::env::split_paths(&paths.search_path) {
+            let Some(file) = FileIdentity::of_binary_in(&dir) else { continue };
+            let docker = Docker::in_dir(dir.clone(), paths)?;
             let major_version = docker.major_version().await;
-            let has_own_buildkit = major_version.is_some_and(|major| major < FIRST_WITHOUT_BUILDKIT);
-            if has_own_buildkit || docker.ask(&["buildx", "version"]).await.is_some() {
-                let root = docker.ask(&["info", "--format={{.DockerRootDir}}"]).await;
-                root.filter(|root| !root.is_empty()).ok_or(Unable::SilentEngine)?;
-                return Ok(Found { folder, major_version, file });
+            let has_own_buildkit = major_version.is_some_and(|major| major < MIN_VERSION_NEEDING_BUILDX);
+            if has_own_buildkit || docker.query(&["buildx", "version"]).await.is_some() {
+                let root = docker.query(&["info", "--format={{.DockerRootDir}}"]).await;
+                root.filter(|root| !root.is_empty()).ok_or(CannotBuild::DaemonUnresponsive)?;
+                return Ok(DockerCli { dir, major_version, file });
             }
-            problem = Unable::NoBuildx;
+            problem = CannotBuild::NoBuildx;
         }
         Err(problem)
     }
 
     /// Prepares the CLI that a lookup found.
-    pub(crate) fn new(found: Found, places: &Places) -> Result<Docker, Unable> {
-        Ok(Docker::in_folder(found.folder, places)?)
+    pub(crate) fn new(found: DockerCli, paths: &DockerPaths) -> Result<Docker, CannotBuild> {
+        Ok(Docker::in_dir(found.dir, paths)?)
     }
 
-    fn in_folder(folder: PathBuf, places: &Places) -> io::Result<Docker> {
-        std::fs::create_dir_all(&places.private)?;
+    fn in_dir(dir: PathBuf, paths: &DockerPaths) -> io::Result<Docker> {
+        std::fs::create_dir_all(&paths.private)?;
         let private = std::os::unix::fs::PermissionsExt::from_mode(0o700);
-        let home = tempfile::Builder::new().permissions(private).tempdir_in(&places.private)?;
-        std::fs::write(home.path().join("config.json"), configuration(&folder, &[]))?;
-        Ok(Docker { folder, home, places: places.clone() })
+        let home = tempfile::Builder::new().permissions(private).tempdir_in(&paths.private)?;
+        std::fs::write(home.path().join("config.json"), configuration(&dir, &[]))?;
+        Ok(Docker { dir, home, paths: paths.clone() })
     }
 
     async fn major_version(&self) -> Option<u32> {
-        self.ask(&["--version"]).await?.trim_start_matches("Docker version ").split('.').next()?.parse().ok()
+        self.query(&["--version"]).await?.trim_start_matches("Docker version ").split('.').next()?.parse().ok()
     }
 
     /// Removes a tag, and its image if it has no other tag. Returns whether the tag is gone.
     pub(crate) async fn remove_tag(&self, tag: &str) -> bool {
-        self.ask(&["image", "rm", tag]).await.is_some()
-            || self.ask(&["image", "ls", "--quiet", tag]).await.is_some_and(|ids| ids.is_empty())
+        self.query(&["image", "rm", tag]).await.is_some()
+            || self.query(&["image", "ls", "--quiet", tag]).await.is_some_and(|ids| ids.is_empty())
     }
 
     /// Returns a command's output, or `None` if it fails or times out.
-    async fn ask(&self, arguments: &[&str]) -> Option<String> {
+    async fn query(&self, arguments: &[&str]) -> Option<String> {
         let output = self.command().args(arguments).stdin(Stdio::null()).output();
-        let output = tokio::time::timeout(SHORT, output).await.ok()?.ok()?;
+        let output = tokio::time::timeout(COMMAND_TIMEOUT, output).await.ok()?.ok()?;
         output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
     }
 
     /// Writes a job's credentials and secrets to the files that its arguments reference. Docker keeps the contexts of
     /// each `namespace` separate.
-    pub(crate) fn entrust(&self, job: &Job, namespace: &str) -> Result<(), BuildError> {
+    pub(crate) fn write_secrets(&self, job: &Job, namespace: &str) -> Result<(), BuildError> {
         let write = |name: &str, content: &[u8]| std::fs::write(self.home.path().join(name), content);
-        write("config.json", configuration(&self.folder, &job.logins).as_bytes())?;
+        write("config.json", configuration(&self.dir, &job.logins).as_bytes())?;
         std::fs::create_dir(self.home.path().join("buildx"))?;
         for name in [".buildNodeID", "buildx/.buildNodeID"] {
             write(name, namespace.as_bytes())?;
         }
-        if !job.closed_repositories.is_empty() {
-            write(POLICY_FILE, source_policy(&job.closed_repositories).as_bytes())?;
+        if !job.denied_repositories.is_empty() {
+            write(POLICY_FILE, source_policy(&job.denied_repositories).as_bytes())?;
         }
         for (index, id) in job.build.secrets.keys().enumerate() {
             let value = job.secrets.get(id).ok_or_else(|| BuildError::SecretNotSent { id: id.clone() })?;
@@ -176,7 +176,7 @@ impl Docker {
             }
             let line = String::from_utf8_lossy(&line).trim_end().to_owned();
             last.push_back(line.clone());
-            while last.len() > LAST_LINES || last.iter().map(String::len).sum::<usize>() > LAST_BYTES {
+            while last.len() > MAX_TAIL_LINES || last.iter().map(String::len).sum::<usize>() > MAX_TAIL_BYTES {
                 last.pop_front();
             }
             report(events, Event::Output(line)).await?;
@@ -191,22 +191,22 @@ impl Docker {
         Err(BuildError::Docker { reason, output: Vec::from(last).join("\n") })
     }
 
-    fn start(&self, arguments: &[String], input: Stdio) -> io::Result<(Group, pipe::Receiver)> {
+    fn start(&self, arguments: &[String], input: Stdio) -> io::Result<(ProcessGroup, pipe::Receiver)> {
         let (reader, writer) = io::pipe()?;
         let mut command = self.command();
         if self.home.path().join(POLICY_FILE).exists() {
             command.env("EXPERIMENTAL_BUILDKIT_SOURCE_POLICY", POLICY_FILE);
         }
         command.args(arguments).stdin(input).stdout(writer.try_clone()?).stderr(writer).process_group(0);
-        Ok((Group(command.spawn()?), pipe::Receiver::from_owned_fd(reader.into())?))
+        Ok((ProcessGroup(command.spawn()?), pipe::Receiver::from_owned_fd(reader.into())?))
     }
 
     fn command(&self) -> Command {
-        let mut command = Command::new(self.folder.join("docker"));
-        let host = OsString::from_iter(["unix://".as_ref(), self.places.socket.as_os_str()]);
+        let mut command = Command::new(self.dir.join("docker"));
+        let host = OsString::from_iter(["unix://".as_ref(), self.paths.socket.as_os_str()]);
         let home: &Path = self.home.path();
-        command.env_clear().envs(INHERITED.into_iter().filter_map(|name| Some((name, std::env::var_os(name)?))));
-        command.env("PATH", &self.places.search_path).env("DOCKER_HOST", host);
+        command.env_clear().envs(INHERITED_ENV.into_iter().filter_map(|name| Some((name, std::env::var_os(name)?))));
+        command.env("PATH", &self.paths.search_path).env("DOCKER_HOST", host);
         command.env("HOME", home).env("DOCKER_CONFIG", home).current_dir(home);
         // An attestation includes a timestamp, so an identical build would get a new digest and restart its service.
         command.env("DOCKER_BUILDKIT", "1").env("BUILDX_NO_DEFAULT_ATTESTATIONS", "1").kill_on_drop(true);
@@ -230,9 +230,9 @@ fn confine(command: &mut Command) {
 }
 
 /// The leader of a process group that also contains the buildx plugin.
-struct Group(Child);
+struct ProcessGroup(Child);
 
-impl Drop for Group {
+impl Drop for ProcessGroup {
     fn drop(&mut self) {
         // A reaped process no longer has an ID, so this never signals a reused PID.
         if let Some(leader) = self.0.id().and_then(|id| Pid::from_raw(id.cast_signed())) {

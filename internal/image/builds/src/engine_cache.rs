@@ -21,17 +21,17 @@ use tokio::sync::Mutex;
 
 const DAY_MS: i64 = 24 * 3600 * 1000;
 /// How long a record is kept after its last use.
-const UNUSED_FOR_MS: i64 = 7 * DAY_MS;
+const UNUSED_TTL_MS: i64 = 7 * DAY_MS;
 /// The records may use a tenth of their disk, up to this limit.
-const MOST_BYTES: u64 = 10 << 30;
+const MAX_BYTES: u64 = 10 << 30;
 /// With less than this percentage of the disk free, no records are kept. Images are cleaned up early at the same
 /// threshold.
-const SHORT_BELOW_PERCENT: u64 = 15;
+const LOW_DISK_PERCENT: u64 = 15;
 /// Docker Engine 20.10 measures all volumes before it responds.
-const CALL_LIMIT: Duration = Duration::from_secs(180);
-const PING_LIMIT: Duration = Duration::from_secs(10);
-const MAX_ANSWER_BYTES: usize = 64 << 20;
-const REMOVED_AT_ONCE: usize = 200;
+const CALL_TIMEOUT: Duration = Duration::from_secs(180);
+const PING_TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_RESPONSE_BYTES: usize = 64 << 20;
+const REMOVE_BATCH_SIZE: usize = 200;
 
 /// The kind of build cache cleanup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,7 +41,7 @@ pub enum CacheCleanup {
     /// Removes all records of JACO's builds.
     Prune,
     /// A dry run, which only measures the records.
-    Preview,
+    DryRun,
 }
 
 /// A Docker Engine API version.
@@ -66,7 +66,7 @@ type Span = RangeInclusive<i64>;
 struct Record {
     id: String,
     bytes: u64,
-    made_at: i64,
+    created_at_ms: i64,
     used_at: i64,
 }
 
@@ -131,7 +131,7 @@ impl EngineCache {
 
     /// Records a build's time range. Called before the build with the latest possible end, in case of a crash, and
     /// afterward with the actual end.
-    pub(crate) async fn note_build(&self, build: Span) {
+    pub(crate) async fn record_build(&self, build: Span) {
         let note = |spans: &mut Vec<Span>| {
             spans.retain(|span| span.start() != build.start());
             spans.push(build);
@@ -151,21 +151,22 @@ impl EngineCache {
         }
         let quota = if cleanup == CacheCleanup::Routine { quota(self.root().await?) } else { 0 };
         let has_built_since = spans.iter().any(|span| *span.end() >= last.began_at);
-        let has_room_changed = last.had_no_quota != (quota == 0);
-        let is_due = has_built_since || has_room_changed || now - last.began_at >= DAY_MS;
+        let has_disk_state_changed = last.had_no_quota != (quota == 0);
+        let is_due = has_built_since || has_disk_state_changed || now - last.began_at >= DAY_MS;
         if cleanup == CacheCleanup::Routine && !is_due {
             return Ok(0);
         }
         let records = self.records().await?;
-        let unwanted = unwanted(&records, &spans, quota, now);
-        if cleanup == CacheCleanup::Preview {
-            return Ok(unwanted.iter().map(|record| record.bytes).sum());
+        let evictable = evictable(&records, &spans, quota, now);
+        if cleanup == CacheCleanup::DryRun {
+            return Ok(evictable.iter().map(|record| record.bytes).sum());
         }
         let mut freed = 0;
-        for some in unwanted.chunks(REMOVED_AT_ONCE) {
-            freed += self.remove(some).await?;
+        for batch in evictable.chunks(REMOVE_BATCH_SIZE) {
+            freed += self.remove(batch).await?;
         }
-        let is_needed = |span: &Span| *span.end() >= now || records.iter().any(|record| span.contains(&record.made_at));
+        let is_needed =
+            |span: &Span| *span.end() >= now || records.iter().any(|record| span.contains(&record.created_at_ms));
         self.change_spans(|spans| spans.retain(is_needed)).await?;
         *last = LastCleanup { began_at: now, had_no_quota: quota == 0 };
         Ok(freed)
@@ -174,8 +175,8 @@ impl EngineCache {
     /// Returns the newest API version that Docker supports. `/_ping` responds from memory, whereas `/version` spawns
     /// processes.
     pub(crate) async fn api_version(&self) -> io::Result<ApiVersion> {
-        let answer = tokio::time::timeout(PING_LIMIT, self.send(Method::GET, "/_ping")).await??;
-        let version = answer.headers().get("api-version").and_then(|text| ApiVersion::parse(text.to_str().ok()?));
+        let response = tokio::time::timeout(PING_TIMEOUT, self.send(Method::GET, "/_ping")).await??;
+        let version = response.headers().get("api-version").and_then(|text| ApiVersion::parse(text.to_str().ok()?));
         version.ok_or_else(|| io::Error::other("the Docker daemon did not report its API version"))
     }
 
@@ -208,14 +209,14 @@ impl EngineCache {
         let usage: Usage = serde_json::from_slice(&self.call(Method::GET, "/system/df?type=build-cache").await?)?;
         let time = |text: &str| text.parse().ok().map(Timestamp::as_millisecond);
         let record = |Listed { id, size, created_at, last_used_at }| {
-            let made_at = time(&created_at)?;
+            let created_at_ms = time(&created_at)?;
             let bytes = size.try_into().unwrap_or_default();
-            let used_at = last_used_at.as_deref().and_then(time).unwrap_or(made_at);
+            let used_at = last_used_at.as_deref().and_then(time).unwrap_or(created_at_ms);
             // The ID is inserted into a regular expression.
             if !id.bytes().all(|c| c.is_ascii_alphanumeric()) {
                 return None;
             }
-            Some(Record { id, bytes, made_at, used_at })
+            Some(Record { id, bytes, created_at_ms, used_at })
         };
         Ok(usage.build_cache.into_iter().flatten().filter_map(record).collect())
     }
@@ -225,56 +226,56 @@ impl EngineCache {
         // `{"id":["^(a|b)$"]}`: Docker accepts only one pattern.
         let ids = Vec::from_iter(records.iter().map(|record| record.id.as_str())).join("%7C");
         let path = format!("/build/prune?all=true&filters=%7B%22id%22%3A%5B%22%5E%28{ids}%29%24%22%5D%7D");
-        let answer: serde_json::Value = serde_json::from_slice(&self.call(Method::POST, &path).await?)?;
-        Ok(answer["SpaceReclaimed"].as_u64().unwrap_or_default())
+        let response: serde_json::Value = serde_json::from_slice(&self.call(Method::POST, &path).await?)?;
+        Ok(response["SpaceReclaimed"].as_u64().unwrap_or_default())
     }
 
     /// Docker Engine 20.10 supports no API version after 1.41, and Docker Engine 29 none before 1.44.
     async fn call(&self, method: Method, path: &str) -> io::Result<Bytes> {
-        let mut answer = self.send(method.clone(), &format!("/v1.44{path}")).await?;
-        if answer.status() == StatusCode::BAD_REQUEST {
-            answer = self.send(method, &format!("/v1.41{path}")).await?;
+        let mut response = self.send(method.clone(), &format!("/v1.44{path}")).await?;
+        if response.status() == StatusCode::BAD_REQUEST {
+            response = self.send(method, &format!("/v1.41{path}")).await?;
         }
-        success(answer)
+        success(response)
     }
 
     async fn send(&self, method: Method, path: &str) -> io::Result<Response<Bytes>> {
         let request = Request::builder().method(method).uri(format!("http://docker{path}")).body(Bytes::new());
         let connection = Connection::over(UnixStream::connect(&self.socket).await?);
-        let response = connection.fetch(request.map_err(io::Error::other)?, CALL_LIMIT, MAX_ANSWER_BYTES);
-        within(CALL_LIMIT, Box::pin(response)).await
+        let response = connection.fetch(request.map_err(io::Error::other)?, CALL_TIMEOUT, MAX_RESPONSE_BYTES);
+        within(CALL_TIMEOUT, Box::pin(response)).await
     }
 }
 
 /// Returns the bytes that the records may use on the disk that contains this directory.
 fn quota(engine_root: &Path) -> u64 {
-    let Ok(disk) = rustix::fs::statvfs(engine_root) else { return MOST_BYTES };
-    if disk.f_bavail < disk.f_blocks / 100 * SHORT_BELOW_PERCENT {
+    let Ok(disk) = rustix::fs::statvfs(engine_root) else { return MAX_BYTES };
+    if disk.f_bavail < disk.f_blocks / 100 * LOW_DISK_PERCENT {
         return 0;
     }
-    MOST_BYTES.min(disk.f_blocks.saturating_mul(disk.f_frsize) / 10)
+    MAX_BYTES.min(disk.f_blocks.saturating_mul(disk.f_frsize) / 10)
 }
 
 /// Returns the records of JACO's builds that are too old or over the quota. The newest come first, because they keep
 /// their parents alive.
-fn unwanted<'r>(records: &'r [Record], spans: &[Span], quota: u64, now: i64) -> Vec<&'r Record> {
+fn evictable<'r>(records: &'r [Record], spans: &[Span], quota: u64, now: i64) -> Vec<&'r Record> {
     let mut own =
-        Vec::from_iter(records.iter().filter(|record| spans.iter().any(|span| span.contains(&record.made_at))));
+        Vec::from_iter(records.iter().filter(|record| spans.iter().any(|span| span.contains(&record.created_at_ms))));
     own.sort_by_key(|record| std::cmp::Reverse(record.used_at));
     let mut total = 0;
     own.retain(|record| {
         total += record.bytes;
         let is_beyond_quota = total >= quota;
-        let is_too_old = now - record.used_at >= UNUSED_FOR_MS;
+        let is_too_old = now - record.used_at >= UNUSED_TTL_MS;
         is_beyond_quota || is_too_old
     });
-    own.sort_by_key(|record| std::cmp::Reverse(record.made_at));
+    own.sort_by_key(|record| std::cmp::Reverse(record.created_at_ms));
     own
 }
 
-fn success(answer: Response<Bytes>) -> io::Result<Bytes> {
-    let status = answer.status();
-    let body = answer.into_body();
+fn success(response: Response<Bytes>) -> io::Result<Bytes> {
+    let status = response.status();
+    let body = response.into_body();
     if !status.is_success() {
         return Err(io::Error::other(format!(
             "the Docker daemon responded with {status}: {:.200}",
@@ -289,23 +290,24 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_build_of_a_daemon_that_was_killed_counts_until_the_next_start() {
-        let folder = tempfile::tempdir().unwrap();
-        let open = || EngineCache::new(PathBuf::new(), folder.path().join("times.json"));
+    async fn build_of_a_killed_daemon_counts_until_the_next_start() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = || EngineCache::new(PathBuf::new(), dir.path().join("times.json"));
         for span in [1..=i64::MAX, 1..=2, 5..=i64::MAX] {
-            open().note_build(span).await;
+            open().record_build(span).await;
         }
         let spans = open().spans();
         assert!(spans.len() == 2 && spans[0] == (1..=2) && *spans[1].end() <= now_ms(), "{spans:?}");
     }
 
     #[test]
-    fn only_records_of_own_builds_go_and_the_longest_unused_first() {
-        let records = [("foreign", 5, 0), ("old", 10, 1), ("busy", 11, 9), ("idle", 30, 8), ("later", 50, 2)]
-            .map(|(id, made_at, day)| Record { id: id.to_owned(), bytes: 100, made_at, used_at: day * DAY_MS });
+    fn only_own_records_are_evicted_least_recently_used_first() {
+        let records = [("foreign", 5, 0), ("old", 10, 1), ("busy", 11, 9), ("idle", 30, 8), ("later", 50, 2)].map(
+            |(id, created_at_ms, day)| Record { id: id.to_owned(), bytes: 100, created_at_ms, used_at: day * DAY_MS },
+        );
         let gone = |quota| {
-            let unwanted = unwanted(&records, &[10..=20, 30..=40], quota, 10 * DAY_MS);
-            Vec::from_iter(unwanted.iter().map(|record| record.id.as_str())).join(" ")
+            let evictable = evictable(&records, &[10..=20, 30..=40], quota, 10 * DAY_MS);
+            Vec::from_iter(evictable.iter().map(|record| record.id.as_str())).join(" ")
         };
         assert_eq!([1000, 150, 0].map(gone), ["old", "idle old", "idle busy old"]);
     }

@@ -13,15 +13,15 @@ pub(crate) enum BuildError {
     NoNodeOfArchitecture(String),
     /// Contains the reasons of the first few nodes, each prefixed with the node's name.
     #[error("no node can build: {}", .0.join("; "))]
-    NoAbleNode(Vec<String>),
+    NoCapableNode(Vec<String>),
     #[error(transparent)]
-    Unable(#[from] Unable),
+    CannotBuild(#[from] CannotBuild),
     #[error("{limit} builds are already running or queued on the node; try again later")]
     QueueFull { limit: usize },
     #[error("the client disconnected")]
-    ClientGone,
+    ClientDisconnected,
     #[error("the client sent nothing for {} s", .0.as_secs())]
-    ClientSilent(Duration),
+    ClientIdle(Duration),
     #[error("the client sent an unexpected message for this stage of the build")]
     UnexpectedMessage,
     #[error("the client sent no value for secret {id}")]
@@ -29,7 +29,7 @@ pub(crate) enum BuildError {
     #[error(transparent)]
     Context(#[from] ContextError),
     #[error("the build timed out after {} minutes", .0.as_secs() / 60)]
-    OutOfTime(Duration),
+    TimedOut(Duration),
     #[error(
         "the build was aborted because the node had less than {} of free memory; add the label `builder` to a \
          larger node",
@@ -42,7 +42,7 @@ pub(crate) enum BuildError {
         size_text(*.reserve_bytes),
         .folder.display()
     )]
-    OutOfDisk { reserve_bytes: u64, folder: PathBuf },
+    OutOfDisk { reserve_bytes: u64, dir: PathBuf },
     /// `docker build` failed. `reason` is the line with the cause, and `output` contains the last lines of output.
     #[error("{reason}{}", advice(.reason))]
     Docker { reason: String, output: String },
@@ -59,15 +59,15 @@ pub(crate) enum BuildError {
 
 /// The reason why a node cannot build at all.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Unable {
+pub(crate) enum CannotBuild {
     #[error("the `docker` CLI is not installed; install docker-cli and docker-buildx on the node")]
-    NoProgram,
+    NoCli,
     #[error("the `docker` CLI lacks the buildx plugin; install docker-buildx or docker-buildx-plugin on the node")]
     NoBuildx,
     #[error("the `docker` CLI did not respond within {0:?}; the node may be overloaded")]
-    SlowProgram(Duration),
+    CliTimeout(Duration),
     #[error("the Docker daemon is not responding")]
-    SilentEngine,
+    DaemonUnresponsive,
     #[error(
         "a scoped token requires Docker 25 or later on the node, to deny the build access to other deployments' \
          images"
@@ -98,7 +98,7 @@ pub(crate) enum ContextError {
     )]
     UnsuitableFiles(String),
     #[error("additional contexts require `data_dir` to be on a file system with nanosecond timestamps")]
-    CoarseTimes,
+    CoarseTimestamps,
     #[error("a file in the build context changed during the upload; apply again when nothing is writing to it")]
     NotAsListed,
     #[error("the node's cached copy of {0:?} was damaged; apply again to upload it again")]
@@ -111,7 +111,7 @@ pub(crate) enum EntryProblem {
     #[error("has an invalid digest")]
     Digest,
     #[error("has an invalid path, link target or mode")]
-    Form,
+    Invalid,
     #[error("is out of order")]
     Order,
     #[error("has no parent directory in the listing")]
@@ -125,11 +125,11 @@ pub(crate) struct CleanupError(pub(crate) io::Error);
 
 /// Returns advice for a failure whose cause is on the node, because BuildKit's message gives none.
 fn advice(reason: &str) -> &'static str {
-    let says = |parts: &[&str]| parts.iter().any(|part| reason.contains(part));
-    if says(&["401 Unauthorized", "pull access denied", "no basic auth credentials", "failed to authorize"]) {
+    let contains_any = |parts: &[&str]| parts.iter().any(|part| reason.contains(part));
+    if contains_any(&["401 Unauthorized", "pull access denied", "no basic auth credentials", "failed to authorize"]) {
         return "; if the base image is private, store credentials with `jaco registry login`";
     }
-    if says(&[r#""git": executable file not found"#]) {
+    if contains_any(&[r#""git": executable file not found"#]) {
         return "; install git on that node";
     }
     ""
@@ -146,9 +146,9 @@ impl From<io::Error> for BuildError {
     }
 }
 
-impl From<io::Error> for Unable {
+impl From<io::Error> for CannotBuild {
     fn from(error: io::Error) -> Self {
-        Unable::NoConfiguration(Box::new(error.into()))
+        CannotBuild::NoConfiguration(Box::new(error.into()))
     }
 }
 
@@ -162,16 +162,16 @@ impl From<BuildError> for UserError {
                 coded(ErrorCode::RequestTooLarge).with("limit", limit).with("unit", "builds")
             }
             BuildError::UnexpectedMessage => coded(ErrorCode::ValidationFailed),
-            BuildError::OutOfTime(_) => coded(ErrorCode::BuildFailed).with("limit", "time"),
+            BuildError::TimedOut(_) => coded(ErrorCode::BuildFailed).with("limit", "time"),
             BuildError::OutOfMemory { .. } => coded(ErrorCode::BuildFailed).with("limit", "memory"),
             BuildError::OutOfDisk { .. } | BuildError::DiskFull => coded(ErrorCode::DiskFull),
             BuildError::Docker { output, .. } => coded(ErrorCode::BuildFailed).with("output", output),
             BuildError::Thread(cause) => UserError::internal(message, cause),
             BuildError::NoNodeOfArchitecture(_)
-            | BuildError::NoAbleNode(_)
-            | BuildError::Unable(_)
-            | BuildError::ClientGone
-            | BuildError::ClientSilent(_)
+            | BuildError::NoCapableNode(_)
+            | BuildError::CannotBuild(_)
+            | BuildError::ClientDisconnected
+            | BuildError::ClientIdle(_)
             | BuildError::SecretNotSent { .. }
             | BuildError::NotStored(_)
             | BuildError::Io(_) => coded(ErrorCode::BuildFailed),
@@ -188,7 +188,7 @@ impl From<ContextError> for UserError {
                 coded(ErrorCode::RequestTooLarge).with("limit", limit).with("unit", unit)
             }
             ContextError::UnsuitableFiles(_) => coded(ErrorCode::ProjectFileInvalid),
-            ContextError::NoDockerfile(_) | ContextError::CoarseTimes => coded(ErrorCode::BuildFailed),
+            ContextError::NoDockerfile(_) | ContextError::CoarseTimestamps => coded(ErrorCode::BuildFailed),
             ContextError::NotAsListed | ContextError::Damaged(_) => coded(ErrorCode::DigestMismatch),
         }
     }

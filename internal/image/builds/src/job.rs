@@ -26,16 +26,16 @@ pub struct Job {
     /// The registry credentials for base images.
     pub logins: Vec<Login>,
     /// The repositories whose images the build must not read.
-    pub closed_repositories: BTreeSet<String>,
+    pub denied_repositories: BTreeSet<String>,
     /// Whether to resolve base images again, regardless of the build's own setting.
     pub pull: bool,
 }
 
 impl Job {
     /// Returns the Docker features that the build requires.
-    pub fn needs(&self) -> Needs {
-        Needs {
-            source_policy: !self.closed_repositories.is_empty(),
+    pub fn required_features(&self) -> RequiredFeatures {
+        RequiredFeatures {
+            source_policy: !self.denied_repositories.is_empty(),
             named_contexts: !self.bases.is_empty() || !self.build.additional_contexts.is_empty(),
         }
     }
@@ -48,7 +48,7 @@ impl Job {
 
 /// Build features that older Docker versions lack.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Needs {
+pub struct RequiredFeatures {
     /// Whether the build needs a source policy that denies some repositories.
     pub source_policy: bool,
     /// Whether the build needs `--build-context`.
@@ -69,5 +69,5 @@ pub struct Login {
 pub type Events = mpsc::Sender<Result<v1::BuildEvent, UserError>>;
 
 pub(crate) async fn report(events: &Events, event: v1::build_event::Event) -> Result<(), BuildError> {
-    events.send(Ok(v1::BuildEvent { event: Some(event) })).await.map_err(|_| BuildError::ClientGone)
+    events.send(Ok(v1::BuildEvent { event: Some(event) })).await.map_err(|_| BuildError::ClientDisconnected)
 }

@@ -27,8 +27,8 @@ mod tarball;
 mod transfer;
 mod tree;
 
-pub use builder::{Builder, Options, STATUS_LIMIT};
-pub use choice::{Candidate, architecture_for, choose, may_build};
+pub use builder::{Builder, Options, STATUS_TIMEOUT};
+pub use choice::{Candidate, architecture_for, choose, eligible_nodes};
 pub use engine_cache::CacheCleanup;
-pub use job::{Events, Job, Login, Needs};
+pub use job::{Events, Job, Login, RequiredFeatures};
 pub use reserve::Memory;

@@ -49,15 +49,15 @@ impl Listing {
 
     /// Returns the content of the entry with this path.
     pub(crate) fn find(&self, path: &str) -> Option<&ContextContent> {
-        let place = self.entries.binary_search_by(|entry| Path::new(&entry.path).cmp(Path::new(path))).ok()?;
-        self.entries.get(place).map(|entry| &entry.content)
+        let position = self.entries.binary_search_by(|entry| Path::new(&entry.path).cmp(Path::new(path))).ok()?;
+        self.entries.get(position).map(|entry| &entry.content)
     }
 
     fn check(&self, entry: &ContextEntry) -> Result<(), EntryProblem> {
         let is_name = |text: &str| !text.is_empty() && text.len() < MAX_PATH_BYTES && !text.contains('\0');
         let is_plain = is_name(&entry.path) && entry.path.split('/').all(|part| !matches!(part, "" | "." | ".."));
         if !is_plain || !target(entry).is_none_or(is_name) || entry.mode > 0o7777 {
-            return Err(EntryProblem::Form);
+            return Err(EntryProblem::Invalid);
         }
         if self.entries.last().is_some_and(|last| Path::new(&last.path) >= Path::new(&entry.path)) {
             return Err(EntryProblem::Order);
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_tree_below_the_context_within_the_limits_is_taken() {
+    fn only_entries_inside_the_context_and_within_the_limits_are_accepted() {
         let file = |bytes| ContextContent::File { bytes, digest: [0; 32] };
         let (directory, link) = (ContextContent::Directory, ContextContent::Link("/etc".into()));
         assert_eq!(add_all(&[("a", directory.clone()), ("a/b", link.clone()), ("a.txt", file(1))]), Ok(()));

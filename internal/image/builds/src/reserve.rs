@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::error::BuildError;
 
 /// A build step can allocate about a gigabyte of memory per second.
-const INTERVAL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The machine's memory.
 #[derive(Debug, Clone, Copy)]
@@ -31,22 +31,22 @@ fn check_memory(memory: Memory) -> Result<(), BuildError> {
 
 /// Fails if writing `bytes` to the disk that contains `dir` would cut into its reserve. Succeeds if the disk cannot be
 /// queried.
-pub(crate) fn check_disk(folder: &Path, bytes: u64) -> Result<(), BuildError> {
-    let Ok((free_bytes, total_bytes)) = jaco_fs::disk_space(folder) else { return Ok(()) };
+pub(crate) fn check_disk(dir: &Path, bytes: u64) -> Result<(), BuildError> {
+    let Ok((free_bytes, total_bytes)) = jaco_fs::disk_space(dir) else { return Ok(()) };
     let reserve_bytes = reserve(total_bytes);
     if free_bytes >= reserve_bytes.saturating_add(bytes) {
         return Ok(());
     }
-    Err(BuildError::OutOfDisk { reserve_bytes, folder: folder.to_owned() })
+    Err(BuildError::OutOfDisk { reserve_bytes, dir: dir.to_owned() })
 }
 
 /// Completes when memory or disk space falls below its reserve. It polls, because no notification works on every
 /// kernel.
-pub(crate) async fn shortage(memory: fn() -> Option<Memory>, folders: [&Path; 2]) -> BuildError {
-    let mut ticks = tokio::time::interval(INTERVAL);
+pub(crate) async fn shortage(memory: fn() -> Option<Memory>, dirs: [&Path; 2]) -> BuildError {
+    let mut ticks = tokio::time::interval(POLL_INTERVAL);
     loop {
         ticks.tick().await;
-        let disks = || folders.iter().try_for_each(|folder| check_disk(folder, 0));
+        let disks = || dirs.iter().try_for_each(|dir| check_disk(dir, 0));
         if let Err(error) = memory().map_or(Ok(()), check_memory).and_then(|()| disks()) {
             return error;
         }

@@ -11,17 +11,17 @@ use jaco_types::{
     ADDED_DOCKERFILE, BuildContext, ContextContent, ContextEntry, Dockerfile, context_digest, files_digest,
 };
 
-use crate::arguments::{Names, arguments};
+use crate::arguments::{BuildParams, arguments};
 use crate::cache::Cache;
 use crate::docker::Docker;
 use crate::error::{BuildError, ContextError};
 use crate::job::{Events, Job, report};
-use crate::transfer::{Transfer, Turn};
+use crate::transfer::{BuildSlot, Transfer};
 use crate::{tarball, tree};
 
 /// A build that holds the node's build slot.
 pub(crate) struct Run<'a> {
-    pub(crate) turn: &'a Turn,
+    pub(crate) slot: &'a BuildSlot,
     pub(crate) docker: &'a Docker,
     pub(crate) job: &'a Job,
     pub(crate) tag: &'a str,
@@ -35,18 +35,18 @@ pub(crate) struct Run<'a> {
 #[derive(Default)]
 struct Additional {
     /// The directories, by context name.
-    folders: BTreeMap<String, String>,
+    dirs: BTreeMap<String, String>,
     digests: Vec<String>,
 }
 
 impl Run<'_> {
     /// Runs the build and returns its fingerprint.
     pub(crate) async fn build(&self, mut transfer: Transfer<'_>) -> Result<String, BuildError> {
-        let Run { turn, docker, job, tag, namespace, .. } = *self;
+        let Run { slot, docker, job, tag, namespace, .. } = *self;
         let events = transfer.events;
         // A crash may have left the directory behind.
         let root = self.root.clone();
-        turn.blocking(move || tree::remove(&root)).await?;
+        slot.blocking(move || tree::remove(&root)).await?;
         let named = match &job.build.dockerfile {
             Dockerfile::Path(path) => path,
             Dockerfile::Inline(_) => ADDED_DOCKERFILE,
@@ -57,40 +57,40 @@ impl Run<'_> {
                 // The empty cache directory directs the deployment's next build to this node, where Docker has its
                 // build cache.
                 let (cache, deployment, context) = (self.cache.clone(), job.deployment.clone(), url.clone());
-                turn.blocking(move || cache.prepare(&deployment, &context, &[])).await?;
-                let Additional { folders, digests } = &self.receive_additional(&mut transfer).await?;
-                let arguments = arguments(job, &Names { context: url, dockerfile: named, tag, namespace, folders });
-                again_if_layer_is_lost(|| docker.build(&arguments, Stdio::null(), events)).await?;
+                slot.blocking(move || cache.prepare(&deployment, &context, &[])).await?;
+                let Additional { dirs, digests } = &self.receive_additional(&mut transfer).await?;
+                let arguments = arguments(job, &BuildParams { context: url, dockerfile: named, tag, namespace, dirs });
+                retry_on_lost_layer(|| docker.build(&arguments, Stdio::null(), events)).await?;
                 return Ok(job.fingerprint(&files_digest("", digests.iter().map(String::as_str))));
             }
         };
-        let (listing, folder) = transfer.receive(turn, self.cache, (job, context)).await?;
+        let (listing, dir) = transfer.receive(slot, self.cache, (job, context)).await?;
         // The name `-` would mean standard input.
         let is_file = |name: &&str| *name != "-" && matches!(listing.find(name), Some(ContextContent::File { .. }));
         let dockerfile = [ADDED_DOCKERFILE, named].into_iter().find(is_file);
         let dockerfile = dockerfile.ok_or_else(|| ContextError::NoDockerfile(named.to_owned()))?;
         let entries: Arc<[ContextEntry]> = listing.entries.into();
-        let Additional { folders, digests } = &self.receive_additional(&mut transfer).await?;
+        let Additional { dirs, digests } = &self.receive_additional(&mut transfer).await?;
         let mut tree = None;
-        if tree::suits(&entries) {
+        if tree::can_materialize(&entries) {
             let root = self.root.clone();
-            let folder = folder.clone();
+            let dir = dir.clone();
             let entries = Arc::clone(&entries);
             let dockerfile = dockerfile.to_owned();
-            tree = turn.blocking(move || tree::lay_out(&root, &folder, &entries, &dockerfile)).await?;
+            tree = slot.blocking(move || tree::materialize(&root, &dir, &entries, &dockerfile)).await?;
         }
         if let Some(tree) = tree {
             let context = &*tree.context.to_string_lossy();
             let dockerfile = &*tree.dockerfile.to_string_lossy();
-            let arguments = arguments(job, &Names { context, dockerfile, tag, namespace, folders });
-            again_if_layer_is_lost(|| docker.build(&arguments, Stdio::null(), events)).await?;
+            let arguments = arguments(job, &BuildParams { context, dockerfile, tag, namespace, dirs });
+            retry_on_lost_layer(|| docker.build(&arguments, Stdio::null(), events)).await?;
         } else {
-            let arguments = arguments(job, &Names { context: "-", dockerfile, tag, namespace, folders });
+            let arguments = arguments(job, &BuildParams { context: "-", dockerfile, tag, namespace, dirs });
             let from_archive =
-                || build_from_archive(turn, docker, &arguments, (folder.clone(), Arc::clone(&entries)), events);
-            again_if_layer_is_lost(from_archive).await?;
+                || build_from_archive(slot, docker, &arguments, (dir.clone(), Arc::clone(&entries)), events);
+            retry_on_lost_layer(from_archive).await?;
         }
-        let digest = turn.blocking(move || Ok(context_digest(&entries))).await?;
+        let digest = slot.blocking(move || Ok(context_digest(&entries))).await?;
         Ok(job.fingerprint(&files_digest(&digest, digests.iter().map(String::as_str))))
     }
 
@@ -100,16 +100,16 @@ impl Run<'_> {
             report(transfer.events, Event::AdditionalContext(name.clone())).await?;
             // Paths cannot contain a NUL byte, so this key never collides with that of a main context.
             let key = format!("{name}\0{path}");
-            let (listing, folder) = transfer.receive(self.turn, self.cache, (self.job, &key)).await?;
+            let (listing, dir) = transfer.receive(self.slot, self.cache, (self.job, &key)).await?;
             // Docker accepts only the main context as an archive.
-            if !tree::suits(&listing.entries) {
+            if !tree::can_materialize(&listing.entries) {
                 return Err(ContextError::UnsuitableFiles(name.clone()).into());
             }
             let (root, entries) = (self.root.clone(), listing.entries);
-            let lay_out = move || Ok((tree::lay_out_files(&root, &folder, &entries)?, context_digest(&entries)));
-            let (place, digest) = self.turn.blocking(lay_out).await?;
-            let place = place.ok_or(ContextError::CoarseTimes)?;
-            additional.folders.insert(name.clone(), place.to_string_lossy().into_owned());
+            let lay_out = move || Ok((tree::materialize_files(&root, &dir, &entries)?, context_digest(&entries)));
+            let (context_dir, digest) = self.slot.blocking(lay_out).await?;
+            let context_dir = context_dir.ok_or(ContextError::CoarseTimestamps)?;
+            additional.dirs.insert(name.clone(), context_dir.to_string_lossy().into_owned());
             additional.digests.push(digest);
         }
         Ok(additional)
@@ -117,14 +117,14 @@ impl Run<'_> {
 }
 
 async fn build_from_archive(
-    turn: &Turn,
+    slot: &BuildSlot,
     docker: &Docker,
     arguments: &[String],
-    (folder, entries): (PathBuf, Arc<[ContextEntry]>),
+    (dir, entries): (PathBuf, Arc<[ContextEntry]>),
     events: &Events,
 ) -> Result<(), BuildError> {
     let (reader, writer) = io::pipe()?;
-    let feeding = turn.blocking(move || match tarball::write(&folder, &entries, writer) {
+    let feeding = slot.blocking(move || match tarball::write(&dir, &entries, writer) {
         // On a broken pipe, Docker reports why it stopped reading.
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error),
         Ok(()) | Err(_) => Ok(()),
@@ -136,7 +136,7 @@ async fn build_from_archive(
 
 /// With the containerd image store, BuildKit holds no lease on the layers that it unpacks onto (moby/buildkit#6521). If
 /// a cleanup removes their last image at that moment, the build fails at the very end. The retry unpacks them again.
-async fn again_if_layer_is_lost<Built: Future<Output = Result<(), BuildError>>>(
+async fn retry_on_lost_layer<Built: Future<Output = Result<(), BuildError>>>(
     build: impl Fn() -> Built,
 ) -> Result<(), BuildError> {
     match build().await {

@@ -15,9 +15,9 @@ use crate::error::ContextError;
 ///
 /// A file's modification time is when its content arrived on the node. With a fixed time, `make` in a cache mount and a
 /// web server's ETag would miss changes.
-pub(crate) fn write(folder: &Path, entries: &[ContextEntry], output: impl Write) -> io::Result<()> {
+pub(crate) fn write(dir: &Path, entries: &[ContextEntry], output: impl Write) -> io::Result<()> {
     let mut archive = tar::Builder::new(BufWriter::with_capacity(64 * 1024, output));
-    let last_change = folder.metadata()?.mtime();
+    let last_change = dir.metadata()?.mtime();
     for ContextEntry { path, mode, content } in entries {
         let mut header = Header::new_gnu();
         header.set_mode(*mode);
@@ -36,7 +36,7 @@ pub(crate) fn write(folder: &Path, entries: &[ContextEntry], output: impl Write)
             }
             ContextContent::File { bytes: 0, .. } => archive.append_data(&mut header, path, io::empty())?,
             ContextContent::File { bytes, digest } => {
-                let file = File::open(folder.join(file_name(digest)))?;
+                let file = File::open(dir.join(file_name(digest)))?;
                 let metadata = file.metadata()?;
                 // Otherwise the rest of the file would be parsed as further entries.
                 if metadata.len() != *bytes {

@@ -22,9 +22,9 @@ use crate::reserve::check_disk;
 pub(crate) type Messages = BoxStream<'static, v1::BuildRequest>;
 
 /// The node's single build slot.
-pub(crate) struct Turn(pub(crate) Arc<OwnedSemaphorePermit>);
+pub(crate) struct BuildSlot(pub(crate) Arc<OwnedSemaphorePermit>);
 
-impl Turn {
+impl BuildSlot {
     /// Runs blocking work. The slot is held until the work finishes, even if the build is aborted, because the next
     /// build modifies the same files.
     pub(crate) async fn blocking<T: Send + 'static>(
@@ -43,7 +43,7 @@ pub(crate) struct Transfer<'a> {
     pub(crate) messages: Messages,
     pub(crate) events: &'a Events,
     /// A client that is idle for this long must not block other builds.
-    pub(crate) patience: Duration,
+    pub(crate) idle_timeout: Duration,
     /// All contexts of a build share the limits, so that they fit in the cache together.
     pub(crate) used: Usage,
 }
@@ -52,7 +52,7 @@ impl Transfer<'_> {
     /// Returns the listing, and the directory that contains all its files.
     pub(crate) async fn receive(
         &mut self,
-        turn: &Turn,
+        slot: &BuildSlot,
         cache: &Cache,
         (job, context): (&Job, &str),
     ) -> Result<(Listing, PathBuf), BuildError> {
@@ -60,17 +60,17 @@ impl Transfer<'_> {
         let cache = cache.clone();
         let deployment = job.deployment.clone();
         let context = context.to_owned();
-        let ((folder, wanted), listing) =
-            turn.blocking(move || Ok((cache.prepare(&deployment, &context, &listing.entries)?, listing))).await?;
-        check_disk(&folder, wanted.iter().map(|file| file.bytes).sum())?;
+        let ((dir, wanted), listing) =
+            slot.blocking(move || Ok((cache.prepare(&deployment, &context, &listing.entries)?, listing))).await?;
+        check_disk(&dir, wanted.iter().map(|file| file.bytes).sum())?;
         let entries = wanted.iter().map(|file| file.index).collect();
         report(self.events, Event::Wanted(v1::WantedFiles { entries })).await?;
-        let mut receiver = Receiver::new(folder.clone(), wanted);
+        let mut receiver = Receiver::new(dir.clone(), wanted);
         while !receiver.is_done() {
             let Message::Data(data) = self.next().await? else { return Err(BuildError::UnexpectedMessage) };
-            receiver = turn.blocking(move || receiver.write(&data).map(|()| receiver)).await?;
+            receiver = slot.blocking(move || receiver.write(&data).map(|()| receiver)).await?;
         }
-        Ok((listing, folder))
+        Ok((listing, dir))
     }
 
     async fn listing(&mut self) -> Result<Listing, BuildError> {
@@ -86,8 +86,8 @@ impl Transfer<'_> {
     }
 
     async fn next(&mut self) -> Result<Message, BuildError> {
-        let silent = |_| BuildError::ClientSilent(self.patience);
-        let next = tokio::time::timeout(self.patience, self.messages.next()).await.map_err(silent)?;
-        next.ok_or(BuildError::ClientGone)?.message.ok_or(BuildError::UnexpectedMessage)
+        let timed_out = |_| BuildError::ClientIdle(self.idle_timeout);
+        let next = tokio::time::timeout(self.idle_timeout, self.messages.next()).await.map_err(timed_out)?;
+        next.ok_or(BuildError::ClientDisconnected)?.message.ok_or(BuildError::UnexpectedMessage)
     }
 }

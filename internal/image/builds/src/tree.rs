@@ -16,7 +16,7 @@ use crate::cache::file_name;
 ///
 /// `jacod` can neither read a file that denies access to its owner, nor set the special mode bits. In addition, no link
 /// may resolve to the node's own files.
-pub(crate) fn suits(entries: &[ContextEntry]) -> bool {
+pub(crate) fn can_materialize(entries: &[ContextEntry]) -> bool {
     let has_mode = |entry: &ContextEntry, needed: u32| entry.mode <= 0o777 && entry.mode & needed == needed;
     entries.iter().all(|entry| match &entry.content {
         ContextContent::Directory => has_mode(entry, 0o700),
@@ -31,7 +31,7 @@ pub(crate) struct Tree {
     pub(crate) dockerfile: PathBuf,
 }
 
-/// Removes what [`lay_out`] created.
+/// Removes what [`materialize`] created.
 pub(crate) fn remove(root: &Path) -> io::Result<()> {
     if root.try_exists()? { fs::remove_dir_all(root) } else { Ok(()) }
 }
@@ -40,56 +40,56 @@ pub(crate) fn remove(root: &Path) -> io::Result<()> {
 /// named by digest.
 ///
 /// Returns `None` on a file system without nanosecond timestamps, where Docker could miss a change.
-pub(crate) fn lay_out_files(root: &Path, folder: &Path, entries: &[ContextEntry]) -> io::Result<Option<PathBuf>> {
+pub(crate) fn materialize_files(root: &Path, dir: &Path, entries: &[ContextEntry]) -> io::Result<Option<PathBuf>> {
     // Docker identifies its cached copy of a context by the directory name.
-    let context = root.join(folder.file_name().unwrap_or_default());
+    let context = root.join(dir.file_name().unwrap_or_default());
     DirBuilder::new().recursive(true).mode(0o700).create(&context)?;
     File::open(root)?.set_modified(UNIX_EPOCH + Duration::from_nanos(1))?;
     if root.metadata()?.mtime_nsec() != 1 {
         return Ok(None);
     }
     let mut linked = HashSet::new();
-    let last_change = folder.metadata()?.mtime();
+    let last_change = dir.metadata()?.mtime();
     for ContextEntry { path, mode, content } in entries {
-        let place = context.join(path);
+        let destination = context.join(path);
         match content {
             ContextContent::Link(target) => {
-                symlink(target, place)?;
+                symlink(target, destination)?;
                 continue;
             }
-            ContextContent::Directory => fs::create_dir(&place)?,
+            ContextContent::Directory => fs::create_dir(&destination)?,
             ContextContent::File { bytes: 0, digest } => {
-                File::create(&place)?.set_modified(time(last_change, digest))?
+                File::create(&destination)?.set_modified(time(last_change, digest))?
             }
             ContextContent::File { digest, .. } => {
-                let kept = folder.join(file_name(digest));
+                let cached = dir.join(file_name(digest));
                 // Two hard links to one file would also be hard links in the image.
                 if linked.insert(digest) {
-                    fs::hard_link(&kept, &place)?;
+                    fs::hard_link(&cached, &destination)?;
                 } else {
-                    fs::copy(&kept, &place)?;
+                    fs::copy(&cached, &destination)?;
                 }
-                File::open(&place)?.set_modified(time(kept.metadata()?.mtime(), digest))?;
+                File::open(&destination)?.set_modified(time(cached.metadata()?.mtime(), digest))?;
             }
         }
-        fs::set_permissions(place, Permissions::from_mode(*mode))?;
+        fs::set_permissions(destination, Permissions::from_mode(*mode))?;
     }
     Ok(Some(context))
 }
 
-/// Like [`lay_out_files`], for a context that contains the file `dockerfile`.
-pub(crate) fn lay_out(
+/// Like [`materialize_files`], for a context that contains the file `dockerfile`.
+pub(crate) fn materialize(
     root: &Path,
-    folder: &Path,
+    dir: &Path,
     entries: &[ContextEntry],
     dockerfile: &str,
 ) -> io::Result<Option<Tree>> {
-    let Some(context) = lay_out_files(root, folder, entries)? else { return Ok(None) };
-    let apart = root.join("dockerfile");
-    DirBuilder::new().mode(0o700).create(&apart)?;
+    let Some(context) = materialize_files(root, dir, entries)? else { return Ok(None) };
+    let dockerfile_dir = root.join("dockerfile");
+    DirBuilder::new().mode(0o700).create(&dockerfile_dir)?;
     // The client has already applied `.dockerignore`. An empty ignore file next to the Dockerfile stops Docker from
     // applying it again.
-    let copy = apart.join(Path::new(dockerfile).file_name().unwrap_or_default());
+    let copy = dockerfile_dir.join(Path::new(dockerfile).file_name().unwrap_or_default());
     fs::copy(context.join(dockerfile), &copy)?;
     if dockerfile == ADDED_DOCKERFILE {
         fs::remove_file(context.join(dockerfile))?;

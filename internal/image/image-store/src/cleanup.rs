@@ -7,18 +7,18 @@ use std::time::{Duration, SystemTime};
 use jaco_state::View;
 use jaco_types::{DeploymentRevision, ErrorCode, PushedImage, Stored, UserError};
 
-use crate::copies::Tree;
 use crate::digest::Digest;
 use crate::disk::Disk;
-use crate::error::{ImageError, KeepError};
+use crate::error::{ImageError, ReplicationError};
 use crate::images::Images;
 use crate::needs::{Image, architectures, is_keeper, keepers, needed_images};
+use crate::replication::Tree;
 
 /// How long a blob is kept after its last use. A deleted deployment is often applied again, and another node may still
 /// be replicating the blob.
-const UNUSED_FOR: Duration = Duration::from_secs(3600);
+const UNUSED_TTL: Duration = Duration::from_secs(3600);
 /// The same when disk space is low.
-const UNUSED_FOR_IF_SHORT: Duration = Duration::from_secs(600);
+const LOW_DISK_UNUSED_TTL: Duration = Duration::from_secs(600);
 
 /// The kind of cleanup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub enum Cleanup {
     /// `jaco image prune`, which deletes everything that is not needed.
     Prune,
     /// `jaco image prune --dry-run`, which deletes nothing.
-    Preview,
+    DryRun,
 }
 
 /// Ignores the error of a periodic cleanup that can wait for its next run: no leader, no Docker daemon, or an incoming
@@ -36,7 +36,7 @@ pub enum Cleanup {
 ///
 /// # Errors
 /// Returns the same error if it is `image_pull_failed` or `disk_full`.
-pub fn unless_cleanup_can_wait(error: UserError) -> Result<(), UserError> {
+pub fn ignore_transient_cleanup_error(error: UserError) -> Result<(), UserError> {
     if matches!(error.code, ErrorCode::ImagePullFailed | ErrorCode::DiskFull) { Err(error) } else { Ok(()) }
 }
 
@@ -53,7 +53,7 @@ pub struct Freed {
 struct Sweep {
     kept: BTreeSet<Digest>,
     /// Images that other nodes keep. A pull may be reading them on this node, so a prune does not delete them early.
-    passing: BTreeSet<Digest>,
+    transient: BTreeSet<Digest>,
     architectures: BTreeSet<String>,
     now: SystemTime,
     unused_for: Duration,
@@ -62,12 +62,12 @@ struct Sweep {
 
 impl Images {
     /// Whether the data directory's disk is so full that cleanups should run early.
-    pub fn is_short_of_room(&self) -> bool {
-        self.disk.space().is_ok_and(|(free, size)| free < size / 100 * self.short_below_percent)
+    pub fn is_low_on_disk(&self) -> bool {
+        self.disk.space().is_ok_and(|(free, size)| free < size / 100 * self.low_disk_percent)
     }
 
     /// Returns the images that are reserved for an apply that is about to reference them.
-    pub fn promised(&self, view: &View) -> BTreeSet<Digest> {
+    pub fn reserved(&self, view: &View) -> BTreeSet<Digest> {
         let named_since = |digest: Digest, index: u64| {
             let is_pushed = |push: &PushedImage| {
                 view.version::<PushedImage>(&push.key()) > Some(index) && push.digest == digest.to_string()
@@ -79,17 +79,17 @@ impl Images {
                     view.version::<DeploymentRevision>(&key) > Some(index) && images.any(|image| image.digest == digest)
                 })
         };
-        let mut memory = self.memory();
+        let mut memory = self.state();
         let now = self.clock.monotonic();
-        memory.promises.retain(|digest, promise| now < promise.until && !named_since(*digest, promise.index));
-        memory.promises.keys().copied().collect()
+        memory.reservations.retain(|digest, promise| now < promise.until && !named_since(*digest, promise.index));
+        memory.reservations.keys().copied().collect()
     }
 
     /// Returns the needed images that other nodes keep and have confirmed that they have, since a node may lack the
     /// disk space. Never includes an image without an upstream registry, because a former voter may have its last copy.
     async fn kept_elsewhere(&self, view: &View) -> BTreeSet<Digest> {
         let voters = self.cluster.voters();
-        let mut answers = BTreeMap::new();
+        let mut responses = BTreeMap::new();
         let mut confirmed = BTreeSet::new();
         for (digest, needed) in needed_images(view) {
             let Some(repository) = &needed.image.repository else { continue };
@@ -98,10 +98,10 @@ impl Images {
             }
             let mut all_have_it = true;
             for keeper in keepers(view, self.node, repository) {
-                if let Entry::Vacant(unasked) = answers.entry(keeper.id) {
-                    unasked.insert(self.cluster.whole_images(keeper).await.unwrap_or_default());
+                if let Entry::Vacant(vacant) = responses.entry(keeper.id) {
+                    vacant.insert(self.cluster.complete_images(keeper).await.unwrap_or_default());
                 }
-                all_have_it &= answers.get(&keeper.id).is_some_and(|whole| whole.contains(&digest));
+                all_have_it &= responses.get(&keeper.id).is_some_and(|complete| complete.contains(&digest));
             }
             if all_have_it {
                 confirmed.insert(digest);
@@ -113,26 +113,27 @@ impl Images {
     /// Deletes the blobs that no retained revision needs on this node. Requires a leader.
     pub async fn clean_up(&self, cleanup: Cleanup) -> Result<Freed, UserError> {
         if cleanup == Cleanup::Routine {
-            self.forget_records().await?;
+            self.delete_obsolete_records().await?;
         }
         if self.on_disk(|disk| Ok(disk.list()?.is_empty())).await? {
             return Ok(Freed::default());
         }
-        let Ok(_alone) = self.arriving.try_write() else {
-            return Err(KeepError::ImageArriving.into());
+        let Ok(_exclusive) = self.arriving.try_write() else {
+            return Err(ReplicationError::ImageArriving.into());
         };
         // Read the reservations first: if one ends in the meantime, its revision is in the later view.
-        let mut kept = self.promised(&self.store.view());
+        let mut kept = self.reserved(&self.store.view());
         let view = self.store.linearizable_view().await.map_err(|error| error.user_error())?;
-        let passing = self.kept_elsewhere(&view).await;
-        kept.extend(needed_images(&view).into_keys().filter(|digest| !passing.contains(digest)));
-        let unused_for = if self.is_short_of_room() { UNUSED_FOR_IF_SHORT } else { UNUSED_FOR };
-        let sweep = Sweep { kept, passing, architectures: architectures(&view), now: self.now(), unused_for, cleanup };
+        let transient = self.kept_elsewhere(&view).await;
+        kept.extend(needed_images(&view).into_keys().filter(|digest| !transient.contains(digest)));
+        let unused_for = if self.is_low_on_disk() { LOW_DISK_UNUSED_TTL } else { UNUSED_TTL };
+        let sweep =
+            Sweep { kept, transient, architectures: architectures(&view), now: self.now(), unused_for, cleanup };
         let freed = self.on_disk(move |disk| sweep.run(disk)).await;
         // Make the next replication pass recheck the disk, so that it finds blobs that were damaged or deleted
         // manually.
-        self.memory().whole.clear();
-        self.memory().diff_ids.retain(|layer, _| self.disk.size(*layer).is_some());
+        self.state().complete.clear();
+        self.state().diff_ids.retain(|layer, _| self.disk.size(*layer).is_some());
         Ok(freed?)
     }
 }
@@ -146,7 +147,7 @@ impl Sweep {
                 .map(|trees| BTreeSet::from_iter(trees.into_iter().flat_map(|tree| tree.blobs)))
         };
         let kept = blobs_of(&self.kept)?;
-        let passing = blobs_of(&self.passing)?;
+        let transient = blobs_of(&self.transient)?;
         let mut freed = Freed::default();
         let mut deleted = BTreeSet::new();
         for blob in disk.list()? {
@@ -156,17 +157,17 @@ impl Sweep {
                 continue;
             }
             let is_old = self.now.duration_since(blob.used_at).is_ok_and(|unused| unused >= self.unused_for);
-            let is_pruned = self.cleanup != Cleanup::Routine && !passing.contains(&blob.digest);
+            let is_pruned = self.cleanup != Cleanup::Routine && !transient.contains(&blob.digest);
             if !is_old && !is_pruned {
                 continue;
             }
-            if self.cleanup != Cleanup::Preview {
+            if self.cleanup != Cleanup::DryRun {
                 disk.remove(blob.digest)?;
                 deleted.insert(blob.digest);
             }
             freed = Freed { blobs: freed.blobs + 1, bytes: freed.bytes + blob.size };
         }
-        disk.forget_stand_ins(&deleted)?;
+        disk.remove_substitutes(&deleted)?;
         Ok(freed)
     }
 }
@@ -176,12 +177,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_routine_cleanup_reports_only_faults_of_images_and_of_the_disk() {
+    fn periodic_cleanup_reports_only_image_and_disk_errors() {
         for code in [ErrorCode::ImagePullFailed, ErrorCode::DiskFull] {
-            assert_eq!(unless_cleanup_can_wait(UserError::new(code, "failed")).unwrap_err().code, code);
+            assert_eq!(ignore_transient_cleanup_error(UserError::new(code, "failed")).unwrap_err().code, code);
         }
         for code in [ErrorCode::NoLeader, ErrorCode::QuorumLost, ErrorCode::DockerError, ErrorCode::Conflict] {
-            unless_cleanup_can_wait(UserError::new(code, "failed")).unwrap();
+            ignore_transient_cleanup_error(UserError::new(code, "failed")).unwrap();
         }
     }
 }

@@ -9,7 +9,7 @@ use serde::de::IgnoredAny;
 
 use crate::digest::Digest;
 use crate::error::ImageError;
-use crate::fetch::Wanted;
+use crate::fetch::WantedBlob;
 use crate::images::Images;
 use crate::manifest::MAX_MANIFEST_BYTES;
 use crate::needs::{Image, architectures};
@@ -34,7 +34,7 @@ impl Images {
         let mut result = self.read_config(image).await;
         for architecture in architectures(&self.store.view()) {
             if result.is_err()
-                && let Ok(digest) = self.stand_in(image.digest, &architecture).await
+                && let Ok(digest) = self.substitute(image.digest, &architecture).await
             {
                 result = self.read_config(&Image { digest, repository: None }).await;
             }
@@ -71,7 +71,7 @@ impl Images {
             (manifest, _) = self.manifest(child, repository).await?;
         }
         let blob = manifest.config.filter(|blob| blob.size <= MAX_MANIFEST_BYTES).ok_or_else(invalid)?;
-        self.fetch(&Wanted { digest: blob.digest, size: Some(blob.size), repository: repository.cloned() }).await?;
+        self.fetch(&WantedBlob { digest: blob.digest, size: Some(blob.size), repository: repository.cloned() }).await?;
         let bytes = self.on_disk(move |disk| disk.read_small(blob.digest).ok_or(ImageError::Missing)).await?;
         serde_json::from_slice(&bytes).map_err(|_| invalid())
     }

@@ -21,7 +21,7 @@ use crate::manifest::MAX_MANIFEST_BYTES;
 
 const BLOBS: &str = "sha256";
 const PARTIAL: &str = "partial";
-const STAND_INS: &str = "stand-ins";
+const SUBSTITUTES: &str = "stand-ins";
 /// A blob is synced every this many bytes. Otherwise a Raft log sync on the same disk would wait for an entire layer.
 const SYNC_BYTES: u64 = 32 << 20;
 
@@ -47,23 +47,23 @@ impl Disk {
         let blobs = ContentStore(data_dir.join("images").join(BLOBS));
         let disk = Disk { data_dir: data_dir.to_owned(), blobs, reserve };
         // The directory usually does not exist, and the first write reveals a failing disk.
-        let _ = fs::remove_dir_all(disk.folder(PARTIAL));
+        let _ = fs::remove_dir_all(disk.dir(PARTIAL));
         disk
     }
 
-    fn folder(&self, name: &str) -> PathBuf {
+    fn dir(&self, name: &str) -> PathBuf {
         self.data_dir.join("images").join(name)
     }
 
     /// Images may contain secrets, so only the daemon can read these directories.
-    fn made_folder(&self, name: &str) -> io::Result<PathBuf> {
-        let folder = self.folder(name);
-        if !folder.is_dir() {
-            create_private_directory(&folder)?;
+    fn ensure_dir(&self, name: &str) -> io::Result<PathBuf> {
+        let dir = self.dir(name);
+        if !dir.is_dir() {
+            create_private_directory(&dir)?;
             sync_directory(&self.data_dir.join("images"))?;
             sync_directory(&self.data_dir)?;
         }
-        Ok(folder)
+        Ok(dir)
     }
 
     pub(crate) fn path(&self, digest: Digest) -> PathBuf {
@@ -75,10 +75,10 @@ impl Disk {
         jaco_fs::disk_space(&self.data_dir)
     }
 
-    fn check_room(&self, bytes: u64) -> Result<(), ImageError> {
+    fn check_disk_space(&self, bytes: u64) -> Result<(), ImageError> {
         let (free, size) = self.space()?;
         if free < bytes.saturating_add((self.reserve)(size)) {
-            return Err(ImageError::NoRoom);
+            return Err(ImageError::DiskFull);
         }
         Ok(())
     }
@@ -127,8 +127,8 @@ impl Disk {
 
     /// Starts writing a blob of the expected size.
     pub(crate) fn writer(self: &Arc<Self>, expected_bytes: u64) -> Result<Writer, ImageError> {
-        self.check_room(expected_bytes)?;
-        let file = AtomicFile::unique_in(&self.made_folder(PARTIAL)?, ".tmp")?;
+        self.check_disk_space(expected_bytes)?;
+        let file = AtomicFile::unique_in(&self.ensure_dir(PARTIAL)?, ".tmp")?;
         Ok(Writer { disk: Arc::clone(self), file: Hashing::new(file), synced: 0 })
     }
 
@@ -137,31 +137,31 @@ impl Disk {
     }
 
     /// Returns `None` unless the architecture is alphanumeric, because it may come from another node.
-    fn stand_in_name(image: Digest, architecture: &str) -> Option<String> {
+    fn substitute_name(image: Digest, architecture: &str) -> Option<String> {
         architecture.chars().all(|c| c.is_ascii_alphanumeric()).then(|| format!("{}-{architecture}", image.hex()))
     }
 
-    pub(crate) fn stand_in(&self, image: Digest, architecture: &str) -> Option<Digest> {
-        self.try_stand_in(image, architecture).ok().flatten()
+    pub(crate) fn substitute(&self, image: Digest, architecture: &str) -> Option<Digest> {
+        self.try_substitute(image, architecture).ok().flatten()
     }
 
-    pub(crate) fn try_stand_in(&self, image: Digest, architecture: &str) -> io::Result<Option<Digest>> {
-        let Some(name) = Disk::stand_in_name(image, architecture) else { return Ok(None) };
-        let text = if_present(fs::read(self.folder(STAND_INS).join(name)))?.unwrap_or_default();
+    pub(crate) fn try_substitute(&self, image: Digest, architecture: &str) -> io::Result<Option<Digest>> {
+        let Some(name) = Disk::substitute_name(image, architecture) else { return Ok(None) };
+        let text = if_present(fs::read(self.dir(SUBSTITUTES).join(name)))?.unwrap_or_default();
         Ok(String::from_utf8_lossy(&text).parse().ok())
     }
 
-    pub(crate) fn set_stand_in(&self, image: Digest, architecture: &str, manifest: Digest) -> Result<(), ImageError> {
-        let name = Disk::stand_in_name(image, architecture);
+    pub(crate) fn set_substitute(&self, image: Digest, architecture: &str, manifest: Digest) -> Result<(), ImageError> {
+        let name = Disk::substitute_name(image, architecture);
         let name = name.ok_or_else(|| ImageError::Invalid(format!("{architecture:?} is not a valid architecture")))?;
-        let file = AtomicFile::unique_in(&self.made_folder(PARTIAL)?, ".tmp")?;
-        let path = self.made_folder(STAND_INS)?.join(name);
+        let file = AtomicFile::unique_in(&self.ensure_dir(PARTIAL)?, ".tmp")?;
+        let path = self.ensure_dir(SUBSTITUTES)?.join(name);
         Ok(file.commit_with(manifest.to_string().as_bytes(), &path, Durability::Full)?)
     }
 
     /// Removes the substitute entries whose manifests are among these deleted blobs.
-    pub(crate) fn forget_stand_ins(&self, deleted: &BTreeSet<Digest>) -> io::Result<()> {
-        for entry in if_present(fs::read_dir(self.folder(STAND_INS)))?.into_iter().flatten() {
+    pub(crate) fn remove_substitutes(&self, deleted: &BTreeSet<Digest>) -> io::Result<()> {
+        for entry in if_present(fs::read_dir(self.dir(SUBSTITUTES)))?.into_iter().flatten() {
             let path = entry?.path();
             if fs::read_to_string(&path)?.parse().is_ok_and(|manifest| deleted.contains(&manifest)) {
                 fs::remove_file(path)?;
@@ -188,7 +188,7 @@ impl Writer {
 
     pub(crate) fn write(&mut self, bytes: &[u8]) -> Result<(), ImageError> {
         // Other processes also fill the disk, and an upload's size is not known in advance.
-        self.disk.check_room(bytes.len() as u64)?;
+        self.disk.check_disk_space(bytes.len() as u64)?;
         self.file.write_all(bytes)?;
         if self.written() - self.synced >= SYNC_BYTES {
             self.file.inner.as_file().sync_data()?;
@@ -203,7 +203,7 @@ impl Writer {
             return Err(ImageError::Mismatch(format!("{digest:.19}")));
         }
         self.file.inner.as_file().set_modified(now)?;
-        self.disk.made_folder(BLOBS)?;
+        self.disk.ensure_dir(BLOBS)?;
         Ok(self.disk.blobs.insert(&digest.hex(), self.file.inner)?)
     }
 }

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use jaco_registry_client::OriginError;
+use jaco_registry_client::RegistryError;
 use jaco_types::{ErrorCode, Hostname, UserError};
 
 /// An error in fetching or storing an image or one of its blobs. The messages are shown to users.
@@ -13,19 +13,19 @@ pub enum ImageError {
     Missing,
     /// No node has the blob, and the upstream registry did not provide it.
     #[error(transparent)]
-    Origin(#[from] OriginError),
+    Upstream(#[from] RegistryError),
     /// The received data does not match the request.
     #[error("the data received for {0} does not match its digest or size")]
     Mismatch(String),
     /// The source stopped sending.
     #[error("the download was interrupted: {0}")]
-    BrokenOff(String),
+    Interrupted(String),
     /// The blob would use up the disk's reserved space.
     #[error(
         "the node does not have enough disk space for the image; free up space under its data_dir, or run `jaco \
          image prune`"
     )]
-    NoRoom,
+    DiskFull,
     /// A layer is larger than Docker should unpack.
     #[error("a layer unpacks to more than {}; store data of this size in a volume", jaco_types::size_text(*.0))]
     TooLarge(u64),
@@ -40,19 +40,19 @@ pub enum ImageError {
 impl ImageError {
     /// Whether the upstream registry is rate limiting requests.
     pub fn is_rate_limited(&self) -> bool {
-        matches!(self, ImageError::Origin(OriginError::RateLimited { .. }))
+        matches!(self, ImageError::Upstream(RegistryError::RateLimited { .. }))
     }
 
     /// Whether the error is local to this node, so that another source would not help.
     pub(crate) fn is_local(&self) -> bool {
-        matches!(self, ImageError::NoRoom | ImageError::Io(_))
+        matches!(self, ImageError::DiskFull | ImageError::Io(_))
     }
 }
 
 impl From<io::Error> for ImageError {
     fn from(error: io::Error) -> Self {
         match error.kind() {
-            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => ImageError::NoRoom,
+            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => ImageError::DiskFull,
             _ => ImageError::Io(error.to_string()),
         }
     }
@@ -62,11 +62,11 @@ impl From<ImageError> for UserError {
     fn from(error: ImageError) -> Self {
         let code = match error {
             ImageError::Mismatch(_) => ErrorCode::DigestMismatch,
-            ImageError::NoRoom => ErrorCode::DiskFull,
+            ImageError::DiskFull => ErrorCode::DiskFull,
             ImageError::TooLarge(_) => ErrorCode::RequestTooLarge,
             ImageError::Missing
-            | ImageError::Origin(_)
-            | ImageError::BrokenOff(_)
+            | ImageError::Upstream(_)
+            | ImageError::Interrupted(_)
             | ImageError::Io(_)
             | ImageError::Invalid(_) => ErrorCode::ImagePullFailed,
         };
@@ -76,27 +76,27 @@ impl From<ImageError> for UserError {
 
 /// An error that currently prevents images from being replicated or cleaned up.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum KeepError {
+pub(crate) enum ReplicationError {
     /// No quorum has the image. `rejections` contains the error from each voter that lacks it.
-    #[error("image {digest:.19} must be replicated to {needed} of the voters before it can be used{}", listed(.refusals))]
-    TooFewCopies { digest: String, needed: usize, refusals: Vec<(Hostname, UserError)> },
+    #[error("image {digest:.19} must be replicated to {needed} of the voters before it can be used{}", format_rejections(.refusals))]
+    TooFewCopies { digest: String, needed: usize, rejections: Vec<(Hostname, UserError)> },
     /// A cleanup would delete the blobs received so far, because nothing references them yet.
     #[error("this node is receiving an image; try again after the apply finishes")]
     ImageArriving,
 }
 
-fn listed(refusals: &[(Hostname, UserError)]) -> String {
-    refusals.iter().map(|(host, error)| format!("; {host}: {}", error.message)).collect()
+fn format_rejections(rejections: &[(Hostname, UserError)]) -> String {
+    rejections.iter().map(|(host, error)| format!("; {host}: {}", error.message)).collect()
 }
 
-impl From<KeepError> for UserError {
-    fn from(error: KeepError) -> Self {
+impl From<ReplicationError> for UserError {
+    fn from(error: ReplicationError) -> Self {
         let message = error.to_string();
         match error {
-            KeepError::TooFewCopies { digest, .. } => {
+            ReplicationError::TooFewCopies { digest, .. } => {
                 UserError::new(ErrorCode::ImagePullFailed, message).with("digest", digest)
             }
-            KeepError::ImageArriving => UserError::new(ErrorCode::Conflict, message),
+            ReplicationError::ImageArriving => UserError::new(ErrorCode::Conflict, message),
         }
     }
 }

@@ -9,7 +9,7 @@ use jaco_registry_client::Repository;
 use jaco_types::{Node, NodeId};
 use tokio::sync::watch;
 
-use crate::cluster::{BlobRequest, Pieces};
+use crate::cluster::{BlobRequest, BlobStream};
 use crate::digest::Digest;
 use crate::disk::blocking;
 use crate::error::ImageError;
@@ -19,17 +19,17 @@ use crate::needs::ranked;
 use crate::transfer::{Progress, Transfer, collect, read_stored, write_all};
 
 /// Timeout for a node to report whether it has a blob.
-const ANSWER_LIMIT: Duration = Duration::from_secs(5);
+const PEER_RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for a node to start downloading from the upstream registry, including any delays that the registry requests.
-const ORIGIN_LIMIT: Duration = Duration::from_secs(90);
-const ASKED_AT_ONCE: usize = 4;
+const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(90);
+const MAX_CONCURRENT_PEER_REQUESTS: usize = 4;
 /// The number of nodes that try the upstream registry before this one does. If none of them can fetch a blob, the
 /// others are unlikely to.
-const ASKED_FOR_ORIGIN: usize = 2;
+const MAX_UPSTREAM_DELEGATES: usize = 2;
 
 /// A blob to fetch.
 #[derive(Debug, Clone)]
-pub(crate) struct Wanted {
+pub(crate) struct WantedBlob {
     pub(crate) digest: Digest,
     /// `None` for a manifest. Registries serve manifests at a different path, and the size of the top-level manifest is
     /// unknown.
@@ -39,38 +39,38 @@ pub(crate) struct Wanted {
 
 impl Images {
     /// Serves a request from another node.
-    pub async fn serve(self: &Arc<Self>, request: BlobRequest) -> Result<Pieces, ImageError> {
+    pub async fn serve(self: &Arc<Self>, request: BlobRequest) -> Result<BlobStream, ImageError> {
         let digest = match request {
-            BlobRequest::FromOrigin { digest, size, repository } => {
-                return self.read(&Wanted { digest, size, repository: Some(repository) }, 0).await;
+            BlobRequest::FromUpstream { digest, size, repository } => {
+                return self.read(&WantedBlob { digest, size, repository: Some(repository) }, 0).await;
             }
             BlobRequest::Present(digest) => digest,
-            BlobRequest::StandIn { image, architecture } => {
-                self.disk.stand_in(image, &architecture).ok_or(ImageError::Missing)?
+            BlobRequest::Substitute { image, architecture } => {
+                self.disk.substitute(image, &architecture).ok_or(ImageError::Missing)?
             }
         };
         // A transfer that has no source yet may be waiting for the requesting node.
-        let transfer = self.memory().transfers.get(&digest).filter(|transfer| transfer.has_source()).cloned();
+        let transfer = self.state().transfers.get(&digest).filter(|transfer| transfer.has_source()).cloned();
         match transfer {
             Some(transfer) => transfer.follow(0).await,
-            None => self.read_here(digest, 0).ok_or(ImageError::Missing),
+            None => self.read_local(digest, 0).ok_or(ImageError::Missing),
         }
     }
 
-    pub(crate) fn read_here(&self, digest: Digest, offset: u64) -> Option<Pieces> {
+    pub(crate) fn read_local(&self, digest: Digest, offset: u64) -> Option<BlobStream> {
         Some(read_stored(Arc::clone(&self.disk), digest, self.disk.use_blob(digest, self.now())?, offset))
     }
 
     /// Streams a blob from `offset` on, as it arrives.
-    pub(crate) async fn read(self: &Arc<Self>, wanted: &Wanted, offset: u64) -> Result<Pieces, ImageError> {
+    pub(crate) async fn read(self: &Arc<Self>, wanted: &WantedBlob, offset: u64) -> Result<BlobStream, ImageError> {
         match self.transfer(wanted) {
             Some(transfer) => transfer.follow(offset).await,
-            None => self.read_here(wanted.digest, offset).ok_or(ImageError::Missing),
+            None => self.read_local(wanted.digest, offset).ok_or(ImageError::Missing),
         }
     }
 
     /// Waits until the blob is on this disk.
-    pub(crate) async fn fetch(self: &Arc<Self>, wanted: &Wanted) -> Result<(), ImageError> {
+    pub(crate) async fn fetch(self: &Arc<Self>, wanted: &WantedBlob) -> Result<(), ImageError> {
         match self.transfer(wanted) {
             Some(transfer) => transfer.end().await,
             None => Ok(()),
@@ -87,7 +87,7 @@ impl Images {
         let bytes = match read().await {
             Ok(bytes) => bytes,
             Err(_) => {
-                self.fetch(&Wanted { digest, size: None, repository: repository.cloned() }).await?;
+                self.fetch(&WantedBlob { digest, size: None, repository: repository.cloned() }).await?;
                 read().await?
             }
         };
@@ -96,15 +96,15 @@ impl Images {
 
     /// Returns the substitute manifest that a Docker daemon of this architecture produced for an image, if any node has
     /// one.
-    pub(crate) async fn stand_in(self: &Arc<Self>, image: Digest, architecture: &str) -> Result<Digest, ImageError> {
-        if let Some(manifest) = self.disk.stand_in(image, architecture) {
+    pub(crate) async fn substitute(self: &Arc<Self>, image: Digest, architecture: &str) -> Result<Digest, ImageError> {
+        if let Some(manifest) = self.disk.substitute(image, architecture) {
             return Ok(manifest);
         }
         let architecture = architecture.to_owned();
-        let request = BlobRequest::StandIn { image, architecture: architecture.clone() };
-        let (_, pieces) = self.first_to_send(&request, &[]).await.ok_or(ImageError::Missing)?;
-        let manifest = self.store_manifest(collect(pieces, MAX_MANIFEST_BYTES).await?).await?;
-        self.on_disk(move |disk| disk.set_stand_in(image, &architecture, manifest)).await?;
+        let request = BlobRequest::Substitute { image, architecture: architecture.clone() };
+        let (_, chunks) = self.first_to_send(&request, &[]).await.ok_or(ImageError::Missing)?;
+        let manifest = self.store_manifest(collect(chunks, MAX_MANIFEST_BYTES).await?).await?;
+        self.on_disk(move |disk| disk.set_substitute(image, &architecture, manifest)).await?;
         Ok(manifest)
     }
 
@@ -121,34 +121,38 @@ impl Images {
 
     /// Joins or starts the transfer of a blob, or returns `None` if the blob is present. A transfer continues after its
     /// readers disconnect, because Docker retries after it gives up.
-    fn transfer(self: &Arc<Self>, wanted: &Wanted) -> Option<Transfer> {
-        let mut memory = self.memory();
+    fn transfer(self: &Arc<Self>, wanted: &WantedBlob) -> Option<Transfer> {
+        let mut memory = self.state();
         if let Some(transfer) = memory.transfers.get(&wanted.digest) {
             return Some(transfer.clone());
         }
         if self.disk.use_blob(wanted.digest, self.now()).is_some() {
             return None;
         }
-        let (progress, transfer) = watch::channel(Progress::Looking);
+        let (progress, transfer) = watch::channel(Progress::Searching);
         memory.transfers.insert(wanted.digest, Transfer(transfer.clone()));
         let (images, wanted) = (Arc::clone(self), wanted.clone());
         self.spawn(async move {
             let result = images.try_sources(&wanted, &progress).await;
-            images.memory().transfers.remove(&wanted.digest);
+            images.state().transfers.remove(&wanted.digest);
             progress.send_replace(result.unwrap_or_else(Progress::Failed));
         });
         Some(Transfer(transfer))
     }
 
     /// Tries each source in turn, and returns the final progress value once the blob is stored.
-    async fn try_sources(&self, wanted: &Wanted, progress: &watch::Sender<Progress>) -> Result<Progress, ImageError> {
+    async fn try_sources(
+        &self,
+        wanted: &WantedBlob,
+        progress: &watch::Sender<Progress>,
+    ) -> Result<Progress, ImageError> {
         let mut failed = Vec::new();
         let mut failure = ImageError::Missing;
-        while let Some((node, pieces)) = self.next_node(wanted, &failed).await {
-            match self.receive(wanted, pieces, progress).await {
+        while let Some((node, chunks)) = self.next_node(wanted, &failed).await {
+            match self.receive(wanted, chunks, progress).await {
                 Err(error) if !error.is_local() => {
                     tracing::warn!(digest = %wanted.digest, %node, %error, "cannot fetch a blob from another node");
-                    progress.send_replace(Progress::Looking);
+                    progress.send_replace(Progress::Searching);
                     failed.push(node);
                     failure = error;
                 }
@@ -156,30 +160,30 @@ impl Images {
             }
         }
         let Some(repository) = &wanted.repository else { return Err(failure) };
-        let origin = self.cluster.origin(repository).await.ok_or(failure)?;
+        let upstream = self.cluster.upstream(repository).await.ok_or(failure)?;
         let digest = wanted.digest.to_string();
-        let pieces = if wanted.size.is_some() {
-            let download = self.origins.blob(&origin, &digest).await?;
-            download.bytes.map_err(|error| ImageError::BrokenOff(error.to_string())).boxed()
+        let chunks = if wanted.size.is_some() {
+            let download = self.upstreams.blob(&upstream, &digest).await?;
+            download.bytes.map_err(|error| ImageError::Interrupted(error.to_string())).boxed()
         } else {
-            stream::iter([Ok(self.origins.manifest(&origin, &digest).await?)]).boxed()
+            stream::iter([Ok(self.upstreams.manifest(&upstream, &digest).await?)]).boxed()
         };
-        self.receive(wanted, pieces, progress).await
+        self.receive(wanted, chunks, progress).await
     }
 
     /// Finds a node that has the blob, or else one that downloads it from the upstream registry on behalf of all nodes.
-    async fn next_node(&self, wanted: &Wanted, failed: &[NodeId]) -> Option<(NodeId, Pieces)> {
-        let Wanted { digest, size, repository } = wanted.clone();
+    async fn next_node(&self, wanted: &WantedBlob, failed: &[NodeId]) -> Option<(NodeId, BlobStream)> {
+        let WantedBlob { digest, size, repository } = wanted.clone();
         if let Some(found) = self.first_to_send(&BlobRequest::Present(digest), failed).await {
             return Some(found);
         }
-        let request = BlobRequest::FromOrigin { digest, size, repository: repository? };
+        let request = BlobRequest::FromUpstream { digest, size, repository: repository? };
         let view = self.store.view();
         let mut before = ranked(&view, self.node, &digest.to_string());
-        before.truncate(before.iter().position(|node| node.id == self.node).unwrap_or(0).min(ASKED_FOR_ORIGIN));
+        before.truncate(before.iter().position(|node| node.id == self.node).unwrap_or(0).min(MAX_UPSTREAM_DELEGATES));
         for node in before {
             if !failed.contains(&node.id)
-                && let Some(found) = self.ask(node, request.clone(), ORIGIN_LIMIT).await
+                && let Some(found) = self.request_from(node, request.clone(), UPSTREAM_TIMEOUT).await
             {
                 return Some(found);
             }
@@ -187,33 +191,40 @@ impl Images {
         None
     }
 
-    async fn first_to_send(&self, request: &BlobRequest, failed: &[NodeId]) -> Option<(NodeId, Pieces)> {
+    async fn first_to_send(&self, request: &BlobRequest, failed: &[NodeId]) -> Option<(NodeId, BlobStream)> {
         let view = self.store.view();
         // Each node uses a different order, so that they do not all read from the same peer.
         let mut nodes = ranked(&view, self.node, &self.node.to_string());
         nodes.retain(|node| node.id != self.node && !failed.contains(&node.id));
-        let asked = Vec::from_iter(nodes.into_iter().map(|node| self.ask(node, request.clone(), ANSWER_LIMIT).boxed()));
-        stream::iter(asked).buffer_unordered(ASKED_AT_ONCE).filter_map(std::future::ready).boxed().next().await
+        let requests = Vec::from_iter(
+            nodes.into_iter().map(|node| self.request_from(node, request.clone(), PEER_RESPONSE_TIMEOUT).boxed()),
+        );
+        stream::iter(requests)
+            .buffer_unordered(MAX_CONCURRENT_PEER_REQUESTS)
+            .filter_map(std::future::ready)
+            .boxed()
+            .next()
+            .await
     }
 
-    async fn ask(&self, node: &Node, request: BlobRequest, limit: Duration) -> Option<(NodeId, Pieces)> {
-        let pieces = tokio::time::timeout(limit, self.cluster.read(node, request)).await.ok()?.ok()?;
-        Some((node.id, pieces))
+    async fn request_from(&self, node: &Node, request: BlobRequest, limit: Duration) -> Option<(NodeId, BlobStream)> {
+        let chunks = tokio::time::timeout(limit, self.cluster.read(node, request)).await.ok()?.ok()?;
+        Some((node.id, chunks))
     }
 
     async fn receive(
         &self,
-        wanted: &Wanted,
-        pieces: Pieces,
+        wanted: &WantedBlob,
+        chunks: BlobStream,
         progress: &watch::Sender<Progress>,
     ) -> Result<Progress, ImageError> {
         let digest = wanted.digest;
-        let most = wanted.size.unwrap_or(MAX_MANIFEST_BYTES);
-        let writer = self.on_disk(move |disk| disk.writer(most)).await?;
+        let max_bytes = wanted.size.unwrap_or(MAX_MANIFEST_BYTES);
+        let writer = self.on_disk(move |disk| disk.writer(max_bytes)).await?;
         let file = Arc::new(writer.share()?);
         let show = |written| drop(progress.send_replace(Progress::Writing { file: Arc::clone(&file), written }));
         show(0);
-        let writer = write_all(writer, pieces, most, show).await?;
+        let writer = write_all(writer, chunks, max_bytes, show).await?;
         let size = writer.written();
         let now = self.now();
         blocking(move || writer.finish(digest, now)).await?;

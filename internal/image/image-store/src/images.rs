@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use jaco_registry_client::OriginClient;
+use jaco_registry_client::RegistryClient;
 use jaco_state::{Clock, Store};
 use jaco_types::NodeId;
 use tokio::sync::RwLock;
@@ -25,7 +25,7 @@ pub struct Options {
     /// Returns the bytes that images must leave free on a disk of the given size.
     pub reserve: fn(u64) -> u64,
     /// Cleanups run early when less than this percentage of the disk is free.
-    pub short_below_percent: u64,
+    pub low_disk_percent: u64,
     /// Docker's directory of registry CA certificates.
     pub certs_d: PathBuf,
     /// The proxies for registry requests.
@@ -43,35 +43,35 @@ pub struct Options {
 /// One node's image store, which can also fetch images from other nodes and registries.
 pub struct Images {
     pub(crate) disk: Arc<Disk>,
-    pub(crate) short_below_percent: u64,
+    pub(crate) low_disk_percent: u64,
     pub(crate) node: NodeId,
     pub(crate) store: Arc<dyn Store>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) cluster: Arc<dyn Cluster>,
-    pub(crate) origins: OriginClient,
+    pub(crate) upstreams: RegistryClient,
     /// Read-locked while an image is being received, because no manifest on disk references its first blobs yet.
     /// Write-locked while blobs are deleted.
     pub(crate) arriving: Arc<RwLock<()>>,
-    memory: Mutex<Memory>,
+    state: Mutex<State>,
     tasks: TaskTracker,
     stop: CancellationToken,
 }
 
 /// In-memory state that need not survive a restart.
 #[derive(Default)]
-pub(crate) struct Memory {
+pub(crate) struct State {
     pub(crate) transfers: BTreeMap<Digest, Transfer>,
-    pub(crate) promises: BTreeMap<Digest, Promise>,
+    pub(crate) reservations: BTreeMap<Digest, Reservation>,
     /// The images that were found to be complete, with the cluster's architectures at the time.
-    pub(crate) whole: BTreeMap<Digest, BTreeSet<String>>,
-    pub(crate) pauses: BTreeMap<Digest, Pause>,
+    pub(crate) complete: BTreeMap<Digest, BTreeSet<String>>,
+    pub(crate) backoffs: BTreeMap<Digest, Backoff>,
     /// The diff IDs that this node has computed, by layer digest.
     pub(crate) diff_ids: BTreeMap<Digest, Digest>,
 }
 
 /// Protects an image that an apply is about to reference from cleanup.
 #[derive(Clone, Copy)]
-pub(crate) struct Promise {
+pub(crate) struct Reservation {
     /// The log index at which the image was reserved. The reservation ends when a later revision references the image.
     pub(crate) index: u64,
     /// The expiry time, on the monotonic clock.
@@ -80,8 +80,8 @@ pub(crate) struct Promise {
 
 /// The delay before the next attempt to replicate an image.
 #[derive(Clone, Copy)]
-pub(crate) struct Pause {
-    pub(crate) length: Duration,
+pub(crate) struct Backoff {
+    pub(crate) delay: Duration,
     /// The time of the next attempt, on the monotonic clock.
     pub(crate) until: Duration,
 }
@@ -91,14 +91,14 @@ impl Images {
     pub fn new(options: Options) -> Arc<Self> {
         Arc::new(Images {
             disk: Arc::new(Disk::open(&options.data_dir, options.reserve)),
-            short_below_percent: options.short_below_percent,
+            low_disk_percent: options.low_disk_percent,
             node: options.node,
             store: options.store,
             clock: options.clock,
             cluster: options.cluster,
-            origins: OriginClient::new(options.certs_d, options.proxies),
+            upstreams: RegistryClient::new(options.certs_d, options.proxies),
             arriving: Arc::default(),
-            memory: Mutex::default(),
+            state: Mutex::default(),
             tasks: TaskTracker::new(),
             stop: CancellationToken::new(),
         })
@@ -121,8 +121,8 @@ impl Images {
         self.on_disk(|disk| Ok(disk.list()?.iter().map(|blob| blob.size).sum())).await
     }
 
-    pub(crate) fn memory(&self) -> MutexGuard<'_, Memory> {
-        self.memory.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the current time for image expiry, in milliseconds since the Unix epoch.

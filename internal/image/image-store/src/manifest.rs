@@ -73,15 +73,15 @@ impl Manifest {
 
     /// Returns the manifests in an index that Docker could select on these architectures.
     pub(crate) fn children_for(&self, architectures: &BTreeSet<String>) -> Vec<&Descriptor> {
-        let made_for = |architecture: &str| {
+        let built_for = |architecture: &str| {
             let fits = |platform: &Platform| platform.os == "linux" && platform.architecture == architecture;
             Vec::from_iter(self.children().iter().filter(|child| child.platform.as_ref().is_none_or(fits)))
         };
-        let of_node = |architecture: &String| {
-            let native = made_for(architecture);
-            if native.is_empty() { made_for(jaco_types::also_runs(architecture)) } else { native }
+        let for_node = |architecture: &String| {
+            let native = built_for(architecture);
+            if native.is_empty() { built_for(jaco_types::compatible_architecture(architecture)) } else { native }
         };
-        architectures.iter().flat_map(of_node).collect()
+        architectures.iter().flat_map(for_node).collect()
     }
 
     /// Returns the attestation manifests for [`Manifest::children_for`]. From version 29.1 on, Docker pulls them with

@@ -13,7 +13,7 @@ use crate::digest::Digest;
 
 /// The number of nodes that keep an image that has an upstream registry. One may fail while the registry is
 /// unavailable. More copies would cost more nodes the image's size.
-const COPIES_WITH_ORIGIN: usize = 2;
+const UPSTREAM_IMAGE_COPIES: usize = 2;
 
 /// An image identified by its digest.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -27,7 +27,7 @@ pub struct Image {
 impl Image {
     /// Returns a service's image, if the service references it by digest and allows it to be pulled.
     pub fn of(service: &ServiceSpec) -> Option<Image> {
-        let digest = service.container.pin()?.parse().ok()?;
+        let digest = service.container.pinned_digest()?.parse().ok()?;
         let repository = match service.image_source {
             ImageSource::Cluster => None,
             ImageSource::Registry if service.pull_policy == PullPolicy::Never => return None,
@@ -39,7 +39,7 @@ impl Image {
 
 /// An image that a retained revision references.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Needed {
+pub struct NeededImage {
     /// The image.
     pub image: Image,
     /// Whether an active revision references the image.
@@ -47,13 +47,13 @@ pub struct Needed {
 }
 
 /// Returns the images of all retained revisions, and the pushed images that are waiting for an apply.
-pub fn needed_images(view: &View) -> BTreeMap<Digest, Needed> {
+pub fn needed_images(view: &View) -> BTreeMap<Digest, NeededImage> {
     let mut all = BTreeMap::new();
-    for (revision, _, service) in view.kept_services() {
+    for (revision, _, service) in view.retained_services() {
         let Some(image) = Image::of(&service) else { continue };
         let deployment = view.get::<Deployment>(revision.deployment.as_str());
         let is_active = deployment.is_some_and(|deployment| deployment.active_revision == revision.revision);
-        let needed = all.entry(image.digest).or_insert(Needed { image: image.clone(), is_active });
+        let needed = all.entry(image.digest).or_insert(NeededImage { image: image.clone(), is_active });
         needed.is_active |= is_active;
         if image.repository.is_none() {
             needed.image = image;
@@ -61,7 +61,7 @@ pub fn needed_images(view: &View) -> BTreeMap<Digest, Needed> {
     }
     for digest in view.list::<PushedImage>().filter_map(|push| push.digest.parse().ok()) {
         let image = Image { digest, repository: None };
-        let needed = all.entry(digest).or_insert(Needed { image: image.clone(), is_active: false });
+        let needed = all.entry(digest).or_insert(NeededImage { image: image.clone(), is_active: false });
         needed.image = image;
     }
     all
@@ -70,10 +70,10 @@ pub fn needed_images(view: &View) -> BTreeMap<Digest, Needed> {
 /// Returns the responsive nodes in an order that depends only on `key`. Any two nodes have the same relative order in
 /// every view, so nodes that query only their predecessors never deadlock.
 pub(crate) fn ranked<'v>(view: &'v View, own: NodeId, key: &str) -> Vec<&'v Node> {
-    let answers = |node: &&Node| {
-        node.id == own || view.get::<NodeStatus>(&node.id.to_string()).is_none_or(|status| !status.is_silent())
+    let is_responsive = |node: &&Node| {
+        node.id == own || view.get::<NodeStatus>(&node.id.to_string()).is_none_or(|status| !status.is_unresponsive())
     };
-    let mut nodes = Vec::from_iter(view.list::<Node>().filter(answers));
+    let mut nodes = Vec::from_iter(view.list::<Node>().filter(is_responsive));
     nodes.sort_by_cached_key(|node| Digest::of(format!("{key} {}", node.id).as_bytes()));
     nodes
 }
@@ -92,12 +92,12 @@ pub(crate) fn keepers<'v>(
     own: NodeId,
     repository: &Repository,
 ) -> impl Iterator<Item = &'v Node> + use<'v> {
-    ranked(view, own, &repository.to_string()).into_iter().take(COPIES_WITH_ORIGIN)
+    ranked(view, own, &repository.to_string()).into_iter().take(UPSTREAM_IMAGE_COPIES)
 }
 
 /// Returns the images that replicas failed to pull. The nodes that keep them may be unable to reach the registry while
 /// another node can.
-pub(crate) fn missed_images(view: &View) -> BTreeSet<Digest> {
+pub(crate) fn failed_pulls(view: &View) -> BTreeSet<Digest> {
     let failed = view.list::<ReplicaObserved>().filter(|replica| replica.code == Some(ErrorCode::ImagePullFailed));
     let image = |replica: &ReplicaObserved| {
         let service = view.active_spec(&replica.deployment)?.services.get(&replica.service)?;

@@ -29,23 +29,23 @@ use crate::error::ImageError;
 use crate::images::Images;
 use crate::manifest::{Manifest, Platform};
 use crate::needs::Image;
-use shared::{Answer, Refusal, Shared, random_word};
+use shared::{ErrorResponse, HandlerResult, Shared, random_token};
 
 /// Docker opens one connection per layer transfer, three to five by default.
-const MOST_CONNECTIONS: usize = 64;
+const MAX_CONNECTIONS: usize = 64;
 /// A connection that sends no request for this long is closed to free up its slot.
-const HEADER_LIMIT: Duration = Duration::from_secs(10);
+const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 const REPOSITORY: &str = "jaco";
 const TAG: &str = "pushed";
 
 /// Which manifest of an image Docker receives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Form {
+pub enum ManifestSource {
     /// The manifest with the image's digest.
     Original,
     /// A manifest that Docker produced after pulling the image itself. It has the same content, but often a different
     /// digest.
-    StandIn,
+    Substitute,
 }
 
 /// A running loopback registry.
@@ -58,17 +58,19 @@ pub struct Registry {
 
 impl Images {
     /// Opens a registry that Docker can pull the image from. Fails if the image's manifest is unavailable.
-    pub async fn offer(self: &Arc<Self>, image: &Image, form: Form) -> Result<Registry, ImageError> {
-        let image = match form {
-            Form::Original => image.clone(),
-            Form::StandIn => Image { digest: self.stand_in(image.digest, own_architecture()).await?, repository: None },
+    pub async fn serve_pull(self: &Arc<Self>, image: &Image, source: ManifestSource) -> Result<Registry, ImageError> {
+        let image = match source {
+            ManifestSource::Original => image.clone(),
+            ManifestSource::Substitute => {
+                Image { digest: self.substitute(image.digest, own_architecture()).await?, repository: None }
+            }
         };
         self.manifest(image.digest, image.repository.as_ref()).await?;
         Registry::open(self, &format!("@{}", image.digest), Some(image)).await
     }
 
     /// Opens a registry that Docker can push an image to.
-    pub async fn accept(self: &Arc<Self>) -> Result<Registry, ImageError> {
+    pub async fn accept_push(self: &Arc<Self>) -> Result<Registry, ImageError> {
         let arriving = Arc::clone(&self.arriving).read_owned().await;
         Ok(Registry { _arriving: Some(arriving), ..Registry::open(self, &format!(":{TAG}"), None).await? })
     }
@@ -79,7 +81,7 @@ impl Registry {
         // Not `localhost`, which Docker may resolve to `::1`.
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let address = listener.local_addr()?;
-        let login = Login { username: "jaco".to_owned(), password: random_word()? };
+        let login = Login { username: "jaco".to_owned(), password: random_token()? };
         let shared = Arc::new(Shared::new(Arc::clone(images), login, offered));
         let open = CancellationToken::new();
         let served = open.clone().run_until_cancelled_owned(serve(listener, Arc::clone(&shared)));
@@ -124,15 +126,15 @@ impl Registry {
         }
         // Attestations report their architecture as `unknown`.
         architectures.retain(|name| !["", "unknown"].contains(&name.as_str()));
-        images.promise(digest);
+        images.reserve(digest);
         Ok(ImageInfo { digest: digest.to_string(), architectures })
     }
 
     /// Records the pushed manifest as the substitute for this image. Docker verified the digest when it pulled the
     /// image.
-    pub async fn into_stand_in(self, image: Digest) -> Result<(), ImageError> {
+    pub async fn into_substitute(self, image: Digest) -> Result<(), ImageError> {
         let manifest = self.pushed_digest()?;
-        self.shared.images.on_disk(move |disk| disk.set_stand_in(image, own_architecture(), manifest)).await
+        self.shared.images.on_disk(move |disk| disk.set_substitute(image, own_architecture(), manifest)).await
     }
 }
 
@@ -140,7 +142,7 @@ async fn serve(listener: TcpListener, shared: Arc<Shared>) {
     let mut connections = JoinSet::new();
     loop {
         while connections.try_join_next().is_some() {}
-        if connections.len() >= MOST_CONNECTIONS {
+        if connections.len() >= MAX_CONNECTIONS {
             connections.join_next().await;
         }
         let stream = match listener.accept().await {
@@ -156,17 +158,17 @@ async fn serve(listener: TcpListener, shared: Arc<Shared>) {
         let shared = Arc::clone(&shared);
         let service = service_fn(move |request| {
             let shared = Arc::clone(&shared);
-            async move { answer(&shared, request).await.or_else(Refusal::into_response) }
+            async move { handle(&shared, request).await.or_else(ErrorResponse::into_response) }
         });
         let mut server = http1::Builder::new();
-        server.timer(TokioTimer::new()).header_read_timeout(HEADER_LIMIT);
+        server.timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);
         connections.spawn(server.serve_connection(TokioIo::new(stream), service));
     }
 }
 
 /// Routes a request. The repository name is ignored, because the password determines what a client can access.
-async fn answer(shared: &Arc<Shared>, request: Request<Incoming>) -> Answer {
-    shared.check_login(request.headers())?;
+async fn handle(shared: &Arc<Shared>, request: Request<Incoming>) -> HandlerResult {
+    shared.check_credentials(request.headers())?;
     let method = request.method().clone();
     let path = request.uri().path().to_owned();
     let takes_uploads = shared.offered.is_none();
@@ -183,9 +185,11 @@ async fn answer(shared: &Arc<Shared>, request: Request<Incoming>) -> Answer {
         (Method::POST, ["", "v2", _, .., "blobs", "uploads", ""]) if takes_uploads => {
             push::begin(shared, request).await
         }
-        (_, ["", "v2", _, .., "blobs", "uploads", id]) if takes_uploads => push::go_on(shared, id, request).await,
-        (Method::GET, _) => Err(Refusal::new(StatusCode::NOT_FOUND, "UNSUPPORTED", "no such endpoint")),
-        _ => Err(Refusal::new(
+        (_, ["", "v2", _, .., "blobs", "uploads", id]) if takes_uploads => {
+            push::continue_upload(shared, id, request).await
+        }
+        (Method::GET, _) => Err(ErrorResponse::new(StatusCode::NOT_FOUND, "UNSUPPORTED", "no such endpoint")),
+        _ => Err(ErrorResponse::new(
             StatusCode::METHOD_NOT_ALLOWED,
             "UNSUPPORTED",
             "this registry does not support the operation",

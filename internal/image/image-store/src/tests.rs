@@ -1,24 +1,24 @@
 //! Tests a cluster's image stores in one process, with a mock upstream registry on loopback.
 
-mod copies;
 mod order;
-mod origin;
 mod registry;
+mod replication;
 mod upload;
+mod upstream;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, Weak};
 
 use bytes::Bytes;
 use futures_util::StreamExt;
-use jaco_registry_client::{Origin, Repository};
+use jaco_registry_client::{Repository, Upstream};
 use jaco_state::{BoxFuture, Store};
 use jaco_testkit::{TestStore, cluster_store, deployed, deployment_spec, ready_node, service};
 use jaco_types::{DeploymentRevision, ErrorCode, ImageSource, Node, NodeId, NodeState, UserError, own_architecture};
 use serde_json::json;
 
-use crate::{BlobRequest, Cluster, Digest, Image, Images, Options, Pieces};
-use origin::MockOrigin;
+use crate::{BlobRequest, BlobStream, Cluster, Digest, Image, Images, Options};
+use upstream::MockUpstream;
 
 /// The links between the nodes.
 #[derive(Default)]
@@ -39,12 +39,12 @@ impl Links {
 }
 
 impl Cluster for Links {
-    fn read<'a>(&'a self, node: &'a Node, request: BlobRequest) -> BoxFuture<'a, Result<Pieces, UserError>> {
+    fn read<'a>(&'a self, node: &'a Node, request: BlobRequest) -> BoxFuture<'a, Result<BlobStream, UserError>> {
         Box::pin(async move {
-            let pieces = self.reach(node)?.serve(request).await?;
+            let chunks = self.reach(node)?.serve(request).await?;
             let lies = self.lying.lock().unwrap().contains(&node.id);
-            Ok(pieces
-                .map(move |piece| piece.map(|piece| if lies { vec![0; piece.len()].into() } else { piece }))
+            Ok(chunks
+                .map(move |chunk| chunk.map(|chunk| if lies { vec![0; chunk.len()].into() } else { chunk }))
                 .boxed())
         })
     }
@@ -53,16 +53,16 @@ impl Cluster for Links {
         Box::pin(async move { Ok(self.reach(node)?.keep_for_apply(image).await?) })
     }
 
-    fn whole_images<'a>(&'a self, node: &'a Node) -> BoxFuture<'a, Result<Vec<Digest>, UserError>> {
-        Box::pin(async move { Ok(self.reach(node)?.whole_images().await?) })
+    fn complete_images<'a>(&'a self, node: &'a Node) -> BoxFuture<'a, Result<Vec<Digest>, UserError>> {
+        Box::pin(async move { Ok(self.reach(node)?.complete_images().await?) })
     }
 
     fn voters(&self) -> Vec<NodeId> {
         [1, 2, 3].map(NodeId).into()
     }
 
-    fn origin<'a>(&'a self, repository: &'a Repository) -> BoxFuture<'a, Option<Origin>> {
-        Box::pin(async { Some(Origin { repository: repository.clone(), login: None, is_insecure: true }) })
+    fn upstream<'a>(&'a self, repository: &'a Repository) -> BoxFuture<'a, Option<Upstream>> {
+        Box::pin(async { Some(Upstream { repository: repository.clone(), login: None, is_insecure: true }) })
     }
 }
 
@@ -71,7 +71,7 @@ struct Fixture {
     store: TestStore,
     links: Arc<Links>,
     nodes: Vec<Arc<Images>>,
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
 }
 
 impl Fixture {
@@ -79,18 +79,18 @@ impl Fixture {
         Fixture::with_disk(|_| 0, 0)
     }
 
-    fn with_disk(reserve: fn(u64) -> u64, short_below_percent: u64) -> Self {
+    fn with_disk(reserve: fn(u64) -> u64, low_disk_percent: u64) -> Self {
         let (store, links) = (cluster_store(&["n1", "n2", "n3", "n4"]), Arc::new(Links::default()));
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let nodes = Vec::from_iter((1..=4).map(|number| {
-            let data_dir = folder.path().join(number.to_string());
+            let data_dir = dir.path().join(number.to_string());
             std::fs::create_dir(&data_dir).unwrap();
             let images = Images::new(Options {
                 certs_d: data_dir.join("certs.d"),
                 proxies: Default::default(),
                 data_dir,
                 reserve,
-                short_below_percent,
+                low_disk_percent,
                 node: NodeId(number),
                 store: store.store.clone(),
                 clock: store.clock.clone(),
@@ -99,7 +99,7 @@ impl Fixture {
             links.nodes.lock().unwrap().insert(NodeId(number), Arc::downgrade(&images));
             images
         }));
-        Fixture { store, links, nodes, folder }
+        Fixture { store, links, nodes, dir }
     }
 
     fn deploy(&self, name: &str, image: &Image) {
@@ -120,16 +120,16 @@ impl Fixture {
         self.store.write(|transaction| _ = transaction.put(status)).unwrap();
     }
 
-    fn living(&self) -> Vec<&Arc<Images>> {
+    fn live_nodes(&self) -> Vec<&Arc<Images>> {
         self.nodes.iter().filter(|node| !self.links.down.lock().unwrap().contains(&node.node)).collect()
     }
 
     /// Runs a replication pass on each live node, and returns the nodes that have a complete copy.
     async fn copies(&self, image: Digest) -> Vec<NodeId> {
         let mut copies = Vec::new();
-        for node in self.living() {
-            node.make_copies().await.unwrap();
-            if node.whole_images().await.unwrap().contains(&image) {
+        for node in self.live_nodes() {
+            node.fetch_missing_copies().await.unwrap();
+            if node.complete_images().await.unwrap().contains(&image) {
                 copies.push(node.node);
             }
         }
@@ -137,7 +137,7 @@ impl Fixture {
     }
 
     fn path(&self, node: NodeId, blob: Digest) -> std::path::PathBuf {
-        self.folder.path().join(format!("{}/images/sha256/{}", node.0, blob.hex()))
+        self.dir.path().join(format!("{}/images/sha256/{}", node.0, blob.hex()))
     }
 }
 

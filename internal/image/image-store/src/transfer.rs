@@ -12,25 +12,25 @@ use futures_util::{FutureExt, StreamExt, stream};
 use rustix::io::{ReadWriteFlags, preadv2};
 use tokio::sync::watch;
 
-use crate::cluster::Pieces;
+use crate::cluster::BlobStream;
 use crate::digest::Digest;
 use crate::disk::{Disk, Writer, blocking};
 use crate::error::ImageError;
 
 /// The allocator keeps blocks over 64 KiB in pages of several MiB, per size and thread. A chunk must stay below that
 /// even with its framing.
-const PIECE_BYTES: u64 = 60 << 10;
+const CHUNK_BYTES: u64 = 60 << 10;
 /// The batch size for one handoff to a blocking thread.
 const BATCH_BYTES: u64 = 256 << 10;
 /// A source that sends nothing for this long is abandoned. This exceeds the registry client's waits, which another node
 /// may be in.
-const SILENCE: Duration = Duration::from_secs(300);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The progress of a blob transfer.
 #[derive(Clone)]
 pub(crate) enum Progress {
     /// No source is currently sending.
-    Looking,
+    Searching,
     /// Each source writes to its own file, because the previous source's data may have been wrong.
     Writing {
         file: Arc<File>,
@@ -48,9 +48,9 @@ pub(crate) enum Progress {
 pub(crate) struct Transfer(pub(crate) watch::Receiver<Progress>);
 
 impl Transfer {
-    async fn until(&mut self, has_come: impl FnMut(&Progress) -> bool) -> Progress {
-        let stopped = || Progress::Failed(ImageError::BrokenOff("the daemon is shutting down".to_owned()));
-        self.0.wait_for(has_come).await.map_or_else(|_| stopped(), |progress| progress.clone())
+    async fn until(&mut self, is_ready: impl FnMut(&Progress) -> bool) -> Progress {
+        let stopped = || Progress::Failed(ImageError::Interrupted("the daemon is shutting down".to_owned()));
+        self.0.wait_for(is_ready).await.map_or_else(|_| stopped(), |progress| progress.clone())
     }
 
     pub(crate) fn has_source(&self) -> bool {
@@ -61,31 +61,31 @@ impl Transfer {
     pub(crate) async fn end(mut self) -> Result<(), ImageError> {
         match self.until(|progress| matches!(progress, Progress::Stored { .. } | Progress::Failed(_))).await {
             Progress::Failed(error) => Err(error),
-            Progress::Looking | Progress::Writing { .. } | Progress::Stored { .. } => Ok(()),
+            Progress::Searching | Progress::Writing { .. } | Progress::Stored { .. } => Ok(()),
         }
     }
 
     /// Waits for a source, and streams its data from `offset` on as it arrives. The stream ends with an error if that
     /// source fails.
-    pub(crate) async fn follow(mut self, offset: u64) -> Result<Pieces, ImageError> {
-        let followed = match self.until(|progress| !matches!(progress, Progress::Looking)).await {
+    pub(crate) async fn follow(mut self, offset: u64) -> Result<BlobStream, ImageError> {
+        let followed = match self.until(|progress| !matches!(progress, Progress::Searching)).await {
             Progress::Writing { file, .. } | Progress::Stored { file, .. } => file,
             Progress::Failed(error) => return Err(error),
-            Progress::Looking => return Err(ImageError::Missing),
+            Progress::Searching => return Err(ImageError::Missing),
         };
-        let pieces = stream::try_unfold((self, offset), move |(mut transfer, offset)| {
+        let chunks = stream::try_unfold((self, offset), move |(mut transfer, offset)| {
             let followed = Arc::clone(&followed);
             async move {
                 let end = transfer.readable_after(&followed, offset).await?;
                 if end <= offset {
                     return Ok(None);
                 }
-                let piece = read_recent(followed, offset, end).await?;
-                let next = offset + piece.len() as u64;
-                Ok(Some((piece, (transfer, next))))
+                let chunk = read_recent(followed, offset, end).await?;
+                let next = offset + chunk.len() as u64;
+                Ok(Some((chunk, (transfer, next))))
             }
         });
-        Ok(pieces.boxed())
+        Ok(chunks.boxed())
     }
 
     /// Waits until the file has more than `offset` bytes or is stored, and returns its length.
@@ -98,8 +98,8 @@ impl Transfer {
                 Ok(end)
             }
             Progress::Failed(error) => Err(error),
-            Progress::Looking | Progress::Writing { .. } | Progress::Stored { .. } => {
-                Err(ImageError::BrokenOff("the source failed".to_owned()))
+            Progress::Searching | Progress::Writing { .. } | Progress::Stored { .. } => {
+                Err(ImageError::Interrupted("the source failed".to_owned()))
             }
         }
     }
@@ -107,85 +107,85 @@ impl Transfer {
 
 /// Allocates the next chunk. Never call this on a blocking thread, because the allocator would keep pages for each of
 /// them.
-fn new_piece(offset: u64, end: u64) -> Vec<u8> {
-    vec![0; end.saturating_sub(offset).min(PIECE_BYTES) as usize]
+fn new_chunk(offset: u64, end: u64) -> Vec<u8> {
+    vec![0; end.saturating_sub(offset).min(CHUNK_BYTES) as usize]
 }
 
 /// Reads a chunk that was just written. It is usually in the page cache, which avoids a handoff to a blocking thread.
 async fn read_recent(file: Arc<File>, offset: u64, end: u64) -> Result<Bytes, ImageError> {
-    let mut piece = new_piece(offset, end);
-    if preadv2(&file, &mut [IoSliceMut::new(&mut piece)], offset, ReadWriteFlags::NOWAIT) == Ok(piece.len()) {
-        return Ok(piece.into());
+    let mut chunk = new_chunk(offset, end);
+    if preadv2(&file, &mut [IoSliceMut::new(&mut chunk)], offset, ReadWriteFlags::NOWAIT) == Ok(chunk.len()) {
+        return Ok(chunk.into());
     }
-    blocking(move || Ok(file.read_exact_at(&mut piece, offset).map(|()| piece.into())?)).await
+    blocking(move || Ok(file.read_exact_at(&mut chunk, offset).map(|()| chunk.into())?)).await
 }
 
 /// Streams a stored blob from `offset` on. If a full read finds the blob damaged, the blob is deleted and its last
 /// chunk is withheld.
-pub(crate) fn read_stored(disk: Arc<Disk>, digest: Digest, (file, size): (File, u64), offset: u64) -> Pieces {
+pub(crate) fn read_stored(disk: Arc<Disk>, digest: Digest, (file, size): (File, u64), offset: u64) -> BlobStream {
     let file = Arc::new(file);
     let hasher = (offset == 0).then(|| jaco_fs::Hashing::new(io::sink()));
-    let pieces = stream::try_unfold((offset, hasher), move |(offset, mut hasher)| {
+    let chunks = stream::try_unfold((offset, hasher), move |(offset, mut hasher)| {
         let disk = Arc::clone(&disk);
         let file = Arc::clone(&file);
-        let mut piece = new_piece(offset, size);
+        let mut chunk = new_chunk(offset, size);
         blocking(move || {
             // Hash an empty file too, because a power failure may leave one.
             if offset >= size && hasher.is_none() {
                 return Ok(None);
             }
-            file.read_exact_at(&mut piece, offset)?;
-            let next = offset + piece.len() as u64;
+            file.read_exact_at(&mut chunk, offset)?;
+            let next = offset + chunk.len() as u64;
             if let Some(hasher) = &mut hasher {
-                hasher.write_all(&piece)?;
+                hasher.write_all(&chunk)?;
             }
             if hasher.take_if(|_| next == size).is_some_and(|hasher| Digest(hasher.digest()) != digest) {
                 disk.remove_damaged(digest);
                 return Err(ImageError::Mismatch(format!("{digest:.19}")));
             }
-            Ok(Some((piece.into(), (next, hasher))))
+            Ok(Some((chunk.into(), (next, hasher))))
         })
     });
-    pieces.boxed()
+    chunks.boxed()
 }
 
 /// Appends the chunks to a blob, up to `max_bytes` in total. Calls `on_written` with the blob's length after each
 /// write.
 pub(crate) async fn write_all(
     mut writer: Writer,
-    pieces: Pieces,
-    most: u64,
+    chunks: BlobStream,
+    max_bytes: u64,
     on_written: impl Fn(u64),
 ) -> Result<Writer, ImageError> {
-    let mut pieces = pieces.fuse();
-    let silent = |_| ImageError::BrokenOff(format!("no data received for {} s", SILENCE.as_secs()));
-    while let Some(first) = tokio::time::timeout(SILENCE, pieces.next()).await.map_err(silent)? {
+    let mut chunks = chunks.fuse();
+    let timed_out = |_| ImageError::Interrupted(format!("no data received for {} s", IDLE_TIMEOUT.as_secs()));
+    while let Some(first) = tokio::time::timeout(IDLE_TIMEOUT, chunks.next()).await.map_err(timed_out)? {
         // Batch the small network chunks, because each write costs a handoff to a blocking thread.
         let first = first?;
         let mut bytes = first.len() as u64;
         let mut batch = vec![first];
         while bytes < BATCH_BYTES
-            && let Some(next) = pieces.next().now_or_never().flatten().transpose()?
+            && let Some(next) = chunks.next().now_or_never().flatten().transpose()?
         {
             bytes += next.len() as u64;
             batch.push(next);
         }
-        if writer.written() + bytes > most {
-            return Err(ImageError::Mismatch(format!("a blob of {most} bytes")));
+        if writer.written() + bytes > max_bytes {
+            return Err(ImageError::Mismatch(format!("a blob of {max_bytes} bytes")));
         }
-        writer = blocking(move || batch.iter().try_for_each(|piece| writer.write(piece)).map(|()| writer)).await?;
+        writer = blocking(move || batch.iter().try_for_each(|chunk| writer.write(chunk)).map(|()| writer)).await?;
         on_written(writer.written());
     }
     Ok(writer)
 }
 
 /// Collects a blob of at most `max_bytes`.
-pub(crate) async fn collect(mut pieces: Pieces, most: u64) -> Result<Bytes, ImageError> {
+pub(crate) async fn collect(mut chunks: BlobStream, max_bytes: u64) -> Result<Bytes, ImageError> {
     let mut bytes = BytesMut::new();
-    while let Some(piece) = pieces.next().await {
-        bytes.extend_from_slice(&piece?);
-        if bytes.len() as u64 > most {
-            return Err(ImageError::Invalid(format!("the image manifest is larger than {most} bytes")));
+    while let Some(chunk) = chunks.next().await {
+        bytes.extend_from_slice(&chunk?);
+        if bytes.len() as u64 > max_bytes {
+            return Err(ImageError::Invalid(format!("the image manifest is larger than {max_bytes} bytes")));
         }
     }
     Ok(bytes.freeze())

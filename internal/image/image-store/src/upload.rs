@@ -19,11 +19,11 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::sync::OwnedRwLockReadGuard;
 
-use crate::cluster::Pieces;
+use crate::cluster::BlobStream;
 use crate::digest::Digest;
 use crate::disk::blocking;
 use crate::error::ImageError;
-use crate::fetch::Wanted;
+use crate::fetch::WantedBlob;
 use crate::images::Images;
 use crate::manifest::Descriptor;
 use crate::needs::needed_images;
@@ -33,8 +33,8 @@ use crate::transfer::write_all;
 const MAX_LAYERS: usize = 127;
 const MAX_UNPACKED_BYTES: u64 = 32 << 30;
 /// Timeout for reading the layer lists of the cluster's images. Layers of images that take longer are uploaded again.
-const SEARCH_LIMIT: Duration = Duration::from_secs(10);
-const SEARCHED_AT_ONCE: usize = 8;
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_CONCURRENT_SEARCHES: usize = 8;
 
 /// The part of an image configuration that describes its platform and layers.
 #[derive(Deserialize)]
@@ -99,8 +99,9 @@ impl Images {
     /// configuration come first, so that the same image gets the same digest again.
     async fn claimed_layers(self: &Arc<Self>, known: &View, own: Digest) -> Vec<(Digest, Descriptor)> {
         let searches = Vec::from_iter(needed_images(known).into_keys().map(|image| self.parts_of(image).boxed()));
-        let found =
-            stream::iter(searches).buffer_unordered(SEARCHED_AT_ONCE).take_until(tokio::time::sleep(SEARCH_LIMIT));
+        let found = stream::iter(searches)
+            .buffer_unordered(MAX_CONCURRENT_SEARCHES)
+            .take_until(tokio::time::sleep(SEARCH_TIMEOUT));
         let mut found = Vec::from_iter(found.collect::<Vec<_>>().boxed().await.into_iter().flatten());
         found.sort_by_key(|(configuration, _)| (*configuration != own, *configuration));
         found.into_iter().flat_map(|(_, layers)| layers).collect()
@@ -119,7 +120,7 @@ impl Images {
         for manifest in manifests {
             let Some(Descriptor { digest, size, .. }) = manifest.config else { continue };
             let read = async {
-                self.fetch(&Wanted { digest, size: Some(size), repository: None }).await?;
+                self.fetch(&WantedBlob { digest, size: Some(size), repository: None }).await?;
                 self.on_disk(move |disk| Configuration::parse(&disk.read_small(digest).ok_or(ImageError::Missing)?))
                     .await
             };
@@ -134,16 +135,16 @@ impl Images {
     async fn diff_id_of(self: &Arc<Self>, layer: &Descriptor) -> Result<Digest, ImageError> {
         let digest = layer.digest;
         let now = self.now();
-        self.fetch(&Wanted { digest, size: Some(layer.size), repository: None }).await?;
+        self.fetch(&WantedBlob { digest, size: Some(layer.size), repository: None }).await?;
         let (file, size) = self.disk.use_blob(digest, now).ok_or(ImageError::Missing)?;
         if size != layer.size {
             return Err(ImageError::Mismatch(format!("{digest:.19}")));
         }
-        if let Some(computed) = self.memory().diff_ids.get(&digest) {
+        if let Some(computed) = self.state().diff_ids.get(&digest) {
             return Ok(*computed);
         }
         let computed = blocking(move || unpacked_digest(file, MAX_UNPACKED_BYTES)).await?;
-        self.memory().diff_ids.insert(digest, computed);
+        self.state().diff_ids.insert(digest, computed);
         Ok(computed)
     }
 }
@@ -156,21 +157,21 @@ impl Upload {
     }
 
     /// Stores a gzip-compressed layer if it matches this diff ID.
-    pub async fn receive(&mut self, diff_id: Digest, pieces: Pieces) -> Result<(), ImageError> {
-        let most = self.max_unpacked_bytes;
+    pub async fn receive(&mut self, diff_id: Digest, chunks: BlobStream) -> Result<(), ImageError> {
+        let max_bytes = self.max_unpacked_bytes;
         let now = self.images.now();
         let writer = self.images.on_disk(|disk| disk.writer(0)).await?;
-        let writer = write_all(writer, pieces, u64::MAX, |_| ()).await?;
+        let writer = write_all(writer, chunks, u64::MAX, |_| ()).await?;
         let digest = writer.digest();
         let size = writer.written();
         blocking(move || {
-            if unpacked_digest(writer.share()?, most)? != diff_id {
+            if unpacked_digest(writer.share()?, max_bytes)? != diff_id {
                 return Err(ImageError::Mismatch(format!("layer {diff_id:.19}")));
             }
             writer.finish(digest, now)
         })
         .await?;
-        self.images.memory().diff_ids.insert(digest, diff_id);
+        self.images.state().diff_ids.insert(digest, diff_id);
         self.layers.insert(diff_id, (digest, size));
         Ok(())
     }
@@ -180,7 +181,7 @@ impl Upload {
         let descriptor = |kind: &str, (digest, size): (Digest, u64)| json!({"mediaType": format!("application/vnd.oci.image.{kind}"), "digest": digest.to_string(), "size": size});
         let layer = |diff_id| self.layers.get(diff_id).map(|layer| descriptor("layer.v1.tar+gzip", *layer));
         let layers: Option<Vec<_>> = self.configuration.rootfs.diff_ids.iter().map(layer).collect();
-        let layers = layers.ok_or_else(|| ImageError::BrokenOff("a layer was not sent".to_owned()))?;
+        let layers = layers.ok_or_else(|| ImageError::Interrupted("a layer was not sent".to_owned()))?;
         let configuration = self.images.store_manifest(self.text.clone()).await?;
         let manifest = json!({
             "schemaVersion": 2,
@@ -189,18 +190,18 @@ impl Upload {
             "layers": layers,
         });
         let digest = self.images.store_manifest(manifest.to_string().into()).await?;
-        self.images.promise(digest);
+        self.images.reserve(digest);
         Ok(ImageInfo { digest: digest.to_string(), architectures: [self.configuration.architecture].into() })
     }
 }
 
 /// Returns the digest of a file's decompressed content, which may be at most `max_bytes`. This is blocking.
-fn unpacked_digest(mut file: File, most: u64) -> Result<Digest, ImageError> {
+fn unpacked_digest(mut file: File, max_bytes: u64) -> Result<Digest, ImageError> {
     file.rewind()?;
-    let unpacked = MultiGzDecoder::new(BufReader::with_capacity(1 << 16, file)).take(most.saturating_add(1));
+    let unpacked = MultiGzDecoder::new(BufReader::with_capacity(1 << 16, file)).take(max_bytes.saturating_add(1));
     let content = jaco_fs::sha256(unpacked).map_err(|_| ImageError::Mismatch("a compressed layer".to_owned()))?;
-    if content.bytes > most {
-        return Err(ImageError::TooLarge(most));
+    if content.bytes > max_bytes {
+        return Err(ImageError::TooLarge(max_bytes));
     }
     Ok(Digest(content.digest()))
 }

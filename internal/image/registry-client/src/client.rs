@@ -10,11 +10,11 @@ use http::{HeaderMap, HeaderValue};
 use jaco_http_client::{Proxies, printable};
 
 use crate::download::{self, Download};
-use crate::error::OriginError;
+use crate::error::RegistryError;
 use crate::failure::Failure;
-use crate::origin::Origin;
 use crate::repository::{is_digest, is_tag};
 use crate::requests::{Requests, Resource};
+use crate::upstream::Upstream;
 
 const MAX_MANIFEST_BYTES: usize = 4 * 1024 * 1024;
 const MANIFEST_TYPES: &str = "application/vnd.oci.image.index.v1+json, \
@@ -24,52 +24,52 @@ const MANIFEST_TYPES: &str = "application/vnd.oci.image.index.v1+json, \
 
 /// A client for all registries. A daemon should use only one, because it caches tokens, rate limits and unreachable
 /// registries.
-pub struct OriginClient {
+pub struct RegistryClient {
     requests: Arc<Requests>,
 }
 
-impl OriginClient {
+impl RegistryClient {
     /// Creates a client that trusts the system CAs and `<certs_d>/<host[:port]>/*.crt`. Neither is read until the first
     /// connection.
     pub fn new(certs_d: PathBuf, proxies: Proxies) -> Self {
-        OriginClient { requests: Arc::new(Requests::new(certs_d, proxies)) }
+        RegistryClient { requests: Arc::new(Requests::new(certs_d, proxies)) }
     }
 
     /// Downloads a manifest or index in OCI or Docker format, exactly as the registry sends it. The size limit is 4
     /// MiB.
-    pub async fn manifest(&self, origin: &Origin, digest_or_tag: &str) -> Result<Bytes, OriginError> {
+    pub async fn manifest(&self, upstream: &Upstream, digest_or_tag: &str) -> Result<Bytes, RegistryError> {
         let kind = if is_digest(digest_or_tag) {
             "manifest"
         } else if is_tag(digest_or_tag) {
             "tag"
         } else {
-            return Err(invalid(origin, digest_or_tag, "tag or digest"));
+            return Err(invalid(upstream, digest_or_tag, "tag or digest"));
         };
-        self.requests.check_reachable(origin)?;
+        self.requests.check_reachable(upstream)?;
         let manifest = Resource { path: format!("manifests/{digest_or_tag}"), name: format!("{kind} {digest_or_tag}") };
         let headers = HeaderMap::from_iter([(ACCEPT, HeaderValue::from_static(MANIFEST_TYPES))]);
         let attempt = || async {
-            let mut answer = self.requests.get(origin, &manifest, &headers).await?;
-            answer.read(MAX_MANIFEST_BYTES).await.map_err(|error| Failure::of_body(origin, &error))
+            let mut response = self.requests.get(upstream, &manifest, &headers).await?;
+            response.read(MAX_MANIFEST_BYTES).await.map_err(|error| Failure::from_body_error(upstream, &error))
         };
-        self.requests.retry(origin, attempt).await
+        self.requests.retry(upstream, attempt).await
     }
 
     /// Starts downloading a layer or configuration. An interrupted download is resumed up to five times, and times out
     /// after a minute without data.
-    pub async fn blob(&self, origin: &Origin, digest: &str) -> Result<Download, OriginError> {
+    pub async fn blob(&self, upstream: &Upstream, digest: &str) -> Result<Download, RegistryError> {
         if !is_digest(digest) {
-            return Err(invalid(origin, digest, "digest"));
+            return Err(invalid(upstream, digest, "digest"));
         }
-        self.requests.check_reachable(origin)?;
+        self.requests.check_reachable(upstream)?;
         let blob = Resource { path: format!("blobs/{digest}"), name: format!("blob {digest}") };
-        download::start(self.requests.clone(), origin.clone(), blob).await
+        download::start(self.requests.clone(), upstream.clone(), blob).await
     }
 }
 
-fn invalid(origin: &Origin, reference: &str, expected: &str) -> OriginError {
-    OriginError::Other {
-        registry: origin.registry(),
+fn invalid(upstream: &Upstream, reference: &str, expected: &str) -> RegistryError {
+    RegistryError::Other {
+        registry: upstream.registry(),
         reason: format!("`{}` is not a {expected}", printable(reference)),
     }
 }

@@ -11,10 +11,10 @@ use http::header::{CONTENT_RANGE, RANGE};
 use http::{HeaderMap, StatusCode};
 use jaco_http_client::cause;
 
-use crate::error::OriginError;
-use crate::origin::Origin;
+use crate::error::RegistryError;
 use crate::requests::{Requests, Resource};
-use crate::transport::Answer;
+use crate::transport::HttpResponse;
+use crate::upstream::Upstream;
 
 const MAX_RESUMES: u64 = 5;
 
@@ -23,16 +23,20 @@ pub struct Download {
     /// The size, if the registry announced it. The stream then has exactly this length or fails. Otherwise the caller
     /// must enforce a limit.
     pub size: Option<u64>,
-    /// The content, which is downloaded only as fast as it is consumed. An error wraps a [`OriginError`] and ends the
+    /// The content, which is downloaded only as fast as it is consumed. An error wraps a [`RegistryError`] and ends the
     /// stream.
     pub bytes: BoxStream<'static, io::Result<Bytes>>,
 }
 
-pub(crate) async fn start(requests: Arc<Requests>, origin: Origin, blob: Resource) -> Result<Download, OriginError> {
+pub(crate) async fn start(
+    requests: Arc<Requests>,
+    upstream: Upstream,
+    blob: Resource,
+) -> Result<Download, RegistryError> {
     let headers = HeaderMap::new();
-    let answer = requests.retry(&origin, || requests.get(&origin, &blob, &headers)).await?;
-    let size = answer.size;
-    let transfer = Transfer { requests, origin, blob, answer, size, delivered: 0, position: 0, resumes: 0 };
+    let response = requests.retry(&upstream, || requests.get(&upstream, &blob, &headers)).await?;
+    let size = response.size;
+    let transfer = Transfer { requests, upstream, blob, response, size, delivered: 0, position: 0, resumes: 0 };
     let bytes = try_unfold(transfer, |mut transfer| async move {
         Ok(transfer.next().await.map_err(io::Error::other)?.map(|bytes| (bytes, transfer)))
     });
@@ -41,9 +45,9 @@ pub(crate) async fn start(requests: Arc<Requests>, origin: Origin, blob: Resourc
 
 struct Transfer {
     requests: Arc<Requests>,
-    origin: Origin,
+    upstream: Upstream,
     blob: Resource,
-    answer: Answer,
+    response: HttpResponse,
     size: Option<u64>,
     /// The number of bytes delivered to the caller.
     delivered: u64,
@@ -53,9 +57,9 @@ struct Transfer {
 }
 
 impl Transfer {
-    async fn next(&mut self) -> Result<Option<Bytes>, OriginError> {
+    async fn next(&mut self) -> Result<Option<Bytes>, RegistryError> {
         loop {
-            let reason = match self.answer.next().await {
+            let reason = match self.response.next().await {
                 Ok(Some(mut bytes)) => {
                     let known = (self.delivered - self.position).min(bytes.len() as u64);
                     self.position += bytes.len() as u64;
@@ -80,17 +84,17 @@ impl Transfer {
     }
 
     /// Resumes through the registry rather than the server that it redirected to, because a signed URL expires quickly.
-    async fn resume(&mut self, reason: &str) -> Result<(), OriginError> {
+    async fn resume(&mut self, reason: &str) -> Result<(), RegistryError> {
         let headers = HeaderMap::from_iter(format!("bytes={}-", self.delivered).parse().map(|range| (RANGE, range)));
         let mut last_error = self.failed(reason);
         while self.resumes < MAX_RESUMES {
             tokio::time::sleep(Duration::from_secs(self.resumes)).await;
             self.resumes += 1;
             let requests = &self.requests;
-            let origin = &self.origin;
+            let upstream = &self.upstream;
             let blob = &self.blob;
-            match requests.retry(origin, || requests.get(origin, blob, &headers)).await {
-                Ok(answer) => return self.continue_with(answer),
+            match requests.retry(upstream, || requests.get(upstream, blob, &headers)).await {
+                Ok(response) => return self.continue_with(response),
                 // The registry may be restarting.
                 Err(error) if error.is_unreachable() => last_error = error,
                 Err(error) => return Err(error),
@@ -99,32 +103,32 @@ impl Transfer {
         Err(last_error)
     }
 
-    fn continue_with(&mut self, answer: Answer) -> Result<(), OriginError> {
-        let place = place_of(&answer).filter(|(start, _)| *start <= self.delivered);
-        let (start, size) = place.ok_or_else(|| self.failed("the registry resumed at the wrong offset"))?;
+    fn continue_with(&mut self, response: HttpResponse) -> Result<(), RegistryError> {
+        let offset = offset_of(&response).filter(|(start, _)| *start <= self.delivered);
+        let (start, size) = offset.ok_or_else(|| self.failed("the registry resumed at the wrong offset"))?;
         self.size = self.size.or(size);
         // A partial response may end before the blob does, and only the size reveals that.
-        if self.size.is_none() && answer.status == StatusCode::PARTIAL_CONTENT {
+        if self.size.is_none() && response.status == StatusCode::PARTIAL_CONTENT {
             return Err(self.failed("the registry resumed without reporting the size"));
         }
         if self.size.is_some_and(|size| size < self.delivered) {
             return Err(self.failed("the registry sent more data than it announced"));
         }
-        (self.position, self.answer) = (start, answer);
+        (self.position, self.response) = (start, response);
         Ok(())
     }
 
-    fn failed(&self, reason: &str) -> OriginError {
+    fn failed(&self, reason: &str) -> RegistryError {
         let reason = format!("{} was interrupted after {} bytes: {reason}", self.blob.name, self.delivered);
-        OriginError::Other { registry: self.origin.registry(), reason }
+        RegistryError::Other { registry: self.upstream.registry(), reason }
     }
 }
 
 /// Returns the offset in the blob of a response's first byte, and the blob's total size if the response includes it.
-fn place_of(answer: &Answer) -> Option<(u64, Option<u64>)> {
-    if answer.status == StatusCode::OK {
-        return Some((0, answer.size));
+fn offset_of(response: &HttpResponse) -> Option<(u64, Option<u64>)> {
+    if response.status == StatusCode::OK {
+        return Some((0, response.size));
     }
-    let (range, size) = answer.headers.get(CONTENT_RANGE)?.to_str().ok()?.strip_prefix("bytes ")?.split_once('/')?;
+    let (range, size) = response.headers.get(CONTENT_RANGE)?.to_str().ok()?.strip_prefix("bytes ")?.split_once('/')?;
     Some((range.split_once('-')?.0.parse().ok()?, size.parse().ok()))
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 /// An error in downloading a manifest or blob from a registry.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum OriginError {
+pub enum RegistryError {
     /// `jacod` gets no response from the registry, its token server or its storage. Docker may, through a proxy or a
     /// mirror.
     #[error("cannot reach registry {registry}: {reason}")]
@@ -17,7 +17,7 @@ pub enum OriginError {
     /// The registry requires credentials, or rejects the given ones. Many registries also respond this way for a
     /// repository that does not exist.
     #[error("{registry} {reason}; check the image name, or run `jaco registry login {registry}`")]
-    LoginRefused {
+    Unauthorized {
         /// `host[:port]`.
         registry: String,
         /// What was rejected, including the registry's own message.
@@ -51,9 +51,9 @@ pub enum OriginError {
     },
 }
 
-impl OriginError {
+impl RegistryError {
     /// Whether Docker should try the pull itself.
     pub fn is_unreachable(&self) -> bool {
-        matches!(self, OriginError::Unreachable { .. })
+        matches!(self, RegistryError::Unreachable { .. })
     }
 }

@@ -21,32 +21,32 @@ impl<K: Clone + Eq + Hash, V: Clone> Expiring<K, V> {
 
     /// Returns the value and its remaining lifetime.
     pub(crate) fn get(&self, key: &K) -> Option<(V, Duration)> {
-        self.living().get(key).map(|(value, end)| (value.clone(), end.duration_since(Instant::now())))
+        self.unexpired().get(key).map(|(value, expiry)| (value.clone(), expiry.duration_since(Instant::now())))
     }
 
     /// Returns the key's existing value, or inserts `value`. Either way, the entry then lives for at least `ttl`.
-    pub(crate) fn keep(&self, key: K, value: V, life: Duration) -> V {
-        let mut entries = self.living();
+    pub(crate) fn get_or_insert(&self, key: K, value: V, ttl: Duration) -> V {
+        let mut entries = self.unexpired();
         if entries.len() >= self.capacity
             && !entries.contains_key(&key)
-            && let Some(first) = entries.iter().min_by_key(|(_, (_, end))| *end).map(|(key, _)| key.clone())
+            && let Some(first) = entries.iter().min_by_key(|(_, (_, expiry))| *expiry).map(|(key, _)| key.clone())
         {
             entries.remove(&first);
         }
-        let new_end = Instant::now() + life;
-        let (value, end) = entries.entry(key).or_insert((value, new_end));
-        *end = new_end.max(*end);
+        let new_expiry = Instant::now() + ttl;
+        let (value, expiry) = entries.entry(key).or_insert((value, new_expiry));
+        *expiry = new_expiry.max(*expiry);
         value.clone()
     }
 
     pub(crate) fn remove(&self, key: &K) {
-        self.living().remove(key);
+        self.unexpired().remove(key);
     }
 
-    fn living(&self) -> MutexGuard<'_, HashMap<K, (V, Instant)>> {
+    fn unexpired(&self) -> MutexGuard<'_, HashMap<K, (V, Instant)>> {
         let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
-        entries.retain(|_, (_, end)| *end > now);
+        entries.retain(|_, (_, expiry)| *expiry > now);
         entries
     }
 }

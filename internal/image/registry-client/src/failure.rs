@@ -8,9 +8,9 @@ use http::{HeaderMap, HeaderValue, StatusCode};
 use jaco_http_client::{cause, printable, retry_after};
 use serde_json::Value;
 
-use crate::error::OriginError;
-use crate::origin::Origin;
-use crate::transport::{Answer, SendError};
+use crate::error::RegistryError;
+use crate::transport::{HttpResponse, SendError};
+use crate::upstream::Upstream;
 
 const MAX_ERROR_BYTES: usize = 16 * 1024;
 /// The status is already known by then, and the body only adds detail.
@@ -24,74 +24,78 @@ pub(crate) enum Failure {
     /// The server asks the client to retry later.
     Busy {
         reason: String,
-        pause: Option<Duration>,
+        delay: Option<Duration>,
     },
     /// A retry may succeed.
-    Passing(OriginError),
-    Final(OriginError),
+    Transient(RegistryError),
+    Permanent(RegistryError),
 }
 
 impl Failure {
-    pub(crate) fn other(origin: &Origin, reason: impl Into<String>) -> Self {
-        Failure::Final(OriginError::Other { registry: origin.registry(), reason: reason.into() })
+    pub(crate) fn other(upstream: &Upstream, reason: impl Into<String>) -> Self {
+        Failure::Permanent(RegistryError::Other { registry: upstream.registry(), reason: reason.into() })
     }
 
-    pub(crate) fn unreachable(origin: &Origin, reason: String) -> Self {
-        Failure::Final(OriginError::Unreachable { registry: origin.registry(), reason })
+    pub(crate) fn unreachable(upstream: &Upstream, reason: String) -> Self {
+        Failure::Permanent(RegistryError::Unreachable { registry: upstream.registry(), reason })
     }
 
-    pub(crate) fn of_send(origin: &Origin, error: SendError) -> Self {
+    pub(crate) fn from_send_error(upstream: &Upstream, error: SendError) -> Self {
         match error {
             SendError::NoConnection(reason) => Failure::NoConnection(reason),
             SendError::Broken(reason) => {
-                Failure::Passing(OriginError::Unreachable { registry: origin.registry(), reason })
+                Failure::Transient(RegistryError::Unreachable { registry: upstream.registry(), reason })
             }
-            SendError::Silent(reason) => Failure::unreachable(origin, reason),
+            SendError::TimedOut(reason) => Failure::unreachable(upstream, reason),
         }
     }
 
-    pub(crate) fn of_body(origin: &Origin, error: &io::Error) -> Self {
+    pub(crate) fn from_body_error(upstream: &Upstream, error: &io::Error) -> Self {
         match error.kind() {
-            io::ErrorKind::TimedOut => Failure::unreachable(origin, cause(error)),
-            io::ErrorKind::FileTooLarge => Failure::other(origin, cause(error)),
-            _ => Failure::Passing(OriginError::Other { registry: origin.registry(), reason: cause(error) }),
+            io::ErrorKind::TimedOut => Failure::unreachable(upstream, cause(error)),
+            io::ErrorKind::FileTooLarge => Failure::other(upstream, cause(error)),
+            _ => Failure::Transient(RegistryError::Other { registry: upstream.registry(), reason: cause(error) }),
         }
     }
 
     /// Classifies a status that means the same from the registry, its token server and its storage. `response`
     /// describes the response.
-    pub(crate) fn of_status(origin: &Origin, status: StatusCode, headers: &HeaderMap, answer: String) -> Self {
-        let registry = origin.registry();
-        let reason = answer;
+    pub(crate) fn from_status(upstream: &Upstream, status: StatusCode, headers: &HeaderMap, response: String) -> Self {
+        let registry = upstream.registry();
+        let reason = response;
         match (status.as_u16(), retry_after(headers, SystemTime::now())) {
-            (429, pause) | (503, pause @ Some(_)) => Failure::Busy { reason, pause },
-            (502..=504, _) => Failure::Passing(OriginError::Unreachable { registry, reason }),
-            (408 | 500, _) => Failure::Passing(OriginError::Other { registry, reason }),
-            _ => Failure::other(origin, reason),
+            (429, delay) | (503, delay @ Some(_)) => Failure::Busy { reason, delay },
+            (502..=504, _) => Failure::Transient(RegistryError::Unreachable { registry, reason }),
+            (408 | 500, _) => Failure::Transient(RegistryError::Other { registry, reason }),
+            _ => Failure::other(upstream, reason),
         }
     }
 
     /// Classifies a response from the registry or its token server. `sent` is the request's `Authorization` header.
-    pub(crate) async fn of_answer(origin: &Origin, mut answer: Answer, sent: Option<&HeaderValue>) -> Self {
-        let message = if answer.is_redirected {
+    pub(crate) async fn from_response(
+        upstream: &Upstream,
+        mut response: HttpResponse,
+        sent: Option<&HeaderValue>,
+    ) -> Self {
+        let message = if response.is_redirected {
             None
         } else {
-            let body = tokio::time::timeout(ERROR_BODY_TIMEOUT, answer.read(MAX_ERROR_BYTES)).await;
-            body.ok().and_then(|body| message(&body.ok()?, &secrets(origin, sent)))
+            let body = tokio::time::timeout(ERROR_BODY_TIMEOUT, response.read(MAX_ERROR_BYTES)).await;
+            body.ok().and_then(|body| message(&body.ok()?, &secrets(upstream, sent)))
         };
         let words = match message {
-            Some(message) => format!("{}, {message}", status_text(answer.status)),
-            None => status_text(answer.status),
+            Some(message) => format!("{}, {message}", status_text(response.status)),
+            None => status_text(response.status),
         };
-        if !matches!(answer.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
-            return Failure::of_status(origin, answer.status, &answer.headers, words);
+        if !matches!(response.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
+            return Failure::from_status(upstream, response.status, &response.headers, words);
         }
-        let path = origin.repository.path();
-        let reason = match &origin.login {
+        let path = upstream.repository.path();
+        let reason = match &upstream.login {
             Some(login) => format!("rejected the credentials of {} for {path} ({words})", printable(&login.username)),
             None => format!("requires credentials for {path} ({words})"),
         };
-        Failure::Final(OriginError::LoginRefused { registry: origin.registry(), reason })
+        Failure::Permanent(RegistryError::Unauthorized { registry: upstream.registry(), reason })
     }
 }
 
@@ -101,8 +105,8 @@ pub(crate) fn status_text(status: StatusCode) -> String {
 
 /// Returns the secrets to redact from an error, longest first. Redacting a secret that is part of another would expose
 /// the rest of the other.
-fn secrets(origin: &Origin, sent: Option<&HeaderValue>) -> Vec<String> {
-    let mut secrets = Vec::from_iter(origin.login.iter().flat_map(|login| [login.encoded(), login.password.clone()]));
+fn secrets(upstream: &Upstream, sent: Option<&HeaderValue>) -> Vec<String> {
+    let mut secrets = Vec::from_iter(upstream.login.iter().flat_map(|login| [login.encoded(), login.password.clone()]));
     secrets.extend(sent.and_then(|value| Some(value.to_str().ok()?.split_once(' ')?.1.to_owned())));
     secrets.retain(|secret| !secret.is_empty());
     secrets.sort_by_key(|secret| Reverse(secret.len()));

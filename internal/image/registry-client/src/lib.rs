@@ -6,7 +6,7 @@
 //! - Every wait, and everything that is kept in memory, has a limit.
 //! - Nothing is checked against its digest: the caller must do that.
 //!
-//! There is no support for mirrors or client certificates. A registry that needs them is [`OriginError::Unreachable`].
+//! There is no support for mirrors or client certificates. A registry that needs them is [`RegistryError::Unreachable`].
 
 mod challenge;
 mod client;
@@ -14,7 +14,6 @@ mod download;
 mod error;
 mod expiring;
 mod failure;
-mod origin;
 mod redirect;
 mod repository;
 mod requests;
@@ -22,9 +21,10 @@ mod requests;
 mod tests;
 mod token;
 mod transport;
+mod upstream;
 
-pub use client::OriginClient;
+pub use client::RegistryClient;
 pub use download::Download;
-pub use error::OriginError;
-pub use origin::{Login, Origin};
+pub use error::RegistryError;
 pub use repository::Repository;
+pub use upstream::{Login, Upstream};

@@ -5,8 +5,8 @@ use http::{HeaderMap, StatusCode};
 use url::{Position, Url};
 
 use crate::failure::{Failure, status_text};
-use crate::origin::Origin;
-use crate::transport::{Answer, Transport};
+use crate::transport::{HttpResponse, Transport};
+use crate::upstream::Upstream;
 
 const MAX_REDIRECTS: usize = 10;
 
@@ -14,57 +14,57 @@ const MAX_REDIRECTS: usize = 10;
 /// redirects to.
 pub(crate) async fn follow(
     transport: &Transport,
-    origin: &Origin,
+    upstream: &Upstream,
     start: &Url,
     mut headers: HeaderMap,
-) -> Result<Answer, Failure> {
+) -> Result<HttpResponse, Failure> {
     let mut url = start.clone();
     let mut has_left = false;
     for redirects in 0..=MAX_REDIRECTS {
-        let sent = transport.get(origin.repository.registry(), &url, headers.clone()).await;
-        let mut answer = sent.map_err(|error| match Failure::of_send(origin, error) {
+        let sent = transport.get(upstream.repository.registry(), &url, headers.clone()).await;
+        let mut response = sent.map_err(|error| match Failure::from_send_error(upstream, error) {
             // The first server responded, so its scheme is correct.
-            Failure::NoConnection(reason) if redirects > 0 => Failure::unreachable(origin, reason),
+            Failure::NoConnection(reason) if redirects > 0 => Failure::unreachable(upstream, reason),
             failure => failure,
         })?;
-        if !matches!(answer.status.as_u16(), 301 | 302 | 303 | 307 | 308) {
-            if has_left && !answer.status.is_success() {
-                return Err(failure_elsewhere(origin, &url, &answer));
+        if !matches!(response.status.as_u16(), 301 | 302 | 303 | 307 | 308) {
+            if has_left && !response.status.is_success() {
+                return Err(redirect_target_failure(upstream, &url, &response));
             }
-            answer.is_redirected = redirects > 0;
-            return Ok(answer);
+            response.is_redirected = redirects > 0;
+            return Ok(response);
         }
-        let location = answer.headers.get(LOCATION).and_then(|location| location.to_str().ok());
-        url = resolve(origin, &url, location.unwrap_or_default(), "a redirect")?;
+        let location = response.headers.get(LOCATION).and_then(|location| location.to_str().ok());
+        url = resolve(upstream, &url, location.unwrap_or_default(), "a redirect")?;
         if url.origin() != start.origin() {
             has_left = true;
             headers.remove(AUTHORIZATION);
         }
     }
-    Err(Failure::other(origin, format!("more than {MAX_REDIRECTS} redirects")))
+    Err(Failure::other(upstream, format!("more than {MAX_REDIRECTS} redirects")))
 }
 
 /// Resolves a URL from a server, and checks that it is allowed for this registry. `subject` describes the URL's source
 /// in errors.
-pub(crate) fn resolve(origin: &Origin, base: &Url, reference: &str, subject: &str) -> Result<Url, Failure> {
+pub(crate) fn resolve(upstream: &Upstream, base: &Url, reference: &str, subject: &str) -> Result<Url, Failure> {
     let named = if reference.is_empty() { None } else { base.join(reference).ok() };
     match named {
-        Some(url) if url.scheme() == "https" || (url.scheme() == "http" && origin.is_insecure) => Ok(url),
+        Some(url) if url.scheme() == "https" || (url.scheme() == "http" && upstream.is_insecure) => Ok(url),
         Some(url) if url.scheme() == "http" => {
             let reason = format!("{subject} points to plain HTTP, but Docker does not list the registry as insecure");
-            Err(Failure::other(origin, reason))
+            Err(Failure::other(upstream, reason))
         }
-        _ => Err(Failure::other(origin, format!("{subject} has no valid URL"))),
+        _ => Err(Failure::other(upstream, format!("{subject} has no valid URL"))),
     }
 }
 
 /// Omits the body, because object stores echo the URL's signature in it.
-fn failure_elsewhere(origin: &Origin, url: &Url, answer: &Answer) -> Failure {
+fn redirect_target_failure(upstream: &Upstream, url: &Url, response: &HttpResponse) -> Failure {
     let host = &url[Position::BeforeHost..Position::AfterPort];
-    let reason = format!("the registry redirected to {host}, which responded with {}", status_text(answer.status));
-    if answer.status == StatusCode::UNAUTHORIZED {
+    let reason = format!("the registry redirected to {host}, which responded with {}", status_text(response.status));
+    if response.status == StatusCode::UNAUTHORIZED {
         // Responding to its challenge would send the credentials to a token server of its choice.
-        return Failure::unreachable(origin, reason);
+        return Failure::unreachable(upstream, reason);
     }
-    Failure::of_status(origin, answer.status, &answer.headers, reason)
+    Failure::from_status(upstream, response.status, &response.headers, reason)
 }

@@ -1,10 +1,10 @@
 //! Tests the client through its public interface, against servers on loopback.
 
+mod auth;
 mod downloads;
-mod logins;
 mod mock;
 mod names;
-mod pauses;
 mod proxies;
 mod redirects;
+mod retries;
 mod schemes;

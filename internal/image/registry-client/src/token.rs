@@ -13,72 +13,73 @@ use tokio::time::Instant;
 use url::Url;
 
 use crate::challenge::TokenServer;
-use crate::error::OriginError;
+use crate::error::RegistryError;
 use crate::failure::Failure;
-use crate::origin::{Login, Origin};
 use crate::redirect::{follow, resolve};
 use crate::transport::Transport;
+use crate::upstream::{Login, Upstream};
 
-const MAX_ANSWER_BYTES: usize = 128 * 1024;
+const MAX_RESPONSE_BYTES: usize = 128 * 1024;
 /// The protocol's default token lifetime, which is also its minimum.
-const SHORTEST_LIFE: Duration = Duration::from_secs(60);
-pub(crate) const LONGEST_LIFE: Duration = Duration::from_hours(1);
+const MIN_TOKEN_TTL: Duration = Duration::from_secs(60);
+pub(crate) const MAX_TOKEN_TTL: Duration = Duration::from_hours(1);
 /// Ensures that a token does not expire on its way to the registry.
-const MARGIN: Duration = Duration::from_secs(10);
+const EXPIRY_MARGIN: Duration = Duration::from_secs(10);
 /// How long rejected credentials are not sent again. The downloads of one pull do not all start at the same moment.
-const REFUSAL_LIFE: Duration = Duration::from_secs(5);
+const REJECTION_TTL: Duration = Duration::from_secs(5);
 
 /// An `Authorization` header value and its expiry.
 #[derive(Clone)]
 pub(crate) struct Grant {
     pub(crate) value: HeaderValue,
-    end: Instant,
+    expiry: Instant,
 }
 
 impl Grant {
-    fn new(value: &str, life: Duration) -> Option<Grant> {
+    fn new(value: &str, ttl: Duration) -> Option<Grant> {
         let mut value = HeaderValue::from_str(value).ok()?;
         value.set_sensitive(true);
-        Some(Grant { value, end: Instant::now() + life.clamp(SHORTEST_LIFE, LONGEST_LIFE) - MARGIN })
+        Some(Grant { value, expiry: Instant::now() + ttl.clamp(MIN_TOKEN_TTL, MAX_TOKEN_TTL) - EXPIRY_MARGIN })
     }
 
     pub(crate) fn basic(login: &Login) -> Option<Grant> {
-        Grant::new(&format!("Basic {}", login.encoded()), LONGEST_LIFE)
+        Grant::new(&format!("Basic {}", login.encoded()), MAX_TOKEN_TTL)
     }
 
     /// Requests a token from the token server that the registry at `base` specified.
     pub(crate) async fn bearer(
         transport: &Transport,
-        origin: &Origin,
+        upstream: &Upstream,
         base: &Url,
         server: &TokenServer,
     ) -> Result<Grant, Failure> {
-        let mut url = resolve(origin, base, &server.realm, "the address of its token server")?;
-        let pull = format!("repository:{}:pull", origin.repository.path());
+        let mut url = resolve(upstream, base, &server.realm, "the address of its token server")?;
+        let pull = format!("repository:{}:pull", upstream.repository.path());
         if !server.service.is_empty() {
             url.query_pairs_mut().append_pair("service", &server.service);
         }
         url.query_pairs_mut()
             .append_pair("scope", &pull)
             .extend_pairs(server.scope.split_whitespace().filter(|scope| *scope != pull).map(|scope| ("scope", scope)));
-        let basic = origin.login.as_ref().and_then(Grant::basic);
+        let basic = upstream.login.as_ref().and_then(Grant::basic);
         let headers = HeaderMap::from_iter(basic.map(|basic| (AUTHORIZATION, basic.value)));
-        let mut answer = follow(transport, origin, &url, headers).await.map_err(|failure| match failure {
+        let mut response = follow(transport, upstream, &url, headers).await.map_err(|failure| match failure {
             // The registry responded, so its scheme is correct.
-            Failure::NoConnection(reason) => Failure::unreachable(origin, format!("its token server {reason}")),
+            Failure::NoConnection(reason) => Failure::unreachable(upstream, format!("its token server {reason}")),
             failure => failure,
         })?;
-        if !answer.status.is_success() {
-            return Err(Failure::of_answer(origin, answer, None).await);
+        if !response.status.is_success() {
+            return Err(Failure::from_response(upstream, response, None).await);
         }
-        let body = answer.read(MAX_ANSWER_BYTES).await.map_err(|error| Failure::of_body(origin, &error))?;
+        let body =
+            response.read(MAX_RESPONSE_BYTES).await.map_err(|error| Failure::from_body_error(upstream, &error))?;
         let json: Value = serde_json::from_slice(&body).unwrap_or_default();
         let token = ["token", "access_token"].iter().find_map(|key| json[key].as_str().filter(|text| !text.is_empty()));
         // Ignore `issued_at`: the clocks may differ, and an expired token is replaced after the registry's 401.
-        let life = Duration::from_secs(json["expires_in"].as_u64().unwrap_or_default());
+        let ttl = Duration::from_secs(json["expires_in"].as_u64().unwrap_or_default());
         token
-            .and_then(|token| Grant::new(&format!("Bearer {token}"), life))
-            .ok_or_else(|| Failure::other(origin, "its token server responded without a valid token"))
+            .and_then(|token| Grant::new(&format!("Bearer {token}"), ttl))
+            .ok_or_else(|| Failure::other(upstream, "its token server responded without a valid token"))
     }
 }
 
@@ -91,14 +92,14 @@ struct Renewals {
     count: u64,
     last: Option<Result<Grant, Failure>>,
     /// Set if `last` is a rejection of the credentials.
-    refused_until: Option<Instant>,
+    rejected_until: Option<Instant>,
 }
 
 impl Renewals {
     fn record(&mut self, outcome: Result<Grant, Failure>) {
-        let is_refusal = matches!(outcome, Err(Failure::Final(OriginError::LoginRefused { .. })));
-        let refused_until = is_refusal.then(|| Instant::now() + REFUSAL_LIFE);
-        *self = Renewals { count: self.count + 1, last: Some(outcome), refused_until };
+        let is_rejection = matches!(outcome, Err(Failure::Permanent(RegistryError::Unauthorized { .. })));
+        let rejected_until = is_rejection.then(|| Instant::now() + REJECTION_TTL);
+        *self = Renewals { count: self.count + 1, last: Some(outcome), rejected_until };
     }
 }
 
@@ -106,13 +107,13 @@ impl GrantSlot {
     /// Returns the `Authorization` value, if one is valid, and the number of renewals so far.
     pub(crate) async fn current(&self) -> (Option<HeaderValue>, u64) {
         let renewals = self.0.lock().await;
-        let valid = renewals.last.iter().flatten().find(|grant| grant.end > Instant::now());
+        let valid = renewals.last.iter().flatten().find(|grant| grant.expiry > Instant::now());
         (valid.map(|grant| grant.value.clone()), renewals.count)
     }
 
     /// Replaces a password that the registry no longer accepts with its rejection.
-    pub(crate) async fn refuse(&self, refusal: Failure) {
-        self.0.lock().await.record(Err(refusal));
+    pub(crate) async fn reject(&self, rejection: Failure) {
+        self.0.lock().await.record(Err(rejection));
     }
 
     /// Runs `renewal`, unless another request has renewed since the caller saw the count `seen`. Failures are shared
@@ -123,11 +124,11 @@ impl GrantSlot {
         renewal: impl Future<Output = Result<Grant, Failure>>,
     ) -> Result<HeaderValue, Failure> {
         let mut renewals = self.0.lock().await;
-        let is_refused = renewals.refused_until.is_some_and(|end| end > Instant::now());
+        let is_rejected = renewals.rejected_until.is_some_and(|expiry| expiry > Instant::now());
         let was_renewed_meanwhile = renewals.count != seen;
-        let reusable = if is_refused || was_renewed_meanwhile { renewals.last.clone() } else { None };
+        let reusable = if is_rejected || was_renewed_meanwhile { renewals.last.clone() } else { None };
         let outcome = match reusable {
-            Some(Ok(grant)) if grant.end > Instant::now() => Ok(grant),
+            Some(Ok(grant)) if grant.expiry > Instant::now() => Ok(grant),
             Some(Err(failure)) => Err(failure),
             Some(Ok(_)) | None => {
                 let outcome = renewal.await;

@@ -8,13 +8,13 @@ use http::HeaderMap;
 use jaco_http_client::{Client, Connection, Proxies, Request, cause, host_and_port, within};
 use url::Url;
 
-pub(crate) type Answer = jaco_http_client::Response;
+pub(crate) type HttpResponse = jaco_http_client::Response;
 
 /// Timeout for the DNS lookup, connection and handshake together. One dead name server alone costs 5 s.
-const OPEN_TIMEOUT: Duration = Duration::from_secs(15);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 /// Timeout for the response headers, for a small body, and for each chunk of a blob. A pull-through cache queries its
 /// own upstream first.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The reason why a request received no response. The message includes the host, but no other part of the URL.
 pub(crate) enum SendError {
@@ -23,7 +23,7 @@ pub(crate) enum SendError {
     /// The connection was closed.
     Broken(String),
     /// The request timed out.
-    Silent(String),
+    TimedOut(String),
 }
 
 pub(crate) struct Transport {
@@ -37,25 +37,29 @@ impl Transport {
     }
 
     /// Sends a GET request. As in Docker, the CAs of `registry` also apply to its token server and its storage.
-    pub(crate) async fn get(&self, registry: &str, url: &Url, headers: HeaderMap) -> Result<Answer, SendError> {
+    pub(crate) async fn get(&self, registry: &str, url: &Url, headers: HeaderMap) -> Result<HttpResponse, SendError> {
         let host = host_and_port(url);
-        let opened = within(OPEN_TIMEOUT, Box::pin(self.open(registry, url))).await;
+        let opened = within(CONNECT_TIMEOUT, Box::pin(self.open(registry, url))).await;
         let connection = opened.map_err(|error| SendError::NoConnection(format!("{host}: {}", cause(&error))))?;
         let request = Request { headers, ..Request::get(url.clone()) };
-        let sent = async { connection.send(request.into_http()?, ANSWER_TIMEOUT).await };
+        let sent = async { connection.send(request.into_http()?, RESPONSE_TIMEOUT).await };
         sent.await.map_err(|error| {
             let reason = format!("{host}: {}", cause(&error));
-            if error.kind() == io::ErrorKind::TimedOut { SendError::Silent(reason) } else { SendError::Broken(reason) }
+            if error.kind() == io::ErrorKind::TimedOut {
+                SendError::TimedOut(reason)
+            } else {
+                SendError::Broken(reason)
+            }
         })
     }
 
     /// Reads the registry's certificate directory every time, so that a new CA takes effect immediately.
     async fn open(&self, registry: &str, url: &Url) -> io::Result<Connection> {
-        let folder = self.certs_d.join(registry);
-        let roots = if url.scheme() == "http" { String::new() } else { read_roots(&folder).await };
+        let dir = self.certs_d.join(registry);
+        let roots = if url.scheme() == "http" { String::new() } else { read_roots(&dir).await };
         if !roots.is_empty() {
             let unusable =
-                |reason| io::Error::other(format!("cannot use the CA certificates in {}: {reason}", folder.display()));
+                |reason| io::Error::other(format!("cannot use the CA certificates in {}: {reason}", dir.display()));
             self.client.connector(&roots).await.map_err(unusable)?;
         }
         self.client.open(url, &roots, None).await
@@ -63,9 +67,9 @@ impl Transport {
 }
 
 /// Skips unreadable files: the system CAs may be sufficient, and otherwise the handshake fails.
-async fn read_roots(folder: &Path) -> String {
+async fn read_roots(dir: &Path) -> String {
     let mut roots = Vec::new();
-    if let Ok(mut entries) = tokio::fs::read_dir(folder).await {
+    if let Ok(mut entries) = tokio::fs::read_dir(dir).await {
         while let Ok(Some(entry)) = entries.next_entry().await {
             if entry.path().extension().is_some_and(|extension| extension == "crt") {
                 roots.extend(tokio::fs::read_to_string(entry.path()).await);

@@ -20,7 +20,7 @@ pub use self::order::check_names;
 use self::order::take_in_order;
 
 /// Checks that every node supports builds and pushes.
-pub fn check_level(view: &View) -> Result<(), UserError> {
+pub fn check_feature_level(view: &View) -> Result<(), UserError> {
     if view.cluster().is_some_and(ClusterMeta::builds_images) {
         return Ok(());
     }
@@ -48,7 +48,7 @@ pub(crate) fn tickets(spec: &DeploymentSpec, request: &v1::ApplyRequest) -> BTre
 
 /// Replaces the builds in the spec with their images. A dry run returns the builds that the apply still needs, in build
 /// order.
-pub(crate) fn put_built_images(
+pub(crate) fn assign_built_images(
     view: &View,
     spec: &mut DeploymentSpec,
     request: &v1::ApplyRequest,
@@ -68,11 +68,11 @@ pub(crate) fn put_built_images(
             let stays = !request.pull && service.pull_policy != PullPolicy::Always;
             let same = before.filter(|before| stays && before.container.image == service.container.image);
             if let Some(image) = same.and_then(built_image) {
-                put(service, image);
+                set_image(service, image);
             }
             continue;
         }
-        check_level(view)?;
+        check_feature_level(view)?;
         let input = request.builds.get(name.as_str()).ok_or_else(|| {
             let text = format!("the client sent no build input for service {name:?}; upgrade `jaco`");
             UserError::new(ErrorCode::VersionIncompatible, text)
@@ -90,7 +90,7 @@ pub(crate) fn put_built_images(
             }
         };
         match image {
-            Some(image) => put(service, image),
+            Some(image) => set_image(service, image),
             None if request.dry_run && input.ticket.is_none() => {
                 match needed.iter_mut().find(|build| build.fingerprint == fingerprint) {
                     Some(same) => same.services.push(name.to_string()),
@@ -101,7 +101,7 @@ pub(crate) fn put_built_images(
                         bases,
                     }),
                 }
-                put(
+                set_image(
                     service,
                     v1::BuiltImageResponse { fingerprint, digest: NOT_BUILT.to_owned(), ..Default::default() },
                 );
@@ -138,7 +138,7 @@ fn share_built_images(spec: &mut DeploymentSpec, without_build: &[ServiceName]) 
     let built = BTreeMap::from_iter(built);
     for (_, service) in spec.services.iter_mut().filter(|(name, _)| without_build.contains(name)) {
         if let Some(image) = built.get(&service.container.image) {
-            put(service, image.clone());
+            set_image(service, image.clone());
         }
     }
 }
@@ -151,7 +151,7 @@ fn built_image(service: &ServiceSpec) -> Option<v1::BuiltImageResponse> {
     })
 }
 
-fn put(service: &mut ServiceSpec, image: v1::BuiltImageResponse) {
+fn set_image(service: &mut ServiceSpec, image: v1::BuiltImageResponse) {
     service.image_source = ImageSource::Cluster;
     service.container.digest = Some(image.digest);
     service.architectures = image.architectures.into_iter().collect();

@@ -1,10 +1,10 @@
 //! Prevents a first apply from starting on empty volumes when Docker Compose has volumes for the same project.
 
+mod conflicts;
+mod dry_run;
 mod fixed_names;
-mod foreseen;
 mod images;
-mod missed;
-mod objection;
+mod matching;
 mod other_names;
 mod search;
 #[cfg(test)]
@@ -18,16 +18,18 @@ use jaco_types::{
     Deployment, DeploymentLimit, DeploymentSpec, ErrorCode, HostPaths, Node, Requester, UserError, store_key,
 };
 
-pub(crate) use fixed_names::follow_fixed_names;
+pub(crate) use fixed_names::apply_volume_renames;
 pub use images::RunningImages;
 pub(crate) use search::Findings;
 
-use self::foreseen::after_copies;
-use self::missed::{has_data, is_all_settled, is_settled, may_use_data, missed, passed_over, without_data};
-use self::objection::{described, fit_nothing, objection};
-use self::other_names::about_alike;
+use self::conflicts::{describe, find_conflict, unmatched_message};
+use self::dry_run::after_copies;
+use self::matching::{
+    has_data, is_all_settled, is_settled, may_use_data, unmatched_volumes, volumes_to_copy, without_data,
+};
+use self::other_names::similar_volumes_warning;
 
-const MOVE_IN_AGAIN: &str = "repeat the migration as described in the guide \"Migrate from Docker Compose\"";
+const MIGRATE_AGAIN_HINT: &str = "repeat the migration as described in the guide \"Migrate from Docker Compose\"";
 
 /// The Compose data that an apply found.
 #[derive(Debug, Default)]
@@ -49,7 +51,7 @@ fn warning(text: String) -> v1::Remark {
 ///
 /// Unless the node is known to have had some, this is only a warning: a cluster must accept new deployments while a
 /// node is down.
-fn about_silent_node(
+fn check_unresponsive_node(
     view: &View,
     spec: &DeploymentSpec,
     request: &v1::ApplyRequest,
@@ -95,7 +97,7 @@ fn projects(spec: &DeploymentSpec, request: &v1::ApplyRequest) -> Vec<String> {
 }
 
 /// Warns about the spec's volumes that start `empty` after a copy, and the Compose volumes that are `left` uncopied.
-fn about_the_rest(empty: &BTreeSet<String>, left: &[ComposeVolume]) -> Option<String> {
+fn uncopied_warning(empty: &BTreeSet<String>, left: &[ComposeVolume]) -> Option<String> {
     let mut facts = Vec::new();
     if !empty.is_empty() {
         facts.push(format!(
@@ -104,7 +106,7 @@ fn about_the_rest(empty: &BTreeSet<String>, left: &[ComposeVolume]) -> Option<St
         ));
     }
     if !left.is_empty() {
-        facts.push(format!("these Compose volumes are not copied: {}", described(left)));
+        facts.push(format!("these Compose volumes are not copied: {}", describe(left)));
     }
     let text = format!("{}. If this is unexpected, check the project, service and volume names", facts.join("; "));
     (!facts.is_empty()).then_some(text)
@@ -114,9 +116,9 @@ fn about_the_rest(empty: &BTreeSet<String>, left: &[ComposeVolume]) -> Option<St
 /// the name is in use.
 ///
 /// Errors: `permission_denied`.
-fn refuse_foreign(identity: &str, limit: &DeploymentLimit, volumes: &[ComposeVolume]) -> Result<(), UserError> {
+fn check_volume_scope(identity: &str, limit: &DeploymentLimit, volumes: &[ComposeVolume]) -> Result<(), UserError> {
     let Some(foreign) = volumes.iter().find(|volume| !limit.allows(&volume.project)) else { return Ok(()) };
-    Err(limit.refusal_to_add(
+    Err(limit.denied_to_add(
         identity,
         "volumes",
         &format!("volume {}, because that name is already in use", foreign.name),
@@ -124,7 +126,7 @@ fn refuse_foreign(identity: &str, limit: &DeploymentLimit, volumes: &[ComposeVol
 }
 
 /// Evaluates a first apply. A volume in the spec is renamed if its name conflicts with a Compose volume.
-fn judge(
+fn evaluate(
     view: &View,
     by: &Requester,
     spec: &mut DeploymentSpec,
@@ -135,26 +137,26 @@ fn judge(
     let projects = projects(spec, request);
     let mut found = FoundData::default();
     for (_, volume) in &findings.own {
-        fixed_names::make_way(spec, &volume.name);
+        fixed_names::rename_conflicting(spec, &volume.name);
     }
     if choice == ComposeData::Copy && !request.compose_node.is_empty() {
-        findings.keep_to_node(&request.compose_node);
+        findings.restrict_to_node(&request.compose_node);
     }
-    for node in &findings.silent {
-        found.remarks.extend(about_silent_node(view, spec, request, node)?);
+    for node in &findings.unresponsive {
+        found.remarks.extend(check_unresponsive_node(view, spec, request, node)?);
     }
-    let mut volumes = missed(spec, &projects, findings.own.clone());
+    let mut volumes = volumes_to_copy(spec, &projects, findings.own.clone());
     volumes.retain(|volume| choice != ComposeData::Unspecified || !is_settled(view, spec, volume));
-    refuse_foreign(&by.identity, &by.deployments, &volumes)?;
+    check_volume_scope(&by.identity, &by.deployments, &volumes)?;
     found.images = RunningImages::new(spec, std::mem::take(&mut findings.digests), &volumes);
-    let decision = match findings.question(view, spec, request, &volumes) {
+    let decision = match findings.ambiguous_project_message(view, spec, request, &volumes) {
         Some(question) => Err(question),
-        None => weigh(view, spec, request, &findings, &volumes),
+        None => decide(view, spec, request, &findings, &volumes),
     };
     match decision {
         Ok(None) => {}
         Ok(Some(text)) if request.dry_run => found.remarks.push(warning(text)),
-        Ok(Some(text)) => found.remarks.push(warning(format!("{text}. To do so, {MOVE_IN_AGAIN}"))),
+        Ok(Some(text)) => found.remarks.push(warning(format!("{text}. To do so, {MIGRATE_AGAIN_HINT}"))),
         Err(text) if request.dry_run && choice == ComposeData::Unspecified => {
             let plan = if volumes.is_empty() { "" } else { "; this plan assumes that the volumes are copied" };
             found.remarks.push(warning(format!("{text}. The apply will be rejected until you choose{plan}")));
@@ -172,7 +174,7 @@ fn judge(
 
 /// Returns an optional warning if the apply can proceed, or the reason why it cannot. `volumes` are the Compose volumes
 /// that its services would otherwise start without.
-fn weigh(
+fn decide(
     view: &View,
     spec: &DeploymentSpec,
     request: &v1::ApplyRequest,
@@ -181,21 +183,24 @@ fn weigh(
 ) -> Result<Option<String>, String> {
     let choice = request.compose_data();
     let empty = without_data(view, spec, volumes);
-    let left = passed_over(spec, &projects(spec, request), findings.own.clone(), volumes);
+    let left = unmatched_volumes(spec, &projects(spec, request), findings.own.clone(), volumes);
     if choice != ComposeData::Leave && volumes.is_empty() && !left.is_empty() && !has_data(view, spec) {
         // A service that declares no volumes may still have data, depending on its image.
         if choice == ComposeData::Unspecified && empty.is_empty() {
-            return Ok(Some(fit_nothing(&left)));
+            return Ok(Some(unmatched_message(&left)));
         }
-        return Err(format!("{}. To start with empty volumes, apply with `--empty-compose-data`", fit_nothing(&left)));
+        return Err(format!(
+            "{}. To start with empty volumes, apply with `--empty-compose-data`",
+            unmatched_message(&left)
+        ));
     }
     let starts_empty = volumes.is_empty() && !has_data(view, spec);
-    let alike = if starts_empty { findings.alike(spec) } else { None };
-    match (objection(view, spec, request, volumes), alike, choice) {
-        (Some(text), Some(alike), _) => Err(format!("{text}. Possible matches: {alike}")),
+    let similar = if starts_empty { findings.similar_volumes(spec) } else { None };
+    match (find_conflict(view, spec, request, volumes), similar, choice) {
+        (Some(text), Some(similar), _) => Err(format!("{text}. Possible matches: {similar}")),
         (Some(text), None, _) => Err(text),
-        (None, _, ComposeData::Copy) => Ok(about_the_rest(&empty, &left)),
-        (None, Some(alike), ComposeData::Unspecified) => Ok(Some(about_alike(&alike, request))),
+        (None, _, ComposeData::Copy) => Ok(uncopied_warning(&empty, &left)),
+        (None, Some(similar), ComposeData::Unspecified) => Ok(Some(similar_volumes_warning(&similar, request))),
         (None, _, ComposeData::Unspecified | ComposeData::Leave) => Ok(None),
     }
 }
@@ -221,12 +226,12 @@ pub(crate) fn query(
     // The query waits for an unresponsive node, so it is sent only if the result matters.
     let is_irrelevant = choice != ComposeData::Copy && !may_use_data(spec);
     let is_needed = !exists && !is_decided && !is_irrelevant && view.records_volumes();
-    Ok(is_needed.then(|| search::question(spec, request)))
+    Ok(is_needed.then(|| search::query(spec, request)))
 }
 
 /// Decides on the results of [`query`]. Renames each volume of the spec that has the name of a Docker Compose volume.
 ///
-/// Errors: those of [`refuse_foreign`]; `data_choice_needed`, for which a dry run without a choice gets a warning.
+/// Errors: those of [`check_volume_scope`]; `data_choice_needed`, for which a dry run without a choice gets a warning.
 pub(crate) fn admit(
     view: &View,
     by: &Requester,
@@ -238,17 +243,17 @@ pub(crate) fn admit(
         let name = &spec.name;
         let text = format!(
             "deployment {name} already exists, so it keeps its data in the cluster and nothing is copied from \
-             Docker Compose. To use the Compose data instead, {MOVE_IN_AGAIN}"
+             Docker Compose. To use the Compose data instead, {MIGRATE_AGAIN_HINT}"
         );
         let ignores_copy = request.compose_data() == ComposeData::Copy && spec.preview.is_none();
         return Ok(FoundData { remarks: Vec::from_iter(ignores_copy.then(|| warning(text))), ..FoundData::default() });
     };
     if !by.deployments.is_limited() {
-        return judge(view, by, spec, request, findings);
+        return evaluate(view, by, spec, request, findings);
     }
     // A scoped token must neither learn about nor copy the data of other projects.
-    findings.keep_to_deployment(spec);
+    findings.restrict_to_deployment(spec);
     let request =
         v1::ApplyRequest { compose_project: String::new(), is_compose_project_chosen: false, ..request.clone() };
-    judge(view, by, spec, &request, findings)
+    evaluate(view, by, spec, &request, findings)
 }

@@ -21,18 +21,19 @@ mod volume_names;
 use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_controlplane::{
-    confine_preview, drop_unsupported_restarts, judge_image_names, judge_reach, refuse_split_database, spare_used_paths,
+    authorize_image_names, authorize_scope, check_split_database, confine_preview, drop_unsupported_restarts,
+    protect_used_paths,
 };
 use jaco_proto::remark_to_wire;
 use jaco_proto::v1::{self, remark::Severity};
 use jaco_state::View;
 use jaco_types::{BlobId, ClusterMeta, DeploymentSpec, ErrorCode, Node, NodeId, Requester, UserError};
 
-pub use builds::{architecture, check_level, check_names, find_image};
+pub use builds::{architecture, check_feature_level, check_names, find_image};
 pub use compose_data::RunningImages;
 pub use manifest::{ManifestLimits, Resolved, resolve};
 pub use seeds::SeedConflict;
-pub use volume_names::{refuse_taken_names, shared_name_remark};
+pub use volume_names::{check_volume_names, shared_name_remark};
 
 /// An authorized apply that is not decided yet.
 pub struct Admission {
@@ -111,9 +112,9 @@ impl Admission {
             let losses = confine_preview(&view, &mut spec, request.ttl_ms)?;
             remarks.extend(losses.into_iter().map(|loss| remark_to_wire(Severity::Note, note(loss))));
         }
-        remarks.extend(compose_data::follow_fixed_names(&view, &mut spec, &by.deployments));
-        judge_reach(&view, &spec, &by)?;
-        judge_image_names(&view, &spec, &by)?;
+        remarks.extend(compose_data::apply_volume_renames(&view, &mut spec, &by.deployments));
+        authorize_scope(&view, &spec, &by)?;
+        authorize_image_names(&view, &spec, &by)?;
         Ok(Admission { view, by, request, spec, remarks })
     }
 
@@ -137,12 +138,12 @@ impl Admission {
         let Admission { view, by, request, spec, remarks } = self;
         let seeds = project_files::add_to_spec(view, spec, request, decrypt_active)?;
         remarks.extend(seeds.remarks);
-        spare_used_paths(view, spec);
+        protect_used_paths(view, spec);
         remarks.extend(drop_unsupported_restarts(view, spec).map(|warning| remark_to_wire(Severity::Warning, warning)));
         if request.is_second {
-            other_deployments::refuse_shared_data(view, spec)?;
+            other_deployments::reject_shared_data(view, spec)?;
         } else if request.compose_data() == v1::ComposeData::Unspecified && !request.is_preview {
-            remarks.extend(other_deployments::rename_remarks(&view.limited_to(&by.deployments), spec));
+            remarks.extend(other_deployments::rename_remarks(&view.scoped_to(&by.deployments), spec));
         }
         Ok(Queries {
             seeds: seeds.conflicts,
@@ -160,12 +161,12 @@ impl Admission {
         let compose = compose_data::admit(&view, &by, &mut spec, &request, findings)?;
         remarks.extend(compose.remarks);
         // The volume names are final only here, because a volume is renamed if Docker Compose has one of the same name.
-        refuse_taken_names(&view, &spec)?;
+        check_volume_names(&view, &spec)?;
         if !request.split_data {
-            refuse_split_database(&view, &spec)?;
+            check_split_database(&view, &spec)?;
         }
         Ok(Admitted {
-            needed_builds: builds::put_built_images(&view, &mut spec, &request, &facts.builds)?,
+            needed_builds: builds::assign_built_images(&view, &mut spec, &request, &facts.builds)?,
             nodes_without_data: previews::nodes_without_data(&view, &spec, facts.volumes)?,
             compose_volumes: compose.volumes,
             view_after_copies: compose.after_copies,

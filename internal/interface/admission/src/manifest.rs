@@ -40,14 +40,14 @@ pub fn resolve(request: &v1::ApplyRequest, limits: &ManifestLimits) -> Result<Re
     }
     let diagnostics = diagnostics.into_vec();
     let errors: Vec<&Diagnostic> = diagnostics.iter().filter(|d| d.severity == Severity::Error).collect();
-    if let Some(refusal) = refusal(&errors) {
-        return Err(refusal);
+    if let Some(combined_error) = combined_error(&errors) {
+        return Err(combined_error);
     }
     let spec = spec.ok_or_else(|| {
         UserError::internal("the manifest did not produce a deployment", "no diagnostic was reported")
     })?;
     check_replicas(&spec, limits.max_replicas)?;
-    refuse_hidden(&spec)?;
+    reject_redacted(&spec)?;
     Ok(Resolved { spec, remarks: diagnostics.iter().filter_map(remark).collect() })
 }
 
@@ -69,7 +69,7 @@ fn check_size(name: &str, bytes: usize, limit: usize) -> Result<(), UserError> {
 
 /// Rejects a manifest copied from `jaco get deployment`, which replaces each secret with a placeholder. Containers
 /// would otherwise receive the placeholder.
-fn refuse_hidden(spec: &DeploymentSpec) -> Result<(), UserError> {
+fn reject_redacted(spec: &DeploymentSpec) -> Result<(), UserError> {
     let has_placeholder = |service: &ServiceSpec| service.container.has_text(HIDDEN);
     let Some((name, _)) = spec.services.iter().find(|(_, service)| has_placeholder(service)) else { return Ok(()) };
     let message = format!(
@@ -98,7 +98,7 @@ fn check_replicas(spec: &DeploymentSpec, limit: u64) -> Result<(), UserError> {
 
 /// Combines all problems into one error, with the code and message of the first. If there are several,
 /// `details.problems` lists them all, one per line.
-fn refusal(errors: &[&Diagnostic]) -> Option<UserError> {
+fn combined_error(errors: &[&Diagnostic]) -> Option<UserError> {
     let (first, more) = errors.split_first()?;
     let mut error = first.to_user_error();
     if !more.is_empty() {

@@ -39,19 +39,19 @@ fn written(spec: &DeploymentSpec) -> Vec<WrittenData> {
 /// Substitutes the deployment and service placeholders. The others become markers, because they take the same values in
 /// every deployment.
 fn pattern(text: &str, deployment: &DeploymentName, service: &ServiceName) -> String {
-    let mark = |placeholder: Placeholder| format!("<{placeholder:?}>");
+    let marker = |placeholder: Placeholder| format!("<{placeholder:?}>");
     Placeholder::fill(text, |placeholder| match placeholder {
         Placeholder::Deployment => deployment.to_string(),
         Placeholder::Service => service.to_string(),
-        Placeholder::Id => format!("{deployment}-{service}-{}", mark(Placeholder::Index)),
-        Placeholder::Index | Placeholder::Slot | Placeholder::Node | Placeholder::Peers => mark(placeholder),
+        Placeholder::Id => format!("{deployment}-{service}-{}", marker(Placeholder::Index)),
+        Placeholder::Index | Placeholder::Slot | Placeholder::Node | Placeholder::Peers => marker(placeholder),
     })
 }
 
 /// Checks that the spec does not write to a volume or path that another deployment writes to.
 ///
 /// Errors: `name_conflict`.
-pub(crate) fn refuse_shared_data(view: &View, spec: &DeploymentSpec) -> Result<(), UserError> {
+pub(crate) fn reject_shared_data(view: &View, spec: &DeploymentSpec) -> Result<(), UserError> {
     let own = written(spec);
     let others = view.list::<Deployment>().filter(|other| other.name != spec.name);
     for other in others.filter_map(|other| view.active_spec(&other.name)) {
@@ -168,8 +168,8 @@ mod tests {
         let cluster = cluster_store(&["a"]);
         let shop = deployed(with_mount("shop", "bind", "/srv/db", false));
         cluster.write(|transaction| shop.put_into(transaction)).unwrap();
-        let is_refused = |(name, path, read_only)| {
-            refuse_shared_data(&cluster.store.view(), &with_mount(name, "bind", path, read_only)).is_err()
+        let is_rejected = |(name, path, read_only)| {
+            reject_shared_data(&cluster.store.view(), &with_mount(name, "bind", path, read_only)).is_err()
         };
         let cases = [
             ("staging", "/srv/db/x", false),
@@ -177,22 +177,22 @@ mod tests {
             ("staging", "/srv/db2", false),
             ("shop", "/srv/db", false),
         ];
-        assert_eq!(cases.map(is_refused), [true, false, false, false]);
+        assert_eq!(cases.map(is_rejected), [true, false, false, false]);
     }
 
     #[test]
-    fn placeholders_that_differ_between_deployments_part_their_data() {
+    fn placeholders_that_differ_between_deployments_separate_their_data() {
         let with_volume = |deployment: &str, name: &str| {
             let mut spec = with_mount(deployment, "volume", "data", false);
             let volume = VolumeSpec { literal_name: Some(name.to_owned()), ..VolumeSpec::default() };
             spec.volumes.insert(VolumeName::new("data").unwrap(), volume);
             spec
         };
-        let refused_name = |first: DeploymentSpec, second: DeploymentSpec| {
+        let rejected_name = |first: DeploymentSpec, second: DeploymentSpec| {
             let cluster = cluster_store(&["a"]);
             let first = deployed(first);
             cluster.write(|transaction| first.put_into(transaction)).unwrap();
-            refuse_shared_data(&cluster.store.view(), &second).err().map(|error| error.details["name"].clone())
+            reject_shared_data(&cluster.store.view(), &second).err().map(|error| error.details["name"].clone())
         };
         for (of_shop, of_staging, is_shared) in [
             ("{{ .Replica.ID }}-data", "{{ .Replica.ID }}-data", false),
@@ -203,18 +203,18 @@ mod tests {
             ("{{ .Service.Name }}", "{{ .Service.Name }}", true),
             ("staging", "{{ .Replica.Deployment }}", true),
         ] {
-            let of_volume = refused_name(with_volume("shop", of_shop), with_volume("staging", of_staging));
+            let of_volume = rejected_name(with_volume("shop", of_shop), with_volume("staging", of_staging));
             assert_eq!(of_volume, is_shared.then(|| of_staging.to_owned()), "{of_shop} and {of_staging}");
 
             let [first, second] = [of_shop, of_staging].map(|name| format!("/srv/{name}"));
             let of_path =
-                refused_name(with_mount("shop", "bind", &first, false), with_mount("staging", "bind", &second, false));
+                rejected_name(with_mount("shop", "bind", &first, false), with_mount("staging", "bind", &second, false));
             assert_eq!(of_path.as_ref(), is_shared.then_some(&second), "{first} and {second}");
         }
     }
 
     #[test]
-    fn a_new_name_for_the_same_services_and_volumes_is_told_what_it_leaves() {
+    fn a_renamed_deployment_is_warned_about_the_volumes_it_leaves_behind() {
         let cluster = cluster_store(&["a"]);
         let shop = with_mount("shop", "volume", "data", false);
         let writers = [Writer { deployment: shop.name.clone(), service: service_name("db"), number: 0 }].into();
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn the_warning_begins_with_the_case_in_which_all_is_well() {
+    fn the_rename_warning_starts_with_the_harmless_case() {
         let expected = "store starts on empty volumes, which is right for a second environment or another project. If instead it is \
                         shop under a new name, it leaves shop/data behind; `jaco volume backup` and `jaco volume restore` take each along";
         assert_eq!(warnings_beside(&project("shop", &[], &[]), &project("store", &[], &[])), [expected]);
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deployment_with_other_programs_beside_the_same_database_was_not_renamed() {
+    fn a_deployment_with_the_same_database_but_other_services_is_not_a_rename() {
         let shop = project("shop", &[("web", "registry.example:5000/shop:1@sha256:0123")], &[]);
         let warnings = |services: &[(&str, &str)]| warnings_beside(&shop, &project("new", services, &[])).len();
         assert_eq!(warnings(&[("wiki", "registry.example:5000/wiki:1")]), 0);

@@ -11,7 +11,7 @@ use jaco_types::{
     UserError,
 };
 
-use crate::seeds::{Seeds, guard_seeds};
+use crate::seeds::{Seeds, check_seeds};
 
 /// Returns the blobs that the apply will read. A dry run precedes the upload and reads none.
 pub(crate) fn uploaded_blobs(spec: &DeploymentSpec, request: &v1::ApplyRequest) -> Result<Vec<BlobId>, UserError> {
@@ -33,7 +33,7 @@ pub(crate) fn add_to_spec(
     check_projects_level(view)?;
     let mut found = paths(request)?;
     let existing = existing(view, &spec.name);
-    let seeds = guard_seeds(view, &spec.name, request, &existing, &mut found)?;
+    let seeds = check_seeds(view, &spec.name, request, &existing, &mut found)?;
     bind(spec, &found, &existing)?;
     fill_secrets(view, spec, &request.secrets.clone().unwrap_or_default().values, decrypt_active()?.as_ref())?;
     Ok(seeds)

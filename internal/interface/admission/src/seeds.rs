@@ -15,11 +15,11 @@ use jaco_state::View;
 use jaco_types::{BlobId, DeploymentName, ErrorCode, UserError, VolumeSpec, volume_name};
 
 /// The maximum number of files that an error lists for each path.
-const NAMED_FILES: usize = 5;
+const MAX_LISTED_FILES: usize = 5;
 
 /// What the cluster knows about a seeded volume.
 #[derive(Debug, Default)]
-struct Known {
+struct SeededVolume {
     /// The seed settings in the active revision.
     active: Reseed,
     /// The last archive that a node extracted into the volume. This record outlives the revisions.
@@ -28,7 +28,7 @@ struct Known {
     is_written: bool,
 }
 
-impl Known {
+impl SeededVolume {
     /// Returns `None` if the volume for this path has not been created yet.
     fn of(
         view: &View,
@@ -51,7 +51,7 @@ impl Known {
         if !is_written && seeded.is_none() {
             return Ok(None);
         }
-        Ok(Some(Known { active, unpacked: newest.and_then(|copy| copy.seed.clone()), is_written }))
+        Ok(Some(SeededVolume { active, unpacked: newest.and_then(|copy| copy.seed.clone()), is_written }))
     }
 
     /// Returns the archive that the volume contains, or will receive at the next start.
@@ -63,7 +63,7 @@ impl Known {
     }
 
     /// Decides what to do with the files that a client uploaded. Returns `None` if the user must choose.
-    fn judge(&self, sent: &BlobId, choice: Option<SeedChoice>) -> Option<Reseed> {
+    fn decide(&self, sent: &BlobId, choice: Option<SeedChoice>) -> Option<Reseed> {
         let choice = if self.is_written { choice } else { Some(SeedChoice::Merge) };
         let seed = Some(sent.clone());
         match choice {
@@ -112,8 +112,8 @@ fn flag(path: &v1::ProjectPath) -> Option<SeedChoice> {
 }
 
 /// Returns the message that asks the user to choose. `changed` is `None` if the changed files are unknown.
-fn question(path: &str, changed: Option<&[String]>) -> String {
-    let files = match changed.map(|paths| paths.split_at(paths.len().min(NAMED_FILES))) {
+fn choice_message(path: &str, changed: Option<&[String]>) -> String {
+    let files = match changed.map(|paths| paths.split_at(paths.len().min(MAX_LISTED_FILES))) {
         None => String::new(),
         Some((named, [])) => format!(" ({})", named.join(", ")),
         Some((named, others)) => format!(" ({} and {} more)", named.join(", "), others.len()),
@@ -148,7 +148,7 @@ pub(crate) struct Seeds {
 }
 
 /// Records in `found` which seeds may reach their volumes. A dry run has uploaded no files, so it gets a warning for each conflict.
-pub(crate) fn guard_seeds(
+pub(crate) fn check_seeds(
     view: &View,
     deployment: &DeploymentName,
     request: &v1::ApplyRequest,
@@ -171,11 +171,11 @@ pub(crate) fn guard_seeds(
             }
             continue;
         }
-        let Some(known) = Known::of(view, deployment, existing, path)? else { continue };
-        let reseed = match known.judge(&sent, choice) {
+        let Some(known) = SeededVolume::of(view, deployment, existing, path)? else { continue };
+        let reseed = match known.decide(&sent, choice) {
             Some(reseed) => reseed,
             None if request.dry_run => {
-                remarks.push(warning(path, question(path, None)));
+                remarks.push(warning(path, choice_message(path, None)));
                 continue;
             }
             None => {
@@ -194,6 +194,6 @@ pub(crate) fn guard_seeds(
 pub(crate) fn reject_changed(changed_files: &BTreeMap<String, Option<Vec<String>>>) -> Result<(), UserError> {
     let changed = Vec::from_iter(changed_files.iter().filter(|(_, files)| !files.as_ref().is_some_and(Vec::is_empty)));
     let Some((first, _)) = changed.first() else { return Ok(()) };
-    let text = Vec::from_iter(changed.iter().map(|(path, files)| question(path, files.as_deref()))).join(". ");
+    let text = Vec::from_iter(changed.iter().map(|(path, files)| choice_message(path, files.as_deref()))).join(". ");
     Err(UserError::new(ErrorCode::DataChoiceNeeded, text).with("path", first))
 }

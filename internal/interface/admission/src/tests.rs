@@ -2,15 +2,16 @@
 
 use jaco_state::Store;
 use jaco_testkit::{cluster_meta, cluster_store};
-use jaco_types::{DeploymentLimit, Rights, Role};
+use jaco_types::{DeploymentLimit, Permissions, Role};
 
 use super::*;
 
 const DATABASE: &str = "services: {db: {image: 'db:1', volumes: ['data:/data']}}\nvolumes: {data: {}}";
 
 fn authorize(scope: &str, compose_yaml: &str) -> Result<Admission, UserError> {
-    let rights = Rights { role: Role::Deployer, allows_privileged: false };
-    let by = Requester { identity: "ci".into(), rights, deployments: DeploymentLimit::to(&[scope]).unwrap() };
+    let rights = Permissions { role: Role::Deployer, allows_privileged: false };
+    let by =
+        Requester { identity: "ci".into(), permissions: rights, deployments: DeploymentLimit::to(&[scope]).unwrap() };
     let request = v1::ApplyRequest {
         jaco_yaml: "deployment: shop".into(),
         compose_yaml: compose_yaml.into(),

@@ -21,7 +21,7 @@ use jaco_types::{
 /// is allowed: rejecting it would not separate the two deployments, and would block all other changes to both.
 ///
 /// Errors: `name_conflict`, with the same details as a conflicting claim.
-pub fn refuse_taken_names(view: &View, spec: &DeploymentSpec) -> Result<(), UserError> {
+pub fn check_volume_names(view: &View, spec: &DeploymentSpec) -> Result<(), UserError> {
     let shared = shared_names(view, spec);
     if shared.is_empty() {
         return Ok(());
@@ -94,12 +94,12 @@ impl<'a> Volume<'a> {
         if !has_placeholders || self.pattern == other.pattern {
             return false;
         }
-        self.beginning().starts_with(other.beginning()) || other.beginning().starts_with(self.beginning())
+        self.prefix().starts_with(other.prefix()) || other.prefix().starts_with(self.prefix())
     }
 
     /// Returns the text before the first placeholder.
-    fn beginning(&self) -> &str {
-        self.pattern.split_once("{{").map_or(self.pattern.as_str(), |(beginning, _)| beginning)
+    fn prefix(&self) -> &str {
+        self.pattern.split_once("{{").map_or(self.pattern.as_str(), |(prefix, _)| prefix)
     }
 
     /// Returns the volume's Docker names.

@@ -6,11 +6,11 @@
 //! 2. [`credentials`] reads what the caller presented: the socket, a token, a cookie or a certificate.
 //! 3. [`identify`] finds the operator or node with these credentials in a view of the cluster state.
 //! 4. [`permit`] checks the caller against the call's rule.
-//! 5. [`majority`] rejects the call if it requires a quorum and this node has none.
+//! 5. [`quorum`] rejects the call if it requires a quorum and this node has none.
 //! 6. [`call_limits`] counts the call against its caller's limits, even if it is rejected.
 //!
 //! Steps 1 to 4 are pure. [`layer`] puts the authorizer in front of the services, and tracks open streams in
-//! [`open_answer`] so that their callers can be reauthorized. The node-to-node port has its own check, [`node_gate`].
+//! [`open_response`] so that their callers can be reauthorized. The node-to-node port has its own check, [`node_gate`].
 
 pub(crate) mod authorizer;
 pub(crate) mod call_limits;
@@ -18,8 +18,8 @@ pub(crate) mod calls;
 mod credentials;
 pub(crate) mod identify;
 mod layer;
-pub(crate) mod majority;
 pub(crate) mod node_gate;
-mod open_answer;
+mod open_response;
 mod permit;
+pub(crate) mod quorum;
 mod token_index;

@@ -10,9 +10,9 @@ use jaco_types::{AlertSilence, Role};
 use tonic::Request;
 
 use crate::Api;
-use crate::answer_stream::{Answer, answer};
 use crate::caller::{Identity, operator};
 use crate::request_id::request_id;
+use crate::response_stream::{RpcResult, respond};
 
 impl Api {
     /// Commits a change and returns the updated alert list.
@@ -31,9 +31,9 @@ impl Api {
 
 #[tonic::async_trait]
 impl Alerts for Api {
-    async fn add(&self, request: Request<v1::AddAlertTargetRequest>) -> Answer<v1::AlertTarget> {
+    async fn add(&self, request: Request<v1::AddAlertTargetRequest>) -> RpcResult<v1::AlertTarget> {
         let caller = operator(&request)?;
-        answer(async {
+        respond(async {
             let mut request = request.into_inner();
             let name = request.name.clone();
             let id = request.request_id.take();
@@ -43,9 +43,9 @@ impl Alerts for Api {
         .await
     }
 
-    async fn remove(&self, request: Request<v1::RemoveRequest>) -> Answer<v1::RemoveResponse> {
+    async fn remove(&self, request: Request<v1::RemoveRequest>) -> RpcResult<v1::RemoveResponse> {
         let caller = operator(&request)?;
-        answer(async {
+        respond(async {
             let v1::RemoveRequest { name, request_id } = request.into_inner();
             self.change_alerts(Command::Remove(name.clone()), &caller, request_id).await?;
             Ok(v1::RemoveResponse { name, removed: true })
@@ -53,27 +53,27 @@ impl Alerts for Api {
         .await
     }
 
-    async fn list(&self, request: Request<v1::ListRequest>) -> Answer<v1::AlertList> {
+    async fn list(&self, request: Request<v1::ListRequest>) -> RpcResult<v1::AlertList> {
         let caller = operator(&request)?;
-        answer(async {
+        respond(async {
             let is_admin = caller.role.allows(Role::Admin);
             Ok(jaco_alerts::list(&self.view()?, is_admin, self.now_ms()))
         })
         .await
     }
 
-    async fn test(&self, request: Request<v1::TestAlertsRequest>) -> Answer<v1::TestAlertsResponse> {
+    async fn test(&self, request: Request<v1::TestAlertsRequest>) -> RpcResult<v1::TestAlertsResponse> {
         let caller = operator(&request)?;
-        answer(async {
+        respond(async {
             let view = self.current_view().await?;
             self.parts().alerts()?.test(&view, &request.get_ref().name, &caller.name).await
         })
         .await
     }
 
-    async fn silence(&self, request: Request<v1::SilenceAlertsRequest>) -> Answer<v1::AlertSilence> {
+    async fn silence(&self, request: Request<v1::SilenceAlertsRequest>) -> RpcResult<v1::AlertSilence> {
         let caller = operator(&request)?;
-        answer(async {
+        respond(async {
             let request = request.into_inner();
             let subject = if request.subject.is_empty() { AlertSilence::ALL.to_owned() } else { request.subject };
             let command =

@@ -5,7 +5,7 @@ use std::io::BufReader;
 use jaco_admission::{
     Admission, Admitted, Facts, ManifestLimits, NodeResponses, Queries, SeedConflict, shared_name_remark,
 };
-use jaco_controlplane::{Applied, ApplyCommand, Deployments, Pinning, judge_unpinned_images};
+use jaco_controlplane::{Applied, ApplyCommand, Deployments, Pinning, authorize_unpinned_images};
 use jaco_proto::v1;
 use jaco_state::View;
 use jaco_types::{BlobId, Deployment, DeploymentName, DeploymentRevision, DeploymentSpec, Node, UserError};
@@ -33,7 +33,7 @@ impl Api {
 
         let pinning = if admitted.request.pull { Pinning::Pull } else { Pinning::Apply };
         let pinned = self.pin_images(&view, &mut admitted.spec, pinning, &admitted.running_images).await?;
-        judge_unpinned_images(&view, &admitted.spec, &caller.requester(), &pinned.lookups)?;
+        authorize_unpinned_images(&view, &admitted.spec, &caller.requester(), &pinned.lookups)?;
         admitted.remarks.extend(pinned.remarks);
 
         self.commit_apply(&view, caller, admitted).await
@@ -60,7 +60,8 @@ impl Api {
         let active = view.get::<Deployment>(admission.spec().name.as_str()).and_then(|deployment| {
             view.get::<DeploymentRevision>(&DeploymentRevision::key_of(&deployment.name, deployment.active_revision))
         });
-        let decrypt = |active| Ok(DeploymentSpec::clone(&self.parts().deployments.open(view, active)?.spec));
+        let decrypt =
+            |active| Ok(DeploymentSpec::clone(&self.parts().deployments.decrypt_revision(view, active)?.spec));
         let queries = admission.prepare(|| active.map(decrypt).transpose())?;
         Ok((admission, queries))
     }
@@ -71,13 +72,13 @@ impl Api {
             facts.changed_files.insert(path, self.changed_files(&conflict).await);
         }
         if let Some(query) = queries.compose_volumes {
-            facts.compose_volumes = Some((query.clone(), owned(self.ask_all(view, query).await)));
+            facts.compose_volumes = Some((query.clone(), owned(self.call_all_nodes(view, query).await)));
         }
         for (service, ticket) in queries.builds {
             facts.builds.insert(service, self.build_result(name, &ticket).await?);
         }
         if queries.lists_volumes {
-            facts.volumes = owned(self.ask_all(view, v1::ListRequest {}).await);
+            facts.volumes = owned(self.call_all_nodes(view, v1::ListRequest {}).await);
         }
         Ok(facts)
     }
@@ -106,7 +107,7 @@ impl Api {
         admitted: Admitted,
     ) -> Result<v1::ApplyResponse, UserError> {
         let Admitted { request, spec, mut remarks, .. } = admitted;
-        remarks.extend(remarks_on_spec(view, &view.limited_to(&caller.deployments), &spec));
+        remarks.extend(remarks_on_spec(view, &view.scoped_to(&caller.deployments), &spec));
         let command = ApplyCommand {
             spec,
             jaco_yaml: request.jaco_yaml,
@@ -117,7 +118,7 @@ impl Api {
         };
         let (applied, diff) = if request.dry_run {
             let planned = admitted.view_after_copies.unwrap_or_else(|| view.clone());
-            self.dry_run(view, move |deployments| deployments.rehearse_apply(&planned, &command)).await?
+            self.dry_run(view, move |deployments| deployments.dry_run_apply(&planned, &command)).await?
         } else {
             let blobs = Vec::from_iter(command.spec.blobs().into_iter().cloned());
             if !blobs.is_empty() {

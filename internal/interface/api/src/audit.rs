@@ -12,20 +12,20 @@ use jaco_types::{DeploymentLimit, ErrorCode, UserError, audit_type};
 use tonic::{Request, Status};
 
 use crate::Api;
-use crate::answer_stream::{Answer, answer};
 use crate::caller::operator;
-use crate::limits::shares::Share;
+use crate::limits::per_identity::IdentityPermit;
+use crate::response_stream::{RpcResult, respond};
 
 /// The maximum number of events per message, which keeps messages well below the size limit.
-const CHUNK: usize = 64;
+const MAX_EVENTS_PER_MESSAGE: usize = 64;
 
 #[tonic::async_trait]
 impl Audit for Api {
     type QueryStream = Pin<Box<dyn Stream<Item = Result<v1::AuditQueryResponse, Status>> + Send>>;
 
-    async fn query(&self, request: Request<v1::AuditQueryRequest>) -> Answer<Self::QueryStream> {
+    async fn query(&self, request: Request<v1::AuditQueryRequest>) -> RpcResult<Self::QueryStream> {
         let caller = operator(&request)?;
-        answer(async {
+        respond(async {
             let request = request.into_inner();
             let view = self.view()?;
             let mut selection = Selection::new(&request, &caller.deployments, SystemClock::default().now_ms())?;
@@ -34,9 +34,9 @@ impl Audit for Api {
             }
             // A watcher starts with a snapshot, so no separate view is needed.
             let (view, watcher) = if request.follow {
-                let share = self.call_limits().watches.take(&caller)?;
+                let permit = self.call_limits().watches.take(&caller)?;
                 let watcher = self.parts().store.watch_client(WatchFrom::Now);
-                (None, Some((watcher.map_err(|error| error.user_error())?, share)))
+                (None, Some((watcher.map_err(|error| error.user_error())?, permit)))
             } else {
                 (Some(view), None)
             };
@@ -71,14 +71,14 @@ impl Selection {
             types,
             deployments: deployments.clone(),
             since_ms: request.since_ms.map_or(0, |since| now_ms.saturating_sub(since)),
-            reached: request.after.map(|place| (place.raft_index, place.sequence)),
+            reached: request.after.map(|position| (position.raft_index, position.sequence)),
         })
     }
 
     fn matches(&self, event: &AuditRecord) -> bool {
-        let type_fits = self.types.is_empty() || self.types.contains(event.event.as_str());
-        let is_known = self.deployments.allows(event.payload.get("deployment").map_or("", String::as_str));
-        type_fits && is_known && event.time_ms >= self.since_ms
+        let type_matches = self.types.is_empty() || self.types.contains(event.event.as_str());
+        let is_in_scope = self.deployments.allows(event.payload.get("deployment").map_or("", String::as_str));
+        type_matches && is_in_scope && event.time_ms >= self.since_ms
     }
 
     fn skip_all_but(&mut self, last: usize, view: &View) {
@@ -101,15 +101,15 @@ impl Selection {
         let mut wanted = Vec::new();
         let mut more = false;
         for event in events {
-            let place = (event.raft_index, event.sequence);
-            if self.reached.is_some_and(|reached| place <= reached) {
+            let position = (event.raft_index, event.sequence);
+            if self.reached.is_some_and(|reached| position <= reached) {
                 continue;
             }
-            if wanted.len() >= CHUNK {
+            if wanted.len() >= MAX_EVENTS_PER_MESSAGE {
                 more = true;
                 break;
             }
-            self.reached = Some(place);
+            self.reached = Some(position);
             if self.matches(event) {
                 wanted.push(wire_event(event));
             }
@@ -137,7 +137,7 @@ struct Reader {
     /// A view that still has unsent events.
     view: Option<View>,
     /// Delivers new events. `None` unless the client follows the log.
-    watcher: Option<(Watcher, Share)>,
+    watcher: Option<(Watcher, IdentityPermit)>,
 }
 
 impl Reader {

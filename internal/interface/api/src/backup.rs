@@ -20,18 +20,18 @@ use crate::Api;
 use crate::limits::over_limit;
 
 /// The chunk size in bytes, well below the maximum message size.
-const PIECE: usize = 64 * 1024;
+const CHUNK_BYTES: usize = 64 * 1024;
 /// The maximum number of chunks queued for one client.
-const PIECES_IN_FLIGHT: usize = 4;
+const MAX_QUEUED_CHUNKS: usize = 4;
 
-type Answer = Result<v1::BackupResponse, Status>;
+type BackupResult = Result<v1::BackupResponse, Status>;
 
 /// The stream that a client receives.
-pub(crate) type Pieces = Pin<Box<dyn Stream<Item = Answer> + Send>>;
+pub(crate) type ChunkStream = Pin<Box<dyn Stream<Item = BackupResult> + Send>>;
 
 impl Api {
     /// Starts a backup for one client. The backup contains every change that was acknowledged before the call.
-    pub(crate) async fn open_backup(&self, actor: Arc<str>) -> Result<Pieces, UserError> {
+    pub(crate) async fn open_backup(&self, actor: Arc<str>) -> Result<ChunkStream, UserError> {
         let permit = self.inner.backups.clone().try_acquire_owned().map_err(|_| {
             let limit = self.parts().limits.backups;
             let text =
@@ -45,17 +45,17 @@ impl Api {
             leader: leader.map(|node| node.hostname.to_string()).unwrap_or_default(),
             now_ms: SystemClock::default().now_ms(),
         };
-        let (answers, receiver) = mpsc::channel(PIECES_IN_FLIGHT);
+        let (responses, receiver) = mpsc::channel(MAX_QUEUED_CHUNKS);
         let store = self.parts().store.clone();
         let keyring =
-            self.parts().enrolment.as_ref().map(|enrolment| enrolment.sealing().keyring(&view)).transpose()?;
+            self.parts().enrollment.as_ref().map(|enrolment| enrolment.encryption().keyring(&view)).transpose()?;
         let backup = Backup {
             store,
             blobs: self.parts().blobs.clone().zip(keyring),
             actor,
             view,
             origin,
-            answers,
+            responses,
             _permit: permit,
         };
         // The task stops when the client drops the receiver.
@@ -72,7 +72,7 @@ struct Backup {
     /// The project files, and the keys that encrypt them.
     blobs: Option<(Arc<jaco_project_store::Blobs>, jaco_identity::Keyring)>,
     origin: BackupOrigin,
-    answers: mpsc::Sender<Answer>,
+    responses: mpsc::Sender<BackupResult>,
     _permit: OwnedSemaphorePermit,
 }
 
@@ -86,7 +86,7 @@ impl Backup {
                 }
             }
         }
-        let mut sender = PieceSender { answers: self.answers.clone(), piece: Vec::new() };
+        let mut sender = ChunkSender { responses: self.responses.clone(), chunk: Vec::new() };
         let written = tokio::task::spawn_blocking(move || {
             write_backup(&view, &origin, blobs.as_ref().map(|(blobs, keyring)| (blobs.disk(), keyring)), &mut sender)
         })
@@ -98,7 +98,7 @@ impl Backup {
             Err(error) => Err(failed(&error)),
         };
         // Fails only if the client has disconnected, which is not an error.
-        let _ = self.answers.send(last.map_err(|error| to_status(&error))).await;
+        let _ = self.responses.send(last.map_err(|error| to_status(&error))).await;
     }
 
     async fn record(&self, summary: BackupSummary) -> Result<v1::BackupResponse, UserError> {
@@ -124,31 +124,31 @@ impl Backup {
 }
 
 /// Splits the archive into messages. Blocks its thread until the client reads them.
-struct PieceSender {
-    answers: mpsc::Sender<Answer>,
-    piece: Vec<u8>,
+struct ChunkSender {
+    responses: mpsc::Sender<BackupResult>,
+    chunk: Vec<u8>,
 }
 
-impl PieceSender {
+impl ChunkSender {
     fn send(&mut self) -> io::Result<()> {
-        let data = std::mem::take(&mut self.piece);
-        let answer = v1::BackupResponse { part: Some(v1::backup_response::Part::Data(data)) };
+        let data = std::mem::take(&mut self.chunk);
+        let response = v1::BackupResponse { part: Some(v1::backup_response::Part::Data(data)) };
         let disconnected = |_| io::Error::new(io::ErrorKind::BrokenPipe, "the client disconnected");
-        self.answers.blocking_send(Ok(answer)).map_err(disconnected)
+        self.responses.blocking_send(Ok(response)).map_err(disconnected)
     }
 }
 
-impl Write for PieceSender {
+impl Write for ChunkSender {
     fn write(&mut self, buffer: &[u8]) -> io::Result<usize> {
-        let taken = buffer.len().min(PIECE - self.piece.len());
-        self.piece.extend_from_slice(buffer.get(..taken).unwrap_or_default());
-        if self.piece.len() >= PIECE {
+        let taken = buffer.len().min(CHUNK_BYTES - self.chunk.len());
+        self.chunk.extend_from_slice(buffer.get(..taken).unwrap_or_default());
+        if self.chunk.len() >= CHUNK_BYTES {
             self.send()?;
         }
         Ok(taken)
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        if self.piece.is_empty() { Ok(()) } else { self.send() }
+        if self.chunk.is_empty() { Ok(()) } else { self.send() }
     }
 }

@@ -8,15 +8,15 @@ use jaco_types::{ErrorCode, UserError};
 use tonic::Request;
 
 use crate::Api;
-use crate::answer_stream::{Answer, AnswerStream, answer};
 use crate::caller::{Identity, operator};
-use crate::daemon::Answers;
+use crate::daemon::Responses;
 use crate::long_calls::Permits;
+use crate::response_stream::{ResponseStream, RpcResult, respond};
 
-type Events = AnswerStream<v1::BackupEvent>;
+type Events = ResponseStream<v1::BackupEvent>;
 
 /// Holds the permits until the stream ends. Each call may start helper containers, so it counts as an exec session.
-fn counted(events: Answers<v1::BackupEvent>, permits: Permits) -> Events {
+fn hold_permits(events: Responses<v1::BackupEvent>, permits: Permits) -> Events {
     let held = move |error| {
         let _held_until_the_end = &permits;
         to_status(&error)
@@ -31,10 +31,10 @@ impl backups_server::Backups for Api {
     type RunStream = Events;
     type RestoreStream = Events;
 
-    async fn init(&self, request: Request<v1::InitRepositoryRequest>) -> Answer<Events> {
+    async fn init(&self, request: Request<v1::InitRepositoryRequest>) -> RpcResult<Events> {
         let caller = operator(&request)?;
-        answer(async {
-            if !caller.requester().rights.allows_privileged {
+        respond(async {
+            if !caller.requester().permissions.allows_privileged {
                 let text = format!(
                     "{} lacks the privileged permission, which is required because a repository receives the data \
                      of every deployment; run this command as root on a node, or issue a token there with \
@@ -44,53 +44,58 @@ impl backups_server::Backups for Api {
                 return Err(UserError::new(ErrorCode::PrivilegeDenied, text));
             }
             let permits = self.take_permits(&caller)?;
-            Ok(counted(self.parts().backups()?.init(request.into_inner(), caller.name.to_string()), permits))
+            Ok(hold_permits(self.parts().backups()?.init(request.into_inner(), caller.name.to_string()), permits))
         })
         .await
     }
 
-    async fn change(&self, request: Request<v1::ChangeBackupsRequest>) -> Answer<v1::BackupStatus> {
+    async fn change(&self, request: Request<v1::ChangeBackupsRequest>) -> RpcResult<v1::BackupStatus> {
         let caller = operator(&request)?;
-        answer(async {
+        respond(async {
             self.parts().backups()?.change(request.get_ref(), &caller.name).await?;
             Ok(self.backup_status(&self.parts().store.view(), None, &caller).unwrap_or_default())
         })
         .await
     }
 
-    async fn status(&self, request: Request<v1::BackupStatusRequest>) -> Answer<v1::BackupStatus> {
+    async fn status(&self, request: Request<v1::BackupStatusRequest>) -> RpcResult<v1::BackupStatus> {
         let caller = operator(&request)?;
-        answer(async { Ok(self.backup_status(&self.view_for(&caller)?, None, &caller).unwrap_or_default()) }).await
+        respond(async { Ok(self.backup_status(&self.view_for(&caller)?, None, &caller).unwrap_or_default()) }).await
     }
 
-    async fn list(&self, request: Request<v1::ListBackupsRequest>) -> Answer<Events> {
+    async fn list(&self, request: Request<v1::ListBackupsRequest>) -> RpcResult<Events> {
         let caller = operator(&request)?;
-        answer(async {
+        respond(async {
             let permits = self.take_permits(&caller)?;
-            Ok(counted(self.parts().backups()?.list(request.into_inner()), permits))
+            Ok(hold_permits(self.parts().backups()?.list(request.into_inner()), permits))
         })
         .await
     }
 
-    async fn run(&self, request: Request<v1::BackupTaskRequest>) -> Answer<Events> {
+    async fn run(&self, request: Request<v1::BackupTaskRequest>) -> RpcResult<Events> {
         let caller = operator(&request)?;
-        answer(async {
+        respond(async {
             let request = v1::BackupTaskRequest { identity: caller.name.to_string(), ..request.into_inner() };
             let permits = self.take_permits(&caller)?;
-            Ok(counted(self.parts().backups()?.run(request).await?, permits))
+            Ok(hold_permits(self.parts().backups()?.run(request).await?, permits))
         })
         .await
     }
 
-    async fn restore(&self, request: Request<v1::RestoreBackupRequest>) -> Answer<Events> {
+    async fn restore(&self, request: Request<v1::RestoreBackupRequest>) -> RpcResult<Events> {
         let caller = operator(&request)?;
-        answer(async {
+        respond(async {
             let view = self.current_view().await?;
             let backups = self.parts().backups()?;
             let permits = self.take_permits(&caller)?;
             let listed = self.list_copies(&view).await;
-            Ok(counted(
-                backups.restore(request.into_inner(), caller.requester(), listed, crate::volumes::judge),
+            Ok(hold_permits(
+                backups.restore(
+                    request.into_inner(),
+                    caller.requester(),
+                    listed,
+                    crate::volumes::authorize_volume_access,
+                ),
                 permits,
             ))
         })

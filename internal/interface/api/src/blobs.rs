@@ -8,12 +8,12 @@ use jaco_types::{BlobId, UserError};
 use tonic::Request;
 
 use crate::Api;
-use crate::answer_stream::{Answer, answer};
 use crate::caller::operator;
 use crate::limits::over_limit;
+use crate::response_stream::{RpcResult, respond};
 
 /// `Replicate` responds after at most this time, well within the call deadline.
-const REPLICATION_STEP: Duration = Duration::from_secs(20);
+const REPLICATION_STEP_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(crate) fn blob_ids(list: v1::BlobList) -> Result<Vec<BlobId>, UserError> {
     if list.blobs.len() > MAX_PATHS {
@@ -28,21 +28,21 @@ pub(crate) fn blob_ids(list: v1::BlobList) -> Result<Vec<BlobId>, UserError> {
 
 #[tonic::async_trait]
 impl blobs_server::Blobs for Api {
-    async fn lacking(&self, request: Request<v1::BlobList>) -> Answer<v1::BlobList> {
+    async fn lacking(&self, request: Request<v1::BlobList>) -> RpcResult<v1::BlobList> {
         let caller = operator(&request)?;
-        answer(async {
+        respond(async {
             let view = self.view()?;
             let (own, mut lacking): (Vec<_>, Vec<_>) =
                 blob_ids(request.into_inner())?.into_iter().partition(|blob| self.may_use_blob(&view, &caller, blob));
-            lacking.extend(self.parts().blobs()?.lacking(&own).await?);
+            lacking.extend(self.parts().blobs()?.missing(&own).await?);
             Ok(v1::BlobList { blobs: lacking.into_iter().map(String::from).collect() })
         })
         .await
     }
 
-    async fn write(&self, request: Request<v1::BlobPiece>) -> Answer<v1::WriteBlobResponse> {
+    async fn write(&self, request: Request<v1::BlobPiece>) -> RpcResult<v1::WriteBlobResponse> {
         let caller = operator(&request)?;
-        answer(async {
+        respond(async {
             let v1::BlobPiece { blob, offset, data } = request.into_inner();
             let blobs = self.parts().blobs()?;
             let blob = BlobId::new(blob)?;
@@ -56,13 +56,13 @@ impl blobs_server::Blobs for Api {
         .await
     }
 
-    async fn replicate(&self, request: Request<v1::BlobList>) -> Answer<v1::ReplicateResponse> {
+    async fn replicate(&self, request: Request<v1::BlobList>) -> RpcResult<v1::ReplicateResponse> {
         let caller = operator(&request)?;
-        answer(async {
+        respond(async {
             let view = self.view()?;
             let blobs = blob_ids(request.into_inner())?;
             self.check_blobs(&view, &caller, &blobs)?;
-            let step = tokio::time::timeout(REPLICATION_STEP, self.parts().blobs()?.replicate(&blobs)).await;
+            let step = tokio::time::timeout(REPLICATION_STEP_TIMEOUT, self.parts().blobs()?.replicate(&blobs)).await;
             Ok(v1::ReplicateResponse { done: step.ok().transpose()?.is_some() })
         })
         .await

@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 use futures_util::future::join_all;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
-use jaco_admission::{architecture, check_level, check_names, find_image, resolve};
-use jaco_builds::{Candidate, Job, Login, Needs, choose, may_build};
-use jaco_image_store::{Form, Image, Registry};
+use jaco_admission::{architecture, check_feature_level, check_names, find_image, resolve};
+use jaco_builds::{Candidate, Job, Login, RequiredFeatures, choose, eligible_nodes};
+use jaco_image_store::{Image, ManifestSource, Registry};
 use jaco_proto::to_status;
 use jaco_proto::v1::build_request::Message;
 use jaco_proto::v1::{self, builds_server};
@@ -21,27 +21,27 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Streaming};
 
-use crate::answer_stream::{Answer, AnswerStream, answer};
 use crate::caller::{Identity, operator};
-use crate::daemon::Answers;
+use crate::daemon::Responses;
 use crate::long_calls::requester;
-use crate::questions::Answerable;
-use crate::{Api, open};
+use crate::node_requests::NodeHandler;
+use crate::response_stream::{ResponseStream, RpcResult, respond};
+use crate::{Api, open_node_stream};
 
 /// The maximum number of output lines queued for the client.
-const QUEUED_EVENTS: usize = 64;
+const MAX_QUEUED_EVENTS: usize = 64;
 
 type Messages = BoxStream<'static, v1::BuildRequest>;
 
 #[tonic::async_trait]
 impl builds_server::Builds for Api {
-    type BuildStream = AnswerStream<v1::BuildEvent>;
+    type BuildStream = ResponseStream<v1::BuildEvent>;
 
-    async fn build(&self, request: Request<Streaming<v1::BuildRequest>>) -> Answer<Self::BuildStream> {
+    async fn build(&self, request: Request<Streaming<v1::BuildRequest>>) -> RpcResult<Self::BuildStream> {
         let caller = operator(&request)?;
         // A broken connection ends the message stream, and an incomplete context is not built.
         let messages = tokio_stream::StreamExt::map_while(request.into_inner(), Result::ok).boxed();
-        answer(async { self.open_build(&caller, messages).await.map(to_wire) }).await
+        respond(async { self.open_build(&caller, messages).await.map(to_wire) }).await
     }
 }
 
@@ -50,10 +50,10 @@ impl Api {
         &self,
         caller: &Identity,
         mut messages: Messages,
-    ) -> Result<Answers<v1::BuildEvent>, UserError> {
+    ) -> Result<Responses<v1::BuildEvent>, UserError> {
         let permits = self.take_permits(caller)?;
         let start = start_of(messages.next().await)?;
-        let (view, job) = self.permit_build(&caller.name, &start).await?;
+        let (view, job) = self.authorize_build(&caller.name, &start).await?;
         let node = self.choose_builder(&view, &job).await?;
         let mut audit = Transaction::new(&*caller.name);
         let host = node.hostname.as_str();
@@ -65,7 +65,7 @@ impl Api {
             let request = Some(v1::BuildRequest { message: Some(Message::Start(start)) });
             let first = v1::NodeBuildRequest { identity: caller.name.to_string(), request };
             let further = messages.map(|request| v1::NodeBuildRequest { request: Some(request), ..Default::default() });
-            open(&*self.parts().other_nodes, node, stream::iter([first]).chain(further).boxed()).await?
+            open_node_stream(&*self.parts().other_nodes, node, stream::iter([first]).chain(further).boxed()).await?
         };
         Ok(Box::pin(events.map(move |event| {
             let _held_until_the_end = &permits;
@@ -77,22 +77,22 @@ impl Api {
     pub(crate) async fn build_for_node(
         &self,
         requests: Streaming<v1::NodeBuildRequest>,
-    ) -> Result<AnswerStream<v1::BuildEvent>, UserError> {
+    ) -> Result<ResponseStream<v1::BuildEvent>, UserError> {
         let mut requests = tokio_stream::StreamExt::map_while(requests, Result::ok).boxed();
         let first = requests.next().await.unwrap_or_default();
         let start = start_of(first.request)?;
-        let (view, job) = self.permit_build(&first.identity, &start).await?;
+        let (view, job) = self.authorize_build(&first.identity, &start).await?;
         let messages = requests.map(|message| message.request.unwrap_or_default()).boxed();
         self.start_build(&view, job, &start.service, messages).map(to_wire)
     }
 
     /// Authorizes a build. Returns the view used for the check, and the job without registry credentials and base image
     /// references.
-    async fn permit_build(&self, identity: &str, start: &v1::BuildStart) -> Result<(View, Job), UserError> {
+    async fn authorize_build(&self, identity: &str, start: &v1::BuildStart) -> Result<(View, Job), UserError> {
         let view = self.current_view().await?;
         let by = requester(&view, identity)?;
         by.deployments.check(identity, &start.deployment)?;
-        check_level(&view)?;
+        check_feature_level(&view)?;
         let (jaco_yaml, compose_yaml) = (start.jaco_yaml.clone(), start.compose_yaml.clone());
         let request = v1::ApplyRequest { jaco_yaml, compose_yaml, ..Default::default() };
         let spec = self.offload(move |api| resolve(&request, &api.manifest_limits())).await?.spec;
@@ -107,10 +107,10 @@ impl Api {
         }
         let (name, service) = spec.services.get_key_value(start.service.as_str()).ok_or_else(unknown)?;
         let build = service.build.clone().ok_or_else(unknown)?;
-        if let Some(obstacle) = &build.obstacle {
+        if let Some(obstacle) = &build.deferred_error {
             return Err(UserError::new(ErrorCode::ValidationFailed, obstacle));
         }
-        if build.network == BuildNetwork::Host && !by.rights.may_reach_host() {
+        if build.network == BuildNetwork::Host && !by.permissions.has_host_access() {
             let text = format!(
                 "{identity} lacks the host access permission, which `build.network: host` requires; remove that \
                  setting"
@@ -125,7 +125,7 @@ impl Api {
             build: *build,
             secrets: start.secrets.clone().unwrap_or_default().values,
             logins: Vec::new(),
-            closed_repositories: jaco_controlplane::closed_repositories(&view, &spec, &by)?,
+            denied_repositories: jaco_controlplane::forbidden_repositories(&view, &spec, &by)?,
             pull: start.pull,
         };
         Ok((view, job))
@@ -164,28 +164,28 @@ impl Api {
         ticket: &v1::BuildTicket,
     ) -> Result<v1::BuiltImageResponse, UserError> {
         let request = v1::BuiltImageRequest { deployment: deployment.to_string(), ticket: ticket.id.clone() };
-        self.ask(NodeId(ticket.node_id), request).await
+        self.call_node(NodeId(ticket.node_id), request).await
     }
 
     async fn choose_builder<'v>(&self, view: &'v View, job: &Job) -> Result<&'v Node, UserError> {
         let leader = self.parts().consensus.status().leader;
-        let mut answers = Vec::new();
-        for node in may_build(&Vec::from_iter(view.list::<Node>()), &job.architecture) {
-            answers.push(async move {
-                let question = v1::BuilderStatusRequest {
+        let mut responses = Vec::new();
+        for node in eligible_nodes(&Vec::from_iter(view.list::<Node>()), &job.architecture) {
+            responses.push(async move {
+                let status_request = v1::BuilderStatusRequest {
                     deployment: job.deployment.to_string(),
-                    has_closed_images: job.needs().source_policy,
-                    has_named_contexts: job.needs().named_contexts,
+                    has_closed_images: job.required_features().source_policy,
+                    has_named_contexts: job.required_features().named_contexts,
                 };
                 let status = if view.is_lost(node.id) {
                     Err("the node is down".to_owned())
                 } else {
-                    self.ask(node.id, question).await.map_err(|error| error.message)
+                    self.call_node(node.id, status_request).await.map_err(|error| error.message)
                 };
                 Candidate { node, is_leader: leader == Some(node.id), status }
             });
         }
-        choose(&join_all(answers).await, &job.architecture)
+        choose(&join_all(responses).await, &job.architecture)
     }
 
     fn start_build(
@@ -194,14 +194,14 @@ impl Api {
         mut job: Job,
         service: &str,
         messages: Messages,
-    ) -> Result<Answers<v1::BuildEvent>, UserError> {
+    ) -> Result<Responses<v1::BuildEvent>, UserError> {
         let deployment = job.deployment.clone();
         let service = ServiceName::new(service)?;
         for login in view.list::<RegistryCredential>() {
-            let password = self.parts().deployments.open_password(view, login)?;
+            let password = self.parts().deployments.decrypt_password(view, login)?;
             job.logins.push(Login { registry: login.registry.clone(), username: login.username.clone(), password });
         }
-        let (events, answers) = mpsc::channel(QUEUED_EVENTS);
+        let (events, responses) = mpsc::channel(MAX_QUEUED_EVENTS);
         let api = self.clone();
         self.inner.tasks.spawn(async move {
             let api = &api;
@@ -212,7 +212,7 @@ impl Api {
                 api.replicate_image(&image).await.map(|()| image).map_err(|error| error.message)
             };
             let building = async {
-                let _open = api.offer_bases(&mut job).await?;
+                let _open = api.serve_base_images(&mut job).await?;
                 parts.builder.build(job, (messages, &events), store).await
             };
             let built = Box::pin(building).await.map(|id| {
@@ -222,16 +222,16 @@ impl Api {
             // The client may have disconnected.
             drop(events.send(built.map_err(|error| error.with("host", &parts.hostname))).await);
         });
-        Ok(self.storing_output(deployment, service, ReceiverStream::new(answers).boxed()))
+        Ok(self.store_output(deployment, service, ReceiverStream::new(responses).boxed()))
     }
 
     /// Serves the job's base images from a loopback registry. A tag in Docker would be visible to other deployments,
     /// and `--pull` would ignore it.
-    async fn offer_bases(&self, job: &mut Job) -> Result<Vec<Registry>, UserError> {
+    async fn serve_base_images(&self, job: &mut Job) -> Result<Vec<Registry>, UserError> {
         let mut registries = Vec::new();
         for (name, base) in &job.bases {
             let image = Image { digest: base.digest.parse()?, repository: None };
-            let registry = self.parts().images()?.offer(&image, Form::Original).await?;
+            let registry = self.parts().images()?.serve_pull(&image, ManifestSource::Original).await?;
             let login = registry.login();
             job.logins.push(Login {
                 registry: registry.reference().to_owned(),
@@ -252,21 +252,21 @@ fn start_of(first: Option<v1::BuildRequest>) -> Result<v1::BuildStart, UserError
     Ok(start)
 }
 
-fn to_wire(events: Answers<v1::BuildEvent>) -> AnswerStream<v1::BuildEvent> {
+fn to_wire(events: Responses<v1::BuildEvent>) -> ResponseStream<v1::BuildEvent> {
     events.map_err(|error| to_status(&error)).boxed()
 }
 
-impl Answerable for v1::BuilderStatusRequest {
-    const DEADLINE: std::time::Duration = jaco_builds::STATUS_LIMIT.saturating_add(std::time::Duration::from_secs(2));
+impl NodeHandler for v1::BuilderStatusRequest {
+    const TIMEOUT: std::time::Duration = jaco_builds::STATUS_TIMEOUT.saturating_add(std::time::Duration::from_secs(2));
 
-    async fn answer(self, api: &Api) -> Result<v1::BuilderStatusResponse, UserError> {
-        let needs = Needs { source_policy: self.has_closed_images, named_contexts: self.has_named_contexts };
+    async fn reply(self, api: &Api) -> Result<v1::BuilderStatusResponse, UserError> {
+        let needs = RequiredFeatures { source_policy: self.has_closed_images, named_contexts: self.has_named_contexts };
         Ok(api.parts().builder.status(&DeploymentName::new(self.deployment)?, needs).await)
     }
 }
 
-impl Answerable for v1::BuiltImageRequest {
-    async fn answer(self, api: &Api) -> Result<v1::BuiltImageResponse, UserError> {
+impl NodeHandler for v1::BuiltImageRequest {
+    async fn reply(self, api: &Api) -> Result<v1::BuiltImageResponse, UserError> {
         Ok(api.parts().builder.result(&DeploymentName::new(self.deployment)?, &self.ticket))
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use jaco_identity::TokenHash;
 use jaco_proto::to_status;
-use jaco_types::{DeploymentLimit, ErrorCode, NodeId, Requester, Rights, Role, UserError};
+use jaco_types::{DeploymentLimit, ErrorCode, NodeId, Permissions, Requester, Role, UserError};
 use tonic::{Request, Status};
 
 /// The identity of every caller on the control socket.
@@ -44,8 +44,8 @@ pub(crate) struct Identity {
 impl Identity {
     /// Returns this identity as the requester of a change.
     pub(crate) fn requester(&self) -> Requester {
-        let rights = Rights { role: self.role, allows_privileged: self.allows_privileged };
-        Requester { identity: self.name.to_string(), rights, deployments: self.deployments.clone() }
+        let rights = Permissions { role: self.role, allows_privileged: self.allows_privileged };
+        Requester { identity: self.name.to_string(), permissions: rights, deployments: self.deployments.clone() }
     }
 }
 

@@ -1,16 +1,16 @@
 //! Serves `Certificates` and `Settings`: manages ingress certificates, the internal CA and the cluster settings.
 
 use jaco_certificates::{Change, dashboard_settings, settings_of};
-use jaco_identity::{WebCertificate, WebFacts};
+use jaco_identity::{WebCertificate, WebCertificateInfo};
 use jaco_proto::v1;
 use jaco_proto::v1::certificates_server::Certificates;
 use jaco_proto::v1::settings_server::Settings;
 use jaco_types::{CLUSTER_KEY, Domain, ErrorCode, InternalAuthority, UserError};
 use tonic::Request;
 
-use crate::answer_stream::{Answer, answer};
 use crate::caller::{identity, operator};
 use crate::request_id::request_id;
+use crate::response_stream::{RpcResult, respond};
 use crate::{Api, render};
 
 fn domain(text: &str) -> Result<Domain, UserError> {
@@ -20,7 +20,7 @@ fn domain(text: &str) -> Result<Domain, UserError> {
 impl Api {
     async fn commit_change(&self, change: Change, actor: &str, id: Option<v1::RequestId>) -> Result<(), UserError> {
         let parts = self.parts();
-        let sealing = parts.enrolment()?.sealing();
+        let sealing = parts.enrollment()?.encryption();
         change.commit(&*parts.store, sealing, actor, request_id(id)?, parts.deployments.now_ms()).await
     }
 
@@ -28,17 +28,17 @@ impl Api {
         &self,
         change: fn(Domain) -> Change,
         request: Request<v1::ChangeCertificateRequest>,
-    ) -> Answer<v1::ChangeCertificateResponse> {
+    ) -> RpcResult<v1::ChangeCertificateResponse> {
         let actor = identity(&request)?;
         let request = request.into_inner();
-        answer(async {
+        respond(async {
             self.commit_change(change(domain(&request.domain)?), &actor, request.request_id).await?;
             Ok(v1::ChangeCertificateResponse {})
         })
         .await
     }
 
-    fn read_authority(&self) -> Result<v1::InternalAuthority, UserError> {
+    fn read_internal_ca(&self) -> Result<v1::InternalAuthority, UserError> {
         let view = self.view()?;
         let text =
             "the cluster has no internal CA yet; create one with `jaco certificate authority --domains lan,home.arpa`";
@@ -63,9 +63,9 @@ impl Api {
 
 #[tonic::async_trait]
 impl Certificates for Api {
-    async fn list(&self, request: Request<v1::ListCertificatesRequest>) -> Answer<v1::ListCertificatesResponse> {
+    async fn list(&self, request: Request<v1::ListCertificatesRequest>) -> RpcResult<v1::ListCertificatesResponse> {
         let caller = operator(&request)?;
-        answer(async {
+        respond(async {
             let view = self.view_for(&caller)?;
             let mut certificates = render::certificates(&view, self.parts().deployments.now_ms());
             if caller.deployments.is_limited() {
@@ -78,12 +78,15 @@ impl Certificates for Api {
         .await
     }
 
-    async fn add(&self, request: Request<v1::AddCertificateRequest>) -> Answer<v1::AddCertificateResponse> {
+    async fn add(&self, request: Request<v1::AddCertificateRequest>) -> RpcResult<v1::AddCertificateResponse> {
         let actor = identity(&request)?;
-        answer(async {
+        respond(async {
             let request = request.into_inner();
-            let domains =
-                WebFacts::read(&request.chain).into_iter().flat_map(|facts| facts.domains).map(String::from).collect();
+            let domains = WebCertificateInfo::read(&request.chain)
+                .into_iter()
+                .flat_map(|facts| facts.domains)
+                .map(String::from)
+                .collect();
             let certificate = WebCertificate { chain: request.chain, key: request.key.into() };
             self.commit_change(Change::Add(certificate), &actor, request.request_id).await?;
             Ok(v1::AddCertificateResponse { domains })
@@ -91,43 +94,43 @@ impl Certificates for Api {
         .await
     }
 
-    async fn remove(&self, request: Request<v1::ChangeCertificateRequest>) -> Answer<v1::ChangeCertificateResponse> {
+    async fn remove(&self, request: Request<v1::ChangeCertificateRequest>) -> RpcResult<v1::ChangeCertificateResponse> {
         self.change_certificate(Change::Remove, request).await
     }
 
-    async fn retry(&self, request: Request<v1::ChangeCertificateRequest>) -> Answer<v1::ChangeCertificateResponse> {
+    async fn retry(&self, request: Request<v1::ChangeCertificateRequest>) -> RpcResult<v1::ChangeCertificateResponse> {
         self.change_certificate(Change::Retry, request).await
     }
 
-    async fn create_authority(&self, request: Request<v1::CreateAuthorityRequest>) -> Answer<v1::InternalAuthority> {
+    async fn create_authority(&self, request: Request<v1::CreateAuthorityRequest>) -> RpcResult<v1::InternalAuthority> {
         let actor = identity(&request)?;
-        answer(async {
+        respond(async {
             let request = request.into_inner();
             let domains =
                 request.domains.iter().map(|text| domain(text.trim_start_matches('.'))).collect::<Result<_, _>>()?;
             self.commit_change(Change::Authority { domains, replace: request.replace }, &actor, request.request_id)
                 .await?;
-            self.read_authority()
+            self.read_internal_ca()
         })
         .await
     }
 
-    async fn get_authority(&self, request: Request<v1::GetAuthorityRequest>) -> Answer<v1::InternalAuthority> {
+    async fn get_authority(&self, request: Request<v1::GetAuthorityRequest>) -> RpcResult<v1::InternalAuthority> {
         identity(&request)?;
-        answer(async { self.read_authority() }).await
+        respond(async { self.read_internal_ca() }).await
     }
 }
 
 #[tonic::async_trait]
 impl Settings for Api {
-    async fn get(&self, request: Request<v1::GetSettingsRequest>) -> Answer<v1::SettingsResponse> {
+    async fn get(&self, request: Request<v1::GetSettingsRequest>) -> RpcResult<v1::SettingsResponse> {
         identity(&request)?;
-        answer(async { self.read_settings() }).await
+        respond(async { self.read_settings() }).await
     }
 
-    async fn set(&self, request: Request<v1::SetSettingsRequest>) -> Answer<v1::SettingsResponse> {
+    async fn set(&self, request: Request<v1::SetSettingsRequest>) -> RpcResult<v1::SettingsResponse> {
         let actor = identity(&request)?;
-        answer(async {
+        respond(async {
             let request = request.into_inner();
             let values = request.values.into_iter().map(|(key, value)| (key, value.into())).collect();
             self.commit_change(Change::Set(values), &actor, request.request_id).await?;

@@ -6,53 +6,53 @@ use jaco_state::View;
 use jaco_types::{Authority, ErrorCode, Node, NodeId, NodeOperationKind, NodeState, NodeStatus, UserError};
 use tonic::Request;
 
-use crate::answer_stream::{Answer, AnswerStream, answer};
 use crate::caller::{identity, operator};
 use crate::daemon::ConsensusStatus;
 use crate::node_progress::progress;
 use crate::read::{check_service, find_deployment};
 use crate::request_id::request_id;
-use crate::{Api, marks, membership, uninitialized};
+use crate::response_stream::{ResponseStream, RpcResult, respond};
+use crate::{Api, clone_status, membership, uninitialized};
 
 #[tonic::async_trait]
 impl Cluster for Api {
-    type BackupStream = crate::backup::Pieces;
+    type BackupStream = crate::backup::ChunkStream;
 
-    async fn backup(&self, request: Request<v1::BackupRequest>) -> Answer<Self::BackupStream> {
+    async fn backup(&self, request: Request<v1::BackupRequest>) -> RpcResult<Self::BackupStream> {
         let actor = identity(&request)?;
-        answer(self.open_backup(actor)).await
+        respond(self.open_backup(actor)).await
     }
 
-    async fn rotate_key(&self, request: Request<v1::RotateKeyRequest>) -> Answer<v1::RotateKeyResponse> {
+    async fn rotate_key(&self, request: Request<v1::RotateKeyRequest>) -> RpcResult<v1::RotateKeyResponse> {
         let actor = identity(&request)?;
-        answer(self.change_key(request.into_inner(), &actor)).await
+        respond(self.rotate_data_key(request.into_inner(), &actor)).await
     }
 
-    async fn rotate_ca(&self, request: Request<v1::RotateCaRequest>) -> Answer<v1::RotateCaResponse> {
+    async fn rotate_ca(&self, request: Request<v1::RotateCaRequest>) -> RpcResult<v1::RotateCaResponse> {
         let actor = identity(&request)?;
-        answer(self.change_authority(request.into_inner(), &actor)).await
+        respond(self.rotate_cluster_ca(request.into_inner(), &actor)).await
     }
 
-    async fn init(&self, request: Request<v1::InitRequest>) -> Answer<v1::InitResponse> {
+    async fn init(&self, request: Request<v1::InitRequest>) -> RpcResult<v1::InitResponse> {
         let actor = identity(&request)?;
-        answer(self.parts().consensus.initialise(request.into_inner(), &actor)).await
+        respond(self.parts().consensus.initialize(request.into_inner(), &actor)).await
     }
 
-    async fn join(&self, request: Request<v1::JoinRequest>) -> Answer<v1::JoinResponse> {
-        answer(self.join_node(request.into_inner())).await
+    async fn join(&self, request: Request<v1::JoinRequest>) -> RpcResult<v1::JoinResponse> {
+        respond(self.join_node(request.into_inner())).await
     }
 
-    async fn node_join(&self, request: Request<v1::NodeJoinRequest>) -> Answer<v1::NodeJoinResponse> {
+    async fn node_join(&self, request: Request<v1::NodeJoinRequest>) -> RpcResult<v1::NodeJoinResponse> {
         identity(&request)?;
-        answer(self.parts().consensus.join(request.into_inner())).await
+        respond(self.parts().consensus.join(request.into_inner())).await
     }
 
     async fn issue_join_token(
         &self,
         request: Request<v1::IssueJoinTokenRequest>,
-    ) -> Answer<v1::IssueJoinTokenResponse> {
+    ) -> RpcResult<v1::IssueJoinTokenResponse> {
         let actor = identity(&request)?;
-        answer(async {
+        respond(async {
             let mut request = request.into_inner();
             let id = request_id(request.request_id.take())?;
             Api::issue_join_token(self, request, &actor, id).await
@@ -60,9 +60,9 @@ impl Cluster for Api {
         .await
     }
 
-    async fn get_usage(&self, request: Request<v1::UsageRequest>) -> Answer<v1::UsageResponse> {
+    async fn get_usage(&self, request: Request<v1::UsageRequest>) -> RpcResult<v1::UsageResponse> {
         let caller = operator(&request)?;
-        answer(async {
+        respond(async {
             let request = request.into_inner();
             caller.check_filter(&request.deployment)?;
             let view = self.view_for(&caller)?;
@@ -77,9 +77,9 @@ impl Cluster for Api {
         .await
     }
 
-    async fn node_list(&self, request: Request<v1::NodeListRequest>) -> Answer<v1::NodeListResponse> {
+    async fn node_list(&self, request: Request<v1::NodeListRequest>) -> RpcResult<v1::NodeListResponse> {
         let caller = operator(&request)?;
-        answer(async {
+        respond(async {
             let view = self.view()?;
             let consensus = self.parts().consensus.status();
             let mut nodes: Vec<v1::NodeInfo> =
@@ -91,9 +91,9 @@ impl Cluster for Api {
         .await
     }
 
-    async fn node_drain(&self, request: Request<v1::NodeDrainRequest>) -> Answer<v1::NodeOperationResponse> {
+    async fn node_drain(&self, request: Request<v1::NodeDrainRequest>) -> RpcResult<v1::NodeOperationResponse> {
         let actor = identity(&request)?;
-        answer(async {
+        respond(async {
             let request = request.into_inner();
             let id = request_id(request.request_id)?;
             self.operate_node(&request.hostname, NodeOperationKind::Drain, request.force, &actor, id).await
@@ -101,9 +101,9 @@ impl Cluster for Api {
         .await
     }
 
-    async fn node_uncordon(&self, request: Request<v1::NodeUncordonRequest>) -> Answer<v1::NodeOperationResponse> {
+    async fn node_uncordon(&self, request: Request<v1::NodeUncordonRequest>) -> RpcResult<v1::NodeOperationResponse> {
         let actor = identity(&request)?;
-        answer(async {
+        respond(async {
             let request = request.into_inner();
             let id = request_id(request.request_id)?;
             self.uncordon_node(&request.hostname, &actor, id).await
@@ -111,46 +111,49 @@ impl Cluster for Api {
         .await
     }
 
-    async fn node_remove(&self, request: Request<v1::NodeRemoveRequest>) -> Answer<v1::NodeOperationResponse> {
+    async fn node_remove(&self, request: Request<v1::NodeRemoveRequest>) -> RpcResult<v1::NodeOperationResponse> {
         let actor = identity(&request)?;
-        answer(async {
+        respond(async {
             let request = request.into_inner();
             let id = request_id(request.request_id)?;
             if !request.force {
-                self.refuse_last_copies(&request.hostname).await?;
+                self.check_no_last_copy(&request.hostname).await?;
             }
             self.operate_node(&request.hostname, NodeOperationKind::Remove, request.force, &actor, id).await
         })
         .await
     }
 
-    async fn node_accept_data(&self, request: Request<v1::NodeAcceptDataRequest>) -> Answer<v1::NodeOperationResponse> {
+    async fn node_accept_data(
+        &self,
+        request: Request<v1::NodeAcceptDataRequest>,
+    ) -> RpcResult<v1::NodeOperationResponse> {
         let actor = identity(&request)?;
-        answer(async {
+        respond(async {
             let request = request.into_inner();
             let id = request_id(request.request_id)?;
             let hostname = membership::hostname(&request.hostname)?;
-            self.parts().enrolment()?.accept_data(&hostname, &actor, id).await?;
+            self.parts().enrollment()?.accept_data(&hostname, &actor, id).await?;
             Ok(v1::NodeOperationResponse { hostname: hostname.to_string() })
         })
         .await
     }
 
-    async fn readdress(&self, request: Request<v1::ReaddressRequest>) -> Answer<v1::ReaddressResponse> {
+    async fn readdress(&self, request: Request<v1::ReaddressRequest>) -> RpcResult<v1::ReaddressResponse> {
         identity(&request)?;
-        answer(async {
+        respond(async {
             self.view()?;
             self.find_moved_nodes(request.into_inner()).await
         })
         .await
     }
 
-    async fn node_reset(&self, request: Request<v1::NodeResetRequest>) -> Answer<v1::NodeOperationResponse> {
+    async fn node_reset(&self, request: Request<v1::NodeResetRequest>) -> RpcResult<v1::NodeOperationResponse> {
         identity(&request)?;
-        answer(async {
+        respond(async {
             self.view()?;
             let parts = self.parts();
-            if parts.consensus.original().is_none() {
+            if parts.consensus.cloned_from().is_none() {
                 let text = "this host is not a clone of another node, so nothing was changed; to remove a node from \
                             its cluster, use `jaco node remove`";
                 return Err(UserError::new(ErrorCode::Conflict, text));
@@ -161,9 +164,9 @@ impl Cluster for Api {
         .await
     }
 
-    async fn node_progress(&self, request: Request<v1::NodeProgressRequest>) -> Answer<v1::NodeProgressResponse> {
+    async fn node_progress(&self, request: Request<v1::NodeProgressRequest>) -> RpcResult<v1::NodeProgressResponse> {
         identity(&request)?;
-        answer(async {
+        respond(async {
             let view = self.view()?;
             let host = membership::hostname(&request.into_inner().hostname)?;
             Ok(progress(&view, &host))
@@ -171,22 +174,22 @@ impl Cluster for Api {
         .await
     }
 
-    type WatchNodeProgressStream = AnswerStream<v1::NodeProgressResponse>;
+    type WatchNodeProgressStream = ResponseStream<v1::NodeProgressResponse>;
 
     async fn watch_node_progress(
         &self,
         request: Request<v1::NodeProgressRequest>,
-    ) -> Answer<Self::WatchNodeProgressStream> {
+    ) -> RpcResult<Self::WatchNodeProgressStream> {
         let caller = operator(&request)?;
-        answer(async {
+        respond(async {
             self.view()?;
             membership::hostname(&request.get_ref().hostname).and_then(|host| self.open_progress_watch(&caller, host))
         })
         .await
     }
 
-    async fn status(&self, request: Request<v1::ClusterStatusRequest>) -> Answer<v1::ClusterStatusResponse> {
-        answer(async {
+    async fn status(&self, request: Request<v1::ClusterStatusRequest>) -> RpcResult<v1::ClusterStatusResponse> {
+        respond(async {
             let view = self.parts().store.view();
             let caller = match operator(&request) {
                 Ok(caller) if caller.role.allows(jaco_types::Role::Viewer) => caller,
@@ -197,12 +200,12 @@ impl Cluster for Api {
                     return Ok(v1::ClusterStatusResponse { initialized, ..Default::default() });
                 }
             };
-            let mut answer = match view.cluster() {
+            let mut result = match view.cluster() {
                 Some(_) => cluster_status(&view, &self.parts().consensus.status()).ok_or_else(uninitialized)?,
                 None => v1::ClusterStatusResponse::default(),
             };
-            caller.hide_details(&mut answer.nodes);
-            Ok(answer)
+            caller.hide_details(&mut result.nodes);
+            Ok(result)
         })
         .await
     }
@@ -222,8 +225,8 @@ fn cluster_status(view: &View, consensus: &ConsensusStatus) -> Option<v1::Cluste
         leader_addr: leader.map(|node| node.grpc_address.clone()),
         raft_index: consensus.index,
         quorum: consensus.quorum,
-        authority_changing: view.list::<Authority>().any(Authority::is_changing),
-        authority_waits_for: authority_waits_for(view),
+        authority_changing: view.list::<Authority>().any(Authority::is_rotating),
+        authority_waits_for: nodes_blocking_ca_rotation(view),
         nodes,
         feature_level: cluster.feature_level,
         store_bytes: consensus.store.bytes,
@@ -232,8 +235,8 @@ fn cluster_status(view: &View, consensus: &ConsensusStatus) -> Option<v1::Cluste
 }
 
 /// Returns the unreachable or down nodes that block a CA rotation. Empty if no rotation is in progress.
-fn authority_waits_for(view: &View) -> Vec<String> {
-    if !view.list::<Authority>().any(Authority::is_changing) {
+fn nodes_blocking_ca_rotation(view: &View) -> Vec<String> {
+    if !view.list::<Authority>().any(Authority::is_rotating) {
         return Vec::new();
     }
     let is_absent = |node: &&Node| {
@@ -260,7 +263,7 @@ fn node_info(view: &View, consensus: &ConsensusStatus, node: &Node) -> v1::NodeI
             .unwrap_or_default()
             .into_iter()
             .chain(cordon)
-            .chain(marks::details(view, &consensus.sightings, node))
+            .chain(clone_status::details(view, &consensus.sightings, node))
             .collect(),
     }
 }

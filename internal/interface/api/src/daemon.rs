@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
-use jaco_consensus::Sighting;
+use jaco_consensus::SelfCheckFinding;
 use jaco_proto::v1;
 use jaco_state::BoxFuture;
 use jaco_types::{ImageInfo, Node, NodeId, StoreUsage, UserError};
 
-use crate::answer_stream::AnswerStream;
+use crate::response_stream::ResponseStream;
 
 /// The Raft status, as this node sees it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -33,13 +33,13 @@ pub struct ConsensusStatus {
     /// When the leader last heard from each node, in milliseconds since the Unix epoch. Empty on followers.
     pub last_seen_ms: BTreeMap<NodeId, u64>,
     /// The nodes that this node knows to have a clone, or to be catching up after being restored from a snapshot.
-    pub sightings: Vec<(NodeId, Sighting)>,
+    pub sightings: Vec<(NodeId, SelfCheckFinding)>,
 }
 
 /// Initializes or joins a cluster, and reports the Raft status.
 pub trait Consensus: Send + Sync + 'static {
     /// Creates a new cluster with this node as its first member. The daemon then rebuilds all its components.
-    fn initialise<'a>(
+    fn initialize<'a>(
         &'a self,
         request: v1::InitRequest,
         actor: &'a str,
@@ -55,10 +55,10 @@ pub trait Consensus: Send + Sync + 'static {
     fn status(&self) -> ConsensusStatus;
 
     /// Returns the time since this node's last contact with a quorum. Zero on a leader that a quorum still confirms.
-    fn since_majority(&self) -> Duration;
+    fn since_quorum_contact(&self) -> Duration;
 
     /// Returns the address of the node that this host is a clone of, or `None` if it is not a clone.
-    fn original(&self) -> Option<String>;
+    fn cloned_from(&self) -> Option<String>;
 
     /// Discards this host's cluster membership, as a removed node does. The daemon then rebuilds all its components.
     fn reset(&self);
@@ -76,7 +76,7 @@ pub trait Diagnostics: Send + Sync + 'static {
     fn set_log_level(&self, level: &str) -> Result<(), UserError>;
 
     /// Records the duration of an apply, whether committed or rejected, in the metrics.
-    fn apply_took(&self, took: Duration);
+    fn record_apply_duration(&self, duration: Duration);
 
     /// Returns the node's metrics in the OpenMetrics text format.
     fn metrics(&self) -> BoxFuture<'_, Result<String, UserError>>;
@@ -90,7 +90,7 @@ pub trait Diagnostics: Send + Sync + 'static {
 }
 
 /// A stream of responses from a node, which an error may terminate.
-pub type Answers<T> = BoxStream<'static, Result<T, UserError>>;
+pub type Responses<T> = BoxStream<'static, Result<T, UserError>>;
 
 /// Calls the daemons on other nodes. Each call fails with `unreachable` if the node does not respond.
 pub trait OtherNodes: Send + Sync + 'static {
@@ -100,14 +100,14 @@ pub trait OtherNodes: Send + Sync + 'static {
     }
 
     /// Uses this address for the node from now on, regardless of the cluster state.
-    fn note_move(&self, _node: NodeId, _address: String) {}
+    fn override_address(&self, _node: NodeId, _address: String) {}
 
-    /// Sends an encoded request. Use it through [`crate::ask`].
-    fn ask<'a>(
+    /// Sends an encoded request. Use it through [`crate::send_request`].
+    fn send_request<'a>(
         &'a self,
         node: &'a Node,
         path: &'static str,
-        question: Bytes,
+        message: Bytes,
         deadline: Duration,
     ) -> BoxFuture<'a, Result<Bytes, UserError>>;
 
@@ -117,15 +117,15 @@ pub trait OtherNodes: Send + Sync + 'static {
         node: &'a Node,
         path: &'static str,
         messages: BoxStream<'static, Bytes>,
-    ) -> BoxFuture<'a, Result<Answers<Bytes>, UserError>>;
+    ) -> BoxFuture<'a, Result<Responses<Bytes>, UserError>>;
 
     /// Runs [`Containers::exec`] on that node.
     fn exec(
         &self,
         node: Node,
-        command: PermittedExec,
+        command: AuthorizedExec,
         messages: ExecMessages,
-    ) -> BoxFuture<'_, Result<AnswerStream<v1::ExecResponse>, UserError>>;
+    ) -> BoxFuture<'_, Result<ResponseStream<v1::ExecResponse>, UserError>>;
 }
 
 /// Provides access to this node's containers, for everything that is not in the cluster state.
@@ -159,9 +159,9 @@ pub trait Containers: Send + Sync + 'static {
     /// command.
     fn exec(
         &self,
-        command: PermittedExec,
+        command: AuthorizedExec,
         messages: ExecMessages,
-    ) -> BoxFuture<'_, Result<AnswerStream<v1::ExecResponse>, UserError>>;
+    ) -> BoxFuture<'_, Result<ResponseStream<v1::ExecResponse>, UserError>>;
 }
 
 /// Provides access to this node's mesh and ingress.
@@ -188,7 +188,7 @@ pub type ExecMessages = BoxStream<'static, v1::ExecRequest>;
 
 /// An authorized `Deploy.Exec` call.
 #[derive(Debug, Clone, PartialEq)]
-pub struct PermittedExec {
+pub struct AuthorizedExec {
     /// The node that serves the call.
     pub node: NodeId,
     /// The container or service that the call operates on.
@@ -199,7 +199,7 @@ pub struct PermittedExec {
     pub start: v1::ExecStart,
 }
 
-/// The container or service that a [`PermittedExec`] operates on.
+/// The container or service that a [`AuthorizedExec`] operates on.
 #[derive(Debug, Clone, PartialEq)]
 #[allow(missing_docs)]
 pub enum Subject {

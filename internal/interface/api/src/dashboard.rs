@@ -8,7 +8,7 @@ use std::task::{Context, Poll};
 
 use futures_util::future::Either;
 use http::{Request, Response, header};
-use jaco_client::OwnServices;
+use jaco_client::InProcessServices;
 use jaco_state::BoxFuture;
 use jaco_types::{ErrorCode, UserError};
 use tonic::body::Body;
@@ -57,14 +57,17 @@ where
             return Either::Right(self.services.call(request));
         }
         let services = self.authorizer.layer(self.services.clone()).map_request(with_credentials_of(&request));
-        let services = OwnServices::new(services);
+        let services = InProcessServices::new(services);
         Either::Left(Box::pin(async move {
             // A browser with a client certificate would also send it with cross-site form submissions.
             if request.headers().contains_key(header::ORIGIN) {
                 let text = "this address does not serve browsers; run `jaco ui` to open the dashboard";
-                return Ok(jaco_web::refusal(request.uri().path(), &UserError::new(ErrorCode::PermissionDenied, text)));
+                return Ok(jaco_web::error_response(
+                    request.uri().path(),
+                    &UserError::new(ErrorCode::PermissionDenied, text),
+                ));
             }
-            Ok(jaco_web::answer(request, services).await)
+            Ok(jaco_web::handle(request, services).await)
         }))
     }
 }

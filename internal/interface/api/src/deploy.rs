@@ -5,34 +5,34 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
-use jaco_admission::refuse_taken_names;
-use jaco_controlplane::{ServiceChange, ServicesCommand, refuse_split_database};
+use jaco_admission::check_volume_names;
+use jaco_controlplane::{ServiceChange, ServicesCommand, check_split_database};
 use jaco_proto::v1;
 use jaco_proto::v1::deploy_server::Deploy;
 use jaco_state::View;
 use jaco_types::{Deployment, ErrorCode, Preview, ServiceName, UserError, VolumeCopy};
 use tonic::{Request, Response, Streaming};
 
-use crate::answer_stream::{Answer, AnswerStream, answer};
 use crate::apply::apply_response;
 use crate::caller::operator;
 use crate::pins::Pinned;
 use crate::request_id::request_id;
+use crate::response_stream::{ResponseStream, RpcResult, respond};
 use crate::{Api, render};
 
 #[tonic::async_trait]
 impl Deploy for Api {
-    async fn apply(&self, request: Request<v1::ApplyRequest>) -> Answer<v1::ApplyResponse> {
+    async fn apply(&self, request: Request<v1::ApplyRequest>) -> RpcResult<v1::ApplyResponse> {
         let caller = operator(&request)?;
         let begin = Instant::now();
         let response = self.apply_manifest(&caller, request.into_inner()).await;
-        self.parts().diagnostics.apply_took(begin.elapsed());
-        answer(async { response.map_err(|error| caller.without_owner(error)) }).await
+        self.parts().diagnostics.record_apply_duration(begin.elapsed());
+        respond(async { response.map_err(|error| caller.redact_owner(error)) }).await
     }
 
-    async fn rollback(&self, request: Request<v1::RollbackRequest>) -> Answer<v1::RollbackResponse> {
+    async fn rollback(&self, request: Request<v1::RollbackRequest>) -> RpcResult<v1::RollbackResponse> {
         let caller = operator(&request)?;
-        answer(async {
+        respond(async {
             let request = request.into_inner();
             caller.check_deployment(&request.deployment)?;
             let view = self.current_view().await?;
@@ -40,25 +40,25 @@ impl Deploy for Api {
             let by = caller.requester();
             let planned = {
                 let (view, name, by) = (view.clone(), request.deployment.clone(), by.clone());
-                self.offload(move |api| Ok(api.parts().deployments.rehearse_rollback(&view, &name, request.to, &by)))
+                self.offload(move |api| Ok(api.parts().deployments.dry_run_rollback(&view, &name, request.to, &by)))
             };
             let planned = planned.await?;
-            let mut of_images = Vec::new();
+            let mut image_remarks = Vec::new();
             // If planning failed, the rollback itself reports the error.
             if let Ok(planned) = &planned {
                 // A retried request gets its original response, regardless of which revision another rollback would
                 // select.
-                let is_repeated = id.is_some_and(|id| view.commit_of(&id).is_some());
-                if !is_repeated {
-                    refuse_taken_names(&view, &planned.after).map_err(|error| caller.without_owner(error))?;
-                    of_images = self.compare_images(&view, &planned.after).await;
+                let is_retry = id.is_some_and(|id| view.commit_of(&id).is_some());
+                if !is_retry {
+                    check_volume_names(&view, &planned.after).map_err(|error| caller.redact_owner(error))?;
+                    image_remarks = self.compare_images(&view, &planned.after).await;
                 }
                 // After a restore, the history is complete, but only the latest revisions have their images.
                 if !request.dry_run {
                     self.replicate_images(&view, &planned.after).await?;
                 }
             }
-            let view = view.limited_to(&caller.deployments);
+            let view = view.scoped_to(&caller.deployments);
             let outcome = if request.dry_run {
                 self.dry_run(&view, |_| planned).await
             } else {
@@ -67,7 +67,7 @@ impl Deploy for Api {
                 })
                 .await
             };
-            let (applied, diff) = outcome.map_err(|error| caller.without_owner(error))?;
+            let (applied, diff) = outcome.map_err(|error| caller.redact_owner(error))?;
             Ok(v1::RollbackResponse {
                 deployment: applied.after.name.to_string(),
                 revision: applied.revision,
@@ -83,16 +83,16 @@ impl Deploy for Api {
                 ]
                 .iter()
                 .flat_map(|remarks| remarks(&view, &applied.after))
-                .chain(of_images)
+                .chain(image_remarks)
                 .collect(),
             })
         })
         .await
     }
 
-    async fn change_services(&self, request: Request<v1::ChangeServicesRequest>) -> Answer<v1::ApplyResponse> {
+    async fn change_services(&self, request: Request<v1::ChangeServicesRequest>) -> RpcResult<v1::ApplyResponse> {
         let caller = operator(&request)?;
-        answer(async {
+        respond(async {
             let request = request.into_inner();
             caller.check_deployment(&request.deployment)?;
             let view = self.current_view().await?;
@@ -108,27 +108,27 @@ impl Deploy for Api {
                 by: caller.requester(),
                 request_id: request_id(request.request_id)?,
             };
-            let of_scale = check_scale(&view, &command, request.split_data);
-            remarks.extend(of_scale.map_err(|error| caller.without_owner(error))?);
+            let scale_remarks = check_scale(&view, &command, request.split_data);
+            remarks.extend(scale_remarks.map_err(|error| caller.redact_owner(error))?);
             let change =
                 self.commit_revision(&view, async move |deployments| deployments.change_services(&command).await);
-            let (changed, diff) = change.await.map_err(|error| caller.without_owner(error))?;
+            let (changed, diff) = change.await.map_err(|error| caller.redact_owner(error))?;
             Ok(apply_response(&changed, diff, remarks))
         })
         .await
     }
 
-    async fn delete(&self, request: Request<v1::DeleteRequest>) -> Answer<v1::DeleteResponse> {
+    async fn delete(&self, request: Request<v1::DeleteRequest>) -> RpcResult<v1::DeleteResponse> {
         let caller = operator(&request)?;
-        answer(async {
+        respond(async {
             let request = request.into_inner();
             caller.check_deployment(&request.deployment)?;
             let known = self.view_for(&caller)?;
             let was_preview = known.list::<Preview>().any(|preview| preview.name.as_str() == request.deployment);
-            let living = known
+            let live = known
                 .list::<Preview>()
                 .filter(|preview| preview.original.as_str() == request.deployment && !preview.has_ended);
-            let previews = living.map(|preview| preview.name.to_string()).collect();
+            let previews = live.map(|preview| preview.name.to_string()).collect();
             let stays = |copy: &&VolumeCopy| {
                 !was_preview && copy.deployment.as_str() == request.deployment && copy.is_written && !copy.is_external()
             };
@@ -141,63 +141,66 @@ impl Deploy for Api {
         .await
     }
 
-    async fn status(&self, request: Request<v1::StatusRequest>) -> Answer<v1::StatusResponse> {
+    async fn status(&self, request: Request<v1::StatusRequest>) -> RpcResult<v1::StatusResponse> {
         let caller = operator(&request)?;
-        answer(self.read_status(&request.into_inner(), &caller)).await
+        respond(self.read_status(&request.into_inner(), &caller)).await
     }
 
-    type WatchStatusStream = AnswerStream<v1::StatusResponse>;
+    type WatchStatusStream = ResponseStream<v1::StatusResponse>;
 
-    async fn watch_status(&self, request: Request<v1::StatusRequest>) -> Answer<Self::WatchStatusStream> {
+    async fn watch_status(&self, request: Request<v1::StatusRequest>) -> RpcResult<Self::WatchStatusStream> {
         let caller = operator(&request)?;
-        answer(self.open_status_watch(&caller, request.into_inner())).await
+        respond(self.open_status_watch(&caller, request.into_inner())).await
     }
 
-    async fn get_deployments(&self, request: Request<v1::GetDeploymentsRequest>) -> Answer<v1::GetDeploymentsResponse> {
+    async fn get_deployments(
+        &self,
+        request: Request<v1::GetDeploymentsRequest>,
+    ) -> RpcResult<v1::GetDeploymentsResponse> {
         let caller = operator(&request)?;
-        answer(async { self.read_deployments(&caller) }).await
+        respond(async { self.read_deployments(&caller) }).await
     }
 
-    async fn get_deployment(&self, request: Request<v1::GetDeploymentRequest>) -> Answer<v1::GetDeploymentResponse> {
+    async fn get_deployment(&self, request: Request<v1::GetDeploymentRequest>) -> RpcResult<v1::GetDeploymentResponse> {
         let caller = operator(&request)?;
-        answer(self.offload(move |api| api.read_deployment(request.get_ref(), &caller))).await
+        respond(self.offload(move |api| api.read_deployment(request.get_ref(), &caller))).await
     }
 
-    async fn get_replicas(&self, request: Request<v1::GetReplicasRequest>) -> Answer<v1::GetReplicasResponse> {
+    async fn get_replicas(&self, request: Request<v1::GetReplicasRequest>) -> RpcResult<v1::GetReplicasResponse> {
         let caller = operator(&request)?;
-        answer(self.read_replicas(&request.into_inner(), &caller)).await
+        respond(self.read_replicas(&request.into_inner(), &caller)).await
     }
 
-    async fn get_routes(&self, request: Request<v1::GetRoutesRequest>) -> Answer<v1::GetRoutesResponse> {
+    async fn get_routes(&self, request: Request<v1::GetRoutesRequest>) -> RpcResult<v1::GetRoutesResponse> {
         let caller = operator(&request)?;
-        answer(async { self.read_routes(&request.into_inner(), &caller) }).await
+        respond(async { self.read_routes(&request.into_inner(), &caller) }).await
     }
 
-    async fn get_route(&self, request: Request<v1::GetRouteRequest>) -> Answer<v1::GetRouteResponse> {
+    async fn get_route(&self, request: Request<v1::GetRouteRequest>) -> RpcResult<v1::GetRouteResponse> {
         let caller = operator(&request)?;
-        answer(async { self.read_route(&request.into_inner(), &caller) }).await
+        respond(async { self.read_route(&request.into_inner(), &caller) }).await
     }
 
-    async fn history(&self, request: Request<v1::HistoryRequest>) -> Answer<v1::HistoryResponse> {
+    async fn history(&self, request: Request<v1::HistoryRequest>) -> RpcResult<v1::HistoryResponse> {
         let caller = operator(&request)?;
-        answer(async { self.read_history(&request.into_inner(), &caller) }).await
+        respond(async { self.read_history(&request.into_inner(), &caller) }).await
     }
 
-    type LogsStream = AnswerStream<v1::LogsResponse>;
+    type LogsStream = ResponseStream<v1::LogsResponse>;
 
-    async fn logs(&self, request: Request<v1::LogsRequest>) -> Answer<Self::LogsStream> {
+    async fn logs(&self, request: Request<v1::LogsRequest>) -> RpcResult<Self::LogsStream> {
         let caller = operator(&request)?;
-        answer(self.open_logs(request.into_inner(), &caller)).await
+        respond(self.open_logs(request.into_inner(), &caller)).await
     }
 
-    async fn purge_logs(&self, request: Request<v1::PurgeLogsRequest>) -> Answer<v1::PurgeLogsResponse> {
+    async fn purge_logs(&self, request: Request<v1::PurgeLogsRequest>) -> RpcResult<v1::PurgeLogsResponse> {
         let caller = operator(&request)?;
-        answer(self.purge_on_all_nodes(request.into_inner(), &caller)).await
+        respond(self.purge_on_all_nodes(request.into_inner(), &caller)).await
     }
 
-    type ExecStream = AnswerStream<v1::ExecResponse>;
+    type ExecStream = ResponseStream<v1::ExecResponse>;
 
-    async fn exec(&self, request: Request<Streaming<v1::ExecRequest>>) -> Answer<Self::ExecStream> {
+    async fn exec(&self, request: Request<Streaming<v1::ExecRequest>>) -> RpcResult<Self::ExecStream> {
         let caller = operator(&request)?;
         self.open_exec(&caller, request.into_inner()).await.map(Response::new)
     }
@@ -212,9 +215,9 @@ fn check_scale(view: &View, command: &ServicesCommand, may_split: bool) -> Resul
     let active = view.get::<Deployment>(&command.deployment).and_then(|deployment| view.active_spec(&deployment.name));
     let scaled = active.and_then(|active| command.change.apply_to(active, &BTreeMap::new(), command.max_replicas).ok());
     let Some(scaled) = scaled else { return Ok(Vec::new()) };
-    refuse_taken_names(view, &scaled)?;
+    check_volume_names(view, &scaled)?;
     if !may_split {
-        refuse_split_database(view, &scaled)?;
+        check_split_database(view, &scaled)?;
     }
     Ok(render::scaling_remarks(view, &scaled))
 }

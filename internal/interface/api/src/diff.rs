@@ -16,9 +16,9 @@ pub(crate) fn diff(view: &View, applied: &Applied) -> v1::Diff {
         .filter(|replica| replica.deployment == *after && !replica.is_run() && diff.restarts.contains(&replica.service))
         .map(|replica| replica.id.to_string())
         .collect();
-    let rehearsal = applied.rehearsal.clone().unwrap_or_default();
+    let rehearsal = applied.dry_run.clone().unwrap_or_default();
     v1::Diff {
-        restarts: if applied.rehearsal.is_some() {
+        restarts: if applied.dry_run.is_some() {
             rehearsal.restarted.into_iter().map(String::from).collect()
         } else {
             restarts

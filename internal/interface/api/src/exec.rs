@@ -24,11 +24,11 @@ use tonic::{Status, Streaming};
 
 use self::prepare::{audit, prepare};
 use crate::Api;
-use crate::answer_stream::AnswerStream;
 use crate::caller::Identity;
-use crate::daemon::{ExecMessages, PermittedExec};
+use crate::daemon::{AuthorizedExec, ExecMessages};
 use crate::long_calls::requester;
 use crate::node::Target;
+use crate::response_stream::ResponseStream;
 
 impl Api {
     /// Starts a command for an operator.
@@ -36,7 +36,7 @@ impl Api {
         &self,
         caller: &Identity,
         mut messages: Streaming<v1::ExecRequest>,
-    ) -> Result<AnswerStream<v1::ExecResponse>, Status> {
+    ) -> Result<ResponseStream<v1::ExecResponse>, Status> {
         let permits = self.take_permits(caller).map_err(|error| to_status(&error))?;
         let start = first_message(&mut messages).await?;
         if let Some(Action::Volume(action)) = &start.action {
@@ -56,11 +56,11 @@ impl Api {
         let event = audit(&view, &prepared, &started.host);
         self.parts().store.propose(event).await.map_err(|error| to_status(&error.user_error()))?;
         let first = v1::ExecResponse { event: Some(v1::exec_response::Event::Started(started)) };
-        let answers = self.run(prepared, messages.map(|message| message.map(Some)).boxed()).await?;
-        let answers = futures_util::stream::iter([Ok(first)]).chain(answers);
-        Ok(Box::pin(answers.map(move |answer| {
+        let responses = self.run(prepared, messages.map(|message| message.map(Some)).boxed()).await?;
+        let responses = futures_util::stream::iter([Ok(first)]).chain(responses);
+        Ok(Box::pin(responses.map(move |response| {
             let _held_until_the_end = &permits;
-            answer
+            response
         })))
     }
 
@@ -68,7 +68,7 @@ impl Api {
     pub(crate) async fn exec_for_node(
         &self,
         mut messages: Streaming<v1::NodeExecRequest>,
-    ) -> Result<AnswerStream<v1::ExecResponse>, Status> {
+    ) -> Result<ResponseStream<v1::ExecResponse>, Status> {
         let first = messages.message().await?.and_then(|first| first.message);
         let Some(v1::node_exec_request::Message::Start(start)) = first else {
             return Err(to_status(&malformed("the first message does not specify what to run")));
@@ -101,17 +101,17 @@ impl Api {
 
     async fn run(
         &self,
-        command: PermittedExec,
+        command: AuthorizedExec,
         messages: BoxStream<'static, Result<Option<v1::ExecRequest>, Status>>,
-    ) -> Result<AnswerStream<v1::ExecResponse>, Status> {
+    ) -> Result<ResponseStream<v1::ExecResponse>, Status> {
         let (messages, failure) = split_failure(messages);
-        let answers = match self.target_by_id(command.node) {
+        let responses = match self.target_by_id(command.node) {
             Ok(Target::Own) => self.parts().containers.exec(command, messages).await,
             Ok(Target::Other(node)) => self.parts().other_nodes.exec(*node, command, messages).await,
             Err(error) => Err(error),
         };
-        let answers = answers.map_err(|error| to_status(&error))?;
-        Ok(Box::pin(Answers { answers, failure }))
+        let responses = responses.map_err(|error| to_status(&error))?;
+        Ok(Box::pin(ExecResponses { responses, failure }))
     }
 }
 
@@ -135,7 +135,7 @@ pub(crate) fn split_failure(
     messages: BoxStream<'static, Result<Option<v1::ExecRequest>, Status>>,
 ) -> (ExecMessages, Fuse<oneshot::Receiver<Status>>) {
     let (sender, failure) = oneshot::channel();
-    let whole = futures_util::stream::unfold((messages, Some(sender)), |(mut messages, mut sender)| async move {
+    let input = futures_util::stream::unfold((messages, Some(sender)), |(mut messages, mut sender)| async move {
         match messages.next().await {
             Some(Ok(message)) => Some((message, (messages, sender))),
             None => None,
@@ -148,23 +148,23 @@ pub(crate) fn split_failure(
             }
         }
     });
-    (whole.filter_map(std::future::ready).boxed(), failure.fuse())
+    (input.filter_map(std::future::ready).boxed(), failure.fuse())
 }
 
 /// The responses of a command. The stream ends with an error if the client's message stream fails.
-pub(crate) struct Answers {
-    pub(crate) answers: AnswerStream<v1::ExecResponse>,
+pub(crate) struct ExecResponses {
+    pub(crate) responses: ResponseStream<v1::ExecResponse>,
     pub(crate) failure: Fuse<oneshot::Receiver<Status>>,
 }
 
-impl Stream for Answers {
+impl Stream for ExecResponses {
     type Item = Result<v1::ExecResponse, Status>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         if let Poll::Ready(Ok(status)) = self.failure.poll_unpin(cx) {
-            self.answers = Box::pin(futures_util::stream::empty());
+            self.responses = Box::pin(futures_util::stream::empty());
             return Poll::Ready(Some(Err(status)));
         }
-        self.answers.poll_next_unpin(cx)
+        self.responses.poll_next_unpin(cx)
     }
 }

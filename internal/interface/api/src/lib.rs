@@ -9,7 +9,6 @@
 
 mod access;
 mod alerts;
-mod answer_stream;
 mod apply;
 mod audit;
 mod backup;
@@ -18,6 +17,7 @@ mod blobs;
 mod builds;
 mod caller;
 mod certificates;
+mod clone_status;
 mod cluster;
 mod connections;
 mod daemon;
@@ -27,22 +27,20 @@ mod diff;
 mod exec;
 mod images;
 mod keys;
-mod limited;
 mod limits;
 mod logins;
 mod logs;
 mod long_calls;
-mod marks;
 mod membership;
 mod monitoring;
 mod networks;
 mod node;
 mod node_progress;
+mod node_requests;
 mod offload;
 mod peer_port;
 mod peer_service;
 mod pins;
-mod questions;
 mod read;
 mod readdress;
 mod redact;
@@ -51,6 +49,7 @@ mod renewal;
 mod replica_reports;
 mod request_id;
 mod resource_usage;
+mod response_stream;
 mod sandboxes;
 mod scheduler;
 mod scrape;
@@ -60,6 +59,7 @@ mod site;
 mod status_watch;
 #[cfg(test)]
 mod tests;
+mod token_scope;
 mod tokens;
 mod upgrades;
 mod volumes;
@@ -67,27 +67,27 @@ mod watch;
 
 use std::sync::Arc;
 
-use jaco_controlplane::{Deployments, Enrolment};
+use jaco_controlplane::{Deployments, Enrollment};
 use jaco_state::{Store, View};
 use jaco_types::{ErrorCode, Hostname, NodeId, UserError};
 use tokio_util::task::TaskTracker;
 
 use access::call_limits::CallLimits;
-use replica_reports::KeptReports;
+use replica_reports::ReportCache;
 
-pub use access::majority::{CUT_OFF_AFTER, has_quorum};
-pub use answer_stream::AnswerStream;
+pub use access::quorum::{PARTITION_TIMEOUT, has_quorum};
+pub use clone_status::{UNCONFIRMED, clone_error};
 pub use connections::tls_listener::PortLimits;
 pub use daemon::{
-    Answers, Consensus, ConsensusStatus, Containers, Diagnostics, ExecMessages, NodeNetwork, OtherNodes, PermittedExec,
-    Subject,
+    AuthorizedExec, Consensus, ConsensusStatus, Containers, Diagnostics, ExecMessages, NodeNetwork, OtherNodes,
+    Responses, Subject,
 };
-pub use images::{keep_image, read_image_blob, whole_images};
+pub use images::{complete_images, keep_image, read_image_blob};
 pub use limits::{AnonymousLimits, IdentityLimits, Limits};
-pub use marks::{UNCONFIRMED, is_copy};
+pub use node_requests::{call_node, open_node_stream};
 pub use peer_port::serve_nodes;
 pub use peer_service::{InternalApi, InternalParts};
-pub use questions::{ask, open};
+pub use response_stream::ResponseStream;
 pub use scrape::OPENMETRICS;
 pub use serve::{ServeError, serve_tls, serve_unix};
 pub use site::Site;
@@ -107,7 +107,7 @@ pub struct Parts {
     /// Initializes or joins a cluster, and reports the Raft status.
     pub consensus: Arc<dyn Consensus>,
     /// Enrolls nodes and operators. `None` until the node belongs to a cluster.
-    pub enrolment: Option<Enrolment>,
+    pub enrollment: Option<Enrollment>,
     /// The blob store for project files. `None` until the node belongs to a cluster.
     pub blobs: Option<Arc<jaco_project_store::Blobs>>,
     /// The image store. `None` until the node belongs to a cluster.
@@ -129,7 +129,7 @@ pub struct Parts {
     /// This node's resource usage history for the last month.
     pub history: Arc<jaco_usage::History>,
     /// Detects cluster problems.
-    pub lookout: Arc<jaco_problems::Lookout>,
+    pub problem_detector: Arc<jaco_problems::ProblemDetector>,
     /// Builds images on this node.
     pub builder: Arc<jaco_builds::Builder>,
     /// The volumes of this node.
@@ -169,8 +169,8 @@ impl Parts {
         self.sandboxes.as_ref().ok_or_else(uninitialized)
     }
 
-    fn enrolment(&self) -> Result<&Enrolment, UserError> {
-        self.enrolment.as_ref().ok_or_else(uninitialized)
+    fn enrollment(&self) -> Result<&Enrollment, UserError> {
+        self.enrollment.as_ref().ok_or_else(uninitialized)
     }
 }
 
@@ -186,14 +186,14 @@ struct Inner {
     changes: Arc<tokio::sync::Semaphore>,
     /// Backup and build tasks. Each one stops when its client disconnects.
     tasks: TaskTracker,
-    reports: KeptReports,
-    history_turn: Arc<tokio::sync::Mutex<()>>,
+    reports: ReportCache,
+    history_lock: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Api {
     /// Builds the API from its parts.
     pub fn new(parts: Parts) -> Self {
-        let permits = |most| Arc::new(tokio::sync::Semaphore::new(most));
+        let permits = |max| Arc::new(tokio::sync::Semaphore::new(max));
         let log_streams = permits(parts.limits.log_streams);
         let backups = permits(parts.limits.backups);
         let execs = permits(parts.limits.execs);
@@ -206,10 +206,10 @@ impl Api {
                 execs,
                 backups,
                 cpus: permits(std::thread::available_parallelism().map_or(1, usize::from)),
-                changes: permits(offload::MAX_CHANGES),
+                changes: permits(offload::MAX_CONCURRENT_CHANGES),
                 tasks: TaskTracker::new(),
-                reports: KeptReports::default(),
-                history_turn: Arc::default(),
+                reports: ReportCache::default(),
+                history_lock: Arc::default(),
             }),
         }
     }

@@ -4,9 +4,9 @@
 
 pub(crate) mod anonymous;
 mod frames;
+pub(crate) mod per_identity;
 pub(crate) mod request_body;
 pub(crate) mod request_stream;
-pub(crate) mod shares;
 
 use std::time::Duration;
 
@@ -30,15 +30,15 @@ pub struct Limits {
     /// The maximum request size, in bytes.
     pub request_bytes: usize,
     /// The timeout for receiving a request.
-    pub request_time: Duration,
+    pub request_timeout: Duration,
     /// The limits for each identity that calls over the network.
     pub identity: IdentityLimits,
     /// The limits for anonymous callers.
     pub anonymous: AnonymousLimits,
     /// The timeout for a unary call.
-    pub call_deadline: Duration,
+    pub call_timeout: Duration,
     /// The grace period for in-flight calls when the daemon stops.
-    pub drain: Duration,
+    pub shutdown_grace_period: Duration,
 }
 
 /// The concurrency limits for one identity. The control socket is exempt, because all its callers share one identity.
@@ -80,7 +80,7 @@ impl Default for Limits {
             execs: 32,
             backups: 4,
             request_bytes: jaco_proto::MAX_REQUEST_BYTES,
-            request_time: Duration::from_secs(10),
+            request_timeout: Duration::from_secs(10),
             identity: IdentityLimits { calls: 64, watches: 16, log_streams: 16, execs: 8 },
             anonymous: AnonymousLimits {
                 request_bytes: 64 * 1024,
@@ -89,8 +89,8 @@ impl Default for Limits {
                 burst: 100,
                 interval: Duration::from_millis(100),
             },
-            call_deadline: Duration::from_secs(60),
-            drain: Duration::from_secs(2),
+            call_timeout: Duration::from_secs(60),
+            shutdown_grace_period: Duration::from_secs(2),
         }
     }
 }

@@ -14,18 +14,18 @@ use jaco_types::{CLUSTER_KEY, DashboardLogin, DashboardSite, Domain, ErrorCode, 
 
 use crate::caller::{Identity, LOCAL};
 
-const LINK_LIFE: Duration = Duration::from_secs(60);
-pub(crate) const LOGIN_LIFE: Duration = Duration::from_hours(7 * 24);
+const LINK_TTL: Duration = Duration::from_secs(60);
+pub(crate) const SESSION_TTL: Duration = Duration::from_hours(7 * 24);
 /// The limit on unused links per identity. Creating a link lets even a viewer write to the cluster state, so additional
 /// links are rejected.
-const MOST_LINKS: usize = 8;
+const MAX_LINKS_PER_IDENTITY: usize = 8;
 /// The limit on sessions per identity. An additional session replaces the oldest.
-const MOST_LOGINS: usize = 16;
+const MAX_SESSIONS_PER_IDENTITY: usize = 16;
 /// The limit on sessions and links per cluster. One transaction must be able to delete them all.
-const MOST_OF_CLUSTER: usize = 2000;
+const MAX_LOGINS_PER_CLUSTER: usize = 2000;
 
-fn end_of(life: Duration, now_ms: u64) -> u64 {
-    now_ms.saturating_add(u64::try_from(life.as_millis()).unwrap_or(u64::MAX))
+fn expiry_ms(ttl: Duration, now_ms: u64) -> u64 {
+    now_ms.saturating_add(u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX))
 }
 
 pub(crate) fn domain(view: &View) -> Result<&Domain, UserError> {
@@ -89,21 +89,21 @@ pub(crate) fn issue_link(
     let is_live = |login: &&DashboardLogin| now_ms < login.expires_at_ms && token_of(view, login).is_ok();
     let (live, ended): (Vec<_>, Vec<_>) = view.list::<DashboardLogin>().partition(is_live);
     let identity = &*caller.name;
-    if live.iter().filter(|login| login.is_link && login.identity == identity).count() >= MOST_LINKS {
+    if live.iter().filter(|login| login.is_link && login.identity == identity).count() >= MAX_LINKS_PER_IDENTITY {
         let text = format!(
-            "{identity} already has {MOST_LINKS} unused login links; use one, or wait a minute for them to expire"
+            "{identity} already has {MAX_LINKS_PER_IDENTITY} unused login links; use one, or wait a minute for them to expire"
         );
-        return Err(UserError::new(ErrorCode::RequestTooLarge, text).with("limit", MOST_LINKS));
+        return Err(UserError::new(ErrorCode::RequestTooLarge, text).with("limit", MAX_LINKS_PER_IDENTITY));
     }
-    if live.len() >= MOST_OF_CLUSTER {
+    if live.len() >= MAX_LOGINS_PER_CLUSTER {
         let text = format!(
-            "the cluster has reached its limit of {MOST_OF_CLUSTER} dashboard sessions; run `jaco ui --log-out` to \
+            "the cluster has reached its limit of {MAX_LOGINS_PER_CLUSTER} dashboard sessions; run `jaco ui --log-out` to \
              end the sessions of an identity"
         );
-        return Err(UserError::new(ErrorCode::RequestTooLarge, text).with("limit", MOST_OF_CLUSTER));
+        return Err(UserError::new(ErrorCode::RequestTooLarge, text).with("limit", MAX_LOGINS_PER_CLUSTER));
     }
     let mut transaction = Transaction::new(identity);
-    keep_domain(&mut transaction, view);
+    check_domain_unchanged(&mut transaction, view);
     // This node's clock may be ahead. The cluster time comes from the leader, and can only lag.
     let has_surely_ended =
         |login: &&DashboardLogin| login.expires_at_ms <= view.now_ms() || token_of(view, login).is_err();
@@ -116,17 +116,17 @@ pub(crate) fn issue_link(
         is_link: true,
         identity: identity.to_owned(),
         token_hash: caller.token_hash.clone(),
-        expires_at_ms: end_of(LINK_LIFE, now_ms),
+        expires_at_ms: expiry_ms(LINK_TTL, now_ms),
     });
     Ok(Some(transaction))
 }
 
 /// Changing the domain ends all sessions, so none may be added concurrently with such a change.
-fn keep_domain(transaction: &mut Transaction, view: &View) {
+fn check_domain_unchanged(transaction: &mut Transaction, view: &View) {
     transaction.check_unchanged::<DashboardSite>(CLUSTER_KEY, view.version::<DashboardSite>(CLUSTER_KEY));
 }
 
-pub(crate) fn no_such_link() -> UserError {
+pub(crate) fn invalid_link() -> UserError {
     UserError::new(ErrorCode::TokenInvalid, "the login code is invalid, already used, or more than a minute old")
 }
 
@@ -141,23 +141,23 @@ pub(crate) fn log_in(
     now_ms: u64,
 ) -> Result<Transaction, UserError> {
     let key = code.to_string();
-    let link = view.get::<DashboardLogin>(&key).ok_or_else(no_such_link)?;
+    let link = view.get::<DashboardLogin>(&key).ok_or_else(invalid_link)?;
     let has_expired = now_ms >= link.expires_at_ms;
     if !link.is_link || has_expired {
-        return Err(no_such_link());
+        return Err(invalid_link());
     }
     token_of(view, link)?;
     let mut transaction = Transaction::new(link.identity.as_str());
-    keep_domain(&mut transaction, view);
+    check_domain_unchanged(&mut transaction, view);
     let is_own = |login: &&DashboardLogin| !login.is_link && login.identity == link.identity;
     let mut own = Vec::from_iter(view.list::<DashboardLogin>().filter(is_own));
     own.sort_by_key(|login| std::cmp::Reverse(login.expires_at_ms));
-    for oldest in own.into_iter().skip(MOST_LOGINS - 1) {
+    for oldest in own.into_iter().skip(MAX_SESSIONS_PER_IDENTITY - 1) {
         transaction.delete::<DashboardLogin>(oldest.hash.clone());
     }
     transaction.check_unchanged::<DashboardLogin>(key.as_str(), view.version::<DashboardLogin>(&key));
     transaction.delete::<DashboardLogin>(key).audit("dashboard_login", [("address", address.to_string())]);
-    let expires_at_ms = end_of(LOGIN_LIFE, now_ms);
+    let expires_at_ms = expiry_ms(SESSION_TTL, now_ms);
     transaction.put(DashboardLogin { hash: cookie.to_string(), is_link: false, expires_at_ms, ..link.clone() });
     Ok(transaction)
 }

@@ -10,11 +10,11 @@ use jaco_state::{Transaction, View};
 use jaco_types::{DeploymentName, ErrorCode, Node, ServiceName, UserError};
 
 use crate::Api;
-use crate::answer_stream::AnswerStream;
 use crate::caller::Identity;
 use crate::limits::over_limit;
-use crate::questions::Answerable;
+use crate::node_requests::NodeHandler;
 use crate::read::{check_service, find_deployment};
+use crate::response_stream::ResponseStream;
 
 fn check_exists(view: &View, deployment: &str, service: &str) -> Result<(), UserError> {
     let deployment = find_deployment(view, deployment)?;
@@ -27,32 +27,32 @@ impl Api {
         &self,
         mut request: v1::LogsRequest,
         caller: &Identity,
-    ) -> Result<AnswerStream<v1::LogsResponse>, UserError> {
+    ) -> Result<ResponseStream<v1::LogsResponse>, UserError> {
         caller.check_deployment(&request.deployment)?;
         let view = self.view()?;
         let exists = check_exists(&view, &request.deployment, &request.service);
-        let begin_ms = caller.logs_begin_ms(&view, &request.deployment);
+        let start_ms = caller.logs_start_ms(&view, &request.deployment);
         // Otherwise the shape of the response would reveal whether an earlier line matches.
-        if let Some(search) = request.search.as_mut().filter(|_| begin_ms > 0) {
-            search.from_ms = search.from_ms.max(Some(begin_ms));
+        if let Some(search) = request.search.as_mut().filter(|_| start_ms > 0) {
+            search.from_ms = search.from_ms.max(Some(start_ms));
         }
         let may_be_deleted = !request.follow && request.search.as_ref().is_some_and(|search| search.includes_removed);
         if !may_be_deleted {
             exists.clone()?;
         }
-        let share = self.call_limits().log_streams.take(caller)?;
+        let identity_permit = self.call_limits().log_streams.take(caller)?;
         let permit = self.inner.log_streams.clone().try_acquire_owned().map_err(|_| {
             let limit = self.parts().limits.log_streams;
             let text = format!("this node has reached its limit of {limit} log streams; close some of them first");
             over_limit(text, limit, "log_streams")
         })?;
         let search = self.parts().logs.search(request).await?;
-        if !search.has_series() {
+        if !search.has_stored_logs() {
             exists?;
         }
-        Ok(Box::pin(search.answers().filter_map(move |answer| {
-            let _held_until_the_end = (&permit, &share);
-            future::ready(answer.map(|answer| since(answer, begin_ms)).map_err(|error| to_status(&error)).transpose())
+        Ok(Box::pin(search.responses().filter_map(move |reply| {
+            let _held_until_the_end = (&permit, &identity_permit);
+            future::ready(reply.map(|reply| since(reply, start_ms)).map_err(|error| to_status(&error)).transpose())
         })))
     }
 
@@ -65,12 +65,12 @@ impl Api {
         let view = self.current_view().await?;
         let event = purge_event(&request, caller)?;
         self.parts().store.propose(event).await.map_err(|error| error.user_error())?;
-        let mut nodes = Vec::from_iter(self.ask_all(&view, request.clone()).await.into_iter().map(purged));
+        let mut nodes = Vec::from_iter(self.call_all_nodes(&view, request.clone()).await.into_iter().map(purged));
         if nodes.iter().all(|node| !node.has_logs && node.error.is_empty()) {
             check_exists(&view, &request.deployment, &request.service)?;
         }
         // Purge again, because a copy may have been in transit to a node that had already purged.
-        for (node, again) in nodes.iter_mut().zip(self.ask_all(&view, request).await.into_iter().map(purged)) {
+        for (node, again) in nodes.iter_mut().zip(self.call_all_nodes(&view, request).await.into_iter().map(purged)) {
             (node.lines, node.warnings) = (node.lines + again.lines, again.warnings);
             if node.error.is_empty() {
                 node.error = again.error;
@@ -81,18 +81,18 @@ impl Api {
 }
 
 /// Drops lines before the start time. The time filter in the request is not enough, because a cursor overrides it.
-fn since(mut answer: v1::LogsResponse, begin_ms: u64) -> Option<v1::LogsResponse> {
-    match &mut answer.event {
-        Some(Event::Line(line)) if line.ts_ms < begin_ms => return None,
+fn since(mut reply: v1::LogsResponse, start_ms: u64) -> Option<v1::LogsResponse> {
+    match &mut reply.event {
+        Some(Event::Line(line)) if line.ts_ms < start_ms => return None,
         Some(Event::Lines(batch)) => {
-            batch.lines.retain(|line| line.ts_ms >= begin_ms);
+            batch.lines.retain(|line| line.ts_ms >= start_ms);
             if batch.lines.is_empty() && batch.cursor.is_none() {
                 return None;
             }
         }
         Some(Event::Line(_) | Event::Warning(_)) | None => {}
     }
-    Some(answer)
+    Some(reply)
 }
 
 /// Validates the request and builds its audit event, which omits the purged texts.
@@ -101,14 +101,14 @@ fn purge_event(request: &v1::PurgeLogsRequest, caller: &Identity) -> Result<Tran
     let deployment = DeploymentName::new(&request.deployment)?;
     let service = (!request.service.is_empty()).then(|| ServiceName::new(&request.service)).transpose()?;
     let removed = if request.all_lines { "all_lines" } else { "text" };
-    let facts = [("deployment", deployment.to_string()), ("removed", removed.to_owned())];
+    let fields = [("deployment", deployment.to_string()), ("removed", removed.to_owned())];
     let mut transaction = Transaction::new(&*caller.name);
-    transaction.audit("logs_purge", facts.into_iter().chain(service.map(|name| ("service", name.to_string()))));
+    transaction.audit("logs_purge", fields.into_iter().chain(service.map(|name| ("service", name.to_string()))));
     Ok(transaction)
 }
 
-fn purged((node, answer): (&Node, Result<v1::PurgedLogs, UserError>)) -> v1::PurgedLogs {
-    let purged = match answer {
+fn purged((node, reply): (&Node, Result<v1::PurgedLogs, UserError>)) -> v1::PurgedLogs {
+    let purged = match reply {
         Ok(purged) => purged,
         Err(error) if error.code == ErrorCode::VersionIncompatible => {
             let warning = "this node runs a version that is too old to purge logs that a newer version may have stored"
@@ -120,17 +120,17 @@ fn purged((node, answer): (&Node, Result<v1::PurgedLogs, UserError>)) -> v1::Pur
     v1::PurgedLogs { hostname: node.hostname.to_string(), ..purged }
 }
 
-impl Answerable for v1::PurgeLogsRequest {
+impl NodeHandler for v1::PurgeLogsRequest {
     /// The node decompresses all log lines of the deployment.
-    const DEADLINE: Duration = Duration::from_mins(30);
+    const TIMEOUT: Duration = Duration::from_mins(30);
 
-    async fn answer(self, api: &Api) -> Result<v1::PurgedLogs, UserError> {
+    async fn reply(self, api: &Api) -> Result<v1::PurgedLogs, UserError> {
         api.parts().logs.purge(self).await
     }
 }
 
-impl Answerable for v1::CopyLogsRequest {
-    async fn answer(self, api: &Api) -> Result<v1::LogCursor, UserError> {
-        api.parts().logs.take_copy(self).await
+impl NodeHandler for v1::CopyLogsRequest {
+    async fn reply(self, api: &Api) -> Result<v1::LogCursor, UserError> {
+        api.parts().logs.store_copy(self).await
     }
 }

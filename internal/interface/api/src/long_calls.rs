@@ -8,20 +8,20 @@ use tokio::sync::OwnedSemaphorePermit;
 use crate::Api;
 use crate::caller::{Identity, LOCAL};
 use crate::limits::over_limit;
-use crate::limits::shares::Share;
+use crate::limits::per_identity::IdentityPermit;
 
 /// A call counts against the limits of its caller and of this node until these permits are dropped.
-pub(crate) type Permits = (Share, OwnedSemaphorePermit);
+pub(crate) type Permits = (IdentityPermit, OwnedSemaphorePermit);
 
 impl Api {
     pub(crate) fn take_permits(&self, caller: &Identity) -> Result<Permits, UserError> {
-        let share = self.call_limits().execs.take(caller)?;
+        let identity_permit = self.call_limits().execs.take(caller)?;
         let permit = self.inner.execs.clone().try_acquire_owned().map_err(|_| {
             let limit = self.parts().limits.execs;
             let text = format!("this node has reached its limit of {limit} exec sessions; close some of them first");
             over_limit(text, limit, "exec_sessions")
         })?;
-        Ok((share, permit))
+        Ok((identity_permit, permit))
     }
 }
 

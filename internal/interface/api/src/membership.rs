@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use jaco_controlplane::JoinRequest;
-use jaco_identity::{Certificate, CertificateRequest, JoinSecret, JoinedNode, SealPublicKey};
+use jaco_identity::{Certificate, CertificateRequest, EncryptionPublicKey, JoinSecret, JoinedNode};
 use jaco_proto::v1;
 use jaco_state::{Leadership, RequestId};
 use jaco_types::{
@@ -13,7 +13,7 @@ use jaco_types::{
 use crate::Api;
 
 /// The maximum number of times a join is forwarded when the leader changes or does not respond.
-const JOIN_ATTEMPTS: usize = 3;
+const MAX_JOIN_ATTEMPTS: usize = 3;
 
 fn invalid(field: &str, reason: impl std::fmt::Display) -> UserError {
     UserError::new(ErrorCode::ValidationFailed, format!("{field}: {reason}")).with("field", field)
@@ -24,7 +24,7 @@ pub(crate) fn join_request(request: v1::JoinRequest) -> Result<JoinRequest, User
     let secret = JoinSecret::parse(&request.secret).map_err(|error| error.user_error())?;
     let csr = CertificateRequest::from_der(&request.certificate_request).map_err(|error| error.user_error())?;
     let hostname = hostname(&request.hostname)?;
-    let seal_key: SealPublicKey = request.seal_key.parse().map_err(|error| invalid("seal_key", error))?;
+    let seal_key: EncryptionPublicKey = request.seal_key.parse().map_err(|error| invalid("seal_key", error))?;
     for (field, kind, text) in [
         ("address", NodeText::Address, &request.address),
         ("grpc_address", NodeText::Endpoint, &request.grpc_address),
@@ -89,14 +89,14 @@ impl Api {
         loop {
             let leader = match self.admit(request.clone()).await {
                 Err(error) if error.code == ErrorCode::NoLeader => self.other_leader().ok_or(error)?,
-                answer => return answer,
+                result => return result,
             };
             attempts += 1;
-            match self.ask(leader.id, request.clone()).await {
+            match self.call_node(leader.id, request.clone()).await {
                 Err(error)
-                    if attempts < JOIN_ATTEMPTS
+                    if attempts < MAX_JOIN_ATTEMPTS
                         && matches!(error.code, ErrorCode::NoLeader | ErrorCode::Unreachable) => {}
-                answer => return answer,
+                result => return result,
             }
         }
     }
@@ -109,7 +109,7 @@ impl Api {
 
     /// Admits a node, if this node is the leader.
     pub(crate) async fn admit(&self, request: v1::JoinRequest) -> Result<v1::JoinResponse, UserError> {
-        let joined = self.parts().enrolment()?.join(join_request(request)?).await?;
+        let joined = self.parts().enrollment()?.join(join_request(request)?).await?;
         Ok(v1::JoinResponse {
             cluster_id: joined.cluster_id,
             incarnation: joined.incarnation,
@@ -130,11 +130,11 @@ impl Api {
         if request.token_hash.len() != 64 || !request.token_hash.bytes().all(|byte| byte.is_ascii_hexdigit()) {
             return Err(invalid("token_hash", "must be the hexadecimal SHA-256 hash of a secret"));
         }
-        let enrolment = self.parts().enrolment()?;
+        let enrollment = self.parts().enrollment()?;
         let validity = Duration::from_millis(request.ttl_ms);
-        let token: JoinToken = enrolment.issue_join_token(&request.token_hash, validity, actor, request_id).await?;
+        let token: JoinToken = enrollment.issue_join_token(&request.token_hash, validity, actor, request_id).await?;
         let view = self.parts().store.view();
-        let ca_certificate = jaco_controlplane::authority_certificate(&view)?;
+        let ca_certificate = jaco_controlplane::ca_certificate_pem(&view)?;
         let fingerprint = Certificate::from_pem(&ca_certificate).map(|certificate| certificate.fingerprint());
         let own = self.parts().node;
         let mut nodes: Vec<&Node> = view.list::<Node>().collect();
@@ -156,7 +156,7 @@ impl Api {
         request_id: Option<RequestId>,
     ) -> Result<v1::NodeOperationResponse, UserError> {
         let host = hostname(host)?;
-        self.parts().enrolment()?.operate(&host, kind, force, actor, request_id).await?;
+        self.parts().enrollment()?.request_operation(&host, kind, force, actor, request_id).await?;
         Ok(v1::NodeOperationResponse { hostname: host.to_string() })
     }
 
@@ -167,7 +167,7 @@ impl Api {
         request_id: Option<RequestId>,
     ) -> Result<v1::NodeOperationResponse, UserError> {
         let host = hostname(host)?;
-        self.parts().enrolment()?.uncordon(&host, actor, request_id).await?;
+        self.parts().enrollment()?.uncordon(&host, actor, request_id).await?;
         Ok(v1::NodeOperationResponse { hostname: host.to_string() })
     }
 }

@@ -10,19 +10,19 @@ use jaco_types::{Deployment, ErrorCode, Node, UserError};
 use tonic::Request;
 
 use crate::Api;
-use crate::answer_stream::{Answer, answer};
 use crate::caller::{Identity, operator};
-use crate::questions::Answerable;
+use crate::node_requests::NodeHandler;
 use crate::read::{check_service, find_deployment};
+use crate::response_stream::{RpcResult, respond};
 
 /// The audit events that may explain a step in a time series.
-const CHANGES: [&str; 6] = ["apply", "rollback", "restart", "scale", "stop", "start"];
+const CHANGE_EVENTS: [&str; 6] = ["apply", "rollback", "restart", "scale", "stop", "start"];
 
 #[tonic::async_trait]
 impl Monitoring for Api {
-    async fn get_usage_history(&self, request: Request<v1::UsageHistoryRequest>) -> Answer<v1::UsageHistory> {
+    async fn get_usage_history(&self, request: Request<v1::UsageHistoryRequest>) -> RpcResult<v1::UsageHistory> {
         let caller = operator(&request)?;
-        answer(async {
+        respond(async {
             let request = request.into_inner();
             caller.check_filter(&request.deployment)?;
             let view = self.view()?;
@@ -53,7 +53,7 @@ impl Api {
     /// Returns the problems that a status shows. `view` must be restricted to the caller's scope.
     pub(crate) async fn problems(&self, view: &View, deployment: Option<&str>, caller: &Identity) -> Vec<v1::Problem> {
         let selection = Selection { deployment, is_limited: caller.deployments.is_limited() };
-        self.parts().lookout.look(view, selection).await.shown().map(Into::into).collect()
+        self.parts().problem_detector.detect(view, selection).await.shown().map(Into::into).collect()
     }
 
     pub(crate) async fn usage_history(
@@ -71,35 +71,35 @@ impl Api {
         } else {
             vec![request.deployment.clone()]
         };
-        let question = v1::NodeHistoryRequest {
+        let node_request = v1::NodeHistoryRequest {
             deployments,
             service: request.service.clone(),
             with_node: request.deployment.is_empty(),
             with_deployments: !request.only_nodes,
             ..jaco_usage::window(request, self.now_ms())?
         };
-        let v1::NodeHistoryRequest { start_ms, step_ms, points, .. } = question;
-        let changes = view.audit().filter_map(|event| change(event, &question)).collect();
+        let v1::NodeHistoryRequest { start_ms, step_ms, points, .. } = node_request;
+        let changes = view.audit().filter_map(|event| change(event, &node_request)).collect();
         let mut history = v1::UsageHistory { start_ms, step_ms, points, changes, ..Default::default() };
-        let mut answers = Vec::new();
-        for (node, answer) in self.ask_all(view, question).await {
-            match answer {
-                Ok(answer) => answers.push((&node.hostname, answer)),
+        let mut replies = Vec::new();
+        for (node, reply) in self.call_all_nodes(view, node_request).await {
+            match reply {
+                Ok(reply) => replies.push((&node.hostname, reply)),
                 Err(error) if error.code == ErrorCode::RequestTooLarge => return Err(error),
                 Err(error) => drop(history.missing.insert(node.hostname.to_string(), error.message)),
             }
         }
-        history.curves = jaco_usage::merge(answers, points)?;
+        history.curves = jaco_usage::merge(replies, points)?;
         Ok(history)
     }
 }
 
-fn change(event: &AuditRecord, question: &v1::NodeHistoryRequest) -> Option<v1::usage_history::Change> {
-    let period = question.start_ms..question.start_ms + question.step_ms * u64::from(question.points);
-    if !period.contains(&event.time_ms) || !CHANGES.contains(&event.event.as_str()) {
+fn change(event: &AuditRecord, node_request: &v1::NodeHistoryRequest) -> Option<v1::usage_history::Change> {
+    let period = node_request.start_ms..node_request.start_ms + node_request.step_ms * u64::from(node_request.points);
+    if !period.contains(&event.time_ms) || !CHANGE_EVENTS.contains(&event.event.as_str()) {
         return None;
     }
-    let is_selected = |name: &&String| question.deployments.is_empty() || question.deployments.contains(name);
+    let is_selected = |name: &&String| node_request.deployments.is_empty() || node_request.deployments.contains(name);
     Some(v1::usage_history::Change {
         deployment: event.payload.get("deployment").filter(is_selected)?.clone(),
         kind: event.event.clone(),
@@ -108,21 +108,21 @@ fn change(event: &AuditRecord, question: &v1::NodeHistoryRequest) -> Option<v1::
     })
 }
 
-impl Answerable for v1::NodeHistoryRequest {
-    async fn answer(self, api: &Api) -> Result<v1::NodeHistory, UserError> {
+impl NodeHandler for v1::NodeHistoryRequest {
+    async fn reply(self, api: &Api) -> Result<v1::NodeHistory, UserError> {
         // Reads are serialized anyway, and must not each block a thread while they wait.
-        let turn = Arc::clone(&api.inner.history_turn).lock_owned().await;
+        let guard = Arc::clone(&api.inner.history_lock).lock_owned().await;
         let history = Arc::clone(&api.parts().history);
         let read = tokio::task::spawn_blocking(move || {
-            let _turn = turn;
+            let _guard = guard;
             history.read(&self)
         });
         read.await.map_err(|error| UserError::internal("cannot read the usage history", error))?
     }
 }
 
-impl Answerable for v1::VitalsRequest {
-    async fn answer(self, api: &Api) -> Result<v1::Vitals, UserError> {
-        Ok(api.parts().lookout.own_vitals())
+impl NodeHandler for v1::VitalsRequest {
+    async fn reply(self, api: &Api) -> Result<v1::Vitals, UserError> {
+        Ok(api.parts().problem_detector.own_health())
     }
 }

@@ -7,10 +7,10 @@ use jaco_state::View;
 use jaco_types::{ErrorCode, NetworkName, UserError};
 use tonic::Request;
 
-use crate::answer_stream::{Answer, answer};
 use crate::caller::{identity, operator};
 use crate::exec::target;
 use crate::request_id::request_id;
+use crate::response_stream::{RpcResult, respond};
 use crate::{Api, render};
 
 impl Api {
@@ -54,7 +54,7 @@ impl Api {
             address: explained.address.clone(),
             port: request.port,
         };
-        match self.ask(from.node, attempt).await {
+        match self.call_node(from.node, attempt).await {
             Ok(tried) => explained.result = tried.result,
             Err(error) => explained.not_tried = error.message,
         }
@@ -64,25 +64,25 @@ impl Api {
 
 #[tonic::async_trait]
 impl Networks for Api {
-    async fn list(&self, request: Request<v1::ListNetworksRequest>) -> Answer<v1::ListNetworksResponse> {
+    async fn list(&self, request: Request<v1::ListNetworksRequest>) -> RpcResult<v1::ListNetworksResponse> {
         let caller = operator(&request)?;
-        answer(async { render::networks(&self.view_for(&caller)?, &request.get_ref().name) }).await
+        respond(async { render::networks(&self.view_for(&caller)?, &request.get_ref().name) }).await
     }
 
-    async fn create(&self, request: Request<v1::ChangeNetworkRequest>) -> Answer<v1::ChangeNetworkResponse> {
-        answer(self.change_network(NetworkChange::Create, &identity(&request)?, request.into_inner())).await
+    async fn create(&self, request: Request<v1::ChangeNetworkRequest>) -> RpcResult<v1::ChangeNetworkResponse> {
+        respond(self.change_network(NetworkChange::Create, &identity(&request)?, request.into_inner())).await
     }
 
-    async fn remove(&self, request: Request<v1::ChangeNetworkRequest>) -> Answer<v1::ChangeNetworkResponse> {
-        answer(self.change_network(NetworkChange::Remove, &identity(&request)?, request.into_inner())).await
+    async fn remove(&self, request: Request<v1::ChangeNetworkRequest>) -> RpcResult<v1::ChangeNetworkResponse> {
+        respond(self.change_network(NetworkChange::Remove, &identity(&request)?, request.into_inner())).await
     }
 
-    async fn check_mesh(&self, request: Request<v1::CheckMeshRequest>) -> Answer<v1::CheckMeshResponse> {
+    async fn check_mesh(&self, request: Request<v1::CheckMeshRequest>) -> RpcResult<v1::CheckMeshResponse> {
         identity(&request)?;
-        answer(async {
+        respond(async {
             self.view()?;
             let mut checked = self.parts().network.check_mesh(request.get_ref().quick).await?;
-            checked.problems.extend(crate::marks::unconfirmed(&self.parts().consensus.status().sightings));
+            checked.problems.extend(crate::clone_status::unconfirmed(&self.parts().consensus.status().sightings));
             Ok(checked)
         })
         .await
@@ -91,8 +91,8 @@ impl Networks for Api {
     async fn explain_connection(
         &self,
         request: Request<v1::ExplainConnectionRequest>,
-    ) -> Answer<v1::ExplainConnectionResponse> {
+    ) -> RpcResult<v1::ExplainConnectionResponse> {
         let caller = operator(&request)?;
-        answer(async { self.explain(&self.view_for(&caller)?, request.into_inner()).await }).await
+        respond(async { self.explain(&self.view_for(&caller)?, request.into_inner()).await }).await
     }
 }

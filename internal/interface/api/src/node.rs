@@ -5,8 +5,8 @@ use jaco_proto::v1::node_server::Node as NodeService;
 use jaco_types::{ErrorCode, Node, NodeId, NodeState, NodeStatus, UserError};
 use tonic::{Request, Response, Status};
 
-use crate::answer_stream::answer;
 use crate::caller::identity;
+use crate::response_stream::respond;
 use crate::{Api, uninitialized};
 
 /// The daemon that a request targets.
@@ -61,7 +61,7 @@ impl Api {
         let status = view.get::<NodeStatus>(&parts.node.to_string());
         let mut status_details = status.map(|status| status.details.clone()).unwrap_or_default();
         if let Some(node) = view.get::<Node>(&parts.node.to_string()) {
-            status_details.extend(crate::marks::details(&view, &parts.consensus.status().sightings, node));
+            status_details.extend(crate::clone_status::details(&view, &parts.consensus.status().sightings, node));
         }
         let mut loops = parts.diagnostics.loops();
         loops.sort_by(|a, b| a.name.cmp(&b.name));
@@ -86,7 +86,7 @@ impl Api {
     }
 
     /// Collects this node's debug bundle.
-    pub(crate) async fn own_diagnosis(&self) -> v1::DiagnoseResponse {
+    pub(crate) async fn own_debug_bundle(&self) -> v1::DiagnoseResponse {
         let parts = self.parts();
         v1::DiagnoseResponse { hostname: parts.hostname.to_string(), files: parts.diagnostics.collect().await }
     }
@@ -99,8 +99,8 @@ impl NodeService for Api {
         request: Request<v1::NodeStatusRequest>,
     ) -> Result<Response<v1::NodeStatusResponse>, Status> {
         identity(&request)?;
-        answer(async {
-            self.ask(self.node_named(&request.get_ref().hostname)?, v1::NodeStatusRequest::default()).await
+        respond(async {
+            self.call_node(self.node_named(&request.get_ref().hostname)?, v1::NodeStatusRequest::default()).await
         })
         .await
     }
@@ -111,14 +111,14 @@ impl NodeService for Api {
     ) -> Result<Response<v1::SetLogLevelResponse>, Status> {
         let actor = identity(&request)?;
         let v1::SetLogLevelRequest { level, hostname } = request.into_inner();
-        let question = v1::NodeLogLevelRequest { level, actor: actor.to_string() };
-        answer(async { self.ask(self.node_named(&hostname)?, question).await }).await
+        let node_request = v1::NodeLogLevelRequest { level, actor: actor.to_string() };
+        respond(async { self.call_node(self.node_named(&hostname)?, node_request).await }).await
     }
 
     async fn diagnose(&self, request: Request<v1::DiagnoseRequest>) -> Result<Response<v1::DiagnoseResponse>, Status> {
         let actor = identity(&request)?;
         let hostname = request.into_inner().hostname;
         tracing::debug!(%actor, %hostname, "creating a debug bundle");
-        answer(async { self.ask(self.node_named(&hostname)?, v1::DiagnoseRequest::default()).await }).await
+        respond(async { self.call_node(self.node_named(&hostname)?, v1::DiagnoseRequest::default()).await }).await
     }
 }

@@ -6,12 +6,12 @@ use futures_util::stream;
 use jaco_proto::v1;
 use jaco_state::{View, WatchFrom};
 use jaco_types::{
-    Hostname, Node, NodeOperation, NodeState, NodeStatus, Part, ReplicaDesired, ReplicaObserved, UserError,
+    Component, Hostname, Node, NodeOperation, NodeState, NodeStatus, ReplicaDesired, ReplicaObserved, UserError,
 };
 
 use crate::Api;
-use crate::answer_stream::AnswerStream;
 use crate::caller::Identity;
+use crate::response_stream::ResponseStream;
 
 impl Api {
     /// Streams the current progress, and then every change. Unlike status updates, changes are not batched, because the
@@ -22,19 +22,19 @@ impl Api {
         &self,
         caller: &Identity,
         host: Hostname,
-    ) -> Result<AnswerStream<v1::NodeProgressResponse>, UserError> {
-        let share = self.call_limits().watches.take(caller)?;
+    ) -> Result<ResponseStream<v1::NodeProgressResponse>, UserError> {
+        let permit = self.call_limits().watches.take(caller)?;
         let store = self.parts().store.clone();
         let watcher = store.watch_client(WatchFrom::Now).map_err(|error| error.user_error())?;
-        Ok(Box::pin(stream::unfold((watcher, None, share), move |(mut watcher, sent, share)| {
+        Ok(Box::pin(stream::unfold((watcher, None, permit), move |(mut watcher, sent, permit)| {
             let (store, host) = (store.clone(), host.clone());
             async move {
                 loop {
                     // The progress depends on the same records as the control loop that performs the drain.
-                    if watcher.next().await?.wakes(Part::Membership) {
-                        let present = progress(&store.view(), &host);
-                        if sent.as_ref() != Some(&present) {
-                            return Some((Ok(present.clone()), (watcher, Some(present), share)));
+                    if watcher.next().await?.wakes(Component::Membership) {
+                        let current = progress(&store.view(), &host);
+                        if sent.as_ref() != Some(&current) {
+                            return Some((Ok(current.clone()), (watcher, Some(current), permit)));
                         }
                     }
                 }
@@ -49,7 +49,7 @@ pub(crate) fn progress(view: &View, host: &Hostname) -> v1::NodeProgressResponse
     let operation = node.and_then(|node| view.get::<NodeOperation>(&node.id.to_string()));
     let remaining = node.map(|node| remaining(view, node)).unwrap_or_default();
     let drain = operation.filter(|operation| operation.kind == jaco_types::NodeOperationKind::Drain);
-    let staying = drain.map(|drain| jaco_controlplane::staying(view, drain.node)).unwrap_or_default();
+    let staying = drain.map(|drain| jaco_controlplane::unmovable_replicas(view, drain.node)).unwrap_or_default();
     let migrated = operation.iter().flat_map(|operation| &operation.migrated).map(|moved| v1::MigratedReplica {
         replica_id: moved.replica.to_string(),
         from: moved.from.to_string(),

@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use crate::Api;
 
 /// The maximum number of concurrent deployment changes. Each uses a thread, which competes with Raft for the CPUs.
-pub(crate) const MAX_CHANGES: usize = 8;
+pub(crate) const MAX_CONCURRENT_CHANGES: usize = 8;
 const FAILED: &str = "cannot process the request";
 
 impl Api {

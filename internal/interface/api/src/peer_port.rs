@@ -19,7 +19,7 @@ use crate::serve::{ServeError, run_together};
 
 /// The maximum number of concurrent calls per connection, including streams. Another node reads all of this node's logs
 /// over one connection.
-const CALLS_PER_CONNECTION: u32 = 1024;
+const MAX_CALLS_PER_CONNECTION: u32 = 1024;
 
 /// Serves the node-to-node port until `stop`.
 ///
@@ -47,7 +47,7 @@ pub async fn serve_nodes(
         .http2_keepalive_timeout(Some(Duration::from_secs(3)))
         .initial_stream_window_size(Some(1 << 20))
         .initial_connection_window_size(Some(4 << 20))
-        .max_concurrent_streams(CALLS_PER_CONNECTION)
+        .max_concurrent_streams(MAX_CALLS_PER_CONNECTION)
         .layer(gate)
         .serve_with_incoming(service, incoming);
     tokio::select! {

@@ -59,15 +59,15 @@ impl InternalApi {
     }
 
     fn daemon(&self) -> Result<&Api, Status> {
-        self.daemon.as_ref().ok_or_else(only_a_store)
+        self.daemon.as_ref().ok_or_else(store_only_error)
     }
 
     fn sessions(&self) -> Result<&SessionTable, Status> {
-        self.sessions.as_ref().ok_or_else(only_a_store)
+        self.sessions.as_ref().ok_or_else(store_only_error)
     }
 }
 
-fn only_a_store() -> Status {
+fn store_only_error() -> Status {
     to_status(&UserError::new(
         ErrorCode::NotSupportedYet,
         "this node runs only the replicated store, not a full daemon",

@@ -17,11 +17,11 @@ use crate::Api;
 
 /// The timeout for all lookups of one call. It allows for one or two dead DNS servers, and is within the client's 30 s
 /// timeout.
-const LOOKUPS_LIMIT: Duration = Duration::from_secs(15);
-const LOOKUPS_AT_ONCE: usize = 16;
-const ARCHITECTURES_LIMIT: Duration = Duration::from_secs(3);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(15);
+const MAX_CONCURRENT_LOOKUPS: usize = 16;
+const ARCHITECTURE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The timeout for reading all image configurations of one call.
-const CONFIGS_LIMIT: Duration = Duration::from_secs(8);
+const CONFIG_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The registry lookup results for a new revision, and the warnings and notes about its pinned digests.
 #[derive(Default)]
@@ -36,11 +36,11 @@ impl Api {
     pub(crate) async fn look_up_tags(&self, tags: BTreeSet<String>, limit: Duration) -> Lookups {
         let deadline = Instant::now() + limit;
         let look_up = |tag: String| async move {
-            let answer = timeout_at(deadline, self.parts().containers.look_up_image(&tag)).await;
-            let too_slow = |_| Err(format!("the registry did not respond within {} s", limit.as_secs()));
-            (tag, answer.unwrap_or_else(too_slow))
+            let lookup = timeout_at(deadline, self.parts().containers.look_up_image(&tag)).await;
+            let timed_out = |_| Err(format!("the registry did not respond within {} s", limit.as_secs()));
+            (tag, lookup.unwrap_or_else(timed_out))
         };
-        stream::iter(tags).map(look_up).buffer_unordered(LOOKUPS_AT_ONCE).collect().await
+        stream::iter(tags).map(look_up).buffer_unordered(MAX_CONCURRENT_LOOKUPS).collect().await
     }
 
     /// Adds the missing architectures: Docker reports no platform for a single OCI manifest. An image whose
@@ -51,14 +51,14 @@ impl Api {
             found.architectures.extend(self.parts().images().ok()?.architecture(&image).await.ok()?);
             Some(())
         };
-        let found = lookups.iter_mut().filter_map(|(tag, answer)| Some((tag, answer.as_mut().ok()?)));
+        let found = lookups.iter_mut().filter_map(|(tag, lookup)| Some((tag, lookup.as_mut().ok()?)));
         let unknown = found.filter(|(_, found)| found.architectures.is_empty());
         let reads = Vec::from_iter(unknown.map(|(tag, found)| add(tag, found)));
-        drop(timeout(ARCHITECTURES_LIMIT, stream::iter(reads).buffer_unordered(LOOKUPS_AT_ONCE).count()).await);
+        drop(timeout(ARCHITECTURE_TIMEOUT, stream::iter(reads).buffer_unordered(MAX_CONCURRENT_LOOKUPS).count()).await);
     }
 
     async fn read_configs(&self, services: Vec<ServiceSpec>) -> Configs {
-        let deadline = Instant::now() + CONFIGS_LIMIT;
+        let deadline = Instant::now() + CONFIG_TIMEOUT;
         let read = |image: Image| async move {
             let config = async { Ok::<_, UserError>(self.parts().images()?.config(&image).await?) };
             let config =
@@ -66,7 +66,7 @@ impl Api {
             (image.digest.to_string(), config.and_then(|config| config.map_err(|error| error.message)))
         };
         let images = Vec::from_iter(services.iter().filter_map(Image::of));
-        stream::iter(images).map(read).buffer_unordered(LOOKUPS_AT_ONCE).collect().await
+        stream::iter(images).map(read).buffer_unordered(MAX_CONCURRENT_LOOKUPS).collect().await
     }
 
     /// Pins the images of a spec. A project migrated from Docker Compose keeps the images that are `running`.
@@ -83,8 +83,8 @@ impl Api {
             let (view, spec) = (view.clone(), spec.clone());
             self.offload(move |_| Ok(pinning.tags(&view, &spec)))
         };
-        let mut lookups = self.look_up_tags(tags.await?, LOOKUPS_LIMIT).await;
-        let mut remarks = running.keep_in(&mut lookups)?;
+        let mut lookups = self.look_up_tags(tags.await?, LOOKUP_TIMEOUT).await;
+        let mut remarks = running.override_lookups(&mut lookups)?;
         self.add_architectures(&mut lookups).await;
         let compared = {
             let (view, spec, lookups) = (view.clone(), spec.clone(), lookups.clone());
@@ -97,9 +97,9 @@ impl Api {
             remarks.extend(image_remarks(&view, &pinned, &configs));
             Ok((pinned, Pinned { lookups, configs, remarks }))
         });
-        let answers;
-        (*spec, answers) = pin.await?;
-        Ok(answers)
+        let result;
+        (*spec, result) = pin.await?;
+        Ok(result)
     }
 
     /// Returns the warnings and notes about stateful services whose image a rollback to this spec would change.

@@ -7,7 +7,7 @@ use jaco_state::View;
 use jaco_types::{Deployment, DeploymentRevision, Domain, ErrorCode, UserError};
 
 use crate::Api;
-use crate::access::majority::stale_ms;
+use crate::access::quorum::stale_ms;
 use crate::caller::Identity;
 use crate::redact::{self, Reader};
 use crate::render::{self, ReplicaFilter};
@@ -157,9 +157,9 @@ impl Api {
                 .with("deployment", &deployment.name)
                 .with("revision", number)
             })?;
-        let clear = self.parts().deployments.open(&view, revision)?;
+        let decrypted = self.parts().deployments.decrypt_revision(&view, revision)?;
         let reader = Reader::of(caller);
-        let changes = if request.with_changes { self.changes_of(&view, &clear)? } else { None };
+        let changes = if request.with_changes { self.changes_of(&view, &decrypted)? } else { None };
         Ok(v1::GetDeploymentResponse {
             changes: changes.map(|changes| redact::changes(changes, reader)),
             volumes: jaco_backup::volumes(&view, Some(&request.name)),
@@ -168,24 +168,28 @@ impl Api {
             acme_email: revision.spec.acme_email.clone(),
             services: render::services(deployment, revision),
             jaco_yaml: redact::jaco(
-                &clear.jaco_yaml,
+                &decrypted.jaco_yaml,
                 reader,
-                clear.spec.routes.iter().any(|route| route.options.has_secrets())
-                    || clear.jaco_yaml.contains("pre_backup")
-                    || clear.spec.services.values().any(|service| service.job.is_some() || service.sandbox.is_some()),
+                decrypted.spec.routes.iter().any(|route| route.options.has_secrets())
+                    || decrypted.jaco_yaml.contains("pre_backup")
+                    || decrypted
+                        .spec
+                        .services
+                        .values()
+                        .any(|service| service.job.is_some() || service.sandbox.is_some()),
             ),
-            compose_yaml: redact::compose(&clear.compose_yaml, reader),
+            compose_yaml: redact::compose(&decrypted.compose_yaml, reader),
         })
     }
 
     /// Returns the diff to the previous revision, or `None` for the oldest stored revision.
-    fn changes_of(&self, view: &View, clear: &DeploymentRevision) -> Result<Option<v1::Diff>, UserError> {
+    fn changes_of(&self, view: &View, decrypted: &DeploymentRevision) -> Result<Option<v1::Diff>, UserError> {
         let earlier = view
             .list::<DeploymentRevision>()
-            .filter(|other| other.deployment == clear.deployment && other.revision < clear.revision);
+            .filter(|other| other.deployment == decrypted.deployment && other.revision < decrypted.revision);
         let Some(before) = earlier.max_by_key(|other| other.revision) else { return Ok(None) };
-        let before = self.parts().deployments.open(view, before)?;
-        Ok(Some(crate::diff::changes(&before, clear)))
+        let before = self.parts().deployments.decrypt_revision(view, before)?;
+        Ok(Some(crate::diff::changes(&before, decrypted)))
     }
 
     pub(crate) async fn read_replicas(

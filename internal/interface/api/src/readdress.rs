@@ -14,19 +14,19 @@ use jaco_types::{ErrorCode, Node, NodeId, UserError};
 
 use crate::Api;
 use crate::daemon::OtherNodes;
-use crate::questions::{Answerable, ask};
+use crate::node_requests::{NodeHandler, call_node};
 
 /// The maximum number of addresses per request.
 const MAX_ADDRESSES: usize = 256;
 
 /// An IP address with an optional port, as the operator entered it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Place(IpAddr, Option<u16>);
+struct NewAddress(IpAddr, Option<u16>);
 
-impl Place {
-    fn parse(text: &str) -> Result<Place, UserError> {
-        let with_port = text.parse().map(|address: SocketAddr| Place(address.ip(), Some(address.port())));
-        with_port.or_else(|_| text.parse().map(|address| Place(address, None))).map_err(|_| {
+impl NewAddress {
+    fn parse(text: &str) -> Result<NewAddress, UserError> {
+        let with_port = text.parse().map(|address: SocketAddr| NewAddress(address.ip(), Some(address.port())));
+        with_port.or_else(|_| text.parse().map(|address| NewAddress(address, None))).map_err(|_| {
             let message = format!("invalid address {text:?}; expected an IP address such as 10.0.0.2 or 10.0.0.2:7001");
             UserError::new(ErrorCode::ValidationFailed, message)
         })
@@ -34,21 +34,23 @@ impl Place {
 
     /// Returns the socket address that this node would have here. Without an explicit port, the node's previous port is
     /// used.
-    fn of(self, node: &Node) -> Option<String> {
+    fn for_node(self, node: &Node) -> Option<String> {
         let port = self.1.or_else(|| node.cluster_address.rsplit_once(':')?.1.parse().ok())?;
         Some(SocketAddr::new(self.0, port).to_string())
     }
 }
 
 /// Returns the node that responds at this address, and its socket address.
-async fn node_at<'a>(others: &dyn OtherNodes, nodes: &'a [Node], place: Place) -> Option<(&'a Node, String)> {
-    let mut silent = Vec::new();
+async fn node_at<'a>(others: &dyn OtherNodes, nodes: &'a [Node], candidate: NewAddress) -> Option<(&'a Node, String)> {
+    let mut unresponsive = Vec::new();
     for node in nodes {
-        let Some(address) = place.of(node).filter(|address| !silent.contains(address)) else { continue };
+        let Some(address) = candidate.for_node(node).filter(|address| !unresponsive.contains(address)) else {
+            continue;
+        };
         match others.is_at(node.id, &address).await {
             Some(true) => return Some((node, address)),
             Some(false) => {}
-            None => silent.push(address),
+            None => unresponsive.push(address),
         }
     }
     None
@@ -65,20 +67,22 @@ impl Api {
                 format!("too many addresses; the limit is {MAX_ADDRESSES}"),
             ));
         }
-        let places = request.addresses.iter().map(|text| Place::parse(text)).collect::<Result<Vec<_>, _>>()?;
+        let candidates = request.addresses.iter().map(|text| NewAddress::parse(text)).collect::<Result<Vec<_>, _>>()?;
         let parts = self.parts();
         let others = &*parts.other_nodes;
         let nodes: Vec<Node> =
             parts.store.view().list::<Node>().filter(|node| node.id != parts.node).cloned().collect();
-        let found = join_all(places.into_iter().map(|place| node_at(others, &nodes, place))).await;
+        let found = join_all(candidates.into_iter().map(|candidate| node_at(others, &nodes, candidate))).await;
         let found: Vec<(&Node, String)> = found.into_iter().flatten().collect();
         let mut addresses: BTreeMap<u64, String> =
             found.iter().map(|(node, address)| (node.id.0, address.clone())).collect();
-        self.note_moves(&addresses);
+        self.override_addresses(&addresses);
         addresses.insert(parts.node.0, parts.consensus.own_address());
-        let question = v1::RelocateRequest { addresses: addresses.into_iter().collect() };
-        let told = found.iter().map(|(node, _)| ask(others, node, question.clone(), v1::RelocateRequest::DEADLINE));
-        join_all(told).await.into_iter().collect::<Result<Vec<_>, _>>()?;
+        let relocate_request = v1::RelocateRequest { addresses: addresses.into_iter().collect() };
+        let notifications = found
+            .iter()
+            .map(|(node, _)| call_node(others, node, relocate_request.clone(), v1::RelocateRequest::TIMEOUT));
+        join_all(notifications).await.into_iter().collect::<Result<Vec<_>, _>>()?;
         let missing = nodes.iter().filter(|node| found.iter().all(|(known, _)| known.id != node.id));
         Ok(v1::ReaddressResponse {
             missing: missing.map(|node| node.hostname.to_string()).collect(),
@@ -86,7 +90,7 @@ impl Api {
         })
     }
 
-    fn note_moves<'a>(&self, addresses: impl IntoIterator<Item = (&'a u64, &'a String)>) {
+    fn override_addresses<'a>(&self, addresses: impl IntoIterator<Item = (&'a u64, &'a String)>) {
         let parts = self.parts();
         let view = self.parts().store.view();
         for (&node, address) in addresses {
@@ -94,18 +98,18 @@ impl Api {
             // overridden.
             let is_other = NodeId(node) != parts.node && view.get::<Node>(&NodeId(node).to_string()).is_some();
             if is_other && address.parse::<SocketAddr>().is_ok() {
-                parts.other_nodes.note_move(NodeId(node), address.clone());
+                parts.other_nodes.override_address(NodeId(node), address.clone());
             }
         }
     }
 }
 
-impl Answerable for v1::RelocateRequest {
+impl NodeHandler for v1::RelocateRequest {
     /// A connection to the node's old address may have to fail first.
-    const DEADLINE: Duration = Duration::from_secs(10);
+    const TIMEOUT: Duration = Duration::from_secs(10);
 
-    async fn answer(self, api: &Api) -> Result<v1::RelocateResponse, UserError> {
-        api.note_moves(&self.addresses);
+    async fn reply(self, api: &Api) -> Result<v1::RelocateResponse, UserError> {
+        api.override_addresses(&self.addresses);
         Ok(v1::RelocateResponse {})
     }
 }
@@ -115,9 +119,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_may_have_a_port_and_is_no_name() {
-        let ports = ["10.0.0.2", "10.0.0.2:9", "fd00::2", "[fd00::2]:9"].map(|text| Place::parse(text).unwrap().1);
+    fn an_address_may_have_a_port_but_must_be_an_ip_address() {
+        let ports = ["10.0.0.2", "10.0.0.2:9", "fd00::2", "[fd00::2]:9"].map(|text| NewAddress::parse(text).unwrap().1);
         assert_eq!(ports, [None, Some(9), None, Some(9)]);
-        assert_eq!(Place::parse("h2=10.0.0.2").unwrap_err().code, ErrorCode::ValidationFailed);
+        assert_eq!(NewAddress::parse("h2=10.0.0.2").unwrap_err().code, ErrorCode::ValidationFailed);
     }
 }

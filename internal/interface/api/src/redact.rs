@@ -17,7 +17,7 @@ use jaco_types::secret::{HIDDEN, hide_secrets, is_secret_name};
 use crate::caller::Identity;
 
 /// The key under which the client lists the values that came from interpolation or env files, as JSON pointers.
-const MARKS: &str = "x-jaco-interpolated";
+const INTERPOLATED_KEY: &str = "x-jaco-interpolated";
 
 /// Who reads a manifest, which determines what is redacted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,9 +46,9 @@ pub(crate) fn compose(text: &str, reader: Reader) -> String {
         return text.to_owned();
     }
     let mut shown = rewritten(text, |document| {
-        let marks = document.get(MARKS).and_then(Node::as_list).unwrap_or_default();
-        let marks = marks.iter().filter_map(Node::as_str).map(str::to_owned).collect();
-        Redaction { marks, reader, pointer: String::new() }.hide(document, None, false);
+        let interpolated = document.get(INTERPOLATED_KEY).and_then(Node::as_list).unwrap_or_default();
+        let interpolated = interpolated.iter().filter_map(Node::as_str).map(str::to_owned).collect();
+        Redaction { interpolated, reader, pointer: String::new() }.hide(document, None, false);
     });
     shown.extend(jaco_manifest::client_comments(text).flat_map(|line| [line, "\n"]));
     shown
@@ -105,7 +105,7 @@ fn rewritten(text: &str, change: impl FnOnce(&mut Node)) -> String {
 
 /// Walks a compose file and hides values.
 struct Redaction {
-    marks: HashSet<String>,
+    interpolated: HashSet<String>,
     reader: Reader,
     /// The current position, as a JSON pointer.
     pointer: String,
@@ -116,9 +116,9 @@ impl Redaction {
     /// which may be an option such as `--password`. `is_variables` is whether the value belongs to an environment
     /// variable.
     fn hide(&mut self, node: &mut Node, before: Option<&str>, is_variables: bool) {
-        let is_marked = self.marks.contains(&self.pointer);
+        let is_interpolated = self.interpolated.contains(&self.pointer);
         match &mut node.value {
-            Value::Scalar(scalar) if is_marked => HIDDEN.clone_into(&mut scalar.text),
+            Value::Scalar(scalar) if is_interpolated => HIDDEN.clone_into(&mut scalar.text),
             Value::Scalar(scalar) => scalar.text = self.shown(&scalar.text, before, is_variables),
             Value::List(items) => {
                 let mut before = None;
@@ -129,7 +129,7 @@ impl Redaction {
                 }
             }
             Value::Map(entries) => {
-                for entry in entries.iter_mut().filter(|entry| entry.key != MARKS) {
+                for entry in entries.iter_mut().filter(|entry| entry.key != INTERPOLATED_KEY) {
                     let is_variables = is_variables || is_for_variables(&entry.key);
                     // These keys hold a config's content, and mount options that may include a password.
                     let is_free_text = matches!(entry.key.as_str(), "content" | "o") && self.reader == Reader::Viewer;

@@ -31,7 +31,7 @@ impl Api {
         let sign = || {
             let request =
                 CertificateRequest::from_der(&request.certificate_request).map_err(|error| error.user_error())?;
-            self.parts().enrolment()?.renew(node, &request)
+            self.parts().enrollment()?.renew(node, &request)
         };
         let certificate = sign().map_err(|error| to_status(&error))?;
         Ok(Response::new(v1::SignNodeCertResponse { certificate }))
@@ -57,18 +57,18 @@ impl Service<http::Request<Body>> for Renewal {
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
         if request.uri().path() != rpc::internal::SIGN_NODE_CERT.path {
-            return Box::pin(ready(Ok(not_here().into_http())));
+            return Box::pin(ready(Ok(wrong_port().into_http())));
         }
         let api = self.0.clone();
         let mut server = Grpc::new(ProstCodec::default()).max_decoding_message_size(api.parts().limits.request_bytes);
         let sign = service_fn(move |request: Request<v1::SignNodeCertRequest>| {
-            let Caller::Node(node) = caller(&request) else { return ready(Err(not_here())) };
+            let Caller::Node(node) = caller(&request) else { return ready(Err(wrong_port())) };
             ready(api.sign_node(node, request.get_ref()))
         });
         Box::pin(async move { Ok(server.unary(sign, request).await) })
     }
 }
 
-fn not_here() -> Status {
+fn wrong_port() -> Status {
     to_status(&UserError::new(ErrorCode::PermissionDenied, "this call is served only on the node-to-node port"))
 }

@@ -15,27 +15,27 @@ use tokio::time::Instant;
 use crate::Api;
 
 /// How long a report is cached, so that many clients put no more load on a node than one does.
-const FRESH: Duration = Duration::from_secs(1);
+const REPORT_TTL: Duration = Duration::from_secs(1);
 /// How long an unresponsive node is not queried again, so that it does not delay every response.
-const UNANSWERED: Duration = Duration::from_secs(5);
+const UNRESPONSIVE_BACKOFF: Duration = Duration::from_secs(5);
 
 /// The reports of one node, by replica.
 type Report = Arc<BTreeMap<String, v1::ReplicaReport>>;
 
 /// The cached reports of other nodes.
 #[derive(Default)]
-pub(crate) struct KeptReports(Mutex<BTreeMap<NodeId, (Instant, Report)>>);
+pub(crate) struct ReportCache(Mutex<BTreeMap<NodeId, (Instant, Report)>>);
 
-impl KeptReports {
+impl ReportCache {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, (Instant, Report)>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn find(&self, node: NodeId) -> Option<Report> {
-        let mut kept = self.lock();
+        let mut cache = self.lock();
         let now = Instant::now();
-        kept.retain(|_, (until, _)| *until > now);
-        kept.get(&node).map(|(_, report)| Arc::clone(report))
+        cache.retain(|_, (until, _)| *until > now);
+        cache.get(&node).map(|(_, report)| Arc::clone(report))
     }
 }
 
@@ -54,7 +54,7 @@ impl Reports {
 /// unresponsive.
 pub(crate) fn is_unobserved(view: &View, desired: &ReplicaDesired) -> bool {
     view.get::<NodeStatus>(&desired.node.to_string())
-        .is_some_and(|status| status.is_silent() || !status.conditions().can_run)
+        .is_some_and(|status| status.is_unresponsive() || !status.conditions().can_run)
         && view.get::<ReplicaObserved>(desired.id.as_str()).is_some_and(|seen| seen.state == ReplicaState::Running)
 }
 
@@ -80,10 +80,10 @@ impl Api {
         if let Some(report) = self.inner.reports.find(node) {
             return report;
         }
-        let answer = self.ask(node, v1::NodeReplicasRequest {}).await.map(|answer| answer.replicas);
-        let kept_for = if answer.is_ok() { FRESH } else { UNANSWERED };
-        let report = answer.map(by_id).unwrap_or_default();
-        self.inner.reports.lock().insert(node, (Instant::now() + kept_for, Arc::clone(&report)));
+        let response = self.call_node(node, v1::NodeReplicasRequest {}).await.map(|response| response.replicas);
+        let ttl = if response.is_ok() { REPORT_TTL } else { UNRESPONSIVE_BACKOFF };
+        let report = response.map(by_id).unwrap_or_default();
+        self.inner.reports.lock().insert(node, (Instant::now() + ttl, Arc::clone(&report)));
         report
     }
 }

@@ -11,10 +11,10 @@ impl Api {
     /// usage.
     pub(crate) async fn resource_usage(&self, view: &View, request: &v1::UsageRequest) -> v1::UsageResponse {
         let mut usage = v1::UsageResponse::default();
-        for (node, answer) in self.ask_all(view, v1::MeasureUsageRequest {}).await {
-            let v1::MeasureUsageResponse { machine, replicas } = answer.unwrap_or_default();
+        for (node, response) in self.call_all_nodes(view, v1::MeasureUsageRequest {}).await {
+            let v1::MeasureUsageResponse { machine, replicas } = response.unwrap_or_default();
             usage.nodes.push(v1::NodeUsage { hostname: node.hostname.to_string(), usage: machine });
-            let selected = replicas.into_iter().filter_map(|(id, used)| of_replica(view, node, (id, used), request));
+            let selected = replicas.into_iter().filter_map(|(id, used)| replica_usage(view, node, (id, used), request));
             usage.replicas.extend(selected);
         }
         usage.nodes.sort_by(|a, b| a.hostname.cmp(&b.hostname));
@@ -24,7 +24,7 @@ impl Api {
 }
 
 /// Returns a replica's usage, if the request selects it.
-fn of_replica(
+fn replica_usage(
     view: &View,
     node: &Node,
     (id, usage): (String, v1::Usage),

@@ -8,9 +8,9 @@ use jaco_types::{ErrorCode, UserError};
 use tonic::Request;
 
 use crate::Api;
-use crate::answer_stream::{Answer, answer};
 use crate::caller::{Identity, operator};
 use crate::request_id::request_id;
+use crate::response_stream::{RpcResult, respond};
 
 impl Api {
     async fn command(
@@ -22,15 +22,15 @@ impl Api {
         let id = self.current_view().await.and(request_id(id))?;
         let commit =
             command.commit(&*self.parts().store, &caller.requester(), id, self.parts().deployments.now_ms()).await;
-        commit.map_err(|error| caller.without_owner(error))
+        commit.map_err(|error| caller.redact_owner(error))
     }
 }
 
 #[tonic::async_trait]
 impl Scheduler for Api {
-    async fn command_rollout(&self, request: Request<v1::CommandRolloutRequest>) -> Answer<v1::SchedulerResponse> {
+    async fn command_rollout(&self, request: Request<v1::CommandRolloutRequest>) -> RpcResult<v1::SchedulerResponse> {
         let caller = operator(&request)?;
-        answer(async {
+        respond(async {
             let request = request.into_inner();
             caller.check_deployment(&request.deployment)?;
             let command = match request.command() {
@@ -56,9 +56,9 @@ impl Scheduler for Api {
         .await
     }
 
-    async fn run_job(&self, request: Request<v1::RunJobRequest>) -> Answer<v1::RunJobResponse> {
+    async fn run_job(&self, request: Request<v1::RunJobRequest>) -> RpcResult<v1::RunJobResponse> {
         let caller = operator(&request)?;
-        answer(async {
+        respond(async {
             let request = request.into_inner();
             caller.check_deployment(&request.deployment)?;
             let commit = self
@@ -76,9 +76,9 @@ impl Scheduler for Api {
         .await
     }
 
-    async fn cordon(&self, request: Request<v1::CordonRequest>) -> Answer<v1::SchedulerResponse> {
+    async fn cordon(&self, request: Request<v1::CordonRequest>) -> RpcResult<v1::SchedulerResponse> {
         let caller = operator(&request)?;
-        answer(async {
+        respond(async {
             let request = request.into_inner();
             self.command(SchedulerCommand::Cordon(request.hostname.parse()?), &caller, request.request_id).await?;
             Ok(v1::SchedulerResponse {})
@@ -86,15 +86,15 @@ impl Scheduler for Api {
         .await
     }
 
-    async fn explain(&self, request: Request<v1::ExplainRequest>) -> Answer<v1::ExplainResponse> {
+    async fn explain(&self, request: Request<v1::ExplainRequest>) -> RpcResult<v1::ExplainResponse> {
         let caller = operator(&request)?;
-        answer(async {
+        respond(async {
             let view = self.view()?;
             self.offload(move |_| {
                 let target = &request.get_ref().target;
                 // The replica must be within the caller's scope, but node capacity depends on all deployments.
                 if caller.deployments.is_limited() {
-                    explain(&view.limited_to(&caller.deployments), target)?;
+                    explain(&view.scoped_to(&caller.deployments), target)?;
                 }
                 explain(&view, target).map(|explanation| crate::render::explanation(&view, explanation))
             })

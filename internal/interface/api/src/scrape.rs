@@ -18,7 +18,7 @@ use tower::{Layer, Service};
 
 use crate::Api;
 
-const REPLICAS: &str = "/metrics/replicas/";
+const REPLICA_METRICS_PREFIX: &str = "/metrics/replicas/";
 
 /// The content type of the node's own metrics.
 pub const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -26,30 +26,32 @@ const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// A scrape endpoint.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Page {
+pub(crate) enum ScrapeEndpoint {
     Metrics,
     Discovery,
     /// The metrics of the replica with this ID.
     Replica(String),
 }
 
-impl Page {
-    pub(crate) fn of<B>(request: &Request<B>) -> Option<Page> {
+impl ScrapeEndpoint {
+    pub(crate) fn of<B>(request: &Request<B>) -> Option<ScrapeEndpoint> {
         match request.uri().path() {
             _ if request.method() != Method::GET => None,
-            "/metrics" => Some(Page::Metrics),
-            "/discovery" => Some(Page::Discovery),
-            path => path.strip_prefix(REPLICAS).map(|id| Page::Replica(id.to_owned())),
+            "/metrics" => Some(ScrapeEndpoint::Metrics),
+            "/discovery" => Some(ScrapeEndpoint::Discovery),
+            path => path.strip_prefix(REPLICA_METRICS_PREFIX).map(|id| ScrapeEndpoint::Replica(id.to_owned())),
         }
     }
 
-    async fn answer(self, api: &Api) -> Result<Response<Body>, UserError> {
+    async fn respond(self, api: &Api) -> Result<Response<Body>, UserError> {
         let parts = api.parts();
         let view = api.parts().store.view();
         Ok(match self {
-            Page::Metrics => reply(StatusCode::OK, OPENMETRICS, parts.diagnostics.metrics().await?.into()),
-            Page::Discovery => reply(StatusCode::OK, "application/json", targets::all(&view).to_string().into()),
-            Page::Replica(id) => {
+            ScrapeEndpoint::Metrics => reply(StatusCode::OK, OPENMETRICS, parts.diagnostics.metrics().await?.into()),
+            ScrapeEndpoint::Discovery => {
+                reply(StatusCode::OK, "application/json", targets::all(&view).to_string().into())
+            }
+            ScrapeEndpoint::Replica(id) => {
                 let (address, path) = targets::of_replica(&view, parts.node, &id)?;
                 reply(StatusCode::OK, TEXT, parts.diagnostics.replica_metrics(address, path).await?)
             }
@@ -65,7 +67,7 @@ fn reply(status: StatusCode, content_type: &'static str, body: Bytes) -> Respons
 }
 
 /// Converts an error to an HTTP status. A gRPC error has HTTP status 200, which a scraper would treat as success.
-pub(crate) fn refusal(error: &UserError) -> Response<Body> {
+pub(crate) fn error_response(error: &UserError) -> Response<Body> {
     let statuses = [
         (ErrorCode::TokenInvalid, StatusCode::UNAUTHORIZED),
         (ErrorCode::TokenRevoked, StatusCode::UNAUTHORIZED),
@@ -85,7 +87,7 @@ pub(crate) fn refusal(error: &UserError) -> Response<Body> {
 
 /// Returns the response to a request that is neither a scrape nor a gRPC call. A health probe must not receive status
 /// 200 for it.
-pub(crate) fn no_such_page() -> Response<Body> {
+pub(crate) fn not_found() -> Response<Body> {
     reply(
         StatusCode::NOT_FOUND,
         TEXT,
@@ -95,23 +97,23 @@ pub(crate) fn no_such_page() -> Response<Body> {
 
 /// The layer that serves the scrape endpoints, and passes all other calls to the gRPC services.
 #[derive(Clone)]
-pub(crate) struct Pages<S = ()>(Api, S);
+pub(crate) struct ScrapeLayer<S = ()>(Api, S);
 
-impl Pages {
+impl ScrapeLayer {
     pub(crate) fn new(api: Api) -> Self {
-        Pages(api, ())
+        ScrapeLayer(api, ())
     }
 }
 
-impl<S> Layer<S> for Pages {
-    type Service = Pages<S>;
+impl<S> Layer<S> for ScrapeLayer {
+    type Service = ScrapeLayer<S>;
 
-    fn layer(&self, services: S) -> Pages<S> {
-        Pages(self.0.clone(), services)
+    fn layer(&self, services: S) -> ScrapeLayer<S> {
+        ScrapeLayer(self.0.clone(), services)
     }
 }
 
-impl<S: Service<Request<Body>, Response = Response<Body>>> Service<Request<Body>> for Pages<S> {
+impl<S: Service<Request<Body>, Response = Response<Body>>> Service<Request<Body>> for ScrapeLayer<S> {
     type Response = Response<Body>;
     type Error = S::Error;
     type Future = Either<BoxFuture<'static, Result<Response<Body>, S::Error>>, S::Future>;
@@ -121,8 +123,10 @@ impl<S: Service<Request<Body>, Response = Response<Body>>> Service<Request<Body>
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let Some(page) = Page::of(&request) else { return Either::Right(self.1.call(request)) };
+        let Some(endpoint) = ScrapeEndpoint::of(&request) else { return Either::Right(self.1.call(request)) };
         let api = self.0.clone();
-        Either::Left(Box::pin(async move { Ok(page.answer(&api).await.unwrap_or_else(|error| refusal(&error))) }))
+        Either::Left(Box::pin(async move {
+            Ok(endpoint.respond(&api).await.unwrap_or_else(|error| error_response(&error)))
+        }))
     }
 }

@@ -10,9 +10,9 @@ use jaco_types::{ErrorCode, Hostname, RegistryCredential, Secret, SecretName, Us
 use tonic::Request;
 
 use crate::Api;
-use crate::answer_stream::{Answer, answer};
 use crate::caller::{Identity, operator};
 use crate::request_id::request_id;
+use crate::response_stream::{RpcResult, respond};
 
 impl Api {
     async fn change_record(
@@ -26,7 +26,13 @@ impl Api {
         // A change that appears to have no effect is not proposed, so the view must be current.
         parts.store.linearizable_view().await.map_err(|error| error.user_error())?;
         change
-            .commit(&*parts.store, parts.enrolment()?.sealing(), &caller.requester(), id, parts.deployments.now_ms())
+            .commit(
+                &*parts.store,
+                parts.enrollment()?.encryption(),
+                &caller.requester(),
+                id,
+                parts.deployments.now_ms(),
+            )
             .await
     }
 
@@ -39,9 +45,9 @@ impl Api {
 
 #[tonic::async_trait]
 impl Secrets for Api {
-    async fn set(&self, request: Request<v1::SetSecretRequest>) -> Answer<v1::SetSecretResponse> {
+    async fn set(&self, request: Request<v1::SetSecretRequest>) -> RpcResult<v1::SetSecretResponse> {
         let caller = operator(&request)?;
-        answer(async {
+        respond(async {
             let request = request.into_inner();
             let name = SecretName::new(request.name)?;
             let change = RecordChange::SetSecret {
@@ -61,9 +67,9 @@ impl Secrets for Api {
         .await
     }
 
-    async fn remove(&self, request: Request<v1::RemoveRequest>) -> Answer<v1::RemoveResponse> {
+    async fn remove(&self, request: Request<v1::RemoveRequest>) -> RpcResult<v1::RemoveResponse> {
         let caller = operator(&request)?;
-        answer(async {
+        respond(async {
             let request = request.into_inner();
             self.change_record(
                 RecordChange::RemoveSecret(SecretName::new(&request.name)?),
@@ -76,9 +82,9 @@ impl Secrets for Api {
         .await
     }
 
-    async fn list(&self, request: Request<v1::ListRequest>) -> Answer<v1::ListSecretsResponse> {
+    async fn list(&self, request: Request<v1::ListRequest>) -> RpcResult<v1::ListSecretsResponse> {
         let caller = operator(&request)?;
-        answer(async {
+        respond(async {
             let view = self.view_for(&caller)?;
             let summary = |secret: &Secret| {
                 let mut deployments: Vec<String> =
@@ -101,9 +107,9 @@ fn registry_key(given: &str) -> Result<String, UserError> {
 
 #[tonic::async_trait]
 impl Registry for Api {
-    async fn login(&self, request: Request<v1::LoginRequest>) -> Answer<v1::RegistryLogin> {
+    async fn login(&self, request: Request<v1::LoginRequest>) -> RpcResult<v1::RegistryLogin> {
         let caller = operator(&request)?;
-        answer(async {
+        respond(async {
             let v1::LoginRequest { registry, username, password, request_id } = request.into_inner();
             let registry = registry_key(&registry)?;
             self.change_record(
@@ -121,9 +127,9 @@ impl Registry for Api {
         .await
     }
 
-    async fn logout(&self, request: Request<v1::RemoveRequest>) -> Answer<v1::RemoveResponse> {
+    async fn logout(&self, request: Request<v1::RemoveRequest>) -> RpcResult<v1::RemoveResponse> {
         let caller = operator(&request)?;
-        answer(async {
+        respond(async {
             let request = request.into_inner();
             let view = self.current_view().await?;
             let name = registry_key(&request.name)?;
@@ -133,8 +139,8 @@ impl Registry for Api {
         .await
     }
 
-    async fn list(&self, _: Request<v1::ListRequest>) -> Answer<v1::ListLoginsResponse> {
-        answer(async {
+    async fn list(&self, _: Request<v1::ListRequest>) -> RpcResult<v1::ListLoginsResponse> {
+        respond(async {
             let summary = |login: &RegistryCredential| v1::RegistryLogin {
                 registry: login.registry.clone(),
                 username: login.username.clone(),
@@ -148,17 +154,17 @@ impl Registry for Api {
 
 #[tonic::async_trait]
 impl NodeLabels for Api {
-    async fn get(&self, request: Request<v1::NodeLabelsRequest>) -> Answer<v1::NodeLabelsResponse> {
-        answer(async {
+    async fn get(&self, request: Request<v1::NodeLabelsRequest>) -> RpcResult<v1::NodeLabelsResponse> {
+        respond(async {
             self.view()?;
             self.labels_of(&request.get_ref().hostname)
         })
         .await
     }
 
-    async fn change(&self, request: Request<v1::NodeLabelsRequest>) -> Answer<v1::NodeLabelsResponse> {
+    async fn change(&self, request: Request<v1::NodeLabelsRequest>) -> RpcResult<v1::NodeLabelsResponse> {
         let caller = operator(&request)?;
-        answer(async {
+        respond(async {
             let request = request.into_inner();
             let changes = request
                 .remove

@@ -45,12 +45,12 @@ use crate::connections::listening::Listening;
 use crate::connections::tls_listener::{self, PortLimits};
 use crate::dashboard::Dashboard;
 use crate::renewal::Renewal;
-use crate::scrape::Pages;
+use crate::scrape::ScrapeLayer;
 
 /// The maximum number of concurrent calls per connection. Additional calls wait.
-const CALLS_PER_CONNECTION: u32 = 256;
+const MAX_CALLS_PER_CONNECTION: u32 = 256;
 /// The maximum header size per call, in bytes. The headers contain a bearer token and little else.
-const HEADER_BYTES: u32 = 8 * 1024;
+const MAX_HEADER_BYTES: u32 = 8 * 1024;
 /// The HTTP/2 flow control window: the bytes that a client may send before the server has read them.
 const WINDOW_BYTES: u32 = 128 * 1024;
 /// How often a connection is pinged, and how long the response may take before the connection is closed.
@@ -110,33 +110,34 @@ pub(crate) fn authorizer(api: &Api) -> Authorizer {
 /// Returns all gRPC services. They must be wrapped in an authorizer.
 pub(crate) fn services(api: &Api) -> Routes {
     // The authorizer rejects larger requests first, with an error that states the limit.
-    let largest = api.parts().limits.request_bytes;
+    let max_bytes = api.parts().limits.request_bytes;
     let deploy =
-        DeployServer::new(api.clone()).max_decoding_message_size(largest).max_encoding_message_size(usize::MAX);
-    let watch = WatchServer::new(api.clone()).max_decoding_message_size(largest).max_encoding_message_size(usize::MAX);
+        DeployServer::new(api.clone()).max_decoding_message_size(max_bytes).max_encoding_message_size(usize::MAX);
+    let watch =
+        WatchServer::new(api.clone()).max_decoding_message_size(max_bytes).max_encoding_message_size(usize::MAX);
     Routes::default()
-        .add_service(UpgradesServer::new(api.clone()).max_decoding_message_size(largest))
-        .add_service(AuditServer::new(api.clone()).max_decoding_message_size(largest))
-        .add_service(ClusterServer::new(api.clone()).max_decoding_message_size(largest))
+        .add_service(UpgradesServer::new(api.clone()).max_decoding_message_size(max_bytes))
+        .add_service(AuditServer::new(api.clone()).max_decoding_message_size(max_bytes))
+        .add_service(ClusterServer::new(api.clone()).max_decoding_message_size(max_bytes))
         .add_service(deploy)
-        .add_service(BlobsServer::new(api.clone()).max_decoding_message_size(largest))
-        .add_service(ImagesServer::new(api.clone()).max_decoding_message_size(largest))
-        .add_service(BuildsServer::new(api.clone()).max_decoding_message_size(largest))
-        .add_service(SecretsServer::new(api.clone()).max_decoding_message_size(largest))
-        .add_service(MonitoringServer::new(api.clone()).max_decoding_message_size(largest))
-        .add_service(AlertsServer::new(api.clone()).max_decoding_message_size(largest))
-        .add_service(RegistryServer::new(api.clone()).max_decoding_message_size(largest))
-        .add_service(SandboxesServer::new(api.clone()).max_decoding_message_size(largest))
-        .add_service(SchedulerServer::new(api.clone()).max_decoding_message_size(largest))
-        .add_service(NodeLabelsServer::new(api.clone()).max_decoding_message_size(largest))
-        .add_service(BackupsServer::new(api.clone()).max_decoding_message_size(largest))
-        .add_service(VolumesServer::new(api.clone()).max_decoding_message_size(largest))
+        .add_service(BlobsServer::new(api.clone()).max_decoding_message_size(max_bytes))
+        .add_service(ImagesServer::new(api.clone()).max_decoding_message_size(max_bytes))
+        .add_service(BuildsServer::new(api.clone()).max_decoding_message_size(max_bytes))
+        .add_service(SecretsServer::new(api.clone()).max_decoding_message_size(max_bytes))
+        .add_service(MonitoringServer::new(api.clone()).max_decoding_message_size(max_bytes))
+        .add_service(AlertsServer::new(api.clone()).max_decoding_message_size(max_bytes))
+        .add_service(RegistryServer::new(api.clone()).max_decoding_message_size(max_bytes))
+        .add_service(SandboxesServer::new(api.clone()).max_decoding_message_size(max_bytes))
+        .add_service(SchedulerServer::new(api.clone()).max_decoding_message_size(max_bytes))
+        .add_service(NodeLabelsServer::new(api.clone()).max_decoding_message_size(max_bytes))
+        .add_service(BackupsServer::new(api.clone()).max_decoding_message_size(max_bytes))
+        .add_service(VolumesServer::new(api.clone()).max_decoding_message_size(max_bytes))
         .add_service(Renewal(api.clone()))
-        .add_service(NodeServer::new(api.clone()).max_decoding_message_size(largest))
-        .add_service(CertificatesServer::new(api.clone()).max_decoding_message_size(largest))
-        .add_service(SettingsServer::new(api.clone()).max_decoding_message_size(largest))
-        .add_service(NetworksServer::new(api.clone()).max_decoding_message_size(largest))
-        .add_service(TokensServer::new(api.clone()).max_decoding_message_size(largest))
+        .add_service(NodeServer::new(api.clone()).max_decoding_message_size(max_bytes))
+        .add_service(CertificatesServer::new(api.clone()).max_decoding_message_size(max_bytes))
+        .add_service(SettingsServer::new(api.clone()).max_decoding_message_size(max_bytes))
+        .add_service(NetworksServer::new(api.clone()).max_decoding_message_size(max_bytes))
+        .add_service(TokensServer::new(api.clone()).max_decoding_message_size(max_bytes))
         .add_service(watch)
         .prepare()
 }
@@ -153,24 +154,24 @@ where
     let limits = api.parts().limits.clone();
     let authorizer = authorizer(&api);
     let server = Server::builder()
-        .timeout(limits.call_deadline)
+        .timeout(limits.call_timeout)
         .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
         .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
-        .max_concurrent_streams(CALLS_PER_CONNECTION)
-        .http2_max_header_list_size(HEADER_BYTES)
+        .max_concurrent_streams(MAX_CALLS_PER_CONNECTION)
+        .http2_max_header_list_size(MAX_HEADER_BYTES)
         .initial_stream_window_size(WINDOW_BYTES)
         .initial_connection_window_size(WINDOW_BYTES)
         .layer(authorizer.clone())
         .layer(Dashboard::new(authorizer.clone()))
-        .layer(Pages::new(api.clone()))
+        .layer(ScrapeLayer::new(api.clone()))
         .add_routes(services(&api))
         .serve_with_incoming_shutdown(connections.map(io::Result::Ok), stop.clone().cancelled_owned());
     let drained = async {
         stop.cancelled().await;
-        tokio::time::sleep(limits.drain).await;
+        tokio::time::sleep(limits.shutdown_grace_period).await;
     };
     // The authorizer's loop stops with the store. The server keeps running, because permissions can no longer change.
-    let guarding = async {
+    let reauthorizing = async {
         authorizer.run().await;
         std::future::pending::<()>().await;
     };
@@ -178,7 +179,7 @@ where
         result = run_together(server, accepting) => result,
         // Endless streams must not prevent the daemon from stopping.
         () = drained => Ok(()),
-        () = guarding => Ok(()),
+        () = reauthorizing => Ok(()),
     }
 }
 

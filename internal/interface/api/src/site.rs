@@ -27,7 +27,7 @@ use crate::caller::LoginCookie;
 use crate::connections::tls_listener::TlsClient;
 use crate::dashboard::Dashboard;
 use crate::{Api, logins, serve};
-use gate::{COOKIE, Wish};
+use gate::{COOKIE, RequestKind};
 
 /// The dashboard as served through the ingress. Cheap to clone.
 #[derive(Clone)]
@@ -38,28 +38,28 @@ pub struct Site {
 }
 
 impl Site {
-    /// Creates the site. [`Site::guard`] must run while it serves requests.
+    /// Creates the site. [`Site::reauthorize_streams`] must run while it serves requests.
     pub fn new(api: Api) -> Site {
         Site { authorizer: serve::authorizer(&api), services: serve::services(&api), api }
     }
 
     /// Closes the streams of callers that have lost their permissions, until the store stops.
-    pub async fn guard(&self) {
+    pub async fn reauthorize_streams(&self) {
         self.authorizer.run().await;
     }
 
     /// Returns the gRPC API as seen by a client that connected through the ingress with this `Authorization` header.
-    pub fn services_for(&self, authorization: HeaderValue, client: IpAddr) -> jaco_client::OwnServices {
+    pub fn services_for(&self, authorization: HeaderValue, client: IpAddr) -> jaco_client::InProcessServices {
         let with_credentials = move |mut call: Request<Body>| {
             call.extensions_mut().insert(client_at(client));
             call.headers_mut().insert(header::AUTHORIZATION, authorization.clone());
             call
         };
-        jaco_client::OwnServices::new(self.authorizer.layer(self.services.clone()).map_request(with_credentials))
+        jaco_client::InProcessServices::new(self.authorizer.layer(self.services.clone()).map_request(with_credentials))
     }
 
     /// Serves a request that arrived over HTTPS from this address.
-    pub async fn answer(self, request: Request<Bytes>, client: IpAddr) -> Response<Body> {
+    pub async fn reply(self, request: Request<Bytes>, client: IpAddr) -> Response<Body> {
         let (head, body) = request.into_parts();
         if let Some(asset) = jaco_web::asset(head.uri.path()) {
             return asset;
@@ -67,23 +67,25 @@ impl Site {
         let view = self.api.parts().store.view();
         let serves_api = view.get::<DashboardSite>(CLUSTER_KEY).is_some_and(|site| site.serves_api);
         let path = head.uri.path().to_owned();
-        let answered = match gate::decide(&head, serves_api) {
-            Ok(Wish::HttpApi) => Ok(self.pass_on(Request::from_parts(head, body), client).await),
-            Ok(Wish::Page(cookie)) => self.show(head, body, client, cookie).await,
-            Ok(Wish::LoginPage) => Ok(login::page(StatusCode::OK, None)),
-            Ok(Wish::LogIn) => Ok(self.log_in(&body, client).await.unwrap_or_else(|error| login::refusal(&error))),
-            Ok(Wish::LogOut(cookie)) => self.log_out(cookie, client).await,
+        let result = match gate::classify(&head, serves_api) {
+            Ok(RequestKind::HttpApi) => Ok(self.forward(Request::from_parts(head, body), client).await),
+            Ok(RequestKind::Page(cookie)) => self.show(head, body, client, cookie).await,
+            Ok(RequestKind::LoginPage) => Ok(login::page(StatusCode::OK, None)),
+            Ok(RequestKind::LogIn) => {
+                Ok(self.log_in(&body, client).await.unwrap_or_else(|error| login::error_page(&error)))
+            }
+            Ok(RequestKind::LogOut(cookie)) => self.log_out(cookie, client).await,
             Err(error) => Err(error),
         };
-        answered.unwrap_or_else(|error| jaco_web::refusal(&path, &error))
+        result.unwrap_or_else(|error| jaco_web::error_response(&path, &error))
     }
 
-    async fn pass_on(&self, mut request: Request<Bytes>, client: IpAddr) -> Response<Body> {
+    async fn forward(&self, mut request: Request<Bytes>, client: IpAddr) -> Response<Body> {
         request.extensions_mut().insert(client_at(client));
         let dashboard = Dashboard::new(self.authorizer.clone()).layer(self.services.clone());
         let request = request.map(|body| Body::new(Full::new(body)));
-        let answer: Result<_, Infallible> = self.authorizer.layer(dashboard).oneshot(request).await;
-        answer.unwrap_or_else(|never| match never {})
+        let reply: Result<_, Infallible> = self.authorizer.layer(dashboard).oneshot(request).await;
+        reply.unwrap_or_else(|never| match never {})
     }
 
     async fn show(
@@ -106,21 +108,21 @@ impl Site {
         if !jaco_web::serves(request.uri().path()) {
             return Err(no_page());
         }
-        let answer = self.pass_on(request, client).await;
-        if answer.status() == StatusCode::UNAUTHORIZED {
-            return Ok(login::refusal(&UserError::new(ErrorCode::TokenInvalid, "your session has ended")));
+        let reply = self.forward(request, client).await;
+        if reply.status() == StatusCode::UNAUTHORIZED {
+            return Ok(login::error_page(&UserError::new(ErrorCode::TokenInvalid, "your session has ended")));
         }
-        Ok(answer)
+        Ok(reply)
     }
 
     async fn log_in(&self, form: &[u8], client: IpAddr) -> Result<Response<Body>, UserError> {
         self.api.call_limits().anonymous.count_call(client, tokio::time::Instant::now())?;
-        let code = LoginCode::parse(&login::code_in(form)).ok_or_else(logins::no_such_link)?.hash();
+        let code = LoginCode::parse(&login::code_in(form)).ok_or_else(logins::invalid_link)?.hash();
         let cookie = jaco_client::secrets::new_token()?;
         self.api
             .commit_login(|view, now_ms| logins::log_in(view, &code, &cookie.hash(), client, now_ms).map(Some))
             .await?;
-        Ok(with_cookie(jaco_web::see_other("/"), &cookie.reveal(), logins::LOGIN_LIFE.as_secs()))
+        Ok(with_cookie(jaco_web::see_other("/"), &cookie.reveal(), logins::SESSION_TTL.as_secs()))
     }
 
     async fn log_out(&self, cookie: Option<TokenHash>, client: IpAddr) -> Result<Response<Body>, UserError> {
@@ -139,8 +141,8 @@ fn client_at(address: IpAddr) -> TlsClient {
     TlsClient { identity: Arc::new(RemoteIdentity::None), address, usage: None }
 }
 
-fn with_cookie(mut answer: Response<Body>, value: &str, seconds: u64) -> Response<Body> {
+fn with_cookie(mut reply: Response<Body>, value: &str, seconds: u64) -> Response<Body> {
     let cookie = format!("{COOKIE}={value}; Path=/; Max-Age={seconds}; Secure; HttpOnly; SameSite=Strict");
-    answer.headers_mut().extend(HeaderValue::try_from(cookie).map(|cookie| (header::SET_COOKIE, cookie)));
-    answer
+    reply.headers_mut().extend(HeaderValue::try_from(cookie).map(|cookie| (header::SET_COOKIE, cookie)));
+    reply
 }

@@ -6,29 +6,29 @@ use std::time::Duration;
 use futures_util::stream::{self, StreamExt};
 use jaco_proto::{to_status, v1};
 use jaco_state::{Change, Event, WatchFrom, Watcher};
-use jaco_task::Pace;
+use jaco_task::PassLimiter;
 use jaco_types::UserError;
 use jaco_types::{Entity, Kind, ReplicaDesired, ReplicaObserved};
 use prost::Message;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::Api;
-use crate::access::majority::stale_ms;
-use crate::answer_stream::AnswerStream;
+use crate::access::quorum::stale_ms;
 use crate::caller::Identity;
-use crate::limits::shares::Share;
+use crate::limits::per_identity::IdentityPermit;
 use crate::read::non_empty;
+use crate::response_stream::ResponseStream;
 
 /// Changes within this window after the first one are coalesced into one message. Thirty replicas that start together
 /// cause a burst of changes, and people cannot perceive faster updates. The window also lets the nodes update their
 /// routes and DNS names, which a script may use as soon as `--wait` returns. In a large cluster, the nodes' update
 /// interval is added.
-const GATHER: Duration = Duration::from_millis(50);
+const COALESCE_WINDOW: Duration = Duration::from_millis(50);
 
 /// How often a watch checks whether this node has lost or regained its quorum, which changes no record.
-const MAJORITY_CHECK: Duration = Duration::from_secs(1);
+const QUORUM_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How often a watch checks the problems, which also change with time, disk usage and requests.
-const PROBLEMS_CHECK: Duration = Duration::from_secs(10);
+const PROBLEM_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 impl Api {
     /// Streams the current status, and then every change.
@@ -39,8 +39,8 @@ impl Api {
         &self,
         caller: &Identity,
         request: v1::StatusRequest,
-    ) -> Result<AnswerStream<v1::StatusResponse>, UserError> {
-        let share = self.call_limits().watches.take(caller)?;
+    ) -> Result<ResponseStream<v1::StatusResponse>, UserError> {
+        let permit = self.call_limits().watches.take(caller)?;
         let watcher = self.parts().store.watch_client(WatchFrom::Now);
         let mut watcher = watcher.map_err(|error| error.user_error())?;
         // A watcher starts with the current state, and the first status is at least as recent.
@@ -56,7 +56,7 @@ impl Api {
             sent,
             rendered_at: Instant::now(),
             problems_checked_at: Instant::now(),
-            _share: share,
+            _permit: permit,
         };
         let later = stream::try_unfold(watch, |mut watch| async move {
             let status = watch.next().await.map_err(|error| to_status(&error))?;
@@ -77,7 +77,7 @@ struct StatusWatch {
     problems_checked_at: Instant,
     /// When a deployment's outcome may change through the passage of time alone.
     review_at_ms: Option<u64>,
-    _share: Share,
+    _permit: IdentityPermit,
 }
 
 impl StatusWatch {
@@ -100,39 +100,41 @@ impl StatusWatch {
     /// store has stopped.
     async fn change(&mut self) -> Option<()> {
         let mut is_changed = false;
-        let mut must_gather = false;
+        let mut must_coalesce = false;
         while !is_changed {
             let until_review =
                 self.review_at_ms.map(|at_ms| Duration::from_millis(at_ms.saturating_sub(self.api.now_ms())));
             if until_review == Some(Duration::ZERO) {
                 return Some(());
             }
-            let pause = until_review.unwrap_or(MAJORITY_CHECK).min(MAJORITY_CHECK);
-            is_changed = match timeout(pause, self.watcher.next()).await {
+            let delay = until_review.unwrap_or(QUORUM_CHECK_INTERVAL).min(QUORUM_CHECK_INTERVAL);
+            is_changed = match timeout(delay, self.watcher.next()).await {
                 Ok(event) => {
                     let event = event?;
                     let is_shown = is_shown(&event, &self.request.deployment);
-                    must_gather = is_shown && may_change_traffic(&event);
+                    must_coalesce = is_shown && may_change_traffic(&event);
                     is_shown
                 }
                 Err(_) if stale_ms(&*self.api.parts().consensus).is_some() != self.sent.is_stale => true,
                 Err(_) => self.have_problems_changed().await,
             };
         }
-        while !must_gather && let Ok(event) = timeout_at(self.rendered_at + GATHER, self.watcher.next()).await {
+        while !must_coalesce
+            && let Ok(event) = timeout_at(self.rendered_at + COALESCE_WINDOW, self.watcher.next()).await
+        {
             let event = event?;
-            must_gather = is_shown(&event, &self.request.deployment) && may_change_traffic(&event);
+            must_coalesce = is_shown(&event, &self.request.deployment) && may_change_traffic(&event);
         }
-        if must_gather {
+        if must_coalesce {
             let replicas = self.api.parts().store.view().count::<ReplicaDesired>();
-            sleep(GATHER + Pace::new(Pace::OF_TRAFFIC).interval(replicas)).await;
+            sleep(COALESCE_WINDOW + PassLimiter::new(PassLimiter::MAX_ROUTING_INTERVAL).interval(replicas)).await;
             while self.watcher.try_next().is_some() {}
         }
         Some(())
     }
 
     async fn have_problems_changed(&mut self) -> bool {
-        if self.problems_checked_at.elapsed() < PROBLEMS_CHECK {
+        if self.problems_checked_at.elapsed() < PROBLEM_CHECK_INTERVAL {
             return false;
         }
         self.problems_checked_at = Instant::now();
@@ -231,7 +233,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_end_of_a_container_without_requests_leaves_the_traffic_as_it_is() {
+    fn only_removing_a_container_that_serves_no_requests_leaves_traffic_unchanged() {
         let shop = deployed(deployment_spec("shop", [("web", service("web:1", 1))]));
         let desired = replica_desired(&shop.revision, "web", 0, &ready_node(1, "a").node);
         let changes_traffic = |before: &ReplicaObserved, after: Option<&ReplicaObserved>| {

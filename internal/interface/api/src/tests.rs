@@ -23,30 +23,30 @@ mod access;
 mod audit;
 mod backup;
 mod builds;
+mod clone_status;
 mod compose_data;
-mod cut_off;
 mod dashboard;
 mod deploy;
 mod exec;
-mod exec_rights;
+mod exec_permissions;
 mod fake_daemon;
 mod host_access;
 mod http_api;
-mod limited;
 mod limits;
 mod logs;
-mod marks;
 mod monitoring;
 mod node_gate;
 mod nodes;
 mod offload;
+mod partition;
 mod read;
 mod sandboxes;
-mod secured;
+mod scoped_tokens;
 mod site;
 mod status_watch;
 mod stream;
 mod tls;
+mod tls_server;
 mod tokens;
 mod volume_names;
 mod volumes;
@@ -59,7 +59,7 @@ struct Server {
     fake: Arc<FakeDaemon>,
     api: Api,
     path: std::path::PathBuf,
-    _folder: tempfile::TempDir,
+    _dir: tempfile::TempDir,
     serving: tokio::task::JoinHandle<Result<(), ServeError>>,
 }
 
@@ -70,14 +70,14 @@ fn parts(store: &Arc<MemoryStore>, fake: &Arc<FakeDaemon>, limits: Limits) -> Pa
         deployments: Deployments::new(store.clone(), clock.clone()),
         store: store.clone(),
         consensus: fake.clone(),
-        enrolment: None,
+        enrollment: None,
         diagnostics: fake.clone(),
         other_nodes: fake.clone(),
         containers: fake.clone(),
         volumes: jaco_volumes::Volumes::new(NodeId(1), store.clone(), fake.clone(), fake.clone()),
         logs: logs::stored_logs(store, fake),
         history: Arc::new(jaco_usage::History::new("/nonexistent/history".into())),
-        lookout: Arc::new(jaco_problems::Lookout::new(
+        problem_detector: Arc::new(jaco_problems::ProblemDetector::new(
             NodeId(1),
             jaco_testkit::hostname("node-a"),
             clock,
@@ -100,21 +100,21 @@ fn parts(store: &Arc<MemoryStore>, fake: &Arc<FakeDaemon>, limits: Limits) -> Pa
 
 impl Server {
     async fn start(test: TestStore, limits: Limits) -> Server {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("jaco.sock");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("jaco.sock");
         let listener = tokio::net::UnixListener::bind(&path).unwrap();
         let store: Arc<MemoryStore> = test.store.clone();
         let fake = Arc::new(FakeDaemon::default());
         let api = Api::new(parts(&store, &fake, limits));
         let stop = CancellationToken::new();
-        #[allow(clippy::disallowed_methods)] // The test owns the task, and awaits it in `end`.
+        #[allow(clippy::disallowed_methods)] // The test owns the task, and awaits it in `shutdown`.
         let serving = tokio::spawn(serve_unix(api.clone(), listener, stop.clone()));
         let channel = tonic::transport::Endpoint::try_from(format!("unix://{}", path.display()))
             .unwrap()
             .connect()
             .await
             .unwrap();
-        Server { store, channel, stop, fake, api, path, _folder: folder, serving }
+        Server { store, channel, stop, fake, api, path, _dir: dir, serving }
     }
 
     async fn cluster() -> Server {
@@ -141,7 +141,7 @@ impl Server {
         self.deploy().apply(request).await.map(tonic::Response::into_inner).map_err(|status| from_status(&status))
     }
 
-    async fn end(self) {
+    async fn shutdown(self) {
         self.stop.cancel();
         drop(self.channel);
         tokio::time::timeout(Duration::from_secs(5), self.serving).await.unwrap().unwrap().unwrap();
@@ -156,7 +156,7 @@ fn code<T: std::fmt::Debug>(result: Result<tonic::Response<T>, Status>) -> Error
 }
 
 #[tokio::test]
-async fn before_init_only_init_and_status_answer() {
+async fn before_init_only_init_and_status_are_served() {
     let server = Server::start(empty_store(), Limits::default()).await;
     let mut cluster = ClusterClient::new(server.channel.clone());
     let status = cluster.status(v1::ClusterStatusRequest {}).await.unwrap().into_inner();
@@ -179,14 +179,14 @@ async fn before_init_only_init_and_status_answer() {
         code(deploy.watch_status(v1::StatusRequest::default()).await.map(|_| tonic::Response::new(()))),
         uninitialized
     );
-    let answer =
+    let response =
         cluster.init(v1::InitRequest { name: "prod".into(), ..Default::default() }).await.unwrap().into_inner();
-    assert_eq!(answer.cluster_name, "prod");
-    server.end().await;
+    assert_eq!(response.cluster_name, "prod");
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn the_cluster_names_its_leader_and_members() {
+async fn cluster_status_lists_the_leader_and_members() {
     let server = Server::cluster().await;
     let mut cluster = ClusterClient::new(server.channel.clone());
     let status = cluster.status(v1::ClusterStatusRequest {}).await.unwrap().into_inner();
@@ -195,11 +195,11 @@ async fn the_cluster_names_its_leader_and_members() {
     assert_eq!(status.nodes.len(), 1);
     assert_eq!(status.nodes[0].suffrage(), v1::Suffrage::Voter);
     assert_eq!(status.nodes[0].status(), v1::NodeState::Ready);
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn a_connection_over_the_limit_gets_an_error_and_the_others_go_on() {
+async fn a_connection_over_the_limit_is_rejected_without_affecting_others() {
     let server = Server::start(cluster_store(&["node-a"]), Limits { socket_connections: 1, ..Limits::default() }).await;
     let open = || {
         let endpoint = tonic::transport::Endpoint::try_from(format!("unix://{}", server.path.display())).unwrap();
@@ -211,22 +211,22 @@ async fn a_connection_over_the_limit_gets_an_error_and_the_others_go_on() {
     let error = from_status(&second.status(v1::ClusterStatusRequest {}).await.unwrap_err());
     assert_eq!((error.code, error.details["unit"].as_str()), (ErrorCode::RequestTooLarge, "sessions"));
     first.status(v1::ClusterStatusRequest {}).await.unwrap();
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn successful_and_refused_applies_are_timed() {
+async fn successful_and_rejected_applies_are_timed() {
     let server = Server::cluster().await;
     server.apply(JACO, COMPOSE).await.unwrap();
     server.apply("nonsense: [", COMPOSE).await.unwrap_err();
     assert_eq!(server.fake.applies.load(Ordering::Relaxed), 2);
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn a_stop_ends_streams_that_would_go_on_for_ever() {
+async fn shutdown_closes_endless_streams() {
     let server = Server::cluster().await;
     let mut stream = server.watch().subscribe(v1::SubscribeRequest::default()).await.unwrap().into_inner();
     assert!(stream.message().await.unwrap().is_some());
-    server.end().await;
+    server.shutdown().await;
 }

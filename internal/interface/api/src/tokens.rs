@@ -13,9 +13,9 @@ use jaco_state::{Clock, Retry, SystemClock, Transaction, UpdateError, View, upda
 use jaco_types::{DashboardLogin, DeploymentLimit, ErrorCode, OperatorName, Role, Token, UserError};
 use tonic::Request;
 
-use crate::answer_stream::{Answer, answer};
 use crate::caller::{Identity, identity, operator};
 use crate::request_id::request_id;
+use crate::response_stream::{RpcResult, respond};
 use crate::{Api, logins};
 
 fn invalid(field: &str, reason: impl std::fmt::Display) -> UserError {
@@ -67,14 +67,14 @@ impl Api {
         let issued = async {
             let (token, csr) = new_token(&request)?;
             let role = token.role;
-            let enrolment = self.parts().enrolment()?;
-            let (issued_at_ms, certificate) = enrolment.issue_token(token, csr.as_ref(), &by.requester(), id).await?;
+            let enrollment = self.parts().enrollment()?;
+            let (issued_at_ms, certificate) = enrollment.issue_token(token, csr.as_ref(), &by.requester(), id).await?;
             Ok(v1::IssueTokenResponse {
                 identity: request.identity.clone(),
                 issued_at_ms,
                 role: v1::Role::from(role).into(),
                 certificate,
-                ca_certificate: jaco_controlplane::authority_certificate(&self.parts().store.view())?,
+                ca_certificate: jaco_controlplane::ca_certificate_pem(&self.parts().store.view())?,
             })
         };
         issued.await
@@ -95,9 +95,9 @@ impl Api {
         let view = self.parts().store.view();
         let domain = logins::domain(&view)?;
         let statuses = jaco_certificates::statuses(&view, SystemClock::default().now_ms());
-        let lacking = statuses.into_iter().find(|status| status.domain == domain && status.issued.is_none());
+        let unissued = statuses.into_iter().find(|status| status.domain == domain && status.issued.is_none());
         let problem =
-            lacking.map(|status| status.message.unwrap_or_else(|| "the certificate order is in progress".to_owned()));
+            unissued.map(|status| status.message.unwrap_or_else(|| "the certificate order is in progress".to_owned()));
         Ok(v1::IssueLinkResponse { domain: domain.to_string(), certificate_problem: problem.unwrap_or_default() })
     }
 }
@@ -115,32 +115,32 @@ fn wire(token: &Token) -> v1::OperatorToken {
 
 #[tonic::async_trait]
 impl Tokens for Api {
-    async fn issue(&self, request: Request<v1::IssueTokenRequest>) -> Answer<v1::IssueTokenResponse> {
+    async fn issue(&self, request: Request<v1::IssueTokenRequest>) -> RpcResult<v1::IssueTokenResponse> {
         let by = operator(&request)?;
-        answer(async {
+        respond(async {
             self.view()?;
             Api::issue(self, request.into_inner(), &by).await
         })
         .await
     }
 
-    async fn revoke(&self, request: Request<v1::RevokeTokenRequest>) -> Answer<v1::RevokeTokenResponse> {
+    async fn revoke(&self, request: Request<v1::RevokeTokenRequest>) -> RpcResult<v1::RevokeTokenResponse> {
         let actor = identity(&request)?;
-        answer(async {
+        respond(async {
             self.view()?;
             let request = request.into_inner();
             let id = request_id(request.request_id)?;
-            let enrolment = self.parts().enrolment()?;
-            let revoked = enrolment.revoke_token(&request.identity, &actor, id).await;
+            let enrollment = self.parts().enrollment()?;
+            let revoked = enrollment.revoke_token(&request.identity, &actor, id).await;
             let revoked_at_ms = revoked?;
             Ok(v1::RevokeTokenResponse { identity: request.identity, revoked_at_ms })
         })
         .await
     }
 
-    async fn get_own(&self, request: Request<v1::GetOwnTokenRequest>) -> Answer<v1::OperatorToken> {
+    async fn get_own(&self, request: Request<v1::GetOwnTokenRequest>) -> RpcResult<v1::OperatorToken> {
         let caller = operator(&request)?;
-        answer(async {
+        respond(async {
             Ok(v1::OperatorToken {
                 identity: caller.name.to_string(),
                 role: v1::Role::from(caller.role).into(),
@@ -153,18 +153,18 @@ impl Tokens for Api {
         .await
     }
 
-    async fn issue_link(&self, request: Request<v1::IssueLinkRequest>) -> Answer<v1::IssueLinkResponse> {
+    async fn issue_link(&self, request: Request<v1::IssueLinkRequest>) -> RpcResult<v1::IssueLinkResponse> {
         let caller = operator(&request)?;
-        answer(async {
+        respond(async {
             self.view()?;
             self.link_for(&caller, &request.get_ref().code_hash).await
         })
         .await
     }
 
-    async fn end_logins(&self, request: Request<v1::EndLoginsRequest>) -> Answer<v1::EndLoginsResponse> {
+    async fn end_logins(&self, request: Request<v1::EndLoginsRequest>) -> RpcResult<v1::EndLoginsResponse> {
         let caller = identity(&request)?;
-        answer(async {
+        respond(async {
             self.view()?;
             let mut ended = 0;
             let plan = |view: &View, now_ms| {
@@ -178,9 +178,9 @@ impl Tokens for Api {
         .await
     }
 
-    async fn list(&self, request: Request<v1::ListTokensRequest>) -> Answer<v1::ListTokensResponse> {
+    async fn list(&self, request: Request<v1::ListTokensRequest>) -> RpcResult<v1::ListTokensResponse> {
         identity(&request)?;
-        answer(async {
+        respond(async {
             let tokens = self.view()?.list::<Token>().map(wire).collect();
             Ok(v1::ListTokensResponse { tokens })
         })

@@ -8,8 +8,8 @@ use jaco_types::{CLUSTER_KEY, ErrorCode, Upgrade, UpgradeOutcome};
 use tonic::Request;
 
 use crate::Api;
-use crate::answer_stream::{Answer, answer};
 use crate::caller::identity;
+use crate::response_stream::{RpcResult, respond};
 
 impl Api {
     async fn upgrade_step(&self, step: UpgradeStep, identity: &str) -> Result<v1::UpgradeStepResponse, UserError> {
@@ -20,9 +20,9 @@ impl Api {
 
 #[tonic::async_trait]
 impl Upgrades for Api {
-    async fn request(&self, request: Request<v1::RequestUpgradeRequest>) -> Answer<v1::UpgradeStepResponse> {
+    async fn request(&self, request: Request<v1::RequestUpgradeRequest>) -> RpcResult<v1::UpgradeStepResponse> {
         let identity = identity(&request)?;
-        answer(async {
+        respond(async {
             let v1::RequestUpgradeRequest { id, hostname, url, allow_downgrade } = request.into_inner();
             let hostname = hostname.parse()?;
             self.upgrade_step(UpgradeStep::Request { id, hostname, url, allow_downgrade }, &identity).await
@@ -30,18 +30,18 @@ impl Upgrades for Api {
         .await
     }
 
-    async fn begin(&self, request: Request<v1::BeginUpgradeRequest>) -> Answer<v1::UpgradeStepResponse> {
+    async fn begin(&self, request: Request<v1::BeginUpgradeRequest>) -> RpcResult<v1::UpgradeStepResponse> {
         let actor = identity(&request)?;
-        answer(async {
+        respond(async {
             let step = UpgradeStep::Begin { id: request.get_ref().id, node: self.parts().node };
             self.upgrade_step(step, &actor).await
         })
         .await
     }
 
-    async fn finish(&self, request: Request<v1::FinishUpgradeRequest>) -> Answer<v1::UpgradeStepResponse> {
+    async fn finish(&self, request: Request<v1::FinishUpgradeRequest>) -> RpcResult<v1::UpgradeStepResponse> {
         let identity = identity(&request)?;
-        answer(async {
+        respond(async {
             let request = request.into_inner();
             let v1::UpgradeOutcome { from, to, code, message } = request.outcome.unwrap_or_default();
             // A newer `jaco` may send codes that this version does not know.
@@ -52,8 +52,8 @@ impl Upgrades for Api {
         .await
     }
 
-    async fn get(&self, _: Request<v1::GetUpgradeRequest>) -> Answer<v1::GetUpgradeResponse> {
-        answer(async {
+    async fn get(&self, _: Request<v1::GetUpgradeRequest>) -> RpcResult<v1::GetUpgradeResponse> {
+        respond(async {
             let view = self.current_view().await?;
             let upgrade = view.get::<Upgrade>(CLUSTER_KEY).cloned().map(|upgrade| {
                 let UpgradeOutcome { from, to, code, message } = upgrade.outcome;

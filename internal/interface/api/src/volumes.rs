@@ -11,19 +11,19 @@ use jaco_proto::v1::restore_volume_request::Message;
 use jaco_proto::v1::volumes_server::Volumes;
 use jaco_proto::{to_status, v1};
 use jaco_types::Hostname;
-use jaco_volumes::{Pieces, Verb};
+use jaco_volumes::{ChunkStream, Verb};
 use tonic::{Request, Response, Streaming};
 
 use crate::Api;
-use crate::answer_stream::{Answer, AnswerStream, answer};
 use crate::caller::{Identity, operator};
-pub(crate) use command::judge;
+use crate::response_stream::{ResponseStream, RpcResult, respond};
+pub(crate) use command::authorize_volume_access;
 
-type Events = AnswerStream<v1::VolumeEvent>;
+type Events = ResponseStream<v1::VolumeEvent>;
 
 #[tonic::async_trait]
 impl Volumes for Api {
-    async fn list(&self, request: Request<v1::ListRequest>) -> Answer<v1::ListVolumesResponse> {
+    async fn list(&self, request: Request<v1::ListRequest>) -> RpcResult<v1::ListVolumesResponse> {
         let caller = operator(&request)?;
         let view = self.view_for(&caller).map_err(|error| to_status(&error))?;
         let mut list = self.list_copies(&view).await;
@@ -34,8 +34,8 @@ impl Volumes for Api {
         Ok(Response::new(list))
     }
 
-    async fn choose(&self, request: Request<v1::ChooseCopyRequest>) -> Answer<v1::ChooseCopyResponse> {
-        answer(self.choose_copy(&operator(&request)?, request.get_ref())).await
+    async fn choose(&self, request: Request<v1::ChooseCopyRequest>) -> RpcResult<v1::ChooseCopyResponse> {
+        respond(self.choose_copy(&operator(&request)?, request.get_ref())).await
     }
 
     type BackupStream = Events;
@@ -45,11 +45,11 @@ impl Volumes for Api {
     type MoveStream = Events;
     type RemoveStream = Events;
 
-    async fn backup(&self, request: Request<v1::VolumeOnNode>) -> Answer<Events> {
+    async fn backup(&self, request: Request<v1::VolumeOnNode>) -> RpcResult<Events> {
         self.serve_command(&operator(&request)?, request.get_ref(), Verb::Backup, stream::empty().boxed()).await
     }
 
-    async fn backup_frozen(&self, request: Request<v1::FrozenBackupRequest>) -> Answer<Events> {
+    async fn backup_frozen(&self, request: Request<v1::FrozenBackupRequest>) -> RpcResult<Events> {
         let caller = operator(&request)?;
         let v1::FrozenBackupRequest { host, engine_names, freeze_limit_ms } = request.into_inner();
         let mut names = engine_names.into_iter();
@@ -59,7 +59,7 @@ impl Volumes for Api {
         self.serve_command(&caller, &first, verb, stream::empty().boxed()).await
     }
 
-    async fn restore(&self, request: Request<Streaming<v1::RestoreVolumeRequest>>) -> Answer<Events> {
+    async fn restore(&self, request: Request<Streaming<v1::RestoreVolumeRequest>>) -> RpcResult<Events> {
         let caller = operator(&request)?;
         let mut requests = request.into_inner();
         let Some(Message::Volume(volume)) = requests.message().await?.and_then(|first| first.message) else {
@@ -69,21 +69,21 @@ impl Volumes for Api {
         self.serve_command(&caller, &volume, verb, messages::archive(requests)).await
     }
 
-    async fn r#move(&self, request: Request<v1::MoveVolumeRequest>) -> Answer<Events> {
+    async fn r#move(&self, request: Request<v1::MoveVolumeRequest>) -> RpcResult<Events> {
         let caller = operator(&request)?;
         let v1::MoveVolumeRequest { volume, to } = request.into_inner();
         let to = Hostname::new(to).map_err(|error| to_status(&error.into()))?;
         self.serve_command(&caller, &volume.unwrap_or_default(), Verb::Move(to), stream::empty().boxed()).await
     }
 
-    async fn copy_from_compose(&self, request: Request<v1::ComposeVolume>) -> Answer<Events> {
+    async fn copy_from_compose(&self, request: Request<v1::ComposeVolume>) -> RpcResult<Events> {
         let caller = operator(&request)?;
         let source = request.into_inner();
         let copy = source.copy.clone().unwrap_or_default();
         self.serve_command(&caller, &copy, Verb::CopyFromCompose(Box::new(source)), stream::empty().boxed()).await
     }
 
-    async fn remove(&self, request: Request<v1::VolumeOnNode>) -> Answer<Events> {
+    async fn remove(&self, request: Request<v1::VolumeOnNode>) -> RpcResult<Events> {
         self.serve_command(&operator(&request)?, request.get_ref(), Verb::Remove, stream::empty().boxed()).await
     }
 }
@@ -94,9 +94,9 @@ impl Api {
         caller: &Identity,
         volume: &v1::VolumeOnNode,
         verb: Verb,
-        archive: Pieces<'static>,
-    ) -> Answer<Events> {
-        answer(async {
+        archive: ChunkStream<'static>,
+    ) -> RpcResult<Events> {
+        respond(async {
             let events = self.command_volume(caller, volume, verb, archive, self.take_permits(caller)?).await?;
             Ok(events.map_err(|error| to_status(&error)).boxed())
         })

@@ -12,21 +12,21 @@ use jaco_types::{Entity, ErrorCode, Kind, UserError, Visibility};
 use tonic::{Request, Status};
 
 use crate::Api;
-use crate::answer_stream::{Answer, answer};
 use crate::caller::operator;
-use crate::limits::shares::Share;
+use crate::limits::per_identity::IdentityPermit;
+use crate::response_stream::{RpcResult, respond};
 
 /// The maximum number of records in one resync message, and the maximum total size of their bodies.
-const RESYNC_ENTITIES: usize = 256;
-const RESYNC_BYTES: usize = 256 * 1024;
+const MAX_RESYNC_ENTITIES: usize = 256;
+const MAX_RESYNC_BYTES: usize = 256 * 1024;
 
 #[tonic::async_trait]
 impl Watch for Api {
     type SubscribeStream = Pin<Box<dyn Stream<Item = Result<v1::SubscribeResponse, Status>> + Send>>;
 
-    async fn subscribe(&self, request: Request<v1::SubscribeRequest>) -> Answer<Self::SubscribeStream> {
+    async fn subscribe(&self, request: Request<v1::SubscribeRequest>) -> RpcResult<Self::SubscribeStream> {
         let caller = operator(&request)?;
-        answer(async {
+        respond(async {
             let request = request.into_inner();
             self.view()?;
             let filter = Filter::new(&request, caller.local)?;
@@ -34,9 +34,9 @@ impl Watch for Api {
                 Some(cursor) => WatchFrom::After(Cursor { incarnation: cursor.incarnation, index: cursor.index }),
                 None => WatchFrom::Now,
             };
-            let share = self.call_limits().watches.take(&caller)?;
+            let permit = self.call_limits().watches.take(&caller)?;
             let watcher = self.parts().store.watch_client(from).map_err(|error| error.user_error())?;
-            let subscription = Subscription { watcher, filter, resync: None, _share: share };
+            let subscription = Subscription { watcher, filter, resync: None, _permit: permit };
             let messages = futures_util::stream::unfold(subscription, |mut subscription| async move {
                 subscription.next().await.map(|message| (Ok(message), subscription))
             });
@@ -90,7 +90,7 @@ struct Subscription {
     filter: Filter,
     /// The part of a snapshot that has not been sent yet.
     resync: Option<Resync>,
-    _share: Share,
+    _permit: IdentityPermit,
 }
 
 impl Subscription {
@@ -148,7 +148,7 @@ impl Resync {
             if !filter.accepts(record.kind, record) {
                 continue;
             }
-            let is_full = entities.len() >= RESYNC_ENTITIES || bytes + record.body.len() > RESYNC_BYTES;
+            let is_full = entities.len() >= MAX_RESYNC_ENTITIES || bytes + record.body.len() > MAX_RESYNC_BYTES;
             if is_full && !entities.is_empty() {
                 rest = Some((record.kind, record.key.clone()));
                 break;

@@ -20,7 +20,7 @@ pub enum Severity {
 }
 
 /// Maximum length of a dotted field path, in bytes.
-const MAX_FIELD: usize = 256;
+const MAX_FIELD_BYTES: usize = 256;
 
 /// Maximum number of diagnostics that one parsing step keeps, so that a malicious file cannot exhaust memory.
 pub(crate) const MAX_PROBLEMS: usize = 1_000;
@@ -65,12 +65,12 @@ impl Diagnostic {
         self
     }
 
-    /// Sets the dotted path, truncated to [`MAX_FIELD`] bytes because a key can be as long as the file.
+    /// Sets the dotted path, truncated to [`MAX_FIELD_BYTES`] bytes because a key can be as long as the file.
     #[must_use]
     pub fn field(mut self, field: impl Into<String>) -> Self {
         let mut field = field.into();
-        if field.len() > MAX_FIELD {
-            field.truncate(field.floor_char_boundary(MAX_FIELD));
+        if field.len() > MAX_FIELD_BYTES {
+            field.truncate(field.floor_char_boundary(MAX_FIELD_BYTES));
             field.push('…');
         }
         self.field = Some(field);
@@ -115,7 +115,7 @@ impl fmt::Display for Diagnostic {
 
 /// The `details` key of an informational diagnostic, such as which file was selected. It reports no problem in the
 /// files, so `--strict` ignores it.
-pub(crate) const INFORMS: &str = "informs";
+pub(crate) const INFORMATIONAL: &str = "informs";
 
 /// All diagnostics of a manifest, in the order found. Parsing continues after an error, so that all problems are
 /// reported at once.
@@ -142,7 +142,7 @@ impl Diagnostics {
 
     /// Turns notes and warnings into errors, for `--strict`.
     pub fn make_strict(&mut self) {
-        for diagnostic in self.list.iter_mut().filter(|diagnostic| !diagnostic.details.contains_key(INFORMS)) {
+        for diagnostic in self.list.iter_mut().filter(|diagnostic| !diagnostic.details.contains_key(INFORMATIONAL)) {
             diagnostic.severity = Severity::Error;
         }
     }

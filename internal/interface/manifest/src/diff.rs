@@ -1,6 +1,6 @@
 //! Compares two specs of a deployment and lists the differences.
 
-mod spelling;
+mod compose_syntax;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -133,7 +133,7 @@ type Fields = BTreeMap<String, FieldValue>;
 
 fn objects(side: Side<'_>) -> BTreeMap<(&'static str, String), Fields> {
     let spec = side.spec;
-    let marked = marked_texts(side.compose_yaml);
+    let interpolated = interpolated_fields(side.compose_yaml);
     let mut objects = BTreeMap::new();
     let none = Secrets::default();
     let mut deployment = Fields::new();
@@ -148,7 +148,7 @@ fn objects(side: Side<'_>) -> BTreeMap<(&'static str, String), Fields> {
         let secrets = Secrets {
             variables: service.hidden_environment.iter().map(String::as_str).collect(),
             // A job's command may contain a password.
-            fields: marked
+            fields: interpolated
                 .get(service.job.as_ref().and_then(|job| job.copy_of.as_ref()).unwrap_or(name).as_str())
                 .into_iter()
                 .flatten()
@@ -156,7 +156,7 @@ fn objects(side: Side<'_>) -> BTreeMap<(&'static str, String), Fields> {
                 .chain(service.job.as_ref().map(|_| "command"))
                 .collect(),
         };
-        let (settings, files) = without_contents(spec, service);
+        let (settings, files) = split_file_digests(spec, service);
         let mut fields = fields(&settings, &secrets);
         fields.extend(files);
         // A serialized spec omits the default placement. Add it, so that a change from or to the default shows both
@@ -210,7 +210,7 @@ fn objects(side: Side<'_>) -> BTreeMap<(&'static str, String), Fields> {
 }
 
 /// Separates a service's settings from the digests of its files, so that an edited file appears as one short line.
-fn without_contents(spec: &DeploymentSpec, service: &ServiceSpec) -> (ServiceSpec, Fields) {
+fn split_file_digests(spec: &DeploymentSpec, service: &ServiceSpec) -> (ServiceSpec, Fields) {
     let mut settings = service.clone();
     let mut files = Fields::new();
     // These fields follow from the image digest.
@@ -281,8 +281,8 @@ fn collect(path: &str, value: &Value, secrets: &Secrets<'_>, fields: &mut Fields
             fields.insert(path.to_owned(), FieldValue { text: text.clone(), shown });
         }
         Value::Object(_) | Value::Array(_) | Value::Bool(_) | Value::Number(_) => {
-            let shown = (!secrets.hide(path)).then(|| spelling::value(path, &without_secrets(value)));
-            fields.insert(spelling::field(path).to_owned(), FieldValue { text: value.to_string(), shown });
+            let shown = (!secrets.hide(path)).then(|| compose_syntax::value(path, &without_secrets(value)));
+            fields.insert(compose_syntax::field(path).to_owned(), FieldValue { text: value.to_string(), shown });
         }
     }
 }
@@ -322,7 +322,7 @@ impl Secrets<'_> {
 
 /// Free-form service fields, which may contain a password. They have the same names in the compose file and in the
 /// spec.
-const FREE_TEXTS: [&str; 10] = [
+const FREE_FORM_FIELDS: [&str; 10] = [
     "annotations",
     "command",
     "domainname",
@@ -336,14 +336,14 @@ const FREE_TEXTS: [&str; 10] = [
 ];
 
 /// Returns the free-form fields that contain interpolated values, by service.
-fn marked_texts(compose_yaml: &str) -> BTreeMap<String, BTreeSet<&'static str>> {
-    let mut marked: BTreeMap<String, BTreeSet<&'static str>> = BTreeMap::new();
-    for (service, key) in crate::source::marked_service_keys(compose_yaml) {
-        if let Some(field) = FREE_TEXTS.into_iter().find(|field| *field == key) {
-            marked.entry(service).or_default().insert(field);
+fn interpolated_fields(compose_yaml: &str) -> BTreeMap<String, BTreeSet<&'static str>> {
+    let mut interpolated: BTreeMap<String, BTreeSet<&'static str>> = BTreeMap::new();
+    for (service, key) in crate::source::interpolated_service_keys(compose_yaml) {
+        if let Some(field) = FREE_FORM_FIELDS.into_iter().find(|field| *field == key) {
+            interpolated.entry(service).or_default().insert(field);
         }
     }
-    marked
+    interpolated
 }
 
 fn compare(object: &Object, old: &Fields, new: &Fields, updates: &mut Vec<Update>) {

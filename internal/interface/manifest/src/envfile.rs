@@ -45,16 +45,16 @@ pub struct EnvFile {
     /// The name and line of each reference to an unset variable.
     pub unset: Vec<(String, usize)>,
     /// The name and line of each variable with ignored text after its closing quote.
-    pub cut: Vec<(String, usize)>,
+    pub trailing_text: Vec<(String, usize)>,
 }
 
 /// Maximum size of an env file, in bytes. The same limit applies to the total size of its interpolated values.
-pub const LIMIT_BYTES: usize = 1 << 20;
+pub const MAX_BYTES: usize = 1 << 20;
 
 /// Parses an env file. References are resolved with `outer` first, then from earlier lines of the same file.
 ///
 /// # Errors
-/// `parse_failed`, with file and line, for each invalid line; `request_too_large` if [`LIMIT_BYTES`] is exceeded.
+/// `parse_failed`, with file and line, for each invalid line; `request_too_large` if [`MAX_BYTES`] is exceeded.
 pub fn parse(
     file: &str,
     text: &[u8],
@@ -75,7 +75,7 @@ pub(crate) fn parse_after(
 ) -> Result<EnvFile, Vec<Diagnostic>> {
     let file: Arc<str> = Arc::from(file);
     let at = |line: usize| Position { file: Arc::clone(&file), line, column: 1 };
-    if text.len() > LIMIT_BYTES {
+    if text.len() > MAX_BYTES {
         return Err(vec![too_large(&at(1))]);
     }
     let text = text.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(text);
@@ -106,8 +106,8 @@ pub(crate) fn parse_after(
 }
 
 fn too_large(at: &Position) -> Diagnostic {
-    let message = format!("the env file or its interpolated values exceed the limit of {LIMIT_BYTES} bytes");
+    let message = format!("the env file or its interpolated values exceed the limit of {MAX_BYTES} bytes");
     let mut diagnostic = Diagnostic::new(Severity::Error, ErrorCode::RequestTooLarge, message).at(at);
-    diagnostic.details.insert("limit".to_owned(), LIMIT_BYTES.to_string());
+    diagnostic.details.insert("limit".to_owned(), MAX_BYTES.to_string());
     diagnostic
 }

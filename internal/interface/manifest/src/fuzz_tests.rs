@@ -1,7 +1,7 @@
 //! Fuzzes the project parsers. Each target checks a property that must hold for every input.
 
 use crate::envfile::{self, Format};
-use crate::interpolate::{EXPANSION_BYTES, Template};
+use crate::interpolate::{MAX_EXPANSION_BYTES, Template};
 use crate::model::Options;
 use crate::yaml::{Budget, emit, load, same};
 use crate::{MapFiles, ProjectRequest, SourceNames, check, resolve};
@@ -37,9 +37,9 @@ fn fuzz_interpolate() {
         let text = String::from_utf8_lossy(data);
         let lookup = |name: &str| if name.len().is_multiple_of(2) { Some(name.to_lowercase()) } else { None };
         if let Ok(template) = Template::parse(&text) {
-            let _expanded = template.expand(&lookup, EXPANSION_BYTES);
+            let _expanded = template.expand(&lookup, MAX_EXPANSION_BYTES);
         }
-        let literal = Template::parse(&text.replace('$', "$$")).and_then(|t| t.expand(&lookup, EXPANSION_BYTES));
+        let literal = Template::parse(&text.replace('$', "$$")).and_then(|t| t.expand(&lookup, MAX_EXPANSION_BYTES));
         assert_eq!(literal.map(|expanded| expanded.text).as_deref(), Ok(&*text));
     });
 }

@@ -24,7 +24,7 @@ use crate::yaml::{Node, Position, Value, quote};
 pub type Variables = BTreeMap<String, String>;
 
 /// Maximum total size of a project's interpolated values, in bytes. A short file can reference a long value many times.
-pub const EXPANSION_BYTES: usize = 8 << 20;
+pub const MAX_EXPANSION_BYTES: usize = 8 << 20;
 
 /// Interpolates the documents of one project.
 #[derive(Debug)]
@@ -34,13 +34,13 @@ pub struct Interpolator {
     /// The names of the variables that were referenced.
     pub(crate) used: BTreeSet<String>,
     /// Whether a mount source that starts with an unset variable is an error.
-    pub(crate) guards_mounts: bool,
+    pub(crate) rejects_unset_mount_source: bool,
     /// The env file that messages suggest for setting a variable.
-    pub(crate) advised_file: String,
+    pub(crate) suggested_env_file: String,
     /// Unset variables that already produced a warning.
     warned: BTreeSet<String>,
     /// The number of errors so far. Only the first [`MAX_PROBLEMS`] are reported.
-    mistakes: usize,
+    error_count: usize,
     bytes_left: usize,
 }
 
@@ -49,11 +49,11 @@ impl Default for Interpolator {
         Interpolator {
             implicit: Variables::new(),
             used: BTreeSet::new(),
-            guards_mounts: false,
-            advised_file: ".env".to_owned(),
+            rejects_unset_mount_source: false,
+            suggested_env_file: ".env".to_owned(),
             warned: BTreeSet::new(),
-            mistakes: 0,
-            bytes_left: EXPANSION_BYTES,
+            error_count: 0,
+            bytes_left: MAX_EXPANSION_BYTES,
         }
     }
 }
@@ -72,21 +72,22 @@ impl Interpolator {
                 }
                 match self.expand(&scalar.text, variables, path) {
                     Ok(expanded) => {
-                        if self.guards_mounts
-                            && let Some(error) = unset_source(&scalar.text, &expanded, path, &self.advised_file)
+                        if self.rejects_unset_mount_source
+                            && let Some(error) =
+                                unset_source_error(&scalar.text, &expanded, path, &self.suggested_env_file)
                         {
                             diagnostics.push(error.at(&node.at).field(dotted(path)));
                             return;
                         }
                         self.warn(&expanded, &node.at, path, diagnostics);
                         scalar.text = expanded.text;
-                        scalar.plain &= !expanded.touched;
+                        scalar.plain &= !expanded.has_reference;
                         scalar.interpolated |= expanded.from_variable;
                     }
                     Err(problem) => {
-                        self.mistakes += 1;
-                        if self.mistakes <= MAX_PROBLEMS {
-                            diagnostics.push(report(&problem, &node.at, path, &self.advised_file));
+                        self.error_count += 1;
+                        if self.error_count <= MAX_PROBLEMS {
+                            diagnostics.push(report(&problem, &node.at, path, &self.suggested_env_file));
                         }
                     }
                 }
@@ -128,7 +129,7 @@ impl Interpolator {
                     "variable {} is not set and defaults to an empty string; set it in {}, add a default \
                      (`${{{name}:-value}}`), or write `$${name}` to leave it to a shell in the container",
                     quote(name),
-                    quote(&self.advised_file)
+                    quote(&self.suggested_env_file)
                 );
                 let mut diagnostic = Diagnostic::new(Severity::Warning, ErrorCode::ValidationFailed, message);
                 diagnostic.details.insert("variable".to_owned(), name.clone());
@@ -139,7 +140,12 @@ impl Interpolator {
 }
 
 /// Returns an error for a mount such as `${DATA}/etc:/config` with `DATA` unset, which would mount the node's `/etc`.
-fn unset_source(text: &str, expanded: &Expanded, path: &[String], advised_file: &str) -> Option<Diagnostic> {
+fn unset_source_error(
+    text: &str,
+    expanded: &Expanded,
+    path: &[String],
+    suggested_env_file: &str,
+) -> Option<Diagnostic> {
     let keys: Vec<&str> = path.iter().map(String::as_str).collect();
     let (["services", service, "volumes", _] | ["services", service, "volumes", _, "source"]) = keys.as_slice() else {
         return None;
@@ -151,14 +157,14 @@ fn unset_source(text: &str, expanded: &Expanded, path: &[String], advised_file: 
         "variable {} is not set, so an unintended host path would be mounted; set it in {}, or write \
          `${{{name}:-}}` if it may be empty",
         quote(name),
-        quote(advised_file)
+        quote(suggested_env_file)
     );
     let mut error = Diagnostic::new(Severity::Error, ErrorCode::ValidationFailed, message).service(*service);
     error.details.insert("variable".to_owned(), name.clone());
     Some(error)
 }
 
-fn report(problem: &Problem, at: &Position, path: &[String], advised_file: &str) -> Diagnostic {
+fn report(problem: &Problem, at: &Position, path: &[String], suggested_env_file: &str) -> Diagnostic {
     let code = match problem {
         Problem::TooLong { .. } => ErrorCode::RequestTooLarge,
         Problem::Required { .. } | Problem::Syntax { .. } => ErrorCode::ValidationFailed,
@@ -171,7 +177,7 @@ fn report(problem: &Problem, at: &Position, path: &[String], advised_file: &str)
     }
     match problem {
         Problem::Required { name, .. } => {
-            diagnostic.message += &format!("; set it in {}", quote(advised_file));
+            diagnostic.message += &format!("; set it in {}", quote(suggested_env_file));
             diagnostic.details.insert("variable".to_owned(), name.clone());
         }
         Problem::TooLong { limit } => {

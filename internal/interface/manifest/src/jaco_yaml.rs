@@ -23,11 +23,11 @@ pub use routes::Route;
 pub(crate) use sandboxes::TemplateEntry;
 pub use services::ServiceOverride;
 
-use crate::project_paths::{SeedChoice, normal};
-use crate::reading::keys::{Key, Table, Verdict};
+use crate::project_paths::{SeedChoice, normalize};
+use crate::reading::keys::{Key, SupportStatus, Table};
 use crate::reading::read;
 use crate::reading::report::{Field, Report};
-use crate::{Diagnostics, Node, Position, Reading};
+use crate::{Diagnostics, Node, ParsingMode, Position};
 pub(crate) use sandboxes::NO_TEMPLATES;
 
 /// A parsed `jaco.yaml`, not yet validated against the compose file. The default value represents a missing
@@ -57,7 +57,7 @@ pub struct JacoFile {
 }
 
 const fn key(name: &'static str) -> Key {
-    Key { name, verdict: Verdict::Supported }
+    Key { name, status: SupportStatus::Supported }
 }
 
 static FILE: Table = Table {
@@ -93,10 +93,10 @@ pub fn read(node: &Node, diagnostics: &mut Diagnostics) -> Option<JacoFile> {
     let mut routes = None;
     let mut sandboxes = None;
     let mut has_name = false;
-    for (key, value) in report.keyed(&root, &FILE) {
+    for (key, value) in report.supported_fields(&root, &FILE) {
         match key {
             "deployment" => {
-                has_name = !value.is_off();
+                has_name = !value.is_unset();
                 file.deployment = deployment(&mut report, &value);
             }
             "environment" => {
@@ -108,7 +108,7 @@ pub fn read(node: &Node, diagnostics: &mut Diagnostics) -> Option<JacoFile> {
             "seeds" => file.seeds = seeds(&mut report, &value),
             "previews" => file.previews = Some(previews::read(&mut report, &value)),
             // The client has already applied these two keys.
-            "reading" => _ = read::variant(&mut report, &value, Reading::ALL, Reading::as_str),
+            "reading" => _ = read::variant(&mut report, &value, ParsingMode::ALL, ParsingMode::as_str),
             "shell_variables" => _ = switch(&mut report, &value),
             "routes" => routes = Some(value),
             "sandboxes" => sandboxes = Some(value),
@@ -136,7 +136,7 @@ fn seeds(report: &mut Report<'_>, field: &Field<'_>) -> BTreeMap<String, SeedCho
     let mut seeds = BTreeMap::new();
     for entry in report.entries(field) {
         let choice = read::variant(report, &field.child(entry), [SeedChoice::Merge, SeedChoice::Keep], word_of);
-        seeds.extend(choice.map(|choice| (normal(&entry.key), choice)));
+        seeds.extend(choice.map(|choice| (normalize(&entry.key), choice)));
     }
     seeds
 }

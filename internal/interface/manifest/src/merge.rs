@@ -72,8 +72,9 @@ fn general(base: Node, over: Node, path: &mut Vec<String>, diagnostics: &mut Dia
             Node { value, at: over_at, tag: MergeTag::None }
         }
         (value @ (Value::List(_) | Value::Map(_)), Value::Scalar(_) | Value::List(_) | Value::Map(_)) => {
-            let place = format!("{}:{}", base.at.file, base.at.line);
-            let message = format!("cannot merge {over_kind} over {base_kind} ({place}); use `!override` to replace it");
+            let location = format!("{}:{}", base.at.file, base.at.line);
+            let message =
+                format!("cannot merge {over_kind} over {base_kind} ({location}); use `!override` to replace it");
             let error = Diagnostic::new(Severity::Error, ErrorCode::ValidationFailed, message);
             diagnostics.push(error.at(&over_at).field(path.join(".")));
             Node { value, at: base.at, tag: MergeTag::None }
@@ -107,7 +108,7 @@ fn merge_entries(
 
 /// Converts `["A=1", "B"]` to `{A: 1, B: …}`. A map is returned unchanged. Any other value is returned unchanged as the
 /// error.
-pub(crate) fn key_value(node: Node, bare: Bare) -> Result<Node, Node> {
+pub(crate) fn key_value(node: Node, bare: BareValue) -> Result<Node, Node> {
     let Value::List(items) = &node.value else {
         return if node.as_map().is_some() { Ok(node) } else { Err(node) };
     };
@@ -132,22 +133,22 @@ pub(crate) fn key_value(node: Node, bare: Bare) -> Result<Node, Node> {
 
 /// The value of a list entry without `=`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Bare {
+pub(crate) enum BareValue {
     /// Null, for an environment variable that later takes its value from the project variables.
     Null,
     /// An empty string, for a label.
     Empty,
 }
 
-fn pair(scalar: &Scalar, at: &Position, bare: Bare) -> Entry {
+fn pair(scalar: &Scalar, at: &Position, bare: BareValue) -> Entry {
     let value = |text: &str| {
         let scalar = Scalar { text: text.to_owned(), plain: false, interpolated: scalar.interpolated };
         Node { value: Value::Scalar(scalar), at: at.clone(), tag: MergeTag::None }
     };
     match (scalar.text.split_once('='), bare) {
         (Some((key, text)), _) => Entry { key: key.to_owned(), at: at.clone(), value: value(text) },
-        (None, Bare::Null) => Entry { key: scalar.text.clone(), at: at.clone(), value: Node::null(at) },
-        (None, Bare::Empty) => Entry { key: scalar.text.clone(), at: at.clone(), value: value("") },
+        (None, BareValue::Null) => Entry { key: scalar.text.clone(), at: at.clone(), value: Node::null(at) },
+        (None, BareValue::Empty) => Entry { key: scalar.text.clone(), at: at.clone(), value: value("") },
     }
 }
 

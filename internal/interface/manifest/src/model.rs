@@ -73,30 +73,30 @@ pub fn build(
 ) -> Option<DeploymentSpec> {
     let mut report = Report::new(diagnostics);
     let root = Field::root(compose);
-    let mut parts = Parts::read(&mut report, &root);
-    parts.compare_name(&mut report, jaco);
-    parts.override_services(&mut report, jaco);
-    let networks = parts.networks(&mut report);
-    let volumes = parts.volumes(&mut report);
-    let used = parts.drafts.values().flat_map(|placed| placed.draft.secrets.clone()).collect();
-    let builds = parts.drafts.values().filter_map(|placed| placed.draft.build.as_ref());
-    let of_builds = builds.flat_map(|build| build.secrets.clone()).collect();
-    let secrets = secrets::declared(&mut report, &parts.secrets, &used, &of_builds);
-    parts.let_awaited_services_end(&mut report);
-    check::all(&mut report, &root, jaco, &parts.drafts, options);
-    label_proxies::warn(&mut report, &parts.drafts);
-    let paths_to_make = parts.drafts.values().flat_map(|placed| placed.draft.paths_to_make.clone()).collect();
-    let mut services = parts
+    let mut sections = Sections::read(&mut report, &root);
+    sections.compare_name(&mut report, jaco);
+    sections.override_services(&mut report, jaco);
+    let networks = sections.networks(&mut report);
+    let volumes = sections.volumes(&mut report);
+    let used = sections.drafts.values().flat_map(|placed| placed.draft.secrets.clone()).collect();
+    let builds = sections.drafts.values().filter_map(|placed| placed.draft.build.as_ref());
+    let build_secrets = builds.flat_map(|build| build.secrets.clone()).collect();
+    let secrets = secrets::declared(&mut report, &sections.secrets, &used, &build_secrets);
+    sections.let_awaited_services_exit(&mut report);
+    check::all(&mut report, &root, jaco, &sections.drafts, options);
+    label_proxies::warn(&mut report, &sections.drafts);
+    let paths_to_make = sections.drafts.values().flat_map(|placed| placed.draft.paths_to_make.clone()).collect();
+    let mut services = sections
         .drafts
         .into_iter()
         .map(|(name, mut placed)| {
-            let spot = placed.spot.clone();
+            let position = placed.position.clone();
             if !placed.draft.has_image
                 && let Some(deployment) = &jaco.deployment
             {
                 placed.draft.container.image = image_build::image_name(deployment, &name);
             }
-            (name, (placed.into_spec(), spot))
+            (name, (placed.into_spec(), position))
         })
         .collect();
     scheduling::complete(&mut report, jaco, &volumes, &mut services);
@@ -132,14 +132,14 @@ pub(crate) struct ServiceWithOverrides {
     reschedule: jaco_types::Reschedule,
     on_secret_change: jaco_types::OnSecretChange,
     /// Where the replica count and placement are defined.
-    spot: FieldPosition,
+    position: FieldPosition,
 }
 
 impl ServiceWithOverrides {
     fn new(draft: Draft) -> Self {
         let placement = if draft.global { Placement::Global } else { Placement::Spread };
         let replicas = draft.replicas.unwrap_or(1);
-        let spot = draft.spot.clone();
+        let position = draft.position.clone();
         ServiceWithOverrides {
             draft,
             placement,
@@ -149,7 +149,7 @@ impl ServiceWithOverrides {
             keep_client_address: false,
             reschedule: jaco_types::Reschedule::Auto,
             on_secret_change: Default::default(),
-            spot,
+            position,
         }
     }
 
@@ -197,7 +197,7 @@ impl ServiceWithOverrides {
 }
 
 /// The top-level blocks of the compose file.
-struct Parts<'a> {
+struct Sections<'a> {
     name: Option<Field<'a>>,
     drafts: BTreeMap<ServiceName, ServiceWithOverrides>,
     networks: Option<Field<'a>>,
@@ -206,27 +206,27 @@ struct Parts<'a> {
     secrets: Vec<(&'static str, Field<'a>)>,
 }
 
-impl<'a> Parts<'a> {
+impl<'a> Sections<'a> {
     fn read(report: &mut Report<'_>, root: &Field<'a>) -> Self {
-        let mut parts =
-            Parts { name: None, drafts: BTreeMap::new(), networks: None, volumes: None, secrets: Vec::new() };
+        let mut sections =
+            Sections { name: None, drafts: BTreeMap::new(), networks: None, volumes: None, secrets: Vec::new() };
         let mut has_services = false;
-        for (key, value) in report.keyed(root, &keys::TOP) {
+        for (key, value) in report.supported_fields(root, &keys::TOP) {
             match key {
                 "services" => {
-                    has_services = !value.is_off();
-                    parts.drafts = services(report, &value, root.node.get("secrets"));
+                    has_services = !value.is_unset();
+                    sections.drafts = services(report, &value, root.node.get("secrets"));
                 }
-                "name" => parts.name = Some(value),
-                "networks" => parts.networks = Some(value),
-                "volumes" => parts.volumes = Some(value),
-                _ => parts.secrets.push((key, value)),
+                "name" => sections.name = Some(value),
+                "networks" => sections.networks = Some(value),
+                "volumes" => sections.volumes = Some(value),
+                _ => sections.secrets.push((key, value)),
             }
         }
         if !has_services {
             report.invalid(root, "the compose file defines no services");
         }
-        parts
+        sections
     }
 
     /// Adds a note that the compose file's `name` has no effect if it differs from the deployment name. Without a
@@ -243,49 +243,49 @@ impl<'a> Parts<'a> {
     /// Applies the service overrides from `jaco.yaml`.
     fn override_services(&mut self, report: &mut Report<'_>, jaco: &JacoFile) {
         for overrides in &jaco.services {
-            let Some(placed) = self.drafts.get_mut(&overrides.name) else {
+            let Some(service) = self.drafts.get_mut(&overrides.name) else {
                 let hint = report.hint(overrides.name.as_str(), self.drafts.keys().map(ServiceName::as_str));
                 let message = format!("service `{}` is not defined in the compose file{hint}", overrides.name);
-                report.error(ErrorCode::UnknownService, &overrides.spot, message);
+                report.error(ErrorCode::UnknownService, &overrides.position, message);
                 continue;
             };
             report.set_service(Some(overrides.name.as_str()));
-            placed.spot = overrides.spot.clone();
-            placed.autoscale = overrides.autoscale;
-            placed.replicas = overrides.autoscale.map_or(placed.replicas, |limits| limits.max);
-            placed.exclusive = overrides.exclusive;
-            placed.reschedule = overrides.reschedule;
-            placed.on_secret_change = overrides.on_secret_change.clone();
-            placed.draft.container.hooks.pre_backup.extend(overrides.pre_backup.clone());
-            placed.draft.container.probe = overrides.probe.clone().map(Box::new);
+            service.position = overrides.position.clone();
+            service.autoscale = overrides.autoscale;
+            service.replicas = overrides.autoscale.map_or(service.replicas, |limits| limits.max);
+            service.exclusive = overrides.exclusive;
+            service.reschedule = overrides.reschedule;
+            service.on_secret_change = overrides.on_secret_change.clone();
+            service.draft.container.hooks.pre_backup.extend(overrides.pre_backup.clone());
+            service.draft.container.probe = overrides.probe.clone().map(Box::new);
             if let Some(placement) = &overrides.placement {
-                placed.placement = placement.clone();
-                if *placement == Placement::Global && placed.draft.replicas.is_some() {
+                service.placement = placement.clone();
+                if *placement == Placement::Global && service.draft.replicas.is_some() {
                     report.note(
                         "replicas.global",
-                        &placed.draft.spot,
+                        &service.draft.position,
                         "the replica count in the compose file has no effect, because `placement: global` runs one \
                          replica on each node",
                     );
                 }
             }
-            placed.keep_client_address = overrides.keep_client_address;
-            if placed.keep_client_address && placed.draft.ports.is_empty() {
+            service.keep_client_address = overrides.keep_client_address;
+            if service.keep_client_address && service.draft.ports.is_empty() {
                 let text = "`keep_client_address` has no effect without `ports`; routes pass the client IP address \
                             in X-Forwarded-For";
-                report.note("keep_client_address.no_ports", &overrides.spot, text);
+                report.note("keep_client_address.no_ports", &overrides.position, text);
             }
             if let Some(replicas) = overrides.replicas {
-                placed.replicas = replicas;
-                if placed.placement == Placement::Global && overrides.placement.is_none() {
-                    report.invalid(&overrides.spot, "the service is global in the compose file; remove `replicas`");
+                service.replicas = replicas;
+                if service.placement == Placement::Global && overrides.placement.is_none() {
+                    report.invalid(&overrides.position, "the service is global in the compose file; remove `replicas`");
                 }
             }
             if let Some(networks) = &overrides.networks {
-                placed.draft.networks.clone_from(networks);
-                let old = std::mem::take(&mut placed.draft.container.networks);
+                service.draft.networks.clone_from(networks);
+                let old = std::mem::take(&mut service.draft.container.networks);
                 let keep = |name: &NetworkName| (name.clone(), old.get(name).cloned().unwrap_or_default());
-                placed.draft.container.networks = networks.iter().map(|(name, _)| keep(name)).collect();
+                service.draft.container.networks = networks.iter().map(|(name, _)| keep(name)).collect();
             }
             report.set_service(None);
         }
@@ -294,29 +294,29 @@ impl<'a> Parts<'a> {
     /// Attaches services without networks to the implicit `default` network, and parses the networks that services use.
     fn networks(&mut self, report: &mut Report<'_>) -> BTreeMap<NetworkName, jaco_types::NetworkSpec> {
         let mut used: BTreeMap<NetworkName, Vec<FieldPosition>> = BTreeMap::new();
-        for (name, placed) in &mut self.drafts {
-            let draft = &mut placed.draft;
+        for (name, service) in &mut self.drafts {
+            let draft = &mut service.draft;
             if draft.networks.is_empty() && draft.network_mode.is_none() {
                 if let Ok(default) = NetworkName::new("default") {
                     draft.container.networks.insert(default.clone(), NetworkAttachment::default());
                     used.entry(default).or_default();
                 }
-            } else if let (Some(spot), false) = (&draft.network_mode, draft.networks.is_empty()) {
+            } else if let (Some(position), false) = (&draft.network_mode, draft.networks.is_empty()) {
                 report.set_service(Some(name.as_str()));
-                report.invalid(spot, "`network_mode` and `networks` are mutually exclusive; remove one of them");
+                report.invalid(position, "`network_mode` and `networks` are mutually exclusive; remove one of them");
                 report.set_service(None);
             }
-            for (network, spot) in &draft.networks {
-                used.entry(network.clone()).or_default().push(spot.clone());
+            for (network, position) in &draft.networks {
+                used.entry(network.clone()).or_default().push(position.clone());
             }
         }
         let networks = top::networks(report, self.networks.as_ref(), &used);
         let mut addresses = BTreeSet::new();
-        for (name, placed) in &mut self.drafts {
+        for (name, service) in &mut self.drafts {
             report.set_service(Some(name.as_str()));
-            connect::without_own_network(report, &mut placed.draft);
-            ipam::check_addresses(report, &placed.draft, &networks, &mut addresses);
-            for (key, attachment) in &mut placed.draft.container.networks {
+            connect::check_network_mode(report, &mut service.draft);
+            ipam::check_addresses(report, &service.draft, &networks, &mut addresses);
+            for (key, attachment) in &mut service.draft.container.networks {
                 attachment.external = networks.get(key).and_then(|network| network.external.clone());
             }
         }
@@ -325,19 +325,19 @@ impl<'a> Parts<'a> {
     }
 
     /// Lets a service exit if another service waits for it to complete. By default, services are kept running.
-    fn let_awaited_services_end(&mut self, report: &mut Report<'_>) {
-        let dependencies = self.drafts.values().flat_map(|placed| placed.draft.depends_on.clone());
+    fn let_awaited_services_exit(&mut self, report: &mut Report<'_>) {
+        let dependencies = self.drafts.values().flat_map(|service| service.draft.depends_on.clone());
         let awaited: Vec<_> = dependencies
             .filter(|(_, (dependency, _))| dependency.condition == DependencyCondition::Completed)
             .collect();
-        for (name, (_, spot)) in awaited {
-            let Some(placed) = self.drafts.get_mut(&name) else { continue };
-            let (mode, _) = placed.draft.restart.get_or_insert((RestartMode::No, Default::default()));
+        for (name, (_, position)) in awaited {
+            let Some(service) = self.drafts.get_mut(&name) else { continue };
+            let (mode, _) = service.draft.restart.get_or_insert((RestartMode::No, Default::default()));
             if *mode == RestartMode::Always {
                 *mode = RestartMode::OnFailure;
                 report.note(
                     "restart.awaited",
-                    &spot,
+                    &position,
                     format!("`{name}` is restarted only on failure, because this service waits for it to complete"),
                 );
             }
@@ -347,9 +347,9 @@ impl<'a> Parts<'a> {
     /// Parses the volumes that services mount.
     fn volumes(&self, report: &mut Report<'_>) -> BTreeMap<jaco_types::VolumeName, jaco_types::VolumeSpec> {
         let mut used: BTreeMap<_, Vec<FieldPosition>> = BTreeMap::new();
-        for placed in self.drafts.values() {
-            for (volume, spot) in &placed.draft.volumes {
-                used.entry(volume.clone()).or_default().push(spot.clone());
+        for service in self.drafts.values() {
+            for (volume, position) in &service.draft.volumes {
+                used.entry(volume.clone()).or_default().push(position.clone());
             }
         }
         top::volumes(report, self.volumes.as_ref(), &used)

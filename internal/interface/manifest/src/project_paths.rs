@@ -58,7 +58,7 @@ pub fn used_paths(spec: &DeploymentSpec) -> BTreeMap<&str, Vec<&ProjectMount>> {
 }
 
 /// Normalizes a path to the form used in specs: `.`, `./a`, `../a` or `~/a`.
-pub fn normal(path: &str) -> String {
+pub fn normalize(path: &str) -> String {
     match path.strip_prefix('~') {
         Some(below_home) => format!("~{}", below_home.trim_end_matches('/')),
         None => crate::source::rebased("", path),
@@ -66,7 +66,7 @@ pub fn normal(path: &str) -> String {
 }
 
 /// Returns `path` relative to `parent`, or `None` if it is not inside `parent`.
-pub fn below<'a>(path: &'a str, parent: &str) -> Option<&'a str> {
+pub fn relative_to<'a>(path: &'a str, parent: &str) -> Option<&'a str> {
     path.strip_prefix(parent)?.strip_prefix('/').filter(|rest| !rest.split('/').any(|part| part == ".."))
 }
 
@@ -75,10 +75,10 @@ pub fn volume_key(path: &str) -> Result<VolumeName, UserError> {
     let words: Vec<&str> = path.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty()).collect();
     let name = if words.is_empty() { "project".to_owned() } else { words.join("-") };
     VolumeName::new(format!("{name:.40}-{:.6}", store_key(path)))
-        .map_err(|problem| refused(ErrorCode::ValidationFailed, path, &problem.to_string()))
+        .map_err(|problem| path_error(ErrorCode::ValidationFailed, path, &problem.to_string()))
 }
 
-fn refused(code: ErrorCode, path: &str, text: &str) -> UserError {
+fn path_error(code: ErrorCode, path: &str, text: &str) -> UserError {
     UserError::new(code, format!("{path}: {text}")).with("path", path)
 }
 
@@ -113,7 +113,7 @@ pub fn bind(
     let mut volumes = BTreeMap::new();
     for path in paths {
         let found = found.get(&path).ok_or_else(|| {
-            refused(ErrorCode::ProjectFileInvalid, &path, "the client did not upload this path; upgrade `jaco`")
+            path_error(ErrorCode::ProjectFileInvalid, &path, "the client did not upload this path; upgrade `jaco`")
         })?;
         let Some(project) = project_volume(&path, found, existing)? else { continue };
         let (seed, choice) = match found {
@@ -126,7 +126,7 @@ pub fn bind(
         };
         let key = volume_key(&path)?;
         if spec.volumes.insert(key.clone(), VolumeSpec { project: Some(project), ..VolumeSpec::default() }).is_some() {
-            return Err(refused(
+            return Err(path_error(
                 ErrorCode::NameConflict,
                 &path,
                 &format!("another volume is already named {key}; rename that volume"),
@@ -136,7 +136,7 @@ pub fn bind(
     }
     let is_file = |path: &str| matches!(found.get(path), Some(Found::Files(ProjectContent::File(_))));
     for service in spec.services.values_mut() {
-        add_inner_volumes(&mut service.container, volumes.keys());
+        add_nested_volumes(&mut service.container, volumes.keys());
         for mount in &mut service.container.mounts {
             let Mount::Project(project) = mount else { continue };
             if let Some((key, seed, choice)) = volumes.get(&project.source) {
@@ -161,10 +161,12 @@ pub fn bind(
 
 /// Adds mounts for nested volumes. A container that mounts `./data` must also see what another container writes to
 /// `./data/uploads`, which is a separate volume.
-fn add_inner_volumes<'a>(container: &mut ContainerSpec, volumes: impl Iterator<Item = &'a String>) {
+fn add_nested_volumes<'a>(container: &mut ContainerSpec, volumes: impl Iterator<Item = &'a String>) {
     let outer: Vec<ProjectMount> = container.project_mounts().cloned().collect();
     for (path, outer) in volumes.flat_map(|path| outer.iter().map(move |outer| (path, outer))) {
-        let Some(target) = below(path, &outer.source).map(|rest| format!("{}/{rest}", outer.target)) else { continue };
+        let Some(target) = relative_to(path, &outer.source).map(|rest| format!("{}/{rest}", outer.target)) else {
+            continue;
+        };
         if container.mounts.iter().all(|mount| mount.target() != target) {
             container.mounts.push(Mount::Project(ProjectMount { source: path.clone(), target, ..outer.clone() }));
         }
@@ -187,11 +189,11 @@ fn project_volume(path: &str, found: &Found, existing: &Existing<'_>) -> Result<
             "{why}; apply once with `--copy-data {path}` to upload the local content, or with `--empty-data {path}` \
              to start with an empty volume"
         );
-        Err(refused(ErrorCode::DataChoiceNeeded, path, &text))
+        Err(path_error(ErrorCode::DataChoiceNeeded, path, &text))
     };
     match (found, existing.volumes.get(path)) {
         (Found::Files(_), _) => Ok(None),
-        (Found::CopiedData(_), _) if has_started => Err(refused(
+        (Found::CopiedData(_), _) if has_started => Err(path_error(
             ErrorCode::Conflict,
             path,
             "the volume is already in use; apply without --copy-data, or replace the data with `jaco volume restore`",
@@ -205,7 +207,7 @@ fn project_volume(path: &str, found: &Found, existing: &Existing<'_>) -> Result<
         (Found::Reseed(_), None) => new(false, None),
         (Found::LiveData(why), None) => choose(why),
         (Found::Seed(_) | Found::Nothing, None) => {
-            match existing.started.iter().find(|outer| below(path, outer).is_some()) {
+            match existing.started.iter().find(|outer| relative_to(path, outer).is_some()) {
                 Some(outer) => choose(&format!(
                     "it would become a separate volume and hide the data that the volume for {outer} has at this \
                      path"

@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 /// A timer that holds the thread's CPU time at the start of a measurement.
-pub(crate) struct Effort(Duration);
+pub(crate) struct CpuTimer(Duration);
 
-impl Effort {
-    pub(crate) fn begin() -> Effort {
-        Effort(thread_time())
+impl CpuTimer {
+    pub(crate) fn start() -> CpuTimer {
+        CpuTimer(thread_time())
     }
 
-    /// Returns the CPU time used since [`Effort::begin`].
-    pub(crate) fn spent(&self) -> Duration {
+    /// Returns the CPU time used since [`CpuTimer::start`].
+    pub(crate) fn elapsed(&self) -> Duration {
         thread_time() - self.0
     }
 }

@@ -12,8 +12,8 @@ mod emit;
 mod load;
 mod node;
 mod position;
+mod quirks;
 mod scalar;
-mod slips;
 
 #[cfg(test)]
 mod tests;

@@ -25,7 +25,7 @@ pub struct AlertTarget {
 }
 
 #[derive(Debug, Serialize)]
-pub struct OpenAlert {
+pub struct FiringAlert {
     pub kind: String,
     pub subject: String,
     pub severity: &'static str,
@@ -47,7 +47,7 @@ pub struct Silence {
 #[derive(Debug, Serialize)]
 pub struct AlertList {
     pub targets: Vec<AlertTarget>,
-    pub alerts: Vec<OpenAlert>,
+    pub alerts: Vec<FiringAlert>,
     pub silences: Vec<Silence>,
 }
 
@@ -87,7 +87,15 @@ impl From<v1::AlertList> for AlertList {
     fn from(wire: v1::AlertList) -> Self {
         let alert = |v1::Alert { kind, subject, is_critical, what, since_ms, told, is_silenced }| {
             let severity = if is_critical { "critical" } else { "warning" };
-            OpenAlert { kind, subject, severity, what, since: timestamp_seconds(since_ms), told, silenced: is_silenced }
+            FiringAlert {
+                kind,
+                subject,
+                severity,
+                what,
+                since: timestamp_seconds(since_ms),
+                told,
+                silenced: is_silenced,
+            }
         };
         AlertList {
             targets: wire.targets.into_iter().map(Into::into).collect(),
@@ -128,7 +136,7 @@ impl AlertList {
         if !self.alerts.is_empty() {
             text += "\nFiring alerts:\n";
         }
-        for OpenAlert { what, since, told, silenced, .. } in &self.alerts {
+        for FiringAlert { what, since, told, silenced, .. } in &self.alerts {
             let silenced = if *silenced { "; silenced" } else { "" };
             text += &marked(true, &format!("{what} (since {since}; notified: {}{silenced})", listed(told)), screen);
         }
@@ -199,7 +207,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_list_has_failures_open_alerts_and_silences_below_the_targets() {
+    fn list_shows_failures_firing_alerts_and_silences_below_the_targets() {
         let target = v1::AlertTarget {
             name: "ops".into(),
             service: "slack".into(),

@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_says_how_large_it_is_and_where() {
+    fn backup_output_shows_size_and_path() {
         let backup =
             Backup { path: "/b".into(), bytes: 9, snapshot_index: 7, cluster_id: "c".into(), sha256: "ab".into() };
         assert_eq!(backup.table(), "Wrote 9 bytes to /b\n");

@@ -150,7 +150,7 @@ impl Applied {
             preview: wire.preview.map(Preview::from),
             waited: outcome.is_some(),
             result: outcome.unwrap_or(Outcome::Pending),
-            remarks: joined(local, wire.remarks)?,
+            remarks: merge_remarks(local, wire.remarks)?,
         })
     }
 }
@@ -224,7 +224,7 @@ impl DryRun {
             current_revision: wire.previous_revision,
             changed: wire.changed,
             diff: wire.diff.into(),
-            remarks: joined(local, wire.remarks)?,
+            remarks: merge_remarks(local, wire.remarks)?,
         })
     }
 
@@ -268,10 +268,10 @@ impl Printable for Deleted {
 }
 
 /// Returns the client's remarks, followed by the daemon's remarks that are not duplicates.
-fn joined(local: Vec<Remark>, wire: Vec<v1::Remark>) -> Result<Vec<Remark>, UserError> {
+fn merge_remarks(local: Vec<Remark>, wire: Vec<v1::Remark>) -> Result<Vec<Remark>, UserError> {
     let mut all = local;
     for remark in remarks(wire)? {
-        if !all.iter().any(|known| known.says_the_same(&remark)) {
+        if !all.iter().any(|known| known.is_duplicate_of(&remark)) {
             all.push(remark);
         }
     }

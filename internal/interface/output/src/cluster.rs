@@ -86,7 +86,7 @@ fn is_zero<T: Default + PartialEq>(value: &T) -> bool {
 
 impl Cluster {
     /// Returns the progress of a CA rotation; empty if there is none.
-    fn authority(&self) -> String {
+    fn ca_rotation_status(&self) -> String {
         match (self.authority_changing, self.authority_waits_for.as_slice()) {
             (false, _) => String::new(),
             (true, []) => "Certificate authority: rotation in progress\n".to_owned(),
@@ -177,7 +177,7 @@ impl Printable for Cluster {
             }
             text.push('\n');
         }
-        text + &self.authority()
+        text + &self.ca_rotation_status()
     }
 
     fn quiet(&self) -> String {

@@ -7,8 +7,8 @@ use crate::printable::Printable;
 
 #[derive(Debug, Serialize)]
 pub struct Connection {
-    from: End,
-    to: End,
+    from: ConnectionEnd,
+    to: ConnectionEnd,
     allowed: bool,
     #[serde(skip_serializing_if = "String::is_empty")]
     network: String,
@@ -22,7 +22,7 @@ pub struct Connection {
 }
 
 #[derive(Debug, Serialize)]
-struct End {
+struct ConnectionEnd {
     replica_id: String,
     host: String,
     networks: Vec<String>,
@@ -34,7 +34,7 @@ impl Connection {
         let tried = wire.result();
         let [from, to] = [wire.from, wire.to].map(|end| {
             let v1::ConnectionEnd { replica_id, host, networks } = end.unwrap_or_default();
-            End { replica_id, host, networks }
+            ConnectionEnd { replica_id, host, networks }
         });
         let result = match tried {
             ConnectionResult::Unspecified => "not_tried",

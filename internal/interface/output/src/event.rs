@@ -51,13 +51,13 @@ impl Event {
 }
 
 /// The payload keys that can identify an audit event's object, most specific first.
-const OBJECTS: [&str; 8] =
+const OBJECT_KEYS: [&str; 8] =
     ["domain", "volume", "secret", "replica_id", "replica", "deployment", "hostname", "identity"];
 
 impl From<v1::AuditEvent> for Event {
     fn from(wire: v1::AuditEvent) -> Self {
         let mut payload = wire.payload;
-        let object = OBJECTS.iter().find_map(|key| payload.remove(*key)).unwrap_or_else(|| "cluster".to_owned());
+        let object = OBJECT_KEYS.iter().find_map(|key| payload.remove(*key)).unwrap_or_else(|| "cluster".to_owned());
         if payload.get("deployment").is_some_and(|deployment| object.starts_with(deployment.as_str())) {
             payload.remove("deployment");
         }

@@ -37,7 +37,7 @@ pub fn explain<'r>(replicas: impl IntoIterator<Item = &'r Summary>, screen: Opti
         if *urgency == Urgency::Failing
             && let Some(first) = replicas.first()
         {
-            let next_command = wrapped(&format!("  more: {}\n", more(first)), screen);
+            let next_command = wrapped(&format!("  more: {}\n", follow_up_command(first)), screen);
             return marked(true, &text, screen) + &outputs(&first.details, "  ") + &next_command;
         }
         marked(false, &text, screen)
@@ -86,7 +86,7 @@ pub(super) fn hanging(line: &str, indent: usize, screen: Option<&Screen>) -> Str
 }
 
 /// Returns the command that shows more: the logs if the container has run, or else the replica's history.
-fn more(replica: &Summary) -> String {
+fn follow_up_command(replica: &Summary) -> String {
     let has_run = replica.state == ReplicaState::Degraded || replica.details.contains_key("exit_code");
     if !has_run && replica.code.as_deref() != Some(ErrorCode::RestartExhausted.as_str()) {
         return format!("jaco get replica {}", replica.id);
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_that_only_waits_is_no_failure() {
+    fn waiting_replica_is_not_a_failure() {
         let waiting = v1::Replica {
             state: v1::ReplicaState::Pending.into(),
             code: Some("depends_on_unmet".into()),

@@ -17,11 +17,11 @@ fn short(digest: &str) -> String {
 pub fn list(ListImagesResponse { images, nodes }: ListImagesResponse) -> Listing {
     let notes = Vec::from_iter(images.iter().filter_map(image_note).chain(nodes.iter().filter_map(node_note)));
     let store = |ImageStore { hostname, stored_bytes, free_bytes, error }| {
-        let has_answered = String::is_empty(&error);
+        let has_responded = String::is_empty(&error);
         ImageStoreFacts {
             hostname,
-            stored_bytes: has_answered.then_some(stored_bytes),
-            free_bytes: has_answered.then_some(free_bytes),
+            stored_bytes: has_responded.then_some(stored_bytes),
+            free_bytes: has_responded.then_some(free_bytes),
             error: text_or_none(error),
         }
     };
@@ -109,11 +109,11 @@ mod tests {
     use crate::printable::Printable;
 
     #[test]
-    fn a_prune_says_whether_it_has_removed_what_it_lists() {
+    fn prune_reports_whether_anything_was_removed() {
         let last_line = |(blobs, dry_run)| {
-            let answer =
+            let response =
                 PruneImagesResponse { nodes: vec![PrunedImages { blobs, ..Default::default() }], tags: vec![] };
-            pruned(&answer, dry_run).table().lines().last().unwrap().to_owned()
+            pruned(&response, dry_run).table().lines().last().unwrap().to_owned()
         };
         let expected =
             ["… all this was removed", "… nothing was removed", "… nothing was removed; `-o json` has the names"];
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn the_list_tells_of_old_revisions_moved_tags_and_silent_nodes() {
+    fn list_shows_old_revisions_moved_tags_and_unresponsive_nodes() {
         let image = |digit: &str, is_active| ClusterImage {
             image: "nginx:1".to_owned(),
             digest: format!("sha256:{}", digit.repeat(64)),

@@ -25,14 +25,14 @@ pub struct Initialized {
 
 impl Initialized {
     /// `separator` is inserted in the middle of the advice: a newline for piped output, or a space on a terminal.
-    fn text(&self, in_advice: &str) -> String {
+    fn text(&self, separator: &str) -> String {
         let mut text = format!(
             "cluster_id: {}\noperator_token: {}\nrecovery_key: {}\ncluster_name: {}\nca_fingerprint: {}\n",
             self.cluster_id, self.operator_token, self.recovery_key, self.cluster_name, self.ca_fingerprint
         );
         text += &format!(
             "\nSave the operator token and the recovery key now; they are not shown again. The token gives an \
-             operator remote{in_advice}access (identity bootstrap). Backups cannot be restored without the recovery \
+             operator remote{separator}access (identity bootstrap). Backups cannot be restored without the recovery \
              key.\n"
         );
         if let Some(path) = &self.context_file {

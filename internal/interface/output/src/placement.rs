@@ -7,8 +7,8 @@ use super::facts::{NodeFit, Placement};
 use super::simple::Sentence;
 use crate::text::one_line;
 
-pub fn explanation(answer: ExplainResponse) -> Sentence {
-    let ExplainResponse { replica_id, host, reasons, others, autoscaling } = answer;
+pub fn explanation(response: ExplainResponse) -> Sentence {
+    let ExplainResponse { replica_id, host, reasons, others, autoscaling } = response;
     let autoscaling = autoscaling.map(Autoscaling::from);
     let head = host.as_ref().map_or_else(
         || format!("{replica_id} is not scheduled on any node."),

@@ -10,7 +10,7 @@ use crate::screen::Screen;
 use crate::text::{age, one_line, timestamp_seconds};
 
 /// The number of symptoms per root cause that are listed on a terminal.
-const MAX_EFFECTS: usize = 3;
+const MAX_SYMPTOMS: usize = 3;
 
 /// A condition that needs an operator.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -58,13 +58,13 @@ pub fn text(problems: &[Problem], screen: Option<&Screen>) -> String {
         let facts = Vec::from_iter([root.severity.to_owned()].into_iter().chain(since)).join(", ");
         text += &marked(true, &format!("{} ({facts})", root.what), screen);
         let root_id = id(root);
-        let effects = Vec::from_iter(problems.iter().filter(|problem| problem.cause == root_id));
-        let named = if screen.is_some() { MAX_EFFECTS.min(effects.len()) } else { effects.len() };
-        for effect in effects.iter().take(named) {
-            text += &hanging(&one_line(&format!("  symptom: {}", effect.what)), 4, screen);
+        let symptoms = Vec::from_iter(problems.iter().filter(|problem| problem.cause == root_id));
+        let named = if screen.is_some() { MAX_SYMPTOMS.min(symptoms.len()) } else { symptoms.len() };
+        for symptom in symptoms.iter().take(named) {
+            text += &hanging(&one_line(&format!("  symptom: {}", symptom.what)), 4, screen);
         }
-        if effects.len() > named {
-            text += &format!("  and {} more\n", effects.len() - named);
+        if symptoms.len() > named {
+            text += &format!("  and {} more\n", symptoms.len() - named);
         }
         text += &hanging(&one_line(&format!("  to do: {}", root.advice)), 4, screen);
     }
@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_follows_from_a_cause_stands_below_it() {
+    fn symptoms_are_listed_under_their_root_cause() {
         let down = v1::Problem {
             kind: "node_down".into(),
             subject: "c".into(),
@@ -85,12 +85,12 @@ mod tests {
             since_ms: Some(1_700_000_000_000),
             ..Default::default()
         };
-        let effect = |number| v1::Problem {
+        let symptom = |number| v1::Problem {
             what: format!("s{number} lacks"),
             cause: "node_down:c".into(),
             ..Default::default()
         };
-        let problems = Vec::from_iter((0..5).map(effect).chain([down]).map(Problem::from));
+        let problems = Vec::from_iter((0..5).map(symptom).chain([down]).map(Problem::from));
         assert_eq!(
             text(&problems, Some(&Screen::plain(80, 24))),
             "✗ c is down (warning, for 1m)\n  so s0 lacks\n  so s1 lacks\n  so s2 lacks\n  and 2 more\n  to do: start it\n"

@@ -11,22 +11,29 @@ pub struct Quantity {
     pub title: &'static str,
     /// Whether a terminal charts this metric even when it shows all subjects.
     pub is_main: bool,
-    pub figure: fn(f32) -> String,
+    pub format_value: fn(f32) -> String,
     /// The minimum value for the top of a chart's axis, so that noise from an idle subject does not look like a spike.
-    pub least_top: f32,
+    pub min_axis_top: f32,
 }
 
 const fn rate(name: &'static str, label: &'static str, title: &'static str) -> Quantity {
-    Quantity { name, label, title, is_main: true, figure: |count| format!("{}/s", number(count)), least_top: 0.0 }
+    Quantity {
+        name,
+        label,
+        title,
+        is_main: true,
+        format_value: |count| format!("{}/s", number(count)),
+        min_axis_top: 0.0,
+    }
 }
 
 const fn size(name: &'static str, label: &'static str, title: &'static str) -> Quantity {
-    Quantity { name, label, title, is_main: true, figure: |bytes| size_text(bytes as u64), least_top: 0.0 }
+    Quantity { name, label, title, is_main: true, format_value: |bytes| size_text(bytes as u64), min_axis_top: 0.0 }
 }
 
 const fn flow(name: &'static str, label: &'static str, title: &'static str) -> Quantity {
-    let figure = |bytes| format!("{}/s", size_text(bytes as u64));
-    Quantity { name, label, title, is_main: false, figure, least_top: 1000.0 }
+    let format_value = |bytes| format!("{}/s", size_text(bytes as u64));
+    Quantity { name, label, title, is_main: false, format_value, min_axis_top: 1000.0 }
 }
 
 /// All metrics, in dashboard order.
@@ -38,16 +45,16 @@ pub static QUANTITIES: [Quantity; 11] = [
         label: "latency",
         title: "Latency",
         is_main: true,
-        figure: |seconds| format!("{} ms", number(seconds * 1000.0)),
-        least_top: 0.0,
+        format_value: |seconds| format!("{} ms", number(seconds * 1000.0)),
+        min_axis_top: 0.0,
     },
     Quantity {
         name: "processors",
         label: "cpu",
         title: "CPU",
         is_main: true,
-        figure: |processors| format!("{processors:.2}"),
-        least_top: 0.05,
+        format_value: |processors| format!("{processors:.2}"),
+        min_axis_top: 0.05,
     },
     size("memory_bytes", "memory", "Memory"),
     size("disk_bytes", "disk", "Disk"),

@@ -39,7 +39,7 @@ impl Remark {
 
     /// Whether `other` reports the same finding. The client and the daemon check the same content, but use different
     /// file names.
-    pub fn says_the_same(&self, other: &Remark) -> bool {
+    pub fn is_duplicate_of(&self, other: &Remark) -> bool {
         let subject = |remark: &Remark| (remark.details.get("service").cloned(), remark.details.get("field").cloned());
         let is_unset = |remark: &Remark| remark.severity == "note" && remark.details.contains_key("variable");
         self.message == other.message

@@ -7,7 +7,7 @@ use jaco_proto::v1;
 use jaco_types::{ReplicaState, Urgency, UserError, size_text};
 use serde::Serialize;
 
-use super::mishaps::Mishaps;
+use super::failure_history::FailureHistory;
 use super::{replica_state, upper};
 use crate::table::or_dash;
 use crate::text::{age, timestamp, timestamp_seconds};
@@ -41,7 +41,7 @@ pub struct Summary {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pull: Option<Pull>,
     #[serde(flatten)]
-    pub mishaps: Mishaps,
+    pub mishaps: FailureHistory,
     #[serde(skip)]
     started_at_ms: Option<u64>,
 }
@@ -86,7 +86,7 @@ impl TryFrom<v1::Replica> for Summary {
 
     fn try_from(wire: v1::Replica) -> Result<Self, UserError> {
         Ok(Summary {
-            mishaps: Mishaps::of(&wire),
+            mishaps: FailureHistory::of(&wire),
             state: replica_state(wire.state)?,
             id: wire.id,
             host: wire.host,

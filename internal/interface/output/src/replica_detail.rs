@@ -7,7 +7,7 @@ use jaco_proto::v1;
 use jaco_types::{ReplicaState, Urgency, UserError};
 use serde::Serialize;
 
-use super::mishaps::Mishaps;
+use super::failure_history::FailureHistory;
 use super::replica::{Pull, reason};
 use super::{explain, pairs, replica_state, upper};
 use crate::printable::{Printable, Tabular};
@@ -82,7 +82,7 @@ pub struct Detail {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pull: Option<Pull>,
     #[serde(flatten)]
-    pub mishaps: Mishaps,
+    pub mishaps: FailureHistory,
 }
 
 impl TryFrom<v1::Replica> for Detail {
@@ -97,7 +97,7 @@ impl TryFrom<v1::Replica> for Detail {
             Ok(StateChange { state: replica_state(wire.state)?, code: wire.code, at: timestamp(wire.at_ms) })
         };
         Ok(Detail {
-            mishaps: Mishaps::of(&wire),
+            mishaps: FailureHistory::of(&wire),
             state: replica_state(wire.state)?,
             id: wire.id,
             deployment: wire.deployment,

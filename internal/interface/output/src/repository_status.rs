@@ -68,7 +68,7 @@ struct VolumeBackup {
     saved_at_ms: Option<u64>,
 }
 
-fn unless_empty(text: String) -> Option<String> {
+fn non_empty(text: String) -> Option<String> {
     (!text.is_empty()).then_some(text)
 }
 
@@ -87,15 +87,15 @@ impl From<backup_status::Task> for BackupTask {
             };
         BackupTask {
             task: wire.task,
-            deployment: unless_empty(wire.deployment),
+            deployment: non_empty(wire.deployment),
             state: states.into_iter().find(|(holds, _)| *holds).map_or("none", |(_, state)| state).to_owned(),
             cron,
             time_zone,
             next_at: wire.next_at_ms.map(timestamp_seconds),
             started_at: wire.started_at_ms.map(timestamp_seconds),
             succeeded_at: wire.succeeded_at_ms.map(timestamp_seconds),
-            error_code: unless_empty(wire.error_code),
-            error: unless_empty(wire.error),
+            error_code: non_empty(wire.error_code),
+            error: non_empty(wire.error),
             took_ms: wire.took_ms,
             frozen_ms: wire.frozen_ms,
             added_bytes: wire.added_bytes,
@@ -117,8 +117,8 @@ impl From<v1::BackupStatus> for RepositoryStatus {
             saved_at_ms: wire.saved_at_ms,
         };
         RepositoryStatus {
-            repository: unless_empty(wire.repository),
-            node: unless_empty(wire.node),
+            repository: non_empty(wire.repository),
+            node: non_empty(wire.node),
             paused: wire.is_paused,
             tasks: wire.tasks.into_iter().map(Into::into).collect(),
             volumes: wire.volumes.into_iter().map(volume).collect(),
@@ -188,12 +188,12 @@ impl RepositoryStatus {
             let node = self.node.as_ref().map(|node| format!(" on {node}")).unwrap_or_default();
             head.push(format!("Repository: {repository}{node}"));
         }
-        let usual = self.tasks.iter().find(|task| task.task == "store").and_then(|task| task.policy.as_ref());
-        head.extend(usual.map(|policy| format!("Retention:  {}", policy.text())));
+        let default_policy = self.tasks.iter().find(|task| task.task == "store").and_then(|task| task.policy.as_ref());
+        head.extend(default_policy.map(|policy| format!("Retention:  {}", policy.text())));
         let mut tasks = Table::new(&["TASK", "SCHEDULE", "LAST", "RESULT", "NEXT"]);
         for task in &self.tasks {
             tasks.row(task.row(now_ms));
-            if let Some(own) = task.policy.as_ref().filter(|own| Some(*own) != usual) {
+            if let Some(own) = task.policy.as_ref().filter(|own| Some(*own) != default_policy) {
                 head.push(format!("{:<11} {}", task.name() + ":", own.text()));
             }
         }

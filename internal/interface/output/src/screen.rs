@@ -3,7 +3,7 @@
 use crate::wrap::wrap;
 
 /// Longer lines are hard to read, even on a wide terminal.
-const WIDEST_TEXT: usize = 80;
+const MAX_TEXT_WIDTH: usize = 80;
 
 /// The properties of a terminal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -13,9 +13,9 @@ pub struct Screen {
     /// The height in lines.
     pub rows: usize,
     /// Whether to use colors.
-    pub colours: bool,
+    pub colors: bool,
     /// Whether the terminal supports cursor movement, so that output can be redrawn.
-    pub replaces: bool,
+    pub can_redraw: bool,
     /// The current time, for calculating ages, in milliseconds since the Unix epoch.
     pub now_ms: u64,
 }
@@ -54,19 +54,19 @@ impl Screen {
     /// Describes a terminal from its size and the environment variables.
     pub fn new((rows, columns): (u16, u16), variable: impl Fn(&str) -> Option<String>, now_ms: u64) -> Screen {
         let is_set = |name: &str| variable(name).is_some_and(|value| !value.is_empty());
-        let replaces = variable("TERM").is_some_and(|name| !matches!(name.as_str(), "" | "dumb"));
+        let can_redraw = variable("TERM").is_some_and(|name| !matches!(name.as_str(), "" | "dumb"));
         Screen {
             columns: columns.into(),
             rows: rows.into(),
-            colours: replaces && !is_set("NO_COLOR"),
-            replaces,
+            colors: can_redraw && !is_set("NO_COLOR"),
+            can_redraw,
             now_ms,
         }
     }
 
     /// Returns the text in the tone's color, if this terminal uses colors.
     pub fn paint(&self, tone: Tone, text: &str) -> String {
-        if !self.colours || text.is_empty() {
+        if !self.colors || text.is_empty() {
             return text.to_owned();
         }
         let code = match tone {
@@ -81,7 +81,7 @@ impl Screen {
 
     /// Returns the width for prose. Tables use the full terminal width.
     pub fn text_width(&self) -> usize {
-        self.columns.min(WIDEST_TEXT)
+        self.columns.min(MAX_TEXT_WIDTH)
     }
 
     /// Wraps long lines at word boundaries.
@@ -96,7 +96,7 @@ impl Screen {
 
     /// Returns a terminal without colors and with a fixed time, for tests.
     pub fn plain(columns: usize, rows: usize) -> Screen {
-        Screen { columns, rows, colours: false, replaces: true, now_ms: 1_700_000_060_000 }
+        Screen { columns, rows, colors: false, can_redraw: true, now_ms: 1_700_000_060_000 }
     }
 }
 
@@ -110,11 +110,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn colours_are_for_terminals_that_have_them_and_people_who_want_them() {
-        let screen = |term: Option<&str>, no_colour: Option<&str>| {
-            let variable = |name: &str| if name == "TERM" { term } else { no_colour }.map(str::to_owned);
+    fn colors_depend_on_term_and_no_color() {
+        let screen = |term: Option<&str>, no_color: Option<&str>| {
+            let variable = |name: &str| if name == "TERM" { term } else { no_color }.map(str::to_owned);
             let screen = Screen::new((24, 80), variable, 0);
-            (screen.colours, screen.replaces)
+            (screen.colors, screen.can_redraw)
         };
         assert_eq!(screen(Some("xterm"), None), (true, true));
         assert_eq!(screen(Some("xterm"), Some("")), (true, true));
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_the_terminal_folds_takes_several_rows() {
+    fn line_that_the_terminal_wraps_takes_several_rows() {
         let screen = Screen::plain(4, 24);
         assert_eq!(["", "abcd", "abcde", "a\n\n日本語"].map(|text| screen.rows_of(text)), [1, 1, 2, 4]);
     }

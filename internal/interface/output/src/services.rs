@@ -31,12 +31,12 @@ pub struct ServicesChanged {
 impl ServicesChanged {
     /// Creates the view from a response. `outcome` is `None` if the command did not wait.
     pub fn new(
-        answer: v1::ApplyResponse,
+        response: v1::ApplyResponse,
         outcome: Option<Outcome>,
         verb: Verb,
         names: Vec<String>,
     ) -> Result<Self, UserError> {
-        Ok(ServicesChanged { applied: Applied::new(answer, outcome, Vec::new())?, verb, names })
+        Ok(ServicesChanged { applied: Applied::new(response, outcome, Vec::new())?, verb, names })
     }
 }
 

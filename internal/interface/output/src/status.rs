@@ -123,7 +123,7 @@ impl Status {
     /// Returns a deployment's running and desired replica counts, such as `2/3`.
     fn ready(&self, deployment: &deployment::Summary) -> String {
         let replicas = self.replicas.iter().filter(|row| row.deployment == deployment.name);
-        let wanted = replicas.filter(|row| row.urgency() != Urgency::Going);
+        let wanted = replicas.filter(|row| row.urgency() != Urgency::Stopping);
         let (running, all) = wanted.fold((0, deployment.unplaced_replicas), |(running, all), row| {
             (running + usize::from(matches!(row.state, ReplicaState::Running | ReplicaState::Completed)), all + 1)
         });

@@ -74,10 +74,10 @@ impl Table {
     /// lines.
     pub fn fit_and_wrap(&self, screen: &Screen) -> String {
         let widths = self.widths();
-        let mut least = widths.clone();
-        least.pop();
-        least.extend(self.headings.last().map(|heading| measure_text_width(heading)));
-        if fitted(&least, screen.columns).contains(&None) {
+        let mut min_widths = widths.clone();
+        min_widths.pop();
+        min_widths.extend(self.headings.last().map(|heading| measure_text_width(heading)));
+        if fitted(&min_widths, screen.columns).contains(&None) {
             return self.fit(screen);
         }
         wrap(&self.painted(&Vec::from_iter(widths.into_iter().map(Some)), screen), screen.columns)
@@ -118,7 +118,7 @@ impl Table {
             if width.is_some() {
                 kept.push((cell.clone(), tone_of(heading, cell)));
             } else if has_value {
-                below.push(labelled(heading, cell, screen));
+                below.push(labeled(heading, cell, screen));
             }
         }
         line(kept.into_iter(), &kept_widths(widths), NARROW_GAP, Some(screen)) + &lines_below(&below, screen.columns)
@@ -153,18 +153,18 @@ fn line(
 ) -> String {
     let mut line = String::new();
     // Write padding only before the next non-empty cell, so that no line has trailing spaces.
-    let mut blanks = 0;
+    let mut padding = 0;
     for ((cell, tone), width) in cells.zip(widths) {
         let length = measure_text_width(&cell);
         if length > 0 {
-            line.extend(std::iter::repeat_n(' ', blanks));
-            blanks = 0;
+            line.extend(std::iter::repeat_n(' ', padding));
+            padding = 0;
             match (screen, tone) {
                 (Some(screen), Some(tone)) => line.push_str(&screen.paint(tone, &cell)),
                 (Some(_) | None, _) => line.push_str(&cell),
             }
         }
-        blanks += width.saturating_sub(length) + gap;
+        padding += width.saturating_sub(length) + gap;
     }
     line.push('\n');
     line
@@ -176,11 +176,11 @@ fn tone_of(heading: &str, cell: &str) -> Option<Tone> {
 
 /// Returns the widths of the columns that fit into `max_width`, from left to right, and `None` for the others. The
 /// first column is always kept, because it identifies the rows.
-fn fitted(wanted: &[usize], room: usize) -> Vec<Option<usize>> {
+fn fitted(wanted: &[usize], max_width: usize) -> Vec<Option<usize>> {
     let mut widths = Vec::new();
     let mut begin = 0;
     for width in wanted {
-        if !widths.is_empty() && begin + width > room {
+        if !widths.is_empty() && begin + width > max_width {
             widths.push(None);
             continue;
         }
@@ -192,7 +192,7 @@ fn fitted(wanted: &[usize], room: usize) -> Vec<Option<usize>> {
 
 /// Prefixes a cell with its column name. A list that is too long for one line gets spaces after its commas, so that it
 /// can wrap.
-fn labelled(heading: &str, cell: &str, screen: &Screen) -> String {
+fn labeled(heading: &str, cell: &str, screen: &Screen) -> String {
     let label = heading.to_lowercase().replace('_', " ") + ": ";
     let is_too_long = INDENT + label.len() + measure_text_width(cell) > screen.columns;
     let text = if is_too_long && !cell.contains(' ') { cell.replace(',', ", ") } else { cell.to_owned() };
@@ -203,18 +203,18 @@ fn labelled(heading: &str, cell: &str, screen: &Screen) -> String {
 }
 
 /// Lays out a row's labeled cells, with as many per line as fit.
-fn lines_below(cells: &[String], room: usize) -> String {
+fn lines_below(cells: &[String], max_width: usize) -> String {
     let mut lines: Vec<String> = Vec::new();
     for cell in cells {
         match lines.last_mut() {
-            Some(last) if measure_text_width(last) + NARROW_GAP + measure_text_width(cell) <= room => {
+            Some(last) if measure_text_width(last) + NARROW_GAP + measure_text_width(cell) <= max_width => {
                 last.push_str(&" ".repeat(NARROW_GAP));
                 last.push_str(cell);
             }
             Some(_) | None => lines.push(" ".repeat(INDENT) + cell),
         }
     }
-    lines.iter().map(|line| wrap_with_indent(line, 2 * INDENT, room) + "\n").collect()
+    lines.iter().map(|line| wrap_with_indent(line, 2 * INDENT, max_width) + "\n").collect()
 }
 
 /// Returns the cell for a value, or `-` if there is none.
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn on_a_terminal_a_column_without_room_stands_below_its_rows() {
+    fn column_that_does_not_fit_the_terminal_is_printed_below_its_rows() {
         let mut table = Table::new(&["NAME", "LAST_ERROR", "STATE", "IMAGE", "PORTS"]);
         let row =
             ["a-very-long-project-name-web-10", "it has ended again and again and again", "FAILED", "web:1", "80"];
@@ -294,10 +294,10 @@ größer                           RUNNING
     }
 
     #[test]
-    fn states_have_colours_where_a_terminal_shows_them() {
+    fn states_are_colored_if_the_terminal_supports_it() {
         let mut table = Table::new(&["NAME", "STATE"]);
         table.row(["FAILED".into(), "FAILED".into()]);
-        let screen = Screen { colours: true, ..Screen::plain(80, 24) };
+        let screen = Screen { colors: true, ..Screen::plain(80, 24) };
         assert_eq!(table.fit(&screen), "\x1b[1mNAME\x1b[0m    \x1b[1mSTATE\x1b[0m\nFAILED  \x1b[31mFAILED\x1b[0m\n");
         assert!(table.fit(&Screen { columns: 13, ..screen }).contains("\x1b[31mFAILED\x1b[0m"));
     }

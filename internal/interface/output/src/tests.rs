@@ -273,7 +273,7 @@ fn apply_and_dry_run() {
 }
 
 #[test]
-fn a_remark_that_client_and_daemon_make_is_shown_once() {
+fn remark_from_both_client_and_daemon_is_shown_once() {
     let wire = v1::Remark {
         severity: 1,
         code: "c".into(),
@@ -286,8 +286,8 @@ fn a_remark_that_client_and_daemon_make_is_shown_once() {
         message: "mine.yml:9:1: m".into(),
         details: map(&[("field", "f")]),
     };
-    let answer = v1::ApplyResponse { remarks: vec![wire], ..v1::ApplyResponse::default() };
-    assert_eq!(change::Applied::new(answer, None, vec![local.clone()]).unwrap().remarks, [local]);
+    let response = v1::ApplyResponse { remarks: vec![wire], ..v1::ApplyResponse::default() };
+    assert_eq!(change::Applied::new(response, None, vec![local.clone()]).unwrap().remarks, [local]);
 }
 
 #[test]
@@ -453,12 +453,12 @@ fn log_lines() {
 }
 
 #[test]
-fn a_field_that_was_not_set_is_told_apart_from_an_empty_one() {
+fn unset_field_is_distinguished_from_an_empty_one() {
     let mut wire = fixtures::diff();
     wire.updates[0].old = None;
     wire.updates[0].new = Some(String::new());
-    let answer = v1::ApplyResponse { changed: true, diff: Some(wire), ..v1::ApplyResponse::default() };
-    let view = change::DryRun::of_apply(answer, Vec::new()).unwrap();
+    let response = v1::ApplyResponse { changed: true, diff: Some(wire), ..v1::ApplyResponse::default() };
+    let view = change::DryRun::of_apply(response, Vec::new()).unwrap();
     assert!(view.table().contains("~ service/web image: (none) ->"), "{}", view.table());
     let json = serde_json::to_value(&view).unwrap();
     assert_eq!(

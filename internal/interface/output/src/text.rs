@@ -10,16 +10,16 @@ pub fn one_line(text: &str) -> String {
 
 /// Sanitizes a line of container output for a terminal. Colors are kept; other control characters are removed, so that
 /// the output cannot control the terminal.
-pub fn only_colours(line: &str) -> String {
+pub fn keep_only_colors(line: &str) -> String {
     let mut shown = String::with_capacity(line.len());
     let mut rest = line;
     while let Some(at) = rest.find(|c: char| c.is_control() && c != '\t') {
         let (before, after) = rest.split_at(at);
-        let (colour, tail) = after.split_at(colour_length(after).unwrap_or_default());
+        let (color, tail) = after.split_at(color_length(after).unwrap_or_default());
         shown.push_str(before);
-        shown.push_str(colour);
+        shown.push_str(color);
         let mut tail = tail.chars();
-        if colour.is_empty() {
+        if color.is_empty() {
             tail.next();
         }
         rest = tail.as_str();
@@ -29,7 +29,7 @@ pub fn only_colours(line: &str) -> String {
 }
 
 /// Returns the length in bytes of the color or style sequence (`ESC [ 1 ; 31 m`) at the start of `text`.
-fn colour_length(text: &str) -> Option<usize> {
+fn color_length(text: &str) -> Option<usize> {
     let codes = text.strip_prefix("\x1b[")?;
     let end = codes.find(|c: char| !(c.is_ascii_digit() || matches!(c, ';' | ':')))?;
     codes.get(end..)?.starts_with('m').then_some("\x1b[".len() + end + 1)
@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_containers_output_may_colour_the_terminal_but_not_control_it() {
+    fn container_output_may_set_colors_but_not_control_the_terminal() {
         for (line, expected) in [
             ("plain\ttext – ü", "plain\ttext – ü"),
             ("\x1b[1;31mred\x1b[0m \x1b[m", "\x1b[1;31mred\x1b[0m \x1b[m"),
@@ -48,12 +48,12 @@ mod tests {
             ("\x1b]52;c;ZXZpbA==\x07 \u{9b}31m \x1b", "]52;c;ZXZpbA== 31m "),
             ("\x1b\x1b[31m", "\x1b[31m"),
         ] {
-            assert_eq!(only_colours(line), expected, "{line:?}");
+            assert_eq!(keep_only_colors(line), expected, "{line:?}");
         }
     }
 
     #[test]
-    fn nothing_foreign_moves_the_cursor() {
+    fn untrusted_text_cannot_move_the_cursor() {
         assert_eq!(one_line("a\nb\x1b[2Jc"), "a b [2Jc");
     }
 }

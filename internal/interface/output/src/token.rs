@@ -111,7 +111,7 @@ impl TryFrom<v1::ListTokensResponse> for Tokens {
 }
 
 /// Formats a token's scope. `*` means unscoped, and cannot be a deployment name.
-fn reached(deployments: &[String]) -> String {
+fn scope_cell(deployments: &[String]) -> String {
     if deployments.is_empty() { "*".to_owned() } else { deployments.join(",") }
 }
 
@@ -125,7 +125,7 @@ impl Tabular for Tokens {
                 or_dash(row.revoked_at_ms.map(timestamp_seconds)),
                 if row.allows_privileged { "yes" } else { "no" }.to_owned(),
                 super::upper(row.role.as_str()),
-                reached(&row.deployments),
+                scope_cell(&row.deployments),
             ]);
         }
         table
@@ -162,7 +162,7 @@ impl Printable for OwnIdentity {
             self.identity.clone(),
             if self.allows_privileged { "yes" } else { "no" }.to_owned(),
             super::upper(self.role.as_str()),
-            reached(&self.deployments),
+            scope_cell(&self.deployments),
         ]);
         table.render()
     }

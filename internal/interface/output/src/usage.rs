@@ -10,7 +10,7 @@ use crate::table::Table;
 
 /// The resource usage of a node or a replica.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub struct Used {
+pub struct ResourceUsage {
     /// CPU usage in cores.
     pub processors: f64,
     pub memory_bytes: u64,
@@ -27,7 +27,7 @@ pub struct Node {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub processors_total: Option<f64>,
     #[serde(flatten, skip_serializing_if = "Option::is_none")]
-    pub used: Option<Used>,
+    pub used: Option<ResourceUsage>,
 }
 
 /// A replica with a running container.
@@ -38,7 +38,7 @@ pub struct Replica {
     pub service: String,
     pub host: String,
     #[serde(flatten)]
-    pub used: Used,
+    pub used: ResourceUsage,
 }
 
 /// Nodes sorted by name, and replicas sorted busiest first.
@@ -48,9 +48,9 @@ pub struct Usage {
     pub replicas: Vec<Replica>,
 }
 
-impl From<&v1::Usage> for Used {
+impl From<&v1::Usage> for ResourceUsage {
     fn from(wire: &v1::Usage) -> Self {
-        Used {
+        ResourceUsage {
             // More digits would be meaningless: the value comes from two samples taken one second apart.
             processors: (wire.processors * 1000.0).round() / 1000.0,
             memory_bytes: wire.memory_bytes,
@@ -66,10 +66,10 @@ impl From<v1::UsageResponse> for Usage {
         let node = |node: v1::NodeUsage| Node {
             hostname: node.hostname,
             processors_total: node.usage.as_ref().map(|usage| usage.processors_limit),
-            used: node.usage.as_ref().map(Used::from),
+            used: node.usage.as_ref().map(ResourceUsage::from),
         };
         let replica = |replica: v1::ReplicaUsage| {
-            let used = replica.usage.as_ref().map(Used::from)?;
+            let used = replica.usage.as_ref().map(ResourceUsage::from)?;
             Some(Replica {
                 id: replica.id,
                 deployment: replica.deployment,
@@ -99,7 +99,7 @@ impl Usage {
     fn node_table(&self) -> Table {
         let mut table = Table::new(&["NODE", "CPU", "MEMORY", "NET IN", "NET OUT"]);
         for node in &self.nodes {
-            let [processors, memory, received, sent] = node.used.as_ref().map_or_else(no_answer, cells);
+            let [processors, memory, received, sent] = node.used.as_ref().map_or_else(unresponsive_cells, cells);
             let processors = match node.processors_total {
                 Some(total) => format!("{processors} of {total:.0}"),
                 None => processors,
@@ -130,7 +130,7 @@ impl Usage {
     }
 }
 
-fn cells(used: &Used) -> [String; 4] {
+fn cells(used: &ResourceUsage) -> [String; 4] {
     let memory = match used.memory_limit_bytes {
         // This node's kernel does not account for container memory.
         0 => "-".to_owned(),
@@ -140,7 +140,7 @@ fn cells(used: &Used) -> [String; 4] {
     [format!("{:.2}", used.processors), memory, rate(used.received_per_second), rate(used.sent_per_second)]
 }
 
-fn no_answer() -> [String; 4] {
+fn unresponsive_cells() -> [String; 4] {
     ["no answer", "-", "-", "-"].map(str::to_owned)
 }
 

@@ -13,11 +13,11 @@ use crate::screen::{Screen, Tone, wrapped};
 use crate::text::{duration, one_line, timestamp, timestamp_seconds};
 
 const LABEL_COLUMNS: usize = 10;
-const FIGURE_COLUMNS: usize = 11;
+const VALUE_COLUMNS: usize = 11;
 
 /// Returns the number of data points that fit into a line of this width.
 pub fn points_for(columns: usize) -> u32 {
-    columns.saturating_sub(LABEL_COLUMNS + 2 * FIGURE_COLUMNS).clamp(12, 240) as u32
+    columns.saturating_sub(LABEL_COLUMNS + 2 * VALUE_COLUMNS).clamp(12, 240) as u32
 }
 
 /// The time series for a period.
@@ -97,7 +97,7 @@ impl UsageHistory {
         }
         let line = |label: &str, chart: &str, [mean, peak]: [&str; 2]| {
             let indented = format!("  {label}");
-            let text = format!("{indented:<LABEL_COLUMNS$}{chart}{mean:>FIGURE_COLUMNS$}{peak:>FIGURE_COLUMNS$}");
+            let text = format!("{indented:<LABEL_COLUMNS$}{chart}{mean:>VALUE_COLUMNS$}{peak:>VALUE_COLUMNS$}");
             text.trim_end().to_owned() + "\n"
         };
         let end_ms = self.start_ms + self.step_seconds * 1000 * self.points as u64;
@@ -112,8 +112,9 @@ impl UsageHistory {
             for curve in curves {
                 let known = QUANTITIES.iter().find(|quantity| quantity.name == curve.quantity);
                 let Some(quantity) = known.filter(|quantity| quantity.is_main || !self.is_overview) else { continue };
-                let [mean, peak] = [curve.mean, curve.peak].map(|value| value.map_or("-".to_owned(), quantity.figure));
-                text += &line(quantity.label, &chart::bars(&curve.means, quantity.least_top), [&mean, &peak]);
+                let [mean, peak] =
+                    [curve.mean, curve.peak].map(|value| value.map_or("-".to_owned(), quantity.format_value));
+                text += &line(quantity.label, &chart::bars(&curve.means, quantity.min_axis_top), [&mean, &peak]);
             }
             let changes =
                 self.changes.iter().filter(|change| change.deployment == first.deployment && first.kind != "volume");

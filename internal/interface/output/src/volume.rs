@@ -136,8 +136,8 @@ fn facts(volume: &Volume) -> VolumeFacts {
 
 /// Formats each project path with how it will be mounted.
 pub fn plan(paths: &[(String, String)]) -> String {
-    const WIDEST_COLUMN: usize = 30;
-    let width = paths.iter().map(|(path, _)| path.len()).max().unwrap_or_default().min(WIDEST_COLUMN);
+    const MAX_COLUMN_WIDTH: usize = 30;
+    let width = paths.iter().map(|(path, _)| path.len()).max().unwrap_or_default().min(MAX_COLUMN_WIDTH);
     let mut text = "Project paths:".to_owned();
     text.extend(paths.iter().map(|(path, becomes)| format!("\n  {:<width$}  {}", one_line(path), one_line(becomes))));
     if paths.iter().any(|(_, becomes)| becomes.starts_with("seeded")) {

@@ -11,10 +11,10 @@ use console::{measure_text_width, strip_ansi_codes};
 use self::pieces::{Piece, pieces};
 
 /// The indent of a list item, and the additional indent of continuation lines in an item or message.
-const STEP: usize = 2;
+const INDENT_STEP: usize = 2;
 
 /// Text wraps within its own column only if that column is at least this wide.
-const NARROWEST_COLUMN: usize = 24;
+const MIN_COLUMN_WIDTH: usize = 24;
 
 /// Wraps each line of `text` that is wider than `width` columns. Color codes take no columns, and wide characters take
 /// two.
@@ -42,22 +42,22 @@ pub fn wrap_with_indent(line: &str, indent: usize, width: usize) -> String {
 /// ```
 fn hanging_indent(pieces: &[Piece], width: usize) -> usize {
     let Some(first) = pieces.first() else { return 0 };
-    let indent = first.blanks_before;
+    let indent = first.spaces_before;
     if let Some(column) = last_column(pieces) {
-        return if column + NARROWEST_COLUMN <= width { column } else { indent + STEP };
+        return if column + MIN_COLUMN_WIDTH <= width { column } else { indent + INDENT_STEP };
     }
     let word = strip_ansi_codes(&first.text);
     let is_mark = first.width() == 1 && !word.contains(char::is_alphanumeric);
     let is_label = word.ends_with(':');
-    let is_item = indent == STEP;
-    if is_mark || is_label || is_item { indent + STEP } else { indent }
+    let is_item = indent == INDENT_STEP;
+    if is_mark || is_label || is_item { indent + INDENT_STEP } else { indent }
 }
 
 /// Returns where the last column of a row starts, or `None` for a line without columns.
 fn last_column(pieces: &[Piece]) -> Option<usize> {
     let last = pieces.iter().rposition(Piece::begins_column).filter(|position| *position > 0)?;
-    let before: usize = pieces.iter().take(last).map(|piece| piece.blanks_before + piece.width()).sum();
-    Some(before + pieces.get(last)?.blanks_before)
+    let before: usize = pieces.iter().take(last).map(|piece| piece.spaces_before + piece.width()).sum();
+    Some(before + pieces.get(last)?.spaces_before)
 }
 
 /// Puts as many pieces on each line as fit.
@@ -65,16 +65,16 @@ fn fill(pieces: &[Piece], indent: usize, width: usize) -> String {
     let mut text = String::new();
     let mut used = 0;
     for (position, piece) in pieces.iter().enumerate() {
-        let fits_here = used + piece.blanks_before + piece.width() <= width;
+        let fits_here = used + piece.spaces_before + piece.width() <= width;
         let fits_nowhere = piece.width() > width;
         // A break here would leave a symbol or label alone on its line, and gain nothing.
         let stays_with_label = position == 1 && fits_nowhere;
-        let mut blanks = piece.blanks_before;
+        let mut blanks = piece.spaces_before;
         if position > 0 && !fits_here && !stays_with_label {
             text.push('\n');
             used = 0;
             // Reduce the indent if a digest fits only with a smaller one.
-            blanks = if fits_nowhere { indent.min(STEP) } else { indent.min(width - piece.width()) };
+            blanks = if fits_nowhere { indent.min(INDENT_STEP) } else { indent.min(width - piece.width()) };
         }
         text += &" ".repeat(blanks);
         text += &piece.text;

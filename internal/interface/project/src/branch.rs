@@ -12,12 +12,12 @@ use std::path::{Path, PathBuf};
 use jaco_manifest::{COMPOSE_NAMES, Files, ProjectRequest, ReadError};
 
 use crate::error::Problem;
-use crate::folders::{Folders, Untracked};
 use crate::local::list_files;
+use crate::project_dirs::{ProjectDirs, Untracked};
 use crate::tree::lexical;
 
 /// The entries of `.git` that `git describe` needs. The others may contain a CI job's token.
-const HISTORY: [&str; 6] = ["HEAD", "index", "objects", "packed-refs", "refs", "shallow"];
+const GIT_HISTORY_ENTRIES: [&str; 6] = ["HEAD", "index", "objects", "packed-refs", "refs", "shallow"];
 
 /// A Git working tree.
 #[derive(Debug)]
@@ -35,25 +35,22 @@ impl Branch {
     /// Fails if Git is missing or fails, or if it tracks no file in the project directory.
     pub fn of(request: &ProjectRequest, allowed: &[String], allows_outside: bool) -> io::Result<Option<Branch>> {
         let directories = request.compose.iter().chain(&request.jaco_path).filter_map(|file| Path::new(file).parent());
-        let Some(folders) = directories.map(|directory| Folders::of(directory, false)).find(|one| one.is_in_git) else {
+        let Some(dirs) = directories.map(|directory| ProjectDirs::of(directory, false)).find(|one| one.is_in_git)
+        else {
             return Ok(None);
         };
         // Run Git at the root. In a subdirectory, it could find a nested repository that the branch committed.
-        let listed = list_files(&folders.root, &["--recurse-submodules"])?;
+        let listed = list_files(&dirs.root, &["--recurse-submodules"])?;
         let names = listed.split(|byte| *byte == 0).filter(|name| !name.is_empty());
-        let tracked = BTreeSet::from_iter(names.map(|name| folders.root.join(OsStr::from_bytes(name))));
-        if !tracked.iter().any(|file| file.starts_with(&folders.base)) {
+        let tracked = BTreeSet::from_iter(names.map(|name| dirs.root.join(OsStr::from_bytes(name))));
+        if !tracked.iter().any(|file| file.starts_with(&dirs.base)) {
             return Err(io::Error::other("no file in the project directory is tracked"));
         }
         // Do not resolve symlinks, because the branch may have replaced an allowed path with one.
         let current = Path::new(".").canonicalize()?;
-        let history = HISTORY.map(|name| folders.root.join(".git").join(name));
+        let history = GIT_HISTORY_ENTRIES.map(|name| dirs.root.join(".git").join(name));
         let allowed = allowed.iter().map(|path| lexical(&current.join(path))).chain(history).collect();
-        Ok(Some(Branch {
-            untracked: Untracked { root: folders.root, tracked, allowed },
-            base: folders.base,
-            allows_outside,
-        }))
+        Ok(Some(Branch { untracked: Untracked { root: dirs.root, tracked, allowed }, base: dirs.base, allows_outside }))
     }
 
     /// Returns whether a file is a manifest with a default name, which a CI job may have generated.
@@ -86,7 +83,7 @@ impl Files for Guarded<'_> {
         let Branch { untracked, allows_outside, .. } = self.branch;
         if !is_named && !self.branch.is_default_manifest(&real) {
             if untracked.contains(&real) {
-                return Err(ReadError::Failed(Problem::NotOfBranch.to_string()));
+                return Err(ReadError::Failed(Problem::Untracked.to_string()));
             }
             if !real.starts_with(&untracked.root) && !allows_outside {
                 return Err(ReadError::Failed(
@@ -116,7 +113,7 @@ mod tests {
     use jaco_manifest::{Disk, check};
 
     use super::*;
-    use crate::{Becomes, BuildChoices, Choices, Project, contexts, survey, withhold};
+    use crate::{Becomes, BuildChoices, Choices, Project, contexts, scan, withhold};
 
     /// The checkout contains secrets of the original deployment that the branch does not declare.
     const CHECKOUT: &str = "git init -q; mkdir app; echo 'deployment: p' >jaco.yaml; echo 'FROM scratch' >app/Dockerfile; \
@@ -126,28 +123,28 @@ mod tests {
 
     /// Returns what a preview with this service receives, or the first error.
     fn read(service: &str) -> Result<String, String> {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let script = format!("{CHECKOUT}; echo 'services: {{a: {{{service}}}}}' >compose.yml");
         assert!(
             std::process::Command::new("sh")
                 .args(["-ec", &script])
-                .current_dir(&folder)
+                .current_dir(&dir)
                 .output()
                 .unwrap()
                 .status
                 .success()
         );
-        let jaco_path = Some(format!("{}/jaco.yaml", folder.path().display()));
+        let jaco_path = Some(format!("{}/jaco.yaml", dir.path().display()));
         let request = ProjectRequest { jaco_path, is_preview: true, ..Default::default() };
-        let branch = Branch::of(&request, &[format!("{}/dist", folder.path().display())], false).unwrap().unwrap();
+        let branch = Branch::of(&request, &[format!("{}/dist", dir.path().display())], false).unwrap().unwrap();
         let checked = check(&branch.guard(&Disk::new("."), &request), &request, &Options::default());
         let problems = format!("{:?}", checked.resolution.diagnostics);
         let (read, mut spec) = checked.project.zip(checked.resolution.spec).ok_or(problems)?;
         let directory = Path::new(&read.directory);
-        let withheld = withhold(&mut spec, directory, &read.withheld.unwrap());
+        let withheld = withhold(&mut spec, directory, &read.withheld_env_files.unwrap());
         let (variables, withheld, branch) = (&read.variables, Some(&withheld), Some(&branch));
         let project = Project { spec: &spec, directory, variables, withheld, branch };
-        let found = survey(project, &Choices::default(), Vec::new);
+        let found = scan(project, &Choices::default(), Vec::new);
         if let Some(error) = found.errors.first() {
             return Err(error.message.clone());
         }
@@ -164,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_preview_gets_no_file_that_git_does_not_track_by_any_way() {
+    fn a_preview_never_receives_untracked_files() {
         for service in [
             "image: a, volumes: [./live.env:/a:ro]",
             "image: a, volumes: [./data:/a:ro]",

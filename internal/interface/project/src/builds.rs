@@ -18,11 +18,11 @@ use crate::base_images::base_images;
 use crate::context::{Context, Listing, rules};
 use crate::digests::Digests;
 use crate::error::{Problem, ProjectError, invalid};
-use crate::folders::Folders;
-use crate::survey::Project;
+use crate::project_dirs::ProjectDirs;
+use crate::scan::Project;
 
 const MAX_DOCKERFILE_BYTES: usize = 1 << 20;
-const NAMED_ENTRIES: usize = 3;
+const MAX_LISTED_ENTRIES: usize = 3;
 
 /// The operator's build options.
 #[derive(Debug, Clone, Default)]
@@ -58,31 +58,32 @@ impl BuildFiles {
 
 /// Returns the build inputs of each service that is built.
 pub fn contexts(project: Project<'_>, choices: &BuildChoices) -> Result<BTreeMap<ServiceName, BuildFiles>, UserError> {
-    let folders = project.folders(choices.allow_outside);
+    let dirs = project.dirs(choices.allow_outside);
     let builds = || project.spec.services.iter().filter_map(|(name, service)| Some((name, service.build.as_deref()?)));
-    let of_containers = project.spec.secrets.iter().filter(|(key, _)| key.starts_with("secrets."));
-    let sources = of_containers.map(|(_, secret)| &secret.source).chain(builds().flat_map(|(_, b)| b.secrets.values()));
-    let secret_files = sources
-        .filter_map(|source| if let SecretSource::File(path) = source { Some(folders.locate(path)) } else { None });
+    let container_secrets = project.spec.secrets.iter().filter(|(key, _)| key.starts_with("secrets."));
+    let sources =
+        container_secrets.map(|(_, secret)| &secret.source).chain(builds().flat_map(|(_, b)| b.secrets.values()));
+    let secret_files =
+        sources.filter_map(|source| if let SecretSource::File(path) = source { Some(dirs.locate(path)) } else { None });
     let secret_files = secret_files.chain(project.withheld.into_iter().flatten().cloned());
-    let reader = Reader { secret_files: secret_files.collect(), folders, cache: choices.cache.as_deref() };
+    let reader = Reader { secret_files: secret_files.collect(), dirs, cache: choices.cache.as_deref() };
     let mut read: Vec<(&BuildSpec, Option<Arc<Context>>)> = Vec::new();
     let mut contexts = BTreeMap::new();
     for (name, build) in builds().filter(|(_, build)| choices.all || !build.is_optional) {
-        let of_service = |error: ProjectError| UserError::from(error).with("service", name);
-        if let Some(obstacle) = &build.obstacle {
-            return Err(of_service(ProjectError::Unbuildable { obstacle: obstacle.clone() }));
+        let service_error = |error: ProjectError| UserError::from(error).with("service", name);
+        if let Some(obstacle) = &build.deferred_error {
+            return Err(service_error(ProjectError::Unbuildable { obstacle: obstacle.clone() }));
         }
         let same =
             read.iter().find(|(other, _)| other.context == build.context && other.dockerfile == build.dockerfile);
         let (context, dockerfile) = match &build.context {
             BuildContext::Url(_) => (None, Vec::new()),
             BuildContext::Directory(path) => {
-                let root = reader.root(path).map_err(of_service)?;
-                let dockerfile = reader.dockerfile(path, &build.dockerfile).map_err(of_service)?;
+                let root = reader.root(path).map_err(service_error)?;
+                let dockerfile = reader.dockerfile(path, &build.dockerfile).map_err(service_error)?;
                 let context = match same {
                     Some((_, context)) => context.clone(),
-                    None => Some(reader.context(path, &root, Some(&dockerfile)).map_err(of_service)?),
+                    None => Some(reader.context(path, &root, Some(&dockerfile)).map_err(service_error)?),
                 };
                 (context, dockerfile.text)
             }
@@ -91,11 +92,10 @@ pub fn contexts(project: Project<'_>, choices: &BuildChoices) -> Result<BTreeMap
         let mut additional = BTreeMap::new();
         for (key, path) in build.additional_directories() {
             let context = reader.root(path).and_then(|root| reader.context(path, &root, None));
-            additional.insert(key.clone(), context.map_err(of_service)?);
+            additional.insert(key.clone(), context.map_err(service_error)?);
         }
         let bases = base_images(project.spec, name, build, &String::from_utf8_lossy(&dockerfile));
-        contexts
-            .insert(name.clone(), BuildFiles { context, additional, bases, warning: reader.folders.take_warning() });
+        contexts.insert(name.clone(), BuildFiles { context, additional, bases, warning: reader.dirs.take_warning() });
     }
     Ok(contexts)
 }
@@ -106,9 +106,9 @@ pub fn build_secrets(
     build: &BuildSpec,
     choices: &BuildChoices,
 ) -> Result<BTreeMap<String, Vec<u8>>, UserError> {
-    let folders = project.folders(choices.allow_outside);
+    let dirs = project.dirs(choices.allow_outside);
     let value = |id: &str, source: &SecretSource| match source {
-        SecretSource::File(path) => read_file(&folders, path, MAX_SECRET_BYTES),
+        SecretSource::File(path) => read_file(&dirs, path, MAX_SECRET_BYTES),
         SecretSource::Environment(name) => {
             let text = project.variables.get(name).ok_or_else(|| invalid(id, Problem::UnsetVariable(name.clone())))?;
             Ok(text.clone().into_bytes())
@@ -123,11 +123,11 @@ pub fn build_secrets(
     Ok(values)
 }
 
-fn read_file(folders: &Folders<'_>, path: &str, limit: usize) -> Result<Vec<u8>, ProjectError> {
-    let absolute = folders.locate_allowed(path)?;
+fn read_file(dirs: &ProjectDirs<'_>, path: &str, limit: usize) -> Result<Vec<u8>, ProjectError> {
+    let absolute = dirs.locate_allowed(path)?;
     let mut content = Vec::new();
     if !absolute.is_file() {
-        return Err(invalid(path, Problem::NoFile));
+        return Err(invalid(path, Problem::NotAFile));
     }
     std::fs::File::open(absolute)
         .and_then(|file| file.take(limit as u64 + 1).read_to_end(&mut content))
@@ -139,12 +139,12 @@ fn read_file(folders: &Folders<'_>, path: &str, limit: usize) -> Result<Vec<u8>,
 }
 
 struct Reader<'a> {
-    folders: Folders<'a>,
+    dirs: ProjectDirs<'a>,
     secret_files: BTreeSet<PathBuf>,
     cache: Option<&'a Path>,
 }
 
-struct ReadDockerfile<'a> {
+struct LoadedDockerfile<'a> {
     /// The path relative to the context, or `None` for an inline Dockerfile.
     name: Option<&'a str>,
     text: Vec<u8>,
@@ -152,8 +152,8 @@ struct ReadDockerfile<'a> {
 
 impl Reader<'_> {
     fn root(&self, path: &str) -> Result<PathBuf, ProjectError> {
-        let root = self.folders.locate_allowed(path)?;
-        if root.is_dir() { Ok(root) } else { Err(invalid(path, Problem::ContextIsNoDirectory)) }
+        let root = self.dirs.locate_allowed(path)?;
+        if root.is_dir() { Ok(root) } else { Err(invalid(path, Problem::ContextNotADirectory)) }
     }
 
     /// Lists and hashes a context. `dockerfile` is `None` for an additional context.
@@ -161,36 +161,36 @@ impl Reader<'_> {
         &self,
         path: &str,
         root: &Path,
-        dockerfile: Option<&ReadDockerfile<'_>>,
+        dockerfile: Option<&LoadedDockerfile<'_>>,
     ) -> Result<Arc<Context>, ProjectError> {
         let name = dockerfile.and_then(|dockerfile| dockerfile.name);
         let text = dockerfile.map(|dockerfile| &dockerfile.text);
         let unreadable = |error| invalid(path, Problem::UnreadableContext(error));
         let rules = rules(root, name.map(|name| root.join(name)).as_deref()).map_err(|error| invalid(path, error))?;
-        let is_secret = |file: &Path| self.secret_files.contains(file) || self.folders.leaves_out(file);
+        let is_secret = |file: &Path| self.secret_files.contains(file) || self.dirs.excludes(file);
         let listing = Listing::of(root, &rules, is_secret).map_err(unreadable)?;
         check_size(path, &listing, text.map_or(0, Vec::len) as u64)?;
         let is_listed = listing.files().any(|(file, _)| Some(file) == name);
         let mut digests = Digests::open(self.cache, root, SystemTime::now());
         let context = listing.read(text.filter(|_| !is_listed).cloned(), &mut digests).map_err(unreadable)?;
         // Ignore errors: without cached digests, the next apply is only slower.
-        drop(digests.keep());
+        drop(digests.save());
         Ok(Arc::new(context))
     }
 
     /// Reads the Dockerfile. Like Docker, falls back to `dockerfile` if there is no `Dockerfile`.
-    fn dockerfile<'a>(&self, context: &str, dockerfile: &'a Dockerfile) -> Result<ReadDockerfile<'a>, ProjectError> {
+    fn dockerfile<'a>(&self, context: &str, dockerfile: &'a Dockerfile) -> Result<LoadedDockerfile<'a>, ProjectError> {
         let name = match dockerfile {
             Dockerfile::Path(name) => name.as_str(),
-            Dockerfile::Inline(text) => return Ok(ReadDockerfile { name: None, text: text.reveal().into() }),
+            Dockerfile::Inline(text) => return Ok(LoadedDockerfile { name: None, text: text.reveal().into() }),
         };
         let read = |name: &str| {
             let path = if name.starts_with(['/', '~']) { name.to_owned() } else { format!("{context}/{name}") };
-            read_file(&self.folders, &path, MAX_DOCKERFILE_BYTES)
+            read_file(&self.dirs, &path, MAX_DOCKERFILE_BYTES)
         };
         let text = read(name)
             .or_else(|error| if name == "Dockerfile" { read("dockerfile").or(Err(error)) } else { Err(error) })?;
-        Ok(ReadDockerfile { name: Some(name), text })
+        Ok(LoadedDockerfile { name: Some(name), text })
     }
 }
 
@@ -205,7 +205,8 @@ fn check_size(path: &str, listing: &Listing, dockerfile_bytes: u64) -> Result<()
         *sum = sum.saturating_add(bytes);
     }
     let by_size = BTreeSet::from_iter(tops.into_iter().map(|(top, bytes)| (bytes, top)));
-    let largest = by_size.iter().rev().take(NAMED_ENTRIES).map(|(bytes, top)| format!("{top} {}", size_text(*bytes)));
+    let largest =
+        by_size.iter().rev().take(MAX_LISTED_ENTRIES).map(|(bytes, top)| format!("{top} {}", size_text(*bytes)));
     let largest = Vec::from_iter(largest).join(", ");
     Err(ProjectError::ContextTooLarge { path: path.to_owned(), bytes: total, largest })
 }

@@ -112,8 +112,8 @@ impl Listing {
         let mut entries = self.entries.into_iter().map(entry).collect::<io::Result<Vec<_>>>()?;
         if let Some(text) = &added {
             let content = ContextContent::File { bytes: text.len() as u64, digest: Sha256::digest(text).into() };
-            let place = entries.partition_point(|entry| Path::new(&entry.path) < Path::new(ADDED_DOCKERFILE));
-            entries.insert(place, ContextEntry { path: ADDED_DOCKERFILE.to_owned(), mode: 0o644, content });
+            let index = entries.partition_point(|entry| Path::new(&entry.path) < Path::new(ADDED_DOCKERFILE));
+            entries.insert(index, ContextEntry { path: ADDED_DOCKERFILE.to_owned(), mode: 0o644, content });
         }
         Ok(Context { root: self.root, digest: context_digest(&entries), entries, added })
     }

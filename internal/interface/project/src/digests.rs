@@ -12,9 +12,9 @@ use jaco_fs::{AtomicFile, Durability};
 use sha2::{Digest, Sha256};
 
 /// A smaller context is hashed quickly enough that it needs no cache file.
-const WORTH_KEEPING_BYTES: u64 = 16 << 20;
+const MIN_CACHED_CONTEXT_BYTES: u64 = 16 << 20;
 /// A file that was modified more recently could change again within the same file system timestamp tick.
-const SETTLED: Duration = Duration::from_secs(2);
+const SETTLE_PERIOD: Duration = Duration::from_secs(2);
 
 /// A hash of the metadata that changes whenever a file changes.
 type Version = [u8; 32];
@@ -33,11 +33,11 @@ impl Digests {
     /// corrupt cache file only costs time.
     pub(crate) fn open(cache: Option<&Path>, context: &Path, now: SystemTime) -> Self {
         let file = cache.map(|cache| cache.join(hex::encode(Sha256::digest(context.as_os_str().as_encoded_bytes()))));
-        let kept = file.as_ref().and_then(|file| std::fs::read(file).ok()).unwrap_or_default();
-        let intact = kept.split_last_chunk::<32>().filter(|(records, sum)| Sha256::digest(records)[..] == sum[..]);
+        let cached = file.as_ref().and_then(|file| std::fs::read(file).ok()).unwrap_or_default();
+        let intact = cached.split_last_chunk::<32>().filter(|(records, sum)| Sha256::digest(records)[..] == sum[..]);
         let (halves, _) = intact.map_or(&[][..], |(records, _)| records).as_chunks::<32>();
         let known = halves.as_chunks::<2>().0.iter().map(|[version, digest]| (*version, *digest)).collect();
-        Digests { file, known, used: HashMap::new(), bytes: 0, settled_before: now - SETTLED }
+        Digests { file, known, used: HashMap::new(), bytes: 0, settled_before: now - SETTLE_PERIOD }
     }
 
     /// Returns the digest of a file whose metadata was `listed`.
@@ -52,24 +52,24 @@ impl Digests {
     }
 
     /// Saves the digests that were requested to the cache.
-    pub(crate) fn keep(self) -> io::Result<()> {
-        let is_worth_it = self.bytes >= WORTH_KEEPING_BYTES && self.used != self.known;
-        if !is_worth_it {
+    pub(crate) fn save(self) -> io::Result<()> {
+        let should_save = self.bytes >= MIN_CACHED_CONTEXT_BYTES && self.used != self.known;
+        if !should_save {
             return Ok(());
         }
         let Some(file) = &self.file else { return Ok(()) };
-        let Some(folder) = file.parent() else { return Ok(()) };
+        let Some(dir) = file.parent() else { return Ok(()) };
         let records = Vec::from_iter(self.used.into_iter().flat_map(|(version, digest)| [version, digest]).flatten());
-        std::fs::create_dir_all(folder)?;
+        std::fs::create_dir_all(dir)?;
         let content = [&records[..], &Sha256::digest(&records)[..]].concat();
-        AtomicFile::unique_in(folder, ".tmp")?.commit_with(&content, file, Durability::Unsynced)
+        AtomicFile::unique_in(dir, ".tmp")?.commit_with(&content, file, Durability::Unsynced)
     }
 }
 
 fn version(file: &Metadata) -> Version {
     let times = [file.mtime(), file.mtime_nsec(), file.ctime(), file.ctime_nsec()].map(i64::cast_unsigned);
-    let facts = [file.dev(), file.ino(), file.len()].into_iter().chain(times);
-    facts.fold(Sha256::new(), |hash, fact| hash.chain_update(fact.to_be_bytes())).finalize().into()
+    let fields = [file.dev(), file.ino(), file.len()].into_iter().chain(times);
+    fields.fold(Sha256::new(), |hash, field| hash.chain_update(field.to_be_bytes())).finalize().into()
 }
 
 fn hash(path: &Path, listed: &Version) -> io::Result<[u8; 32]> {
@@ -86,22 +86,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_large_file_is_read_again_only_when_it_has_changed_or_was_young() {
-        let folder = tempfile::tempdir().unwrap();
-        let (path, cache) = (folder.path().join("large"), folder.path().join("cache"));
+    fn a_large_file_is_rehashed_only_if_changed_or_recently_modified() {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, cache) = (dir.path().join("large"), dir.path().join("cache"));
         let file = File::create(&path).unwrap();
-        file.set_len(WORTH_KEEPING_BYTES).unwrap();
-        let ask = |path: &Path, age: u64| {
+        file.set_len(MIN_CACHED_CONTEXT_BYTES).unwrap();
+        let digest_of = |path: &Path, age: u64| {
             let now = SystemTime::now() + Duration::from_secs(age);
-            let mut digests = Digests::open(Some(&cache), folder.path(), now);
-            digests.of(path, &file.metadata().unwrap()).inspect(|_| digests.keep().unwrap()).ok()
+            let mut digests = Digests::open(Some(&cache), dir.path(), now);
+            digests.of(path, &file.metadata().unwrap()).inspect(|_| digests.save().unwrap()).ok()
         };
-        let unreadable = folder.path().join("missing");
-        let digest = ask(&path, 0).unwrap();
-        assert_eq!(ask(&unreadable, 0), None);
-        ask(&path, 60).unwrap();
-        assert_eq!(ask(&unreadable, 60), Some(digest));
+        let unreadable = dir.path().join("missing");
+        let digest = digest_of(&path, 0).unwrap();
+        assert_eq!(digest_of(&unreadable, 0), None);
+        digest_of(&path, 60).unwrap();
+        assert_eq!(digest_of(&unreadable, 60), Some(digest));
         file.set_modified(SystemTime::UNIX_EPOCH).unwrap();
-        assert_eq!(ask(&unreadable, 60), None);
+        assert_eq!(digest_of(&unreadable, 60), None);
     }
 }

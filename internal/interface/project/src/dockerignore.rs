@@ -59,17 +59,17 @@ impl Rule {
 
 /// Removes `.` and `..` components, and leading and trailing slashes, from a pattern.
 fn cleaned(pattern: &str) -> String {
-    let path = jaco_manifest::project_paths::normal(&format!("./{pattern}"));
+    let path = jaco_manifest::project_paths::normalize(&format!("./{pattern}"));
     path.strip_prefix("./").unwrap_or(&path).to_owned()
 }
 
 fn expression(pattern: &str) -> Option<String> {
     let literal = |c: char| format!("\\x{{{:x}}}", u32::from(c));
     // Docker treats `**.log` as a suffix match in any directory.
-    if let Some(ending) = pattern.strip_prefix("**").filter(|rest| !rest.starts_with('/'))
-        && !ending.contains(['*', '?', '[', ']', '\\'])
+    if let Some(suffix) = pattern.strip_prefix("**").filter(|rest| !rest.starts_with('/'))
+        && !suffix.contains(['*', '?', '[', ']', '\\'])
     {
-        return Some(format!(".*{}", String::from_iter(ending.chars().map(literal))));
+        return Some(format!(".*{}", String::from_iter(suffix.chars().map(literal))));
     }
     let mut expression = String::new();
     let mut rest = pattern.chars().peekable();
@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn patterns_mean_what_they_mean_to_docker() {
+    fn patterns_match_as_in_docker() {
         for (rules, excluded, included) in [
             ("log", "log log/a", "logs a/log"),
             ("/a/./b/../c/", "a/c a/c/d", "a a/b"),
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broken_pattern_is_refused_with_its_line() {
+    fn an_invalid_pattern_is_rejected_with_its_line_number() {
         for broken in ["[a", "!", "a\\", "[z-a]"] {
             assert!(DockerIgnore::parse(&format!("a\n{broken}")).err().unwrap().starts_with("line 2"), "{broken}");
         }

@@ -15,7 +15,7 @@ pub(crate) enum ProjectError {
     #[error("no service mounts {given} as a writable directory; use the path as written in the compose file")]
     NoSuchVolume { given: String },
     #[error("{path}: {first} and {second} are mutually exclusive")]
-    TwoChoices { path: String, first: &'static str, second: &'static str },
+    ConflictingChoices { path: String, first: &'static str, second: &'static str },
     #[error(
         "{key}: the total size of secrets and configs exceeds the limit of {}; mount large files under `volumes` \
          with `:ro`",
@@ -55,21 +55,21 @@ pub(crate) enum Problem {
     #[error("previews do not receive this file; create a version for previews at {own_path}")]
     WithheldFromPreview { own_path: String },
     #[error("previews do not receive files that Git does not track; `git add` it, or pass --allow-untracked PATH")]
-    NotOfBranch,
+    Untracked,
     #[error("cannot copy the directory while {0}")]
     InUse(InUse),
     #[error("variable {0} is not set; set it in .env, or pass `-e {0}`")]
     UnsetVariable(String),
     #[error("a secret or config must be a regular file")]
-    SecretIsNoFile,
+    SecretNotAFile,
     #[error("a build cannot use this type of secret")]
     SecretNotForBuilds,
     #[error("not a regular file")]
-    NoFile,
+    NotAFile,
     #[error("the file exceeds the limit of {}", size_text(*.limit_bytes))]
     TooLarge { limit_bytes: u64 },
     #[error("the build context must be a directory")]
-    ContextIsNoDirectory,
+    ContextNotADirectory,
     #[error("{0}; use .dockerignore to exclude files that the build does not need")]
     UnreadableContext(io::Error),
 }
@@ -106,7 +106,7 @@ impl From<ProjectError> for UserError {
         let coded = |code| UserError::new(code, error.to_string());
         match &error {
             ProjectError::Invalid { path, .. } => coded(ErrorCode::ProjectFileInvalid).with("path", path),
-            ProjectError::NoSuchVolume { .. } | ProjectError::TwoChoices { .. } => coded(ErrorCode::Usage),
+            ProjectError::NoSuchVolume { .. } | ProjectError::ConflictingChoices { .. } => coded(ErrorCode::Usage),
             ProjectError::Unbuildable { .. } => coded(ErrorCode::ValidationFailed),
             ProjectError::SecretsTooLarge { .. } => coded(ErrorCode::RequestTooLarge),
             ProjectError::FilesTooLarge { limit_bytes, .. } => {

@@ -48,13 +48,13 @@ pub enum Found {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Becomes {
     /// The value of the secret or config with this key.
-    Sealed(String),
+    Secret(String),
     /// A read-only directory.
     Files,
     /// A read-only file.
     File,
     /// A writable file, with a separate copy for each replica.
-    FileOfEachReplica,
+    FilePerReplica,
     /// A volume that starts empty.
     Volume,
     /// A volume that is initialized from project files.
@@ -69,7 +69,7 @@ pub enum Becomes {
 
 /// An entry of the upload plan.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Planned {
+pub struct PlanEntry {
     /// The path as written in the spec.
     pub path: String,
     /// What the path becomes in the cluster.
@@ -80,16 +80,16 @@ pub struct Planned {
     pub bytes: u64,
 }
 
-impl Planned {
+impl PlanEntry {
     /// Creates an entry for a path with no project files to upload.
     pub(crate) fn without_files(path: &str, becomes: Becomes) -> Self {
-        Planned { path: path.to_owned(), becomes, files: 0, bytes: 0 }
+        PlanEntry { path: path.to_owned(), becomes, files: 0, bytes: 0 }
     }
 }
 
 /// Everything that an apply uploads in addition to the two YAML documents.
 #[derive(Default)]
-pub struct Survey {
+pub struct ProjectScan {
     /// What was found at each path in the spec.
     pub paths: BTreeMap<String, Found>,
     /// The paths selected by [`Choices::merge_files`].
@@ -99,7 +99,7 @@ pub struct Survey {
     /// The values of secrets and configs, by keys such as `secrets.token`.
     pub secrets: BTreeMap<String, Vec<u8>>,
     /// What each path becomes in the cluster.
-    pub plan: Vec<Planned>,
+    pub plan: Vec<PlanEntry>,
     /// The read-only directories that do not exist and are uploaded empty.
     pub missing: Vec<String>,
     /// A warning that lists the files excluded from a preview's directories.

@@ -12,9 +12,9 @@ use jaco_types::BlobId;
 use tempfile::SpooledTempFile;
 
 /// A larger archive is spooled to a temporary file.
-const IN_MEMORY: usize = 64 << 20;
+const MAX_IN_MEMORY_BYTES: usize = 64 << 20;
 /// The minimum size of an archive entry. Counting it makes the size limit also bound the number of entries.
-const ENTRY_BYTES: u64 = 512;
+const MIN_ENTRY_BYTES: u64 = 512;
 /// Listing fails if there are more entries than this.
 const MAX_ENTRIES: usize = 200_000;
 
@@ -126,7 +126,7 @@ impl Tree {
 
     /// Returns the estimated archive size. A sparse file counts with its apparent size.
     pub(crate) fn bytes(&self) -> u64 {
-        self.files().fold(self.entries.len() as u64 * ENTRY_BYTES, |sum, (_, bytes)| sum.saturating_add(bytes))
+        self.files().fold(self.entries.len() as u64 * MIN_ENTRY_BYTES, |sum, (_, bytes)| sum.saturating_add(bytes))
     }
 
     /// Packs the tree. Symlinks are stored as links. If `boundary` is set, a link that points outside it is rejected.
@@ -137,7 +137,7 @@ impl Tree {
                 let name =
                     if path.as_os_str().is_empty() && !metadata.is_dir() { Path::new(SINGLE_FILE) } else { path };
                 kind_of(&absolute, metadata, boundary)
-                    .and_then(|kind| add(packer, &absolute, &Entry::of_project(name, kind, metadata), metadata))
+                    .and_then(|kind| add(packer, &absolute, &Entry::for_project_file(name, kind, metadata), metadata))
                     .map_err(at_path(&absolute))
             })
         })
@@ -145,10 +145,10 @@ impl Tree {
 }
 
 fn kind_of(path: &Path, metadata: &Metadata, boundary: Option<&Path>) -> io::Result<EntryKind> {
-    let refused = |text: &str| Err(io::Error::other(format!("{text}, or exclude it in .jacoignore")));
+    let reject = |text: &str| Err(io::Error::other(format!("{text}, or exclude it in .jacoignore")));
     match metadata.file_type() {
         _ if path.file_name().is_some_and(|name| name.to_str().is_none()) => {
-            refused("the file name is not valid UTF-8; rename it")
+            reject("the file name is not valid UTF-8; rename it")
         }
         kind if kind.is_dir() => Ok(EntryKind::Directory),
         kind if kind.is_file() => Ok(EntryKind::File),
@@ -156,11 +156,11 @@ fn kind_of(path: &Path, metadata: &Metadata, boundary: Option<&Path>) -> io::Res
             let target = path.read_link()?;
             let resolved = path.canonicalize().unwrap_or_else(|_| lexical(&path.with_file_name(&target)));
             if boundary.is_some_and(|boundary| !resolved.starts_with(boundary)) {
-                return refused("the symlink points outside the project; pass --allow-outside to upload it as a link");
+                return reject("the symlink points outside the project; pass --allow-outside to upload it as a link");
             }
             Ok(EntryKind::Link(target.into()))
         }
-        _ => refused("cannot upload a socket, pipe or device; remove it"),
+        _ => reject("cannot upload a socket, pipe or device; remove it"),
     }
 }
 
@@ -196,7 +196,7 @@ fn add(packer: &mut Packer<impl Write>, path: &Path, entry: &Entry, listed: &Met
 }
 
 fn blob(fill: impl FnOnce(&mut Packer<BufWriter<SpooledTempFile>>) -> io::Result<()>) -> io::Result<Blob> {
-    let mut packer = Packer::new(BufWriter::new(SpooledTempFile::new(IN_MEMORY)));
+    let mut packer = Packer::new(BufWriter::new(SpooledTempFile::new(MAX_IN_MEMORY_BYTES)));
     fill(&mut packer)?;
     let mut content = packer.finish()?.into_inner()?;
     content.rewind()?;

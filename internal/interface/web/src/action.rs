@@ -5,8 +5,8 @@ mod calls;
 use jaco_types::{ErrorCode, Role, UserError};
 use maud::{Markup, html};
 
-use crate::address::{self, Query, no_such_page, number};
-use crate::visit::Visitor;
+use crate::request_context::UserContext;
+use crate::urls::{self, Query, no_such_page, number};
 
 pub(crate) const PATH: &str = "/actions/";
 
@@ -87,10 +87,10 @@ impl Verb {
     }
 
     /// Returns whether the button is shown to this user. The API still authorizes the action.
-    pub(crate) fn is_offered_to(self, visitor: &Visitor) -> bool {
+    pub(crate) fn is_offered_to(self, user: &UserContext) -> bool {
         match self.section() {
-            Some(_) => visitor.role.allows(Role::Admin) && !visitor.is_limited,
-            None => visitor.role.allows(Role::Deployer),
+            Some(_) => user.role.allows(Role::Admin) && !user.is_scoped,
+            None => user.role.allows(Role::Deployer),
         }
     }
 }
@@ -137,15 +137,15 @@ impl Action {
     }
 
     /// Renders a button that links to the confirmation page.
-    pub(crate) fn button(&self, visitor: &Visitor) -> Markup {
-        let address = address::link(&self.verb.path(), &self.fields());
+    pub(crate) fn button(&self, user: &UserContext) -> Markup {
+        let url = urls::link(&self.verb.path(), &self.fields());
         let label = self.verb.label();
-        html! { @if self.verb.is_offered_to(visitor) { a.button href=(address) aria-label={ (label) " " (self.target) } { (label) } } }
+        html! { @if self.verb.is_offered_to(user) { a.button href=(url) aria-label={ (label) " " (self.target) } { (label) } } }
     }
 
     /// Returns the page to go back to after the action.
-    pub(crate) fn origin(&self) -> String {
-        self.verb.section().map_or_else(|| address::deployment(&self.deployment_and_service().0), str::to_owned)
+    pub(crate) fn return_url(&self) -> String {
+        self.verb.section().map_or_else(|| urls::deployment(&self.deployment_and_service().0), str::to_owned)
     }
 
     pub(crate) fn deployment_and_service(&self) -> (String, String) {
@@ -160,7 +160,7 @@ impl Action {
             Verb::Scale { replicas } => format!(
                 "{target} will be scaled to {}. The next apply resets the replica count to the value in the \
                  project's files.",
-                crate::parts::counted(replicas as usize, "replica")
+                crate::components::counted(replicas as usize, "replica")
             ),
             Verb::Restart => {
                 format!(
@@ -195,7 +195,7 @@ impl Action {
             Verb::Silence { hours } => {
                 format!(
                     "Alert notifications for {target} will be silenced for {}.",
-                    crate::parts::counted(hours as usize, "hour")
+                    crate::components::counted(hours as usize, "hour")
                 )
             }
             Verb::EndSilence => format!("Alert notifications for {target} will be sent again."),
@@ -231,7 +231,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_address_of_each_action_leads_back_to_it_and_to_its_command() {
+    fn each_action_round_trips_through_its_url_and_has_a_command() {
         for (action, command) in [
             (Verb::Scale { replicas: 3 }.on("shop/web"), "scale shop/web=3"),
             (Verb::Restart.on("shop"), "restart shop"),
@@ -247,18 +247,18 @@ mod tests {
             (Verb::Silence { hours: 4 }.on("x/$(a)&'b"), r"alert silence 'x/$(a)&'\''b' --for 4h"),
             (Verb::EndSilence.on("*"), "alert silence '*' --end"),
         ] {
-            let address = address::link(&action.verb.path(), &action.fields());
-            let (path, query) = address.split_once('?').unwrap();
+            let url = urls::link(&action.verb.path(), &action.fields());
+            let (path, query) = url.split_once('?').unwrap();
             assert_eq!(Action::at(path, &Query::parse(query.as_bytes())), Ok(action.clone()));
             assert_eq!(action.command(), format!("jaco {command}"));
         }
     }
 
     #[test]
-    fn a_target_that_a_shell_would_take_for_something_else_is_refused() {
+    fn a_target_that_is_unsafe_in_a_shell_command_is_rejected() {
         for query in ["", "target=--force", "target=a%0Areboot"] {
-            let refusal = Action::at("/actions/drain", &Query::parse(query.as_bytes())).unwrap_err();
-            assert_eq!(refusal.code, ErrorCode::Usage, "{query}");
+            let error = Action::at("/actions/drain", &Query::parse(query.as_bytes())).unwrap_err();
+            assert_eq!(error.code, ErrorCode::Usage, "{query}");
         }
     }
 }

@@ -8,8 +8,8 @@ use jaco_output::quantity::Quantity;
 use jaco_proto::v1;
 use maud::{Markup, html};
 
-use crate::address::link;
-use crate::parts::exact_time;
+use crate::components::exact_time;
+use crate::urls::link;
 
 const HEIGHT: f32 = 100.0;
 const MINUTE_MS: u64 = 60_000;
@@ -20,15 +20,15 @@ fn top_of_axis(highest: f32) -> f32 {
     if highest <= 0.0 {
         return 1.0;
     }
-    let least = highest * 1.25;
-    let power = 10_f32.powf(least.log10().floor());
-    [1.0, 2.0, 4.0, 6.0].map(|factor| factor * power).into_iter().find(|top| *top >= least).unwrap_or(10.0 * power)
+    let min_top = highest * 1.25;
+    let power = 10_f32.powf(min_top.log10().floor());
+    [1.0, 2.0, 4.0, 6.0].map(|factor| factor * power).into_iter().find(|top| *top >= min_top).unwrap_or(10.0 * power)
 }
 
 pub(crate) fn chart(history: &v1::UsageHistory, curve: &v1::Curve, quantity: &Quantity) -> Markup {
     let highest = curve.peaks.iter().chain(&curve.means).copied().filter(|value| value.is_finite()).fold(0.0, f32::max);
-    let top = top_of_axis(highest.max(quantity.least_top));
-    let figure = |value: f32| if value.is_finite() { (quantity.figure)(value) } else { "–".to_owned() };
+    let top = top_of_axis(highest.max(quantity.min_axis_top));
+    let format_value = |value: f32| if value.is_finite() { (quantity.format_value)(value) } else { "–".to_owned() };
     let time_ms = |point: usize| history.start_ms + point as u64 * history.step_ms;
     let has_logs = matches!(curve.kind.as_str(), "service" | "route");
     let peak_point = if has_logs { curve.peaks.iter().position(|peak| *peak >= highest) } else { None };
@@ -38,22 +38,22 @@ pub(crate) fn chart(history: &v1::UsageHistory, curve: &v1::Curve, quantity: &Qu
             figcaption {
                 strong { (quantity.title) }
                 span.faint {
-                    "mean " (figure(curve.mean)) " · "
+                    "mean " (format_value(curve.mean)) " · "
                     @if let Some(point) = peak_point {
-                        a href=(logs_at(curve, time_ms(point), history.step_ms)) title="Show the logs for this time" { "peak " (figure(curve.peak)) }
+                        a href=(logs_at(curve, time_ms(point), history.step_ms)) title="Show the logs for this time" { "peak " (format_value(curve.peak)) }
                     } @else {
-                        "peak " (figure(curve.peak))
+                        "peak " (format_value(curve.peak))
                     }
                 }
             }
-            div.scale aria-hidden="true" { span { (figure(top)) } span { (figure(top / 2.0)) } span { "0" } }
+            div.scale aria-hidden="true" { span { (format_value(top)) } span { (format_value(top / 2.0)) } span { "0" } }
             // Hidden from screen readers: the caption has the same information, and its link is keyboard accessible.
             svg viewBox={ "0 0 " (history.points) " " (HEIGHT) } preserveAspectRatio="none" aria-hidden="true" {
                 path.grid d=(format!("M0 0H{0}M0 {1}H{0}", history.points, HEIGHT / 2.0)) {}
                 path.peaks d=(outline(&curve.peaks, top, Shape::Area)) {}
                 path.means d=(outline(&curve.means, top, Shape::Line)) {}
                 @for (point, mean) in curve.means.iter().enumerate() {
-                    @let column = html! { rect x=(point) width="1" height=(HEIGHT) { title { (short_time(time_ms(point))) " · " (figure(*mean)) } } };
+                    @let column = html! { rect x=(point) width="1" height=(HEIGHT) { title { (short_time(time_ms(point))) " · " (format_value(*mean)) } } };
                     @if has_logs {
                         a href=(logs_at(curve, time_ms(point), history.step_ms)) tabindex="-1" { (column) }
                     } @else {
@@ -122,19 +122,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_time_without_a_measurement_is_a_break_and_not_a_zero() {
+    fn missing_data_is_drawn_as_a_gap_and_not_as_zero() {
         let values = [1.0, f32::NAN, 2.0, 0.0];
         assert_eq!(outline(&values, 2.0, Shape::Line), "M0 50.0L0.5 50.0H1M2 0.0L2.5 0.0L3.5 100.0H4");
         assert_eq!(outline(&values[..2], 2.0, Shape::Area), "M0 50.0L0.5 50.0H1V100H0Z");
     }
 
     #[test]
-    fn an_axis_ends_at_a_round_number_above_the_curve() {
+    fn the_axis_ends_at_a_round_number_above_the_highest_value() {
         assert_eq!([0.0, 0.7, 1.0, 17.0, 45.0, 52.0].map(top_of_axis), [1.0, 1.0, 2.0, 40.0, 60.0, 100.0]);
     }
 
     #[test]
-    fn a_point_leads_to_the_logs_of_its_minute() {
+    fn a_point_links_to_the_logs_of_its_minute() {
         let curve = v1::Curve {
             kind: "service".into(),
             name: "shop/web".into(),

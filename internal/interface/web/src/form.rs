@@ -9,13 +9,13 @@ use jaco_proto::v1::RequestId;
 use jaco_types::{ErrorCode, UserError};
 
 /// A form holds only a few names and a number.
-const FORM_BYTES: usize = 4096;
-const FORM_TIME: Duration = Duration::from_secs(10);
+const MAX_FORM_BYTES: usize = 4096;
+const FORM_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) async fn read_form(body: Body) -> Result<Bytes, UserError> {
-    let Ok(Ok(form)) = tokio::time::timeout(FORM_TIME, Limited::new(body, FORM_BYTES).collect()).await else {
+    let Ok(Ok(form)) = tokio::time::timeout(FORM_TIMEOUT, Limited::new(body, MAX_FORM_BYTES).collect()).await else {
         let text = format!(
-            "the request body is larger than {FORM_BYTES} bytes or was not received in time; nothing was changed"
+            "the request body is larger than {MAX_FORM_BYTES} bytes or was not received in time; nothing was changed"
         );
         return Err(UserError::new(ErrorCode::Usage, text));
     };

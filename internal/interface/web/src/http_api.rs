@@ -5,7 +5,7 @@ mod logs;
 mod options;
 
 use http::{HeaderValue, Request, Response, StatusCode, header};
-use jaco_client::{Body, Client, Endpoint, OwnServices, Staleness};
+use jaco_client::{Body, Client, Endpoint, InProcessServices, Staleness};
 use jaco_output::change::{Applied, DryRun, RolledBack};
 use jaco_output::printable::Marked;
 use jaco_output::problem::Problem;
@@ -15,9 +15,9 @@ use jaco_proto::v1;
 use jaco_types::UserError;
 use serde::Serialize;
 
-use crate::answers::{self, confined};
 use crate::form::read_form;
-use crate::visit::deadline;
+use crate::request_context::deadline;
+use crate::responses::{self, with_security_headers};
 use command::Command;
 use options::Options;
 
@@ -31,7 +31,7 @@ struct Problems {
     problems: Vec<Problem>,
 }
 
-pub(crate) async fn answer(request: Request<Body>, services: OwnServices) -> Result<Response<Body>, UserError> {
+pub(crate) async fn response(request: Request<Body>, services: InProcessServices) -> Result<Response<Body>, UserError> {
     let (head, body) = request.into_parts();
     let options = Options::read(head.uri.query().unwrap_or_default(), &read_form(body).await?)?;
     let command = Command::read(&head.method, head.uri.path(), options)?;
@@ -42,10 +42,10 @@ pub(crate) async fn answer(request: Request<Body>, services: OwnServices) -> Res
         Command::Problems(request) => {
             json(&Problems { problems: status(&client, request).await?.problems }, &staleness)
         }
-        Command::Logs(request) => logs::answer(&client, request).await,
+        Command::Logs(request) => logs::response(&client, request).await,
         Command::ChangeServices(request) => {
-            let answer = client.change_services(request, deadline()).await?;
-            json(&Applied::new(answer, None, Vec::new())?, &staleness)
+            let response = client.change_services(request, deadline()).await?;
+            json(&Applied::new(response, None, Vec::new())?, &staleness)
         }
         Command::Rollback(request) if request.dry_run => {
             json(&DryRun::of_rollback(client.rollback(request, deadline()).await?)?, &staleness)
@@ -67,13 +67,13 @@ fn json(view: &impl Serialize, staleness: &Staleness) -> Result<Response<Body>, 
         serde_json::to_string_pretty(view)
     };
     let text = text.map_err(|error| UserError::internal("cannot serialize the response as JSON", error))?;
-    Ok(confined(StatusCode::OK, JSON, Body::new(text + "\n")))
+    Ok(with_security_headers(StatusCode::OK, JSON, Body::new(text + "\n")))
 }
 
-pub(crate) fn refusal(error: &UserError) -> Response<Body> {
-    let mut answer = answers::refusal(error, JSON, json_error(error, error.code.exit_code()) + "\n");
-    if answer.status() == StatusCode::UNAUTHORIZED {
-        answer.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+pub(crate) fn error_response(error: &UserError) -> Response<Body> {
+    let mut response = responses::error_response(error, JSON, json_error(error, error.code.exit_code()) + "\n");
+    if response.status() == StatusCode::UNAUTHORIZED {
+        response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
     }
-    answer
+    response
 }

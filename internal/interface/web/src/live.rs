@@ -22,26 +22,26 @@ use jaco_types::{ErrorCode, UserError};
 use maud::Markup;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-use crate::frame;
+use crate::layout;
 use crate::pages::Page;
-use crate::pages::logs::Sequel;
-use crate::visit::{Visit, deadline};
+use crate::pages::logs::NextStep;
+use crate::request_context::{RequestContext, deadline};
 
 /// A page is rendered again at least this often, because relative times change and not all of its data has a watch.
-const REFRESH: Duration = Duration::from_secs(2);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 /// Limits the event rate to what a browser can render.
-const LEAST_PAUSE: Duration = Duration::from_millis(150);
+const MIN_EVENT_INTERVAL: Duration = Duration::from_millis(150);
 const ALIVE: &str = "event: alive\ndata:\n\n";
 const END: &str = "event: end\ndata:\n\n";
 
-pub(crate) fn events(visit: Visit, page: Page) -> BoxStream<'static, String> {
+pub(crate) fn events(context: RequestContext, page: Page) -> BoxStream<'static, String> {
     let live = Live {
-        client: visit.client,
+        client: context.client,
         page,
         watch: None,
         status: None,
-        sequel: Sequel::AnotherTry,
-        was_cut_off: false,
+        next_step: NextStep::Retry,
+        lacked_quorum: false,
         content: None,
         sent_hash: None,
         due: Instant::now(),
@@ -50,13 +50,14 @@ pub(crate) fn events(visit: Visit, page: Page) -> BoxStream<'static, String> {
         let mut live = live?;
         match Box::pin(live.next()).await {
             Ok(event) => Some((event, Some(live))),
-            Err(error) => Some((event("page", &frame::explained(&error)) + END, None)),
+            Err(error) => Some((event("page", &layout::error_content(&error)) + END, None)),
         }
     };
     let events = stream::unfold(Some(live), next).map(Some).chain(stream::iter([None]));
     // Heartbeats are sent even while a page waits for a slow call.
-    let signs_of_life = stream::repeat(Some(ALIVE.to_owned())).then(|sign| sleep(REFRESH).map(|()| sign));
-    let all = stream::select(events, signs_of_life).take_while(|event| ready(event.is_some()));
+    let heartbeats =
+        stream::repeat(Some(ALIVE.to_owned())).then(|heartbeat| sleep(REFRESH_INTERVAL).map(|()| heartbeat));
+    let all = stream::select(events, heartbeats).take_while(|event| ready(event.is_some()));
     all.filter_map(|event| ready(event.filter(|event| !event.is_empty()))).boxed()
 }
 
@@ -71,9 +72,9 @@ struct Live {
     watch: Option<Events<v1::StatusResponse>>,
     /// The latest status from the watch.
     status: Option<v1::StatusResponse>,
-    sequel: Sequel,
+    next_step: NextStep,
     /// Whether the node had no quorum at the last log search. The log page shows the notice from that time.
-    was_cut_off: bool,
+    lacked_quorum: bool,
     /// The cached content of a page that is too expensive to load on every refresh, and its expiry time.
     content: Option<(Markup, Instant)>,
     sent_hash: Option<u64>,
@@ -92,11 +93,11 @@ impl Live {
             Ok(shown) => shown,
             Err(error) if matches!(error.code, ErrorCode::TokenInvalid | ErrorCode::TokenRevoked) => return Err(error),
             Err(error) => {
-                self.sequel = Sequel::AnotherTry;
-                Some(frame::explained(&error))
+                self.next_step = NextStep::Retry;
+                Some(layout::error_content(&error))
             }
         };
-        self.due = Instant::now() + REFRESH;
+        self.due = Instant::now() + REFRESH_INTERVAL;
         let Some(shown) = shown else { return Ok(String::new()) };
         let mut hasher = DefaultHasher::new();
         shown.0.hash(&mut hasher);
@@ -107,13 +108,13 @@ impl Live {
     /// Waits for the next refresh, a status change, or new log lines. Returns the log lines, if any.
     async fn wait(&mut self) -> Option<Markup> {
         if self.sent_hash.is_some() {
-            sleep(LEAST_PAUSE).await;
+            sleep(MIN_EVENT_INTERVAL).await;
         }
-        if let Sequel::Lines(following) = &mut self.sequel {
+        if let NextStep::Lines(following) = &mut self.next_step {
             match following.next_lines(self.due).await {
                 Ok(lines) => return lines,
                 // The next refresh repeats the search, and shows the error if it persists.
-                Err(_) => (self.sequel, self.sent_hash) = (Sequel::AnotherTry, None),
+                Err(_) => (self.next_step, self.sent_hash) = (NextStep::Retry, None),
             }
         } else if let Some(watch) = &mut self.watch {
             match timeout_at(self.due, newest(watch)).await {
@@ -132,21 +133,21 @@ impl Live {
 
     /// Renders the page. Returns `None` for a log page that only needs new lines appended.
     async fn render(&mut self) -> Result<Option<Markup>, UserError> {
-        let visit = Visit::with(self.client.clone()).await?;
+        let context = RequestContext::load(self.client.clone()).await?;
         if let Page::Logs(search) = &self.page
             && search.is_followed()
         {
-            let is_cut_off = visit.visitor.cut_off_for.is_some();
-            if !matches!(self.sequel, Sequel::AnotherTry) && is_cut_off == self.was_cut_off {
+            let lacks_quorum = context.user.no_quorum_for.is_some();
+            if !matches!(self.next_step, NextStep::Retry) && lacks_quorum == self.lacked_quorum {
                 return Ok(None);
             }
-            let (sequel, content) = search.follow(&visit).await?;
-            (self.sequel, self.was_cut_off) = (sequel, is_cut_off);
+            let (next_step, content) = search.follow(&context).await?;
+            (self.next_step, self.lacked_quorum) = (next_step, lacks_quorum);
             // The browser may have more lines than the last page that was sent.
-            if matches!(self.sequel, Sequel::Lines(_)) {
+            if matches!(self.next_step, NextStep::Lines(_)) {
                 self.sent_hash = None;
             }
-            return Ok(Some(frame::with_notice(&visit.visitor, &content)));
+            return Ok(Some(layout::with_notice(&context.user, &content)));
         }
         if self.watch.is_none()
             && let Some(request) = self.page.watched()
@@ -157,10 +158,10 @@ impl Live {
             }
         }
         let (content, until) = match self.content.take().filter(|(_, until)| Instant::now() < *until) {
-            Some(kept) => kept,
-            None => (self.page.content(&visit, self.status.as_ref()).await?, Instant::now() + self.page.serves_for()),
+            Some(cached) => cached,
+            None => (self.page.content(&context, self.status.as_ref()).await?, Instant::now() + self.page.cache_ttl()),
         };
-        let shown = frame::with_notice(&visit.visitor, &content);
+        let shown = layout::with_notice(&context.user, &content);
         self.content = Some((content, until));
         Ok(Some(shown))
     }
@@ -180,7 +181,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_end_in_a_page_begins_no_other_event() {
+    fn a_line_break_in_a_page_cannot_inject_an_event() {
         let page = maud::html! { "a\n\nevent: end\rid: 1" };
         assert_eq!(event("page", &page), "event: page\ndata: a\ndata: \ndata: event: endid: 1\n\n");
     }

@@ -5,30 +5,30 @@ use jaco_client::Body;
 use jaco_types::UserError;
 use maud::{Markup, html};
 
-use crate::address::Query;
-use crate::answers::{self, ICON};
-use crate::frame::with_head;
-use crate::parts::prose;
+use crate::components::prose;
+use crate::layout::with_head;
+use crate::responses::{self, ICON};
+use crate::urls::Query;
 
 /// Marks a request from a browser that has a session and can log out.
 #[derive(Debug, Clone, Copy)]
 pub struct HasLogin;
 
-/// Renders the login form. `wanted` is the page that the browser requested.
-pub fn page(status: StatusCode, wanted: Option<&Uri>) -> Response<Body> {
+/// Renders the login form. `requested` is the page that the browser requested.
+pub fn page(status: StatusCode, requested: Option<&Uri>) -> Response<Body> {
     // A URL that starts with two slashes would point to another host.
-    let wanted = wanted.and_then(Uri::path_and_query).map(|address| address.as_str().trim_start_matches(['/', '\\']));
-    let way_on = html! {
+    let requested = requested.and_then(Uri::path_and_query).map(|url| url.as_str().trim_start_matches(['/', '\\']));
+    let continue_link = html! {
         // A browser omits the session cookie when it follows a link from another site.
-        @if let Some(wanted) = wanted { p.faint { "Already logged in? " a href={ "/" (wanted) } { "Continue" } } }
+        @if let Some(requested) = requested { p.faint { "Already logged in? " a href={ "/" (requested) } { "Continue" } } }
     };
-    answers::page(status, document(&html! {}, &way_on))
+    responses::page(status, document(&html! {}, &continue_link))
 }
 
 /// Renders the login form with the reason that the user must log in again.
-pub fn refusal(error: &UserError) -> Response<Body> {
+pub fn error_page(error: &UserError) -> Response<Body> {
     let notice = html! { p.notice.bad role="alert" { (prose(&error.message)) } };
-    answers::page(answers::status_of(error), document(&notice, &html! {}))
+    responses::page(responses::status_of(error), document(&notice, &html! {}))
 }
 
 /// Returns the login code from the form, exactly as typed.
@@ -39,7 +39,7 @@ pub fn code_in(form: &[u8]) -> String {
 fn document(above: &Markup, below: &Markup) -> Markup {
     let body = html! {
         main.login {
-            h1 { img src=(ICON.address()) alt="" width="30" height="30"; "Log in to JACO" }
+            h1 { img src=(ICON.url()) alt="" width="30" height="30"; "Log in to JACO" }
             (above)
             form.card.padded #login method="post" action="/login" {
                 p { "Run " code { "jaco ui --link" } ", and then open the link or enter the code here within one minute." }

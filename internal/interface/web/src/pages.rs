@@ -23,9 +23,9 @@ use jaco_types::UserError;
 use maud::Markup;
 
 use crate::action::Action;
-use crate::address::{Query, no_such_page, number};
-use crate::frame::Heading;
-use crate::visit::{Visit, deadline};
+use crate::layout::Heading;
+use crate::request_context::{RequestContext, deadline};
+use crate::urls::{Query, no_such_page, number};
 
 pub(crate) enum Page {
     Overview,
@@ -35,7 +35,7 @@ pub(crate) enum Page {
         number: u64,
     },
     Logs(logs::Search),
-    Charts(charts::Choice),
+    Charts(charts::Selection),
     Nodes,
     Routes,
     Sandboxes,
@@ -56,7 +56,7 @@ impl Page {
                 Page::Revision { deployment: (*name).to_owned(), number: number("the revision", revision)? }
             }
             ["logs"] => Page::Logs(logs::Search::of(query)),
-            ["charts"] => Page::Charts(charts::Choice::of(query)),
+            ["charts"] => Page::Charts(charts::Selection::of(query)),
             ["nodes"] => Page::Nodes,
             ["routes"] => Page::Routes,
             ["sandboxes"] => Page::Sandboxes,
@@ -89,9 +89,9 @@ impl Page {
         };
         // A confirmation page must not change while the user reads it, and past logs never change. The Images page
         // queries registries, which count those requests.
-        let is_still = matches!(self, Page::Confirmation(_) | Page::Images)
+        let is_static = matches!(self, Page::Confirmation(_) | Page::Images)
             || matches!(self, Page::Logs(search) if !search.is_followed());
-        Heading { title, section, is_live: !is_still }
+        Heading { title, section, is_live: !is_static }
     }
 
     /// Returns the request for the status that the page shows, if any.
@@ -105,7 +105,7 @@ impl Page {
     }
 
     /// Returns how long a live page's content is cached.
-    pub(crate) fn serves_for(&self) -> Duration {
+    pub(crate) fn cache_ttl(&self) -> Duration {
         match self {
             // Loading queries every node, and nodes take a sample only every 10 s.
             Page::Charts(_) => Duration::from_secs(10),
@@ -118,29 +118,29 @@ impl Page {
     /// Loads and renders the page. `watched` is the status for [`Page::watched`], if the caller already has it.
     pub(crate) async fn content(
         &self,
-        visit: &Visit,
+        context: &RequestContext,
         watched: Option<&v1::StatusResponse>,
     ) -> Result<Markup, UserError> {
-        let asked = match self.watched() {
-            Some(request) if watched.is_none() => visit.client.status(request, deadline()).await?,
+        let fetched = match self.watched() {
+            Some(request) if watched.is_none() => context.client.status(request, deadline()).await?,
             Some(_) | None => v1::StatusResponse::default(),
         };
-        let status = watched.unwrap_or(&asked);
-        let visitor = &visit.visitor;
+        let status = watched.unwrap_or(&fetched);
+        let user = &context.user;
         match self {
-            Page::Overview => overview::load(visit, status).await,
-            Page::Deployment(name) => deployment::load(visit, name, status).await,
-            Page::Revision { deployment, number } => revisions::load(visit, deployment, *number).await,
-            Page::Logs(search) => search.load(visit).await,
-            Page::Charts(choice) => charts::load(visit, choice).await,
-            Page::Nodes => Ok(nodes::render(visitor, status)),
-            Page::Routes => routes::load(visit, status).await,
-            Page::Sandboxes => sandboxes::load(visit).await,
-            Page::Images => images::load(visit).await,
-            Page::Backups => Ok(backups::render(visitor, status.backups.as_ref())),
-            Page::Alerts => alerts::load(visit).await,
-            Page::Audit(kind) => audit::load(visit, kind).await,
-            Page::Confirmation(action) => confirmation::load(visit, action).await,
+            Page::Overview => overview::load(context, status).await,
+            Page::Deployment(name) => deployment::load(context, name, status).await,
+            Page::Revision { deployment, number } => revisions::load(context, deployment, *number).await,
+            Page::Logs(search) => search.load(context).await,
+            Page::Charts(choice) => charts::load(context, choice).await,
+            Page::Nodes => Ok(nodes::render(user, status)),
+            Page::Routes => routes::load(context, status).await,
+            Page::Sandboxes => sandboxes::load(context).await,
+            Page::Images => images::load(context).await,
+            Page::Backups => Ok(backups::render(user, status.backups.as_ref())),
+            Page::Alerts => alerts::load(context).await,
+            Page::Audit(kind) => audit::load(context, kind).await,
+            Page::Confirmation(action) => confirmation::load(context, action).await,
         }
     }
 }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use instant_acme::{Account, CertificateIdentifier, ExternalAccountKey, NewAccount};
-use jaco_identity::WebFacts;
+use jaco_identity::WebCertificateInfo;
 use jaco_state::View;
 use jaco_types::{AcmeAccount, AcmeSettings, Claim, ClaimKind, IssuedCertificate, is_email_address};
 
@@ -25,11 +25,11 @@ mod order;
 /// Once this many accounts exist, deployments with a new `acme_email` use the cluster's account.
 const MAX_ACCOUNTS: usize = 100;
 /// Bounds for the interval between renewal information (ARI) queries. The CA chooses the interval within them.
-const ASK_EVERY: Duration = Duration::from_hours(6);
-const ASK_AT_MOST_EVERY: Duration = Duration::from_secs(60);
+const MAX_ARI_INTERVAL: Duration = Duration::from_hours(6);
+const MIN_ARI_INTERVAL: Duration = Duration::from_secs(60);
 
 /// An ACME account that is loaded for one job.
-pub(crate) struct OpenAccount<'a> {
+pub(crate) struct AccountSession<'a> {
     job: &'a Job,
     settings: &'a AcmeSettings,
     account: Account,
@@ -38,7 +38,7 @@ pub(crate) struct OpenAccount<'a> {
     https: Https,
 }
 
-impl<'a> OpenAccount<'a> {
+impl<'a> AccountSession<'a> {
     /// Loads the account for the domain's contact address, creating it if necessary.
     async fn open(
         job: &'a Job,
@@ -48,10 +48,10 @@ impl<'a> OpenAccount<'a> {
     ) -> Result<Self, OrderError> {
         let name_for = |contact: &str| format!("{directory} {contact} {}", settings.eab_key_id);
         let view = job.issuer.store.view();
-        let has_room = |contact: &&str| {
+        let is_within_limit = |contact: &&str| {
             view.count::<AcmeAccount>() < MAX_ACCOUNTS || view.get::<AcmeAccount>(&name_for(contact)).is_some()
         };
-        let contact = deployment_contact(job, &view).filter(has_room).unwrap_or(&settings.email);
+        let contact = deployment_contact(job, &view).filter(is_within_limit).unwrap_or(&settings.email);
         let account_name = name_for(contact);
         if view.get::<AcmeAccount>(&account_name).is_none() {
             let _only_one = job.creating_account.lock().await;
@@ -60,26 +60,26 @@ impl<'a> OpenAccount<'a> {
             }
         }
         let view = job.issuer.store.view();
-        let stored = view.get::<AcmeAccount>(&account_name).ok_or(KeyError::AccountGone)?;
-        let credentials = serde_json::from_str(job.unseal(&view, stored, &stored.credentials)?.reveal())
-            .map_err(|_| KeyError::AccountDamaged)?;
+        let stored = view.get::<AcmeAccount>(&account_name).ok_or(KeyError::AccountNotFound)?;
+        let credentials = serde_json::from_str(job.decrypt(&view, stored, &stored.credentials)?.reveal())
+            .map_err(|_| KeyError::AccountCorrupt)?;
         let account = Account::builder_with_http(Box::new(https.clone())).from_credentials(credentials).await?;
-        Ok(OpenAccount { job, settings, account, account_name, https: https.clone() })
+        Ok(AccountSession { job, settings, account, account_name, https: https.clone() })
     }
 
     /// Stores the renewal time that the CA suggests (RFC 9773), and returns the delay until the next query.
-    pub(crate) async fn ask_renewal_time(job: &'a Job, settings: &'a AcmeSettings) -> Result<Duration, JobError> {
+    pub(crate) async fn query_renewal_time(job: &'a Job, settings: &'a AcmeSettings) -> Result<Duration, JobError> {
         let issued = job.record(&job.issuer.store.view()).issued;
-        let Some(issued) = issued else { return Ok(ASK_EVERY) };
-        let Some(id) = renewal_id(&issued) else { return Ok(ASK_EVERY) };
+        let Some(issued) = issued else { return Ok(MAX_ARI_INTERVAL) };
+        let Some(id) = renewal_id(&issued) else { return Ok(MAX_ARI_INTERVAL) };
         let https = Https::new(&settings.ca_root, &job.issuer.proxies).await?;
-        let asked = async {
+        let query = async {
             Ok::<_, OrderError>(
-                OpenAccount::open(job, settings, &settings.ca, &https).await?.account.renewal_info(&id).await?,
+                AccountSession::open(job, settings, &settings.ca, &https).await?.account.renewal_info(&id).await?,
             )
         };
         // Many CAs suggest no time. The certificate is then renewed after two thirds of its lifetime.
-        let Ok((info, pause)) = asked.await else { return Ok(ASK_EVERY) };
+        let Ok((info, delay)) = query.await else { return Ok(MAX_ARI_INTERVAL) };
         let window = info.suggested_window;
         let [start_ms, end_ms] =
             [window.start, window.end].map(|time| u64::try_from(time.unix_timestamp()).unwrap_or(0) * 1000);
@@ -88,12 +88,12 @@ impl<'a> OpenAccount<'a> {
             Ok(())
         })
         .await?;
-        Ok(pause.clamp(ASK_AT_MOST_EVERY, ASK_EVERY))
+        Ok(delay.clamp(MIN_ARI_INTERVAL, MAX_ARI_INTERVAL))
     }
 }
 
 fn renewal_id(issued: &IssuedCertificate) -> Option<CertificateIdentifier<'static>> {
-    let (key_id, serial) = WebFacts::read(&issued.chain).ok()?.renewal_id?;
+    let (key_id, serial) = WebCertificateInfo::read(&issued.chain).ok()?.renewal_id?;
     Some(CertificateIdentifier { authority_key_identifier: key_id.into(), serial: serial.into() })
 }
 
@@ -121,7 +121,7 @@ async fn create_account(
 ) -> Result<(), OrderError> {
     let Registration { directory, contact, name } = *registration;
     let hmac_key =
-        settings.eab_hmac_key.as_ref().map(|key| job.unseal(&job.issuer.store.view(), settings, key)).transpose()?;
+        settings.eab_hmac_key.as_ref().map(|key| job.decrypt(&job.issuer.store.view(), settings, key)).transpose()?;
     let binding = hmac_key
         .and_then(|key| decode_hmac_key(key.reveal()))
         .map(|key| ExternalAccountKey::new(settings.eab_key_id.clone(), &key));
@@ -133,7 +133,7 @@ async fn create_account(
         .await?;
     let credentials = serde_json::to_string(&credentials).map_err(KeyError::AccountNotEncoded)?.into();
     let stored = job.edit(|edit| {
-        let credentials = edit.keyring.seal_text::<AcmeAccount>(name, &credentials)?;
+        let credentials = edit.keyring.encrypt_text::<AcmeAccount>(name, &credentials)?;
         edit.transaction.check_absent::<AcmeAccount>(name).put(AcmeAccount {
             name: name.to_owned(),
             url: account.id().to_owned(),

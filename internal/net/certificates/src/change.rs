@@ -2,21 +2,21 @@
 
 use std::collections::BTreeMap;
 
-use jaco_controlplane::Sealing;
-use jaco_identity::{Keyring, WebCertificate, WebFacts};
+use jaco_controlplane::Encryption;
+use jaco_identity::{Keyring, WebCertificate, WebCertificateInfo};
 use jaco_state::{RequestId, Retry, Store, Transaction, UpdateError, View, update};
 use jaco_types::secret::SecretText;
 use jaco_types::{
     CLUSTER_KEY, ClusterMeta, CustomCertificate, Domain, InternalAuthority, ManagedCertificate, UserError,
 };
 
+use crate::encrypt::encrypt_certificate;
 use crate::error::{ChangeError, KeyError};
-use crate::plan::{MINUTE_MS, list};
-use crate::seal::seal_certificate;
+use crate::plan::{MINUTE_MS, join_domains};
 use crate::settings;
 
 /// Maximum number of custom certificates. Every routing table update scans all of them.
-const MAX_CUSTOM: usize = 256;
+const MAX_CUSTOM_CERTIFICATES: usize = 256;
 /// Maximum number of domains that the internal CA covers.
 const MAX_ZONES: usize = 64;
 
@@ -45,7 +45,7 @@ impl Change {
     pub async fn commit(
         &self,
         store: &dyn Store,
-        sealing: &Sealing,
+        sealing: &Encryption,
         actor: &str,
         request: Option<RequestId>,
         now_ms: u64,
@@ -64,7 +64,7 @@ impl Change {
                 Change::Remove(name) => remove(&mut transaction, view, name),
                 Change::Retry(domain) => retry(&mut transaction, view, domain, now_ms),
                 Change::Authority { domains, replace } => {
-                    authority(&mut transaction, view, &keyring, domains, *replace, now_ms)
+                    create_internal_ca(&mut transaction, view, &keyring, domains, *replace, now_ms)
                 }
                 Change::Set(values) => {
                     settings::set(&mut transaction, view, &keyring, values).map_err(ChangeError::Setting)
@@ -86,7 +86,7 @@ fn add(
     certificate: &WebCertificate,
     now_ms: u64,
 ) -> Result<(), ChangeError> {
-    let WebFacts { domains, not_before_ms, not_after_ms, .. } =
+    let WebCertificateInfo { domains, not_before_ms, not_after_ms, .. } =
         certificate.check().map_err(ChangeError::BadCertificate)?;
     let name = domains.first().cloned().ok_or(ChangeError::NoDnsName)?;
     if now_ms > not_after_ms {
@@ -95,18 +95,20 @@ fn add(
     if now_ms + MINUTE_MS < not_before_ms {
         return Err(ChangeError::NotValidYet { name, from_ms: not_before_ms });
     }
-    if view.count::<CustomCertificate>() >= MAX_CUSTOM && view.get::<CustomCertificate>(name.as_str()).is_none() {
-        return Err(ChangeError::TooManyCertificates { limit: MAX_CUSTOM });
+    if view.count::<CustomCertificate>() >= MAX_CUSTOM_CERTIFICATES
+        && view.get::<CustomCertificate>(name.as_str()).is_none()
+    {
+        return Err(ChangeError::TooManyCertificates { limit: MAX_CUSTOM_CERTIFICATES });
     }
-    let loses_cover = |routed: &&Domain| {
-        let is_served_by_replaced = view.custom_certificate(routed).is_some_and(|present| present.name == name);
+    let loses_coverage = |routed: &&Domain| {
+        let is_served_by_replaced = view.custom_certificate(routed).is_some_and(|existing| existing.name == name);
         let stays_covered = domains.iter().any(|domain| domain.covers(routed));
         is_served_by_replaced && !stays_covered
     };
-    if let Some(routed) = view.certificate_domains().into_keys().find(loses_cover) {
-        return Err(ChangeError::LosesCover { name, routed: routed.clone() });
+    if let Some(routed) = view.certificate_domains().into_keys().find(loses_coverage) {
+        return Err(ChangeError::LosesCoverage { name, routed: routed.clone() });
     }
-    let issued = seal_certificate::<CustomCertificate>(keyring, name.as_str(), certificate, now_ms)?;
+    let issued = encrypt_certificate::<CustomCertificate>(keyring, name.as_str(), certificate, now_ms)?;
     // A concurrent command may store a certificate with more names. A concurrently added route needs no check: it
     // receives a managed certificate, as it would a moment later.
     transaction.check_unchanged::<CustomCertificate>(name.as_str(), view.version::<CustomCertificate>(name.as_str()));
@@ -118,7 +120,7 @@ fn add(
 fn remove(transaction: &mut Transaction, view: &View, name: &Domain) -> Result<(), ChangeError> {
     let Some(version) = view.version::<CustomCertificate>(name.as_str()) else {
         return Err(match view.custom_certificate(name) {
-            Some(custom) => ChangeError::NamedOtherwise { name: name.clone(), covering: custom.name.clone() },
+            Some(custom) => ChangeError::NameMismatch { name: name.clone(), covering: custom.name.clone() },
             None => ChangeError::NotCustom(name.clone()),
         });
     };
@@ -134,7 +136,7 @@ fn retry(transaction: &mut Transaction, view: &View, domain: &Domain, now_ms: u6
         return Err(ChangeError::NothingToRetry(domain.clone()));
     };
     if failure.retry_not_before_ms > now_ms {
-        return Err(ChangeError::HeldByCa { domain: domain.clone(), until_ms: failure.retry_not_before_ms });
+        return Err(ChangeError::DelayedByCa { domain: domain.clone(), until_ms: failure.retry_not_before_ms });
     }
     failure.backoff_until_ms = 0;
     // The stored order may be the cause of the failures.
@@ -144,7 +146,7 @@ fn retry(transaction: &mut Transaction, view: &View, domain: &Domain, now_ms: u6
     Ok(())
 }
 
-fn authority(
+fn create_internal_ca(
     transaction: &mut Transaction,
     view: &View,
     keyring: &Keyring,
@@ -155,18 +157,22 @@ fn authority(
     if !(1..=MAX_ZONES).contains(&domains.len()) || domains.iter().any(|domain| domain.wildcard_base().is_some()) {
         return Err(ChangeError::BadZones { limit: MAX_ZONES });
     }
-    if !replace && let Some(present) = view.get::<InternalAuthority>(CLUSTER_KEY) {
+    if !replace && let Some(existing) = view.get::<InternalAuthority>(CLUSTER_KEY) {
         let is_same =
-            domains.len() == present.domains.len() && present.domains.iter().all(|domain| domains.contains(domain));
-        return if is_same { Ok(()) } else { Err(ChangeError::AuthorityExists { zones: list(&present.domains) }) };
+            domains.len() == existing.domains.len() && existing.domains.iter().all(|domain| domains.contains(domain));
+        return if is_same {
+            Ok(())
+        } else {
+            Err(ChangeError::AuthorityExists { zones: join_domains(&existing.domains) })
+        };
     }
     // Clients may have the root certificates of several clusters installed, and distinguish them by name.
     let root = WebCertificate::new_root(&format!("JACO internal {:08x}", rand::random::<u32>()), domains, now_ms)
         .map_err(KeyError::Certificate)?;
-    let root = seal_certificate::<InternalAuthority>(keyring, CLUSTER_KEY, &root, now_ms)?;
+    let root = encrypt_certificate::<InternalAuthority>(keyring, CLUSTER_KEY, &root, now_ms)?;
     transaction.check_unchanged::<InternalAuthority>(CLUSTER_KEY, view.version::<InternalAuthority>(CLUSTER_KEY));
     transaction
         .put(InternalAuthority { domains: domains.to_vec(), root })
-        .audit("certificate_authority", [("domains", list(domains))]);
+        .audit("certificate_authority", [("domains", join_domains(domains))]);
     Ok(())
 }

@@ -31,17 +31,17 @@ pub(crate) fn set_one(site: &mut DashboardSite, key: &str, value: &str) -> Resul
     match (key, value) {
         ("dashboard_api", "true") => site.serves_api = true,
         ("dashboard_api", "false" | "") => site.serves_api = false,
-        ("dashboard_api", _) => return Err(SettingProblem::NoSwitch),
+        ("dashboard_api", _) => return Err(SettingProblem::NotBoolean),
         ("dashboard_tls", "auto" | "") => site.tls = RouteTls::Auto,
         ("dashboard_tls", "internal") => site.tls = RouteTls::Internal,
         ("dashboard_tls", "off") => site.tls = RouteTls::Off,
-        ("dashboard_tls", _) => return Err(SettingProblem::NoTlsMode),
+        ("dashboard_tls", _) => return Err(SettingProblem::InvalidTlsMode),
         ("dashboard_domain", "") => site.domain = None,
         ("dashboard_domain", _) => {
             if value.contains('*') || value.parse::<IpAddr>().is_ok() {
-                return Err(SettingProblem::NoSingleName);
+                return Err(SettingProblem::InvalidDomain);
             }
-            site.domain = Some(Domain::new(&value.to_ascii_lowercase()).map_err(|_| SettingProblem::NoSingleName)?);
+            site.domain = Some(Domain::new(&value.to_ascii_lowercase()).map_err(|_| SettingProblem::InvalidDomain)?);
         }
         _ => return Err(SettingProblem::UnknownDashboardKey),
     }

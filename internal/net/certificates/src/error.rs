@@ -4,7 +4,7 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use jaco_identity::{RandomError, SealError, WebError};
+use jaco_identity::{EncryptionError, RandomError, WebError};
 use jaco_state::{ProposeError, UpdateError};
 use jaco_types::{DeploymentName, Domain, ErrorCode, UserError};
 use tokio::task::JoinError;
@@ -13,7 +13,7 @@ use tokio::task::JoinError;
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum KeyError {
     #[error(transparent)]
-    Seal(#[from] SealError),
+    Encryption(#[from] EncryptionError),
     #[error(transparent)]
     Certificate(#[from] WebError),
     #[error(transparent)]
@@ -22,9 +22,9 @@ pub(crate) enum KeyError {
     AccountNotEncoded(serde_json::Error),
     /// The parser's message is omitted, because it may quote the account key.
     #[error("the stored ACME account is corrupt")]
-    AccountDamaged,
+    AccountCorrupt,
     #[error("the ACME account no longer exists")]
-    AccountGone,
+    AccountNotFound,
 }
 
 /// Why a job ended without storing a result.
@@ -35,7 +35,7 @@ pub(crate) enum JobError {
     #[error("cannot load the trusted root certificates")]
     Roots(#[source] Box<dyn std::error::Error + Send + Sync>),
     #[error("the certificate job terminated unexpectedly")]
-    BrokeOff(#[source] JoinError),
+    Aborted(#[source] JoinError),
     #[error(transparent)]
     Key(#[from] KeyError),
     /// A cluster state or data key operation failed, usually because this node is no longer the leader.
@@ -52,9 +52,9 @@ pub(crate) enum ChangeError {
     BadCertificate(WebError),
     #[error("the certificate has no DNS name in subjectAltName, so no browser accepts it")]
     NoDnsName,
-    #[error("the certificate for {name} expired at {}; obtain a new one", date(*.at_ms))]
+    #[error("the certificate for {name} expired at {}; obtain a new one", format_time(*.at_ms))]
     Expired { name: Domain, at_ms: u64 },
-    #[error("the certificate for {name} is not valid until {}; add it after that time", date(*.from_ms))]
+    #[error("the certificate for {name} is not valid until {}; add it after that time", format_time(*.from_ms))]
     NotValidYet { name: Domain, from_ms: u64 },
     #[error("a cluster can have at most {limit} custom certificates; remove one with `jaco certificate remove`")]
     TooManyCertificates { limit: usize },
@@ -62,15 +62,15 @@ pub(crate) enum ChangeError {
         "this certificate would replace the one that serves {routed}, but does not cover that domain; if this is \
          intended, run `jaco certificate remove '{name}'` first"
     )]
-    LosesCover { name: Domain, routed: Domain },
+    LosesCoverage { name: Domain, routed: Domain },
     #[error("no custom certificate is named {name}; the certificate that covers this domain is named '{covering}'")]
-    NamedOtherwise { name: Domain, covering: Domain },
+    NameMismatch { name: Domain, covering: Domain },
     #[error("no custom certificate is named {0}; certificates that JACO manages are deleted with their routes")]
     NotCustom(Domain),
     #[error("{0} has no failed order to retry; run `jaco certificate list` to see its status")]
     NothingToRetry(Domain),
-    #[error("the CA does not allow an order for {domain} until {}; the order is then retried automatically", date(*.until_ms))]
-    HeldByCa { domain: Domain, until_ms: u64 },
+    #[error("the CA does not allow an order for {domain} until {}; the order is then retried automatically", format_time(*.until_ms))]
+    DelayedByCa { domain: Domain, until_ms: u64 },
     #[error("--domains requires 1 to {limit} domains without `*.`; each domain includes all its subdomains")]
     BadZones { limit: usize },
     #[error(
@@ -93,9 +93,9 @@ pub(crate) enum SettingError {
     #[error("the leader has not stored the cluster settings yet; try again")]
     NotStoredYet,
     #[error("{key}: {problem}")]
-    Refused { key: String, problem: SettingProblem },
+    Rejected { key: String, problem: SettingProblem },
     #[error("acme_eab_key_id and acme_eab_hmac_key must be used together; set both in one command")]
-    HalfExternalAccount,
+    IncompleteEab,
     #[error("a node runs a version that does not support the dashboard; upgrade all nodes first")]
     DashboardUpgradePending,
     #[error("deployment {owner} has a route for {domain}; the dashboard requires a dedicated domain")]
@@ -108,25 +108,25 @@ pub(crate) enum SettingError {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SettingProblem {
     #[error("the value must be an https URL")]
-    NoHttpsUrl,
+    NotHttpsUrl,
     #[error("the value must be an email address")]
-    NoEmailAddress,
+    NotEmailAddress,
     #[error("the value must be base64url-encoded")]
-    NoBase64,
+    NotBase64,
     #[error("the value is too long, or contains spaces or other invalid characters")]
-    NoShortWord,
+    InvalidText,
     #[error(transparent)]
-    NoCertificate(WebError),
+    InvalidCertificate(WebError),
     #[error("the value must be true or false")]
-    NoSwitch,
+    NotBoolean,
     #[error("the value must be between 5s and 10m")]
-    SilenceOutOfRange,
+    TimeoutOutOfRange,
     #[error("the value must be auto, internal or off")]
-    NoTlsMode,
+    InvalidTlsMode,
     #[error("the value must be a single domain name, such as jaco.example.org")]
-    NoSingleName,
+    InvalidDomain,
     #[error("this setting cannot be changed after `jaco cluster init`")]
-    Fixed,
+    Immutable,
     #[error(
         "unknown cluster setting; `jaco cluster settings` lists the cluster settings, and all other settings are in \
          each node's jacod.yaml"
@@ -138,8 +138,8 @@ pub(crate) enum SettingProblem {
 
 impl SettingProblem {
     /// Converts the problem into an error for the setting `key`.
-    pub(crate) fn of(self, key: &str) -> SettingError {
-        SettingError::Refused { key: key.to_owned(), problem: self }
+    pub(crate) fn for_key(self, key: &str) -> SettingError {
+        SettingError::Rejected { key: key.to_owned(), problem: self }
     }
 }
 
@@ -170,7 +170,7 @@ impl From<JobError> for UserError {
         match error {
             JobError::WrongClock => UserError::new(ErrorCode::CertFailed, text),
             JobError::Roots(reason) => UserError::internal(text, reason),
-            JobError::BrokeOff(reason) => UserError::internal(text, reason),
+            JobError::Aborted(reason) => UserError::internal(text, reason),
             JobError::Key(error) => error.into(),
             JobError::Cluster(error) => error,
         }
@@ -186,15 +186,17 @@ impl From<ChangeError> for UserError {
             | ChangeError::NoDnsName
             | ChangeError::Expired { .. }
             | ChangeError::NotValidYet { .. }
-            | ChangeError::LosesCover { .. }
+            | ChangeError::LosesCoverage { .. }
             | ChangeError::BadZones { .. } => UserError::new(ErrorCode::ValidationFailed, text),
             ChangeError::TooManyCertificates { .. } => UserError::new(ErrorCode::RequestTooLarge, text),
-            ChangeError::NamedOtherwise { name: domain, .. }
+            ChangeError::NameMismatch { name: domain, .. }
             | ChangeError::NotCustom(domain)
             | ChangeError::NothingToRetry(domain) => {
                 UserError::new(ErrorCode::CertificateNotFound, text).with("domain", domain)
             }
-            ChangeError::HeldByCa { domain, .. } => UserError::new(ErrorCode::CertFailed, text).with("domain", domain),
+            ChangeError::DelayedByCa { domain, .. } => {
+                UserError::new(ErrorCode::CertFailed, text).with("domain", domain)
+            }
             ChangeError::AuthorityExists { .. } => UserError::new(ErrorCode::NameConflict, text),
             ChangeError::Setting(error) => error.into(),
             ChangeError::Key(error) => error.into(),
@@ -208,8 +210,8 @@ impl From<SettingError> for UserError {
         let text = error.to_string();
         match error {
             SettingError::NotStoredYet => UserError::new(ErrorCode::NoLeader, text),
-            SettingError::Refused { key, .. } => UserError::new(ErrorCode::ValidationFailed, text).with("field", key),
-            SettingError::HalfExternalAccount => UserError::new(ErrorCode::ValidationFailed, text),
+            SettingError::Rejected { key, .. } => UserError::new(ErrorCode::ValidationFailed, text).with("field", key),
+            SettingError::IncompleteEab => UserError::new(ErrorCode::ValidationFailed, text),
             SettingError::DashboardUpgradePending => UserError::new(ErrorCode::VersionIncompatible, text),
             SettingError::DashboardDomainTaken { domain, owner } => {
                 UserError::new(ErrorCode::RouteConflict, text).with("domain", domain).with("owner", owner)
@@ -220,6 +222,6 @@ impl From<SettingError> for UserError {
 }
 
 /// Formats a timestamp for errors and warnings.
-pub(crate) fn date(time_ms: u64) -> String {
+pub(crate) fn format_time(time_ms: u64) -> String {
     humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(time_ms)).to_string()
 }

@@ -11,12 +11,12 @@ use crate::plan::{self, HOUR_MS, MINUTE_MS};
 mod tests;
 
 /// Number of consecutive failures after which an order is abandoned for a new one.
-const RESUMED_AT_MOST: u32 = 3;
+const MAX_ORDER_FAILURES: u32 = 3;
 /// The staging CA has generous rate limits.
 const STAGING_BACKOFF_MS: u64 = 5 * MINUTE_MS;
 /// Maximum number of consecutive failures of one class that are audited. More would push other events out of the audit
 /// log.
-const AUDITED_FAILURES: u32 = 3;
+const MAX_AUDITED_FAILURES: u32 = 3;
 
 /// An attempt that produced no certificate. Its methods expect the record as it was before the failure.
 pub(crate) struct FailedAttempt<'a> {
@@ -29,18 +29,18 @@ pub(crate) struct FailedAttempt<'a> {
 impl FailedAttempt<'_> {
     pub(crate) fn is_audited(&self, record: &ManagedCertificate) -> bool {
         let is_of_new_class = record.failure.as_ref().is_none_or(|last| last.class != self.failure.class);
-        is_of_new_class || self.count(record) <= AUDITED_FAILURES
+        is_of_new_class || self.count(record) <= MAX_AUDITED_FAILURES
     }
 
     pub(crate) fn write_to(&self, record: &mut ManagedCertificate) {
         let class = self.failure.class;
         let count = self.count(record);
         // An order is still usable if the CA was only unreachable, unless the order itself is stuck.
-        let may_resume_order = class == FailureClass::CaUnreachable && count < RESUMED_AT_MOST;
+        let may_resume_order = class == FailureClass::CaUnreachable && count < MAX_ORDER_FAILURES;
         if !may_resume_order {
             record.order = None;
         }
-        if self.on_staging && self.has_asked_ca() && !plan::holds_production_back(class, count) {
+        if self.on_staging && self.has_contacted_ca() && !plan::blocks_production(class, count) {
             end_staging(record);
             return;
         }
@@ -49,14 +49,14 @@ impl FailedAttempt<'_> {
             message: self.failure.message.clone(),
             count,
             at_ms: self.at_ms,
-            backoff_until_ms: self.at_ms + self.pause_ms(record, count),
+            backoff_until_ms: self.at_ms + self.delay_ms(record, count),
             retry_not_before_ms: self.retry_not_before_ms(),
             source: self.goal.source.clone(),
             settings_version: self.goal.settings_version,
         });
     }
 
-    fn has_asked_ca(&self) -> bool {
+    fn has_contacted_ca(&self) -> bool {
         self.failure.class != FailureClass::NameNotFound
     }
 
@@ -64,14 +64,14 @@ impl FailedAttempt<'_> {
     fn count(&self, record: &ManagedCertificate) -> u32 {
         let last = record.failure.as_ref().filter(|last| last.source == self.goal.source);
         let before = last.map_or(0, |last| last.count);
-        if self.has_asked_ca() { before + 1 } else { before }
+        if self.has_contacted_ca() { before + 1 } else { before }
     }
 
-    fn pause_ms(&self, record: &ManagedCertificate, count: u32) -> u64 {
-        if !self.has_asked_ca() {
+    fn delay_ms(&self, record: &ManagedCertificate, count: u32) -> u64 {
+        if !self.has_contacted_ca() {
             0
-        } else if let Some(pause_ms) = plan::pause_of_busy_ca(self.failure.class, self.failure.retry_after, count) {
-            pause_ms
+        } else if let Some(delay_ms) = plan::busy_ca_delay_ms(self.failure.class, self.failure.retry_after, count) {
+            delay_ms
         } else if self.on_staging {
             STAGING_BACKOFF_MS
         } else {
@@ -83,8 +83,8 @@ impl FailedAttempt<'_> {
     fn retry_not_before_ms(&self) -> u64 {
         let Some(wait) = self.failure.retry_after else { return 0 };
         // Unless it is a rate limit, the delay must not outlast a short-lived certificate.
-        let longest_ms = if self.failure.class == FailureClass::RateLimited { u64::MAX } else { HOUR_MS };
-        self.at_ms + longest_ms.min(wait.as_millis() as u64)
+        let max_ms = if self.failure.class == FailureClass::RateLimited { u64::MAX } else { HOUR_MS };
+        self.at_ms + max_ms.min(wait.as_millis() as u64)
     }
 }
 

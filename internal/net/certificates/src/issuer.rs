@@ -4,7 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use jaco_controlplane::Sealing;
+use jaco_controlplane::Encryption;
 use jaco_state::{BoxFuture, Clock, Store, View};
 use jaco_types::{AcmeSettings, Domain, Node, NodeId, NodeStatus};
 
@@ -12,7 +12,7 @@ use crate::acme::hook::DnsHook;
 use crate::plan::Staging;
 
 /// The issuer's interface to the other nodes and to DNS.
-pub trait Surroundings: Send + Sync {
+pub trait IssuerNetwork: Send + Sync {
     /// Waits, with a timeout, until the ingress on every reachable node has applied this log index.
     fn routes_applied(&self, index: u64) -> BoxFuture<'_, ()>;
 
@@ -24,8 +24,9 @@ pub trait Surroundings: Send + Sync {
 /// Returns the other nodes that must serve a challenge before validation is requested. An unresponsive node would only
 /// delay every order.
 pub fn nodes_to_confirm(view: &View, own: NodeId) -> Vec<&Node> {
-    let is_heard = |node: &Node| view.get::<NodeStatus>(&node.id.to_string()).is_some_and(|status| !status.is_silent());
-    view.list::<Node>().filter(|node| node.id != own && is_heard(node)).collect()
+    let is_responsive =
+        |node: &Node| view.get::<NodeStatus>(&node.id.to_string()).is_some_and(|status| !status.is_unresponsive());
+    view.list::<Node>().filter(|node| node.id != own && is_responsive(node)).collect()
 }
 
 /// The dependencies that the leader needs to obtain certificates.
@@ -33,13 +34,13 @@ pub struct Issuer {
     /// The cluster state.
     pub store: Arc<dyn Store>,
     /// This node's key for encrypted values.
-    pub sealing: Sealing,
+    pub sealing: Encryption,
     /// Decides when certificates are due.
     pub clock: Arc<dyn Clock>,
     /// Access to the other nodes and to DNS.
-    pub surroundings: Arc<dyn Surroundings>,
+    pub network: Arc<dyn IssuerNetwork>,
     /// The settings from this node's configuration file. They become the cluster settings if none are stored yet.
-    pub first_settings: AcmeSettings,
+    pub initial_settings: AcmeSettings,
     /// Creates the DNS-01 records.
     pub dns_hook: Option<DnsHook>,
     /// The staging CA on which new domains are tested first.
@@ -55,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_challenge_waits_for_the_other_nodes_that_the_leader_hears() {
+    fn challenge_waits_only_for_other_responsive_nodes() {
         let cluster = jaco_testkit::cluster_store(&["own", "ready", "unreachable", "down", "new"]);
         for (id, state) in [(3, NodeState::Unreachable), (4, NodeState::Down)] {
             let status = cluster.store.view().get::<NodeStatus>(&NodeId(id).to_string()).unwrap().clone();

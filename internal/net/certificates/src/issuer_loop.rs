@@ -10,15 +10,15 @@ use jaco_identity::SessionTickets;
 use jaco_state::{Leadership, Transaction, View, commit};
 use jaco_task::{LoopBody, LoopSpec, Supervisor, TaskContext};
 use jaco_types::{
-    AcmeSettings, Actor, CLUSTER_KEY, CertificateSource, Claim, ClaimKind, ClusterMeta, DashboardSite, Domain,
-    ManagedCertificate, Part, TicketSecrets, UserError,
+    AcmeSettings, Actor, CLUSTER_KEY, CertificateSource, Claim, ClaimKind, ClusterMeta, Component, DashboardSite,
+    Domain, ManagedCertificate, TicketSecrets, UserError,
 };
 use tokio::task::{AbortHandle, JoinSet};
 
 use crate::error::{JobError, KeyError};
 use crate::issuer::Issuer;
 use crate::job::{Goal, Job};
-use crate::plan::{self, DAY_MS, Supply};
+use crate::plan::{self, DAY_MS, Provisioning};
 use crate::status::statuses;
 use crate::work::Work;
 
@@ -28,11 +28,11 @@ pub const ISSUER: &str = "domain-certificates";
 /// delay a renewal.
 const MAX_JOBS: usize = 8;
 /// How often to check for finished jobs.
-const JOB_POLL: Duration = Duration::from_millis(100);
+const JOB_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Delay after a job that could not store its result.
-const ERROR_PAUSE: Duration = Duration::from_secs(60);
-const WARN_EVERY: Duration = Duration::from_hours(1);
-const DELETES_AT_ONCE: usize = 500;
+const ERROR_DELAY: Duration = Duration::from_secs(60);
+const WARN_INTERVAL: Duration = Duration::from_hours(1);
+const MAX_DELETES_PER_PASS: usize = 500;
 
 impl Issuer {
     /// Starts the control loop, which checks the clock and the leadership once per `tick`.
@@ -46,31 +46,31 @@ impl Issuer {
             warn_at: Duration::ZERO,
         };
         supervisor.spawn_woken_loop(LoopSpec::new(ISSUER, tick), body, move |wake| {
-            wake_on_changes(Arc::clone(&store), wake, Part::Issuer)
+            wake_on_changes(Arc::clone(&store), wake, Component::Issuer)
         });
     }
 
     /// Returns the maintenance writes that do not belong to any job.
-    fn upkeep(&self, view: &View) -> Result<Transaction, JobError> {
+    fn maintenance(&self, view: &View) -> Result<Transaction, JobError> {
         let domains = view.certificate_domains();
         let now_ms = self.clock.now_ms();
         let mut transaction = Transaction::new(Actor::System);
         if view.version::<AcmeSettings>(CLUSTER_KEY).is_none() {
-            transaction.check_absent::<AcmeSettings>(CLUSTER_KEY).put(self.first_settings.clone());
+            transaction.check_absent::<AcmeSettings>(CLUSTER_KEY).put(self.initial_settings.clone());
         }
         let unused = view.list::<ManagedCertificate>().filter(|record| !domains.contains_key(&record.domain));
-        delete_unless_needed_again(&mut transaction, view, &Vec::from_iter(unused.take(DELETES_AT_ONCE)));
+        delete_unless_needed_again(&mut transaction, view, &Vec::from_iter(unused.take(MAX_DELETES_PER_PASS)));
         let tickets = view.get::<TicketSecrets>(CLUSTER_KEY);
         let is_secret_due = tickets.is_none_or(|tickets| now_ms.abs_diff(tickets.made_at_ms) >= DAY_MS);
         if is_secret_due && !domains.is_empty() {
             let secret = SessionTickets::new_secret().map_err(KeyError::Random)?;
-            let sealed = self
+            let encrypted = self
                 .sealing
                 .keyring_for(&mut transaction, view)?
-                .seal_text::<TicketSecrets>(CLUSTER_KEY, &secret)
-                .map_err(KeyError::Seal)?;
+                .encrypt_text::<TicketSecrets>(CLUSTER_KEY, &secret)
+                .map_err(KeyError::Encryption)?;
             let secrets =
-                [sealed].into_iter().chain(tickets.and_then(|tickets| tickets.secrets.first().cloned())).collect();
+                [encrypted].into_iter().chain(tickets.and_then(|tickets| tickets.secrets.first().cloned())).collect();
             transaction.check_unchanged::<TicketSecrets>(CLUSTER_KEY, view.version::<TicketSecrets>(CLUSTER_KEY));
             transaction.put(TicketSecrets { secrets, made_at_ms: now_ms });
         }
@@ -101,7 +101,7 @@ struct JobState {
     /// `None` once the job has finished.
     task: Option<AbortHandle>,
     /// The monotonic time before which the same work is not repeated.
-    rests_until: Duration,
+    not_before: Duration,
 }
 
 struct IssuerLoop {
@@ -118,7 +118,7 @@ impl LoopBody for IssuerLoop {
     async fn run(&mut self, context: &TaskContext) -> Result<(), UserError> {
         let issuer = Arc::clone(&self.issuer);
         // Take the view afterward, so that it includes the results of these jobs.
-        self.collect_ended_jobs();
+        self.collect_finished_jobs();
         let view = issuer.store.view();
         let has_https = view.cluster().is_some_and(ClusterMeta::has_https);
         let (Leadership::Leader { term }, true) = (issuer.store.leadership(), has_https) else {
@@ -130,31 +130,31 @@ impl LoopBody for IssuerLoop {
         self.start_jobs(&view, goals);
         self.warn_of_expiry(&view);
         if !self.tasks.is_empty() {
-            context.run_again_at(tokio::time::Instant::now() + JOB_POLL);
+            context.run_again_at(tokio::time::Instant::now() + JOB_POLL_INTERVAL);
         }
-        let mut upkeep = issuer.upkeep(&view)?;
-        if !upkeep.is_empty() {
-            upkeep.check_term(term);
-            commit(&issuer.store, upkeep).await.map_err(|error| error.user_error())?;
+        let mut maintenance = issuer.maintenance(&view)?;
+        if !maintenance.is_empty() {
+            maintenance.check_term(term);
+            commit(&issuer.store, maintenance).await.map_err(|error| error.user_error())?;
         }
         Ok(())
     }
 }
 
 fn goals(view: &View, term: u64, now_ms: u64) -> BTreeMap<&Domain, Goal> {
-    let goal = |(domain, tls)| match plan::supply(view, domain, tls, now_ms) {
-        Supply::Managed(source) => {
+    let goal = |(domain, tls)| match plan::provisioning(view, domain, tls, now_ms) {
+        Provisioning::Managed(source) => {
             Some((domain, Goal { source, term, settings_version: plan::settings_version(view) }))
         }
-        Supply::Custom(_) | Supply::Blocked { .. } => None,
+        Provisioning::Custom(_) | Provisioning::Blocked { .. } => None,
     };
     view.certificate_domains().into_iter().filter_map(goal).collect()
 }
 
 impl IssuerLoop {
-    fn collect_ended_jobs(&mut self) {
+    fn collect_finished_jobs(&mut self) {
         while let Some(ended) = self.tasks.try_join_next_with_id() {
-            let (id, result) = ended.unwrap_or_else(|error| (error.id(), Err(JobError::BrokeOff(error))));
+            let (id, result) = ended.unwrap_or_else(|error| (error.id(), Err(JobError::Aborted(error))));
             let result = result.map_err(UserError::from);
             let mut jobs = self.jobs.iter_mut();
             let Some((domain, job)) = jobs.find(|(_, job)| job.task.as_ref().is_some_and(|task| task.id() == id))
@@ -165,7 +165,7 @@ impl IssuerLoop {
                 tracing::warn!(%domain, %error, details = ?error.details, "certificate job was interrupted");
             }
             job.task = None;
-            job.rests_until = self.issuer.clock.monotonic() + result.unwrap_or(ERROR_PAUSE);
+            job.not_before = self.issuer.clock.monotonic() + result.unwrap_or(ERROR_DELAY);
         }
     }
 
@@ -179,7 +179,7 @@ impl IssuerLoop {
             .into_iter()
             .filter_map(|(domain, goal)| Some((self.due_work(view, domain, &goal)?, domain, goal)))
             .collect();
-        due.sort_by_key(|(work, domain, _)| (*work, self.jobs.get(domain).map(|job| job.rests_until)));
+        due.sort_by_key(|(work, domain, _)| (*work, self.jobs.get(domain).map(|job| job.not_before)));
         for (work, domain, goal) in due {
             let limit = if work == Work::Renew { MAX_JOBS } else { MAX_JOBS / 2 };
             if self.tasks.len() >= limit {
@@ -192,7 +192,7 @@ impl IssuerLoop {
                 creating_account: Arc::clone(&self.creating_account),
             };
             let task = Some(self.tasks.spawn(job.run(work)));
-            self.jobs.insert(domain.clone(), JobState { goal, work, task, rests_until: Duration::ZERO });
+            self.jobs.insert(domain.clone(), JobState { goal, work, task, not_before: Duration::ZERO });
         }
     }
 
@@ -206,10 +206,10 @@ impl IssuerLoop {
         let work = match (is_due, is_issued) {
             (true, true) => Work::Renew,
             (true, false) => Work::Issue,
-            (false, true) if matches!(goal.source, CertificateSource::Acme { .. }) => Work::AskRenewalTime,
+            (false, true) if matches!(goal.source, CertificateSource::Acme { .. }) => Work::QueryRenewalTime,
             (false, _) => return None,
         };
-        let is_busy = |job: &JobState| job.task.is_some() || (job.work == work && clock.monotonic() < job.rests_until);
+        let is_busy = |job: &JobState| job.task.is_some() || (job.work == work && clock.monotonic() < job.not_before);
         if self.jobs.get(domain).is_some_and(is_busy) { None } else { Some(work) }
     }
 
@@ -218,7 +218,7 @@ impl IssuerLoop {
         if clock.monotonic() >= self.warn_at {
             for warning in statuses(view, clock.now_ms()).into_iter().filter_map(|status| status.warning) {
                 tracing::warn!("{warning}");
-                self.warn_at = clock.monotonic() + WARN_EVERY;
+                self.warn_at = clock.monotonic() + WARN_INTERVAL;
             }
         }
     }

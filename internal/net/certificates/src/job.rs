@@ -6,7 +6,7 @@ use std::sync::Arc;
 use jaco_identity::Keyring;
 use jaco_state::{Retry, Transaction, View, update};
 use jaco_types::secret::SecretText;
-use jaco_types::{Actor, CertificateSource, Domain, ManagedCertificate, SealedValue, Stored};
+use jaco_types::{Actor, CertificateSource, Domain, EncryptedValue, ManagedCertificate, Stored};
 
 use crate::error::{JobError, KeyError};
 use crate::issuer::Issuer;
@@ -40,13 +40,13 @@ impl Job {
         view.get(self.domain.as_str()).cloned().unwrap_or_else(|| ManagedCertificate::new(self.domain.clone()))
     }
 
-    pub(crate) fn unseal<T: Stored>(
+    pub(crate) fn decrypt<T: Stored>(
         &self,
         view: &View,
         record: &T,
-        value: &SealedValue,
+        value: &EncryptedValue,
     ) -> Result<SecretText, JobError> {
-        Ok(self.issuer.sealing.keyring(view)?.open_text(record, value).map_err(KeyError::Seal)?)
+        Ok(self.issuer.sealing.keyring(view)?.decrypt_text(record, value).map_err(KeyError::Encryption)?)
     }
 
     /// Updates the domain's record, unless another leader has taken over.

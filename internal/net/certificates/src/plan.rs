@@ -22,13 +22,13 @@ pub const LETS_ENCRYPT: &str = instant_acme::LetsEncrypt::Production.url();
 const PRIVATE_ZONES: [&str; 10] =
     ["arpa", "corp", "example", "home", "internal", "invalid", "lan", "local", "localhost", "test"];
 /// How long before a custom certificate expires a managed certificate takes over.
-const TAKE_OVER_MS: u64 = 3 * DAY_MS;
+const TAKEOVER_WINDOW_MS: u64 = 3 * DAY_MS;
 /// Number of failed staging validations after which production is tried anyway.
-const STAGING_TRIES: u32 = 3;
+const MAX_STAGING_ATTEMPTS: u32 = 3;
 /// Number of consecutive failures for which a busy CA may set the backoff.
-const PAUSES_NAMED_BY_CA: u32 = 5;
+const MAX_CA_REQUESTED_DELAYS: u32 = 5;
 /// Let's Encrypt allows 300 orders per account in three hours. New domains leave some of them for renewals.
-const NEW_ORDERS: usize = 250;
+const MAX_NEW_ORDERS: usize = 250;
 pub(crate) const ORDER_WINDOW_MS: u64 = 3 * HOUR_MS;
 
 /// A production ACME directory whose new domains are first tested on a staging directory.
@@ -58,7 +58,7 @@ impl Staging {
 }
 
 /// How a domain obtains its certificate.
-pub(crate) enum Supply<'a> {
+pub(crate) enum Provisioning<'a> {
     Custom(&'a CustomCertificate),
     Managed(CertificateSource),
     /// The domain cannot obtain a certificate until an operator intervenes.
@@ -70,18 +70,18 @@ pub(crate) enum Supply<'a> {
 
 /// Decides how a domain obtains its certificate. A custom certificate takes precedence, but a managed one is ordered if
 /// it is about to expire and has not been replaced.
-pub(crate) fn supply<'a>(view: &'a View, domain: &Domain, tls: RouteTls, now_ms: u64) -> Supply<'a> {
-    match (view.custom_certificate(domain), managed_supply(view, domain, tls)) {
-        (Some(custom), managed @ Supply::Managed(_)) if is_forgotten(&custom.issued, now_ms) => managed,
-        (Some(custom), _) => Supply::Custom(custom),
+pub(crate) fn provisioning<'a>(view: &'a View, domain: &Domain, tls: RouteTls, now_ms: u64) -> Provisioning<'a> {
+    match (view.custom_certificate(domain), managed_provisioning(view, domain, tls)) {
+        (Some(custom), managed @ Provisioning::Managed(_)) if is_about_to_expire(&custom.issued, now_ms) => managed,
+        (Some(custom), _) => Provisioning::Custom(custom),
         (None, managed) => managed,
     }
 }
 
 /// Returns whether a custom certificate is about to expire. A certificate with a lifetime of a few days is always that
 /// close to expiry, so it must also be overdue.
-fn is_forgotten(custom: &IssuedCertificate, now_ms: u64) -> bool {
-    now_ms + TAKE_OVER_MS >= custom.not_after_ms && is_overdue(custom, now_ms)
+fn is_about_to_expire(custom: &IssuedCertificate, now_ms: u64) -> bool {
+    now_ms + TAKEOVER_WINDOW_MS >= custom.not_after_ms && is_overdue(custom, now_ms)
 }
 
 /// Returns whether this leader may replace an internal certificate. With a wrong clock, it would replace valid
@@ -91,10 +91,10 @@ pub(crate) fn is_clock_credible(view: &View, root: &IssuedCertificate, now_ms: u
     now_ms >= root.not_before_ms && disagreeing * 2 <= view.count::<NodeStatus>()
 }
 
-const OWN_AUTHORITY: &str = "run `jaco cluster set dashboard_tls=internal`";
+const INTERNAL_CA_ADVICE: &str = "run `jaco cluster set dashboard_tls=internal`";
 
-fn managed_supply<'a>(view: &'a View, domain: &Domain, tls: RouteTls) -> Supply<'a> {
-    let blocked = |result, advice: &str| Supply::Blocked { result, advice: advice.to_owned() };
+fn managed_provisioning<'a>(view: &'a View, domain: &Domain, tls: RouteTls) -> Provisioning<'a> {
+    let blocked = |result, advice: &str| Provisioning::Blocked { result, advice: advice.to_owned() };
     let Some(acme) = view.get::<AcmeSettings>(CLUSTER_KEY) else {
         return blocked("upgrade_pending", "certificates are issued once all nodes run a version that supports HTTPS");
     };
@@ -103,28 +103,28 @@ fn managed_supply<'a>(view: &'a View, domain: &Domain, tls: RouteTls) -> Supply<
     if domain.as_str().parse::<IpAddr>().is_ok() {
         blocked("not_a_name", "cannot issue a certificate for an IP address; use a domain name, or set `tls: off`")
     } else if tls == RouteTls::Internal {
-        internal_supply(view.get(CLUSTER_KEY), domain)
+        internal_provisioning(view.get(CLUSTER_KEY), domain)
     } else if !acme.enabled && is_private && is_dashboard {
-        blocked("acme_disabled", &format!("ACME is disabled; {OWN_AUTHORITY} or `jaco certificate add`"))
+        blocked("acme_disabled", &format!("ACME is disabled; {INTERNAL_CA_ADVICE} or `jaco certificate add`"))
     } else if !acme.enabled {
         blocked("acme_disabled", "ACME is disabled; run `jaco cluster set acme_enabled=true` or `jaco certificate add`")
     } else if is_private && acme.ca == LETS_ENCRYPT {
-        let way_out = if is_dashboard { OWN_AUTHORITY } else { "set `tls: internal` or `tls: off` on its routes" };
-        blocked("not_public", &format!("no public CA issues certificates for this domain; {way_out}"))
+        let remedy = if is_dashboard { INTERNAL_CA_ADVICE } else { "set `tls: internal` or `tls: off` on its routes" };
+        blocked("not_public", &format!("no public CA issues certificates for this domain; {remedy}"))
     } else {
-        Supply::Managed(CertificateSource::Acme { directory: acme.ca.clone() })
+        Provisioning::Managed(CertificateSource::Acme { directory: acme.ca.clone() })
     }
 }
 
-fn internal_supply<'a>(authority: Option<&InternalAuthority>, domain: &Domain) -> Supply<'a> {
+fn internal_provisioning<'a>(authority: Option<&InternalAuthority>, domain: &Domain) -> Provisioning<'a> {
     let name = domain.wildcard_base().unwrap_or(domain.as_str());
     let zone = ["home.arpa"].into_iter().chain(PRIVATE_ZONES).find(|zone| domain.is_within(zone)).unwrap_or(name);
     let advice = match authority {
         Some(authority) if authority.domains.iter().any(|zone| domain.is_within(zone.as_str())) => {
-            return Supply::Managed(CertificateSource::Internal { root: authority.root.serial.clone() });
+            return Provisioning::Managed(CertificateSource::Internal { root: authority.root.serial.clone() });
         }
         Some(authority) => {
-            let zones = list(&authority.domains);
+            let zones = join_domains(&authority.domains);
             format!(
                 "the internal CA covers only {zones}; create a new root certificate with `jaco certificate \
                  authority --replace --domains {zones},{zone}`"
@@ -135,10 +135,10 @@ fn internal_supply<'a>(authority: Option<&InternalAuthority>, domain: &Domain) -
              `jaco certificate authority --domains {zone}`"
         ),
     };
-    Supply::Blocked { result: "no_authority", advice }
+    Provisioning::Blocked { result: "no_authority", advice }
 }
 
-pub(crate) fn list(domains: &[Domain]) -> String {
+pub(crate) fn join_domains(domains: &[Domain]) -> String {
     domains.iter().map(Domain::as_str).collect::<Vec<_>>().join(",")
 }
 
@@ -174,14 +174,14 @@ pub(crate) fn is_from_future(time_ms: u64, now_ms: u64) -> bool {
 }
 
 fn renewal_ms(record: &ManagedCertificate, issued: &IssuedCertificate, now_ms: u64) -> u64 {
-    let due = record.suggested_renewal_ms.unwrap_or(issued.not_before_ms + issued.life_ms() / 3 * 2);
+    let due = record.suggested_renewal_ms.unwrap_or(issued.not_before_ms + issued.lifetime_ms() / 3 * 2);
     match (is_from_future(issued.stored_at_ms, now_ms), &record.source) {
         // The same wrong clock dated the certificate, so it is not valid yet.
         (true, Some(CertificateSource::Internal { .. })) => 0,
         (true, Some(CertificateSource::Acme { .. }) | None) => due,
         // If the leader's clock is far ahead, every new certificate looks due. The minimum age prevents an endless
         // series of orders.
-        (false, _) => due.max(issued.stored_at_ms + (issued.life_ms() / 10).min(6 * HOUR_MS)),
+        (false, _) => due.max(issued.stored_at_ms + (issued.lifetime_ms() / 10).min(6 * HOUR_MS)),
     }
 }
 
@@ -191,12 +191,12 @@ pub(crate) fn time_in_window(issued: &IssuedCertificate, start_ms: u64, end_ms: 
     let mut jitter = DefaultHasher::new();
     issued.serial.hash(&mut jitter);
     (start_ms + jitter.finish() % end_ms.saturating_sub(start_ms).max(1))
-        .min(issued.not_after_ms - issued.life_ms() / 5)
+        .min(issued.not_after_ms - issued.lifetime_ms() / 5)
 }
 
 /// Returns whether a certificate is so close to expiry that it should already have been renewed.
 pub(crate) fn is_overdue(issued: &IssuedCertificate, now_ms: u64) -> bool {
-    now_ms + (issued.life_ms() / 6).min(30 * DAY_MS) >= issued.not_after_ms
+    now_ms + (issued.lifetime_ms() / 6).min(30 * DAY_MS) >= issued.not_after_ms
 }
 
 /// Returns the backoff after this many consecutive failures. A very short-lived certificate still gets several attempts
@@ -208,33 +208,33 @@ pub(crate) fn backoff_ms(failures: u32, issued: Option<&IssuedCertificate>, now_
     const FIRST_BACKOFF_MS: u64 = 15 * MINUTE_MS;
     let doublings = failures.clamp(1, 3) - 1 + failures.saturating_sub(24).min(5);
     let usual = (FIRST_BACKOFF_MS << doublings).min(DAY_MS);
-    issued.filter(|issued| now_ms < issued.not_after_ms).map_or(usual, |issued| usual.min(issued.life_ms() / 12))
+    issued.filter(|issued| now_ms < issued.not_after_ms).map_or(usual, |issued| usual.min(issued.lifetime_ms() / 12))
 }
 
 /// Returns the delay that a busy CA requested, if any. It applies only to the first few failures; after that, the
 /// regular backoff protects the CA.
-pub(crate) fn pause_of_busy_ca(
+pub(crate) fn busy_ca_delay_ms(
     class: FailureClass,
     retry_after: Option<std::time::Duration>,
     failures: u32,
 ) -> Option<u64> {
-    if class != FailureClass::CaUnreachable || failures > PAUSES_NAMED_BY_CA {
+    if class != FailureClass::CaUnreachable || failures > MAX_CA_REQUESTED_DELAYS {
         return None;
     }
-    let asked = retry_after?;
-    Some(u64::try_from(asked.as_millis()).unwrap_or(HOUR_MS).clamp(5_000, HOUR_MS))
+    let requested = retry_after?;
+    Some(u64::try_from(requested.as_millis()).unwrap_or(HOUR_MS).clamp(5_000, HOUR_MS))
 }
 
 /// Returns whether a staging failure blocks the production order. Only validation and CAA failures are likely to recur
 /// in production, and the staging CA itself may cause them.
-pub(crate) fn holds_production_back(class: FailureClass, failures: u32) -> bool {
-    matches!(class, FailureClass::Validation | FailureClass::Caa) && failures < STAGING_TRIES
+pub(crate) fn blocks_production(class: FailureClass, failures: u32) -> bool {
+    matches!(class, FailureClass::Validation | FailureClass::Caa) && failures < MAX_STAGING_ATTEMPTS
 }
 
 /// Returns when an account with these recent orders may next place an order for a new domain, or `None` if it may do so
 /// now.
 pub(crate) fn orders_paused_until(orders_ms: &[u64], now_ms: u64) -> Option<u64> {
-    let oldest = orders_ms.iter().rev().filter(|at| !is_from_future(**at, now_ms)).nth(NEW_ORDERS - 1)?;
+    let oldest = orders_ms.iter().rev().filter(|at| !is_from_future(**at, now_ms)).nth(MAX_NEW_ORDERS - 1)?;
     let end_ms = oldest + ORDER_WINDOW_MS;
     (end_ms > now_ms).then_some(end_ms)
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use jaco_identity::{Keyring, WebFacts};
+use jaco_identity::{Keyring, WebCertificateInfo};
 use jaco_state::{Transaction, View};
 use jaco_types::secret::{HIDDEN, SecretText};
 use jaco_types::{AcmeSettings, CLUSTER_KEY, ClusterMeta, is_email_address};
@@ -21,7 +21,7 @@ pub fn settings_of(cluster: &ClusterMeta, acme: &AcmeSettings) -> BTreeMap<&'sta
         ("acme_ca", acme.ca.clone()),
         (
             "acme_ca_root",
-            WebFacts::read(&acme.ca_root)
+            WebCertificateInfo::read(&acme.ca_root)
                 .map(|root| format!("{} (serial {})", root.issuer, root.serial))
                 .unwrap_or_default(),
         ),
@@ -43,15 +43,17 @@ pub fn check_setting(key: &str, value: &str) -> Result<String, String> {
 fn stored_text(key: &str, value: &str) -> Result<String, SettingProblem> {
     let is_https =
         || value.parse::<http::Uri>().is_ok_and(|url| url.scheme_str() == Some("https") && !value.contains('@'));
-    let is_short_word = || value.len() <= MAX_VALUE_BYTES && value.bytes().all(|byte| byte.is_ascii_graphic());
+    let is_valid_text = || value.len() <= MAX_VALUE_BYTES && value.bytes().all(|byte| byte.is_ascii_graphic());
     match key {
         "acme_ca" if value.is_empty() => Ok(LETS_ENCRYPT.to_owned()),
         _ if value.is_empty() => Ok(String::new()),
-        "acme_ca_root" => WebFacts::read(value).map(|root| root.chain).map_err(SettingProblem::NoCertificate),
-        "acme_ca" if !is_https() => Err(SettingProblem::NoHttpsUrl),
-        "acme_email" if !is_email_address(value) => Err(SettingProblem::NoEmailAddress),
-        "acme_eab_hmac_key" if decode_hmac_key(value).is_none() => Err(SettingProblem::NoBase64),
-        _ if !is_short_word() => Err(SettingProblem::NoShortWord),
+        "acme_ca_root" => {
+            WebCertificateInfo::read(value).map(|root| root.chain).map_err(SettingProblem::InvalidCertificate)
+        }
+        "acme_ca" if !is_https() => Err(SettingProblem::NotHttpsUrl),
+        "acme_email" if !is_email_address(value) => Err(SettingProblem::NotEmailAddress),
+        "acme_eab_hmac_key" if decode_hmac_key(value).is_none() => Err(SettingProblem::NotBase64),
+        _ if !is_valid_text() => Err(SettingProblem::InvalidText),
         _ => Ok(value.to_owned()),
     }
 }
@@ -74,13 +76,13 @@ pub(crate) fn set(
     let mut site = dashboard_site::site_of(view);
     for (key, value) in values {
         if key.starts_with(dashboard_site::PREFIX) {
-            dashboard_site::set_one(&mut site, key, value.reveal()).map_err(|problem| problem.of(key))?;
+            dashboard_site::set_one(&mut site, key, value.reveal()).map_err(|problem| problem.for_key(key))?;
         } else {
             set_one(&mut cluster, &mut acme, keyring, key, value.reveal())?;
         }
     }
     if acme.eab_key_id.is_empty() != acme.eab_hmac_key.is_none() {
-        return Err(SettingError::HalfExternalAccount);
+        return Err(SettingError::IncompleteEab);
     }
     let all = settings_of(&cluster, &acme).into_iter().chain(dashboard_site::settings_of(&site));
     transaction.audit("cluster_set", all.filter(|(key, _)| values.contains_key(*key)));
@@ -101,29 +103,29 @@ fn set_one(
     key: &str,
     value: &str,
 ) -> Result<(), SettingError> {
-    let text = || stored_text(key, value).map_err(|problem| problem.of(key));
-    let switch = || value.parse().map_err(|_| SettingProblem::NoSwitch.of(key));
+    let text = || stored_text(key, value).map_err(|problem| problem.for_key(key));
+    let boolean = || value.parse().map_err(|_| SettingProblem::NotBoolean.for_key(key));
     match key {
         "acme_ca" => acme.ca = text()?,
         "acme_ca_root" => acme.ca_root = text()?,
         "acme_eab_hmac_key" if value.is_empty() => acme.eab_hmac_key = None,
         "acme_eab_hmac_key" => {
             acme.eab_hmac_key =
-                Some(keyring.seal_text::<AcmeSettings>(CLUSTER_KEY, &text()?.into()).map_err(KeyError::Seal)?)
+                Some(keyring.encrypt_text::<AcmeSettings>(CLUSTER_KEY, &text()?.into()).map_err(KeyError::Encryption)?)
         }
         "acme_eab_key_id" => acme.eab_key_id = text()?,
         "acme_email" => acme.email = text()?,
-        "acme_enabled" => acme.enabled = switch()?,
+        "acme_enabled" => acme.enabled = boolean()?,
         "acme_profile" => acme.profile = text()?,
-        "acme_skip_staging" => acme.skip_staging = switch()?,
+        "acme_skip_staging" => acme.skip_staging = boolean()?,
         "node_down_after" => {
-            let silence =
-                humantime::parse_duration(value).ok().filter(|silence| ClusterMeta::NODE_DOWN_AFTER.contains(silence));
+            let timeout =
+                humantime::parse_duration(value).ok().filter(|timeout| ClusterMeta::NODE_DOWN_AFTER.contains(timeout));
             cluster.node_down_after_ms =
-                silence.ok_or_else(|| SettingProblem::SilenceOutOfRange.of(key))?.as_millis() as u64;
+                timeout.ok_or_else(|| SettingProblem::TimeoutOutOfRange.for_key(key))?.as_millis() as u64;
         }
-        "ipam_pool" | "mesh_cidr" => return Err(SettingProblem::Fixed.of(key)),
-        _ => return Err(SettingProblem::UnknownKey.of(key)),
+        "ipam_pool" | "mesh_cidr" => return Err(SettingProblem::Immutable.for_key(key)),
+        _ => return Err(SettingProblem::UnknownKey.for_key(key)),
     }
     Ok(())
 }

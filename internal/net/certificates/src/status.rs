@@ -5,8 +5,8 @@ use jaco_types::{
     CLUSTER_KEY, CertificateSource, CustomCertificate, Domain, IssuedCertificate, ManagedCertificate, RouteTls,
 };
 
-use crate::error::date;
-use crate::plan::{self, Staging, Supply};
+use crate::error::format_time;
+use crate::plan::{self, Provisioning, Staging};
 
 /// The state of a domain's certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,7 +33,7 @@ pub struct CertificateStatus<'a> {
 /// listed under their own name.
 pub fn statuses(view: &View, now_ms: u64) -> Vec<CertificateStatus<'_>> {
     let domains = view.certificate_domains();
-    let mut all: Vec<_> = domains.iter().map(|(domain, tls)| of_domain(view, domain, *tls, now_ms)).collect();
+    let mut all: Vec<_> = domains.iter().map(|(domain, tls)| domain_status(view, domain, *tls, now_ms)).collect();
     for custom in view.list::<CustomCertificate>().filter(|custom| !domains.contains_key(&custom.name)) {
         let is_used = all.iter().any(|status| status.issued == Some(&custom.issued));
         let last_result = if is_used { "issued" } else { "unused" };
@@ -47,30 +47,30 @@ pub fn statuses(view: &View, now_ms: u64) -> Vec<CertificateStatus<'_>> {
 }
 
 /// Returns the reason why a domain cannot obtain a certificate until an operator intervenes, if any.
-pub fn obstacle(view: &View, domain: &Domain, tls: RouteTls) -> Option<String> {
-    match plan::supply(view, domain, tls, view.now_ms()) {
-        Supply::Blocked { advice, .. } if tls.needs_certificate() => Some(advice),
-        Supply::Blocked { .. } | Supply::Custom(_) | Supply::Managed(_) => None,
+pub fn blocked_reason(view: &View, domain: &Domain, tls: RouteTls) -> Option<String> {
+    match plan::provisioning(view, domain, tls, view.now_ms()) {
+        Provisioning::Blocked { advice, .. } if tls.needs_certificate() => Some(advice),
+        Provisioning::Blocked { .. } | Provisioning::Custom(_) | Provisioning::Managed(_) => None,
     }
 }
 
-fn of_domain<'a>(view: &'a View, domain: &'a Domain, tls: RouteTls, now_ms: u64) -> CertificateStatus<'a> {
+fn domain_status<'a>(view: &'a View, domain: &'a Domain, tls: RouteTls, now_ms: u64) -> CertificateStatus<'a> {
     let record = view.get::<ManagedCertificate>(domain.as_str());
     let environment = if tls == RouteTls::Internal { "internal" } else { "production" };
     let mut status = CertificateStatus::new(domain, environment, record.and_then(|record| record.issued.as_ref()));
     let mut advice = "run `jaco certificate list` to see why it is not renewed";
-    match (plan::supply(view, domain, tls, now_ms), record) {
-        (Supply::Custom(custom), _) => {
+    match (plan::provisioning(view, domain, tls, now_ms), record) {
+        (Provisioning::Custom(custom), _) => {
             status = CertificateStatus::new(domain, "custom", Some(&custom.issued));
             advice = "replace it with `jaco certificate add`";
         }
-        (Supply::Blocked { result, advice }, _) => (status.last_result, status.message) = (result, Some(advice)),
-        (Supply::Managed(source), Some(record)) => status.add_attempts(view, record, &source, now_ms),
-        (Supply::Managed(_), None) => {}
+        (Provisioning::Blocked { result, advice }, _) => (status.last_result, status.message) = (result, Some(advice)),
+        (Provisioning::Managed(source), Some(record)) => status.add_attempts(view, record, &source, now_ms),
+        (Provisioning::Managed(_), None) => {}
     }
     status.warning = status.issued.filter(|issued| plan::is_overdue(issued, now_ms)).map(|issued| {
         let verb = if now_ms < issued.not_after_ms { "expires" } else { "expired" };
-        format!("the certificate for {domain} {verb} at {}; {advice}", date(issued.not_after_ms))
+        format!("the certificate for {domain} {verb} at {}; {advice}", format_time(issued.not_after_ms))
     });
     status
 }

@@ -6,22 +6,22 @@ use jaco_identity::WebCertificate;
 use jaco_types::{AcmeSettings, CLUSTER_KEY, CertificateSource, InternalAuthority, ManagedCertificate};
 
 use crate::acme::failure::{Failure, OrderError};
-use crate::acme::{OpenAccount, diagnosis};
+use crate::acme::{AccountSession, diagnosis};
+use crate::encrypt::encrypt_certificate;
 use crate::error::{JobError, KeyError};
 use crate::failed_attempt::{FailedAttempt, end_staging};
 use crate::job::{Edit, Job};
 use crate::plan;
-use crate::seal::seal_certificate;
 
 /// How often a nonexistent name is resolved again.
-const LOOKUP_EVERY: Duration = Duration::from_secs(20);
+const LOOKUP_INTERVAL: Duration = Duration::from_secs(20);
 
 /// The job kinds, most urgent first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Work {
     Renew,
     /// Queries the CA for the suggested renewal time (ARI).
-    AskRenewalTime,
+    QueryRenewalTime,
     Issue,
 }
 
@@ -40,7 +40,7 @@ impl Job {
         let Some(settings) = view.get::<AcmeSettings>(CLUSTER_KEY).cloned() else { return Ok(Duration::ZERO) };
         drop(view);
         match (work, &self.goal.source) {
-            (Work::AskRenewalTime, _) => return Box::pin(OpenAccount::ask_renewal_time(&self, &settings)).await,
+            (Work::QueryRenewalTime, _) => return Box::pin(AccountSession::query_renewal_time(&self, &settings)).await,
             (Work::Issue | Work::Renew, _) if !is_due => {}
             (Work::Issue | Work::Renew, CertificateSource::Internal { .. }) => self.sign().await?,
             (Work::Issue | Work::Renew, CertificateSource::Acme { .. }) => {
@@ -64,14 +64,14 @@ impl Job {
         }
         let root = WebCertificate {
             chain: authority.root.chain.clone(),
-            key: self.unseal(&view, authority, &authority.root.key)?,
+            key: self.decrypt(&view, authority, &authority.root.key)?,
         };
         self.store_certificate(&root.issue(&self.domain, now_ms).map_err(KeyError::Certificate)?, "internal").await
     }
 
     async fn order(&self, settings: &AcmeSettings, record: &ManagedCertificate) -> Result<Duration, JobError> {
         let on_staging = self.issuer.staging.applies(settings, record);
-        if let Some(missing) = diagnosis::missing_name(&*self.issuer.surroundings, &self.domain).await {
+        if let Some(missing) = diagnosis::check_name_exists(&*self.issuer.network, &self.domain).await {
             let is_stored = record
                 .failure
                 .as_ref()
@@ -79,10 +79,10 @@ impl Job {
             if !is_stored {
                 self.store_failure(&missing, on_staging).await?;
             }
-            return Ok(LOOKUP_EVERY);
+            return Ok(LOOKUP_INTERVAL);
         }
         let directory = if on_staging { &self.issuer.staging.directory } else { &settings.ca };
-        match OpenAccount::obtain(self, settings, directory).await {
+        match AccountSession::obtain(self, settings, directory).await {
             Ok(_untrusted) if on_staging => {
                 self.edit(|edit| {
                     end_staging(&mut edit.record);
@@ -101,7 +101,7 @@ impl Job {
         let domain = self.domain.as_str();
         self.edit(|Edit { record, transaction, keyring, .. }| {
             let issued =
-                seal_certificate::<ManagedCertificate>(keyring, domain, certificate, self.issuer.clock.now_ms())?;
+                encrypt_certificate::<ManagedCertificate>(keyring, domain, certificate, self.issuer.clock.now_ms())?;
             let event = if record.issued.is_some() { "certificate_renewed" } else { "certificate_issued" };
             transaction
                 .audit(event, [("domain", domain), ("acme_environment", environment), ("serial", &issued.serial)]);

@@ -17,11 +17,11 @@ use http::Request;
 use http::header::{HOST, USER_AGENT};
 use serde::Serialize;
 
-const QUEUED_LINES: usize = 4096;
+const MAX_QUEUED_LINES: usize = 4096;
 /// Client-controlled fields are truncated to this many bytes.
-const FIELD_BYTES: usize = 1024;
+const MAX_FIELD_BYTES: usize = 1024;
 /// At this size, the file is rotated to `<name>.1`, so that clients cannot fill the disk.
-const FILE_BYTES: u64 = 128 << 20;
+const MAX_FILE_BYTES: u64 = 128 << 20;
 
 /// The destination and contents of the access log.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -60,7 +60,7 @@ pub(crate) struct AccessLog {
 impl AccessLog {
     pub(crate) fn start(options: AccessLogOptions) -> io::Result<Self> {
         options.file.as_deref().map(open).transpose()?;
-        let (lines, queue) = sync_channel(QUEUED_LINES);
+        let (lines, queue) = sync_channel(MAX_QUEUED_LINES);
         let log = AccessLog { lines, with_query: options.with_query, dropped: Arc::default() };
         let dropped = Arc::clone(&log.dropped);
         std::thread::Builder::new()
@@ -71,18 +71,18 @@ impl AccessLog {
 
     /// Starts the log line for a request that has no response yet.
     pub(crate) fn begin<B>(&self, request: &Request<B>, client: IpAddr, scheme: &'static str) -> Box<Line> {
-        let cut = |text: &str| text[..text.floor_char_boundary(FIELD_BYTES)].to_owned();
+        let truncate = |text: &str| text[..text.floor_char_boundary(MAX_FIELD_BYTES)].to_owned();
         let field = |name| request.headers().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
         Box::new(Line {
             time: humantime::format_rfc3339_millis(SystemTime::now()).to_string(),
             client: client.to_string(),
             scheme,
-            method: cut(request.method().as_str()),
-            host: cut(request.uri().host().unwrap_or_else(|| field(HOST))),
-            path: cut(request.uri().path()),
-            query: if self.with_query { request.uri().query().map(cut) } else { None },
+            method: truncate(request.method().as_str()),
+            host: truncate(request.uri().host().unwrap_or_else(|| field(HOST))),
+            path: truncate(request.uri().path()),
+            query: if self.with_query { request.uri().query().map(truncate) } else { None },
             protocol: format!("{:?}", request.version()),
-            user_agent: cut(field(USER_AGENT)),
+            user_agent: truncate(field(USER_AGENT)),
             ..Line::default()
         })
     }
@@ -110,7 +110,7 @@ fn write_all(queue: &Receiver<Box<Line>>, file: Option<&Path>, dropped: &AtomicU
 
 /// Opens the log file. It is reopened for each batch, so logrotate may move it at any time.
 fn open(path: &Path) -> io::Result<File> {
-    if path.metadata().is_ok_and(|found| found.len() >= FILE_BYTES) {
+    if path.metadata().is_ok_and(|found| found.len() >= MAX_FILE_BYTES) {
         std::fs::rename(path, path.with_added_extension("1"))?;
     }
     OpenOptions::new().create(true).append(true).mode(0o640).open(path)

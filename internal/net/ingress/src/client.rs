@@ -44,14 +44,14 @@ impl ClientConnection {
         shared.memory.take(self.remote.guard.memory(), bytes, (shared.limits.memory, shared.limits.memory_per_client))
     }
 
-    pub(crate) fn give_back(&self, bytes: usize) {
-        self.worker.shared.memory.give_back(self.remote.guard.memory(), bytes);
+    pub(crate) fn release(&self, bytes: usize) {
+        self.worker.shared.memory.release(self.remote.guard.memory(), bytes);
     }
 }
 
 impl Drop for ClientConnection {
     fn drop(&mut self) {
-        self.worker.closed();
+        self.worker.record_closed();
         if let Some(counters) = self.first_route.get().and_then(|route| route.counters.get(self.worker.index)) {
             counters.connections.fetch_sub(1, Relaxed);
         }

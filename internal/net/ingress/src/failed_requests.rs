@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use jaco_types::{DeploymentName, ServiceName};
 
-const MOST_IN_A_SECOND: u32 = 10;
+const MAX_REPORTS_PER_SECOND: u32 = 10;
 
 /// A routed request with a response status of 500 or higher.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,7 +37,7 @@ pub struct FailedRequest {
 }
 
 /// Truncates a client-controlled string.
-pub(crate) fn cut(text: &str) -> String {
+pub(crate) fn truncate(text: &str) -> String {
     text[..text.floor_char_boundary(256)].to_owned()
 }
 
@@ -48,20 +48,20 @@ pub(crate) struct Throttle(Mutex<Window>);
 #[derive(Default)]
 struct Window {
     second: u64,
-    told: u32,
+    reported: u32,
     omitted: u64,
 }
 
 impl Throttle {
     /// Calls `report` with the number of omitted requests, unless this request is omitted too. `report` returns whether
     /// it succeeded.
-    pub(crate) fn offer(&self, now_ms: u64, tell: impl FnOnce(u64) -> bool) {
+    pub(crate) fn offer(&self, now_ms: u64, report: impl FnOnce(u64) -> bool) {
         let mut window = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if window.second != now_ms / 1000 {
-            (window.second, window.told) = (now_ms / 1000, 0);
+            (window.second, window.reported) = (now_ms / 1000, 0);
         }
-        if window.told < MOST_IN_A_SECOND && tell(window.omitted) {
-            (window.told, window.omitted) = (window.told + 1, 0);
+        if window.reported < MAX_REPORTS_PER_SECOND && report(window.omitted) {
+            (window.reported, window.omitted) = (window.reported + 1, 0);
         } else {
             window.omitted += 1;
         }
@@ -73,14 +73,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_flood_is_counted_and_told_with_the_next_request() {
-        let (throttle, mut told) = (Throttle::default(), Vec::new());
+    fn flood_is_counted_and_reported_with_the_next_request() {
+        let (throttle, mut reported) = (Throttle::default(), Vec::new());
         for now_ms in [5000; 25].into_iter().chain([6000, 6001]) {
             throttle.offer(now_ms, |omitted| {
-                told.push(omitted);
+                reported.push(omitted);
                 true
             });
         }
-        assert_eq!(told, [vec![0; 10], vec![15, 0]].concat());
+        assert_eq!(reported, [vec![0; 10], vec![15, 0]].concat());
     }
 }

@@ -47,7 +47,7 @@ mod upstream;
 mod worker;
 
 pub use access_log::AccessLogOptions;
-pub use dashboard::{DASHBOARD_REQUESTS, DashboardRequest};
+pub use dashboard::{DashboardRequest, MAX_DASHBOARD_REQUESTS};
 pub use failed_requests::FailedRequest;
 pub use failure_line::{FailureLine, failure_line};
 pub use limits::Limits;
@@ -55,7 +55,7 @@ pub use listen::{HttpListener, Scheme};
 pub use options::Options;
 pub use ports::{PortKeeper, PortSocket, unavailable_ports_report};
 pub use routes::{
-    Backend, Endpoint, Found, H2C_LABEL, PortRule, RouteRule, Router, Table, TableSecrets, Unseal, UpstreamProtocol,
+    Backend, Decryptor, Endpoint, Found, H2C_LABEL, PortRule, RouteRule, Router, Table, TableSecrets, UpstreamProtocol,
     render,
 };
 pub use server::{Ingress, StartError, WithdrawalResult};

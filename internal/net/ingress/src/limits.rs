@@ -31,7 +31,7 @@ pub struct Limits {
     /// Maximum bytes that all in-flight requests may reserve, because a node must keep its memory for its containers.
     pub memory: usize,
     /// Maximum size of a buffered response chunk, and of a response head. A slow client holds two chunks per request.
-    pub piece_bytes: usize,
+    pub chunk_bytes: usize,
     /// Maximum number of concurrent requests on one HTTP/2 connection; the client queues additional ones. This is the
     /// minimum that RFC 9113, 6.5.2 recommends.
     pub http2_streams: u32,
@@ -45,16 +45,16 @@ pub struct Limits {
     pub read_ahead: usize,
     /// Response bytes that an h2c replica on another node may send before the client reads them. This allows 300 Mbit/s
     /// at 25 ms.
-    pub distant_answer_bytes: usize,
+    pub remote_response_bytes: usize,
     /// Maximum number of concurrent responses with that window. Additional responses use `chunk_bytes`.
-    pub distant_answers: usize,
+    pub remote_responses: usize,
     /// Timeout for a client to send a complete request head. Until then, its connection only consumes resources.
     pub header_timeout: Duration,
     /// How long a connection may stay idle between requests. This exceeds the ten-minute idle timeout of cloud load
     /// balancers, because a request that races with the close fails.
     pub idle_timeout: Duration,
     /// Idle time after which an HTTP/1 connection frees its buffers. The next request allocates new ones.
-    pub rest_after: Duration,
+    pub park_after: Duration,
     /// How long a body transfer may stall because the client neither sends nor reads the next part, or because the
     /// replica does not read it. The connection is then closed; over HTTP/2, only the request is aborted.
     pub stall_timeout: Duration,
@@ -71,7 +71,7 @@ pub struct Limits {
     /// that races with the close fails.
     pub upstream_idle_timeout: Duration,
     /// How long a failed upstream receives no requests. A restart takes seconds.
-    pub eject_for: Duration,
+    pub ejection_period: Duration,
     /// Maximum number of retries. It is low, so that a request that crashes a service does not reach all its replicas.
     pub retries: u32,
     /// Rate limit for TLS handshakes per client; additional connections are closed. The sustained rate uses a few
@@ -83,12 +83,12 @@ pub struct Limits {
     /// time.
     pub auth_timeout: Duration,
     /// How long a request waits for a replica that is starting.
-    pub hold_for: Duration,
+    pub replica_wait_timeout: Duration,
     /// How long a request waits for a service that scales to zero, whose node may have to pull the image first.
-    pub wake_for: Duration,
+    pub wake_timeout: Duration,
     /// Maximum number of requests that wait for a replica, of which one client may use an eighth. Additional requests
     /// receive 503.
-    pub held_requests: u32,
+    pub waiting_requests: u32,
     /// Maximum number of responses that are compressed concurrently, each using up to 1 MiB. Additional responses are
     /// sent uncompressed.
     pub encoders: usize,
@@ -102,7 +102,7 @@ pub struct Limits {
     pub tcp_connections: usize,
     /// Idle timeout, in both directions, for a TCP connection through a published port. It is long, so that a database
     /// connection pool survives an idle weekend. TCP keep-alive detects a dead client within two minutes.
-    pub tcp_idle: Duration,
+    pub tcp_idle_timeout: Duration,
     /// Maximum number of flows (client address and port) across all published UDP ports. Each uses an ephemeral port,
     /// of which a host has only 28,232 for all its outgoing connections, including DNS. At the limit, each new flow
     /// evicts an old one.
@@ -110,10 +110,10 @@ pub struct Limits {
     /// Maximum number of UDP flows per client.
     pub udp_flows_per_client: usize,
     /// Idle timeout of a UDP flow.
-    pub udp_idle: Duration,
+    pub udp_idle_timeout: Duration,
     /// Idle timeout of a UDP flow until the replica has responded. It is shorter, so that datagrams with spoofed source
     /// addresses do not hold flows for long.
-    pub udp_unanswered: Duration,
+    pub udp_unreplied_timeout: Duration,
     /// How long TCP connections may stay open after their port is removed.
     pub port_linger: Duration,
 }
@@ -127,39 +127,39 @@ impl Default for Limits {
             connections: 32_768,
             memory_per_client: 256 * 1024 * 1024,
             memory: 2 * 1024 * 1024 * 1024,
-            piece_bytes: 32 * 1024,
+            chunk_bytes: 32 * 1024,
             http2_streams: 100,
             http2_stream_window: 8 * 1024 * 1024,
             http2_window: 20 * 1024 * 1024,
             read_ahead: 256 * 1024 * 1024,
-            distant_answer_bytes: 2 * 1024 * 1024,
-            distant_answers: 64,
+            remote_response_bytes: 2 * 1024 * 1024,
+            remote_responses: 64,
             header_timeout: Duration::from_secs(10),
             idle_timeout: Duration::from_secs(620),
-            rest_after: Duration::from_secs(1),
+            park_after: Duration::from_secs(1),
             stall_timeout: Duration::from_secs(60),
             ping_timeout: Duration::from_secs(20),
             connect_timeout: Duration::from_secs(3),
             response_timeout: None,
             upstream_idle: 128,
             upstream_idle_timeout: Duration::from_secs(4),
-            eject_for: Duration::from_secs(10),
+            ejection_period: Duration::from_secs(10),
             retries: 2,
             handshakes: RateLimit { per_second: 200, burst: 2000 },
             password_checks: RateLimit { per_second: 1, burst: 30 },
             auth_timeout: Duration::from_secs(10),
-            hold_for: Duration::from_secs(10),
-            wake_for: Duration::from_secs(60),
-            held_requests: 4096,
+            replica_wait_timeout: Duration::from_secs(10),
+            wake_timeout: Duration::from_secs(60),
+            waiting_requests: 4096,
             encoders: 64,
             port_connections: 32_768,
             port_connections_per_client: 1024,
             tcp_connections: 8192,
-            tcp_idle: Duration::from_secs(72 * 60 * 60),
+            tcp_idle_timeout: Duration::from_secs(72 * 60 * 60),
             udp_flows: 8192,
             udp_flows_per_client: 1024,
-            udp_idle: Duration::from_secs(60),
-            udp_unanswered: Duration::from_secs(10),
+            udp_idle_timeout: Duration::from_secs(60),
+            udp_unreplied_timeout: Duration::from_secs(10),
             port_linger: Duration::from_secs(30),
         }
     }
@@ -169,7 +169,7 @@ impl Default for Limits {
 pub(crate) const UPLOAD_BYTES: usize = 64 * 1024;
 
 /// A client that reads more slowly than this while a response is pending is treated as not reading at all.
-const SLOWEST_BYTES_PER_SECOND: u128 = 1024;
+const MIN_BYTES_PER_SECOND: u128 = 1024;
 
 impl Limits {
     /// Returns how many bytes of memory a request may hold, given the sizes of its head and body. `body` is `None` if
@@ -178,9 +178,9 @@ impl Limits {
     /// This covers the head, two response chunks (one being sent to the client, one read ahead), and the parts of the
     /// body that were read ahead from the client or are waiting for the replica.
     pub(crate) fn memory_of(&self, head: usize, body: Option<u64>) -> usize {
-        let most = 2 * self.header_bytes.max(UPLOAD_BYTES) + self.piece_bytes;
-        let body = body.and_then(|length| usize::try_from(length).ok()).map_or(most, |length| length.min(most));
-        head + body + 2 * self.piece_bytes
+        let max = 2 * self.header_bytes.max(UPLOAD_BYTES) + self.chunk_bytes;
+        let body = body.and_then(|length| usize::try_from(length).ok()).map_or(max, |length| length.min(max));
+        head + body + 2 * self.chunk_bytes
     }
 
     /// Returns whether an HTTP/2 response is waiting because the client's network is slow, rather than because the
@@ -189,9 +189,9 @@ impl Limits {
     /// `sent` is the number of bytes that the client read from the entire connection in the meantime. Very few bytes
     /// mean that the client is not reading. More bytes than all its requests could have queued ahead of this response
     /// mean that it reads the other responses but not this one.
-    pub(crate) fn is_slow_network(&self, waited: Duration, taken: u64) -> bool {
-        let least = SLOWEST_BYTES_PER_SECOND * waited.as_millis() / 1000;
-        let most = self.piece_bytes as u64 * u64::from(self.http2_streams);
-        u128::from(taken) >= least && taken <= most
+    pub(crate) fn is_slow_network(&self, waited: Duration, sent: u64) -> bool {
+        let min = MIN_BYTES_PER_SECOND * waited.as_millis() / 1000;
+        let max = self.chunk_bytes as u64 * u64::from(self.http2_streams);
+        u128::from(sent) >= min && sent <= max
     }
 }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use ipnet::IpNet;
-use jaco_identity::SealSecretKey;
+use jaco_identity::EncryptionSecretKey;
 
 use crate::access_log::AccessLogOptions;
 use crate::dashboard::DashboardRequest;
@@ -13,7 +13,7 @@ use crate::failed_requests::FailedRequest;
 use crate::limits::Limits;
 use crate::listen::HttpListener;
 use crate::ports::{NoKeeper, PortKeeper, PortSocket};
-use crate::routes::Unseal;
+use crate::routes::Decryptor;
 
 /// How to start an [`Ingress`](crate::Ingress).
 #[derive(Debug)]
@@ -33,9 +33,9 @@ pub struct Options {
     /// The address at which the daemon serves sandbox requests.
     pub gateway: Option<std::net::SocketAddr>,
     /// Decrypts the secrets in the cluster state. `None` while the node is not in a cluster.
-    pub unseal: Option<Arc<dyn Unseal>>,
+    pub decryptor: Option<Arc<dyn Decryptor>>,
     /// Encrypts the secrets in `cache_file`. If `None`, secrets are not cached.
-    pub cache_key: Option<SealSecretKey>,
+    pub cache_key: Option<EncryptionSecretKey>,
     /// Number of threads that serve HTTP. 0 is treated as 1.
     pub workers: usize,
     /// The file for the last known table, `<data_dir>/ingress/cache/routes.json`. If `None`, the table is not cached.
@@ -64,7 +64,7 @@ impl Options {
             failed_requests: None,
             dashboard: None,
             gateway: None,
-            unseal: None,
+            decryptor: None,
             cache_key: None,
             workers: 2,
             cache_file: None,

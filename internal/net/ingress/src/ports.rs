@@ -17,14 +17,14 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::shared::Shared;
-use holder::Holders;
 use inherited::Unclaimed;
-use port::{Port, PortKey, Shares};
+use owner::PortOwners;
+use port::{Port, PortKey, PortUsage};
 
-mod asked;
 mod flows;
-mod holder;
 mod inherited;
+mod owner;
+mod packet_info;
 mod port;
 mod tcp;
 mod threads;
@@ -37,7 +37,7 @@ pub(crate) use threads::RelayThreads;
 pub use unavailable::unavailable_ports_report;
 
 /// Interval between attempts to open unavailable ports.
-const RETRY_EVERY: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Options for opening the ports.
 pub(crate) struct Setup {
@@ -59,7 +59,7 @@ pub(crate) async fn run(shared: Arc<Shared>, setup: Setup) {
         tokio::select! {
             () = shared.stop.draining.cancelled() => break,
             _change = changed.changed() => {}
-            () = tokio::time::sleep(RETRY_EVERY), if !shared.unavailable_ports.borrow().is_empty() => {}
+            () = tokio::time::sleep(RETRY_INTERVAL), if !shared.unavailable_ports.borrow().is_empty() => {}
         }
         while listeners.tasks.try_join_next().is_some() {}
     }
@@ -72,7 +72,7 @@ pub(crate) async fn run(shared: Arc<Shared>, setup: Setup) {
 }
 
 /// An open port.
-struct Open {
+struct OpenPort {
     closed: CancellationToken,
     /// Shared with the listener's task; `None` for UDP.
     listener: Option<Arc<TcpListener>>,
@@ -80,13 +80,13 @@ struct Open {
 
 struct Listeners {
     shared: Arc<Shared>,
-    shares: Arc<Shares>,
+    usage: Arc<PortUsage>,
     address: IpAddr,
     keeper: Arc<dyn PortKeeper>,
     threads: Arc<RelayThreads>,
     unclaimed: Unclaimed,
-    holders: Holders,
-    open: BTreeMap<PortKey, Open>,
+    owners: PortOwners,
+    open: BTreeMap<PortKey, OpenPort>,
     /// Owns the task of each listener, which owns its connections.
     tasks: JoinSet<()>,
 }
@@ -95,15 +95,15 @@ impl Listeners {
     fn new(shared: Arc<Shared>, setup: Setup) -> Self {
         let Setup { address, inherited, keeper, threads } = setup;
         let unclaimed = Unclaimed::new(inherited, address, keeper.as_ref());
-        let shares = Arc::new(Shares::new(&shared.limits));
+        let usage = Arc::new(PortUsage::new(&shared.limits));
         Listeners {
             shared,
-            shares,
+            usage,
             address,
             keeper,
             threads,
             unclaimed,
-            holders: Holders::default(),
+            owners: PortOwners::default(),
             open: BTreeMap::new(),
             tasks: JoinSet::new(),
         }
@@ -135,11 +135,11 @@ impl Listeners {
                     self.open.insert(*key, open);
                 }
                 Err(error) => {
-                    conditions.insert(*key, self.holders.explain(*key, &error));
+                    conditions.insert(*key, self.owners.explain(*key, &error));
                 }
             }
         }
-        self.holders.retain(|key| conditions.contains_key(key));
+        self.owners.retain(|key| conditions.contains_key(key));
         if confirmed {
             self.unclaimed.close(self.keeper.as_ref());
         }
@@ -150,15 +150,15 @@ impl Listeners {
         });
     }
 
-    fn listen(&mut self, key: PortKey) -> io::Result<Open> {
+    fn listen(&mut self, key: PortKey) -> io::Result<OpenPort> {
         let socket = match self.unclaimed.take(key) {
             Some(inherited) => inherited,
-            None => PortSocket::bind_widest(key, self.address)?,
+            None => PortSocket::bind_with_fallback(key, self.address)?,
         };
         let closed = CancellationToken::new();
         let shared = Arc::clone(&self.shared);
-        let shares = Arc::clone(&self.shares);
-        let port = Port { shared, shares, key, closed: closed.clone() };
+        let usage = Arc::clone(&self.usage);
+        let port = Port { shared, usage, key, closed: closed.clone() };
         let listener = match socket {
             PortSocket::Tcp(listener) => {
                 let listener = Arc::new(TcpListener::from_std(listener)?);
@@ -167,14 +167,14 @@ impl Listeners {
                 Some(listener)
             }
             PortSocket::Udp(socket) => {
-                asked::enable(&socket)?;
+                packet_info::enable(&socket)?;
                 let socket = UdpSocket::from_std(socket)?;
                 self.keeper.keep(key.0, key.1, socket.as_fd());
                 self.tasks.spawn(udp::serve(port, socket));
                 None
             }
         };
-        Ok(Open { closed, listener })
+        Ok(OpenPort { closed, listener })
     }
 
     /// Closes this process's sockets. The keeper's duplicates continue to queue connections. Returns the tasks of the

@@ -15,17 +15,17 @@ use hyper::upgrade::OnUpgrade;
 use crate::client::rates::Subject;
 use crate::routes::path::Target;
 use crate::upstream::body::RequestBody;
-use attempt::Answer;
+use attempt::UpstreamResponse;
 use compress::Encoder;
 use exchange::Exchange;
 use failure::Failure;
 use origin::Origin;
 use outbound::{Outbound, Recipient};
-use reply::Refusal;
+use recorder::RequestRecorder;
+use reply::Rejection;
 use request_body::{ClientBody, Upload, stream_body};
 use response_body::ResponseBody;
 use routing::{Destination, Routed};
-use tally::Tally;
 
 mod attempt;
 mod basic_auth;
@@ -36,6 +36,7 @@ mod forward_auth;
 mod headers;
 mod origin;
 mod outbound;
+mod recorder;
 pub(crate) mod reply;
 pub(crate) mod request_body;
 pub(crate) mod response_body;
@@ -43,14 +44,13 @@ mod rewind;
 mod routing;
 mod sticky;
 pub(crate) mod streams;
-mod tally;
 mod to_dashboard;
 mod tunnel;
 
 /// The health check endpoint for load balancers, served for any host.
 const HEALTH_PATH: &str = "/.well-known/jaco/health";
 
-type Outcome = Result<Response<ResponseBody>, Refusal>;
+type Outcome = Result<Response<ResponseBody>, Rejection>;
 
 /// Handles one request. This never fails: if the request cannot be forwarded, the ingress generates the response
 /// itself.
@@ -64,24 +64,24 @@ pub(crate) async fn serve(exchange: Arc<Exchange>, request: Request<Option<Clien
         origin = origin.behind_proxy(request.headers(), |address| shared.trusts(address));
     }
     let line = shared.access_log.as_ref().map(|log| log.begin(&request, origin.address, origin.scheme.as_str()));
-    let mut tally = Tally::begin(&client, line);
-    let mut response = route(exchange, origin, request, &mut tally).await.unwrap_or_else(Refusal::response);
-    tally.status = response.status().as_u16();
+    let mut recorder = RequestRecorder::begin(&client, line);
+    let mut response = route(exchange, origin, request, &mut recorder).await.unwrap_or_else(Rejection::response);
+    recorder.status = response.status().as_u16();
     if client.worker.is_draining() && version < Version::HTTP_2 && response.status() != StatusCode::SWITCHING_PROTOCOLS
     {
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
-    response.map(|body| body.with_tally(tally))
+    response.map(|body| body.with_recorder(recorder))
 }
 
 async fn route(
     exchange: Arc<Exchange>,
     origin: Origin,
     request: Request<Option<ClientBody>>,
-    tally: &mut Tally,
+    recorder: &mut RequestRecorder,
 ) -> Outcome {
     if request.method() == Method::CONNECT {
-        return Err(Refusal::Connect);
+        return Err(Rejection::Connect);
     }
     let client = &Arc::clone(&exchange.client);
     let (parts, body) = request.into_parts();
@@ -91,12 +91,12 @@ async fn route(
     // HAProxy's health check sends no Host header.
     if request.uri().path() == HEALTH_PATH {
         let can_serve = client.worker.shared.table.load().can_serve && !client.worker.is_draining();
-        return if can_serve { Ok(reply::text(StatusCode::OK, "ok\n".into())) } else { Err(Refusal::Unhealthy) };
+        return if can_serve { Ok(reply::text(StatusCode::OK, "ok\n".into())) } else { Err(Rejection::Unhealthy) };
     }
     let destination = Destination {
         scheme: client.remote.scheme,
-        host: headers::host_of(&request).ok_or(Refusal::BadHost)?,
-        target: Target::of(request.uri()).map_err(|_| Refusal::BadPath)?,
+        host: headers::host_of(&request).ok_or(Rejection::BadHost)?,
+        target: Target::of(request.uri()).map_err(|_| Rejection::BadPath)?,
     };
     let found = {
         let table = client.worker.shared.table.load();
@@ -106,43 +106,43 @@ async fn route(
         if destination.is_dashboard(&table) { None } else { Some(destination.route(&table)?) }
     };
     let Some((route, path)) = found else {
-        return Box::pin(to_dashboard::answer(exchange, origin, &destination, request)).await;
+        return Box::pin(to_dashboard::response(exchange, origin, &destination, request)).await;
     };
-    let began = tally.began;
+    let began = recorder.began;
     let method = request.method().clone();
     let routed =
-        Routed { client, origin, destination, route: tally.set_route(route), last_upstream: Default::default() };
-    let outcome = match answer_without_replica(&routed, &path) {
+        Routed { client, origin, destination, route: recorder.set_route(route), last_upstream: Default::default() };
+    let outcome = match respond_without_replica(&routed, &path) {
         Some(outcome) => outcome,
         None => forward(&routed, path, request, upload, exchange).await,
     };
-    let is_refused = outcome.is_err();
-    let mut response = outcome.unwrap_or_else(Refusal::response);
+    let is_rejected = outcome.is_err();
+    let mut response = outcome.unwrap_or_else(Rejection::response);
     if response.status().is_server_error() {
-        failure::tell(&routed, Failure { method: &method, began, status: response.status(), is_refused });
+        failure::report(&routed, Failure { method: &method, began, status: response.status(), is_rejected });
     }
     routed.route.response_headers.apply(response.headers_mut());
     Ok(response)
 }
 
 /// Returns the redirect or rejection, if any, that depends on neither the request headers nor the body.
-fn answer_without_replica(routed: &Routed<'_>, path: &PathAndQuery) -> Option<Outcome> {
+fn respond_without_replica(routed: &Routed<'_>, path: &PathAndQuery) -> Option<Outcome> {
     let Routed { client, origin, destination, route, .. } = routed;
     let shared = &client.worker.shared;
     if destination.needs_https(route, origin.scheme) {
         return Some(reply::redirect(StatusCode::PERMANENT_REDIRECT, destination.https_url(shared.https_port)));
     }
     if !route.allows(origin.address) {
-        return Some(Err(Refusal::Forbidden));
+        return Some(Err(Rejection::Forbidden));
     }
     if let Some(limit) = route.options.rate_limit
         && let Err(wait) =
             shared.rates.take(Subject::Route(route.state.id), origin.address, limit, shared.clock.now_micros())
     {
-        return Some(Err(Refusal::RateLimited(wait)));
+        return Some(Err(Rejection::RateLimited(wait)));
     }
     if route.lacks_secrets {
-        return Some(Err(Refusal::AuthUnavailable));
+        return Some(Err(Rejection::AuthUnavailable));
     }
     let (status, url) = routing::redirect_of(route.options.redirect.as_ref()?, path);
     Some(reply::redirect(status, url))
@@ -164,9 +164,9 @@ async fn forward(
         Box::pin(basic_auth::check(shared, route, origin.address, request.headers_mut())).await?;
     }
     if let Some(auth) = &options.forward_auth
-        && let Some(refusal) = Box::pin(forward_auth::ask(routed, auth, &mut request)).await?
+        && let Some(rejection) = Box::pin(forward_auth::authorize(routed, auth, &mut request)).await?
     {
-        return answer_client(refusal, None, exchange);
+        return respond_to_client(rejection, None, exchange);
     }
     let encoding = compress::choose(&options.compress, request.headers());
     let preferred = if options.sticky { sticky::read(route, request.headers()) } else { None };
@@ -176,10 +176,10 @@ async fn forward(
         None => outbound.send(request).await?,
         Some(limit) => Box::pin(tokio::time::timeout(limit, outbound.send(request)))
             .await
-            .map_err(|_| Refusal::UpstreamTimeout)??,
+            .map_err(|_| Rejection::UpstreamTimeout)??,
     };
     let upstream = answer.borrowed.target.upstream().id;
-    let mut response = answer_client(answer, client_side, exchange)?;
+    let mut response = respond_to_client(answer, client_side, exchange)?;
     if options.sticky && preferred != Some(upstream) {
         sticky::set(route, upstream, origin.scheme, response.headers_mut());
     }
@@ -196,22 +196,22 @@ fn check_size(
     request: &Request<RequestBody>,
     upload: Option<&Upload>,
     exchange: &Exchange,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     let size = request.body().size_hint();
     if let Some(upload) = upload {
         let limit = routed.route.options.max_body.or(routed.client.worker.shared.limits.request_body);
         if !headers::is_plainly_framed(request.headers()) {
-            return Err(Refusal::TransferCoding);
+            return Err(Rejection::TransferCoding);
         }
         if limit.is_some_and(|limit| size.lower() > limit) {
-            return Err(Refusal::BodyTooLarge);
+            return Err(Rejection::BodyTooLarge);
         }
         upload.set_route(&routed.route.state, limit);
     }
     if exchange.reserve(headers::size_of(request.headers()), size.upper()) {
         Ok(())
     } else {
-        Err(Refusal::ClientMemory)
+        Err(Rejection::ClientMemory)
     }
 }
 
@@ -220,8 +220,8 @@ fn prepare_head(routed: &Routed<'_>, request: &mut Request<RequestBody>) -> Opti
     let Routed { client, origin, destination, route, .. } = routed;
     let upgradable = request.version() == Version::HTTP_11 && request.body().is_end_stream();
     let switch = headers::clean_request(request.headers_mut(), upgradable);
-    if !route.controlled_fields.is_empty() {
-        headers::remove_other_spellings(request.headers_mut(), &route.controlled_fields);
+    if !route.controlled_headers.is_empty() {
+        headers::remove_other_spellings(request.headers_mut(), &route.controlled_headers);
     }
     if request.version() == Version::HTTP_2 {
         headers::join_cookies(request.headers_mut());
@@ -241,12 +241,12 @@ fn prepare_head(routed: &Routed<'_>, request: &mut Request<RequestBody>) -> Opti
     Some(hyper::upgrade::on(request))
 }
 
-fn answer_client(answer: Answer, client_side: Option<OnUpgrade>, exchange: Arc<Exchange>) -> Outcome {
-    let Answer { mut response, borrowed } = answer;
-    exchange.answer_begins();
+fn respond_to_client(answer: UpstreamResponse, client_side: Option<OnUpgrade>, exchange: Arc<Exchange>) -> Outcome {
+    let UpstreamResponse { mut response, borrowed } = answer;
+    exchange.mark_response_started();
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
         // The client cannot follow an upstream that switches protocols unsolicited.
-        let client_side = client_side.ok_or(Refusal::Upstream)?;
+        let client_side = client_side.ok_or(Rejection::Upstream)?;
         if let Some(connection) = borrowed.connection {
             // The task exits by itself once it has handed the socket to the tunnel.
             connection.task.detach();

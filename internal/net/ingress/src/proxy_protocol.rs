@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn headers_are_read_however_they_are_cut() {
+    fn headers_are_parsed_however_they_are_split() {
         let [v4, v6] = [["192.0.2.1:5", "10.0.0.1:443"], ["[2001:db8::1]:5", "[::1]:80"]]
             .map(|[client, server]| Addresses { client: client.parse().unwrap(), server: server.parse().unwrap() });
         assert_eq!(v4.header(), b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x0c\xc0\0\x02\x01\x0a\0\0\x01\0\x05\x01\xbb");

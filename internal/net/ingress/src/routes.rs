@@ -14,6 +14,6 @@ pub(crate) mod table;
 
 pub use renderer::render;
 pub use router::{Found, Router};
-pub use secrets::{TableSecrets, Unseal};
+pub use secrets::{Decryptor, TableSecrets};
 pub use section::H2C_LABEL;
 pub use table::{Backend, Endpoint, PortRule, RouteRule, Table, UpstreamProtocol};

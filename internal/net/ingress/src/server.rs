@@ -12,8 +12,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use jaco_identity::SealSecretKey;
-use jaco_types::{Echoes, UnavailablePorts};
+use jaco_identity::EncryptionSecretKey;
+use jaco_types::{PingResults, UnavailablePorts};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, timeout};
@@ -25,18 +25,18 @@ use crate::listen::{self, Scheme};
 use crate::options::Options;
 use crate::ports;
 use crate::routes::cache;
-use crate::routes::secrets::Unseal;
+use crate::routes::secrets::Decryptor;
 use crate::routes::table::Table;
 use crate::shared::Shared;
 use crate::stats::Stats;
 use crate::worker::Worker;
 
 /// How long to wait for a table that no longer lists a stopping container on another node.
-const TABLE_WAIT: Duration = Duration::from_secs(3);
+const REMOTE_TABLE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The same timeout for a local container. Without a leader, that table never arrives, and the container must still
 /// stop.
-const OWN_TABLE_WAIT: Duration = Duration::from_secs(1);
+const LOCAL_TABLE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why the ingress failed to start.
 #[derive(Debug, thiserror::Error)]
@@ -66,16 +66,16 @@ pub enum WithdrawalResult {
 pub struct Ingress {
     shared: Arc<Shared>,
     cache_file: Option<PathBuf>,
-    cache_key: Option<SealSecretKey>,
-    unseal: Option<Arc<dyn Unseal>>,
+    cache_key: Option<EncryptionSecretKey>,
+    decryptor: Option<Arc<dyn Decryptor>>,
     /// Log index of the view that the active table was rendered from.
     applied_index: watch::Sender<u64>,
     sockets: Mutex<Vec<(Scheme, TcpListener)>>,
-    threads: Mutex<Vec<Serving>>,
+    threads: Mutex<Vec<ServingThread>>,
     addresses: Vec<SocketAddr>,
 }
 
-struct Serving {
+struct ServingThread {
     thread: JoinHandle<()>,
     /// Resolves when the thread has dropped its runtime. The result is an error, because nothing is ever sent.
     ended: oneshot::Receiver<()>,
@@ -112,7 +112,7 @@ impl Ingress {
             shared: Arc::clone(&shared),
             cache_file: options.cache_file,
             cache_key: options.cache_key,
-            unseal: options.unseal,
+            decryptor: options.decryptor,
             applied_index: watch::Sender::new(0),
             sockets: Mutex::new(sockets),
             threads: Mutex::default(),
@@ -170,7 +170,7 @@ impl Ingress {
                 drop(alive);
             })
             .map_err(StartError::Thread)?;
-        lock(&self.threads).push(Serving { thread, ended });
+        lock(&self.threads).push(ServingThread { thread, ended });
         Ok(())
     }
 
@@ -222,7 +222,7 @@ impl Ingress {
     /// table that lists it restores it. Dropping the future before it completes undoes the withdrawal.
     pub fn withdraw(&self, container: &str, limit: Duration) -> impl Future<Output = WithdrawalResult> + Send + use<> {
         let upstreams = self.shared.state().registry.withdraw(container);
-        let mut undo = Undo { shared: Arc::clone(&self.shared), container: Some(container.to_owned()) };
+        let mut guard = WithdrawalGuard { shared: Arc::clone(&self.shared), container: Some(container.to_owned()) };
         async move {
             let all = async {
                 for upstream in &upstreams {
@@ -230,7 +230,7 @@ impl Ingress {
                 }
             };
             let outcome = timeout(limit, all).await;
-            undo.disarm();
+            guard.disarm();
             match outcome {
                 Ok(()) => WithdrawalResult::Idle,
                 Err(_elapsed) => match upstreams.iter().map(|upstream| upstream.active()).sum() {
@@ -245,22 +245,22 @@ impl Ingress {
     /// container, because only that table is sure to list the successor, and connections to published ports do not wait
     /// for a replica.
     pub async fn withdraw_own(&self, container: &str, limit: Duration) -> WithdrawalResult {
-        let _still_named = timeout(OWN_TABLE_WAIT, self.until_unnamed(container)).await;
+        let _still_listed = timeout(LOCAL_TABLE_TIMEOUT, self.until_unlisted(container)).await;
         self.withdraw(container, limit).await
     }
 
     /// Withdraws a container that another node has reported as stopping. The table is authoritative: a container that
     /// it still lists after three seconds stays in routing, because this node may never learn when it is back.
     pub async fn withdraw_remote(&self, container: &str, limit: Duration) {
-        if timeout(TABLE_WAIT, self.until_unnamed(container)).await.is_ok() {
+        if timeout(REMOTE_TABLE_TIMEOUT, self.until_unlisted(container)).await.is_ok() {
             self.withdraw(container, limit).await;
         }
     }
 
-    async fn until_unnamed(&self, container: &str) {
+    async fn until_unlisted(&self, container: &str) {
         let mut changed = self.shared.changed.subscribe();
         // The sender lives as long as `self`, so the wait cannot fail.
-        while self.shared.state().registry.names(container) && changed.changed().await.is_ok() {}
+        while self.shared.state().registry.is_listed(container) && changed.changed().await.is_ok() {}
     }
 
     /// Waits until the routing change with this log index is active. The caller sets the timeout.
@@ -270,8 +270,8 @@ impl Ingress {
     }
 
     /// Returns the sender for the mesh ping results, which the route loop uses to avoid unresponsive nodes.
-    pub fn echoes(&self) -> watch::Sender<Echoes> {
-        self.shared.echoes.clone()
+    pub fn pings(&self) -> watch::Sender<PingResults> {
+        self.shared.pings.clone()
     }
 
     /// Returns the published ports that cannot be opened on this node, with the reason. The ingress retries them every
@@ -326,18 +326,18 @@ impl Drop for Ingress {
 }
 
 /// Restores a container to routing if its withdrawal is dropped before it completes.
-struct Undo {
+struct WithdrawalGuard {
     shared: Arc<Shared>,
     container: Option<String>,
 }
 
-impl Undo {
+impl WithdrawalGuard {
     fn disarm(&mut self) {
         self.container = None;
     }
 }
 
-impl Drop for Undo {
+impl Drop for WithdrawalGuard {
     fn drop(&mut self) {
         if let Some(container) = self.container.take() {
             self.shared.state().registry.restore(&container);

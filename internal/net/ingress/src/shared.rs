@@ -8,15 +8,15 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use arc_swap::ArcSwap;
 use ipnet::IpNet;
 use jaco_identity::{SessionTickets, SystemWallClock, WallClock, WebAcceptor, WebCertificate, WebConnector, WebError};
-use jaco_types::{Echoes, HTTPS_PORT, UnavailablePorts};
+use jaco_types::{HTTPS_PORT, PingResults, UnavailablePorts};
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::access_log::AccessLog;
-use crate::client::admission::{Budget, ClientCount};
-use crate::client::rates::Rates;
+use crate::client::admission::{Budget, ClientLimiter};
+use crate::client::rates::RateLimiter;
 use crate::clock::Clock;
-use crate::dashboard::{DASHBOARD_REQUESTS, DASHBOARD_REQUESTS_OF_CLIENT, DashboardRequest};
+use crate::dashboard::{DashboardRequest, MAX_DASHBOARD_REQUESTS, MAX_DASHBOARD_REQUESTS_PER_CLIENT};
 use crate::failed_requests::FailedRequest;
 use crate::limits::Limits;
 use crate::routes::compiled::{LiveTable, Registry, Setup};
@@ -32,20 +32,20 @@ pub(crate) struct Shared {
     pub(crate) changed: watch::Sender<u64>,
     pub(crate) state: Mutex<State>,
     /// HTTP client connections.
-    pub(crate) clients: Arc<ClientCount>,
+    pub(crate) clients: Arc<ClientLimiter>,
     /// Memory reserved by in-flight requests.
     pub(crate) memory: Budget,
     /// Memory that HTTP/2 connections have borrowed for uploads.
     pub(crate) read_ahead: Budget,
-    pub(crate) rates: Rates,
+    pub(crate) rates: RateLimiter,
     /// Requests that are waiting for a starting replica.
-    pub(crate) held: Arc<ClientCount>,
-    pub(crate) dashboard_requests: Arc<ClientCount>,
+    pub(crate) waiting_requests: Arc<ClientLimiter>,
+    pub(crate) dashboard_requests: Arc<ClientLimiter>,
     /// A single permit, so that bcrypt never uses more than one core.
     pub(crate) password_check: Arc<Semaphore>,
     pub(crate) encoders: Arc<Semaphore>,
     /// Permits for responses from remote h2c replicas that use a wide window.
-    pub(crate) distant_answers: Arc<Semaphore>,
+    pub(crate) remote_responses: Arc<Semaphore>,
     pub(crate) access_log: Option<AccessLog>,
     pub(crate) failed_requests: Option<tokio::sync::mpsc::Sender<FailedRequest>>,
     pub(crate) dashboard: Option<tokio::sync::mpsc::Sender<DashboardRequest>>,
@@ -58,7 +58,7 @@ pub(crate) struct Shared {
     pub(crate) stats: Box<[WorkerStats]>,
     /// Published ports that cannot be opened, with the reason.
     pub(crate) unavailable_ports: watch::Sender<UnavailablePorts>,
-    pub(crate) echoes: watch::Sender<Echoes>,
+    pub(crate) pings: watch::Sender<PingResults>,
     pub(crate) stop: Stop,
     /// Set once a table from the cluster state is active. Until then, only the cached table can be active.
     confirmed: AtomicBool,
@@ -98,15 +98,15 @@ impl Shared {
             table: ArcSwap::default(),
             changed: watch::Sender::new(0),
             state: Mutex::default(),
-            clients: Arc::new(ClientCount::new(limits.connections, limits.connections_per_client)),
+            clients: Arc::new(ClientLimiter::new(limits.connections, limits.connections_per_client)),
             memory: Budget::default(),
             read_ahead: Budget::default(),
-            rates: Rates::default(),
-            held: Arc::new(ClientCount::new(limits.held_requests, limits.held_requests)),
-            dashboard_requests: Arc::new(ClientCount::new(DASHBOARD_REQUESTS, DASHBOARD_REQUESTS_OF_CLIENT)),
+            rates: RateLimiter::default(),
+            waiting_requests: Arc::new(ClientLimiter::new(limits.waiting_requests, limits.waiting_requests)),
+            dashboard_requests: Arc::new(ClientLimiter::new(MAX_DASHBOARD_REQUESTS, MAX_DASHBOARD_REQUESTS_PER_CLIENT)),
             password_check: Arc::new(Semaphore::new(1)),
             encoders: Arc::new(Semaphore::new(limits.encoders)),
-            distant_answers: Arc::new(Semaphore::new(limits.distant_answers)),
+            remote_responses: Arc::new(Semaphore::new(limits.remote_responses)),
             access_log: None,
             failed_requests: None,
             dashboard: None,
@@ -118,7 +118,7 @@ impl Shared {
             container_tls: OnceLock::new(),
             stats: (0..workers).map(|_| WorkerStats::default()).collect(),
             unavailable_ports: watch::Sender::default(),
-            echoes: watch::Sender::default(),
+            pings: watch::Sender::default(),
             stop: Stop::default(),
             confirmed: AtomicBool::new(false),
             limits: Arc::new(limits),
@@ -155,8 +155,8 @@ impl Shared {
         if state.current.as_ref() == Some(table) {
             return false;
         }
-        let hold_until_ms = self.clock.now_ms() + self.limits.hold_for.as_millis() as u64;
-        let setup = Setup { workers: self.workers, tickets: &self.tickets, hold_until_ms };
+        let wait_until_ms = self.clock.now_ms() + self.limits.replica_wait_timeout.as_millis() as u64;
+        let setup = Setup { workers: self.workers, tickets: &self.tickets, wait_until_ms };
         let live = state.registry.compile(&table.with_gateway(self.gateway), &setup);
         state.current = Some(table.clone());
         self.table.store(Arc::new(live));

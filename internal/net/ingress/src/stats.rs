@@ -17,9 +17,9 @@ pub struct Stats {
     /// Total number of accepted client connections.
     pub connections: u64,
     /// Client connections that were rejected by a limit.
-    pub refused_connections: u64,
+    pub rejected_connections: u64,
     /// How often an idle HTTP/1 connection was parked, which frees its buffers.
-    pub rests: u64,
+    pub parks: u64,
     /// Requests that were retried, on the same or another replica.
     pub retries: u64,
     /// Failed attempts to connect to an upstream, and connections lost before the first response byte.
@@ -67,14 +67,14 @@ pub(crate) struct WorkerStats {
     pub(crate) finished: FinishedCounters,
     pub(crate) opened: AtomicU64,
     pub(crate) closed: AtomicU64,
-    pub(crate) refused: AtomicU64,
-    pub(crate) rests: AtomicU64,
+    pub(crate) rejected: AtomicU64,
+    pub(crate) parks: AtomicU64,
     pub(crate) retries: AtomicU64,
     pub(crate) upstream_failures: AtomicU64,
     /// Response bytes handed over to client connections.
     pub(crate) handed_over: AtomicU64,
     /// The part of `handed_over` that was written to client sockets or discarded.
-    pub(crate) taken: AtomicU64,
+    pub(crate) drained: AtomicU64,
 }
 
 impl WorkerStats {
@@ -86,12 +86,12 @@ impl WorkerStats {
         let opened = self.opened.load(Relaxed);
         sum.active_connections += opened.saturating_sub(closed);
         sum.connections += opened;
-        sum.refused_connections += self.refused.load(Relaxed);
-        sum.rests += self.rests.load(Relaxed);
+        sum.rejected_connections += self.rejected.load(Relaxed);
+        sum.parks += self.parks.load(Relaxed);
         sum.retries += self.retries.load(Relaxed);
         sum.upstream_failures += self.upstream_failures.load(Relaxed);
-        let taken = self.taken.load(Relaxed);
-        sum.waiting_bytes += self.handed_over.load(Relaxed).saturating_sub(taken);
+        let drained = self.drained.load(Relaxed);
+        sum.waiting_bytes += self.handed_over.load(Relaxed).saturating_sub(drained);
     }
 }
 

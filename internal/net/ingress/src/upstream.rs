@@ -22,9 +22,9 @@ use crate::short_hash::short_hash;
 use body::RequestBody;
 use http2_pool::{Http2Connection, Http2Pool, Window};
 
-mod answer_first;
 pub(crate) mod body;
 pub(crate) mod connect;
+mod early_response;
 pub(crate) mod executor;
 pub(crate) mod http2_pool;
 pub(crate) mod relay;
@@ -208,7 +208,7 @@ impl Upstream {
     }
 
     pub(crate) fn shared_http2(&self, worker: usize, window: Window) -> Option<Http2Connection> {
-        lock(&self.pools.get(worker)?.http2).with_room(window)
+        lock(&self.pools.get(worker)?.http2).find_available(window)
     }
 
     pub(crate) fn share_http2(&self, worker: usize, connection: &Http2Connection, bound: usize) {
@@ -258,12 +258,12 @@ pub(crate) struct UpstreamSet {
     /// Until when the service counts as starting, in milliseconds of the ingress clock.
     pub(crate) starting_until_ms: u64,
     /// Whether the service scales to zero.
-    pub(crate) may_sleep: bool,
+    pub(crate) scales_to_zero: bool,
 }
 
 impl UpstreamSet {
     pub(crate) fn new(upstreams: Vec<Arc<Upstream>>) -> Self {
-        UpstreamSet { upstreams: upstreams.into_boxed_slice(), starting_until_ms: 0, may_sleep: false }
+        UpstreamSet { upstreams: upstreams.into_boxed_slice(), starting_until_ms: 0, scales_to_zero: false }
     }
 
     pub(crate) fn active(&self) -> usize {

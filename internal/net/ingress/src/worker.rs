@@ -54,7 +54,7 @@ impl Worker {
     }
 
     /// Records that a client connection has closed.
-    pub(crate) fn closed(&self) {
+    pub(crate) fn record_closed(&self) {
         if let Some(stats) = self.stats() {
             stats.closed.fetch_add(1, Relaxed);
         }

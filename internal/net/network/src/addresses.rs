@@ -18,7 +18,8 @@ use ipnet::Ipv4Net;
 use jaco_state::{Transaction, View};
 use jaco_types::ranges::{is_part_of, overlap};
 use jaco_types::{
-    Actor, AddressBlock, Claim, ClaimKind, ClusterMeta, MeshPeer, NetworkSpec, Node, NodeId, Scope, Stored, Subnet,
+    Actor, AddressBlock, Claim, ClaimKind, ClusterMeta, MeshPeer, NetworkScope, NetworkSpec, Node, NodeId, Stored,
+    Subnet,
 };
 
 use crate::error::AddressError;
@@ -75,9 +76,9 @@ impl<'a> Addresses<'a> {
     /// Allocates the subnet that a network needs on this node. Returns `None` if its record is up to date.
     ///
     /// A recorded range that is no longer usable is replaced. A new range does not overlap any range in `avoid`.
-    pub(crate) fn take(
+    pub(crate) fn allocate(
         &self,
-        scope: &Scope,
+        scope: &NetworkScope,
         spec: &NetworkSpec,
         avoid: &[Ipv4Net],
     ) -> Result<Option<Transaction>, AddressError> {
@@ -104,10 +105,10 @@ impl<'a> Addresses<'a> {
         if let Some(known) = known {
             let stays_in_block = needs_block && AddressBlock::around(known.cidr) == block.cidr;
             if !stays_in_block {
-                self.leave_block(&mut transaction, known);
+                self.release_block(&mut transaction, known);
             }
             if known.cidr != cidr {
-                self.give_back_range(&mut transaction, known);
+                self.release_claim(&mut transaction, known);
             }
         }
         if needs_block {
@@ -122,7 +123,7 @@ impl<'a> Addresses<'a> {
     }
 
     /// Frees the subnet of a network whose bridge was removed. Returns `None` if it has no subnet.
-    pub(crate) fn free(&self, scope: &Scope) -> Option<Transaction> {
+    pub(crate) fn free(&self, scope: &NetworkScope) -> Option<Transaction> {
         let subnet = self.view.get::<Subnet>(&Subnet::key_of(scope, self.node))?;
         let mut transaction = Transaction::new(Actor::Runtime);
         self.check(&mut transaction, subnet);
@@ -130,7 +131,7 @@ impl<'a> Addresses<'a> {
         if let Some(claim) = self.view.get::<Claim>(&Claim::key_of(ClaimKind::Subnet, &subnet.cidr.to_string())) {
             transaction.delete::<Claim>(claim.key());
         }
-        self.leave_block(&mut transaction, subnet);
+        self.release_block(&mut transaction, subnet);
         Some(transaction)
     }
 
@@ -173,7 +174,7 @@ impl<'a> Addresses<'a> {
     /// In every release, the leader allows a node to delete a claim only together with its subnet, and only if no other
     /// node uses that range. The subnet is therefore deleted too. Its replacement is written later, and watchers see
     /// both writes as one change.
-    fn give_back_range(&self, transaction: &mut Transaction, subnet: &Subnet) {
+    fn release_claim(&self, transaction: &mut Transaction, subnet: &Subnet) {
         let claim = Claim::key_of(ClaimKind::Subnet, &subnet.cidr.to_string());
         let is_claimed = self.view.get::<Claim>(&claim).is_some();
         let is_shared = self.view.list::<Subnet>().any(|other| other.node != self.node && other.cidr == subnet.cidr);
@@ -183,7 +184,7 @@ impl<'a> Addresses<'a> {
     }
 
     /// Frees the block that contains a subnet, unless it also contains another subnet.
-    fn leave_block(&self, transaction: &mut Transaction, subnet: &Subnet) {
+    fn release_block(&self, transaction: &mut Transaction, subnet: &Subnet) {
         let block = AddressBlock { cidr: AddressBlock::around(subnet.cidr), node: self.node };
         if self.owner_of(block.cidr) != Some(self.node) {
             return;
@@ -253,7 +254,7 @@ impl<'a> Addresses<'a> {
         transaction.put(record);
     }
 
-    fn exhausted(&self, scope: &Scope) -> AddressError {
+    fn exhausted(&self, scope: &NetworkScope) -> AddressError {
         let host_routes = self.host_routes.iter().copied().collect();
         AddressError::PoolExhausted { pool: self.cluster.ipam_pool, scope: scope.clone(), host_routes }
     }
@@ -266,10 +267,10 @@ fn overlaps_any(cidr: Ipv4Net, ranges: &[Ipv4Net]) -> bool {
 /// Returns free container addresses in a subnet; for a large static subnet, only some of them. The list starts at a
 /// random offset, because clients may still cache an address that was freed before the daemon started.
 pub(crate) fn free_addresses(subnet: &Subnet, range: Ipv4Net, used: &BTreeSet<Ipv4Addr>, random: u32) -> Vec<Ipv4Addr> {
-    const ENOUGH: usize = 256;
+    const MAX_CANDIDATES: usize = 256;
     let first = u32::from(range.network());
     let mask = u32::from(range.hostmask());
     let reserved = [subnet.cidr.network(), subnet.gateway(), subnet.cidr.broadcast()];
     let candidates = (0..=mask).map(|step| Ipv4Addr::from(first | (random.wrapping_add(step) & mask)));
-    candidates.filter(|address| !reserved.contains(address) && !used.contains(address)).take(ENOUGH).collect()
+    candidates.filter(|address| !reserved.contains(address) && !used.contains(address)).take(MAX_CANDIDATES).collect()
 }

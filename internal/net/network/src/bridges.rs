@@ -5,7 +5,7 @@
 
 mod assign;
 mod history;
-mod left;
+mod orphans;
 mod reconnect;
 mod remove;
 mod request;
@@ -21,7 +21,7 @@ use ipnet::Ipv4Net;
 use jaco_runtime::engine::Network;
 use jaco_runtime::{Engine, NetworkError};
 use jaco_state::{Retry, UpdateError, View, update};
-use jaco_types::{ClusterMeta, NetworkSpec, NodeId, ReplicaDesired, Scope, Subnet, label};
+use jaco_types::{ClusterMeta, NetworkScope, NetworkSpec, NodeId, ReplicaDesired, Subnet, label};
 use tokio::sync::OwnedMutexGuard;
 
 use crate::addresses::Addresses;
@@ -33,12 +33,12 @@ pub(crate) use assign::Assignments;
 
 /// Maximum number of attempts to record a subnet. When the pool is nearly full, all nodes may compete for the same
 /// block.
-const ATTEMPTS: u32 = 32;
+const MAX_ALLOCATION_ATTEMPTS: u32 = 32;
 /// Maximum number of ranges that Docker may reject for one network before the attempt fails.
-const REFUSALS: usize = 8;
+const MAX_REJECTED_RANGES: usize = 8;
 /// How long an address or a `resolv.conf` stays reserved for a container that does not appear. No runtime step takes
 /// longer.
-const RESERVED_FOR: Duration = Duration::from_secs(200);
+const RESERVATION_TTL: Duration = Duration::from_secs(200);
 
 pub(crate) struct Bridges {
     shared: Arc<Shared>,
@@ -46,23 +46,23 @@ pub(crate) struct Bridges {
     /// Serializes changes to each network, keyed by Docker network name.
     locks: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
     /// Serializes subnet allocation, because different networks would compete for the same range.
-    recording: tokio::sync::Mutex<()>,
+    allocation_lock: tokio::sync::Mutex<()>,
     /// The networks that were prepared for a one-off container, and when. No record refers to such a container.
     one_offs: Mutex<BTreeMap<String, tokio::time::Instant>>,
     /// False with a fake engine, where every bridge on the host would look orphaned.
-    has_hosts_engine: bool,
+    uses_host_engine: bool,
 }
 
 /// Returns the networks that a node's replicas need, or `None` while the spec of any replica is missing.
-pub(crate) fn needed(view: &View, node: NodeId) -> Option<BTreeMap<Scope, NetworkSpec>> {
-    let of_replicas: Option<Vec<_>> =
-        view.on_node::<ReplicaDesired>(node).map(|replica| needed_by(view, replica)).collect();
-    Some(of_replicas?.into_iter().flatten().collect())
+pub(crate) fn needed(view: &View, node: NodeId) -> Option<BTreeMap<NetworkScope, NetworkSpec>> {
+    let per_replica: Option<Vec<_>> =
+        view.on_node::<ReplicaDesired>(node).map(|replica| replica_networks(view, replica)).collect();
+    Some(per_replica?.into_iter().flatten().collect())
 }
 
 /// Returns a replica's networks. Their settings come from the active revision, because replicas of all revisions share
 /// one bridge.
-pub(crate) fn needed_by(view: &View, replica: &ReplicaDesired) -> Option<Vec<(Scope, NetworkSpec)>> {
+pub(crate) fn replica_networks(view: &View, replica: &ReplicaDesired) -> Option<Vec<(NetworkScope, NetworkSpec)>> {
     let (spec, service) = spec_of(view, replica)?;
     let networks = spec.networks_of(service).into_iter().map(|network| {
         let revisions = view.active_spec(&spec.name).into_iter().chain([spec]);
@@ -81,16 +81,16 @@ impl Bridges {
             assignments: Assignments::new(Arc::clone(&shared)),
             shared,
             locks: Mutex::default(),
-            recording: tokio::sync::Mutex::default(),
+            allocation_lock: tokio::sync::Mutex::default(),
             one_offs: Mutex::default(),
-            has_hosts_engine: true,
+            uses_host_engine: true,
         }
     }
 
     /// Creates an instance that never touches the host's bridges.
     #[cfg(test)]
     pub(crate) fn with_fake_engine(shared: Arc<Shared>) -> Self {
-        Bridges { has_hosts_engine: false, ..Bridges::new(shared) }
+        Bridges { uses_host_engine: false, ..Bridges::new(shared) }
     }
 
     fn engine(&self) -> &dyn Engine {
@@ -128,29 +128,30 @@ impl Bridges {
         let detached = self.detached(view);
         let mut result = Ok(());
         for (scope, spec) in &needed {
-            let is_right = match (found.remove(&scope.engine_name()), view.get::<Subnet>(&Subnet::key_of(scope, node)))
-            {
-                (Some(network), Some(subnet)) => {
-                    request::matches(&network, subnet)
-                        && request::suits_firewall(&network, nftables)
-                        && matches!(addresses.take(scope, spec, &[]), Ok(None))
-                }
-                (Some(_), None) => false,
-                // The runtime requests the network when it creates the first container.
-                (None, _) => true,
-            };
-            if !is_right || detached.contains_key(scope) {
+            let is_up_to_date =
+                match (found.remove(&scope.engine_name()), view.get::<Subnet>(&Subnet::key_of(scope, node))) {
+                    (Some(network), Some(subnet)) => {
+                        request::matches(&network, subnet)
+                            && request::matches_firewall_backend(&network, nftables)
+                            && matches!(addresses.allocate(scope, spec, &[]), Ok(None))
+                    }
+                    (Some(_), None) => false,
+                    // The runtime requests the network when it creates the first container.
+                    (None, _) => true,
+                };
+            if !is_up_to_date || detached.contains_key(scope) {
                 result = result.and(self.ensure(cluster, scope, spec, Some(nftables)).await);
             }
         }
         let recorded = view.on_node::<Subnet>(node).filter(|subnet| !needed.contains_key(&subnet.scope));
-        let mut unneeded: BTreeMap<String, Option<&Scope>> = found.into_keys().map(|name| (name, None)).collect();
+        let mut unneeded: BTreeMap<String, Option<&NetworkScope>> =
+            found.into_keys().map(|name| (name, None)).collect();
         unneeded.extend(recorded.map(|subnet| (subnet.scope.engine_name(), Some(&subnet.scope))));
         for (name, scope) in unneeded {
             result = result.and(self.remove(cluster, &name, scope).await);
         }
         self.assignments.files.remove_unused(view);
-        result.and(self.remove_left_bridges().await)
+        result.and(self.remove_orphaned_bridges().await)
     }
 
     /// Ensures that a network has a subnet, exists with that subnet, and has its containers connected. No leader is
@@ -160,25 +161,25 @@ impl Bridges {
     pub(crate) async fn ensure(
         &self,
         cluster: &ClusterMeta,
-        scope: &Scope,
+        scope: &NetworkScope,
         spec: &NetworkSpec,
         nftables: Option<bool>,
     ) -> Result<(), NetworkError> {
         let name = scope.engine_name();
         let _one_at_a_time = self.lock(&name).await;
         let mut to_reconnect = BTreeMap::new();
-        let mut refused = Vec::new();
+        let mut rejected = Vec::new();
         let subnet = loop {
             let found = self.engine().network(&name).await?;
             if found.as_ref().is_some_and(|found| !request::belongs_to(found, cluster, scope)) {
                 return Err(BridgeError::ForeignNetwork { name, scope: scope.clone() }.into());
             }
-            let subnet = self.record(cluster, scope, spec, &refused).await?;
-            let is_right = |found: &Network| {
+            let subnet = self.ensure_subnet(cluster, scope, spec, &rejected).await?;
+            let is_up_to_date = |found: &Network| {
                 request::matches(found, &subnet)
-                    && nftables.is_none_or(|nftables| request::suits_firewall(found, nftables))
+                    && nftables.is_none_or(|nftables| request::matches_firewall_backend(found, nftables))
             };
-            if found.as_ref().is_some_and(is_right) {
+            if found.as_ref().is_some_and(is_up_to_date) {
                 break subnet;
             }
             self.empty_and_remove(&name, found, &mut to_reconnect).await?;
@@ -186,14 +187,14 @@ impl Bridges {
             let network = request::new_network(cluster, &subnet, spec, mtu, self.engine().uses_nftables().await?);
             match self.engine().create_network(network).await {
                 Ok(()) => break subnet,
-                Err(error) if error.is_overlap() && spec.fixed.is_none() && refused.len() < REFUSALS => {
-                    refused.push(subnet.cidr)
+                Err(error) if error.is_overlap() && spec.fixed.is_none() && rejected.len() < MAX_REJECTED_RANGES => {
+                    rejected.push(subnet.cidr)
                 }
                 Err(error) => return Err(error.into()),
             }
         };
         let detached = self.detached(&self.shared.options.store.view()).remove(scope).unwrap_or_default();
-        for container in detached.into_iter().chain(self.misplaced(&subnet)) {
+        for container in detached.into_iter().chain(self.outside_subnet(&subnet)) {
             to_reconnect.entry(container.id.clone()).or_insert(container);
         }
         let mut result = Ok(());
@@ -204,24 +205,24 @@ impl Bridges {
     }
 
     /// Returns a network's subnet, allocating it first if necessary.
-    async fn record(
+    async fn ensure_subnet(
         &self,
         cluster: &ClusterMeta,
-        scope: &Scope,
+        scope: &NetworkScope,
         spec: &NetworkSpec,
-        refused: &[Ipv4Net],
+        rejected: &[Ipv4Net],
     ) -> Result<Subnet, NetworkError> {
         let store = &self.shared.options.store;
         let key = Subnet::key_of(scope, self.shared.options.node);
-        let is_recorded = matches!(self.addresses(&store.view(), cluster).take(scope, spec, refused), Ok(None));
+        let is_recorded = matches!(self.addresses(&store.view(), cluster).allocate(scope, spec, rejected), Ok(None));
         if !is_recorded {
             let others =
                 self.engine().all_networks().await?.into_iter().filter(|network| network.name != scope.engine_name());
             let avoid: Vec<Ipv4Net> =
-                others.filter_map(|network| network.subnet).chain(refused.iter().copied()).collect();
-            let _one_at_a_time = self.recording.lock().await;
-            let retry = Retry { attempts: ATTEMPTS, ..Retry::default() };
-            update(store, retry, |view| self.addresses(view, cluster).take(scope, spec, &avoid)).await.map_err(
+                others.filter_map(|network| network.subnet).chain(rejected.iter().copied()).collect();
+            let _one_at_a_time = self.allocation_lock.lock().await;
+            let retry = Retry { attempts: MAX_ALLOCATION_ATTEMPTS, ..Retry::default() };
+            update(store, retry, |view| self.addresses(view, cluster).allocate(scope, spec, &avoid)).await.map_err(
                 |error| match error {
                     UpdateError::Plan(error) => BridgeError::Address(error).into(),
                     UpdateError::Propose(error) => NetworkError::NotReady(error.user_error()),

@@ -17,8 +17,8 @@ use crate::tcp_sockets::{self, State, TcpSocket};
 
 /// Pooled connections never close, so their services always wait this long. A longer request still has the container's
 /// stop grace period.
-const LIMIT: Duration = Duration::from_secs(2);
-const POLL: Duration = Duration::from_millis(20);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The source addresses from which other containers connect to a container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,7 +34,7 @@ fn serving<'a>(view: &'a View, replica: &ReplicaDesired) -> Option<&'a str> {
 }
 
 /// Whether the DNS names of a container's service still resolve to it.
-pub(crate) fn is_named(view: &View, container: &str) -> bool {
+pub(crate) fn is_in_dns(view: &View, container: &str) -> bool {
     view.list::<ReplicaDesired>().any(|replica| serving(view, replica) == Some(container))
 }
 
@@ -42,9 +42,9 @@ impl Callers {
     /// Returns `None` if no other container serves the same service, because its callers would keep connecting.
     pub(crate) fn of(view: &View, container: &LocalContainer) -> Option<Self> {
         let (spec, service) = container.spec(view)?;
-        let mut siblings = view.replicas_of(&spec.name).filter(|replica| replica.service.as_str() == container.service);
-        let has_stand_in = siblings.any(|replica| serving(view, replica).is_some_and(|other| other != container.id));
-        if !has_stand_in {
+        let mut peers = view.replicas_of(&spec.name).filter(|replica| replica.service.as_str() == container.service);
+        let has_serving_peer = peers.any(|replica| serving(view, replica).is_some_and(|other| other != container.id));
+        if !has_serving_peer {
             return None;
         }
         let networks = spec.networks_of(service);
@@ -55,16 +55,16 @@ impl Callers {
         if subnets.is_empty() { None } else { Some(Callers { subnets, except }) }
     }
 
-    /// Blocks until no caller has a connection into the calling thread's network namespace, for at most [`LIMIT`].
-    pub(crate) fn await_end(&self) -> io::Result<()> {
-        let begun = Instant::now();
+    /// Blocks until no caller has a connection into the calling thread's network namespace, for at most [`DRAIN_TIMEOUT`].
+    pub(crate) fn wait_for_disconnect(&self) -> io::Result<()> {
+        let started = Instant::now();
         loop {
-            if !self.are_connected(&tcp_sockets::list()?) || begun.elapsed() >= LIMIT {
+            if !self.are_connected(&tcp_sockets::list()?) || started.elapsed() >= DRAIN_TIMEOUT {
                 return Ok(());
             }
             #[allow(clippy::disallowed_methods)]
             // This runs on a dedicated thread, and no event signals that a connection has closed.
-            std::thread::sleep(POLL);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
@@ -87,7 +87,7 @@ mod tests {
     use crate::testing::{Namespace, TestCluster, service};
 
     #[test]
-    fn callers_are_awaited_only_if_a_sibling_serves_in_the_containers_place() {
+    fn callers_are_awaited_only_if_a_peer_replica_is_serving() {
         let callers_with = |replicas| {
             let cluster = TestCluster::new(2, "10.244.0.0/16");
             cluster.run(jaco_testkit::deployment_spec("shop", [("web", service(replicas, "{}"))]));
@@ -97,7 +97,7 @@ mod tests {
                 let container_id = Some(cluster.container(observed.id.as_str()).id);
                 cluster.put(ReplicaObserved { container_id, ..observed.clone() });
             }
-            assert!(is_named(&cluster.view(), &container.id) && !is_named(&cluster.view(), "other"));
+            assert!(is_in_dns(&cluster.view(), &container.id) && !is_in_dns(&cluster.view(), "other"));
             Callers::of(&cluster.view(), &container)
         };
         assert_eq!(callers_with(1), None);

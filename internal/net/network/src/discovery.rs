@@ -12,7 +12,7 @@ use jaco_task::Supervisor;
 use jaco_types::{DeploymentSpec, Egress, NodeId, ReplicaDesired, UserError};
 use tokio::sync::watch;
 
-use crate::bridges::{Bridges, needed_by};
+use crate::bridges::{Bridges, replica_networks};
 use crate::callers::{self, Callers};
 use crate::error::{BridgeError, MeshError};
 use crate::helper::{Outcome, Request, Task};
@@ -25,9 +25,9 @@ use crate::sandboxes::{self, SandboxNetwork};
 use crate::shared::{Options, Shared};
 
 /// Maximum number of nodes whose throughput one mesh check measures, one at a time.
-const SPEED_TESTS: usize = 32;
+const MAX_SPEED_TESTS: usize = 32;
 /// How long to wait for this node's store to show that a container is withdrawn. Without a leader, it never does.
-const WITHDRAWAL_WAIT: Duration = Duration::from_secs(3);
+const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The networking subsystem of this node.
 pub struct Discovery {
@@ -36,7 +36,7 @@ pub struct Discovery {
     bridges: Arc<Bridges>,
     redirector: Arc<Redirector>,
     /// Serializes mesh checks, because each one puts load on the links.
-    checking: Arc<tokio::sync::Mutex<()>>,
+    check_lock: Arc<tokio::sync::Mutex<()>>,
     /// Held while sandbox bridges are created or removed.
     sandbox_bridges: tokio::sync::Mutex<()>,
 }
@@ -47,7 +47,7 @@ pub struct MeshCheck {
     /// The mesh implementation, or `None` while there is no device.
     pub device: Option<DeviceKind>,
     /// The nodes that responded.
-    pub answered: BTreeMap<NodeId, PeerCheck>,
+    pub responded: BTreeMap<NodeId, PeerCheck>,
 }
 
 /// The measured mesh path to one node.
@@ -62,7 +62,7 @@ pub struct PeerCheck {
 impl Discovery {
     /// Returns the network for sandboxes with this egress policy, after its firewall rules have been applied.
     pub async fn sandbox_network(&self, egress: &Egress) -> Result<SandboxNetwork, UserError> {
-        let _alone = self.sandbox_bridges.lock().await;
+        let _guard = self.sandbox_bridges.lock().await;
         let network = sandboxes::ensure(&self.shared, &self.shared.options.store.view(), egress).await?;
         self.host.sync().await?;
         Ok(network)
@@ -70,7 +70,7 @@ impl Discovery {
 
     /// Removes the sandbox networks that have no containers, except those for the egress policies in `kept`.
     pub async fn remove_sandbox_networks(&self, kept: &BTreeSet<Egress>) -> Result<(), UserError> {
-        let _alone = self.sandbox_bridges.lock().await;
+        let _guard = self.sandbox_bridges.lock().await;
         Ok(sandboxes::remove_unused(&self.shared, &self.shared.options.store.view(), kept).await?)
     }
 
@@ -80,7 +80,7 @@ impl Discovery {
         let host = Arc::new(Host::new(Arc::clone(&shared)));
         let bridges = Arc::new(Bridges::new(Arc::clone(&shared)));
         let redirector = Arc::new(Redirector::new(Arc::clone(&shared), host.names.subscribe()));
-        Discovery { shared, host, bridges, redirector, checking: Arc::default(), sandbox_bridges: Default::default() }
+        Discovery { shared, host, bridges, redirector, check_lock: Arc::default(), sandbox_bridges: Default::default() }
     }
 
     /// Starts the control loops, under names that match [`crate::NETWORK_LOOPS`].
@@ -93,8 +93,9 @@ impl Discovery {
     pub async fn withdraw(&self, container: &str) {
         let store = &self.shared.options.store;
         let mut watcher = store.watch(WatchFrom::Now);
-        let unnamed = async { while callers::is_named(&store.view(), container) && watcher.next().await.is_some() {} };
-        let _elapsed = tokio::time::timeout(WITHDRAWAL_WAIT, unnamed).await;
+        let removed_from_dns =
+            async { while callers::is_in_dns(&store.view(), container) && watcher.next().await.is_some() {} };
+        let _elapsed = tokio::time::timeout(WITHDRAWAL_TIMEOUT, removed_from_dns).await;
         // The control loops report any failures.
         if self.host.sync().await.is_ok() {
             drop(self.redirector.apply().await);
@@ -127,19 +128,19 @@ impl Discovery {
     /// Measures the mesh path to every other node. `quick` skips the throughput test.
     pub async fn check_mesh(&self, quick: bool) -> Result<MeshCheck, UserError> {
         let host = Arc::clone(&self.host);
-        let turn = Arc::clone(&self.checking).lock_owned().await;
+        let guard = Arc::clone(&self.check_lock).lock_owned().await;
         let check = move || -> std::io::Result<MeshCheck> {
-            let _turn = turn;
+            let _guard = guard;
             let peers = host.peers.borrow().clone();
             let paths = probe::measure(&peers)?;
-            let mut answered = BTreeMap::new();
+            let mut responded = BTreeMap::new();
             for (peer, path) in peers.iter().filter_map(|peer| Some((peer, *paths.get(&peer.address)?))) {
-                let bits_per_second = (!quick && answered.len() < SPEED_TESTS)
+                let bits_per_second = (!quick && responded.len() < MAX_SPEED_TESTS)
                     .then(|| probe::speed(peer.address, path.mtu))
                     .transpose()?;
-                answered.insert(peer.node, PeerCheck { path, bits_per_second });
+                responded.insert(peer.node, PeerCheck { path, bits_per_second });
             }
-            Ok(MeshCheck { device: host.device(), answered })
+            Ok(MeshCheck { device: host.device(), responded })
         };
         let checked = tokio::task::spawn_blocking(check).await.unwrap_or_else(|error| Err(error.into()));
         Ok(checked.map_err(MeshError::Check)?)
@@ -171,7 +172,7 @@ impl Networks for Discovery {
             let store = &self.shared.options.store;
             let view = store.view();
             let (Some(cluster), Some(networks), Some(service)) =
-                (view.cluster(), needed_by(&view, replica), spec.services.get(&replica.service))
+                (view.cluster(), replica_networks(&view, replica), spec.services.get(&replica.service))
             else {
                 return Err(BridgeError::RevisionGone.into());
             };
@@ -194,7 +195,7 @@ impl Networks for Discovery {
     fn follow(&self, containers: &BTreeMap<String, Container>) {
         self.shared
             .set_local(|local| &mut local.containers, Some(containers.values().map(LocalContainer::from).collect()));
-        self.bridges.assignments.end_fulfilled_reservations();
+        self.bridges.assignments.release_fulfilled_reservations();
     }
 
     fn status(&self) -> watch::Receiver<Option<NetworkStatus>> {

@@ -6,7 +6,6 @@ pub(crate) mod answer;
 mod batches;
 mod cache;
 pub(crate) mod forward;
-pub(crate) mod given;
 mod misses;
 mod queue;
 mod quotas;
@@ -15,3 +14,4 @@ pub(crate) mod server;
 pub(crate) mod table;
 #[cfg(test)]
 mod tests;
+pub(crate) mod tracker;

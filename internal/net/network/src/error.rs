@@ -6,14 +6,14 @@ use std::path::PathBuf;
 use ipnet::Ipv4Net;
 use jaco_runtime::NetworkError;
 use jaco_runtime::engine::EngineError;
-use jaco_types::{ErrorCode, Scope, UserError};
+use jaco_types::{ErrorCode, NetworkScope, UserError};
 use tokio::task::JoinError;
 use tokio::time::error::Elapsed;
 
 use crate::firewall::FirewallError;
 
 /// Maximum number of host routes listed in an error.
-const NAMED_ROUTES: usize = 5;
+const MAX_LISTED_ROUTES: usize = 5;
 
 /// Why this node cannot allocate addresses.
 #[derive(Debug, thiserror::Error)]
@@ -25,14 +25,14 @@ pub(crate) enum AddressError {
          a larger ipam_pool",
         routed_elsewhere(.host_routes)
     )]
-    PoolExhausted { pool: Ipv4Net, scope: Scope, host_routes: Vec<Ipv4Net> },
+    PoolExhausted { pool: Ipv4Net, scope: NetworkScope, host_routes: Vec<Ipv4Net> },
 }
 
 fn routed_elsewhere(host_routes: &[Ipv4Net]) -> String {
     if host_routes.is_empty() {
         return String::new();
     }
-    let named: Vec<String> = host_routes.iter().take(NAMED_ROUTES).map(ToString::to_string).collect();
+    let named: Vec<String> = host_routes.iter().take(MAX_LISTED_ROUTES).map(ToString::to_string).collect();
     format!(", and host routes overlap part of the pool ({})", named.join(", "))
 }
 
@@ -49,7 +49,7 @@ pub(crate) enum IsolationError {
     #[error(transparent)]
     Firewall(#[from] FirewallError),
     #[error("cannot set up the network")]
-    BrokeOff(#[from] JoinError),
+    TaskFailed(#[from] JoinError),
 }
 
 /// Why this node cannot join or check the mesh.
@@ -69,17 +69,17 @@ pub(crate) enum BridgeError {
     #[error("the replica's revision no longer exists")]
     RevisionGone,
     #[error("Docker network {name:?} already exists and is not this cluster's network {scope}; remove or rename it")]
-    ForeignNetwork { name: String, scope: Scope },
+    ForeignNetwork { name: String, scope: NetworkScope },
     #[error(transparent)]
     Address(AddressError),
     #[error("subnet {key} was freed concurrently")]
     SubnetFreed { key: String },
     #[error("network {scope} has no free address in {range} on this node; add a node, or run fewer replicas")]
-    SubnetFull { scope: Scope, range: Ipv4Net },
+    SubnetFull { scope: NetworkScope, range: Ipv4Net },
     #[error("cannot write {}: {error}", .path.display())]
     ResolverFile { path: PathBuf, error: io::Error },
     #[error("cannot remove orphaned bridges from the host")]
-    LeftBridges(#[source] io::Error),
+    OrphanedBridges(#[source] io::Error),
 }
 
 /// Why a sandbox network cannot be set up.
@@ -104,7 +104,7 @@ pub(crate) enum SandboxError {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HelperError {
     #[error("{own}, and the network helper is not responding ({error}); run `systemctl start jaco-network.socket`")]
-    NoAnswer { own: io::Error, error: io::Error },
+    NoResponse { own: io::Error, error: io::Error },
     /// The reason that the helper returned.
     #[error("{0}")]
     Failed(String),
@@ -144,7 +144,7 @@ pub(crate) enum LoopError {
     #[error(transparent)]
     Probe(io::Error),
     #[error("a node is not responding over the mesh")]
-    SilentPeer,
+    UnresponsivePeer,
 }
 
 impl From<IsolationError> for LoopError {
@@ -165,13 +165,13 @@ impl From<IsolationError> for UserError {
         match error {
             IsolationError::Routes(_)
             | IsolationError::Resolver { .. }
-            | IsolationError::Firewall(FirewallError::Refused(_)) => {
+            | IsolationError::Firewall(FirewallError::Rejected(_)) => {
                 UserError::new(ErrorCode::IsolationUnavailable, text)
             }
             IsolationError::Firewall(FirewallError::SelfTest) => {
                 UserError::new(ErrorCode::IsolationSelfTestFailed, text)
             }
-            IsolationError::BrokeOff(reason) => UserError::internal(text, reason),
+            IsolationError::TaskFailed(reason) => UserError::internal(text, reason),
         }
     }
 }
@@ -202,7 +202,7 @@ impl From<BridgeError> for NetworkError {
             BridgeError::ForeignNetwork { .. } => Failed(UserError::new(ErrorCode::DockerError, text)),
             BridgeError::Address(error) => Failed(error.into()),
             BridgeError::SubnetFull { .. } => Failed(UserError::new(ErrorCode::SubnetPoolExhausted, text)),
-            BridgeError::LeftBridges(reason) => Failed(UserError::internal(text, reason)),
+            BridgeError::OrphanedBridges(reason) => Failed(UserError::internal(text, reason)),
         }
     }
 }

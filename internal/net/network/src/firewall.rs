@@ -22,7 +22,7 @@ use table::{COUNTING_CHAINS, ElementChanges, Set, Table};
 
 /// How many times the table is read before it counts as different. A listing can miss entries while any process
 /// modifies its own table.
-const READINGS: usize = 3;
+const MAX_READ_ATTEMPTS: usize = 3;
 
 /// Why the table could not be applied.
 #[derive(Debug, thiserror::Error)]
@@ -32,7 +32,7 @@ pub enum FirewallError {
         "the kernel rejected the nftables table `inet jaco`: {0}; jacod requires nftables with nat and fib support, \
          and CAP_NET_ADMIN"
     )]
-    Refused(#[from] io::Error),
+    Rejected(#[from] io::Error),
     /// The kernel accepted the table, but lists different contents.
     #[error(
         "the nftables table `inet jaco` differs from what jacod just wrote; stop the process that modifies it (find \
@@ -42,8 +42,8 @@ pub enum FirewallError {
 }
 
 impl FirewallError {
-    fn is_lack_of_module(&self) -> bool {
-        matches!(self, FirewallError::Refused(error) if matches!(error.raw_os_error(), Some(libc::ENOENT | libc::EOPNOTSUPP)))
+    fn is_missing_module(&self) -> bool {
+        matches!(self, FirewallError::Rejected(error) if matches!(error.raw_os_error(), Some(libc::ENOENT | libc::EOPNOTSUPP)))
     }
 }
 
@@ -86,17 +86,17 @@ impl Firewall {
         // all deployments.
         self.write(without_limits)?;
         tracing::warn!(%error, "cannot limit sandbox connections; the kernel modules nft_connlimit and nft_limit are required");
-        self.can_limit_connections = !error.is_lack_of_module();
+        self.can_limit_connections = !error.is_missing_module();
         Ok(())
     }
 
     fn write(&mut self, policy: Policy) -> Result<(), FirewallError> {
         let before = self.applied.take();
         let changes = before.as_ref().and_then(|before| policy.changed_elements(before));
-        let is_in_force = changes.is_some_and(|changes| self.change_elements(&changes).is_ok());
-        if !is_in_force {
+        let is_applied = changes.is_some_and(|changes| self.change_elements(&changes).is_ok());
+        if !is_applied {
             self.replace(&policy.table())?;
-            if let Err(error) = conntrack::forget_udp_flows(&self.socket, before.as_ref(), &policy) {
+            if let Err(error) = conntrack::delete_stale_udp_flows(&self.socket, before.as_ref(), &policy) {
                 tracing::warn!(%error, "cannot delete the conntrack entries of UDP flows to removed replicas; they \
                                         remain until the flows are idle");
             }
@@ -107,7 +107,7 @@ impl Firewall {
 
     /// Whether another process has modified the table. If so, the next [`Firewall::apply`] replaces it.
     pub fn has_drifted(&mut self) -> bool {
-        let has_drifted = self.applied.as_ref().is_some_and(|policy| !self.holds(&policy.table()));
+        let has_drifted = self.applied.as_ref().is_some_and(|policy| !self.matches_kernel(&policy.table()));
         if has_drifted {
             self.applied = None;
         }
@@ -154,11 +154,11 @@ impl Firewall {
     }
 
     fn replace(&self, table: &Table) -> Result<(), FirewallError> {
-        if self.holds(table) {
+        if self.matches_kernel(table) {
             return Ok(());
         }
         let has_meters = table.sets.iter().any(Set::is_meter);
-        if has_meters && self.commit(refill(table)).is_ok() && self.holds(table) {
+        if has_meters && self.commit(replace_rules_and_sets(table)).is_ok() && self.matches_kernel(table) {
             return Ok(());
         }
         // The first message ensures that the second has a table to delete.
@@ -171,7 +171,7 @@ impl Firewall {
         messages.extend(encode::chains(table).map(|chain| message(libc::NFT_MSG_NEWCHAIN, CREATE, chain)));
         messages.extend(new_rules(table));
         self.commit(messages)?;
-        if self.holds(table) { Ok(()) } else { Err(FirewallError::SelfTest) }
+        if self.matches_kernel(table) { Ok(()) } else { Err(FirewallError::SelfTest) }
     }
 
     fn commit(&self, messages: Vec<Message>) -> io::Result<()> {
@@ -182,8 +182,8 @@ impl Firewall {
     }
 
     /// Whether the kernel has exactly this table: every chain, every rule in order, and every set element.
-    fn holds(&self, table: &Table) -> bool {
-        (0..READINGS).any(|_| {
+    fn matches_kernel(&self, table: &Table) -> bool {
+        (0..MAX_READ_ATTEMPTS).any(|_| {
             self.lists(libc::NFT_MSG_GETTABLE, [encode::table()].into_iter())
                 && self.lists(libc::NFT_MSG_GETCHAIN, encode::chains(table))
                 && self.lists(libc::NFT_MSG_GETRULE, encode::rules(table))
@@ -192,27 +192,27 @@ impl Firewall {
     }
 
     fn lists(&self, request: i32, mut expected: impl Iterator<Item = Vec<Attribute>>) -> bool {
-        let Ok(answers) = self.socket.call(&[message(request, DUMP, vec![text(encode::TABLE_NAME, TABLE)])]) else {
+        let Ok(responses) = self.socket.call(&[message(request, DUMP, vec![text(encode::TABLE_NAME, TABLE)])]) else {
             return false;
         };
-        let mut found = answers.iter().map(|body| Received(body)).filter(|body| is_about_our_table(*body));
+        let mut found = responses.iter().map(|body| Received(body)).filter(|body| is_about_our_table(*body));
         let is_next =
             |expected: Vec<Attribute>| found.next().is_some_and(|body| body.after(encode::HEADER).has_all(&expected));
         expected.all(is_next) && found.next().is_none()
     }
 
     fn lists_elements(&self, set: &Set) -> bool {
-        let Ok(answers) = self.socket.call(&[message(libc::NFT_MSG_GETSETELEM, DUMP, encode::set_name(set))]) else {
+        let Ok(responses) = self.socket.call(&[message(libc::NFT_MSG_GETSETELEM, DUMP, encode::set_name(set))]) else {
             return false;
         };
-        let found: BTreeSet<_> = answers.iter().flat_map(|body| encode::read_elements(Received(body))).collect();
+        let found: BTreeSet<_> = responses.iter().flat_map(|body| encode::read_elements(Received(body))).collect();
         found.iter().eq(set.elements.keys())
     }
 }
 
 /// Returns the messages that replace a table's rules and sets, but not its meters, which track the sandboxes' open
 /// connections.
-fn refill(table: &Table) -> Vec<Message> {
+fn replace_rules_and_sets(table: &Table) -> Vec<Message> {
     let others = || table.sets.iter().filter(|set| !set.is_meter());
     let mut messages = vec![message(libc::NFT_MSG_DELRULE, 0, vec![text(encode::TABLE_NAME, TABLE)])];
     messages.extend(others().map(|set| message(libc::NFT_MSG_DELSET, 0, encode::set_name(set))));

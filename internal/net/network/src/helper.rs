@@ -36,11 +36,11 @@ use crate::netlink::routes::{NextHop, Route};
 use crate::probe;
 
 /// The timeout and size limit of one request, and the maximum number of concurrent requests.
-const TIME_LIMIT: Duration = Duration::from_secs(15);
-const LINE_BYTES: u64 = 1 << 20;
-const AT_ONCE: usize = 128;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+const MAX_LINE_BYTES: u64 = 1 << 20;
+const MAX_CONCURRENT_REQUESTS: usize = 128;
 /// The timeout of a connection test that an operator requests.
-const CONNECT_LIMIT: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// If Docker does not respond within this time, the container's last known namespace is used.
 const ENGINE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Docker's default directory for network namespaces. Their names are random, so none is reused.
@@ -106,18 +106,18 @@ impl Helper {
     /// Executes a request. The daemon tries it in-process first, because it may be running as root and without a
     /// helper.
     pub(crate) async fn call(&self, request: Request) -> Result<Outcome, HelperError> {
-        let own_error = match carry_out(self.engine.as_ref(), request.clone()).await {
+        let own_error = match execute(self.engine.as_ref(), request.clone()).await {
             Ok(outcome) => return Ok(outcome),
             Err(error) => error,
         };
-        let asked = async {
+        let exchange = async {
             let mut stream = UnixStream::connect(&self.socket).await?;
             write_line(&mut stream, &request).await?;
             read_line(&mut stream).await
         };
-        let answer: io::Result<Result<Outcome, String>> =
-            timeout(TIME_LIMIT, asked).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
-        answer.map_err(|error| HelperError::NoAnswer { own: own_error, error })?.map_err(HelperError::Failed)
+        let response: io::Result<Result<Outcome, String>> =
+            timeout(REQUEST_TIMEOUT, exchange).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
+        response.map_err(|error| HelperError::NoResponse { own: own_error, error })?.map_err(HelperError::Failed)
     }
 }
 
@@ -126,14 +126,14 @@ pub async fn serve(listener: UnixListener, engine: Arc<dyn Engine>, idle: Durati
     let mut requests = JoinSet::new();
     loop {
         let (mut stream, _) = tokio::select! {
-            accepted = listener.accept(), if requests.len() < AT_ONCE => accepted?,
+            accepted = listener.accept(), if requests.len() < MAX_CONCURRENT_REQUESTS => accepted?,
             Some(_) = requests.join_next() => continue,
             () = tokio::time::sleep(idle) => return Ok(()),
         };
         let engine = Arc::clone(&engine);
-        requests.spawn(timeout(TIME_LIMIT, async move {
-            let answer = carry_out(engine.as_ref(), read_line(&mut stream).await?).await;
-            write_line(&mut stream, &answer.map_err(|error| error.to_string())).await
+        requests.spawn(timeout(REQUEST_TIMEOUT, async move {
+            let response = execute(engine.as_ref(), read_line(&mut stream).await?).await;
+            write_line(&mut stream, &response.map_err(|error| error.to_string())).await
         }));
     }
 }
@@ -144,11 +144,11 @@ async fn write_line(stream: &mut UnixStream, value: &impl Serialize) -> io::Resu
 
 async fn read_line<T: DeserializeOwned>(stream: &mut UnixStream) -> io::Result<T> {
     let mut line = String::new();
-    BufReader::new(stream.take(LINE_BYTES)).read_line(&mut line).await?;
+    BufReader::new(stream.take(MAX_LINE_BYTES)).read_line(&mut line).await?;
     Ok(serde_json::from_str(&line)?)
 }
 
-async fn carry_out(engine: &dyn Engine, request: Request) -> io::Result<Outcome> {
+async fn execute(engine: &dyn Engine, request: Request) -> io::Result<Outcome> {
     let (namespace, task) = match request {
         Request::EnsureAcceptRules => return accept_rules::ensure().await.map(|()| Outcome::Done),
         Request::RemoveAcceptRules => return accept_rules::remove().await.map(|()| Outcome::Done),
@@ -171,7 +171,7 @@ async fn carry_out(engine: &dyn Engine, request: Request) -> io::Result<Outcome>
         match task {
             Task::SetRoutes(routes) => set_routes(&routes).map(|()| Outcome::Done),
             Task::SetRules(rules) => rules.apply().map(|()| Outcome::Done),
-            Task::Await(callers) => callers.await_end().map(|()| Outcome::Done),
+            Task::Await(callers) => callers.wait_for_disconnect().map(|()| Outcome::Done),
             Task::Try { address, port } => try_address(address, port),
         }
     };
@@ -200,8 +200,8 @@ async fn namespace_of(
         },
     };
     let Some(found) = found else { return Ok(None) };
-    let is_of_cluster = found.labels.get(label::CLUSTER_ID).is_some_and(|id| id == cluster_id);
-    if !is_of_cluster || !found.is_up() {
+    let belongs_to_cluster = found.labels.get(label::CLUSTER_ID).is_some_and(|id| id == cluster_id);
+    if !belongs_to_cluster || !found.is_up() {
         return Ok(None);
     }
     open_namespace(Path::new(&found.network_namespace)).map(Some)
@@ -222,8 +222,8 @@ fn set_routes(networks: &ContainerRoutes) -> io::Result<()> {
         networks.iter().flat_map(|(gateway, subnets)| subnets.iter().map(|to| via(*gateway, *to))).collect();
     // Docker does not know which networks are internal, so its default route may be wrong. A default route set by a VPN
     // in the container is kept.
-    let is_by_bridge = |route: &Route| networks.iter().any(|(gateway, _)| route.next == NextHop::Gateway(*gateway));
-    if socket.routes()?.foreign.iter().filter(|route| route.to.prefix_len() == 0).all(is_by_bridge) {
+    let is_via_bridge = |route: &Route| networks.iter().any(|(gateway, _)| route.next == NextHop::Gateway(*gateway));
+    if socket.routes()?.foreign.iter().filter(|route| route.to.prefix_len() == 0).all(is_via_bridge) {
         wanted.extend(networks.first().map(|(gateway, _)| via(*gateway, Ipv4Net::default())));
     }
     socket.set_routes(&wanted)
@@ -231,7 +231,7 @@ fn set_routes(networks: &ContainerRoutes) -> io::Result<()> {
 
 fn try_address(address: Ipv4Addr, port: Option<u16>) -> io::Result<Outcome> {
     let Some(port) = port else { return Ok(probe::ping(address)?.map_or(Outcome::NoAnswer, |_| Outcome::Done)) };
-    Ok(match TcpStream::connect_timeout(&(address, port).into(), CONNECT_LIMIT) {
+    Ok(match TcpStream::connect_timeout(&(address, port).into(), CONNECT_TIMEOUT) {
         Ok(_) => Outcome::Done,
         Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => Outcome::Refused,
         Err(_) => Outcome::NoAnswer,
@@ -243,7 +243,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_hanging_engine_holds_up_only_requests_that_name_none_of_its_namespaces() {
+    async fn hung_docker_blocks_only_requests_without_a_docker_namespace() {
         for (path, returns) in [
             ("/var/run/docker/netns/absent", true),
             ("/var/run/docker/netns/../../netns/vpn", false),

@@ -32,7 +32,7 @@ use crate::shared::{Shared, replace};
 
 /// How long [`Policy::resets_unknown`] stays enabled after a boot. No common conntrack setting expires a connection
 /// sooner.
-const AFTER_BOOT: Duration = Duration::from_secs(300);
+const BOOT_RESET_PERIOD: Duration = Duration::from_secs(300);
 
 pub(crate) struct Host {
     shared: Arc<Shared>,
@@ -57,14 +57,14 @@ struct Drivers {
     booted_at: Option<Instant>,
     mesh: Mesh,
     /// The applied mesh configuration; `None` if the next pass must compare it with the kernel.
-    applied: Option<WantedMesh>,
+    applied: Option<DesiredMesh>,
     resolver: Option<Resolver>,
     zones: Zones,
     is_closed: bool,
 }
 
 #[derive(PartialEq)]
-struct WantedMesh {
+struct DesiredMesh {
     /// `None` if there should be no device.
     config: Option<MeshConfig>,
     unreachable: Vec<Ipv4Net>,
@@ -130,7 +130,7 @@ impl Host {
         let isolated = reported(self.apply_firewall(drivers, world.policy).map_err(IsolationError::Firewall));
         // Without the table, remote containers in any network could reach this node's containers.
         let config = if isolated.is_ok() { world.mesh } else { None };
-        self.apply_mesh(drivers, WantedMesh { config, unreachable: world.unreachable });
+        self.apply_mesh(drivers, DesiredMesh { config, unreachable: world.unreachable });
         self.container_routes.send_if_modified(|routes| replace(routes, world.container_routes));
         isolated
     }
@@ -153,8 +153,8 @@ impl Host {
             let options = &self.shared.options;
             let forwarder = Forwarder::new(options.dns_forwarders.clone(), options.dns_forwarder_timeout);
             let sockets = (options.dns_sockets)()?;
-            let given = self.shared.answers.clone();
-            drivers.resolver = Some(Resolver::start(sockets, self.names.subscribe(), forwarder, given)?);
+            let tracker = self.shared.dns_responses.clone();
+            drivers.resolver = Some(Resolver::start(sockets, self.names.subscribe(), forwarder, tracker)?);
         }
         Ok(())
     }
@@ -166,7 +166,7 @@ impl Host {
         if is_first && firewall.is_after_boot() {
             drivers.booted_at = Some(Instant::now());
         }
-        let resets_unknown = drivers.booted_at.is_some_and(|at| at.elapsed() < AFTER_BOOT);
+        let resets_unknown = drivers.booted_at.is_some_and(|at| at.elapsed() < BOOT_RESET_PERIOD);
         let has_drifted = self.check_table.swap(false, Ordering::Relaxed) && firewall.has_drifted();
         // The retry covers a process that is reloading all rules at this moment, and a kernel without
         // `nft_reject_inet`.
@@ -181,7 +181,7 @@ impl Host {
         Ok(())
     }
 
-    fn apply_mesh(&self, drivers: &mut Drivers, wanted: WantedMesh) {
+    fn apply_mesh(&self, drivers: &mut Drivers, wanted: DesiredMesh) {
         if drivers.applied.as_ref() == Some(&wanted) {
             return;
         }

@@ -26,15 +26,15 @@ pub(crate) fn sandbox_bridge(key: [u8; 4]) -> String {
 /// ranges, and ranges that overlap the cluster's. The latter come first, because the list is truncated.
 pub fn host_routes(cluster: &ClusterMeta) -> io::Result<Vec<Ipv4Net>> {
     let socket = Socket::routing()?;
-    let is_of_bridge = |route: &Route| matches!(route.next, NextHop::Link { index, .. } if socket.link_name(index).starts_with(OUR_PREFIX));
+    let is_via_bridge = |route: &Route| matches!(route.next, NextHop::Link { index, .. } if socket.link_name(index).starts_with(OUR_PREFIX));
     let collides =
         |range: &Ipv4Net| ranges::overlap(*range, cluster.ipam_pool) || ranges::overlap(*range, cluster.mesh_cidr);
     let routes = socket.routes()?;
-    let of_main = routes.foreign.into_iter().filter(|route| !is_of_bridge(route)).map(|route| route.to);
+    let main_table = routes.foreign.into_iter().filter(|route| !is_via_bridge(route)).map(|route| route.to);
     // JACO's own routes in Tailscale's table take precedence over a wider route.
     let is_wider =
         |range: &Ipv4Net| [cluster.ipam_pool, cluster.mesh_cidr].iter().any(|own| range != own && range.contains(own));
-    let all = of_main.chain(routes.of_tailscale.into_iter().filter(|range| !is_wider(range)));
+    let all = main_table.chain(routes.tailscale.into_iter().filter(|range| !is_wider(range)));
     // Many VPNs install their default route as two /1 routes.
     let is_relevant = |range: &Ipv4Net| range.prefix_len() > 1 && (range.network().is_private() || collides(range));
     let mut found = Vec::from_iter(all.filter(is_relevant));
@@ -50,7 +50,7 @@ mod tests {
     use crate::testing::{Namespace, TestCluster};
 
     #[test]
-    fn host_routes_are_private_or_in_the_way_and_those_in_the_way_come_first() {
+    fn host_routes_lists_overlapping_ranges_before_other_private_ranges() {
         let Some(host) = Namespace::new("host_routes_are_private_or_in_the_way") else { return };
         host.shell("ip link add eth0 up type veth peer name jaco-0123456789; ip link set jaco-0123456789 up");
         host.shell("ip route add 100.64.0.0/26 dev jaco-0123456789");

@@ -1,6 +1,6 @@
 //! Provides container networking on this node: IP addresses, bridges, the mesh to other nodes, isolation and DNS.
 //!
-//! A `Scope` identifies a network: either one network of one deployment, or an external network. A network has a bridge
+//! A `NetworkScope` identifies a network: either one network of one deployment, or an external network. A network has a bridge
 //! and a subnet on each node that needs it.
 //!
 //! `addresses` decides which ranges the node allocates, and `render` derives the node's desired configuration from the

@@ -7,7 +7,7 @@ use ipnet::Ipv4Net;
 use jaco_runtime::engine::Container;
 use jaco_state::View;
 use jaco_types::{
-    DeploymentRevision, DeploymentSpec, Echoes, NodeId, ReplicaDesired, ServiceSpec, UnavailablePorts, label,
+    DeploymentRevision, DeploymentSpec, NodeId, PingResults, ReplicaDesired, ServiceSpec, UnavailablePorts, label,
 };
 
 /// The state of this node that is not in the store.
@@ -22,7 +22,7 @@ pub(crate) struct Local {
     /// The measured path MTU to each node.
     pub(crate) mtus: BTreeMap<NodeId, u16>,
     /// Which nodes respond over the mesh.
-    pub(crate) echoes: Echoes,
+    pub(crate) pings: PingResults,
     /// Published ports that another process is using.
     pub(crate) unavailable_ports: UnavailablePorts,
     /// The subnets of the sandbox bridges.

@@ -6,10 +6,10 @@
 mod accept_rules;
 mod bridges;
 mod container_routes;
-mod echoes;
 mod forwarding;
 mod in_containers;
 mod paths;
+mod pings;
 mod records;
 mod redirects;
 #[cfg(test)]
@@ -22,8 +22,8 @@ use std::time::Duration;
 
 use jaco_runtime::NetworkProblem;
 use jaco_state::WatchFrom;
-use jaco_task::{Backoff, LoopBody, LoopSpec, Pace, Supervisor, TaskContext, Wake};
-use jaco_types::{Part, ReplicaDesired};
+use jaco_task::{Backoff, LoopBody, LoopSpec, PassLimiter, Supervisor, TaskContext, Wake};
+use jaco_types::{Component, ReplicaDesired};
 use tokio::sync::watch;
 
 use crate::bridges::Bridges;
@@ -33,7 +33,7 @@ use crate::host::Host;
 use crate::interfaces::{BRIDGE_PREFIX, MESH};
 use crate::netlink::Received;
 use crate::netlink::events::Events;
-use crate::netlink::links::{announced_as_down, announced_link};
+use crate::netlink::links::{changed_link_name, down_link_name};
 use crate::redirector::Redirector;
 use crate::shared::Shared;
 
@@ -41,10 +41,10 @@ use crate::shared::Shared;
 pub const NETWORK_LOOPS: &str = "network*";
 
 /// The interval of a full reconciliation, in case an event was missed.
-const TICK: Duration = Duration::from_secs(30);
+const RESYNC_INTERVAL: Duration = Duration::from_secs(30);
 /// Backoff after failures. The main loop retries at least once per second.
-const QUICK: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
-const SLOW: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(5));
+const FAST_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
+const SLOW_BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(5));
 
 /// The components that all loops share.
 #[derive(Clone)]
@@ -55,7 +55,7 @@ struct Parts {
 
 struct MainPass {
     parts: Parts,
-    pace: Pace,
+    pace: PassLimiter,
 }
 
 impl LoopBody for MainPass {
@@ -65,9 +65,9 @@ impl LoopBody for MainPass {
         let replicas = self.parts.shared.options.store.view().count::<ReplicaDesired>();
         // Skip the pacing delay if another process may have removed the isolation rules.
         if !self.parts.host.check_table.load(Ordering::Relaxed) {
-            self.pace.turn(replicas).await;
+            self.pace.acquire(replicas).await;
         }
-        self.parts.conclude(self.parts.host.sync().await)
+        self.parts.finish_pass(self.parts.host.sync().await)
     }
 }
 
@@ -79,12 +79,15 @@ pub(crate) fn spawn(
     redirector: &Arc<Redirector>,
 ) {
     let parts = Parts { shared: Arc::clone(shared), host: Arc::clone(host) };
-    let slow = |name| LoopSpec::new(name, TICK).backoff(SLOW);
-    let quick =
-        |name| LoopSpec::new(name, TICK).backoff(QUICK).debounce(Duration::from_millis(5), Duration::from_millis(50));
-    let body = MainPass { parts: parts.clone(), pace: Pace::new(Pace::OF_TRAFFIC) };
+    let slow = |name| LoopSpec::new(name, RESYNC_INTERVAL).backoff(SLOW_BACKOFF);
+    let quick = |name| {
+        LoopSpec::new(name, RESYNC_INTERVAL)
+            .backoff(FAST_BACKOFF)
+            .debounce(Duration::from_millis(5), Duration::from_millis(50))
+    };
+    let body = MainPass { parts: parts.clone(), pace: PassLimiter::new(PassLimiter::MAX_ROUTING_INTERVAL) };
     parts.spawn(supervisor, quick("network"), body, Parts::wake_host);
-    let body = bridges::Pass::new(Arc::clone(shared), Arc::clone(bridges), TICK);
+    let body = bridges::Pass::new(Arc::clone(shared), Arc::clone(bridges), RESYNC_INTERVAL);
     parts.spawn(supervisor, slow("network-bridges"), body, async |parts, wake| {
         tokio::join!(parts.on_store(&wake), on_change(parts.shared.local.subscribe(), &wake));
     });
@@ -103,9 +106,9 @@ pub(crate) fn spawn(
     });
     let body = redirects::Pass::new(Arc::clone(shared), Arc::clone(redirector));
     parts.spawn(supervisor, quick("network-redirects"), body, async |parts, wake| {
-        let answers = on_change(parts.shared.answers.held.subscribe(), &wake);
+        let responses = on_change(parts.shared.dns_responses.resolved.subscribe(), &wake);
         let reconnections = on_change(parts.shared.status.subscribe(), &wake);
-        tokio::join!(on_change(parts.host.names.subscribe(), &wake), answers, reconnections);
+        tokio::join!(on_change(parts.host.names.subscribe(), &wake), responses, reconnections);
     });
     let body = accept_rules::Pass::new(Arc::clone(shared), Arc::clone(host));
     let spec = slow("network-iptables").debounce(Duration::from_millis(100), Duration::from_millis(500));
@@ -115,15 +118,15 @@ pub(crate) fn spawn(
     });
     let body = paths::Pass::new(Arc::clone(shared), Arc::clone(host));
     parts.spawn(supervisor, slow("network-paths"), body, async |parts, wake| {
-        let echoes = on_change(parts.shared.options.echoes.subscribe(), &wake);
-        tokio::join!(on_change(parts.host.peers.subscribe(), &wake), echoes);
+        let pings = on_change(parts.shared.options.pings.subscribe(), &wake);
+        tokio::join!(on_change(parts.host.peers.subscribe(), &wake), pings);
     });
-    let body = echoes::Pass::new(Arc::clone(shared), Arc::clone(host));
-    let spec = LoopSpec::new("network-echoes", echoes::INTERVAL).backoff(SLOW);
+    let body = pings::Pass::new(Arc::clone(shared), Arc::clone(host));
+    let spec = LoopSpec::new("network-echoes", pings::INTERVAL).backoff(SLOW_BACKOFF);
     parts.spawn(supervisor, spec, body, async |parts, wake| on_change(parts.host.peers.subscribe(), &wake).await);
     parts.spawn(
         supervisor,
-        LoopSpec::new("network-forwarding", forwarding::INTERVAL).backoff(SLOW),
+        LoopSpec::new("network-forwarding", forwarding::INTERVAL).backoff(SLOW_BACKOFF),
         forwarding::Pass::new(Arc::clone(shared), Arc::clone(host)),
         async |parts, wake| {
             let changes = on_events(Events::ipv4_settings, |_, _| true, || wake.notify());
@@ -147,7 +150,7 @@ impl Parts {
     }
 
     /// Returns the result of a pass. A mesh problem also counts as a failure, so that the pass is retried soon.
-    fn conclude(&self, synced: Result<(), IsolationError>) -> Result<(), LoopError> {
+    fn finish_pass(&self, synced: Result<(), IsolationError>) -> Result<(), LoopError> {
         synced?;
         let status = self.shared.status.borrow();
         match status.as_ref().and_then(|status| status.problems.get(&NetworkProblem::Mesh)) {
@@ -165,7 +168,7 @@ impl Parts {
         });
         let tick = async {
             loop {
-                tokio::time::sleep(TICK).await;
+                tokio::time::sleep(RESYNC_INTERVAL).await;
                 check_table();
                 check_routes();
             }
@@ -178,8 +181,8 @@ impl Parts {
             on_events(
                 Events::routing,
                 |kind, body| {
-                    announced_link(kind, body).is_none_or(|name| name == MESH)
-                        || announced_as_down(kind, body).is_some_and(|name| name.starts_with(BRIDGE_PREFIX))
+                    changed_link_name(kind, body).is_none_or(|name| name == MESH)
+                        || down_link_name(kind, body).is_some_and(|name| name.starts_with(BRIDGE_PREFIX))
                 },
                 check_routes
             ),
@@ -190,7 +193,7 @@ impl Parts {
     async fn on_store(&self, wake: &Wake) {
         let mut watcher = self.shared.options.store.watch(WatchFrom::Now);
         while let Some(event) = watcher.next().await {
-            if event.wakes(Part::Discovery) {
+            if event.wakes(Component::Discovery) {
                 wake.notify();
             }
         }
@@ -206,18 +209,22 @@ async fn on_change<T>(mut value: watch::Receiver<T>, wake: &Wake) {
     }
 }
 
-async fn on_events(subscribe: fn() -> io::Result<Events>, matters: fn(u16, Received<'_>) -> bool, notify: impl Fn()) {
+async fn on_events(
+    subscribe: fn() -> io::Result<Events>,
+    is_relevant: fn(u16, Received<'_>) -> bool,
+    notify: impl Fn(),
+) {
     loop {
         let follow = async {
             let mut events = subscribe()?;
             loop {
-                events.next(matters).await?;
+                events.next(is_relevant).await?;
                 notify();
             }
         };
         let Err(error): io::Result<std::convert::Infallible> = follow.await;
         tracing::debug!(%error, "cannot receive netlink notifications; changes are detected at the next periodic sync");
-        tokio::time::sleep(TICK).await;
+        tokio::time::sleep(RESYNC_INTERVAL).await;
     }
 }
 
@@ -231,12 +238,12 @@ mod tests {
         let node = TestNode::isolated();
         let parts = Parts { shared: Arc::clone(&node.shared), host: Arc::clone(&node.host) };
         node.shared.report(NetworkProblem::MeshPeers, Some("no answer"));
-        assert_eq!(failure(parts.conclude(Ok(()))), None);
+        assert_eq!(failure(parts.finish_pass(Ok(()))), None);
 
         node.shared.report(NetworkProblem::Mesh, Some("no device"));
-        assert_eq!(failure(parts.conclude(Ok(()))).as_deref(), Some("no device"));
+        assert_eq!(failure(parts.finish_pass(Ok(()))).as_deref(), Some("no device"));
         assert_eq!(
-            failure(parts.conclude(Err(IsolationError::Routes(io::Error::other("refused"))))).as_deref(),
+            failure(parts.finish_pass(Err(IsolationError::Routes(io::Error::other("refused"))))).as_deref(),
             Some("isolation_unavailable: the routes of the host cannot be read: refused")
         );
     }

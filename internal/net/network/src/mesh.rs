@@ -165,14 +165,14 @@ impl Mesh {
     /// that no peer owns are rejected, even if the device fails, so that they do not follow the default route.
     pub(crate) fn apply(&mut self, config: Option<&MeshConfig>, unreachable: &[Ipv4Net]) -> io::Result<()> {
         let socket = Socket::routing()?;
-        let of_range = |to: &Ipv4Net| {
-            [NextHop::Unreachable, NextHop::PastTailscale].map(|next| Route {
+        let range_routes = |to: &Ipv4Net| {
+            [NextHop::Unreachable, NextHop::BypassTailscale].map(|next| Route {
                 to: *to,
                 metric: UNREACHABLE_METRIC,
                 next,
             })
         };
-        let mut routes: BTreeSet<Route> = unreachable.iter().flat_map(of_range).collect();
+        let mut routes: BTreeSet<Route> = unreachable.iter().flat_map(range_routes).collect();
         let device = match config {
             Some(config) => self.set_up(&socket, config).map(|link| routes.extend(routes_to_peers(config, link.index))),
             None => {

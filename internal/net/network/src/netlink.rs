@@ -30,7 +30,7 @@ const NESTED: u16 = 0x8000;
 const KIND_BITS: u16 = 0x3fff;
 const HEADER_BYTES: usize = 16;
 /// The largest datagram that the kernel sends.
-const DATAGRAM_BYTES: usize = 32 * 1024;
+const MAX_DATAGRAM_BYTES: usize = 32 * 1024;
 /// The IPv4 address family, as it appears in message headers.
 pub(crate) const IPV4: u8 = libc::AF_INET as u8;
 
@@ -201,13 +201,13 @@ impl Socket {
 
     /// Sends the messages in one datagram. Returns the response bodies, or the first error.
     pub(crate) fn call(&self, messages: &[Message]) -> io::Result<Vec<Vec<u8>>> {
-        let mut buffer = Vec::with_capacity(DATAGRAM_BYTES);
+        let mut buffer = Vec::with_capacity(MAX_DATAGRAM_BYTES);
         messages.iter().try_for_each(|message| message.encode(&mut buffer))?;
-        if buffer.len() > DATAGRAM_BYTES && buffer.len() * 2 > sockopt::socket_send_buffer_size(&self.0)? {
+        if buffer.len() > MAX_DATAGRAM_BYTES && buffer.len() * 2 > sockopt::socket_send_buffer_size(&self.0)? {
             sockopt::set_socket_send_buffer_size_force(&self.0, buffer.len() * 2)?;
         }
         rustix::net::send(&self.0, &buffer, SendFlags::empty())?;
-        buffer.resize(DATAGRAM_BYTES, 0);
+        buffer.resize(MAX_DATAGRAM_BYTES, 0);
         let mut bodies = Vec::new();
         let mut failure = None;
         // Drain the queue even after an error, so that the next call does not read stale responses.

@@ -8,14 +8,14 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use rand::seq::SliceRandom;
 
-use crate::probe::answers_connect;
+use crate::probe::responds_to_connect;
 
 const MAX_PEERS: usize = 5;
 const ATTEMPTS: usize = 32;
 /// The interval between attempts. Packets sent together are merged by offloads and lost together.
-const SPACING: Duration = Duration::from_millis(10);
+const ATTEMPT_INTERVAL: Duration = Duration::from_millis(10);
 /// Just below the kernel's SYN retransmission timeout.
-const TIMEOUT: Duration = Duration::from_millis(900);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(900);
 /// How many lost attempts mark the path to a peer as lossy, and how many keep it marked. A link that is merely busy
 /// loses fewer.
 const LOST_TO_BEGIN: usize = 5;
@@ -35,13 +35,13 @@ pub(crate) struct LinkQuality {
 
 impl LinkQuality {
     /// Whether another burst is needed even if no ping was lost.
-    pub(crate) fn is_in_doubt(&self) -> bool {
+    pub(crate) fn needs_recheck(&self) -> bool {
         self.is_lossy || self.contradictions > 0
     }
 
     /// Records the result of [`measure`]. A peer that responded to no attempt is ignored, because its firewall may drop
     /// them. A single lossy path does not show which end is at fault.
-    pub(crate) fn note(&mut self, lost: &[usize]) {
+    pub(crate) fn record(&mut self, lost: &[usize]) {
         let (threshold, needed) =
             if self.is_lossy { (LOST_TO_CONTINUE, BURSTS_TO_END) } else { (LOST_TO_BEGIN, BURSTS_TO_BEGIN) };
         let measured = lost.iter().filter(|lost| **lost < ATTEMPTS);
@@ -60,11 +60,11 @@ pub(crate) async fn measure(mut peers: Vec<Ipv4Addr>) -> Vec<usize> {
     peers.truncate(MAX_PEERS);
     let count_lost = |peer: Ipv4Addr| async move {
         let attempt = |number: u32| async move {
-            tokio::time::sleep(SPACING * number).await;
-            answers_connect(peer, TIMEOUT).await
+            tokio::time::sleep(ATTEMPT_INTERVAL * number).await;
+            responds_to_connect(peer, ATTEMPT_TIMEOUT).await
         };
-        let answers = join_all((0..).take(ATTEMPTS).map(attempt)).await;
-        answers.into_iter().filter(|has_answered| !has_answered).count()
+        let responses = join_all((0..).take(ATTEMPTS).map(attempt)).await;
+        responses.into_iter().filter(|has_responded| !has_responded).count()
     };
     join_all(peers.into_iter().map(count_lost)).await
 }
@@ -89,10 +89,10 @@ mod tests {
             (&[3, 2], 9, true),
             (&[0, 1], 5, false),
         ] {
-            (0..bursts).for_each(|_| link.note(lost));
+            (0..bursts).for_each(|_| link.record(lost));
             assert_eq!(link.is_lossy, is_lossy, "{lost:?}");
         }
-        assert!(!link.is_in_doubt());
+        assert!(!link.needs_recheck());
     }
 
     #[test]

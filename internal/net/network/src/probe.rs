@@ -1,6 +1,6 @@
 //! Measures the path to an address with ICMP pings: reachability, MTU and throughput.
 //!
-//! The remote kernel responds, so no port needs to be open, except for `answers_connect`. Every function takes at most
+//! The remote kernel responds, so no port needs to be open, except for `responds_to_connect`. Every function takes at most
 //! about two seconds.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,14 +16,14 @@ use tokio::net::TcpStream;
 use crate::mesh::config::{MTU, OVERHEAD, Peer};
 
 /// The packet sizes to try if the largest gets no response: the MTUs of common tunnels and clouds.
-const SMALLER_SIZES: [u16; 9] = [1412, 1400, 1380, 1370, 1340, 1320, 1280, 1200, SMALLEST_MTU];
-const SMALLEST_MTU: u16 = 576;
+const SMALLER_SIZES: [u16; 9] = [1412, 1400, 1380, 1370, 1340, 1320, 1280, 1200, MIN_MTU];
+const MIN_MTU: u16 = 576;
 /// The number of attempts per size, and the timeout of each. A single lost packet must not lower the MTU.
 const ATTEMPTS: usize = 4;
-const PATIENCE: Duration = Duration::from_millis(300);
+const PING_TIMEOUT: Duration = Duration::from_millis(300);
 /// The duration of a throughput test, and the number of pings that it keeps in flight.
-const SPEED_TEST: Duration = Duration::from_millis(300);
-const WINDOW: usize = 256;
+const SPEED_TEST_PERIOD: Duration = Duration::from_millis(300);
+const MAX_IN_FLIGHT: usize = 256;
 const IP_HEADER: usize = 20;
 const ECHO_REQUEST: u8 = 8;
 const ECHO_REPLY: u8 = 0;
@@ -41,7 +41,7 @@ struct Pinger {
     socket: Socket,
     /// Distinguishes our pings from those of other processes.
     id: [u8; 4],
-    began: Instant,
+    started: Instant,
 }
 
 impl Pinger {
@@ -50,12 +50,12 @@ impl Pinger {
         // Ignore the route's MTU, so that an increased path MTU is detected.
         sockopt::set_ip_mtu_discover(&socket, Ipv4PathMtuDiscovery::PROBE)?;
         let _optional = sockopt::set_socket_recv_buffer_size_force(&socket, 1 << 20);
-        Ok(Pinger { socket, id: rand::random(), began: Instant::now() })
+        Ok(Pinger { socket, id: rand::random(), started: Instant::now() })
     }
 
     /// A ping that cannot be sent counts as lost.
     fn send(&self, to: Ipv4Addr, size: u16) {
-        let sent_at = (self.began.elapsed().as_micros() as u64).to_be_bytes();
+        let sent_at = (self.started.elapsed().as_micros() as u64).to_be_bytes();
         let mut packet = [&[ECHO_REQUEST, 0, 0, 0], &self.id[..], &sent_at].concat();
         // The zero padding does not affect the checksum.
         let sum: u32 = packet.as_chunks().0.iter().map(|pair| u32::from(u16::from_be_bytes(*pair))).sum();
@@ -72,9 +72,9 @@ impl Pinger {
             self.socket.set_read_timeout(Some(left.max(Duration::from_millis(1)))).ok()?;
             let Ok(size) = (&self.socket).read(&mut packet) else { continue };
             let (header, echo) = packet.split_at(IP_HEADER);
-            if size >= SMALLEST_MTU.into() && echo[0] == ECHO_REPLY && echo[4..8] == self.id {
+            if size >= MIN_MTU.into() && echo[0] == ECHO_REPLY && echo[4..8] == self.id {
                 let sent_at = Duration::from_micros(u64::from_be_bytes(*echo[8..].first_chunk()?));
-                let path = Path { mtu: size as u16, round_trip: self.began.elapsed().saturating_sub(sent_at) };
+                let path = Path { mtu: size as u16, round_trip: self.started.elapsed().saturating_sub(sent_at) };
                 return Some((Ipv4Addr::from(*header[12..].first_chunk::<4>()?), path));
             }
         }
@@ -88,22 +88,22 @@ pub(crate) fn measure(peers: &[Peer]) -> io::Result<BTreeMap<Ipv4Addr, Path>> {
 }
 
 /// Returns the peers that respond to a small ping, each with whether its first ping was lost.
-pub(crate) fn answering(peers: &[Peer]) -> io::Result<BTreeMap<Ipv4Addr, bool>> {
-    let searches = search_all(peers.iter().map(|peer| (peer.address, SMALLEST_MTU)).collect())?;
-    let answered = searches.into_iter().filter(|(_, search)| search.best.is_some());
-    Ok(answered.map(|(address, search)| (address, search.has_lost_first)).collect())
+pub(crate) fn responding(peers: &[Peer]) -> io::Result<BTreeMap<Ipv4Addr, bool>> {
+    let searches = search_all(peers.iter().map(|peer| (peer.address, MIN_MTU)).collect())?;
+    let responded = searches.into_iter().filter(|(_, search)| search.best.is_some());
+    Ok(responded.map(|(address, search)| (address, search.has_lost_first)).collect())
 }
 
 /// Tries to connect to the one port of a mesh address that the accept rules open. The remote kernel responds even if
 /// nothing is listening.
-pub(crate) async fn answers_connect(address: Ipv4Addr, within: Duration) -> bool {
+pub(crate) async fn responds_to_connect(address: Ipv4Addr, within: Duration) -> bool {
     let attempt = tokio::time::timeout(within, TcpStream::connect((address, SANDBOX_RELAY_PORT))).await;
     attempt.is_ok_and(|result| result.err().is_none_or(|error| error.kind() == io::ErrorKind::ConnectionRefused))
 }
 
 /// Returns the round-trip time of a ping, or `None` if there is no response.
 pub(crate) fn ping(address: Ipv4Addr) -> io::Result<Option<Duration>> {
-    Ok(search_all([(address, SMALLEST_MTU)].into())?.get(&address).and_then(|search| Some(search.best?.round_trip)))
+    Ok(search_all([(address, MIN_MTU)].into())?.get(&address).and_then(|search| Some(search.best?.round_trip)))
 }
 
 /// The path MTU search for one address. Pure.
@@ -136,7 +136,7 @@ impl Search {
         let mut sizes = match self.best {
             None if self.attempts == 1 => Vec::new(),
             // A node that is unresponsive due to overload must not receive ten pings for each one that it missed.
-            None => vec![SMALLEST_MTU],
+            None => vec![MIN_MTU],
             Some(best) => SMALLER_SIZES.into_iter().rev().filter(|size| *size > best.mtu).collect(),
         };
         sizes.retain(|size| *size < self.largest);
@@ -144,13 +144,13 @@ impl Search {
         sizes
     }
 
-    fn note(&mut self, answer: Path) {
+    fn record(&mut self, response: Path) {
         if self.best.is_none() {
-            self.has_lost_first = self.attempts > 1 && answer.round_trip < PATIENCE;
+            self.has_lost_first = self.attempts > 1 && response.round_trip < PING_TIMEOUT;
             self.attempts = 1;
         }
-        if self.best.is_none_or(|best| best.mtu < answer.mtu) {
-            self.best = Some(answer);
+        if self.best.is_none_or(|best| best.mtu < response.mtu) {
+            self.best = Some(response);
         }
     }
 }
@@ -170,11 +170,11 @@ fn search_all(largest: BTreeMap<Ipv4Addr, u16>) -> io::Result<BTreeMap<Ipv4Addr,
         if awaited.is_empty() {
             return Ok(searches);
         }
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + PING_TIMEOUT;
         while !awaited.is_empty() {
             let Some((address, path)) = pinger.receive(until) else { break };
             let Some(search) = searches.get_mut(&address).filter(|_| awaited.contains(&address)) else { continue };
-            search.note(path);
+            search.record(path);
             if search.has_largest() {
                 awaited.remove(&address);
             }
@@ -190,20 +190,20 @@ fn known_mtu(endpoint: SocketAddr) -> u16 {
         Ok(if endpoint.is_ipv4() { sockopt::ip_mtu(&socket)? } else { sockopt::ipv6_mtu(&socket)? })
     };
     let known = path_mtu().ok().and_then(|mtu| u16::try_from(mtu).ok());
-    known.map_or(MTU, |mtu| mtu.saturating_sub(OVERHEAD).clamp(SMALLEST_MTU, MTU))
+    known.map_or(MTU, |mtu| mtu.saturating_sub(OVERHEAD).clamp(MIN_MTU, MTU))
 }
 
 /// Returns the round-trip throughput in bits per second. This is a lower bound, because pings benefit from none of
 /// TCP's offloads.
 pub(crate) fn speed(address: Ipv4Addr, mtu: u16) -> io::Result<u64> {
     let pinger = Pinger::open()?;
-    (0..WINDOW).for_each(|_| pinger.send(address, mtu));
+    (0..MAX_IN_FLIGHT).for_each(|_| pinger.send(address, mtu));
     let mut bits = 0;
-    while pinger.receive(pinger.began + SPEED_TEST).is_some() {
+    while pinger.receive(pinger.started + SPEED_TEST_PERIOD).is_some() {
         bits += u64::from(mtu) * 8;
         pinger.send(address, mtu);
     }
-    Ok(bits * 1000 / SPEED_TEST.as_millis() as u64)
+    Ok(bits * 1000 / SPEED_TEST_PERIOD.as_millis() as u64)
 }
 
 #[cfg(test)]
@@ -213,27 +213,27 @@ mod tests {
     /// Returns the discovered MTU and the number of pings, for a path with the MTU `carried` that loses the attempts in
     /// `lost`.
     fn search(carried: u16, lost: &[usize]) -> (Option<u16>, usize) {
-        let (mut search, mut echoes) = (Search::new(MTU), 0);
+        let (mut search, mut pings) = (Search::new(MTU), 0);
         for attempt in 1..100 {
             for mtu in search.next_sizes() {
-                echoes += 1;
+                pings += 1;
                 if mtu <= carried && !lost.contains(&attempt) {
-                    search.note(Path { mtu, round_trip: Duration::ZERO });
+                    search.record(Path { mtu, round_trip: Duration::ZERO });
                 }
             }
         }
-        (search.best.map(|path| path.mtu), echoes)
+        (search.best.map(|path| path.mtu), pings)
     }
 
     #[test]
-    fn a_wide_way_takes_one_echo_and_a_silent_one_few() {
+    fn full_mtu_path_takes_one_ping_and_an_unresponsive_path_few() {
         assert_eq!(search(MTU, &[]), (Some(MTU), 1));
         assert_eq!(search(MTU, &[1]), (Some(MTU), 3));
         assert_eq!(search(0, &[]), (None, 7));
     }
 
     #[test]
-    fn lost_echoes_do_not_lower_the_mtu_of_a_narrow_way() {
+    fn lost_pings_do_not_lower_the_mtu_of_a_low_mtu_path() {
         for lost in [&[][..], &[3, 4], &[1, 2, 3], &[1, 2, 3, 5, 6]] {
             assert_eq!(search(1300, lost).0, Some(1280), "{lost:?}");
         }

@@ -15,13 +15,13 @@ use crate::error::HelperError;
 use crate::firewall::container::ContainerRules;
 use crate::helper::{Request, Task};
 use crate::local::Run;
-use crate::redirects::{HeldAddresses, file, lost_addresses};
+use crate::redirects::{ResolvedAddresses, file, lost_addresses};
 use crate::shared::Shared;
 
 /// Maximum number of containers whose rules are set concurrently.
-const AT_ONCE: usize = 8;
+const MAX_CONCURRENCY: usize = 8;
 /// The first packets after a node recovers may be lost, so the first pass after this delay sends them again.
-const RECHECK_AFTER: Duration = Duration::from_secs(10);
+const RECHECK_DELAY: Duration = Duration::from_secs(10);
 
 pub(crate) struct Redirector {
     shared: Arc<Shared>,
@@ -31,37 +31,40 @@ pub(crate) struct Redirector {
 
 #[derive(Default)]
 struct State {
-    /// [`NameTable::troubled`] at the last pass.
-    troubled: BTreeSet<Ipv4Net>,
-    own_return: Option<u64>,
+    /// [`NameTable::suspect_or_lost`] at the last pass.
+    suspect_or_lost: BTreeSet<Ipv4Net>,
+    recovered_at: Option<u64>,
     /// The addresses affected by recent recoveries, and the time of the latest recovery.
     recheck: Option<(BTreeSet<Ipv4Net>, Instant)>,
     /// For each container, the addresses to which its idle connections must still send a packet.
     in_doubt: BTreeMap<Run, BTreeSet<Ipv4Net>>,
     /// The contents of the state file; `None` if it had none at startup.
-    saved: Option<HeldAddresses>,
-    in_force: BTreeMap<Run, ContainerRules>,
+    saved: Option<ResolvedAddresses>,
+    applied: BTreeMap<Run, ContainerRules>,
     reconnections: u64,
 }
 
 impl State {
     /// Returns the addresses whose connections may have been closed unnoticed. A node that has recovered may have
     /// rebooted too quickly to count as lost. And while this node was down, all other nodes may have reset their ends.
-    fn returned(&mut self, names: &NameTable) -> BTreeSet<Ipv4Net> {
-        let mut returned = &std::mem::replace(&mut self.troubled, names.troubled.clone()) - &names.troubled;
-        if std::mem::replace(&mut self.own_return, names.own_return) != names.own_return && names.own_return.is_some() {
-            returned.extend(&names.inside);
+    fn recovered(&mut self, names: &NameTable) -> BTreeSet<Ipv4Net> {
+        let mut recovered =
+            &std::mem::replace(&mut self.suspect_or_lost, names.suspect_or_lost.clone()) - &names.suspect_or_lost;
+        if std::mem::replace(&mut self.recovered_at, names.recovered_at) != names.recovered_at
+            && names.recovered_at.is_some()
+        {
+            recovered.extend(&names.inside);
         }
-        if returned.is_empty() {
+        if recovered.is_empty() {
             return self
                 .recheck
-                .take_if(|(_, at)| at.elapsed() >= RECHECK_AFTER)
+                .take_if(|(_, at)| at.elapsed() >= RECHECK_DELAY)
                 .map(|(all, _)| all)
                 .unwrap_or_default();
         }
         let earlier = self.recheck.take().map(|(all, _)| all).unwrap_or_default();
-        self.recheck = Some((&earlier | &returned, Instant::now()));
-        returned
+        self.recheck = Some((&earlier | &recovered, Instant::now()));
+        recovered
     }
 
     /// Returns the desired rules that still need to be applied.
@@ -70,37 +73,37 @@ impl State {
         mut wanted: BTreeMap<Run, ContainerRules>,
         names: &NameTable,
     ) -> BTreeMap<Run, ContainerRules> {
-        let returned = self.returned(names);
+        let recovered = self.recovered(names);
         self.in_doubt.retain(|run, _| wanted.contains_key(run));
-        self.in_force.retain(|run, _| wanted.contains_key(run));
+        self.applied.retain(|run, _| wanted.contains_key(run));
         wanted.retain(|run, rules| {
-            let before = self.in_force.get(run);
+            let before = self.applied.get(run);
             // Handle each loss only once, because it takes half a second.
             let newly_lost = rules.lost.iter().filter(|range| before.is_none_or(|before| !before.lost.contains(range)));
             let in_doubt = self.in_doubt.entry(run.clone()).or_default();
-            in_doubt.extend(newly_lost.chain(&returned));
+            in_doubt.extend(newly_lost.chain(&recovered));
             rules.in_doubt.clone_from(in_doubt);
             before != Some(rules)
         });
         // Until the helper confirms the change, it is unknown whether the old or the new rules apply.
-        self.in_force.retain(|run, _| !wanted.contains_key(run));
+        self.applied.retain(|run, _| !wanted.contains_key(run));
         wanted
     }
 
-    fn note_set(&mut self, run: Run, rules: ContainerRules) {
+    fn record_applied(&mut self, run: Run, rules: ContainerRules) {
         self.in_doubt.remove(&run);
-        self.in_force.insert(run, ContainerRules { in_doubt: BTreeSet::new(), ..rules });
+        self.applied.insert(run, ContainerRules { in_doubt: BTreeSet::new(), ..rules });
     }
 }
 
-fn held_file(shared: &Shared) -> PathBuf {
+fn state_file(shared: &Shared) -> PathBuf {
     shared.options.data_dir.join("network/held-addresses.json")
 }
 
 impl Redirector {
     pub(crate) fn new(shared: Arc<Shared>, names: watch::Receiver<Arc<NameTable>>) -> Self {
-        let saved: Option<HeldAddresses> = file::read(&held_file(&shared));
-        shared.answers.held.send_replace(saved.clone().unwrap_or_default());
+        let saved: Option<ResolvedAddresses> = file::read(&state_file(&shared));
+        shared.dns_responses.resolved.send_replace(saved.clone().unwrap_or_default());
         Redirector { shared, names, state: Mutex::new(State { saved, ..State::default() }) }
     }
 
@@ -109,21 +112,21 @@ impl Redirector {
         let mut state = self.state.lock().await;
         let names = Arc::clone(&self.names.borrow());
         let Some(containers) = &names.containers else { return Ok(()) };
-        let held = &self.shared.answers.held;
-        held.send_if_modified(|held| {
+        let resolved = &self.shared.dns_responses.resolved;
+        resolved.send_if_modified(|resolved| {
             // Running containers may have resolved their addresses under a version that did not record them.
             if state.saved.is_none() {
                 for (_, client) in &names.running {
-                    held.suppose_all(client);
+                    resolved.assume_all_resolved(client);
                 }
             }
-            held.retain(|container| containers.contains(container))
+            resolved.retain(|container| containers.contains(container))
         });
-        let held = held.borrow().clone();
+        let resolved = resolved.borrow().clone();
         let rules = names.running.iter().filter_map(|(run, client)| {
-            let (own, gateway) = client.way_to_resolver?;
-            let redirects = held.redirects(client);
-            let earlier = state.in_force.get(run).into_iter().flat_map(ContainerRules::targets);
+            let (own, gateway) = client.resolver_route?;
+            let redirects = resolved.redirects(client);
+            let earlier = state.applied.get(run).into_iter().flat_map(ContainerRules::targets);
             let lost = lost_addresses(&names, client, redirects.keys().copied().chain(earlier));
             let inside = names.inside.clone();
             let has_one_address = client.addresses == [own];
@@ -133,21 +136,21 @@ impl Redirector {
             ))
         });
         let wanted = rules.collect();
-        self.save(&mut state, held);
+        self.save(&mut state, resolved);
         self.set_all(&mut state, wanted, &names).await
     }
 
     /// Saves the resolved addresses. A write failure must not block the redirects; the write is retried on the next
     /// change.
-    fn save(&self, state: &mut State, held: HeldAddresses) {
-        if state.saved.as_ref() == Some(&held) {
+    fn save(&self, state: &mut State, resolved: ResolvedAddresses) {
+        if state.saved.as_ref() == Some(&resolved) {
             return;
         }
-        if let Err(error) = file::write(&held_file(&self.shared), &held) {
+        if let Err(error) = file::write(&state_file(&self.shared), &resolved) {
             tracing::warn!(%error, "cannot save the addresses that containers have resolved; they will be lost when \
                                     the daemon restarts");
         }
-        state.saved = Some(held);
+        state.saved = Some(resolved);
     }
 
     async fn set_all(
@@ -157,12 +160,12 @@ impl Redirector {
         names: &NameTable,
     ) -> Result<(), HelperError> {
         let Some(cluster) = self.shared.options.store.view().cluster().cloned() else { return Ok(()) };
-        let published = &self.shared.answers.redirects;
+        let published = &self.shared.dns_responses.redirects;
         published.send_modify(|all| all.retain(|id, _| wanted.keys().any(|run| run.container == *id)));
         // A container loses its routes when an interface is removed.
         let reconnections = self.shared.status.borrow().as_ref().map_or(0, |status| status.reconnections);
         if std::mem::replace(&mut state.reconnections, reconnections) != reconnections {
-            state.in_force.clear();
+            state.applied.clear();
         }
         let pending = state.pending(wanted, names);
         let helper = &self.shared.helper;
@@ -171,13 +174,13 @@ impl Redirector {
             let request = Request::in_run(cluster_id, &run, Task::SetRules(rules.clone()));
             helper.call(request).await.map(|_| (run, rules))
         };
-        let mut answers = stream::iter(pending).map(set).buffer_unordered(AT_ONCE);
+        let mut responses = stream::iter(pending).map(set).buffer_unordered(MAX_CONCURRENCY);
         let mut result = Ok(());
-        while let Some(answer) = answers.next().await {
-            match answer {
+        while let Some(response) = responses.next().await {
+            match response {
                 Ok((run, rules)) => {
                     published.send_modify(|all| all.extend([(run.container.clone(), rules.redirects.clone())]));
-                    state.note_set(run, rules);
+                    state.record_applied(run, rules);
                 }
                 Err(reason) => result = result.and(Err(reason)),
             }
@@ -193,24 +196,26 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_node_that_was_away_checks_all_its_connections_and_once_more_later() {
+    async fn recovered_node_checks_all_its_connections_and_rechecks_them_later() {
         let (mut state, inside) = (State::default(), vec!["10.244.0.0/16".parse().unwrap()]);
         let mut checks = Vec::new();
-        for (seconds, own_return) in [(0, None), (0, Some(1)), (9, Some(1)), (1, Some(1)), (60, Some(1)), (0, Some(2))]
+        for (seconds, recovered_at) in
+            [(0, None), (0, Some(1)), (9, Some(1)), (1, Some(1)), (60, Some(1)), (0, Some(2))]
         {
             tokio::time::advance(Duration::from_secs(seconds)).await;
-            checks
-                .push(state.returned(&NameTable { own_return, inside: inside.clone(), ..NameTable::default() }).len());
+            checks.push(
+                state.recovered(&NameTable { recovered_at, inside: inside.clone(), ..NameTable::default() }).len(),
+            );
         }
         assert_eq!(checks, [0, 1, 0, 1, 0, 1]);
     }
 
     #[test]
-    fn each_container_checks_its_connections_once_when_a_node_is_lost_and_once_when_it_returns() {
+    fn containers_check_connections_once_on_node_loss_and_once_on_recovery() {
         let block: BTreeSet<Ipv4Net> = ["10.244.1.0/24".parse().unwrap()].into();
         let none = BTreeSet::new();
         let mut state = State::default();
-        let mut pass = |lost: &BTreeSet<Ipv4Net>, troubled: &BTreeSet<Ipv4Net>, failing: &str| {
+        let mut pass = |lost: &BTreeSet<Ipv4Net>, suspect_or_lost: &BTreeSet<Ipv4Net>, failing: &str| {
             let (own, (redirects, in_doubt, inside)) = (Ipv4Addr::LOCALHOST, Default::default());
             let rules = ContainerRules {
                 own,
@@ -224,12 +229,12 @@ mod tests {
             let run = |id: &str| Run { container: id.to_owned(), started_at_ms: 0, namespace: String::new() };
             let wanted = ["a", "b"].map(|id| (run(id), rules.clone()));
             let mut checking = String::new();
-            for (run, rules) in
-                state.pending(wanted.into(), &NameTable { troubled: troubled.clone(), ..NameTable::default() })
+            for (run, rules) in state
+                .pending(wanted.into(), &NameTable { suspect_or_lost: suspect_or_lost.clone(), ..NameTable::default() })
             {
                 checking += if rules.in_doubt.is_empty() { "" } else { &run.container };
                 if run.container != failing {
-                    state.note_set(run, rules);
+                    state.record_applied(run, rules);
                 }
             }
             checking

@@ -17,15 +17,15 @@ use crate::dns::table::{Client, NameTable, Target};
 
 /// Maximum number of addresses tracked per container. A container that has received more resolves names often, and does
 /// not depend on the rest.
-const MAX_HELD: usize = 2048;
+const MAX_TRACKED_ADDRESSES: usize = 2048;
 
 /// The addresses that this node's containers have resolved, by container ID.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct HeldAddresses(BTreeMap<String, BTreeMap<Ipv4Addr, Held>>);
+pub(crate) struct ResolvedAddresses(BTreeMap<String, BTreeMap<Ipv4Addr, Resolution>>);
 
 /// What an address referred to when a container resolved it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Held {
+struct Resolution {
     name: String,
     service: String,
     index: String,
@@ -45,8 +45,8 @@ pub(crate) enum Redirect {
 /// One container's redirects, by stale address.
 pub(crate) type Redirects = BTreeMap<Ipv4Addr, Redirect>;
 
-impl Held {
-    fn is_of(&self, target: &Target<'_>) -> bool {
+impl Resolution {
+    fn refers_to(&self, target: &Target<'_>) -> bool {
         self.service == target.service.name && self.index == target.replica.index
     }
 
@@ -56,39 +56,39 @@ impl Held {
             return None;
         }
         // Prefer the replica's replacement, so that a client of three replicas still has three after a rollout.
-        let successor = targets.iter().find(|target| self.is_of(target));
+        let successor = targets.iter().find(|target| self.refers_to(target));
         let by_address = || targets.get((u32::from(address) as usize).checked_rem(targets.len())?);
-        let stand_in = if self.is_of_one { None } else { by_address() };
-        match successor.or(stand_in) {
+        let substitute = if self.is_of_one { None } else { by_address() };
+        match successor.or(substitute) {
             Some(target) => Some(Redirect::To(target.address)),
             // A replica on a node that is merely unresponsive is removed from DNS, but may still respond.
-            None => client.reverse(address).filter(|owner| !self.is_of(owner)).map(|_| Redirect::Nowhere),
+            None => client.reverse(address).filter(|owner| !self.refers_to(owner)).map(|_| Redirect::Nowhere),
         }
     }
 }
 
-impl HeldAddresses {
+impl ResolvedAddresses {
     /// Records a DNS response. Returns whether it gave the container any new information. Only the latest use of each
     /// address is kept.
-    pub(crate) fn note(&mut self, client: &Client, name: &str, targets: &[Target<'_>]) -> bool {
+    pub(crate) fn record(&mut self, client: &Client, name: &str, targets: &[Target<'_>]) -> bool {
         if client.container.is_empty() {
             return false;
         }
         let mut is_new = false;
         for target in targets.iter().filter(|target| !client.addresses.contains(&target.address)) {
-            let known = self.0.get(&client.container).and_then(|held| held.get(&target.address));
-            let known = known.filter(|known| known.is_of(target));
+            let known = self.0.get(&client.container).and_then(|resolved| resolved.get(&target.address));
+            let known = known.filter(|known| known.refers_to(target));
             let was_of_one = known.is_some_and(|known| known.is_of_one);
-            let is_of_one = was_of_one || target.is_of_one || client.is_replica_of(target.service);
-            let name_holds = known.is_some_and(|known| known.name == name || client.resolve(&known.name).is_some());
-            if name_holds && was_of_one == is_of_one {
+            let is_of_one = was_of_one || target.is_replica_name || client.is_replica_of(target.service);
+            let name_resolves = known.is_some_and(|known| known.name == name || client.resolve(&known.name).is_some());
+            if name_resolves && was_of_one == is_of_one {
                 continue;
             }
             let all = self.0.entry(client.container.clone()).or_default();
-            if all.len() < MAX_HELD || all.contains_key(&target.address) {
+            if all.len() < MAX_TRACKED_ADDRESSES || all.contains_key(&target.address) {
                 let service = target.service.name.clone();
                 let index = target.replica.index.clone();
-                all.insert(target.address, Held { name: name.to_owned(), service, index, is_of_one });
+                all.insert(target.address, Resolution { name: name.to_owned(), service, index, is_of_one });
                 is_new = true;
             }
         }
@@ -97,9 +97,9 @@ impl HeldAddresses {
 
     /// Assumes that a container has resolved every service in its networks. Used for containers whose responses were
     /// not recorded.
-    pub(crate) fn suppose_all(&mut self, client: &Client) {
+    pub(crate) fn assume_all_resolved(&mut self, client: &Client) {
         for name in client.service_names() {
-            self.note(client, &name, &client.resolve(&name).unwrap_or_default());
+            self.record(client, &name, &client.resolve(&name).unwrap_or_default());
         }
     }
 
@@ -112,8 +112,8 @@ impl HeldAddresses {
 
     /// Returns the redirects that a container currently needs.
     pub(crate) fn redirects(&self, client: &Client) -> Redirects {
-        let held = self.0.get(&client.container).into_iter().flatten();
-        held.filter_map(|(address, held)| Some((*address, held.redirect(client, *address)?))).collect()
+        let resolved = self.0.get(&client.container).into_iter().flatten();
+        resolved.filter_map(|(address, resolved)| Some((*address, resolved.redirect(client, *address)?))).collect()
     }
 }
 
@@ -136,9 +136,9 @@ pub(crate) fn lost_addresses(
 }
 
 /// Whether these redirects would send an address in a DNS response to a target that is not in the response.
-pub(crate) fn mislead(redirects: &Redirects, answer: &[Ipv4Addr]) -> bool {
-    answer.iter().filter_map(|address| redirects.get(address)).any(|redirect| match redirect {
-        Redirect::To(target) => !answer.contains(target),
+pub(crate) fn misroutes(redirects: &Redirects, response: &[Ipv4Addr]) -> bool {
+    response.iter().filter_map(|address| redirects.get(address)).any(|redirect| match redirect {
+        Redirect::To(target) => !response.contains(target),
         Redirect::Nowhere => true,
     })
 }

@@ -12,8 +12,8 @@ use ipnet::Ipv4Net;
 use jaco_state::View;
 use jaco_types::ranges::{is_part_of, overlap};
 use jaco_types::{
-    AddressBlock, ClusterMeta, MeshPeer, Node, NodeId, NodeStatus, PortRoute, ReplicaDesired, ReplicaObserved, Scope,
-    Stored, Subnet,
+    AddressBlock, ClusterMeta, MeshPeer, NetworkScope, Node, NodeId, NodeStatus, PortRoute, ReplicaDesired,
+    ReplicaObserved, Stored, Subnet,
 };
 
 use crate::addresses::is_member;
@@ -30,7 +30,7 @@ pub(crate) use zones::Zones;
 const MAX_PORT_RULES: usize = 1024;
 
 /// The desired network configuration of one node.
-pub(crate) struct World {
+pub(crate) struct DesiredNetwork {
     pub(crate) policy: Policy,
     /// `None` while the node has no peer.
     pub(crate) mesh: Option<MeshConfig>,
@@ -49,7 +49,7 @@ pub(crate) fn render(
     dns_port: u16,
     local: &Local,
     zones: &mut Zones,
-) -> World {
+) -> DesiredNetwork {
     let input = Input::read(view, cluster, node, local);
     let bridges = input.scopes.iter().map(|(scope, subnets)| {
         let remote_subnets = subnets.remote.iter().map(Ipv4Net::network).collect();
@@ -66,7 +66,7 @@ pub(crate) fn render(
     };
     let routes =
         local.containers().filter_map(|container| Some((container.run.clone()?, input.container_routes(container)?)));
-    World {
+    DesiredNetwork {
         mesh: input.mesh(),
         unreachable: [cluster.ipam_pool, cluster.mesh_cidr].into_iter().chain(input.fixed.keys().copied()).collect(),
         names: names::render(&input, &policy.inside, zones),
@@ -92,7 +92,7 @@ struct Input<'a> {
     cluster: &'a ClusterMeta,
     node: NodeId,
     local: &'a Local,
-    scopes: BTreeMap<&'a Scope, ScopeSubnets<'a>>,
+    scopes: BTreeMap<&'a NetworkScope, ScopeSubnets<'a>>,
     /// The static subnets from compose files, each with the node that serves it.
     fixed: BTreeMap<Ipv4Net, NodeId>,
 }
@@ -100,12 +100,12 @@ struct Input<'a> {
 impl<'a> Input<'a> {
     fn read(view: &'a View, cluster: &'a ClusterMeta, node: NodeId, local: &'a Local) -> Self {
         let subnets = view.list::<Subnet>().filter(|subnet| is_member(view, subnet.node));
-        let (of_pool, mut fixed): (Vec<_>, Vec<_>) =
+        let (in_pool, mut fixed): (Vec<_>, Vec<_>) =
             subnets.partition(|subnet| cluster.ipam_pool.contains(&subnet.cidr));
         let own = view.on_node::<Subnet>(node);
         let mut scopes: BTreeMap<_, _> =
             own.map(|own| (&own.scope, ScopeSubnets { own, remote: Vec::new() })).collect();
-        for subnet in of_pool.iter().filter(|subnet| subnet.node != node) {
+        for subnet in in_pool.iter().filter(|subnet| subnet.node != node) {
             if let Some(scope) = scopes.get_mut(&subnet.scope) {
                 scope.remote.push(subnet.cidr);
             }
@@ -114,7 +114,7 @@ impl<'a> Input<'a> {
         fixed.retain(|subnet| !local.host_routes.iter().any(|route| overlap(*route, subnet.cidr)));
         // Two nodes have the same static subnet while its services are rescheduled. The last one in this order receives
         // the traffic.
-        fixed.sort_by_cached_key(|subnet| (!is_silent(view, subnet.node), view.version::<Subnet>(&subnet.key())));
+        fixed.sort_by_cached_key(|subnet| (!is_unresponsive(view, subnet.node), view.version::<Subnet>(&subnet.key())));
         let fixed = fixed.into_iter().map(|subnet| (subnet.cidr, subnet.node)).collect();
         Input { view, cluster, node, local, scopes, fixed }
     }
@@ -214,8 +214,8 @@ impl<'a> Input<'a> {
     }
 }
 
-fn is_silent(view: &View, node: NodeId) -> bool {
-    view.get::<NodeStatus>(&node.to_string()).is_some_and(NodeStatus::is_silent)
+fn is_unresponsive(view: &View, node: NodeId) -> bool {
+    view.get::<NodeStatus>(&node.to_string()).is_some_and(NodeStatus::is_unresponsive)
 }
 
 /// Returns the parts of a range that are outside all holes.

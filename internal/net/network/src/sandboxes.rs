@@ -38,7 +38,7 @@ pub struct SandboxNetwork {
 
 pub(crate) fn policy(view: &View) -> SandboxPolicy {
     let templates = view.list::<DeploymentRevision>().flat_map(|revision| revision.spec.sandbox_templates());
-    let egresses = with_bridges_of_their_own(templates.map(|(.., template)| template.egress.clone()).collect());
+    let egresses = without_key_collisions(templates.map(|(.., template)| template.egress.clone()).collect());
     // Without sandboxes, adding a node should not change any rule.
     let nodes = if egresses.is_empty() { BTreeSet::new() } else { node_addresses(view) };
     SandboxPolicy { limits_connections: !egresses.is_empty(), egresses, nodes }
@@ -46,7 +46,7 @@ pub(crate) fn policy(view: &View) -> SandboxPolicy {
 
 /// Drops the egress policies whose keys collide, so that their bridge gets no rules at all. A key is short enough for a
 /// deployer to brute-force a collision.
-fn with_bridges_of_their_own(mut egresses: BTreeSet<Egress>) -> BTreeSet<Egress> {
+fn without_key_collisions(mut egresses: BTreeSet<Egress>) -> BTreeSet<Egress> {
     let mut users = BTreeMap::<[u8; 4], usize>::new();
     // Any sandbox can be requested without network access.
     for egress in egresses.union(&BTreeSet::from([Egress::default()])) {
@@ -141,15 +141,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn two_egresses_with_one_key_open_nothing() {
+    fn egress_policies_with_colliding_keys_allow_nothing() {
         let egress = |address: &str| Egress { internet: false, ranges: vec![format!("{address}/32").parse().unwrap()] };
         let (first, second, other) = (egress("10.0.215.209"), egress("10.1.103.106"), egress("10.0.0.1"));
         assert_eq!(first.key(), second.key());
-        assert_eq!(with_bridges_of_their_own([first, second, other.clone()].into()), [other].into());
+        assert_eq!(without_key_collisions([first, second, other.clone()].into()), [other].into());
     }
 
     #[test]
-    fn the_further_addresses_of_a_node_are_closed_too() {
+    fn public_addresses_of_a_node_are_blocked_too() {
         let store = jaco_testkit::cluster_store(&["a"]);
         let mut node = store.store.view().list::<Node>().next().unwrap().clone();
         node.public_addresses.insert([203, 0, 113, 1].into());
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_subnet_keeps_off_all_that_the_host_routes() {
+    fn subnet_avoids_all_host_routes() {
         let free = |taken: &[&str]| {
             free_subnet(&Vec::from_iter(taken.iter().map(|range| range.parse().unwrap()))).map(|free| free.to_string())
         };

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use jaco_runtime::{Engine, NetworkProblem, NetworkStatus};
 use jaco_state::Store;
-use jaco_types::{Echoes, NodeId, UnavailablePorts};
+use jaco_types::{NodeId, PingResults, UnavailablePorts};
 use tokio::sync::watch;
 
-use crate::dns::given::GivenAnswers;
 use crate::dns::server::DnsSockets;
+use crate::dns::tracker::ResponseTracker;
 use crate::helper::Helper;
 use crate::local::Local;
 
@@ -44,13 +44,13 @@ pub struct Options {
     /// Published ports that another process is using.
     pub unavailable_ports: watch::Receiver<UnavailablePorts>,
     /// Receives the results of the mesh pings.
-    pub echoes: watch::Sender<Echoes>,
+    pub pings: watch::Sender<PingResults>,
 }
 
 pub(crate) struct Shared {
     pub(crate) options: Options,
     pub(crate) helper: Helper,
-    pub(crate) answers: GivenAnswers,
+    pub(crate) dns_responses: ResponseTracker,
     pub(crate) local: watch::Sender<Local>,
     pub(crate) status: watch::Sender<Option<NetworkStatus>>,
 }
@@ -58,8 +58,8 @@ pub(crate) struct Shared {
 impl Shared {
     pub(crate) fn new(options: Options) -> Self {
         let helper = Helper { socket: options.helper_socket.clone(), engine: Arc::clone(&options.engine) };
-        let (answers, local, status) = Default::default();
-        Shared { options, helper, answers, local, status }
+        let (dns_responses, local, status) = Default::default();
+        Shared { options, helper, dns_responses, local, status }
     }
 
     pub(crate) fn key_file(&self) -> PathBuf {
@@ -97,9 +97,9 @@ mod tests {
     use crate::testing::TestCluster;
 
     #[test]
-    fn the_status_is_unknown_until_isolation_is_reported_and_changes_only_with_news() {
-        let folder = tempfile::tempdir().unwrap();
-        let shared = Shared::new(TestCluster::new(1, "10.244.0.0/16").options(1, folder.path()));
+    fn status_is_unknown_until_isolation_is_reported_and_ignores_duplicates() {
+        let dir = tempfile::tempdir().unwrap();
+        let shared = Shared::new(TestCluster::new(1, "10.244.0.0/16").options(1, dir.path()));
         let mut status = shared.status.subscribe();
         let mut report = |problem, reason| {
             shared.report(problem, reason);

@@ -12,17 +12,17 @@ use jaco_testkit::{cluster_meta, deployed, deployment_name, ready_node, replica_
 use jaco_types::*;
 
 use crate::addresses::Addresses;
-use crate::bridges::needed_by;
+use crate::bridges::replica_networks;
 use crate::local::{Local, LocalContainer};
-use crate::render::{World, Zones, render};
+use crate::render::{DesiredNetwork, Zones, render};
 use crate::{DnsSockets, Options};
 
 /// A cluster that supports the mesh, with nodes numbered from 1.
 pub(crate) struct TestCluster(pub(crate) Arc<MemoryStore>);
 
-pub(crate) fn scope(text: &str) -> Scope {
+pub(crate) fn scope(text: &str) -> NetworkScope {
     let (deployment, network) = text.split_once('/').unwrap();
-    Scope::of(&deployment_name(deployment), &NetworkName::new(network).unwrap())
+    NetworkScope::of(&deployment_name(deployment), &NetworkName::new(network).unwrap())
 }
 
 /// Returns a network with this static subnet.
@@ -71,8 +71,8 @@ impl TestCluster {
         plan(Addresses::new(&view, view.cluster().unwrap(), NodeId(node), &[]))
     }
 
-    pub(crate) fn take(&self, node: u64, scope: &Scope, spec: &NetworkSpec) -> Result<Subnet, UserError> {
-        if let Some(transaction) = self.plan(node, |addresses| addresses.take(scope, spec, &[]))? {
+    pub(crate) fn allocate(&self, node: u64, scope: &NetworkScope, spec: &NetworkSpec) -> Result<Subnet, UserError> {
+        if let Some(transaction) = self.plan(node, |addresses| addresses.allocate(scope, spec, &[]))? {
             self.0.commit(transaction).unwrap();
         }
         Ok(self.view().get::<Subnet>(&Subnet::key_of(scope, NodeId(node))).unwrap().clone())
@@ -92,11 +92,11 @@ impl TestCluster {
     pub(crate) fn want(&self, spec: DeploymentSpec) -> Vec<ReplicaDesired> {
         let deployed = deployed(spec);
         let services = deployed.revision.spec.services.iter();
-        let places = services.flat_map(|(name, service)| (0..service.replicas).map(move |index| (name, index)));
+        let indexes = services.flat_map(|(name, service)| (0..service.replicas).map(move |index| (name, index)));
         let desired = |(name, index): (&ServiceName, u32)| {
             replica_desired(&deployed.revision, name.as_str(), index, &ready_node(u64::from(index) + 1, "n").node)
         };
-        let replicas: Vec<_> = places.map(desired).collect();
+        let replicas: Vec<_> = indexes.map(desired).collect();
         self.write(|transaction| {
             deployed.put_into(transaction);
             replicas.iter().fold(transaction, |transaction, replica| transaction.put(replica.clone()))
@@ -108,8 +108,8 @@ impl TestCluster {
     pub(crate) fn run(&self, spec: DeploymentSpec) {
         for replica in self.want(spec) {
             let view = self.view();
-            let endpoints = needed_by(&view, &replica).unwrap().into_iter().map(|(scope, settings)| {
-                let subnet = self.take(replica.node.0, &scope, &settings).unwrap();
+            let endpoints = replica_networks(&view, &replica).unwrap().into_iter().map(|(scope, settings)| {
+                let subnet = self.allocate(replica.node.0, &scope, &settings).unwrap();
                 Endpoint {
                     network: scope.network,
                     address: subnet.cidr.hosts().nth(1 + view.count::<ReplicaObserved>()).unwrap().into(),
@@ -141,18 +141,18 @@ impl TestCluster {
     }
 
     /// Renders the desired network configuration of node 1.
-    pub(crate) fn world(&self, local: &Local) -> World {
+    pub(crate) fn world(&self, local: &Local) -> DesiredNetwork {
         let view = self.view();
         render(&view, view.cluster().unwrap(), NodeId(1), 653, local, &mut Zones::default())
     }
 
-    pub(crate) fn options(&self, node: u64, folder: &Path) -> Options {
+    pub(crate) fn options(&self, node: u64, dir: &Path) -> Options {
         Options {
             engine: FakeEngine::new(Arc::new(SystemClock::new())),
             store: self.0.clone(),
             node: NodeId(node),
-            data_dir: folder.join(node.to_string()),
-            helper_socket: folder.join("none"),
+            data_dir: dir.join(node.to_string()),
+            helper_socket: dir.join("none"),
             mesh_port: 51820,
             mesh_offload: true,
             dns_port: 653,
@@ -160,7 +160,7 @@ impl TestCluster {
             dns_forwarders: Vec::new(),
             dns_forwarder_timeout: Duration::from_secs(1),
             unavailable_ports: tokio::sync::watch::Sender::default().subscribe(),
-            echoes: Default::default(),
+            pings: Default::default(),
         }
     }
 }
@@ -171,14 +171,18 @@ pub(crate) struct Namespace(std::fs::File);
 impl Namespace {
     /// Prints the reason and returns `None` if a namespace cannot be created.
     pub(crate) fn new(test: &str) -> Option<Self> {
-        let made = std::thread::spawn(|| {
+        let created = std::thread::spawn(|| {
             nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET)
                 .map(|()| std::fs::File::open("/proc/thread-self/ns/net").unwrap())
         });
         let namespace = Namespace(
-            made.join().unwrap().inspect_err(|error| println!("SKIPPED {test}: no network namespace: {error}")).ok()?,
+            created
+                .join()
+                .unwrap()
+                .inspect_err(|error| println!("SKIPPED {test}: no network namespace: {error}"))
+                .ok()?,
         );
-        if !jaco_testkit::has_programs(&["ip", "nft"]) {
+        if !jaco_testkit::has_executables(&["ip", "nft"]) {
             return None;
         }
         namespace.shell("ip link set lo up");

@@ -6,9 +6,9 @@ use std::path::Path;
 use std::time::Duration;
 
 /// Docker counts as unavailable if it reads nothing for this long. The guard can kill processes without it.
-const SEND_LIMIT: Duration = Duration::from_secs(2);
+const SEND_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long Docker may take to respond, in addition to the time that a container takes to stop.
-const ANSWER_LIMIT: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Asks Docker to send a container its stop signal, and SIGKILL after the grace period. The grace period is rounded
 /// down to whole seconds, because no more time is left. Returns when Docker reports that the container has exited.
@@ -29,7 +29,7 @@ pub(crate) fn stop(socket: &Path, container: &str, grace: Duration) -> io::Resul
 ///
 /// # Errors
 /// Docker did not respond.
-pub(crate) fn has_ended(socket: &Path, container: &str) -> io::Result<bool> {
+pub(crate) fn has_exited(socket: &Path, container: &str) -> io::Result<bool> {
     let status = call(socket, "GET", &format!("/containers/{container}/top"), Duration::ZERO)?;
     Ok(matches!(status, 404 | 409))
 }
@@ -56,19 +56,19 @@ pub(crate) fn unpause(socket: &Path, container: &str) -> io::Result<bool> {
 
 /// Tries two API versions: Docker 29 supports none before 1.44, and Docker 20.10 none after 1.41. Docker rejects an
 /// unsupported version before it acts on the request.
-fn call(socket: &Path, method: &str, path: &str, work: Duration) -> io::Result<u16> {
-    match ask(socket, &format!("{method} /v1.44{path}"), work)? {
-        400 => ask(socket, &format!("{method} /v1.41{path}"), work),
+fn call(socket: &Path, method: &str, path: &str, extra_time: Duration) -> io::Result<u16> {
+    match send_request(socket, &format!("{method} /v1.44{path}"), extra_time)? {
+        400 => send_request(socket, &format!("{method} /v1.41{path}"), extra_time),
         status => Ok(status),
     }
 }
 
 /// Sends a request without a body and returns the response status. An HTTP library would take more code than these few
 /// lines.
-fn ask(socket: &Path, request: &str, work: Duration) -> io::Result<u16> {
+fn send_request(socket: &Path, request: &str, extra_time: Duration) -> io::Result<u16> {
     let mut stream = UnixStream::connect(socket)?;
-    stream.set_write_timeout(Some(SEND_LIMIT))?;
-    stream.set_read_timeout(Some(work.saturating_add(ANSWER_LIMIT)))?;
+    stream.set_write_timeout(Some(SEND_TIMEOUT))?;
+    stream.set_read_timeout(Some(extra_time.saturating_add(RESPONSE_TIMEOUT)))?;
     write!(stream, "{request} HTTP/1.1\r\nHost: engine\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")?;
     let mut head = [0_u8; 12];
     stream.read_exact(&mut head)?;

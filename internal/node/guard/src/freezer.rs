@@ -26,13 +26,13 @@ use std::time::{Duration, Instant};
 use crate::engine;
 
 /// With `live-restore`, containers stay paused while Docker restarts, so the freezer waits for Docker to return.
-const ENGINE_RETURNS_WITHIN: Duration = Duration::from_secs(600);
-const ENGINE_POLL: Duration = Duration::from_millis(200);
+const ENGINE_RESTART_TIMEOUT: Duration = Duration::from_secs(600);
+const ENGINE_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum End {
+enum Outcome {
     InTime,
-    Late,
+    TimedOut,
 }
 
 /// Performs one freeze, using the Docker daemon at `socket`.
@@ -40,45 +40,45 @@ enum End {
 /// # Errors
 /// The first line is not a freeze request, or the last line cannot be written.
 pub fn freeze(socket: &Path, mut input: impl BufRead + Send + 'static, mut output: impl Write) -> io::Result<()> {
-    let mut order = String::new();
-    input.read_line(&mut order)?;
-    let mut words = order.split_whitespace();
-    let is_whole = order.ends_with('\n');
-    let limit_ms = if is_whole { words.next().and_then(|word| word.parse().ok()) } else { None };
+    let mut request = String::new();
+    input.read_line(&mut request)?;
+    let mut words = request.split_whitespace();
+    let is_complete = request.ends_with('\n');
+    let timeout_ms = if is_complete { words.next().and_then(|word| word.parse().ok()) } else { None };
     let deadline = Instant::now()
-        + Duration::from_millis(limit_ms.ok_or_else(|| io::Error::other("missing or invalid freeze request"))?);
-    let (tell, told) = mpsc::channel();
+        + Duration::from_millis(timeout_ms.ok_or_else(|| io::Error::other("missing or invalid freeze request"))?);
+    let (sender, receiver) = mpsc::channel();
     // If the daemon never sends a line, the thread ends with the process.
-    std::thread::Builder::new().spawn(move || tell.send(input.read_line(&mut String::new())))?;
+    std::thread::Builder::new().spawn(move || sender.send(input.read_line(&mut String::new())))?;
 
     let containers = Vec::from_iter(words);
     let mut paused = Vec::new();
     let mut was_disturbed = false;
-    let ended = pause_all(socket, &containers, deadline, &mut paused).and_then(|end| {
-        if end == End::Late {
-            return Ok(end);
+    let result = pause_all(socket, &containers, deadline, &mut paused).and_then(|outcome| {
+        if outcome == Outcome::TimedOut {
+            return Ok(outcome);
         }
         writeln!(output, "frozen").and_then(|()| output.flush())?;
-        let waited = told.recv_timeout(deadline.saturating_duration_since(Instant::now()));
+        let waited = receiver.recv_timeout(deadline.saturating_duration_since(Instant::now()));
         if matches!(waited, Err(RecvTimeoutError::Timeout)) {
-            return Ok(End::Late);
+            return Ok(Outcome::TimedOut);
         }
         // A container that had exited, or that a user had paused, can be paused here only if it ran in the meantime.
         let count = paused.len();
         let others = Vec::from_iter(containers.iter().copied().filter(|container| !paused.contains(container)));
-        let end = pause_all(socket, &others, deadline, &mut paused)?;
+        let outcome = pause_all(socket, &others, deadline, &mut paused)?;
         was_disturbed = paused.len() > count;
-        Ok(end)
+        Ok(outcome)
     });
     for container in paused.into_iter().rev() {
         was_disturbed |= !thaw(socket, container);
     }
-    match ended {
-        Ok(End::Late) => writeln!(output, "late"),
-        Ok(End::InTime) if was_disturbed => {
+    match result {
+        Ok(Outcome::TimedOut) => writeln!(output, "late"),
+        Ok(Outcome::InTime) if was_disturbed => {
             writeln!(output, "failed: something else has stopped or resumed one of them")
         }
-        Ok(End::InTime) => writeln!(output, "thawed"),
+        Ok(Outcome::InTime) => writeln!(output, "thawed"),
         Err(error) => writeln!(output, "failed: {error}"),
     }?;
     output.flush()
@@ -90,13 +90,13 @@ fn pause_all<'a>(
     containers: &[&'a str],
     deadline: Instant,
     paused: &mut Vec<&'a str>,
-) -> io::Result<End> {
+) -> io::Result<Outcome> {
     let count = paused.len();
-    let end = pause_each(socket, containers, deadline, paused);
+    let outcome = pause_each(socket, containers, deadline, paused);
     if paused.len() > count {
-        starting_commands::end(paused);
+        starting_commands::abort(paused);
     }
-    end
+    outcome
 }
 
 fn pause_each<'a>(
@@ -104,28 +104,28 @@ fn pause_each<'a>(
     containers: &[&'a str],
     deadline: Instant,
     paused: &mut Vec<&'a str>,
-) -> io::Result<End> {
+) -> io::Result<Outcome> {
     for container in containers {
         if Instant::now() >= deadline {
-            return Ok(End::Late);
+            return Ok(Outcome::TimedOut);
         }
         paused.push(container);
         if !engine::pause(socket, container)? {
             paused.pop();
         }
     }
-    Ok(End::InTime)
+    Ok(Outcome::InTime)
 }
 
 /// Returns whether the container was still paused.
 #[expect(clippy::disallowed_methods, reason = "nothing notifies this process when Docker is back")]
 fn thaw(socket: &Path, container: &str) -> bool {
-    let deadline = Instant::now() + ENGINE_RETURNS_WITHIN;
+    let deadline = Instant::now() + ENGINE_RESTART_TIMEOUT;
     loop {
         match engine::unpause(socket, container) {
             Ok(was_paused) => return was_paused,
             Err(_) if Instant::now() >= deadline => return false,
-            Err(_) => std::thread::sleep(ENGINE_POLL),
+            Err(_) => std::thread::sleep(ENGINE_POLL_INTERVAL),
         }
     }
 }

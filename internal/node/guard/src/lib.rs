@@ -2,7 +2,7 @@
 //!
 //! The guard is a separate process, so it keeps working while the daemon is killed, paused or being upgraded.
 //!
-//! The daemon writes a [`GuardOrders`] to a directory that does not survive a reboot ([`OrdersDir`]). This spec
+//! The daemon writes a [`GuardSpec`] to a directory that does not survive a reboot ([`GuardDir`]). This spec
 //! contains the lease expiry, on the boot-time clock, and the containers that depend on the lease. The guard ([`run`])
 //! reads the spec at every change and at every deadline. When the lease expires, the guard asks Docker to stop the
 //! containers, each within the remaining time. Shortly before that time runs out, it finds their remaining processes by
@@ -37,11 +37,11 @@
 mod engine;
 mod freezer;
 mod journal;
-mod orders;
 mod processes;
 mod run;
+mod spec;
 
 pub use freezer::freeze;
-pub use orders::{GuardOrders, GuardedContainer, OrdersDir, OrdersError, boot_time};
 pub use processes::{ControlGroups, Processes};
 pub use run::{GuardOptions, RunError, run, run_with};
+pub use spec::{GuardDir, GuardDirError, GuardSpec, GuardedContainer, boot_time};

@@ -25,7 +25,7 @@ impl ControlGroups {
         let pids = entries.flatten().filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
         pids.filter_map(|pid| {
             let groups = fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?;
-            let container = containers.iter().find(|container| is_in(&groups, container))?;
+            let container = containers.iter().find(|container| is_in_container(&groups, container))?;
             Some((pid, (*container).to_owned()))
         })
         .collect()
@@ -33,7 +33,7 @@ impl ControlGroups {
 }
 
 /// Returns whether one of the cgroup paths has a component for the container: its ID, or `docker-<id>.scope`.
-fn is_in(groups: &str, container: &str) -> bool {
+fn is_in_container(groups: &str, container: &str) -> bool {
     // A short or empty ID could match another container's cgroup.
     container.len() == 64
         && groups.lines().filter_map(|line| line.splitn(3, ':').nth(2)).any(|path| {
@@ -53,7 +53,7 @@ impl Processes for ControlGroups {
             let opened = pidfd_open(id, PidfdFlags::empty());
             // The PID may have been reused, so check the cgroups again after opening the pidfd.
             let groups = fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();
-            if is_in(&groups, container)
+            if is_in_container(&groups, container)
                 && let Err(error) = kill(id, opened)
             {
                 crate::journal::log(&format!("cannot kill process {pid} of container {container}: {error}"));

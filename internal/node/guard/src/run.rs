@@ -13,21 +13,21 @@ use rustix::time::{Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, 
 
 use crate::engine;
 use crate::journal::log;
-use crate::orders::{GuardOrders, GuardedContainer, OrdersDir, OrdersError, boot_time};
 use crate::processes::{ControlGroups, Processes};
+use crate::spec::{GuardDir, GuardDirError, GuardSpec, GuardedContainer, boot_time};
 
 #[cfg(test)]
 mod tests;
 
 /// The guard waits this long after the lease expires, because a healthy daemon stops its containers itself.
-const PRECEDENCE: Duration = Duration::from_millis(200);
+const STOP_DELAY: Duration = Duration::from_millis(200);
 /// The remaining processes are killed this long before the stop deadline.
 const KILL_MARGIN: Duration = Duration::from_millis(500);
 /// After the kill, the guard keeps scanning for processes, because a container may have been starting at that moment.
 /// It uses the first interval for ten seconds, and then the second.
-const SWEEP: Duration = Duration::from_millis(50);
-const SWEEP_LATER: Duration = Duration::from_millis(500);
-const FREQUENT_SWEEPS: Duration = Duration::from_secs(10);
+const SCAN_INTERVAL: Duration = Duration::from_millis(50);
+const SLOW_SCAN_INTERVAL: Duration = Duration::from_millis(500);
+const FAST_SCAN_PERIOD: Duration = Duration::from_secs(10);
 
 /// The options of a guard.
 #[derive(Debug, Clone)]
@@ -35,13 +35,13 @@ pub struct GuardOptions {
     /// The directory that the guard shares with the daemon.
     pub dir: PathBuf,
     /// The guard exits after it has had nothing to guard for this long. The daemon starts another one when needed.
-    pub idle: Duration,
+    pub idle_timeout: Duration,
 }
 
 impl GuardOptions {
     /// Creates options for a guard that watches this directory and exits after an idle minute.
     pub fn new(dir: impl Into<PathBuf>) -> Self {
-        GuardOptions { dir: dir.into(), idle: Duration::from_secs(60) }
+        GuardOptions { dir: dir.into(), idle_timeout: Duration::from_secs(60) }
     }
 }
 
@@ -50,7 +50,7 @@ impl GuardOptions {
 pub enum RunError {
     /// The spec or its directory is unusable.
     #[error(transparent)]
-    GuardOrders(#[from] OrdersError),
+    Spec(#[from] GuardDirError),
     /// The timer or the inotify watch that the guard waits on failed.
     #[error("the guard cannot wait for events")]
     Wait(#[source] rustix::io::Errno),
@@ -64,26 +64,30 @@ pub(crate) struct Due<'a> {
     /// Containers whose processes must all be killed now.
     pub(crate) kill: Vec<&'a GuardedContainer>,
     /// When the next action is due, on the boot-time clock. `None` if the spec has no containers.
-    pub(crate) again: Option<Duration>,
+    pub(crate) next_at: Option<Duration>,
 }
 
 /// Determines which containers in the spec are due to be stopped or killed at `now`. Pure.
-pub(crate) fn due(orders: &GuardOrders, now: Duration) -> Due<'_> {
+pub(crate) fn due(spec: &GuardSpec, now: Duration) -> Due<'_> {
     let mut due = Due::default();
-    for held in &orders.containers {
-        let time = held.grace.min(orders.stop_within);
-        let kill_at = orders.lease_until.saturating_add(time.saturating_sub(KILL_MARGIN));
-        let stop_at = orders.lease_until.saturating_add(PRECEDENCE.min(time / 4)).min(kill_at);
-        let again = if now < stop_at {
+    for container in &spec.containers {
+        let time = container.grace.min(spec.stop_within);
+        let kill_at = spec.lease_until.saturating_add(time.saturating_sub(KILL_MARGIN));
+        let stop_at = spec.lease_until.saturating_add(STOP_DELAY.min(time / 4)).min(kill_at);
+        let next_at = if now < stop_at {
             stop_at
         } else if now < kill_at {
-            due.stop.push((held, kill_at));
+            due.stop.push((container, kill_at));
             kill_at
         } else {
-            due.kill.push(held);
-            now.saturating_add(if now < kill_at.saturating_add(FREQUENT_SWEEPS) { SWEEP } else { SWEEP_LATER })
+            due.kill.push(container);
+            now.saturating_add(if now < kill_at.saturating_add(FAST_SCAN_PERIOD) {
+                SCAN_INTERVAL
+            } else {
+                SLOW_SCAN_INTERVAL
+            })
         };
-        due.again = Some(due.again.map_or(again, |earliest| earliest.min(again)));
+        due.next_at = Some(due.next_at.map_or(next_at, |earliest| earliest.min(next_at)));
     }
     due
 }
@@ -109,13 +113,13 @@ pub fn run_with(options: &GuardOptions, processes: &mut dyn Processes) -> Result
     let _best_effort = std::fs::write("/proc/self/oom_score_adj", "-900");
     // With its own process name, the guard survives `killall jacod`.
     let _best_effort = rustix::thread::set_name(c"jaco-guard");
-    let dir = OrdersDir::new(&options.dir);
+    let dir = GuardDir::new(&options.dir);
     loop {
         let lock = dir.lock()?;
         let last = Guard::new(options, &dir)?.watch(processes)?;
         drop(lock);
         // Before the lock was released, the daemon may have written a new spec and relied on this guard.
-        if dir.read()?.is_none_or(|orders| orders.containers.is_empty() || orders == last) {
+        if dir.read()?.is_none_or(|spec| spec.containers.is_empty() || spec == last) {
             return Ok(());
         }
     }
@@ -123,17 +127,17 @@ pub fn run_with(options: &GuardOptions, processes: &mut dyn Processes) -> Result
 
 struct Guard<'a> {
     options: &'a GuardOptions,
-    dir: &'a OrdersDir,
+    dir: &'a GuardDir,
     changes: OwnedFd,
     timer: OwnedFd,
     /// The last readable spec.
-    known: Option<GuardOrders>,
+    last_spec: Option<GuardSpec>,
     /// The containers that Docker was asked to stop since the lease expired.
     stopped: BTreeSet<String>,
 }
 
 impl<'a> Guard<'a> {
-    fn new(options: &'a GuardOptions, dir: &'a OrdersDir) -> Result<Self, RunError> {
+    fn new(options: &'a GuardOptions, dir: &'a GuardDir) -> Result<Self, RunError> {
         let flags = inotify::CreateFlags::CLOEXEC | inotify::CreateFlags::NONBLOCK;
         let changes = inotify::init(flags).map_err(RunError::Wait)?;
         inotify::add_watch(&changes, &options.dir, inotify::WatchFlags::MOVED_TO).map_err(RunError::Wait)?;
@@ -141,43 +145,43 @@ impl<'a> Guard<'a> {
         // The boot-time clock advances during suspend, so a host that was suspended past the deadline acts as soon as
         // it resumes.
         let timer = rustix::time::timerfd_create(TimerfdClockId::Boottime, flags).map_err(RunError::Wait)?;
-        Ok(Guard { options, dir, changes, timer, known: None, stopped: BTreeSet::new() })
+        Ok(Guard { options, dir, changes, timer, last_spec: None, stopped: BTreeSet::new() })
     }
 
     /// Enforces the spec until the guard has been idle for a while. Returns the last spec.
-    fn watch(&mut self, processes: &mut dyn Processes) -> Result<GuardOrders, RunError> {
+    fn watch(&mut self, processes: &mut dyn Processes) -> Result<GuardSpec, RunError> {
         let mut idle_since: Option<Duration> = None;
         loop {
-            let orders = self.read_orders()?;
+            let spec = self.read_spec()?;
             let now = boot_time();
-            let due = due(&orders, now);
+            let due = due(&spec, now);
             if due.stop.is_empty() && due.kill.is_empty() {
                 self.stopped.clear();
             }
-            for (held, kill_at) in &due.stop {
-                self.stop(&orders, held, *kill_at);
+            for (container, kill_at) in &due.stop {
+                self.stop(&spec, container, *kill_at);
             }
-            let ids: Vec<&str> = due.kill.iter().map(|held| held.id.as_str()).collect();
+            let ids: Vec<&str> = due.kill.iter().map(|container| container.id.as_str()).collect();
             let killed = if ids.is_empty() { 0 } else { processes.kill(&ids) };
             if killed > 0 {
                 log(&format!("lease expired: killed {killed} processes of exclusive containers"));
             }
             // The daemon clears the spec when its containers have exited. If the daemon is gone, the guard decides on
             // its own.
-            let is_over = killed == 0 && due.kill.len() == orders.containers.len();
-            let again = due.again;
-            if is_over && (orders.containers.is_empty() || !self.dir.has_daemon()?) {
-                let end = *idle_since.get_or_insert(now) + self.options.idle;
+            let is_over = killed == 0 && due.kill.len() == spec.containers.len();
+            let next_at = due.next_at;
+            if is_over && (spec.containers.is_empty() || !self.dir.has_daemon()?) {
+                let end = *idle_since.get_or_insert(now) + self.options.idle_timeout;
                 if now < end {
-                    self.wait(again.map_or(end, |again| again.min(end)))?;
+                    self.wait(next_at.map_or(end, |next_at| next_at.min(end)))?;
                     continue;
                 }
-                if all_ended(&orders) {
-                    return Ok(orders);
+                if all_exited(&spec) {
+                    return Ok(spec);
                 }
             }
             idle_since = None;
-            self.wait(again.unwrap_or(now + SWEEP_LATER))?;
+            self.wait(next_at.unwrap_or(now + SLOW_SCAN_INTERVAL))?;
         }
     }
 
@@ -186,27 +190,27 @@ impl<'a> Guard<'a> {
     ///
     /// Errors: the spec is for a newer guard, or there is none to fall back on. This guard must then release its lock,
     /// because the daemon would otherwise rely on it.
-    fn read_orders(&mut self) -> Result<GuardOrders, RunError> {
-        match (self.dir.read(), &self.known) {
-            (Ok(orders), _) => Ok(self.known.insert(orders.unwrap_or_default()).clone()),
-            (Err(error @ OrdersError::Newer { .. }), _) | (Err(error), None) => Err(error.into()),
-            (Err(error), Some(known)) => {
+    fn read_spec(&mut self) -> Result<GuardSpec, RunError> {
+        match (self.dir.read(), &self.last_spec) {
+            (Ok(spec), _) => Ok(self.last_spec.insert(spec.unwrap_or_default()).clone()),
+            (Err(error @ GuardDirError::Newer { .. }), _) | (Err(error), None) => Err(error.into()),
+            (Err(error), Some(last_spec)) => {
                 log(&format!("{error}; keeping the previous lease and container list"));
-                Ok(known.clone())
+                Ok(last_spec.clone())
             }
         }
     }
 
     /// Asks Docker to stop a container. Each request runs on its own thread, so that a hung Docker daemon does not
     /// delay the guard.
-    fn stop(&mut self, orders: &GuardOrders, held: &GuardedContainer, kill_at: Duration) {
-        if !self.stopped.insert(held.id.clone()) {
+    fn stop(&mut self, spec: &GuardSpec, container: &GuardedContainer, kill_at: Duration) {
+        if !self.stopped.insert(container.id.clone()) {
             return;
         }
         let left = kill_at.saturating_sub(boot_time());
-        let socket = orders.engine_socket.clone();
-        let id = held.id.clone();
-        let grace = held.grace.min(left);
+        let socket = spec.engine_socket.clone();
+        let id = container.id.clone();
+        let grace = container.grace.min(left);
         log(&format!("lease expired: stopping container {id} within {} s", left.as_secs_f32()));
         let spawned = std::thread::Builder::new().name("stop".to_owned()).spawn(move || {
             if let Err(error) = engine::stop(&socket, &id, grace) {
@@ -214,7 +218,7 @@ impl<'a> Guard<'a> {
             }
         });
         if let Err(error) = spawned {
-            log(&format!("cannot spawn a thread to stop container {}: {error}", held.id));
+            log(&format!("cannot spawn a thread to stop container {}: {error}", container.id));
         }
     }
 
@@ -242,9 +246,9 @@ impl<'a> Guard<'a> {
 
 /// Returns whether no container in the spec is running or starting. A Docker daemon that is not running cannot start
 /// one.
-fn all_ended(orders: &GuardOrders) -> bool {
-    orders.containers.iter().all(|held| match engine::has_ended(&orders.engine_socket, &held.id) {
-        Ok(has_ended) => has_ended,
+fn all_exited(spec: &GuardSpec) -> bool {
+    spec.containers.iter().all(|container| match engine::has_exited(&spec.engine_socket, &container.id) {
+        Ok(has_exited) => has_exited,
         Err(error) => matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused),
     })
 }

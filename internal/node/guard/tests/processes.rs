@@ -9,11 +9,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use jaco_guard::{GuardOptions, GuardOrders, GuardedContainer, OrdersDir, Processes, boot_time, run, run_with};
+use jaco_guard::{GuardDir, GuardOptions, GuardSpec, GuardedContainer, Processes, boot_time, run, run_with};
 use rustix::process::{Pid, Signal, kill_process};
 
-const LEASE: Duration = Duration::from_millis(1_500);
-const STOP: Duration = Duration::from_millis(1_500);
+const LEASE_TTL: Duration = Duration::from_millis(1_500);
+const STOP_TIMEOUT: Duration = Duration::from_millis(1_500);
 const DIR: &str = "JACO_GUARD_TEST_DIR";
 const CONTAINER: &str = "JACO_GUARD_TEST_CONTAINER";
 const VICTIM: &str = "JACO_GUARD_TEST_VICTIM";
@@ -34,12 +34,12 @@ fn pause(time: Duration) {
     std::thread::sleep(time);
 }
 
-fn orders(container: &str) -> GuardOrders {
-    let held = GuardedContainer { id: container.to_owned(), grace: Duration::from_secs(10) };
-    GuardOrders {
-        lease_until: boot_time() + LEASE,
-        stop_within: STOP,
-        containers: vec![held],
+fn spec(container: &str) -> GuardSpec {
+    let guarded = GuardedContainer { id: container.to_owned(), grace: Duration::from_secs(10) };
+    GuardSpec {
+        lease_until: boot_time() + LEASE_TTL,
+        stop_within: STOP_TIMEOUT,
+        containers: vec![guarded],
         engine_socket: PathBuf::from("/nonexistent/engine.sock"),
     }
 }
@@ -48,9 +48,9 @@ fn orders(container: &str) -> GuardOrders {
 #[test]
 fn updater() {
     let (Some(dir), Ok(container)) = (std::env::var_os(DIR), std::env::var(CONTAINER)) else { return };
-    let dir = OrdersDir::new(PathBuf::from(dir));
+    let dir = GuardDir::new(PathBuf::from(dir));
     loop {
-        dir.write(&orders(&container)).unwrap();
+        dir.write(&spec(&container)).unwrap();
         pause(Duration::from_millis(200));
     }
 }
@@ -67,7 +67,7 @@ fn guard() {
 }
 
 /// Returns a command that runs this test binary with only the test `name`.
-fn program(name: &str, dir: &Path, container: &str, victim: Option<u32>) -> Command {
+fn test_command(name: &str, dir: &Path, container: &str, victim: Option<u32>) -> Command {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command.args(["--exact", name, "--nocapture"]).env(DIR, dir).env(CONTAINER, container);
     command.stdin(Stdio::null()).stdout(Stdio::null());
@@ -94,10 +94,10 @@ impl Drop for KillOnDrop {
     }
 }
 
-fn wait_until(what: &str, limit: Duration, mut holds: impl FnMut() -> bool) {
+fn wait_until(what: &str, timeout: Duration, mut holds: impl FnMut() -> bool) {
     let begun = Instant::now();
     while !holds() {
-        assert!(begun.elapsed() < limit, "not within {limit:?}: {what}");
+        assert!(begun.elapsed() < timeout, "not within {timeout:?}: {what}");
         pause(Duration::from_millis(10));
     }
 }
@@ -107,12 +107,12 @@ fn lose_updater(signal: Signal) -> Duration {
     let dir = tempfile::tempdir().unwrap();
     let id = "e".repeat(64);
     let mut victim = KillOnDrop(Command::new("sleep").arg("60").spawn().unwrap());
-    let updater = KillOnDrop(program("updater", dir.path(), &id, None).spawn().unwrap());
-    let directory = OrdersDir::new(dir.path());
+    let updater = KillOnDrop(test_command("updater", dir.path(), &id, None).spawn().unwrap());
+    let directory = GuardDir::new(dir.path());
     wait_until("orders", Duration::from_secs(5), || directory.read().unwrap().is_some());
-    let guard = KillOnDrop(program("guard", dir.path(), &id, Some(victim.0.id())).spawn().unwrap());
+    let guard = KillOnDrop(test_command("guard", dir.path(), &id, Some(victim.0.id())).spawn().unwrap());
     wait_until("a guard", Duration::from_secs(5), || directory.is_guarded().unwrap());
-    pause(2 * (LEASE + STOP));
+    pause(2 * (LEASE_TTL + STOP_TIMEOUT));
     assert!(victim.0.try_wait().unwrap().is_none(), "a lease that is renewed ends nothing");
     updater.signal(signal);
     let lost = Instant::now();
@@ -123,22 +123,22 @@ fn lose_updater(signal: Signal) -> Duration {
 }
 
 #[test]
-fn a_killed_updater_ends_the_guarded_process_in_time() {
+fn the_guarded_process_is_killed_in_time_after_the_updater_is_killed() {
     let lived = lose_updater(Signal::KILL);
-    assert!(lived > LEASE - Duration::from_millis(500) && lived < LEASE + STOP, "{lived:?}");
+    assert!(lived > LEASE_TTL - Duration::from_millis(500) && lived < LEASE_TTL + STOP_TIMEOUT, "{lived:?}");
 }
 
 #[test]
-fn a_frozen_updater_ends_the_guarded_process_in_time() {
+fn the_guarded_process_is_killed_in_time_after_the_updater_is_stopped() {
     let lived = lose_updater(Signal::STOP);
-    assert!(lived > LEASE - Duration::from_millis(500) && lived < LEASE + STOP, "{lived:?}");
+    assert!(lived > LEASE_TTL - Duration::from_millis(500) && lived < LEASE_TTL + STOP_TIMEOUT, "{lived:?}");
 }
 
 #[test]
 fn a_guard_is_started_once_and_again_when_it_was_killed() {
     let dir = tempfile::tempdir().unwrap();
-    let directory = OrdersDir::new(dir.path());
-    let mut command = program("guard", dir.path(), "", Some(1));
+    let directory = GuardDir::new(dir.path());
+    let mut command = test_command("guard", dir.path(), "", Some(1));
     // The spec has no containers, so no guard touches PID 1.
     wait_until("a guard", Duration::from_secs(5), || directory.start(&mut command).unwrap());
     wait_until("a guard", Duration::from_secs(5), || directory.start(&mut command).unwrap());
@@ -179,14 +179,14 @@ fn import() -> Option<String> {
         std::os::unix::fs::symlink("busybox", bin.join(applet)).unwrap();
     }
     let tar = root.path().join("root.tar");
-    let made = Command::new("tar").arg("-C").arg(root.path()).arg("-cf").arg(&tar).arg("bin").status().ok()?;
+    let status = Command::new("tar").arg("-C").arg(root.path()).arg("-cf").arg(&tar).arg("bin").status().ok()?;
     let name = format!("jaco-guard-test:{}", root.path().file_name()?.to_str()?.trim_start_matches('.').to_lowercase());
-    made.success().then(|| docker(&["import", tar.to_str()?, &name])).flatten().map(|_| name)
+    status.success().then(|| docker(&["import", tar.to_str()?, &name])).flatten().map(|_| name)
 }
 
 /// Lets the lease expire for a container that ignores its stop signal. The guard must kill it in time, even if the
 /// Docker socket does not exist.
-fn end_lease_of_container(name: &str, socket: &str) {
+fn expire_container_lease(name: &str, socket: &str) {
     let Some(image) = import() else {
         println!("SKIPPED {name}: no container engine, or no static busybox");
         return;
@@ -194,35 +194,39 @@ fn end_lease_of_container(name: &str, socket: &str) {
     let script = "trap '' TERM; while :; do sleep 1; done";
     let id = docker(&["run", "-d", "--label", "jaco-guard-test", &image, "/bin/sh", "-c", script]).unwrap();
     let dir = tempfile::tempdir().unwrap();
-    let directory = OrdersDir::new(dir.path());
-    directory.write(&GuardOrders { engine_socket: PathBuf::from(socket), ..orders(&id) }).unwrap();
+    let directory = GuardDir::new(dir.path());
+    directory.write(&GuardSpec { engine_socket: PathBuf::from(socket), ..spec(&id) }).unwrap();
     let until = directory.read().unwrap().unwrap().lease_until;
     let options = GuardOptions::new(dir.path());
     let guard = std::thread::spawn(move || run(&options));
     let runs = || docker(&["inspect", "-f", "{{.State.Running}}", &id]).as_deref() == Some("true");
     assert!(runs());
-    let mut ended = None;
+    let mut exited_at = None;
     let begun = Instant::now();
-    while ended.is_none() && begun.elapsed() < Duration::from_secs(15) {
+    while exited_at.is_none() && begun.elapsed() < Duration::from_secs(15) {
         if !runs() {
-            ended = Some(boot_time());
+            exited_at = Some(boot_time());
         }
     }
-    directory.write(&GuardOrders::default()).unwrap();
+    directory.write(&GuardSpec::default()).unwrap();
     docker(&["rm", "-f", &id]);
     docker(&["rmi", "-f", &image]);
-    let ended = ended.expect("the container was not stopped");
-    assert!(ended > until && ended < until + STOP + Duration::from_secs(1), "{:?} after {until:?}", ended - until);
+    let exited_at = exited_at.expect("the container was not stopped");
+    assert!(
+        exited_at > until && exited_at < until + STOP_TIMEOUT + Duration::from_secs(1),
+        "{:?} after {until:?}",
+        exited_at - until
+    );
     // The guard exits on its own after an idle minute, which the test does not wait for.
     drop(guard);
 }
 
 #[test]
-fn a_container_that_does_not_want_to_stop_is_ended_with_its_engine() {
-    end_lease_of_container("a_container_that_ignores_its_stop_signal_is_killed", ENGINE);
+fn a_container_that_ignores_its_stop_signal_is_killed() {
+    expire_container_lease("a_container_that_ignores_its_stop_signal_is_killed", ENGINE);
 }
 
 #[test]
-fn a_container_is_ended_while_its_engine_does_not_answer() {
-    end_lease_of_container("a_container_is_killed_while_docker_is_unreachable", "/nonexistent/engine.sock");
+fn a_container_is_killed_while_docker_is_unreachable() {
+    expire_container_lease("a_container_is_killed_while_docker_is_unreachable", "/nonexistent/engine.sock");
 }

@@ -18,15 +18,15 @@ use jaco_types::{ReplicaId, UserError};
 use tokio::sync::Semaphore;
 
 use crate::engine::{Container, Engine, EngineError};
-use crate::files::{Files, Moment};
-use crate::hooks::{self, HOOKS_LIMIT};
+use crate::files::{Files, LifecycleStage};
+use crate::hooks::{self, HOOKS_TIMEOUT};
 use crate::last_output;
-use crate::lease::{StartDenied, StartRight};
+use crate::lease::{StartDenied, StartGate};
 use crate::network::Networks;
 use crate::plan::Step;
 use crate::port_probe::PortProbe;
 use crate::progress::{ProgressTable, Stats, count};
-use crate::specs::SpecOpener;
+use crate::specs::SpecDecryptor;
 use crate::stored_logs::StoredLogs;
 use crate::traffic::Traffic;
 pub(crate) use error::StepError;
@@ -35,10 +35,10 @@ pub(crate) use job::{Job, Target};
 
 /// Timeout for an entire step, excluding the container's stop grace period. The timeouts of its individual calls add up
 /// to far longer than a user would wait.
-const STEP_LIMIT: Duration = Duration::from_secs(180);
+const STEP_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Timeout for fetching and unpacking a replica's files, which may include data from `--copy-data`.
-const FILES_LIMIT: Duration = Duration::from_hours(1);
+const FILES_TIMEOUT: Duration = Duration::from_hours(1);
 
 /// The result of inspecting a container. Of two results, the one with the higher `sequence` is newer.
 #[derive(Debug)]
@@ -63,11 +63,11 @@ pub(crate) struct StepRunner {
     pub(crate) files: Files,
     pub(crate) engine: Arc<dyn Engine>,
     pub(crate) networks: Arc<dyn Networks>,
-    pub(crate) start_right: StartRight,
-    pub(crate) specs: Arc<dyn SpecOpener>,
+    pub(crate) start_gate: StartGate,
+    pub(crate) specs: Arc<dyn SpecDecryptor>,
     pub(crate) traffic: Arc<dyn Traffic>,
     pub(crate) logs: Arc<dyn StoredLogs>,
-    pub(crate) withdraw_limit: Duration,
+    pub(crate) drain_timeout: Duration,
     pub(crate) probe_port: PortProbe,
     /// Limits concurrent container creations and starts, because more would only compete for disk I/O.
     pub(crate) starts: Semaphore,
@@ -83,7 +83,7 @@ impl StepRunner {
     pub(crate) async fn inspect(&self, container: &str) -> Result<Inspection, EngineError> {
         let sequence = self.sequence.fetch_add(1, Ordering::Relaxed);
         let mut found = self.engine.inspect(container).await?;
-        if let Some(found) = found.as_mut().filter(|found| last_output::is_wanted(found)) {
+        if let Some(found) = found.as_mut().filter(|found| last_output::should_read(found)) {
             found.last_log = last_output::read(self.engine.as_ref(), found).await;
         }
         if let Some(found) = &mut found {
@@ -94,25 +94,25 @@ impl StepRunner {
 
     pub(crate) async fn perform(&self, job: Job) -> Outcome {
         let span = tracing::info_span!(target: jaco_types::TRACE_TARGET, "container step", replica = %job.id, step = ?job.step);
-        tracing::Instrument::instrument(self.perform_within_limit(job), span).await
+        tracing::Instrument::instrument(self.perform_with_timeout(job), span).await
     }
 
-    async fn perform_within_limit(&self, job: Job) -> Outcome {
+    async fn perform_with_timeout(&self, job: Job) -> Outcome {
         let mut touched = Vec::new();
-        let limit = match &job.step {
+        let timeout = match &job.step {
             Step::Halt { grace, .. } | Step::Retire { grace, .. } | Step::Fence { grace, .. } => {
-                STEP_LIMIT.saturating_add(*grace)
+                STEP_TIMEOUT.saturating_add(*grace)
             }
             Step::Pull
             | Step::Create
             | Step::Rename { .. }
             | Step::Start { .. }
             | Step::Examine { .. }
-            | Step::Withdraw { .. } => STEP_LIMIT,
+            | Step::Withdraw { .. } => STEP_TIMEOUT,
         };
         let provided = Box::pin(self.provide_files(&job)).await;
         // The timeout excludes the wait for a permit, which is long when many replicas start on a slow Docker daemon.
-        let turn = match &job.step {
+        let permit = match &job.step {
             Step::Create | Step::Start { .. } => self.starts.acquire().await.ok(),
             Step::Pull
             | Step::Rename { .. }
@@ -124,12 +124,12 @@ impl StepRunner {
         };
         let work = async {
             provided?;
-            self.carry_out(&job, &mut touched).await
+            self.execute(&job, &mut touched).await
         };
-        let mut result = tokio::time::timeout(limit, work).await.unwrap_or_else(|_| {
-            Err(docker_problem(format!("the container operation timed out after {} s; retrying", limit.as_secs())))
+        let mut result = tokio::time::timeout(timeout, work).await.unwrap_or_else(|_| {
+            Err(docker_problem(format!("the container operation timed out after {} s; retrying", timeout.as_secs())))
         });
-        drop(turn);
+        drop(permit);
         if let (Ok(()), Step::Start { container, .. }) = (&result, &job.step) {
             result = self.run_post_start(&job, container).await;
         }
@@ -138,7 +138,7 @@ impl StepRunner {
             match self.inspect(&container).await {
                 Ok(inspection) => inspections.push(inspection),
                 Err(error) if error.is_unreachable() || matches!(job.step, Step::Examine { .. }) => {
-                    result = Err(StepError::EngineAway(error.to_string()));
+                    result = Err(StepError::EngineUnavailable(error.to_string()));
                 }
                 // The next event or the next full listing inspects it again.
                 Err(error) => tracing::debug!(%container, %error, "cannot inspect the container"),
@@ -152,9 +152,9 @@ impl StepRunner {
     }
 
     async fn provide_files(&self, job: &Job) -> Result<(), StepError> {
-        let moment = match job.step {
-            Step::Create => Moment::Create,
-            Step::Start { .. } => Moment::Start,
+        let stage = match job.step {
+            Step::Create => LifecycleStage::Create,
+            Step::Start { .. } => LifecycleStage::Start,
             Step::Pull
             | Step::Rename { .. }
             | Step::Examine { .. }
@@ -165,7 +165,7 @@ impl StepRunner {
         };
         let Some(target) = &job.target else { return Ok(()) };
         let provided =
-            tokio::time::timeout(FILES_LIMIT, self.files.provide(&target.desired, &target.spec, moment)).await;
+            tokio::time::timeout(FILES_TIMEOUT, self.files.provide(&target.desired, &target.spec, stage)).await;
         Ok(provided.map_err(|_| {
             docker_problem("preparing the replica's files timed out after 1 hour; retrying".to_owned())
         })??)
@@ -175,10 +175,10 @@ impl StepRunner {
     /// initialized.
     async fn run_post_start(&self, job: &Job, container: &str) -> Result<(), StepError> {
         let Some(target) = &job.target else { return Ok(()) };
-        let spec = self.clear_spec(target)?;
+        let spec = self.decrypted_spec(target)?;
         let commands =
             spec.services.get(&target.desired.service).map_or(&[][..], |service| &service.container.hooks.post_start);
-        let Err(failure) = hooks::run(&*self.engine, container, "post_start", commands, HOOKS_LIMIT).await else {
+        let Err(failure) = hooks::run(&*self.engine, container, "post_start", commands, HOOKS_TIMEOUT).await else {
             return Ok(());
         };
         // The kill fails if the container has already exited.
@@ -189,13 +189,13 @@ impl StepRunner {
     /// Drains traffic and runs the `pre_stop` hooks. A failed hook does not prevent the stop.
     async fn prepare_stop(&self, job: &Job, container: &str) {
         self.drain_traffic(job, container).await;
-        if let Err(error) = hooks::run(&*self.engine, container, "pre_stop", &job.pre_stop, HOOKS_LIMIT).await {
+        if let Err(error) = hooks::run(&*self.engine, container, "pre_stop", &job.pre_stop, HOOKS_TIMEOUT).await {
             let error = UserError::from(error);
             tracing::warn!(replica = %job.id, %error, "pre_stop hook failed; stopping the container anyway");
         }
     }
 
-    async fn carry_out(&self, job: &Job, touched: &mut Vec<String>) -> Result<(), StepError> {
+    async fn execute(&self, job: &Job, touched: &mut Vec<String>) -> Result<(), StepError> {
         match &job.step {
             // The reconciler executes these steps itself.
             Step::Pull | Step::Withdraw { .. } => Ok(()),
@@ -210,10 +210,10 @@ impl StepRunner {
                 self.prepare_networks(job).await?;
                 // A node without a leader must still start its containers. It reports their data once there is a
                 // leader.
-                if let Err(error) = self.report_holding(job, true).await {
+                if let Err(error) = self.report_data_mounts(job, true).await {
                     tracing::debug!(replica = %job.id, %error, "cannot record the replica's anonymous volumes yet");
                 }
-                self.confirm_right(job).await.map_err(|denied| denied_step(job, &denied))?;
+                self.confirm_start(job).await.map_err(|denied| denied_step(job, &denied))?;
                 self.engine.start(container).await.map_err(|error| step_error(job, &error))?;
                 count(&self.stats.container_starts);
                 Ok(())
@@ -239,7 +239,7 @@ impl StepRunner {
                 self.engine.stop(container, *grace).await.map_err(|error| step_error(job, &error))?;
                 self.logs.read_to_end(container).await;
                 // Record the owner of the data first: only the container's labels identify it.
-                self.report_holding(job, false).await.map_err(|error| StepError::Denied(error.message))?;
+                self.report_data_mounts(job, false).await.map_err(|error| StepError::Denied(error.message))?;
                 self.engine.remove(container, &job.kept_volumes).await.map_err(|error| step_error(job, &error))?;
                 count(&self.stats.container_stops);
                 Ok(())
@@ -247,20 +247,20 @@ impl StepRunner {
         }
     }
 
-    async fn report_holding(&self, job: &Job, is_up: bool) -> Result<(), UserError> {
-        let Some(mut holding) = job.holding.clone() else { return Ok(()) };
-        holding.is_up = is_up;
-        self.files.report_holding(&holding).await
+    async fn report_data_mounts(&self, job: &Job, is_up: bool) -> Result<(), UserError> {
+        let Some(mut data_mounts) = job.data_mounts.clone() else { return Ok(()) };
+        data_mounts.is_up = is_up;
+        self.files.report_data_mounts(&data_mounts).await
     }
 
     /// Checks that an exclusive replica may start now. Other replicas always may. The start must follow immediately,
     /// because the permission may expire soon.
-    async fn confirm_right(&self, job: &Job) -> Result<(), StartDenied> {
+    async fn confirm_start(&self, job: &Job) -> Result<(), StartDenied> {
         let Some((target, service)) = job.target.as_ref().zip(job.service()) else { return Ok(()) };
         if !service.exclusive {
             return Ok(());
         }
-        self.start_right.confirm(&target.desired.id, target.epoch, service.container.stop_grace_period).await
+        self.start_gate.confirm(&target.desired.id, target.epoch, service.container.stop_grace_period).await
     }
 
     /// Lets requests in flight finish before the stop signal.
@@ -268,8 +268,8 @@ impl StepRunner {
         if job.addresses.is_empty() {
             return;
         }
-        let drained = self.traffic.withdraw(container.to_owned(), self.withdraw_limit);
-        if tokio::time::timeout(self.withdraw_limit, drained).await.is_err() {
+        let drained = self.traffic.withdraw(container.to_owned(), self.drain_timeout);
+        if tokio::time::timeout(self.drain_timeout, drained).await.is_err() {
             tracing::warn!(replica = %job.id, "draining timed out; stopping the container with requests still in flight");
         }
     }

@@ -1,7 +1,7 @@
 //! Preserves a replica's anonymous volumes when its container is replaced.
 //!
 //! An anonymous volume has no name in the spec, or is declared by the image. The next container mounts it by the name
-//! that Docker generated, as [`MountSource::TakenOver`].
+//! that Docker generated, as [`MountSource::Inherited`].
 //!
 //! From feature level 7, such a volume has a record and outlives its containers. Below that level, the runtime deletes
 //! it with the last container that references it. If a newer image declares its volume at another path, a container
@@ -16,21 +16,21 @@ use crate::engine::{FileSystems, MountSource, NewContainer, NewMount};
 /// Mounts the previous container's anonymous `volumes`, keyed by mount path, in the new container. A volume is mounted
 /// where the spec has an anonymous volume, or where the image declares one and the spec mounts nothing else. Returns
 /// the remaining volumes.
-pub(crate) fn take_over<'a>(
+pub(crate) fn inherit<'a>(
     body: &mut NewContainer,
     declared: &[String],
     volumes: &'a BTreeMap<String, String>,
 ) -> BTreeMap<&'a String, &'a String> {
     let FileSystems { mounts, binds, tmpfs, .. } = &mut body.host.file_systems;
     let bound = binds.iter().flatten().filter_map(|bind| bind.split(':').nth(1));
-    let occupied: BTreeSet<&str> = bound.chain(tmpfs.keys().map(String::as_str)).map(plain).collect();
+    let occupied: BTreeSet<&str> = bound.chain(tmpfs.keys().map(String::as_str)).map(normalize).collect();
     let mut unmounted = BTreeMap::new();
     for (target, volume) in volumes {
-        let source = MountSource::TakenOver { name: volume.clone() };
-        let is_declared = declared.iter().any(|path| plain(path) == plain(target));
-        match mounts.iter_mut().flatten().find(|mount| plain(&mount.target) == plain(target)) {
+        let source = MountSource::Inherited { name: volume.clone() };
+        let is_declared = declared.iter().any(|path| normalize(path) == normalize(target));
+        match mounts.iter_mut().flatten().find(|mount| normalize(&mount.target) == normalize(target)) {
             Some(mount) if mount.source == MountSource::Anonymous => mount.source = source,
-            None if is_declared && !occupied.contains(plain(target)) => {
+            None if is_declared && !occupied.contains(normalize(target)) => {
                 mounts.get_or_insert_default().push(NewMount { source, target: target.clone(), read_only: None });
             }
             Some(_) | None => {
@@ -42,7 +42,7 @@ pub(crate) fn take_over<'a>(
 }
 
 /// Records the volumes that the new container does not mount in one of its labels.
-pub(crate) fn remember(body: &mut NewContainer, mut unmounted: BTreeMap<&String, &String>) {
+pub(crate) fn track_unmounted(body: &mut NewContainer, mut unmounted: BTreeMap<&String, &String>) {
     // A newline in a path would inject a line into the label, which could name any Docker volume.
     unmounted.retain(|target, _| !target.contains(char::is_control));
     if !unmounted.is_empty() {
@@ -52,7 +52,7 @@ pub(crate) fn remember(body: &mut NewContainer, mut unmounted: BTreeMap<&String,
 }
 
 /// Returns the volumes that a container tracks but does not mount, by their mount path in an earlier container.
-pub(crate) fn left_volumes(labels: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+pub(crate) fn unmounted_volumes(labels: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     let lines = labels.get(label::LEFT_VOLUMES).into_iter().flat_map(|text| text.lines());
     // These volumes are deleted with the container, so never include a named volume, even if the label lists one.
     let volumes = lines.filter_map(|line| line.split_once(' ')).filter(|(volume, _)| is_random_name(volume));
@@ -60,7 +60,7 @@ pub(crate) fn left_volumes(labels: &BTreeMap<String, String>) -> BTreeMap<String
 }
 
 /// Normalizes a path for comparison by removing trailing slashes, because images also declare `/data/`.
-fn plain(path: &str) -> &str {
+fn normalize(path: &str) -> &str {
     path.trim_end_matches('/')
 }
 
@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn only_volumes_that_are_anonymous_in_spec_or_image_are_taken_over() {
+    fn only_volumes_that_are_anonymous_in_spec_or_image_are_inherited() {
         let named = mount("/named", MountSource::volume("data".to_owned()));
         let file_systems = FileSystems {
             mounts: Some(vec![mount("/asked", MountSource::Anonymous), named.clone()]),
@@ -84,15 +84,15 @@ mod tests {
         };
         let host = HostSettings { file_systems, ..Default::default() };
         let mut body = NewContainer { host, ..Default::default() };
-        let places = ["/asked", "/named", "/bound", "/memory", "/declared", "/gone"];
+        let paths = ["/asked", "/named", "/bound", "/memory", "/declared", "/gone"];
         let before: BTreeMap<String, String> =
-            places.map(|place| (place.to_owned(), format!("{:0>64}", place.len()))).into();
+            paths.map(|path| (path.to_owned(), format!("{:0>64}", path.len()))).into();
         let declared = ["/named", "/bound", "/memory", "/declared/"].map(str::to_owned);
-        let unmounted = take_over(&mut body, &declared, &before);
-        remember(&mut body, unmounted);
-        let taken_over = |target: &str| mount(target, MountSource::TakenOver { name: before[target].clone() });
-        assert_eq!(body.host.file_systems.mounts.unwrap(), [taken_over("/asked"), named, taken_over("/declared")]);
-        let left = left_volumes(&body.labels);
+        let unmounted = inherit(&mut body, &declared, &before);
+        track_unmounted(&mut body, unmounted);
+        let inherited = |target: &str| mount(target, MountSource::Inherited { name: before[target].clone() });
+        assert_eq!(body.host.file_systems.mounts.unwrap(), [inherited("/asked"), named, inherited("/declared")]);
+        let left = unmounted_volumes(&body.labels);
         assert_eq!(left.keys().collect::<Vec<_>>(), ["/bound", "/gone", "/memory", "/named"]);
         assert_eq!(left["/gone"], before["/gone"]);
     }
@@ -100,7 +100,7 @@ mod tests {
     #[test]
     fn a_path_cannot_add_a_foreign_volume_to_the_label() {
         let mut body = NewContainer::default();
-        remember(&mut body, [(&format!("/x\n{} /loot", "a".repeat(64)), &"b".repeat(64))].into());
+        track_unmounted(&mut body, [(&format!("/x\n{} /loot", "a".repeat(64)), &"b".repeat(64))].into());
         assert!(body.labels.is_empty());
     }
 }

@@ -2,7 +2,7 @@
 //! node.
 //!
 //! Every field of [`ContainerSpec`] is mapped here or in [`host`]. A field that the Docker API version does not support
-//! is omitted and listed in [`CreateRequest::left_out`], so no field is dropped silently. The API versions differ as
+//! is omitted and listed in [`CreateRequest::omitted`], so no field is dropped silently. The API versions differ as
 //! follows, according to Docker's API version history:
 //!
 //! | API below | difference |
@@ -31,12 +31,12 @@ use crate::network::Addressing;
 use crate::probe::ProbeLabel;
 
 /// The stop grace period if the spec sets none. Matches Docker's default.
-pub const DEFAULT_GRACE: Duration = Duration::from_secs(10);
+pub const DEFAULT_GRACE_PERIOD: Duration = Duration::from_secs(10);
 /// The first API version with container annotations.
 const ANNOTATIONS: ApiVersion = ApiVersion(1, 43);
 /// The first API version that supports a health check start interval, and multiple networks at creation.
 const START_INTERVAL: ApiVersion = ApiVersion(1, 44);
-const SEVERAL_NETWORKS: ApiVersion = ApiVersion(1, 44);
+const MULTIPLE_NETWORKS: ApiVersion = ApiVersion(1, 44);
 /// The first API version that supports volume subpaths.
 const SUBPATH: ApiVersion = ApiVersion(1, 45);
 /// The environment variable that passes the epoch to an exclusive container.
@@ -77,7 +77,7 @@ pub struct CreateRequest {
     /// Networks to connect between creation and start, as Docker network name and endpoint settings.
     pub connect: Vec<(String, Endpoint)>,
     /// The fields that were omitted because this Docker API version does not support them.
-    pub left_out: Vec<&'static str>,
+    pub omitted: Vec<&'static str>,
 }
 
 /// Why a create request cannot be built from a spec.
@@ -85,13 +85,13 @@ pub struct CreateRequest {
 pub enum CreateError {
     /// A service whose namespace or volumes are shared has no container on this node yet.
     #[error("waiting for a container of service \"{service}\" on this node, to share its namespace or volumes")]
-    SiblingMissing {
+    PeerMissing {
         /// The service.
         service: ServiceName,
     },
     /// Docker does not support a value in the spec.
     #[error("{field} value {value:?} is not supported by Docker")]
-    UnknownWord {
+    UnsupportedValue {
         /// The key in the spec.
         field: &'static str,
         /// The unsupported value.
@@ -119,32 +119,32 @@ pub fn container_name(desired: &ReplicaDesired, service: &ServiceSpec) -> String
 }
 
 /// Returns the services whose containers must exist on this node before this container can be created.
-pub fn sibling_services(spec: &ContainerSpec) -> Vec<ServiceName> {
-    let mut siblings: Vec<ServiceName> = spec.volumes_from.iter().map(|from| from.service.clone()).collect();
+pub fn peer_services(spec: &ContainerSpec) -> Vec<ServiceName> {
+    let mut peers: Vec<ServiceName> = spec.volumes_from.iter().map(|from| from.service.clone()).collect();
     if let NetworkMode::Service(service) = &spec.network_mode {
-        siblings.push(service.clone());
+        peers.push(service.clone());
     }
     for mode in [&spec.pid, &spec.ipc] {
         let name = mode.as_deref().and_then(|mode| mode.strip_prefix("service:"));
-        siblings.extend(name.and_then(|name| ServiceName::new(name).ok()));
+        peers.extend(name.and_then(|name| ServiceName::new(name).ok()));
     }
-    siblings.sort();
-    siblings.dedup();
-    siblings
+    peers.sort();
+    peers.dedup();
+    peers
 }
 
 /// Builds the create request for a replica's container.
 pub fn config(input: CreateInput<'_>) -> Result<CreateRequest, CreateError> {
     let spec = &input.service.container;
-    let mut left_out = Vec::new();
+    let mut omitted = Vec::new();
     if !spec.annotations.is_empty() && input.api < ANNOTATIONS {
-        left_out.push("annotations");
+        omitted.push("annotations");
     }
     let (first, connect) = endpoints(input);
-    let mut host = host::config(input, &mut left_out)?;
+    let mut host = host::config(input, &mut omitted)?;
     host.network.mode = Some(network_mode(input, first.as_ref().map(|(name, _)| name.as_str()))?);
     let mut at_creation = BTreeMap::from_iter(first);
-    let connect = if input.api >= SEVERAL_NETWORKS {
+    let connect = if input.api >= MULTIPLE_NETWORKS {
         at_creation.extend(connect);
         Vec::new()
     } else {
@@ -162,8 +162,8 @@ pub fn config(input: CreateInput<'_>) -> Result<CreateRequest, CreateError> {
         open_stdin: Some(spec.stdin_open),
         environment: Some(environment(input)),
         command: spec.command.clone(),
-        entrypoint: spec.entrypoint.as_ref().map(|program| cleared_entrypoint(program)),
-        healthcheck: spec.healthcheck.as_ref().map(|check| health(check, input.api, &mut left_out)),
+        entrypoint: spec.entrypoint.as_ref().map(|entrypoint| cleared_entrypoint(entrypoint)),
+        healthcheck: spec.healthcheck.as_ref().map(|check| health(check, input.api, &mut omitted)),
         image: spec.engine_image(),
         working_dir: spec.working_dir.clone(),
         labels: labels(input),
@@ -173,15 +173,15 @@ pub fn config(input: CreateInput<'_>) -> Result<CreateRequest, CreateError> {
         networks: Some(at_creation),
         ..Default::default()
     };
-    left_out.sort_unstable();
+    omitted.sort_unstable();
     let name = container_name(input.desired, input.service);
-    Ok(CreateRequest { name, platform: spec.platform.clone(), body, connect, left_out })
+    Ok(CreateRequest { name, platform: spec.platform.clone(), body, connect, omitted })
 }
 
 /// Converts an entrypoint to Docker's encoding, where an empty list means the image's entrypoint and a single empty
 /// string means none.
-pub(crate) fn cleared_entrypoint(program: &[String]) -> Vec<String> {
-    if program.is_empty() { vec![String::new()] } else { program.to_vec() }
+pub(crate) fn cleared_entrypoint(entrypoint: &[String]) -> Vec<String> {
+    if entrypoint.is_empty() { vec![String::new()] } else { entrypoint.to_vec() }
 }
 
 /// Returns the spec's environment variables. An exclusive replica also receives its epoch, so that its storage can
@@ -223,10 +223,10 @@ fn labels(input: CreateInput<'_>) -> BTreeMap<String, String> {
     labels
 }
 
-fn health(check: &Healthcheck, api: ApiVersion, left_out: &mut Vec<&'static str>) -> HealthCheck {
+fn health(check: &Healthcheck, api: ApiVersion, omitted: &mut Vec<&'static str>) -> HealthCheck {
     let mut start_interval = check.start_interval;
     if start_interval.is_some() && api < START_INTERVAL {
-        left_out.push("healthcheck.start_interval");
+        omitted.push("healthcheck.start_interval");
         start_interval = None;
     }
     HealthCheck {
@@ -261,13 +261,13 @@ fn network_mode(input: CreateInput<'_>, first: Option<&str>) -> Result<String, C
         NetworkMode::Networks => Ok(first.unwrap_or("none").to_owned()),
         NetworkMode::None => Ok("none".to_owned()),
         NetworkMode::Host => Ok("host".to_owned()),
-        NetworkMode::Service(service) => sibling(input, service).map(|id| format!("container:{id}")),
+        NetworkMode::Service(service) => peer_container(input, service).map(|id| format!("container:{id}")),
     }
 }
 
-fn sibling<'a>(input: CreateInput<'a>, service: &ServiceName) -> Result<&'a str, CreateError> {
+fn peer_container<'a>(input: CreateInput<'a>, service: &ServiceName) -> Result<&'a str, CreateError> {
     let found = input.peers.get(service).map(String::as_str);
-    found.ok_or_else(|| CreateError::SiblingMissing { service: service.clone() })
+    found.ok_or_else(|| CreateError::PeerMissing { service: service.clone() })
 }
 
 type NamedEndpoint = (String, Endpoint);

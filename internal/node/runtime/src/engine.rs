@@ -37,10 +37,10 @@ pub use containers::{Container, ContainerFiles, EngineContainers, Health, Proces
 pub use counters::Counters;
 pub use docker::DockerEngine;
 pub use error::EngineError;
-pub use events::{ContainerEvent, EngineEvents, EnginePast, SentSignal};
+pub use events::{ContainerEvent, EngineEvents, EngineHistory, SentSignal};
 pub use files::EngineFiles;
-pub use images::{EngineImages, Image, Login, ProgressSink, PullProgress, Registries};
-pub(crate) use logs::LOG_MESSAGE_BYTES;
+pub use images::{EngineImages, Image, ProgressSink, PullProgress, Registries, RegistryAuth};
+pub(crate) use logs::MAX_LOG_MESSAGE_BYTES;
 pub use logs::{EngineLogs, LogOptions, OutputChunk, OutputStream};
 pub use mount::{MountSource, NewMount, Propagation};
 pub use networks::{EngineNetworks, Network, NewNetwork};

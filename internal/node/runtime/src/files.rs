@@ -3,22 +3,22 @@
 //! [`layout`] defines the directories, a [`StateFile`] records what each of them contains, and a [`helper`] container
 //! performs the writes. Nothing here needs a leader, except the first start on a volume whose move was interrupted.
 
+mod anonymous_data;
 pub(crate) mod cached;
 mod changed_files;
 mod copies;
+pub(crate) mod data_mounts;
 pub(crate) mod freezer;
 pub(crate) mod helper;
-pub(crate) mod holding;
 pub(crate) mod host_paths;
 pub(crate) mod layout;
-pub(crate) mod ledger;
+mod maintenance;
 mod provide;
 pub(crate) mod replaced;
 mod secrets;
-pub(crate) mod staged;
+pub(crate) mod staging;
+pub(crate) mod state_file;
 pub(crate) mod tool;
-mod unnamed;
-mod upkeep;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -30,13 +30,13 @@ use jaco_task::KeyedLock;
 use jaco_types::{NodeId, UserError, label};
 
 use crate::engine::{Container, Engine};
-use crate::specs::SpecOpener;
+use crate::specs::SpecDecryptor;
 pub use layout::Layout;
-use ledger::Ledger;
-pub(crate) use provide::Moment;
+pub(crate) use provide::LifecycleStage;
+use state_file::StateFile;
 
 /// The maximum number of kept files listed in a replica's observation.
-const NAMED_FILES: usize = 10;
+const MAX_LISTED_FILES: usize = 10;
 
 /// The runtime's file settings. With the default value, a replica that mounts any files fails.
 #[derive(Default)]
@@ -44,7 +44,7 @@ pub struct FileOptions {
     /// The directories on this node.
     pub layout: Layout,
     /// The path of the daemon binary, which helper containers run.
-    pub program: PathBuf,
+    pub executable: PathBuf,
     /// The Docker socket, which the freezer mounts.
     pub engine_socket: PathBuf,
     /// The store of project file archives.
@@ -56,7 +56,7 @@ pub(crate) struct Files {
     pub(crate) options: FileOptions,
     pub(crate) engine: Arc<dyn Engine>,
     pub(crate) store: Arc<dyn Store>,
-    pub(crate) specs: Arc<dyn SpecOpener>,
+    pub(crate) specs: Arc<dyn SpecDecryptor>,
     pub(crate) node: NodeId,
     /// Locks a [`layout::Location`] while its content or state file changes.
     pub(crate) writing: KeyedLock,
@@ -87,18 +87,18 @@ impl Files {
         for (source, location) in
             container.sources.clone().iter().filter_map(|source| Some((source, layout.location_of(source)?)))
         {
-            let ledger = Ledger::read(layout, &location).await.ok().flatten().unwrap_or_default();
+            let state_file = StateFile::read(layout, &location).await.ok().flatten().unwrap_or_default();
             container
                 .files
                 .kept
-                .extend(ledger.kept_paths().take(NAMED_FILES.saturating_sub(container.files.kept.len())));
+                .extend(state_file.kept_paths().take(MAX_LISTED_FILES.saturating_sub(container.files.kept.len())));
             if let layout::Location::Directory(directory) = location {
                 container.sources.remove(source);
-                container.files.has_changed_copy |= ledger.is_changed_copy(&directory);
-                if ledger.copy_stamp.is_some() || ledger.name.is_some() {
+                container.files.has_changed_copy |= state_file.is_changed_copy(&directory);
+                if state_file.copy_stamp.is_some() || state_file.name.is_some() {
                     container.files.copies.insert(directory.clone());
                 }
-                container.files.copy_names.extend(ledger.name);
+                container.files.copy_names.extend(state_file.name);
                 container.files.directories.insert(directory);
             }
         }

@@ -12,7 +12,7 @@ use crate::engine::{Engine, ExecCommand};
 use crate::error::HookError;
 
 /// The total timeout for a container's `post_start` hooks, and separately for its `pre_stop` hooks.
-pub(crate) const HOOKS_LIMIT: Duration = Duration::from_secs(60);
+pub(crate) const HOOKS_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs hooks in order, and stops at the first failure.
 pub(crate) async fn run(
@@ -22,17 +22,17 @@ pub(crate) async fn run(
     hooks: &[Hook],
     limit: Duration,
 ) -> Result<(), HookError> {
-    run_noting(engine, container, kind, hooks, limit, |_| ()).await
+    run_with_callback(engine, container, kind, hooks, limit, |_| ()).await
 }
 
 /// Like `run`, but passes the exec ID of each command to a callback when it starts.
-async fn run_noting(
+async fn run_with_callback(
     engine: &dyn Engine,
     container: &str,
     kind: &'static str,
     hooks: &[Hook],
     limit: Duration,
-    note: impl Fn(&str),
+    on_start: impl Fn(&str),
 ) -> Result<(), HookError> {
     let deadline = tokio::time::Instant::now() + limit;
     for (number, Hook { command, user, working_dir, environment }) in (1..).zip(hooks.iter().cloned()) {
@@ -40,7 +40,7 @@ async fn run_noting(
             let mut started = engine
                 .exec(container, ExecCommand { command, user, working_dir, environment, stdin: false, terminal: None })
                 .await?;
-            note(&started.id);
+            on_start(&started.id);
             while started.output.try_next().await?.is_some() {}
             engine.exec_exit_code(&started.id).await
         };
@@ -48,7 +48,7 @@ async fn run_noting(
             Ok(Ok(0)) => {}
             Ok(Ok(code)) => return Err(HookError::Exited { kind, number, code }),
             Ok(Err(error)) => return Err(HookError::NotRun { kind, number, error }),
-            Err(_) => return Err(HookError::Late { kind, number, limit }),
+            Err(_) => return Err(HookError::TimedOut { kind, number, limit }),
         }
     }
     Ok(())
@@ -77,7 +77,7 @@ impl PreBackups {
         hooks: &[Hook],
         limit: Duration,
     ) -> Result<(), HookError> {
-        let _alone = self.running.lock(container).await;
+        let _lock = self.running.lock(container).await;
         let earlier = self.unfinished().get(container).cloned();
         if let Some(earlier) = earlier {
             match tokio::time::timeout(limit, engine.exec_exit_code(&earlier)).await {
@@ -85,11 +85,11 @@ impl PreBackups {
                 // Docker forgets an exec some time after it exits.
                 Ok(Err(error)) if error.is_not_found() => {}
                 Ok(Err(error)) => return Err(HookError::EarlierUnknown(error)),
-                Err(_) => return Err(HookError::EarlierRuns),
+                Err(_) => return Err(HookError::EarlierStillRunning),
             }
         }
-        let note = |id: &str| _ = self.unfinished().insert(container.to_owned(), id.to_owned());
-        run_noting(engine, container, "pre_backup", hooks, limit, note).await?;
+        let on_start = |id: &str| _ = self.unfinished().insert(container.to_owned(), id.to_owned());
+        run_with_callback(engine, container, "pre_backup", hooks, limit, on_start).await?;
         self.unfinished().remove(container);
         Ok(())
     }
@@ -112,7 +112,7 @@ mod tests {
     use crate::engine::fake::FakeEngine;
 
     #[tokio::test(start_paused = true)]
-    async fn a_dump_waits_for_that_of_a_backup_that_was_cut_off() {
+    async fn a_dump_waits_for_the_dump_of_an_interrupted_backup() {
         let engine = FakeEngine::new(Arc::new(jaco_testkit::ManualClock::new(0)));
         engine.state().images.push("db:1".to_owned());
         let body = crate::engine::NewContainer { image: "db:1".to_owned(), ..Default::default() };
@@ -123,12 +123,12 @@ mod tests {
         let pre_backups = PreBackups::default();
         let back_up = async || {
             let dump = pre_backups.run(&*engine, "db", &hooks, Duration::from_hours(1));
-            let has_ended = tokio::time::timeout(Duration::from_secs(9), dump).await.map(Result::unwrap).is_ok();
-            (has_ended, engine.state().execs.len())
+            let has_finished = tokio::time::timeout(Duration::from_secs(9), dump).await.map(Result::unwrap).is_ok();
+            (has_finished, engine.state().execs.len())
         };
-        engine.state().execs_go_on = true;
+        engine.state().execs_never_exit = true;
         assert_eq!([back_up().await, back_up().await], [(false, 1), (false, 1)]);
-        engine.state().execs_go_on = false;
+        engine.state().execs_never_exit = false;
         assert_eq!(back_up().await, (true, 2));
     }
 }

@@ -6,7 +6,7 @@
 //! Every image name that JACO adds to Docker is listed in the [`inventory`], and no other name is ever removed.
 
 mod cleanup;
-mod ledger;
+mod inventory;
 mod pinned;
 
 use std::path::PathBuf;
@@ -17,8 +17,8 @@ use jaco_state::{Clock, Store};
 use tokio::sync::Notify;
 
 use crate::engine::Engine;
-use ledger::Ledger;
-pub(crate) use pinned::{Pinned, PinnedError};
+use inventory::Inventory;
+pub(crate) use pinned::{PinnedError, PinnedImage};
 
 /// A node's image storage settings.
 #[derive(Clone, Default)]
@@ -27,7 +27,7 @@ pub struct ImageOptions {
     pub store: Option<Arc<Images>>,
     /// The file that lists the image names that JACO added to Docker. Without it, a restart forgets them and they are
     /// never removed.
-    pub ledger: Option<PathBuf>,
+    pub inventory: Option<PathBuf>,
 }
 
 /// Manages the Docker images on this node.
@@ -36,7 +36,7 @@ pub(crate) struct NodeImages {
     store: Arc<dyn Store>,
     clock: Arc<dyn Clock>,
     images: Option<Arc<Images>>,
-    ledger: Ledger,
+    inventory: Inventory,
     /// Notified when an image is waiting to be pushed to the image store.
     pub(crate) pulled: Notify,
 }
@@ -53,7 +53,7 @@ impl NodeImages {
             store,
             clock,
             images: options.store,
-            ledger: Ledger::open(options.ledger),
+            inventory: Inventory::open(options.inventory),
             pulled: Notify::new(),
         }
     }

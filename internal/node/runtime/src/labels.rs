@@ -6,7 +6,7 @@ use jaco_types::{ReplicaId, label};
 use crate::engine::{Container, Engine, EngineError};
 
 /// Whether the container exists and is labeled with this cluster's ID.
-pub(crate) async fn is_of_cluster(
+pub(crate) async fn belongs_to_cluster(
     engine: &dyn Engine,
     store: &dyn Store,
     container: &str,

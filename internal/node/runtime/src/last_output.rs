@@ -12,20 +12,20 @@ use crate::engine::{Container, Engine, Health, LogOptions, ProcessState};
 use crate::logs;
 
 /// The maximum number of log lines and bytes to keep.
-pub(crate) const LOG_LINES: usize = 5;
-pub(crate) const LOG_BYTES: usize = 1024;
+pub(crate) const MAX_LOG_LINES: usize = 5;
+pub(crate) const MAX_LOG_BYTES: usize = 1024;
 /// The maximum number of bytes of health check output to keep.
-pub(crate) const HEALTH_BYTES: usize = 512;
+pub(crate) const MAX_HEALTH_BYTES: usize = 512;
 /// The timeout for reading the log. It is short because it delays the failure report.
-const LIMIT: Duration = Duration::from_secs(1);
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Output from up to this long before the recorded start still belongs to the run. Docker records the start after the
 /// process has started, and a fast process has already logged something by then. A failed run ends at least a second
 /// before the next one starts.
-const STARTED_LATE_MS: u64 = 500;
+const START_TOLERANCE_MS: u64 = 500;
 
 /// Whether a container has exited or is unhealthy, so its output may explain why.
-pub(crate) fn is_wanted(container: &Container) -> bool {
+pub(crate) fn should_read(container: &Container) -> bool {
     match container.state {
         ProcessState::Exited => container.started_at_ms.is_some(),
         ProcessState::Running => container.health == Some(Health::Unhealthy),
@@ -35,8 +35,8 @@ pub(crate) fn is_wanted(container: &Container) -> bool {
 
 /// Returns the last log lines of a container's latest run. Returns fewer or none if Docker does not respond in time.
 pub(crate) async fn read(engine: &dyn Engine, container: &Container) -> String {
-    let started = container.started_at_ms.unwrap_or_default().saturating_sub(STARTED_LATE_MS);
-    let tail = u64::try_from(LOG_LINES).ok();
+    let started = container.started_at_ms.unwrap_or_default().saturating_sub(START_TOLERANCE_MS);
+    let tail = u64::try_from(MAX_LOG_LINES).ok();
     let options = LogOptions { follow: false, since: Some(started / 1_000), tail };
     let mut lines = logs::lines(engine.logs(&container.id, options));
     let mut last: VecDeque<String> = VecDeque::new();
@@ -46,28 +46,29 @@ pub(crate) async fn read(engine: &dyn Engine, container: &Container) -> String {
             if line.time_ns != 0 && line.time_ns / 1_000_000 < started {
                 continue;
             }
-            if last.len() == LOG_LINES {
+            if last.len() == MAX_LOG_LINES {
                 last.pop_front();
             }
-            last.push_back(shown(&line.text, LOG_BYTES));
+            last.push_back(sanitize(&line.text, MAX_LOG_BYTES));
         }
     };
     // On timeout, use the lines that have arrived so far.
-    let _late = tokio::time::timeout(LIMIT, all).await;
-    end_of(&Vec::from(last).join("\n"), LOG_BYTES).trim().to_owned()
+    let _timed_out = tokio::time::timeout(READ_TIMEOUT, all).await;
+    suffix(&Vec::from(last).join("\n"), MAX_LOG_BYTES).trim().to_owned()
 }
 
 /// Returns the output of a health check, truncated for the cluster state.
 pub(crate) fn of_health_check(text: &str) -> String {
-    let lines: Vec<String> = end_of(text, 4 * HEALTH_BYTES).lines().map(|line| shown(line, HEALTH_BYTES)).collect();
-    end_of(&lines.join("\n"), HEALTH_BYTES).trim().to_owned()
+    let lines: Vec<String> =
+        suffix(text, 4 * MAX_HEALTH_BYTES).lines().map(|line| sanitize(line, MAX_HEALTH_BYTES)).collect();
+    suffix(&lines.join("\n"), MAX_HEALTH_BYTES).trim().to_owned()
 }
 
 /// Returns the end of a line without color codes and other control characters. Redacts text that looks like a secret,
 /// because the cluster state and its backups keep the line longer than Docker keeps logs.
-fn shown(line: &str, bytes: usize) -> String {
+fn sanitize(line: &str, bytes: usize) -> String {
     let mut text = String::new();
-    let mut rest = end_of(line, 4 * bytes).chars();
+    let mut rest = suffix(line, 4 * bytes).chars();
     while let Some(next) = rest.next() {
         match next {
             // A control sequence ends with its first letter.
@@ -77,11 +78,11 @@ fn shown(line: &str, bytes: usize) -> String {
             next => text.push(next),
         }
     }
-    end_of(&hide_secrets(&text, None), bytes).to_owned()
+    suffix(&hide_secrets(&text, None), bytes).to_owned()
 }
 
 /// Returns the last bytes of a string, without splitting a character.
-fn end_of(text: &str, bytes: usize) -> &str {
+fn suffix(text: &str, bytes: usize) -> &str {
     let from = text.ceil_char_boundary(text.len().saturating_sub(bytes));
     text.get(from..).unwrap_or_default()
 }
@@ -91,13 +92,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_output_of_a_health_check_is_shortened_and_without_control_characters_and_secrets() {
+    fn health_output_is_truncated_and_stripped_of_control_characters_and_secrets() {
         assert_eq!(
             of_health_check("\u{1b}[31mfailed\u{1b}[0m\r\n\tDB_PASSWORD=hunter2\n"),
             "failed\n DB_PASSWORD=(hidden)"
         );
         let long = format!("{}end", "ü".repeat(100_000));
         let kept = of_health_check(&long);
-        assert!(kept.len() <= HEALTH_BYTES && kept.len() > HEALTH_BYTES - 4 && kept.ends_with("üend"), "{kept}");
+        assert!(
+            kept.len() <= MAX_HEALTH_BYTES && kept.len() > MAX_HEALTH_BYTES - 4 && kept.ends_with("üend"),
+            "{kept}"
+        );
     }
 }

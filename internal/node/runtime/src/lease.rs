@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - An exclusive container is started only while the lease is valid, the guard knows the container, and the cluster
-//!   has just confirmed that this node owns the slot ([`StartRight`]).
+//!   has just confirmed that this node owns the slot ([`StartGate`]).
 //! - An exclusive container that is running without a lease or slot is stopped within the time that the leader waits
 //!   for it.
 
@@ -14,14 +14,14 @@ use jaco_state::{Clock, View};
 use jaco_types::{ExclusiveSlot, NodeId, ReplicaId};
 use tokio::sync::watch;
 
-use crate::container::DEFAULT_GRACE;
+use crate::container::DEFAULT_GRACE_PERIOD;
 use crate::engine::Container;
 use crate::labels::{epoch_of, replica_of};
 use crate::now::Now;
 
 mod start;
 
-pub(crate) use start::{StartDenied, StartRight};
+pub(crate) use start::{StartDenied, StartGate};
 
 /// An exclusive container is started only if the lease is valid for at least this much longer, because Docker needs
 /// time to start it.
@@ -148,7 +148,7 @@ impl ExclusivePermits {
     }
 
     /// Whether the lease is still valid.
-    pub fn holds(&self, now: Now) -> bool {
+    pub fn has_lease(&self, now: Now) -> bool {
         self.lease_until.is_some_and(|until| now.mono_ms < until)
     }
 
@@ -157,13 +157,13 @@ impl ExclusivePermits {
     pub fn allow(&self, container: &Container, now: Now) -> bool {
         let Some(epoch) = epoch_of(container) else { return true };
         let owned = replica_of(container).and_then(|id| self.epochs.get(&id));
-        self.holds(now) && owned.is_some_and(|owned| owned.to_string() == epoch)
+        self.has_lease(now) && owned.is_some_and(|owned| owned.to_string() == epoch)
     }
 
     /// Whether an exclusive replica may be created and started.
     pub fn may_start(&self, id: &ReplicaId, now: Now) -> bool {
-        let holds = self.lease_until.is_some_and(|until| now.mono_ms.saturating_add(START_MARGIN_MS) < until);
-        self.guarded && holds && self.epochs.contains_key(id)
+        let has_lease = self.lease_until.is_some_and(|until| now.mono_ms.saturating_add(START_MARGIN_MS) < until);
+        self.guarded && has_lease && self.epochs.contains_key(id)
     }
 
     /// Returns the grace period for stopping a container now: its own, capped at the time left until its stop deadline.
@@ -172,7 +172,7 @@ impl ExclusivePermits {
         let time_to_stop = ExclusiveSlot::time_to_stop(own).min(self.stop_within);
         let stop_by = self.lease_until.map_or(now.mono_ms, |until| until.saturating_add(millis(time_to_stop)));
         let left = stop_by.saturating_sub(now.mono_ms).saturating_sub(STOP_MARGIN_MS);
-        own.unwrap_or(DEFAULT_GRACE).min(Duration::from_secs(left / 1_000))
+        own.unwrap_or(DEFAULT_GRACE_PERIOD).min(Duration::from_secs(left / 1_000))
     }
 }
 

@@ -39,7 +39,7 @@ mod port_probe;
 mod probe;
 mod progress;
 mod pull;
-mod put_back;
+mod restored_node;
 mod runtime;
 mod specs;
 mod stored_logs;
@@ -54,7 +54,7 @@ pub use engine::{
     Counters, DockerEngine, Engine, EngineError, ExecCommand, ExecInput, LogOptions, OutputStream, PullProgress,
     TerminalSize,
 };
-pub use files::helper::Pieces;
+pub use files::helper::Chunks;
 pub use files::tool::Tool;
 pub use files::{FileOptions, Layout};
 pub use images::ImageOptions;
@@ -69,7 +69,7 @@ pub use runtime::{
     ComposeUse, ComposeVolume, ExecHandle, Execution, HangUp, Intervention, ListedVolume, OpenVolume, Options, Runtime,
     RuntimeError, Settled, StagedVolume,
 };
-pub use specs::{NothingSealed, SpecOpener};
+pub use specs::{NoDecryption, SpecDecryptor};
 pub use stored_logs::{NoStoredLogs, StoredLogs};
 pub use traffic::{NoTraffic, Traffic};
 pub use usage::{Machine, NodeUsage, Usage, UsagePeriod};

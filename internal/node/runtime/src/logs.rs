@@ -15,11 +15,11 @@ use futures_util::{StreamExt, TryStreamExt};
 use jaco_state::Store;
 use jaco_types::{LogLine, LogStream};
 
-use crate::engine::{Engine, EngineError, LOG_MESSAGE_BYTES, LogOptions, OutputChunk, OutputStream};
-use crate::labels::is_of_cluster;
+use crate::engine::{Engine, EngineError, LogOptions, MAX_LOG_MESSAGE_BYTES, OutputChunk, OutputStream};
+use crate::labels::belongs_to_cluster;
 
 /// The maximum line length in bytes. A longer line is split into several.
-const MAX_LINE: usize = 1024 * 1024;
+const MAX_LINE_BYTES: usize = 1024 * 1024;
 
 /// Streams the log of one of this cluster's containers, by container ID. Any other container is reported as not found.
 /// With `follow`, the stream ends when the container exits.
@@ -30,7 +30,7 @@ pub fn read_log(
     options: LogOptions,
 ) -> BoxStream<'static, Result<LogLine, EngineError>> {
     let opened = async move {
-        if !is_of_cluster(&*engine, &*store, &container).await? {
+        if !belongs_to_cluster(&*engine, &*store, &container).await? {
             let message = format!("container {container} of this cluster does not exist on this node");
             return Err(EngineError::NotFound { message });
         }
@@ -81,7 +81,7 @@ struct Partial {
     time_ns: u64,
     text: Vec<u8>,
     /// Whether the text continues a line that was too long.
-    is_rest: bool,
+    is_continuation: bool,
 }
 
 /// Joins partial lines, separately for each stream.
@@ -93,16 +93,16 @@ struct Assembler {
 impl Assembler {
     fn push(&mut self, chunk: &OutputChunk, ready: &mut VecDeque<LogLine>) {
         let partial = self.partial.entry(chunk.stream).or_default();
-        let (time_ns, text) = stamp(&chunk.bytes);
-        if partial.text.is_empty() && !partial.is_rest {
+        let (time_ns, text) = split_timestamp(&chunk.bytes);
+        if partial.text.is_empty() && !partial.is_continuation {
             partial.time_ns = time_ns.unwrap_or(0);
         }
         partial.text.extend_from_slice(text);
         // In Docker 20.10, the `local` driver omits the newline after the last part of a long line. The final output of
         // a run may lack one too.
-        let is_last_part = text.last() == Some(&b'\n') || text.len() < LOG_MESSAGE_BYTES;
-        if is_last_part || partial.text.len() >= MAX_LINE {
-            let next = Partial { time_ns: partial.time_ns, text: Vec::new(), is_rest: !is_last_part };
+        let is_last_part = text.last() == Some(&b'\n') || text.len() < MAX_LOG_MESSAGE_BYTES;
+        if is_last_part || partial.text.len() >= MAX_LINE_BYTES {
+            let next = Partial { time_ns: partial.time_ns, text: Vec::new(), is_continuation: !is_last_part };
             ready.push_back(finish(chunk.stream, std::mem::replace(partial, next)));
         }
     }
@@ -129,7 +129,7 @@ fn finish(stream: OutputStream, partial: Partial) -> LogLine {
 }
 
 /// Splits `2026-01-02T03:04:05.000000006Z text` into timestamp and text.
-fn stamp(bytes: &[u8]) -> (Option<u64>, &[u8]) {
+fn split_timestamp(bytes: &[u8]) -> (Option<u64>, &[u8]) {
     let space = bytes.iter().take(40).position(|&byte| byte == b' ');
     let Some((first, rest)) = space.map(|space| bytes.split_at(space)) else { return (None, bytes) };
     match std::str::from_utf8(first).ok().and_then(nanoseconds) {

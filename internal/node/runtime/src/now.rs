@@ -14,8 +14,8 @@ pub struct Now {
 
 impl Now {
     /// Returns the monotonic time after this delay, in milliseconds.
-    pub(crate) fn after(self, pause: Duration) -> u64 {
-        self.mono_ms.saturating_add(u64::try_from(pause.as_millis()).unwrap_or(u64::MAX))
+    pub(crate) fn after(self, delay: Duration) -> u64 {
+        self.mono_ms.saturating_add(u64::try_from(delay.as_millis()).unwrap_or(u64::MAX))
     }
 }
 
@@ -23,7 +23,7 @@ impl Now {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Stopwatch {
     /// The elapsed time at the monotonic time `at_ms`.
-    shown_ms: u64,
+    offset_ms: u64,
     at_ms: u64,
 }
 
@@ -31,10 +31,10 @@ impl Stopwatch {
     /// Starts measuring from `wall_ms`. A timestamp in the future means that the clock was set back, and nothing should
     /// wait for it to catch up.
     pub(crate) fn since(wall_ms: u64, now: Now) -> Self {
-        Stopwatch { shown_ms: now.wall_ms.abs_diff(wall_ms), at_ms: now.mono_ms }
+        Stopwatch { offset_ms: now.wall_ms.abs_diff(wall_ms), at_ms: now.mono_ms }
     }
 
     pub(crate) fn elapsed_ms(self, now: Now) -> u64 {
-        self.shown_ms.saturating_add(now.mono_ms.saturating_sub(self.at_ms))
+        self.offset_ms.saturating_add(now.mono_ms.saturating_sub(self.at_ms))
     }
 }

@@ -14,7 +14,7 @@
 //! - A start-first container is stopped only after its replacement has passed health verification, which always ends
 //!   with a [`Step::Examine`].
 //! - A container that may receive requests is stopped only after an observation without it is committed, or after
-//!   [`WITHDRAW_WAIT_MS`].
+//!   [`WITHDRAW_TIMEOUT_MS`].
 //! - Until the local cluster state has caught up, only containers that have run before are started, and none is removed
 //!   or renamed.
 //! - Containers without this cluster's ID are never part of a plan.
@@ -22,12 +22,12 @@
 //!   leader.
 
 mod completion;
+mod delays;
 mod facts;
-mod homecoming;
 mod interruption;
 mod memory;
+mod node_recovery;
 mod observe;
-mod pauses;
 mod records;
 mod serving;
 pub(crate) mod shutdown;
@@ -35,7 +35,7 @@ mod signals;
 mod start_order;
 #[cfg(test)]
 mod tests;
-mod trial;
+mod verification;
 mod world;
 
 use std::collections::BTreeSet;
@@ -44,15 +44,15 @@ use std::time::Duration;
 
 use jaco_types::{ReplaceOrder, ReplicaId, ReplicaObserved, ReplicaRole};
 
-use crate::container::{DEFAULT_GRACE, container_name};
+use crate::container::{DEFAULT_GRACE_PERIOD, container_name};
 use crate::engine::{Container, ProcessState};
 
-pub use completion::{EndCause, FinalState, RestartPolicy};
+pub use completion::{ExitCause, FinalState, RestartPolicy};
+pub use delays::{backoff, restart_delay};
 pub use facts::Facts;
-pub(crate) use homecoming::Homecoming;
-pub use memory::{Ending, ImageState, Memory, Problem, Run};
+pub use memory::{FailedRun, ImageState, Memory, Problem, Run};
+pub(crate) use node_recovery::NodeRecovery;
 pub use observe::observe;
-pub use pauses::{backoff, restart_pause};
 pub use records::{Records, Wanted};
 pub use serving::is_serving;
 pub use signals::Signals;
@@ -68,7 +68,7 @@ pub const SUSTAINED_MS: u64 = 10_000;
 pub const MAX_FAILURES: u32 = 3;
 /// How long a stop waits for the observation that removes the container from routing. Without a leader, it is never
 /// committed.
-pub const WITHDRAW_WAIT_MS: u64 = 5_000;
+pub const WITHDRAW_TIMEOUT_MS: u64 = 5_000;
 /// Suffix of the outgoing container's name.
 pub const OLD_SUFFIX: &str = ".old";
 
@@ -144,7 +144,7 @@ pub fn plan(world: &World<'_>) -> Plan {
     ids.extend(world.by_replica.keys().cloned());
     let mut plan = Plan::default();
     for id in ids {
-        if world.is_held(&id) {
+        if world.is_busy_or_blocked(&id) {
             continue;
         }
         match next_step(world, &id) {
@@ -172,7 +172,7 @@ enum Next {
 }
 
 /// Whether the replica is exclusive and this node may not start it now.
-fn lacks_right(world: &World<'_>, wanted: &Wanted<'_>) -> bool {
+fn lacks_permit(world: &World<'_>, wanted: &Wanted<'_>) -> bool {
     wanted.service.exclusive && !world.facts.permits.may_start(&wanted.desired.id, world.facts.now)
 }
 
@@ -197,7 +197,7 @@ fn next_step(world: &World<'_>, id: &ReplicaId) -> Next {
             (Some(container), None) => take_down(world, id, memory, container, false),
         };
     }
-    if let Some(old) = split.outgoing.iter().find(|old| old.is_up() && world.facts.is_on_held_volume(old)) {
+    if let Some(old) = split.outgoing.iter().find(|old| old.is_up() && world.facts.is_on_locked_volume(old)) {
         return take_down(world, id, memory, old, false);
     }
     match (world.records.wanted.get(id), split.current) {
@@ -231,11 +231,11 @@ fn maintain(
             if must_restart(world, current) {
                 return take_down(world, id, memory, current, false);
             }
-            let progress = trial::judge(world, wanted, memory, Some(current));
+            let progress = verification::evaluate(world, wanted, memory, Some(current));
             if let Some(left_ms) = progress.and_then(|progress| progress.changes_in_ms) {
                 return Next::At(world.facts.now.mono_ms.saturating_add(left_ms));
             }
-            if progress.is_some_and(|progress| progress.needs_examination) {
+            if progress.is_some_and(|progress| progress.needs_final_check) {
                 return examine(world, wanted, memory, current);
             }
             if !is_serving(current, world.facts.now) {
@@ -259,21 +259,21 @@ fn maintain(
             {
                 return take_down(world, id, memory, replaced, true);
             }
-            if memory.final_state.is_some() || world.facts.is_on_held_volume(current) {
+            if memory.final_state.is_some() || world.facts.is_on_locked_volume(current) {
                 return Next::Nothing;
             }
             let again = current.started_at_ms.is_some();
             // The leader may have stopped a job run while this node was down.
-            let held = (!again || wanted.desired.is_run())
+            let must_wait = (!again || wanted.desired.is_run())
                 && (!world.facts.caught_up || !wanted.desired.waiting_on.is_empty());
-            if held || lacks_right(world, wanted) {
+            if must_wait || lacks_permit(world, wanted) {
                 return Next::Nothing;
             }
             if let Some(at) = memory.retry_at.filter(|&at| at > world.facts.now.mono_ms) {
                 return Next::At(at);
             }
-            if !start_order::awaited(world, wanted, memory).is_empty() {
-                return Next::At(world.facts.now.mono_ms + start_order::CHECK_MS);
+            if !start_order::unmet_dependencies(world, wanted, memory).is_empty() {
+                return Next::At(world.facts.now.mono_ms + start_order::CHECK_INTERVAL_MS);
             }
             let stop_first = wanted.desired.order == ReplaceOrder::StopFirst;
             let in_the_way = outgoing.iter().find(|old| old.is_up() && (stop_first || share_volumes(current, old)));
@@ -290,7 +290,7 @@ fn examine(world: &World<'_>, wanted: &Wanted<'_>, memory: &Memory, current: &Co
     if let Some(at) = memory.retry_at.filter(|&at| at > world.facts.now.mono_ms) {
         return Next::At(at);
     }
-    Next::Step(Step::Examine { run: Run::of(current), ports: trial::routed_ports(wanted, current) })
+    Next::Step(Step::Examine { run: Run::of(current), ports: verification::routed_ports(wanted, current) })
 }
 
 /// Whether the new container inherited anonymous volumes from the old one. If so, they must not run at the same time,
@@ -316,7 +316,7 @@ fn wait_until_up(world: &World<'_>, current: &Container) -> Next {
 /// Waits until a serving container has run for [`SUSTAINED_MS`], which resets its earlier failures.
 fn wait_until_sustained(world: &World<'_>, memory: &Memory) -> Next {
     match memory.running_since {
-        Some((_, since)) if memory.failures > 0 || memory.flapping(world.facts.now) => {
+        Some((_, since)) if memory.failures > 0 || memory.is_flapping(world.facts.now) => {
             let served = world.facts.now.wall_ms.saturating_sub(since);
             // With a longer `window` the failures remain, and the periodic resync is soon enough.
             if served >= SUSTAINED_MS {
@@ -332,8 +332,8 @@ fn wait_until_sustained(world: &World<'_>, memory: &Memory) -> Next {
 /// out of the way, and create the container.
 fn replace(world: &World<'_>, wanted: &Wanted<'_>, memory: &Memory, outgoing: &[&Container]) -> Next {
     let id = &wanted.desired.id;
-    let held = !world.facts.caught_up || !wanted.desired.waiting_on.is_empty();
-    if held || lacks_right(world, wanted) || wanted.desired.is_old_copy() || memory.image == ImageState::Pulling {
+    let must_wait = !world.facts.caught_up || !wanted.desired.waiting_on.is_empty();
+    if must_wait || lacks_permit(world, wanted) || wanted.desired.is_old_copy() || memory.image == ImageState::Pulling {
         return Next::Nothing;
     }
     if let Some(at) = memory.retry_at.filter(|&at| at > world.facts.now.mono_ms) {
@@ -368,7 +368,7 @@ fn take_down(world: &World<'_>, id: &ReplicaId, memory: &Memory, container: &Con
     if let Some(at) = memory.retry_at.filter(|&at| at > world.facts.now.mono_ms && !(remove && between_runs)) {
         return Next::At(at);
     }
-    let grace = container.stop_grace.unwrap_or(DEFAULT_GRACE);
+    let grace = container.stop_grace.unwrap_or(DEFAULT_GRACE_PERIOD);
     let stop = if remove {
         Step::Retire { container: container.id.clone(), grace }
     } else {
@@ -383,8 +383,8 @@ fn take_down(world: &World<'_>, id: &ReplicaId, memory: &Memory, container: &Con
         return Next::Step(Step::Withdraw { container: container.id.clone() });
     };
     let routed = world.facts.reporting || is_routed(world.records.committed.get(id).copied(), container);
-    if routed && since + WITHDRAW_WAIT_MS > world.facts.now.mono_ms {
-        return Next::At(since + WITHDRAW_WAIT_MS);
+    if routed && since + WITHDRAW_TIMEOUT_MS > world.facts.now.mono_ms {
+        return Next::At(since + WITHDRAW_TIMEOUT_MS);
     }
     Next::Step(stop)
 }

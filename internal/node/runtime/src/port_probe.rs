@@ -8,16 +8,16 @@ use futures_util::future::BoxFuture;
 use tokio::net::TcpStream;
 
 /// The container is on this node, and the kernel accepts the connection even if the process is busy.
-const CONNECT_LIMIT: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns whether a connection to an address is accepted.
 pub type PortProbe = Arc<dyn Fn(SocketAddr) -> BoxFuture<'static, bool> + Send + Sync>;
 
 /// Opens a TCP connection, and closes it without sending anything.
-pub(crate) fn by_connecting() -> PortProbe {
+pub(crate) fn tcp() -> PortProbe {
     Arc::new(|address| {
-        Box::pin(
-            async move { matches!(tokio::time::timeout(CONNECT_LIMIT, TcpStream::connect(address)).await, Ok(Ok(_))) },
-        )
+        Box::pin(async move {
+            matches!(tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await, Ok(Ok(_)))
+        })
     })
 }

@@ -37,7 +37,7 @@ pub(crate) enum Kind {
 
 /// The results of one check.
 #[derive(Debug, Clone, Default)]
-struct Tries {
+struct CheckState {
     /// The monotonic time of the next attempt.
     due_ms: u64,
     has_passed: bool,
@@ -51,16 +51,16 @@ struct Tries {
 pub(crate) struct Prober {
     probe: Probe,
     started_ms: u64,
-    ready: Tries,
-    alive: Tries,
+    ready: CheckState,
+    alive: CheckState,
 }
 
 impl Prober {
     /// Creates a prober. `was_ready` marks a container that was serving before the daemon started, and must stay in
     /// routing until its first check.
     pub(crate) fn new(probe: Probe, now_ms: u64, was_ready: bool) -> Self {
-        let tries = Tries { due_ms: now_ms, has_passed: was_ready, ..Tries::default() };
-        Prober { probe, started_ms: now_ms, ready: tries.clone(), alive: tries }
+        let state = CheckState { due_ms: now_ms, has_passed: was_ready, ..CheckState::default() };
+        Prober { probe, started_ms: now_ms, ready: state.clone(), alive: state }
     }
 
     /// Returns the next check to run, and when it is due.
@@ -70,19 +70,20 @@ impl Prober {
         ready.into_iter().chain(alive).min_by_key(|(.., due_ms)| *due_ms)
     }
 
-    pub(crate) fn note(&mut self, kind: Kind, result: Result<(), String>, now_ms: u64) {
+    pub(crate) fn record(&mut self, kind: Kind, result: Result<(), String>, now_ms: u64) {
         let in_start_period = now_ms < self.started_ms.saturating_add(self.probe.start_period_ms);
-        let (check, tries) = match kind {
+        let (check, state) = match kind {
             Kind::Ready => (&self.probe.ready, &mut self.ready),
             Kind::Alive => (&self.probe.alive, &mut self.alive),
         };
         let Some(check) = check else { return };
-        tries.has_passed |= result.is_ok();
-        let is_starting = in_start_period && !tries.has_passed;
-        tries.failures = if result.is_ok() || is_starting { 0 } else { tries.failures.saturating_add(1) };
-        tries.reason = result.err().unwrap_or_default();
-        let hurries = is_starting && kind == Kind::Ready;
-        tries.due_ms = now_ms + if hurries { check.interval_ms.min(START_INTERVAL_MS) } else { check.interval_ms };
+        state.has_passed |= result.is_ok();
+        let is_starting = in_start_period && !state.has_passed;
+        state.failures = if result.is_ok() || is_starting { 0 } else { state.failures.saturating_add(1) };
+        state.reason = result.err().unwrap_or_default();
+        let use_start_interval = is_starting && kind == Kind::Ready;
+        state.due_ms =
+            now_ms + if use_start_interval { check.interval_ms.min(START_INTERVAL_MS) } else { check.interval_ms };
     }
 
     /// Returns the container's health according to the probe, and the reason if it is not healthy. Returns `None` if
@@ -102,9 +103,9 @@ impl Prober {
     }
 
     /// Sets the container's health to the worse of Docker's status and the probe's.
-    pub(crate) fn judge(&self, container: &mut Container) {
+    pub(crate) fn apply_to(&self, container: &mut Container) {
         let Some((health, reason)) = self.health() else { return };
-        if container.health.is_none_or(|of_engine| health > of_engine) {
+        if container.health.is_none_or(|engine_health| health > engine_health) {
             container.health = Some(health);
             reason.clone_into(&mut container.health_output);
         }

@@ -12,20 +12,20 @@ use futures_util::future::{BoxFuture, Shared};
 use jaco_types::{ErrorCode, ImageInfo, PullPolicy, RegistryCredential, UserError};
 use tokio::time::Instant;
 
-use crate::engine::{Engine, EngineError, Login, ProgressSink, PullProgress};
-use crate::images::{NodeImages, Pinned, PinnedError};
+use crate::engine::{Engine, EngineError, ProgressSink, PullProgress, RegistryAuth};
+use crate::images::{NodeImages, PinnedError, PinnedImage};
 
 /// The timeout for a pull's first progress message when there is a local image. Without internet access, Docker waits
 /// for DNS much longer than a user would.
-const FIRST_PROGRESS: Duration = Duration::from_secs(5);
+const FIRST_PROGRESS_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout for an entire pull.
-const LONGEST: Duration = Duration::from_secs(30 * 60);
+const PULL_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 /// How long a successful pull is reused for other replicas, because the replicas of one update do not request it at the
 /// same instant.
-const SUCCESS_REUSED: Duration = Duration::from_secs(5);
+const SUCCESS_TTL: Duration = Duration::from_secs(5);
 /// How long a failed pull is reused for other replicas. This is shorter than the retry delay, because a retry must pull
 /// again.
-const FAILURE_REUSED: Duration = Duration::from_millis(500);
+const FAILURE_TTL: Duration = Duration::from_millis(500);
 
 /// Why an image is not on this node.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -67,7 +67,7 @@ impl From<PullError> for UserError {
 /// not used.
 fn advice(image: &str, error: &EngineError) -> String {
     match RegistryCredential::registry_of(image) {
-        Some(registry) if error.is_login_refused() => {
+        Some(registry) if error.is_auth_failure() => {
             format!("; if the image is private, store credentials with `jaco registry login {registry}`")
         }
         Some(_) | None => String::new(),
@@ -93,18 +93,18 @@ type Outcome = Result<Option<String>, PullError>;
 struct SharedPull {
     result: Shared<BoxFuture<'static, Outcome>>,
     progress: Arc<Mutex<PullProgress>>,
-    ended: Arc<OnceLock<Instant>>,
+    finished_at: Arc<OnceLock<Instant>>,
 }
 
 impl SharedPull {
     /// Whether other replicas may still use the result.
     fn is_recent(&self) -> bool {
-        let reused = match self.result.peek() {
+        let ttl = match self.result.peek() {
             None => return true,
-            Some(Ok(_)) => SUCCESS_REUSED,
-            Some(Err(_)) => FAILURE_REUSED,
+            Some(Ok(_)) => SUCCESS_TTL,
+            Some(Err(_)) => FAILURE_TTL,
         };
-        self.ended.get().is_some_and(|ended| ended.elapsed() < reused)
+        self.finished_at.get().is_some_and(|finished_at| finished_at.elapsed() < ttl)
     }
 }
 
@@ -112,7 +112,7 @@ impl SharedPull {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct PullRequest {
     pub(crate) image: String,
-    pub(crate) pinned: Option<Pinned>,
+    pub(crate) pinned: Option<PinnedImage>,
     pub(crate) platform: Option<String>,
     pub(crate) policy: PullKind,
 }
@@ -122,7 +122,7 @@ impl PullRequest {
         let container = &service.container;
         PullRequest {
             image: container.registry_image(),
-            pinned: Pinned::of(service),
+            pinned: PinnedImage::of(service),
             platform: container.platform.clone(),
             policy: service.pull_policy.into(),
         }
@@ -165,7 +165,7 @@ impl Pulls {
     pub(crate) async fn ensure(
         &self,
         request: PullRequest,
-        login: Option<Login>,
+        auth: Option<RegistryAuth>,
         on_progress: impl Fn(PullProgress),
         on_begin: impl FnOnce(),
     ) -> Outcome {
@@ -176,21 +176,21 @@ impl Pulls {
                 .entry(request.clone())
                 .or_insert_with(|| {
                     on_begin();
-                    self.begin(request, login)
+                    self.begin(request, auth)
                 })
                 .clone()
         };
         let mut result = pull.result;
-        let mut every = tokio::time::interval(Duration::from_millis(500));
+        let mut ticks = tokio::time::interval(Duration::from_millis(500));
         loop {
             tokio::select! {
                 outcome = &mut result => return outcome,
-                _ = every.tick() => on_progress(*pull.progress.lock().unwrap_or_else(PoisonError::into_inner)),
+                _ = ticks.tick() => on_progress(*pull.progress.lock().unwrap_or_else(PoisonError::into_inner)),
             }
         }
     }
 
-    fn begin(&self, request: PullRequest, login: Option<Login>) -> SharedPull {
+    fn begin(&self, request: PullRequest, auth: Option<RegistryAuth>) -> SharedPull {
         let progress = Arc::new(Mutex::new(PullProgress::default()));
         let progressed = Arc::new(tokio::sync::Notify::new());
         let sink: ProgressSink = {
@@ -201,25 +201,25 @@ impl Pulls {
             })
         };
         let images = Arc::clone(&self.images);
-        let ended = Arc::new(OnceLock::new());
-        let end = Arc::clone(&ended);
+        let finished_at = Arc::new(OnceLock::new());
+        let end = Arc::clone(&finished_at);
         let result = async move {
             let outcome = match &request.pinned {
-                Some(pinned) => pull_pinned(&images, &request, pinned, login, sink).await.map(|()| None),
-                None => pull_by_policy(&images, request, login, sink, progressed).await,
+                Some(pinned) => pull_pinned(&images, &request, pinned, auth, sink).await.map(|()| None),
+                None => pull_by_policy(&images, request, auth, sink, progressed).await,
             };
             end.get_or_init(Instant::now);
             outcome
         };
-        SharedPull { result: result.boxed().shared(), progress, ended }
+        SharedPull { result: result.boxed().shared(), progress, finished_at }
     }
 }
 
 async fn pull_pinned(
     images: &NodeImages,
     request: &PullRequest,
-    pinned: &Pinned,
-    login: Option<Login>,
+    pinned: &PinnedImage,
+    auth: Option<RegistryAuth>,
     sink: ProgressSink,
 ) -> Result<(), PullError> {
     let image = || request.image.clone();
@@ -229,11 +229,12 @@ async fn pull_pinned(
     if !pinned.may_be_pulled {
         return Err(PullError::Absent { image: image() });
     }
-    let too_slow =
-        |_| Err(EngineError::Timeout { operation: format!("pull {}", image()), seconds: LONGEST.as_secs() }.into());
-    let brought =
-        tokio::time::timeout(LONGEST, Box::pin(images.bring(pinned, request.platform.as_deref(), login, sink)));
-    brought.await.unwrap_or_else(too_slow).map_err(|error| match error {
+    let timed_out = |_| {
+        Err(EngineError::Timeout { operation: format!("pull {}", image()), seconds: PULL_TIMEOUT.as_secs() }.into())
+    };
+    let fetched =
+        tokio::time::timeout(PULL_TIMEOUT, Box::pin(images.fetch(pinned, request.platform.as_deref(), auth, sink)));
+    fetched.await.unwrap_or_else(timed_out).map_err(|error| match error {
         PinnedError::Engine(source) => PullError::Failed { image: image(), source },
         PinnedError::Store(reason) => PullError::NotStored { image: image(), reason },
     })
@@ -242,7 +243,7 @@ async fn pull_pinned(
 async fn pull_by_policy(
     images: &NodeImages,
     request: PullRequest,
-    login: Option<Login>,
+    auth: Option<RegistryAuth>,
     sink: ProgressSink,
     progressed: Arc<tokio::sync::Notify>,
 ) -> Outcome {
@@ -260,19 +261,20 @@ async fn pull_by_policy(
         (PullKind::Always | PullKind::PreferRemote, _) | (PullKind::Missing, false) => {}
     }
     let reference = with_tag(&request.image);
-    let pull = tokio::time::timeout(LONGEST, images.pull(&reference, None, request.platform.as_deref(), login, sink));
-    let too_slow = |bound: Duration| EngineError::Timeout {
+    let pull =
+        tokio::time::timeout(PULL_TIMEOUT, images.pull(&reference, None, request.platform.as_deref(), auth, sink));
+    let timed_out = |bound: Duration| EngineError::Timeout {
         operation: format!("pull {}", request.image),
         seconds: bound.as_secs(),
     };
     let no_progress = async {
-        if tokio::time::timeout(FIRST_PROGRESS, progressed.notified()).await.is_ok() || !local {
+        if tokio::time::timeout(FIRST_PROGRESS_TIMEOUT, progressed.notified()).await.is_ok() || !local {
             std::future::pending::<()>().await;
         }
     };
     let result = tokio::select! {
-        result = pull => result.unwrap_or_else(|_| Err(too_slow(LONGEST))),
-        () = no_progress => Err(too_slow(FIRST_PROGRESS)),
+        result = pull => result.unwrap_or_else(|_| Err(timed_out(PULL_TIMEOUT))),
+        () = no_progress => Err(timed_out(FIRST_PROGRESS_TIMEOUT)),
     };
     match result {
         Err(error) if local && !error.is_unreachable() => {
@@ -295,8 +297,8 @@ fn digest_at_registry(tag: &str, names: &[String]) -> Option<String> {
 }
 
 /// Resolves a tag in its registry. The error is a message for users.
-pub(crate) async fn look_up(engine: &dyn Engine, tag: &str, login: Option<Login>) -> Result<ImageInfo, String> {
-    engine.look_up(&with_tag(tag), login).await.map_err(|error| format!("{error}{}", advice(tag, &error)))
+pub(crate) async fn look_up(engine: &dyn Engine, tag: &str, auth: Option<RegistryAuth>) -> Result<ImageInfo, String> {
+    engine.look_up(&with_tag(tag), auth).await.map_err(|error| format!("{error}{}", advice(tag, &error)))
 }
 
 /// Appends `:latest` to a reference without a tag or digest, because Docker would otherwise pull every tag of the
@@ -311,9 +313,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_refused_login_names_the_command_that_stores_one() {
+    fn only_an_auth_failure_suggests_registry_login() {
         let text = |image: &str, message: &str| {
-            let source = EngineError::Refused { status: 500, message: message.to_owned() };
+            let source = EngineError::Rejected { status: 500, message: message.to_owned() };
             PullError::Failed { image: image.to_owned(), source }.to_string()
         };
         assert!(

@@ -5,7 +5,6 @@ mod engine_events;
 mod exec;
 mod freeze;
 mod hang_up;
-mod holds;
 mod interventions;
 mod job;
 mod late_pins;
@@ -20,6 +19,7 @@ mod shutdown;
 #[cfg(test)]
 mod tests;
 mod volumes;
+mod write_locks;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,23 +27,23 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use jaco_state::{Clock, Store, SystemClock};
-use jaco_task::{CancellationToken, Pulse};
+use jaco_task::{CancellationToken, TaskHeartbeat};
 use jaco_types::{DeploymentName, ServiceName};
 use jaco_types::{NodeId, ReplicaObserved, ServiceSpec, UserError};
 use tokio::sync::{Semaphore, watch};
 
 use crate::act::StepRunner;
 use crate::engine::{Engine, EngineError};
-use crate::files::holding::Holding;
+use crate::files::data_mounts::DataMounts;
 use crate::files::{FileOptions, Files};
 use crate::images::{ImageOptions, NodeImages};
-use crate::lease::{Exclusive, StartRight};
+use crate::lease::{Exclusive, StartGate};
 use crate::network::Networks;
 use crate::port_probe::{self, PortProbe};
 use crate::probe::attempt::{self, Attempt};
 use crate::progress::{ProgressTable, Stats};
 use crate::pull::Pulls;
-use crate::specs::{NothingSealed, SpecOpener};
+use crate::specs::{NoDecryption, SpecDecryptor};
 use crate::stored_logs::{NoStoredLogs, StoredLogs};
 use crate::traffic::{NoTraffic, Traffic};
 use crate::usage::{Machine, NodeUsage, UsageMeter, UsagePeriod};
@@ -69,13 +69,13 @@ pub struct Options {
     /// The clock.
     pub clock: Arc<dyn Clock>,
     /// Decrypts the specs that are stored encrypted in the cluster state.
-    pub specs: Arc<dyn SpecOpener>,
+    pub specs: Arc<dyn SpecDecryptor>,
     /// Drains the requests to a container before it is stopped.
     pub traffic: Arc<dyn Traffic>,
     /// Stores container logs.
     pub logs: Arc<dyn StoredLogs>,
     /// The timeout for draining in-flight requests before a stop.
-    pub withdraw_limit: Duration,
+    pub drain_timeout: Duration,
     /// The duration of health verification for a service with no health check and no `monitor`.
     pub default_monitor: Duration,
     /// Checks the ports of a container during health verification.
@@ -83,9 +83,9 @@ pub struct Options {
     /// Runs probe checks.
     pub attempt: Attempt,
     /// The maximum number of concurrent container creations and starts.
-    pub starts_at_once: usize,
+    pub max_concurrent_starts: usize,
     /// The interval between full container listings when nothing else happens.
-    pub safety_tick: Duration,
+    pub resync_interval: Duration,
     /// The minimum average interval between observation transactions. Short bursts are allowed.
     pub report_interval: Duration,
     /// The components that exclusive replicas need. If `None`, this node never starts an exclusive replica.
@@ -110,15 +110,15 @@ impl Options {
             networks,
             node,
             clock: Arc::new(SystemClock::new()),
-            specs: Arc::new(NothingSealed),
+            specs: Arc::new(NoDecryption),
             traffic: Arc::new(NoTraffic),
             logs: Arc::new(NoStoredLogs),
-            withdraw_limit: Duration::from_secs(10),
-            probe_port: port_probe::by_connecting(),
+            drain_timeout: Duration::from_secs(10),
+            probe_port: port_probe::tcp(),
             attempt: attempt::over_network(),
-            starts_at_once: 8,
+            max_concurrent_starts: 8,
             default_monitor: Duration::from_secs(10),
-            safety_tick: Duration::from_secs(30),
+            resync_interval: Duration::from_secs(30),
             report_interval: Duration::from_millis(200),
             exclusive: None,
             allowed_binds: BTreeSet::new(),
@@ -148,7 +148,7 @@ pub(crate) struct Shared {
     pub(crate) runner: StepRunner,
     pub(crate) pulls: Pulls,
     images: Arc<NodeImages>,
-    pub(crate) safety_tick: Duration,
+    pub(crate) resync_interval: Duration,
     default_monitor: Duration,
     pub(crate) report_interval: Duration,
     pub(crate) exclusive: Option<Exclusive>,
@@ -162,13 +162,13 @@ pub(crate) struct Shared {
     /// The daemon-managed directories that containers mount, or `None` until all containers are known.
     mounted: watch::Sender<Option<BTreeSet<std::path::PathBuf>>>,
     /// The containers' anonymous volumes and writable file mounts, or `None` until all containers are known.
-    holdings: watch::Sender<Option<Vec<Holding>>>,
+    all_mounts: watch::Sender<Option<Vec<DataMounts>>>,
 }
 
 impl Shared {
     /// Whether the container exists and is labeled with this cluster's ID.
-    async fn is_of_cluster(&self, container: &str) -> Result<bool, EngineError> {
-        crate::labels::is_of_cluster(&*self.runner.engine, &*self.store, container).await
+    async fn belongs_to_cluster(&self, container: &str) -> Result<bool, EngineError> {
+        crate::labels::belongs_to_cluster(&*self.runner.engine, &*self.store, container).await
     }
 }
 
@@ -198,13 +198,13 @@ impl Runtime {
             files,
             engine: Arc::clone(&options.engine),
             networks: options.networks,
-            start_right: StartRight::new(Arc::clone(&options.store), options.node, options.exclusive.clone()),
+            start_gate: StartGate::new(Arc::clone(&options.store), options.node, options.exclusive.clone()),
             specs: options.specs,
             traffic: options.traffic,
             logs: options.logs,
-            withdraw_limit: options.withdraw_limit,
+            drain_timeout: options.drain_timeout,
             probe_port: options.probe_port,
-            starts: Semaphore::new(options.starts_at_once.max(1)),
+            starts: Semaphore::new(options.max_concurrent_starts.max(1)),
             progress: ProgressTable::default(),
             stats: Arc::new(Stats::default()),
             sequence: AtomicU64::new(1),
@@ -221,7 +221,7 @@ impl Runtime {
                 runner,
                 pulls: Pulls::new(Arc::clone(&images)),
                 images,
-                safety_tick: options.safety_tick,
+                resync_interval: options.resync_interval,
                 default_monitor: options.default_monitor,
                 report_interval: options.report_interval,
                 exclusive: options.exclusive,
@@ -233,7 +233,7 @@ impl Runtime {
                 frozen: freeze::FrozenContainers::default(),
                 shutdown: watch::Sender::default(),
                 mounted: watch::Sender::default(),
-                holdings: watch::Sender::default(),
+                all_mounts: watch::Sender::default(),
             }),
         }
     }
@@ -241,7 +241,7 @@ impl Runtime {
     /// Reconciles this node's containers until `stop` is canceled or an error occurs. The containers keep running
     /// afterward, and the next call adopts them. Must not run concurrently with itself. `pulse` beats at least once per
     /// resync interval.
-    pub async fn run(&self, stop: CancellationToken, pulse: Pulse) -> Result<(), RuntimeError> {
+    pub async fn run(&self, stop: CancellationToken, pulse: TaskHeartbeat) -> Result<(), RuntimeError> {
         reconciler::Reconciler::new(Arc::clone(&self.shared)).run(stop, pulse).await
     }
 
@@ -263,13 +263,13 @@ impl Runtime {
 
     /// Ensures that a service's image is on this node.
     pub async fn pull(&self, names: (&DeploymentName, &ServiceName), service: &ServiceSpec) -> Result<(), UserError> {
-        let pulled = self.shared.bring_image(names, service, |_| (), || ());
+        let pulled = self.shared.ensure_image(names, service, |_| (), || ());
         Ok(pulled.await?)
     }
 
     /// Resolves a tag in its registry, using the cluster's credentials. The error is a message for users.
     pub async fn look_up_image(&self, tag: &str) -> Result<jaco_types::ImageInfo, String> {
-        crate::pull::look_up(self.engine(), tag, self.shared.runner.specs.login(tag)).await
+        crate::pull::look_up(self.engine(), tag, self.shared.runner.specs.registry_auth(tag)).await
     }
 
     /// Pushes a local image to the image store and takes ownership of it, so that the cleanup removes it when no
@@ -293,29 +293,29 @@ impl Runtime {
 
     /// Ends a leftover freeze, updates the secrets of running containers, deletes the files of removed containers, and
     /// reports written volumes.
-    pub async fn tend_files(&self) -> Result<(), UserError> {
+    pub async fn maintain_files(&self) -> Result<(), UserError> {
         let shared = &self.shared;
         let is_mounted = |path: &std::path::Path| {
             !shared.interventions.borrow().one_offs.is_empty()
                 || shared.mounted.borrow().as_ref().is_none_or(|mounted| mounted.contains(path))
         };
         let files = &shared.runner.files;
-        let thawed = shared.end_left_freeze().await;
-        let tended = thawed.and(files.refresh_secrets().await).and(files.remove_unused(is_mounted).await);
-        let holdings = shared.holdings.borrow().clone().unwrap_or_default();
-        tended
-            .and(files.report_holdings(&holdings).await)
+        let thawed = shared.end_leftover_freeze().await;
+        let result = thawed.and(files.refresh_secrets().await).and(files.remove_unused(is_mounted).await);
+        let all_mounts = shared.all_mounts.borrow().clone().unwrap_or_default();
+        result
+            .and(files.report_all_mounts(&all_mounts).await)
             .and(files.report_volumes().await)
             .and(files.record_host_paths().await)
     }
 
     /// Measures the anonymous volumes that no running container mounts, and deletes the empty ones that no replica
     /// needs. Also deletes expired content that restores replaced, and staging copies that no backup will use.
-    pub async fn tend_idle_volumes(&self) -> Result<(), UserError> {
-        let Some(holdings) = self.shared.holdings.borrow().clone() else { return Ok(()) };
+    pub async fn maintain_idle_volumes(&self) -> Result<(), UserError> {
+        let Some(all_mounts) = self.shared.all_mounts.borrow().clone() else { return Ok(()) };
         let files = &self.shared.runner.files;
-        files.forget_spent_copies(self.shared.clock.monotonic());
-        let result = files.remove_left_staged().await.and(files.look_into_idle(&holdings).await);
+        files.evict_stale_copies(self.shared.clock.monotonic());
+        let result = files.remove_leftover_staging().await.and(files.measure_idle(&all_mounts).await);
         result.and(files.remove_expired(self.shared.clock.monotonic()).await)
     }
 
@@ -328,7 +328,7 @@ impl Runtime {
     pub async fn start_tool(
         &self,
         tool: crate::files::tool::Tool,
-    ) -> Result<(crate::engine::ExecInput, crate::files::helper::Pieces<'static>), UserError> {
+    ) -> Result<(crate::engine::ExecInput, crate::files::helper::Chunks<'static>), UserError> {
         self.shared.runner.files.start_tool(tool).await
     }
 

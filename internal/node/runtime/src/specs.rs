@@ -5,15 +5,15 @@ use std::sync::Arc;
 use jaco_types::secret::SecretText;
 use jaco_types::{DeploymentName, DeploymentSpec, Secret};
 
-use crate::engine::Login;
+use crate::engine::RegistryAuth;
 
 /// Decrypts stored specs, and the secrets and registry credentials that they need.
-pub trait SpecOpener: Send + Sync + 'static {
+pub trait SpecDecryptor: Send + Sync + 'static {
     /// Returns the spec of this revision with its encrypted parts decrypted.
     ///
     /// # Errors
     /// Returns why the spec cannot be decrypted yet. The runtime retries.
-    fn open(&self, deployment: &DeploymentName, revision: u64) -> Result<Arc<DeploymentSpec>, String>;
+    fn decrypt(&self, deployment: &DeploymentName, revision: u64) -> Result<Arc<DeploymentSpec>, String>;
 
     /// Returns a secret's value, or `None` while this node cannot decrypt it.
     fn secret(&self, _secret: &Secret) -> Option<SecretText> {
@@ -21,16 +21,16 @@ pub trait SpecOpener: Send + Sync + 'static {
     }
 
     /// Returns the registry credentials for pulling this image, if the cluster has any.
-    fn login(&self, _image: &str) -> Option<Login> {
+    fn registry_auth(&self, _image: &str) -> Option<RegistryAuth> {
         None
     }
 }
 
 /// Decrypts nothing. For a cluster state without encrypted specs.
-pub struct NothingSealed;
+pub struct NoDecryption;
 
-impl SpecOpener for NothingSealed {
-    fn open(&self, deployment: &DeploymentName, revision: u64) -> Result<Arc<DeploymentSpec>, String> {
+impl SpecDecryptor for NoDecryption {
+    fn decrypt(&self, deployment: &DeploymentName, revision: u64) -> Result<Arc<DeploymentSpec>, String> {
         Err(format!("revision {revision} of deployment {deployment} is encrypted, and this runtime cannot decrypt it"))
     }
 }

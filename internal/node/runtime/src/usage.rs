@@ -1,8 +1,8 @@
 //! Measures the CPU, memory and network usage of this node's containers and of the entire host.
 //!
 //! Docker and the kernel provide cumulative counters. The current usage is the difference between two samples, so the
-//! first request waits for a second sample. A request within [`KEPT`] of the last one takes only one new sample, and
-//! requests within [`FRESH`] receive the cached result.
+//! first request waits for a second sample. A request within [`SAMPLE_TTL`] of the last one takes only one new sample, and
+//! requests within [`RESULT_TTL`] receive the cached result.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,22 +17,22 @@ use tokio::time::Instant;
 use crate::engine::{Counters, Engine};
 
 /// How long a result is cached.
-const FRESH: Duration = Duration::from_secs(1);
+const RESULT_TTL: Duration = Duration::from_secs(1);
 /// The time between the two samples of a first request.
-const INTERVAL: Duration = Duration::from_millis(500);
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a sample serves as a baseline. With an older one, the result would be a historical average.
-const KEPT: Duration = Duration::from_secs(10);
+const SAMPLE_TTL: Duration = Duration::from_secs(10);
 /// The number of containers whose counters are read concurrently. Older Docker versions respond to all such calls
 /// together at the end of each second.
-const AT_ONCE: usize = 64;
+const MAX_CONCURRENT_READS: usize = 64;
 /// A container is omitted if Docker takes longer than this to return its counters, because the caller is waiting.
-const PATIENCE: Duration = Duration::from_secs(2);
+const COUNTERS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The current resource usage of a container or the host.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub struct Usage {
     /// CPU usage in cores: 1.5 means one and a half CPUs.
-    pub processors: f64,
+    pub cpus: f64,
     /// As in [`Counters`].
     pub memory_bytes: u64,
     /// As in [`Counters`].
@@ -59,13 +59,13 @@ pub struct NodeUsage {
 /// Reads the host's counters.
 pub type Machine = fn() -> Option<Counters>;
 
-type Counted = (Instant, Counters);
+type TimedCounters = (Instant, Counters);
 
 #[derive(Debug, Clone, Default)]
 struct Sample {
-    machine: Option<Counted>,
+    machine: Option<TimedCounters>,
     /// Keyed by container ID, because the counters of a replica's next container start at zero.
-    containers: BTreeMap<String, Counted>,
+    containers: BTreeMap<String, TimedCounters>,
 }
 
 impl Sample {
@@ -99,16 +99,17 @@ impl UsageMeter {
         let mut last = self.0.lock().await;
         let requested: BTreeSet<String> = containers.values().cloned().collect();
         // The last sample is useless if it lacks a container that was created since.
-        let kept = last.as_ref();
-        let kept = kept.filter(|measured| requested.is_subset(&measured.requested) && measured.at.elapsed() < KEPT);
-        if let Some(measured) = kept.filter(|measured| measured.at.elapsed() < FRESH) {
+        let cached = last.as_ref();
+        let cached =
+            cached.filter(|measured| requested.is_subset(&measured.requested) && measured.at.elapsed() < SAMPLE_TTL);
+        if let Some(measured) = cached.filter(|measured| measured.at.elapsed() < RESULT_TTL) {
             return measured.usage.clone();
         }
         let first = sample(engine, machine, containers).await;
-        let (before, sample) = match kept.filter(|measured| measured.sample.covers(&first)) {
+        let (before, sample) = match cached.filter(|measured| measured.sample.covers(&first)) {
             Some(measured) => (measured.sample.clone(), first),
             None => {
-                tokio::time::sleep(INTERVAL).await;
+                tokio::time::sleep(SAMPLE_INTERVAL).await;
                 (first, sample(engine, machine, containers).await)
             }
         };
@@ -141,35 +142,35 @@ impl UsagePeriod {
 
 async fn sample(engine: &Arc<dyn Engine>, machine: Machine, containers: &BTreeMap<ReplicaId, String>) -> Sample {
     let counted = stream::iter(containers.values().cloned()).map(|container| async move {
-        let counters = tokio::time::timeout(PATIENCE, engine.counters(&container)).await;
+        let counters = tokio::time::timeout(COUNTERS_TIMEOUT, engine.counters(&container)).await;
         // A container that has exited in the meantime uses nothing. The reconciler reports an unresponsive Docker
         // daemon.
         let counters = counters.ok()?.ok()??;
         Some((container, (Instant::now(), counters)))
     });
-    let containers = counted.buffer_unordered(AT_ONCE).filter_map(std::future::ready).collect().await;
+    let containers = counted.buffer_unordered(MAX_CONCURRENT_READS).filter_map(std::future::ready).collect().await;
     Sample { machine: machine().map(|counters| (Instant::now(), counters)), containers }
 }
 
 fn usage(before: &Sample, after: &Sample, containers: &BTreeMap<ReplicaId, String>) -> NodeUsage {
-    let of_container =
+    let container_usage =
         |container: &String| Some(between(before.containers.get(container)?, after.containers.get(container)?));
     NodeUsage {
         machine: before.machine.as_ref().zip(after.machine.as_ref()).map(|(before, after)| between(before, after)),
         replicas: containers
             .iter()
-            .filter_map(|(id, container)| Some((id.clone(), of_container(container)?)))
+            .filter_map(|(id, container)| Some((id.clone(), container_usage(container)?)))
             .collect(),
     }
 }
 
 /// Returns the usage between two samples.
-fn between((then, before): &Counted, (now, after): &Counted) -> Usage {
+fn between((then, before): &TimedCounters, (now, after): &TimedCounters) -> Usage {
     let seconds = now.duration_since(*then).as_secs_f64().max(0.001);
     // A counter that decreased has been reset to zero.
     let per_second = |before: u64, after: u64| (after.saturating_sub(before) as f64 / seconds) as u64;
     Usage {
-        processors: after.busy.saturating_sub(before.busy).as_secs_f64() / seconds,
+        cpus: after.cpu_time.saturating_sub(before.cpu_time).as_secs_f64() / seconds,
         memory_bytes: after.memory_bytes,
         memory_limit_bytes: after.memory_limit_bytes,
         received_per_second: per_second(before.received_bytes, after.received_bytes),
@@ -197,11 +198,11 @@ mod tests {
         let begin = Instant::now();
         // Half a CPU, 10 MiB of memory, and 1,000 bytes sent per second.
         fake.state().counters = Some(Box::new(move |container| {
-            let passed = begin.elapsed();
+            let elapsed = begin.elapsed();
             (container == "c1").then(|| Counters {
-                busy: passed / 2,
+                cpu_time: elapsed / 2,
                 memory_bytes: 10 << 20,
-                sent_bytes: u64::try_from(passed.as_millis()).unwrap(),
+                sent_bytes: u64::try_from(elapsed.as_millis()).unwrap(),
                 ..Counters::default()
             })
         }));
@@ -212,28 +213,28 @@ mod tests {
         let known = containers.clone();
         let measure = async || meter.measure(&engine, machine, &known).await;
         let usage = measure().await;
-        assert_eq!(begin.elapsed(), INTERVAL);
-        let expected = Usage { processors: 0.5, memory_bytes: 10 << 20, sent_per_second: 1000, ..Usage::default() };
+        assert_eq!(begin.elapsed(), SAMPLE_INTERVAL);
+        let expected = Usage { cpus: 0.5, memory_bytes: 10 << 20, sent_per_second: 1000, ..Usage::default() };
         assert_eq!(usage.replicas, BTreeMap::from([(replica("shop-web-0"), expected)]));
         assert_eq!(usage.machine.unwrap().memory_bytes, 7);
 
         measure().await;
-        assert_eq!(begin.elapsed(), INTERVAL, "the same answer for those who ask at once");
-        tokio::time::advance(FRESH * 2).await;
+        assert_eq!(begin.elapsed(), SAMPLE_INTERVAL, "the same answer for those who ask at once");
+        tokio::time::advance(RESULT_TTL * 2).await;
         assert_eq!(measure().await.replicas.len(), 1);
-        assert_eq!(begin.elapsed(), INTERVAL + FRESH * 2, "the sample before is good enough");
-        tokio::time::advance(KEPT).await;
+        assert_eq!(begin.elapsed(), SAMPLE_INTERVAL + RESULT_TTL * 2, "the sample before is good enough");
+        tokio::time::advance(SAMPLE_TTL).await;
         let begin = Instant::now();
         measure().await;
-        assert_eq!(begin.elapsed(), INTERVAL, "it is too old now");
+        assert_eq!(begin.elapsed(), SAMPLE_INTERVAL, "it is too old now");
         containers.insert(replica("shop-web-2"), "new".to_owned());
         let begin = Instant::now();
         meter.measure(&engine, machine, &containers).await;
-        assert_eq!(begin.elapsed(), INTERVAL, "it has none of a new container");
+        assert_eq!(begin.elapsed(), SAMPLE_INTERVAL, "it has none of a new container");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_period_counts_from_the_last_and_gives_a_new_container_no_peak_of_its_whole_life() {
+    async fn a_period_starts_at_the_last_sample_and_a_new_container_shows_no_spike() {
         let fake = FakeEngine::new(Arc::new(SystemClock::new()));
         let (engine, begin): (Arc<dyn Engine>, _) = (fake.clone(), Instant::now());
         fake.state().counters = Some(Box::new(move |_| {
@@ -246,10 +247,10 @@ mod tests {
         let replica = |number: u32| (ReplicaId::new(format!("shop-web-{number}")).unwrap(), format!("c{number}"));
         let mut period = UsagePeriod::default();
         assert_eq!(period.end(&engine, machine, &[replica(0)].into()).await.machine, None);
-        tokio::time::advance(KEPT * 3).await;
+        tokio::time::advance(SAMPLE_TTL * 3).await;
         let usage = period.end(&engine, machine, &[replica(0), replica(1)].into()).await;
-        let figures = Vec::from_iter(usage.replicas.values().map(|used| (used.memory_bytes, used.written_per_second)));
-        assert_eq!(figures, [(5, 10), (5, 0)]);
+        let values = Vec::from_iter(usage.replicas.values().map(|used| (used.memory_bytes, used.written_per_second)));
+        assert_eq!(values, [(5, 10), (5, 0)]);
     }
 
     /// A busy node takes its own measurements, possibly between a container's creation and its start.
@@ -262,7 +263,7 @@ mod tests {
         fake.state().counters = Some(Box::new(|_| None));
         assert_eq!(meter.measure(&engine, machine, &containers).await.replicas.len(), 0);
         fake.state().counters = Some(Box::new(|_| Some(Counters::default())));
-        tokio::time::advance(FRESH * 2).await;
+        tokio::time::advance(RESULT_TTL * 2).await;
         assert_eq!(meter.measure(&engine, machine, &containers).await.replicas.len(), 1);
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use jaco_types::label;
 
-use crate::container::DEFAULT_GRACE;
+use crate::container::DEFAULT_GRACE_PERIOD;
 use crate::engine::{Engine, EngineError};
 
 /// Stops and removes all of a cluster's containers concurrently, each with its own grace period, and then removes its
@@ -54,7 +54,7 @@ pub async fn stop_all(engine: &dyn Engine, cluster_id: &str) -> Result<(), Engin
 
 async fn stop(engine: &dyn Engine, container: &str) -> Result<(), EngineError> {
     let found = engine.inspect(container).await.ok().flatten();
-    engine.stop(container, found.and_then(|found| found.stop_grace).unwrap_or(DEFAULT_GRACE)).await
+    engine.stop(container, found.and_then(|found| found.stop_grace).unwrap_or(DEFAULT_GRACE_PERIOD)).await
 }
 
 fn keep_first_error(first_error: &mut Result<(), EngineError>, result: Result<(), EngineError>) {

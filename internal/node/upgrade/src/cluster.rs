@@ -13,13 +13,13 @@ use jaco_proto::v1::{
 use jaco_types::{ErrorCode, UpgradeState, UserError};
 
 use crate::error::ClusterError;
-use crate::status::works;
+use crate::status::is_operational;
 
 /// How long to wait for all nodes to be ready.
-const SETTLE: Duration = Duration::from_secs(15);
-const PAUSE: Duration = Duration::from_millis(500);
-const READ_LIMIT: Duration = Duration::from_secs(10);
-const WRITE_LIMIT: Duration = Duration::from_secs(30);
+const READY_TIMEOUT: Duration = Duration::from_secs(15);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The API calls that a cluster upgrade makes.
 pub trait Cluster {
@@ -35,15 +35,15 @@ pub trait Cluster {
 
 impl Cluster for Client {
     async fn members(&self) -> Result<ClusterStatusResponse, UserError> {
-        self.cluster_status(ClusterStatusRequest {}, Deadline::after(READ_LIMIT)).await
+        self.cluster_status(ClusterStatusRequest {}, Deadline::after(READ_TIMEOUT)).await
     }
 
     async fn request(&self, request: RequestUpgradeRequest) -> Result<(), UserError> {
-        self.request_upgrade(request, Deadline::after(WRITE_LIMIT)).await.map(drop)
+        self.request_upgrade(request, Deadline::after(WRITE_TIMEOUT)).await.map(drop)
     }
 
     async fn latest_upgrade(&self) -> Result<Option<Upgrade>, UserError> {
-        Ok(self.get_upgrade(GetUpgradeRequest {}, Deadline::after(READ_LIMIT)).await?.upgrade)
+        Ok(self.get_upgrade(GetUpgradeRequest {}, Deadline::after(READ_TIMEOUT)).await?.upgrade)
     }
 }
 
@@ -66,12 +66,13 @@ impl<'a, C: Cluster> ClusterUpgrade<'a, C> {
     /// needs only one election.
     ///
     /// # Errors
-    /// See [`until_all_work`].
+    /// See [`wait_until_all_ready`].
     pub async fn next_node(&self) -> Result<Option<String>, ClusterError> {
-        let members = until_all_work(self.cluster, SETTLE).await?;
+        let members = wait_until_all_ready(self.cluster, READY_TIMEOUT).await?;
         let is_leader = |hostname: &String| members.leader.as_ref() == Some(hostname);
-        let left = members.nodes.iter().map(|node| &node.hostname).filter(|hostname| !self.done.contains(*hostname));
-        Ok(left.min_by_key(|hostname| (is_leader(hostname), *hostname)).cloned())
+        let remaining =
+            members.nodes.iter().map(|node| &node.hostname).filter(|hostname| !self.done.contains(*hostname));
+        Ok(remaining.min_by_key(|hostname| (is_leader(hostname), *hostname)).cloned())
     }
 
     /// Asks a node to upgrade itself, and waits for its result. Calls `on_wait` before each poll interval.
@@ -108,7 +109,7 @@ impl<'a, C: Cluster> ClusterUpgrade<'a, C> {
         self.cluster.request(request).await?;
         while !deadline.has_passed() {
             on_wait();
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             let upgrade = match self.cluster.latest_upgrade().await {
                 Ok(Some(upgrade)) if upgrade.id == id => upgrade,
                 Ok(Some(_) | None) => return Err(ClusterError::Superseded),
@@ -136,17 +137,22 @@ fn reported_failure(outcome: UpgradeOutcome) -> UserError {
 ///
 /// # Errors
 /// [`ClusterError::NotReady`] after `timeout`, [`ClusterError::NoCluster`], or the error of the API call.
-pub async fn until_all_work(cluster: &impl Cluster, patience: Duration) -> Result<ClusterStatusResponse, ClusterError> {
-    let deadline = Deadline::after(patience);
+pub async fn wait_until_all_ready(
+    cluster: &impl Cluster,
+    timeout: Duration,
+) -> Result<ClusterStatusResponse, ClusterError> {
+    let deadline = Deadline::after(timeout);
     loop {
         let members = cluster.members().await?;
         if !members.initialized {
             return Err(ClusterError::NoCluster);
         }
-        let Some(absent) = members.nodes.iter().find(|node| !works(node.status())) else { return Ok(members) };
+        let Some(unready) = members.nodes.iter().find(|node| !is_operational(node.status())) else {
+            return Ok(members);
+        };
         if deadline.has_passed() {
-            return Err(ClusterError::NotReady { hostname: absent.hostname.clone() });
+            return Err(ClusterError::NotReady { hostname: unready.hostname.clone() });
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

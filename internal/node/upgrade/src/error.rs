@@ -24,16 +24,16 @@ pub(crate) enum UpgradeError {
     #[error(
         "version {version} failed the post-upgrade health check: {reason}. {}; run `journalctl -u jaco` on that \
          node for details",
-        after_way_back(.way_back)
+        describe_rollback(.way_back)
     )]
-    Probation { version: String, reason: Box<ProbationError>, way_back: Box<Result<String, WayBackError>> },
+    HealthCheck { version: String, reason: Box<HealthCheckError>, rollback: Box<Result<String, RollbackError>> },
     /// The URL is invalid, or the daemon rejected a call.
     #[error(transparent)]
-    Refused(#[from] UserError),
+    Rejected(#[from] UserError),
 }
 
-fn after_way_back(way_back: &Result<String, WayBackError>) -> String {
-    match way_back {
+fn describe_rollback(rollback: &Result<String, RollbackError>) -> String {
+    match rollback {
         Ok(version) => format!("Rolled back to {version}"),
         Err(error) => format!("The rollback also failed: {error}"),
     }
@@ -54,21 +54,21 @@ pub(crate) enum InstallationError {
     )]
     Packaged { package_manager: &'static str },
     #[error("cannot run {}: {cause}", .program.display())]
-    DoesNotRun { program: PathBuf, cause: io::Error },
+    CannotRun { program: PathBuf, cause: io::Error },
     /// A file could not be read or written before any file was replaced.
     #[error("{0}; nothing was changed")]
     Preparation(io::Error),
     #[error("version {version} cannot run on this node or rejects its configuration: {cause}; nothing was changed")]
-    Unfit { version: String, cause: io::Error },
+    Incompatible { version: String, cause: io::Error },
     /// A rename failed, possibly after others succeeded.
-    #[error("{cause}; {}", after_files_way_back(.way_back))]
-    Replacement { cause: io::Error, way_back: io::Result<()> },
+    #[error("{cause}; {}", describe_file_rollback(.way_back))]
+    Replacement { cause: io::Error, rollback: io::Result<()> },
     #[error("{program} could not install {package}: {cause}; jacod was not restarted")]
     PackageManager { program: &'static str, package: String, cause: io::Error },
 }
 
-fn after_files_way_back(way_back: &io::Result<()>) -> String {
-    match way_back {
+fn describe_file_rollback(rollback: &io::Result<()>) -> String {
+    match rollback {
         Ok(()) => "the previous files were restored".to_owned(),
         Err(error) => error.to_string(),
     }
@@ -85,12 +85,12 @@ pub(crate) enum VerificationError {
     InvalidKey { file: PathBuf, cause: minisign_verify::Error },
     #[error("invalid built-in release key: {0}")]
     InvalidBuiltInKey(minisign_verify::Error),
-    #[error("{folder}/SHA256SUMS is not signed with the release key ({cause})")]
-    WrongSignature { folder: String, cause: minisign_verify::Error },
+    #[error("{dir}/SHA256SUMS is not signed with the release key ({cause})")]
+    WrongSignature { dir: String, cause: minisign_verify::Error },
     #[error("the signature does not belong to a JACO release")]
     NoRelease,
     #[error("this node requires {needed}, not {named}")]
-    OtherTarball { needed: String, named: String },
+    WrongTarball { needed: String, named: String },
     #[error("the release does not include {name}")]
     NotListed { name: String },
     #[error("{name} does not match its signed digest")]
@@ -117,7 +117,7 @@ pub enum DownloadError {
     TooLarge(u64),
     /// The deadline has passed.
     #[error("the download timed out")]
-    TooSlow,
+    TimedOut,
 }
 
 /// Why the node may not switch from its version to a release.
@@ -141,31 +141,31 @@ pub(crate) enum VersionError {
 
 /// Why a new daemon failed the post-upgrade health check.
 #[derive(Debug, Error)]
-pub(crate) enum ProbationError {
+pub(crate) enum HealthCheckError {
     /// The installed binary cannot even report its version.
     #[error(transparent)]
-    Program(InstallationError),
+    Binary(InstallationError),
     #[error(transparent)]
-    Ended(Ended),
+    Exited(Exited),
     #[error("{unit} is running a different jacod, version {version}")]
     OtherDaemon { unit: &'static str, version: String },
-    #[error("timed out after {} s: {shortfall}", .limit.as_secs())]
-    TimedOut { limit: Duration, shortfall: Shortfall },
+    #[error("timed out after {} s: {last_failure}", .limit.as_secs())]
+    TimedOut { timeout: Duration, last_failure: Unhealthy },
 }
 
 /// The daemon exited or failed to start.
 #[derive(Debug, Error)]
 #[error("{}", .reason.as_deref().unwrap_or("the daemon exited"))]
-pub(crate) struct Ended {
+pub(crate) struct Exited {
     /// The reason that the daemon reported to systemd.
     pub(crate) reason: Option<String>,
 }
 
 /// The latest failure of a daemon that is running but unhealthy.
 #[derive(Debug, Error)]
-pub(crate) enum Shortfall {
+pub(crate) enum Unhealthy {
     #[error("the daemon is not responding")]
-    Silent,
+    Unresponsive,
     #[error("the node is not ready")]
     NotReady,
     #[error("{}", .0.message)]
@@ -174,11 +174,11 @@ pub(crate) enum Shortfall {
 
 /// Why the rollback to the previous daemon failed.
 #[derive(Debug, Error)]
-pub(crate) enum WayBackError {
+pub(crate) enum RollbackError {
     #[error(transparent)]
     Files(io::Error),
     #[error(transparent)]
-    Ended(Ended),
+    Exited(Exited),
     #[error("{}", .0.message)]
     FailedCall(UserError),
 }
@@ -227,8 +227,8 @@ impl From<UpgradeError> for UserError {
             UpgradeError::Verification(_) => UserError::new(ErrorCode::UpgradeVerificationFailed, text),
             UpgradeError::Download { .. } => UserError::new(ErrorCode::Unreachable, text),
             UpgradeError::Version(_) => UserError::new(ErrorCode::VersionIncompatible, text),
-            UpgradeError::Probation { .. } => UserError::new(ErrorCode::UpgradeFailed, text),
-            UpgradeError::Refused(error) => error,
+            UpgradeError::HealthCheck { .. } => UserError::new(ErrorCode::UpgradeFailed, text),
+            UpgradeError::Rejected(error) => error,
         }
     }
 }
@@ -243,9 +243,9 @@ impl From<InstallationError> for UserError {
             InstallationError::Packaged { package_manager } => {
                 UserError::new(ErrorCode::Conflict, text).with("package_manager", package_manager)
             }
-            InstallationError::DoesNotRun { .. }
+            InstallationError::CannotRun { .. }
             | InstallationError::Preparation(_)
-            | InstallationError::Unfit { .. }
+            | InstallationError::Incompatible { .. }
             | InstallationError::Replacement { .. }
             | InstallationError::PackageManager { .. } => UserError::new(ErrorCode::UpgradeFailed, text),
         }

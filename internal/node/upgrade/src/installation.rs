@@ -12,14 +12,14 @@ use jaco_file_copy::at_path;
 
 use crate::error::InstallationError;
 use crate::layout::Layout;
-use crate::machine::Programs;
+use crate::machine::CommandRunner;
 use crate::release::VerifiedFile;
 use crate::staging::{Staged, rename_durably, staged_path};
 
 /// The binary directory that the tarball's units refer to.
 const TARBALL_BIN: &str = "/usr/local/bin/";
 /// How long `jacod` may take to print its version or its configuration.
-const QUESTION_LIMIT: Duration = Duration::from_secs(20);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// This node's installed binaries, locked against other upgrades.
 pub(crate) struct Installation<'a> {
@@ -49,15 +49,15 @@ impl<'a> Installation<'a> {
     }
 
     /// Returns the version of the installed `jacod`, which may differ from the running version.
-    pub(crate) async fn version(&self, programs: &impl Programs) -> Result<String, InstallationError> {
-        let program = self.layout.daemon();
-        let version = ask(programs, &program, "--version").await;
-        version.map_err(|cause| InstallationError::DoesNotRun { program, cause })
+    pub(crate) async fn version(&self, programs: &impl CommandRunner) -> Result<String, InstallationError> {
+        let binary = self.layout.daemon();
+        let version = run_daemon(programs, &binary, "--version").await;
+        version.map_err(|cause| InstallationError::CannotRun { program: binary, cause })
     }
 
     /// Returns the version of `jacod.prev`, or `None` if it is missing or cannot run.
-    pub(crate) async fn previous_version(&self, programs: &impl Programs) -> Option<String> {
-        ask(programs, &previous_path(&self.layout.daemon()), "--version").await.ok()
+    pub(crate) async fn previous_version(&self, programs: &impl CommandRunner) -> Option<String> {
+        run_daemon(programs, &previous_path(&self.layout.daemon()), "--version").await.ok()
     }
 
     /// Replaces the binaries and units with those in the tarball for `version`.
@@ -66,41 +66,41 @@ impl<'a> Installation<'a> {
         tarball: &VerifiedFile,
         version: &str,
         installed: Installed,
-        programs: &impl Programs,
+        programs: &impl CommandRunner,
     ) -> Result<(), InstallationError> {
-        if self.was_cut_off_between_renames() {
-            self.go_back().map_err(InstallationError::Preparation)?;
+        if self.was_interrupted_between_renames() {
+            self.roll_back().map_err(InstallationError::Preparation)?;
         }
         let mut staged = self.stage(tarball).map_err(InstallationError::Preparation)?;
         // A later upgrade determines from the daemon's files how far this one got.
         staged.put_last("jacod");
-        if let Err(cause) = ask(programs, &staged_path(&self.layout.daemon()), "config").await {
-            return Err(InstallationError::Unfit { version: version.to_owned(), cause });
+        if let Err(cause) = run_daemon(programs, &staged_path(&self.layout.daemon()), "config").await {
+            return Err(InstallationError::Incompatible { version: version.to_owned(), cause });
         }
-        let has_way_back = previous_path(&self.layout.daemon()).exists();
-        if installed == Installed::InUse || !has_way_back {
+        let can_roll_back = previous_path(&self.layout.daemon()).exists();
+        if installed == Installed::InUse || !can_roll_back {
             staged
-                .places()
+                .targets()
                 .iter()
-                .try_for_each(|place| keep_previous(place))
+                .try_for_each(|target| keep_previous(target))
                 .map_err(InstallationError::Preparation)?;
         }
-        if let Err(cause) = staged.put_in_place() {
-            return Err(InstallationError::Replacement { cause, way_back: self.go_back() });
+        if let Err(cause) = staged.commit() {
+            return Err(InstallationError::Replacement { cause, rollback: self.roll_back() });
         }
         Ok(())
     }
 
     /// Returns whether files from two releases may be installed. Such a mix must not become the rollback target.
-    fn was_cut_off_between_renames(&self) -> bool {
+    fn was_interrupted_between_renames(&self) -> bool {
         let daemon = self.layout.daemon();
         let awaits_rename = staged_path(&daemon).exists();
-        let way_back_is_whole = is_same_file(&daemon, &previous_path(&daemon));
-        awaits_rename && way_back_is_whole
+        let previous_is_complete = is_same_file(&daemon, &previous_path(&daemon));
+        awaits_rename && previous_is_complete
     }
 
     fn stage(&self, tarball: &VerifiedFile) -> io::Result<Staged> {
-        let Layout { programs, units, .. } = self.layout;
+        let Layout { bin_dir: programs, unit_dir: units, .. } = self.layout;
         let mut staged = Staged::default();
         for_each_file(tarball, |path, content| {
             if let Ok(name) = path.strip_prefix("bin") {
@@ -116,7 +116,7 @@ impl<'a> Installation<'a> {
 
     /// Replaces man pages and shell completions. They have no `.prev` files, so this runs after the health check.
     pub(crate) fn replace_documents(&self, tarball: &VerifiedFile) -> io::Result<()> {
-        let prefix = self.layout.programs.with_file_name("");
+        let prefix = self.layout.bin_dir.with_file_name("");
         let mut staged = Staged::default();
         for_each_file(tarball, |path, content| {
             if path.starts_with("share") {
@@ -124,26 +124,26 @@ impl<'a> Installation<'a> {
             }
             Ok(())
         })?;
-        staged.put_in_place()
+        staged.commit()
     }
 
     /// Restores the `.prev` files of the binaries and of JACO's units.
-    pub(crate) fn go_back(&self) -> io::Result<()> {
-        let programs = ["jacod.prev", "jaco.prev"].map(|name| self.layout.programs.join(name));
-        let all_units = fs::read_dir(&self.layout.units)?.flatten().map(|entry| entry.path());
+    pub(crate) fn roll_back(&self) -> io::Result<()> {
+        let programs = ["jacod.prev", "jaco.prev"].map(|name| self.layout.bin_dir.join(name));
+        let all_units = fs::read_dir(&self.layout.unit_dir)?.flatten().map(|entry| entry.path());
         let our_units = all_units.filter(|path| is_our_previous_unit(path));
-        programs.into_iter().chain(our_units).try_for_each(|previous| bring_back(&previous))
+        programs.into_iter().chain(our_units).try_for_each(|previous| restore_previous(&previous))
     }
 }
 
-async fn ask(programs: &impl Programs, daemon: &Path, argument: &str) -> io::Result<String> {
+async fn run_daemon(programs: &impl CommandRunner, daemon: &Path, argument: &str) -> io::Result<String> {
     let mut command = Command::new(daemon);
     command.arg(argument);
-    programs.output(command, QUESTION_LIMIT).await
+    programs.output(command, QUERY_TIMEOUT).await
 }
 
-fn previous_path(place: &Path) -> PathBuf {
-    place.with_added_extension("prev")
+fn previous_path(target: &Path) -> PathBuf {
+    target.with_added_extension("prev")
 }
 
 fn is_same_file(one: &Path, other: &Path) -> bool {
@@ -159,22 +159,22 @@ fn is_our_previous_unit(path: &Path) -> bool {
 }
 
 /// Hard-links the file at `target` to its `.prev` path. A file that is new in the release gets no `.prev` file.
-fn keep_previous(place: &Path) -> io::Result<()> {
-    let previous = previous_path(place);
+fn keep_previous(target: &Path) -> io::Result<()> {
+    let previous = previous_path(target);
     fs::remove_file(&previous).ok();
-    if !place.exists() {
+    if !target.exists() {
         return Ok(());
     }
-    fs::hard_link(place, &previous).map_err(at_path(&previous))
+    fs::hard_link(target, &previous).map_err(at_path(&previous))
 }
 
 /// Renames a second hard link, so that the `.prev` file remains: package scripts use it to detect an upgrade.
-fn bring_back(previous: &Path) -> io::Result<()> {
-    let place = previous.with_extension("");
+fn restore_previous(previous: &Path) -> io::Result<()> {
+    let target = previous.with_extension("");
     let link = previous.with_extension("back");
     fs::remove_file(&link).ok();
     fs::hard_link(previous, &link).map_err(at_path(previous))?;
-    rename_durably(&link, &place)?;
+    rename_durably(&link, &target)?;
     // Renaming one hard link over another link to the same file leaves both in place.
     fs::remove_file(&link).ok();
     Ok(())

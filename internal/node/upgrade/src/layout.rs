@@ -10,16 +10,16 @@ use crate::error::InstallationError;
 #[derive(Debug, Clone)]
 pub struct Layout {
     /// The directory that contains `jaco` and `jacod`.
-    pub(crate) programs: PathBuf,
+    pub(crate) bin_dir: PathBuf,
     /// The directory that contains their systemd units.
-    pub(crate) units: PathBuf,
+    pub(crate) unit_dir: PathBuf,
     /// The lock file, which only root can open. Any user could lock the binary directory.
     pub(crate) lock: PathBuf,
     /// The key file that overrides the built-in key, for releases that an operator builds or after the old key was
     /// lost.
     pub(crate) key_file: PathBuf,
     /// The directory in which a downloaded package is saved for the package manager.
-    pub(crate) temporary: PathBuf,
+    pub(crate) temp_dir: PathBuf,
 }
 
 impl Layout {
@@ -27,31 +27,31 @@ impl Layout {
     ///
     /// # Errors
     /// `usage` if `jacod` is not in that directory; `permission_denied` unless this process runs as root.
-    pub fn of_this_node(programs: &Path) -> Result<Layout, UserError> {
-        let programs = programs.canonicalize().map_err(|_| InstallationError::NotInstalled)?;
-        if !programs.join("jacod").is_file() {
+    pub fn of_this_node(bin_dir: &Path) -> Result<Layout, UserError> {
+        let bin_dir = bin_dir.canonicalize().map_err(|_| InstallationError::NotInstalled)?;
+        if !bin_dir.join("jacod").is_file() {
             return Err(InstallationError::NotInstalled.into());
         }
         if !rustix::process::geteuid().is_root() {
             return Err(InstallationError::NotRoot.into());
         }
         Ok(Layout {
-            units: units_of(&programs).into(),
-            programs,
+            unit_dir: unit_dir_for(&bin_dir).into(),
+            bin_dir,
             lock: "/run/jaco-upgrade.lock".into(),
             key_file: "/etc/jaco/release.pub".into(),
-            temporary: "/var/tmp".into(),
+            temp_dir: "/var/tmp".into(),
         })
     }
 
     pub(crate) fn daemon(&self) -> PathBuf {
-        self.programs.join("jacod")
+        self.bin_dir.join("jacod")
     }
 }
 
 /// systemd looks for units only in these two directories, regardless of where the binaries are.
-fn units_of(programs: &Path) -> &'static str {
-    if programs == Path::new("/usr/bin") { "/usr/lib/systemd/system" } else { "/usr/local/lib/systemd/system" }
+fn unit_dir_for(bin_dir: &Path) -> &'static str {
+    if bin_dir == Path::new("/usr/bin") { "/usr/lib/systemd/system" } else { "/usr/local/lib/systemd/system" }
 }
 
 #[cfg(test)]
@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_directory_without_the_daemon_is_refused() {
+    fn a_directory_without_the_daemon_is_rejected() {
         let empty = tempfile::tempdir().unwrap();
         for directory in [empty.path(), &empty.path().join("missing")] {
             assert_eq!(Layout::of_this_node(directory).unwrap_err().code, ErrorCode::Usage);
@@ -70,7 +70,7 @@ mod tests {
 
     #[test]
     fn units_go_where_systemd_looks_for_them() {
-        assert_eq!(units_of(Path::new("/usr/bin")), "/usr/lib/systemd/system");
-        assert_eq!(units_of(Path::new("/opt/jaco/bin")), "/usr/local/lib/systemd/system");
+        assert_eq!(unit_dir_for(Path::new("/usr/bin")), "/usr/lib/systemd/system");
+        assert_eq!(unit_dir_for(Path::new("/opt/jaco/bin")), "/usr/local/lib/systemd/system");
     }
 }

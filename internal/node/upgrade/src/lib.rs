@@ -72,11 +72,11 @@
 mod cluster;
 mod curl;
 mod error;
+mod health_check;
 mod installation;
 mod layout;
 mod machine;
 mod package;
-mod probation;
 mod release;
 mod rules;
 mod staging;
@@ -85,9 +85,9 @@ mod status;
 mod tests;
 mod upgrader;
 
-pub use cluster::{Cluster, ClusterUpgrade, until_all_work};
+pub use cluster::{Cluster, ClusterUpgrade, wait_until_all_ready};
 pub use curl::Curl;
 pub use error::{ClusterError, DownloadError};
 pub use layout::Layout;
-pub use machine::{Console, Daemon, Download, Machine, Programs, Systemd, UNIT};
+pub use machine::{CommandRunner, Console, Daemon, Download, Machine, Systemd, UNIT};
 pub use upgrader::{OnPackage, Outcome, Request, install, restart_after_package};

@@ -15,9 +15,9 @@ use crate::error::DownloadError;
 pub const UNIT: &str = "jaco.service";
 
 /// Everything that an upgrade calls on its own node.
-pub trait Machine: Systemd + Daemon + Programs + Console {}
+pub trait Machine: Systemd + Daemon + CommandRunner + Console {}
 
-impl<T: Systemd + Daemon + Programs + Console> Machine for T {}
+impl<T: Systemd + Daemon + CommandRunner + Console> Machine for T {}
 
 /// The service manager operations on [`UNIT`].
 pub trait Systemd {
@@ -29,7 +29,7 @@ pub trait Systemd {
 
     /// Restarts the unit, and waits at most `timeout` for it to come up. A separate stop and start would close the
     /// sockets that systemd holds for the daemon.
-    fn restart_unit(&self, limit: Duration) -> impl Future<Output = io::Result<()>>;
+    fn restart_unit(&self, timeout: Duration) -> impl Future<Output = io::Result<()>>;
 
     /// Sends SIGKILL to the unit's main process.
     fn kill_unit(&self) -> impl Future<Output = io::Result<()>>;
@@ -40,32 +40,32 @@ pub trait Daemon {
     /// Returns the node status and the cluster status. `timeout` applies to each of the two calls.
     fn status(
         &self,
-        limit: Duration,
+        timeout: Duration,
     ) -> impl Future<Output = Result<(NodeStatusResponse, ClusterStatusResponse), UserError>>;
 
     /// Acquires or renews the cluster's upgrade lock for the upgrade with this ID.
     ///
     /// # Errors
     /// `conflict` while another node holds the lock; the errors of a cluster without a quorum.
-    fn take_turn(&self, id: u64, limit: Duration) -> impl Future<Output = Result<(), UserError>>;
+    fn acquire_upgrade_lock(&self, id: u64, timeout: Duration) -> impl Future<Output = Result<(), UserError>>;
 
     /// Reports the outcome of the upgrade with this ID, which releases the upgrade lock.
-    fn end_turn(
+    fn release_upgrade_lock(
         &self,
         id: u64,
         outcome: UpgradeOutcome,
-        limit: Duration,
+        timeout: Duration,
     ) -> impl Future<Output = Result<(), UserError>>;
 }
 
 /// Runs external commands.
-pub trait Programs {
+pub trait CommandRunner {
     /// Returns the trimmed standard output of a command that succeeds within `timeout`.
-    fn output(&self, command: Command, limit: Duration) -> impl Future<Output = io::Result<String>>;
+    fn output(&self, command: Command, timeout: Duration) -> impl Future<Output = io::Result<String>>;
 
     /// Runs a package manager, and instructs the package scripts to leave the daemon restart to this process. Their own
     /// restart would fail, because this process holds the file lock.
-    fn run_package_manager(&self, command: Command, limit: Duration) -> impl Future<Output = io::Result<()>>;
+    fn run_package_manager(&self, command: Command, timeout: Duration) -> impl Future<Output = io::Result<()>>;
 }
 
 /// The terminal or journal of the upgrading process.
@@ -86,7 +86,7 @@ pub trait Download {
     fn fetch(
         &self,
         url: &str,
-        largest: u64,
+        max_bytes: u64,
         deadline: Deadline,
     ) -> impl Future<Output = Result<Vec<u8>, DownloadError>>;
 }

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use crate::error::InstallationError;
 use crate::layout::Layout;
-use crate::machine::Programs;
+use crate::machine::CommandRunner;
 use crate::release::VerifiedFile;
 
-const QUESTION_LIMIT: Duration = Duration::from_secs(20);
-const INSTALL_LIMIT: Duration = Duration::from_secs(240);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(20);
+const INSTALL_TIMEOUT: Duration = Duration::from_secs(240);
 
 /// The package manager that owns the installed binaries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,7 +21,7 @@ pub(crate) enum PackageManager {
 
 impl PackageManager {
     /// Returns `None` if the binaries were installed from a tarball or from source.
-    pub(crate) async fn owner(layout: &Layout, programs: &impl Programs) -> Option<PackageManager> {
+    pub(crate) async fn owner(layout: &Layout, runner: &impl CommandRunner) -> Option<PackageManager> {
         for manager in [PackageManager::Dpkg, PackageManager::Rpm] {
             let (program, flag) = match manager {
                 PackageManager::Dpkg => ("dpkg-query", "-S"),
@@ -29,7 +29,7 @@ impl PackageManager {
             };
             let mut owns_daemon = Command::new(program);
             owns_daemon.arg(flag).arg(layout.daemon());
-            if programs.output(owns_daemon, QUESTION_LIMIT).await.is_ok() {
+            if runner.output(owns_daemon, QUERY_TIMEOUT).await.is_ok() {
                 return Some(manager);
             }
         }
@@ -58,9 +58,9 @@ impl PackageManager {
         self,
         package: &VerifiedFile,
         layout: &Layout,
-        programs: &impl Programs,
+        runner: &impl CommandRunner,
     ) -> Result<(), InstallationError> {
-        let file = tempfile::Builder::new().suffix(package.name()).tempfile_in(&layout.temporary);
+        let file = tempfile::Builder::new().suffix(package.name()).tempfile_in(&layout.temp_dir);
         let mut file = file.map_err(InstallationError::Preparation)?;
         file.write_all(package.content()).map_err(InstallationError::Preparation)?;
         let (program, flags) = match self {
@@ -73,7 +73,7 @@ impl PackageManager {
         };
         let mut command = Command::new(program);
         command.args(flags.split(' ')).arg(file.path()).env("DEBIAN_FRONTEND", "noninteractive");
-        let ended = programs.run_package_manager(command, INSTALL_LIMIT).await;
-        ended.map_err(|cause| InstallationError::PackageManager { program, package: package.name().to_owned(), cause })
+        let result = runner.run_package_manager(command, INSTALL_TIMEOUT).await;
+        result.map_err(|cause| InstallationError::PackageManager { program, package: package.name().to_owned(), cause })
     }
 }

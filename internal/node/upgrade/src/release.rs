@@ -16,21 +16,21 @@ use crate::machine::Download;
 
 /// The public key of the release that this binary belongs to. A build from source has none.
 const BUILT_IN_KEY: Option<&str> = option_env!("JACO_RELEASE_KEY");
-const LARGEST_LIST: u64 = 64 << 10;
-const LARGEST_FILE: u64 = 256 << 20;
+const MAX_LIST_BYTES: u64 = 64 << 10;
+const MAX_FILE_BYTES: u64 = 256 << 20;
 
 /// A release whose digest list has a valid signature.
 #[derive(Debug)]
 pub(crate) struct Release {
-    pub(crate) label: Label,
-    folder: String,
+    pub(crate) metadata: Metadata,
+    dir: String,
     /// The text of `SHA256SUMS`.
     digests: String,
 }
 
 /// The metadata in a release's signed comment.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Label {
+pub(crate) struct Metadata {
     pub(crate) version: String,
     /// The newest feature level that the release supports.
     pub(crate) feature_level: u32,
@@ -53,33 +53,33 @@ impl Release {
     ) -> Result<Release, UpgradeError> {
         check_release_url(url)?;
         let key = trusted_key(key_file, BUILT_IN_KEY)?;
-        let (folder, named_tarball) = match url.rsplit_once('/') {
-            Some((folder, name)) if name.ends_with(".tar.gz") => (folder, Some(name)),
+        let (dir, named_tarball) = match url.rsplit_once('/') {
+            Some((dir, name)) if name.ends_with(".tar.gz") => (dir, Some(name)),
             Some(_) | None => (url.trim_end_matches('/'), None),
         };
-        let digests = fetch(download, format!("{folder}/SHA256SUMS"), LARGEST_LIST, deadline).await?;
-        let signature = fetch(download, format!("{folder}/SHA256SUMS.minisig"), LARGEST_LIST, deadline).await?;
-        let release = Release::verify(folder, &digests, &signature, &key)?;
+        let digests = fetch(download, format!("{dir}/SHA256SUMS"), MAX_LIST_BYTES, deadline).await?;
+        let signature = fetch(download, format!("{dir}/SHA256SUMS.minisig"), MAX_LIST_BYTES, deadline).await?;
+        let release = Release::verify(dir, &digests, &signature, &key)?;
         if let Some(named) = named_tarball
             && named != release.tarball()
         {
-            return Err(VerificationError::OtherTarball { needed: release.tarball(), named: named.to_owned() }.into());
+            return Err(VerificationError::WrongTarball { needed: release.tarball(), named: named.to_owned() }.into());
         }
         Ok(release)
     }
 
-    fn verify(folder: &str, digests: &[u8], signature: &[u8], key: &PublicKey) -> Result<Release, VerificationError> {
-        let wrong_signature = |cause| VerificationError::WrongSignature { folder: folder.to_owned(), cause };
+    fn verify(dir: &str, digests: &[u8], signature: &[u8], key: &PublicKey) -> Result<Release, VerificationError> {
+        let wrong_signature = |cause| VerificationError::WrongSignature { dir: dir.to_owned(), cause };
         let signature = Signature::decode(&String::from_utf8_lossy(signature)).map_err(wrong_signature)?;
         let allow_legacy = false;
         key.verify(digests, &signature, allow_legacy).map_err(wrong_signature)?;
-        let label = Label::parse(signature.trusted_comment()).ok_or(VerificationError::NoRelease)?;
-        Ok(Release { label, folder: folder.to_owned(), digests: String::from_utf8_lossy(digests).into_owned() })
+        let metadata = Metadata::parse(signature.trusted_comment()).ok_or(VerificationError::NoRelease)?;
+        Ok(Release { metadata, dir: dir.to_owned(), digests: String::from_utf8_lossy(digests).into_owned() })
     }
 
     /// Returns the tarball name for this host's architecture.
     pub(crate) fn tarball(&self) -> String {
-        format!("jaco-{}-linux-{}.tar.gz", self.label.version, std::env::consts::ARCH)
+        format!("jaco-{}-linux-{}.tar.gz", self.metadata.version, std::env::consts::ARCH)
     }
 
     pub(crate) async fn download(
@@ -91,7 +91,7 @@ impl Release {
         let Some(signed_digest) = self.digest_of(&name) else {
             return Err(VerificationError::NotListed { name }.into());
         };
-        let content = fetch(download, format!("{}/{name}", self.folder), LARGEST_FILE, deadline).await?;
+        let content = fetch(download, format!("{}/{name}", self.dir), MAX_FILE_BYTES, deadline).await?;
         if hex::encode(Sha256::digest(&content)) != signed_digest {
             return Err(VerificationError::WrongDigest { name }.into());
         }
@@ -104,11 +104,11 @@ impl Release {
     }
 }
 
-impl Label {
-    fn parse(comment: &str) -> Option<Label> {
+impl Metadata {
+    fn parse(comment: &str) -> Option<Metadata> {
         let (version, feature_level) = comment.strip_prefix("jaco ")?.split_once(" feature-level ")?;
         parse_version(version)?;
-        Some(Label { version: version.to_owned(), feature_level: feature_level.parse().ok()? })
+        Some(Metadata { version: version.to_owned(), feature_level: feature_level.parse().ok()? })
     }
 }
 
@@ -139,10 +139,10 @@ fn trusted_key(file: &Path, built_in: Option<&str>) -> Result<PublicKey, Verific
 async fn fetch(
     download: &impl Download,
     url: String,
-    largest: u64,
+    max_bytes: u64,
     deadline: Deadline,
 ) -> Result<Vec<u8>, UpgradeError> {
-    let fetched = download.fetch(&url, largest, deadline).await;
+    let fetched = download.fetch(&url, max_bytes, deadline).await;
     fetched.map_err(|reason| UpgradeError::Download { url, reason })
 }
 
@@ -155,9 +155,9 @@ mod tests {
 
     #[test]
     fn the_key_file_replaces_the_built_in_key_even_when_it_cannot_be_used() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("release.pub");
-        let built_in = Key::STRANGER.public();
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("release.pub");
+        let built_in = Key::UNTRUSTED.public();
         let key = || trusted_key(&file, Some(&built_in));
         assert_eq!(key().unwrap(), PublicKey::from_base64(&built_in).unwrap());
 
@@ -167,7 +167,7 @@ mod tests {
         fs::write(&file, "").unwrap();
         assert!(matches!(key(), Err(VerificationError::InvalidKey { .. })));
 
-        let unreadable = trusted_key(folder.path(), Some(&built_in));
+        let unreadable = trusted_key(dir.path(), Some(&built_in));
         assert!(matches!(unreadable, Err(VerificationError::UnreadableKey { .. })));
     }
 
@@ -182,12 +182,12 @@ mod tests {
     }
 
     #[test]
-    fn only_the_comment_of_a_release_is_a_label() {
-        let label = Label { version: "1.2.3-rc1".into(), feature_level: 7 };
-        assert_eq!(Label::parse("jaco 1.2.3-rc1 feature-level 7"), Some(label));
+    fn only_a_release_comment_parses_as_metadata() {
+        let metadata = Metadata { version: "1.2.3-rc1".into(), feature_level: 7 };
+        assert_eq!(Metadata::parse("jaco 1.2.3-rc1 feature-level 7"), Some(metadata));
         for comment in ["", "jaco 1.2.3", "other 1.2.3 feature-level 7", "jaco 1.2 feature-level 7"] {
-            assert_eq!(Label::parse(comment), None, "{comment}");
+            assert_eq!(Metadata::parse(comment), None, "{comment}");
         }
-        assert_eq!(Label::parse("jaco 1.2.3 feature-level seven"), None);
+        assert_eq!(Metadata::parse("jaco 1.2.3 feature-level seven"), None);
     }
 }

@@ -3,7 +3,7 @@
 use jaco_types::parse_version;
 
 use crate::error::VersionError;
-use crate::release::Label;
+use crate::release::Metadata;
 
 /// The feature level of the node's stored state, which a release must support.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -15,7 +15,7 @@ pub(crate) enum StoredLevel {
     Unknown,
     /// The level is unknown, but the operator passed `--force` and the daemon will be restarted. The health check then
     /// shows whether the release can read the state.
-    LetProbationDecide,
+    DeferToHealthCheck,
 }
 
 /// Rejects a release that cannot read the node's state, is a downgrade that was not allowed, or is incompatible with
@@ -23,7 +23,7 @@ pub(crate) enum StoredLevel {
 pub(crate) fn check(
     from: &str,
     stored: StoredLevel,
-    release: &Label,
+    release: &Metadata,
     allow_downgrade: bool,
 ) -> Result<(), VersionError> {
     let from = from.to_owned();
@@ -53,7 +53,7 @@ pub(crate) fn check(
 
 #[cfg(test)]
 mod tests {
-    use super::StoredLevel::{Known, LetProbationDecide, Unknown};
+    use super::StoredLevel::{DeferToHealthCheck, Known, Unknown};
     use super::*;
 
     #[test]
@@ -67,12 +67,12 @@ mod tests {
             ("0.9.1", 6, Known(6), false, "--allow-downgrade"),
             ("0.9.1", 6, Known(6), true, ""),
             ("0.9.1", 6, Unknown, true, "start jacod"),
-            ("0.9.1", 1, LetProbationDecide, true, ""),
-            ("0.9.1", 6, LetProbationDecide, false, "--allow-downgrade"),
+            ("0.9.1", 1, DeferToHealthCheck, true, ""),
+            ("0.9.1", 6, DeferToHealthCheck, false, "--allow-downgrade"),
             ("0.7.0", 6, Known(6), true, "to 0.8 first"),
             ("0.8.0", 5, Known(6), true, "level 6"),
         ] {
-            let release = Label { version: to.into(), feature_level };
+            let release = Metadata { version: to.into(), feature_level };
             match check("0.9.2", stored, &release, allow_downgrade) {
                 Ok(()) => assert_eq!(reason, "", "{to} is accepted"),
                 Err(error) => assert!(!reason.is_empty() && error.to_string().contains(reason), "{to}: {error}"),
@@ -81,10 +81,10 @@ mod tests {
     }
 
     #[test]
-    fn a_version_without_numbers_is_held_only_to_the_feature_level() {
-        let release = Label { version: "0.1.0".into(), feature_level: 5 };
+    fn a_non_numeric_version_is_checked_only_against_the_feature_level() {
+        let release = Metadata { version: "0.1.0".into(), feature_level: 5 };
         assert_eq!(check("custom", Known(5), &release, false), Ok(()));
-        let refusal = VersionError::BelowFeatureLevel { to: "0.1.0".into(), supported: 5, stored: 6 };
-        assert_eq!(check("custom", Known(6), &release, false), Err(refusal));
+        let expected = VersionError::BelowFeatureLevel { to: "0.1.0".into(), supported: 5, stored: 6 };
+        assert_eq!(check("custom", Known(6), &release, false), Err(expected));
     }
 }

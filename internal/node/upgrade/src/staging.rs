@@ -12,44 +12,44 @@ use jaco_file_copy::at_path;
 /// renamed.
 #[derive(Default)]
 pub(crate) struct Staged {
-    places: Vec<PathBuf>,
+    targets: Vec<PathBuf>,
 }
 
 impl Staged {
-    pub(crate) fn add(&mut self, place: PathBuf, mode: u32, content: &mut dyn Read) -> io::Result<()> {
-        let new = staged_path(&place);
+    pub(crate) fn add(&mut self, target: PathBuf, mode: u32, content: &mut dyn Read) -> io::Result<()> {
+        let new = staged_path(&target);
         // Record the target first, so that a partially written file is removed too.
-        self.places.push(place);
+        self.targets.push(target);
         write(&new, mode, content).map_err(at_path(&new))
     }
 
     /// Returns the final paths of the files.
-    pub(crate) fn places(&self) -> &[PathBuf] {
-        &self.places
+    pub(crate) fn targets(&self) -> &[PathBuf] {
+        &self.targets
     }
 
     /// Makes the file with this name the last one to be renamed.
     pub(crate) fn put_last(&mut self, name: &str) {
-        self.places.sort_by_key(|place| place.ends_with(name));
+        self.targets.sort_by_key(|target| target.ends_with(name));
     }
 
     /// Renames the files to their targets, stopping at the first failure.
-    pub(crate) fn put_in_place(self) -> io::Result<()> {
-        self.places.iter().try_for_each(|place| rename_durably(&staged_path(place), place))
+    pub(crate) fn commit(self) -> io::Result<()> {
+        self.targets.iter().try_for_each(|target| rename_durably(&staged_path(target), target))
     }
 }
 
 impl Drop for Staged {
     fn drop(&mut self) {
-        for place in &self.places {
-            fs::remove_file(staged_path(place)).ok();
+        for target in &self.targets {
+            fs::remove_file(staged_path(target)).ok();
         }
     }
 }
 
 /// Returns the staging path for `target`.
-pub(crate) fn staged_path(place: &Path) -> PathBuf {
-    place.with_added_extension("new")
+pub(crate) fn staged_path(target: &Path) -> PathBuf {
+    target.with_added_extension("new")
 }
 
 fn write(path: &Path, mode: u32, content: &mut dyn Read) -> io::Result<()> {

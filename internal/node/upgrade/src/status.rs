@@ -8,10 +8,10 @@ use jaco_types::UserError;
 
 use crate::machine::Daemon;
 
-const CALL_LIMIT: Duration = Duration::from_secs(5);
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a failed query is retried, and the delay before each retry.
-const PATIENCE: Duration = Duration::from_secs(5);
-const PAUSE: Duration = Duration::from_millis(250);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// The status that this node's daemon reports about itself.
 pub(crate) struct DaemonStatus {
@@ -23,20 +23,20 @@ pub(crate) struct DaemonStatus {
 }
 
 impl DaemonStatus {
-    pub(crate) async fn ask(daemon: &impl Daemon) -> Result<DaemonStatus, UserError> {
-        let (own, cluster) = daemon.status(CALL_LIMIT).await?;
+    pub(crate) async fn query(daemon: &impl Daemon) -> Result<DaemonStatus, UserError> {
+        let (own, cluster) = daemon.status(CALL_TIMEOUT).await?;
         Ok(DaemonStatus::new(own, &cluster))
     }
 
     /// Retries the query, to give a starting daemon time to respond.
-    pub(crate) async fn ask_patiently(daemon: &impl Daemon) -> Result<DaemonStatus, UserError> {
-        let deadline = Deadline::after(PATIENCE);
+    pub(crate) async fn query_with_retries(daemon: &impl Daemon) -> Result<DaemonStatus, UserError> {
+        let deadline = Deadline::after(RETRY_TIMEOUT);
         loop {
-            let answer = DaemonStatus::ask(daemon).await;
-            if answer.is_ok() || deadline.has_passed() {
-                return answer;
+            let response = DaemonStatus::query(daemon).await;
+            if response.is_ok() || deadline.has_passed() {
+                return response;
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 
@@ -44,9 +44,9 @@ impl DaemonStatus {
         // The leader writes the version to the node's record, which proves that it receives heartbeats from this very
         // daemon. No record matches the hostname of a host that was renamed after joining.
         let mut own_records = cluster.nodes.iter().filter(|node| node.hostname == own.hostname);
-        let is_heard = own_records.all(|node| node.version == own.version);
+        let is_registered = own_records.all(|node| node.version == own.version);
         DaemonStatus {
-            is_ready: cluster.quorum && is_heard && works(own.status()),
+            is_ready: cluster.quorum && is_registered && is_operational(own.status()),
             feature_level: cluster.initialized.then_some(cluster.feature_level),
             version: own.version,
         }
@@ -54,7 +54,7 @@ impl DaemonStatus {
 }
 
 /// Returns whether a node in this state sends heartbeats and runs its containers.
-pub(crate) fn works(state: NodeState) -> bool {
+pub(crate) fn is_operational(state: NodeState) -> bool {
     match state {
         NodeState::Ready | NodeState::Draining | NodeState::DrainTimeout => true,
         NodeState::Unspecified
@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_is_ready_with_a_majority_that_lists_its_version() {
+    fn a_node_is_ready_with_a_quorum_that_lists_its_version() {
         for (state, quorum, listed_name, listed_version, is_ready) in [
             (NodeState::Ready, true, "a", "2", true),
             (NodeState::Draining, true, "a", "2", true),

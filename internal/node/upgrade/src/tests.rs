@@ -2,11 +2,11 @@
 
 mod cluster;
 mod files;
+mod health_check;
 mod node;
 mod packages;
-mod probation;
 pub(crate) mod server;
-mod turns;
+mod upgrade_lock;
 mod verification;
 mod versions;
 
@@ -23,17 +23,17 @@ const LEVEL: u32 = 7;
 
 /// `jaco self-upgrade`.
 const PLAIN: Request = Request {
-    url: server::FOLDER,
+    url: server::RELEASE_URL,
     allow_downgrade: false,
-    on_package: OnPackage::Refuse,
-    without_majority: false,
-    download_limit: Duration::from_secs(300),
-    requested_as: None,
+    on_package: OnPackage::Reject,
+    without_quorum: false,
+    download_timeout: Duration::from_secs(300),
+    request_id: None,
 };
 /// `jaco self-upgrade --force`.
-const FORCED: Request = Request { on_package: OnPackage::Overwrite, without_majority: true, ..PLAIN };
+const FORCED: Request = Request { on_package: OnPackage::Overwrite, without_quorum: true, ..PLAIN };
 /// The upgrade helper.
-const REQUESTED: Request = Request { on_package: OnPackage::InstallPackage, requested_as: Some(42), ..PLAIN };
+const REQUESTED: Request = Request { on_package: OnPackage::InstallPackage, request_id: Some(42), ..PLAIN };
 
 fn restarted(from: &str, to: &str) -> Result<Outcome, UserError> {
     Ok(Outcome { from: from.into(), to: to.into(), restarted: true, rolled_back: false })

@@ -6,21 +6,21 @@ use jaco_client::Deadline;
 use jaco_proto::v1::UpgradeOutcome;
 use jaco_types::{ClusterMeta, ErrorCode, UserError};
 
-use crate::error::{InstallationError, ProbationError, UpgradeError, WayBackError};
+use crate::error::{HealthCheckError, InstallationError, RollbackError, UpgradeError};
+use crate::health_check::{self, HealthCheck};
 use crate::installation::{Installation, Installed};
 use crate::layout::Layout;
 use crate::machine::{Download, Machine};
 use crate::package::PackageManager;
-use crate::probation::{self, Probation};
 use crate::release::{Release, VerifiedFile};
 use crate::rules::{self, StoredLevel};
 use crate::status::DaemonStatus;
 
 /// The timeout for a call that acquires or releases the upgrade lock.
-const CALL_LIMIT: Duration = Duration::from_secs(20);
+const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a package upgrade waits for a quorum, which another node's restart may briefly break.
-const MAJORITY_LIMIT: Duration = Duration::from_secs(90);
-const TURN_PAUSE: Duration = Duration::from_secs(1);
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(90);
+const LOCK_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The release to install, and how.
 #[derive(Debug, Clone, Copy)]
@@ -32,19 +32,19 @@ pub struct Request<'a> {
     /// How to handle binaries that belong to a package.
     pub on_package: OnPackage,
     /// Whether to proceed if the cluster can neither grant the upgrade lock nor report its feature level.
-    pub without_majority: bool,
+    pub without_quorum: bool,
     /// The total timeout for all downloads.
-    pub download_limit: Duration,
+    pub download_timeout: Duration,
     /// The ID of the cluster's request for this upgrade, if any. The upgrade lock is then acquired first, so that every
     /// failure is reported to the cluster.
-    pub requested_as: Option<u64>,
+    pub request_id: Option<u64>,
 }
 
 /// How to handle binaries that belong to a package.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OnPackage {
     /// The upgrade is rejected.
-    Refuse,
+    Reject,
     /// The package manager installs the release's package.
     InstallPackage,
     /// The files are replaced, bypassing the package manager.
@@ -77,11 +77,11 @@ pub async fn install(
     download: &impl Download,
 ) -> Result<Outcome, UserError> {
     let mut upgrader = Upgrader::open(layout, machine).await?;
-    if let Some(id) = request.requested_as {
-        upgrader.take_turn(id).await?;
+    if let Some(id) = request.request_id {
+        upgrader.acquire_lock(id).await?;
     }
-    let ended = upgrader.install(request, download).await;
-    upgrader.finish(ended).await
+    let result = upgrader.install(request, download).await;
+    upgrader.finish(result).await
 }
 
 /// Restarts the daemon after a package has replaced the binaries, and rolls back if the daemon fails.
@@ -92,86 +92,86 @@ pub async fn install(
 /// # Errors
 /// `conflict` while another process is upgrading this node; `upgrade_failed`.
 pub async fn restart_after_package(
-    turn_limit: Duration,
+    lock_timeout: Duration,
     layout: &Layout,
     machine: &impl Machine,
 ) -> Result<Outcome, UserError> {
     let mut upgrader = Upgrader::open(layout, machine).await?;
     upgrader.find_package_versions().await;
-    if let Err(error) = upgrader.wait_for_turn(turn_limit).await {
+    if let Err(error) = upgrader.wait_for_lock(lock_timeout).await {
         machine.warn(&format!("restarting jacod without the upgrade lock: {}", error.message));
     }
-    let ended = upgrader.restart().await;
-    upgrader.finish(ended).await
+    let result = upgrader.restart().await;
+    upgrader.finish(result).await
 }
 
 /// One upgrade of this node. Holds the installation's file lock.
 struct Upgrader<'a, M> {
     machine: &'a M,
     installation: Installation<'a>,
-    before: Before,
+    initial_state: InitialState,
     /// The upgrade ID, while this node holds the cluster's upgrade lock.
-    turn: Option<u64>,
+    lock_id: Option<u64>,
     outcome: Outcome,
 }
 
 /// The state of the daemon before the upgrade.
-enum Before {
+enum InitialState {
     /// systemd is not running the daemon.
     Stopped,
     /// The daemon failed, and systemd has stopped restarting it.
     Failed,
     /// systemd is running or starting the daemon, but it does not respond.
-    Silent,
-    Answering(DaemonStatus),
+    Unresponsive,
+    Responsive(DaemonStatus),
 }
 
-impl Before {
-    async fn find(machine: &impl Machine) -> Before {
+impl InitialState {
+    async fn find(machine: &impl Machine) -> InitialState {
         // Querying a stopped daemon would start it.
         match machine.unit_property("ActiveState").await.as_str() {
             "active" | "activating" => {}
-            "failed" => return Before::Failed,
-            _ => return Before::Stopped,
+            "failed" => return InitialState::Failed,
+            _ => return InitialState::Stopped,
         }
-        match DaemonStatus::ask_patiently(machine).await {
-            Ok(daemon) => Before::Answering(daemon),
+        match DaemonStatus::query_with_retries(machine).await {
+            Ok(daemon) => InitialState::Responsive(daemon),
             // The upgrade may be what repairs the daemon.
             Err(error) => {
-                warn_of_missing_turn(machine, &error);
-                Before::Silent
+                warn_without_lock(machine, &error);
+                InitialState::Unresponsive
             }
         }
     }
 
     fn status(&self) -> Option<&DaemonStatus> {
         match self {
-            Before::Answering(daemon) => Some(daemon),
-            Before::Stopped | Before::Failed | Before::Silent => None,
+            InitialState::Responsive(daemon) => Some(daemon),
+            InitialState::Stopped | InitialState::Failed | InitialState::Unresponsive => None,
         }
     }
 
     fn is_stopped(&self) -> bool {
-        matches!(self, Before::Stopped | Before::Failed)
+        matches!(self, InitialState::Stopped | InitialState::Failed)
     }
 
     fn feature_level(&self) -> Option<u32> {
         self.status()?.feature_level
     }
 
-    fn stored_level(&self, without_majority: bool) -> StoredLevel {
+    fn stored_level(&self, without_quorum: bool) -> StoredLevel {
         match self.feature_level() {
             Some(level) => StoredLevel::Known(level),
-            None if without_majority && !self.is_stopped() => StoredLevel::LetProbationDecide,
+            None if without_quorum && !self.is_stopped() => StoredLevel::DeferToHealthCheck,
             None => StoredLevel::Unknown,
         }
     }
 
-    fn judge_installed(&self, installed_version: &str) -> Installed {
+    fn classify_installed(&self, installed_version: &str) -> Installed {
         match self {
-            Before::Stopped => Installed::InUse,
-            Before::Answering(daemon) if daemon.version == installed_version => Installed::InUse,
-            Before::Answering(_) | Before::Failed | Before::Silent => Installed::Unproven,
+            InitialState::Stopped => Installed::InUse,
+            InitialState::Responsive(daemon) if daemon.version == installed_version => Installed::InUse,
+            InitialState::Responsive(_) | InitialState::Failed | InitialState::Unresponsive => Installed::Unproven,
         }
     }
 }
@@ -179,33 +179,39 @@ impl Before {
 impl<'a, M: Machine> Upgrader<'a, M> {
     async fn open(layout: &'a Layout, machine: &'a M) -> Result<Self, InstallationError> {
         let installation = Installation::lock(layout)?;
-        let before = Before::find(machine).await;
-        let from = before.status().map(|daemon| daemon.version.clone()).unwrap_or_default();
-        Ok(Upgrader { machine, installation, before, turn: None, outcome: Outcome { from, ..Outcome::default() } })
+        let initial_state = InitialState::find(machine).await;
+        let from = initial_state.status().map(|daemon| daemon.version.clone()).unwrap_or_default();
+        Ok(Upgrader {
+            machine,
+            installation,
+            initial_state,
+            lock_id: None,
+            outcome: Outcome { from, ..Outcome::default() },
+        })
     }
 
     async fn install(&mut self, request: &Request<'_>, download: &impl Download) -> Result<(), UpgradeError> {
         let package_manager = self.package_manager(request.on_package).await?;
-        let deadline = Deadline::after(request.download_limit);
+        let deadline = Deadline::after(request.download_timeout);
         let release = Release::open(request.url, &self.installation.layout.key_file, download, deadline).await?;
-        let version = &release.label.version;
+        let version = &release.metadata.version;
         let installed_version = self.installation.version(self.machine).await?;
-        if self.before.status().is_none() {
+        if self.initial_state.status().is_none() {
             self.outcome.from = installed_version.clone();
         }
         self.outcome.to = version.clone();
 
-        let installed = self.before.judge_installed(&installed_version);
+        let installed = self.initial_state.classify_installed(&installed_version);
         if installed == Installed::InUse && installed_version == *version {
             return Ok(());
         }
-        let stored_level = self.before.stored_level(request.without_majority);
-        rules::check(&self.outcome.from, stored_level, &release.label, request.allow_downgrade)?;
+        let stored_level = self.initial_state.stored_level(request.without_quorum);
+        rules::check(&self.outcome.from, stored_level, &release.metadata, request.allow_downgrade)?;
 
         let name = package_manager.map_or_else(|| release.tarball(), |manager| manager.package(version));
         self.machine.note(&format!("Downloading {name}"));
         let file = release.download(name, download, deadline).await?;
-        self.require_turn(request.without_majority).await?;
+        self.require_lock(request.without_quorum).await?;
 
         self.machine.ignore_signals();
         match package_manager {
@@ -216,7 +222,7 @@ impl<'a, M: Machine> Upgrader<'a, M> {
 
     /// Determines the old and new versions after a package has replaced the files.
     async fn find_package_versions(&mut self) {
-        if self.before.status().is_none() {
+        if self.initial_state.status().is_none() {
             self.outcome.from = self.installation.previous_version(self.machine).await.unwrap_or_default();
         }
         // The package also installed this binary, so its version stands in for that of a `jacod` that cannot run.
@@ -228,7 +234,7 @@ impl<'a, M: Machine> Upgrader<'a, M> {
     async fn package_manager(&self, on_package: OnPackage) -> Result<Option<PackageManager>, InstallationError> {
         let Some(owner) = PackageManager::owner(self.installation.layout, self.machine).await else { return Ok(None) };
         match on_package {
-            OnPackage::Refuse => Err(InstallationError::Packaged { package_manager: owner.as_str() }),
+            OnPackage::Reject => Err(InstallationError::Packaged { package_manager: owner.as_str() }),
             OnPackage::InstallPackage => Ok(Some(owner)),
             OnPackage::Overwrite => Ok(None),
         }
@@ -244,7 +250,7 @@ impl<'a, M: Machine> Upgrader<'a, M> {
             let is_untouched = self.installation.version(self.machine).await.is_ok_and(|found| found == version_before);
             // Untested binaries must not stay installed for the next boot.
             if !is_untouched {
-                self.installation.go_back().ok();
+                self.installation.roll_back().ok();
             }
             return Err(error.into());
         }
@@ -269,71 +275,72 @@ impl<'a, M: Machine> Upgrader<'a, M> {
     /// check fails.
     async fn restart(&mut self) -> Result<(), UpgradeError> {
         self.machine.ignore_signals();
-        if self.before.is_stopped() {
+        if self.initial_state.is_stopped() {
             self.machine.reload_units().await.ok();
             return Ok(());
         }
-        let Err(reason) = self.put_on_probation().await else { return Ok(()) };
+        let Err(reason) = self.check_health().await else { return Ok(()) };
         self.machine.note("The new daemon failed the post-upgrade health check; rolling back");
-        let way_back = self.go_back().await;
-        self.outcome.rolled_back = way_back.is_ok();
+        let rollback = self.roll_back().await;
+        self.outcome.rolled_back = rollback.is_ok();
         let version = self.outcome.to.clone();
-        Err(UpgradeError::Probation { version, reason: Box::new(reason), way_back: Box::new(way_back) })
+        Err(UpgradeError::HealthCheck { version, reason: Box::new(reason), rollback: Box::new(rollback) })
     }
 
-    async fn put_on_probation(&mut self) -> Result<(), ProbationError> {
-        let version = self.installation.version(self.machine).await.map_err(ProbationError::Program)?;
+    async fn check_health(&mut self) -> Result<(), HealthCheckError> {
+        let version = self.installation.version(self.machine).await.map_err(HealthCheckError::Binary)?;
         self.machine.note(&format!("Restarting jacod with version {version}; containers keep running"));
         self.outcome.to = version;
         self.outcome.restarted = true;
-        let was_ready = self.before.status().is_some_and(|daemon| daemon.is_ready);
-        Probation { version: &self.outcome.to, must_be_ready: was_ready }.run(self.machine).await
+        let was_ready = self.initial_state.status().is_some_and(|daemon| daemon.is_ready);
+        HealthCheck { version: &self.outcome.to, must_be_ready: was_ready }.run(self.machine).await
     }
 
     /// Returns the version that is running after the rollback.
-    async fn go_back(&self) -> Result<String, WayBackError> {
-        self.installation.go_back().map_err(WayBackError::Files)?;
-        probation::restart_previous(self.machine).await
+    async fn roll_back(&self) -> Result<String, RollbackError> {
+        self.installation.roll_back().map_err(RollbackError::Files)?;
+        health_check::restart_previous(self.machine).await
     }
 
     /// Acquires or renews the cluster's upgrade lock. Does nothing if the daemon did not respond, or if its cluster
     /// does not support the lock.
-    async fn take_turn(&mut self, id: u64) -> Result<(), UserError> {
-        let has_turns = self.before.feature_level().is_some_and(|level| level >= ClusterMeta::UPGRADES_LEVEL);
-        if !has_turns {
+    async fn acquire_lock(&mut self, id: u64) -> Result<(), UserError> {
+        let supports_lock =
+            self.initial_state.feature_level().is_some_and(|level| level >= ClusterMeta::UPGRADES_LEVEL);
+        if !supports_lock {
             return Ok(());
         }
-        let id = self.turn.unwrap_or(id);
-        self.machine.take_turn(id, CALL_LIMIT).await?;
-        self.turn = Some(id);
+        let id = self.lock_id.unwrap_or(id);
+        self.machine.acquire_upgrade_lock(id, CALL_TIMEOUT).await?;
+        self.lock_id = Some(id);
         // Refresh the status, because the wait for the lock may have been long.
-        if let Ok(daemon) = DaemonStatus::ask(self.machine).await {
-            self.before = Before::Answering(daemon);
+        if let Ok(daemon) = DaemonStatus::query(self.machine).await {
+            self.initial_state = InitialState::Responsive(daemon);
         }
         Ok(())
     }
 
     /// `without_quorum` tolerates a cluster that cannot respond, but never takes the lock from another node.
-    async fn require_turn(&mut self, without_majority: bool) -> Result<(), UserError> {
-        let Err(error) = self.take_turn(rand::random()).await else { return Ok(()) };
-        let another_node_has_it = error.code == ErrorCode::Conflict;
-        if another_node_has_it || !without_majority {
+    async fn require_lock(&mut self, without_quorum: bool) -> Result<(), UserError> {
+        let Err(error) = self.acquire_lock(rand::random()).await else { return Ok(()) };
+        let is_held_elsewhere = error.code == ErrorCode::Conflict;
+        if is_held_elsewhere || !without_quorum {
             return Err(error);
         }
         // The release may be exactly what restores the quorum.
-        warn_of_missing_turn(self.machine, &error);
+        warn_without_lock(self.machine, &error);
         Ok(())
     }
 
-    async fn wait_for_turn(&mut self, limit: Duration) -> Result<(), UserError> {
+    async fn wait_for_lock(&mut self, timeout: Duration) -> Result<(), UserError> {
         let id = rand::random();
-        let deadline = Deadline::after(limit);
-        let majority_deadline = Deadline::after(MAJORITY_LIMIT);
+        let deadline = Deadline::after(timeout);
+        let quorum_deadline = Deadline::after(QUORUM_TIMEOUT);
         let mut has_waited = false;
-        while let Err(error) = self.take_turn(id).await {
-            let another_node_has_it = error.code == ErrorCode::Conflict;
-            let majority_may_return = error.code.retryable() && !majority_deadline.has_passed();
-            let may_wait = another_node_has_it || majority_may_return;
+        while let Err(error) = self.acquire_lock(id).await {
+            let is_held_elsewhere = error.code == ErrorCode::Conflict;
+            let quorum_may_return = error.code.retryable() && !quorum_deadline.has_passed();
+            let may_wait = is_held_elsewhere || quorum_may_return;
             if !may_wait || deadline.has_passed() {
                 return Err(error);
             }
@@ -341,17 +348,17 @@ impl<'a, M: Machine> Upgrader<'a, M> {
                 self.machine.note("Waiting for another node to finish upgrading");
                 has_waited = true;
             }
-            tokio::time::sleep(TURN_PAUSE).await;
+            tokio::time::sleep(LOCK_RETRY_DELAY).await;
         }
         Ok(())
     }
 
     /// Reports the outcome to the cluster, which releases the upgrade lock.
-    async fn finish(self, ended: Result<(), UpgradeError>) -> Result<Outcome, UserError> {
-        let failure = ended.err().map(UserError::from);
-        if let Some(id) = self.turn {
+    async fn finish(self, result: Result<(), UpgradeError>) -> Result<Outcome, UserError> {
+        let failure = result.err().map(UserError::from);
+        if let Some(id) = self.lock_id {
             let report = self.outcome.report(failure.as_ref());
-            if let Err(error) = self.machine.end_turn(id, report, CALL_LIMIT).await {
+            if let Err(error) = self.machine.release_upgrade_lock(id, report, CALL_TIMEOUT).await {
                 self.machine.warn(&format!(
                     "cannot release the upgrade lock, so other nodes must wait up to 10 minutes for it: {}",
                     error.message
@@ -382,6 +389,6 @@ impl Outcome {
     }
 }
 
-fn warn_of_missing_turn(machine: &impl Machine, cause: &UserError) {
+fn warn_without_lock(machine: &impl Machine, cause: &UserError) {
     machine.warn(&format!("continuing without the upgrade lock: {}", cause.message));
 }

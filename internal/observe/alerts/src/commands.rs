@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use jaco_controlplane::Sealing;
+use jaco_controlplane::Encryption;
 use jaco_proto::v1;
 use jaco_state::{Growth, Transaction, View};
 use jaco_types::{AlertSilence, AlertTarget, ClusterMeta, DeploymentName, TargetTest, UserError};
@@ -14,7 +14,7 @@ use crate::target::Target;
 const MAX_TARGETS: usize = 16;
 const MAX_SILENCES: usize = 100;
 /// A forgotten silence must eventually expire.
-const LONGEST_SILENCE: Duration = Duration::from_hours(30 * 24);
+const MAX_SILENCE: Duration = Duration::from_hours(30 * 24);
 
 /// A change to the targets or silences. It does not implement `Debug`, because URLs are secrets.
 pub enum Command {
@@ -35,7 +35,7 @@ impl Command {
     pub(crate) fn plan(
         &self,
         view: &View,
-        sealing: &Sealing,
+        encryption: &Encryption,
         identity: &str,
         now_ms: u64,
     ) -> Result<Transaction, UserError> {
@@ -44,7 +44,7 @@ impl Command {
         }
         let mut transaction = Transaction::new(identity);
         match self {
-            Command::Add(request) => add(&mut transaction, view, sealing, request, now_ms)?,
+            Command::Add(request) => add(&mut transaction, view, encryption, request, now_ms)?,
             Command::Remove(name) => {
                 let version =
                     view.version::<AlertTarget>(name).ok_or_else(|| AlertError::NoSuchTarget(name.clone()))?;
@@ -69,7 +69,7 @@ impl Command {
 fn add(
     transaction: &mut Transaction,
     view: &View,
-    sealing: &Sealing,
+    encryption: &Encryption,
     request: &v1::AddAlertTargetRequest,
     now_ms: u64,
 ) -> Result<(), UserError> {
@@ -84,10 +84,10 @@ fn add(
     if view.count::<AlertTarget>() >= MAX_TARGETS {
         return Err(AlertError::TooManyTargets { limit: MAX_TARGETS }.into());
     }
-    let unsealed = |reason: String| AlertError::Unsealed { reason };
-    let text = serde_json::to_string(&target).map_err(|error| unsealed(error.to_string()))?;
-    let settings = sealing.keyring_for(transaction, view)?.seal_text::<AlertTarget>(name, &text.into());
-    let settings = settings.map_err(|error| unsealed(error.to_string()))?;
+    let encryption_failed = |reason: String| AlertError::EncryptionFailed { reason };
+    let text = serde_json::to_string(&target).map_err(|error| encryption_failed(error.to_string()))?;
+    let settings = encryption.keyring_for(transaction, view)?.encrypt_text::<AlertTarget>(name, &text.into());
+    let settings = settings.map_err(|error| encryption_failed(error.to_string()))?;
     transaction.check_unchanged::<AlertTarget>(name.clone(), None).within_quota(Growth::default());
     transaction.audit("alert_target_add", [("target", name.as_str()), ("service", request.service.as_str())]);
     let (name, service) = (name.clone(), request.service.clone());
@@ -96,7 +96,7 @@ fn add(
 }
 
 /// Records each target's test result. Skips targets that were replaced in the meantime.
-pub(crate) fn note_tests(
+pub(crate) fn record_tests(
     view: &View,
     identity: &str,
     results: &[(&AlertTarget, Option<String>)],
@@ -115,7 +115,7 @@ pub(crate) fn note_tests(
 }
 
 fn check_length(length: Duration) -> Result<u64, AlertError> {
-    if length > LONGEST_SILENCE {
+    if length > MAX_SILENCE {
         return Err(AlertError::SilenceTooLong);
     }
     Ok(length.as_millis() as u64)
@@ -131,11 +131,11 @@ fn begin_silence(
         return Err(AlertError::UnknownSubject(silence.subject));
     }
     let others = view.list::<AlertSilence>().filter(|other| other.subject != silence.subject);
-    let (in_force, over): (Vec<_>, Vec<_>) = others.partition(|other| other.until_ms > now_ms);
-    if in_force.len() >= MAX_SILENCES {
+    let (active, expired): (Vec<_>, Vec<_>) = others.partition(|other| other.until_ms > now_ms);
+    if active.len() >= MAX_SILENCES {
         return Err(AlertError::TooManySilences { limit: MAX_SILENCES });
     }
-    for AlertSilence { subject, .. } in over {
+    for AlertSilence { subject, .. } in expired {
         transaction.check_unchanged::<AlertSilence>(subject.clone(), view.version::<AlertSilence>(subject));
         transaction.delete::<AlertSilence>(subject.clone());
     }

@@ -24,7 +24,7 @@ pub(crate) enum AlertError {
     #[error("{0}")]
     InvalidSettings(String),
     #[error("cannot encrypt the alert target's settings")]
-    Unsealed { reason: String },
+    EncryptionFailed { reason: String },
     #[error("a cluster can have at most {limit} alert targets; `jaco alert list` shows them")]
     TooManyTargets { limit: usize },
     #[error("a cluster can have at most {limit} silences; `jaco alert list` shows them")]
@@ -56,7 +56,7 @@ impl From<AlertError> for UserError {
             AlertError::OlderNode => UserError::new(ErrorCode::VersionIncompatible, text),
             AlertError::NoTargets | AlertError::NoSuchTarget(_) => UserError::new(ErrorCode::AlertTargetNotFound, text),
             AlertError::NameTaken(_) => UserError::new(ErrorCode::NameConflict, text),
-            AlertError::Unsealed { reason } => UserError::internal(text, reason),
+            AlertError::EncryptionFailed { reason } => UserError::internal(text, reason),
             AlertError::TooManyTargets { limit } | AlertError::TooManySilences { limit } => {
                 UserError::new(ErrorCode::RequestTooLarge, text).with("limit", limit)
             }

@@ -22,10 +22,10 @@
 //! A node without a quorum runs a second, in-memory tracker for that one problem.
 
 mod commands;
-mod courier;
 mod error;
 mod list;
 mod message;
+mod notifier;
 mod outbox;
 mod sending;
 mod silence;
@@ -36,8 +36,8 @@ mod timing;
 mod tracker;
 
 pub use commands::Command;
-pub use courier::{Courier, NetworkCourier, Undelivered};
 pub use list::list;
 pub use message::Message;
+pub use notifier::{DeliveryError, NetworkNotifier, Notifier};
 pub use sending::{Alerts, Parts};
 pub use target::Target;

@@ -32,10 +32,10 @@ pub fn list(view: &View, with_hosts: bool, now_ms: u64) -> v1::AlertList {
         is_silenced: silences.cover(alert),
     };
     let silence = |AlertSilence { subject, until_ms, identity }| v1::AlertSilence { subject, until_ms, identity };
-    let open = state.into_iter().flat_map(|state| state.alerts.values()).filter(|alert| alert.ended_at_ms.is_none());
+    let firing = state.into_iter().flat_map(|state| state.alerts.values()).filter(|alert| alert.ended_at_ms.is_none());
     v1::AlertList {
         targets: view.list().map(target).collect(),
-        alerts: open.map(alert).collect(),
+        alerts: firing.map(alert).collect(),
         silences: view
             .list::<AlertSilence>()
             .filter(|silence| silence.until_ms > now_ms)
@@ -47,8 +47,8 @@ pub fn list(view: &View, with_hosts: bool, now_ms: u64) -> v1::AlertList {
 
 /// Returns the target's last failure. A test result that the leader has not processed yet takes precedence.
 fn failure(state: Option<&AlertState>, target: &AlertTarget) -> Option<String> {
-    let heeded = state.and_then(|state| state.tests.get(&target.id()));
-    match target.last_test.as_ref().filter(|test| heeded != Some(&test.number)) {
+    let processed = state.and_then(|state| state.tests.get(&target.id()));
+    match target.last_test.as_ref().filter(|test| processed != Some(&test.number)) {
         Some(test) => test.failure.clone(),
         None => Some(state?.failures.get(&target.id())?.reason.clone()),
     }

@@ -6,12 +6,12 @@ use serde_json::{Value, json};
 
 const MAX_TITLE_CHARACTERS: usize = 120;
 /// The space reserved for the line that counts the omitted alerts.
-const LAST_LINE_ROOM: usize = 100;
+const LAST_LINE_RESERVE: usize = 100;
 
 /// What a notice reports about its alert, in the order used in a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Stage {
-    Open,
+    Firing,
     /// The alert was a warning, and has become critical.
     Escalated,
     Repeated,
@@ -56,7 +56,7 @@ impl Notice {
         let severity = if *is_critical { "CRITICAL" } else { "WARNING" };
         let since = time_text(*since_ms);
         match self.stage {
-            Stage::Open => format!("{severity}: {what} (since {since})"),
+            Stage::Firing => format!("{severity}: {what} (since {since})"),
             Stage::Escalated => format!("NOW {severity}: {what} (since {since})"),
             Stage::Repeated => format!("STILL {severity}: {what} (since {since})"),
             Stage::Resolved => {
@@ -68,7 +68,7 @@ impl Notice {
     fn lines(&self) -> Vec<String> {
         let mut lines = vec![self.headline()];
         if self.stage != Stage::Resolved {
-            lines.extend(self.alert.effects.values().map(|effect| format!("  symptom: {effect}")));
+            lines.extend(self.alert.effects.values().map(|symptom| format!("  symptom: {symptom}")));
             lines.extend((self.alert.more_effects > 0).then(|| format!("  and {} more", self.alert.more_effects)));
             lines.push(format!("  to do: {}", self.alert.advice));
         }
@@ -78,7 +78,7 @@ impl Notice {
 
 impl Message {
     /// Returns the prefix that identifies the cluster in a message.
-    pub(crate) fn origin(&self) -> String {
+    pub(crate) fn prefix(&self) -> String {
         if self.is_restored {
             format!("[{}, restored on {}]", self.cluster, self.sender)
         } else {
@@ -86,7 +86,7 @@ impl Message {
         }
     }
 
-    pub(crate) fn has_open(&self) -> bool {
+    pub(crate) fn has_firing(&self) -> bool {
         self.notices.iter().any(|notice| notice.stage != Stage::Resolved)
     }
 
@@ -96,9 +96,9 @@ impl Message {
 
     /// Returns a short, one-line title.
     pub(crate) fn title(&self) -> String {
-        let Some(first) = self.notices.first() else { return format!("{} Test alert", self.origin()) };
+        let Some(first) = self.notices.first() else { return format!("{} Test alert", self.prefix()) };
         let stage = match first.stage {
-            Stage::Open => "",
+            Stage::Firing => "",
             Stage::Escalated => "Now critical: ",
             Stage::Repeated => "Still firing: ",
             Stage::Resolved => "Resolved: ",
@@ -109,7 +109,7 @@ impl Message {
         }
         let more =
             if self.notices.len() > 1 { format!(" (and {} more)", self.notices.len() - 1) } else { String::new() };
-        format!("{} {stage}{what}{more}", self.origin())
+        format!("{} {stage}{what}{more}", self.prefix())
     }
 
     /// Returns the body, within `limit` as measured by `length`. If the full text does not fit, it is reduced to
@@ -118,20 +118,20 @@ impl Message {
         if self.notices.is_empty() {
             return format!("This is a test alert from {}. Alerts for this cluster will be sent here.", self.sender);
         }
-        let whole = Vec::from_iter(self.notices.iter().map(|notice| notice.lines().join("\n"))).join("\n\n");
-        if length(&whole) <= limit {
-            return whole;
+        let full_text = Vec::from_iter(self.notices.iter().map(|notice| notice.lines().join("\n"))).join("\n\n");
+        if length(&full_text) <= limit {
+            return full_text;
         }
         let mut text = String::new();
-        let mut left_out = self.notices.len();
+        let mut omitted = self.notices.len();
         for headline in self.notices.iter().map(Notice::headline) {
-            if length(&text) + length(&headline) + LAST_LINE_ROOM > limit {
+            if length(&text) + length(&headline) + LAST_LINE_RESERVE > limit {
                 break;
             }
             text += &(headline + "\n");
-            left_out -= 1;
+            omitted -= 1;
         }
-        let more = if left_out > 0 { format!("And {left_out} more. ") } else { String::new() };
+        let more = if omitted > 0 { format!("And {omitted} more. ") } else { String::new() };
         format!("{text}{more}Run `jaco status` for details.")
     }
 
@@ -139,7 +139,7 @@ impl Message {
     pub(crate) fn json(&self) -> Value {
         let alert = |Notice { stage, alert, .. }: &Notice| {
             let state = match stage {
-                Stage::Open => "open",
+                Stage::Firing => "open",
                 Stage::Escalated => "escalated",
                 Stage::Repeated => "repeated",
                 Stage::Resolved => "resolved",

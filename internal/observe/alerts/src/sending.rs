@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use jaco_controlplane::Sealing;
-use jaco_problems::{Findings, Lookout, Selection};
+use jaco_controlplane::Encryption;
+use jaco_problems::{Findings, ProblemDetector, Selection};
 use jaco_proto::v1;
 use jaco_state::{
     BoxFuture, Clock, Leadership, RequestId, Retry, Store, Transaction, UpdateError, View, commit, update,
@@ -14,17 +14,17 @@ use jaco_state::{
 use jaco_types::{Actor, AlertState, AlertTarget, CLUSTER_KEY, Hostname, UserError};
 use tokio::time::{Instant, sleep_until};
 
-use crate::commands::{Command, note_tests};
-use crate::courier::{Courier, Undelivered};
+use crate::commands::{Command, record_tests};
 use crate::error::AlertError;
 use crate::message::{Message, Notice, cluster_name, is_restored};
-use crate::outbox::{Outbox, Parcel};
+use crate::notifier::{DeliveryError, Notifier};
+use crate::outbox::{Delivery, Outbox};
 use crate::silence::Silences;
 use crate::target::{Service, Target};
 use crate::tracker::{Now, Tracker};
 
 /// The time between two checks for problems.
-const TICK: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The dependencies of [`Alerts`].
 pub struct Parts {
@@ -33,13 +33,13 @@ pub struct Parts {
     /// Holds the targets, the silences and the alert state.
     pub store: Arc<dyn Store>,
     /// Decrypts the targets' settings.
-    pub sealing: Sealing,
+    pub encryption: Encryption,
     /// The clock.
     pub clock: Arc<dyn Clock>,
     /// Detects the problems.
-    pub lookout: Arc<Lookout>,
+    pub detector: Arc<ProblemDetector>,
     /// Delivers the messages.
-    pub courier: Arc<dyn Courier>,
+    pub notifier: Arc<dyn Notifier>,
 }
 
 /// The alerting service of one node. Cheap to clone.
@@ -48,21 +48,21 @@ pub struct Alerts(Arc<Parts>);
 
 /// A set of alerts and their delivery state.
 #[derive(Default)]
-struct Desk {
+struct Pipeline {
     tracker: Tracker,
     outbox: Outbox,
 }
 
-impl Desk {
+impl Pipeline {
     /// Waits until the next check is due or a delivery finishes. A successful notification should be stored
     /// immediately.
     async fn wait(&mut self, clock: &dyn Clock, until: Instant) {
         tokio::select! {
             () = sleep_until(until) => {}
-            (parcel, outcome) = self.outbox.next() => {
-                self.outbox.settle(&parcel, &outcome, clock.now_ms());
+            (outgoing, outcome) = self.outbox.next() => {
+                self.outbox.record_result(&outgoing, &outcome, clock.now_ms());
                 if outcome.is_ok() {
-                    self.tracker.told(&parcel.target, &parcel.notices, clock.now_ms());
+                    self.tracker.mark_notified(&outgoing.target, &outgoing.notices, clock.now_ms());
                 }
             }
         }
@@ -81,111 +81,112 @@ impl Alerts {
 
     /// Sends alerts. It never returns, and must not run twice concurrently. Without any target, it only polls for one.
     pub async fn run(&self) {
-        tokio::join!(self.speak_for_cluster(), self.speak_for_node());
+        tokio::join!(self.run_cluster_alerts(), self.run_node_alerts());
     }
 
-    async fn speak_for_cluster(&self) {
-        let mut desk = Desk::default();
-        let mut desk_term = None;
+    async fn run_cluster_alerts(&self) {
+        let mut pipeline = Pipeline::default();
+        let mut pipeline_term = None;
         loop {
-            let next_look = Instant::now() + TICK;
+            let next_check = Instant::now() + CHECK_INTERVAL;
             let view = self.0.store.view();
             let has_work = view.count::<AlertTarget>() > 0 || view.count::<AlertState>() > 0;
             drop(view);
             if let (Leadership::Leader { term }, true) = (self.0.store.leadership(), has_work) {
-                if desk_term != Some(term)
+                if pipeline_term != Some(term)
                     && let Ok(view) = self.0.store.linearizable_view().await
                 {
                     let AlertState { alerts, failures, tests } = view.get(CLUSTER_KEY).cloned().unwrap_or_default();
-                    (desk, desk_term) =
-                        (Desk { tracker: Tracker::new(alerts), outbox: Outbox::new(failures, tests) }, Some(term));
+                    (pipeline, pipeline_term) =
+                        (Pipeline { tracker: Tracker::new(alerts), outbox: Outbox::new(failures, tests) }, Some(term));
                 }
-                if desk_term == Some(term) {
-                    self.lead(&mut desk, term).await;
+                if pipeline_term == Some(term) {
+                    self.lead(&mut pipeline, term).await;
                 }
             } else if !has_work {
-                desk_term = None;
+                pipeline_term = None;
             }
-            desk.wait(&*self.0.clock, next_look).await;
+            pipeline.wait(&*self.0.clock, next_check).await;
         }
     }
 
-    async fn lead(&self, desk: &mut Desk, term: u64) {
+    async fn lead(&self, pipeline: &mut Pipeline, term: u64) {
         let view = self.0.store.view();
-        let findings = self.0.lookout.look(&view, Selection::default()).await;
+        let findings = self.0.detector.detect(&view, Selection::default()).await;
         for target in view.list::<AlertTarget>() {
             if let Some(test) = &target.last_test {
-                desk.outbox.heed(&target.id(), test, self.0.clock.now_ms());
+                pipeline.outbox.record_test(&target.id(), test, self.0.clock.now_ms());
             }
         }
-        self.follow(desk, &view, &findings, view.list::<AlertTarget>().collect());
+        self.dispatch(pipeline, &view, &findings, view.list::<AlertTarget>().collect());
         let has_targets = view.count::<AlertTarget>() > 0;
-        if has_targets && !desk.tracker.is_changed && !desk.outbox.is_changed {
+        if has_targets && !pipeline.tracker.is_changed && !pipeline.outbox.is_changed {
             return;
         }
         let mut transaction = Transaction::new(Actor::System);
         transaction.check_term(term);
         if has_targets {
-            let (failures, tests) = (desk.outbox.failures.clone(), desk.outbox.tests.clone());
-            transaction.put(AlertState { alerts: desk.tracker.alerts.clone(), failures, tests });
+            let (failures, tests) = (pipeline.outbox.failures.clone(), pipeline.outbox.tests.clone());
+            transaction.put(AlertState { alerts: pipeline.tracker.alerts.clone(), failures, tests });
         } else {
             transaction.delete::<AlertState>(CLUSTER_KEY);
         }
         match commit(&*self.0.store, transaction).await {
-            Ok(_) => (desk.tracker.is_changed, desk.outbox.is_changed) = (false, false),
+            Ok(_) => (pipeline.tracker.is_changed, pipeline.outbox.is_changed) = (false, false),
             // The next check retries. The cause, such as a full disk, is reported as a problem of its own.
             Err(error) => tracing::debug!(%error, "cannot store the alert state"),
         }
     }
 
-    async fn speak_for_node(&self) {
-        let mut desk = Desk::default();
+    async fn run_node_alerts(&self) {
+        let mut pipeline = Pipeline::default();
         loop {
-            let next_look = Instant::now() + TICK;
-            let problem = self.0.lookout.cut_off();
+            let next_check = Instant::now() + CHECK_INTERVAL;
+            let problem = self.0.detector.no_quorum_problem();
             let view = self.0.store.view();
-            let has_majority = problem.is_none();
+            let has_quorum = problem.is_none();
             let stored = view.get::<AlertState>(CLUSTER_KEY);
-            let gets_it = |target: &&AlertTarget| {
+            let should_notify = |target: &&AlertTarget| {
                 let is_gone =
                     stored.and_then(|state| state.failures.get(&target.id())).is_some_and(|failure| failure.is_final);
                 // If this node could not send while it was partitioned, the leader has already reported that.
-                let has_heard = desk.tracker.alerts.values().any(|alert| alert.told.contains_key(&target.id()));
+                let was_notified = pipeline.tracker.alerts.values().any(|alert| alert.told.contains_key(&target.id()));
                 !is_heartbeat(target)
                     && !is_gone
-                    && (!has_majority || has_heard || desk.outbox.is_sending_to(&target.id()))
+                    && (!has_quorum || was_notified || pipeline.outbox.is_sending_to(&target.id()))
             };
-            let targets = view.list::<AlertTarget>().filter(gets_it).collect();
-            self.follow(
-                &mut desk,
+            let targets = view.list::<AlertTarget>().filter(should_notify).collect();
+            self.dispatch(
+                &mut pipeline,
                 &view,
                 &Findings { problems: Vec::from_iter(problem), ..Findings::default() },
                 targets,
             );
             drop(view);
-            desk.wait(&*self.0.clock, next_look).await;
+            pipeline.wait(&*self.0.clock, next_check).await;
         }
     }
 
     /// Updates the alerts, and starts the deliveries that are due.
-    fn follow(&self, desk: &mut Desk, view: &View, findings: &Findings, targets: Vec<&AlertTarget>) {
+    fn dispatch(&self, pipeline: &mut Pipeline, view: &View, findings: &Findings, targets: Vec<&AlertTarget>) {
         let now = Now { wall_ms: self.0.clock.now_ms(), monotonic: self.0.clock.monotonic() };
         let silences = Silences::of(view, now.wall_ms);
-        let readers =
+        let recipients =
             BTreeSet::from_iter(targets.iter().filter(|target| !is_heartbeat(target)).map(|target| target.id()));
         let problems = findings.problems.iter().filter(|problem| !problem.is_of_preview(view)).cloned().collect();
-        desk.tracker.see(&Findings { problems, unseen: findings.unseen.clone() }, &silences, &readers, now);
-        desk.outbox.keep(&targets.iter().map(|target| target.id()).collect());
+        pipeline.tracker.update(&Findings { problems, unseen: findings.unseen.clone() }, &silences, &recipients, now);
+        pipeline.outbox.retain(&targets.iter().map(|target| target.id()).collect());
         for target in targets {
             let id = target.id();
-            if !desk.outbox.is_ready_for(&id) {
+            if !pipeline.outbox.is_ready_for(&id) {
                 continue;
             }
-            let notices = if is_heartbeat(target) { Vec::new() } else { desk.tracker.due(&id, &silences, now.wall_ms) };
+            let notices =
+                if is_heartbeat(target) { Vec::new() } else { pipeline.tracker.due(&id, &silences, now.wall_ms) };
             // Heartbeats from a restore test would hide an outage of the real cluster.
             if (is_heartbeat(target) && !is_restored(view)) || !notices.is_empty() {
                 let delivery = self.deliver(view, target, notices.clone());
-                desk.outbox.send(Parcel { target: id, notices }, delivery);
+                pipeline.outbox.send(Delivery { target: id, notices }, delivery);
             }
         }
     }
@@ -195,18 +196,18 @@ impl Alerts {
         view: &View,
         target: &AlertTarget,
         notices: Vec<Notice>,
-    ) -> BoxFuture<'static, Result<(), Undelivered>> {
-        let opened = || {
-            let text = self.0.sealing.keyring(view).ok()?.open_text(target, &target.settings).ok()?;
+    ) -> BoxFuture<'static, Result<(), DeliveryError>> {
+        let decrypted = || {
+            let text = self.0.encryption.keyring(view).ok()?.decrypt_text(target, &target.settings).ok()?;
             serde_json::from_str::<Target>(text.reveal()).ok()
         };
-        let Some(opened) = opened() else {
+        let Some(decrypted) = decrypted() else {
             let reason = format!("{} cannot decrypt the target's settings", self.0.hostname);
-            return Box::pin(std::future::ready(Err(Undelivered::Later(reason, None))));
+            return Box::pin(std::future::ready(Err(DeliveryError::Retryable(reason, None))));
         };
         let sender = self.0.hostname.to_string();
         let message = Message { cluster: cluster_name(view), is_restored: is_restored(view), sender, notices };
-        self.0.courier.deliver(opened, message)
+        self.0.notifier.deliver(decrypted, message)
     }
 
     /// Sends a test message from this node to one target, or to all targets if `name` is empty. The leader reads the
@@ -223,7 +224,7 @@ impl Alerts {
         let outcomes = join_all(targets.iter().map(|target| self.deliver(view, target, Vec::new()))).await;
         let reasons = outcomes.iter().map(|outcome| outcome.as_ref().err().map(|error| error.reason().to_owned()));
         let results = Vec::from_iter(targets.into_iter().zip(reasons));
-        let plan = |view: &View| Ok::<_, UserError>(note_tests(view, identity, &results));
+        let plan = |view: &View| Ok::<_, UserError>(record_tests(view, identity, &results));
         // The operator must receive the results even if the store rejects the write.
         if let Err(error) = update(&*self.0.store, Retry::default(), plan).await {
             tracing::warn!(%error, "cannot store the alert test result");
@@ -241,7 +242,7 @@ impl Alerts {
             if request.is_some_and(|request| view.commit_of(&request).is_some()) {
                 return Ok(None);
             }
-            let mut transaction = command.plan(view, &self.0.sealing, identity, self.0.clock.now_ms())?;
+            let mut transaction = command.plan(view, &self.0.encryption, identity, self.0.clock.now_ms())?;
             if let Some(request) = request {
                 transaction.request_id(request);
             }

@@ -1,6 +1,6 @@
 //! Defines an alert target with its secrets, and validates new targets. Does no I/O.
 
-use jaco_http_client::{host_and_port, login, parse_url};
+use jaco_http_client::{host_and_port, parse_url, url_credentials};
 use jaco_proto::v1;
 use lettre::message::Mailbox;
 use serde::{Deserialize, Serialize};
@@ -53,7 +53,7 @@ pub struct Target {
 /// The TLS mode of a connection to a mail server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum MailTls {
-    FromTheStart,
+    Implicit,
     StartTls,
     Off,
 }
@@ -61,9 +61,9 @@ pub(crate) enum MailTls {
 impl MailTls {
     pub(crate) fn of(url: &Url) -> Result<MailTls, String> {
         match (url.scheme(), url.query()) {
-            ("smtps", None) => Ok(MailTls::FromTheStart),
+            ("smtps", None) => Ok(MailTls::Implicit),
             ("smtp", None) => Ok(MailTls::StartTls),
-            ("smtp", Some("tls=off")) if login(url).is_none() => Ok(MailTls::Off),
+            ("smtp", Some("tls=off")) if url_credentials(url).is_none() => Ok(MailTls::Off),
             ("smtp", Some("tls=off")) => {
                 Err("passwords are never sent without TLS; remove either the credentials or ?tls=off".to_owned())
             }

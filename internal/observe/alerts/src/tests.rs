@@ -11,7 +11,7 @@ use jaco_types::{Alert, UserError};
 use crate::message::{Message, Notice, Stage};
 use crate::target::Target;
 
-fn addition(service: &str, url: &str) -> AddAlertTargetRequest {
+fn add_request(service: &str, url: &str) -> AddAlertTargetRequest {
     AddAlertTargetRequest { name: service.into(), service: service.into(), url: url.into(), ..Default::default() }
 }
 
@@ -20,7 +20,7 @@ pub(crate) fn target(
     url: &str,
     change: impl FnOnce(&mut AddAlertTargetRequest),
 ) -> Result<Target, UserError> {
-    let mut request = addition(service, url);
+    let mut request = add_request(service, url);
     change(&mut request);
     Ok(Target::check(&request)?)
 }
@@ -41,6 +41,6 @@ pub(crate) fn message(what: &str, count: usize) -> Message {
         effects: [("replicas_missing:db".into(), "db lacks".into())].into(),
         ..Alert::default()
     };
-    let notices = vec![Notice { key: "node_down:c".into(), stage: Stage::Open, alert }; count];
+    let notices = vec![Notice { key: "node_down:c".into(), stage: Stage::Firing, alert }; count];
     Message { cluster: "prod".into(), is_restored: false, sender: "a".into(), notices }
 }

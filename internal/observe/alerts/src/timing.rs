@@ -5,16 +5,16 @@ use std::time::Duration;
 use jaco_problems::Kind;
 
 /// A firing alert is sent again after this interval.
-pub(crate) const REPEAT_MS: u64 = 4 * 3_600_000;
+pub(crate) const REPEAT_INTERVAL_MS: u64 = 4 * 3_600_000;
 /// The pending period of a symptom that outlasts its root cause. The effects of a failed node take a few minutes to
 /// clear.
-pub(crate) const WAIT_AFTER_CAUSE: Duration = Duration::from_mins(5);
+pub(crate) const SYMPTOM_PENDING_PERIOD: Duration = Duration::from_mins(5);
 /// An alert that fires again within this window after resolving needs half the window as its resolve delay.
-pub(crate) const RELAPSE: Duration = Duration::from_mins(30);
+pub(crate) const FLAP_WINDOW: Duration = Duration::from_mins(30);
 
-pub(crate) fn wait(kind: Kind) -> Duration {
+pub(crate) fn pending_period(kind: Kind) -> Duration {
     Duration::from_secs(match kind {
-        Kind::NoMajority
+        Kind::NoQuorum
         | Kind::NodeDown
         | Kind::NodeFlapping
         | Kind::DiskFull
@@ -34,9 +34,9 @@ pub(crate) fn wait(kind: Kind) -> Duration {
 
 /// Returns how long a problem must be absent before its alert resolves. `None` is a kind that only a newer version
 /// defines.
-pub(crate) fn calm(kind: Option<Kind>) -> Duration {
+pub(crate) fn resolve_delay(kind: Option<Kind>) -> Duration {
     Duration::from_secs(match kind {
-        Some(Kind::NoMajority | Kind::NodeDown) => 15,
+        Some(Kind::NoQuorum | Kind::NodeDown) => 15,
         // After a restart, a daemon needs three minutes to detect these again.
         Some(Kind::RouteErrors) => 240,
         // A forecast close to its horizon tends to flap.

@@ -25,7 +25,7 @@ use prost::encoding::{decode_varint, encode_varint};
 const MAGIC: &[u8; 4] = b"JLB1";
 const PREFIX_BYTES: usize = 12;
 /// No block that JACO writes decompresses to more than this.
-const MOST_UNPACKED_BYTES: u64 = 16 << 20;
+const MAX_DECOMPRESSED_BYTES: u64 = 16 << 20;
 const ZSTD_LEVEL: i32 = 3;
 /// The low bits of a line's value in the second column hold its output stream.
 const STREAM_BITS: u32 = 3;
@@ -59,7 +59,7 @@ impl Entry {
     }
 
     /// Creates a gap for missing lines of the whole service. It takes the sequence number of the last missing line.
-    pub(crate) fn lost(span: Span, reason: &str) -> Entry {
+    pub(crate) fn gap(span: Span, reason: &str) -> Entry {
         let line = LogLine { time_ns: span.latest_ns, stream: LogStream::Lost, text: reason.to_owned() };
         Entry { number: span.next.saturating_sub(1), source: Arc::default(), line, since_ns: span.earliest_ns }
     }
@@ -168,13 +168,13 @@ pub(crate) struct Header {
 
 /// Whether the columns and texts of a block are compressed.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Form {
+pub(crate) enum Encoding {
     Plain,
-    Packed,
+    Compressed,
 }
 
 /// Encodes a block. The sequence numbers of `entries` must be increasing.
-pub(crate) fn encode(entries: &[Entry], form: Form, state: Option<State>) -> std::io::Result<Vec<u8>> {
+pub(crate) fn encode(entries: &[Entry], encoding: Encoding, state: Option<State>) -> std::io::Result<Vec<u8>> {
     let span = entries.iter().map(Span::of).reduce(Span::with);
     let mut sources: Vec<&Arc<Source>> = Vec::new();
     let mut times = Vec::new();
@@ -203,7 +203,7 @@ pub(crate) fn encode(entries: &[Entry], form: Form, state: Option<State>) -> std
     for gap in entries.iter().filter(|entry| entry.line.stream == LogStream::Lost) {
         encode_varint(gap.line.time_ns.saturating_sub(gap.since_ns), &mut body);
     }
-    if form == Form::Packed {
+    if encoding == Encoding::Compressed {
         (body, texts) = (zstd::bulk::compress(&body, ZSTD_LEVEL)?, zstd::bulk::compress(&texts, ZSTD_LEVEL)?);
     }
     let column_bytes = body.len() as u64;
@@ -213,7 +213,7 @@ pub(crate) fn encode(entries: &[Entry], form: Form, state: Option<State>) -> std
         sources: sources.into_iter().map(|source| Source::clone(source)).collect(),
         lines: entries.len() as u64,
         streams: entries.iter().fold(0, |bits, entry| bits | (1 << number_of(entry.line.stream))),
-        is_packed: form == Form::Packed,
+        is_packed: encoding == Encoding::Compressed,
         column_bytes,
         body_bytes: body.len() as u64,
         body_crc: crc32fast::hash(&body),
@@ -246,14 +246,14 @@ fn stream_of(number: u64) -> LogStream {
 }
 
 /// A block with an intact header. Its offsets refer to the bytes in which it was found.
-pub(crate) struct Located {
+pub(crate) struct LocatedBlock {
     pub(crate) header: Header,
     pub(crate) start: usize,
     pub(crate) body: Range<usize>,
 }
 
 /// Returns the blocks in a file. Bytes that belong to no block are skipped, and appear as a hole between two blocks.
-pub(crate) fn locate(bytes: &[u8]) -> impl Iterator<Item = Located> {
+pub(crate) fn locate(bytes: &[u8]) -> impl Iterator<Item = LocatedBlock> {
     let mut offset = 0;
     std::iter::from_fn(move || {
         loop {
@@ -267,7 +267,7 @@ pub(crate) fn locate(bytes: &[u8]) -> impl Iterator<Item = Located> {
     })
 }
 
-fn block_at(bytes: &[u8], start: usize) -> Option<Located> {
+fn block_at(bytes: &[u8], start: usize) -> Option<LocatedBlock> {
     let word = |at: usize| bytes.get(start + at..)?.first_chunk().copied().map(u32::from_le_bytes);
     let body_start = (start + PREFIX_BYTES).checked_add(usize::try_from(word(4)?).ok()?)?;
     let encoded = bytes.get(start + PREFIX_BYTES..body_start)?;
@@ -276,7 +276,7 @@ fn block_at(bytes: &[u8], start: usize) -> Option<Located> {
     }
     let header = Header::decode(encoded).ok()?;
     let end = body_start.checked_add(usize::try_from(header.body_bytes).ok()?).filter(|end| *end <= bytes.len())?;
-    Some(Located { header, start, body: body_start..end })
+    Some(LocatedBlock { header, start, body: body_start..end })
 }
 
 /// A line that a search is evaluating.
@@ -302,15 +302,15 @@ impl Header {
         if !self.is_intact(body) {
             return None;
         }
-        self.unpack(body.get(usize::try_from(self.column_bytes).ok()?..)?)
+        self.decompress(body.get(usize::try_from(self.column_bytes).ok()?..)?)
     }
 
-    fn unpack<'b>(&self, stored: &'b [u8]) -> Option<Cow<'b, [u8]>> {
+    fn decompress<'b>(&self, stored: &'b [u8]) -> Option<Cow<'b, [u8]>> {
         if !self.is_packed {
             return Some(Cow::Borrowed(stored));
         }
         let size = zstd::zstd_safe::get_frame_content_size(stored).ok()??;
-        if size > MOST_UNPACKED_BYTES {
+        if size > MAX_DECOMPRESSED_BYTES {
             return None;
         }
         zstd::bulk::decompress(stored, usize::try_from(size).ok()?).ok().map(Cow::Owned)
@@ -324,7 +324,7 @@ impl Header {
         mut wanted: impl FnMut(&Candidate<'_>) -> bool,
     ) -> Option<Vec<Entry>> {
         let Some(span) = self.span else { return Some(Vec::new()) };
-        let columns = self.unpack(body.get(..usize::try_from(self.column_bytes).ok()?)?)?;
+        let columns = self.decompress(body.get(..usize::try_from(self.column_bytes).ok()?)?)?;
         let mut rest = &columns[..];
         let mut column = || (0..self.lines).map(|_| decode_varint(&mut rest).ok()).collect::<Option<Vec<u64>>>();
         let times = column()?;
@@ -384,23 +384,23 @@ mod tests {
 
     proptest! {
         #[test]
-        fn lines_come_back_as_they_were(entries in entries()) {
-            let both = [Form::Plain, Form::Packed].map(|form| encode(&entries, form, None).unwrap()).concat();
+        fn lines_round_trip(entries in entries()) {
+            let both = [Encoding::Plain, Encoding::Compressed].map(|encoding| encode(&entries, encoding, None).unwrap()).concat();
             prop_assert_eq!(decode(&both), [Some(entries.clone()), Some(entries)]);
         }
 
         #[test]
-        fn a_changed_byte_costs_its_block_and_no_other(entries in entries(), at: prop::sample::Index, bits in 1..=255u8) {
-            let sound = encode(&entries, Form::Packed, None).unwrap();
-            let mut damaged = sound.clone();
+        fn a_corrupt_byte_affects_only_its_own_block(entries in entries(), at: prop::sample::Index, bits in 1..=255u8) {
+            let intact = encode(&entries, Encoding::Compressed, None).unwrap();
+            let mut damaged = intact.clone();
             *at.get_mut(&mut damaged) ^= bits;
-            let read = decode(&[&sound[..], &damaged, &sound].concat());
+            let read = decode(&[&intact[..], &damaged, &intact].concat());
             prop_assert_eq!(Vec::from_iter(read.into_iter().flatten()), [entries.clone(), entries]);
         }
     }
 
     #[test]
-    fn the_stored_bytes_stay_as_they_are() {
+    fn the_on_disk_format_is_stable() {
         let source = Arc::new(Source { replica: "r".into(), revision: 2, host: "h".into() });
         let entry = |number, time_ns, stream, text: &str| {
             Entry::new(number, &source, LogLine { time_ns, stream, text: text.into() })
@@ -413,7 +413,7 @@ mod tests {
             evicted: Some(Span::of(&entries[0])),
             positions_lost_at_ns: 0,
         };
-        let stored = encode(&entries, Form::Plain, Some(state)).unwrap();
+        let stored = encode(&entries, Encoding::Plain, Some(state)).unwrap();
         let prefix = b"JLB1\x44\0\0\0\x0c\x51\xfe\x76";
         let span_and_source = b"\x0a\x0a\x08\x05\x10\x08\x18\xe7\x07\x20\xe8\x07\x12\x08\x0a\x01r\x10\x02\x1a\x01h";
         let sizes_and_crc = b"\x18\x02\x20\x03\x30\x06\x38\x0e\x45\xe3\x7b\x2e\x4c";
@@ -428,14 +428,17 @@ mod tests {
     fn fuzz_log_block() {
         let line = LogLine { time_ns: 1000, stream: LogStream::Lost, text: "one".into() };
         let entries = [5, 7].map(|number| Entry::new(number, &Arc::default(), line.clone()));
-        jaco_fuzz::fuzz([Form::Plain, Form::Packed].map(|form| encode(&entries, form, None).unwrap()), |data| {
-            let unchecked = || {
-                let (header, body) = data.get(PREFIX_BYTES..)?.split_at_checked(data[4].into())?;
-                Header { body_crc: crc32fast::hash(body), ..Header::decode(header).ok()? }.entries(body)
-            };
-            for entries in decode(data).into_iter().chain([unchecked()]).flatten() {
-                assert_eq!(decode(&encode(&entries, Form::Plain, None).unwrap()), [Some(entries)]);
-            }
-        });
+        jaco_fuzz::fuzz(
+            [Encoding::Plain, Encoding::Compressed].map(|encoding| encode(&entries, encoding, None).unwrap()),
+            |data| {
+                let unchecked = || {
+                    let (header, body) = data.get(PREFIX_BYTES..)?.split_at_checked(data[4].into())?;
+                    Header { body_crc: crc32fast::hash(body), ..Header::decode(header).ok()? }.entries(body)
+                };
+                for entries in decode(data).into_iter().chain([unchecked()]).flatten() {
+                    assert_eq!(decode(&encode(&entries, Encoding::Plain, None).unwrap()), [Some(entries)]);
+                }
+            },
+        );
     }
 }

@@ -20,35 +20,35 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::block::{Entry, Source};
-use crate::disk::SeriesName;
+use crate::disk::LogStreamId;
 use crate::error::LogError;
-use crate::{Logs, Reading};
+use crate::{Logs, ReadOptions};
 use reader::Reader;
 
 /// How long the removal of a container waits for its last lines.
-const LAST_LINES_LIMIT: Duration = Duration::from_secs(10);
+const LAST_LINES_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a search waits for lines that Docker has but that are not stored yet.
-const CATCH_UP_LIMIT: Duration = Duration::from_secs(2);
-const CONTAINERS_AT_ONCE: usize = 16;
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
+const MAX_CONCURRENT_CONTAINERS: usize = 16;
 /// While the disk is full, a search reads at most this many lines per container from Docker.
-const MOST_UNSTORED_LINES: u32 = 1000;
-const MOST_UNSTORED_BYTES: usize = 1 << 20;
+const MAX_UNSTORED_LINES: u32 = 1000;
+const MAX_UNSTORED_BYTES: usize = 1 << 20;
 
 /// The followed containers, by Docker container ID. `None` until the runtime has listed the containers.
 #[derive(Default)]
-pub(crate) struct Collector(watch::Sender<Option<BTreeMap<String, Arc<Followed>>>>);
+pub(crate) struct Collector(watch::Sender<Option<BTreeMap<String, Arc<ReaderHandle>>>>);
 
 /// The channels between the node and a container's reader.
-struct Followed {
-    orders: watch::Sender<Order>,
+struct ReaderHandle {
+    requests: watch::Sender<ReadRequest>,
     progress: watch::Sender<Progress>,
 }
 
 #[derive(Clone)]
-struct Order {
+struct ReadRequest {
     container: LoggedContainer,
     /// How many times a new read was requested.
-    asked: u64,
+    generation: u64,
     is_being_removed: bool,
     is_gone: bool,
 }
@@ -58,35 +58,36 @@ struct Progress {
     /// The latest timestamp of a stored line.
     latest_ns: u64,
     /// The request that was current when the last finished read began.
-    read_for: Option<Order>,
+    read_for: Option<ReadRequest>,
     /// Why that read failed.
     failure: Option<UserError>,
 }
 
-impl Followed {
-    fn new(container: LoggedContainer) -> Followed {
-        let orders = watch::Sender::new(Order { container, asked: 0, is_being_removed: false, is_gone: false });
-        Followed { orders, progress: watch::Sender::default() }
+impl ReaderHandle {
+    fn new(container: LoggedContainer) -> ReaderHandle {
+        let requests =
+            watch::Sender::new(ReadRequest { container, generation: 0, is_being_removed: false, is_gone: false });
+        ReaderHandle { requests, progress: watch::Sender::default() }
     }
 
     fn id(&self) -> String {
-        self.orders.borrow().container.id.clone()
+        self.requests.borrow().container.id.clone()
     }
 
     /// Returns whether the container has exited and all its lines are stored.
     fn is_complete(&self) -> bool {
-        let order = self.orders.borrow().clone();
+        let request = self.requests.borrow().clone();
         let progress = self.progress.borrow();
-        let is_last_reading = |read_for: &Order| {
-            let had_ended = read_for.is_being_removed || !read_for.container.is_up;
-            had_ended && read_for.container.started_at_ms == order.container.started_at_ms
+        let is_final_read = |read_for: &ReadRequest| {
+            let had_exited = read_for.is_being_removed || !read_for.container.is_up;
+            had_exited && read_for.container.started_at_ms == request.container.started_at_ms
         };
-        progress.failure.is_none() && progress.read_for.as_ref().is_some_and(is_last_reading)
+        progress.failure.is_none() && progress.read_for.as_ref().is_some_and(is_final_read)
     }
 }
 
 impl Collector {
-    fn all(&self) -> BTreeMap<String, Arc<Followed>> {
+    fn all(&self) -> BTreeMap<String, Arc<ReaderHandle>> {
         self.0.borrow().clone().unwrap_or_default()
     }
 
@@ -105,20 +106,20 @@ impl Logs {
             let all = known.insert(BTreeMap::new());
             for mut container in containers {
                 let Some((id, followed)) = gone.remove_entry(&container.id) else {
-                    all.insert(container.id.clone(), Arc::new(Followed::new(container)));
+                    all.insert(container.id.clone(), Arc::new(ReaderHandle::new(container)));
                     has_new = true;
                     continue;
                 };
-                followed.orders.send_if_modified(|order| {
+                followed.requests.send_if_modified(|request| {
                     // A revision change does not require restarting the read.
-                    order.container.revision = container.revision.or(order.container.revision);
-                    container.revision = order.container.revision;
-                    order.is_being_removed &= container.started_at_ms == order.container.started_at_ms;
-                    std::mem::replace(&mut order.container, container) != order.container
+                    request.container.revision = container.revision.or(request.container.revision);
+                    container.revision = request.container.revision;
+                    request.is_being_removed &= container.started_at_ms == request.container.started_at_ms;
+                    std::mem::replace(&mut request.container, container) != request.container
                 });
                 all.insert(id, followed);
             }
-            gone.values().for_each(|followed| followed.orders.send_modify(|order| order.is_gone = true));
+            gone.values().for_each(|followed| followed.requests.send_modify(|request| request.is_gone = true));
             has_new
         });
     }
@@ -132,7 +133,7 @@ impl Logs {
         loop {
             changes.mark_unchanged();
             for (id, followed) in self.0.collector.all() {
-                if followed.orders.borrow().container.has_log && being_read.insert(id.clone()) {
+                if followed.requests.borrow().container.has_log && being_read.insert(id.clone()) {
                     let reader = Reader::new(self.clone(), followed);
                     readers.spawn(async move { (id, reader.run().await) });
                 }
@@ -155,22 +156,25 @@ impl Logs {
     /// its Docker log.
     pub async fn read_to_end(&self, container: &str) {
         let Some(followed) = self.0.collector.all().remove(container) else { return };
-        if !followed.orders.borrow().container.has_log || followed.is_complete() {
+        if !followed.requests.borrow().container.has_log || followed.is_complete() {
             return;
         }
-        followed.orders.send_modify(|order| (order.asked, order.is_being_removed) = (order.asked + 1, true));
-        let asked = followed.orders.borrow().asked;
+        followed
+            .requests
+            .send_modify(|request| (request.generation, request.is_being_removed) = (request.generation + 1, true));
+        let generation = followed.requests.borrow().generation;
         let mut progress = followed.progress.subscribe();
-        let is_read = |progress: &Progress| progress.read_for.as_ref().is_some_and(|order| order.asked >= asked);
-        let mut orders = followed.orders.subscribe();
-        let reading_ends = async {
+        let is_read =
+            |progress: &Progress| progress.read_for.as_ref().is_some_and(|request| request.generation >= generation);
+        let mut requests = followed.requests.subscribe();
+        let read_finished = async {
             tokio::select! {
                 _ = progress.wait_for(is_read) => {}
                 // The reader of a removed container exits without reporting progress.
-                _ = orders.wait_for(|order| order.is_gone) => {}
+                _ = requests.wait_for(|request| request.is_gone) => {}
             }
         };
-        if timeout(LAST_LINES_LIMIT, reading_ends).await.is_err() {
+        if timeout(LAST_LINES_TIMEOUT, read_finished).await.is_err() {
             tracing::warn!(container, "removing the container while its log is still being read");
         }
     }
@@ -178,60 +182,60 @@ impl Logs {
     /// Waits, with a timeout, until everything that the `wanted` containers have printed so far is stored. Returns a
     /// warning for each container that has not caught up.
     pub(crate) async fn catch_up(&self, wanted: impl Fn(&LoggedContainer) -> bool) -> Vec<String> {
-        let deadline = Instant::now() + CATCH_UP_LIMIT;
+        let deadline = Instant::now() + CATCH_UP_TIMEOUT;
         let mut known = self.0.collector.0.subscribe();
         if timeout_at(deadline, known.wait_for(Option::is_some)).await.is_err() {
             return vec!["the newest lines may be missing because Docker is not responding".to_owned()];
         }
         let mut waits = Vec::new();
         for followed in self.0.collector.all().into_values() {
-            let container = followed.orders.borrow().container.clone();
+            let container = followed.requests.borrow().container.clone();
             if wanted(&container) && !followed.is_complete() {
                 waits.push(self.catch_up_with(followed, container, deadline));
             }
         }
-        let warnings: Vec<Option<String>> = stream::iter(waits).buffered(CONTAINERS_AT_ONCE).collect().await;
+        let warnings: Vec<Option<String>> = stream::iter(waits).buffered(MAX_CONCURRENT_CONTAINERS).collect().await;
         warnings.into_iter().flatten().collect()
     }
 
     /// Returns the last lines in Docker's log that are not stored. They have no sequence numbers. Replaces
     /// [`Logs::catch_up`] while the disk is full.
-    pub(crate) async fn unstored(&self, wanted: impl Fn(&LoggedContainer) -> bool) -> Vec<(SeriesName, Entry)> {
+    pub(crate) async fn unstored(&self, wanted: impl Fn(&LoggedContainer) -> bool) -> Vec<(LogStreamId, Entry)> {
         let parts = self.parts();
-        let deadline = Instant::now() + CATCH_UP_LIMIT;
+        let deadline = Instant::now() + CATCH_UP_TIMEOUT;
         let mut unstored = Vec::new();
         for followed in self.0.collector.all().into_values() {
-            let container = followed.orders.borrow().container.clone();
+            let container = followed.requests.borrow().container.clone();
             if !container.has_log || !wanted(&container) {
                 continue;
             }
             let stored_ns = followed.progress.borrow().latest_ns;
             let mut lines = parts
                 .engine
-                .read(&container.id, Reading { follow: false, since_ms: None, tail: Some(MOST_UNSTORED_LINES) });
+                .read(&container.id, ReadOptions { follow: false, since_ms: None, tail: Some(MAX_UNSTORED_LINES) });
             let mut last = VecDeque::new();
             let mut bytes = 0;
             while let Ok(Some(Ok(line))) = timeout_at(deadline, lines.next()).await {
                 bytes += line.text.len();
                 last.push_back(line);
-                while bytes > MOST_UNSTORED_BYTES {
+                while bytes > MAX_UNSTORED_BYTES {
                     bytes -= last.pop_front().map_or(bytes, |line| line.text.len());
                 }
             }
             let replica = container.replica.to_string();
             let revision = container.revision.unwrap_or(0);
             let source = Arc::new(Source { replica, revision, host: parts.hostname.to_string() });
-            let series =
-                SeriesName { deployment: container.deployment, service: container.service, origin: parts.node };
+            let log_stream =
+                LogStreamId { deployment: container.deployment, service: container.service, origin: parts.node };
             let new = last.into_iter().filter(|line| line.time_ns > stored_ns);
-            unstored.extend(new.map(|line| (series.clone(), Entry::new(0, &source, line))));
+            unstored.extend(new.map(|line| (log_stream.clone(), Entry::new(0, &source, line))));
         }
         unstored
     }
 
     async fn catch_up_with(
         &self,
-        followed: Arc<Followed>,
+        followed: Arc<ReaderHandle>,
         container: LoggedContainer,
         deadline: Instant,
     ) -> Option<String> {
@@ -240,10 +244,10 @@ impl Logs {
             return unreadable("its logging driver is `none`");
         }
         if followed.progress.borrow().failure.is_some() {
-            followed.orders.send_modify(|order| order.asked += 1);
+            followed.requests.send_modify(|request| request.generation += 1);
         }
         let caught_up = async {
-            let last_ns = stall::engines_last(self, &container.id).await?.map_or(0, |last| last.time_ns);
+            let last_ns = stall::last_engine_line(self, &container.id).await?.map_or(0, |last| last.time_ns);
             drop(followed.progress.subscribe().wait_for(|progress| progress.latest_ns >= last_ns).await);
             Ok::<(), UserError>(())
         };

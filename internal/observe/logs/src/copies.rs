@@ -11,8 +11,8 @@ use jaco_state::View;
 use jaco_types::{Node, NodeId, UserError};
 use tokio::time::{Instant, sleep};
 
-use crate::block::{self, Entry, Form};
-use crate::disk::SeriesName;
+use crate::block::{self, Encoding, Entry};
+use crate::disk::LogStreamId;
 use crate::error::LogError;
 use crate::shared_disk::{Cursor, blocking};
 use crate::{Logs, is_down};
@@ -20,11 +20,11 @@ use crate::{Logs, is_down};
 /// Lines that arrive within this time are sent together.
 const LINGER: Duration = Duration::from_millis(250);
 /// The delay before retrying lines that no node accepted.
-const PAUSE: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// For this long after a failure, a receiver is tried only after all others.
-const AVOIDED_FOR: Duration = Duration::from_secs(60);
+const AVOID_PERIOD: Duration = Duration::from_secs(60);
 /// Fewer lines are not worth the compressor's memory.
-const PACKED_FROM_LINES: usize = 64;
+const MIN_LINES_TO_COMPRESS: usize = 64;
 
 /// Returns the node that receives the next lines of `own`. `failed_at` holds when each node last failed to accept
 /// lines.
@@ -34,7 +34,7 @@ fn receiver(view: &View, own: NodeId, failed_at: &BTreeMap<NodeId, Instant>) -> 
 }
 
 /// Returns whether a different node would receive the lines of `own` if all nodes were healthy.
-fn is_stand_in(view: &View, own: NodeId, receiver: &Node) -> bool {
+fn is_fallback(view: &View, own: NodeId, receiver: &Node) -> bool {
     let distance = |node: &Node| node.id.0.wrapping_sub(own.0);
     view.list::<Node>().any(|node| node.id != own && distance(node) < distance(receiver))
 }
@@ -46,13 +46,13 @@ impl Logs {
         let mut copied = Cursor::new();
         let mut failed_at = BTreeMap::new();
         loop {
-            failed_at.retain(|_, at: &mut Instant| at.elapsed() < AVOIDED_FOR);
+            failed_at.retain(|_, at: &mut Instant| at.elapsed() < AVOID_PERIOD);
             let Some(receiver) = receiver(&self.parts().store.view(), self.parts().node, &failed_at) else {
-                sleep(PAUSE).await;
+                sleep(RETRY_DELAY).await;
                 continue;
             };
             appended.mark_unchanged();
-            if is_stand_in(&self.parts().store.view(), self.parts().node, &receiver) {
+            if is_fallback(&self.parts().store.view(), self.parts().node, &receiver) {
                 self.skip_old_lines(&mut copied).await;
             }
             match self.send_next(&receiver, &mut copied).await {
@@ -65,7 +65,7 @@ impl Logs {
                     tracing::debug!(receiver = %receiver.hostname, %error, "cannot copy logs to another node");
                     let have_all_failed = failed_at.insert(receiver.id, Instant::now()).is_some();
                     if have_all_failed {
-                        sleep(PAUSE).await;
+                        sleep(RETRY_DELAY).await;
                     }
                 }
             }
@@ -76,16 +76,18 @@ impl Logs {
     /// would queue behind all old ones.
     async fn skip_old_lines(&self, copied: &mut Cursor) {
         let journals = self.disk().with(|disk| {
-            Ok(Cursor::from_iter(disk.series.iter().map(|(name, series)| (name.to_string(), series.sealed_next()))))
+            Ok(Cursor::from_iter(
+                disk.log_stream.iter().map(|(name, log_stream)| (name.to_string(), log_stream.sealed_next())),
+            ))
         });
-        for (series, number) in journals.await.unwrap_or_default() {
-            copied.entry(series).or_insert(number);
+        for (log_stream, number) in journals.await.unwrap_or_default() {
+            copied.entry(log_stream).or_insert(number);
         }
     }
 
     /// Sends the next lines after `copied`, and advances that cursor. Returns whether there were any lines.
     async fn send_next(&self, receiver: &Node, copied: &mut Cursor) -> Result<bool, UserError> {
-        let _on_their_way = self.0.copying.lock().await;
+        let _copy_guard = self.0.copying.lock().await;
         let own = self.parts().node;
         let read = self.disk().read_after(copied.clone(), 0, move |name| name.origin == own).await?;
         if read.is_empty() {
@@ -93,9 +95,10 @@ impl Logs {
         }
         // After a daemon start, the receiver is sent old lines once. Its response reports how many it already has.
         let encode = move || {
-            let block = |(name, entries): (SeriesName, Vec<Entry>)| {
-                let form = if entries.len() < PACKED_FROM_LINES { Form::Plain } else { Form::Packed };
-                Ok((name.to_string(), block::encode(&entries, form, None)?))
+            let block = |(name, entries): (LogStreamId, Vec<Entry>)| {
+                let encoding =
+                    if entries.len() < MIN_LINES_TO_COMPRESS { Encoding::Plain } else { Encoding::Compressed };
+                Ok((name.to_string(), block::encode(&entries, encoding, None)?))
             };
             read.into_iter().map(block).collect()
         };
@@ -106,15 +109,15 @@ impl Logs {
 
     /// Stores another node's lines. The response contains, for each log stream, the sequence number from which this
     /// node has no lines.
-    pub async fn take_copy(&self, request: v1::CopyLogsRequest) -> Result<v1::LogCursor, UserError> {
+    pub async fn store_copy(&self, request: v1::CopyLogsRequest) -> Result<v1::LogCursor, UserError> {
         let mut cursor = v1::LogCursor::default();
-        for (series, bytes) in request.blocks {
-            let name = SeriesName::parse(&series).filter(|name| name.origin != self.parts().node);
+        for (log_stream, bytes) in request.blocks {
+            let name = LogStreamId::parse(&log_stream).filter(|name| name.origin != self.parts().node);
             let entries = blocking(move || Ok(decode(&bytes))).await?;
             let Some((name, entries)) = name.zip(entries) else {
                 return Err(LogError::UnreadableCopy.into());
             };
-            cursor.next.insert(series, self.disk().with(move |disk| disk.append_copy(&name, entries)).await?);
+            cursor.next.insert(log_stream, self.disk().with(move |disk| disk.append_copy(&name, entries)).await?);
         }
         Ok(cursor)
     }

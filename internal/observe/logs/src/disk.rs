@@ -11,30 +11,30 @@ use std::time::Duration;
 use jaco_types::{DeploymentName, LogLine, LogStream, NodeId, ServiceName};
 
 use crate::block::{Entry, Position, Source, State};
-use crate::series::Series;
+use crate::log_stream::LogStreamFiles;
 
 /// The logs keep this much space on a disk that something else has filled, so that the newest lines can show why.
-const LEAST_QUOTA_BYTES: u64 = 8 << 20;
+const MIN_QUOTA_BYTES: u64 = 8 << 20;
 /// No lines are stored with less free space than this. It is twice what the state store requires for a write.
-const LEAST_FREE_BYTES: u64 = 64 << 20;
+const MIN_FREE_BYTES: u64 = 64 << 20;
 const HOUR_NS: u64 = 3_600_000_000_000;
 
 /// The location and limits of the logs.
 #[derive(Clone)]
 pub struct Options {
     /// The log directory, which is created on first use.
-    pub folder: PathBuf,
+    pub dir: PathBuf,
     /// The quota for the node's own lines and its copies combined.
     pub quota_bytes: u64,
     /// Older lines are deleted within a day.
     pub retention: Duration,
     /// Measures the disk that holds the log directory.
-    pub space: Arc<dyn Fn() -> Space + Send + Sync>,
+    pub space: Arc<dyn Fn() -> DiskSpace + Send + Sync>,
 }
 
 /// Disk space, in bytes.
 #[derive(Debug, Clone, Copy)]
-pub struct Space {
+pub struct DiskSpace {
     /// The current free space.
     pub free: u64,
     /// The space that the logs must leave free.
@@ -43,23 +43,23 @@ pub struct Space {
 
 /// Identifies a log stream. Its string form is the name of its directory and its key in a cursor.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct SeriesName {
+pub(crate) struct LogStreamId {
     pub(crate) deployment: DeploymentName,
     pub(crate) service: ServiceName,
     /// The node on which the lines were printed.
     pub(crate) origin: NodeId,
 }
 
-impl fmt::Display for SeriesName {
+impl fmt::Display for LogStreamId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}@{}@{}", self.deployment, self.service, self.origin)
     }
 }
 
-impl SeriesName {
-    pub(crate) fn parse(text: &str) -> Option<SeriesName> {
+impl LogStreamId {
+    pub(crate) fn parse(text: &str) -> Option<LogStreamId> {
         let [deployment, service, origin] = Vec::from_iter(text.split('@')).try_into().ok()?;
-        Some(SeriesName {
+        Some(LogStreamId {
             deployment: DeploymentName::new(deployment).ok()?,
             service: ServiceName::new(service).ok()?,
             origin: NodeId(u64::from_str_radix(origin, 16).ok()?),
@@ -69,8 +69,8 @@ impl SeriesName {
 
 /// New lines from one container.
 #[derive(Clone)]
-pub(crate) struct Printed {
-    pub(crate) series: SeriesName,
+pub(crate) struct LineBatch {
+    pub(crate) log_stream: LogStreamId,
     pub(crate) source: Arc<Source>,
     pub(crate) lines: Vec<LogLine>,
     /// The start time of any gap among the lines: the timestamp of the container's last stored line, or else its start
@@ -82,100 +82,103 @@ pub(crate) struct Printed {
 
 pub(crate) struct Disk {
     options: Options,
-    pub(crate) series: BTreeMap<SeriesName, Series>,
+    pub(crate) log_stream: BTreeMap<LogStreamId, LogStreamFiles>,
     /// The minimum sequence number for a new line: the daemon's start time in microseconds. No number is therefore
     /// reused, even if the disk lost its newest lines while a copy or a reader's cursor still refers to them.
-    least_number: u64,
+    min_number: u64,
     /// Whether the disk had space for more lines when it was last measured.
-    had_room: bool,
+    had_space: bool,
 }
 
 impl Disk {
     pub(crate) fn open(options: Options, now_ms: u64) -> io::Result<Disk> {
-        jaco_fs::create_private_directory(&options.folder)?;
-        let folders = std::fs::read_dir(&options.folder)?;
+        jaco_fs::create_private_directory(&options.dir)?;
+        let dirs = std::fs::read_dir(&options.dir)?;
         let mut disk =
-            Disk { options, series: BTreeMap::new(), least_number: now_ms.saturating_mul(1000), had_room: false };
-        for folder in folders {
-            if let Some(name) = folder?.file_name().to_str().and_then(SeriesName::parse) {
-                disk.series_mut(&name)?;
+            Disk { options, log_stream: BTreeMap::new(), min_number: now_ms.saturating_mul(1000), had_space: false };
+        for dir in dirs {
+            if let Some(name) = dir?.file_name().to_str().and_then(LogStreamId::parse) {
+                disk.log_stream_mut(&name)?;
             }
         }
         Ok(disk)
     }
 
-    fn series_mut(&mut self, name: &SeriesName) -> io::Result<&mut Series> {
+    fn log_stream_mut(&mut self, name: &LogStreamId) -> io::Result<&mut LogStreamFiles> {
         let segment_bytes = (self.options.quota_bytes / 1024).clamp(64 << 10, 4 << 20);
-        Ok(match self.series.entry(name.clone()) {
+        Ok(match self.log_stream.entry(name.clone()) {
             Slot::Occupied(known) => known.into_mut(),
-            Slot::Vacant(new) => new.insert(Series::open(self.options.folder.join(name.to_string()), segment_bytes)?),
+            Slot::Vacant(new) => {
+                new.insert(LogStreamFiles::open(self.options.dir.join(name.to_string()), segment_bytes)?)
+            }
         })
     }
 
     /// Returns the disk space that all log streams use.
     pub(crate) fn bytes(&self) -> u64 {
-        self.series.values().map(Series::bytes).sum()
+        self.log_stream.values().map(LogStreamFiles::bytes).sum()
     }
 
     /// Assigns sequence numbers to this node's lines and stores them.
-    pub(crate) fn append(&mut self, printed: Printed) -> io::Result<()> {
-        let least_number = self.least_number;
-        let series = self.writable(&printed.series)?;
-        let numbers = series.next().max(least_number)..;
+    pub(crate) fn append(&mut self, batch: LineBatch) -> io::Result<()> {
+        let min_number = self.min_number;
+        let log_stream = self.writable(&batch.log_stream)?;
+        let numbers = log_stream.next().max(min_number)..;
         let entry = |(line, number): (LogLine, u64)| {
             let since_ns =
-                if line.stream == LogStream::Lost { printed.gap_since_ns.min(line.time_ns) } else { line.time_ns };
-            Entry { since_ns, ..Entry::new(number, &printed.source, line) }
+                if line.stream == LogStream::Lost { batch.gap_since_ns.min(line.time_ns) } else { line.time_ns };
+            Entry { since_ns, ..Entry::new(number, &batch.source, line) }
         };
-        let entries = Vec::from_iter(printed.lines.into_iter().zip(numbers).map(entry));
-        series.append(&entries, State { positions: printed.position.into_iter().collect(), ..State::default() })
+        let entries = Vec::from_iter(batch.lines.into_iter().zip(numbers).map(entry));
+        log_stream.append(&entries, State { positions: batch.position.into_iter().collect(), ..State::default() })
     }
 
     /// Stores those of another node's lines that are not stored yet. Returns the next sequence number that this node
     /// lacks.
-    pub(crate) fn append_copy(&mut self, name: &SeriesName, mut entries: Vec<Entry>) -> io::Result<u64> {
-        let next = self.series.get(name).map_or(0, Series::next);
+    pub(crate) fn append_copy(&mut self, name: &LogStreamId, mut entries: Vec<Entry>) -> io::Result<u64> {
+        let next = self.log_stream.get(name).map_or(0, LogStreamFiles::next);
         entries.retain(|entry| entry.number >= next);
         if entries.is_empty() {
             return Ok(next);
         }
-        let series = self.writable(name)?;
-        series.append(&entries, State::default())?;
-        Ok(series.next())
+        let log_stream = self.writable(name)?;
+        log_stream.append(&entries, State::default())?;
+        Ok(log_stream.next())
     }
 
     /// Frees space before a log stream starts a new journal. It grows only a little until the next one.
-    fn writable(&mut self, name: &SeriesName) -> io::Result<&mut Series> {
-        if !self.had_room || self.series.get(name).is_none_or(Series::has_full_journal) {
-            self.check_room()?;
+    fn writable(&mut self, name: &LogStreamId) -> io::Result<&mut LogStreamFiles> {
+        if !self.had_space || self.log_stream.get(name).is_none_or(LogStreamFiles::has_full_journal) {
+            self.ensure_space()?;
         }
-        self.series_mut(name)
+        self.log_stream_mut(name)
     }
 
     /// Deletes lines until the rest fit.
     ///
     /// Errors: [`ErrorKind::StorageFull`] if no more lines may be stored.
-    pub(crate) fn check_room(&mut self) -> io::Result<()> {
-        let Space { free, reserve } = (self.options.space)();
-        let possible = (self.bytes().saturating_add(free)).saturating_sub(reserve.max(LEAST_FREE_BYTES));
-        let allowed = self.options.quota_bytes.min(possible.max(LEAST_QUOTA_BYTES));
-        self.had_room = false;
+    pub(crate) fn ensure_space(&mut self) -> io::Result<()> {
+        let DiskSpace { free, reserve } = (self.options.space)();
+        let possible = (self.bytes().saturating_add(free)).saturating_sub(reserve.max(MIN_FREE_BYTES));
+        let allowed = self.options.quota_bytes.min(possible.max(MIN_QUOTA_BYTES));
+        self.had_space = false;
         while self.bytes() > allowed
-            && let Some(series) = self.next_to_evict().and_then(|name| self.series.get_mut(&name))
+            && let Some(log_stream) = self.next_to_evict().and_then(|name| self.log_stream.get_mut(&name))
         {
-            series.evict_oldest()?;
+            log_stream.evict_oldest()?;
         }
-        self.had_room = (self.options.space)().free >= LEAST_FREE_BYTES;
-        if self.had_room { Ok(()) } else { Err(ErrorKind::StorageFull.into()) }
+        self.had_space = (self.options.space)().free >= MIN_FREE_BYTES;
+        if self.had_space { Ok(()) } else { Err(ErrorKind::StorageFull.into()) }
     }
 
     /// Returns the log stream with the oldest lines of the service that uses the most space. A service within its equal
     /// share therefore loses no lines.
-    fn next_to_evict(&self) -> Option<SeriesName> {
-        let with_lines = || self.series.iter().filter_map(|(name, series)| Some((name, series, series.oldest()?)));
+    fn next_to_evict(&self) -> Option<LogStreamId> {
+        let with_lines =
+            || self.log_stream.iter().filter_map(|(name, log_stream)| Some((name, log_stream, log_stream.oldest()?)));
         let mut by_service: BTreeMap<_, u64> = BTreeMap::new();
-        for (name, series, _) in with_lines() {
-            *by_service.entry((&name.deployment, &name.service)).or_default() += series.bytes();
+        for (name, log_stream, _) in with_lines() {
+            *by_service.entry((&name.deployment, &name.service)).or_default() += log_stream.bytes();
         }
         let (largest, _) = by_service.into_iter().max_by_key(|(_, bytes)| *bytes)?;
         let of_largest = with_lines().filter(|(name, ..)| (&name.deployment, &name.service) == largest);
@@ -190,39 +193,42 @@ impl Disk {
         let now_ns = now_ms.saturating_mul(1_000_000);
         let due_ns = now_ns.saturating_sub(u64::try_from(self.options.retention.as_nanos()).unwrap_or(u64::MAX));
         // A full disk must not prevent lines from being deleted.
-        let closed =
-            self.series.values_mut().try_for_each(|series| series.close_before(now_ns.saturating_sub(24 * HOUR_NS)));
-        let oldest_ns = self.series.values().filter_map(Series::first_end_ns).min();
+        let closed = self
+            .log_stream
+            .values_mut()
+            .try_for_each(|log_stream| log_stream.close_before(now_ns.saturating_sub(24 * HOUR_NS)));
+        let oldest_ns = self.log_stream.values().filter_map(LogStreamFiles::first_end_ns).min();
         let before_ns = oldest_ns.map_or(due_ns, |oldest_ns| due_ns.min(oldest_ns.saturating_add(24 * HOUR_NS)));
-        let mut spent = Vec::new();
-        for (name, series) in &mut self.series {
-            series.delete_before(before_ns)?;
-            if series.delete_if_spent()? {
+        let mut unused = Vec::new();
+        for (name, log_stream) in &mut self.log_stream {
+            log_stream.delete_before(before_ns)?;
+            if log_stream.delete_if_unused()? {
                 // Copies and cursors still refer to its sequence numbers.
-                self.least_number = self.least_number.max(series.next());
-                spent.push(name.clone());
+                self.min_number = self.min_number.max(log_stream.next());
+                unused.push(name.clone());
             }
         }
-        self.series.retain(|name, _| !spent.contains(name));
+        self.log_stream.retain(|name, _| !unused.contains(name));
         closed
     }
 
     /// Returns how much of a container's log is stored. After a cluster restore, the position may be in a log stream of
     /// this node's former ID.
     pub(crate) fn position(&mut self, container: &str) -> Option<Position> {
-        let known = self.series.values_mut().filter_map(|series| series.positions().get(container).copied());
+        let known =
+            self.log_stream.values_mut().filter_map(|log_stream| log_stream.positions().get(container).copied());
         known.max_by_key(|position| position.latest_ns)
     }
 
-    /// See [`Series::positions_lost_at_ns`].
-    pub(crate) fn positions_lost_at_ns(&self, name: &SeriesName) -> u64 {
-        self.series.get(name).map_or(0, Series::positions_lost_at_ns)
+    /// See [`LogStreamFiles::positions_lost_at_ns`].
+    pub(crate) fn positions_lost_at_ns(&self, name: &LogStreamId) -> u64 {
+        self.log_stream.get(name).map_or(0, LogStreamFiles::positions_lost_at_ns)
     }
 
     /// Forgets the positions of all other containers.
-    pub(crate) fn keep_positions(&mut self, containers: &BTreeSet<String>) {
-        for series in self.series.values_mut() {
-            series.positions().retain(|id, _| containers.contains(id));
+    pub(crate) fn retain_positions(&mut self, containers: &BTreeSet<String>) {
+        for log_stream in self.log_stream.values_mut() {
+            log_stream.positions().retain(|id, _| containers.contains(id));
         }
     }
 }

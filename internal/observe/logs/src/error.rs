@@ -14,31 +14,31 @@ pub(crate) enum LogError {
     #[error("the regular expression is too large; use smaller repetition counts, and [0-9a-z] instead of \\w")]
     ExpressionTooLarge,
     #[error("specify either a text to purge or all lines")]
-    UnclearPurge,
+    AmbiguousPurge,
     #[error("the text to purge has more than {limit} lines; purge it in several parts")]
     TooManyTexts { limit: usize },
-    #[error("a text shorter than {least} bytes could match unrelated lines; specify more of the line")]
-    TextTooShort { least: usize },
+    #[error("a text shorter than {min} bytes could match unrelated lines; specify more of the line")]
+    TextTooShort { min: usize },
     #[error("cannot decode the log lines copied from another node")]
     UnreadableCopy,
     #[error("the node is not responding")]
-    SilentNode,
+    NodeUnresponsive,
     #[error("Docker cannot read its log file")]
-    DamagedEngineLog,
+    CorruptEngineLog,
     #[error("not enough disk space for logs in the data directory; free up space")]
-    NoRoom,
+    DiskFull,
     #[error("cannot access `logs` in the data directory: {0}")]
     Io(io::Error),
     #[error("a log reader failed")]
     ReaderFailed(JoinError),
     #[error("the log search failed")]
-    SearchEnded,
+    SearchAborted,
 }
 
 impl From<io::Error> for LogError {
     fn from(error: io::Error) -> Self {
         match error.kind() {
-            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => LogError::NoRoom,
+            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => LogError::DiskFull,
             _ => LogError::Io(error),
         }
     }
@@ -51,16 +51,16 @@ impl From<LogError> for UserError {
             LogError::SearchTooLarge { .. }
             | LogError::InvalidExpression(_)
             | LogError::ExpressionTooLarge
-            | LogError::UnclearPurge
+            | LogError::AmbiguousPurge
             | LogError::TooManyTexts { .. }
             | LogError::TextTooShort { .. }
             | LogError::UnreadableCopy => UserError::new(ErrorCode::ValidationFailed, text),
-            LogError::SilentNode => UserError::new(ErrorCode::Unreachable, text),
-            LogError::DamagedEngineLog => UserError::new(ErrorCode::DockerError, text),
-            LogError::NoRoom => UserError::new(ErrorCode::DiskFull, text),
+            LogError::NodeUnresponsive => UserError::new(ErrorCode::Unreachable, text),
+            LogError::CorruptEngineLog => UserError::new(ErrorCode::DockerError, text),
+            LogError::DiskFull => UserError::new(ErrorCode::DiskFull, text),
             LogError::Io(_) => UserError::new(ErrorCode::Internal, text),
             LogError::ReaderFailed(cause) => UserError::internal(text, cause),
-            LogError::SearchEnded => UserError::internal(text, "the search task exited unexpectedly"),
+            LogError::SearchAborted => UserError::internal(text, "the search task exited unexpectedly"),
         }
     }
 }

@@ -28,12 +28,12 @@ use outcome::Outcome;
 /// Lines that arrive within this time are sent together.
 const LINGER: Duration = Duration::from_secs(1);
 /// Well below Loki's burst limit of 6 MB.
-const LARGEST_BATCH_BYTES: usize = 1 << 20;
+const MAX_BATCH_BYTES: usize = 1 << 20;
 /// The backoff after a failure doubles from the initial value up to the maximum.
-const FIRST_PAUSE: Duration = Duration::from_secs(1);
-const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
+const MAX_BACKOFF: Duration = Duration::from_secs(60);
 /// Rejected lines are reported for this long, even if later lines are accepted.
-const REFUSAL_KEPT_MS: u64 = 15 * 60_000;
+const REJECTION_TTL_MS: u64 = 15 * 60_000;
 
 /// Receives batches of log lines.
 pub trait Receiver: Send {
@@ -55,7 +55,7 @@ pub struct ExportFailure {
     /// The time of the first of the consecutive failures, in milliseconds since the Unix epoch.
     pub since_ms: u64,
     /// When the server last rejected lines permanently. `None` if the lines are waiting to be retried.
-    refused_at_ms: Option<u64>,
+    rejected_at_ms: Option<u64>,
 }
 
 impl Logs {
@@ -64,8 +64,8 @@ impl Logs {
     pub async fn export(&self, mut receiver: impl Receiver) -> Result<(), UserError> {
         let mut appended = self.disk().appended();
         let mut cursor = self.export_cursor().await?;
-        let mut most_bytes = LARGEST_BATCH_BYTES;
-        let mut backoff = FIRST_PAUSE;
+        let mut max_bytes = MAX_BATCH_BYTES;
+        let mut backoff = INITIAL_BACKOFF;
         loop {
             appended.mark_unchanged();
             // Each attempt reads the lines again, so that it sends nothing that was purged in the meantime.
@@ -76,29 +76,29 @@ impl Logs {
                 sleep(LINGER).await;
                 continue;
             }
-            let Batch { body, next, lines, bytes } = blocking(move || Batch::of(read, most_bytes)).await?;
+            let Batch { body, next, lines, bytes } = blocking(move || Batch::of(read, max_bytes)).await?;
             match Outcome::of(receiver.send(body).await, lines) {
-                Outcome::Taken => self.note_export_success(),
-                Outcome::Refused(reason) => self.note_export_failure(reason, true),
+                Outcome::Accepted => self.record_export_success(),
+                Outcome::Rejected(reason) => self.record_export_failure(reason, true),
                 Outcome::TooLarge => {
-                    most_bytes = bytes / 2;
+                    max_bytes = bytes / 2;
                     continue;
                 }
-                Outcome::Later { reason, pause } => {
-                    self.note_export_failure(reason, false);
+                Outcome::Retry { reason, retry_after } => {
+                    self.record_export_failure(reason, false);
                     // Jitter keeps the nodes from retrying in lockstep.
-                    sleep(pause.unwrap_or_default().max(backoff.mul_f64(rand::random_range(0.5..1.0)))).await;
-                    backoff = (backoff * 2).min(LONGEST_PAUSE);
+                    sleep(retry_after.unwrap_or_default().max(backoff.mul_f64(rand::random_range(0.5..1.0)))).await;
+                    backoff = (backoff * 2).min(MAX_BACKOFF);
                     continue;
                 }
             }
-            backoff = FIRST_PAUSE;
-            most_bytes = (most_bytes + most_bytes / 16 + 1).min(LARGEST_BATCH_BYTES);
+            backoff = INITIAL_BACKOFF;
+            max_bytes = (max_bytes + max_bytes / 16 + 1).min(MAX_BATCH_BYTES);
             cursor.extend(next);
             self.save_export_cursor(&cursor).await?;
             // Only newly arrived lines can make a batch too small. Any others are a backlog, which is sent without
             // delay.
-            if bytes < most_bytes / 16 && appended.has_changed().unwrap_or(false) {
+            if bytes < max_bytes / 16 && appended.has_changed().unwrap_or(false) {
                 sleep(LINGER).await;
             }
         }
@@ -106,7 +106,7 @@ impl Logs {
 
     /// Deletes the export cursor, so that a later export starts with new lines instead of everything stored while the
     /// export was disabled.
-    pub async fn forget_export(&self) -> Result<(), UserError> {
+    pub async fn reset_export(&self) -> Result<(), UserError> {
         let path = self.export_cursor_path();
         blocking(move || if_present(std::fs::remove_file(path)).map(drop)).await
     }
@@ -115,42 +115,42 @@ impl Logs {
     pub fn export_failure(&self) -> Option<ExportFailure> {
         let now_ms = self.parts().clock.now_ms();
         let is_current = |failure: &ExportFailure| {
-            failure.refused_at_ms.is_none_or(|at_ms| now_ms.abs_diff(at_ms) < REFUSAL_KEPT_MS)
+            failure.rejected_at_ms.is_none_or(|at_ms| now_ms.abs_diff(at_ms) < REJECTION_TTL_MS)
         };
         self.0.export_failure.borrow().clone().filter(is_current)
     }
 
-    fn note_export_success(&self) {
-        self.0.export_failure.send_replace(self.export_failure().filter(|failure| failure.refused_at_ms.is_some()));
+    fn record_export_success(&self) {
+        self.0.export_failure.send_replace(self.export_failure().filter(|failure| failure.rejected_at_ms.is_some()));
     }
 
-    fn note_export_failure(&self, reason: String, is_refusal: bool) {
+    fn record_export_failure(&self, reason: String, is_rejection: bool) {
         let now_ms = self.parts().clock.now_ms();
         let before = self.export_failure();
         if before.as_ref().is_none_or(|before| before.reason != reason) {
             tracing::warn!(%reason, "cannot export logs to the log_export server");
         }
         let since_ms = before.map_or(now_ms, |before| before.since_ms);
-        let failure = ExportFailure { reason, since_ms, refused_at_ms: is_refusal.then_some(now_ms) };
+        let failure = ExportFailure { reason, since_ms, rejected_at_ms: is_rejection.then_some(now_ms) };
         self.0.export_failure.send_replace(Some(failure));
     }
 
     fn export_cursor_path(&self) -> PathBuf {
-        self.parts().options.folder.join("export.json")
+        self.parts().options.dir.join("export.json")
     }
 
     async fn export_cursor(&self) -> Result<Cursor, UserError> {
         let path = self.export_cursor_path();
         let own = self.parts().node;
         let read = self.disk().with(move |disk| {
-            let own_series = disk.series.iter().filter(|(name, _)| name.origin == own);
-            let ends = Cursor::from_iter(own_series.map(|(name, series)| (name.to_string(), series.next())));
+            let own_streams = disk.log_stream.iter().filter(|(name, _)| name.origin == own);
+            let ends = Cursor::from_iter(own_streams.map(|(name, log_stream)| (name.to_string(), log_stream.next())));
             let Some(bytes) = if_present(std::fs::read(&path))? else { return Ok(ends) };
             let mut saved: Cursor = serde_json::from_slice(&bytes).unwrap_or_else(|error| {
                 tracing::warn!(%error, "the log_export cursor is corrupt; sending all stored lines again");
                 Cursor::new()
             });
-            saved.retain(|series, _| ends.contains_key(series));
+            saved.retain(|log_stream, _| ends.contains_key(log_stream));
             Ok(saved)
         });
         let cursor = read.await?;
@@ -163,6 +163,6 @@ impl Logs {
         let path = self.export_cursor_path();
         let cursor = cursor.clone();
         let write = move || write_atomic(&path, &serde_json::to_vec(&cursor)?, 0o666, Durability::Unsynced);
-        crate::unless_full(blocking(write).await)
+        crate::ignore_disk_full(blocking(write).await)
     }
 }

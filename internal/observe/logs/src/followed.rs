@@ -7,13 +7,13 @@ use jaco_types::LoggedContainer;
 
 /// The containers whose logs are stored.
 #[derive(Debug, Default)]
-pub struct Followed {
+pub struct FollowedContainers {
     /// `None` until the runtime has listed them.
     replicas: Option<Vec<LoggedContainer>>,
     sandboxes: Vec<LoggedContainer>,
 }
 
-impl Followed {
+impl FollowedContainers {
     /// Sets the containers of all replicas, and returns the list to follow.
     pub fn set_replicas(&mut self, replicas: Vec<LoggedContainer>) -> Vec<LoggedContainer> {
         let all = [replicas.as_slice(), &self.sandboxes].concat();
@@ -51,7 +51,7 @@ mod tests {
 
     #[test]
     fn sandboxes_are_followed_with_the_replicas_and_never_before_them() {
-        let mut followed = Followed::default();
+        let mut followed = FollowedContainers::default();
         assert_eq!(followed.set_sandboxes(containers(&["s1"])), None);
         assert_eq!(followed.set_replicas(containers(&["r1"])), containers(&["r1", "s1"]));
         assert_eq!(followed.set_sandboxes(containers(&["s1"])), None);

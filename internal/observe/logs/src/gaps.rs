@@ -7,31 +7,31 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use crate::disk::Printed;
+use crate::disk::LineBatch;
 use crate::shared_disk::SharedDisk;
 
-const MOST_WAITING: usize = 1000;
-const RETRY: Duration = Duration::from_secs(30);
+const MAX_PENDING: usize = 1000;
+const RETRY_DELAY: Duration = Duration::from_secs(30);
 
 /// The gaps that are not stored yet. Each batch contains a single gap line.
 #[derive(Default)]
-pub(crate) struct WaitingGaps(watch::Sender<VecDeque<Printed>>);
+pub(crate) struct PendingGaps(watch::Sender<VecDeque<LineBatch>>);
 
-impl WaitingGaps {
+impl PendingGaps {
     /// Queues a gap, or extends a queued gap that has the same source and reason.
-    pub(crate) fn add(&self, gap: &Printed) {
+    pub(crate) fn add(&self, gap: &LineBatch) {
         let Some(end) = gap.lines.first() else { return };
-        let is_alike = |known: &&mut Printed| {
-            known.series == gap.series
+        let is_alike = |known: &&mut LineBatch| {
+            known.log_stream == gap.log_stream
                 && known.source == gap.source
                 && known.lines.iter().all(|line| line.text == end.text)
         };
-        self.0.send_modify(|waiting| {
-            if let Some(known) = waiting.iter_mut().find(is_alike) {
+        self.0.send_modify(|pending| {
+            if let Some(known) = pending.iter_mut().find(is_alike) {
                 known.gap_since_ns = known.gap_since_ns.min(gap.gap_since_ns);
                 known.lines.iter_mut().for_each(|line| line.time_ns = line.time_ns.max(end.time_ns));
-            } else if waiting.len() < MOST_WAITING {
-                waiting.push_back(gap.clone());
+            } else if pending.len() < MAX_PENDING {
+                pending.push_back(gap.clone());
             }
         });
     }
@@ -39,14 +39,14 @@ impl WaitingGaps {
     pub(crate) async fn store(&self, disk: &SharedDisk) -> Infallible {
         let mut changes = self.0.subscribe();
         loop {
-            drop(changes.wait_for(|waiting| !waiting.is_empty()).await);
+            drop(changes.wait_for(|pending| !pending.is_empty()).await);
             for gap in self.0.send_replace(VecDeque::new()) {
                 if disk.append(gap.clone()).await.is_err() {
                     self.add(&gap);
                 }
             }
             if !self.0.borrow().is_empty() {
-                sleep(RETRY).await;
+                sleep(RETRY_DELAY).await;
             }
         }
     }

@@ -15,7 +15,6 @@
 //! - Where lines are known to be missing, a *gap* is stored in their place, which a search turns into a warning.
 //! - Nothing goes through Raft, and no container waits for its log to be stored, except before it is removed.
 
-mod answers;
 mod block;
 mod collector;
 mod copies;
@@ -24,14 +23,15 @@ mod error;
 mod export;
 mod followed;
 mod gaps;
+mod log_stream;
 mod node_search;
 mod part;
 mod purge;
 mod query;
 mod record;
+mod responses;
 mod scan;
 mod search;
-mod series;
 mod shared_disk;
 #[cfg(test)]
 mod tests;
@@ -45,9 +45,9 @@ use jaco_state::{BoxFuture, Clock, Store, View};
 use jaco_types::{ErrorCode, Hostname, LogLine, Node, NodeId, NodeState, NodeStatus, UserError};
 use tokio::sync::{Mutex, Semaphore, watch};
 
-pub use disk::{Options, Space};
+pub use disk::{DiskSpace, Options};
 pub use export::{ExportFailure, ExportSettings, LogServer, Receiver};
-pub use followed::Followed;
+pub use followed::FollowedContainers;
 pub use purge::check_purge;
 pub use record::Subject;
 pub use search::Search;
@@ -56,17 +56,17 @@ use collector::Collector;
 use shared_disk::SharedDisk;
 
 /// The maximum number of concurrent search steps. More would take CPU time from containers and consensus.
-const SEARCH_STEPS_AT_ONCE: usize = 2;
+const MAX_CONCURRENT_SEARCH_STEPS: usize = 2;
 /// How often disk space is checked while no lines arrive, because something else may fill the disk.
-const ROOM_TICK: Duration = Duration::from_secs(60);
-const ROOM_TICKS_IN_AN_HOUR: u32 = 60;
+const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(60);
+const SPACE_CHECKS_PER_HOUR: u32 = 60;
 
 /// A stream of messages that may end with an error. Dropping it cancels its source.
-pub type Answers<T> = BoxStream<'static, Result<T, UserError>>;
+pub type ResponseStream<T> = BoxStream<'static, Result<T, UserError>>;
 
 /// Selects part of a container's Docker log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Reading {
+pub struct ReadOptions {
     /// Whether to keep streaming new lines until the container exits.
     pub follow: bool,
     /// The start time, in milliseconds since the Unix epoch. It is rounded down to whole seconds.
@@ -78,19 +78,19 @@ pub struct Reading {
 /// The container engine of this node.
 pub trait Engine: Send + Sync + 'static {
     /// Reads the log of one of this cluster's containers, in the order in which it was written.
-    fn read(&self, container: &str, reading: Reading) -> Answers<LogLine>;
+    fn read(&self, container: &str, read_options: ReadOptions) -> ResponseStream<LogLine>;
 }
 
 /// The other nodes. A call fails with `unreachable` if the node does not respond, and with `version_incompatible` if
 /// its version is too old.
 pub trait Peers: Send + Sync + 'static {
     /// Calls [`Logs::search_node`] on that node.
-    fn search(&self, node: &Node, request: v1::NodeLogSearch) -> Answers<v1::LogsResponse>;
+    fn search(&self, node: &Node, request: v1::NodeLogSearch) -> ResponseStream<v1::LogsResponse>;
 
     /// Calls [`Logs::read_engine`] on that node.
-    fn read_engine(&self, node: &Node, request: v1::NodeLogsRequest) -> Answers<v1::LogsResponse>;
+    fn read_engine(&self, node: &Node, request: v1::NodeLogsRequest) -> ResponseStream<v1::LogsResponse>;
 
-    /// Calls [`Logs::take_copy`] on that node.
+    /// Calls [`Logs::store_copy`] on that node.
     fn copy<'a>(
         &'a self,
         node: &'a Node,
@@ -124,27 +124,27 @@ struct Inner {
     parts: Parts,
     disk: SharedDisk,
     collector: Collector,
-    gaps: gaps::WaitingGaps,
+    gaps: gaps::PendingGaps,
     /// Held while lines are being sent to another node.
     copying: Mutex<()>,
     export_failure: watch::Sender<Option<ExportFailure>>,
-    turns: Arc<Semaphore>,
+    search_permits: Arc<Semaphore>,
 }
 
 impl Logs {
     /// Creates the log store without touching any file. The caller must run [`Logs::collect`], [`Logs::send_copies`]
-    /// and [`Logs::keep_limits`].
+    /// and [`Logs::enforce_limits`].
     pub fn new(parts: Parts) -> Logs {
         let disk = SharedDisk::new(parts.options.clone(), Arc::clone(&parts.clock));
-        let turns = Arc::new(Semaphore::new(SEARCH_STEPS_AT_ONCE));
+        let search_permits = Arc::new(Semaphore::new(MAX_CONCURRENT_SEARCH_STEPS));
         Logs(Arc::new(Inner {
             parts,
             disk,
             collector: Collector::default(),
-            gaps: gaps::WaitingGaps::default(),
+            gaps: gaps::PendingGaps::default(),
             copying: Mutex::default(),
             export_failure: watch::Sender::default(),
-            turns,
+            search_permits,
         }))
     }
 
@@ -157,12 +157,12 @@ impl Logs {
     }
 
     /// Deletes lines that exceed the quota or the retention period. Returns only on a disk error.
-    pub async fn keep_limits(&self) -> Result<(), UserError> {
+    pub async fn enforce_limits(&self) -> Result<(), UserError> {
         loop {
-            for _ in 0..ROOM_TICKS_IN_AN_HOUR {
-                tokio::time::sleep(ROOM_TICK).await;
+            for _ in 0..SPACE_CHECKS_PER_HOUR {
+                tokio::time::sleep(SPACE_CHECK_INTERVAL).await;
                 // The node status already reports a full disk.
-                unless_full(self.disk().with(disk::Disk::check_room).await)?;
+                ignore_disk_full(self.disk().with(disk::Disk::ensure_space).await)?;
             }
             let logs = self.clone();
             let now_ms = self.parts().clock.now_ms();
@@ -170,16 +170,16 @@ impl Logs {
                 // List the containers under the lock, so that the list includes every container that already has a
                 // position.
                 if let Some(containers) = logs.0.collector.containers() {
-                    disk.keep_positions(&containers);
+                    disk.retain_positions(&containers);
                 }
                 disk.expire(now_ms)
             };
-            unless_full(self.disk().with(expire).await)?;
+            ignore_disk_full(self.disk().with(expire).await)?;
         }
     }
 }
 
-fn unless_full(result: Result<(), UserError>) -> Result<(), UserError> {
+fn ignore_disk_full(result: Result<(), UserError>) -> Result<(), UserError> {
     result.or_else(|error| if error.code == ErrorCode::DiskFull { Ok(()) } else { Err(error) })
 }
 

@@ -8,19 +8,19 @@ use jaco_types::{ErrorCode, LoggedContainer, UserError};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::answers::{Outbox, answers_of, entry_to_wire, line_to_wire};
 use crate::block::Entry;
-use crate::disk::{Disk, SeriesName};
+use crate::disk::{Disk, LogStreamId};
 use crate::error::LogError;
 use crate::query::Query;
+use crate::responses::{Outbox, entry_to_wire, line_to_wire, response_stream};
 use crate::scan::{Scan, Unread};
 use crate::shared_disk::{Cursor, blocking};
-use crate::{Answers, Logs, Reading};
+use crate::{Logs, ReadOptions, ResponseStream};
 
 /// If no line is stored for this long, a stream in follow mode checks whether the disk is full.
-const SILENCE: std::time::Duration = std::time::Duration::from_secs(5);
+const IDLE_CHECK_INTERVAL: std::time::Duration = std::time::Duration::from_secs(5);
 /// A block may contain a hundred thousand short lines, which would not fit in one message.
-const LINES_IN_A_MESSAGE: usize = 4096;
+const MAX_LINES_PER_MESSAGE: usize = 4096;
 
 impl Logs {
     /// Searches this node's logs. The first message has no lines and arrives within a few seconds. Later messages
@@ -32,9 +32,9 @@ impl Logs {
     ///
     /// Errors: `internal` if this node cannot access its log files; with `follow`, `disk_full` if it cannot store
     /// lines.
-    pub fn search_node(&self, request: v1::NodeLogSearch) -> Answers<v1::LogsResponse> {
+    pub fn search_node(&self, request: v1::NodeLogSearch) -> ResponseStream<v1::LogsResponse> {
         let logs = self.clone();
-        answers_of(|outbox| async move {
+        response_stream(|outbox| async move {
             if request.follow {
                 logs.send_new(request, &outbox).await
             } else {
@@ -54,7 +54,7 @@ impl Logs {
         };
         let mut warnings = Vec::new();
         let mut unstored = Vec::new();
-        match self.disk().with(Disk::check_room).await {
+        match self.disk().with(Disk::ensure_space).await {
             Ok(()) => warnings = self.catch_up(is_wanted).await,
             Err(error) if error.code == ErrorCode::DiskFull => unstored = self.unstored(is_wanted).await,
             Err(error) => return Err(error),
@@ -67,11 +67,12 @@ impl Logs {
             );
         }
         let wanted = Arc::clone(&query);
-        let is_searched = move |name: &SeriesName| name.origin == own || !request.answering.contains(&name.origin.0);
-        let (mut unread, mut cursor) = self.disk().with(move |disk| stored(disk, &wanted, is_searched)).await?;
+        let is_searched = move |name: &LogStreamId| name.origin == own || !request.answering.contains(&name.origin.0);
+        let (mut unread, mut cursor) =
+            self.disk().with(move |disk| files_to_search(disk, &wanted, is_searched)).await?;
         cursor.insert(own.to_string(), 0);
         unstored.retain(|(_, entry)| query.wants(&entry.candidate()));
-        unread.extend(unstored.into_iter().map(|(series, entry)| Unread::line(&Arc::new(series), entry)));
+        unread.extend(unstored.into_iter().map(|(log_stream, entry)| Unread::line(&Arc::new(log_stream), entry)));
         outbox.send_lines(Vec::new(), Some(cursor)).await;
         for warning in warnings {
             outbox.warn(host, warning).await;
@@ -80,12 +81,15 @@ impl Logs {
         while !scan.is_done() {
             let host = host.to_owned();
             let step = move || {
-                let lines =
-                    scan.step()?.into_iter().map(|(series, entry)| entry_to_wire(&series, entry, &host)).collect();
+                let lines = scan
+                    .step()?
+                    .into_iter()
+                    .map(|(log_stream, entry)| entry_to_wire(&log_stream, entry, &host))
+                    .collect();
                 Ok((scan, lines))
             };
             let lines;
-            (scan, lines) = self.in_turn(step).await?;
+            (scan, lines) = self.run_step(step).await?;
             outbox.send_lines(lines, None).await;
         }
         Ok(())
@@ -93,18 +97,18 @@ impl Logs {
 
     /// Runs one search step once a permit is available. The step gets its own task, because a stream whose client is
     /// not reading is not polled, and would hold on to the permit.
-    async fn in_turn<T: Send + 'static>(
+    async fn run_step<T: Send + 'static>(
         &self,
         step: impl FnOnce() -> std::io::Result<T> + Send + 'static,
     ) -> Result<T, UserError> {
-        let turns = Arc::clone(&self.0.turns);
+        let permits = Arc::clone(&self.0.search_permits);
         let mut task = JoinSet::new();
         task.spawn(async move {
-            let turn = turns.acquire_owned().await;
-            blocking(move || step().inspect(|_| drop(turn))).await
+            let permit = permits.acquire_owned().await;
+            blocking(move || step().inspect(|_| drop(permit))).await
         });
         let done = task.join_next().await.and_then(Result::ok);
-        done.unwrap_or_else(|| Err(LogError::SearchEnded.into()))
+        done.unwrap_or_else(|| Err(LogError::SearchAborted.into()))
     }
 
     async fn send_new(&self, mut request: v1::NodeLogSearch, outbox: &Outbox) -> Result<(), UserError> {
@@ -118,21 +122,21 @@ impl Logs {
         }
         let query = Arc::new(Query::new(&request)?);
         let mut appended = self.disk().appended();
-        self.disk().with(Disk::check_room).await?;
+        self.disk().with(Disk::ensure_space).await?;
         outbox.send_lines(Vec::new(), None).await;
         loop {
             appended.mark_unchanged();
             let wanted = Arc::clone(&query);
-            let is_wanted = move |name: &SeriesName| {
+            let is_wanted = move |name: &LogStreamId| {
                 name.origin == own && wanted.wants_service(name.deployment.as_str(), name.service.as_str())
             };
             let read = self.disk().read_after(cursor.clone(), query.since_ns, is_wanted).await?;
-            if read.is_empty() && timeout(SILENCE, appended.changed()).await.is_err() {
-                self.disk().with(Disk::check_room).await?;
+            if read.is_empty() && timeout(IDLE_CHECK_INTERVAL, appended.changed()).await.is_err() {
+                self.disk().with(Disk::ensure_space).await?;
             }
             for (name, mut entries) in read {
                 while !entries.is_empty() {
-                    let later = entries.split_off(entries.len().min(LINES_IN_A_MESSAGE));
+                    let later = entries.split_off(entries.len().min(MAX_LINES_PER_MESSAGE));
                     let entries = std::mem::replace(&mut entries, later);
                     let moved = entries.last().map(|last| (name.to_string(), last.number.saturating_add(1)));
                     cursor.extend(moved.clone());
@@ -145,12 +149,12 @@ impl Logs {
 
     async fn wanted_lines(
         &self,
-        name: SeriesName,
+        name: LogStreamId,
         entries: Vec<Entry>,
         query: Arc<Query>,
     ) -> Result<Vec<v1::LogLine>, UserError> {
         let host = self.parts().hostname.to_string();
-        self.in_turn(move || {
+        self.run_step(move || {
             let wanted = entries.into_iter().filter(|entry| query.wants(&entry.candidate()));
             Ok(wanted.map(|entry| entry_to_wire(&name, entry, &host)).collect())
         })
@@ -158,35 +162,35 @@ impl Logs {
     }
 
     /// Reads a container's log from Docker, one line per message. Releases without stored logs use this call.
-    pub fn read_engine(&self, request: &v1::NodeLogsRequest) -> Answers<v1::LogsResponse> {
-        let reading = Reading { follow: request.follow, since_ms: request.since_ms, tail: request.tail };
+    pub fn read_engine(&self, request: &v1::NodeLogsRequest) -> ResponseStream<v1::LogsResponse> {
+        let read_options = ReadOptions { follow: request.follow, since_ms: request.since_ms, tail: request.tail };
         let replica_id = request.replica_id.clone();
         let host = self.parts().hostname.to_string();
         let message = move |line| {
             let line = v1::LogLine { replica_id: replica_id.clone(), host: host.clone(), ..line_to_wire(line) };
             v1::LogsResponse { event: Some(v1::logs_response::Event::Line(line)) }
         };
-        self.parts().engine.read(&request.container_id, reading).map_ok(message).boxed()
+        self.parts().engine.read(&request.container_id, read_options).map_ok(message).boxed()
     }
 }
 
 /// Returns the files that a search must read, and the cursor after them.
-fn stored(
+fn files_to_search(
     disk: &Disk,
     query: &Query,
-    is_searched: impl Fn(&SeriesName) -> bool,
+    is_searched: impl Fn(&LogStreamId) -> bool,
 ) -> std::io::Result<(Vec<Unread>, Cursor)> {
     let mut unread = Vec::new();
     let mut cursor = Cursor::new();
-    for (name, series) in &disk.series {
+    for (name, log_stream) in &disk.log_stream {
         if !is_searched(name) || !query.wants_service(name.deployment.as_str(), name.service.as_str()) {
             continue;
         }
-        cursor.insert(name.to_string(), series.next());
+        cursor.insert(name.to_string(), log_stream.next());
         let name = Arc::new(name.clone());
-        let gap = series.eviction_gap().filter(|gap| query.wants(&gap.candidate()));
+        let gap = log_stream.eviction_gap().filter(|gap| query.wants(&gap.candidate()));
         unread.extend(gap.map(|gap| Unread::line(&name, gap)));
-        let parts = series.parts()?.into_iter().filter(|part| query.overlaps(part.span));
+        let parts = log_stream.parts()?.into_iter().filter(|part| query.overlaps(part.span));
         unread.extend(parts.map(|part| Unread::part(&name, part)));
     }
     Ok((unread, cursor))

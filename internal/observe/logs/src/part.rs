@@ -10,13 +10,13 @@ use std::sync::{Arc, OnceLock};
 
 use crate::block::{self, Entry, Header, Span};
 
-const DAMAGED: &str = "a log file is corrupt";
+const CORRUPT: &str = "a log file is corrupt";
 
 /// The replicas that have lines in a segment, once a search has read it.
 pub(crate) type KnownReplicas = Arc<OnceLock<BTreeSet<String>>>;
 
 /// Where the bytes of a part are stored.
-pub(crate) enum Place {
+pub(crate) enum Location {
     /// A closed segment keeps its name until it is deleted.
     Named(PathBuf, KnownReplicas),
     /// A file that is still being written, and will be renamed or replaced. This byte range never changes.
@@ -25,7 +25,7 @@ pub(crate) enum Place {
 
 /// A snapshot of the lines in one file.
 pub(crate) struct Part {
-    pub(crate) place: Place,
+    pub(crate) location: Location,
     pub(crate) span: Span,
 }
 
@@ -47,15 +47,15 @@ pub(crate) struct Block {
 impl Part {
     /// Returns the blocks that contain lines, in sequence number order.
     pub(crate) fn pieces(&self) -> io::Result<Vec<Piece>> {
-        let (file, range) = match &self.place {
-            Place::Open(file, range) => (Arc::clone(file), range.clone()),
-            Place::Named(path, _) => match File::open(path) {
+        let (file, range) = match &self.location {
+            Location::Open(file, range) => (Arc::clone(file), range.clone()),
+            Location::Named(path, _) => match File::open(path) {
                 Ok(file) => {
                     let length = file.metadata()?.len();
                     (Arc::new(file), 0..length)
                 }
                 Err(error) if error.kind() == ErrorKind::NotFound => {
-                    return Ok(vec![Piece::Gap(Entry::lost(self.span, "their log file was deleted"))]);
+                    return Ok(vec![Piece::Gap(Entry::gap(self.span, "their log file was deleted"))]);
                 }
                 Err(error) => return Err(error),
             },
@@ -70,9 +70,9 @@ impl Part {
             end = block.body.end;
             let Some(span) = block.header.span else { continue };
             if std::mem::take(&mut lacks_block) && span.first > next {
-                pieces.push(Piece::Gap(Entry::lost(
+                pieces.push(Piece::Gap(Entry::gap(
                     Span { next: span.first, latest_ns: span.earliest_ns, ..self.span },
-                    DAMAGED,
+                    CORRUPT,
                 )));
             }
             next = span.next;
@@ -80,9 +80,9 @@ impl Part {
             pieces.push(Piece::Block(Block { header: block.header, span, file: Arc::clone(&file), body }));
         }
         if next < self.span.next {
-            pieces.push(Piece::Gap(Entry::lost(self.span, DAMAGED)));
+            pieces.push(Piece::Gap(Entry::gap(self.span, CORRUPT)));
         }
-        if let Place::Named(_, known) = &self.place {
+        if let Location::Named(_, known) = &self.location {
             known.get_or_init(|| pieces.iter().flat_map(Piece::replicas).map(str::to_owned).collect());
         }
         Ok(pieces)
@@ -90,9 +90,9 @@ impl Part {
 
     /// Returns the replicas that have lines in this part, or `None` until the part has been read.
     pub(crate) fn replicas(&self) -> Option<&BTreeSet<String>> {
-        match &self.place {
-            Place::Named(_, known) => known.get(),
-            Place::Open(..) => None,
+        match &self.location {
+            Location::Named(_, known) => known.get(),
+            Location::Open(..) => None,
         }
     }
 
@@ -145,7 +145,7 @@ impl Block {
 
     /// Returns the gap that replaces this block if it is corrupt.
     pub(crate) fn gap(&self) -> Entry {
-        Entry::lost(self.span, DAMAGED)
+        Entry::gap(self.span, CORRUPT)
     }
 }
 

@@ -7,28 +7,28 @@ use jaco_proto::v1;
 use jaco_types::{LogStream, UserError};
 
 use crate::Logs;
-use crate::block::{self, Form};
-use crate::disk::{Disk, SeriesName};
+use crate::block::{self, Encoding};
+use crate::disk::{Disk, LogStreamId};
 use crate::error::LogError;
+use crate::log_stream::LogStreamFiles;
 use crate::part::Part;
-use crate::series::Series;
 use crate::shared_disk::blocking;
 
 const PURGED: &str = "(purged)";
 /// A shorter text would irreversibly change many unrelated lines.
-const LEAST_TEXT_BYTES: usize = 4;
-const MOST_TEXTS: usize = 200;
+const MIN_TEXT_BYTES: usize = 4;
+const MAX_TEXTS: usize = 200;
 
 /// Rejects a request that would purge more than intended.
 pub fn check_purge(request: &v1::PurgeLogsRequest) -> Result<(), UserError> {
     if request.texts.is_empty() != request.all_lines {
-        return Err(LogError::UnclearPurge.into());
+        return Err(LogError::AmbiguousPurge.into());
     }
-    if request.texts.len() > MOST_TEXTS {
-        return Err(LogError::TooManyTexts { limit: MOST_TEXTS }.into());
+    if request.texts.len() > MAX_TEXTS {
+        return Err(LogError::TooManyTexts { limit: MAX_TEXTS }.into());
     }
-    if request.texts.iter().any(|text| text.len() < LEAST_TEXT_BYTES) {
-        return Err(LogError::TextTooShort { least: LEAST_TEXT_BYTES }.into());
+    if request.texts.iter().any(|text| text.len() < MIN_TEXT_BYTES) {
+        return Err(LogError::TextTooShort { min: MIN_TEXT_BYTES }.into());
     }
     Ok(())
 }
@@ -40,27 +40,27 @@ impl Logs {
     pub async fn purge(&self, request: v1::PurgeLogsRequest) -> Result<v1::PurgedLogs, UserError> {
         check_purge(&request)?;
         let request = Arc::new(request);
-        let is_named = |deployment: &str, service: &str| {
+        let is_selected = |deployment: &str, service: &str| {
             deployment == request.deployment && (request.service.is_empty() || service == request.service)
         };
         let warnings = self
             .catch_up(|container| {
-                container.has_log && is_named(container.deployment.as_str(), container.service.as_str())
+                container.has_log && is_selected(container.deployment.as_str(), container.service.as_str())
             })
             .await;
-        let mut names = self.disk().with(|disk| Ok(Vec::from_iter(disk.series.keys().cloned()))).await?;
-        names.retain(|name| is_named(name.deployment.as_str(), name.service.as_str()));
+        let mut names = self.disk().with(|disk| Ok(Vec::from_iter(disk.log_stream.keys().cloned()))).await?;
+        names.retain(|name| is_selected(name.deployment.as_str(), name.service.as_str()));
         let mut purged = v1::PurgedLogs { has_logs: !names.is_empty(), warnings, ..Default::default() };
         for name in names {
             if request.all_lines {
-                self.with_series(&name, Series::delete_all).await?;
+                self.with_log_stream(&name, LogStreamFiles::delete_all).await?;
                 continue;
             }
-            for part in self.with_series(&name, Series::close_all).await? {
+            for part in self.with_log_stream(&name, LogStreamFiles::close_all).await? {
                 let span = part.span;
                 let request = Arc::clone(&request);
-                let Some((blocks, lines)) = blocking(move || without(&part, &request.texts)).await? else { continue };
-                self.with_series(&name, move |series| series.replace_segment(span, &blocks)).await?;
+                let Some((blocks, lines)) = blocking(move || redact(&part, &request.texts)).await? else { continue };
+                self.with_log_stream(&name, move |log_stream| log_stream.replace_segment(span, &blocks)).await?;
                 if name.origin == self.parts().node {
                     purged.lines += lines;
                 }
@@ -71,13 +71,15 @@ impl Logs {
         Ok(purged)
     }
 
-    async fn with_series<T: Default + Send + 'static>(
+    async fn with_log_stream<T: Default + Send + 'static>(
         &self,
-        name: &SeriesName,
-        work: impl FnOnce(&mut Series) -> io::Result<T> + Send + 'static,
+        name: &LogStreamId,
+        work: impl FnOnce(&mut LogStreamFiles) -> io::Result<T> + Send + 'static,
     ) -> Result<T, UserError> {
         let name = name.clone();
-        self.disk().with(move |disk: &mut Disk| disk.series.get_mut(&name).map_or_else(|| Ok(T::default()), work)).await
+        self.disk()
+            .with(move |disk: &mut Disk| disk.log_stream.get_mut(&name).map_or_else(|| Ok(T::default()), work))
+            .await
     }
 }
 
@@ -85,7 +87,7 @@ impl Logs {
 /// change.
 ///
 /// A corrupt block may also contain one of the texts, so only its gap is kept.
-fn without(part: &Part, texts: &[String]) -> io::Result<Option<(Vec<u8>, u64)>> {
+fn redact(part: &Part, texts: &[String]) -> io::Result<Option<(Vec<u8>, u64)>> {
     let pieces = part.pieces()?;
     let has_text = |line: &str| texts.iter().any(|text| line.contains(text));
     let mut must_change = false;
@@ -108,7 +110,7 @@ fn without(part: &Part, texts: &[String]) -> io::Result<Option<(Vec<u8>, u64)>> 
                 longest_first.iter().fold(entry.line.text.clone(), |line, text| line.replace(*text, PURGED));
             lines += 1;
         }
-        blocks.append(&mut block::encode(&entries, Form::Packed, None)?);
+        blocks.append(&mut block::encode(&entries, Encoding::Compressed, None)?);
     }
     Ok(Some((blocks, lines)))
 }

@@ -12,10 +12,10 @@ use serde_json::Value;
 use crate::block::{Candidate, Header, Source, Span};
 use crate::error::LogError;
 
-const MOST_TEXT_BYTES: usize = 4096;
-const MOST_FIELDS: usize = 16;
+const MAX_TEXT_BYTES: usize = 4096;
+const MAX_FIELDS: usize = 16;
 /// Matching time grows at most with the line length times the automaton size.
-const MOST_AUTOMATON_BYTES: usize = 256 << 10;
+const MAX_AUTOMATON_BYTES: usize = 256 << 10;
 
 enum Text {
     Any,
@@ -45,8 +45,8 @@ pub(crate) struct Query {
 impl Query {
     pub(crate) fn new(request: &v1::NodeLogSearch) -> Result<Query, UserError> {
         let search = request.search.clone().unwrap_or_default();
-        if search.text.len() > MOST_TEXT_BYTES || search.fields.len() > MOST_FIELDS {
-            return Err(LogError::SearchTooLarge { bytes: MOST_TEXT_BYTES, fields: MOST_FIELDS }.into());
+        if search.text.len() > MAX_TEXT_BYTES || search.fields.len() > MAX_FIELDS {
+            return Err(LogError::SearchTooLarge { bytes: MAX_TEXT_BYTES, fields: MAX_FIELDS }.into());
         }
         let nanoseconds = |time_ms: u64| time_ms.saturating_mul(1_000_000);
         Ok(Query {
@@ -93,7 +93,7 @@ impl Query {
         span.latest_ns >= self.since_ns && span.earliest_ns < self.until_ns
     }
 
-    pub(crate) fn looks_at_text(&self) -> bool {
+    pub(crate) fn filters_by_text(&self) -> bool {
         !matches!(self.text, Text::Any) || !self.fields.is_empty()
     }
 
@@ -148,8 +148,8 @@ impl Query {
         if !self.replica.is_empty() {
             return vec![&self.replica];
         }
-        let present = self.replicas.iter().filter(|(_, own)| *own == service).map(|(replica, _)| replica.as_str());
-        present.chain(self.tail_group(service, "")).collect()
+        let current = self.replicas.iter().filter(|(_, own)| *own == service).map(|(replica, _)| replica.as_str());
+        current.chain(self.tail_group(service, "")).collect()
     }
 }
 
@@ -174,14 +174,14 @@ fn text_of(search: &v1::LogSearch) -> Result<Text, UserError> {
     let pattern = if search.is_expression { search.text.clone() } else { escaped() };
     let built = Regex::builder()
         .syntax(syntax::Config::new().case_insensitive(search.ignores_case))
-        .configure(Regex::config().nfa_size_limit(Some(MOST_AUTOMATON_BYTES)))
+        .configure(Regex::config().nfa_size_limit(Some(MAX_AUTOMATON_BYTES)))
         .build(&pattern);
     built.map(Text::Expression).map_err(|error| {
-        let Some(drawn) = error.syntax_error().map(ToString::to_string) else {
+        let Some(rendered) = error.syntax_error().map(ToString::to_string) else {
             return LogError::ExpressionTooLarge.into();
         };
         // The library's message points at the error position, and ends with the description.
-        let problem = drawn.lines().last().unwrap_or_default().trim_start_matches("error: ");
+        let problem = rendered.lines().last().unwrap_or_default().trim_start_matches("error: ");
         LogError::InvalidExpression(problem.to_owned()).into()
     })
 }
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_text_is_taken_as_it_is_unless_it_is_called_an_expression() {
+    fn a_text_matches_literally_unless_it_is_a_regular_expression() {
         for ignores_case in [false, true] {
             assert!(finds(text("a.c (", false, ignores_case), "xa.c ("));
             assert!(!finds(text("a.c", false, ignores_case), "abc"));
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_expression_is_refused_with_its_reason() {
+    fn an_invalid_expression_is_rejected_with_its_reason() {
         for (expression, reason) in
             [("(a", "unclosed group"), ("(a{1000}){1000}", "too large"), (r"(a)\1", "backreferences")]
         {
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_are_found_in_objects_of_json() {
+    fn fields_are_matched_in_json_objects() {
         let line = r#"{"level":"error","http":{"status":500,"user.id":"7"},"ok":false}"#;
         let has = |path: &str, value: &str, line| {
             finds(

@@ -6,7 +6,7 @@ use jaco_types::{DeploymentName, LogLine, LogStream, ReplicaId, ServiceName, Use
 
 use crate::Logs;
 use crate::block::Source;
-use crate::disk::{Printed, SeriesName};
+use crate::disk::{LineBatch, LogStreamId};
 
 /// What a line is about.
 pub struct Subject {
@@ -32,14 +32,20 @@ impl Logs {
         let time_ns = last.time_ns;
         let replica = replica.map_or_else(|| stream.as_str().to_owned(), |replica| replica.to_string());
         let source = Arc::new(Source { replica, revision, host: parts.hostname.to_string() });
-        let series = SeriesName { deployment, service, origin: parts.node };
-        let printed = Printed { series: series.clone(), source, lines, gap_since_ns: 0, position: None };
-        self.disk().append(printed).await.inspect_err(|error| {
+        let log_stream = LogStreamId { deployment, service, origin: parts.node };
+        let batch = LineBatch { log_stream: log_stream.clone(), source, lines, gap_since_ns: 0, position: None };
+        self.disk().append(batch).await.inspect_err(|error| {
             let what = if stream == LogStream::Build { "build output" } else { "failed requests" };
             let text = format!("{what} could not be stored: {}", error.message);
             let lines = vec![LogLine { time_ns, stream: LogStream::Lost, text }];
             // The gap applies to the whole service, so that a search finds it regardless of the requested source.
-            self.0.gaps.add(&Printed { series, source: Arc::default(), lines, gap_since_ns: since_ns, position: None });
+            self.0.gaps.add(&LineBatch {
+                log_stream,
+                source: Arc::default(),
+                lines,
+                gap_since_ns: since_ns,
+                position: None,
+            });
         })
     }
 }

@@ -13,20 +13,20 @@ use std::time::{Duration, Instant};
 use jaco_types::LogStream;
 
 use crate::block::{Entry, Span};
-use crate::disk::SeriesName;
+use crate::disk::LogStreamId;
 use crate::part::{Block, Part, Piece};
 use crate::query::Query;
 use tail::Tail;
 
 /// A step ends after this time or this much text, so that searches interleave and a canceled search stops.
-const STEP_TIME: Duration = Duration::from_millis(100);
+const STEP_TIMEOUT: Duration = Duration::from_millis(100);
 const STEP_BYTES: usize = 256 << 10;
 /// If more than this is buffered, lines are emitted even though an unread block may contain earlier ones.
-const MOST_WAITING_BYTES: usize = 32 << 20;
+const MAX_BUFFERED_BYTES: usize = 32 << 20;
 
 /// Lines that the scan has not read yet.
 pub(crate) struct Unread {
-    series: Arc<SeriesName>,
+    log_stream: Arc<LogStreamId>,
     span: Span,
     content: Content,
     /// The tail groups whose lines are selected. `None` selects all lines.
@@ -41,21 +41,21 @@ enum Content {
 }
 
 impl Unread {
-    pub(crate) fn part(series: &Arc<SeriesName>, part: Part) -> Unread {
-        Unread { series: Arc::clone(series), span: part.span, content: Content::Part(part), groups: None }
+    pub(crate) fn part(log_stream: &Arc<LogStreamId>, part: Part) -> Unread {
+        Unread { log_stream: Arc::clone(log_stream), span: part.span, content: Content::Part(part), groups: None }
     }
 
-    pub(crate) fn line(series: &Arc<SeriesName>, line: Entry) -> Unread {
-        Unread { series: Arc::clone(series), span: Span::of(&line), content: Content::Line(line), groups: None }
+    pub(crate) fn line(log_stream: &Arc<LogStreamId>, line: Entry) -> Unread {
+        Unread { log_stream: Arc::clone(log_stream), span: Span::of(&line), content: Content::Line(line), groups: None }
     }
 }
 
 /// Returns the pieces of a part that may contain matching lines.
-fn pieces(series: &Arc<SeriesName>, part: &Part, query: &Query) -> io::Result<Vec<Unread>> {
+fn pieces(log_stream: &Arc<LogStreamId>, part: &Part, query: &Query) -> io::Result<Vec<Unread>> {
     let unread = |piece: Piece| match piece {
-        Piece::Gap(gap) => Some(Unread::line(series, gap)),
+        Piece::Gap(gap) => Some(Unread::line(log_stream, gap)),
         Piece::Block(block) if query.wants_block(&block.header) => Some(Unread {
-            series: Arc::clone(series),
+            log_stream: Arc::clone(log_stream),
             span: block.span,
             content: Content::Block(Box::new(block)),
             groups: None,
@@ -82,7 +82,7 @@ fn size(entry: &Entry) -> usize {
 }
 
 /// The matching lines of one block, in chronological order.
-type Sorted = (Arc<SeriesName>, VecDeque<Entry>);
+type Sorted = (Arc<LogStreamId>, VecDeque<Entry>);
 
 pub(crate) struct Scan {
     query: Arc<Query>,
@@ -93,16 +93,16 @@ pub(crate) struct Scan {
     /// Keyed by earliest timestamp. In this map and the next, the last number in the key only breaks ties.
     unread: BTreeMap<(u64, u64), Unread>,
     /// Keyed by the timestamp and sequence number of the first line.
-    waiting: BTreeMap<(u64, u64, u64), Sorted>,
-    waiting_bytes: usize,
+    buffered: BTreeMap<(u64, u64, u64), Sorted>,
+    buffered_bytes: usize,
     serial: u64,
 }
 
 impl Scan {
     pub(crate) fn new(query: Arc<Query>, unread: Vec<Unread>) -> Scan {
-        let (surplus, waiting) = Default::default();
+        let (surplus, buffered) = Default::default();
         let mut scan =
-            Scan { query, tail: None, surplus, unread: BTreeMap::new(), waiting, waiting_bytes: 0, serial: 0 };
+            Scan { query, tail: None, surplus, unread: BTreeMap::new(), buffered, buffered_bytes: 0, serial: 0 };
         match scan.query.tail {
             Some(lines) => scan.tail = Some(Tail::new(lines, unread)),
             None => scan.add_unread(unread),
@@ -111,39 +111,39 @@ impl Scan {
     }
 
     pub(crate) fn is_done(&self) -> bool {
-        self.tail.is_none() && self.unread.is_empty() && self.waiting.is_empty()
+        self.tail.is_none() && self.unread.is_empty() && self.buffered.is_empty()
     }
 
     /// Returns the next lines, which may be none.
-    pub(crate) fn step(&mut self) -> io::Result<Vec<(Arc<SeriesName>, Entry)>> {
+    pub(crate) fn step(&mut self) -> io::Result<Vec<(Arc<LogStreamId>, Entry)>> {
         let began = Instant::now();
         let mut found = Vec::new();
         let mut bytes = 0;
         while !self.is_done() && bytes < STEP_BYTES {
             if self.must_read() {
                 self.read_next()?;
-                if began.elapsed() > STEP_TIME {
+                if began.elapsed() > STEP_TIMEOUT {
                     break;
                 }
-            } else if let Some((series, entry)) =
-                self.take_earliest().filter(|(series, entry)| self.is_in_tail(series, entry))
+            } else if let Some((log_stream, entry)) =
+                self.take_earliest().filter(|(log_stream, entry)| self.is_in_tail(log_stream, entry))
             {
                 bytes += size(&entry);
-                found.push((series, entry));
+                found.push((log_stream, entry));
             }
         }
         Ok(found)
     }
 
     fn must_read(&self) -> bool {
-        let Some((waiting_ns, ..)) = self.waiting.keys().next() else { return true };
-        let may_have_earlier = self.unread.keys().next().is_some_and(|(earliest_ns, _)| earliest_ns <= waiting_ns);
-        may_have_earlier && self.waiting_bytes < MOST_WAITING_BYTES
+        let Some((buffered_ns, ..)) = self.buffered.keys().next() else { return true };
+        let may_have_earlier = self.unread.keys().next().is_some_and(|(earliest_ns, _)| earliest_ns <= buffered_ns);
+        may_have_earlier && self.buffered_bytes < MAX_BUFFERED_BYTES
     }
 
     fn read_next(&mut self) -> io::Result<()> {
         if let Some(mut tail) = self.tail.take() {
-            if tail.look_further_back(&self.query)? {
+            if tail.step_back(&self.query)? {
                 self.tail = Some(tail);
             } else {
                 let (chosen, surplus) = tail.finish();
@@ -152,21 +152,23 @@ impl Scan {
             }
             return Ok(());
         }
-        let Some((_, Unread { series, content, groups, .. })) = self.unread.pop_first() else { return Ok(()) };
+        let Some((_, Unread { log_stream, content, groups, .. })) = self.unread.pop_first() else { return Ok(()) };
         let mut entries = match content {
-            Content::Part(part) => return pieces(&series, &part, &self.query).map(|pieces| self.add_unread(pieces)),
+            Content::Part(part) => {
+                return pieces(&log_stream, &part, &self.query).map(|pieces| self.add_unread(pieces));
+            }
             Content::Block(block) => wanted_entries(&block, &self.query)?,
             Content::Line(line) => vec![line],
         };
         if let Some(groups) = groups {
             entries.retain(|entry| {
-                let group = self.query.tail_group(series.service.as_str(), &entry.source.replica);
+                let group = self.query.tail_group(log_stream.service.as_str(), &entry.source.replica);
                 entry.line.stream == LogStream::Lost || group.is_some_and(|group| groups.contains(group))
             });
         }
         entries.sort_by_key(|entry| entry.line.time_ns);
-        self.waiting_bytes += entries.iter().map(size).sum::<usize>();
-        self.add_waiting(series, entries.into());
+        self.buffered_bytes += entries.iter().map(size).sum::<usize>();
+        self.add_buffered(log_stream, entries.into());
         Ok(())
     }
 
@@ -177,26 +179,26 @@ impl Scan {
         }
     }
 
-    fn add_waiting(&mut self, series: Arc<SeriesName>, entries: VecDeque<Entry>) {
+    fn add_buffered(&mut self, log_stream: Arc<LogStreamId>, entries: VecDeque<Entry>) {
         if let Some(first) = entries.front() {
             self.serial += 1;
-            self.waiting.insert((first.line.time_ns, first.number, self.serial), (series, entries));
+            self.buffered.insert((first.line.time_ns, first.number, self.serial), (log_stream, entries));
         }
     }
 
-    fn take_earliest(&mut self) -> Option<(Arc<SeriesName>, Entry)> {
-        let (_, (series, mut entries)) = self.waiting.pop_first()?;
+    fn take_earliest(&mut self) -> Option<(Arc<LogStreamId>, Entry)> {
+        let (_, (log_stream, mut entries)) = self.buffered.pop_first()?;
         let entry = entries.pop_front()?;
-        self.waiting_bytes -= size(&entry);
-        self.add_waiting(Arc::clone(&series), entries);
-        Some((series, entry))
+        self.buffered_bytes -= size(&entry);
+        self.add_buffered(Arc::clone(&log_stream), entries);
+        Some((log_stream, entry))
     }
 
-    fn is_in_tail(&mut self, series: &SeriesName, entry: &Entry) -> bool {
+    fn is_in_tail(&mut self, log_stream: &LogStreamId, entry: &Entry) -> bool {
         if self.surplus.is_empty() || entry.line.stream == LogStream::Lost {
             return true;
         }
-        let group = self.query.tail_group(series.service.as_str(), &entry.source.replica);
+        let group = self.query.tail_group(log_stream.service.as_str(), &entry.source.replica);
         let Some(surplus @ 1..) = group.and_then(|group| self.surplus.get_mut(group)) else { return true };
         *surplus -= 1;
         false

@@ -17,18 +17,18 @@ use jaco_proto::v1;
 use jaco_state::View;
 use jaco_types::{DeploymentName, Node, NodeId, ReplicaDesired, ReplicaObserved, UserError};
 
-use crate::answers::answers_of;
 use crate::query::Query;
-use crate::{Answers, Logs};
+use crate::responses::response_stream;
+use crate::{Logs, ResponseStream};
 use client::Client;
 
 /// How far back a search goes by default.
 const DEFAULT_SINCE: Duration = Duration::from_secs(300);
 /// A node counts as missing unless it sends its first response within this time.
-const FIRST_ANSWER_LIMIT: Duration = Duration::from_secs(5);
+const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The state that all parts of one search share.
-struct Asked {
+struct SearchContext {
     logs: Logs,
     /// The request sent to each node.
     request: v1::NodeLogSearch,
@@ -39,11 +39,11 @@ struct Asked {
 
 /// A search whose nodes have started responding.
 pub struct Search {
-    asked: Asked,
+    context: SearchContext,
     stored: Option<opening::Opened>,
     follows: bool,
-    takes_batches: bool,
-    began_ms: u64,
+    supports_batches: bool,
+    started_ms: u64,
 }
 
 impl Logs {
@@ -52,47 +52,47 @@ impl Logs {
     /// Errors: `validation_failed` for an invalid text or field.
     pub async fn search(&self, request: v1::LogsRequest) -> Result<Search, UserError> {
         let follows = request.follow;
-        let takes_batches = request.search.is_some();
-        let began_ms = self.parts().clock.now_ms();
+        let supports_batches = request.search.is_some();
+        let started_ms = self.parts().clock.now_ms();
         let view = self.parts().store.view();
         let only_node = run_of(&view, &request.replica_id).map(|run| run.node);
-        let request = for_nodes(&view, request, began_ms);
-        let asked = Asked { logs: self.clone(), query: Arc::new(Query::new(&request)?), request, only_node };
-        let is_resumed = follows && asked.request.search.as_ref().is_some_and(|search| search.after.is_some());
-        let stored = if is_resumed { None } else { Some(opening::open(&asked).await) };
-        Ok(Search { asked, stored, follows, takes_batches, began_ms })
+        let request = node_request(&view, request, started_ms);
+        let context = SearchContext { logs: self.clone(), query: Arc::new(Query::new(&request)?), request, only_node };
+        let is_resumed = follows && context.request.search.as_ref().is_some_and(|search| search.after.is_some());
+        let stored = if is_resumed { None } else { Some(opening::open(&context).await) };
+        Ok(Search { context, stored, follows, supports_batches, started_ms })
     }
 }
 
 impl Search {
     /// Returns whether any node has stored lines for the deployment or service.
-    pub fn has_series(&self) -> bool {
-        self.stored.as_ref().is_some_and(opening::Opened::has_series)
+    pub fn has_stored_logs(&self) -> bool {
+        self.stored.as_ref().is_some_and(opening::Opened::has_stored_logs)
     }
 
     /// Returns the stored lines in chronological order. With `follow`, then streams new lines until the deployment is
     /// deleted.
-    pub fn answers(self) -> Answers<v1::LogsResponse> {
-        let Search { mut asked, stored, follows, takes_batches, began_ms } = self;
-        answers_of(move |outbox| async move {
-            let client = Client { outbox, takes_batches, deployment: asked.request.deployment.clone() };
+    pub fn responses(self) -> ResponseStream<v1::LogsResponse> {
+        let Search { mut context, stored, follows, supports_batches, started_ms } = self;
+        response_stream(move |outbox| async move {
+            let client = Client { outbox, supports_batches, deployment: context.request.deployment.clone() };
             let mut missing = BTreeSet::new();
             if let Some(opened) = stored {
                 for (host, warning) in opened.warnings {
                     client.outbox.warn(&host, warning).await;
                 }
-                let last_ms = merge::send_in_order(opened.feeds, &asked.query, &client).await;
+                let last_ms = merge::send_in_order(opened.feeds, &context.query, &client).await;
                 client.send(Vec::new(), Some(opened.cursor.clone())).await;
-                let search = asked.request.search.get_or_insert_default();
+                let search = context.request.search.get_or_insert_default();
                 search.after = Some(v1::LogCursor { next: opened.cursor });
                 // Lines without a cursor resume from this time.
-                search.from_ms = search.from_ms.max(Some(began_ms.max(last_ms.saturating_add(1))));
-                missing = opened.warned_of;
+                search.from_ms = search.from_ms.max(Some(started_ms.max(last_ms.saturating_add(1))));
+                missing = opened.warned_nodes;
             }
             if follows {
-                asked.request.tail = None;
-                asked.query = Arc::new(Query::new(&asked.request)?);
-                follow::send_new(asked, missing, &client).await;
+                context.request.tail = None;
+                context.query = Arc::new(Query::new(&context.request)?);
+                follow::send_new(context, missing, &client).await;
             }
             Ok(())
         })
@@ -100,26 +100,26 @@ impl Search {
 }
 
 /// Builds the per-node request: fixes the start time of the search, and lists the replicas that a tail is counted by.
-fn for_nodes(view: &View, request: v1::LogsRequest, now_ms: u64) -> v1::NodeLogSearch {
+fn node_request(view: &View, request: v1::LogsRequest, now_ms: u64) -> v1::NodeLogSearch {
     let mut search = request.search.unwrap_or_default();
     let since_ms = request.since_ms.unwrap_or(DEFAULT_SINCE.as_millis() as u64);
     search.from_ms = search.from_ms.max(Some(now_ms.saturating_sub(since_ms)));
     // After a deployment is deleted and applied again, its job runs reuse the IDs of earlier runs.
     search.from_ms = search.from_ms.max(run_of(view, &request.replica_id).and_then(earliest_line_ms));
-    let present = || view.list::<ReplicaObserved>().filter(|replica| replica.deployment.as_str() == request.deployment);
+    let current = || view.list::<ReplicaObserved>().filter(|replica| replica.deployment.as_str() == request.deployment);
     // The lines of a container that is being replaced keep its original replica ID.
-    let replaced = present().find(|replica| replica.id.old_copy().is_ok_and(|old| old.as_str() == request.replica_id));
+    let replaced = current().find(|replica| replica.id.old_copy().is_ok_and(|old| old.as_str() == request.replica_id));
     let spec = DeploymentName::new(&request.deployment).ok().and_then(|name| view.active_spec(&name));
     let services = spec.into_iter().flat_map(|spec| spec.services.keys());
     v1::NodeLogSearch {
         replica_id: replaced.map_or_else(|| request.replica_id.clone(), |replica| replica.id.to_string()),
-        replicas: present().map(|replica| (replica.id.to_string(), replica.service.to_string())).collect(),
+        replicas: current().map(|replica| (replica.id.to_string(), replica.service.to_string())).collect(),
         services_without_replica: services
-            .filter(|service| present().all(|replica| replica.service != **service))
+            .filter(|service| current().all(|replica| replica.service != **service))
             .map(ToString::to_string)
             .collect(),
         deployment: request.deployment.clone(),
-        service: match present().find(|replica| replica.id.as_str() == request.replica_id) {
+        service: match current().find(|replica| replica.id.as_str() == request.replica_id) {
             Some(replica) if request.service.is_empty() => replica.service.to_string(),
             Some(_) | None => request.service,
         },
@@ -141,9 +141,9 @@ fn earliest_line_ms(run: &ReplicaObserved) -> Option<u64> {
     Some(first_ms.saturating_sub(2000))
 }
 
-impl Asked {
+impl SearchContext {
     /// Queries one node, which may be this one.
-    fn ask(&self, node: &Node, request: v1::NodeLogSearch) -> Answers<v1::LogsResponse> {
+    fn query_node(&self, node: &Node, request: v1::NodeLogSearch) -> ResponseStream<v1::LogsResponse> {
         if node.id == self.logs.parts().node {
             return self.logs.search_node(request);
         }

@@ -9,14 +9,14 @@ use jaco_types::UserError;
 use tokio::sync::watch;
 
 use crate::block::Entry;
-use crate::disk::{Disk, Options, Printed, SeriesName};
+use crate::disk::{Disk, LineBatch, LogStreamId, Options};
 use crate::error::LogError;
 
 /// For each log stream, the next sequence number that a reader needs.
 pub(crate) type Cursor = BTreeMap<String, u64>;
 
 /// A read of new lines takes about this much from each log stream, so that a noisy one does not delay the others.
-const READ_OF_SERIES_BYTES: usize = 256 << 10;
+const READ_BYTES_PER_STREAM: usize = 256 << 10;
 /// The approximate total size of a read of new lines.
 const READ_BYTES: usize = 2 << 20;
 
@@ -54,7 +54,7 @@ impl SharedDisk {
         }
     }
 
-    pub(crate) async fn append(&self, printed: Printed) -> Result<(), UserError> {
+    pub(crate) async fn append(&self, printed: LineBatch) -> Result<(), UserError> {
         self.with(|disk| disk.append(printed)).await?;
         self.0.appended.send_replace(());
         Ok(())
@@ -71,16 +71,17 @@ impl SharedDisk {
         &self,
         cursor: Cursor,
         since_ns: u64,
-        wanted: impl Fn(&SeriesName) -> bool + Send + 'static,
-    ) -> Result<Vec<(SeriesName, Vec<Entry>)>, UserError> {
+        wanted: impl Fn(&LogStreamId) -> bool + Send + 'static,
+    ) -> Result<Vec<(LogStreamId, Vec<Entry>)>, UserError> {
         let shared = self.clone();
         blocking(move || {
             let mut behind = shared.locked(|disk| {
                 let mut behind = Vec::new();
-                for (name, series) in disk.series.iter().filter(|(name, _)| wanted(name)) {
+                for (name, log_stream) in disk.log_stream.iter().filter(|(name, _)| wanted(name)) {
                     let number = cursor.get(&name.to_string()).copied().unwrap_or(0);
-                    let gap = series.eviction_gap().filter(|gap| gap.number >= number);
-                    behind.extend(series.part_from(number, since_ns)?.map(|part| (name.clone(), number, gap, part)));
+                    let gap = log_stream.eviction_gap().filter(|gap| gap.number >= number);
+                    behind
+                        .extend(log_stream.part_from(number, since_ns)?.map(|part| (name.clone(), number, gap, part)));
                 }
                 Ok(behind)
             })?;
@@ -89,7 +90,7 @@ impl SharedDisk {
             let mut read = Vec::new();
             let mut bytes = 0;
             for (name, number, gap, part) in behind {
-                let entries = Vec::from_iter(gap.into_iter().chain(part.entries_from(number, READ_OF_SERIES_BYTES)?));
+                let entries = Vec::from_iter(gap.into_iter().chain(part.entries_from(number, READ_BYTES_PER_STREAM)?));
                 bytes += entries.iter().map(|entry| entry.line.text.len() + 1).sum::<usize>();
                 if !entries.is_empty() {
                     read.push((name, entries));

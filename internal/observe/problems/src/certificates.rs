@@ -7,7 +7,7 @@ use jaco_types::{ManagedCertificate, Route};
 use crate::problem::{Kind, Problem};
 
 /// A certificate that expires within this window is critical.
-const LAST_DAYS_MS: u64 = 3 * 86_400_000;
+const CRITICAL_WINDOW_MS: u64 = 3 * 86_400_000;
 
 pub(crate) fn find(view: &View, now_ms: u64) -> Vec<Problem> {
     let used = statuses(view, now_ms).into_iter().filter(|status| status.is_used);
@@ -18,7 +18,7 @@ pub(crate) fn find(view: &View, now_ms: u64) -> Vec<Problem> {
 fn of_domain(view: &View, status: &CertificateStatus<'_>, now_ms: u64) -> Option<Problem> {
     let domain = status.domain;
     let (what, is_critical) = match status.issued {
-        Some(issued) => (status.warning.clone()?, issued.not_after_ms < now_ms + LAST_DAYS_MS),
+        Some(issued) => (status.warning.clone()?, issued.not_after_ms < now_ms + CRITICAL_WINDOW_MS),
         None => (format!("{domain} has no certificate: {}", status.message.as_ref()?), true),
     };
     let first_failure = view.get::<ManagedCertificate>(domain.as_str()).and_then(|record| record.failure.as_ref());

@@ -27,7 +27,7 @@ pub(crate) fn find(view: &View, facts: &Facts, deployment: &Deployment, of_nodes
     for replica in view.replicas_of(&deployment.name).filter(|replica| replica.role == ReplicaRole::Current) {
         replicas.entry(&replica.service).or_default().push(replica);
     }
-    let mut held_up = Vec::new();
+    let mut blocked = Vec::new();
     for (name, spec) in &revision.spec.services {
         if spec.job.is_some() || spec.stopped.is_some() || deployment.outcomes.skipped.contains_key(name) {
             continue;
@@ -36,16 +36,16 @@ pub(crate) fn find(view: &View, facts: &Facts, deployment: &Deployment, of_nodes
         let service = Service::new(view, facts.now_ms, (deployment, revision), (name, spec), &replicas);
         for problem in service.problems(of_nodes) {
             if problem.kind == Kind::ReplicasMissing && service.only_waits_for_others() {
-                held_up.push(problem);
+                blocked.push(problem);
             } else {
                 problems.push(problem);
             }
         }
     }
     // A service that has not started yet is blocked by whatever else is wrong in the deployment.
-    let cause = cause_among(problems.iter().filter(|problem| holds_up_others(problem, deployment)));
+    let cause = cause_among(problems.iter().filter(|problem| blocks_others(problem, deployment)));
     problems.extend(
-        held_up.into_iter().map(|problem| Problem { cause: problem.cause.clone().or(cause.clone()), ..problem }),
+        blocked.into_iter().map(|problem| Problem { cause: problem.cause.clone().or(cause.clone()), ..problem }),
     );
     problems.iter_mut().for_each(|problem| problem.deployment = Some(deployment.name.clone()));
     problems
@@ -55,7 +55,7 @@ fn reason(deployment: &Deployment) -> Option<ErrorCode> {
     ErrorCode::parse(deployment.status_details.get("reason")?)
 }
 
-fn holds_up_others(problem: &Problem, deployment: &Deployment) -> bool {
+fn blocks_others(problem: &Problem, deployment: &Deployment) -> bool {
     let is_failed_migration = problem.kind == Kind::JobFailed && reason(deployment) == Some(ErrorCode::JobFailed);
     is_failed_migration || [Kind::DataWaits, Kind::ReplicasLoop, Kind::ReplicasMissing].contains(&problem.kind)
 }

@@ -2,16 +2,16 @@
 
 use jaco_proto::v1;
 
-use crate::vitals::DiskWatch;
+use crate::node_health::DiskWatch;
 
 /// How often the disks' growth rates are recalculated.
-const LEARNING_MS: u64 = 5 * 60_000;
+const FORECAST_INTERVAL_MS: u64 = 5 * 60_000;
 
 /// The space usage of a disk.
 #[derive(Debug)]
 pub struct Disk {
     /// The directory at which the disk was measured.
-    pub folder: String,
+    pub directory: String,
     /// Bytes in use.
     pub used_bytes: u64,
     /// Bytes available to unprivileged processes.
@@ -32,7 +32,7 @@ pub struct Disks {
 pub struct DiskWatches {
     data: DiskWatch,
     engine: DiskWatch,
-    learnt_at_ms: u64,
+    forecast_at_ms: u64,
 }
 
 impl DiskWatches {
@@ -44,20 +44,20 @@ impl DiskWatches {
         history: impl Fn(&v1::UsageHistoryRequest) -> Vec<v1::Curve>,
         now_ms: u64,
     ) -> Vec<v1::vitals::Disk> {
-        if now_ms.abs_diff(self.learnt_at_ms) >= LEARNING_MS {
-            self.learnt_at_ms = now_ms;
+        if now_ms.abs_diff(self.forecast_at_ms) >= FORECAST_INTERVAL_MS {
+            self.forecast_at_ms = now_ms;
             let periods = DiskWatch::PERIODS_MS.map(|period_ms| {
                 let since_ms = now_ms.saturating_sub(period_ms);
                 history(&v1::UsageHistoryRequest { since_ms, points: DiskWatch::POINTS, ..Default::default() })
             });
             for (watch, quantity) in [(&mut self.data, "disk_bytes"), (&mut self.engine, "engine_disk_bytes")] {
                 let curves = periods.each_ref().map(|curves| curves.iter().find(|curve| curve.quantity == quantity));
-                watch.learn(curves.map(|curve| curve.map_or(&[][..], |curve| &curve.means)));
+                watch.update_rates(curves.map(|curve| curve.map_or(&[][..], |curve| &curve.means)));
             }
         }
         let report = |(watch, disk): (&mut DiskWatch, Option<Disk>)| {
-            let Disk { folder, used_bytes, free_bytes } = disk?;
-            Some(watch.report(folder, free_bytes, used_bytes.saturating_add(free_bytes), now_ms))
+            let Disk { directory, used_bytes, free_bytes } = disk?;
+            Some(watch.report(directory, free_bytes, used_bytes.saturating_add(free_bytes), now_ms))
         };
         [(&mut self.data, Some(disks.data)), (&mut self.engine, disks.engine)].into_iter().filter_map(report).collect()
     }
@@ -72,12 +72,12 @@ mod tests {
     const HOUR_MS: u64 = 3_600_000;
     const NOW_MS: u64 = 100 * HOUR_MS;
 
-    fn disk(folder: &str) -> Disk {
-        Disk { folder: folder.to_owned(), used_bytes: 500, free_bytes: 1_000 }
+    fn disk(directory: &str) -> Disk {
+        Disk { directory: directory.to_owned(), used_bytes: 500, free_bytes: 1_000 }
     }
 
     #[test]
-    fn each_disk_has_the_pace_of_its_own_curve() {
+    fn each_disk_uses_the_growth_rate_of_its_own_time_series() {
         // Over an hour, this is one byte per millisecond.
         let history = |_: &v1::UsageHistoryRequest| {
             let means = (0..12_u8).map(|point| f32::from(point) * 300_000.0).collect();
@@ -105,8 +105,8 @@ mod tests {
         };
         let both = [HOUR_MS, 6 * HOUR_MS];
         assert_eq!(periods_read_at(NOW_MS), both);
-        assert!(periods_read_at(NOW_MS + LEARNING_MS - 1).is_empty());
-        assert_eq!(periods_read_at(NOW_MS + LEARNING_MS), both);
+        assert!(periods_read_at(NOW_MS + FORECAST_INTERVAL_MS - 1).is_empty());
+        assert_eq!(periods_read_at(NOW_MS + FORECAST_INTERVAL_MS), both);
         assert_eq!(periods_read_at(NOW_MS - HOUR_MS), both);
     }
 }

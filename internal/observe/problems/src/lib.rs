@@ -2,7 +2,7 @@
 //! all use this one list.
 //!
 //! [`find`] is a pure function of a view and of the nodes' health data (`v1::Vitals`): what only a node knows about
-//! itself, such as its free disk space. A [`Lookout`] collects that data.
+//! itself, such as its free disk space. A [`ProblemDetector`] collects that data.
 //!
 //! - A problem that results from another one is a *symptom*, and refers to its *root cause*. A root cause has no cause
 //!   itself.
@@ -15,8 +15,9 @@ mod alert_targets;
 mod backups;
 mod certificates;
 mod deployments;
+mod detector;
 mod disks;
-mod lookout;
+mod node_health;
 mod nodes;
 mod problem;
 mod replicas;
@@ -24,7 +25,6 @@ mod routes;
 mod sandboxes;
 #[cfg(test)]
 mod tests;
-mod vitals;
 mod volumes;
 
 use std::collections::BTreeMap;
@@ -33,10 +33,10 @@ use jaco_proto::v1;
 use jaco_state::View;
 use jaco_types::{AlertState, CLUSTER_KEY, Deployment, NodeId};
 
+pub use detector::{Findings, ProblemDetector, Sources};
 pub use disks::{Disk, DiskWatches, Disks};
-pub use lookout::{Findings, Lookout, Sources};
+pub use node_health::{DiskWatch, RecentResponses};
 pub use problem::{Kind, Problem};
-pub use vitals::{DiskWatch, RecentAnswers};
 
 /// The inputs that [`find`] needs in addition to the view.
 #[derive(Debug, Clone, Default)]
@@ -85,7 +85,7 @@ pub fn find(view: &View, facts: &Facts, selection: Selection<'_>) -> Vec<Problem
         problems.retain(|problem| is_own(problem) || causes.contains(&problem.id()));
     }
     for problem in &mut problems {
-        add_alerts_time(view, problem);
+        apply_alert_start_time(view, problem);
         problem.is_critical &= !problem.is_of_preview(view);
     }
     problems.sort_by_key(|problem| (!problem.is_critical, problem.cause.is_some(), problem.kind));
@@ -94,10 +94,10 @@ pub fn find(view: &View, facts: &Facts, selection: Selection<'_>) -> Vec<Problem
 
 /// Takes the problem's start time from its firing alert. The records keep only the latest failures of a replica or job,
 /// and no time for a node's details.
-fn add_alerts_time(view: &View, problem: &mut Problem) {
+fn apply_alert_start_time(view: &View, problem: &mut Problem) {
     let alerts = view.get::<AlertState>(CLUSTER_KEY).into_iter().flat_map(|state| state.alerts.values());
-    let mut open = alerts.filter(|alert| alert.ended_at_ms.is_none());
-    if let Some(alert) = open.find(|alert| alert.kind == problem.kind.as_str() && alert.subject == problem.subject) {
+    let mut firing = alerts.filter(|alert| alert.ended_at_ms.is_none());
+    if let Some(alert) = firing.find(|alert| alert.kind == problem.kind.as_str() && alert.subject == problem.subject) {
         problem.since_ms = Some(problem.since_ms.map_or(alert.since_ms, |since_ms| since_ms.min(alert.since_ms)));
     }
 }

@@ -11,22 +11,22 @@ use jaco_types::{
 };
 
 use crate::Facts;
+use crate::node_health::is_nearly_full;
 use crate::problem::{Kind, Problem};
-use crate::vitals::is_nearly_full;
 
 /// The status details that are reported as a separate problem.
 const DISK_DETAILS: [&str; 2] = [DISK_FULL_DETAIL, DISK_PRESSURE_DETAIL];
 const HOUR_MS: u64 = 3_600_000;
 
 /// Returns the problem for a node that has had no quorum since this time. Everything else that it knows may be stale.
-pub(crate) fn no_majority(hostname: &Hostname, since_ms: u64) -> Problem {
+pub(crate) fn no_quorum(hostname: &Hostname, since_ms: u64) -> Problem {
     let what = format!("{hostname} has no quorum, so it cannot make changes or fail over");
     let advice =
         "restore the other nodes or the network; if the nodes are permanently lost, see `jaco cluster recover --help`";
     Problem {
         is_critical: true,
         since_ms: Some(since_ms),
-        ..Problem::new(Kind::NoMajority, hostname.as_str(), &what, advice)
+        ..Problem::new(Kind::NoQuorum, hostname.as_str(), &what, advice)
     }
 }
 
@@ -42,7 +42,7 @@ pub(crate) fn down(view: &View) -> Vec<Problem> {
         let has_data = view
             .on_node::<VolumeCopy>(node.id)
             .any(|copy| copy.is_written && !copy.is_superseded() && !copy.is_external());
-        let for_good = if has_data && view.count::<BackupSettings>() > 0 {
+        let if_lost = if has_data && view.count::<BackupSettings>() > 0 {
             format!(
                 "if it is permanently lost, run `jaco backup restore --node {host}` to restore its volumes, then \
                  {removal}"
@@ -50,7 +50,7 @@ pub(crate) fn down(view: &View) -> Vec<Problem> {
         } else {
             format!("if it is permanently lost, run {removal}, which abandons the data on it")
         };
-        let advice = format!("start the server, or check `journalctl -u jaco` on it; {for_good}");
+        let advice = format!("start the server, or check `journalctl -u jaco` on it; {if_lost}");
         // A daemon exits when its data directory becomes read-only.
         let cause = status.details.get(DISK_PRESSURE_DETAIL).map(|pressure| format!("; before that, {pressure}"));
         let what = format!("{host} is down{}", cause.unwrap_or_default());
@@ -61,7 +61,7 @@ pub(crate) fn down(view: &View) -> Vec<Problem> {
             ..Problem::new(Kind::NodeDown, host, &what, &advice)
         }
     };
-    with_status(view).filter(|(_, status)| status.is_silent()).map(problem).collect()
+    with_status(view).filter(|(_, status)| status.is_unresponsive()).map(problem).collect()
 }
 
 /// Returns the problems for flapping nodes. No single outage may last long enough to fire an alert, so this problem
@@ -91,7 +91,7 @@ fn is_drained(view: &View, node: &Node) -> bool {
 /// Returns the problems of responsive nodes.
 pub(crate) fn impaired(view: &View, facts: &Facts) -> Vec<Problem> {
     let mut problems = Vec::new();
-    for (node, status) in with_status(view).filter(|(_, status)| !status.is_silent()) {
+    for (node, status) in with_status(view).filter(|(_, status)| !status.is_unresponsive()) {
         let vitals = facts.vitals.get(&node.id);
         let found = [
             details(view, node, status, vitals),
@@ -123,7 +123,8 @@ fn ignored_limits(view: &View, node: &Node, vitals: &v1::Vitals) -> Option<Strin
 
 fn details(view: &View, node: &Node, status: &NodeStatus, vitals: Option<&v1::Vitals>) -> Option<Problem> {
     let host = node.hostname.as_str();
-    let is_isolated = |status: &NodeStatus| status.details.contains_key(MESH_ISOLATED_DETAIL) && !status.is_silent();
+    let is_isolated =
+        |status: &NodeStatus| status.details.contains_key(MESH_ISOLATED_DETAIL) && !status.is_unresponsive();
     let is_caused_elsewhere =
         |key: &str| key == MESH_PEERS_DETAIL && !is_isolated(status) && view.list::<NodeStatus>().any(is_isolated);
     let is_reason = |key: &str| !DISK_DETAILS.contains(&key) && key != EVICTED_DETAIL && !is_caused_elsewhere(key);
@@ -136,7 +137,7 @@ fn details(view: &View, node: &Node, status: &NodeStatus, vitals: Option<&v1::Vi
         reasons.push("its drain timed out".to_owned());
     }
     if view.get::<NodeMark>(&node.id.to_string()).is_some_and(|mark| mark.is_ahead) {
-        reasons.push(NodeMark::why_left_out(host));
+        reasons.push(NodeMark::excluded_message(host));
     }
     reasons.extend(vitals.and_then(|vitals| ignored_limits(view, node, vitals)));
     if reasons.is_empty() {
@@ -159,9 +160,9 @@ fn disks(node: &Node, status: &NodeStatus, vitals: Option<&v1::Vitals>) -> Optio
         }
         _ if let Some(pressure) = status.details.get(DISK_PRESSURE_DETAIL) => (format!("on {host}, {pressure}"), true),
         Some(disk) if is_nearly_full(disk) => {
-            let folder = &disk.folder;
+            let directory = &disk.folder;
             let size = size_text(disk.size_bytes);
-            (format!("the disk that holds {folder} on {host} ({size}) is nearly full"), true)
+            (format!("the disk that holds {directory} on {host} ({size}) is nearly full"), true)
         }
         Some(disk) => {
             let hours = disk.full_in_ms?.div_ceil(HOUR_MS);
@@ -184,7 +185,7 @@ fn waiting_data(view: &View, node: &Node) -> Option<Problem> {
     let host = node.hostname.as_str();
     let what = format!("{host} was restored from a snapshot, and its stateful replicas are waiting");
     let advice = format!("to use the older data, run `jaco node accept-data {host}`; otherwise, restore a backup");
-    view.data_waits(node.id)
+    view.awaits_data_acceptance(node.id)
         .then(|| Problem { is_critical: true, ..Problem::new(Kind::DataWaits, host, &what, &advice) })
 }
 

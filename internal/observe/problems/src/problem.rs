@@ -26,7 +26,7 @@ macro_rules! kinds {
 
 kinds! {
     /// A node cannot reach a quorum. Only that node knows this.
-    NoMajority = "no_majority",
+    NoQuorum = "no_majority",
     /// A node is down.
     NodeDown = "node_down",
     /// A node is running, but Docker, its network or its clock is not working properly.
@@ -96,8 +96,8 @@ pub struct Problem {
 }
 
 fn one_line(text: &str) -> String {
-    let turns_text = |letter: char| matches!(letter, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-    let words = text.split(|letter: char| letter.is_whitespace() || letter.is_control() || turns_text(letter));
+    let is_bidi_control = |letter: char| matches!(letter, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    let words = text.split(|letter: char| letter.is_whitespace() || letter.is_control() || is_bidi_control(letter));
     let line = Vec::from_iter(words.filter(|word| !word.is_empty())).join(" ");
     match line.char_indices().nth(MAX_TEXT_CHARACTERS) {
         Some((end, _)) => format!("{}…", line.get(..end).unwrap_or_default()),

@@ -10,18 +10,18 @@ use crate::problem::{Kind, Problem, cause_among};
 
 const MINUTE_MS: u64 = 60_000;
 /// How long a replica without a failure may take to pull its image, wait for dependencies and become healthy.
-const START_MS: u64 = 10 * MINUTE_MS;
-/// A replica is in a crash loop if it failed this often within `LOOP_MS`, even if it is currently running.
-const LOOP_FAILURES: usize = 3;
-const LOOP_MS: u64 = 10 * MINUTE_MS;
+const STARTUP_PERIOD_MS: u64 = 10 * MINUTE_MS;
+/// A replica is in a crash loop if it failed this often within `CRASH_LOOP_WINDOW_MS`, even if it is currently running.
+const CRASH_LOOP_FAILURES: usize = 3;
+const CRASH_LOOP_WINDOW_MS: u64 = 10 * MINUTE_MS;
 /// How long an OOM kill is reported as a problem.
-const KILL_MS: u64 = 60 * MINUTE_MS;
+const OOM_KILL_WINDOW_MS: u64 = 60 * MINUTE_MS;
 
 struct Replica<'a> {
     desired: &'a ReplicaDesired,
     /// What the replica's current node has reported, possibly about the previous container.
     observed: Option<&'a ReplicaObserved>,
-    is_node_silent: bool,
+    is_node_unresponsive: bool,
     /// Whether the node cannot run containers, or is evicted. A node that has only lost the mesh may still serve its
     /// own clients.
     is_node_failing: bool,
@@ -31,13 +31,14 @@ impl Replica<'_> {
     fn works(&self) -> bool {
         let serves = |seen: &ReplicaObserved| seen.state == ReplicaState::Running || seen.outgoing.is_some();
         self.observed.is_some_and(|seen| {
-            seen.state == ReplicaState::Completed || (serves(seen) && !self.is_node_silent && !self.is_node_failing)
+            seen.state == ReplicaState::Completed
+                || (serves(seen) && !self.is_node_unresponsive && !self.is_node_failing)
         })
     }
 
     /// Returns why the replica is not working, or `None` if it is merely starting.
     fn failure(&self) -> Option<String> {
-        if self.is_node_silent {
+        if self.is_node_unresponsive {
             return Some(format!("{} is not responding", self.desired.hostname));
         }
         if self.is_node_failing {
@@ -57,8 +58,9 @@ impl Replica<'_> {
     }
 
     /// Returns the time of the oldest known failure, if the replica is in a crash loop.
-    fn loops_since_ms(&self, now_ms: u64) -> Option<u64> {
-        let seen = self.observed.filter(|seen| !self.is_node_silent && seen.generation == self.desired.generation)?;
+    fn crash_loop_since_ms(&self, now_ms: u64) -> Option<u64> {
+        let seen =
+            self.observed.filter(|seen| !self.is_node_unresponsive && seen.generation == self.desired.generation)?;
         // A failed health check shows as `Degraded`, and one failure may pass through several states.
         let is_bad = |change: &StateChange| matches!(change.state, ReplicaState::Failed | ReplicaState::Degraded);
         let periods = seen.history.chunk_by(|one, next| is_bad(one) == is_bad(next));
@@ -66,9 +68,9 @@ impl Replica<'_> {
             periods.filter_map(<[StateChange]>::first).filter(|change| is_bad(change)).map(|change| change.at_ms);
         // The history also contains failures of earlier containers, and periods in which the replica was merely not
         // ready.
-        let recent = failures.clone().filter(|at_ms| now_ms.abs_diff(*at_ms) < LOOP_MS).count();
+        let recent = failures.clone().filter(|at_ms| now_ms.abs_diff(*at_ms) < CRASH_LOOP_WINDOW_MS).count();
         let fails_often =
-            recent.min(seen.restart_count as usize) >= LOOP_FAILURES && seen.state != ReplicaState::Completed;
+            recent.min(seen.restart_count as usize) >= CRASH_LOOP_FAILURES && seen.state != ReplicaState::Completed;
         let is_exhausted = seen.code == Some(ErrorCode::RestartExhausted) && !seen.has_ended();
         (fails_often || is_exhausted).then(|| failures.min().unwrap_or(now_ms))
     }
@@ -100,14 +102,14 @@ impl<'a> Service<'a> {
         let replica = |desired: &'a ReplicaDesired| Replica {
             desired,
             observed: view.get::<ReplicaObserved>(desired.id.as_str()).filter(|seen| seen.node == desired.node),
-            is_node_silent: status(desired).is_some_and(NodeStatus::is_silent),
+            is_node_unresponsive: status(desired).is_some_and(NodeStatus::is_unresponsive),
             is_node_failing: status(desired)
                 .is_some_and(|status| !status.conditions().can_run || status.is_being_evicted()),
         };
         let mut replicas = Vec::from_iter(desired.iter().copied().map(replica));
         let wanted = if spec.placement == Placement::Global {
             // A global service needs replicas only on responsive nodes.
-            replicas.retain(|replica| !replica.is_node_silent);
+            replicas.retain(|replica| !replica.is_node_unresponsive);
             let details = &deployment.status_details;
             let is_named = details.get("service").is_some_and(|service| service == name.as_str());
             let unplaced = match details.get("missing") {
@@ -134,7 +136,7 @@ impl<'a> Service<'a> {
 
     pub(crate) fn problems(&self, of_nodes: &[Problem]) -> Vec<Problem> {
         let killed = self.memory_kills();
-        let short = self.looping().or_else(|| self.missing(of_nodes));
+        let short = self.crash_loop().or_else(|| self.missing(of_nodes));
         let short = short.map(|problem| self.explained(problem, killed.as_ref()));
         killed.into_iter().chain(short).collect()
     }
@@ -143,21 +145,22 @@ impl<'a> Service<'a> {
     pub(crate) fn only_waits_for_others(&self) -> bool {
         let has_own_failure = |replica: &Replica<'_>| {
             replica.failure().is_some_and(|failure| failure != ErrorCode::DataMissing.as_str())
-                || replica.loops_since_ms(self.now_ms).is_some()
+                || replica.crash_loop_since_ms(self.now_ms).is_some()
         };
-        !self.replicas.iter().any(has_own_failure) && self.obstacle().is_none_or(|code| code == ErrorCode::DataMissing)
+        !self.replicas.iter().any(has_own_failure)
+            && self.placement_error().is_none_or(|code| code == ErrorCode::DataMissing)
     }
 
     fn working(&self) -> usize {
-        let has_stand_in = |replica: &Replica<'_>| {
+        let has_old_copy = |replica: &Replica<'_>| {
             let old_copy = replica.desired.id.old_copy().ok();
             old_copy.is_some_and(|id| self.view.version::<ReplicaDesired>(id.as_str()).is_some())
         };
-        self.replicas.iter().filter(|replica| replica.works() || has_stand_in(replica)).count()
+        self.replicas.iter().filter(|replica| replica.works() || has_old_copy(replica)).count()
     }
 
     /// Returns why the scheduler cannot place one of the service's replicas.
-    fn obstacle(&self) -> Option<ErrorCode> {
+    fn placement_error(&self) -> Option<ErrorCode> {
         let details = &self.deployment.status_details;
         let is_named = details.get("service").is_some_and(|service| service == self.name.as_str());
         if !is_named || self.replicas.len() >= self.wanted {
@@ -174,10 +177,10 @@ impl<'a> Service<'a> {
             problem.cause =
                 problem.cause.or(Some(format!("{}:{}", Kind::RolloutFailed.as_str(), self.deployment.name)));
         }
-        let is_on_trial = rollout.is_some_and(|rollout| {
-            rollout.state == RolloutState::InProgress && self.now_ms.abs_diff(rollout.started_at_ms) < START_MS
+        let is_being_verified = rollout.is_some_and(|rollout| {
+            rollout.state == RolloutState::InProgress && self.now_ms.abs_diff(rollout.started_at_ms) < STARTUP_PERIOD_MS
         });
-        problem.is_expected |= is_on_trial && problem.cause.is_none();
+        problem.is_expected |= is_being_verified && problem.cause.is_none();
         problem.cause = problem.cause.or_else(|| cause_among(killed));
         problem
     }
@@ -185,7 +188,7 @@ impl<'a> Service<'a> {
     fn memory_kills(&self) -> Option<Problem> {
         let recent = self.replicas.iter().filter_map(|replica| {
             let kills = replica.observed?.mishaps.memory_kills_ms.iter().copied();
-            Some((kills.filter(|at_ms| self.now_ms.abs_diff(*at_ms) < KILL_MS).min()?, replica.desired))
+            Some((kills.filter(|at_ms| self.now_ms.abs_diff(*at_ms) < OOM_KILL_WINDOW_MS).min()?, replica.desired))
         });
         let ((since_ms, first), subject) = (recent.min_by_key(|(at_ms, _)| *at_ms)?, &self.subject);
         let id = &first.id;
@@ -206,13 +209,14 @@ impl<'a> Service<'a> {
         Some(Problem { since_ms: Some(since_ms), ..Problem::new(Kind::MemoryKill, subject, &what, &advice) })
     }
 
-    fn looping(&self) -> Option<Problem> {
-        let loops = self.replicas.iter().filter_map(|replica| Some((replica.loops_since_ms(self.now_ms)?, replica)));
+    fn crash_loop(&self) -> Option<Problem> {
+        let loops =
+            self.replicas.iter().filter_map(|replica| Some((replica.crash_loop_since_ms(self.now_ms)?, replica)));
         let count = loops.clone().count();
         let subject = &self.subject;
         let (since_ms, first) = loops.min_by_key(|(since_ms, _)| *since_ms)?;
-        let ending = first.observed.and_then(|seen| seen.mishaps.last_ending);
-        let how = match ending.map(|ending| ending.exit_code) {
+        let last_failure = first.observed.and_then(|seen| seen.mishaps.last_ending);
+        let how = match last_failure.map(|last_failure| last_failure.exit_code) {
             Some(Some(code)) => format!(", with exit code {code}"),
             Some(None) => ", failing its health check".to_owned(),
             None => String::new(),
@@ -233,21 +237,21 @@ impl<'a> Service<'a> {
         }
         let idle = Vec::from_iter(self.replicas.iter().filter(|replica| !replica.works()));
         let is_unplaced = self.replicas.len() < self.wanted;
-        let failure = idle.iter().find_map(|replica| replica.failure()).or(self.obstacle().map(in_words));
-        let is_where_it_lacks = |problem: &&Problem| {
+        let failure = idle.iter().find_map(|replica| replica.failure()).or(self.placement_error().map(in_words));
+        let is_on_affected_node = |problem: &&Problem| {
             let has_replica = idle.iter().any(|replica| replica.desired.hostname.as_str() == problem.subject);
             problem.is_critical && (has_replica || (is_unplaced && problem.kind == Kind::NodeDown))
         };
-        let of_cause = of_nodes.iter().filter(is_where_it_lacks).find(|problem| !problem.is_expected);
+        let of_cause = of_nodes.iter().filter(is_on_affected_node).find(|problem| !problem.is_expected);
 
         let known_since_ms = idle.iter().filter_map(|replica| replica.idle_since_ms()).min();
         let is_unreported = !is_unplaced && known_since_ms.is_none();
         let is_starting =
-            is_unreported || self.now_ms.abs_diff(known_since_ms.unwrap_or(self.applied_at_ms)) < START_MS;
+            is_unreported || self.now_ms.abs_diff(known_since_ms.unwrap_or(self.applied_at_ms)) < STARTUP_PERIOD_MS;
         // The scheduler is deliberately delaying the replica, such as for a migration or an earlier container.
         let is_held =
             idle.is_empty() && self.deployment.status_details.get("reason").is_some_and(|reason| reason == "waiting");
-        let is_node_restarting = of_cause.is_none() && idle.iter().any(|replica| replica.is_node_silent);
+        let is_node_restarting = of_cause.is_none() && idle.iter().any(|replica| replica.is_node_unresponsive);
         // A drain leaves a service one replica short if it must run on that node, or needs one node per replica.
         let is_short_by_drain =
             idle.is_empty() && working > 0 && self.view.count::<NodeOperation>() >= self.wanted - working;

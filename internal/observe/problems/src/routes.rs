@@ -5,11 +5,11 @@ use jaco_state::View;
 use jaco_types::{Route, Stored, service_key};
 
 use crate::Facts;
+use crate::node_health::{MINUTES, is_failing};
 use crate::problem::{Kind, Problem, cause_among};
-use crate::vitals::{MINUTES, is_failing};
 
 /// A burst of errors, as from a node failure or a stop-first rollout, spans at most two minutes.
-const LEAST_FAILING_MINUTES: usize = 3;
+const MIN_FAILING_MINUTES: usize = 3;
 
 /// `known` contains the possible root causes.
 pub(crate) fn find(view: &View, facts: &Facts, known: &[Problem]) -> Vec<Problem> {
@@ -27,7 +27,7 @@ fn of_route(view: &View, facts: &Facts, route: &Route, known: &[Problem]) -> Opt
         }
     }
     let still_fails = minutes.iter().find(|minute| minute.requests > 0).is_some_and(is_failing);
-    if !still_fails || minutes.iter().filter(|minute| is_failing(minute)).count() < LEAST_FAILING_MINUTES {
+    if !still_fails || minutes.iter().filter(|minute| is_failing(minute)).count() < MIN_FAILING_MINUTES {
         return None;
     }
     let spec = view.active_spec(&route.deployment)?.services.get(&route.service)?;

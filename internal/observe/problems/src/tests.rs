@@ -1,6 +1,6 @@
 //! Tests problem detection on a cluster of nodes `a`, `b` and `c`, with the deployment `shop`.
 
+mod node_health;
 mod nodes;
 mod scene;
 mod services;
-mod vitals;

@@ -15,7 +15,7 @@ pub(crate) fn find(view: &View) -> Vec<Problem> {
             deployment: Some(copy.deployment.clone()),
             since_ms: Some(writes.until_ms),
             // Nothing can be done with the copy until its node is back.
-            is_expected: status.is_silent(),
+            is_expected: status.is_unresponsive(),
             ..Problem::new(
                 Kind::DataDiverged,
                 format!("{name}@{host}"),

@@ -1,6 +1,6 @@
 //! Manages one history file per subject. Blocking.
 //!
-//! A file starts with [`MAGIC`] and the subject's text, padded with zeros to [`HEAD_BYTES`], followed by the ring
+//! A file starts with [`MAGIC`] and the subject's text, padded with zeros to [`HEADER_BYTES`], followed by the ring
 //! buffers. It is never synced: a row that is torn by a power failure fails its checksum.
 
 use std::collections::BTreeMap;
@@ -14,12 +14,12 @@ use std::time::{Duration, UNIX_EPOCH};
 use jaco_fs::{create_private_directory, if_present};
 use twox_hash::XxHash3_128;
 
-use crate::ring::{LONGEST_RING, RINGS, Ring, Row};
+use crate::ring::{MONTH_RING, RING_BUFFERS, RingBuffer, Row};
 use crate::sample::Sample;
 use crate::subject::Subject;
 
 const MAGIC: &str = "JUH1 ";
-const HEAD_BYTES: usize = 2048;
+const HEADER_BYTES: usize = 2048;
 /// Each file is at most 288 KiB.
 pub(crate) const MAX_SUBJECTS: usize = 1000;
 /// At the subject limit, a subject without a sample for this long is evicted in favor of a new one.
@@ -27,36 +27,36 @@ const IDLE_MS: u64 = 3_600_000;
 const MONTH_MS: u64 = 30 * 24 * 3_600_000;
 
 pub(crate) struct Files {
-    folder: PathBuf,
+    dir: PathBuf,
     /// The time of each subject's last written sample. `None` until the directory has been read.
     last_samples: Option<BTreeMap<Subject, u64>>,
 }
 
 impl Files {
-    pub(crate) fn new(folder: PathBuf) -> Files {
-        Files { folder, last_samples: None }
+    pub(crate) fn new(dir: PathBuf) -> Files {
+        Files { dir, last_samples: None }
     }
 
     fn path(&self, subject: &Subject) -> PathBuf {
         let hash = XxHash3_128::oneshot(subject.to_text().as_bytes());
-        self.folder.join(format!("{}-{hash:032x}", subject.kind.as_str()))
+        self.dir.join(format!("{}-{hash:032x}", subject.kind.as_str()))
     }
 
     /// Returns the subjects that have a file, each with the time of its last sample.
     pub(crate) fn subjects(&mut self) -> io::Result<&mut BTreeMap<Subject, u64>> {
         let known = match self.last_samples.take() {
             Some(known) => known,
-            None => list(&self.folder)?,
+            None => list(&self.dir)?,
         };
         Ok(self.last_samples.insert(known))
     }
 
     /// Returns the rows that the ring buffer holds for these slots.
-    pub(crate) fn read(&self, subject: &Subject, ring: Ring, slots: Range<u64>) -> io::Result<Vec<(u64, Row)>> {
+    pub(crate) fn read(&self, subject: &Subject, ring: RingBuffer, slots: Range<u64>) -> io::Result<Vec<(u64, Row)>> {
         let Some(file) = if_present(File::open(self.path(subject)))? else { return Ok(Vec::new()) };
         let row_bytes = Row::bytes(subject.kind.quantities().len());
         let mut bytes = vec![0; row_bytes * ring.rows as usize];
-        read_or_leave(&file, &mut bytes, offset(ring.row_of(0), row_bytes))?;
+        read_available(&file, &mut bytes, offset(ring.row_of(0), row_bytes))?;
         let row = |slot| Some((slot, Row::decode(bytes.chunks(row_bytes).nth((slot % ring.rows) as usize)?, slot)?));
         Ok(slots.filter_map(row).collect())
     }
@@ -64,7 +64,7 @@ impl Files {
     /// Adds samples to the ring buffers, and deletes files without data from the last month.
     pub(crate) fn write(&mut self, samples: &[Sample]) -> io::Result<()> {
         let Some(now_ms) = samples.last().map(|sample| sample.time_ms) else { return Ok(()) };
-        create_private_directory(&self.folder)?;
+        create_private_directory(&self.dir)?;
         let mut by_subject: BTreeMap<&Subject, Vec<(u64, &Row)>> = BTreeMap::new();
         for sample in samples {
             for (subject, row) in &sample.rows {
@@ -76,12 +76,12 @@ impl Files {
         let (known, new): (Vec<_>, Vec<_>) =
             by_subject.into_iter().partition(|(subject, _)| known.contains_key(subject));
         for (subject, rows) in known.into_iter().chain(new) {
-            if self.make_room_for(subject, now_ms)? {
+            if self.admit(subject, now_ms)? {
                 write_rows(&self.path(subject), subject, &rows, now_ms)?;
                 self.subjects()?.insert(subject.clone(), now_ms);
             }
         }
-        let month_ago_ms = now_ms.saturating_sub(LONGEST_RING.length_ms());
+        let month_ago_ms = now_ms.saturating_sub(MONTH_RING.length_ms());
         if self.subjects()?.values().any(|last_ms| *last_ms < month_ago_ms) && self.has_seen_month_before(now_ms)? {
             while self.delete_oldest(month_ago_ms)? {}
         }
@@ -91,14 +91,14 @@ impl Files {
     /// Returns whether the node's longest ring buffer has 30 days of samples before `now_ms`. A forward clock jump
     /// cannot make this true.
     fn has_seen_month_before(&self, now_ms: u64) -> io::Result<bool> {
-        let end = now_ms / LONGEST_RING.slot_ms;
-        let rows = self.read(&Subject::NODE, LONGEST_RING, end.saturating_sub(LONGEST_RING.rows)..end)?;
-        Ok(rows.len() as u64 * LONGEST_RING.slot_ms >= MONTH_MS)
+        let end = now_ms / MONTH_RING.slot_ms;
+        let rows = self.read(&Subject::NODE, MONTH_RING, end.saturating_sub(MONTH_RING.rows)..end)?;
+        Ok(rows.len() as u64 * MONTH_RING.slot_ms >= MONTH_MS)
     }
 
     /// Evicts an idle subject if necessary. Returns whether the subject may have a file.
-    fn make_room_for(&mut self, subject: &Subject, now_ms: u64) -> io::Result<bool> {
-        if MAGIC.len() + subject.to_text().len() >= HEAD_BYTES {
+    fn admit(&mut self, subject: &Subject, now_ms: u64) -> io::Result<bool> {
+        if MAGIC.len() + subject.to_text().len() >= HEADER_BYTES {
             return Ok(false);
         }
         let known = self.subjects()?;
@@ -119,24 +119,24 @@ impl Files {
 }
 
 /// A file with a corrupt header is skipped until its subject gets another sample.
-fn list(folder: &Path) -> io::Result<BTreeMap<Subject, u64>> {
-    let Some(entries) = if_present(fs::read_dir(folder))? else { return Ok(BTreeMap::new()) };
+fn list(dir: &Path) -> io::Result<BTreeMap<Subject, u64>> {
+    let Some(entries) = if_present(fs::read_dir(dir))? else { return Ok(BTreeMap::new()) };
     let describe = |path: PathBuf| {
         let file = File::open(path).ok()?;
-        let mut head = String::new();
+        let mut header = String::new();
         let modified = file.metadata().ok()?.modified().ok()?.duration_since(UNIX_EPOCH).ok()?;
-        file.take(HEAD_BYTES as u64).read_to_string(&mut head).ok()?;
-        Some((Subject::from_text(head.strip_prefix(MAGIC)?.trim_end_matches('\0'))?, modified.as_millis() as u64))
+        file.take(HEADER_BYTES as u64).read_to_string(&mut header).ok()?;
+        Some((Subject::from_text(header.strip_prefix(MAGIC)?.trim_end_matches('\0'))?, modified.as_millis() as u64))
     };
     Ok(entries.filter_map(|entry| describe(entry.ok()?.path())).collect())
 }
 
 fn offset(row: u64, row_bytes: usize) -> u64 {
-    HEAD_BYTES as u64 + row * row_bytes as u64
+    HEADER_BYTES as u64 + row * row_bytes as u64
 }
 
 /// Reads into the buffer, leaving the part beyond the end of the file unchanged.
-fn read_or_leave(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+fn read_available(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<()> {
     match file.read_exact_at(buffer, offset) {
         Err(error) if error.kind() == ErrorKind::UnexpectedEof => Ok(()),
         read => read,
@@ -145,20 +145,20 @@ fn read_or_leave(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<()> 
 
 fn write_rows(path: &Path, subject: &Subject, rows: &[(u64, &Row)], now_ms: u64) -> io::Result<()> {
     let file = File::options().read(true).write(true).create(true).truncate(false).open(path)?;
-    let mut head = format!("{MAGIC}{}", subject.to_text()).into_bytes();
-    head.resize(HEAD_BYTES, 0);
-    file.write_all_at(&head, 0)?;
+    let mut header = format!("{MAGIC}{}", subject.to_text()).into_bytes();
+    header.resize(HEADER_BYTES, 0);
+    file.write_all_at(&header, 0)?;
     let row_bytes = Row::bytes(subject.kind.quantities().len());
-    for ring in RINGS {
+    for ring in RING_BUFFERS {
         let mut by_slot: BTreeMap<u64, Row> = BTreeMap::new();
         for (time_ms, row) in rows {
             by_slot.entry(time_ms / ring.slot_ms).or_default().add(row);
         }
         for (slot, mut row) in by_slot {
-            let (mut stored, place) = (vec![0; row_bytes], offset(ring.row_of(slot), row_bytes));
-            read_or_leave(&file, &mut stored, place)?;
+            let (mut stored, row_offset) = (vec![0; row_bytes], offset(ring.row_of(slot), row_bytes));
+            read_available(&file, &mut stored, row_offset)?;
             row.add(&Row::decode(&stored, slot).unwrap_or_default());
-            file.write_all_at(&row.encode(slot), place)?;
+            file.write_all_at(&row.encode(slot), row_offset)?;
         }
     }
     file.set_modified(UNIX_EPOCH + Duration::from_millis(now_ms))

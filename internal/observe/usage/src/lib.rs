@@ -10,7 +10,6 @@
 //!   value, never as a wrong one.
 //! - A period in which a node took no samples is not counted as idle.
 
-mod curves;
 mod error;
 mod files;
 mod merge;
@@ -20,6 +19,7 @@ mod schedule;
 mod subject;
 #[cfg(test)]
 mod tests;
+mod time_series;
 mod window;
 
 use std::path::PathBuf;
@@ -30,7 +30,7 @@ use jaco_types::UserError;
 
 pub use merge::merge;
 pub use ring::SAMPLE_MS;
-pub use sample::{Answers, Sample, Used};
+pub use sample::{RequestCounters, ResourceUsage, Sample};
 pub use schedule::{VolumeSchedule, is_measured, next_sample_ms};
 pub use window::window;
 
@@ -39,50 +39,50 @@ use files::Files;
 use crate::error::HistoryError;
 
 /// This many samples are buffered in memory, so that an idle node rarely writes. A crash loses them.
-const UNWRITTEN_SAMPLES: usize = 30;
+const MAX_BUFFERED_SAMPLES: usize = 30;
 /// The history is not written with less free space than this, so that it does not use space that the state store needs.
-const LEAST_FREE_BYTES: u64 = 64 << 20;
+const MIN_FREE_BYTES: u64 = 64 << 20;
 
 /// Returns whether the history may be written to a disk with this many free bytes.
-pub fn has_room(free_bytes: u64) -> bool {
-    free_bytes >= LEAST_FREE_BYTES
+pub fn has_space(free_bytes: u64) -> bool {
+    free_bytes >= MIN_FREE_BYTES
 }
 
 /// The usage history of one node. All methods block.
-pub struct History(Mutex<Kept>);
+pub struct History(Mutex<State>);
 
-struct Kept {
+struct State {
     files: Files,
     unwritten: Vec<Sample>,
 }
 
 impl History {
     /// Creates the history without touching any file.
-    pub fn new(folder: PathBuf) -> History {
-        History(Mutex::new(Kept { files: Files::new(folder), unwritten: Vec::new() }))
+    pub fn new(dir: PathBuf) -> History {
+        History(Mutex::new(State { files: Files::new(dir), unwritten: Vec::new() }))
     }
 
-    fn kept(&self) -> MutexGuard<'_, Kept> {
+    fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Adds a sample. If `has_space` is false, the oldest buffered samples are dropped instead of written.
-    pub fn record(&self, sample: Sample, has_room: bool) {
-        let mut kept = self.kept();
-        kept.unwritten.push(sample);
-        if kept.unwritten.len() < UNWRITTEN_SAMPLES {
+    pub fn record(&self, sample: Sample, has_space: bool) {
+        let mut state = self.state();
+        state.unwritten.push(sample);
+        if state.unwritten.len() < MAX_BUFFERED_SAMPLES {
             return;
         }
-        if has_room {
-            kept.write();
+        if has_space {
+            state.write();
         } else {
-            kept.unwritten.remove(0);
+            state.unwritten.remove(0);
         }
     }
 
     /// Writes the buffered samples to disk.
     pub fn write(&self) {
-        self.kept().write();
+        self.state().write();
     }
 
     /// Returns this node's time series. Those for the node itself have no name.
@@ -90,12 +90,12 @@ impl History {
     /// Errors: `request_too_large`; `validation_failed` for a window that [`window`] did not produce; `internal` if the
     /// directory cannot be read.
     pub fn read(&self, request: &v1::NodeHistoryRequest) -> Result<v1::NodeHistory, UserError> {
-        let Kept { files, unwritten } = &mut *self.kept();
-        curves::read(files, unwritten, request).map(|curves| v1::NodeHistory { curves })
+        let State { files, unwritten } = &mut *self.state();
+        time_series::read(files, unwritten, request).map(|curves| v1::NodeHistory { curves })
     }
 }
 
-impl Kept {
+impl State {
     /// Samples that cannot be written are dropped, because some ring buffers may already contain them.
     fn write(&mut self) {
         if let Err(error) = self.files.write(&std::mem::take(&mut self.unwritten)) {
@@ -106,9 +106,9 @@ impl Kept {
 
 /// A response must fit in one message.
 fn check_size(curves: usize, points: u32) -> Result<(), UserError> {
-    const MOST_POINTS_IN_ALL: usize = 500_000;
-    if curves.saturating_mul(points as usize) <= MOST_POINTS_IN_ALL {
+    const MAX_TOTAL_POINTS: usize = 500_000;
+    if curves.saturating_mul(points as usize) <= MAX_TOTAL_POINTS {
         return Ok(());
     }
-    Err(HistoryError::TooLarge { curves, points, limit: MOST_POINTS_IN_ALL }.into())
+    Err(HistoryError::TooLarge { series: curves, points, limit: MAX_TOTAL_POINTS }.into())
 }

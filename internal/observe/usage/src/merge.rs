@@ -12,23 +12,23 @@ use crate::subject::{Kind, LATENCY, REQUESTS};
 /// which may have occurred at different times.
 ///
 /// Errors: `request_too_large`.
-pub fn merge(answers: Vec<(&Hostname, v1::NodeHistory)>, points: u32) -> Result<Vec<v1::Curve>, UserError> {
+pub fn merge(responses: Vec<(&Hostname, v1::NodeHistory)>, points: u32) -> Result<Vec<v1::Curve>, UserError> {
     let mut subjects: BTreeMap<_, Vec<v1::Curve>> = BTreeMap::new();
-    for (hostname, answer) in answers {
-        for mut curve in answer.curves {
-            let Some(kind) = Kind::parse(&curve.kind) else { continue };
+    for (hostname, response) in responses {
+        for mut series in response.curves {
+            let Some(kind) = Kind::parse(&series.kind) else { continue };
             if kind == Kind::Node {
-                curve.name = hostname.to_string();
+                series.name = hostname.to_string();
             }
-            let known = subjects.entry((kind, curve.deployment.clone(), curve.name.clone())).or_default();
-            match known.iter_mut().find(|known| known.quantity == curve.quantity) {
-                Some(known) => add(known, &curve),
-                None => known.push(curve),
+            let known = subjects.entry((kind, series.deployment.clone(), series.name.clone())).or_default();
+            match known.iter_mut().find(|known| known.quantity == series.quantity) {
+                Some(known) => add(known, &series),
+                None => known.push(series),
             }
         }
     }
     check_size(subjects.values().map(Vec::len).sum(), points)?;
-    Ok(subjects.into_values().flat_map(finished).collect())
+    Ok(subjects.into_values().flat_map(summarize).collect())
 }
 
 fn add(sum: &mut v1::Curve, other: &v1::Curve) {
@@ -40,18 +40,18 @@ fn add(sum: &mut v1::Curve, other: &v1::Curve) {
 
 /// Computes the statistics of one subject's time series over the whole period, and converts total request time to
 /// latency.
-fn finished(mut curves: Vec<v1::Curve>) -> Vec<v1::Curve> {
-    for curve in &mut curves {
-        let known = Vec::from_iter(curve.means.iter().filter(|mean| !mean.is_nan()).map(|mean| f64::from(*mean)));
-        curve.mean = (known.iter().sum::<f64>() / known.len() as f64) as f32;
-        curve.peak = curve.peaks.iter().copied().fold(f32::NAN, f32::max);
+fn summarize(mut all_series: Vec<v1::Curve>) -> Vec<v1::Curve> {
+    for series in &mut all_series {
+        let known = Vec::from_iter(series.means.iter().filter(|mean| !mean.is_nan()).map(|mean| f64::from(*mean)));
+        series.mean = (known.iter().sum::<f64>() / known.len() as f64) as f32;
+        series.peak = series.peaks.iter().copied().fold(f32::NAN, f32::max);
     }
-    let requests = curves.iter().find(|curve| curve.quantity == REQUESTS).cloned();
-    if let Some((latency, requests)) = curves.iter_mut().find(|curve| curve.quantity == LATENCY).zip(requests) {
+    let requests = all_series.iter().find(|series| series.quantity == REQUESTS).cloned();
+    if let Some((latency, requests)) = all_series.iter_mut().find(|series| series.quantity == LATENCY).zip(requests) {
         latency.mean /= requests.mean;
         for ((mean, peak), rate) in latency.means.iter_mut().zip(&mut latency.peaks).zip(requests.means) {
             (*mean, *peak) = if rate > 0.0 { (*mean / rate, *peak) } else { (f32::NAN, f32::NAN) };
         }
     }
-    curves
+    all_series
 }

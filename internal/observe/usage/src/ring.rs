@@ -14,7 +14,7 @@
 pub const SAMPLE_MS: u64 = 10_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Ring {
+pub(crate) struct RingBuffer {
     pub(crate) slot_ms: u64,
     pub(crate) rows: u64,
     /// The number of rows in the preceding ring buffers of a file.
@@ -23,14 +23,14 @@ pub(crate) struct Ring {
 
 /// The ring buffers for an hour, a day and 30 days. Each is slightly longer, so that a query for its full period still
 /// finds the first slot.
-pub(crate) const RINGS: [Ring; 3] = [
-    Ring { slot_ms: SAMPLE_MS, rows: 400, rows_before: 0 },
-    Ring { slot_ms: 60_000, rows: 1500, rows_before: 400 },
-    LONGEST_RING,
+pub(crate) const RING_BUFFERS: [RingBuffer; 3] = [
+    RingBuffer { slot_ms: SAMPLE_MS, rows: 400, rows_before: 0 },
+    RingBuffer { slot_ms: 60_000, rows: 1500, rows_before: 400 },
+    MONTH_RING,
 ];
-pub(crate) const LONGEST_RING: Ring = Ring { slot_ms: 900_000, rows: 2976, rows_before: 1900 };
+pub(crate) const MONTH_RING: RingBuffer = RingBuffer { slot_ms: 900_000, rows: 2976, rows_before: 1900 };
 
-impl Ring {
+impl RingBuffer {
     pub(crate) fn length_ms(self) -> u64 {
         self.slot_ms * self.rows
     }

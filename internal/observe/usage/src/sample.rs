@@ -10,9 +10,9 @@ use crate::subject::{Kind, Subject};
 
 /// The resource usage of a container or of the host.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-pub struct Used {
+pub struct ResourceUsage {
     /// CPU usage. 1.5 means one and a half CPUs.
-    pub processors: f64,
+    pub cpus: f64,
     /// Memory usage, excluding caches.
     pub memory_bytes: u64,
     /// Bytes received from the network.
@@ -27,29 +27,30 @@ pub struct Used {
 
 /// Counters for a route's completed requests.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Answers {
+pub struct RequestCounters {
     /// The number of requests.
     pub requests: u64,
     /// The number of responses with a status of 500 or higher.
     pub errors: u64,
     /// The total duration of the requests.
-    pub took: Duration,
+    pub duration: Duration,
 }
 
-impl Answers {
+impl RequestCounters {
     /// Returns the difference between two readings of a route's counters, where `self` is the later one.
     ///
     /// The counters reset to zero when the route is recreated. If any counter has decreased, the whole later reading
     /// therefore counts.
-    pub fn since(self, before: Answers) -> Answers {
-        let is_anew = self.requests < before.requests || self.errors < before.errors || self.took < before.took;
-        if is_anew {
+    pub fn since(self, before: RequestCounters) -> RequestCounters {
+        let was_reset =
+            self.requests < before.requests || self.errors < before.errors || self.duration < before.duration;
+        if was_reset {
             return self;
         }
-        Answers {
+        RequestCounters {
             requests: self.requests - before.requests,
             errors: self.errors - before.errors,
-            took: self.took - before.took,
+            duration: self.duration - before.duration,
         }
     }
 }
@@ -68,29 +69,29 @@ fn row<const N: usize>(measured: [f64; N]) -> Row {
 impl Sample {
     /// Creates a sample. `disks` holds the used bytes of the data directory's disk, and of Docker's disk if that is a
     /// different one.
-    pub fn new(time_ms: u64, machine: Used, disks: (u64, Option<u64>)) -> Sample {
-        let Used { processors, memory_bytes, received_per_second, sent_per_second, .. } = machine;
+    pub fn new(time_ms: u64, machine: ResourceUsage, disks: (u64, Option<u64>)) -> Sample {
+        let ResourceUsage { cpus, memory_bytes, received_per_second, sent_per_second, .. } = machine;
         let [memory, received, sent, disk, engine_disk] =
             [memory_bytes, received_per_second, sent_per_second, disks.0, disks.1.unwrap_or(0)]
                 .map(|bytes| bytes as f64);
-        Sample { time_ms, rows: [(Subject::NODE, row([processors, memory, received, sent, disk, engine_disk]))].into() }
+        Sample { time_ms, rows: [(Subject::NODE, row([cpus, memory, received, sent, disk, engine_disk]))].into() }
     }
 
     /// Adds a container's usage to its service.
-    pub fn add_replica(&mut self, deployment: &DeploymentName, service: &ServiceName, used: Used) {
+    pub fn add_replica(&mut self, deployment: &DeploymentName, service: &ServiceName, usage: ResourceUsage) {
         let name = service_key(deployment, service);
         let subject =
             Subject { kind: Kind::Service, deployment: deployment.to_string(), service: service.to_string(), name };
         let [memory, received, sent, read, written] = [
-            used.memory_bytes,
-            used.received_per_second,
-            used.sent_per_second,
-            used.read_per_second,
-            used.written_per_second,
+            usage.memory_bytes,
+            usage.received_per_second,
+            usage.sent_per_second,
+            usage.read_per_second,
+            usage.written_per_second,
         ]
         .map(|bytes| bytes as f64);
         let sum = self.rows.entry(subject).or_default();
-        sum.add(&row([used.processors, memory, received, sent, read, written]));
+        sum.add(&row([usage.cpus, memory, received, sent, read, written]));
         // Replicas run concurrently, so together they count as one sample.
         sum.samples = 1;
         sum.values.iter_mut().for_each(|value| value.peak = value.sum);
@@ -103,18 +104,19 @@ impl Sample {
     }
 
     /// Adds the requests that a route completed within `period`.
-    pub fn add_route(&mut self, route: &Route, answers: Answers, period: Duration) {
-        if answers.requests == 0 {
+    pub fn add_route(&mut self, route: &Route, counters: RequestCounters, period: Duration) {
+        if counters.requests == 0 {
             return;
         }
         let deployment = route.deployment.to_string();
         let service = route.service.to_string();
-        let requests = answers.requests as f64;
-        let took = answers.took.as_secs_f64();
-        let mut rates = row([requests, answers.errors as f64, took].map(|count| count / period.as_secs_f64().max(1.0)));
+        let requests = counters.requests as f64;
+        let duration = counters.duration.as_secs_f64();
+        let mut rates =
+            row([requests, counters.errors as f64, duration].map(|count| count / period.as_secs_f64().max(1.0)));
         // The sum stays a rate, so that a mean over slots and nodes weights all requests equally.
         if let Some(latency) = rates.values.last_mut() {
-            latency.peak = (took / requests) as f32;
+            latency.peak = (duration / requests) as f32;
         }
         self.rows.insert(Subject { kind: Kind::Route, deployment, service, name: route.key() }, rates);
     }
@@ -124,17 +126,18 @@ impl Sample {
 mod tests {
     use super::*;
 
-    fn answers(requests: u64, errors: u64, took_ms: u64) -> Answers {
-        Answers { requests, errors, took: Duration::from_millis(took_ms) }
+    fn counters(requests: u64, errors: u64, duration_ms: u64) -> RequestCounters {
+        RequestCounters { requests, errors, duration: Duration::from_millis(duration_ms) }
     }
 
     #[test]
-    fn the_answers_of_a_route_are_counted_from_zero_when_any_counter_has_gone_back() {
-        let before = answers(10, 5, 100);
-        assert_eq!(answers(16, 7, 130).since(before), answers(6, 2, 30));
-        assert_eq!(before.since(before), Answers::default());
-        for anew in [answers(9, 7, 130), answers(16, 4, 130), answers(16, 7, 99), Answers::default()] {
-            assert_eq!(anew.since(before), anew);
+    fn route_requests_are_counted_from_zero_after_a_counter_reset() {
+        let before = counters(10, 5, 100);
+        assert_eq!(counters(16, 7, 130).since(before), counters(6, 2, 30));
+        assert_eq!(before.since(before), RequestCounters::default());
+        for after_reset in [counters(9, 7, 130), counters(16, 4, 130), counters(16, 7, 99), RequestCounters::default()]
+        {
+            assert_eq!(after_reset.since(before), after_reset);
         }
     }
 }

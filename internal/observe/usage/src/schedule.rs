@@ -10,8 +10,8 @@ use crate::ring::SAMPLE_MS;
 /// The interval between measurements while there is no new volume.
 const VOLUME_INTERVAL: Duration = Duration::from_mins(15);
 /// A measurement visits every file, so the cooldown after it is this multiple of its duration.
-const PAUSE_FACTOR: u32 = 500;
-const LONGEST_PAUSE: Duration = Duration::from_hours(24);
+const COOLDOWN_FACTOR: u32 = 500;
+const MAX_COOLDOWN: Duration = Duration::from_hours(24);
 
 /// Returns the end of the next slot to sample, in milliseconds since the Unix epoch. It is never before `now_ms`.
 ///
@@ -37,10 +37,10 @@ pub struct VolumeSchedule {
 
 impl VolumeSchedule {
     /// The delay before each [`poll`](VolumeSchedule::poll).
-    pub const TICK: Duration = Duration::from_secs(10);
+    pub const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
     /// Records the node's copies, and returns whether to start a measurement.
-    pub fn look<'a>(&mut self, copies: impl IntoIterator<Item = &'a VolumeCopy>, now: Instant) -> bool {
+    pub fn poll<'a>(&mut self, copies: impl IntoIterator<Item = &'a VolumeCopy>, now: Instant) -> bool {
         let present: BTreeSet<String> =
             copies.into_iter().filter(|copy| is_measured(copy)).map(|copy| copy.volume.clone()).collect();
         // A volume counts as written before its container starts, which is too early to measure its first size.
@@ -49,17 +49,17 @@ impl VolumeSchedule {
 
         let has_new = !seen_twice.is_subset(&self.measured);
         let is_due = self.measured_at.is_none_or(|at| now >= at + VOLUME_INTERVAL);
-        let begins = has_new || (is_due && !seen_twice.is_empty());
-        if begins {
+        let should_start = has_new || (is_due && !seen_twice.is_empty());
+        if should_start {
             self.measured = seen_twice;
             self.measured_at = Some(now);
         }
-        begins
+        should_start
     }
 
     /// Returns the cooldown after a measurement that took this long. Not even a new volume is measured during it.
-    pub fn pause_after(took: Duration) -> Duration {
-        took.saturating_mul(PAUSE_FACTOR).min(LONGEST_PAUSE)
+    pub fn cooldown_after(took: Duration) -> Duration {
+        took.saturating_mul(COOLDOWN_FACTOR).min(MAX_COOLDOWN)
     }
 }
 
@@ -80,7 +80,7 @@ mod tests {
         let start = Instant::now();
         let mut schedule = VolumeSchedule::default();
         let seconds = (0..2000_u64).step_by(10);
-        seconds.filter(|second| schedule.look(&copies_at(*second), start + Duration::from_secs(*second))).collect()
+        seconds.filter(|second| schedule.poll(&copies_at(*second), start + Duration::from_secs(*second))).collect()
     }
 
     #[test]
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_volume_is_measured_at_the_second_look_and_then_every_quarter_of_an_hour() {
+    fn a_volume_is_measured_at_the_second_poll_and_then_every_15_minutes() {
         assert_eq!(measurements(|_| vec![written("a")]), [10, 910, 1810]);
     }
 
@@ -118,14 +118,15 @@ mod tests {
     }
 
     #[test]
-    fn a_node_without_a_volume_that_counts_measures_nothing() {
+    fn a_node_without_a_current_volume_measures_nothing() {
         let copies = |second: u64| if second < 100 { vec![written("a")] } else { vec![written("a").superseded()] };
         assert_eq!(measurements(copies), [10]);
     }
 
     #[test]
-    fn the_pause_grows_with_the_measurement_up_to_a_day() {
-        let pauses = [20, 2_000, 600_000].map(|took_ms| VolumeSchedule::pause_after(Duration::from_millis(took_ms)));
-        assert_eq!(pauses.map(|pause| pause.as_secs()), [10, 1_000, 86_400]);
+    fn the_cooldown_grows_with_the_measurement_time_up_to_a_day() {
+        let cooldowns =
+            [20, 2_000, 600_000].map(|took_ms| VolumeSchedule::cooldown_after(Duration::from_millis(took_ms)));
+        assert_eq!(cooldowns.map(|cooldown| cooldown.as_secs()), [10, 1_000, 86_400]);
     }
 }

@@ -4,7 +4,7 @@ use jaco_proto::v1;
 use jaco_types::UserError;
 
 use crate::error::HistoryError;
-use crate::ring::{LONGEST_RING, RINGS, Ring};
+use crate::ring::{MONTH_RING, RING_BUFFERS, RingBuffer};
 
 const MAX_POINTS: u32 = 1000;
 
@@ -14,17 +14,17 @@ const MAX_POINTS: u32 = 1000;
 /// Errors: `validation_failed`.
 pub fn window(request: &v1::UsageHistoryRequest, now_ms: u64) -> Result<v1::NodeHistoryRequest, UserError> {
     if !(1..=MAX_POINTS).contains(&request.points) {
-        return Err(HistoryError::WrongPoints { limit: MAX_POINTS }.into());
+        return Err(HistoryError::InvalidPointCount { limit: MAX_POINTS }.into());
     }
     let until_ms = request.until_ms.unwrap_or(now_ms).min(now_ms);
     if request.since_ms >= until_ms {
         return Err(HistoryError::EmptyPeriod.into());
     }
-    let since_ms = request.since_ms.max(now_ms.saturating_sub(LONGEST_RING.length_ms()));
+    let since_ms = request.since_ms.max(now_ms.saturating_sub(MONTH_RING.length_ms()));
     if since_ms >= until_ms {
-        return Err(HistoryError::TooLongAgo.into());
+        return Err(HistoryError::BeyondRetention.into());
     }
-    let ring = RINGS.into_iter().find(|ring| now_ms - since_ms <= ring.length_ms()).unwrap_or(LONGEST_RING);
+    let ring = RING_BUFFERS.into_iter().find(|ring| now_ms - since_ms <= ring.length_ms()).unwrap_or(MONTH_RING);
     // Round, so that request latency does not make a day one slot longer.
     let slots = ((until_ms - since_ms + ring.slot_ms / 2) / ring.slot_ms).max(1);
     let slots_in_step = slots.div_ceil(request.points.into());
@@ -42,8 +42,8 @@ pub fn window(request: &v1::UsageHistoryRequest, now_ms: u64) -> Result<v1::Node
 }
 
 /// Returns the ring buffer that a query targets, and the end of its period.
-pub(crate) fn ring_of(request: &v1::NodeHistoryRequest) -> Result<(Ring, u64), HistoryError> {
-    let ring = RINGS.into_iter().find(|ring| ring.slot_ms == request.slot_ms).ok_or(HistoryError::NoRing)?;
+pub(crate) fn ring_of(request: &v1::NodeHistoryRequest) -> Result<(RingBuffer, u64), HistoryError> {
+    let ring = RING_BUFFERS.into_iter().find(|ring| ring.slot_ms == request.slot_ms).ok_or(HistoryError::NoRing)?;
     let length_ms = request.step_ms.checked_mul(request.points.into()).ok_or(HistoryError::NoRing)?;
     // The last step may extend beyond the period.
     let is_bounded = request.points <= MAX_POINTS && (1..=2 * ring.length_ms()).contains(&length_ms);

@@ -11,7 +11,7 @@ use crate::{system, wire};
 /// The image's initial files for a new home directory.
 const SKELETON: &str = "/etc/skel";
 /// Metadata is stored in extended attributes with this prefix, where E2B's tools expect it.
-pub(crate) const METADATA: &str = "user.e2b.";
+pub(crate) const METADATA_PREFIX: &str = "user.e2b.";
 
 #[derive(Clone)]
 pub(crate) struct Files {
@@ -27,11 +27,11 @@ impl Files {
         Files { home }
     }
 
-    pub(crate) fn fill_home(&self) -> io::Result<()> {
+    pub(crate) fn populate_home(&self) -> io::Result<()> {
         if !Path::new(SKELETON).is_dir() {
             return Ok(());
         }
-        let copied = copy_below(Path::new(SKELETON), &self.home);
+        let copied = copy_contents(Path::new(SKELETON), &self.home);
         copied.map_err(|error| io::Error::other(format!("cannot copy {SKELETON} to the home directory: {error}")))
     }
 
@@ -55,26 +55,26 @@ impl Files {
         let found = fs::metadata(path).unwrap_or(own);
         let names = system::attribute_names(path).unwrap_or_default();
         let attribute =
-            |name: &String| Some((name.strip_prefix(METADATA)?.to_owned(), system::attribute(path, name).ok()?));
+            |name: &String| Some((name.strip_prefix(METADATA_PREFIX)?.to_owned(), system::attribute(path, name).ok()?));
         let modified = found.modified().ok().and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
         Ok(Entry {
             path: path.display().to_string(),
             size: found.len(),
             mode: found.mode(),
-            owner: name_in("/etc/passwd", found.uid()),
-            group: name_in("/etc/group", found.gid()),
+            owner: lookup_name("/etc/passwd", found.uid()),
+            group: lookup_name("/etc/group", found.gid()),
             modified_ms: modified.map_or(0, |since| since.as_millis() as u64),
             target: target.map(|target| target.display().to_string()),
             metadata: names.iter().filter_map(attribute).collect(),
         })
     }
 
-    pub(crate) fn make_directory(&self, path: &str) -> Result<Entry, Failure> {
+    pub(crate) fn create_directory(&self, path: &str) -> Result<Entry, Failure> {
         let path = self.resolve(path);
         if path.exists() && !path.is_dir() {
             return Err(Failure::Invalid(format!("{} exists but is not a directory", path.display())));
         }
-        make_parents(&path)?;
+        create_parents(&path)?;
         fs::create_dir(&path).map_err(at(&path))?;
         self.entry(&path)
     }
@@ -83,7 +83,7 @@ impl Files {
         let from = self.resolve(from);
         let to = self.resolve(to);
         fs::symlink_metadata(&from).map_err(at(&from))?;
-        make_parents(&to)?;
+        create_parents(&to)?;
         match fs::rename(&from, &to) {
             // The home directory and /tmp are separate file systems.
             Err(error) if error.kind() == io::ErrorKind::CrossesDevices => {
@@ -127,13 +127,13 @@ impl Files {
         let mut file = open_regular(File::options().read(true), &path)?;
         send(Reply::Entry(self.entry(&path)?))?;
         loop {
-            let mut piece = vec![0; wire::PIECE_BYTES];
-            let count = file.read(&mut piece).map_err(at(&path))?;
+            let mut chunk = vec![0; wire::CHUNK_BYTES];
+            let count = file.read(&mut chunk).map_err(at(&path))?;
             if count == 0 {
                 return Ok(());
             }
-            piece.truncate(count);
-            send(Reply::Data(piece))?;
+            chunk.truncate(count);
+            send(Reply::Data(chunk))?;
         }
     }
 }
@@ -146,7 +146,7 @@ pub(crate) fn open_regular(options: &mut fs::OpenOptions, path: &Path) -> Result
     options.custom_flags(system::O_NONBLOCK).open(path).map_err(at(path))
 }
 
-pub(crate) fn make_parents(path: &Path) -> Result<(), Failure> {
+pub(crate) fn create_parents(path: &Path) -> Result<(), Failure> {
     path.parent().map_or(Ok(()), fs::create_dir_all).map_err(|error| match Failure::of(path.display(), &error) {
         Failure::Exists(text) => Failure::Invalid(text),
         other => other,
@@ -163,18 +163,18 @@ fn copy(from: &Path, to: &Path) -> io::Result<()> {
     if found.is_symlink() {
         std::os::unix::fs::symlink(fs::read_link(from)?, to)
     } else if found.is_dir() {
-        fs::create_dir(to).and_then(|()| copy_below(from, to))
+        fs::create_dir(to).and_then(|()| copy_contents(from, to))
     } else {
         fs::copy(from, to).map(drop)
     }
 }
 
-fn copy_below(from: &Path, to: &Path) -> io::Result<()> {
+fn copy_contents(from: &Path, to: &Path) -> io::Result<()> {
     fs::read_dir(from)?.try_for_each(|child| child.and_then(|child| copy(&child.path(), &to.join(child.file_name()))))
 }
 
 /// Looks up the name of a user or group.
-fn name_in(file: &str, id: u32) -> String {
+fn lookup_name(file: &str, id: u32) -> String {
     let text = fs::read_to_string(file).unwrap_or_default();
     let id = id.to_string();
     let line = text.lines().find(|line| line.split(':').nth(2) == Some(&id));

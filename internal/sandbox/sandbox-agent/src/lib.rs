@@ -20,7 +20,7 @@ pub mod wire;
 
 pub use messages::*;
 pub use server::serve;
-pub use uploads::DRAFT;
+pub use uploads::STAGING_PREFIX;
 
 /// The TCP port on which the agent listens. E2B clients expect this port.
 pub const PORT: u16 = 49983;

@@ -12,30 +12,30 @@ use crate::processes::Processes;
 /// throttled.
 const BYTES_PER_SECOND: f64 = 16.0 * 1024.0;
 /// After an idle period, this much time's worth of output may pass in one burst.
-const BURST: Duration = Duration::from_secs(16);
+const BURST_WINDOW: Duration = Duration::from_secs(16);
 /// Each line costs Docker and the daemon as much as this many bytes.
-const LINE_BYTES: usize = 64;
+const LINE_COST_BYTES: usize = 64;
 
 /// Does nothing for an empty command.
 pub(crate) fn start(processes: &Processes, command: &[String]) -> io::Result<()> {
     if command.is_empty() {
         return Ok(());
     }
-    let (mut printed, output) = io::pipe()?;
+    let (mut reader, output) = io::pipe()?;
     let start = Start { command: command.to_vec(), tag: Some("main".to_owned()), ..Start::default() };
     let streams = [Stdio::null(), output.try_clone()?.into(), output.into()];
     let (process, _ended) =
         processes.spawn(start, streams, None).map_err(|failure| io::Error::other(failure.text().to_owned()))?;
     let copy = move || {
-        let (began, mut paid_until, mut piece) = (Instant::now(), Duration::ZERO, [0; 4096]);
-        while let Ok(count @ 1..) = printed.read(&mut piece) {
-            let bytes = piece.get(..count).unwrap_or_default();
+        let (began, mut paid_until, mut chunk) = (Instant::now(), Duration::ZERO, [0; 4096]);
+        while let Ok(count @ 1..) = reader.read(&mut chunk) {
+            let bytes = chunk.get(..count).unwrap_or_default();
             let mut log = io::stdout();
             drop(log.write_all(bytes).and_then(|()| log.flush()));
             process.publish(crate::messages::Stream::Stdout, bytes);
-            let cost = count + LINE_BYTES * bytes.iter().filter(|byte| **byte == b'\n').count();
+            let cost = count + LINE_COST_BYTES * bytes.iter().filter(|byte| **byte == b'\n').count();
             paid_until = paid_until.max(began.elapsed()) + Duration::from_secs_f64(cost as f64 / BYTES_PER_SECOND);
-            thread::park_timeout(paid_until.saturating_sub(began.elapsed() + BURST));
+            thread::park_timeout(paid_until.saturating_sub(began.elapsed() + BURST_WINDOW));
         }
         process.finish();
     };

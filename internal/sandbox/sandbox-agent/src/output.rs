@@ -14,27 +14,27 @@ use crate::{system, wire};
 
 /// A background child keeps the output open. The command then counts as finished after this idle time, or after this
 /// many more reads, which drain more than a pipe or a terminal can buffer.
-const LAST_OUTPUT_WAIT: Duration = Duration::from_millis(50);
-const LAST_READS: usize = 64;
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(50);
+const MAX_DRAIN_READS: usize = 64;
 
 /// The agent's ends of a command's output streams. `None` for a stream that has closed.
 struct Outputs([Option<(Stream, Arc<File>)>; 2]);
 
 /// Returns when the command has exited and its output has closed.
-pub(crate) fn run(processes: &Processes, start: Start, starter: &Arc<TcpStream>) -> Result<(), Failure> {
+pub(crate) fn run(processes: &Processes, start: Start, client: &Arc<TcpStream>) -> Result<(), Failure> {
     let (streams, input, mut outputs) =
         open_streams(&start).map_err(|error| Failure::of("the output streams", &error))?;
-    let (process, ended) = processes.spawn(start, streams, input)?;
-    drop(process.attach(starter));
-    outputs.follow(processes, &process, &ended, starter);
-    for _ in 0..LAST_READS {
-        if !outputs.pass_on(&process, Some(LAST_OUTPUT_WAIT)) {
+    let (process, exited) = processes.spawn(start, streams, input)?;
+    drop(process.attach(client));
+    outputs.follow(processes, &process, &exited, client);
+    for _ in 0..MAX_DRAIN_READS {
+        if !outputs.forward(&process, Some(DRAIN_TIMEOUT)) {
             break;
         }
     }
     process.finish();
     // A background child would get SIGPIPE if nothing read its output.
-    while outputs.pass_on(&process, None) {}
+    while outputs.forward(&process, None) {}
     Ok(())
 }
 
@@ -55,35 +55,35 @@ fn open_streams(start: &Start) -> io::Result<([Stdio; 3], Option<Arc<File>>, Out
 
 impl Outputs {
     /// Forwards output until the process exits.
-    fn follow(&mut self, processes: &Processes, process: &Process, ended: &PipeReader, starter: &TcpStream) {
-        let time_limit = process.start.time_limit_ms.map(Duration::from_millis);
-        let mut deadline = time_limit.and_then(|limit| Instant::now().checked_add(limit));
-        let mut starter = process.start.hangs_up.then(|| starter.as_fd());
+    fn follow(&mut self, processes: &Processes, process: &Process, exited: &PipeReader, client: &TcpStream) {
+        let process_timeout = process.start.time_limit_ms.map(Duration::from_millis);
+        let mut deadline = process_timeout.and_then(|timeout| Instant::now().checked_add(timeout));
+        let mut client = process.start.hangs_up.then(|| client.as_fd());
         loop {
             let [first, second] = self.descriptors();
             let left = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
-            let [first, second, has_ended, has_left] =
-                system::readable([first, second, Some(ended.as_fd()), starter], left);
+            let [first, second, has_exited, has_disconnected] =
+                system::readable([first, second, Some(exited.as_fd()), client], left);
             self.read([first, second], process);
-            if has_ended {
+            if has_exited {
                 return;
             }
-            if has_left {
-                starter = None;
+            if has_disconnected {
+                client = None;
                 drop(processes.signal(&Selector::Pid(process.pid), system::SIGHUP));
             }
             if deadline.take_if(|deadline| *deadline <= Instant::now()).is_some() {
-                processes.kill_alone(process);
+                processes.kill_without_children(process);
             }
         }
     }
 
     /// Waits for output and forwards it. Returns false if all streams have closed, or nothing arrived in time.
-    fn pass_on(&mut self, process: &Process, limit: Option<Duration>) -> bool {
+    fn forward(&mut self, process: &Process, timeout: Option<Duration>) -> bool {
         if self.0.iter().all(Option::is_none) {
             return false;
         }
-        let ready = system::readable(self.descriptors(), limit);
+        let ready = system::readable(self.descriptors(), timeout);
         self.read(ready, process);
         ready.contains(&true)
     }
@@ -93,11 +93,11 @@ impl Outputs {
     }
 
     fn read(&mut self, ready: [bool; 2], process: &Process) {
-        let mut piece = [0; wire::PIECE_BYTES];
+        let mut chunk = [0; wire::CHUNK_BYTES];
         for (output, _) in self.0.iter_mut().zip(ready).filter(|(_, is_ready)| *is_ready) {
             let Some((stream, file)) = output else { continue };
-            match (&**file).read(&mut piece) {
-                Ok(count @ 1..) => process.publish(*stream, piece.get(..count).unwrap_or_default()),
+            match (&**file).read(&mut chunk) {
+                Ok(count @ 1..) => process.publish(*stream, chunk.get(..count).unwrap_or_default()),
                 // A terminal reports EOF as an error.
                 Ok(0) | Err(_) => *output = None,
             }

@@ -11,7 +11,7 @@ use crate::wire;
 
 /// Anyone can open a URL, so this limit reserves connections for the owner and processes for the sandbox. Each
 /// connection uses two threads.
-const MOST_CONNECTIONS: usize = 64;
+const MAX_CONNECTIONS: usize = 64;
 
 #[derive(Default)]
 pub(crate) struct Ports {
@@ -21,10 +21,10 @@ pub(crate) struct Ports {
 impl Ports {
     /// Returns when both directions have closed.
     pub(crate) fn relay(&self, daemon: &TcpStream, port: u16) -> Result<(), Failure> {
-        let relayed = if self.open.fetch_add(1, Ordering::Relaxed) < MOST_CONNECTIONS {
+        let relayed = if self.open.fetch_add(1, Ordering::Relaxed) < MAX_CONNECTIONS {
             relay(daemon, port)
         } else {
-            Err(Failure::Busy(format!("this sandbox already has {MOST_CONNECTIONS} connections to its ports")))
+            Err(Failure::Busy(format!("this sandbox already has {MAX_CONNECTIONS} connections to its ports")))
         };
         self.open.fetch_sub(1, Ordering::Relaxed);
         relayed
@@ -33,17 +33,17 @@ impl Ports {
 
 fn relay(daemon: &TcpStream, port: u16) -> Result<(), Failure> {
     let addresses = [Ipv6Addr::LOCALHOST.into(), Ipv4Addr::LOCALHOST.into(), daemon.local_addr()?.ip()];
-    let program = TcpStream::connect(addresses.map(|address| SocketAddr::new(address, port)).as_slice());
-    let program = program.map_err(|error| Failure::of(format_args!("port {port}"), &error))?;
-    program.set_nodelay(true)?;
+    let upstream = TcpStream::connect(addresses.map(|address| SocketAddr::new(address, port)).as_slice());
+    let upstream = upstream.map_err(|error| Failure::of(format_args!("port {port}"), &error))?;
+    upstream.set_nodelay(true)?;
     thread::scope(|scope| {
-        let towards_program = Builder::new().spawn_scoped(scope, || {
-            drop(io::copy(&mut &*daemon, &mut &program));
+        let to_upstream = Builder::new().spawn_scoped(scope, || {
+            drop(io::copy(&mut &*daemon, &mut &upstream));
             // The daemon never half-closes a connection, so the other direction no longer has a reader.
-            drop(program.shutdown(Shutdown::Both));
+            drop(upstream.shutdown(Shutdown::Both));
         });
-        towards_program.map_err(|error| Failure::of("cannot start a thread for the connection", &error))?;
-        drop(wire::write(daemon, &Reply::Done).and_then(|()| io::copy(&mut &program, &mut &*daemon)));
+        to_upstream.map_err(|error| Failure::of("cannot start a thread for the connection", &error))?;
+        drop(wire::write(daemon, &Reply::Done).and_then(|()| io::copy(&mut &upstream, &mut &*daemon)));
         drop(daemon.shutdown(Shutdown::Write));
         Ok(())
     })

@@ -22,7 +22,7 @@ use crate::{system, wire};
 /// The maximum number of connections attached to one process.
 const MAX_FOLLOWERS: usize = 16;
 /// How long the reply to SIGKILL waits for the process to exit.
-const KILL_WAIT: Duration = Duration::from_secs(2);
+const KILL_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) struct Processes {
     files: Files,
@@ -34,7 +34,7 @@ pub(crate) struct Processes {
 struct Table {
     /// The running processes, each with a pipe that closes when the process exits.
     running: BTreeMap<u32, (Arc<Process>, PipeWriter)>,
-    owners_variables: Variables,
+    owner_env: Variables,
     starts: u64,
 }
 
@@ -56,11 +56,11 @@ impl Processes {
     pub(crate) fn new(files: Files) -> io::Result<Arc<Processes>> {
         let processes = Arc::new(Processes { files, table: Mutex::default(), changed: Condvar::new() });
         let own = Arc::clone(&processes);
-        Builder::new().spawn(move || own.reap_for_ever())?;
+        Builder::new().spawn(move || own.reap_forever())?;
         Ok(processes)
     }
 
-    fn reap_for_ever(&self) {
+    fn reap_forever(&self) {
         loop {
             let starts = locked(&self.table).starts;
             if system::await_child().is_err() {
@@ -78,7 +78,7 @@ impl Processes {
         }
     }
 
-    pub(crate) fn adopt(&self, variables: Variables) -> Result<(), Failure> {
+    pub(crate) fn set_owner_env(&self, variables: Variables) -> Result<(), Failure> {
         if let Some((name, _)) =
             variables.iter().find(|(name, value)| name.contains(['=', '\0']) || value.contains('\0'))
         {
@@ -86,7 +86,7 @@ impl Processes {
                 "environment variable {name:?} contains a NUL byte, or `=` in its name"
             )));
         }
-        locked(&self.table).owners_variables = variables;
+        locked(&self.table).owner_env = variables;
         Ok(())
     }
 
@@ -104,12 +104,12 @@ impl Processes {
         if !directory.is_dir() {
             return Err(Failure::Invalid(format!("the directory {} does not exist", directory.display())));
         }
-        let (ended, until_ended) = io::pipe()?;
+        let (exit_reader, exit_writer) = io::pipe()?;
         let mut table = locked(&self.table);
         let mut command = Command::new(program);
-        command.args(arguments).current_dir(directory).envs(&table.owners_variables).envs(&start.variables);
+        command.args(arguments).current_dir(directory).envs(&table.owner_env).envs(&start.variables);
         command.stdin(stdin).stdout(stdout).stderr(stderr);
-        system::set_apart(&mut command, start.terminal.is_some());
+        system::isolate(&mut command, start.terminal.is_some());
         let pid = match command.spawn() {
             Ok(child) => child.id(),
             // `Missing` would mean that the process that the caller selected does not exist.
@@ -120,10 +120,10 @@ impl Processes {
         };
         let followers = Mutex::new(Some(Vec::new()));
         let process = Arc::new(Process { pid, start, input: Mutex::new(input), followers, exit: OnceLock::new() });
-        table.running.insert(pid, (Arc::clone(&process), until_ended));
+        table.running.insert(pid, (Arc::clone(&process), exit_writer));
         table.starts += 1;
         self.changed.notify_all();
-        Ok((process, ended))
+        Ok((process, exit_reader))
     }
 
     pub(crate) fn list(&self) -> Vec<Reply> {
@@ -141,13 +141,13 @@ impl Processes {
         let process = table.find(selector)?;
         system::signal_group(process.pid, signal).map_err(|error| Failure::of("cannot send the signal", &error))?;
         if signal == system::SIGKILL {
-            drop(self.changed.wait_timeout_while(table, KILL_WAIT, |_| process.exit.get().is_none()));
+            drop(self.changed.wait_timeout_while(table, KILL_TIMEOUT, |_| process.exit.get().is_none()));
         }
         Ok(())
     }
 
     /// Kills the process, but not its children.
-    pub(crate) fn kill_alone(&self, process: &Process) {
+    pub(crate) fn kill_without_children(&self, process: &Process) {
         let _no_reaping = locked(&self.table);
         if process.exit.get().is_none() {
             drop(system::signal_process(process.pid, system::SIGKILL));

@@ -16,7 +16,7 @@ use crate::watches::Watches;
 use crate::{main_process, output, system, uploads, wire};
 
 /// The delay after `accept` fails for lack of file descriptors or memory.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 struct Agent {
     files: Files,
@@ -31,16 +31,16 @@ struct Agent {
 /// Each connection starts with the `greeting`, which identifies the container: when a container exits, another one may
 /// get its address before the daemon notices.
 pub fn serve(address: &str, greeting: &str, command: &[String]) -> io::Result<Infallible> {
-    system::close_to_others();
+    system::set_non_dumpable();
     let files = Files::at(PathBuf::from(std::env::var_os("HOME").unwrap_or_else(|| "/".into())));
-    files.fill_home()?;
+    files.populate_home()?;
     let processes = Processes::new(files.clone())?;
     main_process::start(&processes, command)?;
     let agent = Arc::new(Agent { watches: Watches::new(files.clone()), files, processes, ports: Ports::default() });
     let listener = TcpListener::bind(address.parse::<std::net::SocketAddr>().map_err(io::Error::other)?)?;
     loop {
         let Ok((connection, _)) = listener.accept() else {
-            thread::park_timeout(ACCEPT_PAUSE);
+            thread::park_timeout(ACCEPT_RETRY_DELAY);
             continue;
         };
         drop(connection.set_nodelay(true));
@@ -48,7 +48,7 @@ pub fn serve(address: &str, greeting: &str, command: &[String]) -> io::Result<In
         let agent = Arc::clone(&agent);
         let connection = Arc::new(connection);
         let own = Arc::clone(&connection);
-        if let Err(error) = Builder::new().spawn(move || agent.converse(&own)) {
+        if let Err(error) = Builder::new().spawn(move || agent.serve_connection(&own)) {
             drop(wire::write(
                 &*connection,
                 &Reply::Failed(Failure::of("cannot start a thread for the request", &error)),
@@ -59,11 +59,11 @@ pub fn serve(address: &str, greeting: &str, command: &[String]) -> io::Result<In
 }
 
 impl Agent {
-    fn converse(&self, connection: &Arc<TcpStream>) {
+    fn serve_connection(&self, connection: &Arc<TcpStream>) {
         let mut tied_watches = Vec::new();
         while let Ok(request) = wire::read(&**connection) {
             let is_tied = matches!(&request, Request::Watch(watch) if watch.is_tied);
-            let last = match self.answer(request, connection) {
+            let last = match self.handle(request, connection) {
                 Ok(Some(last)) => last,
                 Ok(None) => break,
                 Err(failure) => Reply::Failed(failure),
@@ -75,11 +75,11 @@ impl Agent {
                 break;
             }
         }
-        tied_watches.into_iter().for_each(|watch| drop(self.watches.end(watch)));
+        tied_watches.into_iter().for_each(|watch| drop(self.watches.stop(watch)));
     }
 
     /// Returns the last reply, or `None` if the request has taken over the connection.
-    fn answer(&self, request: Request, connection: &Arc<TcpStream>) -> Result<Option<Reply>, Failure> {
+    fn handle(&self, request: Request, connection: &Arc<TcpStream>) -> Result<Option<Reply>, Failure> {
         let Agent { files, processes, watches, ports } = self;
         let mut send = |reply: Reply| wire::write(&**connection, &reply);
         let done = |()| Reply::Done;
@@ -87,14 +87,14 @@ impl Agent {
             Request::Start(start) => return output::run(processes, start, connection).map(|()| None),
             Request::Attach(process) => return processes.find(&process)?.attach(connection).map(|()| None),
             Request::Connect(port) => return ports.relay(connection, port).map(|()| None),
-            Request::Adopt(variables) => processes.adopt(variables).map(done),
+            Request::Adopt(variables) => processes.set_owner_env(variables).map(done),
             Request::ListProcesses => Ok(processes.list().into_iter().try_for_each(send).map(done)?),
             Request::Input(process, bytes) => processes.find(&process)?.write(&bytes).map(done),
             Request::CloseInput(process) => processes.find(&process)?.close_input().map(done),
             Request::Resize(process, size) => processes.find(&process)?.resize(size).map(done),
             Request::Signal(process, signal) => processes.signal(&process, signal).map(done),
             Request::Stat(path) => files.entry(&files.resolve(&path)).map(Reply::Entry),
-            Request::MakeDirectory(path) => files.make_directory(&path).map(Reply::Entry),
+            Request::MakeDirectory(path) => files.create_directory(&path).map(Reply::Entry),
             Request::Move(from, to) => files.rename(&from, &to).map(Reply::Entry),
             Request::Merge(from, into) => uploads::merge(&files.resolve(&from), &files.resolve(&into)).map(done),
             Request::Remove(path) => files.remove(&path).map(done),
@@ -107,12 +107,12 @@ impl Agent {
             }
             // The rest of a file whose failure was already reported. The daemon reads that reply when it next checks.
             Request::Data(_) | Request::End => return Ok(io::copy(&mut &**connection, &mut io::sink()).map(|_| None)?),
-            Request::Watch(watch) => watches.begin(&watch).map(Reply::Watching),
+            Request::Watch(watch) => watches.start(&watch).map(Reply::Watching),
             Request::Changes(watch, wait_ms) => {
                 let changes = watches.changes(watch, Duration::from_millis(wait_ms.into()))?;
                 Ok(changes.into_iter().try_for_each(send).map(done)?)
             }
-            Request::Unwatch(watch) => watches.end(watch).map(done),
+            Request::Unwatch(watch) => watches.stop(watch).map(done),
         };
         last.map(Some)
     }

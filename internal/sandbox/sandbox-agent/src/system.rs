@@ -68,13 +68,13 @@ fn c_path(path: &Path) -> io::Result<CString> {
 
 /// Prevents other processes in the sandbox from accessing the agent's file descriptors, and through them the container
 /// log.
-pub(crate) fn close_to_others() {
+pub(crate) fn set_non_dumpable() {
     // SAFETY: this option takes an integer.
     unsafe { prctl(PR_SET_DUMPABLE, 0 as c_ulong) };
 }
 
 /// Runs the command in its own session, and makes the OOM killer choose it before the agent.
-pub(crate) fn set_apart(command: &mut Command, has_terminal: bool) {
+pub(crate) fn isolate(command: &mut Command, has_terminal: bool) {
     let prepare = move || {
         checked(setsid())?;
         // SAFETY: the pointers refer to constants, and the descriptor is closed on exec.
@@ -117,16 +117,20 @@ pub(crate) fn reap() -> Option<(u32, ExitStatus)> {
 
 /// Waits until one of the descriptors is readable or closed, and returns for each whether it is. All are false after
 /// the timeout.
-pub(crate) fn readable<const N: usize>(descriptors: [Option<BorrowedFd<'_>>; N], limit: Option<Duration>) -> [bool; N] {
+pub(crate) fn readable<const N: usize>(
+    descriptors: [Option<BorrowedFd<'_>>; N],
+    timeout: Option<Duration>,
+) -> [bool; N] {
     let entry = |descriptor: Option<BorrowedFd<'_>>| PollEntry {
         descriptor: descriptor.map_or(-1, |descriptor| descriptor.as_raw_fd()),
         events: POLLIN,
         found: 0,
     };
     let mut entries = descriptors.map(entry);
-    let limit_ms = limit.map_or(-1, |limit| c_int::try_from(limit.as_micros().div_ceil(1000)).unwrap_or(c_int::MAX));
+    let timeout_ms =
+        timeout.map_or(-1, |timeout| c_int::try_from(timeout.as_micros().div_ceil(1000)).unwrap_or(c_int::MAX));
     // SAFETY: the array has N entries.
-    unsafe { poll(entries.as_mut_ptr(), N as c_ulong, limit_ms) };
+    unsafe { poll(entries.as_mut_ptr(), N as c_ulong, timeout_ms) };
     entries.map(|entry| entry.found != 0)
 }
 

@@ -11,17 +11,17 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::files::{METADATA, at, make_parents, open_regular};
+use crate::files::{METADATA_PREFIX, at, create_parents, open_regular};
 use crate::messages::{Failure, Reply, Request, Variables};
 use crate::{system, wire};
 
 /// The name prefix of staging files and directories.
-pub const DRAFT: &str = ".jaco-upload-";
+pub const STAGING_PREFIX: &str = ".jaco-upload-";
 
-static DRAFTS: AtomicU64 = AtomicU64::new(0);
+static STAGING_COUNTER: AtomicU64 = AtomicU64::new(0);
 
 pub(crate) fn write(path: &Path, metadata: &Variables, daemon: &TcpStream) -> Result<(), Failure> {
-    make_parents(path)?;
+    create_parents(path)?;
     let not_written = |error: io::Error| Failure::of(format_args!("cannot write {}", path.display()), &error);
     match File::create_new(path) {
         Ok(file) => return fill(file, path, Permissions::from_mode(0o644), metadata, daemon).map_err(not_written),
@@ -29,19 +29,22 @@ pub(crate) fn write(path: &Path, metadata: &Variables, daemon: &TcpStream) -> Re
         Err(error) => return Err(at(path)(error)),
     }
     // This rejects a file that is not writable, and creates the target of a dangling symlink.
-    let present = open_regular(File::options().write(true).create(true), path)?;
-    let permissions = present.metadata().map_err(at(path))?.permissions();
+    let existing = open_regular(File::options().write(true).create(true), path)?;
+    let permissions = existing.metadata().map_err(at(path))?.permissions();
     let target = fs::canonicalize(path).map_err(at(path))?;
-    let draft = target.with_file_name(format!("{DRAFT}{}", DRAFTS.fetch_add(1, Ordering::Relaxed)));
-    fill(File::create_new(&draft).map_err(not_written)?, &draft, permissions, metadata, daemon).map_err(not_written)?;
-    fs::rename(&draft, &target).inspect_err(|_| drop(fs::remove_file(&draft))).map_err(not_written)
+    let staging_path =
+        target.with_file_name(format!("{STAGING_PREFIX}{}", STAGING_COUNTER.fetch_add(1, Ordering::Relaxed)));
+    fill(File::create_new(&staging_path).map_err(not_written)?, &staging_path, permissions, metadata, daemon)
+        .map_err(not_written)?;
+    fs::rename(&staging_path, &target).inspect_err(|_| drop(fs::remove_file(&staging_path))).map_err(not_written)
 }
 
 /// Moves the contents of a staging directory to their destination.
 pub(crate) fn merge(from: &Path, into: &Path) -> Result<(), Failure> {
     // A directory must be writable by its owner before it or its entries can be moved.
-    let open = |directory: &Path| fs::set_permissions(directory, Permissions::from_mode(0o700)).map_err(at(into));
-    open(from)?;
+    let make_writable =
+        |directory: &Path| fs::set_permissions(directory, Permissions::from_mode(0o700)).map_err(at(into));
+    make_writable(from)?;
     for child in fs::read_dir(from).and_then(Iterator::collect::<io::Result<Vec<_>>>).map_err(at(into))? {
         let source = child.path();
         let target = into.join(child.file_name());
@@ -51,7 +54,7 @@ pub(crate) fn merge(from: &Path, into: &Path) -> Result<(), Failure> {
         } else if target.is_dir() {
             merge(&source, &target)?;
         } else {
-            open(&source)?;
+            make_writable(&source)?;
             fs::rename(&source, &target)
                 .and_then(|()| fs::set_permissions(&target, found.permissions()))
                 .map_err(at(&target))?;
@@ -91,5 +94,7 @@ fn receive(daemon: &TcpStream, file: &mut File) -> io::Result<()> {
 }
 
 fn set_metadata(path: &Path, metadata: &Variables) -> io::Result<()> {
-    metadata.iter().try_for_each(|(name, value)| system::set_attribute(path, &format!("{METADATA}{name}"), value))
+    metadata
+        .iter()
+        .try_for_each(|(name, value)| system::set_attribute(path, &format!("{METADATA_PREFIX}{name}"), value))
 }

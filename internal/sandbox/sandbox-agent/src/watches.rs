@@ -40,7 +40,7 @@ pub(crate) struct Watches {
 struct Table {
     /// The open watches, each with a pipe that stops its thread when closed.
     open: BTreeMap<u32, (Arc<Watcher>, PipeWriter)>,
-    last_number: u32,
+    last_id: u32,
 }
 
 struct Watcher {
@@ -58,7 +58,7 @@ struct State {
     changes: Vec<(Change, PathBuf)>,
     has_lost_changes: bool,
     /// The inotify cookie of the last rename of an upload's staging file.
-    draft_renaming: Option<u32>,
+    staging_cookie: Option<u32>,
 }
 
 impl Watches {
@@ -66,7 +66,7 @@ impl Watches {
         Watches { files, table: Mutex::default() }
     }
 
-    pub(crate) fn begin(&self, watch: &Watch) -> Result<u32, Failure> {
+    pub(crate) fn start(&self, watch: &Watch) -> Result<u32, Failure> {
         let mut table = locked(&self.table);
         if table.open.len() >= MAX_WATCHES {
             return Err(Failure::Busy(format!("the sandbox already has {MAX_WATCHES} watches; stop one of them")));
@@ -87,8 +87,8 @@ impl Watches {
             }
         };
         Builder::new().spawn(follow).map_err(failed)?;
-        table.last_number += 1;
-        let number = table.last_number;
+        table.last_id += 1;
+        let number = table.last_id;
         table.open.insert(number, (watcher, until_stopped));
         Ok(number)
     }
@@ -113,7 +113,7 @@ impl Watches {
         Ok(changes.into_iter().map(reply).collect())
     }
 
-    pub(crate) fn end(&self, number: u32) -> Result<(), Failure> {
+    pub(crate) fn stop(&self, number: u32) -> Result<(), Failure> {
         locked(&self.table).open.remove(&number).map(drop).ok_or_else(|| missing(number))
     }
 }
@@ -133,18 +133,18 @@ impl Watcher {
         for child in fs::read_dir(directory)?.flatten() {
             let Ok(found) = child.metadata() else { continue };
             if is_new {
-                state.note(Change::Created, child.path());
+                state.record(Change::Created, child.path());
             }
             if found.is_dir() {
-                self.add_below(state, &child.path(), is_new);
+                self.add_subdirectory(state, &child.path(), is_new);
             } else if is_new && found.len() > 0 {
-                state.note(Change::Written, child.path());
+                state.record(Change::Written, child.path());
             }
         }
         Ok(())
     }
 
-    fn add_below(&self, state: &mut State, directory: &Path, is_new: bool) {
+    fn add_subdirectory(&self, state: &mut State, directory: &Path, is_new: bool) {
         // The kernel returns this error for too many watches. Any other error means that the directory is gone or
         // inaccessible to this user.
         let added = self.add(state, directory, is_new);
@@ -156,12 +156,12 @@ impl Watcher {
         while let Ok(count @ 1..) = (&self.inotify).read(&mut buffer) {
             let mut events = buffer.get(..count).unwrap_or_default();
             while let Some(event) = take_event(&mut events) {
-                self.note_event(state, event);
+                self.handle_event(state, event);
             }
         }
     }
 
-    fn note_event(&self, state: &mut State, Event { directory: number, mask, renaming, name }: Event) {
+    fn handle_event(&self, state: &mut State, Event { directory: number, mask, cookie, name }: Event) {
         state.has_lost_changes |= mask & IN_Q_OVERFLOW != 0;
         if mask & IN_IGNORED != 0 {
             state.directories.remove(&number);
@@ -172,25 +172,25 @@ impl Watcher {
         let Some(directory) = state.directories.get(&number) else { return };
         let Some((_, change)) = CHANGES.into_iter().find(|(bits, _)| mask & bits != 0) else { return };
         let path = directory.join(&name);
-        if name.starts_with(uploads::DRAFT) {
+        if name.starts_with(uploads::STAGING_PREFIX) {
             if change == Change::Renamed {
-                state.draft_renaming = Some(renaming);
+                state.staging_cookie = Some(cookie);
             }
             return;
         }
-        let change = if state.draft_renaming == Some(renaming) { Change::Written } else { change };
-        state.note(change, path.clone());
+        let change = if state.staging_cookie == Some(cookie) { Change::Written } else { change };
+        state.record(change, path.clone());
         if mask & IN_ISDIR != 0 && change == Change::Renamed {
             state.directories.retain(|_, watched| !watched.starts_with(&path));
         }
         if mask & IN_ISDIR != 0 && change == Change::Created && self.settings.is_recursive {
-            self.add_below(state, &path, true);
+            self.add_subdirectory(state, &path, true);
         }
     }
 }
 
 impl State {
-    fn note(&mut self, change: Change, path: PathBuf) {
+    fn record(&mut self, change: Change, path: PathBuf) {
         let change = (change, path);
         if self.changes.len() >= MAX_CHANGES {
             self.has_lost_changes = true;
@@ -205,7 +205,7 @@ struct Event {
     directory: i32,
     mask: u32,
     /// Identical in both events of a rename, and 0 in all other events.
-    renaming: u32,
+    cookie: u32,
     name: String,
 }
 
@@ -213,8 +213,8 @@ fn take_event(events: &mut &[u8]) -> Option<Event> {
     let mut word = || Some(u32::from_ne_bytes(events.split_off(..4)?.try_into().ok()?));
     let number = word()?;
     let mask = word()?;
-    let renaming = word()?;
+    let cookie = word()?;
     let length = word()?;
     let name = String::from_utf8_lossy(events.split_off(..length as usize)?);
-    Some(Event { directory: number.cast_signed(), mask, renaming, name: name.trim_end_matches('\0').to_owned() })
+    Some(Event { directory: number.cast_signed(), mask, cookie, name: name.trim_end_matches('\0').to_owned() })
 }

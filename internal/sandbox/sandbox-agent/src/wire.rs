@@ -8,7 +8,7 @@ use std::io::{self, Read, Write};
 /// The maximum size of a frame, excluding its length prefix.
 pub const MAX_FRAME_BYTES: usize = 512 * 1024;
 /// The maximum amount of file content or output in one frame.
-pub const PIECE_BYTES: usize = 32 * 1024;
+pub const CHUNK_BYTES: usize = 32 * 1024;
 
 /// A value that can be a field of a message.
 pub trait Wire: Sized {

@@ -2,7 +2,7 @@
 
 use http::{HeaderMap, StatusCode, header};
 
-use crate::answer::Refusal;
+use crate::response::HttpError;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Target {
@@ -15,7 +15,7 @@ pub(crate) fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
 }
 
 /// Returns the sandbox domain and the target.
-pub(crate) fn parse(headers: &HeaderMap) -> Result<(String, Target), Refusal> {
+pub(crate) fn parse(headers: &HeaderMap) -> Result<(String, Target), HttpError> {
     let host = text(headers, header::HOST.as_str()).unwrap_or_default().to_ascii_lowercase();
     let host = host.split(':').next().unwrap_or_default().trim_end_matches('.');
     let (label, domain) = host.split_once('.').unwrap_or_default();
@@ -31,7 +31,7 @@ pub(crate) fn parse(headers: &HeaderMap) -> Result<(String, Target), Refusal> {
             .and_then(|(port, id)| Some(Target::Port { id: id.to_owned(), port: port.parse().ok()? })),
     };
     let text = "a sandbox hostname must start with a port and the sandbox ID, as in 3000-<id>";
-    Ok((domain.to_owned(), target.ok_or_else(|| Refusal::new(StatusCode::NOT_FOUND, text))?))
+    Ok((domain.to_owned(), target.ok_or_else(|| HttpError::new(StatusCode::NOT_FOUND, text))?))
 }
 
 #[cfg(test)]
@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_host_decides_and_header_fields_lead_to_no_port() {
+    fn the_host_selects_the_target_and_headers_cannot_select_a_port() {
         let target = |host: &str| {
             let fields = [("host", host), ("e2b-sandbox-id", "other"), ("e2b-sandbox-port", "80")];
             parse(&HeaderMap::from_iter(fields.map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap()))))

@@ -20,48 +20,48 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 
 use crate::address::text;
-use crate::answer::{self, Body, JSON, MOST_REQUEST_BYTES, Refusal};
+use crate::response::{self, Body, HttpError, JSON, MAX_REQUEST_BYTES};
 
 const STREAM: &str = "application/connect+json";
 const END_OF_STREAM: u8 = 2;
 /// The timeout for one reply from the agent.
-const REPLY_LIMIT: Duration = Duration::from_secs(60);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 /// An idle stream gets a message this often, so that proxies do not close it.
-pub(crate) const KEEPALIVE: Duration = Duration::from_secs(20);
+pub(crate) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(20);
 
 /// A handle to one sandbox whose token the caller has presented.
 #[derive(Clone)]
-pub(crate) struct Link {
+pub(crate) struct SandboxHandle {
     pub(crate) sandboxes: Sandboxes,
     pub(crate) sandbox: Sandbox,
 }
 
-impl Link {
-    pub(crate) async fn connect(&self) -> Result<Agent, Refusal> {
-        self.sandboxes.connect(&self.sandbox).await.map_err(Refusal::of_sandbox)
+impl SandboxHandle {
+    pub(crate) async fn connect(&self) -> Result<Agent, HttpError> {
+        self.sandboxes.connect(&self.sandbox).await.map_err(HttpError::from_sandbox_error)
     }
 
     /// Sends a request on a new connection, and returns the connection with the first reply.
-    pub(crate) async fn call(&self, request: &jaco_sandbox_agent::Request) -> Result<(Agent, Reply), Refusal> {
+    pub(crate) async fn call(&self, request: &jaco_sandbox_agent::Request) -> Result<(Agent, Reply), HttpError> {
         let mut agent = self.connect().await?;
         let reply = self.wait(agent.call(request)).await?;
         Ok((agent, reply))
     }
 
     /// Waits for one agent operation, with a timeout.
-    pub(crate) async fn wait<T>(&self, step: impl Future<Output = Result<T, AgentError>>) -> Result<T, Refusal> {
-        match timeout(REPLY_LIMIT, step).await {
+    pub(crate) async fn wait<T>(&self, step: impl Future<Output = Result<T, AgentError>>) -> Result<T, HttpError> {
+        match timeout(REPLY_TIMEOUT, step).await {
             Ok(Ok(done)) => Ok(done),
             Ok(Err(error)) => Err(self.explain(error).await),
-            Err(_) => Err(Refusal::new(StatusCode::GATEWAY_TIMEOUT, "the sandbox did not respond within a minute")),
+            Err(_) => Err(HttpError::new(StatusCode::GATEWAY_TIMEOUT, "the sandbox did not respond within a minute")),
         }
     }
 
-    pub(crate) async fn explain(&self, error: AgentError) -> Refusal {
-        if matches!(error, AgentError::Broken(_)) && self.sandboxes.has_ended(&self.sandbox).await {
+    pub(crate) async fn explain(&self, error: AgentError) -> HttpError {
+        if matches!(error, AgentError::Broken(_)) && self.sandboxes.has_terminated(&self.sandbox).await {
             // E2B clients match this text.
             let text = format!("{} was not found: the sandbox was killed or reached its end of life", self.sandbox.id);
-            return Refusal::new(StatusCode::BAD_GATEWAY, text);
+            return HttpError::new(StatusCode::BAD_GATEWAY, text);
         }
         error.into()
     }
@@ -73,37 +73,41 @@ pub(crate) struct Call {
     received: BytesMut,
     is_stream: bool,
     /// The client's timeout for the call.
-    pub(crate) time_limit: Option<Duration>,
+    pub(crate) timeout: Option<Duration>,
 }
 
-pub(crate) enum Answer {
+pub(crate) enum CallResponse {
     One(Value),
     /// An object with one list under this key. The items are streamed, so a long list is not buffered.
-    List(&'static str, BoxStream<'static, Result<Value, Refusal>>),
-    Stream(BoxStream<'static, Result<Value, Refusal>>),
+    List(&'static str, BoxStream<'static, Result<Value, HttpError>>),
+    Stream(BoxStream<'static, Result<Value, HttpError>>),
 }
 
 impl Call {
     /// Returns the request's first or only message.
-    pub(crate) async fn message<T: DeserializeOwned>(&mut self) -> Result<T, Refusal> {
-        self.next().await?.ok_or_else(|| Refusal::invalid("the request contains no message"))
+    pub(crate) async fn message<T: DeserializeOwned>(&mut self) -> Result<T, HttpError> {
+        self.next().await?.ok_or_else(|| HttpError::invalid("the request contains no message"))
     }
 
-    pub(crate) async fn next<T: DeserializeOwned>(&mut self) -> Result<Option<T>, Refusal> {
-        let parse = |bytes: &[u8]| serde_json::from_slice(bytes).map(Some).map_err(Refusal::invalid);
+    pub(crate) async fn next<T: DeserializeOwned>(&mut self) -> Result<Option<T>, HttpError> {
+        let parse = |bytes: &[u8]| serde_json::from_slice(bytes).map(Some).map_err(HttpError::invalid);
         loop {
             if self.is_stream
                 && let Some(message) = take_message(&mut self.received)?
             {
                 return parse(&message);
             }
-            if self.received.len() > MOST_REQUEST_BYTES {
-                return Err(Refusal::invalid("a message must be at most 4 MiB; split the data into several messages"));
+            if self.received.len() > MAX_REQUEST_BYTES {
+                return Err(HttpError::invalid(
+                    "a message must be at most 4 MiB; split the data into several messages",
+                ));
             }
-            match self.body.frame().await.transpose().map_err(|_| Refusal::invalid("the request was interrupted"))? {
+            match self.body.frame().await.transpose().map_err(|_| HttpError::invalid("the request was interrupted"))? {
                 Some(frame) => self.received.extend_from_slice(&frame.into_data().unwrap_or_default()),
                 None if self.received.is_empty() => return Ok(None),
-                None if self.is_stream => return Err(Refusal::invalid("the request ends in the middle of a message")),
+                None if self.is_stream => {
+                    return Err(HttpError::invalid("the request ends in the middle of a message"));
+                }
                 None => return parse(&self.received.split()),
             }
         }
@@ -111,10 +115,10 @@ impl Call {
 }
 
 /// Removes the first envelope from the buffer if it is complete, and returns its message.
-fn take_message(buffer: &mut BytesMut) -> Result<Option<BytesMut>, Refusal> {
+fn take_message(buffer: &mut BytesMut) -> Result<Option<BytesMut>, HttpError> {
     let Some((&[flags, length @ ..], rest)) = buffer.split_first_chunk::<5>() else { return Ok(None) };
     if flags != 0 {
-        return Err(Refusal::invalid("compressed messages are not supported"));
+        return Err(HttpError::invalid("compressed messages are not supported"));
     }
     let length = u32::from_be_bytes(length) as usize;
     if rest.len() < length {
@@ -124,35 +128,34 @@ fn take_message(buffer: &mut BytesMut) -> Result<Option<BytesMut>, Refusal> {
     Ok(Some(buffer.split_to(length)))
 }
 
-pub(crate) async fn answer<F>(request: Request<Incoming>, handle: impl FnOnce(Call) -> F) -> Response<Body>
+pub(crate) async fn serve_call<F>(request: Request<Incoming>, handle: impl FnOnce(Call) -> F) -> Response<Body>
 where
-    F: Future<Output = Result<Answer, Refusal>>,
+    F: Future<Output = Result<CallResponse, HttpError>>,
 {
     let (head, body) = request.into_parts();
     let kind = text(&head.headers, "content-type").unwrap_or_default().split(';').next().unwrap_or_default().trim();
     if kind != JSON && kind != STREAM {
-        return Refusal::new(
+        return HttpError::new(
             StatusCode::UNSUPPORTED_MEDIA_TYPE,
             "only the Connect protocol with JSON encoding is supported",
         )
-        .into_answer();
+        .into_response();
     }
-    let time_limit =
-        text(&head.headers, "connect-timeout-ms").and_then(|ms| ms.parse().ok()).map(Duration::from_millis);
-    let deadline = time_limit.and_then(|limit| Instant::now().checked_add(limit));
+    let timeout = text(&head.headers, "connect-timeout-ms").and_then(|ms| ms.parse().ok()).map(Duration::from_millis);
+    let deadline = timeout.and_then(|limit| Instant::now().checked_add(limit));
     let is_stream = kind == STREAM;
-    match handle(Call { body, received: BytesMut::new(), is_stream, time_limit }).await {
-        Ok(Answer::One(message)) if is_stream => stream_of(stream::once(ready(Ok(message))), None),
-        Ok(Answer::One(message)) => answer::json(&message),
-        Ok(Answer::List(key, items)) => list_of(key, items),
-        Ok(Answer::Stream(messages)) => stream_of(messages, deadline),
-        Err(refusal) if is_stream => stream_of(stream::once(ready(Err(refusal))), None),
-        Err(refusal) => answer::whole(refusal.status, JSON, error_of(&refusal).to_string()),
+    match handle(Call { body, received: BytesMut::new(), is_stream, timeout }).await {
+        Ok(CallResponse::One(message)) if is_stream => stream_of(stream::once(ready(Ok(message))), None),
+        Ok(CallResponse::One(message)) => response::json(&message),
+        Ok(CallResponse::List(key, items)) => list_of(key, items),
+        Ok(CallResponse::Stream(messages)) => stream_of(messages, deadline),
+        Err(error) if is_stream => stream_of(stream::once(ready(Err(error))), None),
+        Err(error) => response::buffered(error.status, JSON, error_of(&error).to_string()),
     }
 }
 
-fn error_of(refusal: &Refusal) -> Value {
-    let code = match refusal.status {
+fn error_of(error: &HttpError) -> Value {
+    let code = match error.status {
         StatusCode::BAD_REQUEST => "invalid_argument",
         StatusCode::FORBIDDEN => "permission_denied",
         StatusCode::NOT_FOUND => "not_found",
@@ -163,20 +166,20 @@ fn error_of(refusal: &Refusal) -> Value {
         StatusCode::GATEWAY_TIMEOUT => "deadline_exceeded",
         _ => "internal",
     };
-    json!({ "code": code, "message": refusal.message })
+    json!({ "code": code, "message": error.message })
 }
 
-fn list_of(key: &'static str, items: BoxStream<'static, Result<Value, Refusal>>) -> Response<Body> {
+fn list_of(key: &'static str, items: BoxStream<'static, Result<Value, HttpError>>) -> Response<Body> {
     let items = items.enumerate().map(|(position, item)| {
-        let item = item.map_err(|refusal| std::io::Error::other(refusal.message))?;
+        let item = item.map_err(|error| std::io::Error::other(error.message))?;
         Ok(Bytes::from(format!("{}{item}", if position == 0 { "" } else { "," })))
     });
     let text = |text: String| stream::once(ready(Ok(Bytes::from(text))));
-    answer::streamed(JSON, text(format!("{{\"{key}\":[")).chain(items).chain(text("]}".to_owned())))
+    response::streamed(JSON, text(format!("{{\"{key}\":[")).chain(items).chain(text("]}".to_owned())))
 }
 
 fn stream_of(
-    messages: impl Stream<Item = Result<Value, Refusal>> + Send + 'static,
+    messages: impl Stream<Item = Result<Value, HttpError>> + Send + 'static,
     deadline: Option<Instant>,
 ) -> Response<Body> {
     let framed = |flags: u8, message: &Value| {
@@ -185,50 +188,50 @@ fn stream_of(
     };
     let frames = stream::unfold(Some(messages.boxed()), move |messages| async move {
         let mut messages = messages?;
-        let late = || Some(Err(Refusal::new(StatusCode::GATEWAY_TIMEOUT, "the call timed out")));
+        let timed_out = || Some(Err(HttpError::new(StatusCode::GATEWAY_TIMEOUT, "the call timed out")));
         let next = match deadline {
-            Some(deadline) if deadline <= Instant::now() => late(),
-            Some(deadline) => tokio::time::timeout_at(deadline, messages.next()).await.unwrap_or_else(|_| late()),
+            Some(deadline) if deadline <= Instant::now() => timed_out(),
+            Some(deadline) => tokio::time::timeout_at(deadline, messages.next()).await.unwrap_or_else(|_| timed_out()),
             None => messages.next().await,
         };
         Some(match next {
             Some(Ok(message)) => (framed(0, &message), Some(messages)),
-            Some(Err(refusal)) => (framed(END_OF_STREAM, &json!({ "error": error_of(&refusal) })), None),
+            Some(Err(error)) => (framed(END_OF_STREAM, &json!({ "error": error_of(&error) })), None),
             None => (framed(END_OF_STREAM, &json!({})), None),
         })
     });
-    answer::streamed(STREAM, frames)
+    response::streamed(STREAM, frames)
 }
 
 /// Sends a request whose replies form a list, and returns the items as converted by `item`. `item` returns `None` for
 /// an unexpected reply.
 pub(crate) async fn items<T: Send + 'static>(
-    link: &Link,
+    sandbox: &SandboxHandle,
     request: &jaco_sandbox_agent::Request,
     item: fn(Reply) -> Option<T>,
-) -> Result<BoxStream<'static, Result<T, Refusal>>, Refusal> {
-    let (agent, first) = link.call(request).await?;
-    Ok(further_items(link.clone(), agent, Some(first), item))
+) -> Result<BoxStream<'static, Result<T, HttpError>>, HttpError> {
+    let (agent, first) = sandbox.call(request).await?;
+    Ok(remaining_items(sandbox.clone(), agent, Some(first), item))
 }
 
 /// Returns the remaining items of a list, up to its `Done`.
-pub(crate) fn further_items<T: Send + 'static>(
-    link: Link,
+pub(crate) fn remaining_items<T: Send + 'static>(
+    sandbox: SandboxHandle,
     agent: Agent,
     first: Option<Reply>,
     item: fn(Reply) -> Option<T>,
-) -> BoxStream<'static, Result<T, Refusal>> {
-    let next = move |(link, mut agent, first): (Link, Agent, Option<Reply>)| async move {
+) -> BoxStream<'static, Result<T, HttpError>> {
+    let next = move |(sandbox, mut agent, first): (SandboxHandle, Agent, Option<Reply>)| async move {
         let reply = match first {
             Some(first) => first,
-            None => link.wait(agent.reply()).await?,
+            None => sandbox.wait(agent.reply()).await?,
         };
         if reply == Reply::Done {
             return Ok(None);
         }
-        Ok(Some((item(reply).ok_or_else(AgentError::unexpected)?, (link, agent, None))))
+        Ok(Some((item(reply).ok_or_else(AgentError::unexpected)?, (sandbox, agent, None))))
     };
-    stream::try_unfold((link, agent, first), next).boxed()
+    stream::try_unfold((sandbox, agent, first), next).boxed()
 }
 
 #[cfg(test)]

@@ -14,31 +14,31 @@ use jaco_types::DeploymentName;
 use serde_json::{Map, Value, json};
 
 use crate::address::text;
-use crate::answer::{self, Body, JSON, Refusal};
+use crate::response::{self, Body, HttpError, JSON};
 use crate::{Api, tokens};
 
 /// The version of E2B's agent whose features this gateway implements. The SDKs use it to decide which features they may
 /// request.
 const ENVD_VERSION: &str = "0.6.4";
-const MOST_REQUEST_BYTES: usize = 256 * 1024;
-const CALL_LIMIT: Duration = Duration::from_secs(30);
+const MAX_REQUEST_BYTES: usize = 256 * 1024;
+const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(crate) async fn answer(
+pub(crate) async fn response(
     api: &Api,
     deployment: &DeploymentName,
     request: Request<Incoming>,
-) -> Result<Response<Body>, Refusal> {
+) -> Result<Response<Body>, HttpError> {
     let query = tokens::query(&request);
     let (head, body) = request.into_parts();
     let client = client(api, &head.headers).await?;
-    let deadline = Deadline::after(CALL_LIMIT);
+    let deadline = Deadline::after(CALL_TIMEOUT);
     let fields = async || {
-        let text = answer::read_whole(body, MOST_REQUEST_BYTES).await?;
-        if text.is_empty() { Ok(Map::new()) } else { serde_json::from_slice(&text).map_err(Refusal::invalid) }
+        let text = response::read_body(body, MAX_REQUEST_BYTES).await?;
+        if text.is_empty() { Ok(Map::new()) } else { serde_json::from_slice(&text).map_err(HttpError::invalid) }
     };
     let path = head.uri.path();
     let parts = Vec::from_iter(path.strip_prefix("/v2").unwrap_or(path).split('/').filter(|part| !part.is_empty()));
-    let about = |id: &str| v1::SandboxRequest { id: id.to_owned() };
+    let request_for = |id: &str| v1::SandboxRequest { id: id.to_owned() };
     match (&head.method, parts.as_slice()) {
         (&Method::POST, ["sandboxes"]) => {
             let request = v1::CreateSandboxRequest {
@@ -47,46 +47,49 @@ pub(crate) async fn answer(
                 ..options::create(fields().await?)?
             };
             let created = client.sandbox_create(request, deadline).await?;
-            Ok(answer::whole(StatusCode::CREATED, JSON, describe(&created).to_string()))
+            Ok(response::buffered(StatusCode::CREATED, JSON, describe(&created).to_string()))
         }
         (&Method::GET, ["sandboxes"]) => {
             let request = v1::ListSandboxesRequest { deployment: deployment.to_string(), owner: String::new() };
             let (page, next) = listing::page(client.sandbox_list(request, deadline).await?.sandboxes, &query)?;
-            let mut answer = answer::json(&page.iter().map(describe).collect());
+            let mut response = response::json(&page.iter().map(describe).collect());
             if let Some(next) = next.and_then(|next| HeaderValue::try_from(next).ok()) {
-                answer.headers_mut().insert("x-next-token", next);
+                response.headers_mut().insert("x-next-token", next);
             }
-            Ok(answer)
+            Ok(response)
         }
         (&Method::GET, ["sandboxes", id]) if *id != "metrics" => {
-            let found = client.sandbox_get(about(id), deadline).await?;
+            let found = client.sandbox_get(request_for(id), deadline).await?;
             if found.state() == v1::sandbox::State::Stopped {
-                return Err(Refusal::new(StatusCode::NOT_FOUND, format!("the sandbox has stopped: {}", found.reason)));
+                return Err(HttpError::new(
+                    StatusCode::NOT_FOUND,
+                    format!("the sandbox has stopped: {}", found.reason),
+                ));
             }
-            Ok(answer::json(&describe(&found)))
+            Ok(response::json(&describe(&found)))
         }
         (&Method::DELETE, ["sandboxes", id]) => {
-            client.sandbox_remove(about(id), deadline).await?;
-            Ok(answer::empty(StatusCode::NO_CONTENT))
+            client.sandbox_remove(request_for(id), deadline).await?;
+            Ok(response::empty(StatusCode::NO_CONTENT))
         }
         (&Method::POST, ["sandboxes", id, call @ ("timeout" | "connect")]) => {
             let is_connect = *call == "connect";
             let ttl_ms = options::timeout(fields().await?)?.unwrap_or(0);
             let request = v1::ExtendSandboxRequest { id: (*id).to_owned(), ttl_ms, never_shortens: is_connect };
             let extended = client.sandbox_extend(request, deadline).await?;
-            Ok(if is_connect { answer::json(&describe(&extended)) } else { answer::empty(StatusCode::NO_CONTENT) })
+            Ok(if is_connect { response::json(&describe(&extended)) } else { response::empty(StatusCode::NO_CONTENT) })
         }
-        (method, _) => Err(Refusal::not_offered(method, path)),
+        (method, _) => Err(HttpError::unsupported(method, path)),
     }
 }
 
-async fn client(api: &Api, headers: &HeaderMap) -> Result<Client, Refusal> {
+async fn client(api: &Api, headers: &HeaderMap) -> Result<Client, HttpError> {
     // Some SDKs accept only keys with this prefix.
     let key = text(headers, "x-api-key").map(|key| key.strip_prefix("e2b_").unwrap_or(key));
     let authorization = key.and_then(|key| HeaderValue::try_from(format!("Bearer {key}")).ok());
     let missing = "the X-API-Key header is missing; set E2B_API_KEY to `e2b_` followed by a token from `jaco token \
                    issue --role sandbox`";
-    let authorization = authorization.ok_or_else(|| Refusal::new(StatusCode::UNAUTHORIZED, missing))?;
+    let authorization = authorization.ok_or_else(|| HttpError::new(StatusCode::UNAUTHORIZED, missing))?;
     // The ingress sets this header.
     let address = text(headers, "x-real-ip").and_then(|address| address.parse().ok());
     let services = api(authorization, address.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST)));

@@ -9,9 +9,9 @@ use jaco_sandboxes::{Agent, AgentError};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::answer::Refusal;
-use crate::connect::{self, Answer, Call, KEEPALIVE, Link};
+use crate::connect::{self, Call, CallResponse, KEEPALIVE_INTERVAL, SandboxHandle};
 use crate::entries;
+use crate::response::HttpError;
 
 /// The fields of all requests of the service.
 #[derive(Default, Deserialize)]
@@ -29,7 +29,7 @@ struct Fields {
     watcher_id: String,
 }
 
-pub(crate) async fn answer(link: &Link, name: &str, mut call: Call) -> Result<Answer, Refusal> {
+pub(crate) async fn handle(sandbox: &SandboxHandle, name: &str, mut call: Call) -> Result<CallResponse, HttpError> {
     let Fields { path, source, destination, depth, recursive, include_entry, watcher_id, .. } = call.message().await?;
     let watch =
         |path, is_tied| Request::Watch(Watch { path, is_recursive: recursive, has_entries: include_entry, is_tied });
@@ -42,23 +42,23 @@ pub(crate) async fn answer(link: &Link, name: &str, mut call: Call) -> Result<An
         "Remove" => Request::Remove(path),
         "CreateWatcher" => watch(path, false),
         "RemoveWatcher" => Request::Unwatch(number),
-        "WatchDir" => return follow(link, &watch(path, true)).await,
+        "WatchDir" => return follow(sandbox, &watch(path, true)).await,
         "ListDir" => {
             let entry = |reply| if let Reply::Entry(entry) = reply { Some(entries::entry(&entry)) } else { None };
-            return Ok(Answer::List(
+            return Ok(CallResponse::List(
                 "entries",
-                connect::items(link, &Request::ListDirectory(path, depth), entry).await?,
+                connect::items(sandbox, &Request::ListDirectory(path, depth), entry).await?,
             ));
         }
         "GetWatcherEvents" => {
-            return Ok(Answer::List(
+            return Ok(CallResponse::List(
                 "events",
-                connect::items(link, &Request::Changes(number, 0), entries::change).await?,
+                connect::items(sandbox, &Request::Changes(number, 0), entries::change).await?,
             ));
         }
-        _ => return Err(Refusal::not_offered(&Method::POST, name)),
+        _ => return Err(HttpError::unsupported(&Method::POST, name)),
     };
-    Ok(Answer::One(match link.call(&request).await?.1 {
+    Ok(CallResponse::One(match sandbox.call(&request).await?.1 {
         Reply::Entry(entry) => json!({ "entry": entries::entry(&entry) }),
         Reply::Watching(number) => json!({ "watcherId": number.to_string() }),
         Reply::Done => json!({}),
@@ -66,19 +66,19 @@ pub(crate) async fn answer(link: &Link, name: &str, mut call: Call) -> Result<An
     }))
 }
 
-async fn follow(link: &Link, request: &Request) -> Result<Answer, Refusal> {
-    let (mut agent, Reply::Watching(number)) = link.call(request).await? else {
+async fn follow(sandbox: &SandboxHandle, request: &Request) -> Result<CallResponse, HttpError> {
+    let (mut agent, Reply::Watching(number)) = sandbox.call(request).await? else {
         return Err(AgentError::unexpected().into());
     };
-    let question = Request::Changes(number, KEEPALIVE.as_millis() as u32);
-    link.wait(agent.send(&question)).await?;
-    let next = |(link, mut agent, question): (Link, Agent, Request)| async move {
-        let event: Value = match link.wait(agent.reply()).await? {
-            Reply::Done => link.wait(agent.send(&question)).await.map(|()| json!({ "keepalive": {} }))?,
+    let poll_request = Request::Changes(number, KEEPALIVE_INTERVAL.as_millis() as u32);
+    sandbox.wait(agent.send(&poll_request)).await?;
+    let next = |(sandbox, mut agent, poll_request): (SandboxHandle, Agent, Request)| async move {
+        let event: Value = match sandbox.wait(agent.reply()).await? {
+            Reply::Done => sandbox.wait(agent.send(&poll_request)).await.map(|()| json!({ "keepalive": {} }))?,
             reply => json!({ "filesystem": entries::change(reply).ok_or_else(AgentError::unexpected)? }),
         };
-        Ok(Some((event, (link, agent, question))))
+        Ok(Some((event, (sandbox, agent, poll_request))))
     };
     let started = stream::once(ready(Ok(json!({ "start": {} }))));
-    Ok(Answer::Stream(started.chain(stream::try_unfold((link.clone(), agent, question), next)).boxed()))
+    Ok(CallResponse::Stream(started.chain(stream::try_unfold((sandbox.clone(), agent, poll_request), next)).boxed()))
 }

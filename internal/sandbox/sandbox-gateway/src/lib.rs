@@ -13,13 +13,13 @@
 //! restart when the protocol changes.
 
 mod address;
-mod answer;
 mod connect;
 mod control;
 mod entries;
 mod files;
 mod ports;
 mod processes;
+mod response;
 #[cfg(test)]
 mod tests;
 mod tokens;
@@ -32,18 +32,18 @@ use std::sync::Arc;
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use jaco_client::OwnServices;
-use jaco_sandboxes::{Entrance, Sandboxes};
+use jaco_client::InProcessServices;
+use jaco_sandboxes::{SandboxAccess, Sandboxes};
 use jaco_types::DeploymentName;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio_util::task::TaskTracker;
 
 use address::Target;
-use answer::{Body, Refusal};
+use response::{Body, HttpError};
 
 /// Returns this daemon's gRPC API for a client with this `Authorization` header and this address.
-pub type Api = Arc<dyn Fn(HeaderValue, IpAddr) -> OwnServices + Send + Sync>;
+pub type Api = Arc<dyn Fn(HeaderValue, IpAddr) -> InProcessServices + Send + Sync>;
 
 /// The gateway of one node. Cheap to clone.
 #[derive(Clone)]
@@ -71,7 +71,7 @@ impl Gateway {
             let service = hyper::service::service_fn(move |request| {
                 let gateway = gateway.clone();
                 Box::pin(async move {
-                    Ok::<_, Infallible>(gateway.answer(request).await.unwrap_or_else(Refusal::into_answer))
+                    Ok::<_, Infallible>(gateway.handle(request).await.unwrap_or_else(HttpError::into_response))
                 })
             });
             let mut server = hyper::server::conn::http1::Builder::new();
@@ -80,47 +80,47 @@ impl Gateway {
         }
     }
 
-    async fn answer(&self, request: Request<Incoming>) -> Result<Response<Body>, Refusal> {
+    async fn handle(&self, request: Request<Incoming>) -> Result<Response<Body>, HttpError> {
         let (domain, target) = address::parse(request.headers())?;
-        let deployment = self.sandboxes.deployment_at(&domain);
+        let deployment = self.sandboxes.deployment_for_domain(&domain);
         let deployment = deployment
-            .ok_or_else(|| Refusal::new(StatusCode::NOT_FOUND, "no sandboxes are configured for this domain"))?;
+            .ok_or_else(|| HttpError::new(StatusCode::NOT_FOUND, "no sandboxes are configured for this domain"))?;
         match target {
-            Target::Api => control::answer(&self.api, &deployment, request).await,
+            Target::Api => control::response(&self.api, &deployment, request).await,
             Target::Port { id, port: jaco_sandbox_agent::PORT } => {
-                self.answer_for_agent(&deployment, &id, request).await
+                self.handle_agent_request(&deployment, &id, request).await
             }
-            Target::Port { id, port } => Ok(ports::answer(self, &deployment, (&id, port), request).await),
+            Target::Port { id, port } => Ok(ports::response(self, &deployment, (&id, port), request).await),
         }
     }
 
-    async fn answer_for_agent(
+    async fn handle_agent_request(
         &self,
         deployment: &DeploymentName,
         id: &str,
         request: Request<Incoming>,
-    ) -> Result<Response<Body>, Refusal> {
-        let Entrance { sandbox, tokens } =
-            self.sandboxes.entrance(deployment, id).await.map_err(Refusal::of_sandbox)?;
-        let link = connect::Link { sandboxes: self.sandboxes.clone(), sandbox };
+    ) -> Result<Response<Body>, HttpError> {
+        let SandboxAccess { sandbox, tokens } =
+            self.sandboxes.lookup_access(deployment, id).await.map_err(HttpError::from_sandbox_error)?;
+        let link = connect::SandboxHandle { sandboxes: self.sandboxes.clone(), sandbox };
         let method = request.method().clone();
         let path = request.uri().path().to_owned();
         if path == "/files" {
             tokens::check_file_request(&request, &tokens.access, jaco_text::now_ms())?;
-            return transfer::answer(&link, request).await;
+            return transfer::response(&link, request).await;
         }
         tokens::check_access(request.headers(), &tokens.access)?;
         if path == "/health" {
-            link.sandboxes.connect(&link.sandbox).await.map_err(Refusal::of_sandbox)?;
-            return Ok(answer::empty(StatusCode::NO_CONTENT));
+            link.sandboxes.connect(&link.sandbox).await.map_err(HttpError::from_sandbox_error)?;
+            return Ok(response::empty(StatusCode::NO_CONTENT));
         }
         let call = |service: &str| if method == Method::POST { path.strip_prefix(service) } else { None };
         if let Some(name) = call("/process.Process/") {
-            Ok(connect::answer(request, |call| processes::answer(&link, name, call)).await)
+            Ok(connect::serve_call(request, |call| processes::handle(&link, name, call)).await)
         } else if let Some(name) = call("/filesystem.Filesystem/") {
-            Ok(connect::answer(request, |call| files::answer(&link, name, call)).await)
+            Ok(connect::serve_call(request, |call| files::handle(&link, name, call)).await)
         } else {
-            Err(Refusal::not_offered(&method, &path))
+            Err(HttpError::unsupported(&method, &path))
         }
     }
 }

@@ -12,8 +12,8 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use crate::answer::Refusal;
-use crate::connect::{self, Answer, Call, KEEPALIVE, Link};
+use crate::connect::{self, Call, CallResponse, KEEPALIVE_INTERVAL, SandboxHandle};
+use crate::response::HttpError;
 
 /// The process is killed this long after the call times out, so that the client sees a timeout rather than a signal.
 const KILL_DELAY_MS: u64 = 250;
@@ -59,7 +59,7 @@ enum Process {
 /// A request about a running process. Each request sets at most one of the optional fields.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct About {
+struct ProcessRequest {
     process: Process,
     pty: Option<Terminal>,
     input: Option<Input>,
@@ -96,30 +96,39 @@ impl From<Terminal> for TerminalSize {
     }
 }
 
-pub(crate) async fn answer(link: &Link, name: &str, mut call: Call) -> Result<Answer, Refusal> {
-    let missing = |field: &str| Refusal::invalid(format!("the request is missing `{field}`"));
+pub(crate) async fn handle(sandbox: &SandboxHandle, name: &str, mut call: Call) -> Result<CallResponse, HttpError> {
+    let missing = |field: &str| HttpError::invalid(format!("the request is missing `{field}`"));
     match name {
-        "Start" => return follow(link, &Request::Start(start(call.message().await?, &call))).await,
-        "Connect" => return follow(link, &Request::Attach(call.message::<About>().await?.process.into())).await,
-        "List" => return Ok(Answer::List("processes", connect::items(link, &Request::ListProcesses, listed).await?)),
-        "StreamInput" => stream_input(link, call).await?,
+        "Start" => return follow(sandbox, &Request::Start(start(call.message().await?, &call))).await,
+        "Connect" => {
+            return follow(sandbox, &Request::Attach(call.message::<ProcessRequest>().await?.process.into())).await;
+        }
+        "List" => {
+            return Ok(CallResponse::List(
+                "processes",
+                connect::items(sandbox, &Request::ListProcesses, process_info).await?,
+            ));
+        }
+        "StreamInput" => stream_input(sandbox, call).await?,
         "SendInput" => {
-            let About { process, input, .. } = call.message().await?;
+            let ProcessRequest { process, input, .. } = call.message().await?;
             let input = input.ok_or_else(|| missing("input"))?;
-            send_input(link, &mut link.connect().await?, &process.into(), input).await?;
+            send_input(sandbox, &mut sandbox.connect().await?, &process.into(), input).await?;
         }
         "Update" => {
-            let About { process, pty, .. } = call.message().await?;
-            link.call(&Request::Resize(process.into(), pty.ok_or_else(|| missing("pty"))?.into())).await?;
+            let ProcessRequest { process, pty, .. } = call.message().await?;
+            sandbox.call(&Request::Resize(process.into(), pty.ok_or_else(|| missing("pty"))?.into())).await?;
         }
         "SendSignal" => {
-            let About { process, signal, .. } = call.message().await?;
-            link.call(&Request::Signal(process.into(), signal_number(&signal.unwrap_or_default())?)).await?;
+            let ProcessRequest { process, signal, .. } = call.message().await?;
+            sandbox.call(&Request::Signal(process.into(), signal_number(&signal.unwrap_or_default())?)).await?;
         }
-        "CloseStdin" => drop(link.call(&Request::CloseInput(call.message::<About>().await?.process.into())).await?),
-        _ => return Err(Refusal::not_offered(&Method::POST, name)),
+        "CloseStdin" => {
+            drop(sandbox.call(&Request::CloseInput(call.message::<ProcessRequest>().await?.process.into())).await?)
+        }
+        _ => return Err(HttpError::unsupported(&Method::POST, name)),
     }
-    Ok(Answer::One(json!({})))
+    Ok(CallResponse::One(json!({})))
 }
 
 fn start(StartRequest { process, pty, tag, stdin }: StartRequest, call: &Call) -> Start {
@@ -130,20 +139,20 @@ fn start(StartRequest { process, pty, tag, stdin }: StartRequest, call: &Call) -
         tag,
         terminal: pty.map(TerminalSize::from),
         has_input: stdin.unwrap_or(true),
-        time_limit_ms: call.time_limit.map(|limit| (limit.as_millis() as u64).saturating_add(KILL_DELAY_MS)),
+        time_limit_ms: call.timeout.map(|duration| (duration.as_millis() as u64).saturating_add(KILL_DELAY_MS)),
         hangs_up: false,
     }
 }
 
-fn signal_number(signal: &Value) -> Result<i32, Refusal> {
+fn signal_number(signal: &Value) -> Result<i32, HttpError> {
     let known = [("SIGNAL_SIGTERM", 15), ("SIGNAL_SIGKILL", 9)];
     let found = known.into_iter().find(|(name, number)| signal == name || signal == number);
     found
         .map(|(_, number)| number)
-        .ok_or_else(|| Refusal::invalid("the signal must be SIGNAL_SIGTERM or SIGNAL_SIGKILL"))
+        .ok_or_else(|| HttpError::invalid("the signal must be SIGNAL_SIGTERM or SIGNAL_SIGKILL"))
 }
 
-fn listed(reply: Reply) -> Option<Value> {
+fn process_info(reply: Reply) -> Option<Value> {
     let Reply::Process(pid, start) = reply else { return None };
     let (program, arguments) = start.command.split_first()?;
     let directory = if start.directory.is_empty() { None } else { Some(&start.directory) };
@@ -151,22 +160,24 @@ fn listed(reply: Reply) -> Option<Value> {
     Some(json!({ "pid": pid, "tag": start.tag, "config": config }))
 }
 
-async fn follow(link: &Link, request: &Request) -> Result<Answer, Refusal> {
-    let (agent, Reply::Started(pid)) = link.call(request).await? else { return Err(AgentError::unexpected().into()) };
-    let next = |running: Option<(Link, Agent)>| async move {
-        let Some((link, mut agent)) = running else { return Ok(None) };
-        let event = match timeout(KEEPALIVE, agent.reply()).await {
-            Err(_silent) => json!({ "keepalive": {} }),
+async fn follow(sandbox: &SandboxHandle, request: &Request) -> Result<CallResponse, HttpError> {
+    let (agent, Reply::Started(pid)) = sandbox.call(request).await? else {
+        return Err(AgentError::unexpected().into());
+    };
+    let next = |running: Option<(SandboxHandle, Agent)>| async move {
+        let Some((sandbox, mut agent)) = running else { return Ok(None) };
+        let event = match timeout(KEEPALIVE_INTERVAL, agent.reply()).await {
+            Err(_idle) => json!({ "keepalive": {} }),
             Ok(Ok(Reply::Output(stream, bytes))) => json!({ "data": { stream_name(stream): STANDARD.encode(bytes) } }),
-            Ok(Ok(Reply::Ended(exit))) => return Ok(Some((json!({ "end": end(exit) }), None))),
+            Ok(Ok(Reply::Ended(exit))) => return Ok(Some((json!({ "end": end_event(exit) }), None))),
             Ok(Ok(_unexpected)) => return Err(AgentError::unexpected().into()),
-            Ok(Err(error)) => return Err(link.explain(error).await),
+            Ok(Err(error)) => return Err(sandbox.explain(error).await),
         };
-        Ok(Some((event, Some((link, agent)))))
+        Ok(Some((event, Some((sandbox, agent)))))
     };
     let started = stream::once(ready(Ok(json!({ "start": { "pid": pid } }))));
-    let events = started.chain(stream::try_unfold(Some((link.clone(), agent)), next));
-    Ok(Answer::Stream(events.map(|event| event.map(|event| json!({ "event": event }))).boxed()))
+    let events = started.chain(stream::try_unfold(Some((sandbox.clone(), agent)), next));
+    Ok(CallResponse::Stream(events.map(|event| event.map(|event| json!({ "event": event }))).boxed()))
 }
 
 fn stream_name(stream: Stream) -> &'static str {
@@ -177,7 +188,7 @@ fn stream_name(stream: Stream) -> &'static str {
     }
 }
 
-fn end(exit: Exit) -> Value {
+fn end_event(exit: Exit) -> Value {
     let (code, status) = match exit {
         Exit::Code(code) => (code, format!("exit status {code}")),
         Exit::Signal(9) => (-1, "signal: killed".to_owned()),
@@ -191,23 +202,28 @@ fn end(exit: Exit) -> Value {
     json!({ "exitCode": code, "exited": matches!(exit, Exit::Code(_)), "status": status, "error": error })
 }
 
-async fn send_input(link: &Link, agent: &mut Agent, process: &Selector, input: Input) -> Result<(), Refusal> {
+async fn send_input(
+    sandbox: &SandboxHandle,
+    agent: &mut Agent,
+    process: &Selector,
+    input: Input,
+) -> Result<(), HttpError> {
     let (Input::Stdin(encoded) | Input::Pty(encoded)) = input;
-    for piece in STANDARD.decode(encoded).map_err(Refusal::invalid)?.chunks(wire::PIECE_BYTES) {
-        link.wait(agent.call(&Request::Input(process.clone(), piece.to_vec()))).await?;
+    for chunk in STANDARD.decode(encoded).map_err(HttpError::invalid)?.chunks(wire::CHUNK_BYTES) {
+        sandbox.wait(agent.call(&Request::Input(process.clone(), chunk.to_vec()))).await?;
     }
     Ok(())
 }
 
-async fn stream_input(link: &Link, mut call: Call) -> Result<(), Refusal> {
+async fn stream_input(sandbox: &SandboxHandle, mut call: Call) -> Result<(), HttpError> {
     let InputEvent::Start { process } = call.message().await? else {
-        return Err(Refusal::invalid("the first message must specify the process"));
+        return Err(HttpError::invalid("the first message must specify the process"));
     };
-    let mut agent = link.connect().await?;
+    let mut agent = sandbox.connect().await?;
     let process = process.into();
     while let Some(event) = call.next().await? {
         if let InputEvent::Data { input } = event {
-            send_input(link, &mut agent, &process, input).await?;
+            send_input(sandbox, &mut agent, &process, input).await?;
         }
     }
     Ok(())

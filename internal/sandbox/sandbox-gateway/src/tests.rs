@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::{Buf, Bytes};
 use http_body_util::{BodyExt, Full};
 use jaco_proto::v1;
-use jaco_sandboxes::fake::{FakeMachine, daemon, sealing_of_first_node};
+use jaco_sandboxes::fake::{FakeMachine, daemon, encryption_of_first_node};
 use jaco_testkit::{TestStore, cluster_meta, cluster_store, deployed, deployment_spec, route, service};
 use jaco_types::{Requester, SandboxTemplate, ServiceSpec};
 use serde_json::{Value, json};
@@ -20,7 +20,7 @@ use tokio::net::TcpStream;
 use super::*;
 
 /// The deployments `boxes` and `others` have the sandbox domains `boxes.test` and `others.test`.
-struct Scene {
+struct Fixture {
     store: TestStore,
     machine: Arc<FakeMachine>,
     sandboxes: Sandboxes,
@@ -64,10 +64,10 @@ fn access(sandbox: &v1::Sandbox) -> (&'static str, &str) {
     ("x-access-token", &sandbox.tokens.as_ref().unwrap().access)
 }
 
-impl Scene {
-    async fn start() -> Scene {
+impl Fixture {
+    async fn start() -> Fixture {
         let (store, machine) = (cluster_store(&["a"]), FakeMachine::new());
-        let (sealing, data_key) = sealing_of_first_node(&cluster_meta());
+        let (encryption, data_key) = encryption_of_first_node(&cluster_meta());
         let template = SandboxTemplate { pool: 0, ..SandboxTemplate::default() };
         let base = ServiceSpec { sandbox: Some(Box::new(template)), ..service("python:3", 0) };
         let written = store.write(|transaction| {
@@ -78,13 +78,13 @@ impl Scene {
             }
         });
         written.unwrap();
-        let sandboxes = daemon(store.store.clone(), store.clock.clone(), &machine, &sealing);
+        let sandboxes = daemon(store.store.clone(), store.clock.clone(), &machine, &encryption);
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let gateway = Gateway::new(sandboxes.clone(), Arc::new(|_, _| panic!("no test here has a key of the API")));
         let mut running = JoinSet::new();
         running.spawn(async move { drop(tokio::join!(gateway.sandboxes.run(), gateway.serve(listener))) });
-        Scene { store, machine, sandboxes, address, _running: running }
+        Fixture { store, machine, sandboxes, address, _running: running }
     }
 
     async fn create(&self, is_private: bool) -> v1::Sandbox {
@@ -97,15 +97,15 @@ impl Scene {
     }
 
     /// `line` contains the method and the path.
-    async fn send(&self, host: &str, line: &str, fields: &[(&str, &str)], body: impl Into<Bytes>) -> Reply {
+    async fn send(&self, host: &str, line: &str, headers: &[(&str, &str)], body: impl Into<Bytes>) -> Reply {
         let (method, path) = line.split_once(' ').unwrap();
         let head = Request::builder().method(method).uri(path).header("host", host);
-        let request = fields.iter().fold(head, |head, (name, value)| head.header(*name, *value));
+        let request = headers.iter().fold(head, |head, (name, value)| head.header(*name, *value));
         let stream = TokioIo::new(TcpStream::connect(self.address).await.unwrap());
         let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await.unwrap();
         let exchange = async move {
-            let answer = sender.send_request(request.body(Full::new(body.into())).unwrap()).await.unwrap();
-            let (head, body) = answer.into_parts();
+            let response = sender.send_request(request.body(Full::new(body.into())).unwrap()).await.unwrap();
+            let (head, body) = response.into_parts();
             Reply {
                 status: head.status.as_u16(),
                 headers: head.headers,
@@ -116,56 +116,68 @@ impl Scene {
     }
 
     /// Sends a request to the agent's port, with the sandbox's access token.
-    async fn ask(&self, sandbox: &v1::Sandbox, line: &str, fields: &[(&str, &str)], body: impl Into<Bytes>) -> Reply {
-        let fields = [&[access(sandbox)], fields].concat();
-        self.send(&format!("49983-{}.boxes.test", sandbox.id), line, &fields, body).await
+    async fn request_agent(
+        &self,
+        sandbox: &v1::Sandbox,
+        line: &str,
+        headers: &[(&str, &str)],
+        body: impl Into<Bytes>,
+    ) -> Reply {
+        let headers = [&[access(sandbox)], headers].concat();
+        self.send(&format!("49983-{}.boxes.test", sandbox.id), line, &headers, body).await
     }
 
     async fn call(&self, sandbox: &v1::Sandbox, name: &str, message: Value) -> Reply {
-        self.ask(sandbox, &format!("POST /{name}"), &[("content-type", "application/json")], message.to_string()).await
+        self.request_agent(
+            sandbox,
+            &format!("POST /{name}"),
+            &[("content-type", "application/json")],
+            message.to_string(),
+        )
+        .await
     }
 }
 
 #[tokio::test]
-async fn only_its_own_token_and_its_own_domain_lead_to_a_sandbox() {
-    let scene = Scene::start().await;
-    let (own, other) = (scene.create(true).await, scene.create(false).await);
-    let status = async |domain: &str, line: &str, fields: &[(&str, &str)]| {
-        scene.send(&format!("49983-{}.{domain}", own.id), line, fields, "").await.status
+async fn a_sandbox_is_accessible_only_with_its_own_token_and_domain() {
+    let fixture = Fixture::start().await;
+    let (own, other) = (fixture.create(true).await, fixture.create(false).await);
+    let status = async |domain: &str, line: &str, headers: &[(&str, &str)]| {
+        fixture.send(&format!("49983-{}.{domain}", own.id), line, headers, "").await.status
     };
     assert_eq!(status("boxes.test", "GET /health", &[access(&own)]).await, 204);
     assert_eq!(status("others.test", "GET /health", &[access(&own)]).await, 502);
     assert_eq!(status("unknown.test", "GET /health", &[access(&own)]).await, 404);
-    let of_visitors = ("x-access-token", own.tokens.as_ref().unwrap().url.as_str());
+    let url_token = ("x-access-token", own.tokens.as_ref().unwrap().url.as_str());
     for line in ["GET /health", "GET /files?path=a", "POST /files?path=a", "POST /process.Process/Start"] {
-        for fields in [&[][..], &[access(&other)], &[of_visitors], &[("x-access-token", "")]] {
-            assert_eq!(status("boxes.test", line, fields).await, 401, "{line} {fields:?}");
+        for headers in [&[][..], &[access(&other)], &[url_token], &[("x-access-token", "")]] {
+            assert_eq!(status("boxes.test", line, headers).await, 401, "{line} {headers:?}");
         }
     }
     let as_root = [access(&own), ("authorization", "Basic cm9vdDo=")];
     assert_eq!(status("boxes.test", "GET /health", &as_root).await, 403);
     assert_eq!(status("boxes.test", "GET /files?path=a&username=root", &[access(&own)]).await, 403);
-    assert_eq!(scene.send("api.boxes.test", "GET /sandboxes", &[], "").await.status, 401);
+    assert_eq!(fixture.send("api.boxes.test", "GET /sandboxes", &[], "").await.status, 401);
 }
 
 #[tokio::test]
 async fn a_sandbox_is_gone_at_its_deadline() {
-    let scene = Scene::start().await;
-    let sandbox = scene.create(false).await;
-    scene.store.clock.advance(Duration::from_secs(3600));
-    let refusal = scene.ask(&sandbox, "GET /health", &[], "").await;
-    assert!(refusal.status == 502 && refusal.text().contains("was not found"), "{}", refusal.text());
+    let fixture = Fixture::start().await;
+    let sandbox = fixture.create(false).await;
+    fixture.store.clock.advance(Duration::from_secs(3600));
+    let rejection = fixture.request_agent(&sandbox, "GET /health", &[], "").await;
+    assert!(rejection.status == 502 && rejection.text().contains("was not found"), "{}", rejection.text());
 }
 
 #[tokio::test]
-async fn what_is_not_offered_is_refused_by_its_name() {
-    let scene = Scene::start().await;
-    let sandbox = scene.create(false).await;
-    let metrics = scene.ask(&sandbox, "GET /metrics", &[], "").await;
+async fn unsupported_features_are_rejected_by_name() {
+    let fixture = Fixture::start().await;
+    let sandbox = fixture.create(false).await;
+    let metrics = fixture.request_agent(&sandbox, "GET /metrics", &[], "").await;
     assert!(metrics.status == 501 && metrics.text().contains("GET /metrics"));
-    assert_eq!(scene.call(&sandbox, "process.Process/Freeze", json!({})).await.json()["code"], "unimplemented");
-    let unknown = scene.call(&sandbox, "filesystem.Filesystem/Stat", json!({ "follow": true })).await;
+    assert_eq!(fixture.call(&sandbox, "process.Process/Freeze", json!({})).await.json()["code"], "unimplemented");
+    let unknown = fixture.call(&sandbox, "filesystem.Filesystem/Stat", json!({ "follow": true })).await;
     assert!(unknown.status == 400 && unknown.text().contains("follow"), "{}", unknown.text());
     let protobuf = [("content-type", "application/proto")];
-    assert_eq!(scene.ask(&sandbox, "POST /process.Process/List", &protobuf, "").await.status, 415);
+    assert_eq!(fixture.request_agent(&sandbox, "POST /process.Process/List", &protobuf, "").await.status, 415);
 }

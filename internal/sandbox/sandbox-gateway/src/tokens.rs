@@ -8,10 +8,10 @@ use http::{HeaderMap, Method, Request, StatusCode};
 use sha2::{Digest, Sha256};
 
 use crate::address::text;
-use crate::answer::Refusal;
+use crate::response::HttpError;
 
 /// Compares hashes, so that the timing reveals nothing about the secret.
-pub(crate) fn is_same(given: &str, secret: &str) -> bool {
+pub(crate) fn matches_secret(given: &str, secret: &str) -> bool {
     Sha256::digest(given) == Sha256::digest(secret)
 }
 
@@ -19,29 +19,30 @@ pub(crate) fn query<B>(request: &Request<B>) -> BTreeMap<String, String> {
     form_urlencoded::parse(request.uri().query().unwrap_or_default().as_bytes()).into_owned().collect()
 }
 
-fn unauthorised(text: &str) -> Refusal {
-    Refusal::new(StatusCode::UNAUTHORIZED, text)
+fn unauthorized(text: &str) -> HttpError {
+    HttpError::new(StatusCode::UNAUTHORIZED, text)
 }
 
-pub(crate) fn check_access(headers: &HeaderMap, token: &str) -> Result<(), Refusal> {
-    if !text(headers, "x-access-token").is_some_and(|given| is_same(given, token)) {
-        return Err(unauthorised("the sandbox access token in X-Access-Token is missing or invalid"));
+pub(crate) fn check_access(headers: &HeaderMap, token: &str) -> Result<(), HttpError> {
+    if !text(headers, "x-access-token").is_some_and(|given| matches_secret(given, token)) {
+        return Err(unauthorized("the sandbox access token in X-Access-Token is missing or invalid"));
     }
-    let login = text(headers, "authorization").and_then(|value| STANDARD.decode(value.strip_prefix("Basic ")?).ok());
-    check_user(String::from_utf8_lossy(&login.unwrap_or_default()).trim_end_matches(':'))
+    let credentials =
+        text(headers, "authorization").and_then(|value| STANDARD.decode(value.strip_prefix("Basic ")?).ok());
+    check_user(String::from_utf8_lossy(&credentials.unwrap_or_default()).trim_end_matches(':'))
 }
 
-fn check_user(name: &str) -> Result<(), Refusal> {
+fn check_user(name: &str) -> Result<(), HttpError> {
     if name.is_empty() || name == "user" {
         return Ok(());
     }
     let text = "a sandbox has only the user `user` and no root access; install the software that you need in the \
                 template's image";
-    Err(Refusal::new(StatusCode::FORBIDDEN, text))
+    Err(HttpError::new(StatusCode::FORBIDDEN, text))
 }
 
 /// A request for `/files` must have the access token, or a signature for its path and operation.
-pub(crate) fn check_file_request<B>(request: &Request<B>, token: &str, now_ms: u64) -> Result<(), Refusal> {
+pub(crate) fn check_file_request<B>(request: &Request<B>, token: &str, now_ms: u64) -> Result<(), HttpError> {
     let query = query(request);
     let value = |name: &str| query.get(name).map_or("", String::as_str);
     let Some(signature) = query.get("signature") else {
@@ -51,11 +52,11 @@ pub(crate) fn check_file_request<B>(request: &Request<B>, token: &str, now_ms: u
     let expiry = query.get("signature_expiration");
     let signed = [value("path"), operation, value("username"), token].into_iter().chain(expiry.map(String::as_str));
     let digest = Sha256::digest(Vec::from_iter(signed).join(":"));
-    if !is_same(signature, &format!("v1_{}", STANDARD_NO_PAD.encode(digest))) {
-        return Err(unauthorised("invalid signature"));
+    if !matches_secret(signature, &format!("v1_{}", STANDARD_NO_PAD.encode(digest))) {
+        return Err(unauthorized("invalid signature"));
     }
     if expiry.is_some_and(|seconds| !seconds.parse::<u64>().is_ok_and(|seconds| seconds >= now_ms / 1000)) {
-        return Err(unauthorised("signature is already expired"));
+        return Err(unauthorized("signature is already expired"));
     }
     check_user(value("username"))
 }
@@ -65,12 +66,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_signature_opens_one_path_in_one_direction_until_its_time() {
+    fn a_signature_allows_one_operation_on_one_path_until_it_expires() {
         let signature = STANDARD_NO_PAD.encode(Sha256::digest("a.txt:read::secret:100"));
         let check = |method: &str, fields: &str, now_ms| {
             let signature = String::from_iter(form_urlencoded::byte_serialize(signature.as_bytes()));
             let request = Request::builder().method(method).uri(format!("/files?signature=v1_{signature}&{fields}"));
-            check_file_request(&request.body(()).unwrap(), "secret", now_ms).map_err(|refusal| refusal.message)
+            check_file_request(&request.body(()).unwrap(), "secret", now_ms).map_err(|error| error.message)
         };
         assert_eq!(check("GET", "path=a.txt&signature_expiration=100", 100_000), Ok(()));
         assert_eq!(

@@ -13,39 +13,39 @@ use tokio::sync::watch;
 pub(crate) struct Admission(watch::Sender<BTreeMap<String, usize>>);
 
 /// Counts as a start in progress until it is dropped.
-pub(crate) struct Admitted(Admission, String);
+pub(crate) struct AdmissionPermit(Admission, String);
 
 impl Admission {
     /// Waits while the starts in progress could exhaust `capacity`, because one of them may still fail.
-    pub(crate) async fn enter(
+    pub(crate) async fn acquire(
         &self,
         prefix: String,
-        room: impl Fn() -> Result<usize, UserError>,
-    ) -> Result<Admitted, UserError> {
+        capacity: impl Fn() -> Result<usize, UserError>,
+    ) -> Result<AdmissionPermit, UserError> {
         let mut changes = self.0.subscribe();
         loop {
-            let room = room()?;
+            let capacity = capacity()?;
             let mut is_admitted = false;
-            self.0.send_if_modified(|under_way| {
-                let count = under_way.entry(prefix.clone()).or_default();
-                is_admitted = *count < room;
+            self.0.send_if_modified(|in_progress| {
+                let count = in_progress.entry(prefix.clone()).or_default();
+                is_admitted = *count < capacity;
                 *count += usize::from(is_admitted);
                 false
             });
             if is_admitted {
-                return Ok(Admitted(self.clone(), prefix));
+                return Ok(AdmissionPermit(self.clone(), prefix));
             }
             drop(changes.changed().await);
         }
     }
 }
 
-impl Drop for Admitted {
+impl Drop for AdmissionPermit {
     fn drop(&mut self) {
-        let Admitted(Admission(under_way), prefix) = self;
-        under_way.send_modify(|under_way| {
-            if let Some(count) = under_way.remove(prefix).filter(|count| *count > 1) {
-                under_way.insert(prefix.clone(), count - 1);
+        let AdmissionPermit(Admission(in_progress), prefix) = self;
+        in_progress.send_modify(|in_progress| {
+            if let Some(count) = in_progress.remove(prefix).filter(|count| *count > 1) {
+                in_progress.insert(prefix.clone(), count - 1);
             }
         });
     }

@@ -15,7 +15,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::sync::OwnedSemaphorePermit;
 
-const MOST_TEXT_CHARACTERS: usize = 500;
+const MAX_TEXT_CHARS: usize = 500;
 
 /// A connection to an agent. After [`Request::Connect`], reads and writes go to that port.
 #[derive(Debug)]
@@ -60,22 +60,22 @@ impl From<AgentError> for UserError {
 
 /// Enables TCP keepalive, so that a vanished peer is detected within seconds. A dead node or container does not close
 /// its connections.
-fn probe_when_silent(stream: &TcpStream) {
+fn enable_keepalive(stream: &TcpStream) {
     let second = Duration::from_secs(1);
     let probes = socket2::TcpKeepalive::new().with_time(3 * second).with_interval(2 * second).with_retries(4);
     drop(socket2::SockRef::from(stream).set_tcp_keepalive(&probes));
 }
 
 /// Returns the text as a single line of bounded length, without control characters.
-pub(crate) fn harmless(text: &str) -> String {
-    let letters = text.trim().chars().map(|letter| if letter.is_control() { ' ' } else { letter });
-    letters.take(MOST_TEXT_CHARACTERS).collect()
+pub(crate) fn sanitize(text: &str) -> String {
+    let characters = text.trim().chars().map(|character| if character.is_control() { ' ' } else { character });
+    characters.take(MAX_TEXT_CHARS).collect()
 }
 
 impl Agent {
     pub(crate) fn new(stream: TcpStream, permit: Option<OwnedSemaphorePermit>) -> Agent {
         drop(stream.set_nodelay(true));
-        probe_when_silent(&stream);
+        enable_keepalive(&stream);
         Agent { stream, received: Vec::new(), _permit: permit }
     }
 
@@ -93,7 +93,7 @@ impl Agent {
             if missing == 0 {
                 return wire::decode(std::mem::take(&mut self.received).get(4..).unwrap_or_default());
             }
-            self.received.reserve(missing.min(2 * wire::PIECE_BYTES));
+            self.received.reserve(missing.min(2 * wire::CHUNK_BYTES));
             if (&mut self.stream).take(missing as u64).read_buf(&mut self.received).await? == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
@@ -104,7 +104,7 @@ impl Agent {
     pub async fn reply(&mut self) -> Result<Reply, AgentError> {
         match self.receive().await? {
             Reply::Failed(mut failure) => {
-                *failure.text_mut() = harmless(failure.text());
+                *failure.text_mut() = sanitize(failure.text());
                 Err(AgentError::Failed(failure))
             }
             reply => Ok(reply),

@@ -10,16 +10,16 @@ use sha2::{Digest, Sha256};
 use tokio::time::timeout;
 
 use crate::agent::Agent;
-use crate::error::{Fault, Refusal};
+use crate::error::{InternalError, RequestError};
 use crate::template::Template;
 use crate::{Sandboxes, describe, records, relay};
 
 /// How long a node waits for its view to catch up before it reports that a sandbox does not exist.
-const CATCH_UP_LIMIT: Duration = Duration::from_secs(1);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A running sandbox with its tokens, for a request that presents one of them or needs none.
 #[derive(Debug, Clone)]
-pub struct Entrance {
+pub struct SandboxAccess {
     /// The sandbox record.
     pub sandbox: Sandbox,
     /// The tokens that the caller's token must be compared with.
@@ -27,7 +27,7 @@ pub struct Entrance {
 }
 
 /// For whom and for how long a sandbox is created.
-struct Terms {
+struct CreateParams {
     owner: String,
     creator: String,
     ttl_ms: u64,
@@ -36,43 +36,47 @@ struct Terms {
 
 impl Sandboxes {
     /// Creates a sandbox, and returns once it accepts commands.
-    pub async fn create(&self, request: v1::CreateSandboxRequest, by: &Requester) -> Result<v1::Sandbox, UserError> {
+    pub async fn create(
+        &self,
+        request: v1::CreateSandboxRequest,
+        requester: &Requester,
+    ) -> Result<v1::Sandbox, UserError> {
         let store = &self.parts.store;
         let clock = &self.parts.clock;
         let view = store.linearizable_view().await.map_err(|error| error.user_error())?;
-        let template = Template::find(&view, &by.deployments, &request.deployment, &request.template)?;
+        let template = Template::find(&view, &requester.deployments, &request.deployment, &request.template)?;
         if request.dry_run {
             // The containers of a dry run count toward no owner's limit.
-            if !by.rights.role.allows(Role::Deployer) {
-                return Err(Refusal::DryRunDenied.into());
+            if !requester.permissions.role.allows(Role::Deployer) {
+                return Err(RequestError::DryRunDenied.into());
             }
             return self.find_container(&template, &request).await.map(|_| v1::Sandbox::default());
         }
-        let (owner, ttl_ms) = records::check_request(&request, &template, by)?;
-        let room = || Ok(records::free_slots(&store.view(), &template, &owner, clock.now_ms())?.len());
+        let (owner, ttl_ms) = records::check_request(&request, &template, requester)?;
+        let capacity = || Ok(records::free_slots(&store.view(), &template, &owner, clock.now_ms())?.len());
         let prefix = Sandbox::prefix_of(&template.deployment, &template.name, &owner);
-        let admitted = self.admission.enter(prefix.clone(), room).await;
+        let admitted = self.admission.acquire(prefix.clone(), capacity).await;
         // Check for a retry before reporting the limit, because the first request may have taken the owner's last slot.
-        let request_hash = records::request_hash(&request, by);
-        if let Some(earlier) = records::made_by_request(&store.view(), &prefix, request_hash, clock.now_ms()) {
+        let request_hash = records::request_hash(&request, requester);
+        if let Some(earlier) = records::find_by_request_hash(&store.view(), &prefix, request_hash, clock.now_ms()) {
             return self.with_tokens(earlier);
         }
         let admitted = admitted?;
         // The creation continues if the caller disconnects. Otherwise a caller could start any number of containers
         // that count toward no owner's limit.
-        let (own, creator) = (self.clone(), by.identity.clone());
-        let creation = self.keeper.tasks.spawn(async move {
+        let (own, creator) = (self.clone(), requester.identity.clone());
+        let creation = self.manager.tasks.spawn(async move {
             let _admitted = admitted;
-            own.start_and_record(template, request, Terms { owner, creator, ttl_ms, request_hash }).await
+            own.start_and_record(template, request, CreateParams { owner, creator, ttl_ms, request_hash }).await
         });
-        creation.await.map_err(Fault::Creation)?
+        creation.await.map_err(InternalError::Creation)?
     }
 
     async fn start_and_record(
         &self,
         template: Template,
         request: v1::CreateSandboxRequest,
-        Terms { owner, creator, ttl_ms, request_hash }: Terms,
+        CreateParams { owner, creator, ttl_ms, request_hash }: CreateParams,
     ) -> Result<v1::Sandbox, UserError> {
         let clock = &self.parts.clock;
         let (node, id) = self.find_container(&template, &request).await?;
@@ -81,13 +85,14 @@ impl Sandboxes {
             let now_ms = clock.now_ms();
             let mut transaction = Transaction::new(creator.as_str());
             let prefix = Sandbox::prefix_of(&template.deployment, &template.name, &owner);
-            if let Some(earlier) = records::made_by_request(view, &prefix, request_hash, now_ms) {
+            if let Some(earlier) = records::find_by_request_hash(view, &prefix, request_hash, now_ms) {
                 return Ok((transaction, earlier.clone()));
             }
             let slot = records::choose_slot(&mut transaction, view, &template, &owner, request_hash, now_ms)?;
             let key = format!("{prefix}{slot}");
             transaction.within_quota(Growth::default());
-            let sealed = self.parts.sealing.keyring_for(&mut transaction, view)?.seal_text::<Sandbox>(&key, &token);
+            let encrypted =
+                self.parts.encryption.keyring_for(&mut transaction, view)?.encrypt_text::<Sandbox>(&key, &token);
             let sandbox = Sandbox {
                 id: id.clone(),
                 deployment: template.deployment.clone(),
@@ -99,7 +104,7 @@ impl Sandboxes {
                 node,
                 created_at_ms: now_ms,
                 expires_at_ms: now_ms.saturating_add(ttl_ms),
-                token: sealed.map_err(|error| Fault::Sealing(error.to_string()))?,
+                token: encrypted.map_err(|error| InternalError::Encryption(error.to_string()))?,
                 is_private: request.is_private,
                 metadata: request.metadata.clone(),
                 request_hash,
@@ -132,52 +137,56 @@ impl Sandboxes {
     }
 
     /// Lists the sandboxes in this node's view.
-    pub fn list(&self, request: &v1::ListSandboxesRequest, by: &Requester) -> v1::SandboxList {
-        describe::list(&self.parts.store.view(), by, request, self.parts.clock.now_ms())
+    pub fn list(&self, request: &v1::ListSandboxesRequest, requester: &Requester) -> v1::SandboxList {
+        describe::list(&self.parts.store.view(), requester, request, self.parts.clock.now_ms())
     }
 
     /// Returns the record, if it is visible to this caller.
-    pub async fn find(&self, id: &str, by: &Requester) -> Result<Sandbox, UserError> {
-        records::find(&self.view_with(id).await, by, id, self.parts.clock.now_ms()).cloned()
+    pub async fn find(&self, id: &str, requester: &Requester) -> Result<Sandbox, UserError> {
+        records::find(&self.view_with(id).await, requester, id, self.parts.clock.now_ms()).cloned()
     }
 
     /// Returns the sandbox, including its tokens.
-    pub async fn get(&self, id: &str, by: &Requester) -> Result<v1::Sandbox, UserError> {
+    pub async fn get(&self, id: &str, requester: &Requester) -> Result<v1::Sandbox, UserError> {
         let view = self.parts.store.linearizable_view().await.map_err(|error| error.user_error())?;
-        self.with_tokens(records::find(&view, by, id, self.parts.clock.now_ms())?)
+        self.with_tokens(records::find(&view, requester, id, self.parts.clock.now_ms())?)
     }
 
     /// Changes the deadline. The response includes the tokens.
-    pub async fn extend(&self, request: &v1::ExtendSandboxRequest, by: &Requester) -> Result<v1::Sandbox, UserError> {
+    pub async fn extend(
+        &self,
+        request: &v1::ExtendSandboxRequest,
+        requester: &Requester,
+    ) -> Result<v1::Sandbox, UserError> {
         let extend = |view: &View, sandbox: &Sandbox| {
             if describe::is_on_dead_node(view, sandbox) {
-                return Err(relay::silent_node(view, sandbox, "is down"));
+                return Err(relay::node_unresponsive(view, sandbox, "is down"));
             }
             records::extended(view, sandbox, request, self.parts.clock.now_ms())
         };
-        self.with_tokens(&self.change(&request.id, by, extend).await?)
+        self.with_tokens(&self.change(&request.id, requester, extend).await?)
     }
 
     /// Marks the sandbox as stopped, so that its node removes the container. The record is kept until its deadline.
-    pub async fn stop(&self, id: &str, by: &Requester) -> Result<v1::Sandbox, UserError> {
+    pub async fn stop(&self, id: &str, requester: &Requester) -> Result<v1::Sandbox, UserError> {
         let stop = |_: &View, sandbox: &Sandbox| {
-            let stopped = sandbox.stopped.clone().or_else(|| Some(format!("it was stopped by {}", by.identity)));
+            let stopped = sandbox.stopped.clone().or_else(|| Some(format!("it was stopped by {}", requester.identity)));
             Ok(Sandbox { stopped, ..sandbox.clone() })
         };
-        let stopped = self.change(id, by, stop).await?;
+        let stopped = self.change(id, requester, stop).await?;
         Ok(describe::sandbox(&self.parts.store.view(), &stopped))
     }
 
     async fn change(
         &self,
         id: &str,
-        by: &Requester,
+        requester: &Requester,
         change: impl Fn(&View, &Sandbox) -> Result<Sandbox, UserError>,
     ) -> Result<Sandbox, UserError> {
         self.commit(|view| {
-            let before = records::find(view, by, id, self.parts.clock.now_ms())?;
+            let before = records::find(view, requester, id, self.parts.clock.now_ms())?;
             let after = change(view, before)?;
-            let mut transaction = Transaction::new(by.identity.as_str());
+            let mut transaction = Transaction::new(requester.identity.as_str());
             if after != *before {
                 records::put(&mut transaction, view, after.clone());
             }
@@ -187,10 +196,10 @@ impl Sandboxes {
     }
 
     /// Deletes the record, so that the sandbox's node removes the container.
-    pub async fn remove(&self, id: &str, by: &Requester) -> Result<v1::Sandbox, UserError> {
+    pub async fn remove(&self, id: &str, requester: &Requester) -> Result<v1::Sandbox, UserError> {
         let plan = |view: &View| {
-            let sandbox = records::find(view, by, id, self.parts.clock.now_ms())?;
-            let mut transaction = Transaction::new(by.identity.as_str());
+            let sandbox = records::find(view, requester, id, self.parts.clock.now_ms())?;
+            let mut transaction = Transaction::new(requester.identity.as_str());
             records::delete(&mut transaction, view, sandbox);
             Ok((transaction, Sandbox { stopped: Some("it was removed".to_owned()), ..sandbox.clone() }))
         };
@@ -204,8 +213,8 @@ impl Sandboxes {
     }
 
     fn tokens(&self, view: &View, sandbox: &Sandbox) -> Result<v1::SandboxTokens, UserError> {
-        let opened = self.parts.sealing.keyring(view)?.open_text(sandbox, &sandbox.token);
-        let access = opened.map_err(|error| Fault::Opening(error.to_string()))?.reveal().to_owned();
+        let decrypted = self.parts.encryption.keyring(view)?.decrypt_text(sandbox, &sandbox.token);
+        let access = decrypted.map_err(|error| InternalError::Decryption(error.to_string()))?.reveal().to_owned();
         // The URL token is shared with clients, so it must not reveal the access token.
         let url = sandbox.is_private.then(|| hex::encode(Sha256::digest(format!("url {access}"))));
         Ok(v1::SandboxTokens { access, url: url.unwrap_or_default() })
@@ -216,16 +225,16 @@ impl Sandboxes {
         let store = &self.parts.store;
         if SandboxId::new(id).is_ok() && records::by_id(&store.view(), id).is_none() {
             let catch_up = async {
-                let _turn = self.catch_ups.acquire().await;
+                let _permit = self.catch_ups.acquire().await;
                 store.linearizable_view().await
             };
-            drop(timeout(CATCH_UP_LIMIT, catch_up).await);
+            drop(timeout(CATCH_UP_TIMEOUT, catch_up).await);
         }
         store.view()
     }
 
     /// Returns the deployment that has this sandbox domain.
-    pub fn deployment_at(&self, domain: &str) -> Option<DeploymentName> {
+    pub fn deployment_for_domain(&self, domain: &str) -> Option<DeploymentName> {
         let view = self.parts.store.view();
         let mut routes = view.list::<jaco_types::Route>().filter(|route| route.domain.wildcard_base() == Some(domain));
         let route = routes.find(|route| {
@@ -235,28 +244,28 @@ impl Sandboxes {
     }
 
     /// Returns the deployment's running sandbox with this ID. Does not check permissions.
-    pub async fn entrance(&self, deployment: &DeploymentName, id: &str) -> Result<Entrance, UserError> {
+    pub async fn lookup_access(&self, deployment: &DeploymentName, id: &str) -> Result<SandboxAccess, UserError> {
         let view = self.view_with(id).await;
         let now_ms = self.parts.clock.now_ms();
         let sandbox =
             records::by_id(&view, id).filter(|found| found.deployment == *deployment && found.is_live(now_ms));
-        let sandbox = sandbox.ok_or_else(|| Refusal::NotFound(id.to_owned()))?;
-        Ok(Entrance { tokens: self.tokens(&view, sandbox)?, sandbox: sandbox.clone() })
+        let sandbox = sandbox.ok_or_else(|| RequestError::NotFound(id.to_owned()))?;
+        Ok(SandboxAccess { tokens: self.tokens(&view, sandbox)?, sandbox: sandbox.clone() })
     }
 
     /// Returns whether a sandbox has terminated, according to the latest cluster state.
-    pub async fn has_ended(&self, sandbox: &Sandbox) -> bool {
-        drop(timeout(CATCH_UP_LIMIT, self.parts.store.linearizable_view()).await);
+    pub async fn has_terminated(&self, sandbox: &Sandbox) -> bool {
+        drop(timeout(CATCH_UP_TIMEOUT, self.parts.store.linearizable_view()).await);
         let view = self.parts.store.view();
         records::by_id(&view, sandbox.id.as_str()).is_none_or(|now| !now.is_live(self.parts.clock.now_ms()))
     }
 
     /// Connects to the agent of a sandbox on any node. Does not check permissions.
     pub async fn connect(&self, sandbox: &Sandbox) -> Result<Agent, UserError> {
-        records::check_runs(sandbox)?;
+        records::check_running(sandbox)?;
         let view = self.parts.store.view();
         if sandbox.node == self.parts.node {
-            return self.keeper.connect(&sandbox.id, view.index()).await;
+            return self.manager.connect(&sandbox.id, view.index()).await;
         }
         relay::connect(&view, sandbox).await
     }

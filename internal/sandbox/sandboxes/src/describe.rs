@@ -45,18 +45,24 @@ pub(crate) fn sandbox(view: &View, sandbox: &Sandbox) -> v1::Sandbox {
     }
 }
 
-pub(crate) fn list(view: &View, by: &Requester, request: &v1::ListSandboxesRequest, now_ms: u64) -> v1::SandboxList {
+pub(crate) fn list(
+    view: &View,
+    requester: &Requester,
+    request: &v1::ListSandboxesRequest,
+    now_ms: u64,
+) -> v1::SandboxList {
     let matches = |wanted: &str, name: &str| wanted.is_empty() || wanted == name;
     let is_listed = |record: &&Sandbox| {
-        records::is_visible(record, by, now_ms)
+        records::is_visible(record, requester, now_ms)
             && matches(&request.deployment, record.deployment.as_str())
             && matches(&request.owner, &record.owner)
     };
     let mut records = Vec::from_iter(view.list::<Sandbox>().filter(is_listed));
     records.sort_by_key(|record| std::cmp::Reverse((record.created_at_ms, &record.id)));
     let mut templates = Template::all(view);
-    templates
-        .retain(|one| by.deployments.allows(&one.deployment) && matches(&request.deployment, one.deployment.as_str()));
+    templates.retain(|one| {
+        requester.deployments.allows(&one.deployment) && matches(&request.deployment, one.deployment.as_str())
+    });
     v1::SandboxList {
         sandboxes: records.into_iter().map(|record| sandbox(view, record)).collect(),
         templates: templates.iter().map(|one| template(view, one)).collect(),

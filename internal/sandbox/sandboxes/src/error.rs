@@ -7,11 +7,11 @@ use tokio::task::JoinError;
 
 /// A request that is invalid, or that the caller is not permitted to make.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Refusal {
+pub(crate) enum RequestError {
     // E2B clients recognize a terminated sandbox by the text "was not found".
     #[error("the sandbox {:?} was not found; it may have expired or been removed", format!("{:.40}", .0))]
     NotFound(String),
-    #[error("template {:?} does not exist; {}", format!("{:.80}", .name), advice_on(.known))]
+    #[error("template {:?} does not exist; {}", format!("{:.80}", .name), template_hint(.known))]
     NoTemplate { name: String, known: Vec<String> },
     #[error("specify one of these templates: {}", .0.join(", "))]
     SeveralTemplates(Vec<String>),
@@ -31,20 +31,20 @@ pub(crate) enum Refusal {
         "the TTL must be greater than 0, and this template limits a sandbox's lifetime to {} (`max_ttl`)",
         jaco_text::duration(*.longest)
     )]
-    InvalidLife { longest: Duration },
+    InvalidTtl { max_ttl: Duration },
     #[error("{owner} already has {live} sandboxes from template {template}; remove one, or raise `max_per_owner`")]
-    OwnerIsFull { owner: String, live: usize, template: String, limit: usize },
+    OwnerLimitReached { owner: String, live: usize, template: String, limit: usize },
     #[error("the cluster has reached its limit of {limit} sandboxes; remove some")]
-    ClusterIsFull { limit: usize },
+    ClusterLimitReached { limit: usize },
     #[error("sandbox {id} has reached its limit of {limit} open requests and commands")]
     TooManyConnections { id: SandboxId, limit: usize },
     #[error("cannot run as another user: a sandbox has only one user")]
-    OtherUser,
+    UnsupportedUser,
     #[error("a sandbox supports only running commands and copying files")]
-    OtherAction,
+    UnsupportedAction,
 }
 
-fn advice_on(known: &[String]) -> String {
+fn template_hint(known: &[String]) -> String {
     if known.is_empty() {
         "declare one under `sandboxes.templates` in jaco.yaml".to_owned()
     } else {
@@ -52,25 +52,27 @@ fn advice_on(known: &[String]) -> String {
     }
 }
 
-impl From<Refusal> for UserError {
-    fn from(refusal: Refusal) -> Self {
-        let error = |code| UserError::new(code, refusal.to_string());
+impl From<RequestError> for UserError {
+    fn from(rejection: RequestError) -> Self {
+        let error = |code| UserError::new(code, rejection.to_string());
         let invalid = |field: &str| error(ErrorCode::ValidationFailed).with("field", field);
         let over = |limit: usize, unit: &str| error(ErrorCode::RequestTooLarge).with("limit", limit).with("unit", unit);
-        match &refusal {
-            Refusal::NotFound(_) => error(ErrorCode::SandboxNotFound),
-            Refusal::NoTemplate { .. } => error(ErrorCode::SandboxNotFound).with("field", "template"),
-            Refusal::SeveralTemplates(_) => invalid("template"),
-            Refusal::TemplateChanged => error(ErrorCode::Conflict),
-            Refusal::DryRunDenied | Refusal::OtherOwnerDenied { .. } => error(ErrorCode::PermissionDenied),
-            Refusal::InvalidOwner { .. } => invalid("owner"),
-            Refusal::TooLarge { field, .. } => invalid(field),
-            Refusal::InvalidVariable => invalid("variables"),
-            Refusal::InvalidLife { .. } => invalid("ttl"),
-            Refusal::OwnerIsFull { limit, .. } | Refusal::ClusterIsFull { limit } => over(*limit, "sandboxes"),
-            Refusal::TooManyConnections { limit, .. } => over(*limit, "connections"),
-            Refusal::OtherUser => invalid("user"),
-            Refusal::OtherAction => error(ErrorCode::ValidationFailed),
+        match &rejection {
+            RequestError::NotFound(_) => error(ErrorCode::SandboxNotFound),
+            RequestError::NoTemplate { .. } => error(ErrorCode::SandboxNotFound).with("field", "template"),
+            RequestError::SeveralTemplates(_) => invalid("template"),
+            RequestError::TemplateChanged => error(ErrorCode::Conflict),
+            RequestError::DryRunDenied | RequestError::OtherOwnerDenied { .. } => error(ErrorCode::PermissionDenied),
+            RequestError::InvalidOwner { .. } => invalid("owner"),
+            RequestError::TooLarge { field, .. } => invalid(field),
+            RequestError::InvalidVariable => invalid("variables"),
+            RequestError::InvalidTtl { .. } => invalid("ttl"),
+            RequestError::OwnerLimitReached { limit, .. } | RequestError::ClusterLimitReached { limit } => {
+                over(*limit, "sandboxes")
+            }
+            RequestError::TooManyConnections { limit, .. } => over(*limit, "connections"),
+            RequestError::UnsupportedUser => invalid("user"),
+            RequestError::UnsupportedAction => error(ErrorCode::ValidationFailed),
         }
     }
 }
@@ -81,24 +83,24 @@ pub(crate) enum Unavailable {
     #[error("sandbox {id} has stopped: {reason}; create a new one")]
     Stopped { id: SandboxId, reason: String },
     #[error("sandbox {0} has terminated")]
-    Ended(SandboxId),
+    Terminated(SandboxId),
     #[error("sandbox {0} is on a node that is still starting; try again")]
-    NodeStarts(SandboxId),
+    NodeStarting(SandboxId),
     #[error("sandbox {0} is not responding")]
-    SilentAgent(SandboxId),
+    AgentUnresponsive(SandboxId),
     #[error("sandbox {id} is on node {host}, which {state}")]
-    SilentNode { id: SandboxId, host: String, state: String },
+    NodeUnresponsive { id: SandboxId, host: String, state: String },
     /// `reason` combines the errors of all nodes, which are the variants below.
     #[error("cannot start a sandbox from template {template}: {reason}")]
     CannotStart { template: String, reason: String },
     #[error("the node has reached its limit of {limit} sandboxes")]
-    NodeIsFull { limit: u32 },
+    NodeLimitReached { limit: u32 },
     #[error("the node has only {} of memory available", jaco_types::size_text(*.free_bytes))]
-    ShortOfMemory { free_bytes: u64 },
+    InsufficientMemory { free_bytes: u64 },
     #[error("the container exited immediately: {0}")]
-    EndedAtOnce(String),
+    ExitedImmediately(String),
     #[error("the sandbox agent is not responding")]
-    AgentNeverAnswered,
+    AgentStartTimedOut,
 }
 
 impl From<Unavailable> for UserError {
@@ -106,15 +108,15 @@ impl From<Unavailable> for UserError {
         let error = UserError::new(ErrorCode::SandboxUnavailable, unavailable.to_string());
         match unavailable {
             Unavailable::Stopped { .. } => error.with("state", "stopped"),
-            Unavailable::SilentNode { host, .. } => error.with("hostname", host),
+            Unavailable::NodeUnresponsive { host, .. } => error.with("hostname", host),
             Unavailable::CannotStart { template, .. } => error.with("template", template),
-            Unavailable::Ended(_)
-            | Unavailable::NodeStarts(_)
-            | Unavailable::SilentAgent(_)
-            | Unavailable::NodeIsFull { .. }
-            | Unavailable::ShortOfMemory { .. }
-            | Unavailable::EndedAtOnce(_)
-            | Unavailable::AgentNeverAnswered => error,
+            Unavailable::Terminated(_)
+            | Unavailable::NodeStarting(_)
+            | Unavailable::AgentUnresponsive(_)
+            | Unavailable::NodeLimitReached { .. }
+            | Unavailable::InsufficientMemory { .. }
+            | Unavailable::ExitedImmediately(_)
+            | Unavailable::AgentStartTimedOut => error,
         }
     }
 }
@@ -125,10 +127,10 @@ pub(crate) enum CopyError {
     #[error("directory {0:?} does not exist in the sandbox")]
     NoDirectory(String),
     #[error("{0}; the sandbox is out of space: remove files, or raise the template's `home_size` or `tmp_size`")]
-    NoRoom(String),
+    NoSpace(String),
     /// The error message from `tar` or the agent.
     #[error("{0}")]
-    Complaint(String),
+    Failed(String),
 }
 
 impl From<CopyError> for UserError {
@@ -139,23 +141,23 @@ impl From<CopyError> for UserError {
 
 /// An internal error in this daemon.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Fault {
+pub(crate) enum InternalError {
     #[error("failed to create a sandbox")]
     Creation(JoinError),
     #[error("failed to start a sandbox")]
     Start(JoinError),
     #[error("cannot encrypt the sandbox token")]
-    Sealing(String),
+    Encryption(String),
     #[error("cannot decrypt the sandbox token")]
-    Opening(String),
+    Decryption(String),
 }
 
-impl From<Fault> for UserError {
-    fn from(fault: Fault) -> Self {
-        let text = fault.to_string();
-        match fault {
-            Fault::Creation(cause) | Fault::Start(cause) => UserError::internal(text, cause),
-            Fault::Sealing(cause) | Fault::Opening(cause) => UserError::internal(text, cause),
+impl From<InternalError> for UserError {
+    fn from(error: InternalError) -> Self {
+        let text = error.to_string();
+        match error {
+            InternalError::Creation(cause) | InternalError::Start(cause) => UserError::internal(text, cause),
+            InternalError::Encryption(cause) | InternalError::Decryption(cause) => UserError::internal(text, cause),
         }
     }
 }

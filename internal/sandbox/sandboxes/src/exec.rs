@@ -10,16 +10,16 @@ use jaco_proto::v1;
 use jaco_proto::v1::exec_request::Message;
 use jaco_proto::v1::exec_response::Event;
 use jaco_proto::v1::exec_start::Action;
-use jaco_sandbox_agent::{DRAFT, Exit, Failure, Reply, Request, Selector, Start, Stream, TerminalSize, wire};
+use jaco_sandbox_agent::{Exit, Failure, Reply, Request, STAGING_PREFIX, Selector, Start, Stream, TerminalSize, wire};
 use jaco_types::{Requester, Sandbox, UserError};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use crate::agent::{Agent, AgentError, harmless};
-use crate::error::{CopyError, Refusal};
+use crate::agent::{Agent, AgentError, sanitize};
+use crate::error::{CopyError, RequestError};
 use crate::{Sandboxes, records};
 
-const START_LIMIT: Duration = Duration::from_secs(20);
+const AGENT_CALL_TIMEOUT: Duration = Duration::from_secs(20);
 const SIGKILL: i32 = 9;
 
 type Input = BoxStream<'static, v1::ExecRequest>;
@@ -31,19 +31,19 @@ struct Exec {
 }
 
 /// The directory that a copy is extracted to, so that a failed copy replaces no files. It is removed on drop.
-struct Draft {
+struct StagingDir {
     sandboxes: Sandboxes,
     sandbox: Sandbox,
     path: String,
 }
 
-impl Drop for Draft {
+impl Drop for StagingDir {
     fn drop(&mut self) {
         let (sandboxes, sandbox, remove) =
             (self.sandboxes.clone(), self.sandbox.clone(), Request::Remove(self.path.clone()));
-        self.sandboxes.keeper.tasks.spawn(async move {
+        self.sandboxes.manager.tasks.spawn(async move {
             let mut agent = sandboxes.connect(&sandbox).await.ok()?;
-            in_time(agent.call(&remove)).await.ok()
+            with_timeout(agent.call(&remove)).await.ok()
         });
     }
 }
@@ -54,18 +54,18 @@ impl Sandboxes {
         &self,
         start: v1::ExecStart,
         input: Input,
-        by: &Requester,
+        requester: &Requester,
     ) -> Result<BoxStream<'static, Result<v1::ExecResponse, UserError>>, UserError> {
         if !start.user.is_empty() {
-            return Err(Refusal::OtherUser.into());
+            return Err(RequestError::UnsupportedUser.into());
         }
-        let sandbox = self.find(&start.target, by).await?;
+        let sandbox = self.find(&start.target, requester).await?;
         let agent = self.connect(&sandbox).await?;
         let (output, mut events) = mpsc::channel(4);
         let exec = Exec { sandboxes: self.clone(), sandbox, output };
         let work = Box::pin(async move {
-            let ended = exec.serve(agent, start, input).await;
-            drop(exec.output.send(ended.map(Event::ExitCode)).await);
+            let result = exec.serve(agent, start, input).await;
+            drop(exec.output.send(result.map(Event::ExitCode)).await);
         });
         // The work is part of the stream, so dropping the stream cancels it.
         let work = work.into_stream().filter_map(|()| std::future::ready(None));
@@ -90,29 +90,31 @@ impl Exec {
             Some(Action::CopyTo(path)) => {
                 let (directory, name) =
                     if is_directory(&mut agent, path).await? { (path.as_str(), "") } else { split(path) };
-                let draft = self.draft_in(&mut agent, directory).await?;
+                let staging = self.create_staging_dir(&mut agent, directory).await?;
                 self.send(Event::Stdout(name.into())).await;
-                self.tar(agent, ["-x", "-f-", "-o", "-m"], &draft.path, input).await?;
+                self.tar(agent, ["-x", "-f-", "-o", "-m"], &staging.path, input).await?;
                 let mut agent = self.sandboxes.connect(&self.sandbox).await?;
-                in_time(agent.call(&Request::Merge(draft.path.clone(), directory.to_owned())))
+                with_timeout(agent.call(&Request::Merge(staging.path.clone(), directory.to_owned())))
                     .await
                     .map_err(copy_failed)?;
-                drop(in_time(agent.call(&Request::Remove(draft.path.clone()))).await);
+                drop(with_timeout(agent.call(&Request::Remove(staging.path.clone()))).await);
                 Ok(0)
             }
-            Some(Action::Run(_) | Action::ForwardPort(_) | Action::Volume(_)) => Err(Refusal::OtherAction.into()),
+            Some(Action::Run(_) | Action::ForwardPort(_) | Action::Volume(_)) => {
+                Err(RequestError::UnsupportedAction.into())
+            }
         }
     }
 
-    async fn draft_in(&self, agent: &mut Agent, directory: &str) -> Result<Draft, UserError> {
+    async fn create_staging_dir(&self, agent: &mut Agent, directory: &str) -> Result<StagingDir, UserError> {
         if !is_directory(agent, directory).await? {
             return Err(CopyError::NoDirectory(directory.to_owned()).into());
         }
-        let name = format!("{DRAFT}{:016x}", rand::random::<u64>());
+        let name = format!("{STAGING_PREFIX}{:016x}", rand::random::<u64>());
         let path = Path::new(directory).join(name).display().to_string();
-        let draft = Draft { sandboxes: self.sandboxes.clone(), sandbox: self.sandbox.clone(), path };
-        in_time(agent.call(&Request::MakeDirectory(draft.path.clone()))).await.map_err(copy_failed)?;
-        Ok(draft)
+        let staging = StagingDir { sandboxes: self.sandboxes.clone(), sandbox: self.sandbox.clone(), path };
+        with_timeout(agent.call(&Request::MakeDirectory(staging.path.clone()))).await.map_err(copy_failed)?;
+        Ok(staging)
     }
 
     async fn tar(&self, agent: Agent, arguments: [&str; 4], directory: &str, input: Input) -> Result<i32, UserError> {
@@ -123,14 +125,14 @@ impl Exec {
             hangs_up: true,
             ..Start::default()
         };
-        let mut complaint = Vec::new();
-        if self.run(agent, tar, input, Some(&mut complaint)).await? == 0 {
+        let mut stderr = Vec::new();
+        if self.run(agent, tar, input, Some(&mut stderr)).await? == 0 {
             return Ok(0);
         }
-        let complaint = String::from_utf8_lossy(&complaint);
-        let text = harmless(complaint.lines().next().unwrap_or("tar failed"));
+        let stderr = String::from_utf8_lossy(&stderr);
+        let text = sanitize(stderr.lines().next().unwrap_or("tar failed"));
         let is_full = text.contains("Wrote only") || text.contains("No space left");
-        let error = if is_full { CopyError::NoRoom(text) } else { CopyError::Complaint(text) };
+        let error = if is_full { CopyError::NoSpace(text) } else { CopyError::Failed(text) };
         Err(error.into())
     }
 
@@ -147,16 +149,16 @@ impl Exec {
         mut agent: Agent,
         start: Start,
         input: Input,
-        mut complaint: Option<&mut Vec<u8>>,
+        mut stderr: Option<&mut Vec<u8>>,
     ) -> Result<i32, UserError> {
         let has_terminal = start.terminal.is_some();
         let has_input = start.has_input;
-        let Reply::Started(pid) = in_time(agent.call(&Request::Start(start))).await? else {
+        let Reply::Started(pid) = with_timeout(agent.call(&Request::Start(start))).await? else {
             return Err(AgentError::unexpected().into());
         };
         let print = async {
             loop {
-                match (agent.reply().await?, &mut complaint) {
+                match (agent.reply().await?, &mut stderr) {
                     (Reply::Output(Stream::Stderr, bytes), Some(kept)) if kept.len() < 1024 => kept.extend(bytes),
                     (Reply::Output(Stream::Stderr, _), Some(_)) => {}
                     (Reply::Output(Stream::Stderr, bytes), None) => self.send(Event::Stderr(bytes)).await,
@@ -175,20 +177,20 @@ impl Exec {
             }
         };
         tokio::select! {
-            ended = print => ended,
-            Err(error) = self.feed(pid, input, has_terminal), if has_input || has_terminal => Err(error),
+            result = print => result,
+            Err(error) = self.forward_input(pid, input, has_terminal), if has_input || has_terminal => Err(error),
         }
     }
 
     /// Forwards input and terminal resizes.
-    async fn feed(&self, pid: u32, mut input: Input, has_terminal: bool) -> Result<(), UserError> {
+    async fn forward_input(&self, pid: u32, mut input: Input, has_terminal: bool) -> Result<(), UserError> {
         let mut agent = self.sandboxes.connect(&self.sandbox).await?;
         let process = Selector::Pid(pid);
         while let Some(v1::ExecRequest { message }) = input.next().await {
             let requests = match message {
                 Some(Message::Input(bytes)) => bytes
-                    .chunks(wire::PIECE_BYTES)
-                    .map(|piece| Request::Input(process.clone(), piece.to_vec()))
+                    .chunks(wire::CHUNK_BYTES)
+                    .map(|chunk| Request::Input(process.clone(), chunk.to_vec()))
                     .collect(),
                 Some(Message::Size(size)) => vec![Request::Resize(process.clone(), terminal_size(size))],
                 Some(Message::End(_)) => break,
@@ -217,10 +219,10 @@ fn reason_for_kill(memory_bytes: u64) -> String {
 /// Strips the staging directory, which the user does not know about, from the end of the path in the agent's message.
 fn copy_failed(error: AgentError) -> UserError {
     let AgentError::Failed(failure) = &error else { return error.into() };
-    let without_draft = failure.text().split_once(DRAFT).map(|(directory, rest)| {
-        format!("{directory}{}", rest.trim_start_matches(|letter: char| letter.is_ascii_hexdigit()))
+    let without_staging = failure.text().split_once(STAGING_PREFIX).map(|(directory, rest)| {
+        format!("{directory}{}", rest.trim_start_matches(|character: char| character.is_ascii_hexdigit()))
     });
-    CopyError::Complaint(without_draft.unwrap_or_else(|| failure.text().to_owned())).into()
+    CopyError::Failed(without_staging.unwrap_or_else(|| failure.text().to_owned())).into()
 }
 
 fn command(start: v1::ExecStart) -> Start {
@@ -249,7 +251,7 @@ fn split(path: &str) -> (&str, &str) {
 }
 
 async fn is_directory(agent: &mut Agent, path: &str) -> Result<bool, AgentError> {
-    match in_time(agent.call(&Request::Stat(path.to_owned()))).await {
+    match with_timeout(agent.call(&Request::Stat(path.to_owned()))).await {
         Ok(Reply::Entry(entry)) => Ok(entry.is_directory()),
         Ok(_unexpected) => Err(AgentError::unexpected()),
         Err(AgentError::Failed(Failure::Missing(_))) => Ok(false),
@@ -257,8 +259,8 @@ async fn is_directory(agent: &mut Agent, path: &str) -> Result<bool, AgentError>
     }
 }
 
-async fn in_time(call: impl Future<Output = Result<Reply, AgentError>>) -> Result<Reply, AgentError> {
-    timeout(START_LIMIT, call).await.map_err(std::io::Error::from)?
+async fn with_timeout(call: impl Future<Output = Result<Reply, AgentError>>) -> Result<Reply, AgentError> {
+    timeout(AGENT_CALL_TIMEOUT, call).await.map_err(std::io::Error::from)?
 }
 
 #[cfg(test)]

@@ -8,19 +8,19 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
-use jaco_controlplane::{Sealing, first_data_key};
-use jaco_identity::{Authority, RecoveryKey, SealSecretKey};
+use jaco_controlplane::{Encryption, first_data_key};
+use jaco_identity::{Authority, EncryptionSecretKey, RecoveryKey};
 use jaco_proto::v1;
 use jaco_state::{BoxFuture, Clock, Store};
 use jaco_types::{ClusterMeta, DataKey, Egress, ErrorCode, LoggedContainer, Node, NodeId, UserError};
 use tokio::sync::broadcast;
 
-use crate::{Found, Machine, Order, Parts, Peers, Sandboxes, Template};
+use crate::{Machine, Parts, Peers, SandboxInfo, SandboxSpec, Sandboxes, Template};
 
 pub struct Container {
-    pub order: Order,
+    pub spec: SandboxSpec,
     pub home: tempfile::TempDir,
-    pub found: Found,
+    pub info: SandboxInfo,
     agent: Child,
 }
 
@@ -33,11 +33,11 @@ impl Drop for Container {
 pub struct FakeMachine {
     containers: Mutex<BTreeMap<String, Container>>,
     pub starts: Mutex<usize>,
-    pub refusal: Mutex<Option<&'static str>>,
-    pub start_refusal: Mutex<Option<&'static str>>,
+    pub prepare_error: Mutex<Option<&'static str>>,
+    pub start_error: Mutex<Option<&'static str>>,
     /// A test holds this lock to simulate an image pull in progress.
     pub pull: tokio::sync::RwLock<()>,
-    endings: broadcast::Sender<String>,
+    exits: broadcast::Sender<String>,
 }
 
 impl FakeMachine {
@@ -45,10 +45,10 @@ impl FakeMachine {
         Arc::new(FakeMachine {
             containers: Mutex::default(),
             starts: Mutex::default(),
-            refusal: Mutex::default(),
-            start_refusal: Mutex::default(),
+            prepare_error: Mutex::default(),
+            start_error: Mutex::default(),
             pull: Default::default(),
-            endings: broadcast::Sender::new(16),
+            exits: broadcast::Sender::new(16),
         })
     }
 
@@ -58,8 +58,8 @@ impl FakeMachine {
     }
 
     pub fn crash(&self, id: &str) {
-        self.containers().get_mut(id).unwrap().found.address = None;
-        self.endings.send(id.to_owned()).unwrap();
+        self.containers().get_mut(id).unwrap().info.address = None;
+        self.exits.send(id.to_owned()).unwrap();
     }
 }
 
@@ -69,15 +69,15 @@ impl Machine for FakeMachine {
     }
 
     fn prepare<'a>(&'a self, _: &'a Template) -> BoxFuture<'a, Result<(), UserError>> {
-        let refusal = *self.refusal.lock().unwrap();
+        let prepare_error = *self.prepare_error.lock().unwrap();
         Box::pin(async move {
             drop(self.pull.read().await);
-            refusal.map_or(Ok(()), |text| Err(UserError::new(ErrorCode::SandboxUnavailable, text)))
+            prepare_error.map_or(Ok(()), |text| Err(UserError::new(ErrorCode::SandboxUnavailable, text)))
         })
     }
 
-    fn start<'a>(&'a self, order: &'a Order) -> BoxFuture<'a, Result<Found, UserError>> {
-        if let Some(text) = *self.start_refusal.lock().unwrap() {
+    fn start<'a>(&'a self, spec: &'a SandboxSpec) -> BoxFuture<'a, Result<SandboxInfo, UserError>> {
+        if let Some(text) = *self.start_error.lock().unwrap() {
             return Box::pin(async move { Err(UserError::new(ErrorCode::DockerError, text)) });
         }
         let address = Ipv4Addr::new(127, rand::random_range(1..255), rand::random(), rand::random_range(1..255));
@@ -85,11 +85,11 @@ impl Machine for FakeMachine {
         let mut agent = Command::new(concat!(env!("OUT_DIR"), "/agent"));
         agent
             .arg(format!("{address}:{}", jaco_sandbox_agent::PORT))
-            .arg(order.id.as_str())
+            .arg(spec.id.as_str())
             .env("HOME", home.path())
             .stdin(Stdio::null());
-        let (id, user) = (order.id.clone(), order.user);
-        let found = Found {
+        let (id, user) = (spec.id.clone(), spec.user);
+        let info = SandboxInfo {
             container: id.to_string(),
             greeting: id.to_string(),
             id,
@@ -97,28 +97,28 @@ impl Machine for FakeMachine {
             address: Some(address.into()),
             log: None,
         };
-        let container = Container { order: order.clone(), home, found: found.clone(), agent: agent.spawn().unwrap() };
-        self.containers().insert(order.id.to_string(), container);
+        let container = Container { spec: spec.clone(), home, info: info.clone(), agent: agent.spawn().unwrap() };
+        self.containers().insert(spec.id.to_string(), container);
         *self.starts.lock().unwrap() += 1;
-        Box::pin(async { Ok(found) })
+        Box::pin(async { Ok(info) })
     }
 
-    fn why_ended<'a>(&'a self, _: &'a str) -> BoxFuture<'a, Option<String>> {
+    fn exit_reason<'a>(&'a self, _: &'a str) -> BoxFuture<'a, Option<String>> {
         Box::pin(async { None })
     }
 
-    fn remove<'a>(&'a self, found: &'a Found) -> BoxFuture<'a, Result<(), UserError>> {
-        self.containers().remove(&found.container);
+    fn remove<'a>(&'a self, info: &'a SandboxInfo) -> BoxFuture<'a, Result<(), UserError>> {
+        self.containers().remove(&info.container);
         Box::pin(async { Ok(()) })
     }
 
-    fn list(&self) -> BoxFuture<'_, Result<Vec<Found>, UserError>> {
-        Box::pin(async { Ok(self.containers().values().map(|container| container.found.clone()).collect()) })
+    fn list(&self) -> BoxFuture<'_, Result<Vec<SandboxInfo>, UserError>> {
+        Box::pin(async { Ok(self.containers().values().map(|container| container.info.clone()).collect()) })
     }
 
-    fn endings(&self) -> BoxStream<'_, String> {
-        let next = async |mut endings: broadcast::Receiver<String>| Some((endings.recv().await.ok()?, endings));
-        futures_util::stream::unfold(self.endings.subscribe(), next).boxed()
+    fn exits(&self) -> BoxStream<'_, String> {
+        let next = async |mut exits: broadcast::Receiver<String>| Some((exits.recv().await.ok()?, exits));
+        futures_util::stream::unfold(self.exits.subscribe(), next).boxed()
     }
 
     fn remove_networks<'a>(&'a self, _: &'a BTreeSet<Egress>) -> BoxFuture<'a, Result<(), UserError>> {
@@ -139,11 +139,11 @@ impl Peers for FakeMachine {
 }
 
 /// Returns the first node's encryption keys, with the data key record that the cluster state needs for them.
-pub fn sealing_of_first_node(meta: &ClusterMeta) -> (Sealing, DataKey) {
-    let (secret, recovery) = (SealSecretKey::generate().unwrap(), RecoveryKey::generate().unwrap());
-    let authority = Authority::generate(&meta.cluster_id, 1_800_000_000_000).unwrap();
-    let (data_key, _) = first_data_key(meta, &authority, NodeId(1), &secret.public(), &recovery.public()).unwrap();
-    (Sealing::new(NodeId(1), secret), data_key)
+pub fn encryption_of_first_node(meta: &ClusterMeta) -> (Encryption, DataKey) {
+    let (secret, recovery) = (EncryptionSecretKey::generate().unwrap(), RecoveryKey::generate().unwrap());
+    let ca = Authority::generate(&meta.cluster_id, 1_800_000_000_000).unwrap();
+    let (data_key, _) = first_data_key(meta, &ca, NodeId(1), &secret.public(), &recovery.public()).unwrap();
+    (Encryption::new(NodeId(1), secret), data_key)
 }
 
 /// Creates the sandbox service of the first node.
@@ -151,8 +151,8 @@ pub fn daemon(
     store: Arc<dyn Store>,
     clock: Arc<dyn Clock>,
     machine: &Arc<FakeMachine>,
-    sealing: &Sealing,
+    encryption: &Encryption,
 ) -> Sandboxes {
-    let (peers, machine, sealing) = (machine.clone(), machine.clone(), sealing.clone());
-    Sandboxes::new(Parts { node: NodeId(1), store, clock, sealing, machine, peers })
+    let (peers, machine, encryption) = (machine.clone(), machine.clone(), encryption.clone());
+    Sandboxes::new(Parts { node: NodeId(1), store, clock, encryption, machine, peers })
 }

@@ -13,13 +13,13 @@ use std::sync::LazyLock;
 use jaco_fs::{AtomicFile, Durability};
 use sha2::{Digest, Sha256};
 
-use crate::AGENT_PROGRAM;
+use crate::AGENT_BINARY;
 
 /// The path of the agent in the container.
 pub const AGENT_PATH: &str = "/.jaco-agent";
 
 static AGENT_NAME: LazyLock<String> =
-    LazyLock::new(|| format!("agent-{}", jaco_types::store_key(&hex::encode(Sha256::digest(AGENT_PROGRAM)))));
+    LazyLock::new(|| format!("agent-{}", jaco_types::store_key(&hex::encode(Sha256::digest(AGENT_BINARY)))));
 
 /// Writes the files that are missing from the directory, and returns every file with its path in the container.
 /// Blocking.
@@ -28,7 +28,7 @@ pub fn provide_files(directory: &Path, user: u32, resolver: Ipv4Addr) -> io::Res
     let groups = format!("root:x:0:\nuser:x:{user}:\n");
     let resolver_text = format!("nameserver {resolver}\n");
     let files = [
-        (AGENT_NAME.clone(), AGENT_PROGRAM, 0o755, AGENT_PATH),
+        (AGENT_NAME.clone(), AGENT_BINARY, 0o755, AGENT_PATH),
         (format!("passwd-{user}"), users.as_bytes(), 0o644, "/etc/passwd"),
         (format!("group-{user}"), groups.as_bytes(), 0o644, "/etc/group"),
         (format!("resolv-{resolver}"), resolver_text.as_bytes(), 0o644, "/etc/resolv.conf"),
@@ -58,14 +58,14 @@ mod tests {
 
     #[test]
     fn a_sandbox_gets_the_agent_its_user_and_its_resolver() {
-        let folder = tempfile::tempdir().unwrap();
-        let files = provide_files(&folder.path().join("new"), 7, RESOLVER).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let files = provide_files(&dir.path().join("new"), 7, RESOLVER).unwrap();
         let modes = files.iter().map(|(path, target)| (*target, fs::metadata(path).unwrap().mode() & 0o777));
         assert_eq!(
             Vec::from_iter(modes),
             [("/.jaco-agent", 0o755), ("/etc/passwd", 0o644), ("/etc/group", 0o644), ("/etc/resolv.conf", 0o644)]
         );
-        let is_agent = fs::read(&files[0].0).unwrap() == AGENT_PROGRAM;
+        let is_agent = fs::read(&files[0].0).unwrap() == AGENT_BINARY;
         assert!(is_agent);
         let text = |index: usize| fs::read_to_string(&files[index].0).unwrap();
         assert_eq!(text(1), "root:x:0:0::/root:/bin/sh\nuser:x:7:7::/home/user:/bin/bash\n");
@@ -74,13 +74,13 @@ mod tests {
     }
 
     #[test]
-    fn a_whole_file_is_never_replaced_and_an_empty_one_is() {
-        let folder = tempfile::tempdir().unwrap();
-        let first = provide_files(folder.path(), 7, RESOLVER).unwrap();
+    fn an_intact_file_is_never_replaced_and_an_empty_one_is() {
+        let dir = tempfile::tempdir().unwrap();
+        let first = provide_files(dir.path(), 7, RESOLVER).unwrap();
         let agent = fs::metadata(&first[0].0).unwrap().ino();
         fs::write(&first[3].0, "").unwrap();
 
-        let second = provide_files(folder.path(), 8, RESOLVER).unwrap();
+        let second = provide_files(dir.path(), 8, RESOLVER).unwrap();
 
         let is_shared = first.iter().zip(&second).map(|(one, other)| one == other);
         assert_eq!(Vec::from_iter(is_shared), [true, false, false, true]);

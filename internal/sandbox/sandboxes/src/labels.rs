@@ -8,25 +8,30 @@ use std::net::IpAddr;
 
 use jaco_types::{LoggedContainer, label};
 
-use crate::machine::{Found, Order};
+use crate::machine::{SandboxInfo, SandboxSpec};
 
 /// Returns the labels for a new container. `keeps_log` indicates whether its output is stored.
-pub fn labels_of(order: &Order, cluster_id: &str, greeting: &str, keeps_log: bool) -> BTreeMap<&'static str, String> {
+pub fn labels_of(
+    spec: &SandboxSpec,
+    cluster_id: &str,
+    greeting: &str,
+    keeps_log: bool,
+) -> BTreeMap<&'static str, String> {
     BTreeMap::from([
         (label::CLUSTER_ID, cluster_id.to_owned()),
         (label::SANDBOXES_OF, cluster_id.to_owned()),
-        (label::DEPLOYMENT, order.template.deployment.to_string()),
-        (label::SERVICE, order.template.name.to_string()),
-        (label::SANDBOX, order.id.to_string()),
+        (label::DEPLOYMENT, spec.template.deployment.to_string()),
+        (label::SERVICE, spec.template.name.to_string()),
+        (label::SANDBOX, spec.id.to_string()),
         (label::SANDBOX_GREETING, greeting.to_owned()),
-        (label::SANDBOX_USER, order.user.to_string()),
+        (label::SANDBOX_USER, spec.user.to_string()),
         (label::SANDBOX_LOG, keeps_log.to_string()),
     ])
 }
 
 /// A container as Docker reports it.
 #[derive(Debug, Clone, Copy)]
-pub struct Inspected<'a> {
+pub struct InspectedContainer<'a> {
     /// The Docker container ID.
     pub id: &'a str,
     /// The container's labels, including those of its image.
@@ -39,21 +44,21 @@ pub struct Inspected<'a> {
     pub address: Option<IpAddr>,
 }
 
-impl Inspected<'_> {
+impl InspectedContainer<'_> {
     fn label(&self, key: &str) -> &str {
         self.labels.get(key).map_or("", String::as_str)
     }
 
     /// Returns the container as a sandbox of this cluster, or `None` for any other container, which the manager must
     /// not remove.
-    pub fn sandbox_of(&self, cluster_id: &str) -> Option<Found> {
+    pub fn sandbox_of(&self, cluster_id: &str) -> Option<SandboxInfo> {
         // A replica's image can forge any label except this one.
         let is_replica = !self.label(label::REPLICA_ID).is_empty();
         if is_replica || self.label(label::CLUSTER_ID) != cluster_id {
             return None;
         }
         let keeps_log = self.label(label::SANDBOX_LOG) == "true";
-        Some(Found {
+        Some(SandboxInfo {
             id: self.label(label::SANDBOX).parse().ok()?,
             container: self.id.to_owned(),
             greeting: self.label(label::SANDBOX_GREETING).to_owned(),
@@ -94,12 +99,18 @@ mod tests {
             hash: service("python:3", 1).hash(),
             settings: Default::default(),
         };
-        let order = Order { id: ID.parse().unwrap(), user: 7, template };
-        labels_of(&order, "c1", "hello", keeps_log).into_iter().map(|(key, value)| (key.to_owned(), value)).collect()
+        let spec = SandboxSpec { id: ID.parse().unwrap(), user: 7, template };
+        labels_of(&spec, "c1", "hello", keeps_log).into_iter().map(|(key, value)| (key.to_owned(), value)).collect()
     }
 
-    fn running(labels: &BTreeMap<String, String>) -> Inspected<'_> {
-        Inspected { id: "e1", labels, started_at_ms: Some(5), is_up: true, address: Some(IpAddr::from([10, 0, 0, 2])) }
+    fn running(labels: &BTreeMap<String, String>) -> InspectedContainer<'_> {
+        InspectedContainer {
+            id: "e1",
+            labels,
+            started_at_ms: Some(5),
+            is_up: true,
+            address: Some(IpAddr::from([10, 0, 0, 2])),
+        }
     }
 
     #[test]
@@ -114,7 +125,7 @@ mod tests {
             is_up: true,
             has_log: true,
         };
-        let found = Found {
+        let info = SandboxInfo {
             id: ID.parse().unwrap(),
             container: "e1".to_owned(),
             greeting: "hello".to_owned(),
@@ -123,15 +134,15 @@ mod tests {
             log: Some(log),
         };
         let with_log = labels(true);
-        assert_eq!(running(&with_log).sandbox_of("c1").as_ref(), Some(&found));
-        let without_log = Found { log: None, ..found };
+        assert_eq!(running(&with_log).sandbox_of("c1").as_ref(), Some(&info));
+        let without_log = SandboxInfo { log: None, ..info };
         assert_eq!(running(&labels(false)).sandbox_of("c1").as_ref(), Some(&without_log));
-        let never_started = Inspected { started_at_ms: None, is_up: false, ..running(&with_log) };
-        assert_eq!(never_started.sandbox_of("c1"), Some(Found { address: None, ..without_log }));
+        let never_started = InspectedContainer { started_at_ms: None, is_up: false, ..running(&with_log) };
+        assert_eq!(never_started.sandbox_of("c1"), Some(SandboxInfo { address: None, ..without_log }));
     }
 
     #[test]
-    fn a_replica_a_container_of_another_cluster_and_one_with_invalid_labels_are_no_sandboxes() {
+    fn replicas_foreign_containers_and_invalid_labels_are_not_sandboxes() {
         for (key, value) in [
             (label::REPLICA_ID, "shop-web-0"),
             (label::CLUSTER_ID, "c2"),

@@ -27,10 +27,10 @@ mod exec;
 #[cfg(any(test, feature = "fake"))]
 pub mod fake;
 mod files;
-mod keeper;
 mod labels;
 mod loops;
 mod machine;
+mod manager;
 mod offers;
 mod records;
 mod relay;
@@ -40,21 +40,21 @@ mod tests;
 
 use std::sync::Arc;
 
-use jaco_controlplane::Sealing;
+use jaco_controlplane::Encryption;
 use jaco_proto::v1;
 use jaco_state::{BoxFuture, Clock, Store};
 use jaco_types::{Node, NodeId, UserError};
 use tokio::sync::Semaphore;
 
 pub use agent::{Agent, AgentError};
-pub use commands::Entrance;
+pub use commands::SandboxAccess;
 pub use files::{AGENT_PATH, provide_files};
-pub use labels::{Inspected, labels_of};
-pub use machine::{Found, Machine, Order, check_memory};
+pub use labels::{InspectedContainer, labels_of};
+pub use machine::{Machine, SandboxInfo, SandboxSpec, check_memory};
 pub use template::{Template, failing_templates};
 
 /// The agent: a statically linked binary for this architecture.
-pub const AGENT_PROGRAM: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/agent"));
+pub const AGENT_BINARY: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/agent"));
 
 /// The other nodes.
 pub trait Peers: Send + Sync + 'static {
@@ -75,7 +75,7 @@ pub struct Parts {
     /// The clock.
     pub clock: Arc<dyn Clock>,
     /// Encrypts the tokens.
-    pub sealing: Sealing,
+    pub encryption: Encryption,
     /// The containers of this node.
     pub machine: Arc<dyn Machine>,
     /// The other nodes.
@@ -86,7 +86,7 @@ pub struct Parts {
 #[derive(Clone)]
 pub struct Sandboxes {
     parts: Arc<Parts>,
-    keeper: Arc<keeper::Keeper>,
+    manager: Arc<manager::ContainerManager>,
     admission: admission::Admission,
     /// Anyone can request an unknown ID, so only one such request at a time queries the leader.
     catch_ups: Arc<Semaphore>,
@@ -97,7 +97,7 @@ impl Sandboxes {
     pub fn new(parts: Parts) -> Sandboxes {
         let parts = Arc::new(parts);
         Sandboxes {
-            keeper: keeper::Keeper::new(Arc::clone(&parts)),
+            manager: manager::ContainerManager::new(Arc::clone(&parts)),
             admission: Default::default(),
             catch_ups: Arc::new(Semaphore::new(1)),
             parts,

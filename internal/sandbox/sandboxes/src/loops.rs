@@ -8,15 +8,15 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use jaco_state::{Leadership, WatchFrom, Watcher, commit};
-use jaco_types::{Deployment, Part, SANDBOX_RELAY_PORT, Sandbox};
+use jaco_types::{Component, Deployment, SANDBOX_RELAY_PORT, Sandbox};
 use tokio::time::sleep;
 
 use crate::{Sandboxes, records, relay};
 
 /// The loops must poll, because deadlines, leader changes and node state changes do not wake them.
-const TICK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The delay after a Docker or listener failure, and the interval between network checks.
-const SLOW_TICK: Duration = Duration::from_secs(2);
+const SLOW_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 impl Sandboxes {
     /// Maintains the pools, terminates sandboxes, and relays connections for other nodes. Never returns. Containers
@@ -30,98 +30,98 @@ impl Sandboxes {
         }
         tokio::join!(
             self.follow_engine(),
-            self.tend_containers(),
-            self.tend_records(),
-            self.tend_networks(),
+            self.reconcile_containers(),
+            self.reconcile_records(),
+            self.reconcile_networks(),
             self.relay()
         );
     }
 
     /// Returns why this node cannot start sandboxes, by template key.
     pub fn failures(&self) -> BTreeMap<String, String> {
-        self.keeper.failures()
+        self.manager.failures()
     }
 
     fn are_in_use(&self) -> bool {
         let view = self.parts.store.view();
         let mut specs = view.list::<Deployment>().filter_map(|deployment| view.active_spec(&deployment.name));
-        self.keeper.container_count() > 0
+        self.manager.container_count() > 0
             || view.count::<Sandbox>() > 0
             || specs.any(|spec| spec.sandbox_templates().next().is_some())
     }
 
     /// Waits for a record change, or for `interval` while there are sandboxes or templates.
-    async fn pause(&self, watcher: &mut Watcher, tick: Duration) {
+    async fn wait_for_change(&self, watcher: &mut Watcher, interval: Duration) {
         tokio::select! {
             () = changed(watcher) => {}
-            () = sleep(tick), if self.are_in_use() => {}
+            () = sleep(interval), if self.are_in_use() => {}
         }
     }
 
     async fn follow_engine(&self) {
         loop {
-            let mut endings = self.parts.machine.endings();
-            if let Err(error) = self.keeper.list().await {
+            let mut exits = self.parts.machine.exits();
+            if let Err(error) = self.manager.list().await {
                 tracing::debug!(%error, "cannot list sandbox containers");
             } else {
                 let follow = async {
-                    while let Some(container) = endings.next().await {
-                        self.keeper.note_end(&container);
+                    while let Some(container) = exits.next().await {
+                        self.manager.record_exit(&container);
                     }
                 };
                 tokio::select! {
                     () = follow => {}
-                    () = self.keeper.needs_listing.notified() => {}
+                    () = self.manager.needs_listing.notified() => {}
                 }
             }
-            sleep(SLOW_TICK).await;
+            sleep(SLOW_POLL_INTERVAL).await;
         }
     }
 
-    async fn tend_containers(&self) {
+    async fn reconcile_containers(&self) {
         let mut watcher = self.parts.store.watch(WatchFrom::Now);
         loop {
-            self.keeper.tend();
+            self.manager.reconcile();
             tokio::select! {
-                () = self.pause(&mut watcher, TICK) => {}
-                () = self.keeper.changed.notified() => {}
+                () = self.wait_for_change(&mut watcher, POLL_INTERVAL) => {}
+                () = self.manager.changed.notified() => {}
             }
         }
     }
 
-    async fn tend_records(&self) {
+    async fn reconcile_records(&self) {
         let store = &self.parts.store;
         let mut watcher = store.watch(WatchFrom::Now);
         loop {
-            self.keeper.judge_leftovers().await;
+            self.manager.expire_leftovers().await;
             let expiry = match store.leadership() {
                 Leadership::Leader { term } => records::expire(&store.view(), term, self.parts.clock.now_ms()),
                 Leadership::Follower { .. } => None,
             };
-            for transaction in expiry.into_iter().chain([self.keeper.report()]).filter(|one| !one.is_empty()) {
+            for transaction in expiry.into_iter().chain([self.manager.report_exited()]).filter(|one| !one.is_empty()) {
                 if let Err(error) = commit(store, transaction).await {
                     tracing::debug!(%error, "cannot record terminated sandboxes yet");
                 }
             }
-            self.pause(&mut watcher, TICK).await;
+            self.wait_for_change(&mut watcher, POLL_INTERVAL).await;
         }
     }
 
-    async fn tend_networks(&self) {
+    async fn reconcile_networks(&self) {
         let mut watcher = self.parts.store.watch(WatchFrom::Now);
-        let mut tended_for = None;
+        let mut reconciled_for = None;
         loop {
-            let needed = self.keeper.needed_networks().map(|needed| (needed, self.keeper.container_count()));
-            if needed != tended_for
+            let needed = self.manager.needed_networks().map(|needed| (needed, self.manager.container_count()));
+            if needed != reconciled_for
                 && let Some((kept, _)) = &needed
                 && self.parts.machine.remove_networks(kept).await.is_ok()
             {
-                tended_for.clone_from(&needed);
+                reconciled_for.clone_from(&needed);
             }
-            if needed.is_some() && needed == tended_for && !self.are_in_use() {
+            if needed.is_some() && needed == reconciled_for && !self.are_in_use() {
                 changed(&mut watcher).await;
             }
-            sleep(SLOW_TICK).await;
+            sleep(SLOW_POLL_INTERVAL).await;
         }
     }
 
@@ -133,19 +133,19 @@ impl Sandboxes {
         };
         loop {
             let Some(address) = wanted() else {
-                self.pause(&mut watcher, TICK).await;
+                self.wait_for_change(&mut watcher, POLL_INTERVAL).await;
                 continue;
             };
             let is_outdated = async {
                 while wanted() == Some(address) {
-                    sleep(SLOW_TICK).await;
+                    sleep(SLOW_POLL_INTERVAL).await;
                 }
             };
             tokio::select! {
                 () = is_outdated => {}
-                Err(error) = async { relay::serve(relay::listen(address)?, &self.keeper).await } => {
+                Err(error) = async { relay::serve(relay::listen(address)?, &self.manager).await } => {
                     tracing::warn!(%error, port = SANDBOX_RELAY_PORT, "other nodes cannot reach the sandboxes on this node");
-                    sleep(SLOW_TICK).await;
+                    sleep(SLOW_POLL_INTERVAL).await;
                 }
             }
         }
@@ -154,7 +154,7 @@ impl Sandboxes {
 
 async fn changed(watcher: &mut Watcher) {
     while let Some(event) = watcher.next().await {
-        if event.wakes(Part::Sandboxes) {
+        if event.wakes(Component::Sandboxes) {
             return;
         }
     }

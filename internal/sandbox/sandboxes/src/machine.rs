@@ -12,11 +12,11 @@ use crate::template::Template;
 
 /// No sandbox starts on a node with less available memory. Memory limits are not reserved, because most sandboxes use
 /// little of theirs.
-const LEAST_FREE_BYTES: u64 = 256 << 20;
+const MIN_FREE_BYTES: u64 = 256 << 20;
 
 /// A container to start.
 #[derive(Debug, Clone)]
-pub struct Order {
+pub struct SandboxSpec {
     /// The sandbox ID.
     pub id: SandboxId,
     /// The UID, which is unique among the node's sandboxes, because the kernel enforces many limits per user.
@@ -27,7 +27,7 @@ pub struct Order {
 
 /// An existing sandbox container.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Found {
+pub struct SandboxInfo {
     /// The sandbox ID.
     pub id: SandboxId,
     /// The Docker container ID.
@@ -49,15 +49,15 @@ pub trait Machine: Send + Sync + 'static {
     /// Checks that Docker has the template's runtime, and pulls its image.
     fn prepare<'a>(&'a self, template: &'a Template) -> BoxFuture<'a, Result<(), UserError>>;
     /// Starts an isolated container that runs the agent.
-    fn start<'a>(&'a self, order: &'a Order) -> BoxFuture<'a, Result<Found, UserError>>;
+    fn start<'a>(&'a self, spec: &'a SandboxSpec) -> BoxFuture<'a, Result<SandboxInfo, UserError>>;
     /// Returns the last output of an exited container, or `None` while it is running.
-    fn why_ended<'a>(&'a self, container: &'a str) -> BoxFuture<'a, Option<String>>;
+    fn exit_reason<'a>(&'a self, container: &'a str) -> BoxFuture<'a, Option<String>>;
     /// Stops and removes a container, after its log has been stored.
-    fn remove<'a>(&'a self, found: &'a Found) -> BoxFuture<'a, Result<(), UserError>>;
+    fn remove<'a>(&'a self, info: &'a SandboxInfo) -> BoxFuture<'a, Result<(), UserError>>;
     /// Lists all sandbox containers.
-    fn list(&self) -> BoxFuture<'_, Result<Vec<Found>, UserError>>;
+    fn list(&self) -> BoxFuture<'_, Result<Vec<SandboxInfo>, UserError>>;
     /// Streams the Docker IDs of containers as they exit. The stream ends when an exit may have been missed.
-    fn endings(&self) -> BoxStream<'_, String>;
+    fn exits(&self) -> BoxStream<'_, String>;
     /// Removes the networks without containers, except those of these egress types.
     fn remove_networks<'a>(&'a self, kept: &'a BTreeSet<Egress>) -> BoxFuture<'a, Result<(), UserError>>;
     /// Sets the sandboxes whose output is stored.
@@ -70,8 +70,8 @@ pub trait Machine: Send + Sync + 'static {
 /// `sandbox_unavailable`.
 pub fn check_memory(free_bytes: Option<u64>) -> Result<(), UserError> {
     let Some(free_bytes) = free_bytes else { return Ok(()) };
-    if free_bytes < LEAST_FREE_BYTES {
-        return Err(Unavailable::ShortOfMemory { free_bytes }.into());
+    if free_bytes < MIN_FREE_BYTES {
+        return Err(Unavailable::InsufficientMemory { free_bytes }.into());
     }
     Ok(())
 }

@@ -11,33 +11,33 @@ use jaco_types::{
 };
 use sha2::{Digest, Sha256};
 
-use crate::error::{Refusal, Unavailable};
+use crate::error::{RequestError, Unavailable};
 use crate::template::Template;
 
 /// The maximum number of records in the cluster. A lookup by ID scans all of them.
-const MOST_RECORDS: usize = 5_000;
-const MOST_METADATA_BYTES: usize = 2 * 1024;
-const MOST_VARIABLES_BYTES: usize = 128 * 1024;
+const MAX_RECORDS: usize = 5_000;
+const MAX_METADATA_BYTES: usize = 2 * 1024;
+const MAX_ENV_BYTES: usize = 128 * 1024;
 /// The maximum number of records that the leader deletes in one transaction.
-const DELETIONS_AT_ONCE: usize = 500;
+const MAX_DELETIONS_PER_TRANSACTION: usize = 500;
 
 pub(crate) fn by_id<'a>(view: &'a View, id: &str) -> Option<&'a Sandbox> {
     view.list::<Sandbox>().find(|sandbox| sandbox.id.as_str() == id)
 }
 
 /// Returns whether the sandbox is visible to this caller.
-pub(crate) fn is_visible(sandbox: &Sandbox, by: &Requester, now_ms: u64) -> bool {
-    let may_see = by.rights.role != Role::Sandbox || sandbox.owner == by.identity;
-    may_see && by.deployments.allows(&sandbox.deployment) && now_ms < sandbox.expires_at_ms
+pub(crate) fn is_visible(sandbox: &Sandbox, requester: &Requester, now_ms: u64) -> bool {
+    let may_see = requester.permissions.role != Role::Sandbox || sandbox.owner == requester.identity;
+    may_see && requester.deployments.allows(&sandbox.deployment) && now_ms < sandbox.expires_at_ms
 }
 
-pub(crate) fn find<'a>(view: &'a View, by: &Requester, id: &str, now_ms: u64) -> Result<&'a Sandbox, UserError> {
+pub(crate) fn find<'a>(view: &'a View, requester: &Requester, id: &str, now_ms: u64) -> Result<&'a Sandbox, UserError> {
     by_id(view, id)
-        .filter(|sandbox| is_visible(sandbox, by, now_ms))
-        .ok_or_else(|| Refusal::NotFound(id.to_owned()).into())
+        .filter(|sandbox| is_visible(sandbox, requester, now_ms))
+        .ok_or_else(|| RequestError::NotFound(id.to_owned()).into())
 }
 
-pub(crate) fn check_runs(sandbox: &Sandbox) -> Result<(), UserError> {
+pub(crate) fn check_running(sandbox: &Sandbox) -> Result<(), UserError> {
     let Some(reason) = &sandbox.stopped else { return Ok(()) };
     Err(Unavailable::Stopped { id: sandbox.id.clone(), reason: reason.clone() }.into())
 }
@@ -47,43 +47,43 @@ pub(crate) fn check_runs(sandbox: &Sandbox) -> Result<(), UserError> {
 pub(crate) fn check_request(
     request: &v1::CreateSandboxRequest,
     template: &Template,
-    by: &Requester,
-) -> Result<(String, u64), Refusal> {
+    requester: &Requester,
+) -> Result<(String, u64), RequestError> {
     let variables = request.variables.iter().flat_map(|variables| &variables.values);
     let bytes = |(name, value): (&String, &String)| name.len() + value.len() + 8;
     let sizes: [(_, usize, _); 2] = [
-        ("metadata", request.metadata.iter().map(bytes).sum(), MOST_METADATA_BYTES),
-        ("variables", variables.clone().map(bytes).sum(), MOST_VARIABLES_BYTES),
+        ("metadata", request.metadata.iter().map(bytes).sum(), MAX_METADATA_BYTES),
+        ("variables", variables.clone().map(bytes).sum(), MAX_ENV_BYTES),
     ];
     if let Some((field, _, limit)) = sizes.into_iter().find(|(_, size, limit)| size > limit) {
-        return Err(Refusal::TooLarge { field, limit });
+        return Err(RequestError::TooLarge { field, limit });
     }
-    let is_wrong =
+    let is_invalid =
         |(name, value): &(&String, &String)| name.is_empty() || name.contains(['=', '\0']) || value.contains('\0');
-    if variables.clone().any(|variable| is_wrong(&variable)) {
-        return Err(Refusal::InvalidVariable);
+    if variables.clone().any(|variable| is_invalid(&variable)) {
+        return Err(RequestError::InvalidVariable);
     }
     let ttl_ms = request.ttl_ms.unwrap_or(template.settings.ttl_ms);
-    check_life(ttl_ms, ttl_ms, &template.settings)?;
-    Ok((owner(&request.owner, by)?, ttl_ms))
+    check_ttl(ttl_ms, ttl_ms, &template.settings)?;
+    Ok((owner(&request.owner, requester)?, ttl_ms))
 }
 
 /// Returns `None` for a request without an idempotency key. Requests with different isolation settings hash
 /// differently, even with the same key.
-pub(crate) fn request_hash(request: &v1::CreateSandboxRequest, by: &Requester) -> Option<u64> {
+pub(crate) fn request_hash(request: &v1::CreateSandboxRequest, requester: &Requester) -> Option<u64> {
     if request.idempotency_key.is_empty() {
         return None;
     }
     let digest = Sha256::digest(format!(
         "{} {} {} {}",
-        by.identity, request.is_private, request.is_offline, request.idempotency_key
+        requester.identity, request.is_private, request.is_offline, request.idempotency_key
     ));
     digest.first_chunk().copied().map(u64::from_be_bytes)
 }
 
 /// Returns the running sandbox that an earlier attempt of the same request created, among the records with this key
 /// prefix.
-pub(crate) fn made_by_request<'a>(
+pub(crate) fn find_by_request_hash<'a>(
     view: &'a View,
     prefix: &'a str,
     hash: Option<u64>,
@@ -93,46 +93,47 @@ pub(crate) fn made_by_request<'a>(
     view.list_prefix::<Sandbox>(prefix).find(|sandbox| sandbox.request_hash == Some(hash) && sandbox.is_live(now_ms))
 }
 
-fn owner(named: &str, by: &Requester) -> Result<String, Refusal> {
-    if named.is_empty() || named == by.identity {
-        return Ok(by.identity.clone());
+fn owner(named: &str, requester: &Requester) -> Result<String, RequestError> {
+    if named.is_empty() || named == requester.identity {
+        return Ok(requester.identity.clone());
     }
-    if !by.rights.role.allows(Role::Deployer) {
-        return Err(Refusal::OtherOwnerDenied { identity: by.identity.clone() });
+    if !requester.permissions.role.allows(Role::Deployer) {
+        return Err(RequestError::OtherOwnerDenied { identity: requester.identity.clone() });
     }
-    let name = OperatorName::new(named).map_err(|problem| Refusal::InvalidOwner { rule: problem.rule.to_string() })?;
+    let name =
+        OperatorName::new(named).map_err(|problem| RequestError::InvalidOwner { rule: problem.rule.to_string() })?;
     Ok(name.into())
 }
 
-fn check_life(ttl_ms: u64, whole_ms: u64, settings: &SandboxTemplate) -> Result<(), Refusal> {
-    if ttl_ms > 0 && whole_ms <= settings.max_ttl_ms {
+fn check_ttl(ttl_ms: u64, lifetime_ms: u64, settings: &SandboxTemplate) -> Result<(), RequestError> {
+    if ttl_ms > 0 && lifetime_ms <= settings.max_ttl_ms {
         return Ok(());
     }
-    Err(Refusal::InvalidLife { longest: Duration::from_millis(settings.max_ttl_ms) })
+    Err(RequestError::InvalidTtl { max_ttl: Duration::from_millis(settings.max_ttl_ms) })
 }
 
 /// Returns the slots that this owner's next sandbox may use. The list is never empty.
-pub(crate) fn free_slots(view: &View, template: &Template, owner: &str, now_ms: u64) -> Result<Vec<u32>, Refusal> {
+pub(crate) fn free_slots(view: &View, template: &Template, owner: &str, now_ms: u64) -> Result<Vec<u32>, RequestError> {
     let prefix = Sandbox::prefix_of(&template.deployment, &template.name, owner);
     let limit = template.settings.max_per_owner;
     // After the limit is lowered, some sandboxes have slots above it.
     let live = view.list_prefix::<Sandbox>(&prefix).filter(|sandbox| sandbox.is_live(now_ms)).count();
-    let room = (limit as usize).saturating_sub(live);
-    if room == 0 {
-        return Err(Refusal::OwnerIsFull {
+    let capacity = (limit as usize).saturating_sub(live);
+    if capacity == 0 {
+        return Err(RequestError::OwnerLimitReached {
             owner: owner.to_owned(),
             live,
             template: template.key(),
             limit: limit as usize,
         });
     }
-    if view.count::<Sandbox>() >= MOST_RECORDS {
-        return Err(Refusal::ClusterIsFull { limit: MOST_RECORDS });
+    if view.count::<Sandbox>() >= MAX_RECORDS {
+        return Err(RequestError::ClusterLimitReached { limit: MAX_RECORDS });
     }
-    let holder = |slot: &u32| view.get::<Sandbox>(&format!("{prefix}{slot}"));
-    let empty = (0..limit).filter(|slot| holder(slot).is_none());
-    let ended = (0..limit).filter(|slot| holder(slot).is_some_and(|sandbox| !sandbox.is_live(now_ms)));
-    Ok(empty.chain(ended).take(room).collect())
+    let occupant = |slot: &u32| view.get::<Sandbox>(&format!("{prefix}{slot}"));
+    let empty = (0..limit).filter(|slot| occupant(slot).is_none());
+    let terminated = (0..limit).filter(|slot| occupant(slot).is_some_and(|sandbox| !sandbox.is_live(now_ms)));
+    Ok(empty.chain(terminated).take(capacity).collect())
 }
 
 /// Chooses the slot for a new sandbox. A terminated sandbox's slot is used only if no other is free, because its record
@@ -148,7 +149,7 @@ pub(crate) fn choose_slot(
     owner: &str,
     request_hash: Option<u64>,
     now_ms: u64,
-) -> Result<u32, Refusal> {
+) -> Result<u32, RequestError> {
     let free = BTreeSet::from_iter(free_slots(view, template, owner, now_ms)?);
     let prefix = Sandbox::prefix_of(&template.deployment, &template.name, owner);
     let limit = template.settings.max_per_owner;
@@ -174,14 +175,14 @@ pub(crate) fn extended(
     request: &v1::ExtendSandboxRequest,
     now_ms: u64,
 ) -> Result<Sandbox, UserError> {
-    check_runs(sandbox)?;
+    check_running(sandbox)?;
     let settings = settings_of(view, sandbox).unwrap_or_default();
     let wanted_ms = now_ms.saturating_add(request.ttl_ms);
     let expires_at_ms = if request.never_shortens {
         // Such a caller only wants to connect, which must work until the sandbox expires.
         wanted_ms.min(sandbox.created_at_ms.saturating_add(settings.max_ttl_ms)).max(sandbox.expires_at_ms)
     } else {
-        check_life(request.ttl_ms, wanted_ms.saturating_sub(sandbox.created_at_ms), &settings)?;
+        check_ttl(request.ttl_ms, wanted_ms.saturating_sub(sandbox.created_at_ms), &settings)?;
         wanted_ms
     };
     Ok(Sandbox { expires_at_ms, ..sandbox.clone() })
@@ -208,7 +209,7 @@ pub(crate) fn delete(transaction: &mut Transaction, view: &View, sandbox: &Sandb
 /// Returns the leader's transaction that deletes the records that have expired, or whose deployment, node or creator is
 /// gone.
 pub(crate) fn expire(view: &View, term: u64, now_ms: u64) -> Option<Transaction> {
-    let is_over = |sandbox: &&Sandbox| {
+    let should_delete = |sandbox: &&Sandbox| {
         let has_expired = now_ms >= sandbox.expires_at_ms;
         let is_orphan = view.get::<Deployment>(sandbox.deployment.as_str()).is_none()
             || view.get::<Node>(&sandbox.node.to_string()).is_none();
@@ -216,7 +217,7 @@ pub(crate) fn expire(view: &View, term: u64, now_ms: u64) -> Option<Transaction>
         has_expired || is_orphan || is_revoked
     };
     let mut transaction = Transaction::new(Actor::System);
-    for sandbox in view.list::<Sandbox>().filter(is_over).take(DELETIONS_AT_ONCE) {
+    for sandbox in view.list::<Sandbox>().filter(should_delete).take(MAX_DELETIONS_PER_TRANSACTION) {
         delete(&mut transaction, view, sandbox);
     }
     if transaction.is_empty() {

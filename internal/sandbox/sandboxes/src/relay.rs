@@ -18,34 +18,34 @@ use tokio::time::timeout;
 use crate::agent::{Agent, AgentError};
 use crate::describe;
 use crate::error::Unavailable;
-use crate::keeper::Keeper;
+use crate::manager::ContainerManager;
 
-const OPEN_LIMIT: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) fn address_of(view: &View, node: NodeId) -> Option<Ipv4Addr> {
     view.on_node::<MeshPeer>(node).next().map(|peer| peer.address)
 }
 
-pub(crate) fn silent_node(view: &View, sandbox: &Sandbox, state: &str) -> UserError {
+pub(crate) fn node_unresponsive(view: &View, sandbox: &Sandbox, state: &str) -> UserError {
     let host = describe::host(view, sandbox);
-    Unavailable::SilentNode { id: sandbox.id.clone(), host, state: state.to_owned() }.into()
+    Unavailable::NodeUnresponsive { id: sandbox.id.clone(), host, state: state.to_owned() }.into()
 }
 
 /// Connects to the agent of a sandbox on another node.
 pub(crate) async fn connect(view: &View, sandbox: &Sandbox) -> Result<Agent, UserError> {
-    let silent = |state| silent_node(view, sandbox, state);
+    let unresponsive = |state| node_unresponsive(view, sandbox, state);
     if describe::is_on_dead_node(view, sandbox) {
-        return Err(silent("is down"));
+        return Err(unresponsive("is down"));
     }
-    let address = address_of(view, sandbox.node).ok_or_else(|| silent("is down"))?;
+    let address = address_of(view, sandbox.node).ok_or_else(|| unresponsive("is down"))?;
     let open = async {
         let mut agent = Agent::new(TcpStream::connect((address, SANDBOX_RELAY_PORT)).await?, None);
         agent.send(&sandbox.id.to_string()).await?;
         agent.send(&view.index()).await?;
         agent.reply().await.map(|_done| agent)
     };
-    match timeout(OPEN_LIMIT, open).await {
-        Ok(Err(AgentError::Broken(_))) | Err(_) => Err(silent("is not responding through the mesh")),
+    match timeout(CONNECT_TIMEOUT, open).await {
+        Ok(Err(AgentError::Broken(_))) | Err(_) => Err(unresponsive("is not responding through the mesh")),
         Ok(opened) => Ok(opened?),
     }
 }
@@ -60,19 +60,20 @@ pub(crate) fn listen(address: Ipv4Addr) -> io::Result<TcpListener> {
 }
 
 /// Returns only on a listener error.
-pub(crate) async fn serve(listener: TcpListener, keeper: &Arc<Keeper>) -> io::Result<()> {
+pub(crate) async fn serve(listener: TcpListener, manager: &Arc<ContainerManager>) -> io::Result<()> {
     let mut relays = JoinSet::new();
     loop {
         let (stream, _) = listener.accept().await?;
         while relays.try_join_next().is_some() {}
-        relays.spawn(relay(Agent::new(stream, None), Arc::clone(keeper)));
+        relays.spawn(relay(Agent::new(stream, None), Arc::clone(manager)));
     }
 }
 
-async fn relay(mut node: Agent, keeper: Arc<Keeper>) -> Option<()> {
-    let wish = async { Some((SandboxId::new(node.receive::<String>().await.ok()?).ok()?, node.receive().await.ok()?)) };
-    let (id, index) = timeout(OPEN_LIMIT, wish).await.ok()??;
-    let agent = match keeper.connect(&id, index).await {
+async fn relay(mut node: Agent, manager: Arc<ContainerManager>) -> Option<()> {
+    let read_target =
+        async { Some((SandboxId::new(node.receive::<String>().await.ok()?).ok()?, node.receive().await.ok()?)) };
+    let (id, index) = timeout(CONNECT_TIMEOUT, read_target).await.ok()??;
+    let agent = match manager.connect(&id, index).await {
         Ok(agent) => agent,
         Err(error) => {
             let failure = if error.code == ErrorCode::RequestTooLarge { Failure::Busy } else { Failure::Other };

@@ -9,7 +9,7 @@ use jaco_types::{
     SandboxTemplate, ServiceName, ServiceSpec, SpecHash,
 };
 
-use crate::error::Refusal;
+use crate::error::RequestError;
 
 /// A sandbox template as defined in one revision.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -50,20 +50,20 @@ impl Template {
     /// Finds the template that a caller specified. An empty `deployment` or `name` matches any.
     pub(crate) fn find(
         view: &View,
-        limit: &DeploymentLimit,
+        scope: &DeploymentLimit,
         deployment: &str,
         name: &str,
-    ) -> Result<Template, Refusal> {
+    ) -> Result<Template, RequestError> {
         let mut known = Template::all(view);
-        known.retain(|template| limit.allows(&template.deployment));
+        known.retain(|template| scope.allows(&template.deployment));
         known.retain(|template| deployment.is_empty() || template.deployment.as_str() == deployment);
         let keys = |templates: &[Template]| Vec::from_iter(templates.iter().map(Template::key));
         let named =
             Vec::from_iter(known.iter().filter(|known| name.is_empty() || known.name.as_str() == name).cloned());
         match named.as_slice() {
             [only] => Ok(only.clone()),
-            [] => Err(Refusal::NoTemplate { name: name.to_owned(), known: keys(&known) }),
-            several => Err(Refusal::SeveralTemplates(keys(several))),
+            [] => Err(RequestError::NoTemplate { name: name.to_owned(), known: keys(&known) }),
+            several => Err(RequestError::SeveralTemplates(keys(several))),
         }
     }
 
@@ -81,19 +81,19 @@ impl Template {
     }
 
     /// Returns whether the two templates' containers are interchangeable, ignoring revisions, counts and TTLs.
-    pub(crate) fn is_like(&self, other: &Template) -> bool {
-        let of_container = |template: &Template| SandboxTemplate {
+    pub(crate) fn is_interchangeable(&self, other: &Template) -> bool {
+        let container_settings = |template: &Template| SandboxTemplate {
             pool: 0,
             max_per_owner: 0,
             ttl_ms: 0,
             max_ttl_ms: 0,
             ..template.settings.clone()
         };
-        self.has_service_of(other) && of_container(self) == of_container(other)
+        self.has_same_service(other) && container_settings(self) == container_settings(other)
     }
 
     /// Returns whether both templates have the same image and runtime.
-    pub(crate) fn has_service_of(&self, other: &Template) -> bool {
+    pub(crate) fn has_same_service(&self, other: &Template) -> bool {
         (&self.deployment, &self.name, &self.hash) == (&other.deployment, &other.name, &other.hash)
             && self.settings.runtime == other.settings.runtime
     }
@@ -101,9 +101,9 @@ impl Template {
     pub(crate) fn may_start_on(&self, view: &View, node: &Node) -> bool {
         let key = node.id.to_string();
         let is_ready = view.get::<NodeStatus>(&key).is_some_and(|status| status.state == NodeState::Ready);
-        let takes_work = view.get::<NodeSchedulability>(&key).is_none_or(|record| record.schedulable);
+        let is_schedulable = view.get::<NodeSchedulability>(&key).is_none_or(|record| record.schedulable);
         let fits = self.service(view).is_some_and(|service| service.node_rules.unmet_by(node).is_none());
-        is_ready && takes_work && fits && !self.is_stopped(view)
+        is_ready && is_schedulable && fits && !self.is_stopped(view)
     }
 
     /// Returns the nodes to try, in order: healthy nodes first, then those with the fewest sandboxes, with `own`
@@ -121,11 +121,11 @@ impl Template {
 
 /// Returns the templates that no node can start, each with a reason. A node that has not reported is assumed to be able
 /// to start them.
-pub fn failing_templates(view: &View, vitals: &BTreeMap<NodeId, v1::Vitals>) -> Vec<(Template, String)> {
+pub fn failing_templates(view: &View, node_health: &BTreeMap<NodeId, v1::Vitals>) -> Vec<(Template, String)> {
     let reason = |template: &Template| {
         let nodes = view.list::<Node>().filter(|node| template.may_start_on(view, node));
         let failure = |node: &Node| {
-            Some(format!("{}: {}", node.hostname, vitals.get(&node.id)?.failing_templates.get(&template.key())?))
+            Some(format!("{}: {}", node.hostname, node_health.get(&node.id)?.failing_templates.get(&template.key())?))
         };
         let failures: Vec<String> = nodes.map(failure).collect::<Option<_>>()?;
         Some(failures.into_iter().next().unwrap_or_else(|| NO_NODE.to_owned()))

@@ -1,3 +1,3 @@
 mod agent;
-mod life;
+mod lifecycle;
 mod rig;

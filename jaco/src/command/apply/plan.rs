@@ -6,7 +6,7 @@ use jaco_proto::v1::{ApplyRequest, ApplyResponse, ComposeData, ComposeVolume, Ne
 use jaco_types::UserError;
 
 use super::older_daemons;
-use crate::command::NORMAL;
+use crate::command::NORMAL_TIMEOUT;
 use crate::files::upload::Upload;
 use crate::invocation::Invocation;
 
@@ -33,7 +33,7 @@ impl Plan {
         if has_work || older_daemons::needs_check(request) {
             // A dry run that only checks the daemon's version need not query the registries.
             let dry_run = ApplyRequest { dry_run: true, pull: request.pull && has_work, ..request.clone() };
-            response = older_daemons::check(request, client.apply(dry_run, invocation.deadline(NORMAL)).await)?;
+            response = older_daemons::check(request, client.apply(dry_run, invocation.deadline(NORMAL_TIMEOUT)).await)?;
         }
         Ok(Plan { builds: response.needed_builds, upload, copies: response.compose_volumes })
     }

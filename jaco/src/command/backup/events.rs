@@ -15,20 +15,20 @@ use crate::view::repository::Report;
 
 /// Selects the progress reports to show on the single progress line.
 #[derive(Default)]
-struct Line {
+struct ProgressLine {
     /// The latest activity that each subject reported.
-    doings: BTreeMap<String, String>,
+    activities: BTreeMap<String, String>,
     /// The subject currently shown.
     subject: String,
     /// That subject's byte count, as displayed.
     amount: String,
 }
 
-impl Line {
+impl ProgressLine {
     /// Returns whether to show a report. Several nodes report concurrently, so the line stays with one until another
     /// starts a new activity.
-    fn takes(&mut self, Progress { subject, doing, bytes }: &Progress) -> bool {
-        let is_new = self.doings.insert(subject.clone(), doing.clone()).as_ref() != Some(doing);
+    fn should_show(&mut self, Progress { subject, doing, bytes }: &Progress) -> bool {
+        let is_new = self.activities.insert(subject.clone(), doing.clone()).as_ref() != Some(doing);
         let amount = size_text(*bytes);
         // If the output cannot be redrawn, the meter would otherwise repeat the same line every few seconds.
         let has_advanced = *subject == self.subject && amount != self.amount;
@@ -50,7 +50,7 @@ pub async fn follow(
     mut other: impl FnMut(Event),
 ) -> Result<Done, UserError> {
     let mut meter = Meter::new(name, invocation);
-    let mut line = Line::default();
+    let mut line = ProgressLine::default();
     loop {
         let next = events.next().await?;
         let ended = || {
@@ -61,7 +61,7 @@ pub async fn follow(
         };
         match next.ok_or_else(ended)?.event {
             Some(Event::Progress(progress)) => {
-                if !line.takes(&progress) {
+                if !line.should_show(&progress) {
                     continue;
                 }
                 meter.show(&format!("{}: {}", progress.subject, progress.doing), progress.bytes);
@@ -94,7 +94,7 @@ mod tests {
 
     #[test]
     fn a_report_is_shown_only_if_it_changes_the_line() {
-        let mut line = Line::default();
+        let mut line = ProgressLine::default();
         for (subject, doing, bytes, is_shown) in [
             ("shop on a", "sending", 0, true),
             ("shop on a", "sending", 0, false),
@@ -105,7 +105,7 @@ mod tests {
             ("shop on b", "sending", 90_000_000, true),
         ] {
             let report = Progress { subject: subject.into(), doing: doing.into(), bytes };
-            assert_eq!(line.takes(&report), is_shown, "{report:?}");
+            assert_eq!(line.should_show(&report), is_shown, "{report:?}");
         }
     }
 }

@@ -11,9 +11,9 @@ use jaco_proto::v1::ExportImageRequest;
 use jaco_proto::v1::exported_piece::Piece;
 use jaco_types::UserError;
 
-use crate::command::NORMAL;
+use crate::command::NORMAL_TIMEOUT;
 use crate::private_file;
-use crate::transfer::local;
+use crate::transfer::local_error;
 
 /// Writes the image's blobs that are not already among the `saved` images, and returns the file names of all its blobs.
 pub(super) async fn save(
@@ -22,33 +22,33 @@ pub(super) async fn save(
     set: &Path,
     saved: &[SavedImage],
 ) -> Result<Vec<String>, UserError> {
-    let folder = set.join(IMAGES);
-    private_file::make_directory(&folder)?;
+    let dir = set.join(IMAGES);
+    private_file::create_directory(&dir)?;
     let known = Vec::from_iter(saved.iter().flat_map(|image| &image.blobs).map(|name| format!("sha256:{name}")));
     let request = ExportImageRequest { digest: digest.to_owned(), known: known.clone() };
-    let mut pieces = client.image_export(request, Deadline::after(NORMAL)).await?;
+    let mut chunks = client.image_export(request, Deadline::after(NORMAL_TIMEOUT)).await?;
     let mut names = Vec::new();
     let mut open = None::<Blob>;
-    while let Some(message) = pieces.next().await? {
+    while let Some(message) = chunks.next().await? {
         match message.piece {
             Some(Piece::Blob(digest)) => {
-                open.take().map_or(Ok(()), |blob| blob.finish(&folder))?;
+                open.take().map_or(Ok(()), |blob| blob.finish(&dir))?;
                 let name = digest.trim_start_matches("sha256:").to_owned();
                 if !known.contains(&digest) {
-                    let file = AtomicFile::unique_in(&folder, ".tmp").map_err(at_path(&folder)).map_err(local)?;
+                    let file = AtomicFile::unique_in(&dir, ".tmp").map_err(at_path(&dir)).map_err(local_error)?;
                     open = Some(Blob { name: name.clone(), file: Hashing::new(file) });
                 }
                 names.push(name);
             }
             Some(Piece::Data(data)) => {
-                let blob = open.as_mut().ok_or_else(|| local("the node sent data that belongs to no blob"))?;
-                blob.file.write_all(&data).map_err(local)?;
+                let blob = open.as_mut().ok_or_else(|| local_error("the node sent data that belongs to no blob"))?;
+                blob.file.write_all(&data).map_err(local_error)?;
             }
             None => {}
         }
     }
-    open.map_or(Ok(()), |blob| blob.finish(&folder))?;
-    sync_directory(&folder).map_err(local)?;
+    open.map_or(Ok(()), |blob| blob.finish(&dir))?;
+    sync_directory(&dir).map_err(local_error)?;
     Ok(names)
 }
 
@@ -60,10 +60,10 @@ struct Blob {
 impl Blob {
     /// Verifies the blob and stores it. The name comes from the node and is used only if it equals the hash, which
     /// prevents path traversal.
-    fn finish(self, folder: &Path) -> Result<(), UserError> {
+    fn finish(self, dir: &Path) -> Result<(), UserError> {
         if self.file.hex() != self.name {
-            return Err(local("the received data does not match its checksum"));
+            return Err(local_error("the received data does not match its checksum"));
         }
-        self.file.inner.commit(&folder.join(self.name), Durability::File).map_err(local)
+        self.file.inner.commit(&dir.join(self.name), Durability::File).map_err(local_error)
     }
 }

@@ -8,12 +8,12 @@ use jaco_proto::v1::backup_event::Event;
 use jaco_proto::v1::backup_task_request::{Backup, Drill, Prune, Task};
 use jaco_proto::v1::{BackupTaskRequest, InitRepositoryRequest, ListBackupsRequest};
 
+use super::credentials::Login;
 use super::events::{follow, report};
-use super::login::Login;
-use crate::command::NORMAL;
+use crate::command::NORMAL_TIMEOUT;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
-use crate::secret::read_whole;
+use crate::secret::read_file;
 use crate::view::repository::Backups;
 
 /// Arguments of `backup init`.
@@ -40,10 +40,10 @@ pub(super) async fn init(arguments: &Init, invocation: &Invocation<'_>) -> Resul
         address: arguments.address.clone(),
         node: arguments.node.clone().unwrap_or_default(),
         login: Some(arguments.login.read()?),
-        recovery_key: read_whole(&arguments.recovery_key_file)?,
+        recovery_key: read_file(&arguments.recovery_key_file)?,
         anew: arguments.anew,
     };
-    let events = invocation.connect().await?.init_repository(request, invocation.deadline(NORMAL)).await?;
+    let events = invocation.connect().await?.init_repository(request, invocation.deadline(NORMAL_TIMEOUT)).await?;
     report(events, "init", invocation).await?;
     invocation.note("Run `jaco backup status` to see the schedule, or `jaco backup now` to create a backup.");
     Ok(())
@@ -54,7 +54,7 @@ pub(super) async fn now(deployments: &[String], invocation: &Invocation<'_>) -> 
 }
 
 pub(super) async fn verify(recovery_key_file: Option<&Path>, invocation: &Invocation<'_>) -> Result<(), Failure> {
-    let recovery_key = recovery_key_file.map(read_whole).transpose()?;
+    let recovery_key = recovery_key_file.map(read_file).transpose()?;
     if recovery_key.as_ref().is_some_and(String::is_empty) {
         return Err(jaco_types::UserError::new(jaco_types::ErrorCode::Usage, "the recovery key file is empty").into());
     }
@@ -67,13 +67,13 @@ pub(super) async fn prune(invocation: &Invocation<'_>) -> Result<(), Failure> {
 
 async fn run(task: Task, name: &str, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let request = BackupTaskRequest { task: Some(task), identity: String::new() };
-    let events = invocation.connect().await?.run_backup_task(request, invocation.deadline(NORMAL)).await?;
+    let events = invocation.connect().await?.run_backup_task(request, invocation.deadline(NORMAL_TIMEOUT)).await?;
     report(events, name, invocation).await
 }
 
 pub(super) async fn list(deployment: Option<&str>, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let request = ListBackupsRequest { deployment: deployment.unwrap_or_default().to_owned() };
-    let events = invocation.connect().await?.list_backups(request, invocation.deadline(NORMAL)).await?;
+    let events = invocation.connect().await?.list_backups(request, invocation.deadline(NORMAL_TIMEOUT)).await?;
     let mut backups = Vec::new();
     let collect = |event| {
         if let Event::Listed(listed) = event {

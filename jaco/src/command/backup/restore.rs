@@ -8,10 +8,10 @@ use jaco_proto::v1::backup_event::Event;
 use jaco_types::{ErrorCode, UserError};
 
 use super::events::follow;
-use crate::command::NORMAL;
+use crate::command::NORMAL_TIMEOUT;
+use crate::confirmation::confirm;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
-use crate::question::confirm;
 use crate::terminal::{stderr_screen, write_stderr_verbatim};
 use crate::text::{now_ms, parse_time};
 use crate::view::repository::RestorePlan;
@@ -95,7 +95,7 @@ pub async fn call(
     invocation: &Invocation<'_>,
 ) -> Result<RestorePlan, UserError> {
     let shows_plan = !request.dry_run && request.plan.is_empty() && invocation.shows_notes();
-    let events = client.restore_backup(request.clone(), invocation.deadline(NORMAL)).await?;
+    let events = client.restore_backup(request.clone(), invocation.deadline(NORMAL_TIMEOUT)).await?;
     let mut plan = RestorePlan::default();
     let keep_plan = |event| {
         if let Event::Plan(sent) = event {

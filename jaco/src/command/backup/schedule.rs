@@ -18,13 +18,13 @@ use crate::invocation::Invocation;
 use crate::systemd::{property, systemctl};
 use crate::view::facts::{BackupSchedule, NoBackupSchedule};
 use crate::view::simple::Sentence;
-use crate::{private_file, programs};
+use crate::{private_file, subprocess};
 
-const UNITS: &str = "/etc/systemd/system";
+const UNIT_DIRECTORY: &str = "/etc/systemd/system";
 const TIMER: &str = "jaco-backup.timer";
 const SERVICE: &str = "jaco-backup.service";
 /// The unit file line which records that the directory was set up with a [`set::LOCK`] file. systemd ignores `X-` keys.
-const MARKED: &str = "X-DirectoryIsMarked=yes";
+const MARKER_LINE: &str = "X-DirectoryIsMarked=yes";
 
 /// Arguments of `backup schedule`.
 #[derive(Debug, Args)]
@@ -41,7 +41,7 @@ pub(super) struct Arguments {
 
 pub(super) async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
     crate::linux::require("backup schedule")?;
-    invocation.refuse_remote_flags()?;
+    invocation.reject_remote_flags()?;
     if (arguments.off || arguments.sets.dir.is_some()) && !rustix::process::geteuid().is_root() {
         return Err(UserError::new(
             ErrorCode::PermissionDenied,
@@ -53,12 +53,12 @@ pub(super) async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> R
         |error: io::Error| UserError::new(ErrorCode::Usage, format!("cannot update the systemd timer: {error}"));
     if let Some(directory) = &arguments.sets.dir {
         let directory = std::path::absolute(directory).map_err(failed)?;
-        let program = std::env::current_exe().map_err(failed)?;
-        let units = units(&program, &directory, arguments)?;
+        let executable = std::env::current_exe().map_err(failed)?;
+        let units = units(&executable, &directory, arguments)?;
         check_time(&arguments.at).await?;
-        private_file::make_directory(&directory)?;
-        set::check_owners(&program).and_then(|()| set::check_owners(&directory))?;
-        set::mark(&directory)?;
+        private_file::create_directory(&directory)?;
+        set::check_owners(&executable).and_then(|()| set::check_owners(&directory))?;
+        set::open_lock_file(&directory)?;
         let before = installed();
         install(units).await.map_err(failed)?;
         if let Some(Schedule { at, directory, flags, .. }) = before {
@@ -70,7 +70,7 @@ pub(super) async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> R
             invocation
                 .warn("each service is stopped while its volume is copied, unless it has `pre_backup`; see --freeze");
         }
-    } else if arguments.off && Path::new(UNITS).join(TIMER).exists() {
+    } else if arguments.off && Path::new(UNIT_DIRECTORY).join(TIMER).exists() {
         remove().await.map_err(failed)?;
     }
     invocation.printer().show(&describe().await)
@@ -100,11 +100,11 @@ fn invalid(text: String) -> UserError {
 }
 
 /// Returns the names and contents of both units, without side effects.
-fn units(program: &Path, directory: &Path, arguments: &Arguments) -> Result<[(&'static str, String); 2], UserError> {
+fn units(executable: &Path, directory: &Path, arguments: &Arguments) -> Result<[(&'static str, String); 2], UserError> {
     let (Settings { keep, no_volumes, freeze, .. }, at) = (&arguments.sets, &arguments.at);
-    let [program, directory] = [program, directory].map(|path| path.to_string_lossy());
+    let [executable, directory] = [executable, directory].map(|path| path.to_string_lossy());
     let is_special = |character: char| character.is_control() || "\"\\%$\u{fffd}".contains(character);
-    if let Some(text) = [&*program, &*directory, at].into_iter().find(|text| text.contains(is_special)) {
+    if let Some(text) = [&*executable, &*directory, at].into_iter().find(|text| text.contains(is_special)) {
         return Err(invalid(format!("{text:?} contains a character that has a special meaning to systemd")));
     }
     let head = "# Written by `jaco backup schedule`.\n[Unit]\nDescription=JACO backup";
@@ -118,8 +118,8 @@ fn units(program: &Path, directory: &Path, arguments: &Arguments) -> Result<[(&'
     };
     // The unit omits `export`, so that it still works after a rollback to a release without that subcommand.
     let service = format!(
-        "{head}\nAfter=jaco.service\nRequiresMountsFor=\"{directory}\"\n{MARKED}\n\n[Service]\nType=oneshot\n\
-         ExecStart=\"{program}\" backup --dir \"{directory}\" --keep {keep}{volumes}\n\
+        "{head}\nAfter=jaco.service\nRequiresMountsFor=\"{directory}\"\n{MARKER_LINE}\n\n[Service]\nType=oneshot\n\
+         ExecStart=\"{executable}\" backup --dir \"{directory}\" --keep {keep}{volumes}\n\
          # A backup that hangs must not keep the next one from starting.\nTimeoutStartSec=20h\nNoNewPrivileges=yes\n"
     );
     let timer = format!(
@@ -130,7 +130,7 @@ fn units(program: &Path, directory: &Path, arguments: &Arguments) -> Result<[(&'
 
 async fn check_time(at: &str) -> Result<(), UserError> {
     let mut command = Command::new("systemd-analyze");
-    match programs::output(command.args(["calendar", "--", at]), Duration::from_secs(10)).await {
+    match subprocess::output(command.args(["calendar", "--", at]), Duration::from_secs(10)).await {
         Ok(text) if text.contains("never") => Err(invalid(format!("--at {at} would never trigger"))),
         Ok(_) => Ok(()),
         Err(error) => Err(invalid(format!(
@@ -141,7 +141,7 @@ async fn check_time(at: &str) -> Result<(), UserError> {
 
 async fn install(units: [(&str, String); 2]) -> io::Result<()> {
     for (name, text) in units {
-        let path = Path::new(UNITS).join(name);
+        let path = Path::new(UNIT_DIRECTORY).join(name);
         std::fs::write(&path, text).map_err(at_path(&path))?;
     }
     for arguments in [&["daemon-reload"][..], &["enable", TIMER], &["restart", TIMER]] {
@@ -152,7 +152,7 @@ async fn install(units: [(&str, String); 2]) -> io::Result<()> {
 
 async fn remove() -> io::Result<()> {
     systemctl(&["disable", "--now", TIMER]).await?;
-    [TIMER, SERVICE].iter().try_for_each(|name| std::fs::remove_file(Path::new(UNITS).join(name)))?;
+    [TIMER, SERVICE].iter().try_for_each(|name| std::fs::remove_file(Path::new(UNIT_DIRECTORY).join(name)))?;
     systemctl(&["daemon-reload"]).await.map(drop)
 }
 
@@ -166,7 +166,7 @@ struct Schedule {
 
 fn installed() -> Option<Schedule> {
     let setting = |unit, key: &str| {
-        let text = std::fs::read_to_string(Path::new(UNITS).join(unit)).ok()?;
+        let text = std::fs::read_to_string(Path::new(UNIT_DIRECTORY).join(unit)).ok()?;
         text.lines().find_map(|line| Some(line.strip_prefix(key)?.to_owned()))
     };
     let command = setting(SERVICE, "ExecStart=")?;
@@ -175,7 +175,7 @@ fn installed() -> Option<Schedule> {
         at: setting(TIMER, "OnCalendar=")?,
         directory: part(3).to_owned(),
         flags: part(4).trim().to_owned(),
-        is_marked: setting(SERVICE, MARKED).is_some(),
+        is_marked: setting(SERVICE, MARKER_LINE).is_some(),
     })
 }
 

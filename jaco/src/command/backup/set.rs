@@ -12,32 +12,32 @@ use std::time::Duration;
 
 use clap::Args;
 use jaco_backup_sets::remove_old;
-use jaco_backup_sets::set::{INDEX, Index, STATE, SavedImage, SavedVolume, folder_for_now};
+use jaco_backup_sets::set::{INDEX, Index, STATE, SavedImage, SavedVolume, new_set_dir};
 use jaco_client::{Client, Deadline};
 use jaco_file_copy::at_path;
 use jaco_proto::v1::{ClusterStatusRequest, ListRequest, Volume};
-use jaco_types::{DATA_WAITS_DETAIL, ErrorCode, PUT_BACK_DETAIL, UserError};
+use jaco_types::{DATA_WAITS_DETAIL, ErrorCode, SNAPSHOT_RESTORED_DETAIL, UserError};
 
-use crate::command::NORMAL;
+use crate::command::NORMAL_TIMEOUT;
 use crate::command::volume::backup::{Freeze, back_up, back_up_frozen};
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::private_file;
-use crate::transfer::local;
+use crate::transfer::local_error;
 use crate::view::facts::BackupSet;
 use crate::view::simple::Sentence;
 use crate::view::volume::name;
 
-const NODES_RETURN: Duration = Duration::from_secs(60);
+const NODES_READY_TIMEOUT: Duration = Duration::from_secs(60);
 const NOBODY: u32 = 65534;
 /// The world-writable mode bit.
-const WRITABLE_BY_ALL: u32 = 0o002;
+const WORLD_WRITABLE: u32 = 0o002;
 /// The sticky bit: only an entry's owner can rename or remove it, as in `/tmp`.
 const STICKY: u32 = 0o1000;
 /// Timeout for all volumes, shorter than the systemd service's timeout. Each volume may use half of the remaining time,
 /// so that one that hangs does not block the others.
-const VOLUMES_LIMIT: Duration = Duration::from_secs(18 * 3600);
-const IMAGE_LIMIT: Duration = Duration::from_secs(30 * 60);
+const VOLUMES_TIMEOUT: Duration = Duration::from_secs(18 * 3600);
+const IMAGE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 const PARTIAL: &str = ".jaco-partial";
 /// The lock file that prevents concurrent backups to one directory. It also marks the directory as a backup directory.
 pub(super) const LOCK: &str = ".jaco-lock";
@@ -68,25 +68,25 @@ impl Settings {
 pub(super) async fn run(settings: &Settings, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let directory = settings.directory();
     let client = invocation.connect().await?;
-    private_file::make_directory(directory)?;
+    private_file::create_directory(directory)?;
     check_owners(directory)?;
     let _lock = lock(directory)?;
     // A missed backup runs right after boot, so wait for the other nodes. A node that stays down is reported below.
-    jaco_upgrade::until_all_work(&client, NODES_RETURN).await.ok();
+    jaco_upgrade::wait_until_all_ready(&client, NODES_READY_TIMEOUT).await.ok();
     let partial = directory.join(PARTIAL);
     // A killed backup leaves this directory behind.
     fs::remove_dir_all(&partial).ok();
-    private_file::make_directory(&partial)?;
-    let set = folder_for_now(directory);
-    let index = match fill(&client, &partial, settings, invocation).await {
+    private_file::create_directory(&partial)?;
+    let set = new_set_dir(directory);
+    let index = match write_contents(&client, &partial, settings, invocation).await {
         Ok(index) => index,
         Err(error) => {
             fs::remove_dir_all(&partial).ok();
             return Err(error.into());
         }
     };
-    publish(&partial, &set, directory).map_err(at_path(&set)).map_err(local)?;
-    let removed = remove_old(directory, &set, &index, settings.keep.into()).map_err(local)?;
+    publish(&partial, &set, directory).map_err(at_path(&set)).map_err(local_error)?;
+    let removed = remove_old(directory, &set, &index, settings.keep.into()).map_err(local_error)?;
     index.left_out.iter().for_each(|data| invocation.warn(&format!("the backup omits {data}")));
     if !index.missing.is_empty() {
         let text =
@@ -108,13 +108,13 @@ fn publish(partial: &Path, set: &Path, directory: &Path) -> io::Result<()> {
 
 /// Rejects a path that another user could replace or write to, because root uses it every night.
 pub(super) fn check_owners(path: &Path) -> Result<(), UserError> {
-    let path = path.canonicalize().map_err(at_path(path)).map_err(local)?;
+    let path = path.canonicalize().map_err(at_path(path)).map_err(local_error)?;
     for part in path.ancestors() {
-        let found = fs::metadata(part).map_err(at_path(part)).map_err(local)?;
+        let found = fs::metadata(part).map_err(at_path(part)).map_err(local_error)?;
         // An NFS server usually squashes root to nobody.
         let is_squashed = found.uid() == NOBODY && crate::linux::is_on_nfs(part);
         let is_ours = found.uid() == 0 || found.uid() == rustix::process::geteuid().as_raw() || is_squashed;
-        let all_may_write = found.mode() & WRITABLE_BY_ALL != 0;
+        let all_may_write = found.mode() & WORLD_WRITABLE != 0;
         let others_may_fill = all_may_write && part == path;
         let others_may_replace = all_may_write && found.mode() & STICKY == 0;
         if !is_ours || others_may_fill || others_may_replace {
@@ -129,13 +129,13 @@ pub(super) fn check_owners(path: &Path) -> Result<(), UserError> {
 }
 
 /// Opens the directory's [`LOCK`] file, creating it if necessary.
-pub(super) fn mark(directory: &Path) -> Result<File, UserError> {
+pub(super) fn open_lock_file(directory: &Path) -> Result<File, UserError> {
     let path = directory.join(LOCK);
-    File::options().mode(0o600).append(true).create(true).open(&path).map_err(at_path(&path)).map_err(local)
+    File::options().mode(0o600).append(true).create(true).open(&path).map_err(at_path(&path)).map_err(local_error)
 }
 
 fn lock(directory: &Path) -> Result<File, UserError> {
-    let lock = mark(directory)?;
+    let lock = open_lock_file(directory)?;
     let busy = |error| {
         UserError::new(ErrorCode::Conflict, format!("another backup is writing to {}: {error}", directory.display()))
     };
@@ -143,17 +143,18 @@ fn lock(directory: &Path) -> Result<File, UserError> {
     Ok(lock)
 }
 
-async fn fill(
+async fn write_contents(
     client: &Client,
     set: &Path,
     settings: &Settings,
     invocation: &Invocation<'_>,
 ) -> Result<Index, UserError> {
-    let (state, images) = super::write(client, &set.join(STATE), invocation.deadline(super::WHOLE)).await?;
+    let (state, images) = super::write(client, &set.join(STATE), invocation.deadline(super::BACKUP_TIMEOUT)).await?;
     let mut index = Index { cluster_id: state.cluster_id, has_volumes: !settings.no_volumes, ..Index::default() };
     for (digest, image) in images {
-        let saved = Deadline::after(IMAGE_LIMIT).limit(super::images::save(client, &digest, set, &index.images)).await;
-        match saved.unwrap_or_else(|| Err(local("timed out"))) {
+        let saved =
+            Deadline::after(IMAGE_TIMEOUT).limit(super::images::save(client, &digest, set, &index.images)).await;
+        match saved.unwrap_or_else(|| Err(local_error("timed out"))) {
             Ok(blobs) => index.images.push(SavedImage { image, digest, blobs }),
             Err(error) => index.missing.push(format!("image {image}: {}", error.message)),
         }
@@ -161,7 +162,7 @@ async fn fill(
     if index.has_volumes {
         add_volumes(client, set, settings.freeze.limit(), &mut index, invocation).await?;
     }
-    private_file::write(&set.join(INDEX), serde_json::to_vec_pretty(&index).map_err(local)?)?;
+    private_file::write(&set.join(INDEX), serde_json::to_vec_pretty(&index).map_err(local_error)?)?;
     Ok(index)
 }
 
@@ -173,7 +174,7 @@ async fn add_volumes(
     index: &mut Index,
     invocation: &Invocation<'_>,
 ) -> Result<(), UserError> {
-    let listed = client.volume_list(ListRequest {}, invocation.deadline(NORMAL)).await?;
+    let listed = client.volume_list(ListRequest {}, invocation.deadline(NORMAL_TIMEOUT)).await?;
     index.missing.extend(listed.unanswered.iter().map(|(node, reason)| format!("the volumes on {node}: {reason}")));
     index.left_out.clone_from(&listed.unlisted);
     // A set that lacks a volume must not displace the last set that contains it.
@@ -184,12 +185,12 @@ async fn add_volumes(
     index.missing.extend(
         gone.map(|volume| format!("{} on {}: the volume does not exist; see `jaco status`", name(volume), volume.host)),
     );
-    let deadline = Deadline::after(VOLUMES_LIMIT);
+    let deadline = Deadline::after(VOLUMES_TIMEOUT);
     let mut failed_by_reason: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for group in groups(&listed.volumes, freeze_limit.is_some()) {
         let share = Deadline::after(deadline.left().unwrap_or_default() / 2);
         let saved = share.limit(save(client, &group, set, freeze_limit, invocation)).await;
-        match saved.unwrap_or_else(|| Err(local("timed out"))) {
+        match saved.unwrap_or_else(|| Err(local_error("timed out"))) {
             Ok(saved) => index.volumes.extend(saved),
             Err(error) => {
                 let names = group.iter().map(|volume| format!("{} on {}", name(volume), volume.host));
@@ -211,7 +212,7 @@ async fn add_volumes(
 async fn check_is_current(client: &Client, volume: &Volume, deadline: Deadline) -> Result<(), UserError> {
     let nodes = client.cluster_status(ClusterStatusRequest {}, deadline).await?.nodes;
     let Some(node) = nodes.iter().find(|node| node.hostname == volume.host) else { return Ok(()) };
-    match node.status_details.get(DATA_WAITS_DETAIL).or(node.status_details.get(PUT_BACK_DETAIL)) {
+    match node.status_details.get(DATA_WAITS_DETAIL).or(node.status_details.get(SNAPSHOT_RESTORED_DETAIL)) {
         Some(reason) => Err(UserError::new(ErrorCode::DataMissing, reason.clone())),
         None => Ok(()),
     }
@@ -241,7 +242,7 @@ async fn save(
     let file_of = |volume: &Volume| format!("{}@{}.tar.gz", volume.engine_name, volume.host).replace('/', "_");
     let paths = Vec::from_iter(volumes.iter().map(|volume| set.join(file_of(volume))));
     if let Some(first) = volumes.first() {
-        check_is_current(client, first, invocation.deadline(NORMAL)).await?;
+        check_is_current(client, first, invocation.deadline(NORMAL_TIMEOUT)).await?;
     }
     if let Some(limit) = freeze_limit {
         back_up_frozen(client, volumes, &paths, limit, invocation).await?;
@@ -252,7 +253,7 @@ async fn save(
     }
     let mut saved = Vec::new();
     for (volume, path) in volumes.iter().zip(&paths) {
-        let sha256 = digest(path).map_err(local)?;
+        let sha256 = digest(path).map_err(local_error)?;
         saved.push(SavedVolume { volume: name(volume), node: volume.host.clone(), file: file_of(volume), sha256 });
     }
     Ok(saved)
@@ -280,19 +281,19 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_that_others_may_fill_or_replace_is_refused() {
+    fn directory_that_others_can_write_or_replace_is_rejected() {
         use std::os::unix::fs::PermissionsExt;
         let above = tempfile::tempdir().unwrap();
         let directory = above.path().join("backups");
         fs::create_dir(&directory).unwrap();
-        let refusal = |mode_above, mode| {
+        let error_code = |mode_above, mode| {
             fs::set_permissions(above.path(), fs::Permissions::from_mode(mode_above)).unwrap();
             fs::set_permissions(&directory, fs::Permissions::from_mode(mode)).unwrap();
             check_owners(&directory).err().map(|error| error.code)
         };
-        assert_eq!(refusal(0o755, 0o700), None);
-        assert_eq!(refusal(0o1777, 0o700), None, "only its owner can rename it there");
-        assert_eq!(refusal(0o777, 0o700), Some(ErrorCode::PermissionDenied));
-        assert_eq!(refusal(0o755, 0o1777), Some(ErrorCode::PermissionDenied));
+        assert_eq!(error_code(0o755, 0o700), None);
+        assert_eq!(error_code(0o1777, 0o700), None, "only its owner can rename it there");
+        assert_eq!(error_code(0o777, 0o700), Some(ErrorCode::PermissionDenied));
+        assert_eq!(error_code(0o755, 0o1777), Some(ErrorCode::PermissionDenied));
     }
 }

@@ -5,11 +5,11 @@ use std::time::Duration;
 use clap::{ArgGroup, Args};
 use jaco_proto::v1::{BackupSchedule, BackupStatusRequest, ChangeBackupsRequest};
 
-use crate::command::NORMAL;
+use crate::command::NORMAL_TIMEOUT;
 use crate::command::volume::backup::parse_limit;
+use crate::confirmation::confirm;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
-use crate::question::confirm;
 use crate::text::parse_duration;
 use crate::view::repository_status::RepositoryStatus;
 
@@ -21,10 +21,10 @@ pub(super) struct Arguments {
     /// Deployment to configure [default: the whole cluster].
     deployment: Option<String>,
     /// Back up at this interval, such as 15m or 6h.
-    #[arg(long, value_name = "DURATION", value_parser = cron_of_interval)]
+    #[arg(long, value_name = "DURATION", value_parser = interval_to_cron)]
     every: Option<String>,
     /// Back up daily at this time.
-    #[arg(long, value_name = "HH:MM", value_parser = cron_of_time)]
+    #[arg(long, value_name = "HH:MM", value_parser = time_to_cron)]
     at: Option<String>,
     /// Back up on a cron schedule, such as "0 2,14 * * 1-5".
     #[arg(long, value_name = "SCHEDULE")]
@@ -64,7 +64,7 @@ pub(super) struct Arguments {
     verify: Option<String>,
 }
 
-fn cron_of_interval(text: &str) -> Result<String, String> {
+fn interval_to_cron(text: &str) -> Result<String, String> {
     let seconds = parse_duration(text)?.as_secs();
     match (seconds % 60, seconds / 60) {
         (0, minutes @ (15 | 20 | 30)) => Ok(format!("*/{minutes} * * * *")),
@@ -77,7 +77,7 @@ fn cron_of_interval(text: &str) -> Result<String, String> {
     }
 }
 
-fn cron_of_time(text: &str) -> Result<String, String> {
+fn time_to_cron(text: &str) -> Result<String, String> {
     match text.split_once(':').map(|(hour, minute)| (hour.parse::<u8>(), minute.parse::<u8>())) {
         Some((Ok(hour @ 0..24), Ok(minute @ 0..60))) => Ok(format!("{minute} {hour} * * *")),
         _ => Err("expected a time of day, such as 03:30".to_owned()),
@@ -115,12 +115,13 @@ pub(super) async fn set(arguments: &Arguments, invocation: &Invocation<'_>) -> R
 }
 
 async fn change(request: ChangeBackupsRequest, invocation: &Invocation<'_>) -> Result<(), Failure> {
-    let status = invocation.connect().await?.change_backups(request, invocation.deadline(NORMAL)).await?;
+    let status = invocation.connect().await?.change_backups(request, invocation.deadline(NORMAL_TIMEOUT)).await?;
     invocation.printer().show(&RepositoryStatus::from(status))
 }
 
 pub(super) async fn status(invocation: &Invocation<'_>) -> Result<(), Failure> {
-    let status = invocation.connect().await?.backup_status(BackupStatusRequest {}, invocation.deadline(NORMAL)).await?;
+    let status =
+        invocation.connect().await?.backup_status(BackupStatusRequest {}, invocation.deadline(NORMAL_TIMEOUT)).await?;
     invocation.printer().show(&RepositoryStatus::from(status))
 }
 
@@ -129,7 +130,8 @@ pub(super) async fn pause(invocation: &Invocation<'_>) -> Result<(), Failure> {
 }
 
 pub(super) async fn resume(is_confirmed: bool, invocation: &Invocation<'_>) -> Result<(), Failure> {
-    let status = invocation.connect().await?.backup_status(BackupStatusRequest {}, invocation.deadline(NORMAL)).await?;
+    let status =
+        invocation.connect().await?.backup_status(BackupStatusRequest {}, invocation.deadline(NORMAL_TIMEOUT)).await?;
     if status.is_paused && !is_confirmed {
         invocation.note("This cluster will write its backups to the repository and delete old ones.");
         invocation.note("If this is a test copy of a cluster that is still running, leave backups paused.");
@@ -145,10 +147,10 @@ mod tests {
     #[test]
     fn an_interval_must_divide_the_day() {
         assert_eq!(
-            ["15m", "1h", "6h"].map(|text| cron_of_interval(text).unwrap()),
+            ["15m", "1h", "6h"].map(|text| interval_to_cron(text).unwrap()),
             ["*/15 * * * *", "0 * * * *", "0 */6 * * *"]
         );
-        assert!(["5m", "45m", "5h", "15m1s", "7d"].iter().all(|text| cron_of_interval(text).is_err()));
-        assert_eq!((cron_of_time("03:05").unwrap().as_str(), cron_of_time("24:00").is_err()), ("5 3 * * *", true));
+        assert!(["5m", "45m", "5h", "15m1s", "7d"].iter().all(|text| interval_to_cron(text).is_err()));
+        assert_eq!((time_to_cron("03:05").unwrap().as_str(), time_to_cron("24:00").is_err()), ("5 3 * * *", true));
     }
 }

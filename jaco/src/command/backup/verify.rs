@@ -7,7 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use jaco_backup_sets::set::{Found, IMAGES, Index, SavedImage, SavedVolume};
+use jaco_backup_sets::set::{IMAGES, Index, LocatedBackup, SavedImage, SavedVolume};
 use jaco_types::{ErrorCode, UserError, size_text};
 use serde::{Deserialize, Serialize};
 
@@ -93,39 +93,42 @@ pub(super) async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> R
     let Some(path) = &arguments.path else {
         return super::repository::verify(arguments.recovery_key_file.as_deref(), invocation).await;
     };
-    let found = Found::at(path)?;
+    let found = LocatedBackup::at(path)?;
     let state = found.state();
     let path = found.path;
     let index = found.is_set.then(|| Index::read(&path)).transpose();
     let index = index.map_err(|error| UserError::new(ErrorCode::ValidationFailed, error.to_string()))?;
     let mut words: Vec<OsString> = vec!["verify-backup".into(), "--input".into(), state.into()];
     words.extend(arguments.recovery_key_file.iter().flat_map(|file| ["--recovery-key-file".into(), file.into()]));
-    let mut content: Content = restore::ask(words).await?;
+    let mut content: Content = restore::run_jacod(words).await?;
     let Index { volumes, images, missing, left_out, .. } = index.unwrap_or_default();
     left_out.iter().for_each(|data| invocation.warn(&format!("the backup omits {data}")));
     for SavedImage { image, blobs, .. } in images {
-        let folder = path.join(IMAGES);
-        let is_intact = move |name: &String| set::digest(&folder.join(name)).is_ok_and(|digest| digest == *name);
+        let dir = path.join(IMAGES);
+        let is_intact = move |name: &String| set::digest(&dir.join(name)).is_ok_and(|digest| digest == *name);
         if !crate::blocking::in_thread(move || blobs.iter().all(is_intact)).await? {
-            return Err(damaged(&format!("a file of image {image} is missing or corrupt")).into());
+            return Err(corruption_error(&format!("a file of image {image} is missing or corrupt")).into());
         }
         content.images.push(image);
     }
     for saved in volumes {
         invocation.note(&one_line(&format!("Reading {}", saved.file)));
-        let (folder, file) = (path.clone(), saved.file.clone());
-        let read = crate::blocking::in_thread(move || read_volume(&folder, saved)).await?;
-        content.volumes.push(read.map_err(|error| damaged(&format!("{file} is corrupt: {error}")))?);
+        let (dir, file) = (path.clone(), saved.file.clone());
+        let read = crate::blocking::in_thread(move || read_volume(&dir, saved)).await?;
+        content.volumes.push(read.map_err(|error| corruption_error(&format!("{file} is corrupt: {error}")))?);
     }
     if !missing.is_empty() {
-        return Err(
-            damaged(&format!("{} is intact but incomplete; missing {}", path.display(), missing.join("; "))).into()
-        );
+        return Err(corruption_error(&format!(
+            "{} is intact but incomplete; missing {}",
+            path.display(),
+            missing.join("; ")
+        ))
+        .into());
     }
     invocation.printer().show(&Content { path, ..content })
 }
 
-fn damaged(text: &str) -> UserError {
+fn corruption_error(text: &str) -> UserError {
     UserError::new(ErrorCode::BackupIncompatible, text)
 }
 

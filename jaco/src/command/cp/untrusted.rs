@@ -4,12 +4,12 @@ use std::fs;
 use std::io::{self, Read};
 use std::path::Path;
 
-const MOST_BYTES: u64 = 4 << 30;
+const MAX_BYTES: u64 = 4 << 30;
 
-/// Extracts the archive into `folder`. Only `copy` is used afterward.
-pub(super) fn unpack(archive: &mut dyn Read, folder: &Path, copy: &Path) -> io::Result<()> {
-    let mut bounded = archive.take(MOST_BYTES);
-    let unpacked = tar::Archive::new(&mut bounded).unpack(folder);
+/// Extracts the archive into `dir`. Only `copy` is used afterward.
+pub(super) fn unpack(archive: &mut dyn Read, dir: &Path, copy: &Path) -> io::Result<()> {
+    let mut bounded = archive.take(MAX_BYTES);
+    let unpacked = tar::Archive::new(&mut bounded).unpack(dir);
     if bounded.limit() == 0 {
         return Err(io::Error::other("a copy from a sandbox is limited to 4 GiB"));
     }
@@ -18,7 +18,7 @@ pub(super) fn unpack(archive: &mut dyn Read, folder: &Path, copy: &Path) -> io::
     if copy.symlink_metadata().is_err() {
         return Ok(());
     }
-    check_links(&folder.canonicalize()?.join(copy.file_name().unwrap_or_default()))
+    check_links(&dir.canonicalize()?.join(copy.file_name().unwrap_or_default()))
 }
 
 /// Rejects symlinks that point outside the copy. Otherwise, a reader of the copy could be led to a local file that the
@@ -48,14 +48,14 @@ mod tests {
 
     #[test]
     fn a_link_must_stay_in_the_copy() {
-        for (target, is_taken) in [("../deep", true), ("/etc/passwd", false), ("../..", false), ("missing", false)] {
+        for (target, is_accepted) in [("../deep", true), ("/etc/passwd", false), ("../..", false), ("missing", false)] {
             let (mut archive, mut header) = (tar::Builder::new(Vec::new()), tar::Header::new_gnu());
             header.set_entry_type(tar::EntryType::Symlink);
             header.set_size(0);
             archive.append_link(&mut header, "work/deep/link", target).unwrap();
-            let (bytes, folder) = (archive.into_inner().unwrap(), tempfile::tempdir().unwrap());
-            let unpacked = unpack(&mut bytes.as_slice(), folder.path(), &folder.path().join("work"));
-            assert_eq!(unpacked.is_ok(), is_taken, "{target}: {unpacked:?}");
+            let (bytes, dir) = (archive.into_inner().unwrap(), tempfile::tempdir().unwrap());
+            let unpacked = unpack(&mut bytes.as_slice(), dir.path(), &dir.path().join("work"));
+            assert_eq!(unpacked.is_ok(), is_accepted, "{target}: {unpacked:?}");
         }
     }
 }

@@ -12,9 +12,9 @@ use tokio::time::Instant;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::printer::StdoutPrinter;
-use crate::resumable_stream::{Resumable, follow_on, is_lost};
-use crate::run_log::{OVERLAP, Printed};
-use crate::text::{duration, one_line, only_colours};
+use crate::resumable_stream::{Resumable, is_transient, resume};
+use crate::run_log::{OVERLAP_WINDOW, Printed};
+use crate::text::{duration, keep_only_colors, one_line};
 use crate::view::log::Line;
 
 pub(super) fn millis(length: Duration) -> u64 {
@@ -34,7 +34,7 @@ pub(super) struct Lines {
     pub(super) is_search: bool,
     pub(super) shows_time: bool,
     /// Whether the request's replica ID names a sandbox.
-    pub(super) is_of_sandbox: bool,
+    pub(super) is_sandbox: bool,
     /// The position after the last stored line that was printed. A daemon without stored logs sends no cursor, so
     /// timestamps are used instead.
     cursor: Option<LogCursor>,
@@ -46,34 +46,34 @@ pub(super) struct Lines {
     warned: bool,
     on_terminal: bool,
     /// The color of each replica, if the terminal supports color.
-    colours: Option<BTreeMap<String, u8>>,
+    colors: Option<BTreeMap<String, u8>>,
 }
 
 /// The daemon's default for a request without `since_ms`.
 pub(super) const DEFAULT_SINCE: Duration = Duration::from_secs(300);
 
 /// Cyan, yellow, green, magenta, blue, and their bright variants. Red is reserved for errors.
-const COLOURS: [u8; 10] = [36, 33, 32, 35, 34, 96, 93, 92, 95, 94];
+const COLORS: [u8; 10] = [36, 33, 32, 35, 34, 96, 93, 92, 95, 94];
 
 impl Lines {
-    pub(super) fn new(request: LogsRequest, coloured: bool) -> Self {
+    pub(super) fn new(request: LogsRequest, colored: bool) -> Self {
         Lines {
             request,
             is_search: false,
             shows_time: false,
-            is_of_sandbox: false,
+            is_sandbox: false,
             cursor: None,
             complete: None,
             opened: None,
             printed: Printed::default(),
             warned: false,
             on_terminal: std::io::stdout().is_terminal(),
-            colours: coloured.then(BTreeMap::new),
+            colors: colored.then(BTreeMap::new),
         }
     }
 
     /// Prints the existing lines in chronological order.
-    pub(super) async fn read_whole(
+    pub(super) async fn read_existing(
         &mut self,
         client: &Client,
         deadline: Deadline,
@@ -90,7 +90,7 @@ impl Lines {
             match message? {
                 None if self.is_search && self.cursor.is_none() => return Err(cannot_search()),
                 None => return Ok(()),
-                Some(message) => self.take(message, &mut printer, invocation)?,
+                Some(message) => self.handle(message, &mut printer, invocation)?,
             }
         }
     }
@@ -109,18 +109,18 @@ impl Lines {
             // from the last few seconds.
             Ok(()) if self.cursor.is_some() || self.request.tail != Some(0) => self.complete = self.opened,
             Ok(()) => {}
-            Err(Failure::Errors(errors)) if errors.iter().all(is_lost) && self.opened.is_some() => {}
+            Err(Failure::Errors(errors)) if errors.iter().all(is_transient) && self.opened.is_some() => {}
             Err(failure) => return Err(failure),
         }
         self.request.follow = true;
-        Box::pin(follow_on(&mut self, client, invocation, deadline)).await
+        Box::pin(resume(&mut self, client, invocation, deadline)).await
     }
 
     pub(super) fn has_printed_nothing(&self) -> bool {
         self.printed.is_empty()
     }
 
-    pub(super) fn has_said_nothing(&self) -> bool {
+    pub(super) fn has_no_output(&self) -> bool {
         self.printed.is_empty() && !self.warned
     }
 
@@ -134,11 +134,11 @@ impl Lines {
             let is_wanted = self.request.replica_id.is_empty() || self.request.replica_id == line.replica_id;
             let is_after_cursor = self.cursor.is_some() && line.number != 0;
             if is_wanted && (self.printed.is_new(&line) || is_after_cursor) {
-                let colour = self.colour(&line.replica_id);
+                let color = self.color(&line.replica_id);
                 let shows_time = self.shows_time;
-                let mut line = Line { colour, shows_time, ..Line::from(line) };
+                let mut line = Line { colour: color, shows_time, ..Line::from(line) };
                 if self.on_terminal {
-                    line.line = only_colours(&line.line);
+                    line.line = keep_only_colors(&line.line);
                 }
                 shown.push(line);
             }
@@ -151,7 +151,7 @@ impl Lines {
         let mut request = self.request.clone();
         request.search.iter_mut().for_each(|search| search.after.clone_from(&self.cursor));
         if let Some(complete) = self.complete {
-            request.since_ms = Some(millis(now.duration_since(complete) + OVERLAP));
+            request.since_ms = Some(millis(now.duration_since(complete) + OVERLAP_WINDOW));
             request.tail = None;
         } else if let Some(opened) = self.opened {
             let since = request.since_ms.map_or(DEFAULT_SINCE, Duration::from_millis);
@@ -161,10 +161,10 @@ impl Lines {
     }
 
     /// Returns the replica's color, assigning the next one on first use.
-    fn colour(&mut self, replica: &str) -> Option<u8> {
-        let colours = self.colours.as_mut()?;
-        let next = COLOURS[colours.len() % COLOURS.len()];
-        Some(*colours.entry(replica.to_owned()).or_insert(next))
+    fn color(&mut self, replica: &str) -> Option<u8> {
+        let colors = self.colors.as_mut()?;
+        let next = COLORS[colors.len() % COLORS.len()];
+        Some(*colors.entry(replica.to_owned()).or_insert(next))
     }
 }
 
@@ -175,7 +175,7 @@ impl Resumable for Lines {
 
     async fn open(&mut self, client: &Client, deadline: Deadline) -> Result<Events<LogsResponse>, UserError> {
         let request = self.resumed(Instant::now());
-        let stream = if self.is_of_sandbox {
+        let stream = if self.is_sandbox {
             client.sandbox_logs(request, deadline).await?
         } else {
             client.logs(request, deadline).await?
@@ -185,7 +185,7 @@ impl Resumable for Lines {
         Ok(stream)
     }
 
-    fn take(
+    fn handle(
         &mut self,
         message: LogsResponse,
         printer: &mut StdoutPrinter,
@@ -256,10 +256,10 @@ mod tests {
     }
 
     #[test]
-    fn each_replica_keeps_a_colour_of_its_own() {
+    fn each_replica_keeps_its_own_color() {
         let mut lines = Lines::new(LogsRequest::default(), true);
-        let seen = ["a", "b", "a", "c"].map(|replica| lines.colour(replica));
+        let seen = ["a", "b", "a", "c"].map(|replica| lines.color(replica));
         assert_eq!(seen, [Some(36), Some(33), Some(36), Some(32)]);
-        assert_eq!(Lines::new(LogsRequest::default(), false).colour("a"), None);
+        assert_eq!(Lines::new(LogsRequest::default(), false).color("a"), None);
     }
 }

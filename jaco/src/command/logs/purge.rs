@@ -15,8 +15,8 @@ use crate::view::facts::PurgedLogs;
 use crate::view::simple::Sentence;
 
 /// Default timeout. It is long because each node decompresses all of the deployment's logs twice.
-const DEADLINE: Duration = Duration::from_secs(3600);
-const LEAST_LINE_BYTES: usize = 4;
+const PURGE_TIMEOUT: Duration = Duration::from_secs(3600);
+const MIN_LINE_BYTES: usize = 4;
 
 /// Arguments of `logs purge`.
 #[derive(Debug, Args)]
@@ -49,14 +49,14 @@ pub(super) async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> R
         texts.extend(text.lines().map(str::trim).map(str::to_owned));
         // Short lines such as brackets and blank lines are not secret. The daemon rejects a text that contains nothing
         // else.
-        if texts.iter().any(|line| line.len() >= LEAST_LINE_BYTES) {
-            texts.retain(|line| line.len() >= LEAST_LINE_BYTES);
+        if texts.iter().any(|line| line.len() >= MIN_LINE_BYTES) {
+            texts.retain(|line| line.len() >= MIN_LINE_BYTES);
         }
     }
     let ServiceReference { deployment, service, .. } = arguments.target.clone();
     let name = if service.is_empty() { deployment.clone() } else { format!("{deployment}/{service}") };
     let request = PurgeLogsRequest { deployment, service, texts, all_lines: arguments.all };
-    let nodes = invocation.connect().await?.purge_logs(request, invocation.deadline(DEADLINE)).await?.nodes;
+    let nodes = invocation.connect().await?.purge_logs(request, invocation.deadline(PURGE_TIMEOUT)).await?.nodes;
     for node in &nodes {
         for warning in &node.warnings {
             invocation.warn(&one_line(&format!("{}: {warning}; retry the purge later", node.hostname)));

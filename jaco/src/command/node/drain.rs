@@ -4,11 +4,11 @@ use jaco_client::Client;
 use jaco_proto::v1::{ListRequest, ListVolumesResponse, NodeDrainRequest, NodeListRequest, NodeState, Volume};
 use jaco_types::{ErrorCode, UserError};
 
-use super::Leaving;
-use crate::command::{SHORT, WAIT};
+use super::DrainOptions;
+use crate::command::{SHORT_TIMEOUT, WAIT_TIMEOUT};
+use crate::confirmation::Countdown;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
-use crate::question::Countdown;
 use crate::view::node_list::Drained;
 use crate::wait::node::{Goal, until_done};
 
@@ -20,14 +20,14 @@ fn used_copies<'a>(listed: &'a ListVolumesResponse, hostname: &str) -> Vec<&'a V
 }
 
 /// Returns the copies in `used` that no service uses in the later listing.
-fn left_copies<'a>(used: &[&'a Volume], after: &ListVolumesResponse) -> impl Iterator<Item = &'a Volume> {
+fn abandoned_copies<'a>(used: &[&'a Volume], after: &ListVolumesResponse) -> impl Iterator<Item = &'a Volume> {
     used.iter().copied().filter(|copy| {
         let mut unused = after.volumes.iter().filter(|now| now.services.is_empty());
         unused.any(|now| now.engine_name == copy.engine_name && now.host == copy.host)
     })
 }
 
-fn going_without(copy: &Volume) -> String {
+fn abandoned_warning(copy: &Volume) -> String {
     let (name, host) = (crate::view::volume::name(copy), &copy.host);
     format!(
         "{} will continue without {name} on {host}; to return to that data, run `jaco node uncordon {host}` and \
@@ -36,7 +36,7 @@ fn going_without(copy: &Volume) -> String {
     )
 }
 
-fn not_listed(hostname: &str, reason: &str) -> String {
+fn list_failed_warning(hostname: &str, reason: &str) -> String {
     format!(
         "cannot list the volumes on {hostname}: {reason}. Services may continue without their data on that node; \
          run `jaco volume list` to see the copies left behind"
@@ -45,43 +45,43 @@ fn not_listed(hostname: &str, reason: &str) -> String {
 
 pub(super) async fn run(
     hostname: &str,
-    Leaving { force, waits }: Leaving,
+    DrainOptions { force, waits }: DrainOptions,
     countdown: Countdown,
     invocation: &Invocation<'_>,
 ) -> Result<(), Failure> {
     let client = invocation.connect().await?;
     // List before the drain. Afterward no service uses the node's volumes, so the listing would not show which ones
     // were abandoned.
-    let list = async || client.volume_list(ListRequest {}, invocation.deadline(SHORT)).await;
+    let list = async || client.volume_list(ListRequest {}, invocation.deadline(SHORT_TIMEOUT)).await;
     let before = if force || waits { list().await } else { Ok(Default::default()) };
     // A failed listing must not prevent an operator from draining a node.
     let or_warn = |listed: Result<ListVolumesResponse, UserError>| {
         listed.unwrap_or_else(|error| {
-            invocation.warn(&not_listed(hostname, &error.message));
+            invocation.warn(&list_failed_warning(hostname, &error.message));
             ListVolumesResponse::default()
         })
     };
-    let mut losses = Vec::from_iter(before.as_ref().err().map(|error| not_listed(hostname, &error.message)));
+    let mut losses = Vec::from_iter(before.as_ref().err().map(|error| list_failed_warning(hostname, &error.message)));
     let before = before.unwrap_or_default();
     let used = used_copies(&before, hostname);
     // An unresponsive node's volumes are listed as missing only after the node is marked down.
     let mut unanswered =
         before.unanswered.iter().filter(|(host, _)| used.is_empty() && host.eq_ignore_ascii_case(hostname));
-    losses.extend(unanswered.next().map(|(_, reason)| not_listed(hostname, reason)));
+    losses.extend(unanswered.next().map(|(_, reason)| list_failed_warning(hostname, reason)));
     if force {
-        losses.extend(used.iter().map(|copy| going_without(copy)));
-        countdown.after(&losses, invocation).await;
+        losses.extend(used.iter().map(|copy| abandoned_warning(copy)));
+        countdown.warn_and_wait(&losses, invocation).await;
     } else {
         losses.iter().for_each(|text| invocation.warn(text));
     }
     // A hanging node delays the listing, which must not count against the drain timeout.
-    let deadline = invocation.deadline(if waits { WAIT } else { SHORT });
+    let deadline = invocation.deadline(if waits { WAIT_TIMEOUT } else { SHORT_TIMEOUT });
     let request = NodeDrainRequest { hostname: hostname.to_owned(), force, request_id: None };
     let hostname = client.node_drain(request, deadline).await?.hostname;
     let progress = if waits { Some(until_done(&client, &hostname, Goal::Drained, deadline).await?) } else { None };
     // Without --force, only services with `reschedule: always` leave their data behind.
     if !force && !used.is_empty() {
-        left_copies(&used, &or_warn(list().await)).for_each(|copy| invocation.warn(&going_without(copy)));
+        abandoned_copies(&used, &or_warn(list().await)).for_each(|copy| invocation.warn(&abandoned_warning(copy)));
     }
     let mut view = Drained::new(hostname.clone(), progress);
     if force {
@@ -94,20 +94,21 @@ pub(super) async fn run(
         return Ok(());
     }
     let names = view.staying.into_keys().collect::<Vec<_>>().join(",");
-    Err(still_runs(&client, &hostname, &names, force, invocation).await.into())
+    Err(incomplete_drain_error(&client, &hostname, &names, force, invocation).await.into())
 }
 
 /// Returns the error, with possible remedies, for the replicas `names` that cannot leave the node.
-async fn still_runs(
+async fn incomplete_drain_error(
     client: &Client,
     hostname: &str,
     names: &str,
     force: bool,
     invocation: &Invocation<'_>,
 ) -> UserError {
-    let nodes = client.node_list(NodeListRequest {}, invocation.deadline(SHORT)).await.unwrap_or_default().nodes;
+    let nodes =
+        client.node_list(NodeListRequest {}, invocation.deadline(SHORT_TIMEOUT)).await.unwrap_or_default().nodes;
     let is_down = nodes.iter().any(|node| node.hostname == hostname && node.status() == NodeState::Down);
-    let way_out = if force {
+    let hint = if force {
         ""
     } else if is_down {
         "; the node is down. Start it again, or restore a backup on another node with `jaco backup restore --node` \
@@ -116,7 +117,7 @@ async fn still_runs(
         ". A reboot is safe: these replicas stop until the node is back, and keep their data. To keep them running, \
          use `jaco volume move`. With --force, they start elsewhere with empty volumes"
     };
-    UserError::new(ErrorCode::DrainNoPlacement, format!("{hostname} is cordoned, but still runs {names}{way_out}"))
+    UserError::new(ErrorCode::DrainNoPlacement, format!("{hostname} is cordoned, but still runs {names}{hint}"))
         .with("hostname", hostname)
         .with("replicas", names)
 }
@@ -144,6 +145,6 @@ mod tests {
             ..Default::default()
         };
         let (before, after) = (list(true), list(false));
-        assert_eq!(Vec::from_iter(left_copies(&used_copies(&before, "a"), &after)), [&copy("left", "a", true)]);
+        assert_eq!(Vec::from_iter(abandoned_copies(&used_copies(&before, "a"), &after)), [&copy("left", "a", true)]);
     }
 }

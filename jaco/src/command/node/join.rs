@@ -6,7 +6,7 @@ use clap::Args;
 use jaco_client::secrets;
 use jaco_proto::v1::{IssueJoinTokenRequest, NodeJoinRequest, NodeState};
 
-use crate::command::{BEGIN, SHORT};
+use crate::command::{BOOTSTRAP_TIMEOUT, SHORT_TIMEOUT};
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::systemd;
@@ -27,11 +27,11 @@ pub struct JoinArguments {
 }
 
 /// The maximum lifetime of a join token.
-const LONGEST_VALIDITY: Duration = Duration::from_secs(7 * 24 * 3600);
+const MAX_TOKEN_TTL: Duration = Duration::from_secs(7 * 24 * 3600);
 
 pub(super) fn parse_validity(text: &str) -> Result<Duration, String> {
     let validity = parse_duration(text)?;
-    if validity < Duration::from_secs(1) || validity > LONGEST_VALIDITY {
+    if validity < Duration::from_secs(1) || validity > MAX_TOKEN_TTL {
         return Err("the join token lifetime must be between 1s and 7d".to_owned());
     }
     Ok(validity)
@@ -57,27 +57,27 @@ pub(super) async fn issue_token(ttl: Duration, show_ca: bool, invocation: &Invoc
         ttl_ms: u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX),
         request_id: None,
     };
-    let answer = client.issue_join_token(request, invocation.deadline(SHORT)).await?;
-    let token = secrets::join_token(&secret, &answer.ca_fingerprint)?;
+    let response = client.issue_join_token(request, invocation.deadline(SHORT_TIMEOUT)).await?;
+    let token = secrets::join_token(&secret, &response.ca_fingerprint)?;
     let needs_sudo = !rustix::process::geteuid().is_root() || std::path::Path::new("/usr/bin/sudo").exists();
-    invocation.printer().show(&JoinToken { needs_sudo, ..JoinToken::new(token, answer, show_ca) })
+    invocation.printer().show(&JoinToken { needs_sudo, ..JoinToken::new(token, response, show_ca) })
 }
 
 pub(super) async fn run(arguments: &JoinArguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
-    let deadline = invocation.deadline(BEGIN);
+    let deadline = invocation.deadline(BOOTSTRAP_TIMEOUT);
     let token = invocation.join_token()?;
     let client = invocation.connect_locally().await?;
     let request = NodeJoinRequest { peer: arguments.peer.clone(), token, server_name: invocation.server_name() };
-    let answer = client.node_join(request, deadline).await?;
-    if !answer.address_note.is_empty() {
-        invocation.note(&answer.address_note);
+    let response = client.node_join(request, deadline).await?;
+    if !response.address_note.is_empty() {
+        invocation.note(&response.address_note);
     }
-    let unit = if arguments.no_systemd_enable { systemd::Enabled::not_wanted() } else { systemd::enable().await };
+    let unit = if arguments.no_systemd_enable { systemd::Enabled::skipped() } else { systemd::enable().await };
     let status = daemon_ready::until_initialized(invocation, deadline).await?;
-    let own = status.nodes.iter().find(|node| node.hostname == answer.hostname);
+    let own = status.nodes.iter().find(|node| node.hostname == response.hostname);
     let state = own.map(|node| node_state(node.status)).transpose()?;
     let others =
-        status.nodes.iter().filter(|node| node.hostname != answer.hostname && node.status() == NodeState::Ready);
+        status.nodes.iter().filter(|node| node.hostname != response.hostname && node.status() == NodeState::Ready);
     let others = Vec::from_iter(others.map(|node| node.hostname.as_str()));
     let has_mesh = status.feature_level >= jaco_types::ClusterMeta::MESH_LEVEL && !others.is_empty();
     let mesh_problem = if has_mesh { crate::wait::mesh::problem(&others, invocation).await } else { None };
@@ -88,8 +88,8 @@ pub(super) async fn run(arguments: &JoinArguments, invocation: &Invocation<'_>) 
         ));
     }
     let view = Joined {
-        cluster_id: answer.cluster_id,
-        hostname: answer.hostname,
+        cluster_id: response.cluster_id,
+        hostname: response.hostname,
         status: state.unwrap_or(jaco_types::NodeState::Joining),
         systemd_enabled: unit.enabled,
         unit: unit.text,

@@ -3,7 +3,7 @@
 use jaco_proto::v1::NodeLabelsRequest;
 use jaco_types::{ErrorCode, UserError};
 
-use crate::command::SHORT;
+use crate::command::SHORT_TIMEOUT;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::view::facts::{Label, Labels};
@@ -25,13 +25,13 @@ pub(super) async fn run(hostname: &str, changes: &[String], invocation: &Invocat
         }
     }
     let client = invocation.connect().await?;
-    let deadline = invocation.deadline(SHORT);
-    let answer = if changes.is_empty() {
+    let deadline = invocation.deadline(SHORT_TIMEOUT);
+    let response = if changes.is_empty() {
         client.node_labels(request, deadline).await
     } else {
         client.label_node(request, deadline).await
     }?;
-    let rows = answer
+    let rows = response
         .labels
         .into_iter()
         .map(|(name, value)| (Label { name: name.clone(), value: value.clone() }, [name, value]));

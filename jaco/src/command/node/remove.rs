@@ -2,8 +2,8 @@
 
 use jaco_proto::v1::{ListRequest, ListVolumesResponse, NodeListRequest, NodeRemoveRequest};
 
-use super::Leaving;
-use crate::command::{SHORT, WAIT};
+use super::DrainOptions;
+use crate::command::{SHORT_TIMEOUT, WAIT_TIMEOUT};
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::view::node_list::Removed;
@@ -11,12 +11,12 @@ use crate::wait::node::{Goal, until_done};
 
 pub(super) async fn run(
     hostname: &str,
-    Leaving { force, waits }: Leaving,
+    DrainOptions { force, waits }: DrainOptions,
     invocation: &Invocation<'_>,
 ) -> Result<(), Failure> {
-    let deadline = invocation.deadline(if waits { WAIT } else { SHORT });
+    let deadline = invocation.deadline(if waits { WAIT_TIMEOUT } else { SHORT_TIMEOUT });
     let client = invocation.connect().await?;
-    let nodes = client.node_list(NodeListRequest {}, invocation.deadline(SHORT)).await?.nodes;
+    let nodes = client.node_list(NodeListRequest {}, invocation.deadline(SHORT_TIMEOUT)).await?.nodes;
     let request = NodeRemoveRequest { hostname: hostname.to_owned(), force, request_id: None };
     let hostname = client.node_remove(request, deadline).await?.hostname;
     let (removed, others): (Vec<_>, Vec<_>) = nodes.into_iter().partition(|node| node.hostname == hostname);
@@ -30,7 +30,7 @@ pub(super) async fn run(
     let progress = if waits { Some(until_done(&client, &hostname, Goal::Removed, deadline).await?) } else { None };
     invocation.printer().show(&Removed::new(hostname.clone(), force, progress))?;
     // The removal succeeded even if the listing fails because this client was connected to the removed node.
-    if force && let Ok(listed) = client.volume_list(ListRequest {}, invocation.deadline(SHORT)).await {
+    if force && let Ok(listed) = client.volume_list(ListRequest {}, invocation.deadline(SHORT_TIMEOUT)).await {
         warn_of_lost_data(&listed, &hostname, invocation);
     }
     invocation.note(&format!(
@@ -41,11 +41,11 @@ pub(super) async fn run(
 }
 
 fn warn_of_lost_data(listed: &ListVolumesResponse, hostname: &str, invocation: &Invocation<'_>) {
-    let ways_out = [
+    let remedies = [
         (&listed.missing, "`jaco backup restore`, or `jaco volume restore`, `use` or `start-empty`"),
         (&listed.paths, "`jaco volume use` or `start-empty`"),
     ];
-    for (copies, commands) in ways_out {
+    for (copies, commands) in remedies {
         for copy in copies.iter().filter(|copy| copy.host == hostname && !copy.services.is_empty()) {
             let name = crate::view::volume::name(copy);
             invocation.warn(&format!("{name} was on {hostname}; its replica will not start until you run {commands}"));

@@ -10,13 +10,13 @@ use jaco_proto::v1::{ClusterStatusRequest, NodeState, RestoreBackupRequest};
 use jaco_types::{ErrorCode, UserError};
 use prost::Message;
 
-use super::ask_with_input;
-use crate::command::NORMAL;
-use crate::command::backup::login::Login;
+use super::run_jacod_with_input;
+use crate::command::NORMAL_TIMEOUT;
+use crate::command::backup::credentials::Login;
 use crate::command::backup::restore::call;
+use crate::confirmation::confirm;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
-use crate::question::confirm;
 use crate::systemd::{self, UNIT, systemctl};
 use crate::terminal::{stderr_screen, write_stderr_verbatim};
 use crate::text::now_ms;
@@ -25,8 +25,8 @@ use crate::view::backup::Restored;
 use crate::view::repository::{ClusterPlan, RestoredCluster};
 
 const SOCKET: &str = "jaco.socket";
-const START_LIMIT: Duration = Duration::from_secs(120);
-const START_POLL: Duration = Duration::from_millis(200);
+const START_TIMEOUT: Duration = Duration::from_secs(120);
+const START_POLL_INTERVAL: Duration = Duration::from_millis(200);
 const FETCH_VOLUMES: &str = "jaco backup restore --missing";
 
 /// Flags for restoring from a repository.
@@ -57,12 +57,12 @@ pub(super) struct Arguments {
 }
 
 pub(super) async fn run(all: &super::Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
-    invocation.refuse_remote_flags()?;
+    invocation.reject_remote_flags()?;
     let own = &all.from_repository;
     let login = own.login.read()?.encode_to_vec();
     let has_unit = !all.no_systemd_enable && systemd::property(UNIT, "LoadState").await == "loaded";
     if has_unit && !own.dry_run {
-        refuse_member(invocation).await?;
+        check_not_member(invocation).await?;
     }
     let mut plan_words = words(all, own.at, true);
     if !own.dry_run {
@@ -73,7 +73,7 @@ pub(super) async fn run(all: &super::Arguments, invocation: &Invocation<'_>) -> 
         plan_words.extend((!will_stop_daemon).then(|| "--check-lock".into()));
     }
     invocation.note("Reading the repository.");
-    let plan: ClusterPlan = ask_with_input(plan_words, Some(&login)).await?;
+    let plan: ClusterPlan = run_jacod_with_input(plan_words, Some(&login)).await?;
     if own.dry_run {
         return invocation.printer().show(&plan);
     }
@@ -84,13 +84,13 @@ pub(super) async fn run(all: &super::Arguments, invocation: &Invocation<'_>) -> 
         confirm("Restore?").await?;
     }
 
-    let of_systemd = |error| UserError::internal("systemctl failed", error);
+    let systemd_error = |error| UserError::internal("systemctl failed", error);
     if has_unit {
-        refuse_member(invocation).await?;
-        systemctl(&["stop", SOCKET, UNIT]).await.map_err(of_systemd)?;
+        check_not_member(invocation).await?;
+        systemctl(&["stop", SOCKET, UNIT]).await.map_err(systemd_error)?;
     }
     // Use the planned backup, even if a running cluster has created a newer one since.
-    let restored = ask_with_input::<Restored>(words(all, Some(plan.ended_at_ms), false), Some(&login)).await;
+    let restored = run_jacod_with_input::<Restored>(words(all, Some(plan.ended_at_ms), false), Some(&login)).await;
     if has_unit && restored.is_err() {
         // Ignore errors here, so that the restore error is the one reported.
         systemctl(&["start", SOCKET]).await.ok();
@@ -105,7 +105,7 @@ pub(super) async fn run(all: &super::Arguments, invocation: &Invocation<'_>) -> 
     }
     if has_unit && result.configured_hostname.is_none() {
         let rest = async {
-            systemctl(&["start", UNIT]).await.map_err(of_systemd)?;
+            systemctl(&["start", UNIT]).await.map_err(systemd_error)?;
             let client = until_ready(invocation).await?;
             if own.no_volumes {
                 return Ok(None);
@@ -113,14 +113,14 @@ pub(super) async fn run(all: &super::Arguments, invocation: &Invocation<'_>) -> 
             let request = RestoreBackupRequest { at_ms: Some(plan.ended_at_ms), ..Default::default() };
             call(&client, request, invocation).await.map(|done| Some(done.lines))
         };
-        let with_way_on = |error: UserError| UserError {
+        let with_hint = |error: UserError| UserError {
             message: format!(
                 "the cluster state was restored, but a later step failed: {}; run `{}` to continue",
                 error.message, result.fetch_command
             ),
             ..error
         };
-        result.volumes = rest.await.map_err(with_way_on)?;
+        result.volumes = rest.await.map_err(with_hint)?;
         result.is_started = true;
     }
     invocation.printer().show(&result)
@@ -144,14 +144,14 @@ async fn unit_may_run() -> bool {
 }
 
 /// Fails if this host belongs to a cluster, so that its daemon is not stopped for a restore that would be rejected.
-async fn refuse_member(invocation: &Invocation<'_>) -> Result<(), UserError> {
+async fn check_not_member(invocation: &Invocation<'_>) -> Result<(), UserError> {
     if systemd::property(UNIT, "ActiveState").await != "active" {
         return Ok(());
     }
     let status = invocation
         .connect_locally()
         .await?
-        .cluster_status(ClusterStatusRequest {}, invocation.deadline(NORMAL))
+        .cluster_status(ClusterStatusRequest {}, invocation.deadline(NORMAL_TIMEOUT))
         .await?;
     if !status.initialized {
         return Ok(());
@@ -168,20 +168,20 @@ async fn refuse_member(invocation: &Invocation<'_>) -> Result<(), UserError> {
 async fn until_ready(invocation: &Invocation<'_>) -> Result<Client, UserError> {
     let ready = async {
         let client = invocation.connect_locally().await?;
-        let mut polls = tokio::time::interval(START_POLL);
+        let mut polls = tokio::time::interval(START_POLL_INTERVAL);
         loop {
             polls.tick().await;
-            let status = client.cluster_status(ClusterStatusRequest {}, invocation.deadline(NORMAL)).await?;
+            let status = client.cluster_status(ClusterStatusRequest {}, invocation.deadline(NORMAL_TIMEOUT)).await?;
             if status.nodes.iter().any(|node| node.status() == NodeState::Ready) {
                 return Ok(client);
             }
         }
     };
-    let late = |_| {
+    let timed_out = |_| {
         UserError::new(
             ErrorCode::WaitTimeout,
             "timed out waiting for the node to become ready; run `jaco node status` for details",
         )
     };
-    tokio::time::timeout(START_LIMIT, ready).await.map_err(late)?
+    tokio::time::timeout(START_TIMEOUT, ready).await.map_err(timed_out)?
 }

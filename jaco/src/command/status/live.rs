@@ -6,7 +6,7 @@ use tokio::sync::watch;
 use super::print_remarks;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
-use crate::live::{TICK, show, timed_out};
+use crate::live::{REDRAW_INTERVAL, show, timed_out};
 use crate::status_stream::StatusStream;
 use crate::terminal::Screen;
 use crate::view::status::Status;
@@ -36,7 +36,7 @@ async fn follow(
 ) -> Result<(), Failure> {
     loop {
         let pulls = states.borrow().replicas.iter().any(|replica| replica.pull.is_some());
-        let Some(snapshot) = deadline.limit(statuses.next(pulls.then_some(TICK))).await else {
+        let Some(snapshot) = deadline.limit(statuses.next(pulls.then_some(REDRAW_INTERVAL))).await else {
             return Err(timed_out(deadline.length(), statuses.is_connected()).into());
         };
         states.send_replace(Status::try_from(snapshot?)?);

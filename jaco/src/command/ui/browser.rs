@@ -13,7 +13,7 @@ use crate::global::Environment;
 pub(super) fn open(link: &str, environment: Environment<'_>) -> Option<NamedTempFile> {
     environment("DISPLAY").or_else(|| environment("WAYLAND_DISPLAY"))?;
     let mut file = tempfile::Builder::new().prefix("jaco-ui-").suffix(".html").tempfile().ok()?;
-    file.write_all(super::gate::leading_to(link).as_bytes()).ok()?;
+    file.write_all(super::gate::redirect_page(link).as_bytes()).ok()?;
     let mut opener = Command::new("xdg-open");
     // Use a separate process group, so that Ctrl-C does not close the browser.
     std::os::unix::process::CommandExt::process_group(&mut opener, 0);

@@ -3,7 +3,7 @@
 use jaco_client::{Client, secrets};
 use jaco_proto::v1::{EndLoginsRequest, IssueLinkRequest};
 
-use crate::command::NORMAL;
+use crate::command::NORMAL_TIMEOUT;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::text::one_line;
@@ -13,10 +13,10 @@ use crate::view::simple::Sentence;
 pub(super) async fn link(client: &Client, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let code = secrets::new_login_code()?;
     let request = IssueLinkRequest { code_hash: code.hash().to_string() };
-    let answer = client.issue_link(request, invocation.deadline(NORMAL)).await?;
-    let domain = one_line(&answer.domain);
-    if !answer.certificate_problem.is_empty() {
-        invocation.warn(&format!("{domain} has no certificate yet: {}", one_line(&answer.certificate_problem)));
+    let response = client.issue_link(request, invocation.deadline(NORMAL_TIMEOUT)).await?;
+    let domain = one_line(&response.domain);
+    if !response.certificate_problem.is_empty() {
+        invocation.warn(&format!("{domain} has no certificate yet: {}", one_line(&response.certificate_problem)));
     }
     invocation.note("This link logs in one browser and expires in a minute. You can also type the code after the #.");
     let url = format!("https://{domain}/login#{}", code.reveal());
@@ -24,7 +24,7 @@ pub(super) async fn link(client: &Client, invocation: &Invocation<'_>) -> Result
 }
 
 pub(super) async fn log_out(client: &Client, invocation: &Invocation<'_>) -> Result<(), Failure> {
-    let ended = client.end_logins(EndLoginsRequest {}, invocation.deadline(NORMAL)).await?.ended;
+    let ended = client.end_logins(EndLoginsRequest {}, invocation.deadline(NORMAL_TIMEOUT)).await?.ended;
     let text = match ended {
         0 => "No browser is logged in with your identity.".to_owned(),
         1 => "Logged out 1 browser.".to_owned(),

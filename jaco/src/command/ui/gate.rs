@@ -28,8 +28,8 @@ pub(super) enum Decision {
     /// Log in, with this `Set-Cookie` value.
     LogIn(String),
     /// Redirect to the home page: the browser reused a link, but is already logged in.
-    GoHome,
-    Refuse(StatusCode, &'static str),
+    RedirectHome,
+    Reject(StatusCode, &'static str),
 }
 
 fn new_secret() -> String {
@@ -42,7 +42,7 @@ fn hash(secret: &str) -> [u8; 32] {
 
 /// Returns a page that redirects to `address`, which must be trusted. After an HTTP redirect from a cross-origin link,
 /// a browser would not send the cookie.
-pub(super) fn leading_to(address: &str) -> String {
+pub(super) fn redirect_page(address: &str) -> String {
     format!(
         "<!doctype html><html lang=en><meta name=color-scheme content='light dark'><title>JACO</title>\
          <meta http-equiv=refresh content='0;url={address}'><a href='{address}'>Open the dashboard</a>"
@@ -64,10 +64,10 @@ impl Gate {
         // Ignore the port, which may differ behind `ssh -L`.
         let host = text(header::HOST).unwrap_or_default();
         if host.split(':').next() != Some(&self.host) {
-            return Decision::Refuse(StatusCode::MISDIRECTED_REQUEST, "Use the link that `jaco ui` printed.");
+            return Decision::Reject(StatusCode::MISDIRECTED_REQUEST, "Use the link that `jaco ui` printed.");
         }
-        if !jaco_client::is_from_own_page(request, "http://") {
-            return Decision::Refuse(StatusCode::FORBIDDEN, "This request did not originate from the dashboard.");
+        if !jaco_client::is_same_origin(request, "http://") {
+            return Decision::Reject(StatusCode::FORBIDDEN, "This request did not originate from the dashboard.");
         }
         let is_link = request.uri.path() == "/login";
         if is_link && request.uri.query().map(hash) == Some(hash(&self.code)) {
@@ -81,9 +81,9 @@ impl Gate {
         if !cookies.filter(|(name, _)| *name == COOKIE).any(|(_, login)| self.logins.contains(&hash(login))) {
             let advice = "This browser is not logged in. Each link works only once, so use the latest one that \
                           `jaco ui` printed.";
-            return Decision::Refuse(StatusCode::UNAUTHORIZED, advice);
+            return Decision::Reject(StatusCode::UNAUTHORIZED, advice);
         }
-        if is_link { Decision::GoHome } else { Decision::Pass }
+        if is_link { Decision::RedirectHome } else { Decision::Pass }
     }
 }
 
@@ -98,7 +98,7 @@ mod tests {
     }
 
     fn status(decision: &Decision) -> u16 {
-        if let Decision::Refuse(status, _) = decision { status.as_u16() } else { 200 }
+        if let Decision::Reject(status, _) = decision { status.as_u16() } else { 200 }
     }
 
     #[test]
@@ -111,7 +111,7 @@ mod tests {
         let Decision::LogIn(cookie) = decide(&mut gate, "GET", &path, &[("host", &host)]) else { panic!() };
         assert_eq!(status(&decide(&mut gate, "GET", &path, &[("host", &host)])), 401);
         let cookie = cookie.split(';').next().unwrap();
-        assert_eq!(decide(&mut gate, "GET", &path, &[("host", &host), ("cookie", cookie)]), Decision::GoHome);
+        assert_eq!(decide(&mut gate, "GET", &path, &[("host", &host), ("cookie", cookie)]), Decision::RedirectHome);
     }
 
     #[test]

@@ -15,10 +15,10 @@ use jaco_client::{Body, Client};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
-use super::gate::{Decision, Gate, leading_to};
+use super::gate::{Decision, Gate, redirect_page};
 
 /// A browser opens six connections. Connections beyond this limit wait until one has been idle for 30 s.
-const CONNECTIONS: usize = 64;
+const MAX_CONNECTIONS: usize = 64;
 
 pub(super) struct Relay {
     client: Client,
@@ -41,7 +41,7 @@ impl Relay {
         loop {
             let accepted = select_all(listeners.iter().map(|listener| Box::pin(listener.accept())));
             tokio::select! {
-                (accepted, ..) = accepted, if connections.len() < CONNECTIONS => match accepted {
+                (accepted, ..) = accepted, if connections.len() < MAX_CONNECTIONS => match accepted {
                     Ok((stream, _)) => connections.push(self.serve_connection(stream)),
                     Err(error) => return error,
                 },
@@ -65,19 +65,19 @@ impl Relay {
             matches!(decision, Decision::LogIn(_))
         });
         match decision {
-            Decision::Refuse(status, reason) => own_answer(status, TEXT, reason.to_owned()),
-            Decision::GoHome => own_answer(StatusCode::OK, HTML, leading_to("/")),
+            Decision::Reject(status, reason) => local_response(status, TEXT, reason.to_owned()),
+            Decision::RedirectHome => local_response(StatusCode::OK, HTML, redirect_page("/")),
             Decision::LogIn(cookie) => {
-                let mut answer = own_answer(StatusCode::OK, HTML, leading_to("/"));
-                answer.headers_mut().extend(HeaderValue::try_from(cookie).map(|cookie| (header::SET_COOKIE, cookie)));
-                answer
+                let mut response = local_response(StatusCode::OK, HTML, redirect_page("/"));
+                response.headers_mut().extend(HeaderValue::try_from(cookie).map(|cookie| (header::SET_COOKIE, cookie)));
+                response
             }
             Decision::Pass => {
                 // Forward neither the cookie nor any credentials that the browser supplied.
                 let accepted = head.headers.remove(header::ACCEPT);
                 head.headers = accepted.map(|accepted| (header::ACCEPT, accepted)).into_iter().collect();
-                let answer = self.client.ask_dashboard(Request::from_parts(head, Body::new(body))).await;
-                answer.unwrap_or_else(|error| own_answer(StatusCode::BAD_GATEWAY, TEXT, error.message))
+                let response = self.client.forward_to_dashboard(Request::from_parts(head, Body::new(body))).await;
+                response.unwrap_or_else(|error| local_response(StatusCode::BAD_GATEWAY, TEXT, error.message))
             }
         }
     }
@@ -86,16 +86,16 @@ impl Relay {
 const TEXT: &str = "text/plain; charset=utf-8";
 const HTML: &str = "text/html; charset=utf-8";
 
-fn own_answer(status: StatusCode, content_type: &'static str, text: String) -> Response<Body> {
-    let mut answer = Response::new(Body::new(text));
-    *answer.status_mut() = status;
+fn local_response(status: StatusCode, content_type: &'static str, text: String) -> Response<Body> {
+    let mut response = Response::new(Body::new(text));
+    *response.status_mut() = status;
     for (name, value) in [
         (header::CONTENT_TYPE, content_type),
         (header::CONTENT_SECURITY_POLICY, "default-src 'none'; frame-ancestors 'none'"),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (header::CACHE_CONTROL, "no-store"),
     ] {
-        answer.headers_mut().insert(name, HeaderValue::from_static(value));
+        response.headers_mut().insert(name, HeaderValue::from_static(value));
     }
-    answer
+    response
 }

@@ -11,21 +11,21 @@ use jaco_client::Client;
 use jaco_file_copy::at_path;
 use jaco_fs::{AtomicFile, Durability};
 use jaco_proto::v1::{ListVolumesResponse, Volume};
-use jaco_types::{ErrorCode, LONGEST_FREEZE, UserError};
+use jaco_types::{ErrorCode, MAX_FREEZE, UserError};
 
-use super::choice::Choice;
-use super::{done, find_for};
+use super::selector::VolumeSelector;
+use super::{find_for, print_result};
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::text::parse_duration;
-use crate::transfer::{Transfer, VolumeCommand, local};
+use crate::transfer::{Transfer, VolumeCommand, local_error};
 use crate::view::volume::name;
 
 /// Arguments of `volume backup`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     #[command(flatten)]
-    volume: Choice,
+    volume: VolumeSelector,
     /// Output file, compressed if it ends in .gz; - is standard output.
     file: PathBuf,
     #[command(flatten)]
@@ -56,8 +56,8 @@ impl Freeze {
 /// reject.
 pub fn parse_limit(text: &str) -> Result<Duration, String> {
     let limit = parse_duration(text)?;
-    if !(Duration::from_millis(1)..=LONGEST_FREEZE).contains(&limit) {
-        return Err(format!("the limit must be between 1ms and {}s", LONGEST_FREEZE.as_secs()));
+    if !(Duration::from_millis(1)..=MAX_FREEZE).contains(&limit) {
+        return Err(format!("the limit must be between 1ms and {}s", MAX_FREEZE.as_secs()));
     }
     // The daemon has millisecond precision.
     Ok(Duration::new(limit.as_secs(), limit.subsec_millis() * 1_000_000))
@@ -73,7 +73,7 @@ pub(super) async fn run(
     if is_piped && io::stdout().is_terminal() {
         return Err(UserError::new(ErrorCode::Usage, "cannot write an archive to a terminal; specify a file").into());
     }
-    let partial = (!is_piped).then(|| begin_file(file)).transpose()?;
+    let partial = (!is_piped).then(|| create_temp_file(file)).transpose()?;
     let volume = find_for(volume, listed, VolumeCommand::Backup, invocation)?;
     let mut transfer = match freeze.limit() {
         Some(limit) => Transfer::of_frozen(client, &[volume], limit, invocation).await?,
@@ -85,7 +85,7 @@ pub(super) async fn run(
     receive_files(transfer, vec![(partial, file)]).await?;
     let name = name(volume);
     let host = &volume.host;
-    done(format!("Wrote {name} from {host} to {}.", file.display()), &name, host, invocation)
+    print_result(format!("Wrote {name} from {host} to {}.", file.display()), &name, host, invocation)
 }
 
 /// Backs up a listed volume, as `volume backup` does.
@@ -95,7 +95,7 @@ pub async fn back_up(
     file: &Path,
     invocation: &Invocation<'_>,
 ) -> Result<(), UserError> {
-    let partial = begin_file(file)?;
+    let partial = create_temp_file(file)?;
     let transfer = Transfer::of_volume(client, volume, VolumeCommand::Backup, invocation).await?;
     receive_files(transfer, vec![(partial, file)]).await
 }
@@ -109,30 +109,30 @@ pub async fn back_up_frozen(
     invocation: &Invocation<'_>,
 ) -> Result<(), UserError> {
     let partials =
-        files.iter().map(|file| Ok((begin_file(file)?, file.as_path()))).collect::<Result<_, UserError>>()?;
+        files.iter().map(|file| Ok((create_temp_file(file)?, file.as_path()))).collect::<Result<_, UserError>>()?;
     receive_files(Transfer::of_frozen(client, volumes, limit, invocation).await?, partials).await
 }
 
 /// Creates a temporary file next to `file`. This happens first, so that an invalid path does not stop any service.
-fn begin_file(file: &Path) -> Result<AtomicFile, UserError> {
+fn create_temp_file(file: &Path) -> Result<AtomicFile, UserError> {
     crate::transfer::check_replaceable(file)
         .and_then(|()| AtomicFile::unique_in(&file.with_file_name(""), ".jaco-backup"))
         .map_err(at_path(file))
-        .map_err(local)
+        .map_err(local_error)
 }
 
 /// Receives the archives. No file is renamed into place until all archives are complete.
 async fn receive_files(mut transfer: Transfer, files: Vec<(AtomicFile, &Path)>) -> Result<(), UserError> {
     for (partial, file) in &files {
-        let output = partial.as_file().try_clone().map_err(at_path(file)).map_err(local)?;
-        let is_compressed = file.extension().is_some_and(|ending| ending == "gz" || ending == "tgz");
+        let output = partial.as_file().try_clone().map_err(at_path(file)).map_err(local_error)?;
+        let is_compressed = file.extension().is_some_and(|extension| extension == "gz" || extension == "tgz");
         transfer
             .receive(move |archive| write_archive(archive, &output, is_compressed).and_then(|()| output.sync_all()))
             .await?;
     }
     for (partial, file) in files {
         // Each archive was synced when it was received.
-        partial.commit(file, Durability::Unsynced).map_err(at_path(file)).map_err(local)?;
+        partial.commit(file, Durability::Unsynced).map_err(at_path(file)).map_err(local_error)?;
     }
     Ok(())
 }

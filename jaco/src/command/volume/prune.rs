@@ -24,7 +24,7 @@ pub struct Arguments {
 /// Returns the volumes to prune. Named volumes, files and diverged copies are never pruned, and neither is a copy that
 /// may be needed to replace a replica's missing one.
 fn prunable<'a>(listed: &'a ListVolumesResponse, deployment: Option<&str>) -> Vec<&'a Volume> {
-    let is_missed = |volume: &Volume| {
+    let may_replace_missing = |volume: &Volume| {
         let mut missed = listed.missing.iter().filter(|missing| !missing.services.is_empty());
         missed.any(|missing| (&missing.deployment, &missing.source) == (&volume.deployment, &volume.source))
     };
@@ -39,11 +39,11 @@ fn prunable<'a>(listed: &'a ListVolumesResponse, deployment: Option<&str>) -> Ve
         .volumes
         .iter()
         .filter(|volume| volume.is_anonymous && volume.services.is_empty() && volume.divergence.is_none());
-    let is_meant = |volume: &&Volume| deployment.is_none_or(|deployment| deployment == volume.deployment);
+    let is_selected = |volume: &&Volume| deployment.is_none_or(|deployment| deployment == volume.deployment);
     unused
         .chain(&listed.replaced)
-        .filter(|volume| !is_missed(volume) && !is_unconfirmed(volume))
-        .filter(is_meant)
+        .filter(|volume| !may_replace_missing(volume) && !is_unconfirmed(volume))
+        .filter(is_selected)
         .collect()
 }
 
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_unused_anonymous_volumes_and_replaced_content_go_and_no_last_copy() {
+    fn prunes_unused_anonymous_and_replaced_volumes_but_never_the_last_copy() {
         let volume = |source: &str, is_anonymous, is_used: bool| Volume {
             deployment: "shop".into(),
             source: source.into(),

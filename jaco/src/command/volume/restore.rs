@@ -11,11 +11,11 @@ use jaco_proto::v1::{ChooseCopyRequest, GetDeploymentsRequest, ListRequest, List
 use jaco_types::{ErrorCode, UserError};
 
 use super::backup::back_up;
-use super::choice::{Choice, Successor};
-use super::{NORMAL, done, find_for};
+use super::selector::{Replacement, VolumeSelector};
+use super::{NORMAL_TIMEOUT, find_for, print_result};
 use crate::failure::Failure;
 use crate::invocation::Invocation;
-use crate::transfer::{Transfer, VolumeCommand, local};
+use crate::transfer::{Transfer, VolumeCommand, local_error};
 use crate::view::volume::name;
 use crate::volume_archive;
 
@@ -23,7 +23,7 @@ use crate::volume_archive;
 #[derive(Debug, Args)]
 pub struct Arguments {
     #[command(flatten)]
-    volume: Choice,
+    volume: VolumeSelector,
     /// Tar file, optionally gzipped; - is standard input.
     #[arg(required_unless_present = "undo")]
     file: Option<PathBuf>,
@@ -47,27 +47,27 @@ pub(super) async fn run(
     let restore = Restore { arguments, client, listed, invocation };
     let Some(file) = &arguments.file else { return restore.undo().await };
     let archive = open(file)?;
-    if let Some(volume) = arguments.volume.still_to_make(listed)? {
-        restore.make(&volume, archive).await?;
-        return done(
+    if let Some(volume) = arguments.volume.not_yet_created(listed)? {
+        restore.create(&volume, archive).await?;
+        return print_result(
             format!("Created {} on {}.", name(&volume), volume.host),
             &name(&volume),
             &volume.host,
             invocation,
         );
     }
-    if let Some(volume) = arguments.volume.of_coming_deployment(listed)
+    if let Some(volume) = arguments.volume.for_first_apply(listed)
         && !exists(client, &volume.deployment, invocation).await?
     {
-        restore.make(&volume, archive).await?;
+        restore.create(&volume, archive).await?;
         let Volume { deployment, source, host, .. } = &volume;
         let text = format!(
             "Created {deployment}/{source} on {host}. Deployment {deployment} does not exist yet.\nIts first apply \
              will use this data if its compose file has a volume `{source}` without `name:`."
         );
-        return done(text, &name(&volume), host, invocation);
+        return print_result(text, &name(&volume), host, invocation);
     }
-    match arguments.volume.missing_one(listed, arguments.instead_of.as_deref())? {
+    match arguments.volume.replacement_for_missing(listed, arguments.instead_of.as_deref())? {
         Some(successor) => restore.replace_missing(successor, archive).await,
         None => restore.replace_content(archive).await,
     }
@@ -76,7 +76,7 @@ pub(super) async fn run(
 type Archive = Box<dyn io::Read + Send>;
 
 fn open(file: &Path) -> Result<Archive, UserError> {
-    volume_archive::open(file).map_err(at_path(file)).map_err(local)
+    volume_archive::open(file).map_err(at_path(file)).map_err(local_error)
 }
 
 /// The state of one `volume restore` invocation.
@@ -93,25 +93,25 @@ impl Restore<'_> {
     async fn undo(&self) -> Result<(), Failure> {
         let volume = find_for(&self.arguments.volume, self.listed, self.command(), self.invocation)?;
         let replaced = last_replaced(self.listed, volume)?;
-        let folder = tempfile::tempdir().map_err(local)?;
-        let file = folder.path().join("replaced.tar.gz");
+        let dir = tempfile::tempdir().map_err(local_error)?;
+        let file = dir.path().join("replaced.tar.gz");
         back_up(self.client, replaced, &file, self.invocation).await?;
         self.send(volume, open(&file)?).await?;
         let text = format!("Restored {} on {}.", name(replaced), volume.host);
-        done(text, &name(volume), &volume.host, self.invocation)
+        print_result(text, &name(volume), &volume.host, self.invocation)
     }
 
     /// Creates a volume that does not exist on any node yet.
-    async fn make(&self, volume: &Volume, archive: Archive) -> Result<(), UserError> {
+    async fn create(&self, volume: &Volume, archive: Archive) -> Result<(), UserError> {
         self.send(volume, archive).await?;
-        make_valid(self.client, volume, self.invocation).await
+        mark_valid(self.client, volume, self.invocation).await
     }
 
     /// Overwrites an existing copy.
     async fn replace_content(&self, archive: Archive) -> Result<(), Failure> {
         let volume = find_for(&self.arguments.volume, self.listed, self.command(), self.invocation)?;
         self.send(volume, archive).await?;
-        let now = self.client.volume_list(ListRequest {}, self.invocation.deadline(NORMAL)).await?;
+        let now = self.client.volume_list(ListRequest {}, self.invocation.deadline(NORMAL_TIMEOUT)).await?;
         let name = name(volume);
         let mut text = format!("Restored {name} on {}.", volume.host);
         let is_old_content_kept = last_replaced(&now, volume).ok() != last_replaced(self.listed, volume).ok();
@@ -120,28 +120,28 @@ impl Restore<'_> {
                 "\nThe previous content is kept for 7 days. To bring it back:\n  jaco volume restore {name} --undo"
             );
         }
-        done(text, &name, &volume.host, self.invocation)
+        print_result(text, &name, &volume.host, self.invocation)
     }
 
     async fn replace_missing(
         &self,
-        Successor { missing, host }: Successor<'_>,
+        Replacement { missing, host }: Replacement<'_>,
         archive: Archive,
     ) -> Result<(), Failure> {
         self.send(&Volume { host: host.to_owned(), ..missing.clone() }, archive).await?;
         // A copy that was missing from a cluster node exists again now. In any other case, its replacement must be
         // selected explicitly.
-        let now = self.client.volume_list(ListRequest {}, self.invocation.deadline(NORMAL)).await?;
+        let now = self.client.volume_list(ListRequest {}, self.invocation.deadline(NORMAL_TIMEOUT)).await?;
         if now.missing.iter().any(|still| still.engine_name == missing.engine_name && still.host == missing.host) {
             let request = ChooseCopyRequest {
                 engine_name: missing.engine_name.clone(),
                 take: host.to_owned(),
                 instead_of: missing.host.clone(),
             };
-            self.client.volume_choose(request, self.invocation.deadline(NORMAL)).await?;
+            self.client.volume_choose(request, self.invocation.deadline(NORMAL_TIMEOUT)).await?;
         }
         let text = format!("Restored {} on {host}. Run `jaco status` to check that its replicas start.", name(missing));
-        done(text, &name(missing), host, self.invocation)
+        print_result(text, &name(missing), host, self.invocation)
     }
 
     fn command(&self) -> VolumeCommand<'static> {
@@ -155,17 +155,17 @@ impl Restore<'_> {
 }
 
 async fn exists(client: &Client, deployment: &str, invocation: &Invocation<'_>) -> Result<bool, UserError> {
-    let all = client.get_deployments(GetDeploymentsRequest {}, invocation.deadline(NORMAL)).await?;
+    let all = client.get_deployments(GetDeploymentsRequest {}, invocation.deadline(NORMAL_TIMEOUT)).await?;
     Ok(all.deployments.iter().any(|found| found.name == deployment))
 }
 
 /// Marks a newly created volume as the valid copy. Only this moves the services that just read it, and a replica that
 /// was scheduled elsewhere but has not started yet, to its node.
-async fn make_valid(client: &Client, volume: &Volume, invocation: &Invocation<'_>) -> Result<(), UserError> {
+async fn mark_valid(client: &Client, volume: &Volume, invocation: &Invocation<'_>) -> Result<(), UserError> {
     let engine_name = volume.engine_name.clone();
     let take = volume.host.clone();
     let request = ChooseCopyRequest { engine_name, take, instead_of: String::new() };
-    let refusal = match client.volume_choose(request, invocation.deadline(NORMAL)).await {
+    let rejection = match client.volume_choose(request, invocation.deadline(NORMAL_TIMEOUT)).await {
         Ok(chosen) if chosen.instead_of.is_empty() => return Ok(()),
         Ok(chosen) => {
             let name = name(volume);
@@ -175,13 +175,17 @@ async fn make_valid(client: &Client, volume: &Volume, invocation: &Invocation<'_
             ));
             return Ok(());
         }
-        Err(refusal) => refusal,
+        Err(rejection) => rejection,
     };
     // The scheduler may have assigned it to a replica first.
-    let now = client.volume_list(ListRequest {}, invocation.deadline(NORMAL)).await?;
-    let is_made =
+    let now = client.volume_list(ListRequest {}, invocation.deadline(NORMAL_TIMEOUT)).await?;
+    let is_created =
         |copy: &&Volume| copy.engine_name == volume.engine_name && copy.host.eq_ignore_ascii_case(&volume.host);
-    if now.volumes.iter().find(is_made).is_some_and(|copy| !copy.services.is_empty()) { Ok(()) } else { Err(refusal) }
+    if now.volumes.iter().find(is_created).is_some_and(|copy| !copy.services.is_empty()) {
+        Ok(())
+    } else {
+        Err(rejection)
+    }
 }
 
 /// Returns the content that the last restore of a copy replaced.

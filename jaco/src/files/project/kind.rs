@@ -6,12 +6,12 @@ use jaco_manifest::yaml::{Budget, load};
 use jaco_manifest::{Disk, Files, ReadError};
 use jaco_types::UserError;
 
-use super::path_text::{file_name, quote, wrong};
+use super::path_text::{file_name, invalid_path, quote};
 
 /// The kinds of path arguments.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
-    Folder,
+    Directory,
     Jaco,
     Compose,
 }
@@ -19,13 +19,13 @@ pub(super) enum Kind {
 pub(super) fn kind_of(path: &str) -> Result<Kind, UserError> {
     let text = match Disk::new(".").read(path) {
         Ok(text) => text,
-        Err(ReadError::NotAFile) if Path::new(path).is_dir() => return Ok(Kind::Folder),
+        Err(ReadError::NotAFile) if Path::new(path).is_dir() => return Ok(Kind::Directory),
         Err(ReadError::NotFound) => return Err(missing(path)),
-        Err(error) => return Err(wrong(&format!("{}: {error}", quote(path)), path)),
+        Err(error) => return Err(invalid_path(&format!("{}: {error}", quote(path)), path)),
     };
     if text.starts_with(b"apiVersion:") || text.windows(12).any(|part| part == b"\napiVersion:") {
         let text = format!("{} is a Kubernetes manifest; JACO deploys compose files", quote(path));
-        return Err(wrong(&text, path));
+        return Err(invalid_path(&text, path));
     }
     Ok(kind_by_content(path, &text))
 }
@@ -59,7 +59,7 @@ fn missing(path: &str) -> UserError {
             quote(path)
         )
     };
-    wrong(&reason, path)
+    invalid_path(&reason, path)
 }
 
 #[cfg(test)]
@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_are_told_apart_by_their_content_and_else_by_their_name() {
+    fn file_kind_is_detected_by_content_and_then_by_name() {
         for (path, text, kind) in [
             ("jaco.yaml", "services: {web: {image: a}}", Kind::Compose),
             ("compose.yml", "deployment: shop", Kind::Jaco),

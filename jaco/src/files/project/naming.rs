@@ -3,10 +3,10 @@
 use std::path::Path;
 
 use jaco_manifest::yaml::Node;
-use jaco_manifest::{PROJECT_VARIABLE, ProjectRequest, Reading, read_project};
+use jaco_manifest::{PROJECT_VARIABLE, ParsingMode, ProjectRequest, read_project};
 use jaco_types::{DeploymentName, UserError};
 
-use super::path_text::{directory_of, wrong};
+use super::path_text::{directory_of, invalid_path};
 use super::source::Source;
 
 /// Returns the name that Docker Compose would give the project. Errors in the files are reported later, when they are
@@ -22,28 +22,29 @@ pub(super) fn name_in_files(
     let directory = directory_of(request.jaco_path.as_deref().unwrap_or_default());
     let Ok(read) = read_project(files, &request) else {
         return Ok(match request.reading {
-            Reading::Earlier => folders_name(&directory).ok(),
-            Reading::Compose => None,
+            ParsingMode::Earlier => name_from_directory(&directory).ok(),
+            ParsingMode::Compose => None,
         });
     };
-    if request.reading == Reading::Compose {
+    if request.reading == ParsingMode::Compose {
         // If set with `-e`, the variable only locates the Compose data, because the next apply would not have it.
-        let lasting = request.variables.remove(PROJECT_VARIABLE).and_then(|_| read_project(files, &request).ok());
+        let persistent = request.variables.remove(PROJECT_VARIABLE).and_then(|_| read_project(files, &request).ok());
         if let Some(name) =
-            lasting.as_ref().unwrap_or(&read).variables.get(PROJECT_VARIABLE).filter(|name| !name.is_empty())
+            persistent.as_ref().unwrap_or(&read).variables.get(PROJECT_VARIABLE).filter(|name| !name.is_empty())
         {
-            let refusal = |error| wrong(&format!("{PROJECT_VARIABLE} is not a valid deployment name: {error}"), ".env");
+            let rejection =
+                |error| invalid_path(&format!("{PROJECT_VARIABLE} is not a valid deployment name: {error}"), ".env");
             notes.push(format!("using the deployment name {name} from {PROJECT_VARIABLE}"));
-            return DeploymentName::new(name.as_str()).map(|name| Some(name.to_string())).map_err(refusal);
+            return DeploymentName::new(name.as_str()).map(|name| Some(name.to_string())).map_err(rejection);
         }
     }
     if let Some(name) = read.compose.get("name").filter(|name| !name.is_null()) {
         return checked_name(name).map(Some);
     }
     let name = match request.reading {
-        Reading::Compose => typed_name(request.current_folder.as_deref(), &read.directory)
-            .map_or_else(|| folders_name(&read.directory), Ok)?,
-        Reading::Earlier => folders_name(&directory)?,
+        ParsingMode::Compose => typed_name(request.current_dir.as_deref(), &read.directory)
+            .map_or_else(|| name_from_directory(&read.directory), Ok)?,
+        ParsingMode::Earlier => name_from_directory(&directory)?,
     };
     notes.push(format!(
         "the deployment is named {name} after its directory; set `name:` in the compose file to change it"
@@ -61,26 +62,26 @@ fn typed_name(current: Option<&str>, directory: &str) -> Option<String> {
 fn checked_name(name: &Node) -> Result<String, UserError> {
     let accepted = DeploymentName::new(name.as_str().unwrap_or_default()).map_err(|error| {
         let place = format!("{}:{}:{}", name.at.file, name.at.line, name.at.column);
-        wrong(&format!("{place}: `name` is not a valid deployment name: {error}"), &name.at.file)
+        invalid_path(&format!("{place}: `name` is not a valid deployment name: {error}"), &name.at.file)
     })?;
     Ok(accepted.to_string())
 }
 
 /// Derives the name from the directory's real name, with symlinks resolved.
-pub fn folders_name(directory: &str) -> Result<String, UserError> {
+pub fn name_from_directory(directory: &str) -> Result<String, UserError> {
     let path = std::fs::canonicalize(if directory.is_empty() { "." } else { directory }).ok();
-    let folder = path.as_deref().and_then(Path::file_name).map(|name| name.to_string_lossy().into_owned());
-    let name = normalized(&folder.unwrap_or_default());
+    let dir_name = path.as_deref().and_then(Path::file_name).map(|name| name.to_string_lossy().into_owned());
+    let name = normalized(&dir_name.unwrap_or_default());
     if name.is_empty() {
         let text = "cannot derive a deployment name from the directory name; add `name: <name>` to the compose file";
-        return Err(wrong(text, directory));
+        return Err(invalid_path(text, directory));
     }
     Ok(name)
 }
 
 /// Normalizes a directory name into a deployment name, as Docker Compose does.
-fn normalized(folder: &str) -> String {
-    let lower = folder.to_lowercase();
+fn normalized(dir_name: &str) -> String {
+    let lower = dir_name.to_lowercase();
     let kept: String = lower.chars().filter(|c| matches!(c, 'a'..='z' | '0'..='9' | '_' | '-')).collect();
     kept.trim_start_matches(['_', '-']).chars().take(63).collect()
 }
@@ -90,9 +91,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folders_name_becomes_a_deployments_name_as_with_compose() {
-        for (folder, name) in [("My Shop.v2", "myshopv2"), ("_-web_1", "web_1"), ("Läden", "lden"), ("***", "")] {
-            assert_eq!(normalized(folder), name, "{folder}");
+    fn directory_name_is_normalized_like_docker_compose() {
+        for (dir_name, name) in [("My Shop.v2", "myshopv2"), ("_-web_1", "web_1"), ("Läden", "lden"), ("***", "")] {
+            assert_eq!(normalized(dir_name), name, "{dir_name}");
         }
         assert_eq!(normalized(&"a".repeat(80)).len(), 63);
     }

@@ -3,7 +3,7 @@
 use jaco_types::{ErrorCode, UserError};
 
 /// Returns the error for a path that cannot be deployed.
-pub(super) fn wrong(message: &str, path: &str) -> UserError {
+pub(super) fn invalid_path(message: &str, path: &str) -> UserError {
     UserError::new(ErrorCode::ValidationFailed, message).with("path", path)
 }
 

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use clap::{Args, ValueHint};
-use jaco_manifest::{COMPOSE_VARIABLES, ProjectRequest, Reading};
+use jaco_manifest::{COMPOSE_VARIABLES, ParsingMode, ProjectRequest};
 use jaco_types::{DeploymentName, ErrorCode, UserError};
 
 use crate::files::shell;
@@ -38,7 +38,7 @@ pub struct Selection {
     pub shell_variables: bool,
     /// Parsing mode: compose or earlier.
     #[arg(long, value_name = "MODE", value_parser = parse_reading)]
-    pub reading: Option<Reading>,
+    pub reading: Option<ParsingMode>,
     /// Treat notes and warnings as errors.
     #[arg(long)]
     pub strict: bool,
@@ -53,8 +53,8 @@ pub struct Selection {
     pub allows_outside: bool,
 }
 
-fn parse_reading(word: &str) -> Result<Reading, &'static str> {
-    Reading::parse(word).ok_or("expected compose or earlier")
+fn parse_reading(word: &str) -> Result<ParsingMode, &'static str> {
+    ParsingMode::parse(word).ok_or("expected compose or earlier")
 }
 
 impl Selection {
@@ -83,7 +83,7 @@ impl Selection {
                 .filter_map(|name| Some(((*name).to_owned(), shell::value(name, environment)?)))
                 .collect(),
             reading: self.reading.unwrap_or_default(),
-            current_folder: current_folder(environment),
+            current_dir: current_directory(environment),
             is_preview: self.is_preview,
             ..ProjectRequest::default()
         })
@@ -96,7 +96,7 @@ impl Selection {
     }
 
     /// Returns whether `-e` sets this variable.
-    pub fn gives(&self, variable: &str) -> bool {
+    pub fn sets_variable(&self, variable: &str) -> bool {
         self.env.iter().any(|given| given.split('=').next() == Some(variable))
     }
 
@@ -117,7 +117,7 @@ impl Selection {
 }
 
 /// Returns the current directory as the shell reports it, without resolving symlinks.
-fn current_folder(environment: Environment<'_>) -> Option<String> {
+fn current_directory(environment: Environment<'_>) -> Option<String> {
     let real = std::env::current_dir().ok()?;
     let typed = environment("PWD")
         .filter(|typed| typed.starts_with('/') && Path::new(typed).canonicalize().is_ok_and(|target| target == real));

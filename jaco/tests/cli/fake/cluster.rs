@@ -7,7 +7,7 @@ impl Cluster for Service {
     async fn init(&self, request: Request<InitRequest>) -> Result<Response<InitResponse>, Status> {
         let request = request.into_inner();
         let signed = !request.operator_certificate_request.is_empty();
-        let answer = InitResponse {
+        let response = InitResponse {
             address_note: String::new(),
             cluster_id: "c0ffee".into(),
             cluster_name: request.name.clone(),
@@ -17,19 +17,19 @@ impl Cluster for Service {
             grpc_address: "10.0.0.1:7000".into(),
         };
         *self.0.init.lock().unwrap() = Some(request);
-        *self.0.beginning.lock().unwrap() = 2;
-        Ok(Response::new(answer))
+        *self.0.uninitialized_responses.lock().unwrap() = 2;
+        Ok(Response::new(response))
     }
 
     async fn join(&self, _: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
-        not_here()
+        not_implemented()
     }
 
     type BackupStream = Stream<BackupResponse>;
 
     async fn backup(&self, _: Request<BackupRequest>) -> Result<Response<Self::BackupStream>, Status> {
-        let pieces = self.0.backup.lock().unwrap().clone();
-        Ok(Response::new(Box::pin(tokio_stream::iter(pieces.into_iter().map(Ok)))))
+        let chunks = self.0.backup.lock().unwrap().clone();
+        Ok(Response::new(Box::pin(tokio_stream::iter(chunks.into_iter().map(Ok)))))
     }
 
     async fn rotate_key(&self, request: Request<RotateKeyRequest>) -> Result<Response<RotateKeyResponse>, Status> {
@@ -51,7 +51,7 @@ impl Cluster for Service {
 
     async fn node_join(&self, request: Request<NodeJoinRequest>) -> Result<Response<NodeJoinResponse>, Status> {
         *self.0.joined.lock().unwrap() = Some(request.into_inner());
-        *self.0.beginning.lock().unwrap() = 2;
+        *self.0.uninitialized_responses.lock().unwrap() = 2;
         Ok(Response::new(NodeJoinResponse { cluster_id: "c0ffee".into(), hostname: "n1".into(), ..Default::default() }))
     }
 
@@ -62,13 +62,13 @@ impl Cluster for Service {
         let request = request.into_inner();
         self.0.check_change(request.request_id.clone())?;
         *self.0.join_token.lock().unwrap() = Some(request);
-        let answer = IssueJoinTokenResponse {
+        let response = IssueJoinTokenResponse {
             expires_at_ms: 1_700_000_000_000,
             peer_addrs: vec!["10.0.0.1:7000".into(), "10.0.0.2:7000".into()],
             ca_fingerprint: FINGERPRINT.into(),
             ca_certificate: "THE CA\n".into(),
         };
-        Ok(Response::new(answer))
+        Ok(Response::new(response))
     }
 
     async fn get_usage(&self, _: Request<UsageRequest>) -> Result<Response<UsageResponse>, Status> {
@@ -142,8 +142,8 @@ impl Cluster for Service {
 
     async fn node_progress(&self, _: Request<NodeProgressRequest>) -> Result<Response<NodeProgressResponse>, Status> {
         let mut progress = self.0.progress.lock().unwrap();
-        let answer = if progress.len() > 1 { progress.pop_front() } else { progress.front().cloned() };
-        Ok(Response::new(answer.unwrap()))
+        let response = if progress.len() > 1 { progress.pop_front() } else { progress.front().cloned() };
+        Ok(Response::new(response.unwrap()))
     }
 
     type WatchNodeProgressStream = Stream<NodeProgressResponse>;
@@ -153,7 +153,7 @@ impl Cluster for Service {
         _: Request<NodeProgressRequest>,
     ) -> Result<Response<Self::WatchNodeProgressStream>, Status> {
         if *self.0.is_older.lock().unwrap() {
-            return not_here();
+            return not_implemented();
         }
         let steps = tokio_stream::iter(self.0.progress.lock().unwrap().clone()).map(Ok);
         Ok(Response::new(Box::pin(steps.chain(tokio_stream::pending()))))
@@ -165,20 +165,20 @@ impl Cluster for Service {
             std::future::pending::<()>().await;
         }
         {
-            let mut beginning = self.0.beginning.lock().unwrap();
+            let mut beginning = self.0.uninitialized_responses.lock().unwrap();
             if *beginning > 0 {
                 *beginning -= 1;
                 return Ok(Response::new(ClusterStatusResponse::default()));
             }
         }
-        let answer = ClusterStatusResponse {
+        let response = ClusterStatusResponse {
             initialized: true,
             raft_index: 41,
             quorum: true,
             nodes: self.0.members.lock().unwrap().clone(),
             ..Default::default()
         };
-        Ok(self.0.read(answer))
+        Ok(self.0.read(response))
     }
 }
 
@@ -193,7 +193,7 @@ impl Tokens for Service {
             return Err(jaco_proto::to_status(&error.with("field", "role")));
         }
         let signed = !request.certificate_request.is_empty();
-        let answer = IssueTokenResponse {
+        let response = IssueTokenResponse {
             identity: request.identity.clone(),
             issued_at_ms: 1_700_000_000_000,
             role: request.limit.as_ref().map_or(request.role, |limit| limit.role),
@@ -201,14 +201,14 @@ impl Tokens for Service {
             ca_certificate: "THE CA\n".into(),
         };
         *self.0.issued.lock().unwrap() = Some(request);
-        Ok(Response::new(answer))
+        Ok(Response::new(response))
     }
 
     async fn revoke(&self, request: Request<RevokeTokenRequest>) -> Result<Response<RevokeTokenResponse>, Status> {
         let request = request.into_inner();
         self.0.check_change(request.request_id)?;
-        let answer = RevokeTokenResponse { identity: request.identity, revoked_at_ms: 1_700_000_000_000 };
-        Ok(Response::new(answer))
+        let response = RevokeTokenResponse { identity: request.identity, revoked_at_ms: 1_700_000_000_000 };
+        Ok(Response::new(response))
     }
 
     async fn get_own(&self, _: Request<jaco_proto::v1::GetOwnTokenRequest>) -> Result<Response<OperatorToken>, Status> {

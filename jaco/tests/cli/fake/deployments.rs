@@ -20,12 +20,12 @@ impl Deploy for Service {
     async fn rollback(&self, request: Request<RollbackRequest>) -> Result<Response<RollbackResponse>, Status> {
         let request = request.into_inner();
         self.0.check_change(request.request_id)?;
-        let answer = RollbackResponse {
+        let response = RollbackResponse {
             deployment: request.deployment,
             revision: request.to.unwrap_or(4),
             ..Default::default()
         };
-        Ok(Response::new(answer))
+        Ok(Response::new(response))
     }
 
     async fn change_services(
@@ -52,13 +52,13 @@ impl Deploy for Service {
 
     async fn watch_status(&self, _: Request<StatusRequest>) -> Result<Response<Self::WatchStatusStream>, Status> {
         if *self.0.is_older.lock().unwrap() {
-            return not_here();
+            return not_implemented();
         }
         let changes = self.0.watch()?;
         let script = self.0.clone();
         let status = move || script.status.lock().unwrap().clone().ok_or_else(not_found);
         let first = tokio_stream::once(Ok(status()?));
-        if *self.0.is_cut_off.lock().unwrap() {
+        if *self.0.has_lost_quorum.lock().unwrap() {
             let lost = jaco_proto::to_status(&UserError::new(ErrorCode::QuorumLost, "the stream ends"));
             return Ok(Response::new(Box::pin(first.chain(tokio_stream::once(Err(lost))))));
         }
@@ -95,7 +95,7 @@ impl Deploy for Service {
     }
 
     async fn get_route(&self, _: Request<GetRouteRequest>) -> Result<Response<GetRouteResponse>, Status> {
-        not_here()
+        not_implemented()
     }
 
     async fn history(&self, _: Request<HistoryRequest>) -> Result<Response<HistoryResponse>, Status> {
@@ -108,15 +108,16 @@ impl Deploy for Service {
         &self,
         request: Request<tonic::Streaming<ExecRequest>>,
     ) -> Result<Response<Self::ExecStream>, Status> {
-        crate::exec::answer(&self.0, request.into_inner()).await.map(Response::new)
+        crate::exec::handle(&self.0, request.into_inner()).await.map(Response::new)
     }
 
     /// For the deployment `blog`, node n2 is unreachable.
     async fn purge_logs(&self, request: Request<PurgeLogsRequest>) -> Result<Response<PurgeLogsResponse>, Status> {
         let request = request.into_inner();
         let purged = PurgedLogs { hostname: "n1".into(), lines: request.texts.len() as u64, ..Default::default() };
-        let away = PurgedLogs { hostname: "n2".into(), error: "n2 does not answer".into(), ..Default::default() };
-        let nodes = [purged].into_iter().chain((request.deployment == "blog").then_some(away)).collect();
+        let unreachable =
+            PurgedLogs { hostname: "n2".into(), error: "n2 does not answer".into(), ..Default::default() };
+        let nodes = [purged].into_iter().chain((request.deployment == "blog").then_some(unreachable)).collect();
         Ok(Response::new(PurgeLogsResponse { nodes }))
     }
 
@@ -142,7 +143,7 @@ impl Audit for Service {
     async fn query(&self, request: Request<AuditQueryRequest>) -> Result<Response<Self::QueryStream>, Status> {
         let request = request.into_inner();
         self.0.audit_requests.lock().unwrap().push(request.clone());
-        let after = request.after.map_or(0, |place| place.raft_index);
+        let after = request.after.map_or(0, |position| position.raft_index);
         let mut events = self.0.audit.lock().unwrap().clone();
         events.retain(|event| event.raft_index > after);
         let reached = events.last().map(|event| AuditPosition { raft_index: event.raft_index, sequence: 0 });
@@ -158,14 +159,14 @@ impl Audit for Service {
 impl Node for Service {
     async fn status(&self, request: Request<NodeStatusRequest>) -> Result<Response<NodeStatusResponse>, Status> {
         let hostname = request.into_inner().hostname;
-        let answer = NodeStatusResponse {
+        let response = NodeStatusResponse {
             hostname: if hostname.is_empty() { "n1".into() } else { hostname },
             version: "0.0.1".into(),
             status: NodeState::Ready.into(),
             log_level: "info".into(),
             ..Default::default()
         };
-        Ok(Response::new(answer))
+        Ok(Response::new(response))
     }
 
     async fn set_log_level(
@@ -180,7 +181,7 @@ impl Node for Service {
     async fn diagnose(&self, request: Request<DiagnoseRequest>) -> Result<Response<DiagnoseResponse>, Status> {
         let hostname = request.into_inner().hostname;
         let hostname = if hostname.is_empty() { "n1".to_owned() } else { hostname };
-        if let Some(error) = self.0.refusals.lock().unwrap().pop_front() {
+        if let Some(error) = self.0.rejections.lock().unwrap().pop_front() {
             return Err(jaco_proto::to_status(&error));
         }
         match self.0.diagnoses.lock().unwrap().get(&hostname) {

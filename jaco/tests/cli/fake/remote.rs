@@ -6,7 +6,7 @@ use super::*;
 pub struct Remote {
     pub address: std::net::SocketAddr,
     /// The CA certificate, in PEM format.
-    pub authority: String,
+    pub ca: String,
     /// The CA fingerprint.
     pub fingerprint: String,
     /// An operator's certificate and key, in PEM format.
@@ -23,7 +23,7 @@ impl Remote {
 
     /// Like [`Self::start`], with a certificate for this hostname and address.
     pub fn of_node(fake: &Fake, hostname: &str, address: &str) -> Remote {
-        let (authority, acceptor) = tls::acceptor(hostname, address);
+        let (ca, acceptor) = tls::acceptor(hostname, address);
         let (stop, stopped) = oneshot::channel();
         let (ready, is_ready) = std::sync::mpsc::channel();
         let service = Service(fake.script.clone());
@@ -41,10 +41,10 @@ impl Remote {
             });
         });
         let address = is_ready.recv().unwrap();
-        let fingerprint = authority.fingerprint().to_string();
-        let operator = tls::operator(&authority, "ci", (0, 365));
-        let authority = authority.certificate().to_pem();
-        Remote { address, authority, fingerprint, operator, stop: Some(stop), thread: Some(thread) }
+        let fingerprint = ca.fingerprint().to_string();
+        let operator = tls::operator(&ca, "ci", (0, 365));
+        let ca = ca.certificate().to_pem();
+        Remote { address, ca, fingerprint, operator, stop: Some(stop), thread: Some(thread) }
     }
 }
 

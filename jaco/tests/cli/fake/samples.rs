@@ -3,7 +3,7 @@
 use jaco_proto::v1::*;
 
 /// Returns the response for revision 5 of `shop`, attempt 8, at index 90.
-pub fn apply_answer() -> ApplyResponse {
+pub fn apply_response() -> ApplyResponse {
     ApplyResponse {
         compose_volumes: Vec::new(),
         knows_compose_data: true,

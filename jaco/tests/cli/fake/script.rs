@@ -6,7 +6,7 @@ use super::*;
 #[derive(Default)]
 pub struct Script {
     /// Errors to return for the next changes, before one succeeds.
-    pub refusals: Mutex<VecDeque<UserError>>,
+    pub rejections: Mutex<VecDeque<UserError>>,
     /// The request IDs of all received changes, including rejected ones.
     pub request_ids: Mutex<Vec<RequestId>>,
     /// The last `apply` request.
@@ -38,7 +38,7 @@ pub struct Script {
     /// The last `cluster init` request.
     pub init: Mutex<Option<InitRequest>>,
     /// How many more status requests report that there is no cluster.
-    pub beginning: Mutex<usize>,
+    pub uninitialized_responses: Mutex<usize>,
     /// The last `node join` request.
     pub joined: Mutex<Option<NodeJoinRequest>>,
     /// The last `node issue-join-token` request.
@@ -60,7 +60,7 @@ pub struct Script {
     /// Each node's diagnostics, keyed by hostname. A node that is not listed does not respond.
     pub diagnoses: Mutex<BTreeMap<String, Vec<DiagnosticFile>>>,
     /// Whether watches end after their first status, as remote watches do on a node without a quorum.
-    pub is_cut_off: Mutex<bool>,
+    pub has_lost_quorum: Mutex<bool>,
     /// Whether to act as a daemon from the previous release, which cannot watch the status.
     pub is_older: Mutex<bool>,
     /// The most recently requested upgrade.
@@ -75,7 +75,7 @@ impl Script {
     /// Creates a one-node cluster without deployments.
     pub(super) fn new() -> Script {
         Script {
-            apply: Mutex::new(apply_answer()),
+            apply: Mutex::new(apply_response()),
             status: Mutex::new(Some(StatusResponse::default())),
             members: Mutex::new(vec![member()]),
             events: Mutex::new(Some(broadcast::channel(16).0)),
@@ -113,8 +113,8 @@ impl Script {
     }
 
     /// Wraps a read response, marking it as stale if `stale` is set.
-    pub(super) fn read<T>(&self, answer: T) -> Response<T> {
-        let mut response = Response::new(answer);
+    pub(super) fn read<T>(&self, message: T) -> Response<T> {
+        let mut response = Response::new(message);
         if let Some(millis) = *self.stale.lock().unwrap() {
             response.metadata_mut().insert(jaco_proto::STALE_HEADER, millis.into());
         }
@@ -123,7 +123,7 @@ impl Script {
 
     pub(super) fn check_change(&self, id: Option<RequestId>) -> Result<(), Status> {
         self.request_ids.lock().unwrap().push(id.expect("a change has a request id"));
-        match self.refusals.lock().unwrap().pop_front() {
+        match self.rejections.lock().unwrap().pop_front() {
             Some(error) => Err(jaco_proto::to_status(&error)),
             None => Ok(()),
         }

@@ -11,15 +11,15 @@ impl Upgrades for Service {
     }
 
     async fn begin(&self, _: Request<BeginUpgradeRequest>) -> Result<Response<UpgradeStepResponse>, Status> {
-        not_here()
+        not_implemented()
     }
 
     async fn finish(&self, _: Request<FinishUpgradeRequest>) -> Result<Response<UpgradeStepResponse>, Status> {
-        not_here()
+        not_implemented()
     }
 
     async fn get(&self, _: Request<GetUpgradeRequest>) -> Result<Response<GetUpgradeResponse>, Status> {
-        if let Some(error) = self.0.refusals.lock().unwrap().pop_front() {
+        if let Some(error) = self.0.rejections.lock().unwrap().pop_front() {
             return Err(jaco_proto::to_status(&error));
         }
         Ok(Response::new(GetUpgradeResponse { upgrade: self.0.upgrade.lock().unwrap().clone() }))

@@ -6,11 +6,11 @@ use jaco_api::{Api, Limits};
 
 use crate::config::Config;
 use crate::consensus::ClusterConsensus;
-use crate::containers::OwnContainers;
+use crate::containers::LocalContainers;
 use crate::daemon::parts::Parts;
 use crate::diagnostics::NodeDiagnostics;
 use crate::logging::Logging;
-use crate::network::OwnNetwork;
+use crate::network::LocalNetwork;
 
 pub(super) fn build(parts: &Parts, logging: &Arc<Logging>) -> Api {
     let Parts { base, control_plane, workload, data, monitoring, .. } = parts;
@@ -22,13 +22,13 @@ pub(super) fn build(parts: &Parts, logging: &Arc<Logging>) -> Api {
         diagnostics: Arc::new(diagnostics(parts, logging)),
         network: Arc::new(network(parts)),
         other_nodes: Arc::new(base.others.clone()),
-        containers: Arc::new(OwnContainers { runtime: Arc::clone(&workload.runtime) }),
+        containers: Arc::new(LocalContainers { runtime: Arc::clone(&workload.runtime) }),
         volumes: workload.volumes.clone(),
         logs: data.logs.clone(),
         history: Arc::clone(&data.history),
         builder: Arc::clone(&data.builder),
-        lookout: Arc::clone(&monitoring.lookout),
-        enrolment: cluster.map(|cluster| cluster.enrolment.clone()),
+        problem_detector: Arc::clone(&monitoring.detector),
+        enrollment: cluster.map(|cluster| cluster.enrolment.clone()),
         backups: cluster.map(|cluster| cluster.backups.clone()),
         alerts: cluster.map(|cluster| cluster.alerts.clone()),
         sandboxes: cluster.map(|cluster| cluster.sandboxes.clone()),
@@ -66,10 +66,10 @@ fn diagnostics(Parts { base, monitoring, .. }: &Parts, logging: &Arc<Logging>) -
     }
 }
 
-fn network(Parts { base, workload, entrance, .. }: &Parts) -> OwnNetwork {
-    OwnNetwork {
+fn network(Parts { base, workload, frontend, .. }: &Parts) -> LocalNetwork {
+    LocalNetwork {
         discovery: Arc::clone(&workload.discovery),
-        ingress: Arc::clone(&entrance.ingress),
+        ingress: Arc::clone(&frontend.ingress),
         store: Arc::clone(&base.store),
         node: base.node,
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use jaco_client::NodeClient;
 use jaco_consensus::{OpenError, Options as StoreOptions, PeerTransport, ReplicatedStore};
-use jaco_controlplane::{ClusterWrites, Sealing};
+use jaco_controlplane::{ClusterWrites, Encryption};
 use jaco_state::{Clock, Store, SystemClock};
 use jaco_task::Supervisor;
 use jaco_types::{Node, NodeId};
@@ -13,8 +13,8 @@ use tokio_util::sync::CancellationToken;
 use crate::config::Config;
 use crate::daemon::parts::Base;
 use crate::metrics::CommitLatency;
+use crate::node_record::own_record;
 use crate::other_nodes::OtherDaemons;
-use crate::own_node::own_record;
 use crate::trust::Trust;
 
 /// The credentials that a node has as a cluster member, loaded before any component is built. The cluster components
@@ -24,13 +24,13 @@ pub(super) struct Membership {
     /// Connects to other nodes.
     pub(super) dialer: NodeClient,
     /// Decrypts the cluster's secrets with this node's key.
-    pub(super) sealing: Sealing,
+    pub(super) sealing: Encryption,
 }
 
 impl Membership {
     pub(super) fn new(node: NodeId, trust: Trust) -> anyhow::Result<Membership> {
         let dialer = NodeClient::new(trust.connector()?);
-        let sealing = Sealing::new(node, trust.seal_key.clone());
+        let sealing = Encryption::new(node, trust.seal_key.clone());
         Ok(Membership { trust, dialer, sealing })
     }
 }

@@ -4,22 +4,22 @@
 use std::io;
 use std::sync::Arc;
 
-use jaco_alerts::{Alerts, NetworkCourier};
-use jaco_backup::{Backups, Program};
-use jaco_controlplane::{Enrolment, Sealing};
-use jaco_problems::Lookout;
+use jaco_alerts::{Alerts, NetworkNotifier};
+use jaco_backup::{Backups, ResticBinary};
+use jaco_controlplane::{Encryption, Enrollment};
+use jaco_problems::ProblemDetector;
 use jaco_sandboxes::Sandboxes;
 
 use super::base::Membership;
 use super::node::NodeParts;
-use crate::backups::{HelperContainers, OwnFiles};
+use crate::backups::{HelperContainers, LocalFiles};
 use crate::daemon::parts::ClusterParts;
 use crate::runtime::StoredSpecs;
-use crate::sandboxes::machine::OwnMachine;
+use crate::sandboxes::machine::LocalMachine;
 
 pub(super) fn sandboxes(node: &NodeParts, membership: &Membership) -> io::Result<Sandboxes> {
     let NodeParts { base, data, workload, .. } = node;
-    let machine = Arc::new(OwnMachine {
+    let machine = Arc::new(LocalMachine {
         runtime: Arc::clone(&workload.runtime),
         discovery: Arc::clone(&workload.discovery),
         specs: StoredSpecs { store: Arc::clone(&base.store), sealing: membership.sealing.clone() },
@@ -31,7 +31,7 @@ pub(super) fn sandboxes(node: &NodeParts, membership: &Membership) -> io::Result
         node: base.node,
         store: Arc::clone(&base.store),
         clock: Arc::clone(&base.clock),
-        sealing: membership.sealing.clone(),
+        encryption: membership.sealing.clone(),
         machine,
         peers: Arc::new(base.others.clone()),
     }))
@@ -41,28 +41,28 @@ pub(super) fn build(
     node: &NodeParts,
     membership: Membership,
     sandboxes: Sandboxes,
-    lookout: &Arc<Lookout>,
+    detector: &Arc<ProblemDetector>,
 ) -> io::Result<ClusterParts> {
     let Membership { trust, dialer, sealing } = membership;
     let base = &node.base;
-    let enrolment = Enrolment::new(Arc::clone(&base.store), Arc::clone(&base.clock), sealing.clone())
+    let enrolment = Enrollment::new(Arc::clone(&base.store), Arc::clone(&base.clock), sealing.clone())
         .with_certificate_validity(base.config.certificate_validity);
     let alerts = Alerts::new(jaco_alerts::Parts {
         hostname: base.config.hostname.clone(),
         store: Arc::clone(&base.store),
-        sealing: sealing.clone(),
+        encryption: sealing.clone(),
         clock: Arc::clone(&base.clock),
-        lookout: Arc::clone(lookout),
-        courier: Arc::new(NetworkCourier(base.proxies.clone())),
+        detector: Arc::clone(detector),
+        notifier: Arc::new(NetworkNotifier(base.proxies.clone())),
     });
     let backups = backups(node, sealing)?;
     Ok(ClusterParts { trust, dialer, enrolment, sandboxes, alerts, backups })
 }
 
-fn backups(node: &NodeParts, sealing: Sealing) -> io::Result<Backups> {
+fn backups(node: &NodeParts, sealing: Encryption) -> io::Result<Backups> {
     let NodeParts { base, data, workload, control_plane, .. } = node;
     let launcher = Arc::new(HelperContainers(Arc::clone(&workload.runtime)));
-    let files = Arc::new(OwnFiles {
+    let files = Arc::new(LocalFiles {
         blobs: Arc::clone(&data.blobs),
         images: Arc::clone(&data.images),
         sealing: sealing.clone(),
@@ -73,11 +73,11 @@ fn backups(node: &NodeParts, sealing: Sealing) -> io::Result<Backups> {
         store: Arc::clone(&base.store),
         deployments: control_plane.deployments.clone(),
         volumes: workload.volumes.clone(),
-        restic: Arc::new(Program { launcher: launcher.clone(), tunnels: Some(Arc::new(base.others.clone())) }),
+        restic: Arc::new(ResticBinary { launcher: launcher.clone(), tunnels: Some(Arc::new(base.others.clone())) }),
         launcher,
         peers: Arc::new(base.others.clone()),
         files,
         sealing,
-        work_folder: std::path::absolute(base.config.data_dir.join("backup"))?,
+        work_dir: std::path::absolute(base.config.data_dir.join("backup"))?,
     }))
 }

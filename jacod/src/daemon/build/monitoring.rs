@@ -3,17 +3,17 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use jaco_problems::Lookout;
+use jaco_problems::ProblemDetector;
 use jaco_sandboxes::Sandboxes;
 
 use super::node::NodeParts;
 use crate::daemon::parts::Monitoring;
 use crate::metrics::{ApplyDuration, CommitLatency, Metrics, Revocations, Sources};
-use crate::vitals::NodeSources;
+use crate::node_health::NodeSources;
 
 pub(super) fn build(node: &NodeParts, sandboxes: Option<Sandboxes>, commits: CommitLatency) -> Monitoring {
-    let NodeParts { base, entrance, data, workload, control_plane } = node;
-    let (vitals, sampled) = tokio::sync::watch::channel(Default::default());
+    let NodeParts { base, frontend, data, workload, control_plane } = node;
+    let (node_health, sampled) = tokio::sync::watch::channel(Default::default());
     let sources = Arc::new(NodeSources {
         sampled,
         logs: data.logs.clone(),
@@ -21,7 +21,8 @@ pub(super) fn build(node: &NodeParts, sandboxes: Option<Sandboxes>, commits: Com
         replicated_store: base.replicated_store.clone(),
         others: base.others.clone(),
     });
-    let lookout = Arc::new(Lookout::new(base.node, base.config.hostname.clone(), Arc::clone(&base.clock), sources));
+    let detector =
+        Arc::new(ProblemDetector::new(base.node, base.config.hostname.clone(), Arc::clone(&base.clock), sources));
     let applies = ApplyDuration::new();
     let revocations = Revocations::new();
     let ready = Arc::new(AtomicBool::new(false));
@@ -30,8 +31,8 @@ pub(super) fn build(node: &NodeParts, sandboxes: Option<Sandboxes>, commits: Com
         replicated_store: base.replicated_store.clone(),
         scheduling: control_plane.scheduling.clone(),
         runtime: Arc::clone(&workload.runtime),
-        ingress: Arc::clone(&entrance.ingress),
-        lookout: Arc::clone(&lookout),
+        ingress: Arc::clone(&frontend.ingress),
+        detector: Arc::clone(&detector),
         free_bytes: Box::new(move || images.free_bytes()),
         supervisor: base.supervisor.clone(),
         commits,
@@ -40,5 +41,5 @@ pub(super) fn build(node: &NodeParts, sandboxes: Option<Sandboxes>, commits: Com
         ready: Arc::clone(&ready),
         version: base.config.version.clone(),
     }));
-    Monitoring { vitals, lookout, metrics, applies, revocations, ready }
+    Monitoring { node_health, detector, metrics, applies, revocations, ready }
 }

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use jaco_controlplane::{BootClock, Deployments, PeerRouting, Scheduling, Sealing, SessionTable, SessionTableOptions};
+use jaco_controlplane::{
+    BootClock, Deployments, Encryption, PeerRouting, Scheduling, SessionTable, SessionTableOptions,
+};
 use jaco_project_store::{BlobDisk, Blobs};
 use jaco_runtime::LeaseHandle;
 use jaco_scheduler::LeaseTerms;
@@ -10,17 +12,17 @@ use jaco_usage::History;
 use jaco_volumes::Volumes;
 
 use super::base::Membership;
-use crate::daemon::parts::{Base, ControlPlane, Data, Entrance, Workload};
-use crate::sockets::KeptDns;
-use crate::stored_logs::OwnLogs;
+use crate::daemon::parts::{Base, ControlPlane, Data, Frontend, Workload};
+use crate::sockets::RetainedDns;
+use crate::stored_logs::LocalLogs;
 use crate::traffic::ClusterTraffic;
-use crate::volumes::OwnDisk;
+use crate::volumes::LocalDisk;
 use crate::{builds, files, images, network, runtime, stored_logs};
 
 /// The components on which monitoring and the cluster components are built.
 pub(super) struct NodeParts {
     pub(super) base: Base,
-    pub(super) entrance: Entrance,
+    pub(super) frontend: Frontend,
     pub(super) data: Data,
     pub(super) workload: Workload,
     pub(super) control_plane: ControlPlane,
@@ -28,15 +30,15 @@ pub(super) struct NodeParts {
 
 pub(super) fn build(
     base: Base,
-    entrance: Entrance,
+    frontend: Frontend,
     membership: Option<&Membership>,
-    dns: &Arc<KeptDns>,
+    dns: &Arc<RetainedDns>,
 ) -> std::io::Result<NodeParts> {
     let sealing = membership.map(|membership| &membership.sealing);
     let discovery =
-        network::build(&base.config, Arc::clone(&base.store), base.node, &entrance.ingress, Arc::clone(dns));
+        network::build(&base.config, Arc::clone(&base.store), base.node, &frontend.ingress, Arc::clone(dns));
     let traffic = ClusterTraffic {
-        ingress: Arc::clone(&entrance.ingress),
+        ingress: Arc::clone(&frontend.ingress),
         discovery: Arc::new(discovery),
         peers: PeerRouting {
             store: Arc::clone(&base.store),
@@ -47,10 +49,10 @@ pub(super) fn build(
     let data = data(&base, sealing);
     let workload = workload(&base, sealing, &data, traffic)?;
     let control_plane = control_plane(&base, sealing);
-    Ok(NodeParts { base, entrance, data, workload, control_plane })
+    Ok(NodeParts { base, frontend, data, workload, control_plane })
 }
 
-fn data(base: &Base, sealing: Option<&Sealing>) -> Data {
+fn data(base: &Base, sealing: Option<&Encryption>) -> Data {
     let Base { config, node, clock, replicated_store, store, others, proxies, .. } = base;
     let blobs = Arc::new(Blobs::new(
         BlobDisk::new(&config.data_dir),
@@ -65,11 +67,16 @@ fn data(base: &Base, sealing: Option<&Sealing>) -> Data {
     let images = images::build(config, replicated_store, clock, outbound, sealing.cloned());
     let logs = stored_logs::build(config, *node, store, clock, others.clone());
     let history = Arc::new(History::new(config.data_dir.join("history")));
-    let own_logs = OwnLogs::new(logs.clone());
+    let own_logs = LocalLogs::new(logs.clone());
     Data { blobs, builder, images, logs, own_logs, history }
 }
 
-fn workload(base: &Base, sealing: Option<&Sealing>, data: &Data, traffic: ClusterTraffic) -> std::io::Result<Workload> {
+fn workload(
+    base: &Base,
+    sealing: Option<&Encryption>,
+    data: &Data,
+    traffic: ClusterTraffic,
+) -> std::io::Result<Workload> {
     let Base { config, node, replicated_store, store, others, .. } = base;
     let discovery = Arc::clone(&traffic.discovery);
     let lease = LeaseHandle::default();
@@ -79,12 +86,12 @@ fn workload(base: &Base, sealing: Option<&Sealing>, data: &Data, traffic: Cluste
         logs: Arc::clone(&data.own_logs),
     };
     let runtime = Arc::new(runtime::build(config, replicated_store, traffic, lease.clone(), sealing.cloned(), on_disk));
-    let disk = Arc::new(OwnDisk(Arc::clone(&runtime)));
+    let disk = Arc::new(LocalDisk(Arc::clone(&runtime)));
     let volumes = Volumes::new(*node, Arc::clone(store), disk, Arc::new(others.clone()));
     Ok(Workload { runtime, discovery, volumes, lease })
 }
 
-fn control_plane(base: &Base, sealing: Option<&Sealing>) -> ControlPlane {
+fn control_plane(base: &Base, sealing: Option<&Encryption>) -> ControlPlane {
     let Base { node, clock, replicated_store, store, .. } = base;
     let sessions = SessionTable::new(SessionTableOptions {
         store: Arc::clone(store),
@@ -94,6 +101,6 @@ fn control_plane(base: &Base, sealing: Option<&Sealing>) -> ControlPlane {
         terms: LeaseTerms::default(),
     });
     let scheduling = Scheduling::new(Arc::clone(store)).with_sessions(sessions.clone());
-    let deployments = Deployments::new(Arc::clone(store), Arc::clone(clock)).with_sealing(sealing.cloned());
+    let deployments = Deployments::new(Arc::clone(store), Arc::clone(clock)).with_encryption(sealing.cloned());
     ControlPlane { deployments, scheduling, sessions }
 }

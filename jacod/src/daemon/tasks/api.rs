@@ -12,10 +12,10 @@ use crate::{dashboard_site, sandboxes};
 pub(in crate::daemon) fn start(parts: &Parts, api: &Api) {
     spawn_control_socket(parts, api);
     let Some(cluster) = &parts.cluster else { return };
-    let Parts { base, entrance, .. } = parts;
+    let Parts { base, frontend, .. } = parts;
     spawn_api_tls(parts, cluster, api);
-    dashboard_site::spawn(&base.supervisor, api, &entrance.dashboard_requests);
-    sandboxes::spawn_gateway(&base.supervisor, &cluster.sandboxes, api, &entrance.gateway);
+    dashboard_site::spawn(&base.supervisor, api, &frontend.dashboard_requests);
+    sandboxes::spawn_gateway(&base.supervisor, &cluster.sandboxes, api, &frontend.gateway);
 }
 
 fn spawn_control_socket(Parts { base, control_socket, .. }: &Parts, api: &Api) {

@@ -11,23 +11,23 @@ use jaco_task::{Backoff, LoopSpec, OnExit, Wake};
 
 use super::duplicate_tcp;
 use crate::daemon::parts::{Base, ClusterParts, Parts};
-use crate::demand::{DEMAND_TICK, DemandMeter};
-use crate::listeners::refuse;
-use crate::self_check;
-use crate::sessions::{NodeFacts, SessionReceiver};
+use crate::demand::{DEMAND_INTERVAL, DemandMeter};
+use crate::listeners::reject_all;
+use crate::sessions::{NodeReporter, SessionReceiver};
+use crate::startup_check;
 use crate::stop_order::{API_TLS, DEMAND, METRICS, NODE_PORT, SESSION, STORE, UNUSED_CONNECTIONS};
 
 /// The interval at which the watchdog is told that consensus is still responding.
-const STORE_PULSE: Duration = Duration::from_secs(10);
+const STORE_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 /// The interval at which unused connections to other nodes are closed.
-const CONNECTIONS_TICK: Duration = Duration::from_secs(5);
+const CONNECTION_CLEANUP_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(in crate::daemon) fn start(parts: &Parts, api: &Api) {
     spawn_store_watch(&parts.base);
     spawn_metrics(parts);
     let Some(cluster) = &parts.cluster else {
-        spawn_refusal(&parts.base, NODE_PORT, &parts.listeners.nodes);
-        spawn_refusal(&parts.base, API_TLS, &parts.listeners.api);
+        spawn_reject_all(&parts.base, NODE_PORT, &parts.listeners.nodes);
+        spawn_reject_all(&parts.base, API_TLS, &parts.listeners.api);
         return;
     };
     spawn_node_port(parts, cluster, api);
@@ -38,12 +38,16 @@ pub(in crate::daemon) fn start(parts: &Parts, api: &Api) {
 
 fn spawn_connection_cleanup(base: &Base, cluster: &ClusterParts) {
     let (dialer, store) = (cluster.dialer.clone(), base.replicated_store.clone());
-    base.supervisor.spawn_loop(LoopSpec::new(UNUSED_CONNECTIONS, CONNECTIONS_TICK), Wake::new(), move |_context| {
-        // Keep connections between voters open: over a long distance, a handshake would exhaust Raft's vote timeout.
-        let voters = Vec::from_iter(store.status().voters);
-        dialer.close_unused(if voters.contains(&store.node_id()) { &voters } else { &[] });
-        std::future::ready(Ok::<(), std::convert::Infallible>(()))
-    });
+    base.supervisor.spawn_loop(
+        LoopSpec::new(UNUSED_CONNECTIONS, CONNECTION_CLEANUP_INTERVAL),
+        Wake::new(),
+        move |_context| {
+            // Keep connections between voters open: over a long distance, a handshake would exhaust Raft's vote timeout.
+            let voters = Vec::from_iter(store.status().voters);
+            dialer.close_idle(if voters.contains(&store.node_id()) { &voters } else { &[] });
+            std::future::ready(Ok::<(), std::convert::Infallible>(()))
+        },
+    );
 }
 
 /// Monitors the store. An I/O error in the log or a snapshot stops the daemon, because it could not persist what it
@@ -61,9 +65,9 @@ fn spawn_store_watch(base: &Base) {
             };
             let alive = async {
                 loop {
-                    replicated_store.answers().await;
-                    context.pulse.beat();
-                    tokio::time::sleep(STORE_PULSE).await;
+                    replicated_store.ping().await;
+                    context.heartbeat.beat();
+                    tokio::time::sleep(STORE_HEARTBEAT_INTERVAL).await;
                 }
             };
             tokio::select! {
@@ -87,12 +91,12 @@ fn spawn_metrics(Parts { base, monitoring, listeners, .. }: &Parts) {
 }
 
 /// Closes all connections to a cluster port while this node is not part of a cluster.
-fn spawn_refusal(base: &Base, name: &'static str, listener: &std::net::TcpListener) {
+fn spawn_reject_all(base: &Base, name: &'static str, listener: &std::net::TcpListener) {
     let listener = listener.try_clone();
     base.supervisor.spawn_service(name, OnExit::Restart(Backoff::default()), move |context| {
         let listener = duplicate_tcp(&listener);
         async move {
-            refuse(listener?, context.shutdown).await;
+            reject_all(listener?, context.shutdown).await;
             Ok::<(), String>(())
         }
     });
@@ -131,7 +135,7 @@ fn spawn_renewal(base: &Base, cluster: &ClusterParts) {
         data_dir: base.config.data_dir.clone(),
         credential: Arc::clone(&cluster.trust.credential),
         authorities: Arc::clone(&cluster.trust.authorities),
-        enrolment: cluster.enrolment.clone(),
+        enrollment: cluster.enrolment.clone(),
         signers: Arc::new(cluster.dialer.clone()),
         store: Arc::clone(&base.store),
         clock: Arc::clone(&base.clock),
@@ -147,7 +151,7 @@ fn spawn_session(parts: &Parts, cluster: &ClusterParts) {
         control_plane.sessions.clone(),
         Arc::new(BootClock),
         Arc::new(cluster.dialer.clone()),
-        Arc::new(NodeFacts::new(
+        Arc::new(NodeReporter::new(
             base.replicated_store.clone(),
             spawn_demand_meter(parts),
             base.config.clone(),
@@ -163,23 +167,23 @@ fn spawn_session(parts: &Parts, cluster: &ClusterParts) {
     base.supervisor.spawn_service(SESSION, OnExit::Restart(Backoff::default()), move |context| {
         let (client, mut checks) = (Arc::clone(&client), checks.clone());
         async move {
-            context.shutdown.run_until_cancelled(self_check::until(&mut checks, SelfCheck::may_announce)).await;
+            context.shutdown.run_until_cancelled(startup_check::until(&mut checks, SelfCheck::may_open_session)).await;
             client.run(context).await
         }
     });
 }
 
-fn spawn_demand_meter(Parts { base, workload, entrance, .. }: &Parts) -> Arc<DemandMeter> {
+fn spawn_demand_meter(Parts { base, workload, frontend, .. }: &Parts) -> Arc<DemandMeter> {
     let meter = Arc::new(DemandMeter {
         store: Arc::clone(&base.store),
         node: base.node,
-        ingress: Arc::clone(&entrance.ingress),
+        ingress: Arc::clone(&frontend.ingress),
         runtime: Arc::clone(&workload.runtime),
         measured: Default::default(),
     });
     let measuring = Arc::clone(&meter);
     base.supervisor.spawn_loop(
-        LoopSpec::new(DEMAND, DEMAND_TICK),
+        LoopSpec::new(DEMAND, DEMAND_INTERVAL),
         Wake::new(),
         move |context: jaco_task::TaskContext| {
             let meter = Arc::clone(&measuring);

@@ -10,31 +10,32 @@ use jaco_ingress::unavailable_ports_report;
 use jaco_state::{Store, commit};
 use jaco_task::{Backoff, LoopSpec, OnExit, Wake};
 
-use crate::certificates::ClusterSurroundings;
+use crate::certificates::IssuerEnvironment;
 use crate::daemon::parts::{Base, ClusterParts, Parts};
 use crate::stop_order::{ALERTS, AUTHORITY, PORTS, REVOCATIONS, ROUTES, RUNTIME, SCHEDULER};
 use crate::{allocator, backups, builds, failed_requests, files, images, previews, sandboxes, stored_logs};
 
 /// The interval of a full scheduler pass, even if no change triggers one.
-const SCHEDULER_TICK: Duration = Duration::from_secs(30);
+const SCHEDULER_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The debounce delay before a scheduler pass, which every rollout step waits for, and the maximum delay while changes
 /// keep arriving.
-const SCHEDULER_DEBOUNCE: Duration = Duration::from_millis(4);
-const SCHEDULER_MAX_WAIT: Duration = Duration::from_millis(200);
+const SCHEDULER_DEBOUNCE_DELAY: Duration = Duration::from_millis(4);
+const SCHEDULER_MAX_DELAY: Duration = Duration::from_millis(200);
 
 /// The retry interval if the report of unavailable ports could not be committed.
-const PORTS_TICK: Duration = Duration::from_secs(5);
+const PORTS_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Maximum time between a node reporting that it is ready and the next step of a CA rotation.
-const AUTHORITY_TICK: Duration = Duration::from_secs(5);
+const CA_ROTATION_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Maximum time until a new leader resumes its predecessor's certificate orders.
-const ISSUER_TICK: Duration = Duration::from_secs(3);
+const ISSUER_INTERVAL: Duration = Duration::from_secs(3);
 
 pub(in crate::daemon) fn start(parts: &Parts) {
     let supervisor = &parts.base.supervisor;
-    let scheduler = LoopSpec::new(SCHEDULER, SCHEDULER_TICK).debounce(SCHEDULER_DEBOUNCE, SCHEDULER_MAX_WAIT);
+    let scheduler =
+        LoopSpec::new(SCHEDULER, SCHEDULER_INTERVAL).debounce(SCHEDULER_DEBOUNCE_DELAY, SCHEDULER_MAX_DELAY);
     parts.control_plane.scheduling.spawn(supervisor, scheduler);
     spawn_runtime(parts);
     spawn_routes(parts);
@@ -47,18 +48,18 @@ pub(in crate::daemon) fn start(parts: &Parts) {
 }
 
 fn start_in_cluster(parts: &Parts, cluster: &ClusterParts) {
-    let Parts { base, control_plane, workload, data, entrance, .. } = parts;
+    let Parts { base, control_plane, workload, data, frontend, .. } = parts;
     let Base { config, clock, store, supervisor, .. } = base;
     workload.discovery.spawn(supervisor);
     cluster.enrolment.spawn_rotation(supervisor);
-    spawn_authority(parts, cluster);
+    spawn_ca_rotation(parts, cluster);
     spawn_issuer(parts, cluster);
     spawn_upgrades(base);
     files::spawn(supervisor, store, &workload.runtime, &data.blobs);
     images::spawn(supervisor, store, &workload.runtime, &data.images);
     builds::spawn(supervisor, &data.builder);
     stored_logs::spawn(supervisor, &data.logs, config.log_export.clone(), base.proxies.clone());
-    failed_requests::spawn(supervisor, store, &data.logs, &entrance.failed_requests);
+    failed_requests::spawn(supervisor, store, &data.logs, &frontend.failed_requests);
     previews::spawn(supervisor, store, clock, &workload.volumes);
     spawn_usage_history(parts);
     spawn_alerts(base, cluster);
@@ -74,13 +75,13 @@ fn spawn_runtime(Parts { base, workload, .. }: &Parts) {
     let runtime = Arc::clone(&workload.runtime);
     base.supervisor.spawn_service(RUNTIME, OnExit::Restart(Backoff::default()), move |context| {
         let runtime = Arc::clone(&runtime);
-        async move { runtime.run(context.shutdown, context.pulse).await.map_err(|error| error.to_string()) }
+        async move { runtime.run(context.shutdown, context.heartbeat).await.map_err(|error| error.to_string()) }
     });
 }
 
 /// Starts updating the ingress routes. Until the store has caught up, the ingress uses its cached routes.
-fn spawn_routes(Parts { base, entrance, .. }: &Parts) {
-    let (ingress, replicated_store) = (Arc::clone(&entrance.ingress), base.replicated_store.clone());
+fn spawn_routes(Parts { base, frontend, .. }: &Parts) {
+    let (ingress, replicated_store) = (Arc::clone(&frontend.ingress), base.replicated_store.clone());
     base.supervisor.spawn_service(ROUTES, OnExit::Restart(Backoff::default()), move |context| {
         let (ingress, replicated_store) = (Arc::clone(&ingress), replicated_store.clone());
         async move {
@@ -96,9 +97,9 @@ fn spawn_routes(Parts { base, entrance, .. }: &Parts) {
     });
 }
 
-fn spawn_unavailable_ports(Parts { base, entrance, .. }: &Parts) {
+fn spawn_unavailable_ports(Parts { base, frontend, .. }: &Parts) {
     let replicated_store = base.replicated_store.clone();
-    let conditions = entrance.ingress.unavailable_ports();
+    let conditions = frontend.ingress.unavailable_ports();
     let changes = conditions.clone();
     let pass = move |_context| {
         let replicated_store = replicated_store.clone();
@@ -109,7 +110,7 @@ fn spawn_unavailable_ports(Parts { base, entrance, .. }: &Parts) {
             commit(&replicated_store, transaction).await.map(drop)
         }
     };
-    base.supervisor.spawn_woken_loop(LoopSpec::new(PORTS, PORTS_TICK), pass, move |wake| {
+    base.supervisor.spawn_woken_loop(LoopSpec::new(PORTS, PORTS_RETRY_INTERVAL), pass, move |wake| {
         let mut changes = changes.clone();
         async move {
             while changes.changed().await.is_ok() {
@@ -134,33 +135,33 @@ fn spawn_revocation_times(Parts { base, monitoring, .. }: &Parts) {
 
 /// Advances a rotation of the cluster CA while this node is the leader. It has its own control loop, so that it
 /// continues when the data key cannot be rotated.
-fn spawn_authority(Parts { base, control_plane, .. }: &Parts, cluster: &ClusterParts) {
+fn spawn_ca_rotation(Parts { base, control_plane, .. }: &Parts, cluster: &ClusterParts) {
     let (enrolment, sessions) = (cluster.enrolment.clone(), control_plane.sessions.clone());
-    base.supervisor.spawn_loop(LoopSpec::new(AUTHORITY, AUTHORITY_TICK), Wake::new(), move |_context| {
+    base.supervisor.spawn_loop(LoopSpec::new(AUTHORITY, CA_ROTATION_INTERVAL), Wake::new(), move |_context| {
         let (enrolment, sessions) = (enrolment.clone(), sessions.clone());
-        async move { enrolment.keep_authority(&sessions).await }
+        async move { enrolment.advance_ca_rotation(&sessions).await }
     });
 }
 
 /// Obtains and renews domain certificates while this node is the leader.
-fn spawn_issuer(Parts { base, entrance, .. }: &Parts, cluster: &ClusterParts) {
-    let surroundings = ClusterSurroundings {
-        ingress: Arc::clone(&entrance.ingress),
+fn spawn_issuer(Parts { base, frontend, .. }: &Parts, cluster: &ClusterParts) {
+    let surroundings = IssuerEnvironment {
+        ingress: Arc::clone(&frontend.ingress),
         store: Arc::clone(&base.store),
         node: base.node,
         client: cluster.dialer.clone(),
     };
     let issuer = Issuer {
         store: Arc::clone(&base.store),
-        sealing: cluster.enrolment.sealing().clone(),
+        sealing: cluster.enrolment.encryption().clone(),
         clock: Arc::clone(&base.clock),
-        surroundings: Arc::new(surroundings),
-        first_settings: base.config.acme.clone(),
+        network: Arc::new(surroundings),
+        initial_settings: base.config.acme.clone(),
         dns_hook: base.config.acme_dns_hook.clone().map(DnsHook),
         staging: Staging::default(),
         proxies: base.proxies.clone(),
     };
-    issuer.spawn(&base.supervisor, ISSUER_TICK);
+    issuer.spawn(&base.supervisor, ISSUER_INTERVAL);
 }
 
 fn spawn_upgrades(base: &Base) {
@@ -173,15 +174,15 @@ fn spawn_upgrades(base: &Base) {
     });
 }
 
-fn spawn_usage_history(Parts { base, workload, data, entrance, monitoring, .. }: &Parts) {
+fn spawn_usage_history(Parts { base, workload, data, frontend, monitoring, .. }: &Parts) {
     let sampler = crate::usage_history::Sampler {
         history: Arc::clone(&data.history),
-        vitals: monitoring.vitals.clone(),
+        node_health: monitoring.node_health.clone(),
         node: base.node,
         store: Arc::clone(&base.store),
         clock: Arc::clone(&base.clock),
         runtime: Arc::clone(&workload.runtime),
-        ingress: Arc::clone(&entrance.ingress),
+        ingress: Arc::clone(&frontend.ingress),
         engine: base.config.engine(),
         data_dir: base.config.data_dir.clone(),
     };

@@ -156,7 +156,7 @@ async fn carry_out(store: &ReplicatedStore, sessions: &Sessions, order: Order) -
             for node in nodes {
                 transaction.put(node);
             }
-            store.initialise(cluster_meta(), transaction).await?;
+            store.initialize(cluster_meta(), transaction).await?;
         }
         Order::AddLearner { node, address } => {
             store.add_learner(RaftTarget { node_id: NodeId(node), address }).await?;

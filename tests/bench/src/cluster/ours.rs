@@ -232,7 +232,7 @@ impl Writer {
         let answer = self.members.call(self.to, &self.address, request, WRITE_DEADLINE).await?;
         let answer = PeerResponse::decode(answer)?;
         if answer.committed().is_none() {
-            bail!("not written: {:?}", answer.refusal());
+            bail!("not written: {:?}", answer.rejection());
         }
         Ok(())
     }

@@ -77,7 +77,7 @@ impl SessionSource for BareNode {
             nano_cpus: 0,
             memory_bytes: 0,
             generic_resources: Amounts::new(),
-            pressure_interval: Duration::ZERO,
+            sample_interval: Duration::ZERO,
             allowed_binds: BTreeSet::new(),
         }
     }

@@ -177,7 +177,7 @@ mod tests {
 
     async fn use_engine(engine: &dyn jaco_runtime::Engine) {
         assert_eq!(engine.version().await.unwrap().api.to_string(), "1.47");
-        assert!(engine.past("of", "us").await.unwrap().signals.is_empty());
+        assert!(engine.history("of", "us").await.unwrap().signals.is_empty());
         assert!(engine.image("registry.test/web:1").await.unwrap().is_some());
         let labels = BTreeMap::from([("of".to_owned(), "us".to_owned())]);
         let (subnet, gateway) = ("10.244.0.0/26".parse().unwrap(), "10.244.0.1".parse().unwrap());

@@ -182,7 +182,7 @@ impl Run {
 
     fn set_weather(&self, weather: NetworkConditions) -> String {
         let details = format!("{weather:?}");
-        self.world.network.set_weather(weather);
+        self.world.network.set_conditions(weather);
         details
     }
 

@@ -89,12 +89,13 @@ impl Run {
     async fn calm(&mut self) -> Result<bool, Failure> {
         self.world.network.heal();
         self.world.certificates.correct_calendars();
-        self.world.network.set_weather(NetworkConditions::default());
+        self.world.network.set_conditions(NetworkConditions::default());
         self.starts.values_mut().for_each(|start| *start = Instant::now());
         self.meanwhile(tokio::time::sleep(PAUSE)).await?;
         let view = self.model.view();
-        let works =
-            |node: &Node| self.hosts.get(&node.id).and_then(Host::self_check).is_some_and(|check| check.may_work());
+        let works = |node: &Node| {
+            self.hosts.get(&node.id).and_then(Host::self_check).is_some_and(|check| check.may_run_workloads())
+        };
         let leads = self
             .world
             .members()
@@ -139,7 +140,7 @@ impl Run {
         match self.outcome(|run| run.hosts.get(&node)).await? {
             // A node that was removed meanwhile gets no answers.
             _ if self.model.view().get::<Node>(&node.to_string()).is_none() => Ok(()),
-            Some(SelfCheck::PutBack | SelfCheck::CaughtUp) => Ok(()),
+            Some(SelfCheck::Restored | SelfCheck::CaughtUp) => Ok(()),
             check => {
                 Err(Invariant::OldDiskIsNoticed.violated(format!("node {node} was put back, and finds {check:?}")))
             }
@@ -172,7 +173,7 @@ impl Run {
         let log = copy.log.state();
         self.servers.copy = Some((copy, log));
         match self.outcome(|run| run.servers.copy.as_ref().map(|(copy, _)| copy)).await? {
-            Some(SelfCheck::Copy { .. }) => Ok(()),
+            Some(SelfCheck::Cloned { .. }) => Ok(()),
             check => Err(Invariant::OldDiskIsNoticed.violated(format!("a copy finds {check:?}"))),
         }
     }
@@ -206,8 +207,8 @@ impl Run {
         for (node, host) in &self.hosts {
             match host.self_check() {
                 None | Some(SelfCheck::Pending | SelfCheck::Passed | SelfCheck::CaughtUp) => {}
-                Some(SelfCheck::PutBack) if loses_entries || self.servers.behind.contains(node) => {}
-                Some(check @ (SelfCheck::PutBack | SelfCheck::Unanswered | SelfCheck::Copy { .. })) => {
+                Some(SelfCheck::Restored) if loses_entries || self.servers.behind.contains(node) => {}
+                Some(check @ (SelfCheck::Restored | SelfCheck::Unconfirmed | SelfCheck::Cloned { .. })) => {
                     return Err(Invariant::NoFalseAlarm.violated(format!("node {node} finds {check:?}")));
                 }
             }
@@ -219,7 +220,8 @@ impl Run {
     pub(super) fn have_caught_up(&self) -> bool {
         let is_member = |node: &&NodeId| self.model.view().get::<Node>(&node.to_string()).is_some();
         let mut behind = self.servers.behind.iter().filter(is_member);
-        behind.all(|node| self.hosts.get(node).and_then(Host::self_check).is_some_and(|check| check.may_work()))
+        behind
+            .all(|node| self.hosts.get(node).and_then(Host::self_check).is_some_and(|check| check.may_run_workloads()))
     }
 
     pub(super) async fn end_copy(&mut self) {

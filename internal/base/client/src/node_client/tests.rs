@@ -16,28 +16,28 @@ use super::*;
 use crate::testing::TestNode;
 
 /// Maximum time that the node stays powered off. No machine boots much faster.
-const REBOOT: Duration = Duration::from_secs(10);
+const REBOOT_PERIOD: Duration = Duration::from_secs(10);
 const DEADLINE: Duration = Duration::from_secs(20);
 /// The node rejects every call with this message, which proves that the call reached it.
-const ANSWER: &str = "the node has answered";
+const RESPONSE: &str = "the node has answered";
 
 /// Serves the calls on one connection.
-async fn answer_calls(mut connection: impl AsyncRead + AsyncWrite + Unpin) {
-    let refusal = tower::service_fn(|_request| async {
-        Ok::<_, Infallible>(jaco_proto::to_status(&UserError::new(ErrorCode::Internal, ANSWER)).into_http::<Body>())
+async fn serve_calls(mut connection: impl AsyncRead + AsyncWrite + Unpin) {
+    let reject_all = tower::service_fn(|_request| async {
+        Ok::<_, Infallible>(jaco_proto::to_status(&UserError::new(ErrorCode::Internal, RESPONSE)).into_http::<Body>())
     });
     // The server accepts only certain connection types, and a pipe is one of them.
     let (mut near, far) = tokio::io::duplex(1 << 16);
     let incoming = futures_util::stream::iter([Ok::<_, Infallible>(far)]).chain(futures_util::stream::pending());
     tokio::select! {
-        _ = Server::builder().serve_with_incoming(refusal, incoming) => {}
+        _ = Server::builder().serve_with_incoming(reject_all, incoming) => {}
         _ = tokio::io::copy_bidirectional(&mut connection, &mut near) => {}
     }
 }
 
 /// Serves the node's port until `calls` completes, then simulates a power failure. Returns a duplicate of each socket,
 /// which keeps it from closing, because a machine that loses power does not notify its peers.
-async fn run_until_power_cut(node: &TestNode, calls: impl Future<Output = ()>) -> Vec<TcpStream> {
+async fn run_until_power_failure(node: &TestNode, calls: impl Future<Output = ()>) -> Vec<TcpStream> {
     let acceptor = &Acceptor::nodes(node.options.clone()).unwrap();
     let mut calls = pin!(calls);
     let mut connections = FuturesUnordered::new();
@@ -50,7 +50,7 @@ async fn run_until_power_cut(node: &TestNode, calls: impl Future<Output = ()>) -
                 let socket = accepted.unwrap().0.into_std().unwrap();
                 sockets.push(TcpStream::from_std(socket.try_clone().unwrap()).unwrap());
                 let socket = TcpStream::from_std(socket).unwrap();
-                connections.push(Box::pin(async move { answer_calls(acceptor.accept(socket).await.unwrap()).await }));
+                connections.push(Box::pin(async move { serve_calls(acceptor.accept(socket).await.unwrap()).await }));
             }
         }
     }
@@ -59,7 +59,7 @@ async fn run_until_power_cut(node: &TestNode, calls: impl Future<Output = ()>) -
 /// Discards all incoming data until the caller has closed every connection or the reboot is over.
 async fn stay_off(sockets: &mut [TcpStream]) {
     let closed = sockets.iter_mut().map(|socket| async move { tokio::io::copy(socket, &mut tokio::io::sink()).await });
-    let _still_open = tokio::time::timeout(REBOOT, join_all(closed)).await;
+    let _still_open = tokio::time::timeout(REBOOT_PERIOD, join_all(closed)).await;
 }
 
 /// Resets a pre-reboot connection when data arrives on it, as the rebooted kernel would.
@@ -90,16 +90,17 @@ fn record(node: &TestNode) -> Node {
 }
 
 /// Makes one call on each of the shared connections to a node.
-async fn every_call_is_answered(client: &NodeClient, node: &Node, when: &str) {
+async fn assert_all_calls_arrive(client: &NodeClient, node: &Node, when: &str) {
     let address = &node.cluster_address;
     let errors = [
-        ("status", client.ask(node.id, address, v1::NodeStatusRequest::default(), DEADLINE).await.err()),
-        ("blob", client.ask(node.id, address, v1::BlobPiece::default(), DEADLINE).await.err()),
+        ("status", client.request(node.id, address, v1::NodeStatusRequest::default(), DEADLINE).await.err()),
+        ("blob", client.request(node.id, address, v1::BlobPiece::default(), DEADLINE).await.err()),
         ("logs", client.logs(node.id, address, v1::NodeLogsRequest::default()).await.err()),
     ];
-    let is_answer = |error: &NodeCallError| matches!(error, NodeCallError::Answered(error) if error.message == ANSWER);
-    let unanswered: Vec<_> = errors.iter().filter(|(_, error)| !error.as_ref().is_some_and(is_answer)).collect();
-    assert!(unanswered.is_empty(), "{when}: {unanswered:?}");
+    let is_response =
+        |error: &NodeCallError| matches!(error, NodeCallError::Remote(error) if error.message == RESPONSE);
+    let failed: Vec<_> = errors.iter().filter(|(_, error)| !error.as_ref().is_some_and(is_response)).collect();
+    assert!(failed.is_empty(), "{when}: {failed:?}");
 }
 
 fn client_of(node: &TestNode) -> NodeClient {
@@ -113,19 +114,19 @@ fn client_of(node: &TestNode) -> NodeClient {
 }
 
 #[tokio::test]
-async fn the_first_calls_after_a_power_cut_reach_the_node() {
+async fn the_first_calls_after_a_power_failure_reach_the_node() {
     let node = TestNode::start("n1", "127.0.0.1").await;
     let record = record(&node);
     let client = client_of(&node);
 
-    let mut old_sockets = run_until_power_cut(&node, every_call_is_answered(&client, &record, "at first")).await;
+    let mut old_sockets = run_until_power_failure(&node, assert_all_calls_arrive(&client, &record, "at first")).await;
     stay_off(&mut old_sockets).await;
 
     let mut resets = tokio::task::JoinSet::new();
     for socket in old_sockets {
         resets.spawn(reset_when_used(socket));
     }
-    run_until_power_cut(&node, every_call_is_answered(&client, &record, "after the reboot")).await;
+    run_until_power_failure(&node, assert_all_calls_arrive(&client, &record, "after the reboot")).await;
 }
 
 /// Returns how many connections a second round of calls must reopen after idle connections were closed.
@@ -133,20 +134,20 @@ async fn reopened(unused_for: Duration, has_session: bool, ready_for: &[NodeId])
     let node = TestNode::start("n1", "127.0.0.1").await;
     let (client, record) = (client_of(&node), record(&node));
     let calls = async {
-        every_call_is_answered(&client, &record, "at first").await;
+        assert_all_calls_arrive(&client, &record, "at first").await;
         let _session =
             has_session.then(|| client.session(record.id, node.address(), Box::pin(futures_util::stream::pending())));
-        client.inner.shared.lock().unwrap().values_mut().for_each(|kept| kept.used_at -= unused_for);
-        client.close_unused(ready_for);
-        every_call_is_answered(&client, &record, "later").await;
+        client.inner.shared.lock().unwrap().values_mut().for_each(|pooled| pooled.used_at -= unused_for);
+        client.close_idle(ready_for);
+        assert_all_calls_arrive(&client, &record, "later").await;
     };
-    run_until_power_cut(&node, Box::pin(calls)).await.len() - 3
+    run_until_power_failure(&node, Box::pin(calls)).await.len() - 3
 }
 
 #[tokio::test]
-async fn only_connections_that_have_long_been_unused_are_given_up() {
+async fn only_idle_connections_are_closed() {
     assert_eq!(reopened(Duration::ZERO, false, &[]).await, 0);
-    assert_eq!(reopened(KEPT_UNUSED, false, &[NodeId(2)]).await, 3);
-    assert_eq!(reopened(KEPT_UNUSED, true, &[]).await, 2, "that of a session stays");
-    assert_eq!(reopened(KEPT_UNUSED, false, &[NodeId(1)]).await, 2, "that for votes stays");
+    assert_eq!(reopened(IDLE_TIMEOUT, false, &[NodeId(2)]).await, 3);
+    assert_eq!(reopened(IDLE_TIMEOUT, true, &[]).await, 2, "that of a session stays");
+    assert_eq!(reopened(IDLE_TIMEOUT, false, &[NodeId(1)]).await, 2, "that for votes stays");
 }

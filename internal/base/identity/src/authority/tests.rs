@@ -2,26 +2,26 @@ use std::time::Duration;
 
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
-use super::{AUTHORITY_VALIDITY, Authority, AuthorityError, MAX_VALIDITY, SignError};
+use super::{Authority, AuthorityError, CA_VALIDITY, MAX_VALIDITY, SignError};
 use crate::fixture::{self, CLUSTER, DAY_MS, INCARNATION, START_MS};
 use crate::key::PrivateKey;
 use crate::request::{CertificateRequest, RequestError, RequestNames};
 use crate::subject::Subject;
 
 #[test]
-fn an_authority_comes_back_from_its_pem_and_signs() {
-    let made = fixture::authority();
-    let read = Authority::from_pem(&made.certificate().to_pem(), &made.key_pem()).unwrap();
-    assert_eq!((read.fingerprint(), read.cluster_id()), (made.fingerprint(), CLUSTER));
+fn a_ca_round_trips_through_pem_and_signs() {
+    let generated = fixture::authority();
+    let read = Authority::from_pem(&generated.certificate().to_pem(), &generated.key_pem()).unwrap();
+    assert_eq!((read.fingerprint(), read.cluster_id()), (generated.fingerprint(), CLUSTER));
     fixture::node(&read, 1, 30);
-    let facts = made.certificate().facts();
-    let validity = Duration::from_millis(facts.not_after_ms - START_MS);
-    assert_eq!((validity, validity.as_secs() / (365 * 24 * 60 * 60)), (AUTHORITY_VALIDITY, 20));
-    assert_eq!(facts.not_before_ms, START_MS - 365 * fixture::DAY_MS);
+    let info = generated.certificate().info();
+    let validity = Duration::from_millis(info.not_after_ms - START_MS);
+    assert_eq!((validity, validity.as_secs() / (365 * 24 * 60 * 60)), (CA_VALIDITY, 20));
+    assert_eq!(info.not_before_ms, START_MS - 365 * fixture::DAY_MS);
 }
 
 #[test]
-fn a_certificate_and_a_key_of_two_authorities_are_refused() {
+fn a_mismatched_ca_certificate_and_key_are_rejected() {
     let (first, second) = (fixture::authority(), fixture::authority());
     let mixed = Authority::from_pem(&first.certificate().to_pem(), &second.key_pem());
     assert!(matches!(mixed, Err(AuthorityError::Mismatch)));
@@ -30,7 +30,7 @@ fn a_certificate_and_a_key_of_two_authorities_are_refused() {
 }
 
 #[test]
-fn an_authority_needs_a_valid_cluster_id_and_time() {
+fn a_ca_needs_a_valid_cluster_id_and_time() {
     for wrong in ["", "a/b", "a b", &"a".repeat(65)] {
         assert!(matches!(Authority::generate(wrong, START_MS), Err(AuthorityError::ClusterId { .. })), "{wrong}");
     }
@@ -39,15 +39,15 @@ fn an_authority_needs_a_valid_cluster_id_and_time() {
 }
 
 #[test]
-fn a_node_certificate_says_what_was_granted() {
+fn a_node_certificate_matches_its_grant() {
     let authority = fixture::authority();
     let (certificate, key) = fixture::node(&authority, 0xab, 365);
-    let facts = certificate.facts();
+    let info = certificate.info();
     let subject =
         Subject::Node { cluster_id: CLUSTER.to_owned(), node_id: jaco_types::NodeId(0xab), incarnation: INCARNATION };
-    assert_eq!((&facts.subject, facts.public_key), (&subject, key.public_key()));
-    assert_eq!(facts.serial.len(), 32);
-    assert_ne!(facts.serial, fixture::node(&authority, 0xab, 365).0.facts().serial);
+    assert_eq!((&info.subject, info.public_key), (&subject, key.public_key()));
+    assert_eq!(info.serial.len(), 32);
+    assert_ne!(info.serial, fixture::node(&authority, 0xab, 365).0.info().serial);
     let (_, parsed) = X509Certificate::from_der(certificate.der()).unwrap();
     let names = &parsed.subject_alternative_name().unwrap().unwrap().value.general_names;
     assert!(names.contains(&GeneralName::DNSName("alpha")) && names.contains(&GeneralName::IPAddress(&[10, 1, 2, 3])));
@@ -64,7 +64,7 @@ fn an_operator_certificate_is_for_clients_only() {
     let (_, parsed) = X509Certificate::from_der(certificate.der()).unwrap();
     let usage = parsed.extended_key_usage().unwrap().unwrap().value;
     assert!(usage.client_auth && !usage.server_auth);
-    assert_eq!(certificate.facts().subject.to_string(), format!("jaco://{CLUSTER}/operator/ci?role=deployer"));
+    assert_eq!(certificate.info().subject.to_string(), format!("jaco://{CLUSTER}/operator/ci?role=deployer"));
 }
 
 #[test]
@@ -79,9 +79,9 @@ fn the_validity_of_a_certificate_is_bounded() {
         assert!(matches!(authority.sign_node(&request, &grant, START_MS), Err(SignError::Validity { .. })));
     }
     grant.validity = MAX_VALIDITY;
-    let end = authority.certificate().facts().not_after_ms;
+    let end = authority.certificate().info().not_after_ms;
     let late = authority.sign_node(&request, &grant, end - DAY_MS).unwrap();
-    assert_eq!(late.facts().not_after_ms, end, "no certificate outlives its authority");
+    assert_eq!(late.info().not_after_ms, end, "no certificate outlives its authority");
     for wrong in [0, end, u64::MAX] {
         assert!(matches!(authority.sign_node(&request, &grant, wrong), Err(SignError::AuthorityNotValid)));
     }
@@ -98,7 +98,7 @@ fn a_request_that_names_another_host_is_not_signed() {
     };
     let request = CertificateRequest::new(&PrivateKey::generate().unwrap(), &names).unwrap();
     let signed = fixture::authority().sign_node(&request, &fixture::grant(1, 30), START_MS);
-    assert!(matches!(signed, Err(SignError::Request(RequestError::OtherName { .. }))), "{signed:?}");
+    assert!(matches!(signed, Err(SignError::Request(RequestError::NameNotAllowed { .. }))), "{signed:?}");
 }
 
 #[test]

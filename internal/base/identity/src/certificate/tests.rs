@@ -5,25 +5,25 @@ use crate::fixture::{self, DAY_MS, START_MS};
 use crate::request::CertificateRequest;
 
 #[test]
-fn a_certificate_comes_back_from_its_pem() {
+fn a_certificate_round_trips_through_pem() {
     let (certificate, _) = fixture::node(&fixture::authority(), 9, 30);
     let pem = certificate.to_pem();
     assert!(pem.lines().all(|line| line.len() <= 64) && pem.ends_with("-----END CERTIFICATE-----\n"), "{pem}");
     assert_eq!(Certificate::from_pem(&pem).unwrap(), certificate);
-    assert_eq!(certificate.facts().not_after_ms, START_MS + 30 * DAY_MS);
+    assert_eq!(certificate.info().not_after_ms, START_MS + 30 * DAY_MS);
     let year = 365 * DAY_MS;
-    assert_eq!(certificate.facts().not_before_ms, START_MS + 30 * DAY_MS - year, "as early as a year permits");
-    assert_eq!(certificate.facts().names, ["alpha"]);
-    assert_eq!(certificate.facts().addresses, [fixture::address()]);
-    assert!(fixture::authority().certificate().facts().addresses.is_empty());
+    assert_eq!(certificate.info().not_before_ms, START_MS + 30 * DAY_MS - year, "as early as a year permits");
+    assert_eq!(certificate.info().names, ["alpha"]);
+    assert_eq!(certificate.info().addresses, [fixture::address()]);
+    assert!(fixture::authority().certificate().info().addresses.is_empty());
 }
 
 #[test]
 fn a_fingerprint_is_64_digits() {
-    let print = fixture::authority().fingerprint();
-    assert_eq!(print.to_string().parse::<Fingerprint>().unwrap(), print);
-    assert_eq!(print.to_string().to_uppercase().parse::<Fingerprint>().unwrap(), print);
-    assert!(print.to_string()[1..].parse::<Fingerprint>().is_err());
+    let fingerprint = fixture::authority().fingerprint();
+    assert_eq!(fingerprint.to_string().parse::<Fingerprint>().unwrap(), fingerprint);
+    assert_eq!(fingerprint.to_string().to_uppercase().parse::<Fingerprint>().unwrap(), fingerprint);
+    assert!(fingerprint.to_string()[1..].parse::<Fingerprint>().is_err());
 }
 
 /// Uses the library directly, because our own code never creates such certificates.
@@ -36,7 +36,7 @@ fn a_certificate_without_exactly_one_jaco_uri_is_foreign() {
         params.subject_alt_names.extend(names);
         let signed = params.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap();
         let read = Certificate::from_der(signed.der());
-        assert!(matches!(read, Err(CertificateError::Foreign { .. })), "{read:?}");
+        assert!(matches!(read, Err(CertificateError::NotJaco { .. })), "{read:?}");
     }
 }
 

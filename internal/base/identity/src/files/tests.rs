@@ -10,17 +10,17 @@ use crate::fixture::{self, START_MS};
 use crate::key::PrivateKey;
 use crate::request::CertificateRequest;
 
-struct Rig {
+struct Fixture {
     data: tempfile::TempDir,
     authority: Authority,
     directory: NodeDirectory,
 }
 
-impl Rig {
-    fn new() -> Rig {
+impl Fixture {
+    fn new() -> Fixture {
         let data = tempfile::tempdir().unwrap();
         let directory = NodeDirectory::open(data.path()).unwrap();
-        Rig { data, authority: fixture::authority(), directory }
+        Fixture { data, authority: fixture::authority(), directory }
     }
 
     fn sign(&self, key: &PrivateKey) -> Certificate {
@@ -28,7 +28,7 @@ impl Rig {
         self.authority.sign_node(&request, &fixture::grant(1, 30), START_MS).unwrap()
     }
 
-    fn enrol(&self) -> Certificate {
+    fn enroll(&self) -> Certificate {
         let certificate = self.sign(&self.directory.pending_key().unwrap());
         self.directory.install(&certificate, self.authority.certificate()).unwrap();
         certificate
@@ -61,10 +61,10 @@ fn join_record() -> JoinRecord {
 
 #[test]
 fn files_have_their_modes() {
-    let rig = Rig::new();
-    rig.enrol();
+    let rig = Fixture::new();
+    rig.enroll();
     rig.directory.write_join(&join_record()).unwrap();
-    rig.directory.seal_key().unwrap();
+    rig.directory.encryption_key().unwrap();
     rig.directory.pending_key().unwrap();
     assert_eq!(rig.names(), ["ca.crt", "join.json", "node.crt", "node.key", "node.next.key", "seal.key"]);
     assert_eq!(rig.mode("."), 0o710);
@@ -94,9 +94,9 @@ fn what_root_writes_belongs_to_the_owner_of_the_data_directory() {
 #[test]
 fn a_member_of_the_group_reads_what_is_public_and_nothing_else() {
     use std::os::unix::process::CommandExt;
-    let rig = Rig::new();
-    rig.enrol();
-    rig.directory.seal_key().unwrap();
+    let rig = Fixture::new();
+    rig.enroll();
+    rig.directory.encryption_key().unwrap();
     let (owner, group) = (1234, 1235);
     let entries: Vec<_> = fs::read_dir(rig.directory.path()).unwrap().map(|entry| entry.unwrap().path()).collect();
     for path in entries.iter().chain([&rig.data.path().to_owned(), &rig.directory.path().to_owned()]) {
@@ -117,8 +117,8 @@ fn a_member_of_the_group_reads_what_is_public_and_nothing_else() {
 }
 
 #[test]
-fn a_left_over_with_wide_modes_does_not_widen_a_key() {
-    let rig = Rig::new();
+fn a_leftover_file_does_not_loosen_a_keys_permissions() {
+    let rig = Fixture::new();
     let left_over = rig.directory.path().join("node.next.key.tmp");
     fs::write(&left_over, "half a k").unwrap();
     fs::set_permissions(&left_over, fs::Permissions::from_mode(0o666)).unwrap();
@@ -132,7 +132,7 @@ fn a_left_over_with_wide_modes_does_not_widen_a_key() {
 
 #[test]
 fn a_node_without_a_certificate_loads_none_and_keeps_its_pending_key() {
-    let rig = Rig::new();
+    let rig = Fixture::new();
     assert!(rig.directory.load().unwrap().is_none());
     let first = rig.directory.pending_key().unwrap();
     let again = NodeDirectory::open(rig.data.path()).unwrap().pending_key().unwrap();
@@ -141,21 +141,21 @@ fn a_node_without_a_certificate_loads_none_and_keeps_its_pending_key() {
 }
 
 #[test]
-fn an_installed_certificate_is_loaded_with_its_key_and_authority() {
-    let rig = Rig::new();
-    let certificate = rig.enrol();
+fn an_installed_certificate_is_loaded_with_its_key_and_ca() {
+    let rig = Fixture::new();
+    let certificate = rig.enroll();
     let installed = rig.directory.load().unwrap().unwrap();
     assert_eq!(installed.certificate, certificate);
     assert_eq!(installed.authority, *rig.authority.certificate());
-    assert_eq!(installed.key.public_key(), certificate.facts().public_key);
+    assert_eq!(installed.key.public_key(), certificate.info().public_key);
     assert_eq!(rig.names(), ["ca.crt", "node.crt", "node.key"]);
 }
 
 /// After a crash at any step, the node has either the old or the new certificate, with its key.
 #[test]
 fn a_renewal_may_be_interrupted_at_any_step() {
-    let rig = Rig::new();
-    let old = rig.enrol();
+    let rig = Fixture::new();
+    let old = rig.enroll();
     let loaded = || rig.directory.load().unwrap().unwrap().certificate;
     let key = rig.directory.pending_key().unwrap();
     assert_eq!(loaded(), old, "after the new key was made");
@@ -170,30 +170,30 @@ fn a_renewal_may_be_interrupted_at_any_step() {
 
 #[test]
 fn a_certificate_of_another_key_is_not_installed() {
-    let rig = Rig::new();
-    let old = rig.enrol();
+    let rig = Fixture::new();
+    let old = rig.enroll();
     let foreign = rig.sign(&PrivateKey::generate().unwrap());
-    let refused = rig.directory.install(&foreign, rig.authority.certificate());
-    assert!(matches!(refused, Err(FileError::KeyMissing { .. })));
+    let rejected = rig.directory.install(&foreign, rig.authority.certificate());
+    assert!(matches!(rejected, Err(FileError::KeyMissing { .. })));
     assert_eq!(rig.directory.load().unwrap().unwrap().certificate, old);
     fs::remove_file(rig.directory.path().join("node.key")).unwrap();
     assert!(matches!(rig.directory.load(), Err(FileError::KeyMissing { .. })));
 }
 
 #[test]
-fn a_damaged_file_is_named_and_not_shown() {
-    let rig = Rig::new();
-    rig.enrol();
-    rig.directory.seal_key().unwrap();
+fn errors_name_a_corrupt_file_without_showing_its_content() {
+    let rig = Fixture::new();
+    rig.enroll();
+    rig.directory.encryption_key().unwrap();
     let damage = |name: &str, content: &[u8]| fs::write(rig.directory.path().join(name), content).unwrap();
     let check_names = |error: FileError, name: &str| {
         let text = format!("{error} {error:?}");
         assert!(text.contains(name) && !text.contains("hunter2"), "{text}");
     };
     damage("seal.key", b"jaco-seal-key 1\nhunter2\n");
-    check_names(rig.directory.seal_key().unwrap_err(), "seal.key");
+    check_names(rig.directory.encryption_key().unwrap_err(), "seal.key");
     damage("seal.key", b"jaco-seal-key 2\n");
-    check_names(rig.directory.seal_key().unwrap_err(), "seal.key");
+    check_names(rig.directory.encryption_key().unwrap_err(), "seal.key");
     damage("node.key", b"hunter2");
     check_names(rig.directory.load().unwrap_err(), "node.key");
     damage("node.crt", &[0xff; 9]);
@@ -207,36 +207,36 @@ fn a_damaged_file_is_named_and_not_shown() {
 }
 
 #[test]
-fn the_sealing_key_stays_the_same() {
-    let rig = Rig::new();
-    let first = rig.directory.seal_key().unwrap().public();
-    assert_eq!(NodeDirectory::open(rig.data.path()).unwrap().seal_key().unwrap().public(), first);
+fn the_encryption_key_stays_the_same() {
+    let rig = Fixture::new();
+    let first = rig.directory.encryption_key().unwrap().public();
+    assert_eq!(NodeDirectory::open(rig.data.path()).unwrap().encryption_key().unwrap().public(), first);
 }
 
 #[test]
 fn clearing_removes_everything_and_a_new_join_finds_new_keys() {
-    let rig = Rig::new();
-    rig.enrol();
+    let rig = Fixture::new();
+    rig.enroll();
     rig.directory.write_join(&join_record()).unwrap();
-    let (key, seal) = (rig.directory.pending_key().unwrap(), rig.directory.seal_key().unwrap());
+    let (key, seal) = (rig.directory.pending_key().unwrap(), rig.directory.encryption_key().unwrap());
     rig.directory.clear().unwrap();
     rig.directory.clear().unwrap();
     assert_eq!(rig.names(), Vec::<String>::new());
     assert!(rig.directory.load().unwrap().is_none() && rig.directory.read_join().unwrap().is_none());
     assert_ne!(rig.directory.pending_key().unwrap().public_key(), key.public_key());
-    assert_ne!(rig.directory.seal_key().unwrap().public(), seal.public());
+    assert_ne!(rig.directory.encryption_key().unwrap().public(), seal.public());
 }
 
 /// The stored forms of `join.json` and `seal.key`.
 #[test]
 fn golden_files() {
-    let rig = Rig::new();
+    let rig = Fixture::new();
     rig.directory.write_join(&join_record()).unwrap();
     let stored = fs::read_to_string(rig.directory.path().join("join.json")).unwrap();
     assert_eq!(stored, include_str!("../../tests/golden/join-v1.json"));
     assert_eq!(rig.directory.read_join().unwrap(), Some(join_record()));
     let seal = include_str!("../../tests/golden/seal-key-v1.txt");
     fs::write(rig.directory.path().join("seal.key"), seal).unwrap();
-    let key = rig.directory.seal_key().unwrap();
+    let key = rig.directory.encryption_key().unwrap();
     assert_eq!(key.to_file_text().as_str(), seal);
 }

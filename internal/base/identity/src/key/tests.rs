@@ -1,7 +1,7 @@
 use super::{KeyError, PrivateKey};
 
 #[test]
-fn a_key_comes_back_from_its_pem() {
+fn a_key_round_trips_through_pem() {
     let key = PrivateKey::generate().unwrap();
     let read = PrivateKey::from_pem(&key.to_pem()).unwrap();
     assert_eq!(read.public_key(), key.public_key());
@@ -9,7 +9,7 @@ fn a_key_comes_back_from_its_pem() {
 }
 
 #[test]
-fn a_text_that_is_no_key_is_refused_without_showing_it() {
+fn an_invalid_key_is_rejected_without_showing_it() {
     assert_eq!(PrivateKey::from_pem("secret words").unwrap_err(), KeyError::Malformed);
     let pem = super::pem("PRIVATE KEY", b"secret words");
     let error = PrivateKey::from_pem(&pem).unwrap_err();

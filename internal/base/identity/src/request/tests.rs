@@ -19,9 +19,9 @@ fn foreign(change: impl FnOnce(&mut CertificateParams)) -> CertificateRequest {
     CertificateRequest::from_der(request.der()).unwrap()
 }
 
-fn refused(request: &CertificateRequest) -> String {
+fn rejected_name(request: &CertificateRequest) -> String {
     match request.check(&fixture::names()) {
-        Err(RequestError::OtherName { name }) => name,
+        Err(RequestError::NameNotAllowed { name }) => name,
         other => panic!("{other:?}"),
     }
 }
@@ -38,28 +38,28 @@ fn a_request_may_contain_the_callers_names_or_none() {
 }
 
 #[test]
-fn a_request_with_a_foreign_name_is_refused() {
+fn a_csr_with_a_foreign_name_is_rejected() {
     let uri = "jaco://c/node/0000000000000001?incarnation=0000000000000000";
     let dns = |text: &str| SanType::DnsName(text.try_into().unwrap());
     let foreign_address = IpAddr::V4(Ipv4Addr::new(10, 1, 2, 4));
-    assert_eq!(refused(&foreign(|p| p.subject_alt_names.push(dns("beta")))), "beta");
-    assert_eq!(refused(&foreign(|p| p.subject_alt_names.extend([dns("alpha"), dns("*.alpha")]))), "*.alpha");
-    assert_eq!(refused(&foreign(|p| p.subject_alt_names.push(SanType::IpAddress(foreign_address)))), "10.1.2.4");
-    assert_eq!(refused(&foreign(|p| p.subject_alt_names.push(SanType::URI(uri.try_into().unwrap())))), uri);
+    assert_eq!(rejected_name(&foreign(|p| p.subject_alt_names.push(dns("beta")))), "beta");
+    assert_eq!(rejected_name(&foreign(|p| p.subject_alt_names.extend([dns("alpha"), dns("*.alpha")]))), "*.alpha");
+    assert_eq!(rejected_name(&foreign(|p| p.subject_alt_names.push(SanType::IpAddress(foreign_address)))), "10.1.2.4");
+    assert_eq!(rejected_name(&foreign(|p| p.subject_alt_names.push(SanType::URI(uri.try_into().unwrap())))), uri);
     let mail = SanType::Rfc822Name("root@alpha".try_into().unwrap());
-    assert_eq!(refused(&foreign(|p| p.subject_alt_names.push(mail))), "root@alpha");
-    assert_eq!(refused(&foreign(|p| p.distinguished_name.push(DnType::CommonName, "beta"))), "beta");
-    assert_eq!(refused(&foreign(|p| p.distinguished_name.push(DnType::OrganizationName, "alpha"))), "alpha");
+    assert_eq!(rejected_name(&foreign(|p| p.subject_alt_names.push(mail))), "root@alpha");
+    assert_eq!(rejected_name(&foreign(|p| p.distinguished_name.push(DnType::CommonName, "beta"))), "beta");
+    assert_eq!(rejected_name(&foreign(|p| p.distinguished_name.push(DnType::OrganizationName, "alpha"))), "alpha");
     let authority = foreign(|p| p.is_ca = IsCa::Ca(rcgen::BasicConstraints::Unconstrained));
     let error = authority.check(&fixture::names()).unwrap_err();
-    assert!(matches!(error, RequestError::Rights { .. }));
+    assert!(matches!(error, RequestError::Privileges { .. }));
     assert_eq!(error.user_error().code.as_str(), "csr_invalid");
 }
 
 #[test]
 fn an_operators_request_must_not_contain_names() {
     let request = CertificateRequest::new(&PrivateKey::generate().unwrap(), &fixture::names()).unwrap();
-    assert!(matches!(request.check(&RequestNames::default()), Err(RequestError::OtherName { .. })));
+    assert!(matches!(request.check(&RequestNames::default()), Err(RequestError::NameNotAllowed { .. })));
 }
 
 #[test]
@@ -72,7 +72,7 @@ fn a_long_host_name_fits_in_a_request() {
 
 /// Flips every signed byte in turn, to show that a CSR's key and names cannot be replaced.
 #[test]
-fn a_changed_request_is_refused() {
+fn a_modified_csr_is_rejected() {
     let request = CertificateRequest::new(&PrivateKey::generate().unwrap(), &fixture::names()).unwrap();
     let (_, parsed) = X509CertificationRequest::from_der(request.der()).unwrap();
     let signed = parsed.certification_request_info.raw;
@@ -81,7 +81,7 @@ fn a_changed_request_is_refused() {
         let mut der = request.der().to_vec();
         der[at] ^= 1;
         match CertificateRequest::from_der(&der) {
-            Err(RequestError::NotProven | RequestError::Malformed { .. }) => {}
+            Err(RequestError::InvalidSignature | RequestError::Malformed { .. }) => {}
             other => panic!("byte {at}: {other:?}"),
         }
     }

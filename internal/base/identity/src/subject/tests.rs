@@ -21,7 +21,7 @@ fn golden_names() {
 }
 
 #[test]
-fn a_subject_in_another_spelling_is_refused() {
+fn a_non_canonical_subject_is_rejected() {
     for wrong in [
         "",
         "jaco://",
@@ -48,7 +48,7 @@ fn a_subject_in_another_spelling_is_refused() {
 
 proptest! {
     #[test]
-    fn a_text_is_refused_or_written_back_unchanged(text in "(jaco://)?[a-z0-9-]{0,5}(/|/node/|/operator/|/authority)[ -~]{0,40}") {
+    fn any_text_is_rejected_or_round_trips(text in "(jaco://)?[a-z0-9-]{0,5}(/|/node/|/operator/|/authority)[ -~]{0,40}") {
         if let Ok(subject) = text.parse::<Subject>() {
             prop_assert_eq!(subject.to_string(), text);
         }

@@ -13,10 +13,10 @@ use tokio_rustls::TlsAcceptor;
 
 use super::authorities::LiveAuthorities;
 use super::credential::{LiveCredential, Resolver};
-use super::refusal::Refusal;
 use super::remote::RemoteIdentity;
 use super::stream::TlsStream;
 use super::verify::{Admission, ClientVerifier};
+use super::verify_error::VerifyError;
 use super::{ALPN, ConfigError, Time, provider};
 use crate::certificate::Certificate;
 use crate::clock::WallClock;
@@ -48,7 +48,7 @@ pub enum AcceptError {
     Io(#[source] io::Error),
     /// The peer's certificate was rejected.
     #[error("peer verification failed: {0}")]
-    Refused(Refusal),
+    Rejected(VerifyError),
     /// The peer uses another protocol or TLS version, or sends garbage.
     #[error("TLS 1.3 handshake with the peer failed: {reason}")]
     Protocol {
@@ -106,17 +106,17 @@ impl Acceptor {
         let Some(der) = connection.peer_certificates().and_then(<[_]>::first) else {
             return Ok(TlsStream::new(stream.into(), RemoteIdentity::None, None));
         };
-        let unreadable = || AcceptError::Refused(Refusal::Unreadable { reason: "no valid subject".to_owned() });
+        let unreadable = || AcceptError::Rejected(VerifyError::Unreadable { reason: "no valid subject".to_owned() });
         let leaf = Certificate::from_der(der).map_err(|_| unreadable())?;
         let now_ms = self.options.clock.now_ms();
         let checked_at = match self.admission {
             Admission::Api => now_ms,
             // The handshake just validated the certificate, so do not mark the connection as expired if it has expired
             // since.
-            Admission::Nodes => now_ms.clamp(leaf.facts().not_before_ms, leaf.facts().not_after_ms),
+            Admission::Nodes => now_ms.clamp(leaf.info().not_before_ms, leaf.info().not_after_ms),
         };
         let remote = RemoteIdentity::of(&leaf, checked_at).ok_or_else(unreadable)?;
-        let signer = self.options.authorities.signer(&leaf).ok_or(AcceptError::Refused(Refusal::OtherAuthority))?;
+        let signer = self.options.authorities.signer(&leaf).ok_or(AcceptError::Rejected(VerifyError::UnknownCa))?;
         Ok(TlsStream::new(stream.into(), remote, Some(signer)))
     }
 }
@@ -130,8 +130,8 @@ impl fmt::Debug for Acceptor {
 fn accept_error(error: io::Error) -> AcceptError {
     match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
         None => AcceptError::Io(error),
-        Some(tls) => match Refusal::of(tls) {
-            Some(refusal) => AcceptError::Refused(refusal),
+        Some(tls) => match VerifyError::of(tls) {
+            Some(rejection) => AcceptError::Rejected(rejection),
             None => AcceptError::Protocol { reason: tls.to_string() },
         },
     }

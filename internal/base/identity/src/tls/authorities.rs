@@ -10,7 +10,7 @@ use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::{Error, RootCertStore};
 
-use super::refusal::Refusal;
+use super::verify_error::VerifyError;
 use super::{ConfigError, provider, unix_time};
 use crate::certificate::Certificate;
 use crate::subject::Subject;
@@ -27,9 +27,9 @@ pub(super) struct Root {
 
 impl Root {
     pub(super) fn new(certificate: &Certificate) -> Result<Root, ConfigError> {
-        let subject = &certificate.facts().subject;
+        let subject = &certificate.info().subject;
         if !matches!(subject, Subject::Authority { .. }) {
-            return Err(ConfigError::NotAnAuthority { subject: subject.to_string() });
+            return Err(ConfigError::NotACa { subject: subject.to_string() });
         }
         let library = |reason: String| ConfigError::Library { reason };
         let mut store = RootCertStore::empty();
@@ -47,22 +47,22 @@ impl Root {
     /// Returns whether this CA signed a certificate, which may have expired. The client check also works for servers,
     /// since node certificates are valid for both uses.
     fn signed(&self, leaf: &Certificate) -> bool {
-        let end = unix_time(leaf.facts().not_after_ms);
+        let end = unix_time(leaf.info().not_after_ms);
         self.clients.verify_client_cert(leaf.pki_der(), &[], end).is_ok()
     }
 
     /// Checks what path validation omits: the CA's own validity period, and the cluster ID.
-    pub(super) fn check(&self, leaf: &Certificate, now: UnixTime) -> Result<(), Refusal> {
-        let root = self.certificate.facts();
+    pub(super) fn check(&self, leaf: &Certificate, now: UnixTime) -> Result<(), VerifyError> {
+        let root = self.certificate.info();
         let now_ms = now.as_secs().saturating_mul(1000);
         if now_ms > root.not_after_ms {
-            return Err(Refusal::Expired);
+            return Err(VerifyError::Expired);
         }
         if now_ms < root.not_before_ms {
-            return Err(Refusal::NotYetValid);
+            return Err(VerifyError::NotYetValid);
         }
-        if leaf.facts().subject.cluster_id() != root.subject.cluster_id() {
-            return Err(Refusal::OtherAuthority);
+        if leaf.info().subject.cluster_id() != root.subject.cluster_id() {
+            return Err(VerifyError::UnknownCa);
         }
         Ok(())
     }
@@ -123,16 +123,16 @@ impl fmt::Debug for LiveAuthorities {
     }
 }
 
-/// Runs a check against each CA, and returns the first success. If all fail, returns `OtherAuthority` only if no CA
+/// Runs a check against each CA, and returns the first success. If all fail, returns `UnknownCa` only if no CA
 /// gave a more specific error.
 pub(super) fn with_each<T>(roots: &[Root], check: impl Fn(&Root) -> Result<T, Error>) -> Result<T, Error> {
-    let mut refused = Error::from(Refusal::OtherAuthority);
+    let mut rejection = Error::from(VerifyError::UnknownCa);
     for root in roots {
         match check(root) {
             Ok(value) => return Ok(value),
-            Err(error) if Refusal::of(&error) == Some(Refusal::OtherAuthority) => {}
-            Err(error) => refused = error,
+            Err(error) if VerifyError::of(&error) == Some(VerifyError::UnknownCa) => {}
+            Err(error) => rejection = error,
         }
     }
-    Err(refused)
+    Err(rejection)
 }

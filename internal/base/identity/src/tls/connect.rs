@@ -15,10 +15,10 @@ use tokio_rustls::TlsConnector;
 
 use super::authorities::LiveAuthorities;
 use super::credential::{LiveCredential, Resolver};
-use super::refusal::Refusal;
 use super::remote::RemoteIdentity;
 use super::stream::TlsStream;
 use super::verify::{ClientRoot, ExpectedNode, ServerVerifier};
+use super::verify_error::VerifyError;
 use super::{ALPN, ConfigError, Time, provider};
 use crate::certificate::Certificate;
 use crate::clock::WallClock;
@@ -74,7 +74,7 @@ pub enum ConnectError {
     },
     /// The server's certificate was rejected for another reason.
     #[error("server verification failed: {0}")]
-    Refused(Refusal),
+    Rejected(VerifyError),
     /// The server does not support TLS 1.3 with HTTP/2, or rejected this client.
     #[error("TLS 1.3 handshake with the server failed: {reason}")]
     Protocol {
@@ -89,12 +89,12 @@ impl ConnectError {
     pub fn code(&self) -> ErrorCode {
         match self {
             ConnectError::FingerprintMismatch { .. }
-            | ConnectError::Refused(Refusal::OtherAuthority | Refusal::OtherName { .. }) => {
+            | ConnectError::Rejected(VerifyError::UnknownCa | VerifyError::NameMismatch { .. }) => {
                 ErrorCode::CaFingerprintMismatch
             }
             ConnectError::Timeout { .. }
             | ConnectError::Io(_)
-            | ConnectError::Refused(_)
+            | ConnectError::Rejected(_)
             | ConnectError::Protocol { .. } => ErrorCode::Unreachable,
         }
     }
@@ -108,7 +108,7 @@ impl ConnectError {
             }
             ConnectError::FingerprintMismatch { expected, presented: None } => error.with("expected", expected),
             ConnectError::Io(source) => error.with("reason", source),
-            ConnectError::Timeout { .. } | ConnectError::Refused(_) | ConnectError::Protocol { .. } => error,
+            ConnectError::Timeout { .. } | ConnectError::Rejected(_) | ConnectError::Protocol { .. } => error,
         }
     }
 }
@@ -169,11 +169,11 @@ impl Connector {
             return Err(ConnectError::Protocol { reason: "the server did not negotiate HTTP/2".to_owned() });
         }
         let chain = connection.peer_certificates().unwrap_or_default();
-        let (leaf, rest) = chain.split_first().ok_or(ConnectError::Refused(Refusal::Missing))?;
-        let unreadable = || ConnectError::Refused(Refusal::Unreadable { reason: "no valid subject".to_owned() });
+        let (leaf, rest) = chain.split_first().ok_or(ConnectError::Rejected(VerifyError::Missing))?;
+        let unreadable = || ConnectError::Rejected(VerifyError::Unreadable { reason: "no valid subject".to_owned() });
         let leaf = Certificate::from_der(leaf).map_err(|_| unreadable())?;
         let remote = RemoteIdentity::of(&leaf, self.clock.now_ms()).ok_or_else(unreadable)?;
-        let signer = self.root.signer(&leaf, rest).map_err(ConnectError::Refused)?;
+        let signer = self.root.signer(&leaf, rest).map_err(ConnectError::Rejected)?;
         Ok(TlsStream::new(stream.into(), remote, Some(signer)))
     }
 }
@@ -195,11 +195,11 @@ fn protocol(error: &dyn fmt::Display) -> ConnectError {
 fn connect_error(error: io::Error) -> ConnectError {
     match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
         None => ConnectError::Io(error),
-        Some(tls) => match Refusal::of(tls) {
-            Some(Refusal::FingerprintMismatch { expected, presented }) => {
+        Some(tls) => match VerifyError::of(tls) {
+            Some(VerifyError::FingerprintMismatch { expected, presented }) => {
                 ConnectError::FingerprintMismatch { expected, presented }
             }
-            Some(refusal) => ConnectError::Refused(refusal),
+            Some(rejection) => ConnectError::Rejected(rejection),
             None => protocol(tls),
         },
     }

@@ -45,8 +45,8 @@ impl Credential {
         key: &PrivateKey,
         authority: &Certificate,
     ) -> Result<Credential, CredentialError> {
-        if certificate.facts().public_key != key.public_key() {
-            return Err(CredentialError::Mismatch { subject: certificate.facts().subject.to_string() });
+        if certificate.info().public_key != key.public_key() {
+            return Err(CredentialError::Mismatch { subject: certificate.info().subject.to_string() });
         }
         let chain = vec![certificate.pki_der().clone(), authority.pki_der().clone()];
         let certified = CertifiedKey::from_der(chain, key.pki_der(), &super::provider())

@@ -8,8 +8,8 @@ use rustls::client::verify_server_name;
 use rustls::pki_types::ServerName;
 use rustls::server::ParsedCertificate;
 
-use super::refusal::Refusal;
-use crate::certificate::Facts;
+use super::verify_error::VerifyError;
+use crate::certificate::CertificateInfo;
 
 /// The hostname or IP address by which a client identifies a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,12 +34,12 @@ impl NodeName {
     }
 
     /// Rejects a certificate that lacks this name, using the TLS library's matching rules.
-    pub(super) fn check(&self, certificate: &ParsedCertificate<'_>, facts: &Facts) -> Result<(), Refusal> {
+    pub(super) fn check(&self, certificate: &ParsedCertificate<'_>, info: &CertificateInfo) -> Result<(), VerifyError> {
         verify_server_name(certificate, &self.0).map_err(|_| {
-            let addresses = facts.addresses.iter().map(ToString::to_string);
-            Refusal::OtherName {
+            let addresses = info.addresses.iter().map(ToString::to_string);
+            VerifyError::NameMismatch {
                 expected: self.to_string(),
-                found: facts.names.iter().cloned().chain(addresses).collect(),
+                found: info.names.iter().cloned().chain(addresses).collect(),
             }
         })
     }

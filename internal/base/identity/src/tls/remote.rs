@@ -44,25 +44,25 @@ pub enum RemoteIdentity {
 impl RemoteIdentity {
     /// Returns the identity in a verified certificate, or `None` for a CA, which never opens connections.
     pub(super) fn of(certificate: &Certificate, now_ms: u64) -> Option<RemoteIdentity> {
-        let facts = certificate.facts();
+        let info = certificate.info();
         // Compare whole seconds, as the handshake does: the result applies to the entire connection and must agree with
         // it.
         let now = now_ms / 1000;
-        match &facts.subject {
+        match &info.subject {
             Subject::Authority { .. } => None,
             Subject::Node { node_id, incarnation, .. } => Some(RemoteIdentity::Node {
                 node_id: *node_id,
-                public_key: facts.public_key,
+                public_key: info.public_key,
                 incarnation: *incarnation,
-                not_after_ms: facts.not_after_ms,
-                expired: now > facts.not_after_ms / 1000 || now < facts.not_before_ms / 1000,
+                not_after_ms: info.not_after_ms,
+                expired: now > info.not_after_ms / 1000 || now < info.not_before_ms / 1000,
             }),
             Subject::Operator { identity, role, .. } => Some(RemoteIdentity::Operator {
                 identity: identity.clone(),
                 role: *role,
-                public_key: facts.public_key,
-                serial: facts.serial.clone(),
-                not_after_ms: facts.not_after_ms,
+                public_key: info.public_key,
+                serial: info.serial.clone(),
+                not_after_ms: info.not_after_ms,
             }),
         }
     }

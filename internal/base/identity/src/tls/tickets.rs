@@ -18,7 +18,7 @@ use zeroize::Zeroizing;
 use crate::clock::WallClock;
 use crate::random::{self, RandomError};
 
-const LIFE_HOURS: u32 = 12;
+const TTL_HOURS: u32 = 12;
 const NONCE_BYTES: usize = 24;
 
 /// Issues and decrypts session tickets. Issues none until a secret is set.
@@ -61,25 +61,25 @@ impl ProducesTickets for SessionTickets {
     }
 
     fn lifetime(&self) -> u32 {
-        LIFE_HOURS * 3600
+        TTL_HOURS * 3600
     }
 
     fn encrypt(&self, session: &[u8]) -> Option<Vec<u8>> {
         let hour = self.hour().to_be_bytes();
         let nonce = *random::bytes::<NONCE_BYTES>().ok()?;
-        let sealed = cipher(self.secrets.load().first()?, hour)?.encrypt(&nonce.into(), session).ok()?;
-        Some([&hour[..], &nonce, &sealed].concat())
+        let ciphertext = cipher(self.secrets.load().first()?, hour)?.encrypt(&nonce.into(), session).ok()?;
+        Some([&hour[..], &nonce, &ciphertext].concat())
     }
 
     fn decrypt(&self, ticket: &[u8]) -> Option<Vec<u8>> {
         let (hour, rest) = ticket.split_first_chunk()?;
-        let (nonce, sealed) = rest.split_first_chunk::<NONCE_BYTES>()?;
+        let (nonce, ciphertext) = rest.split_first_chunk::<NONCE_BYTES>()?;
         // The issuing node's clock may already have been in the next hour.
-        let accepted = self.hour().saturating_sub(LIFE_HOURS.into())..=self.hour() + 1;
+        let accepted = self.hour().saturating_sub(TTL_HOURS.into())..=self.hour() + 1;
         if !accepted.contains(&u64::from_be_bytes(*hour)) {
             return None;
         }
-        self.secrets.load().iter().find_map(|secret| cipher(secret, *hour)?.decrypt(nonce.into(), sealed).ok())
+        self.secrets.load().iter().find_map(|secret| cipher(secret, *hour)?.decrypt(nonce.into(), ciphertext).ok())
     }
 }
 
@@ -100,11 +100,12 @@ mod tests {
     }
 
     #[test]
-    fn a_ticket_opens_on_other_nodes_until_its_life_or_its_secret_ends() {
+    fn a_ticket_works_on_other_nodes_until_it_expires_or_its_secret_is_dropped() {
         let mut ticket = node(100, &["a"]).encrypt(b"session").unwrap();
-        let opens = |hour, secrets| node(hour, secrets).decrypt(&ticket).is_some_and(|opened| opened == b"session");
-        assert_eq!([98, 99, 112, 113].map(|hour| opens(hour, &["a"])), [false, true, true, false]);
-        assert!(opens(100, &["b", "a"]) && !opens(100, &["c", "b"]));
+        let decrypts =
+            |hour, secrets| node(hour, secrets).decrypt(&ticket).is_some_and(|plaintext| plaintext == b"session");
+        assert_eq!([98, 99, 112, 113].map(|hour| decrypts(hour, &["a"])), [false, true, true, false]);
+        assert!(decrypts(100, &["b", "a"]) && !decrypts(100, &["c", "b"]));
         ticket[7] += 13;
         assert_eq!(node(113, &["a"]).decrypt(&ticket), None, "a client cannot move the hour");
         assert_eq!(node(100, &[]).encrypt(b"session"), None);

@@ -20,7 +20,7 @@ use rustls::{
 
 use super::authorities::{LiveAuthorities, Root, with_each};
 use super::name::NodeName;
-use super::refusal::Refusal;
+use super::verify_error::VerifyError;
 use crate::certificate::Certificate;
 use crate::hash::Fingerprint;
 use crate::subject::Subject;
@@ -39,14 +39,14 @@ pub enum ExpectedNode {
     Named(NodeName),
 }
 
-impl From<Refusal> for Error {
-    fn from(refusal: Refusal) -> Error {
-        Error::InvalidCertificate(TlsCertificateError::Other(OtherError(Arc::new(refusal))))
+impl From<VerifyError> for Error {
+    fn from(rejection: VerifyError) -> Error {
+        Error::InvalidCertificate(TlsCertificateError::Other(OtherError(Arc::new(rejection))))
     }
 }
 
-fn read(der: &CertificateDer<'_>) -> Result<Certificate, Refusal> {
-    Certificate::from_der(der).map_err(|error| Refusal::Unreadable { reason: error.to_string() })
+fn read(der: &CertificateDer<'_>) -> Result<Certificate, VerifyError> {
+    Certificate::from_der(der).map_err(|error| VerifyError::Unreadable { reason: error.to_string() })
 }
 
 /// The CAs that a client trusts.
@@ -58,26 +58,26 @@ pub(super) enum ClientRoot {
 
 impl ClientRoot {
     /// Returns the CAs that are allowed to have signed this chain.
-    fn candidates(&self, chain: &[CertificateDer<'_>]) -> Result<Arc<Vec<Root>>, Refusal> {
+    fn candidates(&self, chain: &[CertificateDer<'_>]) -> Result<Arc<Vec<Root>>, VerifyError> {
         match self {
             ClientRoot::Known(authorities) => Ok(authorities.roots()),
             ClientRoot::Pinned(expected) => {
                 let found = chain.iter().find(|der| Fingerprint::of_der(der) == *expected);
                 let Some(found) = found else {
                     let presented = chain.last().map(|der| Fingerprint::of_der(der));
-                    return Err(Refusal::FingerprintMismatch { expected: *expected, presented });
+                    return Err(VerifyError::FingerprintMismatch { expected: *expected, presented });
                 };
                 let root = Root::new(&read(found)?);
-                Ok(Arc::new(vec![root.map_err(|error| Refusal::Other { reason: error.to_string() })?]))
+                Ok(Arc::new(vec![root.map_err(|error| VerifyError::Other { reason: error.to_string() })?]))
             }
         }
     }
 
     /// Returns the CA that signed a verified server's certificate.
-    pub(super) fn signer(&self, leaf: &Certificate, chain: &[CertificateDer<'_>]) -> Result<Root, Refusal> {
+    pub(super) fn signer(&self, leaf: &Certificate, chain: &[CertificateDer<'_>]) -> Result<Root, VerifyError> {
         match self {
-            ClientRoot::Known(authorities) => authorities.signer(leaf).ok_or(Refusal::OtherAuthority),
-            ClientRoot::Pinned(_) => self.candidates(chain)?.first().cloned().ok_or(Refusal::OtherAuthority),
+            ClientRoot::Known(authorities) => authorities.signer(leaf).ok_or(VerifyError::UnknownCa),
+            ClientRoot::Pinned(_) => self.candidates(chain)?.first().cloned().ok_or(VerifyError::UnknownCa),
         }
     }
 }
@@ -105,25 +105,25 @@ impl ServerCertVerifier for ServerVerifier {
         let leaf = with_each(&roots, |root| {
             // The CA signs node certificates directly, so intermediates are ignored.
             verify_server_cert_signed_by_trust_anchor(&parsed, &root.store, &[], now, self.algorithms.all)
-                .map_err(|error| Refusal::of(&error).map_or(error, Error::from))?;
+                .map_err(|error| VerifyError::of(&error).map_or(error, Error::from))?;
             let leaf = read(end_entity)?;
             root.check(&leaf, now)?;
             Ok(leaf)
         })?;
-        match (&leaf.facts().subject, &self.expected) {
+        match (&leaf.info().subject, &self.expected) {
             (Subject::Node { .. }, ExpectedNode::Any) => Ok(ServerCertVerified::assertion()),
             (Subject::Node { node_id, .. }, ExpectedNode::Only(expected)) if node_id == expected => {
                 Ok(ServerCertVerified::assertion())
             }
             (Subject::Node { node_id, .. }, ExpectedNode::Only(expected)) => {
-                Err(Refusal::OtherNode { expected: *expected, found: *node_id }.into())
+                Err(VerifyError::NodeMismatch { expected: *expected, found: *node_id }.into())
             }
             (Subject::Node { .. }, ExpectedNode::Named(name)) => {
-                name.check(&parsed, leaf.facts())?;
+                name.check(&parsed, leaf.info())?;
                 Ok(ServerCertVerified::assertion())
             }
             (subject @ (Subject::Authority { .. } | Subject::Operator { .. }), _) => {
-                Err(Refusal::NotANode { subject: subject.to_string() }.into())
+                Err(VerifyError::NotANode { subject: subject.to_string() }.into())
             }
         }
     }
@@ -175,16 +175,16 @@ impl ClientVerifier {
     fn verify_chain(&self, root: &Root, leaf: &Certificate, now: UnixTime) -> Result<(), Error> {
         let verify = |time| root.clients.verify_client_cert(leaf.pki_der(), &[], time).map(|_| ());
         let verified = verify(now);
-        let facts = leaf.facts();
-        let nearest_valid = match verified.as_ref().err().and_then(Refusal::of) {
-            Some(Refusal::Expired) => {
-                let end = facts.not_after_ms / 1000;
+        let info = leaf.info();
+        let nearest_valid = match verified.as_ref().err().and_then(VerifyError::of) {
+            Some(VerifyError::Expired) => {
+                let end = info.not_after_ms / 1000;
                 (now.as_secs() <= end.saturating_add(EXPIRED_NODE_GRACE.as_secs())).then_some(end)
             }
-            Some(Refusal::NotYetValid) => Some(facts.not_before_ms.div_ceil(1000)),
+            Some(VerifyError::NotYetValid) => Some(info.not_before_ms.div_ceil(1000)),
             Some(_) | None => None,
         };
-        let is_node = matches!(facts.subject, Subject::Node { .. });
+        let is_node = matches!(info.subject, Subject::Node { .. });
         let may_be_out_of_date = is_node && self.admission == Admission::Api;
         match nearest_valid {
             Some(seconds) if may_be_out_of_date => verify(super::unix_time(seconds * 1000)),
@@ -214,16 +214,16 @@ impl ClientCertVerifier for ClientVerifier {
     ) -> Result<ClientCertVerified, Error> {
         let leaf = read(end_entity)?;
         with_each(&self.authorities.roots(), |root| {
-            self.verify_chain(root, &leaf, now).map_err(|error| Refusal::of(&error).map_or(error, Error::from))?;
+            self.verify_chain(root, &leaf, now).map_err(|error| VerifyError::of(&error).map_or(error, Error::from))?;
             Ok(root.check(&leaf, now)?)
         })?;
-        match (&leaf.facts().subject, self.admission) {
+        match (&leaf.info().subject, self.admission) {
             (Subject::Node { .. }, Admission::Api | Admission::Nodes) | (Subject::Operator { .. }, Admission::Api) => {
                 Ok(ClientCertVerified::assertion())
             }
             (subject @ Subject::Operator { .. }, Admission::Nodes)
             | (subject @ Subject::Authority { .. }, Admission::Api | Admission::Nodes) => {
-                Err(Refusal::NotANode { subject: subject.to_string() }.into())
+                Err(VerifyError::NotANode { subject: subject.to_string() }.into())
             }
         }
     }

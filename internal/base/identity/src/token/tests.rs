@@ -5,7 +5,7 @@ use crate::hash::Fingerprint;
 use crate::hexadecimal::InvalidHex;
 
 const SECRET: &str = "00112233445566778899aabbccddeeff00112233445566778899aabbccddeeff";
-const PRINT: &str = "ffeeddccbbaa99887766554433221100ffeeddccbbaa99887766554433221100";
+const FINGERPRINT: &str = "ffeeddccbbaa99887766554433221100ffeeddccbbaa99887766554433221100";
 
 const GOLDEN_HASH: &str = "2a8abfa8cb9906290437854193ca6bca41d4d4e26d1d454bd66a35158095e737";
 
@@ -20,19 +20,19 @@ fn golden_hash() {
 }
 
 #[test]
-fn a_token_comes_back_from_its_text() {
+fn a_token_round_trips_through_text() {
     let token = OperatorToken::generate().unwrap();
     assert_eq!(token.reveal().len(), 64);
     let padded = format!(" {}\n", token.reveal().as_str());
     assert_eq!(OperatorToken::parse(&padded).unwrap().hash(), token.hash());
-    let print: Fingerprint = PRINT.parse().unwrap();
-    let join = JoinToken::generate(print).unwrap();
+    let fingerprint: Fingerprint = FINGERPRINT.parse().unwrap();
+    let join = JoinToken::generate(fingerprint).unwrap();
     let read = JoinToken::parse(&join.reveal()).unwrap();
-    assert_eq!((read.fingerprint(), read.secret().hash()), (print, join.secret().hash()));
+    assert_eq!((read.fingerprint(), read.secret().hash()), (fingerprint, join.secret().hash()));
 }
 
 #[test]
-fn a_text_that_is_no_token_is_refused() {
+fn an_invalid_token_is_rejected() {
     let bad = |text: &str| OperatorToken::parse(text).unwrap_err();
     assert_eq!(bad(&SECRET[..63]), InvalidToken(InvalidHex::Length { expected: 64, found: 63 }));
     assert_eq!(bad(""), InvalidToken(InvalidHex::Length { expected: 64, found: 0 }));
@@ -42,10 +42,10 @@ fn a_text_that_is_no_token_is_refused() {
 }
 
 #[test]
-fn a_truncated_join_token_says_what_is_missing() {
-    let whole = format!("{SECRET}.{PRINT}");
-    for length in 0..whole.len() {
-        let error = JoinToken::parse(&whole[..length]).unwrap_err();
+fn a_truncated_join_token_reports_what_is_missing() {
+    let full = format!("{SECRET}.{FINGERPRINT}");
+    for length in 0..full.len() {
+        let error = JoinToken::parse(&full[..length]).unwrap_err();
         let expected = if length <= 64 { "form" } else { "fingerprint" };
         match error {
             InvalidJoinToken::Form => assert_eq!(expected, "form"),
@@ -55,20 +55,20 @@ fn a_truncated_join_token_says_what_is_missing() {
             other => panic!("{length}: {other}"),
         }
     }
-    assert_eq!(JoinToken::parse(&format!("{whole}.")).unwrap_err(), InvalidJoinToken::Form);
-    let short = JoinToken::parse(&whole[1..]).unwrap_err();
+    assert_eq!(JoinToken::parse(&format!("{full}.")).unwrap_err(), InvalidJoinToken::Form);
+    let short = JoinToken::parse(&full[1..]).unwrap_err();
     assert_eq!(short, InvalidJoinToken::Secret(InvalidHex::Length { expected: 64, found: 63 }));
     assert_eq!(short.user_error().code.as_str(), "join_token_invalid");
 }
 
 #[test]
 fn neither_debug_nor_errors_show_a_secret() {
-    let whole = format!("{SECRET}.{PRINT}");
-    let token = JoinToken::parse(&whole).unwrap();
+    let full = format!("{SECRET}.{FINGERPRINT}");
+    let token = JoinToken::parse(&full).unwrap();
     let mut shown = format!("{token:?} {:?} {:?}", token.secret(), OperatorToken::parse(SECRET).unwrap());
     for wrong in [format!("{SECRET}0"), format!("{SECRET}g"), SECRET.replace("ff", "zz")] {
         let operator = OperatorToken::parse(&wrong).unwrap_err();
-        let join = JoinToken::parse(&format!("{wrong}.{PRINT}")).unwrap_err();
+        let join = JoinToken::parse(&format!("{wrong}.{FINGERPRINT}")).unwrap_err();
         shown.push_str(&format!("{operator} {operator:?} {join} {join:?} {}", join.user_error()));
     }
     assert!(!shown.contains("00112233") && !shown.contains("aabbcc"), "{shown}");
@@ -87,7 +87,7 @@ proptest! {
 
 #[test]
 fn fuzz_tokens() {
-    let join = JoinToken::generate(PRINT.parse().unwrap()).unwrap().reveal();
+    let join = JoinToken::generate(FINGERPRINT.parse().unwrap()).unwrap().reveal();
     jaco_fuzz::fuzz([SECRET, &join, &crate::RecoveryKey::generate().unwrap().reveal()], |data| {
         let readers: [fn(&str) -> _; 3] = [
             |text| Some(OperatorToken::parse(text).ok()?.reveal()),

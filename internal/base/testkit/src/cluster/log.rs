@@ -7,7 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use jaco_consensus::{
-    Completion, Demand, LogEntry, LogState, LogStorage, LogUsage, LogWrite, MemoryLog, Randomness, Room, Vote,
+    Completion, LogEntry, LogState, LogStorage, LogUsage, LogWrite, MemoryLog, Randomness, ReserveOutcome, Vote,
+    WriteKind,
 };
 use tokio::sync::Notify;
 
@@ -29,10 +30,10 @@ struct Inner {
     queue: VecDeque<(LogWrite, Completion)>,
     is_on: bool,
     /// Whether writes are acknowledged before they are durable.
-    lies: bool,
+    acknowledges_early: bool,
     /// Votes that name an elected leader, since [`VolatileLog::take_elected`] was last called.
     elected: Vec<Vote>,
-    sync_takes: Range<Duration>,
+    sync_duration: Range<Duration>,
     syncs: u64,
 }
 
@@ -62,16 +63,16 @@ pub(super) fn duplicate(log: &MemoryLog) -> io::Result<MemoryLog> {
 
 impl VolatileLog {
     /// Creates an empty log whose syncs take this long.
-    pub fn new(seed: u64, sync_takes: Range<Duration>) -> Self {
+    pub fn new(seed: u64, sync_duration: Range<Duration>) -> Self {
         let (written, durable) = (MemoryLog::default(), MemoryLog::default());
         let inner = Inner {
             written,
             durable,
             queue: VecDeque::new(),
             is_on: true,
-            lies: false,
+            acknowledges_early: false,
             elected: Vec::new(),
-            sync_takes,
+            sync_duration,
             syncs: 0,
         };
         VolatileLog {
@@ -88,12 +89,12 @@ impl VolatileLog {
 
     /// Sets how long syncs take from now on.
     pub fn set_sync(&self, takes: Range<Duration>) {
-        self.lock().sync_takes = takes;
+        self.lock().sync_duration = takes;
     }
 
     /// Acknowledges every later write before it is durable, to check that a simulation detects lost writes.
-    pub fn lie(&self) {
-        self.lock().lies = true;
+    pub fn acknowledge_early(&self) {
+        self.lock().acknowledges_early = true;
     }
 
     /// Returns the votes that named an elected leader to this node since the last call.
@@ -109,7 +110,7 @@ impl VolatileLog {
             submitted.as_mut().enable();
             let (count, takes) = {
                 let inner = self.lock();
-                (inner.queue.len(), inner.sync_takes.clone())
+                (inner.queue.len(), inner.sync_duration.clone())
             };
             if count == 0 {
                 submitted.await;
@@ -140,7 +141,7 @@ impl VolatileLog {
 
     /// Simulates a power failure. The first `share` thousandths of the unsynced writes still become durable, but none
     /// is acknowledged. Later writes fail.
-    pub fn cut_power(&self, share: u64) {
+    pub fn power_off(&self, share: u64) {
         let queue = {
             let mut inner = self.lock();
             inner.is_on = false;
@@ -159,9 +160,9 @@ impl VolatileLog {
     /// Those of an in-memory log, which fails only if a test makes it fail.
     pub fn image(&self, seed: u64) -> io::Result<VolatileLog> {
         let inner = self.lock();
-        let image = VolatileLog::new(seed, inner.sync_takes.clone());
+        let image = VolatileLog::new(seed, inner.sync_duration.clone());
         image.lock().durable = duplicate(&inner.durable)?;
-        image.cut_power(0);
+        image.power_off(0);
         Ok(image)
     }
 
@@ -200,7 +201,7 @@ impl LogStorage for VolatileLog {
         if let LogWrite::Vote(vote) = &write {
             inner.elected.extend(Some(*vote).filter(|vote| vote.committed));
         }
-        if inner.lies {
+        if inner.acknowledges_early {
             let acknowledged: Completion = Box::new(|_result| {});
             inner.queue.push_back((write, acknowledged));
             drop(inner);
@@ -212,11 +213,11 @@ impl LogStorage for VolatileLog {
         self.submitted.notify_one();
     }
 
-    fn reserve(&self, _bytes: u64, _demand: Demand) -> Room {
-        Room::Granted
+    fn reserve(&self, _bytes: u64, _demand: WriteKind) -> ReserveOutcome {
+        ReserveOutcome::Granted
     }
 
-    fn give_back(&self, _bytes: u64) {}
+    fn release(&self, _bytes: u64) {}
 
     fn failure(&self) -> Option<String> {
         (!self.lock().is_on).then(|| "the power is off".to_owned())

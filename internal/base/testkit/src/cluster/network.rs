@@ -19,7 +19,7 @@ use super::SeededRandomness;
 
 /// A call over a dead connection fails after this time, even if its deadline is later. That is how long the daemon's
 /// keepalive takes to detect it.
-const KEEPALIVE: Duration = Duration::from_secs(3);
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Returns the `host:port` address of a machine.
 pub(super) fn address(machine: NodeId) -> String {
@@ -28,13 +28,13 @@ pub(super) fn address(machine: NodeId) -> String {
 
 /// What happens to a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fate {
+pub enum Delivery {
     /// The request arrives.
     Delivered,
     /// The request is lost, and the sender times out.
     Lost,
     /// The request arrives, but its response is lost.
-    AnswerLost,
+    ResponseLost,
 }
 
 /// The network's current delays and faults. Probabilities are per thousand messages.
@@ -66,7 +66,7 @@ impl Default for NetworkConditions {
     }
 }
 
-type Judge = Arc<dyn Fn(NodeId, NodeId, &PeerRequest) -> Fate + Send + Sync>;
+type RequestFilter = Arc<dyn Fn(NodeId, NodeId, &PeerRequest) -> Delivery + Send + Sync>;
 type Forger = Arc<dyn Fn(NodeId, &PeerRequest) -> Option<Bytes> + Send + Sync>;
 
 #[derive(Default)]
@@ -78,11 +78,11 @@ struct State {
     attachments: u64,
     /// The partitioned links, as (from, to).
     cut: BTreeSet<(NodeId, NodeId)>,
-    judge: Option<Judge>,
+    filter: Option<RequestFilter>,
     forger: Option<Forger>,
     /// The links on which the forger may respond, as (from, to).
     forged: BTreeSet<(NodeId, NodeId)>,
-    weather: NetworkConditions,
+    conditions: NetworkConditions,
 }
 
 /// A node between two calls of [`MemoryNetwork::attach`]. A connection ends when either of its nodes is detached or
@@ -178,22 +178,22 @@ impl MemoryNetwork {
         }
     }
 
-    /// Restores all links, and removes the filter set by [`MemoryNetwork::judge`]. The network conditions are
+    /// Restores all links, and removes the filter set by [`MemoryNetwork::filter`]. The network conditions are
     /// unchanged.
     pub fn heal(&self) {
         let mut state = self.state();
         state.cut.clear();
-        state.judge = None;
+        state.filter = None;
     }
 
     /// Sets the delays and faults from now on.
-    pub fn set_weather(&self, weather: NetworkConditions) {
-        self.state().weather = weather;
+    pub fn set_conditions(&self, conditions: NetworkConditions) {
+        self.state().conditions = conditions;
     }
 
-    /// Lets `judge` decide what happens to each request, except for those in streams.
-    pub fn judge(&self, judge: impl Fn(NodeId, NodeId, &PeerRequest) -> Fate + Send + Sync + 'static) {
-        self.state().judge = Some(Arc::new(judge));
+    /// Lets `filter` decide what happens to each request, except for those in streams.
+    pub fn filter(&self, filter: impl Fn(NodeId, NodeId, &PeerRequest) -> Delivery + Send + Sync + 'static) {
+        self.state().filter = Some(Arc::new(filter));
     }
 
     /// Lets `forger` respond to requests on these links instead of the receiving node, to check that a simulation
@@ -220,9 +220,9 @@ impl MemoryNetwork {
         self.travel(connection).await
     }
 
-    fn fate(&self, connection: Connection, request: &PeerRequest) -> Fate {
-        let judge = self.state().judge.clone();
-        judge.map_or(Fate::Delivered, |judge| judge(connection.from.0, connection.to.0, request))
+    fn delivery(&self, connection: Connection, request: &PeerRequest) -> Delivery {
+        let filter = self.state().filter.clone();
+        filter.map_or(Delivery::Delivered, |filter| filter(connection.from.0, connection.to.0, request))
     }
 
     fn connect(&self, from: NodeId, to: NodeId) -> Result<(Connection, Arc<dyn PeerService>), TransportError> {
@@ -235,8 +235,8 @@ impl MemoryNetwork {
     }
 
     /// Returns true with this probability per thousand.
-    fn chance(&self, of_thousand: u64) -> bool {
-        of_thousand > 0 && self.randomness.next_u64() % 1000 < of_thousand
+    fn chance(&self, per_thousand: u64) -> bool {
+        per_thousand > 0 && self.randomness.next_u64() % 1000 < per_thousand
     }
 
     fn random_time(&self, range: &Range<Duration>) -> Duration {
@@ -247,13 +247,13 @@ impl MemoryNetwork {
     /// Waits for a message's latency. Returns false if the message is lost, its link is cut, or one of the nodes is
     /// gone.
     async fn travel(&self, connection: Connection) -> bool {
-        let weather = self.state().weather.clone();
-        let delay = match self.chance(weather.late_chance) {
-            true => self.random_time(&(weather.delay.start..weather.late)),
-            false => self.random_time(&weather.delay),
+        let conditions = self.state().conditions.clone();
+        let delay = match self.chance(conditions.late_chance) {
+            true => self.random_time(&(conditions.delay.start..conditions.late)),
+            false => self.random_time(&conditions.delay),
         };
         tokio::time::sleep(delay).await;
-        let is_lost = self.chance(weather.loss_chance);
+        let is_lost = self.chance(conditions.loss_chance);
         let state = self.state();
         let is_attached = |(node, attachment): (NodeId, u64)| {
             state.services.get(&node).is_some_and(|attached| attached.attachment == attachment)
@@ -279,17 +279,17 @@ impl MemoryNetwork {
         if !self.travel(connection).await {
             return None;
         }
-        let fate = self.fate(connection, &request);
-        if fate == Fate::Lost {
+        let delivery = self.delivery(connection, &request);
+        if delivery == Delivery::Lost {
             return None;
         }
         let forged = self.forger(connection).and_then(|forger| forger(connection.to.0, &request));
-        let answer = match forged {
+        let response = match forged {
             Some(forged) => forged,
             None => service.receive_encoded(self.identity(connection.from.0), request.encode()).await,
         };
         let arrived = self.travel(connection.back()).await;
-        (arrived && fate == Fate::Delivered).then_some(answer)
+        (arrived && delivery == Delivery::Delivered).then_some(response)
     }
 
     /// Returns a stream's messages as they arrive. On a cut link, the stream stays open and nothing arrives. Any other
@@ -334,30 +334,30 @@ impl Transport for Port {
         let connected = network.connect(self.node, network.machine_at(&target));
         Box::pin(async move {
             let (connection, service) = connected?;
-            let (answered, answer) = oneshot::channel();
-            let duplicate_chance = network.state().weather.duplicate_chance;
+            let (responder, response) = oneshot::channel();
+            let duplicate_chance = network.state().conditions.duplicate_chance;
             if network.chance(duplicate_chance) {
                 let (carrier, service, request) = (network.clone(), service.clone(), request.clone());
                 network.spawn_call(async move { drop(carrier.carry(connection, service, request).await) });
             }
             let carrier = network.clone();
             network.spawn_call(async move {
-                if let Some(answer) = carrier.carry(connection, service, request).await {
+                if let Some(response) = carrier.carry(connection, service, request).await {
                     // This fails if the caller's deadline has passed.
-                    let _ = answered.send(answer);
+                    let _ = responder.send(response);
                 }
             });
-            let answer = async {
-                match answer.await {
-                    Ok(answer) => read(answer),
+            let response = async {
+                match response.await {
+                    Ok(response) => read(response),
                     // The call was lost. The caller detects that only through the keepalive.
                     Err(_lost) => {
-                        tokio::time::sleep(KEEPALIVE).await;
+                        tokio::time::sleep(KEEPALIVE_TIMEOUT).await;
                         Err(TransportError::TimedOut)
                     }
                 }
             };
-            tokio::time::timeout(deadline, answer).await.unwrap_or(Err(TransportError::TimedOut))
+            tokio::time::timeout(deadline, response).await.unwrap_or(Err(TransportError::TimedOut))
         })
     }
 
@@ -375,20 +375,20 @@ impl Transport for Port {
                 // A stream carries one request type, so the first request shows whether the forger responds to it.
                 Some(forger) => {
                     let first = std::pin::Pin::new(&mut requests).peek().await;
-                    first.and_then(|first| forger(connection.to.0, first)).map(|_answer| forger)
+                    first.and_then(|first| forger(connection.to.0, first)).map(|_response| forger)
                 }
                 None => None,
             };
             if let Some(forger) = forger {
                 let forged = requests.map(move |request| forger(connection.to.0, &request));
-                let forged = forged.take_while(|answer| std::future::ready(answer.is_some()));
+                let forged = forged.take_while(|response| std::future::ready(response.is_some()));
                 let forged = network.arriving(connection, forged.filter_map(std::future::ready)).map(read);
                 let forged: BoxStream<Result<PeerResponse, TransportError>> = Box::pin(forged);
                 return Ok(forged);
             }
             let sent = network.arriving(connection, requests.map(|request| request.encode()));
-            let answers = service.receive_stream_encoded(network.identity(connection.from.0), Box::pin(sent));
-            let received = network.arriving(connection.back(), answers).map(read);
+            let responses = service.receive_stream_encoded(network.identity(connection.from.0), Box::pin(sent));
+            let received = network.arriving(connection.back(), responses).map(read);
             let received: BoxStream<Result<PeerResponse, TransportError>> = Box::pin(received);
             Ok(received)
         })

@@ -59,15 +59,15 @@ pub struct JumpingClock {
     start: Instant,
     wall_ms: u64,
     /// The drift from tokio's time, in parts per million. Negative if the clock is slower.
-    gains_ppm: i32,
+    drift_ppm: i32,
     jumped_ms: AtomicI64,
 }
 
 impl JumpingClock {
-    /// Creates a clock at this wall time (see [`TokioClock::new`]). It gains `gains_ppm` seconds per million, or loses
+    /// Creates a clock at this wall time (see [`TokioClock::new`]). It gains `drift_ppm` seconds per million, or loses
     /// them if negative.
-    pub fn new(wall_ms: u64, gains_ppm: i32) -> Self {
-        JumpingClock { start: Instant::now(), wall_ms, gains_ppm, jumped_ms: AtomicI64::new(0) }
+    pub fn new(wall_ms: u64, drift_ppm: i32) -> Self {
+        JumpingClock { start: Instant::now(), wall_ms, drift_ppm, jumped_ms: AtomicI64::new(0) }
     }
 
     /// Moves the wall time by this many milliseconds.
@@ -84,7 +84,7 @@ impl Clock for JumpingClock {
 
     fn monotonic(&self) -> Duration {
         let elapsed = self.start.elapsed();
-        let gained = elapsed / 1_000_000 * self.gains_ppm.unsigned_abs();
-        if self.gains_ppm < 0 { elapsed.saturating_sub(gained) } else { elapsed.saturating_add(gained) }
+        let gained = elapsed / 1_000_000 * self.drift_ppm.unsigned_abs();
+        if self.drift_ppm < 0 { elapsed.saturating_sub(gained) } else { elapsed.saturating_add(gained) }
     }
 }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use self::stored_token::StoredToken;
 use crate::DeploymentLimit;
 use crate::name::OperatorName;
-use crate::role::{Requester, Rights, Role};
+use crate::role::{Permissions, Requester, Role};
 use crate::spec::serde_help::is_default;
 
 /// An operator identity, with its bearer token and client certificates.
@@ -39,19 +39,23 @@ pub struct Token {
 
 impl Token {
     /// Returns the identity's permissions. They apply only while the token is active.
-    pub fn rights(&self) -> Rights {
-        Rights { role: self.role, allows_privileged: self.allows_privileged }
+    pub fn permissions(&self) -> Permissions {
+        Permissions { role: self.role, allows_privileged: self.allows_privileged }
     }
 
     /// Returns the identity as the requester of a change. Valid only while the token is active.
     pub fn requester(&self) -> Requester {
-        Requester { identity: self.identity.to_string(), rights: self.rights(), deployments: self.deployments.clone() }
+        Requester {
+            identity: self.identity.to_string(),
+            permissions: self.permissions(),
+            deployments: self.deployments.clone(),
+        }
     }
 }
 
 /// A value that is encrypted with the cluster's data key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SealedValue {
+pub struct EncryptedValue {
     /// The data key's epoch.
     pub epoch: u64,
     /// The format, nonce and ciphertext as written by the identity crate, base64-encoded.
@@ -68,7 +72,7 @@ pub struct Authority {
     /// The PEM certificate of the signing CA.
     pub certificate: String,
     /// The encrypted PEM private key.
-    pub key: SealedValue,
+    pub key: EncryptedValue,
     /// The CA that will start signing once every node trusts it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub next: Option<NextAuthority>,
@@ -86,12 +90,12 @@ pub struct NextAuthority {
     /// The PEM certificate.
     pub certificate: String,
     /// The encrypted PEM private key.
-    pub key: SealedValue,
+    pub key: EncryptedValue,
 }
 
 impl Authority {
     /// Creates a CA record with no rotation in progress.
-    pub fn only(certificate: String, key: SealedValue) -> Authority {
+    pub fn only(certificate: String, key: EncryptedValue) -> Authority {
         Authority { certificate, key, next: None, previous: None, drop_old: false }
     }
 
@@ -102,7 +106,7 @@ impl Authority {
     }
 
     /// Whether a rotation is in progress.
-    pub fn is_changing(&self) -> bool {
+    pub fn is_rotating(&self) -> bool {
         self.next.is_some() || self.previous.is_some()
     }
 }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::SealedValue;
+use super::EncryptedValue;
 use crate::spec::serde_help::is_default;
 use crate::{DeploymentName, Hostname};
 
@@ -20,7 +20,7 @@ pub struct AlertTarget {
     /// The host part of the URL.
     pub host: String,
     /// The URL and all other settings, as JSON.
-    pub settings: SealedValue,
+    pub settings: EncryptedValue,
     /// When the target was added.
     pub added_at_ms: u64,
     /// The result of the last `jaco alert test`.

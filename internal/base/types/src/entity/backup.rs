@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::SealedValue;
+use super::EncryptedValue;
 use crate::spec::serde_help::is_default;
 use crate::{DeploymentName, Hostname, Schedule, ServiceName};
 
@@ -18,7 +18,7 @@ pub struct BackupSettings {
     #[serde(default, skip_serializing_if = "is_default")]
     pub node: Option<Hostname>,
     /// The repository credentials and the cluster's repository password, as JSON.
-    pub secrets: SealedValue,
+    pub secrets: EncryptedValue,
     /// When this repository was configured, in milliseconds since the Unix epoch.
     pub since_ms: u64,
     /// Whether writes to the repository are paused. A restored cluster starts paused, because the original cluster may
@@ -31,10 +31,10 @@ pub struct BackupSettings {
     pub is_restored: bool,
     /// The policy overrides for the cluster state, and for each deployment that has none of its own.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub cluster: BackupChoices,
+    pub cluster: BackupOverrides,
     /// The policy overrides for individual deployments.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub deployments: BTreeMap<DeploymentName, BackupChoices>,
+    pub deployments: BTreeMap<DeploymentName, BackupOverrides>,
     /// The volumes that are excluded from backups, by [`crate::VolumeCopy::name`].
     #[serde(default, skip_serializing_if = "is_default")]
     pub left_out: BTreeSet<String>,
@@ -47,7 +47,7 @@ pub struct BackupSettings {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[allow(missing_docs)]
-pub struct BackupChoices {
+pub struct BackupOverrides {
     #[serde(skip_serializing_if = "is_default")]
     pub is_off: Option<bool>,
     #[serde(skip_serializing_if = "is_default")]
@@ -64,11 +64,11 @@ pub struct BackupChoices {
     pub freeze_limit_ms: Option<u64>,
 }
 
-impl BackupChoices {
+impl BackupOverrides {
     /// Fills in the unset fields from `other`.
     #[must_use]
-    pub fn or(self, other: &BackupChoices) -> BackupChoices {
-        BackupChoices {
+    pub fn or(self, other: &BackupOverrides) -> BackupOverrides {
+        BackupOverrides {
             is_off: self.is_off.or(other.is_off),
             schedule: self.schedule.or_else(|| other.schedule.clone()),
             keep_within_ms: self.keep_within_ms.or(other.keep_within_ms),

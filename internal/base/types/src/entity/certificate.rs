@@ -4,7 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::SealedValue;
+use super::EncryptedValue;
 use crate::name::Domain;
 use crate::spec::serde_help::is_default;
 
@@ -14,7 +14,7 @@ pub struct IssuedCertificate {
     /// The certificate and its intermediates, PEM.
     pub chain: String,
     /// The private key, PEM.
-    pub key: SealedValue,
+    pub key: EncryptedValue,
     /// The issuer name.
     pub issuer: String,
     /// The serial number, lower-case hex.
@@ -29,7 +29,7 @@ pub struct IssuedCertificate {
 
 impl IssuedCertificate {
     /// Returns the length of the validity period.
-    pub fn life_ms(&self) -> u64 {
+    pub fn lifetime_ms(&self) -> u64 {
         self.not_after_ms.saturating_sub(self.not_before_ms)
     }
 }
@@ -99,7 +99,7 @@ pub struct AcmeOrder {
     /// The order URL.
     pub url: String,
     /// The PEM private key for the requested certificate.
-    pub key: SealedValue,
+    pub key: EncryptedValue,
     /// The HTTP-01 challenge response: `<token>.<account thumbprint>`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub key_authorization: Option<String>,
@@ -180,7 +180,7 @@ pub struct AcmeAccount {
     /// The account URL.
     pub url: String,
     /// The private key, in the ACME library's JSON format.
-    pub credentials: SealedValue,
+    pub credentials: EncryptedValue,
     /// The times of recent orders, which count toward the CA's rate limit.
     #[serde(default, skip_serializing_if = "is_default")]
     pub orders_ms: Vec<u64>,
@@ -205,7 +205,7 @@ pub struct AcmeSettings {
     /// The key ID for external account binding.
     pub eab_key_id: String,
     /// The HMAC key for external account binding.
-    pub eab_hmac_key: Option<SealedValue>,
+    pub eab_hmac_key: Option<EncryptedValue>,
 }
 
 /// The CA for `tls: internal`. It is never trusted to authenticate nodes or operators.
@@ -221,7 +221,7 @@ pub struct InternalAuthority {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TicketSecrets {
     /// The current secret and the previous one.
-    pub secrets: Vec<SealedValue>,
+    pub secrets: Vec<EncryptedValue>,
     /// When the current secret was created.
     pub made_at_ms: u64,
 }

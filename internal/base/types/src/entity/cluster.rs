@@ -63,12 +63,12 @@ impl ClusterMeta {
     pub const VOLUME_COPIES_LEVEL: u32 = 7;
     /// First feature level at which nodes write sequence numbers to their disks, and query each other to detect clones
     /// and nodes restored from a snapshot.
-    pub const MARKS_LEVEL: u32 = 7;
+    pub const SEQUENCE_NUMBERS_LEVEL: u32 = 7;
     /// First feature level at which revisions pin image digests, and nodes report their architecture. A lower-level
     /// node would pull by tag.
     pub const PINS_LEVEL: u32 = 7;
     /// First feature level with scoped tokens. A lower-level node would treat them as unscoped.
-    pub const LIMITED_TOKENS_LEVEL: u32 = 7;
+    pub const SCOPED_TOKENS_LEVEL: u32 = 7;
 
     /// The allowed range for `node_down_after`.
     pub const NODE_DOWN_AFTER: std::ops::RangeInclusive<Duration> = Duration::from_secs(5)..=Duration::from_secs(600);
@@ -165,9 +165,9 @@ impl ClusterMeta {
         self.feature_level >= Self::BUILDS_LEVEL
     }
 
-    /// Whether every node supports [`Self::MARKS_LEVEL`].
-    pub fn has_marks(&self) -> bool {
-        self.feature_level >= Self::MARKS_LEVEL
+    /// Whether every node supports [`Self::SEQUENCE_NUMBERS_LEVEL`].
+    pub fn has_sequence_numbers(&self) -> bool {
+        self.feature_level >= Self::SEQUENCE_NUMBERS_LEVEL
     }
 
     /// Whether every node supports [`Self::PINS_LEVEL`].
@@ -276,53 +276,53 @@ pub struct NodeStatus {
     pub details: BTreeMap<String, String>,
     /// How often the node has been unreachable recently.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub short_silences: ShortSilences,
+    pub short_silences: ShortOutages,
 }
 
 /// Counts how often a node became unreachable and recovered before it was marked down, as happens on a lossy link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct ShortSilences {
+pub struct ShortOutages {
     count: u32,
     last_ms: u64,
 }
 
-impl ShortSilences {
+impl ShortOutages {
     /// The number of outages at which a node is unstable. Fewer may just be daemon restarts.
-    const UNSTEADY: u32 = 3;
+    const UNSTABLE_THRESHOLD: u32 = 3;
     /// The count resets after this long without an outage.
-    const FORGOTTEN_MS: u64 = 1_800_000;
+    const RESET_AFTER_MS: u64 = 1_800_000;
 
     /// Whether the last outage is recent enough to count.
     pub fn has_recent(self, now_ms: u64) -> bool {
-        self.count > 0 && now_ms.abs_diff(self.last_ms) < Self::FORGOTTEN_MS
+        self.count > 0 && now_ms.abs_diff(self.last_ms) < Self::RESET_AFTER_MS
     }
 
     /// Returns the count after one more outage.
     #[must_use]
-    pub fn one_more(self, now_ms: u64) -> Self {
+    pub fn incremented(self, now_ms: u64) -> Self {
         let recent = if self.has_recent(now_ms) { self.count } else { 0 };
-        ShortSilences { count: recent.saturating_add(1), last_ms: now_ms }
+        ShortOutages { count: recent.saturating_add(1), last_ms: now_ms }
     }
 
     /// Returns the record for a recovery that does not count as an outage.
     pub fn uncounted(now_ms: u64) -> Self {
-        ShortSilences { count: 0, last_ms: now_ms }
+        ShortOutages { count: 0, last_ms: now_ms }
     }
 
     /// Whether the node recovered within the last `length_ms`.
-    pub fn has_returned_within(self, length_ms: u64, now_ms: u64) -> bool {
+    pub fn has_recovered_within(self, length_ms: u64, now_ms: u64) -> bool {
         self.last_ms > 0 && now_ms.abs_diff(self.last_ms) < length_ms
     }
 
     /// Returns when the node will be stable again, or `None` if it is stable.
-    pub fn unsteady_until_ms(self, now_ms: u64) -> Option<u64> {
-        (self.count >= Self::UNSTEADY && self.has_recent(now_ms)).then(|| self.last_ms + Self::FORGOTTEN_MS)
+    pub fn unstable_until_ms(self, now_ms: u64) -> Option<u64> {
+        (self.count >= Self::UNSTABLE_THRESHOLD && self.has_recent(now_ms)).then(|| self.last_ms + Self::RESET_AFTER_MS)
     }
 }
 
 impl NodeStatus {
     /// Whether the leader has lost contact with the node.
-    pub fn is_silent(&self) -> bool {
+    pub fn is_unresponsive(&self) -> bool {
         matches!(self.state, NodeState::Unreachable | NodeState::Down)
     }
 }

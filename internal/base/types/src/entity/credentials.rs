@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{SealedValue, SealedValues};
+use super::{EncryptedValue, EncryptedValues};
 use crate::name::SecretName;
 
 /// A value stored with `jaco secret set`. Compose files use it as an `external` secret or config.
@@ -11,7 +11,7 @@ pub struct Secret {
     /// The secret name.
     pub name: SecretName,
     /// The value, base64-encoded and encrypted.
-    pub value: SealedValue,
+    pub value: EncryptedValue,
     /// Same as [`crate::SecretSpec::version`].
     pub version: u64,
     /// Time of the last change, milliseconds since the Unix epoch.
@@ -26,27 +26,27 @@ pub struct RegistryCredential {
     /// The username.
     pub username: String,
     /// The password or token.
-    pub password: SealedValue,
+    pub password: EncryptedValue,
     /// Time of the login, milliseconds since the Unix epoch.
     pub updated_at_ms: u64,
 }
 
-impl SealedValues for Secret {
-    fn sealed_values(&self) -> Vec<&SealedValue> {
+impl EncryptedValues for Secret {
+    fn encrypted_values(&self) -> Vec<&EncryptedValue> {
         vec![&self.value]
     }
 
-    fn sealed_values_mut(&mut self) -> Vec<&mut SealedValue> {
+    fn encrypted_values_mut(&mut self) -> Vec<&mut EncryptedValue> {
         vec![&mut self.value]
     }
 }
 
-impl SealedValues for RegistryCredential {
-    fn sealed_values(&self) -> Vec<&SealedValue> {
+impl EncryptedValues for RegistryCredential {
+    fn encrypted_values(&self) -> Vec<&EncryptedValue> {
         vec![&self.password]
     }
 
-    fn sealed_values_mut(&mut self) -> Vec<&mut SealedValue> {
+    fn encrypted_values_mut(&mut self) -> Vec<&mut EncryptedValue> {
         vec![&mut self.password]
     }
 }
@@ -97,10 +97,12 @@ impl RegistryCredential {
     /// credentials, it applies to all paths on that host.
     pub fn for_image<'a>(all: impl Iterator<Item = &'a Self>, image: &str) -> Option<&'a Self> {
         let repository = Self::repository_of(image)?;
-        let of_host: Vec<&Self> = all.filter(|login| host_of(&login.registry) == host_of(&repository)).collect();
-        let covers =
-            |login: &&Self| of_host.len() == 1 || format!("{repository}/").starts_with(&format!("{}/", login.registry));
-        of_host.iter().copied().filter(covers).max_by_key(|login| login.registry.len())
+        let of_host: Vec<&Self> =
+            all.filter(|credential| host_of(&credential.registry) == host_of(&repository)).collect();
+        let covers = |credential: &&Self| {
+            of_host.len() == 1 || format!("{repository}/").starts_with(&format!("{}/", credential.registry))
+        };
+        of_host.iter().copied().filter(covers).max_by_key(|credential| credential.registry.len())
     }
 }
 
@@ -109,13 +111,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pull_takes_the_longest_path_and_never_the_login_of_another_host() {
+    fn pull_uses_the_longest_path_and_never_another_hosts_credentials() {
         let all =
             ["https://index.docker.io/v1/", "R.example/a/", "r.example/a/b?x", "one.example:5000/team"].map(|given| {
                 RegistryCredential {
                     registry: RegistryCredential::key_of(given).unwrap(),
                     username: String::new(),
-                    password: SealedValue { epoch: 1, bytes: String::new() },
+                    password: EncryptedValue { epoch: 1, bytes: String::new() },
                     updated_at_ms: 0,
                 }
             });
@@ -129,7 +131,7 @@ mod tests {
             ("Host/x", None),
         ] {
             assert_eq!(
-                RegistryCredential::for_image(all.iter(), image).map(|login| login.registry.as_str()),
+                RegistryCredential::for_image(all.iter(), image).map(|credential| credential.registry.as_str()),
                 key,
                 "{image}"
             );

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{RevisionOutcomes, SealedValue};
+use super::{EncryptedValue, RevisionOutcomes};
 use crate::name::{DeploymentName, Domain, NodeId, ServiceName};
 use crate::spec::serde_help::is_default;
 use crate::spec::{DeploymentSpec, Protocol, RouteOptions, RouteTls, ServiceSpec};
@@ -109,7 +109,7 @@ pub struct DeploymentRevision {
     /// cluster's data key. If present, the fields above omit them. `None` in revisions from before feature level 2,
     /// until the leader encrypts them.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub sealed: Option<SealedValue>,
+    pub sealed: Option<EncryptedValue>,
 }
 
 /// A deployment's highest revision number, and the nodes that hold its data. Kept for a month after the deployment is

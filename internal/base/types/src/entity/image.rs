@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    DeploymentLimit, DeploymentName, RegistryCredential, Requester, Rights, Role, SealedValues, ServiceName, SpecHash,
-    repository_and_tag,
+    DeploymentLimit, DeploymentName, EncryptedValues, Permissions, RegistryCredential, Requester, Role, ServiceName,
+    SpecHash, repository_and_tag,
 };
 
 /// The pinned digest for a service whose tag could not be resolved at apply time: the image that its first pull
@@ -25,7 +25,7 @@ pub struct LatePin {
     pub digest: String,
 }
 
-impl SealedValues for LatePin {}
+impl EncryptedValues for LatePin {}
 
 impl LatePin {
     /// Returns the record key for a service with this spec.
@@ -58,11 +58,11 @@ pub struct PushedImage {
     pub pushed_at_ms: u64,
 }
 
-impl SealedValues for PushedImage {}
+impl EncryptedValues for PushedImage {}
 
 impl PushedImage {
     /// How long a pushed image is kept if no apply uses it.
-    pub const KEPT_UNUSED_MS: u64 = 24 * 3600 * 1000;
+    pub const UNUSED_TTL_MS: u64 = 24 * 3600 * 1000;
 
     /// Returns the key prefix for a tag. Equivalent spellings of a tag have the same prefix.
     pub fn prefix_of(image: &str) -> String {
@@ -71,8 +71,8 @@ impl PushedImage {
 
     /// Returns the identity, with the permissions that it had at push time.
     pub fn pusher(&self) -> Requester {
-        let rights = Rights { role: self.role, allows_privileged: self.allows_privileged };
-        Requester { identity: self.identity.clone(), rights, deployments: self.deployments.clone() }
+        let rights = Permissions { role: self.role, allows_privileged: self.allows_privileged };
+        Requester { identity: self.identity.clone(), permissions: rights, deployments: self.deployments.clone() }
     }
 
     /// Whether an identity with this limit may see and remove the image.

@@ -111,7 +111,7 @@ pub enum Kind {
 }
 
 /// A record type in the store.
-pub trait Stored: Serialize + DeserializeOwned + Sized + SealedValues {
+pub trait Stored: Serialize + DeserializeOwned + Sized + EncryptedValues {
     /// The record kind.
     const KIND: Kind;
     /// Returns the record's key, which is unique within its kind.
@@ -157,12 +157,12 @@ macro_rules! entities {
             }
 
             /// Returns the record's encrypted values.
-            pub fn sealed_values(&self) -> Vec<&SealedValue> {
+            pub fn sealed_values(&self) -> Vec<&EncryptedValue> {
                 match self { $(Entity::$type(record) => record.sealed_values(),)* }
             }
 
             /// Returns the record's encrypted values, for replacing them.
-            pub fn sealed_values_mut(&mut self) -> Vec<&mut SealedValue> {
+            pub fn sealed_values_mut(&mut self) -> Vec<&mut EncryptedValue> {
                 match self { $(Entity::$type(record) => record.sealed_values_mut(),)* }
             }
 
@@ -274,7 +274,7 @@ impl PortRoute {
 
 impl Subnet {
     /// Returns the key of a network's subnet on a node.
-    pub fn key_of(scope: &crate::Scope, node: crate::NodeId) -> String {
+    pub fn key_of(scope: &crate::NetworkScope, node: crate::NodeId) -> String {
         format!("{}/{}/{node}", scope.owner(), scope.network)
     }
 }

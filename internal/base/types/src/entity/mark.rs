@@ -10,16 +10,16 @@ use crate::{Mount, NodeId, Reschedule, ServiceSpec, is_data_path};
 
 /// Identifies a point in the history of a node's disk. The default value means that none has been written yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Mark {
+pub struct SequenceNumber {
     /// Increases each time the node writes a sequence number.
     pub count: u64,
     /// A random number that distinguishes two machines that continued counting from the same disk image.
     pub id: u64,
 }
 
-impl Mark {
+impl SequenceNumber {
     /// Whether a disk with this sequence number never contained `known`, which was committed for its node.
-    pub fn lacks(self, known: Mark) -> bool {
+    pub fn lacks(self, known: SequenceNumber) -> bool {
         known.count > self.count || (known.count == self.count && known.id != self.id)
     }
 }
@@ -30,7 +30,7 @@ pub struct NodeMark {
     /// The node.
     pub node: NodeId,
     /// The sequence number.
-    pub mark: Mark,
+    pub mark: SequenceNumber,
     /// `host:port` of the machine that wrote the sequence number. Unlike the node's address, no other machine can
     /// overwrite it as a side effect.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -47,11 +47,11 @@ pub struct NodeMark {
 impl NodeMark {
     /// Creates the record for a node that has no sequence number yet.
     pub fn unmarked(node: NodeId) -> Self {
-        NodeMark { node, mark: Mark::default(), address: String::new(), data_waits: false, is_ahead: false }
+        NodeMark { node, mark: SequenceNumber::default(), address: String::new(), data_waits: false, is_ahead: false }
     }
 
     /// Returns the message that explains why the node's stateful replicas are waiting, and how to resolve it.
-    pub fn why_data_waits(hostname: &str) -> String {
+    pub fn data_waits_message(hostname: &str) -> String {
         format!(
             "{hostname} was restored from a snapshot, so its data may be outdated; restore any newer backups with \
              `jaco volume restore`, then run `jaco node accept-data {hostname}`"
@@ -59,7 +59,7 @@ impl NodeMark {
     }
 
     /// Returns the message that explains why a node that is ahead of the only voter is excluded, and how to resolve it.
-    pub fn why_left_out(hostname: &str) -> String {
+    pub fn excluded_message(hostname: &str) -> String {
         format!(
             "{hostname} has changes that the only voter lost when it was restored from a snapshot; to discard them, \
              run `jaco node remove --force {hostname}` and join the node again; to keep them, run `jaco cluster \
@@ -82,10 +82,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_disk_lacks_later_marks_and_those_of_its_twin() {
-        let own = Mark { count: 5, id: 1 };
+    fn disk_lacks_later_sequence_numbers_and_those_of_its_clone() {
+        let own = SequenceNumber { count: 5, id: 1 };
         for (count, id, lacks) in [(0, 0, false), (4, 9, false), (5, 1, false), (5, 2, true), (6, 1, true)] {
-            assert_eq!(own.lacks(Mark { count, id }), lacks, "{count} {id}");
+            assert_eq!(own.lacks(SequenceNumber { count, id }), lacks, "{count} {id}");
         }
     }
 }

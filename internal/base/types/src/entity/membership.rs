@@ -100,7 +100,7 @@ impl ExclusiveSlot {
     pub const OLD_INCARNATION: NodeId = NodeId(0);
 
     /// The stop grace period of a container that sets none: Docker's default.
-    const DEFAULT_GRACE: Duration = Duration::from_secs(10);
+    const DEFAULT_GRACE_PERIOD: Duration = Duration::from_secs(10);
 
     /// Returns how soon after its node's lease expires an exclusive container with this stop grace period must be gone.
     /// The cluster-wide limit applies instead if it is shorter.
@@ -108,7 +108,7 @@ impl ExclusiveSlot {
     /// The result is rounded up to whole seconds, because Docker counts in seconds, and is at least one second, because
     /// a kill also takes time.
     pub fn time_to_stop(grace: Option<Duration>) -> Duration {
-        let seconds = grace.unwrap_or(Self::DEFAULT_GRACE).as_nanos().div_ceil(1_000_000_000).max(1);
+        let seconds = grace.unwrap_or(Self::DEFAULT_GRACE_PERIOD).as_nanos().div_ceil(1_000_000_000).max(1);
         Duration::from_secs(u64::try_from(seconds).unwrap_or(u64::MAX))
     }
 }

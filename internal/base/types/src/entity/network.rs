@@ -6,7 +6,7 @@ use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 
 use crate::name::{NetworkName, NodeId};
-use crate::scope::Scope;
+use crate::scope::NetworkScope;
 use crate::spec::serde_help::is_default;
 
 /// A node's WireGuard peer in the mesh. The address is the record key, so it is unique among nodes.
@@ -27,7 +27,7 @@ pub struct MeshPeer {
 
 impl MeshPeer {
     /// Length of a public key.
-    pub const KEY_CHARACTERS: usize = 44;
+    pub const KEY_LENGTH: usize = 44;
     /// Maximum number of host routes in one record.
     pub const MAX_HOST_ROUTES: usize = 256;
 }
@@ -57,7 +57,7 @@ impl AddressBlock {
 pub struct Subnet {
     /// The network.
     #[serde(flatten)]
-    pub scope: Scope,
+    pub scope: NetworkScope,
     /// Node.
     pub node: NodeId,
     /// The range: allocated from one of the node's blocks, or set in the compose file.
@@ -76,7 +76,7 @@ impl Subnet {
     pub const PREFIX: u8 = 26;
 
     /// Creates the subnet for a regular network.
-    pub fn new(scope: Scope, node: NodeId, cidr: Ipv4Net) -> Self {
+    pub fn new(scope: NetworkScope, node: NodeId, cidr: Ipv4Net) -> Self {
         Subnet { scope, node, cidr, fixed_gateway: None, internal: false }
     }
 

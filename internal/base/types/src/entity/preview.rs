@@ -31,7 +31,7 @@ pub struct Preview {
 
 impl Preview {
     /// The number of slots. It exceeds the preview limit, because ended previews keep their slots for a while.
-    pub const SLOTS: u32 = 2 * crate::PreviewRules::MOST;
+    pub const SLOTS: u32 = 2 * crate::PreviewRules::MAX_PREVIEWS;
 
     /// Returns the record key.
     pub fn key_of(original: &DeploymentName, slot: u32) -> String {

@@ -5,9 +5,9 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::{Trial, TrialState};
+use super::{HealthVerification, VerificationState};
 use crate::error::ErrorCode;
-use crate::name::{DeploymentName, Hostname, NetworkName, NodeId, OLD_COPY, ReplicaId, ServiceName};
+use crate::name::{DeploymentName, Hostname, NetworkName, NodeId, OLD_COPY_SUFFIX, ReplicaId, ServiceName};
 use crate::spec::SpecHash;
 use crate::spec::serde_help::is_default;
 use crate::status::ReplicaState;
@@ -105,7 +105,7 @@ pub struct ReplicaDesired {
     pub waiting_on: Vec<ServiceName>,
     /// The health verification. Present during a rollout, and for a job run.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub trial: Option<Trial>,
+    pub trial: Option<HealthVerification>,
     /// The revision of the container that serves until this generation takes over. That container may listen on
     /// different ports.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -141,7 +141,7 @@ impl<'de> Deserialize<'de> for ReplicaDesired {
     /// rescheduled, but their hostname may have the same suffix.
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let mut record = ReplicaDesired::deserialize(deserializer)?;
-        if matches!(record.index, ReplicaIndex::Index(_)) && record.id.as_str().ends_with(OLD_COPY) {
+        if matches!(record.index, ReplicaIndex::Index(_)) && record.id.as_str().ends_with(OLD_COPY_SUFFIX) {
             record.role = ReplicaRole::OldCopy;
         }
         Ok(record)
@@ -196,7 +196,7 @@ pub struct LastEnding {
 /// A replica's past failures, which are kept even after it recovers. Since feature level 7.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Mishaps {
+pub struct FailureHistory {
     /// The last failure in the current generation.
     #[serde(skip_serializing_if = "is_default")]
     pub last_ending: Option<LastEnding>,
@@ -205,16 +205,16 @@ pub struct Mishaps {
     pub memory_kills_ms: Vec<u64>,
 }
 
-impl Mishaps {
-    const KEPT_KILLS: usize = 10;
+impl FailureHistory {
+    const MAX_OOM_KILLS: usize = 10;
     /// Kills within this window count as one, because Docker may report a kill twice, in two different ways.
-    const ONE_KILL_MS: u64 = 1_000;
+    const DEDUP_WINDOW_MS: u64 = 1_000;
 
     /// Records an OOM kill, unless it is a duplicate.
-    pub fn note_memory_kill(&mut self, at_ms: u64) {
-        if self.memory_kills_ms.iter().all(|known| known.abs_diff(at_ms) >= Self::ONE_KILL_MS) {
+    pub fn record_oom_kill(&mut self, at_ms: u64) {
+        if self.memory_kills_ms.iter().all(|known| known.abs_diff(at_ms) >= Self::DEDUP_WINDOW_MS) {
             self.memory_kills_ms.push(at_ms);
-            self.memory_kills_ms.drain(..self.memory_kills_ms.len().saturating_sub(Self::KEPT_KILLS));
+            self.memory_kills_ms.drain(..self.memory_kills_ms.len().saturating_sub(Self::MAX_OOM_KILLS));
         }
     }
 }
@@ -260,7 +260,7 @@ pub struct ReplicaObserved {
     pub outgoing: Option<Outgoing>,
     /// The state of the health verification; `None` if it has passed or there is none.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub trial: Option<TrialState>,
+    pub trial: Option<VerificationState>,
     /// The container's addresses while it is up but not serving yet. Peer replicas may need to find each other to
     /// become healthy.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -280,7 +280,7 @@ pub struct ReplicaObserved {
     pub has_anonymous_volumes: bool,
     /// The last failure and the last ten OOM kills.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub mishaps: Mishaps,
+    pub mishaps: FailureHistory,
     /// The last ten states, newest last.
     #[serde(default, skip_serializing_if = "is_default")]
     pub history: Vec<StateChange>,

@@ -40,7 +40,7 @@ pub struct Rollout {
     pub batch_ended_at_ms: Option<u64>,
     /// The route whose error rate has increased since the rollout started. Since feature level 7.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub more_errors: Option<MoreErrors>,
+    pub more_errors: Option<ErrorRateIncrease>,
     /// The operator who aborted the rollout. Since feature level 8.
     #[serde(default, skip_serializing_if = "is_default")]
     pub aborted_by: Option<String>,
@@ -48,7 +48,7 @@ pub struct Rollout {
 
 /// An increase in a route's 5xx error rate. Rates are in thousandths.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MoreErrors {
+pub struct ErrorRateIncrease {
     /// Domain and path.
     pub route: String,
     /// The deployment attempt during which the increase was detected.
@@ -61,9 +61,9 @@ pub struct MoreErrors {
     pub is_over_limit: bool,
 }
 
-impl std::fmt::Display for MoreErrors {
+impl std::fmt::Display for ErrorRateIncrease {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let [before, now] = [self.before_permille, self.permille].map(|share| f64::from(share) / 10.0);
+        let [before, now] = [self.before_permille, self.permille].map(|rate| f64::from(rate) / 10.0);
         write!(f, "the 5xx error rate of {} rose from {before} % to {now} %", self.route)
     }
 }
@@ -126,17 +126,17 @@ pub struct RevisionOutcomes {
 /// The health verification of a replica's new container. The node evaluates it, and keeps a start-first predecessor
 /// until it passes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Trial {
+pub struct HealthVerification {
     /// How long the container must serve. If unset, a passing health check is enough; without a health check, the
     /// node's `default_monitor` applies.
     #[serde(default, skip_serializing_if = "is_default", with = "nanos")]
     pub monitor: Option<Duration>,
 }
 
-/// The state of a [`Trial`] that has not passed.
+/// The state of a [`HealthVerification`] that has not passed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum TrialState {
+pub enum VerificationState {
     /// The container is starting, or has not served long enough.
     Open,
     /// The container cannot be created, has exited, or did not become healthy in time. The node keeps retrying.

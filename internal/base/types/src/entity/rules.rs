@@ -6,7 +6,7 @@ use crate::{DeploymentName, NodeId, Role};
 /// A daemon component that is woken by record changes. The node runtime is not listed, because it watches only changes
 /// to its own replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Part {
+pub enum Component {
     /// The leader's control loop that places replicas.
     Scheduler,
     /// The leader's control loops for Raft membership, drains and removals.
@@ -52,24 +52,24 @@ pub struct KindRules {
     /// Which clients may read such a record.
     pub visibility: Visibility,
     /// The daemon components that a change wakes immediately. Others may read the record on their own schedule.
-    pub wakes: &'static [Part],
+    pub wakes: &'static [Component],
 }
 
 impl Kind {
     /// Returns the rules for this kind. Add a row here for each new kind.
     pub const fn rules(self) -> KindRules {
-        use Part::{Access, Certificate, Discovery, Files, Ingress, Issuer, Membership, Rotation, Scheduler};
+        use Component::{Access, Certificate, Discovery, Files, Ingress, Issuer, Membership, Rotation, Scheduler};
         use Role::{Admin, Deployer, Viewer};
         use Visibility::{ControlSocket, Hidden, Shown};
 
-        let (changed_by, visibility, wakes): (Role, Visibility, &[Part]) = match self {
+        let (changed_by, visibility, wakes): (Role, Visibility, &[Component]) = match self {
             Kind::ClusterMeta => (Admin, Shown, &[Files, Scheduler, Membership, Ingress, Access, Discovery, Issuer]),
             Kind::Node => (Admin, Shown, &[Files, Scheduler, Membership, Access, Certificate, Discovery]),
             Kind::NodeStatus => (Admin, Shown, &[Scheduler, Membership, Ingress, Discovery]),
             Kind::NodeSchedulability => (Admin, Shown, &[Scheduler, Membership]),
             Kind::NodeOperation => (Admin, Shown, &[Scheduler, Membership]),
             Kind::Tombstone => (Admin, Hidden, &[Membership, Access]),
-            Kind::Deployment => (Deployer, Shown, &[Files, Scheduler, Ingress, Discovery, Part::Sandboxes]),
+            Kind::Deployment => (Deployer, Shown, &[Files, Scheduler, Ingress, Discovery, Component::Sandboxes]),
             Kind::DeploymentRevision => (Deployer, ControlSocket, &[Files, Scheduler, Ingress, Rotation]),
             Kind::Rollout | Kind::Job => (Deployer, Shown, &[Scheduler]),
             Kind::RevisionCounter => (Deployer, Shown, &[]),
@@ -93,7 +93,7 @@ impl Kind {
             Kind::LatePin | Kind::PushedImage => (Deployer, Hidden, &[Files]),
             Kind::RegistryCredential => (Admin, Hidden, &[Rotation]),
             Kind::HostPaths | Kind::VolumeCopy | Kind::NodeMark => (Admin, Hidden, &[Scheduler]),
-            Kind::Upgrade => (Admin, Hidden, &[Part::Upgrade]),
+            Kind::Upgrade => (Admin, Hidden, &[Component::Upgrade]),
             Kind::Token => (Admin, Hidden, &[Access]),
             Kind::JoinToken => (Admin, Hidden, &[]),
             Kind::Authority => (Admin, Hidden, &[Rotation]),
@@ -103,15 +103,15 @@ impl Kind {
             Kind::BackupResult | Kind::AlertSilence | Kind::AlertState => (Admin, Hidden, &[]),
             Kind::DashboardSite => (Admin, Hidden, &[Ingress, Issuer]),
             Kind::DashboardLogin => (Viewer, Hidden, &[Access]),
-            Kind::Preview => (Deployer, Hidden, &[Part::Previews, Scheduler]),
-            Kind::Sandbox => (Role::Sandbox, Hidden, &[Part::Sandboxes, Rotation]),
+            Kind::Preview => (Deployer, Hidden, &[Component::Previews, Scheduler]),
+            Kind::Sandbox => (Role::Sandbox, Hidden, &[Component::Sandboxes, Rotation]),
         };
         KindRules { changed_by, visibility, wakes }
     }
 
     /// Whether a change to a record of this kind wakes the component.
-    pub fn wakes(self, part: Part) -> bool {
-        self.rules().wakes.contains(&part)
+    pub fn wakes(self, component: Component) -> bool {
+        self.rules().wakes.contains(&component)
     }
 }
 

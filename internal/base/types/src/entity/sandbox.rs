@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{SealedValue, SealedValues};
+use super::{EncryptedValue, EncryptedValues};
 use crate::spec::serde_help::is_default;
 use crate::{DeploymentName, NodeId, SandboxId, ServiceName};
 
@@ -33,7 +33,7 @@ pub struct Sandbox {
     /// The expiry time, in milliseconds since the Unix epoch.
     pub expires_at_ms: u64,
     /// The token that grants access to the sandbox's commands and files.
-    pub token: SealedValue,
+    pub token: EncryptedValue,
     /// Whether the sandbox's URLs require a token.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_private: bool,
@@ -60,12 +60,12 @@ impl Sandbox {
     }
 }
 
-impl SealedValues for Sandbox {
-    fn sealed_values(&self) -> Vec<&SealedValue> {
+impl EncryptedValues for Sandbox {
+    fn encrypted_values(&self) -> Vec<&EncryptedValue> {
         vec![&self.token]
     }
 
-    fn sealed_values_mut(&mut self) -> Vec<&mut SealedValue> {
+    fn encrypted_values_mut(&mut self) -> Vec<&mut EncryptedValue> {
         vec![&mut self.token]
     }
 }

@@ -67,7 +67,7 @@ pub enum CopyState {
     /// `reschedule: always` wait for it.
     AwaitsRestore,
     /// Another copy has superseded this one, for example after a move. No container starts on it.
-    Older,
+    Outdated,
     /// Superseded by a copy that lacks some of this one's writes. Since feature level 8; at lower levels, such a copy
     /// is treated as outdated.
     Diverged(Divergence),
@@ -185,7 +185,7 @@ impl VolumeCopy {
     pub fn is_superseded(&self) -> bool {
         match self.state {
             CopyState::Valid | CopyState::AwaitsRestore => false,
-            CopyState::Older | CopyState::Diverged(_) => true,
+            CopyState::Outdated | CopyState::Diverged(_) => true,
         }
     }
 
@@ -193,7 +193,7 @@ impl VolumeCopy {
     pub fn divergence(&self) -> Option<Divergence> {
         match self.state {
             CopyState::Diverged(divergence) => Some(divergence),
-            CopyState::Valid | CopyState::AwaitsRestore | CopyState::Older => None,
+            CopyState::Valid | CopyState::AwaitsRestore | CopyState::Outdated => None,
         }
     }
 
@@ -237,7 +237,7 @@ impl VolumeCopy {
     }
 
     /// Whether this is an anonymous volume or a file that the replica would mount. A job run always starts without any.
-    pub fn is_taken_by(&self, spec: &DeploymentSpec, replica: &ReplicaDesired) -> bool {
+    pub fn is_mounted_by(&self, spec: &DeploymentSpec, replica: &ReplicaDesired) -> bool {
         self.owner().is_some_and(|owner| owner.index == OwnerIndex::from(replica.index.clone()))
             && !replica.is_run()
             && self.is_for(spec, &replica.service)
@@ -262,7 +262,7 @@ impl VolumeCopy {
 
     /// Whether this copy and `other` are alternatives for the same replica. An anonymous volume that was started empty
     /// has a different name than its predecessor.
-    pub fn is_rival_of(&self, other: &VolumeCopy) -> bool {
+    pub fn is_alternative_to(&self, other: &VolumeCopy) -> bool {
         self.volume == other.volume
             || (self.owner().is_some() && self.kind == other.kind && self.deployment == other.deployment)
     }
@@ -282,12 +282,12 @@ impl VolumeCopy {
 
     /// Returns the record after another copy has superseded this one.
     pub fn superseded(&self) -> Self {
-        VolumeCopy { state: CopyState::Older, writers: BTreeSet::new(), ..self.clone() }
+        VolumeCopy { state: CopyState::Outdated, writers: BTreeSet::new(), ..self.clone() }
     }
 
     /// Returns why no container may start on the copy, if anything prevents it. `exists` is whether the node still has
     /// its content.
-    pub fn objection(&self, is_there: bool) -> Option<String> {
+    pub fn unusable_reason(&self, exists: bool) -> Option<String> {
         let name = self.name();
         if let Some(writes) = self.divergence() {
             Some(format!(
@@ -300,13 +300,14 @@ impl VolumeCopy {
                  --node NODE`, or delete it with `jaco volume remove`"
             ))
         } else {
-            (self.is_written && !is_there)
-                .then(|| format!("volume {name} contained data but is missing from its node; {}", self.ways_out()))
+            (self.is_written && !exists).then(|| {
+                format!("volume {name} contained data but is missing from its node; {}", self.recovery_options())
+            })
         }
     }
 
     /// Returns what an operator can do if the copy is missing.
-    pub fn ways_out(&self) -> String {
+    pub fn recovery_options(&self) -> String {
         let name = self.name();
         if self.has_unknown_path() {
             return format!(
@@ -338,11 +339,11 @@ impl DeploymentSpec {
 
     /// Whether the Docker volume itself stores the data: it is neither external, nor a mount of a network share or a
     /// host path.
-    pub fn holds_its_data(&self, key: &VolumeName) -> bool {
+    pub fn is_self_contained_volume(&self, key: &VolumeName) -> bool {
         self.volumes.get(key).is_none_or(|volume| !volume.external && volume.driver_opts.is_empty())
     }
 }
 
 /// The maximum time that a backup may freeze containers. The ingress waits one minute for a replica that is not
 /// accepting data.
-pub const LONGEST_FREEZE: std::time::Duration = std::time::Duration::from_secs(50);
+pub const MAX_FREEZE: std::time::Duration = std::time::Duration::from_secs(50);

@@ -116,11 +116,11 @@ pub(super) fn is_shared_propagation(word: &str) -> bool {
 }
 
 /// Whether a subpath could escape its volume.
-pub(super) fn leaves_volume(subpath: &str) -> bool {
+pub(super) fn escapes_volume(subpath: &str) -> bool {
     subpath.starts_with('/') || subpath.split('/').any(|part| part == "..")
 }
 
-pub(super) fn are_own_tmpfs_options(options: &str) -> bool {
+pub(super) fn are_safe_tmpfs_options(options: &str) -> bool {
     let mut words = options.split(',').map(|option| option.split('=').next().unwrap_or_default());
     words.all(|word| word.is_empty() || TMPFS_OPTIONS.contains(&word))
 }
@@ -133,7 +133,7 @@ pub(super) fn is_default_capability(name: &str) -> bool {
 
 /// Whether this sysctl is namespaced per container. Names that conceal a path, such as `net./../kernel.core_pattern`,
 /// do not count.
-pub(super) fn is_own_sysctl(name: &str) -> bool {
+pub(super) fn is_namespaced_sysctl(name: &str) -> bool {
     let is_plain =
         |part: &str| !part.is_empty() && part.bytes().all(|b| b.is_ascii_alphanumeric() || b"_-".contains(&b));
     let is_own = name.starts_with("net.") || name.starts_with("fs.mqueue.") || IPC_SYSCTLS.contains(&name);
@@ -150,7 +150,7 @@ pub(super) fn device(DeviceMapping { host, container: _, permissions: _ }: &Devi
 }
 
 /// Describes a requested device, or returns `None` if it is a GPU.
-pub(super) fn other_than_gpu(request: &DeviceRequest) -> Option<String> {
+pub(super) fn non_gpu_device(request: &DeviceRequest) -> Option<String> {
     let DeviceRequest { driver, count: _, device_ids, capabilities, options: _ } = request;
     let is_gpu = match driver.as_str() {
         "" | "nvidia" | "amd" => {
@@ -169,7 +169,7 @@ pub(super) fn other_than_gpu(request: &DeviceRequest) -> Option<String> {
 ///
 /// If no driver is named, the options go to the node's default driver, which could be any driver, so only
 /// [`LOG_OPTIONS`] are safe.
-pub(super) fn foreign_logging(Logging { driver, options }: &Logging) -> Vec<String> {
+pub(super) fn unsafe_log_settings(Logging { driver, options }: &Logging) -> Vec<String> {
     match driver {
         Some(driver) if LOCAL_LOG_DRIVERS.contains(&driver.as_str()) => Vec::new(),
         Some(driver) => vec![driver.clone()],
@@ -183,6 +183,6 @@ pub(super) fn is_no_new_privileges(option: &str) -> bool {
 }
 
 /// No health check field grants host access, because the check runs inside the container.
-pub(super) fn judge_healthcheck(check: &Healthcheck) {
+pub(super) fn review_healthcheck(check: &Healthcheck) {
     let Healthcheck { test: _, interval: _, timeout: _, start_period: _, start_interval: _, retries: _ } = check;
 }

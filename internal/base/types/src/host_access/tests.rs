@@ -80,7 +80,7 @@ const TABLE: &[(&str, &str)] = &[
 ];
 
 #[test]
-fn settings_that_reach_the_host_are_listed_and_no_others() {
+fn only_settings_that_grant_host_access_are_listed() {
     for (container, expected) in TABLE {
         let mut deployment = deployment(container);
         assert_eq!(access_of(&deployment), ((*expected).to_owned(), String::new()), "{container}");
@@ -104,7 +104,7 @@ fn the_table_has_every_field_of_a_container() {
 }
 
 #[test]
-fn full_privileges_are_listed_apart() {
+fn privileged_settings_are_listed_separately() {
     let container = r#"{"privileged": true, "security_opt": ["seccomp=unconfined", "no-new-privileges=false"]}"#;
     let wanted = "privileged=true security_opt=seccomp=unconfined,no-new-privileges=false";
     assert_eq!(access_of(&deployment(container)), (String::new(), wanted.to_owned()));
@@ -115,7 +115,7 @@ fn bind(source: &str, more: &str) -> DeploymentSpec {
 }
 
 #[test]
-fn a_bind_reaches_the_host_unless_its_exact_path_is_free() {
+fn bind_mount_needs_host_access_unless_its_exact_path_is_allowed() {
     let read_only = r#", "read_only": true"#;
     for source in ["/etc/localtime", "/etc/timezone", "/usr/share/zoneinfo", "/etc//localtime", "/etc/./timezone/"] {
         assert_eq!(access_of(&bind(source, read_only)).0, "", "{source}");
@@ -150,7 +150,7 @@ fn a_bind_reaches_the_host_unless_its_exact_path_is_free() {
 }
 
 #[test]
-fn the_engines_socket_is_found_under_any_spelling_also_when_its_path_is_allowed() {
+fn engine_socket_is_detected_in_any_spelling_even_if_its_path_is_allowed() {
     let spellings = [
         "/run/docker.sock",
         "/var/run/docker.sock",
@@ -167,7 +167,7 @@ fn the_engines_socket_is_found_under_any_spelling_also_when_its_path_is_allowed(
 }
 
 #[test]
-fn a_volume_reaches_the_host_when_it_is_not_the_deployments_own() {
+fn volume_needs_host_access_unless_the_deployment_owns_it() {
     let volume = |source: &str, more: &str| {
         let mount = format!(r#"{{"type": "volume", "source": "{source}", "target": "/x"{more}}}"#);
         access_of(&deployment(&format!(r#"{{"mounts": [{mount}, {{"type": "anonymous", "target": "/y"}}]}}"#))).0

@@ -1,4 +1,4 @@
-use super::{Rights, Role};
+use super::{Permissions, Role};
 
 #[test]
 fn a_higher_role_may_do_what_a_lower_one_may() {
@@ -22,18 +22,18 @@ fn the_text_form_is_the_stored_form() {
 }
 
 #[test]
-fn rights_cover_equal_and_lower_rights() {
-    let rights = |role, allows_privileged| Rights { role, allows_privileged };
+fn permissions_cover_equal_and_lower_permissions() {
+    let permissions = |role, allows_privileged| Permissions { role, allows_privileged };
     for (own, given, covered) in [
-        (Rights::ALL, Rights::ALL, true),
-        (rights(Role::Admin, false), Rights::ALL, false),
-        (rights(Role::Admin, false), rights(Role::Viewer, true), false),
-        (rights(Role::Admin, false), rights(Role::Admin, false), true),
-        (rights(Role::Deployer, true), rights(Role::Admin, false), false),
-        (rights(Role::Deployer, true), rights(Role::Viewer, true), true),
+        (Permissions::ALL, Permissions::ALL, true),
+        (permissions(Role::Admin, false), Permissions::ALL, false),
+        (permissions(Role::Admin, false), permissions(Role::Viewer, true), false),
+        (permissions(Role::Admin, false), permissions(Role::Admin, false), true),
+        (permissions(Role::Deployer, true), permissions(Role::Admin, false), false),
+        (permissions(Role::Deployer, true), permissions(Role::Viewer, true), true),
     ] {
         assert_eq!(own.covers(given), covered, "{own:?} for {given:?}");
     }
-    assert!(rights(Role::Admin, false).may_reach_host() && rights(Role::Deployer, true).may_reach_host());
-    assert!(!rights(Role::Deployer, false).may_reach_host());
+    assert!(permissions(Role::Admin, false).has_host_access() && permissions(Role::Deployer, true).has_host_access());
+    assert!(!permissions(Role::Deployer, false).has_host_access());
 }

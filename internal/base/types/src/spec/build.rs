@@ -35,7 +35,7 @@ pub struct BuildSpec {
     /// Whether the service also has an `image`, and is built only with `jaco apply --build`.
     pub is_optional: bool,
     /// Why an optional build would be rejected. The error is reported only if the build is requested.
-    pub obstacle: Option<String>,
+    pub deferred_error: Option<String>,
 }
 
 /// Where the files of a build come from.
@@ -186,7 +186,7 @@ impl Default for BuildSpec {
             pull: false,
             no_cache: false,
             is_optional: false,
-            obstacle: None,
+            deferred_error: None,
         }
     }
 }
@@ -198,7 +198,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_input_changes_the_fingerprint_and_the_place_of_the_files_does_not() {
+    fn every_input_but_the_file_location_changes_the_fingerprint() {
         let plain = BuildSpec::default;
         let secret = |source| BuildSpec { secrets: [("a".to_owned(), source)].into(), ..plain() };
         let with = |context| BuildSpec { additional_contexts: [("a".to_owned(), context)].into(), ..plain() };
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn the_stored_form_of_the_fingerprint_stays() {
+    fn fingerprint_format_is_stable() {
         let inputs = r#"["f","amd64","","Dockerfile",[null,{},{},[],"default",false,false]]"#;
         assert_eq!(
             BuildSpec::default().fingerprint("f", "amd64", &BTreeMap::new()),

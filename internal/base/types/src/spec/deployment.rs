@@ -11,7 +11,7 @@ use super::{
     RestartLimits, RestartMode, RolloutPolicy, RouteSpec, SecretSpec, SpecHash, VolumeSpec,
 };
 use crate::name::{DeploymentName, Hostname, NetworkName, ServiceName, VolumeName};
-use crate::scope::Scope;
+use crate::scope::NetworkScope;
 use crate::secret::SecretText;
 
 /// The resolved form of one `jaco.yaml` and its compose files.
@@ -45,7 +45,7 @@ pub struct DeploymentSpec {
     pub preview_rules: Option<Box<super::PreviewRules>>,
     /// Present if this deployment is itself a preview. Since feature level 7.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub preview: Option<super::PreviewMark>,
+    pub preview: Option<super::PreviewMarker>,
 }
 
 impl DeploymentSpec {
@@ -60,7 +60,8 @@ impl DeploymentSpec {
             named.extend(NetworkName::new("default").map(|key| (key, NetworkAttachment::default())));
         }
         let join = |(key, attachment): (NetworkName, NetworkAttachment)| {
-            let scope = attachment.external.as_ref().map_or_else(|| Scope::of(&self.name, &key), Scope::external);
+            let scope =
+                attachment.external.as_ref().map_or_else(|| NetworkScope::of(&self.name, &key), NetworkScope::external);
             JoinedNetwork { key, scope, attachment }
         };
         let mut joined: Vec<JoinedNetwork> = named.into_iter().map(join).collect();
@@ -82,7 +83,7 @@ impl DeploymentSpec {
     }
 
     /// Whether another service starts only after this one has completed successfully, as with a migration.
-    pub fn awaits_end_of(&self, name: &ServiceName) -> bool {
+    pub fn awaits_completion_of(&self, name: &ServiceName) -> bool {
         let mut dependencies = self.services.values().filter_map(|service| service.depends_on.get(name));
         dependencies.any(|dependency| dependency.required && dependency.condition == DependencyCondition::Completed)
     }
@@ -99,7 +100,7 @@ pub struct JoinedNetwork {
     /// The network's key in the compose file.
     pub key: NetworkName,
     /// The network's cluster-wide identity.
-    pub scope: Scope,
+    pub scope: NetworkScope,
     /// The service's settings for the network.
     pub attachment: NetworkAttachment,
 }

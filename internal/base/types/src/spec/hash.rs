@@ -37,8 +37,8 @@ impl SpecHash {
 
     /// Mixes in the peer count that placeholders are expanded with.
     #[must_use]
-    pub(super) fn with_templates(self, siblings: u32) -> Self {
-        SpecHash::digest(format!("{} peers {siblings}", self.0).as_bytes())
+    pub(super) fn with_templates(self, peers: u32) -> Self {
+        SpecHash::digest(format!("{} peers {peers}", self.0).as_bytes())
     }
 
     /// Mixes in the generic resources. Different amounts may require a different node, so they trigger a rollout.

@@ -15,7 +15,7 @@ pub fn is_data_path(path: &str) -> bool {
 
 /// Whether a path is named like a socket.
 pub fn is_socket_path(path: &str) -> bool {
-    Path::new(path).extension().is_some_and(|ending| ending == "sock" || ending == "socket")
+    Path::new(path).extension().is_some_and(|extension| extension == "sock" || extension == "socket")
 }
 
 /// Whether two paths are equal, or one is inside the other.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::{ContainerSpec, ImageSource, ServiceSpec};
 
 /// The registry part of the local Docker names of pinned images. No such host exists: `.internal` is reserved.
-pub const OWN_IMAGES: &str = "jaco.internal";
+pub const INTERNAL_REGISTRY: &str = "jaco.internal";
 
 /// What a registry reports for a tag.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -44,7 +44,7 @@ pub fn own_architecture() -> &'static str {
 }
 
 /// Returns the older architecture that such CPUs can also run, or `architecture` itself if there is none.
-pub fn also_runs(architecture: &str) -> &str {
+pub fn compatible_architecture(architecture: &str) -> &str {
     match architecture {
         "amd64" => "386",
         "arm64" => "arm",
@@ -55,7 +55,7 @@ pub fn also_runs(architecture: &str) -> &str {
 impl ContainerSpec {
     /// Whether `image` is a name, with or without a tag, that can be resolved at a registry. The reference becomes part
     /// of a URL.
-    pub fn names_a_tag(&self) -> bool {
+    pub fn is_tag_reference(&self) -> bool {
         let is_plain = |part: &str| {
             part.starts_with(|first: char| first.is_ascii_alphanumeric())
                 && part.chars().all(|c| c.is_ascii_alphanumeric() || "._-:".contains(c))
@@ -65,7 +65,7 @@ impl ContainerSpec {
 
     /// Returns the digest that identifies the image on every node: the resolved tag's, or the one written in `image`.
     /// The latter is ignored if `platform` is set, because an index digest does not distinguish between its platforms.
-    pub fn pin(&self) -> Option<&str> {
+    pub fn pinned_digest(&self) -> Option<&str> {
         let is_sha256 = |digest: &&str| {
             digest
                 .strip_prefix("sha256:")
@@ -84,16 +84,16 @@ impl ContainerSpec {
 
     /// Returns the reference that Docker pulls from the registry.
     pub fn registry_image(&self) -> String {
-        self.pin().map_or_else(|| self.image.clone(), |digest| format!("{}@{digest}", self.repository()))
+        self.pinned_digest().map_or_else(|| self.image.clone(), |digest| format!("{}@{digest}", self.repository()))
     }
 
     /// Returns the local Docker name of the image. A pinned image has a JACO-specific name, however it was obtained.
     pub fn engine_image(&self) -> String {
-        let Some(digest) = self.pin() else { return self.image.clone() };
+        let Some(digest) = self.pinned_digest() else { return self.image.clone() };
         // Keep the name recognizable in `docker ps`, using only the characters that Docker allows.
         let last = self.repository().rsplit('/').next().unwrap_or_default().to_ascii_lowercase();
         let words = last.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
-        format!("{OWN_IMAGES}/{}:{}", Vec::from_iter(words).join("-"), digest.replace(':', "-"))
+        format!("{INTERNAL_REGISTRY}/{}:{}", Vec::from_iter(words).join("-"), digest.replace(':', "-"))
     }
 }
 
@@ -110,7 +110,7 @@ impl ServiceSpec {
             || architecture.is_empty()
             || self.architectures.is_empty()
             || self.architectures.contains(architecture)
-            || self.architectures.contains(also_runs(architecture))
+            || self.architectures.contains(compatible_architecture(architecture))
     }
 }
 
@@ -123,17 +123,17 @@ mod tests {
     }
 
     #[test]
-    fn a_pin_takes_the_place_of_the_tag_and_not_of_a_port() {
+    fn pinned_digest_replaces_the_tag_but_not_the_port() {
         for (image, pinned) in
             [("nginx", "nginx"), ("nginx:1", "nginx"), ("r:5000/a", "r:5000/a"), ("r:5000/a/b:1.2", "r:5000/a/b")]
         {
-            assert!(container(image).names_a_tag());
+            assert!(container(image).is_tag_reference());
             assert_eq!(container(image).registry_image(), format!("{pinned}@sha256:ab"));
         }
     }
 
     #[test]
-    fn a_pinned_image_has_a_name_of_ours_on_the_engine() {
+    fn pinned_image_has_an_internal_docker_name() {
         assert_eq!(container("r:5000/a/My_app.:1").engine_image(), "jaco.internal/my-app:sha256-ab");
         let hex = "0".repeat(64);
         let written = ContainerSpec { image: format!("r/app:1@sha256:{hex}"), ..Default::default() };
@@ -144,11 +144,11 @@ mod tests {
     }
 
     #[test]
-    fn digests_ids_and_texts_that_would_change_a_url_are_no_tags() {
+    fn digests_ids_and_url_unsafe_references_are_not_tags() {
         for image in
             ["a@sha256:00", "a:1@sha256:00", "sha256:00", "../containers/x", "a/../b", "a?b", "a#b", "a//b", ""]
         {
-            assert!(!container(image).names_a_tag(), "{image}");
+            assert!(!container(image).is_tag_reference(), "{image}");
         }
     }
 }

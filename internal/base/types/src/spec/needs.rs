@@ -76,11 +76,11 @@ impl DeploymentSpec {
 
     /// Whether the deployment uses a feature that requires [`crate::ClusterMeta::PROBES_LEVEL`].
     pub fn needs_probes_level(&self) -> bool {
-        self.services.values().any(|service| service.container.probe.is_some()) || self.limits_errors()
+        self.services.values().any(|service| service.container.probe.is_some()) || self.has_max_5xx()
     }
 
     /// Whether any route sets `max_5xx`.
-    pub fn limits_errors(&self) -> bool {
+    pub fn has_max_5xx(&self) -> bool {
         self.routes.iter().any(|route| route.options.max_5xx_permille.is_some())
     }
 

@@ -11,7 +11,7 @@ use super::serde_help::is_default;
 use crate::{DeploymentName, Domain, ErrorCode, NetworkName, SecretName, UserError};
 
 /// Separates the original's name from the label.
-pub(crate) const BEFORE_LABEL: &str = "--";
+pub(crate) const LABEL_SEPARATOR: &str = "--";
 const MAX_LABEL_CHARACTERS: usize = 30;
 const DAY_MS: u64 = 24 * 3_600_000;
 
@@ -43,9 +43,9 @@ pub struct PreviewRules {
 
 impl PreviewRules {
     /// Maximum value of `max`.
-    pub const MOST: u32 = 50;
+    pub const MAX_PREVIEWS: u32 = 50;
     /// The TTL of a preview whose apply sets none, unless `max_ttl` is shorter.
-    pub const USUAL_TTL_MS: u64 = 3 * DAY_MS;
+    pub const DEFAULT_TTL_MS: u64 = 3 * DAY_MS;
 }
 
 impl Default for PreviewRules {
@@ -66,7 +66,7 @@ impl Default for PreviewRules {
 
 /// Marks a spec as a preview.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PreviewMark {
+pub struct PreviewMarker {
     /// The deployment that the preview is a copy of.
     pub original: DeploymentName,
     /// The preview expires this long after its last apply.
@@ -90,13 +90,13 @@ pub fn preview_name(original: &str, label: &str) -> Result<DeploymentName, UserE
         );
         return Err(UserError::new(ErrorCode::ValidationFailed, text).with("field", "preview"));
     }
-    Ok(DeploymentName::new(format!("{original}{BEFORE_LABEL}{label}"))?)
+    Ok(DeploymentName::new(format!("{original}{LABEL_SEPARATOR}{label}"))?)
 }
 
 /// Splits a name into the original and the label, if it is a valid preview name. Only the preview record determines
 /// whether a deployment really is a preview.
 pub fn split_preview_name(name: &str) -> Option<(&str, &str)> {
-    name.rsplit_once(BEFORE_LABEL).filter(|(original, label)| !original.is_empty() && is_label(label))
+    name.rsplit_once(LABEL_SEPARATOR).filter(|(original, label)| !original.is_empty() && is_label(label))
 }
 
 #[cfg(test)]
@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_leads_back_to_its_original_and_label() {
+    fn preview_name_splits_into_original_and_label() {
         for original in ["shop", "shop-", "shop--eu"] {
             let name = preview_name(original, "pr-42").unwrap();
             assert_eq!(split_preview_name(name.as_str()), Some((original, "pr-42")));

@@ -23,7 +23,7 @@ pub struct RolloutPolicy {
     /// What to do if too many replicas fail.
     #[serde(skip_serializing_if = "is_default")]
     pub failure_action: FailureAction,
-    /// See [`crate::Trial::monitor`].
+    /// See [`crate::HealthVerification::monitor`].
     #[serde(skip_serializing_if = "is_default", with = "nanos")]
     pub monitor: Option<Duration>,
     /// `max_failure_ratio`, in thousandths.

@@ -36,7 +36,7 @@ pub struct SandboxTemplate {
 
 impl SandboxTemplate {
     /// Maximum number of templates in a deployment.
-    pub const MOST: usize = 16;
+    pub const MAX_TEMPLATES: usize = 16;
 
     /// Returns the defaults for this memory limit. Even with full file systems, a third of the memory remains for
     /// processes.
@@ -74,7 +74,7 @@ pub struct Egress {
 
 impl Egress {
     /// Maximum number of ranges.
-    pub const MOST_RANGES: usize = 32;
+    pub const MAX_RANGES: usize = 32;
 
     /// Returns a short key that names the bridge for sandboxes with this egress policy.
     pub fn key(&self) -> [u8; 4] {

@@ -109,7 +109,7 @@ impl Placeholder {
 
     /// Whether `name` could be an expansion of `text`, judging by the parts before the first placeholder and after the
     /// last.
-    pub fn may_become(text: &str, name: &str) -> bool {
+    pub fn may_expand_to(text: &str, name: &str) -> bool {
         match Self::find(text).map(|(range, _)| range).reduce(|first, last| first.start..last.end) {
             Some(range) => {
                 name.strip_prefix(&text[..range.start]).is_some_and(|rest| rest.ends_with(&text[range.end..]))
@@ -179,7 +179,7 @@ impl DeploymentSpec {
 
     /// Whether the Docker volume with this name belongs to the key. With placeholders, one key can match many volumes.
     pub fn is_volume_of(&self, key: &VolumeName, volume: &str) -> bool {
-        Placeholder::may_become(&self.volume_pattern(key), volume)
+        Placeholder::may_expand_to(&self.volume_pattern(key), volume)
     }
 
     /// Returns a path or volume name, expanded as for the replica's container.

@@ -9,7 +9,7 @@ use super::serde_help::is_default;
 use super::{ContainerSpec, HealthTest, Hooks};
 
 /// Labels with this prefix stay in plaintext: JACO reads them itself, and they contain no secrets.
-const OWN_LABELS: &str = "jaco.";
+const JACO_LABEL_PREFIX: &str = "jaco.";
 
 /// The settings that [`ContainerSpec::take_texts`] removes. `Debug` redacts them.
 #[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -45,7 +45,7 @@ impl ContainerSpec {
     /// therefore reach the same result with or without these values.
     pub fn take_texts(&mut self) -> ContainerTexts {
         let (own, labels) =
-            std::mem::take(&mut self.labels).into_iter().partition(|(name, _)| name.starts_with(OWN_LABELS));
+            std::mem::take(&mut self.labels).into_iter().partition(|(name, _)| name.starts_with(JACO_LABEL_PREFIX));
         self.labels = own;
         let health_test = self.healthcheck.as_mut().and_then(|check| match &check.test {
             // Keep the kind of check without its command, so that the spec still shows that there is a check.
@@ -90,13 +90,13 @@ impl ContainerSpec {
         self.command = command;
         self.entrypoint = entrypoint;
         self.environment = environment;
-        self.labels.extend(labels.into_iter().filter(|(name, _)| !name.starts_with(OWN_LABELS)));
+        self.labels.extend(labels.into_iter().filter(|(name, _)| !name.starts_with(JACO_LABEL_PREFIX)));
         if let (Some(check), Some(test)) = (&mut self.healthcheck, health_test) {
             check.test = test;
         }
         for (name, value) in self.logging.iter_mut().flat_map(|logging| &mut logging.options) {
-            if let Some(sealed) = log_options.remove(name) {
-                *value = sealed;
+            if let Some(decrypted) = log_options.remove(name) {
+                *value = decrypted;
             }
         }
     }

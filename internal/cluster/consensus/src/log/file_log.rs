@@ -17,12 +17,12 @@ use super::frame::read_frame;
 use super::index::{Found, Location};
 use super::record::{LogEntry, LogId, Record, RecordKind};
 use super::recovery::{LogOpenError, Recovered, Unproven, recover};
-use super::rewrite::{clear, write_again};
+use super::rewrite::{clear, rewrite_range};
 use super::segment::{FORMAT_VERSION, SegmentHeader, create_segment, open_for_write, segment_path};
 use super::shared::{Memory, Shared};
 use super::space::{Space, SpaceOptions};
 use super::writer::{Request, Writer};
-use super::{Completion, Demand, LogState, LogStorage, LogUsage, LogWrite, Room};
+use super::{Completion, LogState, LogStorage, LogUsage, LogWrite, ReserveOutcome, WriteKind};
 use crate::data_dir::remove_temporary_files;
 
 /// Settings of a [`FileLog`].
@@ -60,10 +60,10 @@ impl FileLogOptions {
     }
 
     /// Returns the number of preallocated bytes that a write must leave free.
-    fn reserve(&self, demand: Demand) -> u64 {
-        match demand {
-            Demand::Ordinary => self.segment_bytes / 4,
-            Demand::DeletesOnly => self.segment_bytes / 8,
+    fn reserve(&self, kind: WriteKind) -> u64 {
+        match kind {
+            WriteKind::Ordinary => self.segment_bytes / 4,
+            WriteKind::DeletesOnly => self.segment_bytes / 8,
         }
     }
 }
@@ -101,7 +101,7 @@ impl FileLog {
     }
 
     fn start(options: FileLogOptions, recovered: Recovered, file: File) -> io::Result<FileLog> {
-        let wanted = (!recovered.spare).then_some(recovered.active + 1);
+        let wanted = (!recovered.has_next_segment).then_some(recovered.active + 1);
         let memory =
             Memory { index: recovered.index, vote: recovered.heading.vote, committed: recovered.heading.committed };
         let shared = Arc::new(Shared {
@@ -164,8 +164,11 @@ impl FileLog {
         let entry = decode_entry(&frame, *segment, location.offset);
         entry.filter(|entry| entry.id == id).ok_or_else(|| {
             let path = segment_path(&self.options.directory, *segment);
-            let place = format!("{} at byte {}", path.display(), location.offset);
-            io::Error::new(io::ErrorKind::InvalidData, format!("cannot read Raft log entry {} from {place}", id.index))
+            let position = format!("{} at byte {}", path.display(), location.offset);
+            io::Error::new(
+                io::ErrorKind::InvalidData,
+                format!("cannot read Raft log entry {} from {position}", id.index),
+            )
         })
     }
 }
@@ -177,7 +180,7 @@ fn header(options: &FileLogOptions, segment: u64) -> SegmentHeader {
 /// Opens the active segment for appending, after making all recovered data durable and clearing any torn tail.
 fn open_active(options: &FileLogOptions, path: &Path, recovered: &Recovered) -> io::Result<File> {
     let Unproven { segment, from, to } = recovered.unproven;
-    write_again(&open_for_write(&options.directory, segment)?, from.into(), to.into())?;
+    rewrite_range(&open_for_write(&options.directory, segment)?, from.into(), to.into())?;
     let file = open_for_write(&options.directory, recovered.active)?;
     if let Some(torn) = recovered.torn {
         tracing::warn!(
@@ -255,39 +258,39 @@ impl LogStorage for FileLog {
         }
         self.shared.queued.fetch_add(1, Ordering::AcqRel);
         let requests = self.requests.lock().unwrap_or_else(PoisonError::into_inner);
-        let refused = match requests.as_ref() {
+        let rejected = match requests.as_ref() {
             Some(sender) => sender.send(Request::Write(write, done)).err().map(|error| error.0),
             None => Some(Request::Write(write, done)),
         };
         drop((requests, memory));
-        if let Some(Request::Write(_, done)) = refused {
+        if let Some(Request::Write(_, done)) = rejected {
             done(Err(self.shared.stopped()));
         }
     }
 
-    fn reserve(&self, bytes: u64, demand: Demand) -> Room {
+    fn reserve(&self, bytes: u64, kind: WriteKind) -> ReserveOutcome {
         let shared = &self.shared;
         let full = shared.space.disk_full();
-        if full && demand == Demand::Ordinary {
-            return Room::Full;
+        if full && kind == WriteKind::Ordinary {
+            return ReserveOutcome::Full;
         }
         // The end of a segment counts as used, because the largest record might not fit into it.
         let unusable = self.options.max_record_bytes;
         let size = shared.size.load(Ordering::Acquire);
         let mut ready = size.saturating_sub(shared.tail.load(Ordering::Acquire)).saturating_sub(unusable);
-        if shared.space.spare_ready() {
+        if shared.space.next_segment_ready() {
             ready += self.options.segment_bytes.saturating_sub(unusable);
         }
-        let needed = bytes + self.options.reserve(demand);
+        let needed = bytes + self.options.reserve(kind);
         let granted = shared.granted.fetch_add(bytes, Ordering::AcqRel);
         if ready.saturating_sub(granted) >= needed {
-            return Room::Granted;
+            return ReserveOutcome::Granted;
         }
         shared.granted.fetch_sub(bytes, Ordering::AcqRel);
-        if full { Room::Full } else { Room::Wait }
+        if full { ReserveOutcome::Full } else { ReserveOutcome::Wait }
     }
 
-    fn give_back(&self, bytes: u64) {
+    fn release(&self, bytes: u64) {
         self.shared.granted.fetch_sub(bytes, Ordering::AcqRel);
     }
 
@@ -303,7 +306,7 @@ impl LogStorage for FileLog {
 
     fn usage(&self) -> LogUsage {
         let shared = &self.shared;
-        let segments = shared.segments.load(Ordering::Relaxed) + u64::from(shared.space.spare_ready());
+        let segments = shared.segments.load(Ordering::Relaxed) + u64::from(shared.space.next_segment_ready());
         LogUsage {
             file_bytes: segments * self.options.segment_bytes,
             appended_bytes: shared.appended_bytes.load(Ordering::Relaxed),

@@ -14,7 +14,7 @@ use super::record::Record;
 pub(crate) const FRAME_HEADER: usize = 16;
 /// Frames start at multiples of this many bytes.
 pub(crate) const FRAME_ALIGN: usize = 8;
-const MARK: u32 = u32::from_le_bytes(*b"JREC");
+const MAGIC: u32 = u32::from_le_bytes(*b"JREC");
 
 /// A frame with a valid checksum.
 #[derive(Debug)]
@@ -37,7 +37,7 @@ pub(crate) fn encode_frame(buffer: &mut Vec<u8>, segment: u64, base: u32, durabl
     let length = (buffer.len() - start - FRAME_HEADER) as u32;
     let crc = checksum(segment, offset, durable, &buffer[start + FRAME_HEADER..]);
     let header = &mut buffer[start..start + FRAME_HEADER];
-    header[0..4].copy_from_slice(&MARK.to_le_bytes());
+    header[0..4].copy_from_slice(&MAGIC.to_le_bytes());
     header[4..8].copy_from_slice(&length.to_le_bytes());
     header[8..12].copy_from_slice(&durable.to_le_bytes());
     header[12..16].copy_from_slice(&crc.to_le_bytes());
@@ -54,7 +54,7 @@ pub(crate) fn framed_len(record: &Record) -> u64 {
 pub(crate) fn read_frame(content: &[u8], segment: u64, offset: usize, base: u32) -> Option<Frame<'_>> {
     let header = content.get(offset..offset + FRAME_HEADER)?;
     let field = |at: usize| Some(u32::from_le_bytes(header.get(at..at + 4)?.try_into().ok()?));
-    if field(0)? != MARK {
+    if field(0)? != MAGIC {
         return None;
     }
     let length = field(4)? as usize;

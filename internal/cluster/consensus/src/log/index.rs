@@ -61,10 +61,10 @@ impl Index {
 
     /// Appends an entry. Returns false if its index does not follow the last one.
     pub(crate) fn append(&mut self, entry: LogEntry) -> bool {
-        let weight = entry.weight();
+        let size = entry.approximate_size();
         let added = self.push(IndexedEntry { id: entry.id, location: None, entry: Some(entry) });
         if added {
-            self.cached_bytes += weight;
+            self.cached_bytes += size;
         }
         added
     }
@@ -91,7 +91,7 @@ impl Index {
     pub(crate) fn truncate(&mut self, after: Option<LogId>) {
         while self.slots.back().is_some_and(|slot| after.is_none_or(|after| slot.id.index > after.index)) {
             if let Some(entry) = self.slots.pop_back().and_then(|slot| slot.entry) {
-                self.cached_bytes -= entry.weight();
+                self.cached_bytes -= entry.approximate_size();
             }
         }
     }
@@ -104,7 +104,7 @@ impl Index {
         while self.slots.front().is_some_and(|slot| slot.id.index <= upto.index) {
             self.first += 1;
             if let Some(entry) = self.slots.pop_front().and_then(|slot| slot.entry) {
-                self.cached_bytes -= entry.weight();
+                self.cached_bytes -= entry.approximate_size();
             }
         }
         self.purged = Some(upto);
@@ -127,7 +127,7 @@ impl Index {
                 break;
             }
             if let Some(entry) = slot.entry.take() {
-                self.cached_bytes -= entry.weight();
+                self.cached_bytes -= entry.approximate_size();
             }
             at += 1;
         }
@@ -145,16 +145,16 @@ impl Index {
         let mut found = Vec::new();
         let skip = usize::try_from(range.start.saturating_sub(self.first)).unwrap_or(usize::MAX);
         for slot in self.slots.iter().skip(skip).take_while(|slot| slot.id.index < range.end) {
-            let (weight, item) = match (&slot.entry, slot.location) {
-                (Some(entry), _) => (entry.weight(), Found::Cached(entry.clone())),
+            let (size, item) = match (&slot.entry, slot.location) {
+                (Some(entry), _) => (entry.approximate_size(), Found::Cached(entry.clone())),
                 (None, Some(location)) => (u64::from(location.length), Found::Stored(slot.id, location)),
                 // Entries are evicted from the cache only after they have been written.
                 (None, None) => break,
             };
-            if !found.is_empty() && bytes + weight > max_bytes {
+            if !found.is_empty() && bytes + size > max_bytes {
                 break;
             }
-            bytes += weight;
+            bytes += size;
             found.push(item);
         }
         found

@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::record::{LogEntry, LogId};
-use super::{Completion, Demand, LogState, LogStorage, LogUsage, LogWrite, Room};
+use super::{Completion, LogState, LogStorage, LogUsage, LogWrite, ReserveOutcome, WriteKind};
 
 /// A log that is lost when the value is dropped.
 #[derive(Default)]
@@ -68,7 +68,7 @@ impl LogStorage for MemoryLog {
         let inner = self.lock();
         let fits = |entry: &&LogEntry| {
             let first = bytes == 0;
-            bytes += entry.weight();
+            bytes += entry.approximate_size();
             first || bytes <= max_bytes
         };
         Ok(inner.entries.range(range).map(|(_, entry)| entry).take_while(fits).cloned().collect())
@@ -79,11 +79,11 @@ impl LogStorage for MemoryLog {
         done(result);
     }
 
-    fn reserve(&self, _bytes: u64, _demand: Demand) -> Room {
-        Room::Granted
+    fn reserve(&self, _bytes: u64, _kind: WriteKind) -> ReserveOutcome {
+        ReserveOutcome::Granted
     }
 
-    fn give_back(&self, _bytes: u64) {}
+    fn release(&self, _bytes: u64) {}
 
     fn failure(&self) -> Option<String> {
         self.lock().failing.then(|| "simulated log failure".to_owned())

@@ -85,7 +85,7 @@ pub struct LogEntry {
 
 impl LogEntry {
     /// Returns the approximate size of the entry in bytes, in memory and on disk.
-    pub(crate) fn weight(&self) -> u64 {
+    pub(crate) fn approximate_size(&self) -> u64 {
         let body = match &self.payload {
             Some(Payload::Command(command)) => command.len(),
             Some(Payload::Membership(membership)) => prost::Message::encoded_len(membership),

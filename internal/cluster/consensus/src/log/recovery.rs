@@ -37,7 +37,7 @@ pub enum LogOpenError {
          then restore this node from a backup, or remove it \
          from the cluster and join it again", path.display(), path.parent().unwrap_or(path).display()
     )]
-    Damaged {
+    Corrupt {
         /// The segment.
         path: PathBuf,
         /// The offset at which the corruption starts.
@@ -110,7 +110,7 @@ pub(crate) struct Recovered {
     /// The size of the active segment in bytes.
     pub size: u64,
     /// Whether the segment after the active one already exists.
-    pub spare: bool,
+    pub has_next_segment: bool,
     /// The torn tail, which must be cleared before the next append.
     pub torn: Option<TornTail>,
     /// The bytes that must be rewritten before the log relies on them.
@@ -135,7 +135,7 @@ pub(crate) fn recover(directory: &Path, incarnation: u64) -> Result<Option<Recov
         before_first: None,
     };
     let mut open: Option<OpenSegment> = None;
-    let mut spare = false;
+    let mut has_next_segment = false;
     let mut unproven = Unproven { segment: first, from: SEGMENT_HEADER, to: SEGMENT_HEADER };
     for number in numbers {
         let path = segment_path(directory, number);
@@ -143,12 +143,12 @@ pub(crate) fn recover(directory: &Path, incarnation: u64) -> Result<Option<Recov
         let header = check_header(&path, &content, number, incarnation)?;
         let unused = last_written(content.get(SEGMENT_HEADER as usize..).unwrap_or_default()).is_none();
         match &open {
-            Some(_) if unused && !spare => {
-                spare = true;
+            Some(_) if unused && !has_next_segment => {
+                has_next_segment = true;
                 continue;
             }
             Some(open) => {
-                return Err(damaged(
+                return Err(corrupt(
                     segment_path(directory, open.number),
                     open.tail.into(),
                     "the segment ends prematurely",
@@ -164,14 +164,14 @@ pub(crate) fn recover(directory: &Path, incarnation: u64) -> Result<Option<Recov
         if !scan.sealed {
             open = Some(OpenSegment { number, tail: scan.end, size: header.size, torn: scan.torn });
         } else if let Some(torn) = scan.torn {
-            return Err(damaged(path, torn.offset.into(), "unexpected data after the end of the segment"));
+            return Err(corrupt(path, torn.offset.into(), "unexpected data after the end of the segment"));
         }
     }
     let Some(open) = open else {
         let next = replay.segments.keys().next_back().map_or(0, |last| last + 1);
         return Err(LogOpenError::Missing { path: segment_path(directory, next) });
     };
-    replay.check_beginning()?;
+    replay.check_start()?;
     Ok(Some(Recovered {
         index: replay.index,
         heading: replay.heading,
@@ -179,7 +179,7 @@ pub(crate) fn recover(directory: &Path, incarnation: u64) -> Result<Option<Recov
         active: open.number,
         tail: open.tail,
         size: open.size,
-        spare,
+        has_next_segment,
         torn: open.torn,
         unproven,
     }))
@@ -202,14 +202,14 @@ fn list_segments(directory: &Path) -> Result<Vec<u64>, LogOpenError> {
     Ok(numbers)
 }
 
-fn damaged(path: PathBuf, offset: u64, reason: impl Into<String>) -> LogOpenError {
-    LogOpenError::Damaged { path, offset, reason: reason.into() }
+fn corrupt(path: PathBuf, offset: u64, reason: impl Into<String>) -> LogOpenError {
+    LogOpenError::Corrupt { path, offset, reason: reason.into() }
 }
 
 fn check_header(path: &Path, content: &[u8], number: u64, incarnation: u64) -> Result<SegmentHeader, LogOpenError> {
     // A segment is renamed into place only after its header is on disk, so a crash never leaves a partial header.
     let Some(header) = SegmentHeader::decode(content) else {
-        return Err(damaged(path.to_owned(), 0, "invalid segment header"));
+        return Err(corrupt(path.to_owned(), 0, "invalid segment header"));
     };
     if header.format != FORMAT_VERSION {
         return Err(LogOpenError::OtherFormat { path: path.to_owned(), found: header.format });
@@ -222,7 +222,7 @@ fn check_header(path: &Path, content: &[u8], number: u64, incarnation: u64) -> R
         });
     }
     if header.segment != number {
-        return Err(damaged(
+        return Err(corrupt(
             path.to_owned(),
             0,
             format!("the header identifies the file as segment {:016x}", header.segment),
@@ -230,7 +230,7 @@ fn check_header(path: &Path, content: &[u8], number: u64, incarnation: u64) -> R
     }
     if content.len() as u64 != header.size {
         let reason = format!("the file ends here, but its header specifies {} bytes", header.size);
-        return Err(damaged(path.to_owned(), content.len() as u64, reason));
+        return Err(corrupt(path.to_owned(), content.len() as u64, reason));
     }
     Ok(header)
 }
@@ -264,14 +264,14 @@ impl Replay<'_> {
             let record = Record::decode(frame.body)
                 .ok()
                 .and_then(|record| record.kind)
-                .ok_or_else(|| damaged(path.to_owned(), offset as u64, "unknown record type"))?;
+                .ok_or_else(|| corrupt(path.to_owned(), offset as u64, "unknown record type"))?;
             sealed = matches!(record, RecordKind::Seal(_));
             if let RecordKind::Entry(entry) = &record {
                 highest = highest.max(entry.id.index);
             }
             let location =
                 Location { segment: number, offset: offset as u32, length: (FRAME_HEADER + frame.body.len()) as u32 };
-            self.record(record, location).map_err(|reason| damaged(path.to_owned(), offset as u64, reason))?;
+            self.record(record, location).map_err(|reason| corrupt(path.to_owned(), offset as u64, reason))?;
             proven = proven.max(frame.durable);
             offset = frame.next;
         }
@@ -318,7 +318,7 @@ impl Replay<'_> {
     }
 
     /// Checks that all entries before the first segment were purged.
-    fn check_beginning(&self) -> Result<(), LogOpenError> {
+    fn check_start(&self) -> Result<(), LogOpenError> {
         let Some(before) = self.before_first else { return Ok(()) };
         if self.heading.purged.is_some_and(|purged| purged.index >= before.index) {
             return Ok(());
@@ -345,7 +345,7 @@ fn torn_tail(path: &Path, number: u64, content: &[u8], end: usize) -> Result<Opt
         .filter_map(|offset| read_frame(content, number, offset, 0))
         .any(|frame| frame.durable as usize > end);
     if acknowledged {
-        return Err(damaged(path.to_owned(), end as u64, "an acknowledged record is unreadable"));
+        return Err(corrupt(path.to_owned(), end as u64, "an acknowledged record is unreadable"));
     }
     Ok(Some(TornTail { offset: end as u32, bytes: last as u64 + 1 }))
 }

@@ -10,7 +10,7 @@ use std::io;
 use std::os::unix::fs::FileExt;
 
 /// The number of bytes read and written at a time.
-const PIECE: u64 = 256 * 1024;
+const CHUNK_BYTES: u64 = 256 * 1024;
 
 /// A segment file. Tests use a simulated file whose page cache and disk differ.
 pub(super) trait Disk {
@@ -37,14 +37,14 @@ impl Disk for File {
 }
 
 /// Rewrites the bytes from `from` up to `to` unchanged, and syncs.
-pub(super) fn write_again(disk: &impl Disk, from: u64, to: u64) -> io::Result<()> {
-    let mut piece = Vec::new();
+pub(super) fn rewrite_range(disk: &impl Disk, from: u64, to: u64) -> io::Result<()> {
+    let mut chunk = Vec::new();
     let mut at = from;
     while at < to {
-        piece.resize((to - at).min(PIECE) as usize, 0);
-        disk.read(&mut piece, at)?;
-        disk.write(&piece, at)?;
-        at += piece.len() as u64;
+        chunk.resize((to - at).min(CHUNK_BYTES) as usize, 0);
+        disk.read(&mut chunk, at)?;
+        disk.write(&chunk, at)?;
+        at += chunk.len() as u64;
     }
     disk.sync()
 }
@@ -63,10 +63,10 @@ pub(super) fn clear(disk: &impl Disk, offset: u64, last: u64, size: u64) -> io::
 }
 
 fn zero(disk: &impl Disk, from: u64, to: u64) -> io::Result<()> {
-    let zeros = vec![0; to.saturating_sub(from).min(PIECE) as usize];
+    let zeros = vec![0; to.saturating_sub(from).min(CHUNK_BYTES) as usize];
     let mut at = from;
     while at < to {
-        let part = (to - at).min(PIECE);
+        let part = (to - at).min(CHUNK_BYTES);
         disk.write(&zeros[..part as usize], at)?;
         at += part;
     }

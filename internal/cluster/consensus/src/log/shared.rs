@@ -98,7 +98,7 @@ impl Shared {
         self.segments.fetch_sub(count, Ordering::Relaxed);
     }
 
-    pub(super) fn segment_begun(&self, size: u64) {
+    pub(super) fn segment_started(&self, size: u64) {
         self.size.store(size, Ordering::Release);
         self.segments.fetch_add(1, Ordering::Relaxed);
         self.tail.store(SEGMENT_HEADER.into(), Ordering::Release);

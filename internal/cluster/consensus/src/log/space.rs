@@ -14,25 +14,25 @@ use jaco_fs::{disk_space, sync_directory};
 use super::segment::{SegmentHeader, create_segment, segment_path};
 use crate::data_dir::is_disk_full;
 
-/// With this many free bytes above the minimum, the disk is checked only every [`RARE_CHECKS`] intervals, because few
+/// With this many free bytes above the minimum, the disk is checked only every [`SLOW_CHECK_FACTOR`] intervals, because few
 /// disks fill up faster.
-const PLENTY: u64 = 4 << 30;
-const RARE_CHECKS: u32 = 4;
+const PLENTY_BYTES: u64 = 4 << 30;
+const SLOW_CHECK_FACTOR: u32 = 4;
 
 /// How much disk space is free.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Free {
+enum FreeSpace {
     TooLittle,
     Enough,
     Plenty,
 }
 
-impl Free {
-    fn of(free_bytes: u64, needed_bytes: u64) -> Free {
+impl FreeSpace {
+    fn of(free_bytes: u64, needed_bytes: u64) -> FreeSpace {
         match free_bytes.checked_sub(needed_bytes) {
-            None => Free::TooLittle,
-            Some(..PLENTY) => Free::Enough,
-            Some(PLENTY..) => Free::Plenty,
+            None => FreeSpace::TooLittle,
+            Some(..PLENTY_BYTES) => FreeSpace::Enough,
+            Some(PLENTY_BYTES..) => FreeSpace::Plenty,
         }
     }
 }
@@ -85,7 +85,7 @@ impl Space {
     }
 
     /// Returns whether the segment after the active one is ready.
-    pub(crate) fn spare_ready(&self) -> bool {
+    pub(crate) fn next_segment_ready(&self) -> bool {
         self.lock().wanted.is_none()
     }
 
@@ -94,14 +94,14 @@ impl Space {
         self.lock().failed.clone()
     }
 
-    /// Returns a notifier that fires when `disk_full`, `spare_ready` or `failure` may have changed.
+    /// Returns a notifier that fires when `disk_full`, `next_segment_ready` or `failure` may have changed.
     pub(crate) fn notify(&self) -> Arc<tokio::sync::Notify> {
         self.notify.clone()
     }
 
     /// Waits until the segment after the active one is ready, then requests the one after that. Fails if the disk is
     /// full.
-    pub(crate) fn take_spare(&self, next_wanted: u64) -> io::Result<()> {
+    pub(crate) fn take_next_segment(&self, next_wanted: u64) -> io::Result<()> {
         let mut state = self.lock();
         loop {
             if let Some(reason) = &state.failed {
@@ -149,10 +149,10 @@ impl Space {
             let mut state = self.lock();
             state.obsolete.drain(..obsolete.len());
             let full_before = state.disk_full;
-            let intervals = if matches!(result, Ok(Free::Plenty)) { RARE_CHECKS } else { 1 };
+            let intervals = if matches!(result, Ok(FreeSpace::Plenty)) { SLOW_CHECK_FACTOR } else { 1 };
             match result {
                 Ok(free) => {
-                    state.disk_full = free == Free::TooLittle;
+                    state.disk_full = free == FreeSpace::TooLittle;
                     if !state.disk_full && wanted.is_some() {
                         state.wanted = None;
                     }
@@ -182,15 +182,15 @@ impl Space {
     }
 
     /// Removes obsolete segments, checks the free space, and creates the wanted segment.
-    fn work(&self, options: &SpaceOptions, wanted: Option<u64>, obsolete: &VecDeque<u64>) -> io::Result<Free> {
+    fn work(&self, options: &SpaceOptions, wanted: Option<u64>, obsolete: &VecDeque<u64>) -> io::Result<FreeSpace> {
         for segment in obsolete {
             fs::remove_file(segment_path(&options.directory, *segment))?;
             // Sync after each removal, so that a power failure never leaves an older segment while a newer one is gone.
             sync_directory(&options.directory)?;
         }
         let needed = if wanted.is_some() { options.header.size } else { 0 };
-        let free = Free::of(disk_space(&options.directory)?.0, options.min_free_bytes.saturating_add(needed));
-        if free == Free::TooLittle {
+        let free = FreeSpace::of(disk_space(&options.directory)?.0, options.min_free_bytes.saturating_add(needed));
+        if free == FreeSpace::TooLittle {
             return Ok(free);
         }
         if let Some(segment) = wanted {
@@ -206,7 +206,7 @@ mod tests {
 
     #[test]
     fn plenty_is_counted_above_what_is_needed() {
-        let found = [99, 100, PLENTY + 99, PLENTY + 100].map(|free_bytes| Free::of(free_bytes, 100));
-        assert_eq!(found, [Free::TooLittle, Free::Enough, Free::Enough, Free::Plenty]);
+        let found = [99, 100, PLENTY_BYTES + 99, PLENTY_BYTES + 100].map(|free_bytes| FreeSpace::of(free_bytes, 100));
+        assert_eq!(found, [FreeSpace::TooLittle, FreeSpace::Enough, FreeSpace::Enough, FreeSpace::Plenty]);
     }
 }

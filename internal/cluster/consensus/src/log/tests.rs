@@ -1,4 +1,4 @@
-mod damage;
+mod corruption;
 mod golden;
 mod rewrite;
 
@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 
 use super::record::{LogEntry, LogId, Payload, Vote};
-use super::{Demand, FileLog, FileLogOptions, LogStorage, LogWrite, Room};
+use super::{FileLog, FileLogOptions, LogStorage, LogWrite, ReserveOutcome, WriteKind};
 
 pub(super) const SEGMENT: u64 = 16 << 10;
 
@@ -49,9 +49,9 @@ pub(super) fn append(log: &FileLog, range: std::ops::Range<u64>) {
 fn assert_entries(log: &FileLog, range: std::ops::Range<u64>) {
     let mut at = range.start;
     while at < range.end {
-        let piece = log.read(at..range.end, 4 << 10).unwrap();
-        assert!(!piece.is_empty(), "entry {at} is missing");
-        for found in piece {
+        let chunk = log.read(at..range.end, 4 << 10).unwrap();
+        assert!(!chunk.is_empty(), "entry {at} is missing");
+        for found in chunk {
             assert_eq!(found, entry(at));
             at += 1;
         }
@@ -130,7 +130,7 @@ fn many_writes_share_a_sync_and_complete_in_order() {
 }
 
 #[test]
-fn an_entry_that_leaves_a_hole_is_refused() {
+fn an_entry_that_leaves_a_gap_is_rejected() {
     let directory = tempfile::tempdir().unwrap();
     let log = FileLog::open(options(directory.path())).unwrap();
     append(&log, 0..3);
@@ -140,7 +140,7 @@ fn an_entry_that_leaves_a_hole_is_refused() {
 }
 
 #[test]
-fn a_closed_log_refuses_writes() {
+fn a_closed_log_rejects_writes() {
     let directory = tempfile::tempdir().unwrap();
     let log = FileLog::open(options(directory.path())).unwrap();
     append(&log, 0..3);
@@ -151,7 +151,7 @@ fn a_closed_log_refuses_writes() {
 }
 
 #[test]
-fn a_disk_below_the_reserve_refuses_ordinary_writes_first() {
+fn a_disk_below_the_reserve_rejects_ordinary_writes_first() {
     let directory = tempfile::tempdir().unwrap();
     // Require more free space than any disk has, so that the disk counts as full once the first segment exists.
     let full = FileLogOptions { min_free_bytes: u64::MAX / 2, ..options(directory.path()) };
@@ -161,10 +161,10 @@ fn a_disk_below_the_reserve_refuses_ordinary_writes_first() {
         assert!(Instant::now() < deadline);
         std::thread::yield_now();
     }
-    assert_eq!(log.reserve(100, Demand::Ordinary), Room::Full);
-    assert_eq!(log.reserve(100, Demand::DeletesOnly), Room::Granted);
-    log.give_back(100);
-    assert_eq!(log.reserve(SEGMENT, Demand::DeletesOnly), Room::Full);
+    assert_eq!(log.reserve(100, WriteKind::Ordinary), ReserveOutcome::Full);
+    assert_eq!(log.reserve(100, WriteKind::DeletesOnly), ReserveOutcome::Granted);
+    log.release(100);
+    assert_eq!(log.reserve(SEGMENT, WriteKind::DeletesOnly), ReserveOutcome::Full);
     // Raft's own writes still succeed.
     append(&log, 0..5);
     assert_entries(&log, 0..5);

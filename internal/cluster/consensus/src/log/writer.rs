@@ -25,7 +25,7 @@ pub(crate) enum Request {
 }
 
 /// The approximate maximum size of one write. The rest goes into the next write.
-const BATCH_BYTES: usize = 4 * 1024 * 1024;
+const MAX_BATCH_BYTES: usize = 4 * 1024 * 1024;
 /// The space reserved at the end of a segment for the marker and seal records.
 const SEGMENT_TRAILER: u64 = 128;
 
@@ -71,7 +71,7 @@ impl Writer {
                         result = self.add(&mut batch, write);
                     }
                 }
-                if closing || result.is_err() || batch.buffer.len() >= BATCH_BYTES {
+                if closing || result.is_err() || batch.buffer.len() >= MAX_BATCH_BYTES {
                     break;
                 }
                 next = requests.try_recv().ok();
@@ -79,23 +79,23 @@ impl Writer {
             let result = result.and_then(|()| self.write_batch(&mut batch));
             let failed = self.complete(&mut batch, &result);
             if failed {
-                self.refuse_all(requests);
+                self.reject_all(requests);
                 return;
             }
             if closing {
-                if let Err(error) = self.mark(true) {
+                if let Err(error) = self.write_marker(true) {
                     self.shared.fail(&error);
                 }
-                self.refuse_all(requests);
+                self.reject_all(requests);
                 return;
             }
             // Write the marker only if no write is queued, so that it delays no caller.
             if self.durable == self.tail
                 && self.shared.queue_is_empty()
-                && let Err(error) = self.mark(false)
+                && let Err(error) = self.write_marker(false)
             {
                 self.shared.fail(&error);
-                self.refuse_all(requests);
+                self.reject_all(requests);
                 return;
             }
         }
@@ -175,7 +175,7 @@ impl Writer {
 
     /// Seals and syncs the active segment, then starts the next one.
     fn next_segment(&mut self, batch: &mut Batch) -> io::Result<()> {
-        self.shared.space.take_spare(self.segment + 2)?;
+        self.shared.space.take_next_segment(self.segment + 2)?;
         encode_frame(&mut batch.buffer, self.segment, self.tail, self.durable, &RecordKind::Seal(true).into());
         self.write_buffer(&mut batch.buffer)?;
         self.sync()?;
@@ -185,7 +185,7 @@ impl Writer {
         self.tail = SEGMENT_HEADER;
         self.durable = SEGMENT_HEADER;
         self.highest.insert(self.segment, 0);
-        self.shared.segment_begun(self.size);
+        self.shared.segment_started(self.size);
         let heading = Record::from(RecordKind::Heading(self.heading));
         encode_frame(&mut batch.buffer, self.segment, self.tail, self.durable, &heading);
         Ok(())
@@ -200,10 +200,10 @@ impl Writer {
     }
 
     fn sync(&mut self) -> io::Result<()> {
-        let begun = Instant::now();
+        let started = Instant::now();
         self.shared.timed(|| self.file.sync_data())?;
         self.durable = self.tail;
-        self.shared.synced(begun.elapsed());
+        self.shared.synced(started.elapsed());
         Ok(())
     }
 
@@ -241,7 +241,7 @@ impl Writer {
 
     /// Writes a record that carries the durable offset, and the committed index if that has changed. Without it, later
     /// corruption before that offset would look like a torn write.
-    fn mark(&mut self, sync: bool) -> io::Result<()> {
+    fn write_marker(&mut self, sync: bool) -> io::Result<()> {
         let committed = self.unwritten_committed();
         if self.durable == SEGMENT_HEADER && committed.is_none() {
             return Ok(());
@@ -277,7 +277,7 @@ impl Writer {
     }
 
     /// Stops the log and fails the writes that are still queued.
-    fn refuse_all(&self, requests: &Receiver<Request>) {
+    fn reject_all(&self, requests: &Receiver<Request>) {
         self.shared.stop();
         loop {
             match requests.try_recv() {

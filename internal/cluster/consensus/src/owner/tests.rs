@@ -31,12 +31,12 @@ fn an_identity_of_the_first_version_opens_and_is_written_with_the_same_bytes() {
 }
 
 #[test]
-fn a_changed_byte_anywhere_is_damage() {
+fn any_changed_byte_is_detected_as_corruption() {
     let content = fs::read(fixture()).unwrap();
     for at in 0..content.len() {
-        let mut damaged = content.clone();
-        damaged[at] ^= 0x10;
-        assert!(decode(&damaged).is_none(), "byte {at}");
+        let mut corrupt = content.clone();
+        corrupt[at] ^= 0x10;
+        assert!(decode(&corrupt).is_none(), "byte {at}");
     }
     assert!((0..content.len()).all(|length| decode(&content[..length]).is_none()));
 }

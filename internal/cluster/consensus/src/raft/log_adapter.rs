@@ -83,21 +83,21 @@ impl<R: AsyncRuntime> RaftLogReader<Types<R>> for LogAdapter<R> {
     {
         // Read in chunks, because at startup the range may cover the whole log.
         let state = (self.clone(), index_range(&range), Vec::new().into_iter());
-        stream::unfold(state, |(log, mut range, mut piece)| async move {
-            let mut next: Option<RaftLogEntry> = piece.next();
+        stream::unfold(state, |(log, mut range, mut chunk)| async move {
+            let mut next: Option<RaftLogEntry> = chunk.next();
             if next.is_none() && !range.is_empty() {
                 match log.read(range.clone()).await {
-                    Ok(entries) => piece = entries.into_iter(),
+                    Ok(entries) => chunk = entries.into_iter(),
                     Err(error) => {
                         range.start = range.end;
-                        return Some((Err(error), (log, range, piece)));
+                        return Some((Err(error), (log, range, chunk)));
                     }
                 }
-                next = piece.next();
+                next = chunk.next();
             }
             let entry = next?;
             range.start = entry.log_id.index + 1;
-            Some((Ok(entry), (log, range, piece)))
+            Some((Ok(entry), (log, range, chunk)))
         })
     }
 
@@ -108,10 +108,10 @@ impl<R: AsyncRuntime> RaftLogReader<Types<R>> for LogAdapter<R> {
         let mut range = index_range(&range);
         let mut entries = Vec::new();
         while !range.is_empty() {
-            let piece = self.read(range.clone()).await?;
-            let Some(last) = piece.last() else { break };
+            let chunk = self.read(range.clone()).await?;
+            let Some(last) = chunk.last() else { break };
             range.start = last.log_id.index + 1;
-            entries.extend(piece);
+            entries.extend(chunk);
         }
         Ok(entries)
     }

@@ -14,8 +14,8 @@ use super::convert::{
 };
 use super::types::{ElectedId, Proposal, RaftNode, Reply, Types};
 use crate::error::TooOld;
-use crate::fullness::Fullness;
 use crate::log::{LogId, Membership};
+use crate::quota_monitor::QuotaMonitor;
 use crate::runtime::blocking;
 use crate::snapshot::{SnapshotMeta as StoredMeta, SnapshotStore, StoredSnapshot};
 
@@ -39,16 +39,16 @@ pub(crate) struct MachineShared {
     /// Wakes the compaction loop, which writes snapshots.
     pub grown: tokio::sync::Notify,
     /// When to wake the compaction loop.
-    pub policy: SnapshotAfter,
+    pub policy: SnapshotThreshold,
     /// The highest feature level that this node supports.
     pub feature_level: u32,
     /// Monitors the store's size against its quota.
-    pub fullness: Fullness,
+    pub quota_monitor: QuotaMonitor,
 }
 
 /// How far the log may grow beyond the newest snapshot.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct SnapshotAfter {
+pub(crate) struct SnapshotThreshold {
     pub entries: u64,
     pub bytes: u64,
 }
@@ -67,15 +67,15 @@ impl MachineShared {
     pub(crate) fn new(
         hub: Hub,
         snapshots: SnapshotStore,
-        policy: SnapshotAfter,
+        policy: SnapshotThreshold,
         feature_level: u32,
-        fullness: Fullness,
+        quota_monitor: QuotaMonitor,
     ) -> Arc<Self> {
         let checkpoint = Checkpoint { view: hub.view(), meta: StoredMeta::default() };
         let inner =
             Mutex::new(MachineState { checkpoint, snapshot: None, prepared: None, grown_entries: 0, grown_bytes: 0 });
         let grown = tokio::sync::Notify::new();
-        Arc::new(MachineShared { hub, snapshots, inner, grown, policy, feature_level, fullness })
+        Arc::new(MachineShared { hub, snapshots, inner, grown, policy, feature_level, quota_monitor })
     }
 
     fn lock(&self) -> MutexGuard<'_, MachineState> {
@@ -106,7 +106,7 @@ impl MachineShared {
 
     /// Returns the index of the newest snapshot.
     pub(crate) fn snapshot_index(&self) -> Option<u64> {
-        self.lock().snapshot.as_ref().map(|snapshot| snapshot.meta.place().0)
+        self.lock().snapshot.as_ref().map(|snapshot| snapshot.meta.position().0)
     }
 }
 
@@ -143,7 +143,7 @@ impl<R> Machine<R> {
     /// Publishes the new view, then responds to the proposers.
     fn publish<C: openraft::RaftTypeConfig<R = Reply>>(&self, unpublished: &mut Unpublished<C>) {
         let view = self.machine.view();
-        self.shared.fullness.check(&view);
+        self.shared.quota_monitor.check(&view);
         self.shared.hub.publish(view.clone(), unpublished.batches.drain(..));
         let meta = StoredMeta {
             last: self.applied,
@@ -160,7 +160,7 @@ impl<R> Machine<R> {
             self.shared.grown.notify_one();
         }
         drop(inner);
-        for (responder, reply) in unpublished.answers.drain(..) {
+        for (responder, reply) in unpublished.replies.drain(..) {
             responder.send(reply);
         }
     }
@@ -192,7 +192,7 @@ impl<R> Machine<R> {
                 let mut outcome = self.machine.apply(meta, &entry.command);
                 let batch = match &mut outcome {
                     Outcome::Committed { batch, .. } => batch.take(),
-                    Outcome::Refused { .. } | Outcome::Repeated(_) | Outcome::RequestTooOld => None,
+                    Outcome::CheckFailed { .. } | Outcome::Repeated(_) | Outcome::RequestTooOld => None,
                 };
                 (Reply::from(outcome), batch)
             }
@@ -205,7 +205,7 @@ impl<R> Machine<R> {
 /// The results of entries that have been applied but not yet published.
 struct Unpublished<C: openraft::RaftTypeConfig> {
     batches: Vec<Batch>,
-    answers: Vec<(ApplyResponder<C>, Reply)>,
+    replies: Vec<(ApplyResponder<C>, Reply)>,
     entries: u64,
     bytes: u64,
 }
@@ -224,7 +224,7 @@ impl<R: AsyncRuntime> RaftStateMachine<Types<R>> for Machine<R> {
     where
         Strm: Stream<Item = Result<EntryResponder<Types<R>>, io::Error>> + Unpin + OptionalSend,
     {
-        let mut unpublished = Unpublished { batches: Vec::new(), answers: Vec::new(), entries: 0, bytes: 0 };
+        let mut unpublished = Unpublished { batches: Vec::new(), replies: Vec::new(), entries: 0, bytes: 0 };
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
             if let EntryPayload::Normal(Proposal(bytes)) = &entry.payload {
@@ -233,7 +233,7 @@ impl<R: AsyncRuntime> RaftStateMachine<Types<R>> for Machine<R> {
             unpublished.entries += 1;
             let (reply, batch) = self.apply_entry(&entry.log_id, entry.payload)?;
             unpublished.batches.extend(batch);
-            unpublished.answers.extend(responder.map(|responder| (responder, reply)));
+            unpublished.replies.extend(responder.map(|responder| (responder, reply)));
             if unpublished.entries as usize >= APPLY_BATCH {
                 self.publish(&mut unpublished);
             }

@@ -20,21 +20,21 @@ use openraft::raft::{
 };
 use openraft::{OptionalSend, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 
-use super::answer_deadline::AnswerDeadline;
 use super::convert::vote_from_raft;
+use super::response_deadline::ResponseDeadline;
 use super::revocable_stream::lend;
 use super::types::{ElectedId, LeaderId, RaftNode, Types};
 use super::wire::{
-    AppendShape, append_from_raft, append_response_to_raft, appended_to_raft, transfer_from_raft, transferred_to_raft,
-    vote_answer_to_raft, vote_request_from_raft,
+    AppendRange, append_from_raft, append_response_to_raft, appended_to_raft, transfer_from_raft, transferred_to_raft,
+    vote_reply_to_raft, vote_request_from_raft,
 };
-use crate::marks::Gate;
 use crate::runtime::Runtime;
+use crate::self_check::Gate;
 use crate::snapshot::StoredSnapshot;
 use crate::time::Clocks;
-use crate::transport::append_answer::Outcome;
+use crate::transport::append_reply::Outcome;
 use crate::transport::{
-    self, AppendAnswer, Flushed, PeerAnswer, PeerCall, PeerRequest, PeerResponse, RaftTarget, Transport, TransportError,
+    self, AppendReply, Flushed, PeerCall, PeerReply, PeerRequest, PeerResponse, RaftTarget, Transport, TransportError,
 };
 use heartbeats::HeartbeatStream;
 
@@ -45,7 +45,7 @@ pub(crate) struct PeerNetwork {
     node_id: NodeId,
     incarnation: u64,
     /// An append stream is abandoned if a response takes longer than this.
-    append_limit: Duration,
+    append_timeout: Duration,
     addresses: Addresses,
     /// The address at which other nodes reach this node.
     own_address: String,
@@ -78,7 +78,7 @@ impl PeerNetwork {
         transport: Arc<dyn Transport>,
         node_id: NodeId,
         incarnation: u64,
-        append_limit: Duration,
+        append_timeout: Duration,
         gate: Arc<Gate>,
     ) -> Self {
         let addresses = Addresses::default();
@@ -87,7 +87,7 @@ impl PeerNetwork {
             transport,
             node_id,
             incarnation,
-            append_limit,
+            append_timeout,
             addresses,
             own_address: String::new(),
             gate,
@@ -96,7 +96,7 @@ impl PeerNetwork {
     }
 
     /// Sets the address that this node sends in its vote requests.
-    pub(crate) fn reached_at(self, address: &str) -> Self {
+    pub(crate) fn with_address(self, address: &str) -> Self {
         PeerNetwork { own_address: address.to_owned(), ..self }
     }
 
@@ -132,14 +132,14 @@ impl PeerNetwork {
             | PeerCall::Proposals(_)
             | PeerCall::Check(_) => String::new(),
         };
-        let preface = self.gate.preface(to, &call);
-        PeerRequest { incarnation: self.incarnation, from: self.node_id, to, address, preface, call }
+        let header = self.gate.header(to, &call);
+        PeerRequest { incarnation: self.incarnation, from: self.node_id, to, address, preface: header, call }
     }
 
     /// Records what a node has acknowledged to this node, as the leader of this term.
-    fn note_answer(&self, node: NodeId, term: u64, answer: AppendAnswer) {
-        if let Some(Outcome::Flushed(Flushed { upto: Some(entry) })) = answer.outcome {
-            self.gate.note_acknowledged(node, term, entry);
+    fn record_reply(&self, node: NodeId, term: u64, reply: AppendReply) {
+        if let Some(Outcome::Flushed(Flushed { upto: Some(entry) })) = reply.outcome {
+            self.gate.record_acknowledged(node, term, entry);
         }
     }
 
@@ -149,12 +149,12 @@ impl PeerNetwork {
         target: RaftTarget,
         call: PeerCall,
         deadline: Duration,
-    ) -> Result<PeerAnswer, TransportError> {
-        self.gate.may_send(target.node_id, &call).map_err(TransportError::Refused)?;
+    ) -> Result<PeerReply, TransportError> {
+        self.gate.may_send(target.node_id, &call).map_err(TransportError::Rejected)?;
         let to = target.node_id;
         let request = self.request(target.node_id, call);
-        let answered = tokio::time::timeout(deadline, self.transport.call(target, request, deadline)).await;
-        self.accept(to, answered.unwrap_or(Err(TransportError::TimedOut))?)
+        let result = tokio::time::timeout(deadline, self.transport.call(target, request, deadline)).await;
+        self.accept(to, result.unwrap_or(Err(TransportError::TimedOut))?)
     }
 
     /// Sends a stream of requests to another node. The responses arrive in request order, and are checked as in
@@ -163,17 +163,17 @@ impl PeerNetwork {
         &self,
         target: RaftTarget,
         requests: transport::BoxStream<PeerRequest>,
-    ) -> Result<transport::BoxStream<Result<PeerAnswer, TransportError>>, TransportError> {
+    ) -> Result<transport::BoxStream<Result<PeerReply, TransportError>>, TransportError> {
         let to = target.node_id;
         let network = self.clone();
-        let answers = self.transport.stream(target, requests).await?;
-        Ok(Box::pin(answers.map(move |answer| network.accept(to, answer?))))
+        let replies = self.transport.stream(target, requests).await?;
+        Ok(Box::pin(replies.map(move |reply| network.accept(to, reply?))))
     }
 
     /// Returns the content of a response. A rejection, or a response from another cluster or node, is an error.
-    fn accept(&self, expected: NodeId, response: PeerResponse) -> Result<PeerAnswer, TransportError> {
-        if let PeerAnswer::Refused(refusal) = response.answer {
-            return Err(TransportError::Refused(refusal));
+    fn accept(&self, expected: NodeId, response: PeerResponse) -> Result<PeerReply, TransportError> {
+        if let PeerReply::Refused(rejection) = response.answer {
+            return Err(TransportError::Rejected(rejection));
         }
         if response.incarnation != self.incarnation || response.from != expected {
             let reason = "the response came from a different node or cluster".to_owned();
@@ -214,16 +214,16 @@ impl<R: Runtime> Link<R> {
         RaftTarget { node_id: self.node, address }
     }
 
-    async fn call(&self, call: PeerCall, deadline: Duration) -> Result<PeerAnswer, TransportError> {
+    async fn call(&self, call: PeerCall, deadline: Duration) -> Result<PeerReply, TransportError> {
         self.network.call(self.target(), call, deadline).await
     }
 
     async fn send_heartbeat(&mut self, request: AppendEntriesRequest<Types<R>>) -> Option<AppendResult<R>> {
         let target = self.target();
-        let kept = self.heartbeats.get_mut().unwrap_or_else(PoisonError::into_inner);
-        let (answer, stream) = HeartbeatStream::to(target, kept.take(), &self.network).send(request).await;
-        *kept = stream;
-        answer
+        let existing = self.heartbeats.get_mut().unwrap_or_else(PoisonError::into_inner);
+        let (reply, stream) = HeartbeatStream::to(target, existing.take(), &self.network).send(request).await;
+        *existing = stream;
+        reply
     }
 
     fn error(&self, action: RPCTypes, timeout: Duration, error: &TransportError) -> RPCError<Types<R>> {
@@ -232,12 +232,12 @@ impl<R: Runtime> Link<R> {
         rpc_error(id, target, action, timeout, error)
     }
 
-    async fn ask(
+    async fn send_rpc(
         &self,
         call: PeerCall,
         action: RPCTypes,
         option: &RPCOption,
-    ) -> Result<PeerAnswer, RPCError<Types<R>>> {
+    ) -> Result<PeerReply, RPCError<Types<R>>> {
         let deadline = option.hard_ttl();
         self.call(call, deadline).await.map_err(|error| self.error(action, deadline, &error))
     }
@@ -254,11 +254,11 @@ fn rpc_error<R: Runtime>(
 ) -> RPCError<Types<R>> {
     match error {
         TransportError::TimedOut => Timeout { action, id, target, timeout }.into(),
-        TransportError::Unreachable { .. } | TransportError::Refused(_) => Unreachable::new(error).into(),
+        TransportError::Unreachable { .. } | TransportError::Rejected(_) => Unreachable::new(error).into(),
     }
 }
 
-fn other_kind<R: Runtime>() -> RPCError<Types<R>> {
+fn unexpected_reply<R: Runtime>() -> RPCError<Types<R>> {
     NetworkError::new(&unexpected()).into()
 }
 
@@ -275,12 +275,12 @@ impl<R: Runtime> RaftNetworkV2<Types<R>> for Link<R> {
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types<R>>, RPCError<Types<R>>> {
         let request = append_from_raft(request);
-        let shape = AppendShape::of(&request);
+        let shape = AppendRange::of(&request);
         let term = request.vote.term;
-        let answer = self.ask(PeerCall::Append(request), RPCTypes::AppendEntries, &option).await?;
-        let PeerAnswer::Append(answer) = answer else { return Err(other_kind()) };
-        self.network.note_answer(self.node, term, answer);
-        append_response_to_raft(answer, &shape).map_err(|error| unreadable(&error))
+        let reply = self.send_rpc(PeerCall::Append(request), RPCTypes::AppendEntries, &option).await?;
+        let PeerReply::Append(reply) = reply else { return Err(unexpected_reply()) };
+        self.network.record_reply(self.node, term, reply);
+        append_response_to_raft(reply, &shape).map_err(|error| unreadable(&error))
     }
 
     fn stream_append<'s, S>(
@@ -296,11 +296,11 @@ impl<R: Runtime> RaftNetworkV2<Types<R>> for Link<R> {
         let is_heartbeat = input.size_hint() == (1, Some(1));
         if is_heartbeat {
             return Box::pin(async move {
-                let answer = match input.next().await {
+                let reply = match input.next().await {
                     Some(request) => self.send_heartbeat(request).await,
                     None => None,
                 };
-                let results: BoxStream<'s, AppendResult<R>> = Box::pin(stream::iter(answer));
+                let results: BoxStream<'s, AppendResult<R>> = Box::pin(stream::iter(reply));
                 Ok(results)
             });
         }
@@ -317,8 +317,10 @@ impl<R: Runtime> RaftNetworkV2<Types<R>> for Link<R> {
         option: RPCOption,
     ) -> Result<VoteResponse<Types<R>>, RPCError<Types<R>>> {
         let call = PeerCall::Vote(vote_request_from_raft(&request));
-        let PeerAnswer::Vote(answer) = self.ask(call, RPCTypes::Vote, &option).await? else { return Err(other_kind()) };
-        Ok(vote_answer_to_raft(answer))
+        let PeerReply::Vote(reply) = self.send_rpc(call, RPCTypes::Vote, &option).await? else {
+            return Err(unexpected_reply());
+        };
+        Ok(vote_reply_to_raft(reply))
     }
 
     async fn pre_vote(
@@ -327,8 +329,10 @@ impl<R: Runtime> RaftNetworkV2<Types<R>> for Link<R> {
         option: RPCOption,
     ) -> Result<VoteResponse<Types<R>>, RPCError<Types<R>>> {
         let call = PeerCall::PreVote(vote_request_from_raft(&request));
-        let PeerAnswer::Vote(answer) = self.ask(call, RPCTypes::Vote, &option).await? else { return Err(other_kind()) };
-        Ok(vote_answer_to_raft(answer))
+        let PeerReply::Vote(reply) = self.send_rpc(call, RPCTypes::Vote, &option).await? else {
+            return Err(unexpected_reply());
+        };
+        Ok(vote_reply_to_raft(reply))
     }
 
     async fn full_snapshot(
@@ -351,9 +355,9 @@ impl<R: Runtime> RaftNetworkV2<Types<R>> for Link<R> {
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types<R>>, RPCError<Types<R>>> {
         let call = PeerCall::Transfer(transfer_from_raft(&request));
-        let answer = self.ask(call, RPCTypes::TransferLeader, &option).await?;
-        let PeerAnswer::Transfer(answer) = answer else { return Err(other_kind()) };
-        transferred_to_raft(answer, &request).map_err(|error| unreadable(&error))
+        let reply = self.send_rpc(call, RPCTypes::TransferLeader, &option).await?;
+        let PeerReply::Transfer(reply) = reply else { return Err(unexpected_reply()) };
+        transferred_to_raft(reply, &request).map_err(|error| unreadable(&error))
     }
 }
 
@@ -373,8 +377,8 @@ where
     S: Stream<Item = AppendEntriesRequest<Types<R>>> + OptionalSend + Unpin + 'static,
 {
     let Some(first) = input.next().await else { return Box::pin(stream::empty()) };
-    let limit = network.append_limit;
-    let deadline = Arc::new(AnswerDeadline::new(limit));
+    let limit = network.append_timeout;
+    let deadline = Arc::new(ResponseDeadline::new(limit));
     let id = network.node_id;
     let to = target.node_id;
     let failed = move |error: &TransportError| rpc_error::<R>(id.0, to.0, RPCTypes::AppendEntries, limit, error);
@@ -382,8 +386,8 @@ where
     let (lender, input) = lend(input);
     let term = first.vote.leader_id.term;
     let first = PeerCall::Append(append_from_raft(first));
-    if let Err(refusal) = network.gate.may_send(to, &first) {
-        return Box::pin(stream::once(std::future::ready(Err(failed(&TransportError::Refused(refusal))))));
+    if let Err(rejection) = network.gate.may_send(to, &first) {
+        return Box::pin(stream::once(std::future::ready(Err(failed(&TransportError::Rejected(rejection))))));
     }
     let gate = network.gate.clone();
     let later = input.map(|request| PeerCall::Append(append_from_raft(request)));
@@ -393,30 +397,30 @@ where
         sender.request(to, call)
     });
     let opened = tokio::time::timeout(limit, network.stream(target, Box::pin(requests))).await;
-    let answers = match opened.unwrap_or(Err(TransportError::TimedOut)) {
-        Ok(answers) => answers,
+    let replies = match opened.unwrap_or(Err(TransportError::TimedOut)) {
+        Ok(replies) => replies,
         Err(error) => return Box::pin(stream::once(std::future::ready(Err(failed(&error))))),
     };
-    let answers = answers.inspect(move |answer| {
-        if let Ok(PeerAnswer::Append(answer)) = answer {
-            network.note_answer(to, term, *answer);
+    let replies = replies.inspect(move |reply| {
+        if let Ok(PeerReply::Append(reply)) = reply {
+            network.record_reply(to, term, *reply);
         }
     });
-    Box::pin(stream::unfold(Some((answers, deadline, lender)), move |state| async move {
-        let (mut answers, deadline, lender) = state?;
+    Box::pin(stream::unfold(Some((replies, deadline, lender)), move |state| async move {
+        let (mut replies, deadline, lender) = state?;
         let next = tokio::select! {
             biased;
-            next = answers.next() => next?,
+            next = replies.next() => next?,
             () = deadline.exceeded() => Err(TransportError::TimedOut),
         };
-        deadline.answer_received();
+        deadline.response_received();
         let result = match next {
-            Ok(PeerAnswer::Append(answer)) => appended_to_raft::<R>(answer).map_err(|error| unreadable(&error)),
-            Ok(_other_kind) => Err(other_kind()),
+            Ok(PeerReply::Append(reply)) => appended_to_raft::<R>(reply).map_err(|error| unreadable(&error)),
+            Ok(_other_kind) => Err(unexpected_reply()),
             Err(error) => Err(failed(&error)),
         };
-        let goes_on = matches!(result, Ok(Ok(_)));
-        Some((result, goes_on.then_some((answers, deadline, lender))))
+        let is_open = matches!(result, Ok(Ok(_)));
+        Some((result, is_open.then_some((replies, deadline, lender))))
     }))
 }
 

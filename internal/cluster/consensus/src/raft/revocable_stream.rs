@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_stream_that_is_taken_back_is_dropped_at_once_and_ends_for_the_borrower() {
+    async fn a_revoked_stream_is_dropped_immediately_and_ends_for_the_borrower() {
         let held = Arc::new(Mutex::new(()));
         let (lender, mut lent) = lend(waiting(held.clone()));
         let mut next = manual_poll(&mut lent);

@@ -13,12 +13,12 @@ use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::{RaftLogReader, StorageError};
 use tempfile::TempDir;
 
-use super::{LogAdapter, Machine, MachineShared, SnapshotAfter, Types};
-use crate::fullness::Fullness;
+use super::{LogAdapter, Machine, MachineShared, SnapshotThreshold, Types};
 use crate::log::{
-    Completion, Demand, FileLog, FileLogOptions, LogEntry, LogId, LogState, LogStorage, LogUsage, LogWrite, MemoryLog,
-    Payload, Room,
+    Completion, FileLog, FileLogOptions, LogEntry, LogId, LogState, LogStorage, LogUsage, LogWrite, MemoryLog, Payload,
+    ReserveOutcome, WriteKind,
 };
+use crate::quota_monitor::QuotaMonitor;
 use crate::snapshot::SnapshotStore;
 
 type Runtime = crate::runtime::TokioRuntime;
@@ -46,8 +46,8 @@ impl StoreBuilder<TestTypes, LogAdapter<Runtime>, Machine<Runtime>, TempDir> for
         let snapshots = SnapshotStore::new(SnapshotStore::directory(directory.path().join("snapshots")).unwrap(), 1);
         let machine = StateMachine::new();
         let hub = Hub::new(machine.view(), HubLimits::default());
-        let after = SnapshotAfter { entries: 1 << 20, bytes: 1 << 30 };
-        let shared = MachineShared::new(hub, snapshots, after, 1, Fullness::new(1 << 30));
+        let after = SnapshotThreshold { entries: 1 << 20, bytes: 1 << 30 };
+        let shared = MachineShared::new(hub, snapshots, after, 1, QuotaMonitor::new(1 << 30));
         Ok((directory, LogAdapter::new(log), Machine::new(machine, None, shared)))
     }
 }
@@ -65,13 +65,13 @@ async fn openrafts_suite_passes_in_memory() {
 /// A log on a slow disk: a read returns only after another task has run.
 struct SlowDisk {
     log: MemoryLog,
-    turn: Mutex<Receiver<()>>,
+    other_task_ran: Mutex<Receiver<()>>,
 }
 
 impl LogStorage for SlowDisk {
     fn read(&self, range: Range<u64>, max_bytes: u64) -> io::Result<Vec<LogEntry>> {
-        let turn = self.turn.lock().unwrap().recv_timeout(Duration::from_secs(10));
-        turn.map_err(|_| io::Error::other("nobody else had a turn while the disk was read"))?;
+        let other_task_ran = self.other_task_ran.lock().unwrap().recv_timeout(Duration::from_secs(10));
+        other_task_ran.map_err(|_| io::Error::other("nobody else had a turn while the disk was read"))?;
         self.log.read(range, max_bytes)
     }
 
@@ -83,12 +83,12 @@ impl LogStorage for SlowDisk {
         self.log.submit(write, done);
     }
 
-    fn reserve(&self, bytes: u64, demand: Demand) -> Room {
-        self.log.reserve(bytes, demand)
+    fn reserve(&self, bytes: u64, kind: WriteKind) -> ReserveOutcome {
+        self.log.reserve(bytes, kind)
     }
 
-    fn give_back(&self, bytes: u64) {
-        self.log.give_back(bytes);
+    fn release(&self, bytes: u64) {
+        self.log.release(bytes);
     }
 
     fn failure(&self) -> Option<String> {
@@ -109,8 +109,8 @@ impl LogStorage for SlowDisk {
 /// Runs on one thread, so that a blocking read would stall all other tasks.
 #[tokio::test]
 async fn reading_the_log_from_disk_does_not_block_other_tasks() {
-    let (heartbeats, turn) = channel();
-    let log = SlowDisk { log: MemoryLog::default(), turn: Mutex::new(turn) };
+    let (heartbeats, other_task_ran) = channel();
+    let log = SlowDisk { log: MemoryLog::default(), other_task_ran: Mutex::new(other_task_ran) };
     let entry = |index| LogEntry { id: LogId { term: 1, index }, payload: Some(Payload::Blank(true)) };
     log.submit(LogWrite::Append((0..4).map(entry).collect()), Box::new(|written| written.unwrap()));
     log.submit(LogWrite::Committed(Some(LogId { term: 1, index: 3 })), Box::new(|written| written.unwrap()));

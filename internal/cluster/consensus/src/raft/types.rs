@@ -32,7 +32,7 @@ pub(crate) enum Reply {
     /// The command was committed, now or earlier.
     Commit(Commit),
     /// The check at this position failed.
-    Refused(usize),
+    CheckFailed(usize),
     /// The request ID is too old to determine whether the request was already committed.
     RequestTooOld,
 }
@@ -41,7 +41,7 @@ impl From<Outcome> for Reply {
     fn from(outcome: Outcome) -> Self {
         match outcome {
             Outcome::Committed { commit, .. } | Outcome::Repeated(commit) => Reply::Commit(commit),
-            Outcome::Refused { failed } => Reply::Refused(failed),
+            Outcome::CheckFailed { failed } => Reply::CheckFailed(failed),
             Outcome::RequestTooOld => Reply::RequestTooOld,
         }
     }

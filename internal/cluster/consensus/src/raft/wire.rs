@@ -10,10 +10,10 @@ use openraft::raft::{
 use super::convert::{entry_from_raft, entry_to_raft, log_id_from_raft, log_id_to_raft, vote_from_raft, vote_to_raft};
 use super::types::Types;
 use crate::runtime::Runtime;
-use crate::transport::append_answer::Outcome;
+use crate::transport::append_reply::Outcome;
 use crate::transport::{
-    AppendAnswer, AppendRequest, Flushed, MissingLog, OtherVote, TransferAnswer, TransferOutcome, TransferRequest,
-    VoteAnswer, VoteRequest,
+    AppendReply, AppendRequest, Flushed, MissingLog, OtherVote, TransferOutcome, TransferReply, TransferRequest,
+    VoteReply, VoteRequest,
 };
 
 /// openraft's response to one request on an append stream.
@@ -49,17 +49,17 @@ pub(crate) fn append_to_raft<R: Runtime>(request: AppendRequest) -> io::Result<A
     })
 }
 
-pub(crate) fn appended_from_raft<R: Runtime>(appended: &Appended<R>) -> AppendAnswer {
+pub(crate) fn appended_from_raft<R: Runtime>(appended: &Appended<R>) -> AppendReply {
     let outcome = match appended {
         Ok(upto) => Outcome::Flushed(Flushed { upto: upto.as_ref().map(log_id_from_raft) }),
         Err(StreamAppendError::Conflict(at)) => Outcome::Conflict(log_id_from_raft(at)),
         Err(StreamAppendError::HigherVote(vote)) => Outcome::HigherVote(vote_from_raft(vote)),
     };
-    AppendAnswer { outcome: Some(outcome) }
+    AppendReply { outcome: Some(outcome) }
 }
 
-pub(crate) fn appended_to_raft<R: Runtime>(answer: AppendAnswer) -> io::Result<Appended<R>> {
-    match answer.outcome {
+pub(crate) fn appended_to_raft<R: Runtime>(reply: AppendReply) -> io::Result<Appended<R>> {
+    match reply.outcome {
         Some(Outcome::Flushed(Flushed { upto })) => Ok(Ok(upto.map(log_id_to_raft))),
         Some(Outcome::Conflict(at)) => Ok(Err(StreamAppendError::Conflict(log_id_to_raft(at)))),
         Some(Outcome::HigherVote(vote)) => Ok(Err(StreamAppendError::HigherVote(vote_to_raft(vote)))),
@@ -71,8 +71,8 @@ pub(crate) fn appended_to_raft<R: Runtime>(answer: AppendAnswer) -> io::Result<A
 /// are taken from the request.
 pub(crate) fn append_response_from_raft<R: Runtime>(
     response: &AppendEntriesResponse<Types<R>>,
-    request: &AppendShape,
-) -> AppendAnswer {
+    request: &AppendRange,
+) -> AppendReply {
     let outcome = match response {
         AppendEntriesResponse::Success => Outcome::Flushed(Flushed { upto: request.last }),
         AppendEntriesResponse::PartialSuccess(upto) => {
@@ -81,27 +81,27 @@ pub(crate) fn append_response_from_raft<R: Runtime>(
         AppendEntriesResponse::Conflict => Outcome::Conflict(request.previous.unwrap_or_default()),
         AppendEntriesResponse::HigherVote(vote) => Outcome::HigherVote(vote_from_raft(vote)),
     };
-    AppendAnswer { outcome: Some(outcome) }
+    AppendReply { outcome: Some(outcome) }
 }
 
 /// The positions of an append request: the entry before the first one, and the last one.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct AppendShape {
+pub(crate) struct AppendRange {
     previous: Option<crate::log::LogId>,
     last: Option<crate::log::LogId>,
 }
 
-impl AppendShape {
+impl AppendRange {
     pub(crate) fn of(request: &AppendRequest) -> Self {
-        AppendShape { previous: request.previous, last: request.last() }
+        AppendRange { previous: request.previous, last: request.last() }
     }
 }
 
 pub(crate) fn append_response_to_raft<R: Runtime>(
-    answer: AppendAnswer,
-    request: &AppendShape,
+    reply: AppendReply,
+    request: &AppendRange,
 ) -> io::Result<AppendEntriesResponse<Types<R>>> {
-    match answer.outcome {
+    match reply.outcome {
         Some(Outcome::Flushed(Flushed { upto })) if upto == request.last => Ok(AppendEntriesResponse::Success),
         Some(Outcome::Flushed(Flushed { upto })) => Ok(AppendEntriesResponse::PartialSuccess(upto.map(log_id_to_raft))),
         Some(Outcome::Conflict(_at)) => Ok(AppendEntriesResponse::Conflict),
@@ -125,19 +125,19 @@ pub(crate) fn vote_request_to_raft<R: Runtime>(request: VoteRequest) -> RaftVote
     }
 }
 
-pub(crate) fn vote_answer_from_raft<R: Runtime>(response: &VoteResponse<Types<R>>) -> VoteAnswer {
-    VoteAnswer {
+pub(crate) fn vote_reply_from_raft<R: Runtime>(response: &VoteResponse<Types<R>>) -> VoteReply {
+    VoteReply {
         vote: vote_from_raft(&response.vote),
         granted: response.vote_granted,
         last: response.last_log_id.as_ref().map(log_id_from_raft),
     }
 }
 
-pub(crate) fn vote_answer_to_raft<R: Runtime>(answer: VoteAnswer) -> VoteResponse<Types<R>> {
+pub(crate) fn vote_reply_to_raft<R: Runtime>(reply: VoteReply) -> VoteResponse<Types<R>> {
     VoteResponse {
-        vote: vote_to_raft(answer.vote),
-        vote_granted: answer.granted,
-        last_log_id: answer.last.map(log_id_to_raft),
+        vote: vote_to_raft(reply.vote),
+        vote_granted: reply.granted,
+        last_log_id: reply.last.map(log_id_to_raft),
     }
 }
 
@@ -153,9 +153,7 @@ pub(crate) fn transfer_to_raft<R: Runtime>(request: TransferRequest) -> Transfer
     TransferLeaderRequest::new(vote_to_raft(request.from), request.to, request.last.map(log_id_to_raft))
 }
 
-pub(crate) fn transferred_from_raft<R: Runtime>(
-    response: &Result<(), TransferLeaderError<Types<R>>>,
-) -> TransferAnswer {
+pub(crate) fn transferred_from_raft<R: Runtime>(response: &Result<(), TransferLeaderError<Types<R>>>) -> TransferReply {
     let outcome = match response {
         Ok(()) => TransferOutcome::Accepted(true),
         Err(TransferLeaderError::VoteChanged { actual, expected: _ }) => {
@@ -165,14 +163,14 @@ pub(crate) fn transferred_from_raft<R: Runtime>(
             TransferOutcome::MissingLog(MissingLog { actual: actual.as_ref().map(log_id_from_raft) })
         }
     };
-    TransferAnswer { outcome: Some(outcome) }
+    TransferReply { outcome: Some(outcome) }
 }
 
 pub(crate) fn transferred_to_raft<R: Runtime>(
-    answer: TransferAnswer,
+    reply: TransferReply,
     request: &TransferLeaderRequest<Types<R>>,
 ) -> io::Result<Result<(), TransferLeaderError<Types<R>>>> {
-    match answer.outcome {
+    match reply.outcome {
         Some(TransferOutcome::Accepted(_)) => Ok(Ok(())),
         Some(TransferOutcome::OtherVote(OtherVote { actual })) => {
             Ok(Err(TransferLeaderError::VoteChanged { expected: *request.from_leader(), actual: vote_to_raft(actual) }))

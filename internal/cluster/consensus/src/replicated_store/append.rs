@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::Inner;
 use super::batching::{Arrival, Written};
-use crate::log::{Demand, LogStorage, RECORD_OVERHEAD, Room};
+use crate::log::{LogStorage, RECORD_OVERHEAD, ReserveOutcome, WriteKind};
 use crate::raft::{Proposal, Reply};
 use crate::runtime::Runtime;
 
@@ -21,7 +21,7 @@ pub(super) async fn append<R: Runtime>(
     deadline: Instant,
     arrival: Arrival,
 ) -> Written {
-    let _room = reserve(inner, command, deadline).await?;
+    let _reservation = reserve(inner, command, deadline).await?;
     let applied_ms = inner.machine.hub.view().now_ms();
     let voters = inner.raft.voter_ids().map(NodeId).filter(|voter| *voter != inner.node_id);
     let time_ms = inner.time.stamp(term, applied_ms, &inner.network.clocks.now(voters));
@@ -37,7 +37,7 @@ pub(super) async fn append<R: Runtime>(
 pub(super) fn outcome(command: &Command, (index, reply): (u64, Reply)) -> Result<Commit, ProposeError> {
     match reply {
         Reply::Commit(commit) => Ok(commit),
-        Reply::Refused(failed) => Err(command.refused(failed, index)),
+        Reply::CheckFailed(failed) => Err(command.check_failed(failed, index)),
         Reply::RequestTooOld => Err(ProposeError::RequestTooOld),
         // A command was proposed, so a reply for an entry without a command cannot be trusted.
         Reply::Nothing => Err(ProposeError::OutcomeUnknown),
@@ -52,7 +52,7 @@ pub(super) struct Reservation {
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        self.log.give_back(self.bytes);
+        self.log.release(self.bytes);
     }
 }
 
@@ -63,31 +63,32 @@ async fn reserve<R: Runtime>(
     deadline: Instant,
 ) -> Result<Reservation, ProposeError> {
     let bytes = command.encoded_len() as u64 + RECORD_OVERHEAD;
-    let demand = if command.writes() > 0 && command.only_deletes() { Demand::DeletesOnly } else { Demand::Ordinary };
-    reserve_bytes(inner, bytes, demand, deadline).await
+    let kind =
+        if command.writes() > 0 && command.only_deletes() { WriteKind::DeletesOnly } else { WriteKind::Ordinary };
+    reserve_bytes(inner, bytes, kind, deadline).await
 }
 
 /// Reserves log space.
 pub(super) async fn reserve_bytes<R: Runtime>(
     inner: &Inner<R>,
     bytes: u64,
-    demand: Demand,
+    kind: WriteKind,
     deadline: Instant,
 ) -> Result<Reservation, ProposeError> {
-    match inner.log.reserve(bytes, demand) {
-        Room::Granted => {}
-        Room::Full => return Err(ProposeError::DiskFull),
+    match inner.log.reserve(bytes, kind) {
+        ReserveOutcome::Granted => {}
+        ReserveOutcome::Full => return Err(ProposeError::DiskFull),
         // Boxed because this case is rare, and would otherwise enlarge every proposal's future.
-        Room::Wait => Box::pin(wait_for_room(inner, bytes, demand, deadline)).await?,
+        ReserveOutcome::Wait => Box::pin(wait_for_space(inner, bytes, kind, deadline)).await?,
     }
     Ok(Reservation { log: inner.log.clone(), bytes })
 }
 
 /// Waits until the space is granted, which takes milliseconds unless the disk is full.
-async fn wait_for_room<R: Runtime>(
+async fn wait_for_space<R: Runtime>(
     inner: &Inner<R>,
     bytes: u64,
-    demand: Demand,
+    kind: WriteKind,
     deadline: Instant,
 ) -> Result<(), ProposeError> {
     let changed = inner.log.space_changed();
@@ -95,10 +96,10 @@ async fn wait_for_room<R: Runtime>(
         let mut notified = std::pin::pin!(changed.notified());
         // Enable the notification before the request, so that no change between the request and the wait is missed.
         notified.as_mut().enable();
-        match inner.log.reserve(bytes, demand) {
-            Room::Granted => return Ok(()),
-            Room::Full => return Err(ProposeError::DiskFull),
-            Room::Wait => {}
+        match inner.log.reserve(bytes, kind) {
+            ReserveOutcome::Granted => return Ok(()),
+            ReserveOutcome::Full => return Err(ProposeError::DiskFull),
+            ReserveOutcome::Wait => {}
         }
         if inner.has_failed() {
             return Err(ProposeError::Stopped);
@@ -107,6 +108,6 @@ async fn wait_for_room<R: Runtime>(
             return Err(ProposeError::DiskFull);
         }
         // Space that other writes release triggers no notification, so also retry after a delay.
-        let _paused = tokio::time::timeout_at(deadline.min(Instant::now() + inner.timing.retry), notified).await;
+        let _waited = tokio::time::timeout_at(deadline.min(Instant::now() + inner.timing.retry), notified).await;
     }
 }

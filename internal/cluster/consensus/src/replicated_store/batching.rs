@@ -21,7 +21,7 @@ use crate::runtime::Runtime;
 /// The maximum number of proposals in a batch, and in the queue.
 const MAX_PROPOSALS: usize = 1024;
 /// The maximum number of times to yield to other tasks before a batch is sent, as long as the batch grows each time.
-const MOST_YIELDS: usize = 8;
+const MAX_YIELDS: usize = 8;
 
 /// The outcome of a proposal: its log index and the state machine's reply.
 pub(super) type Written = Result<(u64, Reply), ProposeError>;
@@ -37,14 +37,14 @@ pub(super) enum Arrival {
 
 struct Queued {
     proposal: Proposal,
-    answer: oneshot::Sender<Written>,
+    responder: oneshot::Sender<Written>,
 }
 
 /// Accepts proposals and submits them to Raft.
 pub(super) struct Batcher {
     queue: mpsc::Sender<Queued>,
     /// A single permit, held while a batch is in flight.
-    turn: Semaphore,
+    in_flight: Semaphore,
 }
 
 /// The receiving end of the queue, for [`run`].
@@ -53,28 +53,28 @@ pub(super) struct Queue(mpsc::Receiver<Queued>);
 impl Batcher {
     pub(super) fn new() -> (Batcher, Queue) {
         let (queue, receiver) = mpsc::channel(MAX_PROPOSALS);
-        (Batcher { queue, turn: Semaphore::new(1) }, Queue(receiver))
+        (Batcher { queue, in_flight: Semaphore::new(1) }, Queue(receiver))
     }
 
     /// Submits a proposal to Raft, and waits for its outcome.
     pub(super) async fn write<R: Runtime>(&self, inner: &Inner<R>, proposal: Proposal, arrival: Arrival) -> Written {
         if arrival == Arrival::Single
-            && let Ok(_turn) = self.turn.try_acquire()
+            && let Ok(_permit) = self.in_flight.try_acquire()
         {
             // Boxed because it would otherwise enlarge the futures of all waiting proposals.
             return match Box::pin(inner.raft.client_write(proposal)).await {
                 Ok(response) => Ok((response.log_id.index, response.data)),
-                Err(error) => Err(error.into_api_error().as_ref().map_or(ProposeError::OutcomeUnknown, refusal)),
+                Err(error) => Err(error.into_api_error().as_ref().map_or(ProposeError::OutcomeUnknown, propose_error)),
             };
         }
-        let (answer, outcome) = oneshot::channel();
-        self.queue.send(Queued { proposal, answer }).await.map_err(|_| ProposeError::Stopped)?;
+        let (responder, outcome) = oneshot::channel();
+        self.queue.send(Queued { proposal, responder }).await.map_err(|_| ProposeError::Stopped)?;
         // No reply means that the loop has exited. It may already have submitted the proposal to Raft.
         outcome.await.unwrap_or(Err(ProposeError::OutcomeUnknown))
     }
 }
 
-fn refusal<R: Runtime>(error: &ClientWriteError<Types<R>>) -> ProposeError {
+fn propose_error<R: Runtime>(error: &ClientWriteError<Types<R>>) -> ProposeError {
     match error {
         // Rejected before it was appended.
         ClientWriteError::ForwardToLeader(_) => ProposeError::NoLeader,
@@ -91,7 +91,7 @@ pub(super) async fn run<R: Runtime>(inner: Arc<Inner<R>>, mut queue: Queue) {
     let mut batch = Vec::with_capacity(MAX_PROPOSALS);
     let send_all = async {
         while let Some(first) = queue.0.recv().await {
-            let Ok(_turn) = inner.batcher.turn.acquire().await else { return };
+            let Ok(_permit) = inner.batcher.in_flight.acquire().await else { return };
             batch.push(first);
             gather(&mut queue, &mut batch).await;
             while !batch.is_empty() {
@@ -109,7 +109,7 @@ pub(super) async fn run<R: Runtime>(inner: Arc<Inner<R>>, mut queue: Queue) {
 
 /// Takes the queued proposals, and those that other tasks add as soon as they can run.
 async fn gather(queue: &mut Queue, batch: &mut Vec<Queued>) {
-    for _ in 0..MOST_YIELDS {
+    for _ in 0..MAX_YIELDS {
         tokio::task::yield_now().await;
         let before = batch.len();
         while batch.len() < MAX_PROPOSALS
@@ -124,26 +124,27 @@ async fn gather(queue: &mut Queue, batch: &mut Vec<Queued>) {
 }
 
 async fn send<R: Runtime>(inner: &Inner<R>, batch: &mut Vec<Queued>) {
-    let (proposals, answers): (Vec<_>, Vec<_>) = batch.drain(..).map(|queued| (queued.proposal, queued.answer)).unzip();
+    let (proposals, responders): (Vec<_>, Vec<_>) =
+        batch.drain(..).map(|queued| (queued.proposal, queued.responder)).unzip();
     let Ok(results) = inner.raft.client_write_many(proposals).await else { return };
     // An error means that Raft has stopped. It may already have written the proposal.
-    hand_out(results.map(|result| result.map_or(Err(ProposeError::OutcomeUnknown), written)), answers).await;
+    deliver_results(results.map(|result| result.map_or(Err(ProposeError::OutcomeUnknown), written)), responders).await;
 }
 
 /// Delivers the results to the proposers. If Raft stops, the results end early and the remaining senders are dropped,
 /// which their proposers treat as an unknown outcome.
-async fn hand_out(mut results: impl Stream<Item = Written> + Unpin, answers: Vec<oneshot::Sender<Written>>) {
-    for answer in answers {
+async fn deliver_results(mut results: impl Stream<Item = Written> + Unpin, responders: Vec<oneshot::Sender<Written>>) {
+    for responder in responders {
         let Some(written) = results.next().await else { return };
         // Fails only if the proposer has timed out.
-        let _ = answer.send(written);
+        let _ = responder.send(written);
     }
 }
 
 fn written<R: Runtime>(result: WriteResult<Types<R>>) -> Written {
     match result {
         Ok(response) => Ok((response.log_id.index, response.response)),
-        Err(error) => Err(refusal(&error)),
+        Err(error) => Err(propose_error(&error)),
     }
 }
 
@@ -152,13 +153,13 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn results_that_end_before_their_batch_are_not_asked_for_again() {
+    async fn a_result_stream_that_ends_early_is_not_polled_again() {
         // Like Raft's own stream, this one panics if it is polled after it has ended.
         let results = futures_util::stream::unfold(true, |is_first| async move {
             is_first.then_some((Err(ProposeError::OutcomeUnknown), false))
         });
-        let (answers, mut outcomes): (Vec<_>, Vec<_>) = (0..3).map(|_| oneshot::channel()).unzip();
-        hand_out(Box::pin(results), answers).await;
+        let (responders, mut outcomes): (Vec<_>, Vec<_>) = (0..3).map(|_| oneshot::channel()).unzip();
+        deliver_results(Box::pin(results), responders).await;
         assert_eq!(Vec::from_iter(outcomes.iter_mut().map(|outcome| outcome.try_recv().is_ok())), [true, false, false]);
     }
 }

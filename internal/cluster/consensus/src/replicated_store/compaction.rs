@@ -11,7 +11,7 @@ use crate::data_dir::is_disk_full;
 use crate::runtime::{Runtime, blocking};
 
 /// The delay between snapshot attempts while the disk is full.
-const RETRY: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// Writes a snapshot whenever the log has grown enough, until the store stops. Any error other than a full disk is
 /// fatal.
@@ -29,7 +29,7 @@ pub(super) async fn run<R: Runtime>(inner: Arc<Inner<R>>) {
                 tracing::warn!(%error, "not enough disk space for a Raft snapshot; the log keeps growing until a retry succeeds");
                 tokio::select! {
                     biased;
-                    () = tokio::time::sleep(RETRY) => inner.machine.grown.notify_one(),
+                    () = tokio::time::sleep(RETRY_DELAY) => inner.machine.grown.notify_one(),
                     _ = stopping.wait_for(|stopping| *stopping) => return,
                 }
             }
@@ -58,7 +58,7 @@ pub(super) async fn compact<R: Runtime>(inner: &Arc<Inner<R>>) -> io::Result<()>
         }
         metrics.borrow_watched().running_state.as_ref().map_err(|fatal| io::Error::other(fatal.to_string()))?;
     }
-    match purge_limit(previous, last.index, inner.limits.kept_entries) {
+    match purge_limit(previous, last.index, inner.limits.retained_entries) {
         Some(upto) => inner.raft.trigger().purge_log(upto).await.map_err(io::Error::other),
         None => Ok(()),
     }

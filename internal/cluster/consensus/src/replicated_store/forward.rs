@@ -14,8 +14,8 @@ use super::{Inner, read};
 use crate::raft::Reply;
 use crate::runtime::Runtime;
 use crate::transport::{
-    Committed, FailedPosition, ProposalAnswer, ProposalOutcome, ProposalRequest, ProposalsAnswer, ProposalsRequest,
-    RaftTarget, Refusal, RefusalCode, TransportError,
+    Committed, FailedCheck, ProposalOutcome, ProposalReply, ProposalRequest, ProposalsReply, ProposalsRequest,
+    RaftTarget, Rejection, RejectionCode, TransportError,
 };
 
 /// The maximum number of times a proposal is forwarded: once to the leader, and once from a leader that was just
@@ -38,11 +38,11 @@ pub(super) async fn forward<R: Runtime>(
     deadline: Instant,
 ) -> Result<Commit, ProposeError> {
     // A leader plans from its own view. Once it has lost leadership, its plan must not be applied.
-    if command.is_leader_only() || inner.is_alone() {
+    if command.is_leader_only() || inner.is_sole_voter() {
         return Err(ProposeError::NoLeader);
     }
     let stamp = Stamp { incarnation: inner.incarnation, time_ms: 0 };
-    let patience = deadline.min(Instant::now() + inner.timing.wait_for_leader());
+    let retry_deadline = deadline.min(Instant::now() + inner.timing.leader_wait_timeout());
     loop {
         if inner.has_failed() {
             return Err(ProposeError::Stopped);
@@ -58,25 +58,29 @@ pub(super) async fn forward<R: Runtime>(
                     let proposal = ProposalRequest { entry: command.encode_entry(stamp), hops: 1 };
                     send(inner, &leader, proposal, deadline).await
                 }
-                None => Err(AttemptError::NotWritten(inner.without_leader())),
+                None => Err(AttemptError::NotWritten(inner.no_leader_error())),
             },
         };
         let error = match attempt {
             Ok((index, reply)) => {
                 let commit = outcome(&command, (index, reply))?;
-                return applied(inner, commit, deadline).await;
+                return wait_until_applied(inner, commit, deadline).await;
             }
             Err(AttemptError::Final(error)) => return Err(error),
             Err(AttemptError::NotWritten(error)) => error,
         };
-        if !change.wait(patience, inner.timing.retry).await {
+        if !change.wait(retry_deadline, inner.timing.retry).await {
             return Err(error);
         }
     }
 }
 
 /// Waits until this node's view contains a commit.
-async fn applied<R: Runtime>(inner: &Inner<R>, commit: Commit, deadline: Instant) -> Result<Commit, ProposeError> {
+async fn wait_until_applied<R: Runtime>(
+    inner: &Inner<R>,
+    commit: Commit,
+    deadline: Instant,
+) -> Result<Commit, ProposeError> {
     match tokio::time::timeout_at(deadline, inner.machine.hub.reached(commit.index)).await {
         Ok(Ok(_view)) => Ok(commit),
         Ok(Err(_stopped)) => Err(ProposeError::Stopped),
@@ -92,48 +96,48 @@ async fn send<R: Runtime>(
     proposal: ProposalRequest,
     deadline: Instant,
 ) -> Result<(u64, Reply), AttemptError> {
-    let answer = tokio::time::timeout_at(deadline, inner.forwarder.send(leader, proposal)).await;
-    match answer.unwrap_or(Err(TransportError::TimedOut)) {
-        Ok(answer) => answered(answer),
+    let response = tokio::time::timeout_at(deadline, inner.forwarder.send(leader, proposal)).await;
+    match response.unwrap_or(Err(TransportError::TimedOut)) {
+        Ok(response) => from_reply(response),
         Err(TransportError::TimedOut) => Err(AttemptError::Final(ProposeError::OutcomeUnknown)),
         // The known leader is unreachable. This node may be partitioned from the quorum, or an election is due.
         Err(TransportError::Unreachable { .. }) => Err(AttemptError::NotWritten(ProposeError::QuorumLost)),
-        Err(TransportError::Refused(refusal)) => Err(refused(&refusal)),
+        Err(TransportError::Rejected(rejection)) => Err(from_rejection(&rejection)),
     }
 }
 
-fn refused(refusal: &Refusal) -> AttemptError {
-    match refusal.code() {
-        RefusalCode::DiskFull => AttemptError::Final(ProposeError::DiskFull),
-        RefusalCode::QuorumLost => AttemptError::NotWritten(ProposeError::QuorumLost),
-        RefusalCode::PermissionDenied => {
-            AttemptError::Final(ProposeError::NotPermitted { reason: refusal.message.clone() })
+fn from_rejection(rejection: &Rejection) -> AttemptError {
+    match rejection.code() {
+        RejectionCode::DiskFull => AttemptError::Final(ProposeError::DiskFull),
+        RejectionCode::QuorumLost => AttemptError::NotWritten(ProposeError::QuorumLost),
+        RejectionCode::PermissionDenied => {
+            AttemptError::Final(ProposeError::NotPermitted { reason: rejection.message.clone() })
         }
-        RefusalCode::NodeRemoved => AttemptError::Final(ProposeError::NodeRemoved),
-        RefusalCode::NotLeader | RefusalCode::Stopped | RefusalCode::KeptOut => {
+        RejectionCode::NodeRemoved => AttemptError::Final(ProposeError::NodeRemoved),
+        RejectionCode::NotLeader | RejectionCode::Stopped | RejectionCode::KeptOut => {
             AttemptError::NotWritten(ProposeError::NoLeader)
         }
-        RefusalCode::Unknown
-        | RefusalCode::OtherIncarnation
-        | RefusalCode::OtherNode
-        | RefusalCode::OtherSender
-        | RefusalCode::Malformed
-        | RefusalCode::NewerFormat
-        | RefusalCode::SnapshotDamaged
-        | RefusalCode::Storage => {
-            tracing::warn!(code = ?refusal.code(), reason = refusal.message, "the leader rejected a proposal");
+        RejectionCode::Unknown
+        | RejectionCode::OtherIncarnation
+        | RejectionCode::OtherNode
+        | RejectionCode::OtherSender
+        | RejectionCode::Malformed
+        | RejectionCode::NewerFormat
+        | RejectionCode::SnapshotDamaged
+        | RejectionCode::Storage => {
+            tracing::warn!(code = ?rejection.code(), reason = rejection.message, "the leader rejected a proposal");
             AttemptError::NotWritten(ProposeError::NoLeader)
         }
     }
 }
 
-fn answered(answer: ProposalAnswer) -> Result<(u64, Reply), AttemptError> {
-    match answer.outcome {
+fn from_reply(response: ProposalReply) -> Result<(u64, Reply), AttemptError> {
+    match response.outcome {
         Some(ProposalOutcome::Committed(Committed { index, time_ms, reply, repeated })) => {
             Ok((index, Reply::Commit(Commit { index, time_ms, reply, repeated })))
         }
-        Some(ProposalOutcome::Refused(FailedPosition { position, index })) => {
-            Ok((index, Reply::Refused(usize::try_from(position).unwrap_or(usize::MAX))))
+        Some(ProposalOutcome::Refused(FailedCheck { position, index })) => {
+            Ok((index, Reply::CheckFailed(usize::try_from(position).unwrap_or(usize::MAX))))
         }
         Some(ProposalOutcome::RequestTooOld(_)) => Err(AttemptError::Final(ProposeError::RequestTooOld)),
         Some(ProposalOutcome::OutcomeUnknown(_)) | None => Err(AttemptError::Final(ProposeError::OutcomeUnknown)),
@@ -145,7 +149,7 @@ pub(super) async fn receive_all<R: Runtime>(
     inner: &Arc<Inner<R>>,
     from: NodeId,
     request: ProposalsRequest,
-) -> ProposalsAnswer {
+) -> ProposalsReply {
     let arrival = if request.proposals.len() > 1 { Arrival::Together } else { Arrival::Single };
     let received = request.proposals.into_iter().map(|proposal| receive(inner, from, proposal, arrival));
     futures_util::future::join_all(received).await.into_iter().collect()
@@ -158,17 +162,20 @@ pub(super) async fn receive<R: Runtime>(
     from: NodeId,
     request: ProposalRequest,
     arrival: Arrival,
-) -> Result<ProposalAnswer, Refusal> {
-    let deadline = Instant::now() + inner.limits.deadline;
+) -> Result<ProposalReply, Rejection> {
+    let deadline = Instant::now() + inner.limits.request_timeout;
     let entry = Entry::decode(request.entry.clone())
-        .map_err(|error| Refusal::new(RefusalCode::Malformed, format!("cannot decode the proposal: {error}")))?;
+        .map_err(|error| Rejection::new(RejectionCode::Malformed, format!("cannot decode the proposal: {error}")))?;
     let command = entry.command;
     if command.is_leader_only() {
-        return Err(Refusal::new(RefusalCode::Malformed, "a leader-only proposal cannot be forwarded to another node"));
+        return Err(Rejection::new(
+            RejectionCode::Malformed,
+            "a leader-only proposal cannot be forwarded to another node",
+        ));
     }
     let written = match inner.leadership() {
         Leadership::Leader { term } => {
-            judge(inner, from, &command, term, deadline).await?;
+            authorize(inner, from, &command, term, deadline).await?;
             append(inner, &command, term, deadline, arrival).await
         }
         Leadership::Follower { leader: _ } => match inner.other_leader() {
@@ -182,39 +189,39 @@ pub(super) async fn receive<R: Runtime>(
                 }
             }
             Some(_) => Err(ProposeError::NoLeader),
-            None => Err(inner.without_leader()),
+            None => Err(inner.no_leader_error()),
         },
     };
     let outcome = match written {
         Ok((_, Reply::Commit(Commit { index, time_ms, reply, repeated }))) => {
             ProposalOutcome::Committed(Committed { index, time_ms, reply, repeated })
         }
-        Ok((index, Reply::Refused(position))) => {
-            ProposalOutcome::Refused(FailedPosition { position: position as u64, index })
+        Ok((index, Reply::CheckFailed(position))) => {
+            ProposalOutcome::Refused(FailedCheck { position: position as u64, index })
         }
         Ok((_, Reply::RequestTooOld)) | Err(ProposeError::RequestTooOld) => ProposalOutcome::RequestTooOld(true),
         Ok((_, Reply::Nothing)) | Err(ProposeError::OutcomeUnknown) => ProposalOutcome::OutcomeUnknown(true),
-        Err(error) => return Err(inner.refusal(&error)),
+        Err(error) => return Err(inner.rejection(&error)),
     };
-    Ok(ProposalAnswer { outcome: Some(outcome) })
+    Ok(ProposalReply { outcome: Some(outcome) })
 }
 
 /// Authorizes another node's command against an up-to-date view.
-async fn judge<R: Runtime>(
+async fn authorize<R: Runtime>(
     inner: &Arc<Inner<R>>,
     from: NodeId,
     command: &Command,
     term: u64,
     deadline: Instant,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     let mut view = inner.machine.hub.view();
     if view.term() < term {
         // A new leader may not have applied everything that its predecessors acknowledged, such as a token revocation.
         let caught_up = tokio::time::timeout_at(deadline, Box::pin(read::linearizable(inner))).await;
-        view = caught_up.unwrap_or(Err(ProposeError::QuorumLost)).map_err(|error| inner.refusal(&error))?;
+        view = caught_up.unwrap_or(Err(ProposeError::QuorumLost)).map_err(|error| inner.rejection(&error))?;
     }
-    inner.forwarded_writes.judge(&view, from, command).map_err(|reason| {
+    inner.forwarded_writes.authorize(&view, from, command).map_err(|reason| {
         tracing::warn!(%from, reason, "rejected a forwarded change");
-        Refusal::new(RefusalCode::PermissionDenied, reason)
+        Rejection::new(RejectionCode::PermissionDenied, reason)
     })
 }

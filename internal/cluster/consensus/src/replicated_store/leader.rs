@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::Inner;
 use crate::raft::Types;
 use crate::runtime::Runtime;
-use crate::transport::{RaftTarget, Refusal, RefusalCode};
+use crate::transport::{RaftTarget, Rejection, RejectionCode};
 
 impl<R: Runtime> Inner<R> {
     pub(super) fn leadership(&self) -> Leadership {
@@ -65,12 +65,12 @@ impl<R: Runtime> Inner<R> {
 
     /// Returns whether a node other than `former` is the leader, or the store has stopped.
     pub(super) fn has_successor(&self, former: NodeId) -> bool {
-        let leads_here = matches!(self.leadership(), Leadership::Leader { .. });
-        leads_here || self.has_failed() || self.other_leader().is_some_and(|leader| leader.node_id != former)
+        let is_leader = matches!(self.leadership(), Leadership::Leader { .. });
+        is_leader || self.has_failed() || self.other_leader().is_some_and(|leader| leader.node_id != former)
     }
 
     /// Resolves when a node other than `former` is the leader, or the store stops. Never resolves after the deadline.
-    pub(super) async fn succession(&self, former: NodeId, deadline: Instant) {
+    pub(super) async fn until_replaced(&self, former: NodeId, deadline: Instant) {
         loop {
             let mut change = self.leader_change();
             if self.has_successor(former) {
@@ -83,7 +83,7 @@ impl<R: Runtime> Inner<R> {
     }
 
     /// Returns whether there is no other voter, and therefore no other possible leader.
-    pub(super) fn is_alone(&self) -> bool {
+    pub(super) fn is_sole_voter(&self) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let mut voters = metrics.membership_config.membership().voter_ids();
@@ -92,28 +92,31 @@ impl<R: Runtime> Inner<R> {
 
     /// Returns the error for when no other leader is known: either this node is a leader without a quorum, or there is
     /// no leader.
-    pub(super) fn without_leader(&self) -> ProposeError {
-        let leads = self.raft.metrics().borrow_watched().state.is_leader();
-        if leads { ProposeError::QuorumLost } else { ProposeError::NoLeader }
+    pub(super) fn no_leader_error(&self) -> ProposeError {
+        let is_leader = self.raft.metrics().borrow_watched().state.is_leader();
+        if is_leader { ProposeError::QuorumLost } else { ProposeError::NoLeader }
     }
 
     /// Returns the rejection to send to another node whose request failed with this error.
-    pub(super) fn refusal(&self, error: &ProposeError) -> Refusal {
+    pub(super) fn rejection(&self, error: &ProposeError) -> Rejection {
         let code = match error {
-            ProposeError::NoLeader => RefusalCode::NotLeader,
-            ProposeError::QuorumLost => RefusalCode::QuorumLost,
-            ProposeError::DiskFull => RefusalCode::DiskFull,
-            ProposeError::Stopped => RefusalCode::Stopped,
-            ProposeError::NotPermitted { .. } => RefusalCode::PermissionDenied,
-            ProposeError::NodeRemoved => RefusalCode::NodeRemoved,
-            ProposeError::Refused { .. }
+            ProposeError::NoLeader => RejectionCode::NotLeader,
+            ProposeError::QuorumLost => RejectionCode::QuorumLost,
+            ProposeError::DiskFull => RejectionCode::DiskFull,
+            ProposeError::Stopped => RejectionCode::Stopped,
+            ProposeError::NotPermitted { .. } => RejectionCode::PermissionDenied,
+            ProposeError::NodeRemoved => RejectionCode::NodeRemoved,
+            ProposeError::CheckFailed { .. }
             | ProposeError::RequestTooOld
             | ProposeError::TooLarge { .. }
             | ProposeError::QuotaExceeded { .. }
             | ProposeError::Unencodable { .. }
-            | ProposeError::OutcomeUnknown => RefusalCode::Malformed,
+            | ProposeError::OutcomeUnknown => RejectionCode::Malformed,
         };
-        Refusal { leader: self.other_leader().map(|leader| leader.node_id.0), ..Refusal::new(code, error.to_string()) }
+        Rejection {
+            leader: self.other_leader().map(|leader| leader.node_id.0),
+            ..Rejection::new(code, error.to_string())
+        }
     }
 
     /// Starts watching for a leadership or membership change.
@@ -131,13 +134,13 @@ pub(super) struct LeaderChange<R: Runtime> {
 }
 
 impl<R: Runtime> LeaderChange<R> {
-    /// Waits for a change, but at most for `pause`. Returns false if the deadline has passed or the store is stopping.
+    /// Waits for a change, but at most for `max_wait`. Returns false if the deadline has passed or the store is stopping.
     /// The calling loop must then exit, because this function no longer waits.
-    pub(super) async fn wait(&mut self, deadline: Instant, pause: Duration) -> bool {
-        let next = deadline.min(Instant::now() + pause);
+    pub(super) async fn wait(&mut self, deadline: Instant, max_wait: Duration) -> bool {
+        let next = deadline.min(Instant::now() + max_wait);
         tokio::select! {
             biased;
-            goes_on = self.next() => goes_on && Instant::now() < deadline,
+            is_running = self.next() => is_running && Instant::now() < deadline,
             () = tokio::time::sleep_until(next) => Instant::now() < deadline,
         }
     }

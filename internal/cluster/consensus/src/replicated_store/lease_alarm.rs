@@ -19,7 +19,7 @@ struct Lease {
 
 impl LeaseAlarm {
     /// Resolves at `end`, or when this leader's last renewal expires.
-    pub(super) async fn ended(&self, leader: NodeId, end: Instant) {
+    pub(super) async fn expired(&self, leader: NodeId, end: Instant) {
         *self.lock() = Some(Lease { leader, end: Box::pin(sleep_until(end)) });
         poll_fn(|context| self.lock().as_mut().map_or(Poll::Ready(()), |lease| lease.end.as_mut().poll(context))).await;
     }
@@ -55,7 +55,7 @@ mod tests {
                 alarm.renew(NodeId(node), at(ms + 600));
             }
         };
-        tokio::join!(alarm.ended(NodeId(1), at(600)), requests);
+        tokio::join!(alarm.expired(NodeId(1), at(600)), requests);
         assert_eq!(Instant::now(), at(1100));
     }
 }

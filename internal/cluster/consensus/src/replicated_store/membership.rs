@@ -109,7 +109,7 @@ impl<R: Runtime> ReplicatedStore<R> {
     /// See [`MembershipError`]. Returns [`MembershipError::OutcomeUnknown`] if this node is still the leader after
     /// twice the maximum election timeout.
     pub async fn transfer_leadership(&self, to: NodeId) -> Result<(), MembershipError> {
-        self.inner.leading()?;
+        self.inner.ensure_leader()?;
         match self.inner.members().get(&to) {
             Some(true) => self.inner.transfer(to).await,
             Some(false) => Err(MembershipError::NotAVoter { node: to }),
@@ -128,7 +128,7 @@ impl<R: Runtime> Inner<R> {
         membership.nodes().map(|(node, _)| (NodeId(*node), voters.contains(node))).collect()
     }
 
-    fn leading(&self) -> Result<(), MembershipError> {
+    fn ensure_leader(&self) -> Result<(), MembershipError> {
         match self.leadership() {
             Leadership::Leader { term: _ } => Ok(()),
             Leadership::Follower { leader } => Err(MembershipError::NotLeader { leader }),
@@ -136,13 +136,13 @@ impl<R: Runtime> Inner<R> {
     }
 
     async fn change(self: &Arc<Self>, change: ChangeMembers<u64, RaftNode>) -> Result<u64, MembershipError> {
-        self.leading()?;
+        self.ensure_leader()?;
         // A leader that has removed itself from the group steps down only a moment later. Until then, openraft accepts
         // another change from it, and then fails its own assertion that only a leader appends one.
         if !self.members().contains_key(&self.node_id) {
             return Err(MembershipError::NotLeader { leader: None });
         }
-        let deadline = Instant::now() + self.limits.deadline;
+        let deadline = Instant::now() + self.limits.request_timeout;
         let written = tokio::time::timeout_at(deadline, self.raft.change_membership(change, true));
         outcome::<R>(written.await.map_err(|_elapsed| MembershipError::OutcomeUnknown)?)
     }
@@ -162,8 +162,8 @@ impl<R: Runtime> Inner<R> {
     }
 
     /// Transfers leadership to the voter with the most log entries, among those that have responded within the lease.
-    pub(super) async fn hand_over(&self) {
-        if self.has_failed() || self.leading().is_err() {
+    pub(super) async fn step_down(&self) {
+        if self.has_failed() || self.ensure_leader().is_err() {
             return;
         }
         let Some(to) = self.successor() else { return };
@@ -178,10 +178,10 @@ impl<R: Runtime> Inner<R> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let replication = metrics.replication.as_ref()?;
-        let answers = metrics.heartbeat.as_ref()?;
+        let heartbeats = metrics.heartbeat.as_ref()?;
         let other_voters = metrics.membership_config.membership().voter_ids().filter(|voter| *voter != self.node_id.0);
         let alive = other_voters.filter(|voter| {
-            let last = answers.get(voter).and_then(Option::as_ref);
+            let last = heartbeats.get(voter).and_then(Option::as_ref);
             last.is_some_and(|last| openraft::Instant::elapsed(&**last) < self.timing.election_max)
         });
         alive

@@ -11,17 +11,17 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::lease_alarm::LeaseAlarm;
-use super::majority::MajorityContact;
-use super::marking::Marking;
 use super::predecessor::LastLeader;
+use super::quorum_contact::QuorumContact;
+use super::self_check_loop::SelfCheckLoop;
 use super::{Inner, OpenError, RaftHandle, ReplicatedStore, TooOld, batching, compaction, forward, timer};
-use crate::fullness::Fullness;
 use crate::log::{FileLog, FileLogOptions, LogStorage};
-use crate::marks::{Gate, MarkFile, StoredMark};
 use crate::options::{Limits, Options, Timing};
 use crate::owner::{Incarnation, open_owner};
-use crate::raft::{LogAdapter, Machine, MachineShared, PeerNetwork, SnapshotAfter};
+use crate::quota_monitor::QuotaMonitor;
+use crate::raft::{LogAdapter, Machine, MachineShared, PeerNetwork, SnapshotThreshold};
 use crate::runtime::Runtime;
+use crate::self_check::{Gate, SequenceFile, StoredSequence};
 use crate::snapshot::{SnapshotStorage, SnapshotStore, StoredSnapshot};
 use crate::time::ClusterTime;
 
@@ -38,8 +38,8 @@ struct Loaded {
 }
 
 pub(super) async fn open<R: Runtime>(options: Options) -> Result<ReplicatedStore<R>, OpenError> {
-    let load = |options: &Options| Ok::<_, OpenError>((load(options)?, load_mark(options)?));
-    let (loaded, (mark_file, mark)) = match (&options.log, &options.snapshots) {
+    let load = |options: &Options| Ok::<_, OpenError>((load(options)?, load_sequence_file(options)?));
+    let (loaded, (sequence_file, sequence)) = match (&options.log, &options.snapshots) {
         (Some(log), Some(snapshots)) if !log.blocks() && !snapshots.blocks() => load(&options)?,
         (Some(_) | None, Some(_) | None) => {
             let options = options.clone();
@@ -49,12 +49,14 @@ pub(super) async fn open<R: Runtime>(options: Options) -> Result<ReplicatedStore
     };
     TooOld::check(&loaded.machine.view(), options.feature_level)?;
     let hub = Hub::new(loaded.machine.view(), options.limits.hub);
-    let policy =
-        SnapshotAfter { entries: options.limits.snapshot_after_entries, bytes: options.limits.snapshot_after_bytes };
-    let fullness = Fullness::new(options.limits.store_quota_bytes);
-    let shared = MachineShared::new(hub, loaded.snapshots, policy, options.feature_level, fullness);
+    let policy = SnapshotThreshold {
+        entries: options.limits.snapshot_after_entries,
+        bytes: options.limits.snapshot_after_bytes,
+    };
+    let quota_monitor = QuotaMonitor::new(options.limits.store_quota_bytes);
+    let shared = MachineShared::new(hub, loaded.snapshots, policy, options.feature_level, quota_monitor);
     let viewed = shared.clone();
-    let gate = Gate::new(&options.address, &mark, move || viewed.hub.view());
+    let gate = Gate::new(&options.address, &sequence, move || viewed.hub.view());
     let network = PeerNetwork::new(
         options.transport.clone(),
         options.node_id,
@@ -62,7 +64,7 @@ pub(super) async fn open<R: Runtime>(options: Options) -> Result<ReplicatedStore
         4 * options.timing.election_max,
         gate.clone(),
     )
-    .reached_at(&options.address);
+    .with_address(&options.address);
     let machine = Machine::new(loaded.machine, loaded.snapshot, shared.clone());
     let starting = start(&options, &loaded.log, machine, network.clone());
     let raft = R::with_randomness(options.randomness.clone(), starting).await?;
@@ -87,22 +89,24 @@ pub(super) async fn open<R: Runtime>(options: Options) -> Result<ReplicatedStore
         lease_alarm: LeaseAlarm::default(),
         leader_missed: tokio::sync::Notify::new(),
         last_read: timer::LastRead::default(),
-        majority: MajorityContact::default(),
+        quorum_contact: QuorumContact::default(),
         forwarded_writes: options.forwarded_writes,
         limits: options.limits,
         timing: options.timing,
         observer: options.observer,
-        lead_gained: watch::Sender::default(),
+        leadership_gained: watch::Sender::default(),
         fatal: watch::Sender::new(None),
         stopping: watch::Sender::new(false),
         tasks: Mutex::new(JoinSet::new()),
     });
-    let marking = Marking::begin(ReplicatedStore { inner: inner.clone() }, mark_file, mark, options.randomness).await;
+    let self_check =
+        SelfCheckLoop::begin(ReplicatedStore { inner: inner.clone() }, sequence_file, sequence, options.randomness)
+            .await;
     let mut tasks = JoinSet::new();
     tasks.spawn(batching::run(inner.clone(), queue));
     tasks.spawn(forward::batch::run(inner.clone(), new_streams));
     tasks.spawn(compaction::run(inner.clone()));
-    tasks.spawn(marking.run());
+    tasks.spawn(self_check.run());
     tasks.spawn(timer::run(inner.clone()));
     tasks.spawn(watch_raft(inner.clone()));
     *inner.tasks.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = tasks;
@@ -134,10 +138,10 @@ fn load(options: &Options) -> Result<Loaded, OpenError> {
     finish_load(&directory, incarnation, log, snapshots)
 }
 
-fn load_mark(options: &Options) -> Result<(MarkFile, StoredMark), OpenError> {
-    let path = MarkFile::path_in(&options.data_dir);
-    let file = options.mark.clone().map_or_else(|| MarkFile::Disk(path.clone()), MarkFile::Memory);
-    let stored = file.read().map_err(|source| OpenError::Mark { path, source })?;
+fn load_sequence_file(options: &Options) -> Result<(SequenceFile, StoredSequence), OpenError> {
+    let path = SequenceFile::path_in(&options.data_dir);
+    let file = options.sequence_file.clone().map_or_else(|| SequenceFile::Disk(path.clone()), SequenceFile::Memory);
+    let stored = file.read().map_err(|source| OpenError::SequenceFile { path, source })?;
     Ok((file, stored))
 }
 
@@ -153,7 +157,7 @@ fn finish_load(
         Some((machine, snapshot)) => (machine, Some(snapshot)),
         None => (StateMachine::new(), None),
     };
-    let held = snapshot.as_ref().map(|snapshot| snapshot.meta.place().0);
+    let held = snapshot.as_ref().map(|snapshot| snapshot.meta.position().0);
     match purged {
         Some(purged) if held.is_none_or(|held| held < purged) => {
             Err(OpenError::SnapshotMissing { path: directory.join("snapshots"), snapshot: held.unwrap_or(0), purged })

@@ -60,13 +60,13 @@ mod tests {
         }
     }
 
-    fn options(folder: &tempfile::TempDir) -> Options {
-        Options { address: "n7:7001".to_owned(), ..Options::new(folder.path(), OWN) }
+    fn options(dir: &tempfile::TempDir) -> Options {
+        Options { address: "n7:7001".to_owned(), ..Options::new(dir.path(), OWN) }
     }
 
     /// Starts and stops a node that belongs to no cluster. Returns its store's incarnation ID.
-    async fn started(folder: &tempfile::TempDir) -> u64 {
-        let store = ReplicatedStore::open(options(folder)).await.unwrap();
+    async fn started(dir: &tempfile::TempDir) -> u64 {
+        let store = ReplicatedStore::open(options(dir)).await.unwrap();
         let incarnation = store.incarnation();
         store.halt().await;
         incarnation
@@ -74,49 +74,49 @@ mod tests {
 
     #[tokio::test]
     async fn a_node_that_joins_gets_an_empty_store_in_the_incarnation_of_the_cluster() {
-        let folder = tempfile::tempdir().unwrap();
-        assert_ne!(started(&folder).await, INCARNATION);
-        let store = ReplicatedStore::open_joined(options(&folder), &record(&["n1:7001"])).await.unwrap();
-        assert_eq!((store.incarnation(), store.phase()), (INCARNATION, Phase::Uninitialised));
+        let dir = tempfile::tempdir().unwrap();
+        assert_ne!(started(&dir).await, INCARNATION);
+        let store = ReplicatedStore::open_joined(options(&dir), &record(&["n1:7001"])).await.unwrap();
+        assert_eq!((store.incarnation(), store.phase()), (INCARNATION, Phase::Uninitialized));
         store.halt().await;
         drop(store);
         // The next start opens the same store.
-        let again = ReplicatedStore::open_joined(options(&folder), &record(&["n1:7001"])).await.unwrap();
+        let again = ReplicatedStore::open_joined(options(&dir), &record(&["n1:7001"])).await.unwrap();
         assert_eq!(again.incarnation(), INCARNATION);
         again.halt().await;
     }
 
     #[tokio::test]
     async fn a_cluster_of_another_incarnation_is_left_alone() {
-        let folder = tempfile::tempdir().unwrap();
-        let store = ReplicatedStore::open(options(&folder)).await.unwrap();
-        store.initialise(cluster_meta(), Transaction::new("local")).await.unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let store = ReplicatedStore::open(options(&dir)).await.unwrap();
+        store.initialize(cluster_meta(), Transaction::new("local")).await.unwrap();
         let (incarnation, index) = (store.incarnation(), store.view().index());
         store.halt().await;
         drop(store);
-        let refused = ReplicatedStore::open_joined(options(&folder), &record(&["n1:7001"])).await.err().unwrap();
-        assert!(matches!(refused, OpenError::OtherIncarnation { .. }), "{refused}");
+        let error = ReplicatedStore::open_joined(options(&dir), &record(&["n1:7001"])).await.err().unwrap();
+        assert!(matches!(error, OpenError::OtherIncarnation { .. }), "{error}");
         let founder = JoinRecord { incarnation, ..record(&[]) };
-        let store = ReplicatedStore::open_joined(options(&folder), &founder).await.unwrap();
+        let store = ReplicatedStore::open_joined(options(&dir), &founder).await.unwrap();
         let view = store.ready().await.unwrap();
         assert!(view.cluster().is_some() && view.index() >= index);
         store.halt().await;
     }
 
     #[tokio::test]
-    async fn the_founder_of_a_cluster_never_loses_its_store_to_a_record_of_another_incarnation() {
-        let folder = tempfile::tempdir().unwrap();
-        let incarnation = started(&folder).await;
-        let refused = ReplicatedStore::open_joined(options(&folder), &record(&[])).await.err().unwrap();
-        assert!(matches!(refused, OpenError::Owner(OwnerError::OtherIncarnation { .. })), "{refused}");
-        assert_eq!(started(&folder).await, incarnation);
+    async fn the_first_node_keeps_its_store_if_the_join_record_has_another_incarnation() {
+        let dir = tempfile::tempdir().unwrap();
+        let incarnation = started(&dir).await;
+        let error = ReplicatedStore::open_joined(options(&dir), &record(&[])).await.err().unwrap();
+        assert!(matches!(error, OpenError::Owner(OwnerError::OtherIncarnation { .. })), "{error}");
+        assert_eq!(started(&dir).await, incarnation);
     }
 
     #[tokio::test]
     async fn a_cluster_of_a_higher_feature_level_is_not_served() {
-        let folder = tempfile::tempdir().unwrap();
-        let store = ReplicatedStore::open(options(&folder)).await.unwrap();
-        store.initialise(cluster_meta(), Transaction::new("local")).await.unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let store = ReplicatedStore::open(options(&dir)).await.unwrap();
+        store.initialize(cluster_meta(), Transaction::new("local")).await.unwrap();
         let meta = store.view().cluster().unwrap().clone();
         let fatal = store.fatal();
         let mut raise = Transaction::new("system");
@@ -126,7 +126,7 @@ mod tests {
         let failure = tokio::time::timeout(std::time::Duration::from_secs(20), fatal).await.unwrap();
         assert!(failure.reason.contains("install a newer jacod"), "{}", failure.reason);
         // A node that supports the level opens the same store.
-        let newer = Options { feature_level: store.feature_level() + 1, ..options(&folder) };
+        let newer = Options { feature_level: store.feature_level() + 1, ..options(&dir) };
         store.halt().await;
         drop(store);
         let store = ReplicatedStore::open(newer).await.unwrap();
@@ -134,7 +134,7 @@ mod tests {
         store.compact().await.unwrap();
         store.halt().await;
         drop(store);
-        let refused = ReplicatedStore::open(options(&folder)).await.err().unwrap();
-        assert!(matches!(refused, OpenError::TooOld(_)), "{refused}");
+        let error = ReplicatedStore::open(options(&dir)).await.err().unwrap();
+        assert!(matches!(error, OpenError::TooOld(_)), "{error}");
     }
 }

@@ -15,12 +15,12 @@ use crate::runtime::Runtime;
 pub trait Predecessor: Send + Sync + 'static {
     /// Returns the previous leader, and the time since it last sent anything: a request as the leader, or a response to
     /// this node. Returns `None` if this node is not the leader, or has never followed another node.
-    fn silence(&self) -> Option<(NodeId, Duration)>;
+    fn since_contact(&self) -> Option<(NodeId, Duration)>;
 }
 
 /// Reports no previous leader.
 impl Predecessor for () {
-    fn silence(&self) -> Option<(NodeId, Duration)> {
+    fn since_contact(&self) -> Option<(NodeId, Duration)> {
         None
     }
 }
@@ -35,7 +35,7 @@ impl LastLeader {
     }
 
     /// Returns the time since this leader's last request, or `None` if the last leader was another node.
-    pub(super) fn silence(&self, leader: NodeId) -> Option<Duration> {
+    pub(super) fn since_contact(&self, leader: NodeId) -> Option<Duration> {
         let (last, requested_at) = self.last()?;
         (last == leader).then(|| requested_at.elapsed())
     }
@@ -46,22 +46,25 @@ impl LastLeader {
 }
 
 impl<R: Runtime> Inner<R> {
-    fn silence_of_predecessor(&self) -> Option<(NodeId, Duration)> {
+    fn since_predecessor_contact(&self) -> Option<(NodeId, Duration)> {
         let (predecessor, requested_at) = self.last_leader.last()?;
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         if !metrics.state.is_leader() {
             return None;
         }
-        let answers = metrics.heartbeat.as_ref();
-        let answered = answers.and_then(|answers| answers.get(&predecessor.0)).and_then(Option::as_ref);
-        let silence = requested_at.elapsed();
-        Some((predecessor, answered.map_or(silence, |answered| silence.min(answered.elapsed()))))
+        let heartbeats = metrics.heartbeat.as_ref();
+        let responded_at = heartbeats.and_then(|heartbeats| heartbeats.get(&predecessor.0)).and_then(Option::as_ref);
+        let since_contact = requested_at.elapsed();
+        Some((
+            predecessor,
+            responded_at.map_or(since_contact, |responded_at| since_contact.min(responded_at.elapsed())),
+        ))
     }
 }
 
 impl<R: Runtime> Predecessor for ReplicatedStore<R> {
-    fn silence(&self) -> Option<(NodeId, Duration)> {
-        self.inner.silence_of_predecessor()
+    fn since_contact(&self) -> Option<(NodeId, Duration)> {
+        self.inner.since_predecessor_contact()
     }
 }

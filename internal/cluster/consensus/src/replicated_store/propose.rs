@@ -15,8 +15,8 @@ pub(super) async fn propose<R: Runtime>(
     inner: &Arc<Inner<R>>,
     command: Result<Command, ProposeError>,
 ) -> Result<Commit, ProposeError> {
-    let begun = Instant::now();
-    let deadline = begun + inner.limits.deadline;
+    let started = Instant::now();
+    let deadline = started + inner.limits.request_timeout;
     let command = command?;
     if inner.has_failed() {
         return Err(ProposeError::Stopped);
@@ -31,6 +31,6 @@ pub(super) async fn propose<R: Runtime>(
         Err(ProposeError::NoLeader) => Box::pin(forward::forward(inner, command, deadline)).await?,
         Err(error) => return Err(error),
     };
-    inner.observer.committed(begun.elapsed());
+    inner.observer.committed(started.elapsed());
     Ok(commit)
 }

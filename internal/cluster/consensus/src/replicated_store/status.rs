@@ -62,7 +62,7 @@ pub struct MemberStatus {
     /// The number of entries that the node is missing. Set only on the leader.
     pub lag: Option<u64>,
     /// How long ago the node last responded. Set only on the leader.
-    pub heard: Option<Duration>,
+    pub since_response: Option<Duration>,
 }
 
 pub(super) fn status<R: Runtime>(inner: &Inner<R>) -> Status {
@@ -70,7 +70,7 @@ pub(super) fn status<R: Runtime>(inner: &Inner<R>) -> Status {
     // to write new metrics in between.
     let view = inner.machine.hub.view();
     let applied_index = view.index();
-    let store = inner.machine.fullness.usage(&view);
+    let store = inner.machine.quota_monitor.usage(&view);
     let snapshot_index = inner.machine.snapshot_index();
     let log = inner.log.usage();
     let metrics = inner.raft.metrics();
@@ -83,14 +83,15 @@ pub(super) fn status<R: Runtime>(inner: &Inner<R>) -> Status {
         .map(|(node, peer)| {
             let replicated = metrics.replication.as_ref().map(|replication| replication.get(node));
             let matched = replicated.flatten().and_then(|matched| matched.as_ref()).map(|id| id.index);
-            let last_answer = metrics.heartbeat.as_ref().and_then(|answers| answers.get(node)).and_then(Option::as_ref);
+            let last_response =
+                metrics.heartbeat.as_ref().and_then(|heartbeats| heartbeats.get(node)).and_then(Option::as_ref);
             MemberStatus {
                 node_id: NodeId(*node),
                 address: peer.address.clone(),
                 voter: voting.contains(node),
                 matched,
                 lag: replicated.map(|_| last_index.saturating_sub(matched.unwrap_or(0))),
-                heard: last_answer.map(|at| at.elapsed()),
+                since_response: last_response.map(|at| at.elapsed()),
             }
         })
         .collect();

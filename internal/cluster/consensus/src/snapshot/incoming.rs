@@ -18,16 +18,16 @@ const SYNC_BYTES: u64 = 8 << 20;
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Received {
     /// This many bytes have arrived. They exclude the chunk if it was out of order.
-    Partly(u64),
+    Partial(u64),
     /// The complete snapshot is on disk, has the right checksum, and is readable by this node.
-    Whole(StoredSnapshot),
+    Complete(StoredSnapshot),
 }
 
 /// Why a chunk was not accepted.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ReceiveError {
     #[error("checksum mismatch in the received data")]
-    Damaged,
+    Corrupt,
     #[error("the snapshot arrived intact, but this node cannot read it: {}", with_causes(.0))]
     Unreadable(SnapshotOpenError),
     #[error("cannot receive the Raft snapshot")]
@@ -55,7 +55,7 @@ impl SnapshotStore {
         let end = chunk.offset.saturating_add(chunk.bytes.len() as u64);
         if chunk.offset == have && !chunk.bytes.is_empty() && end <= chunk.id.total {
             if chunk.crc != crc32fast::hash(&chunk.bytes) {
-                return Err(ReceiveError::Damaged);
+                return Err(ReceiveError::Corrupt);
             }
             self.storage.append(&name, &chunk.bytes)?;
             if have / SYNC_BYTES != end / SYNC_BYTES || end == chunk.id.total {
@@ -64,16 +64,16 @@ impl SnapshotStore {
             have = end;
         }
         if have < chunk.id.total {
-            return Ok(Received::Partly(have));
+            return Ok(Received::Partial(have));
         }
         if have > chunk.id.total || self.checksum(&name)? != chunk.id.crc {
             self.storage.remove(&name)?;
-            return Err(ReceiveError::Damaged);
+            return Err(ReceiveError::Corrupt);
         }
         // An unreadable snapshot stays on disk, so that it can be rejected again without another transfer.
         let (machine, snapshot) = self.read(&name).map_err(ReceiveError::Unreadable)?;
         *self.verified() = Some((machine, snapshot.clone()));
-        Ok(Received::Whole(snapshot))
+        Ok(Received::Complete(snapshot))
     }
 
     /// Syncs the chunks that have arrived. Removes them if that fails, because the kernel would present them as if they
@@ -88,7 +88,7 @@ impl SnapshotStore {
     }
 
     /// Cleans up after a received snapshot that Raft has installed.
-    pub(crate) fn forget(&self, snapshot: &StoredSnapshot) -> io::Result<()> {
+    pub(crate) fn clean_up(&self, snapshot: &StoredSnapshot) -> io::Result<()> {
         self.verified().take();
         let part = snapshot.name.ends_with(PART_EXTENSION);
         if part && self.storage.size(&snapshot.name)?.is_some() { self.storage.remove(&snapshot.name) } else { Ok(()) }
@@ -102,7 +102,7 @@ impl SnapshotStore {
 impl StoredSnapshot {
     /// Returns the ID that identifies this snapshot's exact bytes. Reads the whole file for the checksum.
     pub(crate) fn identify(&self) -> io::Result<SnapshotId> {
-        let (index, term) = self.meta.place();
+        let (index, term) = self.meta.position();
         let total = self.storage.size(&self.name)?.unwrap_or(0);
         Ok(SnapshotId { index, term, total, crc: checksum(self.storage.open(&self.name)?)? })
     }

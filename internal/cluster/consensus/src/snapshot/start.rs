@@ -17,19 +17,19 @@ use super::{
 impl SnapshotOpenError {
     /// Returns whether the file is corrupt, so that an older snapshot may replace it. A file from another version or
     /// incarnation is intact, and must not be skipped.
-    fn is_damage(&self) -> bool {
+    fn is_corruption(&self) -> bool {
         match self {
-            SnapshotOpenError::Io { .. } | SnapshotOpenError::Damaged { .. } => true,
+            SnapshotOpenError::Io { .. } | SnapshotOpenError::Corrupt { .. } => true,
             SnapshotOpenError::State { source, .. } => match source {
                 SnapshotError::NotASnapshot
                 | SnapshotError::Truncated
-                | SnapshotError::Damaged { .. }
+                | SnapshotError::Corrupt { .. }
                 | SnapshotError::Io(_) => true,
                 SnapshotError::NewerFormat { .. } | SnapshotError::Unknown { .. } => false,
             },
             SnapshotOpenError::OtherFormat { .. }
             | SnapshotOpenError::WrongIncarnation { .. }
-            | SnapshotOpenError::NoOther { .. } => false,
+            | SnapshotOpenError::NoFallback { .. } => false,
         }
     }
 }
@@ -54,15 +54,15 @@ impl SnapshotStore {
                     found = Some(read);
                     break;
                 }
-                Err(error) if error.is_damage() => unreadable.push((name, error)),
+                Err(error) if error.is_corruption() => unreadable.push((name, error)),
                 Err(error) => return Err(error),
             }
         }
-        let end = found.as_ref().map(|(_, snapshot)| snapshot.meta.place().0);
+        let end = found.as_ref().map(|(_, snapshot)| snapshot.meta.position().0);
         let reaches = purged.is_none_or(|purged| end.is_some_and(|end| end >= purged));
         if !reaches && !unreadable.is_empty() {
             let (_, newest) = unreadable.swap_remove(0);
-            return Err(SnapshotOpenError::NoOther { newest: Box::new(newest), purged: purged.unwrap_or(0) });
+            return Err(SnapshotOpenError::NoFallback { newest: Box::new(newest), purged: purged.unwrap_or(0) });
         }
         for (name, error) in unreadable {
             tracing::error!(
@@ -72,7 +72,7 @@ impl SnapshotStore {
             );
             self.set_aside(name).map_err(failed)?;
         }
-        self.remove_remains(found.as_ref().map(|(_, snapshot)| snapshot)).map_err(failed)?;
+        self.remove_stale_parts(found.as_ref().map(|(_, snapshot)| snapshot)).map_err(failed)?;
         Ok(found)
     }
 
@@ -83,7 +83,7 @@ impl SnapshotStore {
 
     /// Removes partially received snapshots that are no longer useful. The newest one is kept while it is ahead of this
     /// node's own snapshot, so that its transfer can resume.
-    fn remove_remains(&self, own: Option<&StoredSnapshot>) -> io::Result<()> {
+    fn remove_stale_parts(&self, own: Option<&StoredSnapshot>) -> io::Result<()> {
         let own = own.map(|snapshot| name_of(&snapshot.meta)).unwrap_or_default();
         let newest = self.list(PART_EXTENSION)?.pop().unwrap_or_default();
         self.remove_all(PART_EXTENSION, |part| part < own.as_str() || part < newest.as_str())

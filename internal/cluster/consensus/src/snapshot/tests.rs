@@ -77,7 +77,7 @@ fn a_snapshot_of_this_format_opens() {
 }
 
 #[test]
-fn a_snapshot_of_format_1_is_refused_with_the_way_out() {
+fn a_format_1_snapshot_is_rejected_with_advice() {
     let old = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden/snapshot-v1.bin");
     let directory = tempfile::tempdir().unwrap();
     fs::copy(old, directory.path().join(name_of(&meta()))).unwrap();
@@ -89,7 +89,7 @@ fn a_snapshot_of_format_1_is_refused_with_the_way_out() {
 }
 
 #[test]
-fn todays_envelope_has_the_bytes_of_the_fixture() {
+fn the_current_envelope_matches_the_fixture_bytes() {
     let content = fs::read(fixture()).unwrap();
     let envelope = envelope(INCARNATION, &meta());
     assert_eq!(content[..envelope.len()], envelope);
@@ -104,20 +104,20 @@ fn with_newer(content: &[u8]) -> (tempfile::TempDir, PathBuf, PathBuf) {
 }
 
 #[test]
-fn an_older_snapshot_takes_the_place_of_a_damaged_one_only_where_the_log_reaches_it() {
+fn an_older_snapshot_replaces_a_corrupt_one_only_if_the_log_reaches_back_to_it() {
     let content = fs::read(fixture()).unwrap();
     let flipped = |at: usize| {
-        let mut damaged = content.clone();
-        damaged[at] ^= 1;
-        damaged
+        let mut corrupt = content.clone();
+        corrupt[at] ^= 1;
+        corrupt
     };
     let cut = |length: usize| content[..length].to_vec();
     let last = content.len() - 1;
-    for damaged in [flipped(0), flipped(20), flipped(60), flipped(last), cut(0), cut(20), cut(60), cut(last)] {
-        let (directory, older, newer) = with_newer(&damaged);
+    for corrupt in [flipped(0), flipped(20), flipped(60), flipped(last), cut(0), cut(20), cut(60), cut(last)] {
+        let (directory, older, newer) = with_newer(&corrupt);
         let error = store(directory.path()).load(Some(43)).unwrap_err().to_string();
         for needed in [newer.to_str().unwrap(), "after index 43", "Nothing was changed", "join anew", "backup"] {
-            assert!(error.contains(needed), "{} bytes: {needed:?} is missing in: {error}", damaged.len());
+            assert!(error.contains(needed), "{} bytes: {needed:?} is missing in: {error}", corrupt.len());
         }
         assert!(newer.exists());
         let (_, used) = store(directory.path()).load(Some(42)).unwrap().unwrap();
@@ -127,7 +127,7 @@ fn an_older_snapshot_takes_the_place_of_a_damaged_one_only_where_the_log_reaches
 }
 
 #[test]
-fn a_snapshot_of_another_version_is_never_passed_over() {
+fn a_snapshot_of_another_version_is_never_skipped() {
     let mut content = fs::read(fixture()).unwrap();
     content[8] = 9;
     let (directory, _older, newer) = with_newer(&content);
@@ -137,11 +137,11 @@ fn a_snapshot_of_another_version_is_never_passed_over() {
 }
 
 #[test]
-fn a_received_snapshot_gets_its_name_only_when_it_was_read() {
+fn a_received_snapshot_is_renamed_only_after_it_was_read_successfully() {
     use crate::log::Vote;
     use crate::transport::{SnapshotChunk, SnapshotId};
 
-    let whole = fs::read(fixture()).unwrap();
+    let intact = fs::read(fixture()).unwrap();
     let chunk = |bytes: &[u8]| SnapshotChunk {
         vote: Vote::default(),
         id: SnapshotId { index: 42, term: 3, total: bytes.len() as u64, crc: crc32fast::hash(bytes) },
@@ -155,17 +155,14 @@ fn a_received_snapshot_gets_its_name_only_when_it_was_read() {
     let directory = tempfile::tempdir().unwrap();
     let snapshots = store(directory.path());
     // The bytes arrive intact, but the snapshot was already corrupt.
-    let unreadable = &whole[..whole.len() - 5];
-    let refused = snapshots.receive(&chunk(unreadable)).unwrap_err();
-    assert!(matches!(refused, ReceiveError::Unreadable(_)), "{refused}");
-    let question = SnapshotChunk { bytes: Default::default(), ..chunk(unreadable) };
-    assert!(
-        matches!(snapshots.receive(&question), Err(ReceiveError::Unreadable(_))),
-        "refused without being sent again"
-    );
+    let unreadable = &intact[..intact.len() - 5];
+    let error = snapshots.receive(&chunk(unreadable)).unwrap_err();
+    assert!(matches!(error, ReceiveError::Unreadable(_)), "{error}");
+    let query = SnapshotChunk { bytes: Default::default(), ..chunk(unreadable) };
+    assert!(matches!(snapshots.receive(&query), Err(ReceiveError::Unreadable(_))), "refused without being sent again");
     assert!(snapshots.load(None).unwrap().is_none(), "the next start does not meet it");
 
-    let Received::Whole(received) = snapshots.receive(&chunk(&whole)).unwrap() else { panic!("it has arrived") };
+    let Received::Complete(received) = snapshots.receive(&chunk(&intact)).unwrap() else { panic!("it has arrived") };
     assert!(received.name.ends_with(".part"));
     let (machine, installed) = snapshots.install(&received).unwrap();
     assert_eq!((machine.view().index(), installed.name), (42, name_of(&meta())));

@@ -31,7 +31,7 @@ impl Clock for ManualClock {
 }
 
 #[test]
-fn a_single_voter_follows_its_wall_clock_only_as_far_as_the_monotonic_clock_has_advanced() {
+fn a_single_voter_follows_its_wall_clock_no_faster_than_the_monotonic_clock() {
     let clock = Arc::new(ManualClock::default());
     let time = ClusterTime::new(clock.clone());
     // (wall, monotonic, term, applied) -> stamp
@@ -89,7 +89,7 @@ fn the_leader_uses_its_own_clock_while_those_of_the_other_voters_are_unknown() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_clock_of_a_silent_node_goes_on() {
+async fn the_clock_of_an_unresponsive_node_keeps_advancing() {
     let clocks = Clocks::default();
     clocks.update(NodeId(2), 5_000);
     clocks.update(NodeId(3), 0);

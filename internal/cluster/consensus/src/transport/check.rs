@@ -1,29 +1,29 @@
 //! Defines the messages with which a node detects that it is a clone or was restored from a snapshot. Never reuse or
 //! change a field number.
 
-use jaco_types::Mark;
+use jaco_types::SequenceNumber;
 use prost::Message;
 
 use crate::log::{LogId, Membership};
 
-/// A [`Mark`] in a message or a file.
+/// A [`SequenceNumber`] in a message or a file.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
-pub(crate) struct EncodedMark {
+pub(crate) struct EncodedSequenceNumber {
     #[prost(uint64, tag = "1")]
     pub count: u64,
     #[prost(uint64, tag = "2")]
     pub id: u64,
 }
 
-impl From<Mark> for EncodedMark {
-    fn from(Mark { count, id }: Mark) -> Self {
-        EncodedMark { count, id }
+impl From<SequenceNumber> for EncodedSequenceNumber {
+    fn from(SequenceNumber { count, id }: SequenceNumber) -> Self {
+        EncodedSequenceNumber { count, id }
     }
 }
 
-impl From<EncodedMark> for Mark {
-    fn from(EncodedMark { count, id }: EncodedMark) -> Self {
-        Mark { count, id }
+impl From<EncodedSequenceNumber> for SequenceNumber {
+    fn from(EncodedSequenceNumber { count, id }: EncodedSequenceNumber) -> Self {
+        SequenceNumber { count, id }
     }
 }
 
@@ -32,7 +32,7 @@ impl From<EncodedMark> for Mark {
 pub(crate) struct Evidence {
     /// The other node's sequence number in this node's view.
     #[prost(message, required, tag = "1")]
-    pub mark: EncodedMark,
+    pub mark: EncodedSequenceNumber,
     /// The last entry that the other node acknowledged to this node, as the leader of the entry's term.
     #[prost(message, optional, tag = "2")]
     pub acknowledged: Option<LogId>,
@@ -40,13 +40,13 @@ pub(crate) struct Evidence {
 
 /// A machine's description of itself.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub(crate) struct Machine {
+pub(crate) struct MachineInfo {
     /// The `host:port` address at which other nodes reach it.
     #[prost(string, tag = "1")]
     pub address: String,
     /// The sequence number on its disk.
     #[prost(message, required, tag = "2")]
-    pub mark: EncodedMark,
+    pub mark: EncodedSequenceNumber,
     /// Whether it knows that it was restored from a snapshot and has not caught up yet.
     #[prost(bool, tag = "3")]
     pub is_put_back: bool,
@@ -58,15 +58,15 @@ pub(crate) struct Machine {
 /// Accompanies every request in a cluster with sequence numbers, so that two nodes compare their evidence before any
 /// vote or entry passes between them.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub(crate) struct Preface {
+pub(crate) struct SelfCheckHeader {
     #[prost(message, required, tag = "1")]
-    pub sender: Machine,
+    pub sender: MachineInfo,
     /// The evidence about the receiver.
     #[prost(message, required, tag = "2")]
     pub evidence: Evidence,
 }
 
-/// Queries what the receiver knows about the sender, which the [`Preface`] describes.
+/// Queries what the receiver knows about the sender, which the [`SelfCheckHeader`] describes.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub(crate) struct CheckRequest {
     /// Whether the sender only wants to know which machine responds. The receiver then queries no other machine.
@@ -76,9 +76,9 @@ pub(crate) struct CheckRequest {
 
 /// The response to a [`CheckRequest`].
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct CheckAnswer {
+pub(crate) struct CheckReply {
     #[prost(message, required, tag = "1")]
-    pub machine: Machine,
+    pub machine: MachineInfo,
     /// The evidence about the requesting node.
     #[prost(message, required, tag = "2")]
     pub evidence: Evidence,

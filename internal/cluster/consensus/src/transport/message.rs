@@ -9,9 +9,9 @@ use jaco_state::{Command, Stamp};
 use jaco_types::NodeId;
 use prost::Message;
 
-use super::check::{CheckAnswer, CheckRequest, Preface};
-use super::proposal::{ProposalAnswer, ProposalOutcome, ProposalRequest, ProposalsAnswer, ProposalsRequest};
-use super::refusal::Refusal;
+use super::check::{CheckReply, CheckRequest, SelfCheckHeader};
+use super::proposal::{ProposalOutcome, ProposalReply, ProposalRequest, ProposalsReply, ProposalsRequest};
+use super::rejection::Rejection;
 use crate::log::{LogEntry, LogId, Membership, Vote};
 
 const REQUEST_MAGIC: &[u8; 4] = b"JPRQ";
@@ -164,7 +164,7 @@ struct RequestBody {
     #[prost(string, tag = "12")]
     address: String,
     #[prost(message, optional, tag = "14")]
-    preface: Option<Preface>,
+    preface: Option<SelfCheckHeader>,
     #[prost(oneof = "PeerCall", tags = "4, 5, 6, 7, 8, 9, 10, 11, 13")]
     call: Option<PeerCall>,
 }
@@ -181,7 +181,7 @@ pub struct PeerRequest {
     /// The sender's address in a vote request, otherwise empty. It lets nodes find a voter that moved while they were
     /// offline.
     pub address: String,
-    pub(crate) preface: Option<Preface>,
+    pub(crate) preface: Option<SelfCheckHeader>,
     pub(crate) call: PeerCall,
 }
 
@@ -236,8 +236,8 @@ pub(crate) struct Flushed {
     pub upto: Option<LogId>,
 }
 
-pub(crate) mod append_answer {
-    //! Defines the variants of [`AppendAnswer`](super::AppendAnswer).
+pub(crate) mod append_reply {
+    //! Defines the variants of [`AppendReply`](super::AppendReply).
     use super::{Flushed, LogId, Vote};
 
     #[derive(Clone, Copy, PartialEq, prost::Oneof)]
@@ -255,14 +255,14 @@ pub(crate) mod append_answer {
 
 /// The response to an [`AppendRequest`].
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(crate) struct AppendAnswer {
-    #[prost(oneof = "append_answer::Outcome", tags = "1, 2, 3")]
-    pub outcome: Option<append_answer::Outcome>,
+pub(crate) struct AppendReply {
+    #[prost(oneof = "append_reply::Outcome", tags = "1, 2, 3")]
+    pub outcome: Option<append_reply::Outcome>,
 }
 
 /// The response to a [`VoteRequest`].
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(crate) struct VoteAnswer {
+pub(crate) struct VoteReply {
     #[prost(message, required, tag = "1")]
     pub vote: Vote,
     #[prost(bool, tag = "2")]
@@ -298,14 +298,14 @@ pub(crate) enum TransferOutcome {
 
 /// The response to a [`TransferRequest`].
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(crate) struct TransferAnswer {
+pub(crate) struct TransferReply {
     #[prost(oneof = "TransferOutcome", tags = "1, 2, 3")]
     pub outcome: Option<TransferOutcome>,
 }
 
 /// The response to a [`SnapshotChunk`].
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(crate) struct ChunkAnswer {
+pub(crate) struct ChunkReply {
     /// Number of bytes of this snapshot that have arrived. The sender continues from there.
     #[prost(uint64, tag = "1")]
     pub have: u64,
@@ -317,32 +317,32 @@ pub(crate) struct ChunkAnswer {
 /// The response to a [`ReadIndex`] request. A view that has reached this index contains every change that was
 /// acknowledged before the request.
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(crate) struct ReadIndexAnswer {
+pub(crate) struct ReadIndexReply {
     #[prost(uint64, tag = "1")]
     pub index: u64,
 }
 
 /// The content of a response.
 #[derive(Clone, PartialEq, prost::Oneof)]
-pub(crate) enum PeerAnswer {
+pub(crate) enum PeerReply {
     #[prost(message, tag = "3")]
-    Refused(Refusal),
+    Refused(Rejection),
     #[prost(message, tag = "4")]
-    Append(AppendAnswer),
+    Append(AppendReply),
     #[prost(message, tag = "5")]
-    Vote(VoteAnswer),
+    Vote(VoteReply),
     #[prost(message, tag = "6")]
-    Transfer(TransferAnswer),
+    Transfer(TransferReply),
     #[prost(message, tag = "7")]
-    Snapshot(ChunkAnswer),
+    Snapshot(ChunkReply),
     #[prost(message, tag = "8")]
-    Propose(ProposalAnswer),
+    Propose(ProposalReply),
     #[prost(message, tag = "9")]
-    ReadIndex(ReadIndexAnswer),
+    ReadIndex(ReadIndexReply),
     #[prost(message, tag = "10")]
-    Proposals(ProposalsAnswer),
+    Proposals(ProposalsReply),
     #[prost(message, tag = "12")]
-    Check(CheckAnswer),
+    Check(CheckReply),
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -351,8 +351,8 @@ struct ResponseBody {
     from: u64,
     #[prost(uint64, tag = "11")]
     now_ms: u64,
-    #[prost(oneof = "PeerAnswer", tags = "3, 4, 5, 6, 7, 8, 9, 10, 12")]
-    answer: Option<PeerAnswer>,
+    #[prost(oneof = "PeerReply", tags = "3, 4, 5, 6, 7, 8, 9, 10, 12")]
+    answer: Option<PeerReply>,
 }
 
 /// A response from one node to another.
@@ -364,7 +364,7 @@ pub struct PeerResponse {
     pub from: NodeId,
     /// That node's wall clock time, in milliseconds since the Unix epoch. 0 in responses from older versions.
     pub now_ms: u64,
-    pub(crate) answer: PeerAnswer,
+    pub(crate) answer: PeerReply,
 }
 
 impl PeerResponse {
@@ -388,33 +388,33 @@ impl PeerResponse {
     /// unknown, and for responses to other requests.
     pub fn committed(&self) -> Option<u64> {
         match &self.answer {
-            PeerAnswer::Propose(ProposalAnswer { outcome: Some(ProposalOutcome::Committed(committed)) }) => {
+            PeerReply::Propose(ProposalReply { outcome: Some(ProposalOutcome::Committed(committed)) }) => {
                 Some(committed.index)
             }
-            PeerAnswer::Propose(_)
-            | PeerAnswer::Refused(_)
-            | PeerAnswer::Append(_)
-            | PeerAnswer::Vote(_)
-            | PeerAnswer::Transfer(_)
-            | PeerAnswer::Snapshot(_)
-            | PeerAnswer::ReadIndex(_)
-            | PeerAnswer::Check(_)
-            | PeerAnswer::Proposals(_) => None,
+            PeerReply::Propose(_)
+            | PeerReply::Refused(_)
+            | PeerReply::Append(_)
+            | PeerReply::Vote(_)
+            | PeerReply::Transfer(_)
+            | PeerReply::Snapshot(_)
+            | PeerReply::ReadIndex(_)
+            | PeerReply::Check(_)
+            | PeerReply::Proposals(_) => None,
         }
     }
 
     /// Returns the rejection, if the request was rejected.
-    pub fn refusal(&self) -> Option<&Refusal> {
+    pub fn rejection(&self) -> Option<&Rejection> {
         match &self.answer {
-            PeerAnswer::Refused(refusal) => Some(refusal),
-            PeerAnswer::Append(_)
-            | PeerAnswer::Vote(_)
-            | PeerAnswer::Transfer(_)
-            | PeerAnswer::Snapshot(_)
-            | PeerAnswer::Propose(_)
-            | PeerAnswer::ReadIndex(_)
-            | PeerAnswer::Check(_)
-            | PeerAnswer::Proposals(_) => None,
+            PeerReply::Refused(rejection) => Some(rejection),
+            PeerReply::Append(_)
+            | PeerReply::Vote(_)
+            | PeerReply::Transfer(_)
+            | PeerReply::Snapshot(_)
+            | PeerReply::Propose(_)
+            | PeerReply::ReadIndex(_)
+            | PeerReply::Check(_)
+            | PeerReply::Proposals(_) => None,
         }
     }
 }

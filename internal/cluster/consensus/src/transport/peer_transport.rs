@@ -8,7 +8,7 @@ use jaco_client::{NodeCallError, NodeClient};
 use jaco_state::BoxFuture;
 use jaco_types::ErrorCode;
 
-use super::{BoxStream, PeerRequest, PeerResponse, RaftTarget, Refusal, RefusalCode, Transport, TransportError};
+use super::{BoxStream, PeerRequest, PeerResponse, RaftTarget, Rejection, RejectionCode, Transport, TransportError};
 
 /// Sends Raft messages to other nodes.
 #[derive(Clone)]
@@ -23,8 +23,8 @@ impl Transport for PeerTransport {
     ) -> BoxFuture<'static, Result<PeerResponse, TransportError>> {
         let client = self.0.clone();
         Box::pin(async move {
-            let answer = client.call(target.node_id, &target.address, request.encode(), deadline).await;
-            decoded(answer.map_err(transport_error)?)
+            let response = client.call(target.node_id, &target.address, request.encode(), deadline).await;
+            decoded(response.map_err(transport_error)?)
         })
     }
 
@@ -36,9 +36,9 @@ impl Transport for PeerTransport {
         let client = self.0.clone();
         let messages: BoxStream<Bytes> = Box::pin(requests.map(encoded));
         Box::pin(async move {
-            let answers = client.stream(target.node_id, target.address, messages).await.map_err(transport_error)?;
-            let answers: BoxStream<_> = Box::pin(answers.map(answered));
-            Ok(answers)
+            let responses = client.stream(target.node_id, target.address, messages).await.map_err(transport_error)?;
+            let responses: BoxStream<_> = Box::pin(responses.map(decode_result));
+            Ok(responses)
         })
     }
 }
@@ -48,13 +48,13 @@ fn encoded(request: PeerRequest) -> Bytes {
     request.encode()
 }
 
-fn answered(answer: Result<Bytes, NodeCallError>) -> Result<PeerResponse, TransportError> {
-    answer.map_err(transport_error).and_then(decoded)
+fn decode_result(response: Result<Bytes, NodeCallError>) -> Result<PeerResponse, TransportError> {
+    response.map_err(transport_error).and_then(decoded)
 }
 
 fn decoded(bytes: Bytes) -> Result<PeerResponse, TransportError> {
     PeerResponse::decode(bytes)
-        .map_err(|error| TransportError::Refused(refusal(RefusalCode::Malformed, error.to_string())))
+        .map_err(|error| TransportError::Rejected(rejection(RejectionCode::Malformed, error.to_string())))
 }
 
 fn transport_error(error: NodeCallError) -> TransportError {
@@ -62,21 +62,21 @@ fn transport_error(error: NodeCallError) -> TransportError {
         NodeCallError::Unreachable { address, reason } => {
             TransportError::Unreachable { reason: format!("{address}: {reason}") }
         }
-        NodeCallError::Lost { .. } => TransportError::TimedOut,
-        NodeCallError::Answered(error) => {
+        NodeCallError::NoResponse { .. } => TransportError::TimedOut,
+        NodeCallError::Remote(error) => {
             // The receiving node rejects a connection for one of three reasons.
             let code = if error.code == ErrorCode::ClusterIncarnationMismatch {
-                RefusalCode::OtherIncarnation
+                RejectionCode::OtherIncarnation
             } else if error.code == ErrorCode::NodeRemoved {
-                RefusalCode::NodeRemoved
+                RejectionCode::NodeRemoved
             } else {
-                RefusalCode::OtherSender
+                RejectionCode::OtherSender
             };
-            TransportError::Refused(refusal(code, error.message))
+            TransportError::Rejected(rejection(code, error.message))
         }
     }
 }
 
-fn refusal(code: RefusalCode, message: String) -> Refusal {
-    Refusal { code: code.into(), message, ..Refusal::default() }
+fn rejection(code: RejectionCode, message: String) -> Rejection {
+    Rejection { code: code.into(), message, ..Rejection::default() }
 }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use prost::Message;
 
-use super::refusal::Refusal;
+use super::rejection::Rejection;
 
 /// A transaction that the sender forwards because it is not the leader.
 #[derive(Clone, PartialEq, Message)]
@@ -31,7 +31,7 @@ pub(crate) struct Committed {
 
 /// A check failed.
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(crate) struct FailedPosition {
+pub(crate) struct FailedCheck {
     /// The position of the check in the transaction.
     #[prost(uint64, tag = "1")]
     pub position: u64,
@@ -46,7 +46,7 @@ pub(crate) enum ProposalOutcome {
     #[prost(message, tag = "1")]
     Committed(Committed),
     #[prost(message, tag = "2")]
-    Refused(FailedPosition),
+    Refused(FailedCheck),
     #[prost(bool, tag = "3")]
     RequestTooOld(bool),
     #[prost(bool, tag = "4")]
@@ -55,7 +55,7 @@ pub(crate) enum ProposalOutcome {
 
 /// The response to a [`ProposalRequest`].
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct ProposalAnswer {
+pub(crate) struct ProposalReply {
     #[prost(oneof = "ProposalOutcome", tags = "1, 2, 3, 4")]
     pub outcome: Option<ProposalOutcome>,
 }
@@ -71,43 +71,43 @@ pub(crate) struct ProposalsRequest {
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub(crate) enum ProposalResult {
     #[prost(message, tag = "1")]
-    Answered(ProposalAnswer),
+    Answered(ProposalReply),
     /// The transaction was rejected, and had no effect.
     #[prost(message, tag = "2")]
-    Refused(Refusal),
+    Refused(Rejection),
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct ProposalOfMany {
+pub(crate) struct BatchedResult {
     #[prost(oneof = "ProposalResult", tags = "1, 2")]
     pub result: Option<ProposalResult>,
 }
 
 /// The results, in the order of the proposals.
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct ProposalsAnswer {
+pub(crate) struct ProposalsReply {
     #[prost(message, repeated, tag = "1")]
-    pub results: Vec<ProposalOfMany>,
+    pub results: Vec<BatchedResult>,
 }
 
-impl FromIterator<Result<ProposalAnswer, Refusal>> for ProposalsAnswer {
-    fn from_iter<I: IntoIterator<Item = Result<ProposalAnswer, Refusal>>>(results: I) -> Self {
+impl FromIterator<Result<ProposalReply, Rejection>> for ProposalsReply {
+    fn from_iter<I: IntoIterator<Item = Result<ProposalReply, Rejection>>>(results: I) -> Self {
         let convert = |result| match result {
-            Ok(answer) => ProposalResult::Answered(answer),
-            Err(refusal) => ProposalResult::Refused(refusal),
+            Ok(reply) => ProposalResult::Answered(reply),
+            Err(rejection) => ProposalResult::Refused(rejection),
         };
-        let results = results.into_iter().map(|result| ProposalOfMany { result: Some(convert(result)) });
-        ProposalsAnswer { results: results.collect() }
+        let results = results.into_iter().map(|result| BatchedResult { result: Some(convert(result)) });
+        ProposalsReply { results: results.collect() }
     }
 }
 
-impl ProposalOfMany {
-    pub(crate) fn into_result(self) -> Result<ProposalAnswer, Refusal> {
+impl BatchedResult {
+    pub(crate) fn into_result(self) -> Result<ProposalReply, Rejection> {
         match self.result {
-            Some(ProposalResult::Answered(answer)) => Ok(answer),
-            Some(ProposalResult::Refused(refusal)) => Err(refusal),
+            Some(ProposalResult::Answered(reply)) => Ok(reply),
+            Some(ProposalResult::Refused(rejection)) => Err(rejection),
             // The transaction may have had an effect, so its outcome is unknown.
-            None => Ok(ProposalAnswer::default()),
+            None => Ok(ProposalReply::default()),
         }
     }
 }

@@ -6,7 +6,7 @@
 use std::fs;
 use std::path::PathBuf;
 
-use super::append_answer::Outcome;
+use super::append_reply::Outcome;
 use super::*;
 use crate::log::{LogEntry, LogId, Member, Membership, Payload, Vote, VoterSet};
 
@@ -73,34 +73,34 @@ fn requests() -> Vec<PeerRequest> {
 }
 
 fn responses() -> Vec<PeerResponse> {
-    let append = |outcome| PeerAnswer::Append(AppendAnswer { outcome: Some(outcome) });
-    let transfer = |outcome| PeerAnswer::Transfer(TransferAnswer { outcome: Some(outcome) });
-    let propose = |outcome| PeerAnswer::Propose(ProposalAnswer { outcome: Some(outcome) });
+    let append = |outcome| PeerReply::Append(AppendReply { outcome: Some(outcome) });
+    let transfer = |outcome| PeerReply::Transfer(TransferReply { outcome: Some(outcome) });
+    let propose = |outcome| PeerReply::Propose(ProposalReply { outcome: Some(outcome) });
     let committed = Committed { index: 50, time_ms: 1_000, reply: Bytes::from_static(b"reply"), repeated: true };
     let several = [
-        Ok(ProposalAnswer { outcome: Some(ProposalOutcome::OutcomeUnknown(true)) }),
-        Err(Refusal::new(RefusalCode::PermissionDenied, "not yours")),
+        Ok(ProposalReply { outcome: Some(ProposalOutcome::OutcomeUnknown(true)) }),
+        Err(Rejection::new(RejectionCode::PermissionDenied, "not yours")),
     ];
-    let answers = [
-        PeerAnswer::Refused(Refusal { leader: Some(7), ..Refusal::new(RefusalCode::NotLeader, "not me") }),
+    let replies = [
+        PeerReply::Refused(Rejection { leader: Some(7), ..Rejection::new(RejectionCode::NotLeader, "not me") }),
         append(Outcome::Flushed(Flushed { upto: Some(id(44)) })),
         append(Outcome::Flushed(Flushed { upto: None })),
         append(Outcome::Conflict(id(41))),
         append(Outcome::HigherVote(VOTE)),
-        PeerAnswer::Vote(VoteAnswer { vote: VOTE, granted: true, last: Some(id(44)) }),
+        PeerReply::Vote(VoteReply { vote: VOTE, granted: true, last: Some(id(44)) }),
         transfer(TransferOutcome::Accepted(true)),
         transfer(TransferOutcome::OtherVote(OtherVote { actual: VOTE })),
         transfer(TransferOutcome::MissingLog(MissingLog { actual: Some(id(43)) })),
-        PeerAnswer::Snapshot(ChunkAnswer { have: 1 << 20, installed: None }),
-        PeerAnswer::Snapshot(ChunkAnswer { have: 2_000_000, installed: Some(VOTE) }),
+        PeerReply::Snapshot(ChunkReply { have: 1 << 20, installed: None }),
+        PeerReply::Snapshot(ChunkReply { have: 2_000_000, installed: Some(VOTE) }),
         propose(ProposalOutcome::Committed(committed)),
-        propose(ProposalOutcome::Refused(FailedPosition { position: 2, index: 51 })),
+        propose(ProposalOutcome::Refused(FailedCheck { position: 2, index: 51 })),
         propose(ProposalOutcome::RequestTooOld(true)),
         propose(ProposalOutcome::OutcomeUnknown(true)),
-        PeerAnswer::ReadIndex(ReadIndexAnswer { index: 60 }),
-        PeerAnswer::Proposals(several.into_iter().collect()),
+        PeerReply::ReadIndex(ReadIndexReply { index: 60 }),
+        PeerReply::Proposals(several.into_iter().collect()),
     ];
-    answers.map(|answer| PeerResponse { incarnation: INCARNATION, from: NodeId(9), now_ms: 0, answer }).into()
+    replies.map(|reply| PeerResponse { incarnation: INCARNATION, from: NodeId(9), now_ms: 0, answer: reply }).into()
 }
 
 /// Concatenates messages, each prefixed with its length (u32, little-endian).
@@ -136,17 +136,17 @@ fn requests_of_this_format_are_read_and_sent() {
 }
 
 #[test]
-fn answers_of_this_format_are_read_and_sent() {
+fn responses_of_this_format_are_read_and_sent() {
     let messages = golden("peer-responses-v2.bin", &framed(responses().iter().map(PeerResponse::encode)));
     let read: Vec<_> = messages.into_iter().map(|message| PeerResponse::decode(message).unwrap()).collect();
     assert_eq!(read, responses());
-    assert_eq!(read[0].refusal().map(Refusal::code), Some(RefusalCode::NotLeader));
+    assert_eq!(read[0].rejection().map(Rejection::code), Some(RejectionCode::NotLeader));
 }
 
 #[test]
-fn an_answer_carries_the_clock_of_its_sender() {
-    let answer = PeerResponse { now_ms: 1_700_000_000_000, ..responses().remove(1) };
-    assert_eq!(PeerResponse::decode(answer.encode()).unwrap(), answer);
+fn a_response_carries_the_clock_of_its_sender() {
+    let reply = PeerResponse { now_ms: 1_700_000_000_000, ..responses().remove(1) };
+    assert_eq!(PeerResponse::decode(reply.encode()).unwrap(), reply);
 }
 
 #[test]

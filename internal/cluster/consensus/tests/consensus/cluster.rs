@@ -2,11 +2,11 @@
 
 mod failure;
 mod forwarding;
-mod full;
+mod full_disk;
 mod idle;
-mod marks;
 mod membership;
 mod quota;
+mod self_check;
 mod snapshots;
 mod time;
 
@@ -54,7 +54,7 @@ fn keys(view: &View) -> Vec<String> {
 }
 
 /// Retries a write until it succeeds, as clients do.
-async fn write_again(store: &SeededStore, key: &str) -> Commit {
+async fn write_with_retry(store: &SeededStore, key: &str) -> Commit {
     let deadline = Instant::now() + Duration::from_secs(30);
     loop {
         match write(store, key).await {
@@ -119,34 +119,34 @@ async fn a_node_that_comes_back_has_its_log_and_gets_the_rest() {
 }
 
 /// Crashes the leader three times. Returns which node became the leader next, in which term, and when.
-async fn story(seed: u64) -> Vec<String> {
+async fn failover_trace(seed: u64) -> Vec<String> {
     let mut cluster = MemoryCluster::start(seed, 5).await.unwrap();
     let begun = Instant::now();
-    let mut story = Vec::new();
+    let mut failover_trace = Vec::new();
     for round in 0..3 {
         let leader = cluster.leader().unwrap();
         cluster.crash(leader).await;
         cluster.until("another leads", |cluster| cluster.leader().is_some()).await.unwrap();
         let next = cluster.leader().unwrap();
         let store = cluster.store(next).unwrap().clone();
-        let commit = write_again(&store, &round.to_string()).await;
+        let commit = write_with_retry(&store, &round.to_string()).await;
         let term = store.status().term;
-        story.push(format!("{:?}: {next} in term {term}, index {}", begun.elapsed(), commit.index));
+        failover_trace.push(format!("{:?}: {next} in term {term}, index {}", begun.elapsed(), commit.index));
         cluster.open(leader).await.unwrap();
     }
     agree(&cluster, &["0", "1", "2"]).await;
     shutdown(&mut cluster).await;
-    story
+    failover_trace
 }
 
-fn run_story(seed: u64) -> Vec<String> {
+fn run_failover_trace(seed: u64) -> Vec<String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
-    runtime.block_on(story(seed))
+    runtime.block_on(failover_trace(seed))
 }
 
 #[test]
-fn the_same_seed_tells_the_same_story_and_another_seed_another_one() {
-    let first = run_story(1);
-    assert_eq!(first, run_story(1));
-    assert!((2..6).any(|seed| run_story(seed) != first), "the seed decides nothing: {first:?}");
+fn the_seed_determines_the_failover_trace() {
+    let first = run_failover_trace(1);
+    assert_eq!(first, run_failover_trace(1));
+    assert!((2..6).any(|seed| run_failover_trace(seed) != first), "the seed decides nothing: {first:?}");
 }

@@ -22,7 +22,7 @@ fn writer() {
 }
 
 #[test]
-fn a_store_that_is_killed_at_random_moments_loses_nothing_that_was_acknowledged() {
+fn a_store_killed_at_random_moments_loses_no_acknowledged_write() {
     let directory = tempfile::tempdir().unwrap();
     let rounds = rounds("JACO_KILL_ROUNDS", 40);
     let mut acknowledged = None;
@@ -62,7 +62,7 @@ fn a_store_that_is_killed_while_it_starts_can_start_again() {
 }
 
 #[test]
-fn power_cut_right_after_an_acknowledgement_loses_nothing() {
+fn power_failure_right_after_an_acknowledgment_loses_nothing() {
     if !can_mount("power_failure_right_after_an_acknowledgment_loses_nothing") {
         return;
     }
@@ -74,7 +74,7 @@ fn power_cut_right_after_an_acknowledgement_loses_nothing() {
         let mut writer = WriterProcess::start(WRITER, &data_dir);
         let acks = 1 + round.wrapping_mul(7919) % 700;
         acknowledged = Some(writer.wait_for_acks(acks));
-        disk.cut_power();
+        disk.power_off();
         // Acknowledgments that the writer printed before it hit the dead disk count as well.
         acknowledged = last_before_failure(&mut writer).or(acknowledged);
         writer.kill();

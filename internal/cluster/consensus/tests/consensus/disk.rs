@@ -29,14 +29,14 @@ async fn full_disk(mount: &Path) {
     let filler = fill(mount);
     let deadline = Instant::now() + Duration::from_secs(30);
     let mut sequence = 20;
-    let refused = loop {
+    let rejection = loop {
         match commit(&store, sequence).await {
             Ok(()) => sequence += 1,
             Err(error) => break error,
         }
         assert!(Instant::now() < deadline, "a full disk was never reported");
     };
-    assert_eq!(refused, ProposeError::DiskFull);
+    assert_eq!(rejection, ProposeError::DiskFull);
     assert!(store.status().log.disk_full);
 
     // The node keeps running: it serves reads and accepts deletes, but still rejects other writes.
@@ -70,7 +70,7 @@ async fn full_disk(mount: &Path) {
 }
 
 #[test]
-fn a_full_disk_refuses_writes_and_ends_by_itself() {
+fn a_full_disk_rejects_writes_until_space_is_freed() {
     if !can_mount("a_full_disk_rejects_writes_until_space_is_freed") {
         return;
     }
@@ -80,7 +80,7 @@ fn a_full_disk_refuses_writes_and_ends_by_itself() {
 }
 
 #[test]
-fn a_full_tmpfs_refuses_writes_and_ends_by_itself() {
+fn a_full_tmpfs_rejects_writes_until_space_is_freed() {
     if !can_mount("a_full_tmpfs_rejects_writes_until_space_is_freed") {
         return;
     }
@@ -89,7 +89,7 @@ fn a_full_tmpfs_refuses_writes_and_ends_by_itself() {
 }
 
 #[test]
-fn a_store_opens_on_a_full_disk_and_refuses_writes() {
+fn a_store_opens_on_a_full_disk_and_rejects_writes() {
     if !can_mount("a_store_opens_on_a_full_disk_and_rejects_writes") {
         return;
     }
@@ -120,7 +120,7 @@ fn a_store_opens_on_a_full_disk_and_refuses_writes() {
 }
 
 #[test]
-fn an_io_error_ends_the_store_with_the_reason() {
+fn an_io_error_stops_the_store_with_the_reason() {
     if !can_mount("an_io_error_stops_the_store_with_the_reason") {
         return;
     }
@@ -132,7 +132,7 @@ fn an_io_error_ends_the_store_with_the_reason() {
             commit(&store, sequence).await.unwrap();
         }
         let mut watcher = store.watch(jaco_state::WatchFrom::Now);
-        disk.cut_power();
+        disk.power_off();
         // The last commit's index is written after its response, and may hit the dead disk first.
         let failed = commit(&store, 20).await;
         assert!(matches!(failed, Err(ProposeError::OutcomeUnknown | ProposeError::Stopped)), "{failed:?}");
@@ -188,7 +188,7 @@ fn what_a_failed_sync_left_in_memory_is_written_again_before_it_is_trusted() {
         for sequence in held..held + 5 {
             commit(&store, sequence).await.unwrap();
         }
-        disk.cut_power();
+        disk.power_off();
         store.shutdown().await;
         drop(store);
         disk.restore_power();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use jaco_consensus::{
-    DataDirLock, InitialiseError, LockError, MemoryLog, OpenError, Options, OwnerError, Phase, ReplicatedStore,
+    DataDirLock, InitializeError, LockError, MemoryLog, OpenError, Options, OwnerError, Phase, ReplicatedStore,
 };
 use jaco_state::{Check, Event, Leadership, ProposeError, RequestId, Store, Transaction, WatchFrom};
 use jaco_types::{ClusterMeta, ErrorCode, NodeId, Stored};
@@ -13,18 +13,18 @@ use jaco_types::{ClusterMeta, ErrorCode, NodeId, Stored};
 use crate::support::{assert_nothing_lost, commit, meta, open, options, runtime};
 
 #[test]
-fn a_fresh_store_is_uninitialised_until_its_cluster_record_is_committed() {
+fn a_new_store_is_uninitialized_until_its_cluster_record_is_committed() {
     let directory = tempfile::tempdir().unwrap();
     runtime().block_on(async {
         let store = ReplicatedStore::open(options(directory.path())).await.unwrap();
-        assert_eq!(store.phase(), Phase::Uninitialised);
+        assert_eq!(store.phase(), Phase::Uninitialized);
         assert_eq!(store.ready().await.unwrap().index(), 0);
         assert_eq!(store.leadership(), Leadership::Follower { leader: None });
         assert_eq!(commit(&store, 0).await, Err(ProposeError::NoLeader));
 
         let mut first = Transaction::new("local");
         first.audit("cluster_initialized", [("name", "c")]);
-        let commit = store.initialise(meta(), first).await.unwrap();
+        let commit = store.initialize(meta(), first).await.unwrap();
         assert_eq!(store.phase(), Phase::InCluster);
         let view = store.view();
         assert_eq!(view.cluster().unwrap().incarnation, store.incarnation());
@@ -32,8 +32,8 @@ fn a_fresh_store_is_uninitialised_until_its_cluster_record_is_committed() {
         assert_eq!(view.audit().count(), 1);
         assert!(matches!(store.leadership(), Leadership::Leader { .. }));
 
-        let again = store.initialise(meta(), Transaction::new("local")).await.unwrap_err();
-        assert!(matches!(again, InitialiseError::AlreadyInitialised), "{again}");
+        let again = store.initialize(meta(), Transaction::new("local")).await.unwrap_err();
+        assert!(matches!(again, InitializeError::AlreadyInitialized), "{again}");
         assert_eq!(again.user_error().code, ErrorCode::ClusterAlreadyInitialized);
         store.shutdown().await;
 
@@ -45,28 +45,28 @@ fn a_fresh_store_is_uninitialised_until_its_cluster_record_is_committed() {
 }
 
 #[test]
-fn an_interrupted_initialisation_is_completed_by_another_attempt() {
+fn an_interrupted_initialization_is_completed_by_another_attempt() {
     let directory = tempfile::tempdir().unwrap();
     runtime().block_on(async {
         let store = ReplicatedStore::open(options(directory.path())).await.unwrap();
         // Raft starts, but the first transaction fails, here because it is too large.
         let mut too_large = Transaction::new("local");
         too_large.reply(vec![0; 2 << 20]);
-        let error = store.initialise(meta(), too_large).await.unwrap_err();
-        assert!(matches!(error, InitialiseError::Propose(ProposeError::TooLarge { .. })), "{error}");
-        assert_eq!(store.phase(), Phase::Uninitialised);
+        let error = store.initialize(meta(), too_large).await.unwrap_err();
+        assert!(matches!(error, InitializeError::Propose(ProposeError::TooLarge { .. })), "{error}");
+        assert_eq!(store.phase(), Phase::Uninitialized);
         store.shutdown().await;
 
         let store = ReplicatedStore::open(options(directory.path())).await.unwrap();
         assert_eq!(store.ready().await.unwrap().cluster(), None);
-        store.initialise(meta(), Transaction::new("local")).await.unwrap();
+        store.initialize(meta(), Transaction::new("local")).await.unwrap();
         assert_eq!(store.phase(), Phase::InCluster);
         store.shutdown().await;
     });
 }
 
 #[test]
-fn everything_is_there_again_after_a_restart_with_snapshots_and_a_short_log() {
+fn the_state_survives_a_restart_with_snapshots_and_a_compacted_log() {
     let directory = tempfile::tempdir().unwrap();
     runtime().block_on(async {
         let store = open(directory.path()).await;
@@ -106,7 +106,7 @@ fn everything_is_there_again_after_a_restart_with_snapshots_and_a_short_log() {
 }
 
 #[test]
-fn answers_and_refusals_are_those_of_the_state_machine() {
+fn replies_and_rejections_come_from_the_state_machine() {
     let directory = tempfile::tempdir().unwrap();
     runtime().block_on(async {
         let store = open(directory.path()).await;
@@ -122,10 +122,10 @@ fn answers_and_refusals_are_those_of_the_state_machine() {
 
         let mut wrong = Transaction::new("a");
         wrong.check_term(term + 1);
-        let refused = store.propose(wrong).await.unwrap_err();
+        let error = store.propose(wrong).await.unwrap_err();
         assert!(
-            matches!(refused, ProposeError::Refused { failed: Check::Term(failed), .. } if failed == term + 1),
-            "{refused}"
+            matches!(error, ProposeError::CheckFailed { failed: Check::Term(failed), .. } if failed == term + 1),
+            "{error}"
         );
 
         let mut large = Transaction::new("a");
@@ -200,13 +200,13 @@ fn a_clean_stop_takes_less_than_a_second_even_under_load() {
 }
 
 #[test]
-fn a_log_that_fails_ends_the_store() {
+fn a_log_failure_stops_the_store() {
     let directory = tempfile::tempdir().unwrap();
     runtime().block_on(async {
         let log = Arc::new(MemoryLog::default());
         let options = Options { log: Some(log.clone()), ..options(directory.path()) };
         let store = ReplicatedStore::open(options).await.unwrap();
-        store.initialise(meta(), Transaction::new("test")).await.unwrap();
+        store.initialize(meta(), Transaction::new("test")).await.unwrap();
         commit(&store, 0).await.unwrap();
         log.fail();
         // The store may notice the failure before it writes this transaction, in which case it has already stopped.
@@ -248,21 +248,21 @@ fn files(directory: &Path) -> Vec<PathBuf> {
 }
 
 #[test]
-fn a_newest_snapshot_that_cannot_be_read_costs_nothing() {
+fn an_unreadable_newest_snapshot_loses_no_data() {
     let directory = tempfile::tempdir().unwrap();
     runtime().block_on(async {
         let snapshots = with_two_snapshots(directory.path()).await;
         let newest = &snapshots[1];
         let content = std::fs::read(newest).unwrap();
         for at in [0, 13, 20, 40, content.len() / 2, content.len() - 1] {
-            let mut damaged = content.clone();
-            damaged[at] ^= 1;
-            std::fs::write(newest, &damaged).unwrap();
+            let mut corrupt = content.clone();
+            corrupt[at] ^= 1;
+            std::fs::write(newest, &corrupt).unwrap();
             let store = open(directory.path()).await;
             assert_nothing_lost(&store.view(), Some(299));
             store.shutdown().await;
             let aside = newest.with_extension("unreadable");
-            assert_eq!(std::fs::read(&aside).unwrap(), damaged, "byte {at}: it is kept beside the others");
+            assert_eq!(std::fs::read(&aside).unwrap(), corrupt, "byte {at}: it is kept beside the others");
             std::fs::remove_file(aside).unwrap();
         }
         // Losing the older snapshot loses no data either.
@@ -275,16 +275,16 @@ fn a_newest_snapshot_that_cannot_be_read_costs_nothing() {
 }
 
 #[test]
-fn damaged_snapshots_and_missing_ones_stop_the_opening() {
+fn corrupt_or_missing_snapshots_prevent_opening() {
     let directory = tempfile::tempdir().unwrap();
     runtime().block_on(async {
         let snapshots = with_two_snapshots(directory.path()).await;
         let contents: Vec<Vec<u8>> = snapshots.iter().map(|path| std::fs::read(path).unwrap()).collect();
         for at in [0, 9, 13, 20, 40, contents[0].len() / 2, contents[0].len() - 1] {
             for (path, content) in snapshots.iter().zip(&contents) {
-                let mut damaged = content.clone();
-                damaged[at] ^= 1;
-                std::fs::write(path, damaged).unwrap();
+                let mut corrupt = content.clone();
+                corrupt[at] ^= 1;
+                std::fs::write(path, corrupt).unwrap();
             }
             let error = ReplicatedStore::open(options(directory.path())).await.err().unwrap().to_string();
             for needed in [snapshots[1].to_str().unwrap(), "Nothing was changed"] {
@@ -305,20 +305,20 @@ fn damaged_snapshots_and_missing_ones_stop_the_opening() {
 }
 
 #[test]
-fn the_remains_of_interrupted_snapshots_are_removed_at_the_next_start() {
+fn incomplete_snapshots_are_removed_at_the_next_start() {
     let directory = tempfile::tempdir().unwrap();
     runtime().block_on(async {
         let snapshots = with_two_snapshots(directory.path()).await;
-        let folder = directory.path().join("raft/snapshots");
-        let part = |index: u64| folder.join(format!("{index:016x}-{:016x}-{:016x}-00000000.part", 1, 9_000));
-        let left = [folder.join(format!("{:016x}-{:016x}.tmp", 250, 1)), part(40), part(5_000), part(6_000)];
+        let dir = directory.path().join("raft/snapshots");
+        let part = |index: u64| dir.join(format!("{index:016x}-{:016x}-{:016x}-00000000.part", 1, 9_000));
+        let left = [dir.join(format!("{:016x}-{:016x}.tmp", 250, 1)), part(40), part(5_000), part(6_000)];
         for path in &left {
             std::fs::write(path, "cut off").unwrap();
         }
         let store = open(directory.path()).await;
         // The newest partial snapshot is kept, so that its transfer can resume.
         let expected: Vec<_> = snapshots.into_iter().chain([part(6_000)]).collect();
-        assert_eq!(files(&folder), expected);
+        assert_eq!(files(&dir), expected);
         store.shutdown().await;
     });
 }
@@ -347,7 +347,7 @@ fn a_directory_belongs_to_one_node_and_one_process() {
 
 /// Status queries and writes take the same Raft locks, and must not deadlock.
 #[test]
-fn the_status_is_answered_while_others_write() {
+fn status_queries_succeed_during_concurrent_writes() {
     let directory = tempfile::tempdir().unwrap();
     let (done, end) = std::sync::mpsc::channel();
     // The store runs on its own thread, so that the test can fail even if the store hangs.
@@ -381,7 +381,7 @@ fn the_status_is_answered_while_others_write() {
 /// Writers that propose again right after a response share a batch. Otherwise every other sync would cover a single
 /// proposal.
 #[test]
-fn writers_that_go_on_at_once_share_their_syncs() {
+fn back_to_back_writers_share_their_syncs() {
     const WRITERS: u64 = 32;
     const ROUNDS: u64 = 50;
     let directory = tempfile::tempdir().unwrap();
@@ -408,11 +408,11 @@ fn writers_that_go_on_at_once_share_their_syncs() {
 }
 
 #[tokio::test]
-async fn the_only_node_announces_its_lead() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = ReplicatedStore::open(options(folder.path())).await.unwrap();
-    let mut lead_gained = store.lead_gained();
-    store.initialise(meta(), Transaction::new("test")).await.unwrap();
+async fn a_single_node_signals_that_it_gained_leadership() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = ReplicatedStore::open(options(dir.path())).await.unwrap();
+    let mut lead_gained = store.leadership_gained();
+    store.initialize(meta(), Transaction::new("test")).await.unwrap();
     tokio::time::timeout(Duration::from_secs(10), lead_gained.changed()).await.unwrap().unwrap();
     assert!(matches!(store.leadership(), Leadership::Leader { .. }));
     store.shutdown().await;

@@ -23,7 +23,7 @@ pub(crate) fn runtime() -> tokio::runtime::Runtime {
 pub(crate) fn options(data_dir: &Path) -> Options {
     let limits = Limits {
         snapshot_after_entries: 400,
-        kept_entries: 50,
+        retained_entries: 50,
         min_free_bytes: 1 << 20,
         space_check_interval: Duration::from_millis(50),
         ..Limits::default()
@@ -49,7 +49,7 @@ pub(crate) fn meta() -> ClusterMeta {
 pub(crate) async fn open(data_dir: &Path) -> ReplicatedStore {
     let store = ReplicatedStore::open(options(data_dir)).await.unwrap_or_else(|error| panic!("{error}: {error:?}"));
     if store.ready().await.unwrap().cluster().is_none() {
-        store.initialise(meta(), Transaction::new("test")).await.unwrap();
+        store.initialize(meta(), Transaction::new("test")).await.unwrap();
     }
     store
 }

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::io::{self, Read};
 
-use jaco_identity::{Keyring, Sealed, SealedFor};
-use jaco_project_store::{BlobDisk, PIECE_BYTES};
+use jaco_identity::{Ciphertext, EncryptionContext, Keyring};
+use jaco_project_store::{BlobDisk, CHUNK_BYTES};
 use jaco_state::View;
 use jaco_types::{BlobId, Deployment, UserError};
 
@@ -12,14 +12,14 @@ use crate::error::RestoreError;
 
 /// A chunk of a blob, stored in a backup as `blobs/<blob>/<offset>`.
 #[derive(Debug)]
-pub struct BlobPiece {
+pub struct BlobChunk {
     blob: BlobId,
     offset: u64,
-    pub(super) sealed: Vec<u8>,
+    pub(super) encrypted: Vec<u8>,
 }
 
-fn place(blob: &BlobId) -> SealedFor<'_> {
-    SealedFor { kind: "Blob", key: blob.as_str() }
+fn encryption_context(blob: &BlobId) -> EncryptionContext<'_> {
+    EncryptionContext { kind: "Blob", key: blob.as_str() }
 }
 
 /// Returns the blobs to include in a backup.
@@ -32,27 +32,27 @@ pub fn blobs_to_back_up(view: &View) -> BTreeSet<&BlobId> {
 
 /// Encrypts the blobs in chunks. Blobs missing on this node are skipped, because the state must be backed up even if
 /// files are lost.
-pub(super) fn seal_pieces(
+pub(super) fn encrypt_chunks(
     view: &View,
     disk: &BlobDisk,
     keyring: &Keyring,
-    mut write: impl FnMut(BlobPiece) -> io::Result<()>,
+    mut write: impl FnMut(BlobChunk) -> io::Result<()>,
 ) -> io::Result<()> {
     for (blob, file) in blobs_to_back_up(view).into_iter().filter_map(|blob| Some((blob, disk.open(blob)?))) {
-        for offset in (0..blob.bytes()).step_by(PIECE_BYTES as usize) {
-            let mut clear = Vec::new();
-            (&file).take(PIECE_BYTES).read_to_end(&mut clear)?;
-            write(BlobPiece {
+        for offset in (0..blob.bytes()).step_by(CHUNK_BYTES as usize) {
+            let mut plaintext = Vec::new();
+            (&file).take(CHUNK_BYTES).read_to_end(&mut plaintext)?;
+            write(BlobChunk {
                 blob: blob.clone(),
                 offset,
-                sealed: keyring.seal(place(blob), &clear).map_err(io::Error::other)?.to_bytes(),
+                encrypted: keyring.encrypt(encryption_context(blob), &plaintext).map_err(io::Error::other)?.to_bytes(),
             })?;
         }
     }
     Ok(())
 }
 
-impl BlobPiece {
+impl BlobChunk {
     pub(super) fn name(&self) -> String {
         format!("blobs/{}/{}", self.blob, self.offset)
     }
@@ -60,13 +60,14 @@ impl BlobPiece {
     /// Parses a chunk's file name. The returned chunk has no content yet.
     pub(super) fn named(name: &str) -> Option<Self> {
         let (blob, offset) = name.strip_prefix("blobs/")?.split_once('/')?;
-        Some(BlobPiece { blob: BlobId::new(blob).ok()?, offset: offset.parse().ok()?, sealed: Vec::new() })
+        Some(BlobChunk { blob: BlobId::new(blob).ok()?, offset: offset.parse().ok()?, encrypted: Vec::new() })
     }
 
     pub(crate) fn restore(&self, disk: &BlobDisk, keyring: &Keyring) -> Result<(), UserError> {
-        let clear = Sealed::from_bytes(&self.sealed).and_then(|sealed| keyring.open(place(&self.blob), &sealed));
-        let clear =
-            clear.map_err(|error| RestoreError::UnreadableFile { piece: self.name(), reason: error.to_string() })?;
-        disk.write(&self.blob, self.offset, &clear, u64::MAX).map(drop)
+        let plaintext = Ciphertext::from_bytes(&self.encrypted)
+            .and_then(|encrypted| keyring.decrypt(encryption_context(&self.blob), &encrypted));
+        let plaintext = plaintext
+            .map_err(|error| RestoreError::UnreadableFile { piece: self.name(), reason: error.to_string() })?;
+        disk.write(&self.blob, self.offset, &plaintext, u64::MAX).map(drop)
     }
 }

@@ -85,8 +85,8 @@ fn a_written_backup_is_read_back() {
 
 #[test]
 fn other_programs_can_unpack_it() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("backup.tar.gz");
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("backup.tar.gz");
     fs::write(&path, archive(&machine()).0).unwrap();
     let Ok(output) = std::process::Command::new("tar").arg("-tzf").arg(&path).output() else {
         println!("SKIPPED other_programs_can_unpack_it: there is no tar on this machine");
@@ -96,7 +96,7 @@ fn other_programs_can_unpack_it() {
 }
 
 #[test]
-fn todays_meta_has_the_text_of_the_first_version_and_the_first_backup_opens() {
+fn metadata_matches_the_golden_file_and_the_v1_backup_is_readable() {
     let (bytes, summary) = archive(&machine());
     let text = serde_json::to_string_pretty(&summary.meta).unwrap() + "\n";
     if std::env::var_os("JACO_BLESS").is_some() {
@@ -110,12 +110,12 @@ fn todays_meta_has_the_text_of_the_first_version_and_the_first_backup_opens() {
 }
 
 #[test]
-fn a_backup_that_is_cut_off_is_refused() {
+fn a_truncated_backup_is_rejected() {
     let (bytes, _) = archive(&machine());
     for part in 0..64 {
         let cut = &bytes[..bytes.len() * part / 64];
         let error = read_backup(cut, READER).unwrap_err();
-        assert!(matches!(error, ReadBackupError::Damaged { .. }), "{part}/64: {error:?}");
+        assert!(matches!(error, ReadBackupError::Corrupt { .. }), "{part}/64: {error:?}");
     }
     assert!(read_backup(&bytes[..bytes.len() - 1], READER).is_err());
 }
@@ -124,7 +124,7 @@ fn a_backup_that_is_cut_off_is_refused() {
 /// such as a different back-reference for a run of zeros. A modified file that passes must have the original content. A
 /// change to the trailing checksum must always be rejected.
 #[test]
-fn a_changed_byte_is_refused_or_changes_nothing() {
+fn a_changed_byte_is_rejected_or_changes_nothing() {
     let machine = machine();
     let (bytes, summary) = archive(&machine);
     let state = state_bytes(&machine);
@@ -134,7 +134,7 @@ fn a_changed_byte_is_refused_or_changes_nothing() {
             let mut changed = bytes.clone();
             changed[at] ^= bit;
             match read_backup(changed.as_slice(), READER) {
-                Err(ReadBackupError::Damaged { .. } | ReadBackupError::Newer { .. }) => {}
+                Err(ReadBackupError::Corrupt { .. } | ReadBackupError::Newer { .. }) => {}
                 Err(error) => panic!("byte {at}: {error:?}"),
                 Ok(backup) => {
                     assert_eq!(state_bytes(&backup.machine), state, "byte {at}");
@@ -149,7 +149,7 @@ fn a_changed_byte_is_refused_or_changes_nothing() {
 }
 
 #[test]
-fn a_newer_backup_is_refused_with_what_is_newer() {
+fn a_newer_backup_is_rejected_with_the_reason() {
     for (field, value, what) in
         [("schema_version", serde_json::json!(2), "schema 2"), ("jaco_version", "0.0.2".into(), "version 0.0.2")]
     {
@@ -169,7 +169,7 @@ fn a_newer_backup_is_refused_with_what_is_newer() {
 }
 
 #[test]
-fn damaged_and_foreign_archives_are_refused() {
+fn corrupt_and_foreign_archives_are_rejected() {
     let machine = machine();
     let (bytes, summary) = archive(&machine);
     let meta = serde_json::to_vec(&summary.meta).unwrap();
@@ -188,14 +188,14 @@ fn damaged_and_foreign_archives_are_refused() {
     ];
     for (what, bytes) in cases {
         let error = read_backup(bytes.as_slice(), READER).unwrap_err();
-        assert!(matches!(error, ReadBackupError::Damaged { .. }), "{what}: {error:?}");
+        assert!(matches!(error, ReadBackupError::Corrupt { .. }), "{what}: {error:?}");
     }
     let large = pack(&[(META_NAME, &vec![b' '; 100_000]), (SNAPSHOT_NAME, &state)]);
     assert!(read_backup(large.as_slice(), READER).is_err());
 }
 
 #[test]
-fn sealed_values_stay_sealed() {
+fn encrypted_values_stay_encrypted() {
     let founded = Founded::new(1, "a");
     let (bytes, _) = archive(&founded.machine);
     let backup = read_backup(bytes.as_slice(), READER).unwrap();
@@ -206,7 +206,7 @@ fn sealed_values_stay_sealed() {
 }
 
 #[test]
-fn a_view_without_a_cluster_is_no_backup() {
+fn a_view_without_a_cluster_cannot_be_backed_up() {
     let error = write_backup(&StateMachine::new().view(), &origin(), None, Vec::new()).unwrap_err();
     assert_eq!(error.kind(), std::io::ErrorKind::InvalidInput);
 }

@@ -77,8 +77,8 @@ pub fn write_backup(
     let padding = (BLOCK - meta.snapshot_bytes % BLOCK) % BLOCK;
     file.write_all(&vec![0; usize::try_from(padding).unwrap_or(0)])?;
     if let Some((disk, keyring)) = blobs {
-        super::project_files::seal_pieces(view, disk, keyring, |piece| {
-            archive.append(&file_header(&piece.name(), piece.sealed.len() as u64, mtime)?, &piece.sealed[..])
+        super::project_files::encrypt_chunks(view, disk, keyring, |chunk| {
+            archive.append(&file_header(&chunk.name(), chunk.encrypted.len() as u64, mtime)?, &chunk.encrypted[..])
         })?;
     }
     let mut hashing = archive.into_inner()?.finish()?;

@@ -6,7 +6,7 @@ use std::time::Instant;
 use jaco_proto::v1;
 
 /// A sample of a route's request counter.
-pub(super) struct Counted {
+pub(super) struct CounterSample {
     pub(super) route: String,
     /// The key of the route's service.
     pub(super) service: String,
@@ -28,8 +28,8 @@ struct RouteRate {
 impl RequestRates {
     /// Updates the rates from samples of all routes, and drops routes without a sample. A new route has rate 0 until
     /// its second sample.
-    pub(super) fn follow(&mut self, counts: impl Iterator<Item = Counted>, now: Instant) {
-        let rates = counts.map(|Counted { route, service, requests }| {
+    pub(super) fn update(&mut self, counts: impl Iterator<Item = CounterSample>, now: Instant) {
+        let rates = counts.map(|CounterSample { route, service, requests }| {
             let per_second = self.0.get(&route).map_or(0.0, |before| {
                 // Two samples in quick succession must not turn a few requests into a high rate.
                 let seconds = (now - before.counted_at).as_secs_f64().max(1.0);
@@ -58,8 +58,8 @@ mod tests {
 
     use super::*;
 
-    fn counted(route: &str, service: &str, requests: u64) -> Counted {
-        Counted { route: route.to_owned(), service: service.to_owned(), requests }
+    fn counted(route: &str, service: &str, requests: u64) -> CounterSample {
+        CounterSample { route: route.to_owned(), service: service.to_owned(), requests }
     }
 
     #[test]
@@ -67,7 +67,7 @@ mod tests {
         let begun = Instant::now();
         let mut rates = RequestRates::default();
         let mut rate_at = |millis, requests| {
-            rates.follow([counted("a", "shop/web", requests)].into_iter(), begun + Duration::from_millis(millis));
+            rates.update([counted("a", "shop/web", requests)].into_iter(), begun + Duration::from_millis(millis));
             rates.by_service(|_| 0)["shop/web"].per_second
         };
         assert_eq!(rate_at(0, 1_000), 0.0, "the requests before the first count have no time");
@@ -85,14 +85,14 @@ mod tests {
             [counted("a", "shop/web", requests), counted("b", "shop/web", 2 * requests), counted("c", "blog/web", 0)]
         };
         let mut rates = RequestRates::default();
-        rates.follow(all(0).into_iter(), at(0));
-        rates.follow(all(8).into_iter(), at(2));
+        rates.update(all(0).into_iter(), at(0));
+        rates.update(all(8).into_iter(), at(2));
         let demand = |per_second, in_flight| v1::ServiceDemand { per_second, in_flight };
         assert_eq!(
             rates.by_service(|route| if route == "a" { 5 } else { 1 }),
             [("blog/web".to_owned(), demand(0.0, 1)), ("shop/web".to_owned(), demand(12.0, 6))].into()
         );
-        rates.follow([counted("a", "shop/web", 10)].into_iter(), at(4));
+        rates.update([counted("a", "shop/web", 10)].into_iter(), at(4));
         assert_eq!(rates.by_service(|_| 0), [("shop/web".to_owned(), demand(1.0, 0))].into());
     }
 }

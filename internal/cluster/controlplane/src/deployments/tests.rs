@@ -1,8 +1,8 @@
 use std::sync::Arc;
 
 use jaco_state::{MemoryStore, RequestId, Store};
-use jaco_testkit::{DisturbedStore, ManualClock, cluster_store, deployment_spec, service};
-use jaco_types::{Deployment, ErrorCode, Rights, Role};
+use jaco_testkit::{FaultyStore, ManualClock, cluster_store, deployment_spec, service};
+use jaco_types::{Deployment, ErrorCode, Permissions, Role};
 
 use super::*;
 
@@ -34,7 +34,7 @@ fn id(token: u8) -> RequestId {
 }
 
 #[tokio::test]
-async fn an_apply_becomes_the_next_revision_and_names_what_was_before() {
+async fn an_apply_creates_the_next_revision_and_returns_the_previous_one() {
     let f = fixture();
     let first = f.deployments.apply(command("a:1", None)).await.unwrap();
     assert_eq!((first.revision, first.previous_revision), (1, None));
@@ -46,7 +46,7 @@ async fn an_apply_becomes_the_next_revision_and_names_what_was_before() {
 }
 
 #[tokio::test]
-async fn a_repeated_request_gets_the_same_answer_and_happens_once() {
+async fn a_retried_request_gets_the_same_response_and_applies_once() {
     let f = fixture();
     let first = f.deployments.apply(command("a:1", Some(id(1)))).await.unwrap();
     let again = f.deployments.apply(command("a:1", Some(id(1)))).await.unwrap();
@@ -55,7 +55,7 @@ async fn a_repeated_request_gets_the_same_answer_and_happens_once() {
 }
 
 #[tokio::test]
-async fn a_repeated_delete_gets_its_answer_although_nothing_is_left_to_delete() {
+async fn a_retried_delete_returns_the_original_result() {
     let f = fixture();
     f.deployments.apply(command("a:1", None)).await.unwrap();
     let first = f.deployments.delete("shop", "local", Some(id(2))).await.unwrap();
@@ -65,7 +65,7 @@ async fn a_repeated_delete_gets_its_answer_although_nothing_is_left_to_delete() 
 }
 
 #[tokio::test]
-async fn a_refusal_writes_nothing() {
+async fn a_rejected_request_writes_nothing() {
     let f = fixture();
     let before = f.store.view().index();
     f.deployments.delete("shop", "local", Some(id(4))).await.unwrap_err();
@@ -73,11 +73,11 @@ async fn a_refusal_writes_nothing() {
 }
 
 #[tokio::test]
-async fn a_preview_writes_nothing() {
+async fn a_dry_run_writes_nothing() {
     let f = fixture();
     let before = f.store.view().index();
-    let rehearsal = f.deployments.rehearse_apply(&f.store.view(), &command("a:1", None)).unwrap();
-    assert_eq!((rehearsal.revision, rehearsal.index), (1, 0));
+    let dry_run = f.deployments.dry_run_apply(&f.store.view(), &command("a:1", None)).unwrap();
+    assert_eq!((dry_run.revision, dry_run.index), (1, 0));
     assert_eq!(f.store.view().index(), before);
 }
 
@@ -93,7 +93,7 @@ async fn a_rollback_restores_and_numbers_go_on_from_the_highest() {
 }
 
 #[tokio::test]
-async fn a_deployment_with_an_impossible_name_is_not_found() {
+async fn a_deployment_with_an_invalid_name_is_not_found() {
     let f = fixture();
     for name in ["", "no such name", "nope"] {
         let error = f.deployments.delete(name, "local", None).await.unwrap_err();
@@ -111,15 +111,15 @@ async fn two_applies_at_once_both_commit_in_some_order() {
 }
 
 #[tokio::test]
-async fn a_rollback_is_judged_by_the_plan_that_is_carried_out() {
+async fn a_rollback_is_authorized_against_the_plan_that_is_committed() {
     let f = fixture();
     for image in ["a:1", "a:2"] {
         f.deployments.apply(command(image, None)).await.unwrap();
     }
-    let rights = Rights { role: Role::Deployer, allows_privileged: false };
-    let deployer = Requester::unlimited("ci", rights);
+    let rights = Permissions { role: Role::Deployer, allows_privileged: false };
+    let deployer = Requester::unscoped("ci", rights);
     let view = f.store.view();
-    assert_eq!(f.deployments.rehearse_rollback(&view, "shop", None, &deployer).unwrap().revision, 1);
+    assert_eq!(f.deployments.dry_run_rollback(&view, "shop", None, &deployer).unwrap().revision, 1);
 
     // Meanwhile, two applies make revision 3 the previous one, and it requires host access.
     let apply_twice = |store: &MemoryStore| {
@@ -138,10 +138,10 @@ async fn a_rollback_is_judged_by_the_plan_that_is_carried_out() {
             store.commit(intent::apply(&store.view(), &request).unwrap().transaction).unwrap();
         }
     };
-    let store = DisturbedStore::new(f.store.clone());
+    let store = FaultyStore::new(f.store.clone());
     store.overtake(|_| true, apply_twice);
     let deployments = Deployments::new(store, Arc::new(ManualClock::new(1)));
-    let refused = deployments.rollback("shop", None, &deployer, None).await.unwrap_err();
-    assert_eq!(refused.code, ErrorCode::PrivilegeDenied, "{refused}");
+    let rejected = deployments.rollback("shop", None, &deployer, None).await.unwrap_err();
+    assert_eq!(rejected.code, ErrorCode::PrivilegeDenied, "{rejected}");
     assert_eq!(f.store.view().get::<Deployment>("shop").unwrap().active_revision, 4);
 }

@@ -4,9 +4,9 @@ use jaco_types::{DeploymentLimit, NodeId, Role, UserError};
 
 /// Why a forwarded write was rejected. Only the message is returned to the node. `record` is a record kind and key.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum WriteRefusal {
+pub(crate) enum WriteRejection {
     #[error("node {node} is not allowed to write {record}")]
-    NotOfNode { node: NodeId, record: String },
+    NotOwnedByNode { node: NodeId, record: String },
     #[error("unknown identity {0:?}")]
     UnknownIdentity(String),
     #[error("identity {0:?} has been revoked")]
@@ -16,7 +16,7 @@ pub(crate) enum WriteRefusal {
     #[error("{identity:?} has the role {role}, which is not allowed to write {record}")]
     RoleTooLow { identity: String, role: Role, record: String },
     #[error("{identity:?} is scoped to {limit} and is not allowed to write {record}")]
-    BeyondLimit { identity: String, limit: DeploymentLimit, record: String },
+    OutOfScope { identity: String, limit: DeploymentLimit, record: String },
     #[error("{identity:?} is not allowed to write {record}, which this node cannot decode")]
     Unreadable { identity: String, record: String },
     #[error("{identity:?} is not allowed to write {record}: only the leader schedules replicas")]
@@ -24,11 +24,11 @@ pub(crate) enum WriteRefusal {
     #[error("{0:?} can modify only its own sandboxes")]
     ForeignSandbox(String),
     #[error("{0:?} cannot issue a token with more permissions than it has")]
-    TokenWithMoreRights(String),
+    PrivilegeEscalation(String),
     #[error("{0:?} can push images only with its own identity and permissions")]
     ForeignPush(String),
     #[error("{0:?} can log in to the dashboard only as itself")]
     ForeignLogin(String),
     #[error("{}", .0.message)]
-    ReachesHost(UserError),
+    HostAccess(UserError),
 }

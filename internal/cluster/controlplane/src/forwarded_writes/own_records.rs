@@ -23,8 +23,8 @@ pub(super) fn is_own(view: &View, from: NodeId, change: &Change<'_>, all: &[Chan
         Kind::MeshPeer => is_own_mesh_peer(view, from, change),
         Kind::Claim => is_own_range(view, from, change, all),
         Kind::VolumeCopy => is_own_copy(view, from, change),
-        Kind::Preview => is_own_note_on_preview(view, from, change),
-        Kind::Sandbox => is_end_of_own_sandbox(view, from, change),
+        Kind::Preview => is_own_preview_update(view, from, change),
+        Kind::Sandbox => stops_own_sandbox(view, from, change),
         // The view's time does not advance in an idle cluster, so the node's clock determines the age.
         Kind::PushedImage => {
             change.is_delete && view.get::<PushedImage>(change.key).is_none_or(|push| !view.uses_tag_of(push))
@@ -33,7 +33,7 @@ pub(super) fn is_own(view: &View, from: NodeId, change: &Change<'_>, all: &[Chan
             Some(pin) => change.is_new && view.needs_late_pin(pin),
             None => change.is_delete && view.get::<LatePin>(change.key).is_none_or(|pin| !view.needs_late_pin(pin)),
         },
-        Kind::ExclusiveSlot => gives_back_own_slot(view, from, change),
+        Kind::ExclusiveSlot => releases_own_slot(view, from, change),
         Kind::ClusterMeta
         | Kind::Node
         | Kind::Deployment
@@ -91,7 +91,7 @@ fn is_own_observation(view: &View, from: NodeId, change: &Change<'_>) -> bool {
 
 /// A node may only add itself to the nodes that started empty or, after the preview ends, to those that deleted the
 /// data.
-fn is_own_note_on_preview(view: &View, from: NodeId, change: &Change<'_>) -> bool {
+fn is_own_preview_update(view: &View, from: NodeId, change: &Change<'_>) -> bool {
     let Some(before) = view.get::<Preview>(change.key) else { return false };
     let mut noted = before.clone();
     if before.has_ended {
@@ -102,17 +102,17 @@ fn is_own_note_on_preview(view: &View, from: NodeId, change: &Change<'_>) -> boo
     change.put::<Preview>() == Some(&noted)
 }
 
-fn is_end_of_own_sandbox(view: &View, from: NodeId, change: &Change<'_>) -> bool {
+fn stops_own_sandbox(view: &View, from: NodeId, change: &Change<'_>) -> bool {
     let Some(before) = view.get::<Sandbox>(change.key) else { return false };
     let Some(put) = change.put::<Sandbox>() else { return false };
     let changes_nothing_else = *put == Sandbox { stopped: put.stopped.clone(), ..before.clone() };
     before.node == from && put.stopped.is_some() && changes_nothing_else
 }
 
-fn gives_back_own_slot(view: &View, from: NodeId, change: &Change<'_>) -> bool {
+fn releases_own_slot(view: &View, from: NodeId, change: &Change<'_>) -> bool {
     let Some(held) = view.get::<ExclusiveSlot>(change.key) else { return false };
-    let given_back = ExclusiveSlot { released: true, ..held.clone() };
-    held.owner == from && change.put::<ExclusiveSlot>() == Some(&given_back)
+    let released = ExclusiveSlot { released: true, ..held.clone() };
+    held.owner == from && change.put::<ExclusiveSlot>() == Some(&released)
 }
 
 fn is_own_subnet(view: &View, from: NodeId, change: &Change<'_>, all: &[Change<'_>]) -> bool {
@@ -150,7 +150,7 @@ fn may_take(view: &View, from: NodeId, change: &Change<'_>, owner: Option<NodeId
 fn is_valid_peer(view: &View, peer: &MeshPeer) -> bool {
     let mut others = view.list::<MeshPeer>().filter(|other| other.address != peer.address);
     view.cluster().is_some_and(|cluster| cluster.mesh_cidr.contains(&peer.address))
-        && peer.public_key.len() == MeshPeer::KEY_CHARACTERS
+        && peer.public_key.len() == MeshPeer::KEY_LENGTH
         && peer.host_routes.len() <= MeshPeer::MAX_HOST_ROUTES
         && others.all(|other| other.node != peer.node && other.public_key != peer.public_key)
 }
@@ -175,19 +175,19 @@ fn is_in_own_range(view: &View, subnet: &Subnet, all: &[Change<'_>]) -> bool {
 fn is_own_copy(view: &View, from: NodeId, change: &Change<'_>) -> bool {
     let before = view.get::<VolumeCopy>(change.key);
     let Some(put) = change.put::<VolumeCopy>() else {
-        let is_spent = |copy: &VolumeCopy| {
+        let is_obsolete = |copy: &VolumeCopy| {
             copy.is_superseded() || (copy.owner().is_some() && !copy.is_written) || view.is_left_by_preview(copy)
         };
-        return change.is_delete && before.is_some_and(|before| before.node == from && is_spent(before));
+        return change.is_delete && before.is_some_and(|before| before.node == from && is_obsolete(before));
     };
     if put.node != from {
         return false;
     }
     if put.owner().is_some() {
-        let keeps_standing = before.is_none_or(|before| before.owner().is_some() && before.state == put.state);
+        let keeps_state = before.is_none_or(|before| before.owner().is_some() && before.state == put.state);
         let has_only_owner_as_writer =
             put.writers.is_empty() || (!put.is_superseded() && *put == put.clone().attached());
-        return jaco_types::is_random_name(&put.volume) && keeps_standing && has_only_owner_as_writer;
+        return jaco_types::is_random_name(&put.volume) && keeps_state && has_only_owner_as_writer;
     }
     match before {
         Some(before) => *put == VolumeCopy { is_written: true, seed: put.seed.clone(), ..before.clone() },

@@ -6,9 +6,9 @@ use jaco_testkit::{
     replica_observed, route, service,
 };
 use jaco_types::{
-    AddressBlock, Authority, ClusterMeta, DataKey, ExclusiveSlot, JoinToken, Joiner, MeshPeer, NetworkName, Node,
-    NodeMark, NodeSchedulability, NodeState, NodeStatus, OperatorName, Preview, ReplicaObserved, ReplicaState,
-    SealedValue, Subnet, VolumeCopy,
+    AddressBlock, Authority, ClusterMeta, DataKey, EncryptedValue, ExclusiveSlot, JoinToken, Joiner, MeshPeer,
+    NetworkName, Node, NodeMark, NodeSchedulability, NodeState, NodeStatus, OperatorName, Preview, ReplicaObserved,
+    ReplicaState, Subnet, VolumeCopy,
 };
 
 use super::*;
@@ -40,12 +40,12 @@ fn data_key(copies: &[u64]) -> DataKey {
 }
 
 fn authority(certificate: &str, epoch: u64) -> Authority {
-    Authority::only(certificate.to_owned(), SealedValue { epoch, bytes: String::new() })
+    Authority::only(certificate.to_owned(), EncryptedValue { epoch, bytes: String::new() })
 }
 
 fn subnet(node: NodeId, cidr: &str) -> Subnet {
     let network = NetworkName::new("default").unwrap();
-    Subnet::new(jaco_types::Scope::of(&deployment_name("shop"), &network), node, cidr.parse().unwrap())
+    Subnet::new(jaco_types::NetworkScope::of(&deployment_name("shop"), &network), node, cidr.parse().unwrap())
 }
 
 fn slot(replica: &ReplicaDesired, owner: NodeId, released: bool) -> ExclusiveSlot {
@@ -88,10 +88,10 @@ fn scene() -> Scene {
 }
 
 /// Authorizes a command from this actor, sent by `FROM`.
-fn judged(scene: &Scene, actor: &str, fill: impl FnOnce(&mut Transaction)) -> Result<(), String> {
+fn authorized(scene: &Scene, actor: &str, fill: impl FnOnce(&mut Transaction)) -> Result<(), String> {
     let mut transaction = Transaction::new(actor);
     fill(&mut transaction);
-    ClusterWrites.judge(&scene.store.view(), FROM, &Command::new(transaction).unwrap())
+    ClusterWrites.authorize(&scene.store.view(), FROM, &Command::new(transaction).unwrap())
 }
 
 #[test]
@@ -168,8 +168,8 @@ fn a_node_writes_only_what_it_observes_itself() {
     ];
     for (what, allowed, fill) in &table {
         for actor in ["runtime", "ingress", "system"] {
-            let judged = judged(&scene, actor, fill);
-            assert_eq!(judged.is_ok(), *allowed, "{what} as {actor}: {judged:?}");
+            let authorized = authorized(&scene, actor, fill);
+            assert_eq!(authorized.is_ok(), *allowed, "{what} as {actor}: {authorized:?}");
         }
     }
 }
@@ -189,13 +189,13 @@ fn everything_else_needs_an_identity_that_is_active_and_has_the_role() {
         ("scheduler", false, false),
         ("", false, false),
     ] {
-        let (applied, issued) = (judged(&scene, actor, apply), judged(&scene, actor, issue));
+        let (applied, issued) = (authorized(&scene, actor, apply), authorized(&scene, actor, issue));
         assert_eq!((applied.is_ok(), issued.is_ok()), (may_apply, may_issue), "{actor:?}: {applied:?} {issued:?}");
     }
 }
 
 #[test]
-fn a_viewer_writes_its_own_logins_and_nothing_with_them() {
+fn a_viewer_can_write_only_its_own_dashboard_logins() {
     let scene = scene();
     let login = |identity: &str| DashboardLogin {
         hash: "h".into(),
@@ -204,10 +204,12 @@ fn a_viewer_writes_its_own_logins_and_nothing_with_them() {
         token_hash: None,
         expires_at_ms: 1,
     };
-    assert_eq!(judged(&scene, "eye", |t| done(t.put(login("eye")))), Ok(()));
-    assert!(judged(&scene, "eye", |t| done(t.put(login("local")))).is_err());
-    assert!(judged(&scene, "gone", |t| done(t.put(login("gone")))).is_err());
-    assert!(judged(&scene, "eye", |t| done(t.put(login("eye")).put(route("shop.test", "shop", "web", 80)))).is_err());
+    assert_eq!(authorized(&scene, "eye", |t| done(t.put(login("eye")))), Ok(()));
+    assert!(authorized(&scene, "eye", |t| done(t.put(login("local")))).is_err());
+    assert!(authorized(&scene, "gone", |t| done(t.put(login("gone")))).is_err());
+    assert!(
+        authorized(&scene, "eye", |t| done(t.put(login("eye")).put(route("shop.test", "shop", "web", 80)))).is_err()
+    );
 }
 
 #[test]
@@ -227,9 +229,9 @@ fn a_node_reports_only_its_own_part_in_the_end_of_a_preview() {
     let ended = Preview { has_ended: true, ..empty_on(FROM) };
     let cleared_by = |node| Preview { cleared_by: [node].into(), ..ended.clone() };
     let [own, others] = [FROM, OTHER].map(|node| VolumeCopy::new("v".into(), node, name.clone(), "data".into()));
-    let may_put = |preview: Preview| judged(&scene, "system", |t| done(t.put(preview))).is_ok();
+    let may_put = |preview: Preview| authorized(&scene, "system", |t| done(t.put(preview))).is_ok();
     let may_forget =
-        |node| judged(&scene, "system", |t| done(t.delete::<VolumeCopy>(VolumeCopy::key_of("v", node)))).is_ok();
+        |node| authorized(&scene, "system", |t| done(t.delete::<VolumeCopy>(VolumeCopy::key_of("v", node)))).is_ok();
     scene.store.write(|t| done(t.put(living.clone()).put(own).put(others))).unwrap();
     assert!(may_put(empty_on(FROM)) && !may_put(empty_on(OTHER)));
     assert!(!may_put(ended.clone()) && !may_put(cleared_by(FROM)) && !may_forget(FROM));
@@ -259,11 +261,11 @@ fn an_owner_writes_only_its_own_sandboxes_and_a_node_only_the_end_of_its_own() {
     };
     let (anns, bens) = (of("ann", FROM), of("ben", OTHER));
     scene.store.write(|t| done(t.put(token("ann", Role::Sandbox, None)).put(anns.clone()).put(bens.clone()))).unwrap();
-    let may_put = |actor: &str, sandbox: Sandbox| judged(&scene, actor, |t| done(t.put(sandbox))).is_ok();
+    let may_put = |actor: &str, sandbox: Sandbox| authorized(&scene, actor, |t| done(t.put(sandbox))).is_ok();
     let stopped = |sandbox: &Sandbox| Sandbox { stopped: Some("ended".into()), ..sandbox.clone() };
     assert!(may_put("ann", stopped(&anns)) && !may_put("ann", stopped(&bens)));
-    assert!(judged(&scene, "ann", |t| done(t.delete::<Sandbox>(bens.key()))).is_err());
-    assert!(judged(&scene, "ann", |t| done(t.delete::<Deployment>("shop"))).is_err());
+    assert!(authorized(&scene, "ann", |t| done(t.delete::<Sandbox>(bens.key()))).is_err());
+    assert!(authorized(&scene, "ann", |t| done(t.delete::<Deployment>("shop"))).is_err());
     assert!(may_put("system", stopped(&anns)) && !may_put("system", stopped(&bens)));
     assert!(!may_put("system", Sandbox { expires_at_ms: 99, ..stopped(&anns) }));
 }
@@ -278,9 +280,9 @@ fn a_forwarded_apply_gets_no_more_access_to_the_host_than_its_requester_has() {
     };
     let (harmless, host) = (reaching(None), reaching(Some("host")));
     for (actor, may) in [("dev", false), ("ops", true), ("local", true)] {
-        assert_eq!(judged(&scene, actor, |t| harmless.put_into(t)), Ok(()), "{actor}");
-        let refused = judged(&scene, actor, |t| host.put_into(t));
-        assert_eq!(refused.is_ok(), may, "{actor}: {refused:?}");
+        assert_eq!(authorized(&scene, actor, |t| harmless.put_into(t)), Ok(()), "{actor}");
+        let rejected = authorized(&scene, actor, |t| host.put_into(t));
+        assert_eq!(rejected.is_ok(), may, "{actor}: {rejected:?}");
     }
 
     // A deployer cannot roll back to such a revision either, even though an admin applied it.
@@ -288,42 +290,42 @@ fn a_forwarded_apply_gets_no_more_access_to_the_host_than_its_requester_has() {
     stored.revision = 7;
     scene.store.write(|t| done(t.put(stored))).unwrap();
     let back = |t: &mut Transaction| done(t.put(Deployment { active_revision: 7, ..host.deployment.clone() }));
-    assert!(judged(&scene, "dev", back).is_err());
-    assert_eq!(judged(&scene, "ops", back), Ok(()));
+    assert!(authorized(&scene, "dev", back).is_err());
+    assert_eq!(authorized(&scene, "ops", back), Ok(()));
     let placed = |t: &mut Transaction| done(t.put(ReplicaDesired { revision: 7, ..scene.own.clone() }));
-    assert!(judged(&scene, "dev", placed).is_err());
+    assert!(authorized(&scene, "dev", placed).is_err());
 }
 
 #[test]
-fn a_limited_identity_writes_only_the_records_of_its_deployments() {
+fn a_scoped_identity_writes_only_the_records_of_its_deployments() {
     let scene = scene();
     let deployments = jaco_types::DeploymentLimit::to(&["blog"]).unwrap();
     let (limited, shops) =
         (Token { deployments, ..token("ci", Role::Deployer, None) }, route("shop.test", "shop", "web", 80));
     scene.store.write(|t| done(t.put(limited).put(shops))).unwrap();
     let apply = |name| deployed(deployment_spec(name, [("web", service("img", 1))]));
-    assert_eq!(judged(&scene, "ci", |t| apply("blog").put_into(t)), Ok(()));
-    assert_eq!(judged(&scene, "ci", |t| done(t.put(claim(ClaimKind::Domain, "both.test", "shop")))), Ok(()));
-    let refused: [&dyn Fn(&mut Transaction); 4] = [
+    assert_eq!(authorized(&scene, "ci", |t| apply("blog").put_into(t)), Ok(()));
+    assert_eq!(authorized(&scene, "ci", |t| done(t.put(claim(ClaimKind::Domain, "both.test", "shop")))), Ok(()));
+    let rejected: [&dyn Fn(&mut Transaction); 4] = [
         &|t| apply("news").put_into(t),
         &|t| done(t.delete::<Deployment>("shop")),
         &|t| done(t.put(route("shop.test", "blog", "web", 80))),
         &|t| done(t.put(claim(ClaimKind::Port, "tcp/8080", "shop"))),
     ];
-    for fill in refused {
-        assert!(judged(&scene, "ci", fill).unwrap_err().contains("is limited to blog"));
-        assert_eq!(judged(&scene, "dev", fill), Ok(()));
+    for fill in rejected {
+        assert!(authorized(&scene, "ci", fill).unwrap_err().contains("is limited to blog"));
+        assert_eq!(authorized(&scene, "dev", fill), Ok(()));
     }
 }
 
 #[test]
-fn a_forwarded_token_may_have_no_more_rights_than_its_issuer() {
+fn a_forwarded_token_cannot_have_more_permissions_than_its_issuer() {
     let scene = scene();
     let wanted = Token { allows_privileged: true, ..token("new", Role::Viewer, None) };
-    assert!(judged(&scene, "ops", |t| done(t.put(wanted.clone()))).is_err());
-    assert_eq!(judged(&scene, "local", |t| done(t.put(wanted.clone()))), Ok(()));
+    assert!(authorized(&scene, "ops", |t| done(t.put(wanted.clone()))).is_err());
+    assert_eq!(authorized(&scene, "local", |t| done(t.put(wanted.clone()))), Ok(()));
     let revoked = Token { revoked_at_ms: Some(9), ..wanted };
-    assert_eq!(judged(&scene, "ops", |t| done(t.put(revoked))), Ok(()), "taking away needs no right to give");
+    assert_eq!(authorized(&scene, "ops", |t| done(t.put(revoked))), Ok(()), "taking away needs no right to give");
 }
 
 #[test]
@@ -334,9 +336,9 @@ fn a_follower_writes_neither_a_join_nor_a_step_of_a_rotation() {
         t.put(join_token(Some(NodeId(9)))).put(joiner.node.clone()).put(joiner.status.clone());
         t.put(data_key(&[1, 2, 3, 9]));
     };
-    assert!(judged(&scene, "system", join).is_err());
-    assert!(judged(&scene, "system", |t| done(t.put(authority("CA", 2)))).is_err());
-    assert!(judged(&scene, "system", |t| done(t.delete::<DataKey>(DataKey::key_of(1)))).is_err());
+    assert!(authorized(&scene, "system", join).is_err());
+    assert!(authorized(&scene, "system", |t| done(t.put(authority("CA", 2)))).is_err());
+    assert!(authorized(&scene, "system", |t| done(t.delete::<DataKey>(DataKey::key_of(1)))).is_err());
 }
 
 #[test]
@@ -345,16 +347,16 @@ fn the_key_of_a_node_is_replaced_only_below_feature_level_2() {
     let node = scene.store.view().get::<Node>(&OTHER.to_string()).unwrap().clone();
     let new_key = Node { public_keys: vec!["new".to_owned()], ..node.clone() };
     let renewed = |t: &mut Transaction| done(t.put(new_key.clone()));
-    assert_eq!(judged(&scene, "system", renewed), Ok(()), "an old version renews with a new key");
+    assert_eq!(authorized(&scene, "system", renewed), Ok(()), "an old version renews with a new key");
     let moved = Node { address: "192.0.2.99".to_owned(), ..node };
-    assert!(judged(&scene, "system", |t| done(t.put(moved))).is_err());
+    assert!(authorized(&scene, "system", |t| done(t.put(moved))).is_err());
     let cluster = scene.store.view().cluster().unwrap().clone();
     scene.store.write(|t| done(t.put(ClusterMeta { feature_level: 2, ..cluster.clone() }))).unwrap();
-    assert!(judged(&scene, "system", renewed).is_err());
+    assert!(authorized(&scene, "system", renewed).is_err());
 }
 
 #[test]
-fn an_overtaken_command_passes_and_is_refused_when_it_is_applied() {
+fn an_outdated_command_passes_and_fails_on_apply() {
     let scene = scene();
     let view = scene.store.view();
     let version = view.version::<Token>("ops").unwrap();
@@ -363,11 +365,11 @@ fn an_overtaken_command_passes_and_is_refused_when_it_is_applied() {
             t.check_version::<Token>("ops", version).put(status(OTHER));
         }
     };
-    assert_eq!(judged(&scene, "runtime", foreign(version - 1)), Ok(()), "it was written again since");
-    assert!(judged(&scene, "runtime", foreign(version)).is_err());
-    assert!(judged(&scene, "runtime", foreign(view.index() + 1)).is_err(), "it may come to hold");
+    assert_eq!(authorized(&scene, "runtime", foreign(version - 1)), Ok(()), "it was written again since");
+    assert!(authorized(&scene, "runtime", foreign(version)).is_err());
+    assert!(authorized(&scene, "runtime", foreign(view.index() + 1)).is_err(), "it may come to hold");
     let absent = |t: &mut Transaction| done(t.check_absent::<Token>("ops").put(status(OTHER)));
-    assert!(judged(&scene, "runtime", absent).is_err(), "the record may go");
+    assert!(authorized(&scene, "runtime", absent).is_err(), "the record may go");
 }
 
 #[test]
@@ -392,7 +394,7 @@ fn a_node_cannot_have_the_addresses_of_another_routed_to_it() {
     let passes = |fill: &dyn Fn(&mut Transaction) -> &mut Transaction| {
         let mut transaction = Transaction::new(Actor::Runtime);
         fill(&mut transaction);
-        authorise(&store.view(), FROM, &Command::new(transaction).unwrap()).is_ok()
+        authorize(&store.view(), FROM, &Command::new(transaction).unwrap()).is_ok()
     };
     let with_subnet = |cidr| passes(&|t| t.put(block(FROM, "10.244.0.0/24")).put(subnet(FROM, cidr)));
     assert_eq!(["10.244.0.64/26", "10.244.1.0/26", "192.168.0.0/24"].map(with_subnet), [true, false, false]);
@@ -425,10 +427,10 @@ fn a_node_reports_its_own_volumes_but_decides_nothing_about_them() {
     ];
     let actor = Actor::Runtime;
     for (put, is_allowed) in puts {
-        assert_eq!(judged(&scene, actor.as_str(), |t| done(t.put(put.clone()))).is_ok(), is_allowed, "{put:?}");
+        assert_eq!(authorized(&scene, actor.as_str(), |t| done(t.put(put.clone()))).is_ok(), is_allowed, "{put:?}");
     }
     let may_delete = |volume| {
-        judged(&scene, actor.as_str(), |t| done(t.delete::<VolumeCopy>(VolumeCopy::key_of(volume, FROM)))).is_ok()
+        authorized(&scene, actor.as_str(), |t| done(t.delete::<VolumeCopy>(VolumeCopy::key_of(volume, FROM)))).is_ok()
     };
     assert_eq!(["older", "valid"].map(may_delete), [true, false]);
 }
@@ -443,15 +445,15 @@ fn a_node_names_the_owners_of_its_anonymous_volumes_but_of_no_named_one() {
     let [new, older] = ["a", "b"].map(|digit| digit.repeat(64));
     scene.store.write(|all| done(all.put(copy(older.clone(), FROM).superseded()))).unwrap();
     let puts = [copy(new.clone(), FROM), copy(new, OTHER), copy("jaco_shop_data".to_owned(), FROM), copy(older, FROM)];
-    let allowed = puts.map(|put| judged(&scene, Actor::Runtime.as_str(), |t| done(t.put(put.clone()))).is_ok());
+    let allowed = puts.map(|put| authorized(&scene, Actor::Runtime.as_str(), |t| done(t.put(put.clone()))).is_ok());
     assert_eq!(allowed, [true, false, false, false]);
 }
 
 #[test]
-fn a_node_marks_only_itself_and_never_accepts_its_own_data() {
+fn a_node_writes_only_its_own_marker_and_cannot_accept_its_own_data() {
     let scene = scene();
     let waiting = |node| NodeMark { data_waits: true, ..NodeMark::unmarked(node) };
-    let allows = |actor, record: NodeMark| judged(&scene, actor, |t| done(t.put(record))).is_ok();
+    let allows = |actor, record: NodeMark| authorized(&scene, actor, |t| done(t.put(record))).is_ok();
     assert!(allows("runtime", NodeMark::unmarked(FROM)) && allows("runtime", waiting(FROM)));
     assert!(!allows("runtime", waiting(OTHER)));
     scene.store.write(|t| done(t.put(waiting(FROM)))).unwrap();
@@ -467,10 +469,10 @@ fn a_node_pins_a_service_once_and_forgets_only_pins_that_no_revision_needs() {
     let pin = LatePin { deployment, service, spec_hash, digest: "sha256:1".to_owned() };
     let stray = LatePin { service: "other".parse().unwrap(), ..pin.clone() };
     let first =
-        |pin: &LatePin| judged(&scene, "runtime", |t| done(t.check_absent::<LatePin>(pin.key()).put(pin.clone())));
+        |pin: &LatePin| authorized(&scene, "runtime", |t| done(t.check_absent::<LatePin>(pin.key()).put(pin.clone())));
     assert!(first(&pin).is_ok() && first(&stray).is_err());
     scene.store.write(|t| done(t.put(pin.clone()).put(stray.clone()))).unwrap();
-    assert!(judged(&scene, "runtime", |t| done(t.put(pin.clone()))).is_err());
-    let forgets = |pin: &LatePin| judged(&scene, "runtime", |t| done(t.delete::<LatePin>(pin.key()))).is_ok();
+    assert!(authorized(&scene, "runtime", |t| done(t.put(pin.clone()))).is_err());
+    let forgets = |pin: &LatePin| authorized(&scene, "runtime", |t| done(t.delete::<LatePin>(pin.key()))).is_ok();
     assert!(forgets(&stray) && !forgets(&pin));
 }

@@ -7,18 +7,18 @@ use jaco_scheduler::{NodeRaftState, Sessions, Suffrage, has_vacated};
 use jaco_state::View;
 use jaco_types::{Node, NodeId, NodeOperation, NodeSchedulability, NodeState, NodeStatus};
 
-use crate::sessions::{NodeReport, is_heard};
+use crate::sessions::{NodeReport, is_responsive};
 use jaco_consensus::RaftTarget;
 use jaco_consensus::Status;
 
 /// Maximum lag, in log entries, at which a learner can be promoted to voter. The time since it joined does not matter.
-pub(super) const CAUGHT_UP: u64 = 100;
+pub(super) const MAX_PROMOTION_LAG: u64 = 100;
 /// The leader does not wait for a voter that has been unresponsive for this long.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
+const VOTER_RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A log sync that takes longer than this counts as slow.
-pub(super) const SLOW_SYNC: Duration = Duration::from_millis(500);
+pub(super) const SLOW_SYNC_THRESHOLD: Duration = Duration::from_millis(500);
 /// A disk counts as slow when at least this many of the node's recent heartbeats report a slow sync.
-const SLOW_SYNCS: usize = 3;
+const MIN_SLOW_SYNCS: usize = 3;
 
 /// Returns the nodes in the form that the voter policy needs, and the Raft members that have no node record.
 pub(super) fn members(
@@ -35,9 +35,9 @@ pub(super) fn members(
         let state = view.get::<NodeStatus>(&key).map(|status| status.state);
         let was_heard = view.get::<NodeSchedulability>(&key).is_some();
         // Until all nodes have had time to reconnect to a new leader, those seen before its term count as live.
-        let in_contact = match sessions.silent_for.contains_key(&node.id) {
-            true => is_heard(sessions, node.id, down_after),
-            false => was_heard && sessions.leading_for < down_after.saturating_add(jaco_scheduler::RECONNECT),
+        let in_contact = match sessions.unresponsive_for.contains_key(&node.id) {
+            true => is_responsive(sessions, node.id, down_after),
+            false => was_heard && sessions.leading_for < down_after.saturating_add(jaco_scheduler::RECONNECT_PERIOD),
         };
         node.id == own || (state != Some(NodeState::Down) && in_contact)
     };
@@ -50,17 +50,17 @@ pub(super) fn members(
             live: is_live(node),
             leaving: operation.is_some_and(|operation| has_vacated(view, operation)),
             suffrage: raft.map_or(Suffrage::None, |member| suffrage(member.voter)),
-            caught_up: raft
-                .is_some_and(|member| member.matched.is_some() && member.lag.is_some_and(|lag| lag <= CAUGHT_UP))
-                && is_known_to_voters(view, status, own, node.id),
+            caught_up: raft.is_some_and(|member| {
+                member.matched.is_some() && member.lag.is_some_and(|lag| lag <= MAX_PROMOTION_LAG)
+            }) && is_known_to_voters(view, status, own, node.id),
         }
     };
     // Raft cannot reach a node whose cluster address is not known.
     let reachable = |node: &&Node| raft.contains_key(&node.id) || !node.cluster_address.is_empty();
     let members = view.list::<Node>().filter(reachable).map(member).collect();
     let known: BTreeSet<NodeId> = view.list::<Node>().map(|node| node.id).collect();
-    let strangers = status.members.iter().filter(|member| !known.contains(&member.node_id));
-    (members, strangers.map(|member| (member.node_id, suffrage(member.voter))).collect())
+    let unknown_members = status.members.iter().filter(|member| !known.contains(&member.node_id));
+    (members, unknown_members.map(|member| (member.node_id, suffrage(member.voter))).collect())
 }
 
 /// Returns whether every responsive voter has this node's record in its log. A voter accepts votes and entries only
@@ -69,12 +69,13 @@ pub(super) fn members(
 fn is_known_to_voters(view: &View, status: &Status, own: NodeId, node: NodeId) -> bool {
     let version = view.version::<Node>(&node.to_string());
     let voters = status.members.iter().filter(|member| member.voter && member.node_id != own);
-    let mut answering = voters.filter(|member| member.heard.is_some_and(|heard| heard < ANSWERS_WITHIN));
-    answering.all(|voter| voter.matched.is_some_and(|matched| Some(matched) >= version))
+    let mut responsive =
+        voters.filter(|member| member.since_response.is_some_and(|heard| heard < VOTER_RESPONSE_TIMEOUT));
+    responsive.all(|voter| voter.matched.is_some_and(|matched| Some(matched) >= version))
 }
 
 /// Returns the new address of a node whose address in Raft is outdated.
-pub(super) fn moved(view: &View, status: &Status) -> Option<RaftTarget> {
+pub(super) fn changed_address(view: &View, status: &Status) -> Option<RaftTarget> {
     status.members.iter().find_map(|member| {
         let node = view.get::<Node>(&member.node_id.to_string())?;
         let address = &node.cluster_address;
@@ -91,12 +92,12 @@ pub(super) fn target(view: &View, node: NodeId) -> Option<RaftTarget> {
 
 /// Returns whether enough syncs were slow for the disk to count as slow.
 pub(super) fn is_slow(syncs: &VecDeque<Duration>) -> bool {
-    syncs.iter().filter(|sync| **sync > SLOW_SYNC).count() >= SLOW_SYNCS
+    syncs.iter().filter(|sync| **sync > SLOW_SYNC_THRESHOLD).count() >= MIN_SLOW_SYNCS
 }
 
 /// Returns a better leader if this node's disk is slow or full: a responsive voter that is nearly caught up and whose
 /// disk is neither slow nor full.
-pub(super) fn healthier(status: &Status, reports: &BTreeMap<NodeId, NodeReport>, own: NodeId) -> Option<NodeId> {
+pub(super) fn healthier_leader(status: &Status, reports: &BTreeMap<NodeId, NodeReport>, own: NodeId) -> Option<NodeId> {
     let slow = reports.get(&own).is_some_and(|report| is_slow(&report.syncs));
     if !slow && !status.log.disk_full {
         return None;
@@ -104,10 +105,11 @@ pub(super) fn healthier(status: &Status, reports: &BTreeMap<NodeId, NodeReport>,
     let others = status.members.iter().filter(|member| member.voter && member.node_id != own);
     let fit = others.filter(|member| {
         let report = reports.get(&member.node_id);
-        let answers = member.heard.is_some_and(|heard| heard < Duration::from_secs(1));
-        answers
-            && member.lag.is_some_and(|lag| lag <= CAUGHT_UP)
-            && report.is_some_and(|report| !report.disk_full && report.syncs.iter().all(|sync| *sync <= SLOW_SYNC))
+        let is_responsive = member.since_response.is_some_and(|heard| heard < Duration::from_secs(1));
+        is_responsive
+            && member.lag.is_some_and(|lag| lag <= MAX_PROMOTION_LAG)
+            && report
+                .is_some_and(|report| !report.disk_full && report.syncs.iter().all(|sync| *sync <= SLOW_SYNC_THRESHOLD))
     });
     fit.max_by_key(|member| member.matched).map(|member| member.node_id)
 }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use jaco_scheduler::{Evictions, judge};
+use jaco_scheduler::{Evictions, evaluate_liveness};
 use jaco_state::{ProposeError, Store, View, commit};
 use jaco_task::{LoopBody, TaskContext};
 use jaco_types::Node;
@@ -28,14 +28,14 @@ impl LoopBody for LivenessPass {
     type Error = ProposeError;
 
     fn period(&self) -> Option<Duration> {
-        super::follower_tick(&*self.store)
+        super::follower_interval(&*self.store)
     }
 
     async fn run(&mut self, context: &TaskContext) -> Result<(), ProposeError> {
         let Some((term, sessions)) = self.table.tick() else { return Ok(()) };
         let view: View = self.store.view();
-        let mut transactions = judge(&view, term, self.table.own(), &sessions);
-        transactions.extend(self.evictions.judge(&view, term, sessions.leading_for));
+        let mut transactions = evaluate_liveness(&view, term, self.table.own(), &sessions);
+        transactions.extend(self.evictions.evaluate(&view, term, sessions.leading_for));
         let reports = self.table.reports();
         let reported = reports.iter().filter_map(|(node, report)| {
             let node = view.get::<Node>(&node.to_string())?;

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use jaco_scheduler::{MembershipStep, membership_step, remove_unheard};
+use jaco_scheduler::{MembershipStep, membership_step, remove_never_reported};
 use jaco_state::{ProposeError, Store, View, commit};
 use jaco_task::{LoopBody, TaskContext};
 use jaco_types::{CLUSTER_KEY, Node, NodeId, Upgrade};
@@ -16,9 +16,9 @@ use crate::sessions::{NodeReport, SessionTable};
 use jaco_consensus::{MembershipError, Status};
 
 /// Maximum number of steps per pass. The next pass follows soon.
-const STEPS: usize = 32;
+const MAX_STEPS: usize = 32;
 /// A node that joined but never reported is removed after this timeout.
-const UNHEARD: Duration = Duration::from_secs(600);
+const FIRST_REPORT_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Why a pass failed.
 #[derive(Debug, thiserror::Error)]
@@ -77,11 +77,11 @@ impl MembershipPass {
         }
     }
 
-    async fn carry_out(&self, view: &View, status: &Status, step: MembershipStep) -> Result<(), MembershipPassError> {
+    async fn apply_step(&self, view: &View, status: &Status, step: MembershipStep) -> Result<(), MembershipPassError> {
         tracing::info!(?step, "changing Raft membership");
         let with = |node: NodeId| status.voters.iter().copied().chain([node]).collect::<BTreeSet<_>>();
         let without = |node: NodeId| status.voters.iter().copied().filter(|voter| *voter != node).collect();
-        let made = match step {
+        let result = match step {
             MembershipStep::AddLearner(node) => match decide::target(view, node) {
                 Some(target) => self.raft.add_learner(target).await.map(|_| ()),
                 None => Ok(()),
@@ -91,7 +91,7 @@ impl MembershipPass {
             MembershipStep::Remove(node) => self.raft.remove_member(node).await.map(|_| ()),
             MembershipStep::TransferLeadership(node) => self.raft.transfer_leadership(node).await,
         };
-        made.map_err(|source| MembershipPassError::Step { step, source })
+        result.map_err(|source| MembershipPassError::Step { step, source })
     }
 
     /// Returns the reports received after the last upgrade ended. An older report may come from a daemon that failed
@@ -102,7 +102,7 @@ impl MembershipPass {
             self.upgrade_seen = (version, self.table.now());
         }
         let mut reports = self.table.reports();
-        reports.retain(|_, report| report.heard >= self.upgrade_seen.1);
+        reports.retain(|_, report| report.last_seen >= self.upgrade_seen.1);
         reports
     }
 
@@ -112,10 +112,10 @@ impl MembershipPass {
         let reports = self.table.reports();
         let mut awaited_since = BTreeMap::new();
         for node in view.list::<Node>().filter(|node| !reports.contains_key(&node.id) && node.id != self.table.own()) {
-            let Some(transaction) = remove_unheard(view, term, node) else { continue };
+            let Some(transaction) = remove_never_reported(view, term, node) else { continue };
             let since = self.awaited_since.get(&node.id).copied().unwrap_or(now);
             awaited_since.insert(node.id, since);
-            if now.saturating_sub(since) >= UNHEARD {
+            if now.saturating_sub(since) >= FIRST_REPORT_TIMEOUT {
                 commit(&self.store, transaction).await?;
             }
         }
@@ -128,12 +128,12 @@ impl LoopBody for MembershipPass {
     type Error = MembershipPassError;
 
     fn period(&self) -> Option<Duration> {
-        super::follower_tick(&*self.store)
+        super::follower_interval(&*self.store)
     }
 
     async fn run(&mut self, context: &TaskContext) -> Result<(), MembershipPassError> {
-        for _ in 0..STEPS {
-            let Some((term, sessions)) = self.table.silences() else { return Ok(()) };
+        for _ in 0..MAX_STEPS {
+            let Some((term, sessions)) = self.table.liveness() else { return Ok(()) };
             let view = self.store.view();
             let status = self.raft.status();
             if let Some(voters) = &status.pending_voters {
@@ -151,11 +151,11 @@ impl LoopBody for MembershipPass {
             }
             self.remove_unheard(&view, term).await?;
             let own = self.table.own();
-            if let Some(to) = decide::healthier(&status, &self.table.reports(), own) {
+            if let Some(to) = decide::healthier_leader(&status, &self.table.reports(), own) {
                 let full = status.log.disk_full;
                 tracing::warn!(%to, full, "transferring leadership because this node's disk is slow or full");
                 let step = MembershipStep::TransferLeadership(to);
-                return self.carry_out(&view, &status, step).await;
+                return self.apply_step(&view, &status, step).await;
             }
             if let Some(raise) = level::raise(&view, term, &self.reports_since_upgrade(&view)) {
                 if commit(&self.store, raise).await? {
@@ -163,15 +163,15 @@ impl LoopBody for MembershipPass {
                 }
                 continue;
             }
-            if let Some(target) = decide::moved(&view, &status) {
+            if let Some(target) = decide::changed_address(&view, &status) {
                 let node = target.node_id;
                 let taken = self.raft.add_learner(target).await;
                 taken.map_err(|source| MembershipPassError::Address { node, source })?;
                 continue;
             }
-            let (members, strangers) = decide::members(&view, &status, &sessions, own);
-            let Some(step) = membership_step(&members, &strangers, own) else { return Ok(()) };
-            self.carry_out(&view, &status, step).await?;
+            let (members, unknown_members) = decide::members(&view, &status, &sessions, own);
+            let Some(step) = membership_step(&members, &unknown_members, own) else { return Ok(()) };
+            self.apply_step(&view, &status, step).await?;
         }
         Ok(())
     }

@@ -12,7 +12,7 @@ use super::RaftMembership;
 use crate::sessions::SessionTable;
 
 /// Maximum number of consecutive passes. Each builds on the commits of the previous one.
-const PASSES: usize = 16;
+const MAX_PASSES: usize = 16;
 
 /// The body of the drain and removal loop. It keeps only timers in memory; requests and their progress are records.
 pub struct OperationsPass {
@@ -33,10 +33,10 @@ impl LoopBody for OperationsPass {
     type Error = ProposeError;
 
     async fn run(&mut self, context: &TaskContext) -> Result<(), ProposeError> {
-        for _ in 0..PASSES {
-            let Some((term, _)) = self.table.silences() else { return Ok(()) };
+        for _ in 0..MAX_PASSES {
+            let Some((term, _)) = self.table.liveness() else { return Ok(()) };
             if self.term != term {
-                self.departures.forget();
+                self.departures.reset();
                 self.term = term;
             }
             let view = self.store.view();

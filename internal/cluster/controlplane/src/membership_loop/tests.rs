@@ -19,7 +19,14 @@ const OWN: NodeId = NodeId(1);
 fn member(id: u64, voter: bool, lag: u64) -> MemberStatus {
     let matched = Some(1_000 - lag);
     let heard = (id != OWN.0).then_some(Duration::from_millis(100));
-    MemberStatus { node_id: NodeId(id), address: format!("n{id}:7001"), voter, matched, lag: Some(lag), heard }
+    MemberStatus {
+        node_id: NodeId(id),
+        address: format!("n{id}:7001"),
+        voter,
+        matched,
+        lag: Some(lag),
+        since_response: heard,
+    }
 }
 
 fn status(members: Vec<MemberStatus>) -> Status {
@@ -46,12 +53,12 @@ fn status(members: Vec<MemberStatus>) -> Status {
 fn report(syncs_ms: &[u64]) -> NodeReport {
     NodeReport {
         hello: v1::SessionHello::default(),
-        heard: Duration::ZERO,
+        last_seen: Duration::ZERO,
         clock_offset_ms: 0,
         reconciled: true,
         lease_lapsed: false,
         applied_index: 1,
-        pressure: None,
+        utilization: None,
         syncs: syncs_ms.iter().map(|ms| Duration::from_millis(*ms)).collect::<VecDeque<_>>(),
         disk_full: false,
         public_addresses: Default::default(),
@@ -74,7 +81,7 @@ fn a_leader_with_a_slow_disk_hands_over_to_a_live_voter_with_a_fast_one_or_stays
     let slow: &[u64] = &[700, 700, 700];
     let healthier = |members: Vec<MemberStatus>, reports: &[(u64, &[u64])]| {
         let reports = reports.iter().map(|(id, syncs)| (NodeId(*id), report(syncs))).collect::<BTreeMap<_, _>>();
-        decide::healthier(&status(members), &reports, OWN)
+        decide::healthier_leader(&status(members), &reports, OWN)
     };
     let three = || vec![member(1, true, 0), member(2, true, 50), member(3, true, 10)];
     assert_eq!(healthier(three(), &[(1, &[1, 1]), (2, &[1]), (3, &[1])]), None, "nothing is wrong");
@@ -84,9 +91,9 @@ fn a_leader_with_a_slow_disk_hands_over_to_a_live_voter_with_a_fast_one_or_stays
     assert_eq!(healthier(three(), &[(1, slow)]), None, "nobody has a session");
     let behind = vec![member(1, true, 0), member(2, true, 500), member(3, false, 0)];
     assert_eq!(healthier(behind, &[(1, slow), (2, &[1]), (3, &[1])]), None, "behind, or no voter");
-    let mut silent = three();
-    silent.iter_mut().for_each(|member| member.heard = None);
-    assert_eq!(healthier(silent, &[(1, slow), (2, &[1]), (3, &[1])]), None);
+    let mut unresponsive = three();
+    unresponsive.iter_mut().for_each(|member| member.since_response = None);
+    assert_eq!(healthier(unresponsive, &[(1, slow), (2, &[1]), (3, &[1])]), None);
 }
 
 #[test]
@@ -112,15 +119,15 @@ fn a_new_leader_counts_nodes_that_were_heard_before_as_live_and_no_others() {
     let mut sessions = Sessions { leading_for: Duration::from_secs(1), ..Sessions::default() };
     assert_eq!(live(&sessions), [true, true, true, false]);
     sessions.leading_for = Duration::from_secs(60);
-    sessions.silent_for.insert(NodeId(3), Duration::from_secs(9));
+    sessions.unresponsive_for.insert(NodeId(3), Duration::from_secs(9));
     assert_eq!(live(&sessions), [true, false, true, false]);
-    sessions.silent_for.insert(NodeId(3), Duration::from_secs(10));
-    sessions.silent_for.insert(NodeId(4), Duration::ZERO);
+    sessions.unresponsive_for.insert(NodeId(3), Duration::from_secs(10));
+    sessions.unresponsive_for.insert(NodeId(4), Duration::ZERO);
     assert_eq!(live(&sessions), [true, false, false, true]);
-    let (members, strangers) = decide::members(&view, &raft, &sessions, OWN);
-    assert_eq!(strangers, [(NodeId(9), jaco_scheduler::Suffrage::Learner)]);
+    let (members, unknown_members) = decide::members(&view, &raft, &sessions, OWN);
+    assert_eq!(unknown_members, [(NodeId(9), jaco_scheduler::Suffrage::Learner)]);
     assert_eq!(members.iter().map(|member| member.caught_up).collect::<Vec<_>>(), [true, true, false, false]);
-    let moved = decide::moved(&view, &raft).unwrap();
+    let moved = decide::changed_address(&view, &raft).unwrap();
     assert_eq!((moved.node_id, moved.address.as_str()), (NodeId(2), "moved:7001"));
 }
 
@@ -194,9 +201,9 @@ async fn pass(status: Status, fails: bool) -> (Vec<String>, Result<(), Membershi
     });
     let raft = Arc::new(FakeRaft { status: Mutex::new(status), changes: Mutex::default(), fails });
     let mut pass = LeaderLoops::new(store, table, raft.clone()).members();
-    let ended = pass.run(&TaskContext::standalone("membership")).await;
+    let result = pass.run(&TaskContext::standalone("membership")).await;
     let changes = std::mem::take(&mut *raft.changes.lock().unwrap());
-    (changes, ended)
+    (changes, result)
 }
 
 /// Returns a joint configuration, in which both the old and new voters count and no leader is completing the change.
@@ -207,29 +214,29 @@ fn pending_voters() -> Status {
 }
 
 #[tokio::test]
-async fn a_change_of_voters_that_a_lost_leader_left_half_done_is_finished_by_the_next() {
-    let (changes, ended) = pass(pending_voters(), false).await;
-    ended.unwrap();
+async fn a_new_leader_completes_an_interrupted_voter_change() {
+    let (changes, result) = pass(pending_voters(), false).await;
+    result.unwrap();
     assert_eq!(changes, ["voters [1, 2, 3]"], "to what it was to end with, once, and nothing else");
-    let (changes, ended) = pass(pending_voters(), true).await;
-    assert!(matches!(ended, Err(MembershipPassError::Unfinished { .. })), "it is tried again: {ended:?}");
+    let (changes, result) = pass(pending_voters(), true).await;
+    assert!(matches!(result, Err(MembershipPassError::Unfinished { .. })), "it is tried again: {result:?}");
     assert_eq!(changes.len(), 1, "nothing comes before it is finished");
 }
 
 #[tokio::test]
-async fn a_change_of_members_that_is_under_way_is_left_alone() {
+async fn a_membership_change_in_progress_is_left_alone() {
     let changing = Status { pending_voters: None, ..pending_voters() };
-    let (changes, ended) = pass(changing, false).await;
-    ended.unwrap();
+    let (changes, result) = pass(changing, false).await;
+    result.unwrap();
     assert!(changes.is_empty(), "{changes:?}");
 }
 
 #[test]
-fn a_leader_whose_disk_is_full_hands_over_to_a_voter_whose_disk_has_room() {
+fn a_leader_with_a_full_disk_transfers_to_a_voter_with_free_space() {
     let mut full = status(vec![member(1, true, 0), member(2, true, 0), member(3, true, 10)]);
     let healthier = |status: &Status, full_too: &[u64]| {
         let report = |id: u64| (NodeId(id), NodeReport { disk_full: full_too.contains(&id), ..report(&[1]) });
-        decide::healthier(status, &[report(1), report(2), report(3)].into(), OWN)
+        decide::healthier_leader(status, &[report(1), report(2), report(3)].into(), OWN)
     };
     assert_eq!(healthier(&full, &[]), None);
     full.log.disk_full = true;
@@ -261,7 +268,7 @@ fn the_feature_level_is_the_highest_that_every_node_supports_and_waits_for_all_r
 }
 
 #[test]
-fn a_join_at_the_same_time_keeps_the_level_where_it_was() {
+fn a_concurrent_join_prevents_raising_the_level() {
     let store = cluster_of(1, 1);
     let hello = v1::SessionHello { feature_level: 2, ..Default::default() };
     let raise = level::raise(&store.view(), 1, &[(OWN, NodeReport { hello, ..report(&[]) })].into()).unwrap();
@@ -273,7 +280,7 @@ fn a_join_at_the_same_time_keeps_the_level_where_it_was() {
 }
 
 #[test]
-fn the_level_stays_while_the_last_node_may_still_go_back() {
+fn the_level_stays_while_the_last_node_can_still_roll_back() {
     use jaco_types::{Upgrade, UpgradeState};
     let store = cluster_of(1, 6);
     let hello = v1::SessionHello { feature_level: 7, ..Default::default() };
@@ -288,7 +295,7 @@ fn the_level_stays_while_the_last_node_may_still_go_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_quick_loops_rest_on_a_follower_and_resume_with_the_lead() {
+async fn loops_slow_down_on_a_follower_and_speed_up_on_the_leader() {
     let store = cluster_of(1, 1);
     store.set_leadership(Leadership::Follower { leader: Some(NodeId(2)) });
     let table = SessionTable::new(SessionTableOptions {

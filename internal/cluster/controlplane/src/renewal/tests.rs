@@ -3,7 +3,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::testing::Founded;
-use crate::{Sealing, sign_node};
+use crate::{Encryption, sign_node};
 use jaco_identity::{
     Acceptor, Authority as Signer, ClientOptions, Connector, ExpectedNode, NodeGrant, PublicKeyHash, ServerOptions,
     TlsStream, Trust,
@@ -70,7 +70,7 @@ fn fixture() -> Fixture {
     let disk = tempfile::tempdir().unwrap();
     let clock = Arc::new(ManualClock::new(NOW_MS));
     let directory = NodeDirectory::open(disk.path()).unwrap();
-    let (key, seal_key) = (directory.pending_key().unwrap(), directory.seal_key().unwrap());
+    let (key, seal_key) = (directory.pending_key().unwrap(), directory.encryption_key().unwrap());
     let authority = Signer::generate(CLUSTER_ID, NOW_MS).unwrap();
     let own = Node {
         public_keys: vec![key.public_key().to_string()],
@@ -89,7 +89,7 @@ fn fixture() -> Fixture {
     let certificate = authority.sign_node(&request, &grant, NOW_MS).unwrap();
     directory.install(&certificate, authority.certificate()).unwrap();
     let store = Arc::new(MemoryStore::new(clock.clone()));
-    let mut first = Founded::by(own, seal_key.clone(), &authority).first;
+    let mut first = Founded::with_ca(own, seal_key.clone(), &authority).first;
     first.put(node(2, address(2)));
     store.commit(first).unwrap();
     let signers = Arc::new(FakeSigners::default());
@@ -98,7 +98,7 @@ fn fixture() -> Fixture {
         data_dir: disk.path().to_owned(),
         credential: LiveCredential::new(Credential::new(&certificate, &key, authority.certificate()).unwrap()),
         authorities: LiveAuthorities::new(std::slice::from_ref(authority.certificate())).unwrap(),
-        enrolment: Enrolment::new(store.clone(), clock.clone(), Sealing::new(OWN, seal_key))
+        enrollment: Enrollment::new(store.clone(), clock.clone(), Encryption::new(OWN, seal_key))
             .with_certificate_validity(VALIDITY),
         signers: signers.clone(),
         store: store.clone(),
@@ -117,7 +117,7 @@ impl Fixture {
     }
 
     fn public_key_in_use(&self) -> PublicKeyHash {
-        self.renewal.credential.current().certificate().facts().public_key
+        self.renewal.credential.current().certificate().info().public_key
     }
 
     fn record(&self) -> Node {
@@ -130,12 +130,12 @@ impl Fixture {
 
     /// Returns the time at which renewal is due.
     fn due(&self) -> u64 {
-        self.end() - u64::try_from(VALIDITY.as_millis()).unwrap() / 3
+        self.expiry() - u64::try_from(VALIDITY.as_millis()).unwrap() / 3
     }
 
     /// Returns the certificate's expiry.
-    fn end(&self) -> u64 {
-        self.renewal.credential.current().certificate().facts().not_after_ms
+    fn expiry(&self) -> u64 {
+        self.renewal.credential.current().certificate().info().not_after_ms
     }
 
     fn set(&self, now_ms: u64) {
@@ -153,13 +153,13 @@ impl Fixture {
             authorities: LiveAuthorities::new(std::slice::from_ref(&authority)).unwrap(),
             credential: self.renewal.credential.clone(),
             clock: clock(),
-            handshake_timeout: SIGN,
+            handshake_timeout: SIGN_TIMEOUT,
         });
         let connector = Connector::new(ClientOptions {
             trust: Trust::Authority(authority),
             credential: Some(self.renewal.credential.clone()),
             clock: clock(),
-            handshake_timeout: SIGN,
+            handshake_timeout: SIGN_TIMEOUT,
         });
         let (near, far) = tokio::io::duplex(1 << 16);
         let (acceptor, connector) = (acceptor.unwrap(), connector.unwrap());
@@ -184,17 +184,17 @@ async fn a_certificate_is_renewed_with_its_key_for_years_and_open_connections_go
     let (key, record) = (fixture.public_key_in_use(), fixture.record());
     let mut open = fixture.connect().await;
     for number in 1..=20 {
-        let (end, due) = (fixture.end(), fixture.due());
+        let (expiry, due) = (fixture.expiry(), fixture.due());
         fixture.set(due - 1);
         fixture.pass().await.unwrap();
-        assert_eq!((fixture.end(), fixture.rotations()), (end, number - 1), "too early");
+        assert_eq!((fixture.expiry(), fixture.rotations()), (expiry, number - 1), "too early");
         fixture.set(due);
         fixture.pass().await.unwrap();
-        assert!(fixture.end() > end);
+        assert!(fixture.expiry() > expiry);
         assert_eq!((fixture.public_key_in_use(), fixture.rotations()), (key, number));
         assert_eq!(fixture.record(), record, "there is nothing that another node could miss");
         let installed = fixture.renewal.directory().unwrap().load().unwrap().unwrap();
-        assert_eq!(installed.certificate.facts().not_after_ms, fixture.end(), "what a restart would show");
+        assert_eq!(installed.certificate.info().not_after_ms, fixture.expiry(), "what a restart would show");
         echo(&mut open).await;
         echo(&mut fixture.connect().await).await;
     }
@@ -206,11 +206,11 @@ async fn a_certificate_is_renewed_with_its_key_for_years_and_open_connections_go
 #[tokio::test]
 async fn a_renewal_needs_no_leader() {
     let fixture = fixture();
-    let end = fixture.end();
+    let expiry = fixture.expiry();
     fixture.set(fixture.due());
     fixture.store.fail_next(ProposeError::NoLeader);
     fixture.pass().await.unwrap();
-    assert!(fixture.end() > end);
+    assert!(fixture.expiry() > expiry);
     assert_eq!((fixture.rotations(), fixture.signers.requests.load(Ordering::Relaxed)), (0, 0));
 }
 
@@ -223,7 +223,7 @@ async fn a_clock_that_was_wrong_for_a_while_locks_no_node_out() {
         let fixture = fixture();
         fixture.set(NOW_MS + days * DAY_MS);
         fixture.pass().await.unwrap();
-        assert!(fixture.end() > NOW_MS + days * DAY_MS);
+        assert!(fixture.expiry() > NOW_MS + days * DAY_MS);
         fixture.set(NOW_MS);
         for _ in 0..passes {
             fixture.pass().await.unwrap();
@@ -232,16 +232,16 @@ async fn a_clock_that_was_wrong_for_a_while_locks_no_node_out() {
     }
     // Before the CA certificate is valid, nothing can be signed, and nothing is replaced.
     let fixture = fixture();
-    let end = fixture.end();
+    let expiry = fixture.expiry();
     fixture.set(0);
     fixture.pass().await.unwrap_err();
     fixture.set(NOW_MS);
     fixture.pass().await.unwrap();
-    assert_eq!(fixture.end(), end);
+    assert_eq!(fixture.expiry(), expiry);
 }
 
 #[test]
-fn failures_are_tried_again_soon_and_then_less_often() {
+fn failures_are_retried_with_exponential_backoff() {
     let waits = |validity: Duration| -> Vec<u64> {
         let backoff = spec("certificate", validity).backoff;
         (1..=8).map(|failures| backoff.delay(failures, 1.0).as_secs()).collect()
@@ -253,23 +253,23 @@ fn failures_are_tried_again_soon_and_then_less_often() {
 
 /// This node cannot sign, because it has no copy of the data key.
 #[tokio::test]
-async fn a_node_that_cannot_sign_asks_the_others_once_its_certificate_has_ended() {
+async fn a_node_that_cannot_sign_uses_other_nodes_once_its_certificate_expires() {
     let mut fixture = fixture();
-    let other_key = jaco_identity::SealSecretKey::generate().unwrap();
-    fixture.renewal.enrolment =
-        Enrolment::new(fixture.store.clone(), fixture.clock.clone(), Sealing::new(NodeId(3), other_key));
-    let end = fixture.end();
+    let other_key = jaco_identity::EncryptionSecretKey::generate().unwrap();
+    fixture.renewal.enrollment =
+        Enrollment::new(fixture.store.clone(), fixture.clock.clone(), Encryption::new(NodeId(3), other_key));
+    let expiry = fixture.expiry();
     fixture.set(fixture.due());
     fixture.pass().await.unwrap_err();
     assert_eq!(fixture.signers.requests.load(Ordering::Relaxed), 0, "the certificate is still good");
-    fixture.set(end + 1);
+    fixture.set(expiry + 1);
     let error = fixture.pass().await.unwrap_err();
     assert!(error.contains("n2: away"), "{error}");
-    assert_eq!((fixture.end(), fixture.signers.requests.load(Ordering::Relaxed)), (end, 1));
+    assert_eq!((fixture.expiry(), fixture.signers.requests.load(Ordering::Relaxed)), (expiry, 1));
     *fixture.signers.authority.lock().unwrap() =
         Some(Signer::from_pem(&fixture.authority.certificate().to_pem(), &fixture.authority.key_pem()).unwrap());
     fixture.pass().await.unwrap();
-    assert!(fixture.end() > end);
+    assert!(fixture.expiry() > expiry);
 }
 
 #[tokio::test]
@@ -282,9 +282,9 @@ async fn the_certificate_follows_the_names_in_the_record_and_not_those_of_the_ma
     fixture.store.commit(moved).unwrap();
     fixture.pass().await.unwrap();
     let current = fixture.renewal.credential.current();
-    let facts = current.certificate().facts();
-    assert_eq!(facts.names, ["n1", "jaco.example.org"]);
-    assert_eq!(facts.addresses, [address(9), "203.0.113.7".parse::<IpAddr>().unwrap()]);
+    let info = current.certificate().info();
+    assert_eq!(info.names, ["n1", "jaco.example.org"]);
+    assert_eq!(info.addresses, [address(9), "203.0.113.7".parse::<IpAddr>().unwrap()]);
     assert_eq!(fixture.rotations(), 1);
     fixture.pass().await.unwrap();
     assert_eq!(fixture.rotations(), 1);
@@ -292,25 +292,25 @@ async fn the_certificate_follows_the_names_in_the_record_and_not_those_of_the_ma
 
 /// Waits for a condition for less than the loop's interval, so that the loop must have been woken.
 async fn soon(holds: impl Fn() -> bool) {
-    tokio::time::timeout(TICK / 2, eventually("the loop has run", async || holds())).await.unwrap();
+    tokio::time::timeout(CHECK_INTERVAL / 2, eventually("the loop has run", async || holds())).await.unwrap();
 }
 
 /// Clients learn a node's new address immediately, and verify it against the certificate.
 #[tokio::test]
-async fn the_certificate_follows_a_move_at_once() {
+async fn the_certificate_is_renewed_immediately_after_an_address_change() {
     let fixture = fixture();
     let supervisor = jaco_task::Supervisor::new();
     fixture.renewal.clone().spawn(&supervisor);
     // Wait for the first pass to finish, since it would see the new address without being woken.
     let has_run = |task: &jaco_task::TaskStatus| {
-        task.name == CERTIFICATE && task.runs > 0 && task.state == jaco_task::TaskState::Idle
+        task.name == CERTIFICATE_LOOP && task.runs > 0 && task.state == jaco_task::TaskState::Idle
     };
     soon(|| supervisor.status().iter().any(has_run)).await;
     let mut moved = jaco_state::Transaction::new("system");
     moved.put(Node { address: address(9).to_string(), grpc_address: "10.0.0.9:7000".to_owned(), ..fixture.record() });
     fixture.store.commit(moved).unwrap();
-    soon(|| fixture.renewal.credential.current().certificate().facts().addresses.contains(&address(9))).await;
-    supervisor.stop(&[CERTIFICATE], Duration::from_secs(5)).await;
+    soon(|| fixture.renewal.credential.current().certificate().info().addresses.contains(&address(9))).await;
+    supervisor.stop(&[CERTIFICATE_LOOP], Duration::from_secs(5)).await;
 }
 
 #[tokio::test]
@@ -320,7 +320,7 @@ async fn a_node_without_a_record_renews_nothing() {
     removed.delete::<Node>(OWN.to_string());
     fixture.store.commit(removed).unwrap();
     fixture.set(fixture.due());
-    let (end, error) = (fixture.end(), fixture.pass().await.unwrap_err());
+    let (expiry, error) = (fixture.expiry(), fixture.pass().await.unwrap_err());
     assert!(error.contains("no record"), "{error}");
-    assert_eq!(fixture.end(), end);
+    assert_eq!(fixture.expiry(), expiry);
 }

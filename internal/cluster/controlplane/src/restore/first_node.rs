@@ -11,8 +11,8 @@ use jaco_types::UserError;
 
 use super::new_incarnation::{NewIncarnation, begin_incarnation};
 use super::staging::Staging;
-use crate::error::{Fault, RestoreError, Step};
-use crate::sealing::Sealing;
+use crate::encryption::Encryption;
+use crate::error::{InternalError, RestoreError, Step};
 use crate::signing::{NODE_CERTIFICATE_VALIDITY, sign_node};
 
 /// The first node of the new incarnation, and where its files are.
@@ -29,12 +29,12 @@ pub(super) struct FirstNode<'a> {
 impl FirstNode<'_> {
     /// Writes the state, the certificate and the join record into the staging directory.
     pub(super) fn build(mut self, staging: &Path, machine: StateMachine) -> Result<(), UserError> {
-        let seal_key = self.directory.seal_key().map_err(|error| Step::SealingKey.failed(error))?;
+        let seal_key = self.directory.encryption_key().map_err(|error| Step::EncryptionKey.failed(error))?;
         self.incarnation.node.public_keys = vec![self.key.public_key().to_string()];
         self.incarnation.node.seal_key = seal_key.public().to_string();
-        let sealing = Sealing::new(self.incarnation.node.id, seal_key);
-        let machine = begin_incarnation(machine, &self.incarnation, self.keys, &sealing)?;
-        let authority = sealing.authority(&machine.view())?;
+        let encryption = Encryption::new(self.incarnation.node.id, seal_key);
+        let machine = begin_incarnation(machine, &self.incarnation, self.keys, &encryption)?;
+        let authority = encryption.authority(&machine.view())?;
         let certificate = self.certificate(&authority)?;
         self.install(&certificate, authority.certificate(), &machine)?;
         let node = &self.incarnation.node;
@@ -49,8 +49,13 @@ impl FirstNode<'_> {
         sign_node(authority, &request, node, *incarnation, (*now_ms, NODE_CERTIFICATE_VALIDITY))
     }
 
-    fn install(&self, certificate: &Certificate, authority: &Certificate, machine: &StateMachine) -> Result<(), Fault> {
-        let failed = |error| Step::KeepCertificate.failed(error);
+    fn install(
+        &self,
+        certificate: &Certificate,
+        authority: &Certificate,
+        machine: &StateMachine,
+    ) -> Result<(), InternalError> {
+        let failed = |error| Step::StoreCertificate.failed(error);
         self.directory.install(certificate, authority).map_err(failed)?;
         let view = machine.view();
         let record = JoinRecord {
@@ -72,7 +77,7 @@ impl FirstNode<'_> {
 pub(super) fn lock(data_dir: &Path) -> Result<DataDirLock, UserError> {
     let lock = DataDirLock::acquire(data_dir).map_err(|error| match error {
         LockError::InUse { ref path, ref holder } => {
-            RestoreError::DaemonRuns { holder: holder.to_string(), path: path.clone() }
+            RestoreError::DaemonRunning { holder: holder.to_string(), path: path.clone() }
         }
         LockError::Io { ref source, .. } => {
             RestoreError::CannotLock { what: error.to_string(), reason: source.to_string() }

@@ -10,7 +10,7 @@ use jaco_identity::{NodeDirectory, RecoveryKey, load_node_id, load_or_create_nod
 use jaco_types::{ErrorCode, Node, UserError};
 
 use super::first_node::{FirstNode, lock};
-use super::new_incarnation::{FoundRepository, NewIncarnation, Origin, open_with_recovery_key};
+use super::new_incarnation::{FoundRepository, NewIncarnation, Origin, decrypt_data_keys};
 use super::staging::{Replaced, Staging};
 use crate::backup::{BackupMeta, Reader, read_backup};
 use crate::error::{RestoreError, Step};
@@ -53,9 +53,9 @@ impl Restore<'_> {
         add_images: impl FnOnce(&Path) -> Result<(), UserError>,
     ) -> Result<BackupMeta, UserError> {
         let backup = read_backup(backup, self.reader).map_err(|error| error.user_error())?;
-        let keys = open_with_recovery_key(&backup.machine.view(), self.recovery_key)?;
+        let keys = decrypt_data_keys(&backup.machine.view(), self.recovery_key)?;
         let lock = lock(self.data_dir)?;
-        refuse_state(&lock)?;
+        check_no_cluster_state(&lock)?;
         let staging = Staging::begin(&lock, Replaced::Discard).map_err(|error| Step::DataDirectory.failed(error))?;
         let id =
             load_or_create_node_id(staging.path(), rand::random()).map_err(|error| Step::NodeIdentity.failed(error))?;
@@ -76,7 +76,7 @@ impl Restore<'_> {
             },
         };
         let blobs = jaco_project_store::BlobDisk::new(staging.path());
-        backup.blobs.iter().try_for_each(|piece| piece.restore(&blobs, &keys))?;
+        backup.blobs.iter().try_for_each(|chunk| chunk.restore(&blobs, &keys))?;
         add_images(staging.path())?;
         first.build(staging.path(), backup.machine)?;
         staging.commit().map_err(|error| Step::PlaceRestored.failed(error))?;
@@ -90,12 +90,12 @@ impl Restore<'_> {
 ///
 /// # Errors
 /// `restore_not_empty`.
-pub fn foresee_not_empty(data_dir: &Path) -> Result<(), UserError> {
+pub fn precheck_empty(data_dir: &Path) -> Result<(), UserError> {
     // Locking would create the directory.
     if !data_dir.exists() {
         return Ok(());
     }
-    match lock(data_dir).and_then(|lock| refuse_state(&lock)) {
+    match lock(data_dir).and_then(|lock| check_no_cluster_state(&lock)) {
         Err(error) if error.code == ErrorCode::RestoreNotEmpty => Err(error),
         Ok(()) | Err(_) => Ok(()),
     }
@@ -105,7 +105,7 @@ pub fn foresee_not_empty(data_dir: &Path) -> Result<(), UserError> {
 ///
 /// # Errors
 /// `conflict`. The restore itself reports other locking errors.
-pub fn foresee_in_use(data_dir: &Path) -> Result<(), UserError> {
+pub fn precheck_not_in_use(data_dir: &Path) -> Result<(), UserError> {
     // Locking would create the directory.
     if !data_dir.exists() {
         return Ok(());
@@ -117,7 +117,7 @@ pub fn foresee_in_use(data_dir: &Path) -> Result<(), UserError> {
 }
 
 /// Rejects a data directory that contains cluster state.
-fn refuse_state(lock: &DataDirLock) -> Result<(), UserError> {
+fn check_no_cluster_state(lock: &DataDirLock) -> Result<(), UserError> {
     let data_dir = lock.path();
     let not_empty = || Err(RestoreError::NotEmpty { data_dir: data_dir.to_owned() }.into());
     let exists = |name: &str| data_dir.join(name).try_exists().map_err(|error| Step::DataDirectory.failed(error));
@@ -134,6 +134,6 @@ fn refuse_state(lock: &DataDirLock) -> Result<(), UserError> {
     }
     let id = load_node_id(data_dir).map_err(|error| Step::NodeIdentity.failed(error))?;
     let Some(id) = id else { return not_empty() };
-    let state = read_state(data_dir, id).map_err(|error| Step::PresentState.failed(error))?;
+    let state = read_state(data_dir, id).map_err(|error| Step::ExistingState.failed(error))?;
     if state.is_some_and(|state| state.machine.view().cluster().is_some()) { not_empty() } else { Ok(()) }
 }

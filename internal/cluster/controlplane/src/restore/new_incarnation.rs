@@ -4,9 +4,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use jaco_identity::{DataKeyCopy, Keyring, RecoveryKey, SealPublicKey};
+use jaco_identity::{DataKeyCopy, EncryptionPublicKey, Keyring, RecoveryKey};
 use jaco_scheduler::intent::copies_to_await;
-use jaco_scheduler::replace_by_tombstone;
+use jaco_scheduler::replace_with_tombstone;
 use jaco_state::{AuditEvent, Command, EntryMeta, Outcome, StateMachine, Transaction, View, Write};
 use jaco_types::secret::SecretText;
 use jaco_types::{
@@ -16,14 +16,14 @@ use jaco_types::{
     Stored, Subnet, UserError, VolumeCopy, derived_volume_name,
 };
 
-use crate::error::{Fault, RestoreError, Step};
-use crate::rotation::plan_rotation;
-use crate::sealing::Sealing;
+use crate::encryption::Encryption;
+use crate::error::{InternalError, RestoreError, Step};
+use crate::key_rotation::plan_rotation;
 
 /// Number of log indexes to skip, so that the indexes of the old and new incarnations never overlap.
 pub(super) const INDEX_GAP: u64 = 1 << 32;
 /// Writes per initial transaction, well below the transaction limits.
-const CHUNK: usize = 1000;
+const WRITES_PER_TRANSACTION: usize = 1000;
 /// Maximum key rotation steps other than encrypting revisions: creating the key, re-encrypting the CA key, and dropping
 /// the old keys.
 const MAX_ROTATION_STEPS: usize = 16;
@@ -83,7 +83,7 @@ pub struct FoundRepository {
     pub volumes: BTreeSet<String>,
 }
 
-fn internal(reason: impl std::fmt::Display) -> Fault {
+fn internal(reason: impl std::fmt::Display) -> InternalError {
     Step::PlanIncarnation.failed(reason)
 }
 
@@ -101,7 +101,7 @@ pub(super) fn begin_incarnation(
     mut machine: StateMachine,
     new: &NewIncarnation,
     keys: &Keyring,
-    sealing: &Sealing,
+    encryption: &Encryption,
 ) -> Result<StateMachine, UserError> {
     let old = machine.view();
     let mut meta = EntryMeta {
@@ -112,7 +112,7 @@ pub(super) fn begin_incarnation(
     let mut writes = plan(&old, new, keys)?;
     while !writes.is_empty() {
         let mut transaction = Transaction::new(Actor::System);
-        let rest = writes.split_off(writes.len().min(CHUNK));
+        let rest = writes.split_off(writes.len().min(WRITES_PER_TRANSACTION));
         transaction.writes = std::mem::replace(&mut writes, rest);
         if writes.is_empty() {
             if let Some(cluster) = old.cluster()
@@ -130,7 +130,7 @@ pub(super) fn begin_incarnation(
     // new key.
     let revisions = machine.view().count::<DeploymentRevision>();
     for _ in 0..revisions.saturating_mul(2).saturating_add(MAX_ROTATION_STEPS) {
-        let Some(step) = plan_rotation(&machine.view(), sealing)? else { return Ok(machine) };
+        let Some(step) = plan_rotation(&machine.view(), encryption)? else { return Ok(machine) };
         apply(&mut machine, &mut meta, step)?;
     }
     Err(internal("data key rotation did not converge").into())
@@ -140,11 +140,11 @@ pub(super) fn begin_incarnation(
 ///
 /// # Errors
 /// `validation_failed` for another cluster's recovery key; `internal` for a corrupt key copy.
-pub fn open_with_recovery_key(view: &View, recovery: &RecoveryKey) -> Result<Keyring, UserError> {
+pub fn decrypt_data_keys(view: &View, recovery: &RecoveryKey) -> Result<Keyring, UserError> {
     let cluster = view.cluster().ok_or(RestoreError::NoCluster)?;
     let expected = view.list::<RecoveryRecipient>().next().ok_or(RestoreError::NoCluster)?;
     if expected.public_key != recovery.public().to_string() {
-        return Err(RestoreError::OtherRecoveryKey {
+        return Err(RestoreError::WrongRecoveryKey {
             name: cluster.name.clone(),
             cluster_id: cluster.cluster_id.clone(),
         }
@@ -153,18 +153,18 @@ pub fn open_with_recovery_key(view: &View, recovery: &RecoveryKey) -> Result<Key
     let mut keyring = Keyring::new();
     for record in view.list::<DataKey>() {
         let copy = DataKeyCopy::from_text(&record.recovery).map_err(internal)?;
-        keyring.insert(copy.open(recovery.secret(), &cluster.cluster_id).map_err(internal)?);
+        keyring.insert(copy.decrypt(recovery.secret(), &cluster.cluster_id).map_err(internal)?);
     }
     Ok(keyring)
 }
 
-fn apply(machine: &mut StateMachine, meta: &mut EntryMeta, transaction: Transaction) -> Result<(), Fault> {
+fn apply(machine: &mut StateMachine, meta: &mut EntryMeta, transaction: Transaction) -> Result<(), InternalError> {
     let command = Command::new(transaction).map_err(internal)?;
     let outcome = machine.apply(*meta, &command);
     meta.index = meta.index.saturating_add(1);
     match outcome {
         Outcome::Committed { .. } => Ok(()),
-        Outcome::Refused { failed } => Err(internal(format!("transaction precondition {failed} failed"))),
+        Outcome::CheckFailed { failed } => Err(internal(format!("transaction precondition {failed} failed"))),
         Outcome::Repeated(_) | Outcome::RequestTooOld => Err(internal("a transaction was mistaken for a duplicate")),
     }
 }
@@ -200,7 +200,7 @@ fn plan(view: &View, new: &NewIncarnation, keys: &Keyring) -> Result<Vec<Write>,
         all.put(with_copy(record, new, keys, &cluster.cluster_id)?);
     }
     for node in other_nodes(view, own) {
-        replace_by_tombstone(&mut all, view, node, new.now_ms);
+        replace_with_tombstone(&mut all, view, node, new.now_ms);
     }
     delete_all::<NodeStatus>(&mut all, view, |record| record.id != own);
     delete_all::<jaco_types::HostPaths>(&mut all, view, |_| true);
@@ -209,7 +209,7 @@ fn plan(view: &View, new: &NewIncarnation, keys: &Keyring) -> Result<Vec<Write>,
     // as outdated stays flagged.
     let record = view.get::<NodeMark>(&own.to_string());
     let data_waits = new.origin == Origin::NodeWithOldData || record.is_some_and(|record| record.data_waits);
-    if cluster.has_marks() && (record.is_some() || data_waits) {
+    if cluster.has_sequence_numbers() && (record.is_some() || data_waits) {
         all.put(NodeMark { data_waits, ..NodeMark::unmarked(own) });
     }
     delete_all::<NodeSchedulability>(&mut all, view, |record| record.id != own);
@@ -220,8 +220,8 @@ fn plan(view: &View, new: &NewIncarnation, keys: &Keyring) -> Result<Vec<Write>,
         all.delete::<Claim>(Claim::key_of(ClaimKind::Subnet, &subnet.cidr.to_string()));
     }
     delete_all::<Subnet>(&mut all, view, |record| record.node != own);
-    slots(&mut all, view, new);
-    backups(&mut all, view, new, keys)?;
+    fence_exclusive_slots(&mut all, view, new);
+    pause_backups(&mut all, view, new, keys)?;
     // Firing alerts belong to the old cluster, which may still have those problems.
     delete_all::<jaco_types::AlertState>(&mut all, view, |_| new.origin == Origin::Backup);
     all.put(new.node.clone());
@@ -244,20 +244,21 @@ fn unrecorded_data(view: &View, new: &NewIncarnation) -> Vec<VolumeCopy> {
         return Vec::new();
     }
     // At feature level 1, observations do not report anonymous volumes.
-    let only_specs_tell = view.cluster().is_some_and(|cluster| cluster.feature_level == 1);
+    let must_check_spec = view.cluster().is_some_and(|cluster| cluster.feature_level == 1);
     let has_data = |replica: &&ReplicaDesired| {
         let seen = view.get::<ReplicaObserved>(replica.id.as_str()).filter(|seen| seen.node == replica.node);
         let service =
             view.spec(&replica.deployment, replica.revision).and_then(|spec| spec.services.get(&replica.service));
-        let names_one = only_specs_tell
+        let declares_one = must_check_spec
             && service.is_some_and(|service| {
                 service.container.mounts.iter().any(|mount| matches!(mount, Mount::Anonymous { read_only: false, .. }))
             });
         replica.role == ReplicaRole::Current
             && replica.node != new.node.id
             && replica.index.number().is_some()
-            && seen
-                .is_some_and(|seen| (seen.has_anonymous_volumes || names_one) && seen.state != ReplicaState::Completed)
+            && seen.is_some_and(|seen| {
+                (seen.has_anonymous_volumes || declares_one) && seen.state != ReplicaState::Completed
+            })
     };
     let record = |replica: &ReplicaDesired| {
         let service = replica.service.clone();
@@ -272,7 +273,12 @@ fn unrecorded_data(view: &View, new: &NewIncarnation) -> Vec<VolumeCopy> {
 
 /// Pauses backups in a restored cluster. It may be a test restore running next to the live cluster, whose backups it
 /// must not displace. A cluster restored from a repository waits for all volume data in that repository to be restored.
-fn backups(all: &mut Transaction, view: &View, new: &NewIncarnation, keys: &Keyring) -> Result<(), Fault> {
+fn pause_backups(
+    all: &mut Transaction,
+    view: &View,
+    new: &NewIncarnation,
+    keys: &Keyring,
+) -> Result<(), InternalError> {
     let Some(settings) = view.get::<BackupSettings>(CLUSTER_KEY) else { return Ok(()) };
     if new.origin != Origin::Backup {
         return Ok(());
@@ -281,7 +287,7 @@ fn backups(all: &mut Transaction, view: &View, new: &NewIncarnation, keys: &Keyr
     if let Some(found) = &new.repository {
         settings.repository.clone_from(&found.address);
         settings.node = found.is_directory.then(|| new.node.hostname.clone());
-        settings.secrets = keys.seal_text::<BackupSettings>(CLUSTER_KEY, &found.secrets).map_err(internal)?;
+        settings.secrets = keys.encrypt_text::<BackupSettings>(CLUSTER_KEY, &found.secrets).map_err(internal)?;
         let awaited = BTreeSet::from_iter(copies_to_await(view, &found.volumes).into_iter().map(Stored::key));
         // Leftovers from an earlier restore must not compete with newer data.
         for copy in view.list::<VolumeCopy>().filter(|copy| copy.awaits_restore() != awaited.contains(&copy.key())) {
@@ -305,11 +311,16 @@ fn delete_all<T: Stored>(all: &mut Transaction, view: &View, which: impl Fn(&T) 
 
 /// Adds a copy of the data key for the remaining node. The old nodes' copies stay until the key is rotated; they are
 /// the reason for rotating it.
-fn with_copy(record: &DataKey, new: &NewIncarnation, keys: &Keyring, cluster_id: &str) -> Result<DataKey, Fault> {
+fn with_copy(
+    record: &DataKey,
+    new: &NewIncarnation,
+    keys: &Keyring,
+    cluster_id: &str,
+) -> Result<DataKey, InternalError> {
     let missing = || internal(format!("data key {} is missing", record.epoch));
     let key = keys.get(record.epoch).ok_or_else(missing)?;
-    let recipient: SealPublicKey = new.node.seal_key.parse().map_err(internal)?;
-    let copy = DataKeyCopy::seal(key, &recipient, cluster_id).map_err(internal)?;
+    let recipient: EncryptionPublicKey = new.node.seal_key.parse().map_err(internal)?;
+    let copy = DataKeyCopy::encrypt(key, &recipient, cluster_id).map_err(internal)?;
     let mut record = record.clone();
     record.copies.insert(new.node.id.to_string(), copy.to_text());
     Ok(record)
@@ -317,7 +328,7 @@ fn with_copy(record: &DataKey, new: &NewIncarnation, keys: &Keyring, cluster_id:
 
 /// Blocks exclusive replicas unless the old nodes are off, since they may still be running there. This includes the
 /// remaining node's replicas, because the old cluster may have rescheduled them after this state was captured.
-fn slots(all: &mut Transaction, view: &View, new: &NewIncarnation) {
+fn fence_exclusive_slots(all: &mut Transaction, view: &View, new: &NewIncarnation) {
     let own = new.node.id;
     let held = view.list::<ExclusiveSlot>().filter(|slot| !slot.released);
     if new.old_nodes_are_off {

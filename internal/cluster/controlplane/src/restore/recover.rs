@@ -9,15 +9,15 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
-use jaco_consensus::{has_data_gone_back, read_state};
+use jaco_consensus::{has_reverted_data, read_state};
 use jaco_identity::{NodeDirectory, load_node_id};
 use jaco_types::{Hostname, Node, UserError};
 
 use super::first_node::{FirstNode, lock};
 use super::new_incarnation::{NewIncarnation, Origin};
 use super::staging::{Replaced, Staging};
+use crate::encryption::Encryption;
 use crate::error::{ClusterError, RestoreError, Step};
-use crate::sealing::Sealing;
 
 /// The parameters of a recovery.
 pub struct Recovery<'a> {
@@ -52,28 +52,28 @@ impl Recovery<'_> {
     /// daemon is running. In these cases nothing has changed on disk.
     pub fn run(self, before_change: impl FnOnce()) -> Result<Recovered, UserError> {
         let lock = lock(self.data_dir)?;
-        let none = || ClusterError::Uninitialised;
+        let none = || ClusterError::Uninitialized;
         let id = load_node_id(self.data_dir).map_err(|error| Step::NodeIdentity.failed(error))?;
         let id = id.ok_or_else(none)?;
-        let present = NodeDirectory::open(self.data_dir).map_err(|error| Step::NodeDirectory.failed(error))?;
-        let installed = present.load().map_err(|error| Step::ReadCertificate.failed(error))?.ok_or_else(none)?;
+        let current = NodeDirectory::open(self.data_dir).map_err(|error| Step::NodeDirectory.failed(error))?;
+        let installed = current.load().map_err(|error| Step::ReadCertificate.failed(error))?.ok_or_else(none)?;
         let state = read_state(self.data_dir, id).map_err(|error| Step::NodeState.failed(error))?;
         let state = state.ok_or_else(none)?;
         let view = state.machine.view();
         let cluster = view.cluster().ok_or_else(none)?;
         let node = view.get::<Node>(&id.to_string()).ok_or(RestoreError::NodeRemoved)?;
-        let seal_key = present.seal_key().map_err(|error| Step::SealingKey.failed(error))?;
-        let keys = Sealing::new(id, seal_key).keyring(&view)?;
-        let has_old_data = has_data_gone_back(self.data_dir, id, &view).map_err(|error| {
+        let seal_key = current.encryption_key().map_err(|error| Step::EncryptionKey.failed(error))?;
+        let keys = Encryption::new(id, seal_key).keyring(&view)?;
+        let has_old_data = has_reverted_data(self.data_dir, id, &view).map_err(|error| {
             // The cause explains what to do about a corrupt file.
             let cause = error.source().map(ToString::to_string).unwrap_or_default();
-            Step::NodeMark.failed(format!("{error}: {cause}"))
+            Step::CheckSnapshotRestore.failed(format!("{error}: {cause}"))
         })?;
 
         before_change();
         let failed = |error: io::Error| Step::StageIncarnation.failed(error);
         let staging = Staging::begin(&lock, Replaced::Keep).map_err(failed)?;
-        copy_directory(present.path(), &staging.path().join("node")).map_err(failed)?;
+        copy_directory(current.path(), &staging.path().join("node")).map_err(failed)?;
         let directory = NodeDirectory::open(staging.path()).map_err(|error| Step::NodeDirectory.failed(error))?;
         let first = FirstNode {
             directory: &directory,

@@ -15,7 +15,7 @@ use jaco_consensus::data_dir::DataDirLock;
 use jaco_fs::{Owner, if_present, sync_directory};
 
 const PART: &str = "new-life.part";
-const DECIDED: &str = "new-life";
+const COMMITTED: &str = "new-life";
 /// Subdirectory of the new state that receives the old state, if it is to be kept.
 const KEPT: &str = "kept";
 /// Subdirectory of the new state that receives the old state, if it is to be deleted.
@@ -54,14 +54,14 @@ impl<'a> Staging<'a> {
         let path = lock.path().join(PART);
         if_present(fs::remove_dir_all(&path))?;
         let owner = Owner::of(lock.path())?;
-        let make = |path: &Path| {
+        let create_dir = |path: &Path| {
             DirBuilder::new().mode(0o700).create(path)?;
             owner.apply_to_path(path)
         };
-        make(&path)?;
+        create_dir(&path)?;
         let staging = Staging { lock, path };
         if replaced == Replaced::Keep {
-            make(&staging.path.join(KEPT))?;
+            create_dir(&staging.path.join(KEPT))?;
         }
         Ok(staging)
     }
@@ -81,8 +81,8 @@ impl<'a> Staging<'a> {
         if self.path.join(IMAGES).try_exists()? && data_dir.join(IMAGES).try_exists()? {
             link_missing(&data_dir.join(IMAGES), &self.path.join(IMAGES))?;
         }
-        give_and_sync(&self.path, Owner::of(data_dir)?)?;
-        fs::rename(&self.path, data_dir.join(DECIDED))?;
+        chown_and_sync(&self.path, Owner::of(data_dir)?)?;
+        fs::rename(&self.path, data_dir.join(COMMITTED))?;
         sync_directory(data_dir)?;
         Staging::finish(self.lock).map(|_| ())
     }
@@ -94,34 +94,34 @@ impl<'a> Staging<'a> {
     /// I/O or permission errors. The next start retries.
     pub fn finish(lock: &DataDirLock) -> io::Result<bool> {
         let data_dir = lock.path();
-        let decided = data_dir.join(DECIDED);
-        if !decided.try_exists()? {
+        let committed = data_dir.join(COMMITTED);
+        if !committed.try_exists()? {
             return Ok(false);
         }
-        let kept = decided.join(KEPT);
-        let aside = if kept.try_exists()? { kept.clone() } else { decided.join(DISCARDED) };
+        let kept = committed.join(KEPT);
+        let aside = if kept.try_exists()? { kept.clone() } else { committed.join(DISCARDED) };
         for part in PARTS {
-            let new = decided.join(part);
-            let place = data_dir.join(part);
+            let new = committed.join(part);
+            let target = data_dir.join(part);
             // A missing part was moved before the process died.
             if !new.try_exists()? {
                 continue;
             }
-            if place.try_exists()? {
+            if target.try_exists()? {
                 fs::create_dir_all(&aside)?;
-                fs::rename(&place, aside.join(part))?;
+                fs::rename(&target, aside.join(part))?;
                 sync_directory(&aside)?;
                 sync_directory(data_dir)?;
             }
-            fs::rename(&new, &place)?;
+            fs::rename(&new, &target)?;
             sync_directory(data_dir)?;
-            sync_directory(&decided)?;
+            sync_directory(&committed)?;
         }
         if kept.try_exists()? {
             fs::rename(&kept, free_name(data_dir)?)?;
             sync_directory(data_dir)?;
         }
-        if_present(fs::remove_dir_all(&decided))?;
+        if_present(fs::remove_dir_all(&committed))?;
         sync_directory(data_dir)?;
         Ok(true)
     }
@@ -150,23 +150,23 @@ fn link_missing(from: &Path, to: &Path) -> io::Result<()> {
     for entry in fs::read_dir(from)? {
         let entry = entry?;
         let kind = entry.file_type()?;
-        let place = to.join(entry.file_name());
+        let target = to.join(entry.file_name());
         if kind.is_dir() {
-            link_missing(&entry.path(), &place)?;
-        } else if kind.is_file() && !place.try_exists()? {
-            fs::hard_link(entry.path(), place)?;
+            link_missing(&entry.path(), &target)?;
+        } else if kind.is_file() && !target.try_exists()? {
+            fs::hard_link(entry.path(), target)?;
         }
     }
     Ok(())
 }
 
 /// Recursively sets the owner of a tree and syncs it to disk.
-fn give_and_sync(path: &Path, owner: Owner) -> io::Result<()> {
+fn chown_and_sync(path: &Path, owner: Owner) -> io::Result<()> {
     owner.apply_to_path(path)?;
     let kind = fs::symlink_metadata(path)?.file_type();
     if kind.is_dir() {
         for entry in fs::read_dir(path)? {
-            give_and_sync(&entry?.path(), owner)?;
+            chown_and_sync(&entry?.path(), owner)?;
         }
     } else if !kind.is_file() {
         return Ok(());

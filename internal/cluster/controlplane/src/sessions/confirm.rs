@@ -9,9 +9,9 @@ use jaco_task::TaskContext;
 use super::SessionTable;
 
 /// Heartbeats that arrive within this window are confirmed together. Their leases are correspondingly shorter.
-const GATHER: Duration = Duration::from_millis(50);
+const BATCH_WINDOW: Duration = Duration::from_millis(50);
 /// A slower confirmation counts as failed, because the leases would have nearly expired.
-const LIMIT: Duration = Duration::from_secs(2);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl SessionTable {
     /// Confirms and responds to heartbeats until `context` stops. Exactly one instance must run on every node, or
@@ -25,20 +25,20 @@ impl SessionTable {
                 () = context.shutdown.cancelled() => return Ok(()),
                 () = self.inner.arrived.notified() => {}
             }
-            tokio::time::sleep(GATHER).await;
+            tokio::time::sleep(BATCH_WINDOW).await;
             let waiting = std::mem::take(&mut self.state().waiting);
             if waiting.is_empty() {
                 continue;
             }
             let confirmed = self.confirm_now().await;
-            self.answer(waiting, confirmed);
+            self.reply(waiting, confirmed);
         }
     }
 
     /// Starts a quorum read, and returns the term in which it confirms that this node is the leader.
     async fn confirm_now(&self) -> Option<u64> {
         let term = self.leading_term()?;
-        let read = tokio::time::timeout(LIMIT, self.inner.store.linearizable_view()).await;
+        let read = tokio::time::timeout(CONFIRM_TIMEOUT, self.inner.store.linearizable_view()).await;
         read.ok()?.ok()?;
         // Another leader may have served the read, in which case this node no longer leads in its term.
         (self.inner.store.leadership() == Leadership::Leader { term }).then_some(term)

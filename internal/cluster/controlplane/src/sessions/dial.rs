@@ -39,11 +39,11 @@ impl SessionDialer for NodeClient {
     ) -> BoxFuture<'a, Result<SessionStream<Result<v1::SessionResponse, DialError>>, DialError>> {
         Box::pin(async move {
             let opened = self.session(node, address.to_owned(), messages).await;
-            let answers = opened.map_err(|error| DialError(error.to_string()))?;
-            let answers =
-                answers.map(|answer| answer.map_err(|status| DialError(jaco_proto::from_status(&status).message)));
-            let answers: SessionStream<_> = Box::pin(answers);
-            Ok(answers)
+            let responses = opened.map_err(|error| DialError(error.to_string()))?;
+            let responses = responses
+                .map(|response| response.map_err(|status| DialError(jaco_proto::from_status(&status).message)));
+            let responses: SessionStream<_> = Box::pin(responses);
+            Ok(responses)
         })
     }
 }

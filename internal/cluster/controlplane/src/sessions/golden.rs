@@ -77,10 +77,11 @@ fn requests() -> Vec<v1::SessionRequest> {
 fn responses() -> Vec<v1::SessionResponse> {
     let refused =
         v1::SessionRefused { code: "node_removed".to_owned(), message: "gone".to_owned(), ..Default::default() };
-    let answer = v1::HeartbeatAnswer { sequence: 300, lease_ms: 5_000, stop_ms: 2_000, clock_offset_ms: -12 };
+    let heartbeat_response =
+        v1::HeartbeatAnswer { sequence: 300, lease_ms: 5_000, stop_ms: 2_000, clock_offset_ms: -12 };
     vec![
         response(Response::Welcome(v1::SessionWelcome { term: 9 })),
-        response(Response::Answer(answer)),
+        response(Response::Answer(heartbeat_response)),
         response(Response::NotLeader(v1::NotLeader { leader: Some(7), ..Default::default() })),
         response(Response::NotLeader(v1::NotLeader::default())),
         response(Response::Refused(refused)),

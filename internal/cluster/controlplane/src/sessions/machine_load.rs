@@ -32,12 +32,12 @@ impl SyncMeter {
 pub struct HostSampler {
     interval: Duration,
     created: Instant,
-    last: Mutex<Option<(Instant, Busy)>>,
+    last: Mutex<Option<(Instant, CpuTicks)>>,
 }
 
 /// Cumulative ticks of all CPUs since boot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Busy {
+struct CpuTicks {
     busy: u64,
     all: u64,
 }
@@ -73,7 +73,7 @@ impl HostSampler {
         }
         let busy = match cgroup::cpu(CGROUP_ROOT.as_ref()) {
             Some((cores, micros)) => {
-                Busy { busy: micros, all: ((now - self.created).as_secs_f64() * 1e6 * cores) as u64 }
+                CpuTicks { busy: micros, all: ((now - self.created).as_secs_f64() * 1e6 * cores) as u64 }
             }
             None => busy(&fs::read_to_string("/proc/stat").ok()?)?,
         };
@@ -112,7 +112,7 @@ impl HostSampler {
 
 /// Parses the first line of `/proc/stat`: user, nice, system, idle, iowait, irq, softirq, steal (proc_pid_stat(5)).
 /// Guest time is already included in user.
-fn busy(stat: &str) -> Option<Busy> {
+fn busy(stat: &str) -> Option<CpuTicks> {
     let ticks: Vec<u64> = stat
         .lines()
         .next()?
@@ -123,10 +123,10 @@ fn busy(stat: &str) -> Option<Busy> {
         .collect();
     let idle = ticks.get(3)?.saturating_add(ticks.get(4).copied().unwrap_or_default());
     let all = ticks.iter().fold(0_u64, |sum, tick| sum.saturating_add(*tick));
-    Some(Busy { busy: all.saturating_sub(idle), all })
+    Some(CpuTicks { busy: all.saturating_sub(idle), all })
 }
 
-fn share(before: Busy, after: Busy) -> f64 {
+fn share(before: CpuTicks, after: CpuTicks) -> f64 {
     let busy = after.busy.saturating_sub(before.busy);
     let all = after.all.saturating_sub(before.all);
     // The differences are small enough for a float to hold them exactly.
@@ -152,13 +152,13 @@ fn memory(meminfo: &str) -> Option<(u64, f64)> {
 /// Returns the bytes received and sent on external interfaces. Container and bridge interfaces would count the same
 /// bytes twice.
 fn network(dev: &str) -> (u64, u64) {
-    const INSIDE: [&str; 9] = ["lo", "veth", "br-", "docker", "virbr", "cni", "jaco", "tun", "tap"];
+    const INTERNAL_PREFIXES: [&str; 9] = ["lo", "veth", "br-", "docker", "virbr", "cni", "jaco", "tun", "tap"];
     let counted = dev.lines().filter_map(|line| {
         let (name, counters) = line.split_once(':')?;
         let counters: Vec<u64> = counters.split_whitespace().map_while(|count| count.parse().ok()).collect();
-        let is_inside = INSIDE.iter().any(|inside| name.trim().starts_with(inside));
+        let is_internal = INTERNAL_PREFIXES.iter().any(|prefix| name.trim().starts_with(prefix));
         // Received bytes come first; sent bytes follow the eight receive counters.
-        (!is_inside).then_some((*counters.first()?, *counters.get(8)?))
+        (!is_internal).then_some((*counters.first()?, *counters.get(8)?))
     });
     counted.fold((0, 0), |(received, sent), (more_received, more_sent)| {
         (received.saturating_add(more_received), sent.saturating_add(more_sent))

@@ -13,7 +13,7 @@ use futures_util::StreamExt;
 use jaco_proto::v1;
 use jaco_proto::v1::session_request::Message as Request;
 use jaco_proto::v1::session_response::Message as Response;
-use jaco_scheduler::{RECONNECT, UNREACHABLE_AFTER};
+use jaco_scheduler::{RECONNECT_PERIOD, UNREACHABLE_TIMEOUT};
 use jaco_state::{Clock, Leadership, Store};
 use jaco_task::TaskContext;
 use jaco_types::{ErrorCode, Node, NodeId, PublicName};
@@ -21,12 +21,12 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::dial::{DialError, SessionDialer, SessionStream};
-use super::{SessionTable, pauses, request};
+use super::{SessionTable, delays, request};
 
 /// Maximum number of heartbeats queued for sending. Any more would arrive too late to be useful.
-const QUEUE: usize = 4;
+const MAX_QUEUED_HEARTBEATS: usize = 4;
 /// How often this node checks for a leader while it knows none.
-const NO_LEADER: Duration = Duration::from_millis(100);
+const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A time-limited permission to run exclusive replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,7 +61,7 @@ pub struct SessionIdentity {
     /// Generic resources.
     pub generic_resources: jaco_types::Amounts,
     /// Interval between utilization samples.
-    pub pressure_interval: Duration,
+    pub sample_interval: Duration,
     /// Host paths that any deployment may bind mount on this node.
     pub allowed_binds: BTreeSet<String>,
 }
@@ -127,25 +127,25 @@ pub struct SessionClient {
 
 /// Why a session ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum End {
+enum SessionEnd {
     Stopping,
     Removed,
     /// The session worked, but the leader has changed.
-    Moved,
+    LeaderChanged,
     /// The peer is not the leader. It may name the leader and its address.
     NotLeader(Option<(NodeId, String)>),
     Failed(String),
 }
 
 /// An open session.
-struct Open {
+struct OpenSession {
     with: NodeId,
     heartbeats: mpsc::Sender<v1::SessionRequest>,
     /// The send time of each heartbeat that is awaiting a response.
     sent: BTreeMap<u64, Duration>,
     sequence: u64,
     acked: u64,
-    answered: Instant,
+    responded: Instant,
 }
 
 impl SessionClient {
@@ -188,40 +188,40 @@ impl SessionClient {
             // Raft sends nothing to a node that was removed while it was offline. The node therefore contacts any other
             // node, which names the leader, and the leader reports the removal.
             let any_other =
-                || (begun.duration_since(since) > UNREACHABLE_AFTER).then(|| self.any_other_node(attempt)).flatten();
+                || (begun.duration_since(since) > UNREACHABLE_TIMEOUT).then(|| self.any_other_node(attempt)).flatten();
             let target = named_leader.take().or(leader).or_else(any_other);
             attempt = attempt.wrapping_add(1);
             let end = match target {
                 Some((node, address)) => {
                     tokio::select! {
-                        () = context.shutdown.cancelled() => End::Stopping,
+                        () = context.shutdown.cancelled() => SessionEnd::Stopping,
                         end = self.session(node, &address, &mut lease) => end,
                     }
                 }
                 None => {
-                    let _stopping = tokio::time::timeout(NO_LEADER, context.shutdown.cancelled()).await;
+                    let _stopping = tokio::time::timeout(LEADER_POLL_INTERVAL, context.shutdown.cancelled()).await;
                     continue;
                 }
             };
             match end {
-                End::Stopping => break,
-                End::Removed => {
+                SessionEnd::Stopping => break,
+                SessionEnd::Removed => {
                     tracing::warn!("this node was removed from the cluster");
                     self.events.removed();
                     context.shutdown.cancelled().await;
                     break;
                 }
-                End::Moved => failures = 0,
-                End::NotLeader(leader) => {
+                SessionEnd::LeaderChanged => failures = 0,
+                SessionEnd::NotLeader(leader) => {
                     named_leader = leader;
                     failures = failures.saturating_add(1);
                 }
-                End::Failed(reason) => {
-                    failures = if begun.elapsed() > RECONNECT { 1 } else { failures.saturating_add(1) };
+                SessionEnd::Failed(reason) => {
+                    failures = if begun.elapsed() > RECONNECT_PERIOD { 1 } else { failures.saturating_add(1) };
                     tracing::debug!(reason, failures, "the session with the leader ended");
                 }
             }
-            let wait = pauses::until_session(failures, begun.elapsed(), (self.jitter)());
+            let wait = delays::until_session(failures, begun.elapsed(), (self.jitter)());
             let _stopping = tokio::time::timeout(wait, context.shutdown.cancelled()).await;
         }
         Ok(())
@@ -248,28 +248,30 @@ impl SessionClient {
         others.get(number.checked_rem(others.len())?).cloned()
     }
 
-    async fn session(&self, with: NodeId, address: &str, lease: &mut Option<Lease>) -> End {
-        let (heartbeats, mut queue) = mpsc::channel(QUEUE);
+    async fn session(&self, with: NodeId, address: &str, lease: &mut Option<Lease>) -> SessionEnd {
+        let (heartbeats, mut queue) = mpsc::channel(MAX_QUEUED_HEARTBEATS);
         let messages: SessionStream<_> = Box::pin(futures_util::stream::poll_fn(move |cx| queue.poll_recv(cx)));
         if heartbeats.try_send(request(Request::Hello(self.hello()))).is_err() {
-            return End::Failed("cannot queue the hello message".to_owned());
+            return SessionEnd::Failed("cannot queue the hello message".to_owned());
         }
         let opening = async {
-            let mut answers = self.open(with, address, messages).await?;
-            let welcome = answers.next().await;
-            Ok::<_, DialError>((answers, welcome))
+            let mut responses = self.open(with, address, messages).await?;
+            let welcome = responses.next().await;
+            Ok::<_, DialError>((responses, welcome))
         };
-        let (answers, welcome) = match tokio::time::timeout(UNREACHABLE_AFTER, opening).await {
+        let (responses, welcome) = match tokio::time::timeout(UNREACHABLE_TIMEOUT, opening).await {
             Ok(Ok(opened)) => opened,
-            Ok(Err(DialError(reason))) => return End::Failed(reason),
-            Err(_elapsed) => return End::Failed("timed out waiting for the leader to open the session".to_owned()),
+            Ok(Err(DialError(reason))) => return SessionEnd::Failed(reason),
+            Err(_elapsed) => {
+                return SessionEnd::Failed("timed out waiting for the leader to open the session".to_owned());
+            }
         };
         let mut open =
-            Open { with, heartbeats, sent: BTreeMap::new(), sequence: 0, acked: 0, answered: Instant::now() };
-        if let Some(end) = self.take(&mut open, welcome, lease) {
+            OpenSession { with, heartbeats, sent: BTreeMap::new(), sequence: 0, acked: 0, responded: Instant::now() };
+        if let Some(end) = self.handle_message(&mut open, welcome, lease) {
             return end;
         }
-        self.beat(open, answers, lease).await
+        self.run_heartbeats(open, responses, lease).await
     }
 
     async fn open(
@@ -285,39 +287,39 @@ impl SessionClient {
     }
 
     /// Sends heartbeats and handles responses until the session ends.
-    async fn beat(
+    async fn run_heartbeats(
         &self,
-        mut open: Open,
-        mut answers: SessionStream<Result<v1::SessionResponse, DialError>>,
+        mut open: OpenSession,
+        mut responses: SessionStream<Result<v1::SessionResponse, DialError>>,
         lease: &mut Option<Lease>,
-    ) -> End {
+    ) -> SessionEnd {
         let mut next = Instant::now();
         loop {
             tokio::select! {
                 // Handle a received response before sending the next heartbeat.
                 biased;
-                answer = answers.next() => {
-                    if let Some(end) = self.take(&mut open, answer, lease) {
+                response = responses.next() => {
+                    if let Some(end) = self.handle_message(&mut open, response, lease) {
                         return end;
                     }
                 }
-                () = tokio::time::sleep_until(open.answered + UNREACHABLE_AFTER) => {
-                    return End::Failed("the leader is not responding".to_owned());
+                () = tokio::time::sleep_until(open.responded + UNREACHABLE_TIMEOUT) => {
+                    return SessionEnd::Failed("the leader is not responding".to_owned());
                 }
                 () = tokio::time::sleep_until(next) => {
                     if self.leader().is_some_and(|(leader, _)| leader != open.with) {
-                        return End::Moved;
+                        return SessionEnd::LeaderChanged;
                     }
                     if let Some(end) = self.send(&mut open, *lease) {
                         return end;
                     }
-                    next = Instant::now() + pauses::until_heartbeat(self.clock.now_ms());
+                    next = Instant::now() + delays::until_heartbeat(self.clock.now_ms());
                 }
             }
         }
     }
 
-    fn send(&self, open: &mut Open, lease: Option<Lease>) -> Option<End> {
+    fn send(&self, open: &mut OpenSession, lease: Option<Lease>) -> Option<SessionEnd> {
         let sample = self.source.sample();
         let applied_index = self.store.view().index();
         open.sequence += 1;
@@ -340,34 +342,36 @@ impl SessionClient {
             public_addresses: self.source.public_addresses().into_iter().map(u32::from).collect(),
         };
         let queued = open.heartbeats.try_send(request(Request::Heartbeat(heartbeat)));
-        queued.is_err().then(|| End::Failed("cannot send a heartbeat: the connection is stalled or closed".to_owned()))
+        queued
+            .is_err()
+            .then(|| SessionEnd::Failed("cannot send a heartbeat: the connection is stalled or closed".to_owned()))
     }
 
     /// Handles a message from the leader. Returns the reason if the session has ended.
-    fn take(
+    fn handle_message(
         &self,
-        open: &mut Open,
+        open: &mut OpenSession,
         answer: Option<Result<v1::SessionResponse, DialError>>,
         lease: &mut Option<Lease>,
-    ) -> Option<End> {
+    ) -> Option<SessionEnd> {
         let message = match answer {
-            None => return Some(End::Failed("the session was closed".to_owned())),
-            Some(Err(DialError(reason))) => return Some(End::Failed(reason)),
+            None => return Some(SessionEnd::Failed("the session was closed".to_owned())),
+            Some(Err(DialError(reason))) => return Some(SessionEnd::Failed(reason)),
             Some(Ok(response)) => response.message,
         };
-        open.answered = Instant::now();
+        open.responded = Instant::now();
         match message {
-            Some(Response::Answer(answer)) => self.answered(open, &answer, lease),
+            Some(Response::Answer(answer)) => self.responded(open, &answer, lease),
             // `None` is a message type from a newer version.
             Some(Response::Welcome(_)) | None => {}
             Some(Response::NotLeader(peer)) => {
                 let leader = peer.leader.map(NodeId).filter(|leader| *leader != open.with && !peer.address.is_empty());
-                return Some(End::NotLeader(leader.map(|leader| (leader, peer.address))));
+                return Some(SessionEnd::NotLeader(leader.map(|leader| (leader, peer.address))));
             }
-            Some(Response::Refused(refused)) if self.is_removal(&refused) => return Some(End::Removed),
-            Some(Response::Refused(refused)) => {
-                tracing::warn!(code = refused.code, "the leader rejected this node's session: {}", refused.message);
-                return Some(End::Failed(refused.message));
+            Some(Response::Refused(rejection)) if self.is_removal(&rejection) => return Some(SessionEnd::Removed),
+            Some(Response::Refused(rejection)) => {
+                tracing::warn!(code = rejection.code, "the leader rejected this node's session: {}", rejection.message);
+                return Some(SessionEnd::Failed(rejection.message));
             }
         }
         None
@@ -375,23 +379,23 @@ impl SessionClient {
 
     /// Returns whether a rejection reports this node's removal, and comes from a leader with a quorum in this node's
     /// incarnation.
-    fn is_removal(&self, refused: &v1::SessionRefused) -> bool {
-        refused.code == ErrorCode::NodeRemoved.as_str()
-            && refused.term > 0
-            && refused.incarnation == self.source.identity().incarnation
+    fn is_removal(&self, rejection: &v1::SessionRefused) -> bool {
+        rejection.code == ErrorCode::NodeRemoved.as_str()
+            && rejection.term > 0
+            && rejection.incarnation == self.source.identity().incarnation
     }
 
-    fn answered(&self, open: &mut Open, answer: &v1::HeartbeatAnswer, lease: &mut Option<Lease>) {
-        let Some(sent) = open.sent.get(&answer.sequence).copied() else { return };
-        open.sent.retain(|sequence, _| *sequence > answer.sequence);
-        open.acked = open.acked.max(answer.sequence);
+    fn responded(&self, open: &mut OpenSession, response: &v1::HeartbeatAnswer, lease: &mut Option<Lease>) {
+        let Some(sent) = open.sent.get(&response.sequence).copied() else { return };
+        open.sent.retain(|sequence, _| *sequence > response.sequence);
+        open.acked = open.acked.max(response.sequence);
         self.events.confirmed();
-        if answer.lease_ms == 0 {
+        if response.lease_ms == 0 {
             return;
         }
-        let until = sent.saturating_add(Duration::from_millis(answer.lease_ms));
+        let until = sent.saturating_add(Duration::from_millis(response.lease_ms));
         if lease.is_none_or(|lease| lease.until < until) {
-            let new = Lease { until, stop_within: Duration::from_millis(answer.stop_ms) };
+            let new = Lease { until, stop_within: Duration::from_millis(response.stop_ms) };
             *lease = Some(new);
             self.events.lease(new);
         }
@@ -411,7 +415,7 @@ impl SessionClient {
             nano_cpus: identity.nano_cpus,
             memory_bytes: identity.memory_bytes,
             generic_resources: identity.generic_resources,
-            pressure_interval_ms: super::millis(identity.pressure_interval),
+            pressure_interval_ms: super::millis(identity.sample_interval),
             architecture: jaco_types::own_architecture().to_owned(),
             public_names: identity.public_names.into_iter().map(String::from).collect(),
             allowed_binds: identity.allowed_binds.into_iter().collect(),

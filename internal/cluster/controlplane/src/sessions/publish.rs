@@ -13,7 +13,7 @@ use jaco_types::{
     Actor, Amounts, CPUS, ClusterMeta, DISK_STALLED_DETAIL, MAX_ALLOWED_BINDS, MEMORY, Node, NodeStatus, PublicName,
 };
 
-use super::CLOCK_SKEW;
+use super::MAX_CLOCK_SKEW;
 use super::table::NodeReport;
 use crate::feature_level::{ALLOWED_BINDS_LEVEL, PUBLIC_NAMES_LEVEL};
 
@@ -26,8 +26,8 @@ const DISK_FULL: &str = "the data directory's disk has no space left for the Raf
 const DISK_STALLED: &str = "a write to the data directory's disk is hanging; check `dmesg` for disk failures";
 /// A disk counts as stalled from the time one write takes this long until several consecutive heartbeats report fast
 /// writes.
-const STALLED_AFTER: Duration = Duration::from_secs(5);
-const RECOVERED_BELOW: Duration = Duration::from_secs(1);
+const STALL_THRESHOLD: Duration = Duration::from_secs(5);
+const RECOVERY_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// Returns the transaction that updates a node's records from its latest report, or `None` if they are up to date.
 pub(crate) fn publish(view: &View, term: u64, node: &Node, report: &NodeReport) -> Option<Transaction> {
@@ -55,7 +55,7 @@ pub(crate) fn publish(view: &View, term: u64, node: &Node, report: &NodeReport) 
     }
     if let Some(known) = view.get::<NodeStatus>(&key) {
         let mut status = known.clone();
-        let limit = if known.details.contains_key(DISK_STALLED_DETAIL) { RECOVERED_BELOW } else { STALLED_AFTER };
+        let limit = if known.details.contains_key(DISK_STALLED_DETAIL) { RECOVERY_THRESHOLD } else { STALL_THRESHOLD };
         let is_stalled = report.syncs.iter().any(|sync| *sync >= limit)
             && view.cluster().is_some_and(|cluster| cluster.has_conditions());
         let changes = [
@@ -131,7 +131,7 @@ impl Change {
 /// clock near the limit does not cause constant writes.
 fn skew(status: &NodeStatus, offset_ms: i64) -> Change {
     let off = offset_ms.unsigned_abs();
-    let limit = super::millis(CLOCK_SKEW);
+    let limit = super::millis(MAX_CLOCK_SKEW);
     let known = status.details.contains_key(CLOCK_SKEW_CONDITION);
     if off > limit && !known {
         let direction = if offset_ms > 0 { "ahead of" } else { "behind" };
@@ -142,6 +142,6 @@ fn skew(status: &NodeStatus, offset_ms: i64) -> Change {
 }
 
 /// Returns whether the leader has heard from a node in this term, less than `limit` ago.
-pub(crate) fn is_heard(sessions: &Sessions, node: jaco_types::NodeId, limit: Duration) -> bool {
-    sessions.silent_for.get(&node).is_some_and(|silence| *silence < limit)
+pub(crate) fn is_responsive(sessions: &Sessions, node: jaco_types::NodeId, limit: Duration) -> bool {
+    sessions.unresponsive_for.get(&node).is_some_and(|silence| *silence < limit)
 }

@@ -15,24 +15,24 @@ use jaco_state::{Clock, Leadership, Store};
 use jaco_types::{ErrorCode, Node, NodeId, NodeStatus};
 use tokio::sync::{Notify, mpsc};
 
+use super::admission::{reject, rejection_for};
 use super::dial::SessionStream;
 use super::handover::{Handover, is_withheld};
-use super::refusal::{refusal, refused};
-use super::{HEARTBEAT, millis, response};
+use super::{HEARTBEAT_INTERVAL, millis, response};
 
 /// Maximum number of heartbeats whose responses are unacknowledged. Beyond that, the node is considered not to be
 /// receiving the leader's responses.
-const UNACKED: u64 = 3;
+const MAX_UNACKED: u64 = 3;
 /// Number of log sync durations kept per node.
-const SYNCS: usize = 5;
+const MAX_SYNC_SAMPLES: usize = 5;
 /// Maximum number of responses queued for a node.
-const ANSWERS: usize = 8;
+const MAX_QUEUED_RESPONSES: usize = 8;
 /// A session without a heartbeat for this long is closed: its node has opened another session, or is gone.
-const IDLE: Duration = Duration::from_secs(10);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of CAs that a node can trust at once.
 const MAX_AUTHORITIES: usize = 4;
 /// Maximum number of concurrent sessions per node. A node needs only one, but earlier ones may not have closed yet.
-const SESSIONS_PER_NODE: usize = 16;
+const MAX_SESSIONS_PER_NODE: usize = 16;
 /// Maximum number of nodes with open sessions, far more than any cluster has.
 const MAX_NODES: usize = 4_096;
 
@@ -90,9 +90,9 @@ pub(super) struct Waiting {
     node: NodeId,
     sequence: u64,
     /// Whether the node appears to receive the leader's responses, and so may be granted a lease.
-    receives_answers: bool,
+    receives_responses: bool,
     offset_ms: i64,
-    answers: mpsc::Sender<v1::SessionResponse>,
+    responses: mpsc::Sender<v1::SessionResponse>,
 }
 
 /// A node's latest report in this term.
@@ -101,7 +101,7 @@ pub struct NodeReport {
     /// The hello message that opened the session.
     pub hello: v1::SessionHello,
     /// Time of the last heartbeat showing that the node receives the leader's responses, on the table's clock.
-    pub heard: Duration,
+    pub last_seen: Duration,
     /// How far the node's wall clock is ahead of this node's, in milliseconds.
     pub clock_offset_ms: i64,
     /// Whether the node runs no containers that should not be running there.
@@ -111,7 +111,7 @@ pub struct NodeReport {
     /// The node's last applied log index.
     pub applied_index: u64,
     /// The latest sample: CPU utilization, memory utilization, and the time it arrived.
-    pub pressure: Option<(f64, f64, Duration)>,
+    pub utilization: Option<(f64, f64, Duration)>,
     /// Log sync durations from recent heartbeats, newest last.
     pub syncs: VecDeque<Duration>,
     /// Whether the disk that holds the node's log was full.
@@ -128,7 +128,7 @@ pub struct NodeReport {
 struct Session {
     node: NodeId,
     hello: v1::SessionHello,
-    answers: mpsc::Sender<v1::SessionResponse>,
+    responses: mpsc::Sender<v1::SessionResponse>,
 }
 
 impl SessionTable {
@@ -182,19 +182,19 @@ impl SessionTable {
         node: NodeId,
         messages: SessionStream<v1::SessionRequest>,
     ) -> SessionStream<v1::SessionResponse> {
-        let (answers, receiver) = mpsc::channel(ANSWERS);
+        let (responses, receiver) = mpsc::channel(MAX_QUEUED_RESPONSES);
         let table = self.clone();
-        let Some(open_session) = OpenSession::take(self, node) else {
-            let message = format!("the calling node already has {SESSIONS_PER_NODE} open sessions with this node");
-            let refused = response(Response::Refused(refused(ErrorCode::RequestTooLarge, message)));
-            return Box::pin(futures_util::stream::iter([refused]));
+        let Some(open_session) = SessionGuard::take(self, node) else {
+            let message = format!("the calling node already has {MAX_SESSIONS_PER_NODE} open sessions with this node");
+            let rejection = response(Response::Refused(reject(ErrorCode::RequestTooLarge, message)));
+            return Box::pin(futures_util::stream::iter([rejection]));
         };
-        let state = (table, messages, receiver, Stage::Begin { node, answers }, open_session);
+        let state = (table, messages, receiver, Stage::Begin { node, responses }, open_session);
         Box::pin(futures_util::stream::unfold(
             state,
             |(table, mut messages, mut receiver, stage, open_session)| async move {
-                let (answer, stage) = table.step(stage, &mut messages, &mut receiver).await?;
-                Some((answer, (table, messages, receiver, stage, open_session)))
+                let (reply, stage) = table.step(stage, &mut messages, &mut receiver).await?;
+                Some((reply, (table, messages, receiver, stage, open_session)))
             },
         ))
     }
@@ -204,28 +204,28 @@ impl SessionTable {
         &self,
         stage: Stage,
         messages: &mut SessionStream<v1::SessionRequest>,
-        answers: &mut mpsc::Receiver<v1::SessionResponse>,
+        responses: &mut mpsc::Receiver<v1::SessionResponse>,
     ) -> Option<(v1::SessionResponse, Stage)> {
         let session = match stage {
             Stage::Ended => return None,
-            Stage::Begin { node, answers } => {
-                let first = tokio::time::timeout(IDLE, messages.next()).await.ok()??;
+            Stage::Begin { node, responses } => {
+                let first = tokio::time::timeout(IDLE_TIMEOUT, messages.next()).await.ok()??;
                 let Some(Request::Hello(hello)) = first.message else { return None };
                 return Some(match self.greet(node, &hello) {
-                    Ok(welcome) => (welcome, Stage::Open(Box::new(Session { node, hello, answers }))),
-                    Err(refusal) => (refusal, Stage::Ended),
+                    Ok(welcome) => (welcome, Stage::Open(Box::new(Session { node, hello, responses }))),
+                    Err(rejection) => (rejection, Stage::Ended),
                 });
             }
             Stage::Open(session) => session,
         };
         loop {
             tokio::select! {
-                answer = answers.recv() => return Some((answer?, Stage::Open(session))),
-                message = tokio::time::timeout(IDLE, messages.next()) => {
+                reply = responses.recv() => return Some((reply?, Stage::Open(session))),
+                message = tokio::time::timeout(IDLE_TIMEOUT, messages.next()) => {
                     // Only heartbeats may follow the hello.
                     let Some(Request::Heartbeat(heartbeat)) = message.ok()??.message else { return None };
-                    if let Err(refusal) = self.heartbeat(&session, &heartbeat) {
-                        return Some((refusal, Stage::Ended));
+                    if let Err(rejection) = self.heartbeat(&session, &heartbeat) {
+                        return Some((rejection, Stage::Ended));
                     }
                 }
             }
@@ -234,12 +234,12 @@ impl SessionTable {
 
     fn greet(&self, node: NodeId, hello: &v1::SessionHello) -> Result<v1::SessionResponse, v1::SessionResponse> {
         let Some(term) = self.leading_term() else { return Err(self.not_leader()) };
-        if let Some(refused) = refusal(&self.inner.store.view(), term, node, hello) {
-            return Err(response(Response::Refused(refused)));
+        if let Some(rejection) = rejection_for(&self.inner.store.view(), term, node, hello) {
+            return Err(response(Response::Refused(rejection)));
         }
         if self.state().sessions.len() > MAX_NODES {
             let message = format!("this node already serves sessions for {MAX_NODES} nodes");
-            return Err(response(Response::Refused(refused(ErrorCode::RequestTooLarge, message))));
+            return Err(response(Response::Refused(reject(ErrorCode::RequestTooLarge, message))));
         }
         Ok(response(Response::Welcome(v1::SessionWelcome { term })))
     }
@@ -257,31 +257,34 @@ impl SessionTable {
 
     fn heartbeat(&self, session: &Session, heartbeat: &v1::Heartbeat) -> Result<(), v1::SessionResponse> {
         let Some(term) = self.leading_term() else { return Err(self.not_leader()) };
-        if let Some(refused) = refusal(&self.inner.store.view(), term, session.node, &session.hello) {
-            return Err(response(Response::Refused(refused)));
+        if let Some(rejection) = rejection_for(&self.inner.store.view(), term, session.node, &session.hello) {
+            return Err(response(Response::Refused(rejection)));
         }
         let now = self.now();
-        let receives_answers = heartbeat.sequence.saturating_sub(heartbeat.acked) <= UNACKED;
+        let receives_responses = heartbeat.sequence.saturating_sub(heartbeat.acked) <= MAX_UNACKED;
         let offset = i128::from(heartbeat.now_ms) - i128::from(self.inner.clock.now_ms());
         let offset_ms = i64::try_from(offset).unwrap_or(i64::MAX);
         let mut state = self.state();
         let before = state.reports.remove(&session.node);
-        let (heard, pressure, mut syncs) =
-            before.map_or((None, None, VecDeque::new()), |report| (Some(report.heard), report.pressure, report.syncs));
+        let (last_seen, utilization, mut syncs) = before
+            .map_or((None, None, VecDeque::new()), |report| (Some(report.last_seen), report.utilization, report.syncs));
         syncs.push_back(Duration::from_micros(heartbeat.fsync_us));
-        if syncs.len() > SYNCS {
+        if syncs.len() > MAX_SYNC_SAMPLES {
             syncs.pop_front();
         }
-        let sample = heartbeat.cpu.zip(heartbeat.memory).map(|(cpu, memory)| (share(cpu), share(memory), now));
+        let sample = heartbeat
+            .cpu
+            .zip(heartbeat.memory)
+            .map(|(cpu, memory)| (clamp_utilization(cpu), clamp_utilization(memory), now));
         let report = NodeReport {
             hello: session.hello.clone(),
             // A node that has never received a response counts as unresponsive since the start of the term.
-            heard: if receives_answers { now } else { heard.unwrap_or(state.since) },
+            last_seen: if receives_responses { now } else { last_seen.unwrap_or(state.since) },
             clock_offset_ms: offset_ms,
             reconciled: heartbeat.reconciled,
             lease_lapsed: heartbeat.lease_lapsed,
             applied_index: heartbeat.applied_index,
-            pressure: sample.or(pressure),
+            utilization: sample.or(utilization),
             syncs,
             disk_full: heartbeat.disk_full,
             demand: heartbeat.demand.clone(),
@@ -296,11 +299,11 @@ impl SessionTable {
         state.reports.insert(session.node, report);
         let node = session.node;
         let sequence = heartbeat.sequence;
-        let answers = session.answers.clone();
-        state.waiting.push(Waiting { node, sequence, receives_answers, offset_ms, answers });
+        let responses = session.responses.clone();
+        state.waiting.push(Waiting { node, sequence, receives_responses, offset_ms, responses });
         drop(state);
         self.inner.arrived.notify_one();
-        if self.inner.store.view().get::<NodeStatus>(&node.to_string()).is_some_and(NodeStatus::is_silent) {
+        if self.inner.store.view().get::<NodeStatus>(&node.to_string()).is_some_and(NodeStatus::is_unresponsive) {
             self.inner.returns.notify_one();
         }
         Ok(())
@@ -308,7 +311,7 @@ impl SessionTable {
 
     /// Responds to pending heartbeats. `confirmed` is the term that a quorum has confirmed in the meantime; `None`
     /// means that this node may no longer be the leader.
-    pub(super) fn answer(&self, waiting: Vec<Waiting>, confirmed: Option<u64>) {
+    pub(super) fn reply(&self, waiting: Vec<Waiting>, confirmed: Option<u64>) {
         let view = self.inner.store.view();
         for waiting in waiting {
             let message = match confirmed {
@@ -318,7 +321,8 @@ impl SessionTable {
                     if state.term != term {
                         continue;
                     }
-                    let gets_lease = waiting.receives_answers && !is_withheld(&mut state.withheld, &view, waiting.node);
+                    let gets_lease =
+                        waiting.receives_responses && !is_withheld(&mut state.withheld, &view, waiting.node);
                     // Record the lease before responding, so that the table knows about every lease.
                     if gets_lease {
                         state.leased_at.insert(waiting.node, self.now());
@@ -335,39 +339,42 @@ impl SessionTable {
             };
             // If the queue is full, the node is not reading responses, and a late one would be useless. If it is
             // closed, the session has ended.
-            let _undelivered = waiting.answers.try_send(message);
+            let _undelivered = waiting.responses.try_send(message);
         }
     }
 
-    /// Returns the term and how long each node has been unresponsive, for [`jaco_scheduler::judge`], or `None` on a
+    /// Returns the term and how long each node has been unresponsive, for [`jaco_scheduler::authorize`], or `None` on a
     /// follower. Must be called regularly: a long gap between calls means that this node was paused. Every node's
     /// timeout then restarts, because the leader could not receive any heartbeats.
     pub fn tick(&self) -> Option<(u64, Sessions)> {
         self.leading_term()?;
         let now = self.now();
         let mut state = self.state();
-        let slept = state.ticked.is_some_and(|ticked| now.saturating_sub(ticked) > 2 * HEARTBEAT);
+        let slept = state.ticked.is_some_and(|ticked| now.saturating_sub(ticked) > 2 * HEARTBEAT_INTERVAL);
         state.ticked = Some(now);
         if slept {
             state.since = now;
         }
         drop(state);
-        self.silences()
+        self.liveness()
     }
 
     /// Like [`SessionTable::tick`], but without pause detection, for callers that do not call regularly.
-    pub(crate) fn silences(&self) -> Option<(u64, Sessions)> {
+    pub(crate) fn liveness(&self) -> Option<(u64, Sessions)> {
         let term = self.leading_term()?;
         let now = self.now();
         let state = self.state();
         let since = state.since;
-        let silent = |report: &NodeReport| now.saturating_sub(report.heard.max(since));
-        let heard_since = state.reports.iter().filter(|(_, report)| report.heard >= since);
-        let silent_for = heard_since.map(|(node, report)| (*node, silent(report))).collect();
+        let unresponsive_for = |report: &NodeReport| now.saturating_sub(report.last_seen.max(since));
+        let seen_since = state.reports.iter().filter(|(_, report)| report.last_seen >= since);
+        let silent_for = seen_since.map(|(node, report)| (*node, unresponsive_for(report))).collect();
         drop(state);
-        let predecessor = self.inner.predecessor.silence();
+        let predecessor = self.inner.predecessor.since_contact();
         let wall_ms = self.inner.clock.now_ms();
-        Some((term, Sessions { leading_for: now.saturating_sub(since), silent_for, predecessor, wall_ms }))
+        Some((
+            term,
+            Sessions { leading_for: now.saturating_sub(since), unresponsive_for: silent_for, predecessor, wall_ms },
+        ))
     }
 
     /// Returns the inputs that the scheduler needs in addition to the view.
@@ -406,38 +413,38 @@ impl SessionTable {
 }
 
 /// Clamps a reported utilization to the range 0 to 1.
-fn share(value: f64) -> f64 {
+fn clamp_utilization(value: f64) -> f64 {
     if value.is_finite() { value.clamp(0.0, 1.0) } else { 1.0 }
 }
 
 enum Stage {
-    Begin { node: NodeId, answers: mpsc::Sender<v1::SessionResponse> },
+    Begin { node: NodeId, responses: mpsc::Sender<v1::SessionResponse> },
     Open(Box<Session>),
     Ended,
 }
 
 /// Counts a node's session as open until it is dropped.
-struct OpenSession {
+struct SessionGuard {
     table: SessionTable,
     node: NodeId,
 }
 
-impl OpenSession {
+impl SessionGuard {
     /// Returns `None` if the node has too many sessions. Otherwise a removed node could exhaust the sessions available
     /// to all others.
     fn take(table: &SessionTable, node: NodeId) -> Option<Self> {
         let mut state = table.state();
         let count = state.sessions.entry(node).or_default();
-        if *count >= SESSIONS_PER_NODE {
+        if *count >= MAX_SESSIONS_PER_NODE {
             return None;
         }
         *count += 1;
         drop(state);
-        Some(OpenSession { table: table.clone(), node })
+        Some(SessionGuard { table: table.clone(), node })
     }
 }
 
-impl Drop for OpenSession {
+impl Drop for SessionGuard {
     fn drop(&mut self) {
         let mut state = self.table.state();
         if let Some(count) = state.sessions.get_mut(&self.node) {

@@ -68,47 +68,47 @@ impl Wire {
     }
 }
 
-async fn answer_to(hello: v1::SessionHello) -> Option<Response> {
+async fn response_to(hello: v1::SessionHello) -> Option<Response> {
     let (table, _store, _clock) = table();
     let mut wire = Wire::open(&table);
     wire.send(Request::Hello(hello)).await;
-    let answer = wire.received();
-    if !matches!(answer, Some(Response::Welcome(_))) {
+    let reply = wire.received();
+    if !matches!(reply, Some(Response::Welcome(_))) {
         assert_eq!(wire.down.next().await, None, "a refusal is the end");
     }
-    answer
+    reply
 }
 
 #[tokio::test]
-async fn one_node_cannot_take_the_places_of_all_sessions() {
+async fn one_node_cannot_exhaust_the_session_limit() {
     let (table, _store, _clock) = table();
     let mut open: Vec<Wire> = (0..16).map(|_| Wire::open(&table)).collect();
-    let Some(Response::Refused(refused)) = Wire::open(&table).received() else { panic!("a seventeenth session") };
-    assert_eq!(refused.code, "request_too_large");
+    let Some(Response::Refused(rejection)) = Wire::open(&table).received() else { panic!("a seventeenth session") };
+    assert_eq!(rejection.code, "request_too_large");
     open.pop();
     assert_eq!(Wire::open(&table).received(), None, "it waits for the hello");
 }
 
 #[tokio::test]
 async fn a_session_begins_with_a_hello_of_this_incarnation_of_the_cluster() {
-    assert!(matches!(answer_to(hello()).await, Some(Response::Welcome(v1::SessionWelcome { term: TERM }))));
-    let refused = |answer: Option<Response>| match answer {
-        Some(Response::Refused(refused)) => refused.code,
+    assert!(matches!(response_to(hello()).await, Some(Response::Welcome(v1::SessionWelcome { term: TERM }))));
+    let rejection = |reply: Option<Response>| match reply {
+        Some(Response::Refused(rejection)) => rejection.code,
         other => panic!("{other:?}"),
     };
     assert_eq!(
-        refused(answer_to(v1::SessionHello { incarnation: 8, ..hello() }).await),
+        rejection(response_to(v1::SessionHello { incarnation: 8, ..hello() }).await),
         "cluster_incarnation_mismatch"
     );
-    assert_eq!(refused(answer_to(v1::SessionHello { feature_level: 0, ..hello() }).await), "version_incompatible");
-    assert_eq!(refused(answer_to(v1::SessionHello { node_id: 3, ..hello() }).await), "permission_denied");
+    assert_eq!(rejection(response_to(v1::SessionHello { feature_level: 0, ..hello() }).await), "version_incompatible");
+    assert_eq!(rejection(response_to(v1::SessionHello { node_id: 3, ..hello() }).await), "permission_denied");
     let long = "x".repeat(1 << 20);
     for hello in [
         v1::SessionHello { version: long.clone(), ..hello() },
         v1::SessionHello { address: long.clone(), ..hello() },
         v1::SessionHello { cluster_address: "node-b".to_owned(), ..hello() },
     ] {
-        assert_eq!(refused(answer_to(hello).await), "validation_failed", "it would be in everybody's store");
+        assert_eq!(rejection(response_to(hello).await), "validation_failed", "it would be in everybody's store");
     }
     let (table, ..) = table();
     let mut wire = Wire::open(&table);
@@ -117,7 +117,7 @@ async fn a_session_begins_with_a_hello_of_this_incarnation_of_the_cluster() {
 }
 
 #[tokio::test]
-async fn heartbeats_are_answered_after_their_confirmation_and_not_before() {
+async fn heartbeats_get_a_response_only_after_confirmation() {
     let (table, _store, clock) = table();
     let mut wire = Wire::open(&table);
     wire.send(Request::Hello(hello())).await;
@@ -128,21 +128,21 @@ async fn heartbeats_are_answered_after_their_confirmation_and_not_before() {
     assert!(table.facts().leases.unwrap().leased_at.is_empty());
     clock.advance(Duration::from_millis(40));
     let waiting = std::mem::take(&mut table.state().waiting);
-    table.answer(waiting, Some(TERM));
+    table.reply(waiting, Some(TERM));
     assert_eq!(table.facts().leases.unwrap().leased_at, BTreeMap::from([(OTHER, Duration::from_millis(40))]));
     for sequence in [1, 2] {
-        let Some(Response::Answer(answer)) = wire.received() else { panic!("no answer to {sequence}") };
-        assert_eq!((answer.sequence, answer.lease_ms, answer.stop_ms), (sequence, 6_000, 30_000));
+        let Some(Response::Answer(reply)) = wire.received() else { panic!("no answer to {sequence}") };
+        assert_eq!((reply.sequence, reply.lease_ms, reply.stop_ms), (sequence, 6_000, 30_000));
     }
     wire.send_heartbeat(3, 2).await;
     assert_eq!(wire.received(), None);
     let waiting = std::mem::take(&mut table.state().waiting);
-    table.answer(waiting, None);
+    table.reply(waiting, None);
     assert!(matches!(wire.received(), Some(Response::NotLeader(_))), "no majority, no lease");
 }
 
 #[tokio::test]
-async fn a_confirmation_of_another_term_answers_no_heartbeat() {
+async fn a_confirmation_from_another_term_produces_no_response() {
     let (table, ..) = table();
     let mut wire = Wire::open(&table);
     wire.send(Request::Hello(hello())).await;
@@ -150,37 +150,37 @@ async fn a_confirmation_of_another_term_answers_no_heartbeat() {
     wire.send_heartbeat(1, 0).await;
     assert_eq!(wire.received(), None);
     let waiting = std::mem::take(&mut table.state().waiting);
-    table.answer(waiting, Some(TERM + 1));
+    table.reply(waiting, Some(TERM + 1));
     assert_eq!(wire.received(), None);
 }
 
 #[tokio::test]
-async fn a_node_that_receives_no_answers_gets_no_lease_and_counts_as_silent() {
+async fn a_node_that_receives_no_responses_gets_no_lease_and_is_unresponsive() {
     let (table, _store, clock) = table();
     let mut wire = Wire::open(&table);
     wire.send(Request::Hello(hello())).await;
     wire.received();
     let mut leases = Vec::new();
     for sequence in 1..=8 {
-        clock.advance(HEARTBEAT);
+        clock.advance(HEARTBEAT_INTERVAL);
         wire.send_heartbeat(sequence, 0).await;
         wire.received();
         let waiting = std::mem::take(&mut table.state().waiting);
-        table.answer(waiting, Some(TERM));
-        let Some(Response::Answer(answer)) = wire.received() else { panic!("no answer") };
-        leases.push(answer.lease_ms > 0);
+        table.reply(waiting, Some(TERM));
+        let Some(Response::Answer(reply)) = wire.received() else { panic!("no answer") };
+        leases.push(reply.lease_ms > 0);
         let _ticks = table.tick();
     }
     assert_eq!(leases, [true, true, true, false, false, false, false, false]);
     let (_, sessions) = table.tick().unwrap();
-    assert_eq!(sessions.silent_for[&OTHER], 5 * HEARTBEAT);
+    assert_eq!(sessions.unresponsive_for[&OTHER], 5 * HEARTBEAT_INTERVAL);
     wire.send_heartbeat(9, 8).await;
     wire.received();
-    assert_eq!(table.tick().unwrap().1.silent_for[&OTHER], Duration::ZERO);
+    assert_eq!(table.tick().unwrap().1.unresponsive_for[&OTHER], Duration::ZERO);
 }
 
 #[tokio::test]
-async fn a_leader_that_was_paused_does_not_count_its_pause_as_silence_of_nodes() {
+async fn a_paused_leader_does_not_count_its_pause_against_nodes() {
     let (table, _store, clock) = table();
     let mut wire = Wire::open(&table);
     wire.send(Request::Hello(hello())).await;
@@ -190,7 +190,7 @@ async fn a_leader_that_was_paused_does_not_count_its_pause_as_silence_of_nodes()
     table.tick();
     clock.advance(Duration::from_secs(60));
     let (_, sessions) = table.tick().unwrap();
-    assert_eq!((sessions.leading_for, sessions.silent_for.len()), (Duration::ZERO, 0));
+    assert_eq!((sessions.leading_for, sessions.unresponsive_for.len()), (Duration::ZERO, 0));
 }
 
 #[tokio::test]
@@ -209,20 +209,20 @@ async fn a_node_learns_of_its_removal_in_the_middle_of_its_session() {
     });
     store.commit(transaction).unwrap();
     wire.send_heartbeat(1, 0).await;
-    let Some(Response::Refused(refused)) = wire.received() else { panic!("not refused") };
-    assert_eq!((refused.code.as_str(), refused.term, refused.incarnation), ("node_removed", TERM, INCARNATION));
+    let Some(Response::Refused(rejection)) = wire.received() else { panic!("not refused") };
+    assert_eq!((rejection.code.as_str(), rejection.term, rejection.incarnation), ("node_removed", TERM, INCARNATION));
     assert_eq!(wire.down.next().await, None);
 }
 
 #[tokio::test]
-async fn a_node_that_knows_more_than_the_only_voter_gets_no_session() {
+async fn a_node_ahead_of_the_only_voter_gets_no_session() {
     let (table, store, _clock) = table();
     let ahead = jaco_types::NodeMark { is_ahead: true, ..jaco_types::NodeMark::unmarked(OTHER) };
     store.commit(Transaction::new("test").put(ahead).clone()).unwrap();
     let mut wire = Wire::open(&table);
     wire.send(Request::Hello(hello())).await;
-    let Some(Response::Refused(refused)) = wire.received() else { panic!("not refused") };
-    assert!(refused.message.contains("`jaco node remove --force n2`"), "{refused:?}");
+    let Some(Response::Refused(rejection)) = wire.received() else { panic!("not refused") };
+    assert!(rejection.message.contains("`jaco node remove --force n2`"), "{rejection:?}");
 }
 
 /// Stale cluster state, or state restored from a backup, must not make healthy nodes leave.
@@ -233,30 +233,30 @@ async fn only_a_leader_of_the_same_incarnation_reports_a_removal() {
     let (hostname, public_keys) = (node(OTHER).hostname, Vec::new());
     transaction.put(Tombstone { node: OTHER, hostname, public_keys, removed_at_ms: 5 });
     store.commit(transaction).unwrap();
-    let answer = async |hello| {
+    let reply = async |hello| {
         let mut wire = Wire::open(&table);
         wire.send(Request::Hello(hello)).await;
         wire.received()
     };
-    let Some(Response::Refused(refused)) = answer(v1::SessionHello { incarnation: 8, ..hello() }).await else {
+    let Some(Response::Refused(rejection)) = reply(v1::SessionHello { incarnation: 8, ..hello() }).await else {
         panic!("not refused")
     };
-    assert_eq!((refused.code.as_str(), refused.term), ("cluster_incarnation_mismatch", 0));
+    assert_eq!((rejection.code.as_str(), rejection.term), ("cluster_incarnation_mismatch", 0));
     store.set_leadership(Leadership::Follower { leader: Some(OWN) });
-    let answered = answer(hello()).await;
-    let Some(Response::NotLeader(answer)) = answered else { panic!("{answered:?}") };
-    assert_eq!((answer.leader, answer.address.as_str()), (Some(OWN.0), "192.0.2.1:7001"), "where the leader is");
+    let received = reply(hello()).await;
+    let Some(Response::NotLeader(reply)) = received else { panic!("{received:?}") };
+    assert_eq!((reply.leader, reply.address.as_str()), (Some(OWN.0), "192.0.2.1:7001"), "where the leader is");
 }
 
 fn report(clock_offset_ms: i64) -> NodeReport {
     NodeReport {
         hello: hello(),
-        heard: Duration::ZERO,
+        last_seen: Duration::ZERO,
         clock_offset_ms,
         reconciled: true,
         lease_lapsed: false,
         applied_index: 1,
-        pressure: None,
+        utilization: None,
         syncs: VecDeque::new(),
         disk_full: false,
         public_addresses: Default::default(),
@@ -332,7 +332,7 @@ async fn only_changes_are_published() {
 }
 
 #[tokio::test]
-async fn a_node_has_the_condition_of_a_full_disk_until_the_disk_has_room() {
+async fn the_disk_full_condition_lasts_until_space_is_freed() {
     let (_table, store, _clock) = table();
     let published = |disk_full: bool| {
         let report = NodeReport { disk_full, ..report(0) };
@@ -364,7 +364,7 @@ async fn a_node_starts_no_containers_while_a_write_to_its_disk_hangs() {
 }
 
 #[test]
-fn the_boot_time_clock_goes_on() {
+fn the_boot_time_clock_is_monotonic() {
     let (first, second) = (BootClock.monotonic(), BootClock.monotonic());
     assert!(first > Duration::ZERO && second >= first);
 }

@@ -34,7 +34,7 @@ fn done(id: u64) -> UpgradeStep {
 }
 
 #[tokio::test]
-async fn one_node_has_its_turn_at_a_time_and_each_step_may_be_repeated() {
+async fn one_node_holds_the_lock_at_a_time_and_steps_are_idempotent() {
     let store = cluster(6);
     for (next, expected) in [
         (request(1, "a"), Ok(())),
@@ -60,7 +60,7 @@ async fn one_node_has_its_turn_at_a_time_and_each_step_may_be_repeated() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_turn_ends_when_its_node_does_not_begin_or_does_not_finish() {
+async fn the_lock_expires_when_its_node_does_not_start_or_finish() {
     let (store, supervisor, starts) = (cluster(6), Supervisor::new(), Arc::new(AtomicU32::new(0)));
     let counter = Arc::clone(&starts);
     spawn_upgrade_loop(&supervisor, store.clone(), NodeId(1), move || {
@@ -71,9 +71,10 @@ async fn a_turn_ends_when_its_node_does_not_begin_or_does_not_finish() {
         store.view().get::<Upgrade>(CLUSTER_KEY).unwrap().state
     };
     let margin = Duration::from_secs(5);
-    for (first, state, limit) in
-        [(request(1, "a"), UpgradeState::Requested, BEGIN_WITHIN), (begin(2, 1), UpgradeState::Running, FINISH_WITHIN)]
-    {
+    for (first, state, limit) in [
+        (request(1, "a"), UpgradeState::Requested, BEGIN_TIMEOUT),
+        (begin(2, 1), UpgradeState::Running, FINISH_TIMEOUT),
+    ] {
         step(&store, first).await.unwrap();
         assert_eq!(state_after(limit - margin).await, state);
         assert_eq!(state_after(2 * margin).await, UpgradeState::Failed);

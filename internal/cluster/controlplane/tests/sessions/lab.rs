@@ -41,7 +41,7 @@ impl Clock for LabClock {
 struct Wires {
     tables: Mutex<BTreeMap<NodeId, SessionTable>>,
     /// For each node, whether its outgoing messages are dropped, and whether the responses to it are.
-    cuts: Mutex<BTreeMap<NodeId, (bool, bool)>>,
+    partitions: Mutex<BTreeMap<NodeId, (bool, bool)>>,
     generations: Mutex<BTreeMap<NodeId, u64>>,
 }
 
@@ -51,8 +51,8 @@ struct Dialer {
 }
 
 impl Wires {
-    fn is_cut(&self, node: NodeId) -> (bool, bool) {
-        self.cuts.lock().unwrap().get(&node).copied().unwrap_or_default()
+    fn is_partitioned(&self, node: NodeId) -> (bool, bool) {
+        self.partitions.lock().unwrap().get(&node).copied().unwrap_or_default()
     }
 
     fn generation(&self, node: NodeId) -> u64 {
@@ -68,7 +68,9 @@ impl SessionDialer for Dialer {
         messages: SessionStream<v1::SessionRequest>,
     ) -> BoxFuture<'a, Result<SessionStream<Result<v1::SessionResponse, DialError>>, DialError>> {
         Box::pin(async move {
-            if self.wires.is_cut(self.own) != (false, false) || self.wires.is_cut(node) != (false, false) {
+            if self.wires.is_partitioned(self.own) != (false, false)
+                || self.wires.is_partitioned(node) != (false, false)
+            {
                 return Err(DialError("no route".to_owned()));
             }
             let table = self.wires.tables.lock().unwrap().get(&node).cloned();
@@ -76,24 +78,24 @@ impl SessionDialer for Dialer {
             let own = self.own;
             let (up, down) = (Arc::clone(&self.wires), Arc::clone(&self.wires));
             let messages = messages.filter(move |_| {
-                let lost = up.is_cut(own).0 || up.is_cut(node).1;
+                let lost = up.is_partitioned(own).0 || up.is_partitioned(node).1;
                 async move { !lost }
             });
             let generation = self.wires.generation(own);
-            let answers = table.serve(own, Box::pin(messages));
+            let responses = table.serve(own, Box::pin(messages));
             let ended = Arc::clone(&down);
-            let answers = answers
+            let responses = responses
                 .filter(move |_| {
-                    let lost = down.is_cut(own).1 || down.is_cut(node).0;
+                    let lost = down.is_partitioned(own).1 || down.is_partitioned(node).0;
                     async move { !lost }
                 })
                 .map(Ok)
                 .take_while(move |_| {
-                    let goes_on = ended.generation(own) == generation;
-                    async move { goes_on }
+                    let is_open = ended.generation(own) == generation;
+                    async move { is_open }
                 });
-            let answers: SessionStream<_> = Box::pin(answers);
-            Ok(answers)
+            let responses: SessionStream<_> = Box::pin(responses);
+            Ok(responses)
         })
     }
 }
@@ -205,7 +207,7 @@ impl Lab {
             memory_bytes: 0,
             allowed_binds: Default::default(),
             generic_resources: Default::default(),
-            pressure_interval: Default::default(),
+            sample_interval: Default::default(),
         };
         let daemon = Arc::new(FakeDaemon {
             identity: Mutex::new(identity),
@@ -234,18 +236,18 @@ impl Lab {
     }
 
     /// Drops a node's outgoing messages (`up`) and the responses to it (`down`).
-    pub(crate) fn cut(&mut self, id: u64, up: bool, down: bool) {
-        self.wires.cuts.lock().unwrap().insert(NodeId(id), (up, down));
+    pub(crate) fn partition(&mut self, id: u64, up: bool, down: bool) {
+        self.wires.partitions.lock().unwrap().insert(NodeId(id), (up, down));
     }
 
     /// Partitions a node completely, including its Raft traffic.
-    pub(crate) fn cut_store(&mut self, id: u64) {
-        self.cut(id, true, true);
+    pub(crate) fn isolate(&mut self, id: u64) {
+        self.partition(id, true, true);
         self.cluster.network.isolate(NodeId(id), self.hosts.keys().map(|other| NodeId(*other)));
     }
 
     pub(crate) fn heal(&mut self) {
-        self.wires.cuts.lock().unwrap().clear();
+        self.wires.partitions.lock().unwrap().clear();
         self.cluster.network.heal();
     }
 
@@ -255,7 +257,7 @@ impl Lab {
 
     pub(crate) async fn crash(&mut self, id: u64) {
         self.wires.tables.lock().unwrap().remove(&NodeId(id));
-        self.cut(id, true, true);
+        self.partition(id, true, true);
         let host = self.hosts.remove(&id).unwrap();
         drop(host.supervisor);
         self.cluster.crash(NodeId(id)).await;
@@ -321,7 +323,7 @@ impl Lab {
         }
     }
 
-    pub(crate) async fn end(&mut self) {
+    pub(crate) async fn shutdown(&mut self) {
         for host in std::mem::take(&mut self.hosts).into_values() {
             host.supervisor.stop(&[], Duration::from_secs(5)).await;
         }

@@ -13,7 +13,7 @@ use crate::{BlobPeers, Blobs};
 
 const CONTENT: &[u8] = b"0123456789";
 /// The chunk size that the other nodes send.
-const PIECE: usize = 4;
+const CHUNK: usize = 4;
 
 /// The other nodes, by hostname. A node without content is down.
 struct Others {
@@ -31,7 +31,7 @@ impl Others {
 impl BlobPeers for Others {
     fn read<'a>(&'a self, node: &'a Node, _: &'a BlobId, offset: u64) -> BoxFuture<'a, Result<Vec<u8>, UserError>> {
         self.reads.lock().unwrap().push(format!("{}@{offset}", node.hostname));
-        Box::pin(async move { Ok(self.content_of(node)?.iter().skip(offset as usize).take(PIECE).copied().collect()) })
+        Box::pin(async move { Ok(self.content_of(node)?.iter().skip(offset as usize).take(CHUNK).copied().collect()) })
     }
 
     fn fetch<'a>(&'a self, node: &'a Node, _: &'a [BlobId]) -> BoxFuture<'a, Result<(), UserError>> {
@@ -44,16 +44,16 @@ struct Rig {
     blobs: Blobs,
     cluster: TestStore,
     others: Arc<Others>,
-    folder: TempDir,
+    dir: TempDir,
 }
 
 impl Rig {
     fn new(quota: u64, content: &[(&'static str, &'static [u8])]) -> Rig {
-        let (folder, disk) = disk();
+        let (dir, disk) = disk();
         let cluster = cluster_store(&["a", "b", "c", "d"]);
         let others = Arc::new(Others { content: content.iter().copied().collect(), reads: Mutex::default() });
         let blobs = Blobs::new(disk, quota, NodeId(1), cluster.store.clone(), cluster.clock.clone(), others.clone());
-        Rig { blobs, cluster, others, folder }
+        Rig { blobs, cluster, others, dir }
     }
 
     fn reads(&self) -> String {
@@ -68,12 +68,12 @@ impl Rig {
         self.blobs.fetch(&[id(CONTENT)], first).await
     }
 
-    async fn upload(&self, piece: &[u8]) {
-        self.blobs.write(&id(CONTENT), 0, piece.to_vec()).await.unwrap();
+    async fn upload(&self, chunk: &[u8]) {
+        self.blobs.write(&id(CONTENT), 0, chunk.to_vec()).await.unwrap();
     }
 
-    async fn prove(&self, sender: &str, offset: u64, piece: &[u8]) -> Result<u64, ErrorCode> {
-        self.blobs.write_as(sender, &id(CONTENT), offset, piece.to_vec()).await.map_err(|error| error.code)
+    async fn prove(&self, sender: &str, offset: u64, chunk: &[u8]) -> Result<u64, ErrorCode> {
+        self.blobs.write_as(sender, &id(CONTENT), offset, chunk.to_vec()).await.map_err(|error| error.code)
     }
 
     fn apply(&self) {
@@ -93,18 +93,18 @@ fn spec_with_blob() -> DeploymentSpec {
 }
 
 #[tokio::test]
-async fn a_transfer_that_breaks_off_goes_on_at_the_next_node() {
+async fn an_interrupted_transfer_resumes_from_the_next_node() {
     let rig = Rig::new(QUOTA, &[("c", &CONTENT[..4]), ("d", CONTENT)]);
     assert_eq!(rig.fetch(None).await, Ok(()));
     assert_eq!(rig.reads(), "c@0 c@4 b@4 d@4 d@8");
 }
 
 #[tokio::test]
-async fn the_uploading_node_is_asked_first_and_a_silent_one_last() {
+async fn the_uploading_node_is_tried_first_and_an_unresponsive_one_last() {
     let rig = Rig::new(QUOTA, &[]);
     let status = rig.cluster.store.view().get::<NodeStatus>(&NodeId(3).to_string()).unwrap().clone();
-    let silent = NodeStatus { state: NodeState::Unreachable, ..status };
-    rig.cluster.write(|transaction| _ = transaction.put(silent)).unwrap();
+    let unresponsive = NodeStatus { state: NodeState::Unreachable, ..status };
+    rig.cluster.write(|transaction| _ = transaction.put(unresponsive)).unwrap();
     let text = "no reachable node has the project's files; start the nodes that are down, or run `jaco apply` again";
     assert_eq!(
         rig.fetch(Some(NodeId(4))).await,
@@ -114,7 +114,7 @@ async fn the_uploading_node_is_asked_first_and_a_silent_one_last() {
 }
 
 #[tokio::test]
-async fn a_node_is_asked_a_second_time_if_the_part_from_before_was_wrong() {
+async fn a_node_is_retried_if_the_earlier_partial_file_was_corrupt() {
     let rig = Rig::new(QUOTA, &[("c", CONTENT)]);
     rig.upload(&[0; 8]).await;
     assert_eq!(rig.fetch(None).await, Ok(()));
@@ -129,10 +129,10 @@ async fn a_node_that_sends_wrong_content_twice_is_passed_over() {
 }
 
 #[tokio::test]
-async fn a_damaged_blob_is_fetched_again_when_it_is_opened() {
+async fn a_corrupt_blob_is_fetched_again_when_it_is_opened() {
     let rig = Rig::new(QUOTA, &[("c", CONTENT)]);
     rig.upload(CONTENT).await;
-    std::fs::write(rig.folder.path().join(format!("blobs/{}", id(CONTENT))), "9876543210").unwrap();
+    std::fs::write(rig.dir.path().join(format!("blobs/{}", id(CONTENT))), "9876543210").unwrap();
     let file = rig.blobs.open(&id(CONTENT)).await.unwrap();
     assert_eq!(read_to_string(file).unwrap(), "0123456789");
 }
@@ -148,7 +148,7 @@ async fn the_quota_keeps_out_a_new_blob_but_not_that_of_a_revision() {
 }
 
 #[tokio::test]
-async fn half_of_the_nodes_are_no_majority_and_the_refusal_names_the_others() {
+async fn half_of_the_nodes_are_no_quorum_and_the_error_names_the_others() {
     let replicate = async |content: &[(&'static str, &'static [u8])]| {
         let rig = Rig::new(QUOTA, content);
         rig.upload(CONTENT).await;
@@ -194,13 +194,13 @@ async fn a_blob_that_an_apply_has_asked_for_stays_another_day() {
     rig.upload(CONTENT).await;
     rig.collect_after(0).await;
     rig.collect_after(23).await;
-    assert_eq!(rig.blobs.lacking(&[id(CONTENT), id(b"other")]).await, Ok(vec![id(b"other")]));
+    assert_eq!(rig.blobs.missing(&[id(CONTENT), id(b"other")]).await, Ok(vec![id(b"other")]));
     rig.collect_after(23).await;
     assert!(rig.has_blob());
 }
 
 #[tokio::test]
-async fn a_sender_that_must_prove_a_blob_gets_the_same_answers_whether_it_is_here_or_not() {
+async fn proof_responses_do_not_reveal_whether_the_blob_exists() {
     for present in [0, 2, 6, CONTENT.len()] {
         let rig = Rig::new(QUOTA, &[]);
         rig.upload(&CONTENT[..present]).await;
@@ -225,10 +225,10 @@ async fn wrong_content_proves_nothing_and_its_sender_begins_again() {
 }
 
 #[tokio::test]
-async fn a_sender_begins_again_when_the_disk_has_lost_its_first_pieces() {
+async fn a_sender_starts_over_when_its_first_chunks_are_lost() {
     let rig = Rig::new(QUOTA, &[]);
     assert_eq!(rig.prove("ci", 0, &CONTENT[..4]).await, Ok(4));
-    std::fs::remove_file(rig.folder.path().join(format!("blobs/{}.part", id(CONTENT)))).unwrap();
+    std::fs::remove_file(rig.dir.path().join(format!("blobs/{}.part", id(CONTENT)))).unwrap();
     assert_eq!(rig.prove("ci", 4, &CONTENT[4..]).await, Ok(0));
     assert_eq!(rig.prove("ci", 0, CONTENT).await, Ok(10));
 }

@@ -14,9 +14,9 @@ use jaco_types::{
 };
 
 use super::data_mounts::{data_mounts, is_global, renamed_on};
-use super::holder::{dependent, holder};
-use super::homes::homes;
-use super::missing::Missing;
+use super::locations::data_locations;
+use super::missing::MissingData;
+use super::ownership::{dependent_deployment, owning_deployment};
 
 /// Returns the copies to mark as awaiting a restore if this state is restored. `saved` lists the volumes that have a
 /// backup in the repository.
@@ -29,9 +29,9 @@ pub fn copies_to_await<'v>(view: &'v View, saved: &BTreeSet<String>) -> Vec<&'v 
             && !settings.left_out.contains(&copy.name())
     };
     let is_wanted = |copy: &&VolumeCopy| {
-        let Some(spec) = view.active_spec(dependent(view, copy)) else { return false };
+        let Some(spec) = view.active_spec(dependent_deployment(view, copy)) else { return false };
         // A network share outlives the cluster.
-        if spec.volumes.keys().any(|key| spec.is_volume_of(key, &copy.volume) && !spec.holds_its_data(key)) {
+        if spec.volumes.keys().any(|key| spec.is_volume_of(key, &copy.volume) && !spec.is_self_contained_volume(key)) {
             return false;
         }
         users(view, spec, copy).any(|(name, service)| {
@@ -55,57 +55,58 @@ pub fn is_awaited_by(view: &View, spec: &DeploymentSpec, name: &ServiceName, cop
     }
     let may_run = |node: &&Node| !node.cordoned && service.node_rules.unmet_by(node).is_none();
     let nodes = Vec::from_iter(view.list::<Node>().filter(may_run));
-    nodes.is_empty() || nodes.iter().any(|node| !has_heir(view, copy, node.id))
+    nodes.is_empty() || nodes.iter().any(|node| !has_replacement(view, copy, node.id))
 }
 
 /// Whether the copy holds a global service's data for one host.
-pub fn is_of_host(view: &View, copy: &VolumeCopy) -> bool {
-    view.active_spec(holder(view, copy))
+pub fn is_per_host(view: &View, copy: &VolumeCopy) -> bool {
+    view.active_spec(owning_deployment(view, copy))
         .is_some_and(|spec| users(view, spec, copy).any(|(_, service)| is_global(service)))
 }
 
 /// Returns the record that replaces a marked copy on a node.
-pub fn heir_on(view: &View, lost: &VolumeCopy, node: NodeId) -> VolumeCopy {
-    let heir = VolumeCopy { node, state: CopyState::Valid, ..lost.clone() };
+pub fn replacement_on(view: &View, lost: &VolumeCopy, node: NodeId) -> VolumeCopy {
+    let replacement = VolumeCopy { node, state: CopyState::Valid, ..lost.clone() };
     let of_host = lost.owner().filter(|owner| owner.index.number().is_none());
     if let Some((owner, member)) = of_host.zip(view.get::<Node>(&node.to_string())) {
         let owner = DataOwner { index: ReplicaIndex::Host(member.hostname.clone()).into(), ..owner.clone() };
         let VolumeCopy { source, kind, .. } =
             VolumeCopy::unnamed(lost.volume.clone(), node, lost.deployment.clone(), owner);
-        return VolumeCopy { source, kind, ..heir };
+        return VolumeCopy { source, kind, ..replacement };
     }
     match renamed_on(view, lost, node) {
-        Some(VolumeCopy { volume, source, .. }) => VolumeCopy { volume, source, ..heir },
-        None => heir,
+        Some(VolumeCopy { volume, source, .. }) => VolumeCopy { volume, source, ..replacement },
+        None => replacement,
     }
 }
 
 /// Whether a node has a copy that replaces this one. A record without a generation is only the node's report of an
 /// unfinished restore.
-pub fn has_heir(view: &View, lost: &VolumeCopy, node: NodeId) -> bool {
-    let heir = heir_on(view, lost, node);
-    view.on_node::<VolumeCopy>(node).any(|copy| copy.is_rival_of(&heir) && !copy.is_superseded() && copy.was_chosen())
+pub fn has_replacement(view: &View, lost: &VolumeCopy, node: NodeId) -> bool {
+    let replacement = replacement_on(view, lost, node);
+    view.on_node::<VolumeCopy>(node)
+        .any(|copy| copy.is_alternative_to(&replacement) && !copy.is_superseded() && copy.was_chosen())
 }
 
 /// Returns the nodes on which a service must not start because they may still inherit a host's data, each with the
 /// reason.
 pub(crate) fn waiting_nodes(view: &View, spec: &DeploymentSpec, name: &ServiceName) -> BTreeMap<NodeId, String> {
-    let lost = Vec::from_iter(marked(view, spec, name).filter(|copy| is_of_host(view, copy)));
+    let lost = Vec::from_iter(marked(view, spec, name).filter(|copy| is_per_host(view, copy)));
     let reason = |node: &Node| {
-        let copy = lost.iter().find(|copy| !has_heir(view, copy, node.id))?;
-        Some((node.id, Missing::Lost((*copy).clone()).described(view)))
+        let copy = lost.iter().find(|copy| !has_replacement(view, copy, node.id))?;
+        Some((node.id, MissingData::Lost((*copy).clone()).describe(view)))
     };
     view.list::<Node>().filter_map(reason).collect()
 }
 
 /// Returns the reason why a job must not run on any node: it mounts a replica's volume that has not been restored yet.
-pub(crate) fn missed_by_job(view: &View, spec: &DeploymentSpec, name: &ServiceName) -> Option<String> {
+pub(crate) fn job_wait_reason(view: &View, spec: &DeploymentSpec, name: &ServiceName) -> Option<String> {
     let is_missed = |copy: &&VolumeCopy| {
         copy.owner().is_none()
-            && !is_of_host(view, copy)
+            && !is_per_host(view, copy)
             && spec.services.keys().any(|user| is_awaited_by(view, spec, user, copy))
     };
-    marked(view, spec, name).find(is_missed).map(|copy| Missing::Lost(copy.clone()).described(view))
+    marked(view, spec, name).find(is_missed).map(|copy| MissingData::Lost(copy.clone()).describe(view))
 }
 
 fn marked<'v>(view: &'v View, spec: &DeploymentSpec, name: &ServiceName) -> impl Iterator<Item = &'v VolumeCopy> {
@@ -140,7 +141,7 @@ fn is_home(
         return owner.index.number().is_some_and(|number| number < replicas);
     }
     data_mounts(spec, service).any(|mount| {
-        homes(view, spec, name, &mount).range(..replicas).any(|(number, home)| {
+        data_locations(view, spec, name, &mount).range(..replicas).any(|(number, home)| {
             home.node == copy.node && mount.recorded.is_some_and(|data| data.is_copy(view, spec, (name, *number), copy))
         })
     })

@@ -9,11 +9,11 @@ use jaco_types::{
     ServiceSpec, VolumeCopy,
 };
 
+use super::anonymous;
 use super::data_mounts::{DataMount, Recorded, data_mounts, written_keys};
-use super::homes::{homes, is_left_behind};
-use super::missing::Missing;
-use super::precedence::{Home, Ownership, without_writers};
-use super::unnamed;
+use super::locations::{data_locations, is_unassigned};
+use super::missing::MissingData;
+use super::precedence::{DataLocation, Ownership, without_writers};
 use crate::cluster::{Availability, Cluster};
 
 /// The nodes that store one replica's data.
@@ -27,7 +27,7 @@ pub(crate) struct ReplicaData {
     /// The nodes that store the data of this replica's followers, the replicas that must be co-located with it.
     pub(super) of_followers: BTreeSet<NodeId>,
     /// The nodes with an outdated copy of a volume that belongs only to this replica.
-    pub(crate) older: BTreeSet<NodeId>,
+    pub(crate) outdated: BTreeSet<NodeId>,
     /// Why no node may create a new container for the replica.
     pub(crate) missing: Option<String>,
 }
@@ -57,7 +57,7 @@ impl ReplicaData {
 
 /// Returns the index and node of the replicas that have anonymous volumes, or that already write to one of the
 /// service's volumes or host paths.
-fn writing_now(
+fn current_writers(
     view: &View,
     (spec, service): (&DeploymentSpec, &ServiceSpec),
     cluster: &Cluster<'_>,
@@ -95,21 +95,21 @@ pub(crate) fn nodes_of(
     if service.placement == Placement::Global {
         return BTreeMap::new();
     }
-    let (data, missing, indispensable) = Default::default();
-    let mut binding = Binding { view, spec, name, service, cluster, data, missing, indispensable };
+    let (data, missing, required) = Default::default();
+    let mut binding = Binding { view, spec, name, service, cluster, data, missing, required };
     if let Some(ambiguous) = ambiguous(view, spec, name, service) {
         binding.missing.extend((0..service.replicas).map(|number| (number, ambiguous.clone())));
     }
     data_mounts(spec, service).for_each(|mount| binding.add_mount(&mount));
-    for (number, copy) in unnamed::copies_for(view, spec, name) {
+    for (number, copy) in anonymous::copies_for(view, spec, name) {
         if number < service.replicas && copy.is_written {
-            binding.add_unnamed(number, copy);
+            binding.add_anonymous(number, copy);
         }
     }
-    for (number, node) in writing_now(view, (spec, service), cluster, existing) {
+    for (number, node) in current_writers(view, (spec, service), cluster, existing) {
         binding.add_writing(number, node);
     }
-    data_mounts(spec, service).for_each(|mount| binding.add_older_copies(&mount));
+    data_mounts(spec, service).for_each(|mount| binding.add_outdated_copies(&mount));
     let mut data = binding.finish();
     if let Placement::Hosts(_) = service.placement {
         // A pinned service has one replica per host. If a host stores the data of several replicas, only the first
@@ -121,7 +121,7 @@ pub(crate) fn nodes_of(
         data.retain(|number, data| {
             let is_free = |node: &NodeId| taken.get(node).is_none_or(|index| **index == ReplicaIndex::Index(*number));
             data.missing.is_some()
-                || data.node().map_or(!data.older.is_empty(), |node| is_free(&node) && chosen.insert(node))
+                || data.node().map_or(!data.outdated.is_empty(), |node| is_free(&node) && chosen.insert(node))
         });
     }
     data
@@ -135,9 +135,9 @@ struct Binding<'a> {
     service: &'a ServiceSpec,
     cluster: &'a Cluster<'a>,
     data: BTreeMap<u32, ReplicaData>,
-    missing: BTreeMap<u32, Missing>,
+    missing: BTreeMap<u32, MissingData>,
     /// The copies that a replica must not start without, each with that replica's index.
-    indispensable: Vec<(u32, VolumeCopy)>,
+    required: Vec<(u32, VolumeCopy)>,
 }
 
 impl Binding<'_> {
@@ -168,7 +168,7 @@ impl Binding<'_> {
     /// Whether a replica waits for its data on this node, because neither the manifest nor an operator has abandoned
     /// it.
     fn waits_for(&self, node: NodeId) -> bool {
-        self.service.reschedule != Reschedule::Always && !self.cluster.gives_up_volumes(node)
+        self.service.reschedule != Reschedule::Always && !self.cluster.abandons_volumes(node)
     }
 
     fn awaits_restore(&self, data: Recorded<'_>, number: u32, node: NodeId) -> bool {
@@ -190,7 +190,7 @@ impl Binding<'_> {
     }
 
     fn add_mount(&mut self, mount: &DataMount<'_>) {
-        let homes = homes(self.view, self.spec, self.name, mount);
+        let homes = data_locations(self.view, self.spec, self.name, mount);
         if homes.is_empty() {
             return;
         }
@@ -204,7 +204,7 @@ impl Binding<'_> {
         }
     }
 
-    fn add_home(&mut self, mount: &DataMount<'_>, number: u32, Home { node, ownership }: Home) {
+    fn add_home(&mut self, mount: &DataMount<'_>, number: u32, DataLocation { node, ownership }: DataLocation) {
         let awaited = mount.recorded.filter(|data| self.waits_for(node) || self.awaits_restore(*data, number, node));
         // Below feature level 7, an existing copy cannot be abandoned.
         let is_own =
@@ -215,12 +215,12 @@ impl Binding<'_> {
         if let Some(data) = awaited
             && self.cluster.is_leaving(node)
         {
-            self.missing.insert(number, Missing::Lost(self.copy_of(data, number, node)));
+            self.missing.insert(number, MissingData::Lost(self.copy_of(data, number, node)));
         } else if let Some(data) = own_volume
             && !self.is_in_manifest(node)
         {
             let copy = self.copy_of(data, number, node);
-            self.missing.entry(number).or_insert(Missing::LeftOut(copy));
+            self.missing.entry(number).or_insert(MissingData::NotInHosts(copy));
         } else if !self.binds(node) || (ownership == Ownership::OtherDeployment && !self.meets_constraints(node)) {
             return;
         }
@@ -228,23 +228,23 @@ impl Binding<'_> {
         if let Some(data) = own
             && (own_volume.is_some() || mount.path().is_some())
         {
-            self.indispensable.push((number, self.copy_of(data, number, node)));
+            self.required.push((number, self.copy_of(data, number, node)));
         }
         self.bind(number, node, mount.is_written);
     }
 
-    fn add_unnamed(&mut self, number: u32, copy: &VolumeCopy) {
+    fn add_anonymous(&mut self, number: u32, copy: &VolumeCopy) {
         let is_awaited = self.waits_for(copy.node) || copy.awaits_restore();
         if is_awaited && self.cluster.is_leaving(copy.node) {
-            self.missing.entry(number).or_insert_with(|| Missing::Lost(copy.clone()));
+            self.missing.entry(number).or_insert_with(|| MissingData::Lost(copy.clone()));
         } else if is_awaited && !self.is_in_manifest(copy.node) {
-            self.missing.entry(number).or_insert_with(|| Missing::LeftOut(copy.clone()));
+            self.missing.entry(number).or_insert_with(|| MissingData::NotInHosts(copy.clone()));
         } else if !self.binds(copy.node)
             || (!copy.is_file() && self.cluster.evicts_from_image_volumes(self.service, copy.node))
         {
             return;
         }
-        self.indispensable.extend(is_awaited.then(|| (number, copy.clone())));
+        self.required.extend(is_awaited.then(|| (number, copy.clone())));
         self.bind(number, copy.node, true);
     }
 
@@ -267,17 +267,17 @@ impl Binding<'_> {
             self.data.entry(number).or_default().written = vec![node];
         }
         if let Some(data) = lost {
-            self.missing.insert(number, Missing::Lost(self.copy_of(data, number, node)));
+            self.missing.insert(number, MissingData::Lost(self.copy_of(data, number, node)));
         }
     }
 
     /// Handles outdated copies of per-replica volumes. An outdated copy of a plain volume instead excludes the whole
     /// service from its node.
-    fn add_older_copies(&mut self, mount: &DataMount<'_>) {
+    fn add_outdated_copies(&mut self, mount: &DataMount<'_>) {
         let Some(volume @ Recorded::PerReplica(_)) = mount.recorded else { return };
         let Binding { view, spec, name, cluster, .. } = *self;
         let mut all = volume.copies(view, spec);
-        all.retain(|copy| copy.is_superseded() || cluster.gives_up_volumes(copy.node) || is_left_behind(view, copy));
+        all.retain(|copy| copy.is_superseded() || cluster.abandons_volumes(copy.node) || is_unassigned(view, copy));
         let allowed = Vec::from_iter(
             cluster
                 .eligible()
@@ -287,12 +287,12 @@ impl Binding<'_> {
         for number in 0..self.service.replicas {
             let own = Vec::from_iter(all.iter().filter(|copy| volume.is_copy(view, spec, (name, number), copy)));
             // Unassigned copies become outdated in the pass that abandons the valid copy.
-            let is_given_up =
+            let is_abandoned =
                 self.service.reschedule != Reschedule::Always && own.iter().any(|copy| !copy.writers.is_empty());
-            let older = Vec::from_iter(
-                own.into_iter().filter(|copy| copy.is_superseded() || (is_given_up && is_left_behind(view, copy))),
+            let outdated = Vec::from_iter(
+                own.into_iter().filter(|copy| copy.is_superseded() || (is_abandoned && is_unassigned(view, copy))),
             );
-            let Some(first) = older.first() else { continue };
+            let Some(first) = outdated.first() else { continue };
             // A pinned service has one replica per host.
             let has_other_replica = |node: &NodeId| {
                 let mut others = self.data.iter().filter(|(other, _)| **other != number);
@@ -300,23 +300,23 @@ impl Binding<'_> {
                     && others.any(|(_, data)| data.node() == Some(*node))
             };
             let has_no_node =
-                allowed.iter().all(|node| has_other_replica(node) || older.iter().any(|copy| copy.node == *node));
+                allowed.iter().all(|node| has_other_replica(node) || outdated.iter().any(|copy| copy.node == *node));
             let data = self.data.entry(number).or_default();
-            data.older.extend(older.iter().map(|copy| copy.node));
+            data.outdated.extend(outdated.iter().map(|copy| copy.node));
             if data.node().is_none() && has_no_node {
-                self.missing.entry(number).or_insert_with(|| Missing::OnlyOlder((**first).clone()));
+                self.missing.entry(number).or_insert_with(|| MissingData::OnlyOutdated((**first).clone()));
             }
         }
     }
 
     fn finish(mut self) -> BTreeMap<u32, ReplicaData> {
-        for (number, copy) in self.indispensable {
+        for (number, copy) in self.required {
             if self.data.get(&number).and_then(ReplicaData::node) != Some(copy.node) {
-                self.missing.entry(number).or_insert(Missing::Apart(copy));
+                self.missing.entry(number).or_insert(MissingData::OnDifferentNode(copy));
             }
         }
         for (number, why) in self.missing {
-            self.data.entry(number).or_default().missing = Some(why.described(self.view));
+            self.data.entry(number).or_default().missing = Some(why.describe(self.view));
         }
         self.data
     }
@@ -329,13 +329,13 @@ pub(crate) fn ambiguous(
     spec: &DeploymentSpec,
     name: &ServiceName,
     service: &ServiceSpec,
-) -> Option<Missing> {
+) -> Option<MissingData> {
     if service.reschedule == Reschedule::Always {
         return None;
     }
     data_mounts(spec, service).find_map(|mount| {
         let copies = without_writers(view, spec, &mount);
-        (copies.len() > 1 && homes(view, spec, name, &mount).is_empty())
-            .then(|| Missing::Ambiguous(copies.into_iter().cloned().collect()))
+        (copies.len() > 1 && data_locations(view, spec, name, &mount).is_empty())
+            .then(|| MissingData::Ambiguous(copies.into_iter().cloned().collect()))
     })
 }

@@ -14,7 +14,7 @@ pub(crate) fn engine_name<'a>(spec: &'a DeploymentSpec, volume: &'a VolumeName) 
 }
 
 /// A replica, identified by its service and index.
-pub(crate) type Numbered<'a> = (&'a ServiceName, u32);
+pub(crate) type IndexedReplica<'a> = (&'a ServiceName, u32);
 
 /// Data that is tracked in [`VolumeCopy`] records.
 #[derive(Debug, Clone, Copy)]
@@ -29,11 +29,11 @@ pub(crate) enum Recorded<'a> {
 
 impl Recorded<'_> {
     /// Returns the [`VolumeCopy::volume`] that identifies a replica's data on a node.
-    pub(crate) fn name(self, view: &View, spec: &DeploymentSpec, replica: Numbered<'_>, node: NodeId) -> String {
+    pub(crate) fn name(self, view: &View, spec: &DeploymentSpec, replica: IndexedReplica<'_>, node: NodeId) -> String {
         match self {
             Recorded::Volume(key) => spec.engine_volume(key),
-            Recorded::PerReplica(key) => view.filled_on(node, &spec.engine_volume(key), spec, replica),
-            Recorded::Path(path) => VolumeCopy::name_of_host_path(&view.filled_on(node, path, spec, replica)),
+            Recorded::PerReplica(key) => view.expand_on_node(node, &spec.engine_volume(key), spec, replica),
+            Recorded::Path(path) => VolumeCopy::name_of_host_path(&view.expand_on_node(node, path, spec, replica)),
         }
     }
 
@@ -47,7 +47,13 @@ impl Recorded<'_> {
     }
 
     /// Whether a record describes this replica's data on the record's node.
-    pub(crate) fn is_copy(self, view: &View, spec: &DeploymentSpec, replica: Numbered<'_>, copy: &VolumeCopy) -> bool {
+    pub(crate) fn is_copy(
+        self,
+        view: &View,
+        spec: &DeploymentSpec,
+        replica: IndexedReplica<'_>,
+        copy: &VolumeCopy,
+    ) -> bool {
         copy.volume == self.name(view, spec, replica, copy.node)
     }
 
@@ -77,7 +83,7 @@ impl Recorded<'_> {
         self,
         view: &View,
         spec: &DeploymentSpec,
-        replica: Numbered<'_>,
+        replica: IndexedReplica<'_>,
         node: NodeId,
     ) -> VolumeCopy {
         match self {
@@ -88,7 +94,7 @@ impl Recorded<'_> {
             }
             Recorded::Path(path) => {
                 let used =
-                    VolumeCopy::of_host_path(&view.filled_on(node, path, spec, replica), node, spec.name.clone());
+                    VolumeCopy::of_host_path(&view.expand_on_node(node, path, spec, replica), node, spec.name.clone());
                 VolumeCopy { is_written: false, ..used }
             }
         }
@@ -96,7 +102,7 @@ impl Recorded<'_> {
 
     /// See [`DeploymentSpec::holds_its_data`].
     pub(crate) fn holds_its_data(self, spec: &DeploymentSpec) -> bool {
-        matches!(self, Recorded::Volume(key) | Recorded::PerReplica(key) if spec.holds_its_data(key))
+        matches!(self, Recorded::Volume(key) | Recorded::PerReplica(key) if spec.is_self_contained_volume(key))
     }
 }
 
@@ -197,14 +203,14 @@ pub(crate) fn is_global(service: &ServiceSpec) -> bool {
 }
 
 /// Returns the record that replaces a volume or host path on a node, if it has a different name there.
-pub fn namesake_on(view: &View, volume: &str, node: NodeId) -> Option<VolumeCopy> {
+pub fn renamed_copy_on(view: &View, volume: &str, node: NodeId) -> Option<VolumeCopy> {
     view.copies_of(volume).find_map(|copy| renamed_on(view, copy, node))
 }
 
 /// Whether a volume's name was expanded from placeholders.
-pub(crate) fn has_filled_name(view: &View, copy: &VolumeCopy) -> bool {
+pub(crate) fn has_templated_name(view: &View, copy: &VolumeCopy) -> bool {
     let Some(spec) = view.active_spec(&copy.deployment) else { return false };
-    if view.unnamed_copy(&copy.volume).is_some() {
+    if view.anonymous_copy(&copy.volume).is_some() {
         return false;
     }
     let keys = Vec::from_iter(spec.volumes.keys().filter(|key| spec.is_volume_of(key, &copy.volume)));

@@ -3,19 +3,19 @@
 use jaco_state::View;
 use jaco_types::{BackupSettings, Node, NodeId, ReplicaDesired, Tombstone, VolumeCopy};
 
-use super::data_mounts::has_filled_name;
+use super::data_mounts::has_templated_name;
 
 /// Why no node can provide all of a replica's volumes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Missing {
+pub(crate) enum MissingData {
     /// The copy's node has left the cluster or is leaving it.
     Lost(VolumeCopy),
     /// The service's `hosts` exclude the copy's node.
-    LeftOut(VolumeCopy),
+    NotInHosts(VolumeCopy),
     /// The copy is on a different node than the replica's other data.
-    Apart(VolumeCopy),
+    OnDifferentNode(VolumeCopy),
     /// Every eligible node has an outdated copy, such as this one.
-    OnlyOlder(VolumeCopy),
+    OnlyOutdated(VolumeCopy),
     /// No record shows which of these copies to use.
     Ambiguous(Vec<VolumeCopy>),
 }
@@ -38,15 +38,15 @@ pub fn node_name(view: &View, node: NodeId) -> String {
 /// status reports this for only one replica.
 pub fn lost_data(view: &View, replica: &ReplicaDesired) -> Option<String> {
     let mut copies = view.on_node::<VolumeCopy>(replica.node);
-    copies.find(|copy| copy.is_written_by(replica)).map(|copy| Missing::Lost(copy.clone()).described(view))
+    copies.find(|copy| copy.is_written_by(replica)).map(|copy| MissingData::Lost(copy.clone()).describe(view))
 }
 
-impl Missing {
-    pub(crate) fn described(&self, view: &View) -> String {
+impl MissingData {
+    pub(crate) fn describe(&self, view: &View) -> String {
         let elsewhere = |copy: &VolumeCopy, obstacle: &str| {
             let name = copy.name();
             let host = node_name(view, copy.node);
-            if has_filled_name(view, copy) {
+            if has_templated_name(view, copy) {
                 return format!(
                     "volume {name} is on {host}, {obstacle}; back it up with `jaco volume backup {name} FILE`, \
                      abandon it with `jaco volume start-empty {name}`, and restore the file into the new volume"
@@ -61,7 +61,7 @@ impl Missing {
             )
         };
         match self {
-            Missing::Lost(copy) => {
+            MissingData::Lost(copy) => {
                 let host = node_name(view, copy.node);
                 let kind = if copy.is_host_path() { "path" } else { "volume" };
                 let may_be_saved = !copy.is_external()
@@ -71,11 +71,11 @@ impl Missing {
                 format!(
                     "{kind} {} was on {host}, which has left the cluster; {from_backup}{}",
                     copy.name(),
-                    copy.ways_out()
+                    copy.recovery_options()
                 )
             }
-            Missing::LeftOut(copy) => elsewhere(copy, "which is not in the service's `hosts`"),
-            Missing::Apart(copy) if copy.is_host_path() => {
+            MissingData::NotInHosts(copy) => elsewhere(copy, "which is not in the service's `hosts`"),
+            MissingData::OnDifferentNode(copy) if copy.is_host_path() => {
                 let path = copy.name();
                 let host = node_name(view, copy.node);
                 format!(
@@ -85,13 +85,13 @@ impl Missing {
                      {host}`"
                 )
             }
-            Missing::Apart(copy) => elsewhere(copy, "but the replica's other data is on another node"),
-            Missing::OnlyOlder(copy) => format!(
+            MissingData::OnDifferentNode(copy) => elsewhere(copy, "but the replica's other data is on another node"),
+            MissingData::OnlyOutdated(copy) => format!(
                 "every eligible node has an outdated or diverged copy of volume {}; add a node, or select a copy \
                  with `jaco volume use`; `jaco volume list` shows which copies contain writes that no other copy has",
                 copy.name()
             ),
-            Missing::Ambiguous(copies) => {
+            MissingData::Ambiguous(copies) => {
                 let name = copies.first().map(VolumeCopy::name).unwrap_or_default();
                 let hosts = Vec::from_iter(copies.iter().map(|copy| node_name(view, copy.node))).join(", ");
                 format!("volume {name} has data on {hosts}; select a copy with `jaco volume use {name} --node NODE`")

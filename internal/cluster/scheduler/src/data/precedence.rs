@@ -64,7 +64,7 @@ impl Ownership {
 
 /// Where a replica's copy of a volume or host path is stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Home {
+pub(crate) struct DataLocation {
     pub(crate) node: NodeId,
     pub(crate) ownership: Ownership,
 }
@@ -72,14 +72,14 @@ pub(crate) struct Home {
 /// A node that may store the data of the replica with this index.
 struct Candidate {
     number: u32,
-    home: Home,
+    location: DataLocation,
     /// 0 if there is no record.
     generation: u64,
 }
 
 impl Candidate {
     fn new(number: u32, node: NodeId, ownership: Ownership) -> Self {
-        Candidate { number, home: Home { node, ownership }, generation: 0 }
+        Candidate { number, location: DataLocation { node, ownership }, generation: 0 }
     }
 
     fn of_copy(number: u32, copy: &VolumeCopy, ownership: Ownership) -> Self {
@@ -88,12 +88,12 @@ impl Candidate {
 }
 
 /// Returns the best candidate for each replica index.
-pub(super) fn stored_homes(
+pub(super) fn stored_locations(
     view: &View,
     spec: &DeploymentSpec,
     name: &ServiceName,
     mount: &DataMount<'_>,
-) -> BTreeMap<u32, Home> {
+) -> BTreeMap<u32, DataLocation> {
     let service = spec.services.get(name);
     let mut candidates = of_writers(view, spec, name, mount);
     let remembered = remembered(view, spec, name, mount);
@@ -111,12 +111,12 @@ pub(super) fn stored_homes(
         candidates
             .extend(foreign.map(|(writer, node)| Candidate::new(writer.number, node, Ownership::OtherDeployment)));
     }
-    candidates.sort_unstable_by_key(|Candidate { home, generation, .. }| {
-        let is_allowed = service.is_none_or(|service| is_listed(view, service, home.node));
-        (home.ownership, is_allowed, *generation, home.node)
+    candidates.sort_unstable_by_key(|Candidate { location, generation, .. }| {
+        let is_allowed = service.is_none_or(|service| is_listed(view, service, location.node));
+        (location.ownership, is_allowed, *generation, location.node)
     });
     // The map keeps the last candidate for each index.
-    candidates.into_iter().map(|candidate| (candidate.number, candidate.home)).collect()
+    candidates.into_iter().map(|candidate| (candidate.number, candidate.location)).collect()
 }
 
 fn of_writers(view: &View, spec: &DeploymentSpec, name: &ServiceName, mount: &DataMount<'_>) -> Vec<Candidate> {
@@ -182,7 +182,7 @@ pub(crate) fn follows_paths(service: &ServiceSpec) -> bool {
 fn still_writing<'v>(view: &'v View, writer: &Writer, path: &VolumeCopy) -> Option<&'v ServiceSpec> {
     let spec = view.active_spec(&writer.deployment)?;
     let service = spec.services.get(&writer.service)?;
-    let is_it = |own: &str| view.filled_on(path.node, own, spec, (&writer.service, writer.number)) == path.source;
+    let is_it = |own: &str| view.expand_on_node(path.node, own, spec, (&writer.service, writer.number)) == path.source;
     service.data_paths().any(|(own, writes)| writes && is_it(own)).then_some(service)
 }
 
@@ -201,7 +201,7 @@ pub(crate) fn foreign_writers<'v>(
     let still_writes =
         |writer: &Writer, path: &VolumeCopy| still_writing(view, writer, path).is_some_and(follows_paths);
     let overlaps = move |writer: &Writer, copy: &VolumeCopy| {
-        paths_overlap(&copy.source, &view.filled_on(copy.node, path, spec, (service, writer.number)))
+        paths_overlap(&copy.source, &view.expand_on_node(copy.node, path, spec, (service, writer.number)))
     };
     view.list_prefix::<VolumeCopy>(VolumeCopy::HOST_PATH_PREFIX)
         .filter(move |copy| copy.is_host_path() && is_kept(copy.node))

@@ -5,22 +5,22 @@ use jaco_state::View;
 use jaco_types::{DeploymentSpec, Node, Reschedule, ServiceSpec, VolumeCopy};
 
 use super::data_mounts::{DataMount, is_global};
-use super::homes::is_left_behind;
+use super::locations::is_unassigned;
 use super::missing::node_name;
 
 /// Returns the deployment status warning for the first unassigned copy. There is no way to know which of the two copies
 /// has the right data, so running replicas are left alone.
-pub fn question_about_copies(view: &View, spec: &DeploymentSpec) -> Option<String> {
+pub fn unassigned_copy_warning(view: &View, spec: &DeploymentSpec) -> Option<String> {
     // These services leave copies on many nodes by design.
     let roams = |service: &ServiceSpec| is_global(service) || service.reschedule == Reschedule::Always;
     let is_on_member = |copy: &&VolumeCopy| view.version::<Node>(&copy.node.to_string()).is_some();
-    let held = spec.volumes.keys().filter(|key| spec.holds_its_data(key));
+    let held = spec.volumes.keys().filter(|key| spec.is_self_contained_volume(key));
     let all = held.flat_map(|key| DataMount::of_volume(spec, key, true).copies(view, spec));
     all.filter(is_on_member).filter(|copy| !copy.writers.is_empty()).find_map(|used| {
         if spec.services.values().any(|service| roams(service) && spec.mounts_volume(service, &used.volume)) {
             return None;
         }
-        let other = view.copies_of(&used.volume).filter(is_on_member).find(|copy| is_left_behind(view, copy))?;
+        let other = view.copies_of(&used.volume).filter(is_on_member).find(|copy| is_unassigned(view, copy))?;
         let name = used.name();
         let used = node_name(view, used.node);
         let other = node_name(view, other.node);

@@ -7,10 +7,10 @@ use jaco_types::{
     DeploymentSpec, NodeId, ReplicaDesired, ReplicaRole, Reschedule, ServiceName, ServiceSpec, VolumeCopy, Writer,
 };
 
-use super::data_mounts::{DataMount, Numbered, Recorded, data_mounts};
+use super::data_mounts::{DataMount, IndexedReplica, Recorded, data_mounts};
 use super::data_nodes::{DataNodes, own_key};
 use super::divergence::diverged;
-use super::homes::{exchanges, is_left_behind};
+use super::locations::{exchanges, is_unassigned};
 use super::precedence::{Ownership, without_writers};
 use crate::cluster::{Availability, Cluster};
 use crate::service_plan::{Change, ServicePlan};
@@ -58,7 +58,7 @@ pub(crate) fn record(
         for (number, node) in common {
             if let Some(first) = first
                 && !edit.has_writer(number)
-                && !cluster.gives_up_volumes(node)
+                && !cluster.abandons_volumes(node)
             {
                 edit.add(*first, number, node);
             }
@@ -86,7 +86,7 @@ type Service<'a> = (&'a ServiceName, &'a ServiceSpec);
 
 impl Edit<'_> {
     /// For per-replica volumes, sets `copies` to the copies of this replica's volume.
-    fn select(&mut self, replica: Numbered<'_>) {
+    fn select(&mut self, replica: IndexedReplica<'_>) {
         if self.data.has_placeholders() {
             let Edit { view, spec, data, .. } = *self;
             self.others.extend(std::mem::take(&mut self.copies).into_values());
@@ -101,7 +101,7 @@ impl Edit<'_> {
     /// Whether a replica with this index has a copy that is not being abandoned.
     fn has_writer(&self, number: u32) -> bool {
         let others = self.others.iter().filter(|copy| copy.deployment == self.spec.name);
-        let mut kept = self.copies.values().chain(others).filter(|copy| !self.cluster.gives_up_volumes(copy.node));
+        let mut kept = self.copies.values().chain(others).filter(|copy| !self.cluster.abandons_volumes(copy.node));
         kept.any(|copy| copy.writers.iter().any(|writer| writer.number == number))
     }
 
@@ -122,9 +122,9 @@ impl Edit<'_> {
         // A renamed service replaces the writer with its former name, on any node.
         let mut same_number =
             self.copies.values().flat_map(|copy| &copy.writers).filter(|other| other.number == number);
-        let is_heir = same_number.all(is_former);
+        let is_successor = same_number.all(is_former);
         for other in Vec::from_iter(self.copies.keys().copied().filter(|other| *other != node)) {
-            self.leave(service, number, other, is_heir);
+            self.leave(service, number, other, is_successor);
         }
         // An unassigned copy became outdated together with the copy that the replica left.
         if self.copies.get(&node).is_some_and(|copy| copy.is_superseded()) {
@@ -164,9 +164,9 @@ impl Edit<'_> {
     /// Whether a replica may leave a copy, either because a user chose that or because a peer replica keeps using the
     /// copy.
     fn may_leave(&self, (name, service): Service<'_>, number: u32, copy: &VolumeCopy) -> bool {
-        let is_sibling =
+        let is_peer =
             |writer: &Writer| writer.deployment == self.spec.name && writer.service == *name && writer.number != number;
-        self.cluster.gives_up_volumes(copy.node) || self.stays_valid(service) || copy.writers.iter().any(is_sibling)
+        self.cluster.abandons_volumes(copy.node) || self.stays_valid(service) || copy.writers.iter().any(is_peer)
     }
 
     /// Removes a replica from the writers of the copy on a node, if it may leave. `with_former` also removes services
@@ -193,7 +193,7 @@ impl Edit<'_> {
             let mut here = view.on_node::<ReplicaDesired>(node).filter(|replica| replica.role != ReplicaRole::EndedRun);
             let is_here =
                 here.any(|replica| replica.deployment == writer.deployment && replica.service == writer.service);
-            cluster.gives_up_volumes(node)
+            cluster.abandons_volumes(node)
                 && writer.number == number
                 && ownership(writer) == Ownership::OtherService
                 && !is_here
@@ -201,7 +201,7 @@ impl Edit<'_> {
         copy.writers.retain(|writer| !leaves(writer) && !follows(writer));
         if copy.writers.is_empty() && !self.stays_valid(service) {
             copy = diverged(view, &copy, None);
-            for other in self.copies.values_mut().filter(|other| is_left_behind(view, other)) {
+            for other in self.copies.values_mut().filter(|other| is_unassigned(view, other)) {
                 *other = diverged(view, other, None);
             }
         }

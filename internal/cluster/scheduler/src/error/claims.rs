@@ -5,35 +5,35 @@ use jaco_types::{ClaimKind, DeploymentName, Domain, ErrorCode, InvalidName, Serv
 /// Why a deployment cannot claim a route, a port or a name.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ClaimError {
-    #[error("{}", belongs_to(*kind, key, owner))]
+    #[error("{}", conflict_message(*kind, key, owner))]
     Taken { kind: ClaimKind, key: String, owner: DeploymentName },
     /// The spec itself uses it twice. The second use is in `service`.
-    #[error("{}", belongs_to(*kind, key, deployment))]
-    Twice { kind: ClaimKind, key: String, deployment: DeploymentName, service: ServiceName },
+    #[error("{}", conflict_message(*kind, key, deployment))]
+    Duplicate { kind: ClaimKind, key: String, deployment: DeploymentName, service: ServiceName },
     #[error(
         "service {0:?} sets `container_name` and has more than one replica, but container names must be unique; \
          remove `container_name` or set `replicas: 1`"
     )]
-    NameForSeveral(ServiceName),
+    ContainerNameWithReplicas(ServiceName),
     #[error(
         "deployment {owner:?} serves {domain} with `tls: {tls}`, and a domain can have only one TLS mode; use the \
          same mode or a different domain"
     )]
-    OtherTlsMode { domain: String, tls: String, owner: DeploymentName },
+    TlsModeMismatch { domain: String, tls: String, owner: DeploymentName },
     #[error("a route on {domain} would receive requests meant for the cluster dashboard; use a different domain")]
-    DomainOfDashboard { domain: String },
+    DashboardDomain { domain: String },
     #[error("{own} conflicts with {other} of deployment {owner}; sandboxes need a dedicated domain")]
-    DomainOfSandboxes { own: Domain, other: Domain, owner: DeploymentName },
+    SandboxDomain { own: Domain, other: Domain, owner: DeploymentName },
     #[error(
         "the `egress` of template {0} would use the same bridge name as another egress configuration; express it \
          differently, for example by splitting a range in two"
     )]
-    BridgeOfEgress(ServiceName),
+    EgressBridgeCollision(ServiceName),
     #[error(transparent)]
     InvalidDomain(#[from] InvalidName),
 }
 
-fn belongs_to(kind: ClaimKind, key: &str, owner: &DeploymentName) -> String {
+fn conflict_message(kind: ClaimKind, key: &str, owner: &DeploymentName) -> String {
     let (subject, way_out) = match kind {
         ClaimKind::Route | ClaimKind::Domain => ("route", "use a different domain or path"),
         ClaimKind::Port => ("host port", "publish a different host port"),
@@ -65,20 +65,20 @@ impl From<ClaimError> for UserError {
         };
         match &error {
             ClaimError::Taken { kind, key, owner } => taken(*kind, key, owner),
-            ClaimError::Twice { kind, key, deployment, service } => {
+            ClaimError::Duplicate { kind, key, deployment, service } => {
                 taken(*kind, key, deployment).with("service", service)
             }
-            ClaimError::NameForSeveral(service) => coded(ErrorCode::ValidationFailed)
+            ClaimError::ContainerNameWithReplicas(service) => coded(ErrorCode::ValidationFailed)
                 .with("service", service)
                 .with("field", format!("services.{service}.container_name")),
-            ClaimError::OtherTlsMode { domain, tls, owner } => {
+            ClaimError::TlsModeMismatch { domain, tls, owner } => {
                 coded(ErrorCode::RouteConflict).with("domain", domain).with("tls", tls).with("owner", owner)
             }
-            ClaimError::DomainOfDashboard { domain } => coded(ErrorCode::RouteConflict).with("domain", domain),
-            ClaimError::DomainOfSandboxes { own, owner, .. } => {
+            ClaimError::DashboardDomain { domain } => coded(ErrorCode::RouteConflict).with("domain", domain),
+            ClaimError::SandboxDomain { own, owner, .. } => {
                 coded(ErrorCode::RouteConflict).with("domain", own).with("owner", owner)
             }
-            ClaimError::BridgeOfEgress(template) => coded(ErrorCode::NameConflict).with("service", template),
+            ClaimError::EgressBridgeCollision(template) => coded(ErrorCode::NameConflict).with("service", template),
             ClaimError::InvalidDomain(_) => coded(ErrorCode::ValidationFailed),
         }
     }

@@ -3,7 +3,7 @@
 use jaco_types::{DeploymentName, ErrorCode, Hostname, SecretName, ServiceName, Templates, UserError};
 
 /// Maximum number of services that an error lists.
-const SHOWN_SERVICES: usize = 20;
+const MAX_LISTED_SERVICES: usize = 20;
 
 /// A deployment, or something that it needs, does not exist.
 #[derive(Debug, thiserror::Error)]
@@ -80,13 +80,13 @@ pub(crate) enum ServiceError {
     )]
     TooFewHosts { service: ServiceName, replicas: u32, hosts: usize },
     #[error("service {0} lists its peer replicas, so it can have at most {max} replicas", max = Templates::MAX_PEERS)]
-    TooManySiblings(ServiceName),
+    TooManyPeers(ServiceName),
     #[error("the deployment would have {total} replicas, which exceeds the limit of {limit}")]
     TooManyReplicas { total: u64, limit: u64 },
 }
 
 fn listed(services: &[ServiceName]) -> String {
-    Vec::from_iter(services.iter().take(SHOWN_SERVICES).map(ServiceName::as_str)).join(", ")
+    Vec::from_iter(services.iter().take(MAX_LISTED_SERVICES).map(ServiceName::as_str)).join(", ")
 }
 
 impl From<ServiceError> for UserError {
@@ -106,7 +106,7 @@ impl From<ServiceError> for UserError {
             ServiceError::TooFewHosts { service, .. } => {
                 coded(ErrorCode::ReplicasExceedPinnedHosts).with("service", service)
             }
-            ServiceError::TooManySiblings(service) => coded(ErrorCode::RequestTooLarge).with("service", service),
+            ServiceError::TooManyPeers(service) => coded(ErrorCode::RequestTooLarge).with("service", service),
             ServiceError::TooManyReplicas { limit, .. } => {
                 coded(ErrorCode::RequestTooLarge).with("limit", limit).with("unit", "replicas")
             }
@@ -118,11 +118,11 @@ impl From<ServiceError> for UserError {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RolloutError {
     #[error("nothing was aborted, because revision {active} became active in the meantime")]
-    Overtaken { active: u64 },
+    Superseded { active: u64 },
     #[error("no matching rollout is in progress; run `jaco rollout status {0}` to see the result of the last one")]
-    NoneOpen(DeploymentName),
+    NoneInProgress(DeploymentName),
     #[error("{0} is already rolling back, or has no revision to roll back to; apply a new revision")]
-    NoWayBack(DeploymentName),
+    NoRollbackTarget(DeploymentName),
     #[error("job {job} not found in deployment {deployment}; run `jaco job list {deployment}` to list its jobs")]
     NoSuchJob { deployment: DeploymentName, job: ServiceName },
     #[error("the job is stopped; run `jaco start {deployment}/{job}` first")]
@@ -131,18 +131,18 @@ pub(crate) enum RolloutError {
         "the job is already running, and its `concurrency` does not allow another run; see `jaco job list \
          {deployment}/{job}`"
     )]
-    JobRuns { deployment: DeploymentName, job: ServiceName },
+    JobAlreadyRunning { deployment: DeploymentName, job: ServiceName },
 }
 
 impl From<RolloutError> for UserError {
     fn from(error: RolloutError) -> Self {
         let code = match error {
-            RolloutError::NoWayBack(_) => ErrorCode::NoPreviousRevision,
+            RolloutError::NoRollbackTarget(_) => ErrorCode::NoPreviousRevision,
             RolloutError::NoSuchJob { .. } => ErrorCode::UnknownService,
-            RolloutError::Overtaken { .. }
-            | RolloutError::NoneOpen(_)
+            RolloutError::Superseded { .. }
+            | RolloutError::NoneInProgress(_)
             | RolloutError::JobStopped { .. }
-            | RolloutError::JobRuns { .. } => ErrorCode::Conflict,
+            | RolloutError::JobAlreadyRunning { .. } => ErrorCode::Conflict,
         };
         UserError::new(code, error.to_string())
     }

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use jaco_types::{ErrorCode, HostAccess, ReplicaId, ServiceName, UserError, label};
 
 /// Maximum number of values that an error shows per setting.
-const SHOWN_VALUES: usize = 4;
+const MAX_LISTED_VALUES: usize = 4;
 /// Maximum number of services that an error lists.
-const SHOWN_SERVICES: usize = 20;
+const MAX_LISTED_SERVICES: usize = 20;
 
 /// A service and those of its settings that the requester may not use.
 #[derive(Debug)]
@@ -28,9 +28,9 @@ pub(crate) enum HostAccessError {
     #[error(
         "{}{}, but {identity:?} lacks that permission; remove these settings, or apply with {}, or through a node's \
          control socket",
-        described(first),
+        describe(first),
         and_more(others),
-        needed_right(is_privileged(first) || others.iter().any(is_privileged))
+        required_permission(is_privileged(first) || others.iter().any(is_privileged))
     )]
     Denied { identity: String, first: Box<DeniedService>, others: Vec<DeniedService> },
 }
@@ -57,15 +57,15 @@ impl From<HostAccessError> for UserError {
                 .with("service", service)
                 .with("field", format!("services.{service}.labels")),
             HostAccessError::Denied { identity, first, others } => {
-                let refusal = coded(ErrorCode::PrivilegeDenied)
+                let denial = coded(ErrorCode::PrivilegeDenied)
                     .with("service", &first.name)
                     .with("fields", error.joined_fields())
                     .with("identity", identity);
                 if others.is_empty() {
-                    return refusal;
+                    return denial;
                 }
-                let shown = std::iter::once(&**first).chain(others).take(SHOWN_SERVICES);
-                refusal.with("problems", Vec::from_iter(shown.map(described)).join("\n"))
+                let shown = std::iter::once(&**first).chain(others).take(MAX_LISTED_SERVICES);
+                denial.with("problems", Vec::from_iter(shown.map(describe)).join("\n"))
             }
         }
     }
@@ -84,9 +84,9 @@ pub(crate) enum ExecError {
         "a command in {replica} would have host access through {}, but {identity:?} lacks that permission; use {}, \
          or a node's control socket",
         cause.joined_fields(),
-        needed_right(cause.fields().iter().any(|field| ["privileged", "security_opt"].contains(field)))
+        required_permission(cause.fields().iter().any(|field| ["privileged", "security_opt"].contains(field)))
     )]
-    ReachesHost { replica: ReplicaId, identity: String, cause: HostAccessError },
+    HostAccessDenied { replica: ReplicaId, identity: String, cause: HostAccessError },
 }
 
 impl From<ExecError> for UserError {
@@ -96,7 +96,7 @@ impl From<ExecError> for UserError {
             ExecError::BeingReplaced(replica) => {
                 UserError::new(ErrorCode::Conflict, message).with("replica_id", replica)
             }
-            ExecError::ReachesHost { replica, cause, .. } => {
+            ExecError::HostAccessDenied { replica, cause, .. } => {
                 UserError { message, ..UserError::from(cause) }.with("replica_id", replica)
             }
         }
@@ -107,7 +107,7 @@ fn is_privileged(service: &DeniedService) -> bool {
     !service.settings.privileged.is_empty()
 }
 
-fn needed_right(is_privileged: bool) -> &'static str {
+fn required_permission(is_privileged: bool) -> &'static str {
     if is_privileged {
         "a token issued with --allow-privileged"
     } else {
@@ -120,16 +120,16 @@ fn and_more(others: &[DeniedService]) -> String {
 }
 
 /// Formats a denied service, for example `service "web" requests host access through cap_add (ALL), volumes (/)`.
-fn described(service: &DeniedService) -> String {
+fn describe(service: &DeniedService) -> String {
     let mut settings = Vec::new();
     for (field, values) in service.settings.host.iter().chain(&service.settings.privileged) {
-        let more = if values.len() > SHOWN_VALUES { ", …" } else { "" };
-        let shown: Vec<String> = values.iter().take(SHOWN_VALUES).map(|value| shortened(value)).collect();
+        let more = if values.len() > MAX_LISTED_VALUES { ", …" } else { "" };
+        let shown: Vec<String> = values.iter().take(MAX_LISTED_VALUES).map(|value| truncate(value)).collect();
         settings.push(format!("{field} ({}{more})", shown.join(", ")));
     }
     format!("service {:?} requests host access through {}", service.name, settings.join(", "))
 }
 
-fn shortened(value: &str) -> String {
+fn truncate(value: &str) -> String {
     if value.chars().count() <= 60 { value.to_owned() } else { value.chars().take(59).chain(['…']).collect() }
 }

@@ -8,10 +8,10 @@ use jaco_types::{ErrorCode, Hostname, ServiceName, UserError};
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ImageError {
     #[error("cannot resolve image {image:?}, so nothing was applied: {why}")]
-    NotLookedUp { service: ServiceName, image: String, why: String },
+    LookupFailed { service: ServiceName, image: String, why: String },
     /// Only a warning. `noun` is the user-facing word for the kind of service.
     #[error("cannot resolve image {image:?}, so {noun} {service:?} stays on {digest:.19}: {why}")]
-    StaysOnPin { noun: &'static str, service: ServiceName, image: String, digest: String, why: String },
+    KeepsPinnedDigest { noun: &'static str, service: ServiceName, image: String, digest: String, why: String },
     /// Only a warning.
     #[error(
         "cannot resolve image {image:?}, so {noun} {service:?} runs the image from its first pull, or each node's \
@@ -34,7 +34,7 @@ pub(crate) enum ImageError {
          set `platform` if an emulator is installed",
         joined(made_for)
     )]
-    OtherArchitecture { service: ServiceName, image: String, made_for: BTreeSet<String>, misfit: Misfit },
+    WrongArchitecture { service: ServiceName, image: String, built_for: BTreeSet<String>, misfit: ArchitectureMismatch },
     #[error("{0:.80} is not an image name with a tag; tag the image with `docker tag`, and push that name")]
     NoTag(String),
     #[error("{identity} has reached the limit of {limit} pushed tags; remove some with `jaco image remove`")]
@@ -48,11 +48,11 @@ pub(crate) enum ImageError {
 
 /// The nodes that would have to run an image built for a different architecture.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Misfit {
+pub(crate) enum ArchitectureMismatch {
     #[error("its nodes are {}", joined(architectures))]
     AllNodes { architectures: BTreeSet<String> },
     #[error("it also runs on {hostname}, which is {architecture}")]
-    NodeOfGlobalService { hostname: Hostname, architecture: String },
+    GlobalServiceNode { hostname: Hostname, architecture: String },
     #[error("its data is on {hostname}, which is {architecture}")]
     NodeWithData { hostname: Hostname, architecture: String },
 }
@@ -65,12 +65,12 @@ impl From<ImageError> for UserError {
     fn from(error: ImageError) -> Self {
         let coded = |code| UserError::new(code, error.to_string());
         match &error {
-            ImageError::NotLookedUp { service, image, .. }
-            | ImageError::StaysOnPin { service, image, .. }
+            ImageError::LookupFailed { service, image, .. }
+            | ImageError::KeepsPinnedDigest { service, image, .. }
             | ImageError::Unpinned { service, image, .. } => {
                 coded(ErrorCode::ImagePullFailed).with("service", service).with("image", image)
             }
-            ImageError::HeldBack { service, image, .. } | ImageError::OtherArchitecture { service, image, .. } => {
+            ImageError::HeldBack { service, image, .. } | ImageError::WrongArchitecture { service, image, .. } => {
                 coded(ErrorCode::ValidationFailed).with("service", service).with("image", image)
             }
             ImageError::BuiltOnOtherVersion { service, .. } => {

@@ -34,7 +34,7 @@ pub(crate) enum MissingFeature {
     #[error("a node runs a version that does not support this command; upgrade all nodes first")]
     VolumeCopies,
     #[error("a node runs a version that would not restrict a scoped token to its deployments; upgrade all nodes first")]
-    LimitedTokens,
+    ScopedTokens,
     #[error("a node runs a version that does not support previews; upgrade all nodes first")]
     Previews,
     #[error("a node runs a version that does not support sandboxes; upgrade all nodes first")]

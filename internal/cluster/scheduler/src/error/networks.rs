@@ -1,7 +1,7 @@
 //! Defines the errors for creating, removing and using networks.
 
 use ipnet::Ipv4Net;
-use jaco_types::{DeploymentName, ErrorCode, Hostname, NetworkName, Scope, ServiceName, UserError};
+use jaco_types::{DeploymentName, ErrorCode, Hostname, NetworkName, NetworkScope, ServiceName, UserError};
 
 /// Why a network cannot be created, removed or used by a deployment.
 #[derive(Debug, thiserror::Error)]
@@ -28,13 +28,13 @@ pub(crate) enum NetworkError {
     #[error(
         "service {0:?} sets `ipv4_address` and has more than one replica; remove the address, or set `replicas: 1`"
     )]
-    AddressForSeveral(ServiceName),
+    StaticAddressWithReplicas(ServiceName),
     #[error("a deployment can have at most {limit} network aliases; remove some of them")]
     TooManyAliases { limit: usize },
     #[error(
         "network {scope} would use the bridge name {bridge}, which another network already uses; rename the network"
     )]
-    BridgeTaken { scope: Scope, bridge: String },
+    BridgeTaken { scope: NetworkScope, bridge: String },
     #[error("subnet {subnet} overlaps {range}, {owner}; choose a different subnet, or remove `ipam`")]
     Overlap { network: NetworkName, subnet: Ipv4Net, range: Ipv4Net, owner: RangeOwner },
     #[error(
@@ -78,7 +78,9 @@ impl From<NetworkError> for UserError {
             NetworkError::InUse { network, user } => {
                 coded(ErrorCode::NameConflict).with("network", network).with("owner", user)
             }
-            NetworkError::AddressForSeveral(service) => coded(ErrorCode::ValidationFailed).with("service", service),
+            NetworkError::StaticAddressWithReplicas(service) => {
+                coded(ErrorCode::ValidationFailed).with("service", service)
+            }
             NetworkError::TooManyAliases { limit } => {
                 coded(ErrorCode::RequestTooLarge).with("limit", limit).with("unit", "aliases")
             }

@@ -8,9 +8,9 @@ use jaco_types::{ErrorCode, Hostname, UserError};
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum JoinError {
     #[error("this node already belongs to cluster {name:?}; nothing was changed")]
-    AlreadyFounded { name: String, cluster_id: String },
+    AlreadyInitialized { name: String, cluster_id: String },
     #[error("a cluster name must be at most {max_bytes} bytes long and must not contain control characters")]
-    BadClusterName { most_bytes: usize },
+    BadClusterName { max_bytes: usize },
     #[error("a join token's lifetime must be greater than zero and at most 7 days (168h)")]
     BadLifetime,
     #[error("unknown join token; issue one with `jaco node issue-join-token`")]
@@ -30,7 +30,7 @@ impl From<JoinError> for UserError {
     fn from(error: JoinError) -> Self {
         let coded = |code| UserError::new(code, error.to_string());
         match &error {
-            JoinError::AlreadyFounded { cluster_id, .. } => {
+            JoinError::AlreadyInitialized { cluster_id, .. } => {
                 coded(ErrorCode::ClusterAlreadyInitialized).with("cluster_id", cluster_id)
             }
             JoinError::BadClusterName { .. } => coded(ErrorCode::ValidationFailed).with("field", "name"),
@@ -52,16 +52,16 @@ pub(crate) enum NodeError {
         "a node can have at most {max} labels, and each label name and value must \
              consist of 1 to {max_bytes} letters, digits, `.`, `_`, `-` or `/`"
     )]
-    BadLabels { most: usize, most_bytes: usize },
+    BadLabels { max: usize, max_bytes: usize },
     #[error(
         "cannot remove {0}: it is the last node of the cluster; to shut down the cluster, stop jacod and move its \
          data directory aside"
     )]
-    LastMember(Hostname),
+    LastNode(Hostname),
     #[error("{0} is being removed; it can join again after the removal completes")]
     BeingRemoved(Hostname),
     #[error("cannot drain {hostname}: {stranded}")]
-    CannotBeEmptied { hostname: Hostname, stranded: Stranded },
+    CannotDrain { hostname: Hostname, stranded: UnmovableReplicas },
     #[error(
         "these stopped services have data on {hostname}: {services}; copy the data first, or run `jaco node remove \
          --force`, after which they wait until the data is restored or abandoned"
@@ -71,7 +71,7 @@ pub(crate) enum NodeError {
 
 /// The replicas that cannot leave a node. Each string is a list of ids, which may be truncated or empty.
 #[derive(Debug)]
-pub(crate) struct Stranded {
+pub(crate) struct UnmovableReplicas {
     pub(crate) all: String,
     /// The replicas that could not be rescheduled even if their data were abandoned.
     pub(crate) without_node: String,
@@ -80,9 +80,9 @@ pub(crate) struct Stranded {
     pub(crate) is_alive: bool,
 }
 
-impl fmt::Display for Stranded {
+impl fmt::Display for UnmovableReplicas {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Stranded { without_node, with_data, .. } = self;
+        let UnmovableReplicas { without_node, with_data, .. } = self;
         let mut reasons = Vec::new();
         if !without_node.is_empty() {
             reasons.push(format!("no other node is eligible for {without_node}: add a node, or change the placement"));
@@ -105,10 +105,10 @@ impl From<NodeError> for UserError {
         match &error {
             NodeError::NotFound(hostname) => coded(ErrorCode::NodeNotFound).with("hostname", hostname),
             NodeError::BadLabels { .. } => coded(ErrorCode::ValidationFailed),
-            NodeError::LastMember(hostname) | NodeError::BeingRemoved(hostname) => {
+            NodeError::LastNode(hostname) | NodeError::BeingRemoved(hostname) => {
                 coded(ErrorCode::Conflict).with("hostname", hostname)
             }
-            NodeError::CannotBeEmptied { hostname, stranded } => {
+            NodeError::CannotDrain { hostname, stranded } => {
                 coded(ErrorCode::DrainNoPlacement).with("hostname", hostname).with("replicas", &stranded.all)
             }
             NodeError::HasStoppedData { hostname, services } => {

@@ -19,7 +19,7 @@ pub(crate) enum PreviewError {
     #[error("a preview can have at most {limit} {unit}, but this one has {count}")]
     TooLarge { unit: &'static str, limit: usize, count: usize },
     #[error("a preview of {original} may not use {what}")]
-    BeyondRules { original: DeploymentName, what: Forbidden },
+    NotAllowed { original: DeploymentName, what: Forbidden },
     #[error(
         "a preview may not use the cluster secret {secret}; create a separate secret, and apply {original} with \
          `previews: {{secrets: {{{secret}: OTHER}}}}` in jaco.yaml"
@@ -30,32 +30,32 @@ pub(crate) enum PreviewError {
          previews",
         fields.join(",")
     )]
-    ReachesHost { service: ServiceName, fields: Vec<&'static str> },
+    HostAccessDenied { service: ServiceName, fields: Vec<&'static str> },
     #[error("service {0} is built with host networking, which previews may not use; omit that setting for previews")]
     BuildsOnHost(ServiceName),
     #[error(
         "{identity} lacks the host access permission, which the external volume {volume} in `previews.volumes` \
          requires"
     )]
-    OpensVolume { identity: String, volume: String },
+    VolumeNeedsHostAccess { identity: String, volume: String },
     #[error("another deployment already serves {0}; choose a different label or a different `previews.domain`")]
     DomainTaken(String),
     #[error("{0} is a preview; apply it with --preview, or choose a different name")]
     NameOfPreview(DeploymentName),
     #[error("the name {name} is reserved for a preview of {original}; choose a different name")]
-    NameKept { name: DeploymentName, original: DeploymentName },
+    NameReserved { name: DeploymentName, original: DeploymentName },
     #[error("deployment {0} already exists and is not a preview; choose a different label")]
     NameOfDeployment(DeploymentName),
     #[error("volume {0} was created by another deployment; choose a different label")]
     ForeignVolume(String),
     #[error("volume {0} is left over from an earlier deployment; remove it, or choose a different label")]
-    LeftVolume(String),
+    LeftoverVolume(String),
     #[error(
         "deletion of an earlier {name} is still waiting for {}; retry in a moment, and if this persists, run `jaco \
          node status` there to see why; a node that is down must return or be removed",
         hosts_or_leader(hosts)
     )]
-    StillEnding { name: DeploymentName, hosts: Vec<String> },
+    CleanupPending { name: DeploymentName, hosts: Vec<String> },
     #[error(
         "{original} can have at most {limit} previews at a time; delete one, or raise `previews.max` and apply \
          {original}"
@@ -105,23 +105,25 @@ impl From<PreviewError> for UserError {
             PreviewError::TooMany { limit, .. } => {
                 coded(ErrorCode::RequestTooLarge).with("limit", limit).with("unit", "previews")
             }
-            PreviewError::BeyondRules { .. } => coded(ErrorCode::PermissionDenied),
+            PreviewError::NotAllowed { .. } => coded(ErrorCode::PermissionDenied),
             PreviewError::SecretNotReplaced { .. } => coded(ErrorCode::PermissionDenied).with("field", "secrets"),
-            PreviewError::ReachesHost { service, fields } => {
+            PreviewError::HostAccessDenied { service, fields } => {
                 coded(ErrorCode::PrivilegeDenied).with("service", service).with("fields", fields.join(","))
             }
             PreviewError::BuildsOnHost(service) => {
                 coded(ErrorCode::PrivilegeDenied).with("service", service).with("fields", "build.network")
             }
-            PreviewError::OpensVolume { .. } => coded(ErrorCode::PrivilegeDenied).with("fields", "previews.volumes"),
+            PreviewError::VolumeNeedsHostAccess { .. } => {
+                coded(ErrorCode::PrivilegeDenied).with("fields", "previews.volumes")
+            }
             PreviewError::DomainTaken(domain) => coded(ErrorCode::RouteConflict).with("domain", domain),
             PreviewError::OriginalIsPreview(_)
             | PreviewError::NameOfPreview(_)
-            | PreviewError::NameKept { .. }
+            | PreviewError::NameReserved { .. }
             | PreviewError::NameOfDeployment(_)
             | PreviewError::ForeignVolume(_)
-            | PreviewError::LeftVolume(_)
-            | PreviewError::StillEnding { .. }
+            | PreviewError::LeftoverVolume(_)
+            | PreviewError::CleanupPending { .. }
             | PreviewError::NoFreeSlot(_) => coded(ErrorCode::Conflict),
         }
     }

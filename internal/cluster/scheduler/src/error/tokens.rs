@@ -1,6 +1,6 @@
 //! Defines the errors for issuing and revoking operator tokens.
 
-use jaco_types::{DeploymentName, ErrorCode, Rights, UserError};
+use jaco_types::{DeploymentName, ErrorCode, Permissions, UserError};
 
 /// Why a token cannot be issued or revoked.
 #[derive(Debug, thiserror::Error)]
@@ -8,14 +8,14 @@ pub(crate) enum TokenError {
     #[error(
         "{requester:?} may not issue a token {}, because its own token has fewer permissions; issue it through a \
          node's control socket, or with a token that has these permissions",
-        described(*wanted)
+        describe(*wanted)
     )]
-    MoreRights { requester: String, wanted: Rights },
+    PrivilegeEscalation { requester: String, wanted: Permissions },
     #[error(
         "a token with --deployment cannot have the admin role or --allow-privileged, because both grant host access \
          and therefore access to every deployment on the host"
     )]
-    LimitedButReachesHost,
+    ScopedWithHostAccess,
     #[error(
         "deployment {0} is not a preview but is named like one, so this token would have access to it; delete it \
          first"
@@ -27,11 +27,11 @@ pub(crate) enum TokenError {
     NotFound(String),
 }
 
-fn described(rights: Rights) -> String {
-    if rights.allows_privileged {
+fn describe(permissions: Permissions) -> String {
+    if permissions.allows_privileged {
         "with --allow-privileged".to_owned()
     } else {
-        format!("with the {} role", rights.role)
+        format!("with the {} role", permissions.role)
     }
 }
 
@@ -39,8 +39,10 @@ impl From<TokenError> for UserError {
     fn from(error: TokenError) -> Self {
         let coded = |code| UserError::new(code, error.to_string());
         match &error {
-            TokenError::MoreRights { requester, .. } => coded(ErrorCode::PermissionDenied).with("identity", requester),
-            TokenError::LimitedButReachesHost => coded(ErrorCode::ValidationFailed).with("field", "deployments"),
+            TokenError::PrivilegeEscalation { requester, .. } => {
+                coded(ErrorCode::PermissionDenied).with("identity", requester)
+            }
+            TokenError::ScopedWithHostAccess => coded(ErrorCode::ValidationFailed).with("field", "deployments"),
             TokenError::NamedLikePreview(_) => coded(ErrorCode::Conflict),
             TokenError::Exists(identity) => coded(ErrorCode::IdentityExists).with("identity", identity),
             TokenError::NotFound(identity) => coded(ErrorCode::IdentityNotFound).with("identity", identity),

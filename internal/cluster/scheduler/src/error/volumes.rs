@@ -12,12 +12,12 @@ pub(crate) enum MoveError {
     Unused { volume: String },
     #[error("{0} is not accepting new replicas; see `jaco node list`")]
     NotEligible(Hostname),
-    #[error("{}", NodeMark::why_data_waits(host))]
-    DataWaits { host: String },
+    #[error("{}", NodeMark::data_waits_message(host))]
+    DataNotAccepted { host: String },
     #[error("cannot move service {service} to {to}: {obstacle}")]
-    CannotFollow { service: ServiceName, to: Hostname, obstacle: MoveObstacle },
+    ServiceCannotMove { service: ServiceName, to: Hostname, obstacle: MoveObstacle },
     #[error("{to} already has data in {volume}")]
-    AlreadyThere { to: Hostname, volume: String },
+    AlreadyHasData { to: Hostname, volume: String },
     #[error(
         "{to} has a diverged copy of {name}, with {writes}; choose a different node. {}",
         Divergence::advice(name, to.as_str())
@@ -27,7 +27,7 @@ pub(crate) enum MoveError {
         "{to} already has different data for {name}; choose a different node, or back up that data with `jaco \
          volume backup` and run `jaco volume remove {volume} --node {to}`"
     )]
-    OtherDataThere { to: Hostname, name: String, volume: String },
+    ConflictingData { to: Hostname, name: String, volume: String },
     #[error("replica {0} of another deployment would keep using the old copy; stop its service first")]
     ForeignReplica(ReplicaId),
     #[error("{0} is being replaced; retry when the rollout has finished")]
@@ -58,7 +58,7 @@ pub(crate) enum MoveObstacle {
         "it writes to a host path; copy that data to the destination node first, and select it with `jaco volume \
          use PATH --node NODE`"
     )]
-    PathNotBrought,
+    PathNotCopied,
 }
 
 impl From<MoveError> for UserError {
@@ -78,19 +78,19 @@ pub(crate) enum CopyError {
     )]
     NodeIsForced { host: String },
     #[error("no replica is missing {name}; first apply its service with 0 replicas")]
-    NotLacked { name: String },
+    NotMissing { name: String },
     #[error("the copy on {host} is already valid")]
     AlreadyValid { host: String },
     #[error(
         "the copy on {host} is not missing, and no replica is waiting for it; to empty it, stop its services and \
          delete its files"
     )]
-    PathIsThere { host: String },
+    PathPresent { host: String },
     #[error(
         "the copy on {host} is not missing, and no replica is waiting for it; to empty it, stop its services and \
          run `jaco volume remove`"
     )]
-    VolumeIsThere { host: String },
+    VolumePresent { host: String },
     #[error(
         "several replicas share the copy on {host}, and all of them would abandon it; pass `--instead-of {host}` to \
          confirm"
@@ -107,10 +107,10 @@ impl From<CopyError> for UserError {
         let code = match error {
             CopyError::NotAwaited { .. }
             | CopyError::NodeIsForced { .. }
-            | CopyError::NotLacked { .. }
+            | CopyError::NotMissing { .. }
             | CopyError::AlreadyValid { .. }
-            | CopyError::PathIsThere { .. }
-            | CopyError::VolumeIsThere { .. } => ErrorCode::Conflict,
+            | CopyError::PathPresent { .. }
+            | CopyError::VolumePresent { .. } => ErrorCode::Conflict,
             CopyError::Shared { .. } | CopyError::Ambiguous { .. } => ErrorCode::Usage,
             CopyError::NotFound => ErrorCode::VolumeNotFound,
         };
@@ -168,13 +168,13 @@ impl From<SplitDatabase> for UserError {
     services[0],
     services[1]
 )]
-pub(crate) struct TwinDatabase {
+pub(crate) struct DuplicateDatabase {
     pub(crate) services: [ServiceName; 2],
     pub(crate) data: String,
 }
 
-impl From<TwinDatabase> for UserError {
-    fn from(error: TwinDatabase) -> Self {
+impl From<DuplicateDatabase> for UserError {
+    fn from(error: DuplicateDatabase) -> Self {
         UserError::new(ErrorCode::Conflict, error.to_string())
             .with("service", &error.services[1])
             .with("reason", "split_data")

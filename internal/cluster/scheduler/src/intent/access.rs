@@ -5,25 +5,25 @@ use std::time::Duration;
 
 use jaco_state::{Growth, Transaction, View};
 use jaco_types::{
-    Authority, ClusterMeta, DataKey, DeploymentLimit, OperatorName, PushedImage, RecoveryRecipient, Requester, Rights,
-    Role, SealedValue, Stored, Token, UserError,
+    Authority, ClusterMeta, DataKey, DeploymentLimit, EncryptedValue, OperatorName, Permissions, PushedImage,
+    RecoveryRecipient, Requester, Role, Stored, Token, UserError,
 };
 
 use crate::error::{MissingFeature, TokenError};
 
 /// How long the record of a revoked token is kept. During this time, the token is still listed and is rejected with a
 /// specific error code.
-const REVOKED_TOKEN_KEPT: Duration = Duration::from_secs(30 * 24 * 3600);
+const REVOKED_TOKEN_TTL: Duration = Duration::from_secs(30 * 24 * 3600);
 /// Maximum number of revoked token records that one transaction deletes. Far below the transaction size limit.
-const REMOVED_AT_ONCE: usize = 1_000;
+const MAX_DELETES_PER_TRANSACTION: usize = 1_000;
 
 /// The CA, keys and first operator of a new cluster.
 #[derive(Debug, Clone)]
-pub struct Founding {
+pub struct InitialCredentials {
     /// The CA certificate, in PEM format.
-    pub authority: String,
+    pub ca_certificate: String,
     /// The encrypted CA private key.
-    pub authority_key: SealedValue,
+    pub ca_key: EncryptedValue,
     /// The first data key, as encrypted copies.
     pub data_key: DataKey,
     /// The public part of the recovery key.
@@ -65,12 +65,12 @@ impl NewToken {
 }
 
 /// Adds the initial CA, keys and operator token to a cluster's first transaction.
-pub fn found(transaction: &mut Transaction, founding: Founding, now_ms: u64) {
+pub fn add_initial_credentials(transaction: &mut Transaction, credentials: InitialCredentials, now_ms: u64) {
     transaction
-        .put(Authority::only(founding.authority, founding.authority_key))
-        .put(founding.data_key)
-        .put(founding.recovery);
-    if let Some(operator) = founding.operator {
+        .put(Authority::only(credentials.ca_certificate, credentials.ca_key))
+        .put(credentials.data_key)
+        .put(credentials.recovery);
+    if let Some(operator) = credentials.operator {
         audit_issue(transaction, &operator);
         transaction.put(operator.record(now_ms));
     }
@@ -82,16 +82,16 @@ pub fn found(transaction: &mut Transaction, founding: Founding, now_ms: u64) {
 /// `validation_failed` and `version_incompatible` for a scoped token.
 pub fn issue_token(view: &View, token: NewToken, now_ms: u64, by: &Requester) -> Result<Transaction, UserError> {
     let key = token.identity.to_string();
-    let wanted = Rights { role: token.role, allows_privileged: token.allows_privileged };
-    if !by.rights.covers(wanted) {
-        return Err(TokenError::MoreRights { requester: by.identity.clone(), wanted }.into());
+    let wanted = Permissions { role: token.role, allows_privileged: token.allows_privileged };
+    if !by.permissions.covers(wanted) {
+        return Err(TokenError::PrivilegeEscalation { requester: by.identity.clone(), wanted }.into());
     }
     if wanted.role == Role::Sandbox {
         check_sandboxes_level(view)?;
     }
     if token.deployments.is_limited() {
-        check_limited(view, wanted)?;
-        check_no_namesake(view, &token.deployments)?;
+        check_scoped(view, wanted)?;
+        check_no_preview_name_clash(view, &token.deployments)?;
     }
     if view.get::<Token>(&key).is_some_and(|known| known.revoked_at_ms.is_none()) {
         return Err(TokenError::Exists(key).into());
@@ -107,7 +107,7 @@ pub fn issue_token(view: &View, token: NewToken, now_ms: u64, by: &Requester) ->
 
 /// A token for previews matches them by name, so it must not gain access to a regular deployment that is named like a
 /// preview.
-fn check_no_namesake(view: &View, limit: &DeploymentLimit) -> Result<(), TokenError> {
+fn check_no_preview_name_clash(view: &View, limit: &DeploymentLimit) -> Result<(), TokenError> {
     let mut names = view.list::<jaco_types::Deployment>().map(|deployment| &deployment.name);
     let Some(name) = names.find(|name| limit.original_of(name).is_some() && view.preview(name).is_none()) else {
         return Ok(());
@@ -119,28 +119,28 @@ pub(super) fn check_sandboxes_level(view: &View) -> Result<(), MissingFeature> {
     if view.cluster().is_some_and(ClusterMeta::has_sandboxes) { Ok(()) } else { Err(MissingFeature::Sandboxes) }
 }
 
-fn check_limited(view: &View, wanted: Rights) -> Result<(), UserError> {
-    if wanted.may_reach_host() {
-        return Err(TokenError::LimitedButReachesHost.into());
+fn check_scoped(view: &View, wanted: Permissions) -> Result<(), UserError> {
+    if wanted.has_host_access() {
+        return Err(TokenError::ScopedWithHostAccess.into());
     }
-    if view.cluster().is_none_or(|cluster| cluster.feature_level < ClusterMeta::LIMITED_TOKENS_LEVEL) {
-        return Err(MissingFeature::LimitedTokens.into());
+    if view.cluster().is_none_or(|cluster| cluster.feature_level < ClusterMeta::SCOPED_TOKENS_LEVEL) {
+        return Err(MissingFeature::ScopedTokens.into());
     }
     Ok(())
 }
 
 /// Returns the token's scope as an audit event field, if it has one.
-fn audited(limit: &DeploymentLimit) -> Option<(&'static str, String)> {
+fn scope_audit_field(limit: &DeploymentLimit) -> Option<(&'static str, String)> {
     limit.is_limited().then(|| ("deployments", limit.to_string()))
 }
 
 /// Deletes tokens that were revoked long ago, except the one that is being reissued. This runs whenever a token is
 /// issued, because nothing else adds tokens.
 fn remove_revoked(view: &View, transaction: &mut Transaction, issued: &str, now_ms: u64) {
-    let kept_ms = u64::try_from(REVOKED_TOKEN_KEPT.as_millis()).unwrap_or(u64::MAX);
+    let kept_ms = u64::try_from(REVOKED_TOKEN_TTL.as_millis()).unwrap_or(u64::MAX);
     let is_due = |token: &&Token| token.revoked_at_ms.is_some_and(|at| at.saturating_add(kept_ms) <= now_ms);
     let due = view.list::<Token>().filter(is_due).map(|token| token.identity.as_str());
-    for identity in due.filter(|identity| *identity != issued).take(REMOVED_AT_ONCE) {
+    for identity in due.filter(|identity| *identity != issued).take(MAX_DELETES_PER_TRANSACTION) {
         // The token may have been reissued since this view.
         transaction.check_unchanged::<Token>(identity, view.version::<Token>(identity));
         transaction.delete::<Token>(identity);
@@ -156,7 +156,7 @@ fn audit_issue(transaction: &mut Transaction, token: &NewToken) {
             ("allows_privileged", token.allows_privileged.to_string()),
         ]
         .into_iter()
-        .chain(audited(&token.deployments)),
+        .chain(scope_audit_field(&token.deployments)),
     );
 }
 
@@ -177,11 +177,11 @@ pub fn revoke_token(view: &View, identity: &str, now_ms: u64, actor: &str) -> Re
         "token_revoke",
         [("identity", identity.to_owned()), ("allows_privileged", known.allows_privileged.to_string())]
             .into_iter()
-            .chain(audited(&known.deployments)),
+            .chain(scope_audit_field(&known.deployments)),
     );
     // The token may have leaked, and the next apply would deploy the images that it pushed.
     let is_deployed = |push: &PushedImage| {
-        view.kept_services().any(|(.., service)| service.container.digest.as_ref() == Some(&push.digest))
+        view.retained_services().any(|(.., service)| service.container.digest.as_ref() == Some(&push.digest))
     };
     for push in view.list::<PushedImage>().filter(|push| push.identity == identity && !is_deployed(push)) {
         transaction.delete::<PushedImage>(push.key());

@@ -10,7 +10,7 @@ use jaco_types::{
 };
 
 use super::pending::{keep_counts, pending_deployment};
-use super::{AllowedBinds, claims, growth, host_access, judge_host_access, judge_reach, networks, routes};
+use super::{AllowedBinds, authorize_host_access, authorize_scope, claims, growth, host_access, networks, routes};
 use crate::error::ServiceError;
 
 /// A request to apply a spec, after the manifests were parsed and validated.
@@ -45,19 +45,19 @@ pub struct Applied {
 
 /// Makes the spec the next revision of its deployment, and activates its routes, ports and names.
 ///
-/// Errors: those of [`judge_reach`]; `privilege_denied` for settings that the requester may not use; `unknown_host`;
+/// Errors: those of [`authorize_scope`]; `privilege_denied` for settings that the requester may not use; `unknown_host`;
 /// `route_conflict`, `port_conflict` and `name_conflict`, with the owner in `details.owner`; and `validation_failed`
 /// for a container name that several replicas would share.
 pub fn apply(view: &View, request: &ApplyRequest) -> Result<Applied, UserError> {
     let name = &request.spec.name;
     let before = view.get::<Deployment>(name.as_str());
     let spec = &with_restarts(view, request);
-    judge_reach(view, spec, &request.by)?;
-    let admitted = judge_host_access(spec, &request.by, &AllowedBinds::of(view))?;
+    authorize_scope(view, spec, &request.by)?;
+    let admitted = authorize_host_access(spec, &request.by, &AllowedBinds::of(view))?;
     check_hosts(view, spec)?;
     routes::check_feature_level(view, spec)?;
     super::rollouts::check_spec(view, spec)?;
-    claims::check_within(spec)?;
+    claims::check_duplicates(spec)?;
     claims::check_container_names(view, spec)?;
 
     let counter = view.get::<RevisionCounter>(name.as_str());
@@ -75,7 +75,7 @@ pub fn apply(view: &View, request: &ApplyRequest) -> Result<Applied, UserError> 
         crate::previews::record_apply(&mut transaction, view, spec, &request.nodes_without_data, request.now_ms)?;
     }
     super::sandboxes::check(&mut transaction, view, spec)?;
-    claims::exchange(&mut transaction, view, name, &claims::wanted(spec))?;
+    claims::reconcile(&mut transaction, view, name, &claims::wanted(spec))?;
     routes::replace(&mut transaction, view, name, Some(spec));
     transaction.put(RevisionCounter { deployment: name.clone(), highest: revision, deleted_at_ms: None, data_nodes });
     transaction.put(DeploymentRevision {
@@ -87,7 +87,7 @@ pub fn apply(view: &View, request: &ApplyRequest) -> Result<Applied, UserError> 
         identity: request.by.identity.clone(),
         applied_at_ms: request.now_ms,
         kind: request.kind,
-        limited_binds: !request.by.rights.may_reach_host(),
+        limited_binds: !request.by.permissions.has_host_access(),
         sealed: None,
     });
     transaction.put(keep_counts(view, pending_deployment(view, before, spec, revision, request.kind), spec));

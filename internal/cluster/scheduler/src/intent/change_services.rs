@@ -75,9 +75,11 @@ impl ServiceChange {
             ServiceChange::Scale(_) if spec.preview.is_some() => {
                 return Err(ServiceError::ScalesPreview(spec.name.clone()).into());
             }
-            ServiceChange::Scale(numbers) => {
-                let names = numbers.keys().cloned().collect();
-                for ((name, service), replicas) in chosen(&mut changed, &names)?.into_iter().zip(numbers.values()) {
+            ServiceChange::Scale(counts) => {
+                let names = counts.keys().cloned().collect();
+                for ((name, service), replicas) in
+                    select_services(&mut changed, &names)?.into_iter().zip(counts.values())
+                {
                     scale(name, service, *replicas)?;
                 }
                 check_total(&changed, max_replicas)?;
@@ -85,7 +87,7 @@ impl ServiceChange {
             // The caller writes the secret versions, which are in the cluster state.
             ServiceChange::NewSecrets => {}
             ServiceChange::Restart(names) => {
-                for (name, service) in chosen(&mut changed, names)? {
+                for (name, service) in select_services(&mut changed, names)? {
                     start(service);
                     if names.contains(name) || !skipped.contains_key(name) {
                         service.restarts = service.restarts.saturating_add(1);
@@ -93,10 +95,10 @@ impl ServiceChange {
                 }
             }
             ServiceChange::Stop(names) => {
-                chosen(&mut changed, names)?.into_iter().for_each(|(_, service)| stop(service))
+                select_services(&mut changed, names)?.into_iter().for_each(|(_, service)| stop(service))
             }
             ServiceChange::Start(names) => {
-                chosen(&mut changed, names)?.into_iter().for_each(|(_, service)| start(service));
+                select_services(&mut changed, names)?.into_iter().for_each(|(_, service)| start(service));
             }
         }
         Ok(changed)
@@ -104,7 +106,7 @@ impl ServiceChange {
 }
 
 /// Returns the named services, or all services if `names` is empty, sorted by name.
-fn chosen<'a>(
+fn select_services<'a>(
     spec: &'a mut DeploymentSpec,
     names: &BTreeSet<ServiceName>,
 ) -> Result<Vec<(&'a ServiceName, &'a mut ServiceSpec)>, ServiceError> {

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_state::{Transaction, View};
 use jaco_types::{
-    CLUSTER_KEY, Claim, ClaimKind, ClusterMeta, DashboardSite, DeploymentName, DeploymentSpec, Domain, Placement,
-    Protocol, ReplicaDesired, Route, RouteTls, Scope, ServiceName,
+    CLUSTER_KEY, Claim, ClaimKind, ClusterMeta, DashboardSite, DeploymentName, DeploymentSpec, Domain, NetworkScope,
+    Placement, Protocol, ReplicaDesired, Route, RouteTls, ServiceName,
 };
 
 use crate::error::ClaimError;
@@ -30,8 +30,8 @@ pub(super) fn wanted(spec: &DeploymentSpec) -> Wanted {
         }
     }
     for (key, network) in spec.networks.iter().filter(|(_, network)| network.external.is_none()) {
-        claim(ClaimKind::NetworkName, Scope::of(&spec.name, key).engine_name());
-        claim(ClaimKind::NetworkName, Scope::of(&spec.name, key).bridge_name());
+        claim(ClaimKind::NetworkName, NetworkScope::of(&spec.name, key).engine_name());
+        claim(ClaimKind::NetworkName, NetworkScope::of(&spec.name, key).bridge_name());
         if let Some(fixed) = network.fixed {
             claim(ClaimKind::FixedSubnet, fixed.subnet.to_string());
         }
@@ -58,7 +58,7 @@ pub(super) fn port_key(protocol: Protocol, host_port: u16) -> String {
 ///
 /// The transaction must check the deployment's own record. That serializes operations on one deployment, so the claims
 /// that it already owns need no check.
-pub(super) fn exchange(
+pub(super) fn reconcile(
     transaction: &mut Transaction,
     view: &View,
     deployment: &DeploymentName,
@@ -67,8 +67,8 @@ pub(super) fn exchange(
     for ((kind, key), detail) in wanted {
         match kind {
             ClaimKind::Domain => {
-                keep_off_dashboard(transaction, view, key, detail)?;
-                take_domain(transaction, view, deployment, key, detail)?;
+                check_dashboard_conflict(transaction, view, key, detail)?;
+                acquire_domain(transaction, view, deployment, key, detail)?;
             }
             ClaimKind::Route
             | ClaimKind::Port
@@ -76,14 +76,14 @@ pub(super) fn exchange(
             | ClaimKind::NetworkName
             | ClaimKind::VolumeName
             | ClaimKind::Subnet
-            | ClaimKind::FixedSubnet => take(transaction, view, deployment, *kind, key)?,
+            | ClaimKind::FixedSubnet => acquire(transaction, view, deployment, *kind, key)?,
         }
     }
-    give_back(transaction, view, deployment, wanted);
+    release_unwanted(transaction, view, deployment, wanted);
     Ok(())
 }
 
-fn take(
+fn acquire(
     transaction: &mut Transaction,
     view: &View,
     deployment: &DeploymentName,
@@ -103,7 +103,12 @@ fn take(
 }
 
 /// Rejects a domain that would receive requests meant for the dashboard.
-fn keep_off_dashboard(transaction: &mut Transaction, view: &View, domain: &str, tls: &str) -> Result<(), ClaimError> {
+fn check_dashboard_conflict(
+    transaction: &mut Transaction,
+    view: &View,
+    domain: &str,
+    tls: &str,
+) -> Result<(), ClaimError> {
     if !view.cluster().is_some_and(ClusterMeta::has_dashboard_site) {
         return Ok(());
     }
@@ -117,14 +122,14 @@ fn keep_off_dashboard(transaction: &mut Transaction, view: &View, domain: &str, 
     let name = Domain::new(domain)?;
     let mode = RouteTls::ALL.into_iter().find(|mode| mode.as_str() == tls);
     if view.get::<DashboardSite>(CLUSTER_KEY).is_some_and(|site| site.collides_with(&name, mode.unwrap_or_default())) {
-        return Err(ClaimError::DomainOfDashboard { domain: domain.to_owned() });
+        return Err(ClaimError::DashboardDomain { domain: domain.to_owned() });
     }
     Ok(())
 }
 
 /// Claims a domain. Deployments may share a domain if they use the same TLS mode. A deployment that joins a domain
 /// rewrites the claim, so that the owner cannot release it concurrently.
-fn take_domain(
+fn acquire_domain(
     transaction: &mut Transaction,
     view: &View,
     deployment: &DeploymentName,
@@ -137,7 +142,7 @@ fn take_domain(
     match held {
         Some(claim) if claim.detail != tls && other_user.is_some() => {
             let owner = other_user.unwrap_or(&claim.owner).clone();
-            return Err(ClaimError::OtherTlsMode { domain: domain.to_owned(), tls: claim.detail.clone(), owner });
+            return Err(ClaimError::TlsModeMismatch { domain: domain.to_owned(), tls: claim.detail.clone(), owner });
         }
         Some(held) => {
             let joins = !domain_users(view, domain).any(|user| user == deployment);
@@ -156,7 +161,7 @@ fn take_domain(
 }
 
 /// Releases the claims that a deployment no longer wants. A domain that other deployments use passes to one of them.
-fn give_back(transaction: &mut Transaction, view: &View, deployment: &DeploymentName, wanted: &Wanted) {
+fn release_unwanted(transaction: &mut Transaction, view: &View, deployment: &DeploymentName, wanted: &Wanted) {
     for held in view.list::<Claim>().filter(|claim| claim.owner == *deployment) {
         if wanted.contains_key(&(held.kind, held.key.clone())) {
             continue;
@@ -229,13 +234,13 @@ fn taken(kind: ClaimKind, key: &str, owner: &DeploymentName) -> ClaimError {
 
 /// Rejects a spec that uses the same port, container name or route twice, because the second would silently replace the
 /// first.
-pub(super) fn check_within(spec: &DeploymentSpec) -> Result<(), ClaimError> {
+pub(super) fn check_duplicates(spec: &DeploymentSpec) -> Result<(), ClaimError> {
     let mut seen: BTreeSet<(ClaimKind, String)> = BTreeSet::new();
     let mut once = |kind: ClaimKind, key: String, service: &ServiceName| {
         if seen.insert((kind, key.clone())) {
             Ok(())
         } else {
-            Err(ClaimError::Twice { kind, key, deployment: spec.name.clone(), service: service.clone() })
+            Err(ClaimError::Duplicate { kind, key, deployment: spec.name.clone(), service: service.clone() })
         }
     };
     for (name, service) in &spec.services {
@@ -246,7 +251,7 @@ pub(super) fn check_within(spec: &DeploymentSpec) -> Result<(), ClaimError> {
         if let Some(container_name) = &service.container.container_name {
             once(ClaimKind::ContainerName, container_name.clone(), name)?;
             if many {
-                return Err(ClaimError::NameForSeveral(name.clone()));
+                return Err(ClaimError::ContainerNameWithReplicas(name.clone()));
             }
         }
     }

@@ -22,7 +22,7 @@ pub type Configs = BTreeMap<String, Result<ImageConfig, String>>;
 
 /// The environment variables in which the official images declare their version, each with the number of version
 /// components that determine the data format.
-const VERSIONS: [(&str, usize); 10] = [
+const VERSION_VARIABLES: [(&str, usize); 10] = [
     ("PG_MAJOR", 2),
     ("MYSQL_VERSION", 2),
     ("MARIADB_VERSION", 2),
@@ -36,7 +36,7 @@ const VERSIONS: [(&str, usize); 10] = [
 ];
 
 /// The environment variables that set a database's data directory.
-const DATA_DIRECTORIES: [&str; 3] = ["PGDATA", "ETCD_DATA_DIR", "RABBITMQ_MNESIA_BASE"];
+const DATA_DIRECTORY_VARIABLES: [&str; 3] = ["PGDATA", "ETCD_DATA_DIR", "RABBITMQ_MNESIA_BASE"];
 
 /// Why a new image may not work with the old image's data.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -88,23 +88,23 @@ pub(crate) fn predecessor<'v>(
 
 /// Returns a service's spec in the active revision, with its pinned digest, if it has data that the new revision takes
 /// over.
-pub(crate) fn before_with_data<'v>(
+pub(crate) fn stateful_predecessor<'v>(
     view: &'v View,
     spec: &DeploymentSpec,
     name: &ServiceName,
 ) -> Option<Cow<'v, ServiceSpec>> {
     let (before, service) = (predecessor(view, spec, name)?, spec.services.get(name)?);
     let is_own = |copy: &VolumeCopy| copy.is_written && !copy.writers.is_empty() && copy.is_for(spec, name);
-    let has_unnamed = || service.reschedule != Reschedule::Always && view.list::<VolumeCopy>().any(is_own);
-    let has_data = service.job.is_none() && service.sandbox.is_none() && (service.keeps_data() || has_unnamed());
+    let has_anonymous = || service.reschedule != Reschedule::Always && view.list::<VolumeCopy>().any(is_own);
+    let has_data = service.job.is_none() && service.sandbox.is_none() && (service.keeps_data() || has_anonymous());
     has_data.then_some(before)
 }
 
 /// Whether a stateful service appears to be a database.
 pub(crate) fn is_database(service: &ServiceSpec, configs: &Configs) -> bool {
-    let config = service.container.pin().and_then(|pin| configs.get(pin)?.as_ref().ok());
+    let config = service.container.pinned_digest().and_then(|pin| configs.get(pin)?.as_ref().ok());
     let states_version =
-        |config| VERSIONS.into_iter().any(|(variable, parts)| version(config, variable, parts).is_some());
+        |config| VERSION_VARIABLES.into_iter().any(|(variable, parts)| version(config, variable, parts).is_some());
     is_database_image(&service.container.image)
         || service.container.mounts.iter().any(|mount| is_database_directory(mount.target()))
         || config.is_some_and(states_version)
@@ -128,9 +128,9 @@ pub(crate) fn hazard(configs: &Configs, old: &str, new: &str) -> Option<Hazard> 
     let of_paths = (old_paths != new_paths).then_some(Hazard::VolumePaths { old: old_paths, new: new_paths });
     let has_changed = |variable: &&str| value(old, variable) != value(new, variable);
     let of_directory =
-        || DATA_DIRECTORIES.into_iter().find(has_changed).map(|variable| Hazard::DataDirectory { variable });
+        || DATA_DIRECTORY_VARIABLES.into_iter().find(has_changed).map(|variable| Hazard::DataDirectory { variable });
     // Report a possible empty start first, because it is harder to notice than a new version.
-    of_paths.or_else(of_directory).or_else(|| VERSIONS.into_iter().find_map(of_version))
+    of_paths.or_else(of_directory).or_else(|| VERSION_VARIABLES.into_iter().find_map(of_version))
 }
 
 fn value<'c>(config: &'c ImageConfig, variable: &str) -> Option<&'c str> {
@@ -164,8 +164,9 @@ pub struct ImageChange {
 /// Returns the old and new specs of each stateful service whose pinned digest differs from the active one.
 pub fn changed_images(view: &View, spec: &DeploymentSpec) -> Vec<ServiceSpec> {
     let pair = |(name, service): (&ServiceName, &ServiceSpec)| {
-        let before = before_with_data(view, spec, name)?;
-        (before.container.pin()? != service.container.pin()?).then(|| [before.into_owned(), service.clone()])
+        let before = stateful_predecessor(view, spec, name)?;
+        (before.container.pinned_digest()? != service.container.pinned_digest()?)
+            .then(|| [before.into_owned(), service.clone()])
     };
     spec.services.iter().filter_map(pair).flatten().collect()
 }
@@ -193,7 +194,7 @@ fn unknown_version(view: &View, spec: &DeploymentSpec, name: &ServiceName) -> Op
              the data; specify the version in the tag"
         ));
     }
-    (service.pull_policy == PullPolicy::Missing && service.container.pin().is_none()).then(|| {
+    (service.pull_policy == PullPolicy::Missing && service.container.pinned_digest().is_none()).then(|| {
         format!(
             "{name} has no pinned digest, so after a move or a restore, {image} may be a different major version \
              than the one that wrote its data; specify the version in the tag"
@@ -203,7 +204,7 @@ fn unknown_version(view: &View, spec: &DeploymentSpec, name: &ServiceName) -> Op
 
 /// Returns the warning for a service that mounts its data at a different path, or whose data directory setting changed.
 fn moved_data_path(view: &View, spec: &DeploymentSpec, name: &ServiceName) -> Option<String> {
-    let before = before_with_data(view, spec, name)?;
+    let before = stateful_predecessor(view, spec, name)?;
     let (old, new) = (&before.container, &spec.services.get(name)?.container);
     let is_same_data = |one: &Mount, other: &Mount| match (one, other) {
         (Mount::Volume { source, .. }, Mount::Volume { source: other, .. }) => source == other,
@@ -220,7 +221,8 @@ fn moved_data_path(view: &View, spec: &DeploymentSpec, name: &ServiceName) -> Op
         Some(format!("moves the data mount from {} to {}", old.target(), moved.target()))
     };
     let has_changed = |variable: &&str| old.environment.get(*variable) != new.environment.get(*variable);
-    let of_variable = || DATA_DIRECTORIES.into_iter().find(has_changed).map(|variable| format!("changes {variable}"));
+    let of_variable =
+        || DATA_DIRECTORY_VARIABLES.into_iter().find(has_changed).map(|variable| format!("changes {variable}"));
     let change = old.mounts.iter().find_map(of_mount).or_else(of_variable)?;
     Some(format!("{name} {change}, so it may not find its files and may start empty; no files are deleted"))
 }
@@ -228,9 +230,9 @@ fn moved_data_path(view: &View, spec: &DeploymentSpec, name: &ServiceName) -> Op
 /// Returns the image change notices for a spec whose digests are pinned.
 pub fn image_changes(view: &View, spec: &DeploymentSpec, configs: &Configs) -> Vec<ImageChange> {
     let change = |(name, service): (&ServiceName, &ServiceSpec)| {
-        let before = before_with_data(view, spec, name)?;
+        let before = stateful_predecessor(view, spec, name)?;
         let (old, new) = (&before.container, &service.container);
-        let hazard = match (old.pin(), new.pin()) {
+        let hazard = match (old.pinned_digest(), new.pinned_digest()) {
             (Some(old), Some(new)) if old == new => return None,
             (Some(old), Some(new)) => hazard(configs, old, new),
             // A dry run has not built the image yet.
@@ -238,7 +240,7 @@ pub fn image_changes(view: &View, spec: &DeploymentSpec, configs: &Configs) -> V
             (None, None) if old.image == new.image => return None,
             (None, _) | (_, None) => Some(Hazard::Unknown { why: "one of the images has no pinned digest".to_owned() }),
         };
-        let gets = if new.pin().is_some() { "gets" } else { "may get" };
+        let gets = if new.pinned_digest().is_some() { "gets" } else { "may get" };
         let what = format!("{name} has data and {gets} a different image for {}", new.image);
         let text = hazard.as_ref().map_or(what.clone(), |hazard| format!("{what}; {hazard}"));
         Some(ImageChange { text, is_hazardous: hazard.is_some() })

@@ -8,7 +8,7 @@ use jaco_types::{
 use super::{claims, find_deployment, routes};
 
 /// Maximum number of desired replicas that are deleted together with their deployment. The scheduler deletes the rest.
-const REPLICAS_AT_ONCE: usize = 1_000;
+const MAX_REPLICAS_PER_TRANSACTION: usize = 1_000;
 
 /// A deletion that is ready to be proposed. The caller may set its request id and reply.
 #[derive(Debug, Clone)]
@@ -28,7 +28,7 @@ pub fn delete(view: &View, name: &DeploymentName, identity: &str) -> Result<Dele
     let deployment = find_deployment(view, name)?;
     let mut transaction = Transaction::new(identity);
     transaction.check_unchanged::<Deployment>(name.as_str(), view.version::<Deployment>(name.as_str()));
-    claims::exchange(&mut transaction, view, name, &claims::Wanted::new())?;
+    claims::reconcile(&mut transaction, view, name, &claims::Wanted::new())?;
     routes::replace(&mut transaction, view, name, None);
     let prefix = format!("{name}/");
     for revision in view.list_prefix::<DeploymentRevision>(&prefix) {
@@ -44,7 +44,7 @@ pub fn delete(view: &View, name: &DeploymentName, identity: &str) -> Result<Dele
         transaction.delete::<jaco_types::LatePin>(pin.key());
     }
     let replicas = view.list::<ReplicaDesired>().filter(|replica| replica.deployment == *name);
-    for replica in replicas.take(REPLICAS_AT_ONCE) {
+    for replica in replicas.take(MAX_REPLICAS_PER_TRANSACTION) {
         transaction.delete::<ReplicaDesired>(replica.id.as_str());
     }
     transaction.delete::<Deployment>(name.as_str());

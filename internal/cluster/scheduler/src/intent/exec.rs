@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_state::View;
 use jaco_types::{
-    ContainerSpec, DeploymentRevision, DeploymentSpec, NetworkMode, ReplicaDesired, ReplicaObserved, Requester, Rights,
-    ServiceName, UserError,
+    ContainerSpec, DeploymentRevision, DeploymentSpec, NetworkMode, Permissions, ReplicaDesired, ReplicaObserved,
+    Requester, ServiceName, UserError,
 };
 
 use super::host_access::{AllowedBinds, admit_services};
@@ -16,12 +16,12 @@ use crate::error::ExecError;
 /// Checks that the requester may run commands in this container of a replica.
 ///
 /// Errors: `privilege_denied` with the keys that grant host access; `conflict` while the container is being replaced.
-pub fn judge_exec(
+pub fn authorize_exec(
     view: &View,
     (replica, container_id): (&ReplicaObserved, &str),
     by: &Requester,
 ) -> Result<(), UserError> {
-    if by.rights == Rights::ALL {
+    if by.permissions == Permissions::ALL {
         return Ok(());
     }
     let Some(revision) = revision_of_container(view, replica, container_id) else {
@@ -30,11 +30,12 @@ pub fn judge_exec(
     // The nodes' path allowlists apply only to revisions whose bind mounts each node checks itself. The leader
     // authorizes an apply in the same way.
     let allowed = if revision.limited_binds { AllowedBinds::of(view) } else { AllowedBinds::default() };
-    let spec = with_lenders(&revision.spec, &replica.service);
+    let spec = with_providers(&revision.spec, &replica.service);
     match admit_services(&spec, by, &allowed) {
         Ok(_) => Ok(()),
         Err(cause) => {
-            Err(ExecError::ReachesHost { replica: replica.id.clone(), identity: by.identity.clone(), cause }.into())
+            Err(ExecError::HostAccessDenied { replica: replica.id.clone(), identity: by.identity.clone(), cause }
+                .into())
         }
     }
 }
@@ -57,14 +58,14 @@ fn revision_of_container<'v>(
 
 /// Returns the spec reduced to this service and the services whose volumes or namespaces it uses, directly or
 /// transitively.
-fn with_lenders(spec: &DeploymentSpec, service: &ServiceName) -> DeploymentSpec {
+fn with_providers(spec: &DeploymentSpec, service: &ServiceName) -> DeploymentSpec {
     let mut found = BTreeSet::new();
     let mut waiting = vec![service.clone()];
     while let Some(name) = waiting.pop() {
         if let Some(known) = spec.services.get(&name)
             && found.insert(name)
         {
-            waiting.extend(lenders(&known.container));
+            waiting.extend(providers(&known.container));
         }
     }
     let services: BTreeMap<_, _> = spec
@@ -76,7 +77,7 @@ fn with_lenders(spec: &DeploymentSpec, service: &ServiceName) -> DeploymentSpec 
     DeploymentSpec { services, ..spec.clone() }
 }
 
-fn lenders(container: &ContainerSpec) -> Vec<ServiceName> {
+fn providers(container: &ContainerSpec) -> Vec<ServiceName> {
     let network = match &container.network_mode {
         NetworkMode::Service(name) => Some(name.clone()),
         NetworkMode::Networks | NetworkMode::None | NetworkMode::Host => None,

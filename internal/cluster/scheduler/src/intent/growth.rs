@@ -6,7 +6,7 @@ use jaco_types::{Deployment, DeploymentRevision, DeploymentSpec, Node, Placement
 /// Size in bytes of a replica's two records, with long names and a full history.
 const REPLICA_BYTES: u64 = 2 << 10;
 /// Bytes by which the records that a rollback rewrites may grow, because their numbers have more digits.
-const REWRITTEN: u64 = 1 << 10;
+const REWRITE_ALLOWANCE_BYTES: u64 = 1 << 10;
 
 /// Returns the growth caused by an apply. It includes the missing replicas of all deployments. Otherwise, many
 /// consecutive applies would pass the check before the scheduler created the replicas of the first.
@@ -15,14 +15,17 @@ pub(super) fn of_apply(view: &View, spec: &DeploymentSpec) -> Growth {
     let others = others.filter_map(|deployment| active_revision(view, deployment)).map(|revision| &*revision.spec);
     let wanted: u64 = others.chain([spec]).map(|spec| replicas(view, spec)).sum();
     let created = view.count::<ReplicaDesired>() as u64;
-    Growth { follows: wanted.saturating_sub(created).saturating_mul(REPLICA_BYTES), free: 0 }
+    Growth { follow_up_bytes: wanted.saturating_sub(created).saturating_mul(REPLICA_BYTES), exempt_bytes: 0 }
 }
 
 /// Returns the growth caused by a rollback. A rollback that adds neither routes nor replicas passes regardless of the
 /// quota.
 pub(super) fn of_rollback(view: &View, deployment: &Deployment, to: &DeploymentSpec) -> Growth {
     let current = active_revision(view, deployment).map_or(0, |revision| replicas(view, &revision.spec));
-    Growth { follows: replicas(view, to).saturating_sub(current).saturating_mul(REPLICA_BYTES), free: REWRITTEN }
+    Growth {
+        follow_up_bytes: replicas(view, to).saturating_sub(current).saturating_mul(REPLICA_BYTES),
+        exempt_bytes: REWRITE_ALLOWANCE_BYTES,
+    }
 }
 
 fn active_revision<'a>(view: &'a View, deployment: &Deployment) -> Option<&'a DeploymentRevision> {

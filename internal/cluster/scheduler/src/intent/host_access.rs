@@ -48,7 +48,7 @@ impl AllowedBinds {
 ///
 /// Errors: `privilege_denied` with the service and every field; `validation_failed` for a privileged service without
 /// the label.
-pub fn judge_host_access(
+pub fn authorize_host_access(
     spec: &DeploymentSpec,
     by: &Requester,
     allowed: &AllowedBinds,
@@ -56,14 +56,14 @@ pub fn judge_host_access(
     Ok(admit_services(spec, by, allowed)?)
 }
 
-/// Like [`judge_host_access`], but returns a structured error.
+/// Like [`authorize_host_access`], but returns a structured error.
 pub(super) fn admit_services(
     spec: &DeploymentSpec,
     by: &Requester,
     allowed: &AllowedBinds,
 ) -> Result<Vec<Admitted>, HostAccessError> {
     let mut admitted = Vec::new();
-    let mut refused = Vec::new();
+    let mut rejected = Vec::new();
     for (name, access) in host_access(spec, |service| allowed.for_service(service)) {
         if spec.services.get(name).is_some_and(|service| service.container.lacks_privileged_label()) {
             return Err(HostAccessError::MissingLabel(name.clone()));
@@ -72,12 +72,12 @@ pub(super) fn admit_services(
         if denied.is_empty() {
             admitted.push(Admitted { service: name.clone(), fields: access.fields() });
         } else {
-            refused.push(DeniedService { name: name.clone(), settings: denied });
+            rejected.push(DeniedService { name: name.clone(), settings: denied });
         }
     }
-    let mut refused = refused.into_iter();
-    let Some(first) = refused.next() else { return Ok(admitted) };
-    Err(HostAccessError::Denied { identity: by.identity.clone(), first: Box::new(first), others: refused.collect() })
+    let mut rejected = rejected.into_iter();
+    let Some(first) = rejected.next() else { return Ok(admitted) };
+    Err(HostAccessError::Denied { identity: by.identity.clone(), first: Box::new(first), others: rejected.collect() })
 }
 
 /// Whether the requester could apply this service of the spec.
@@ -109,7 +109,7 @@ pub(super) fn audit(
 /// Returns the settings of a service that the requester may not use.
 fn denied(access: &HostAccess, by: &Requester) -> HostAccess {
     HostAccess {
-        host: if by.rights.may_reach_host() { SettingsByKey::new() } else { access.host.clone() },
-        privileged: if by.rights.allows_privileged { SettingsByKey::new() } else { access.privileged.clone() },
+        host: if by.permissions.has_host_access() { SettingsByKey::new() } else { access.host.clone() },
+        privileged: if by.permissions.allows_privileged { SettingsByKey::new() } else { access.privileged.clone() },
     }
 }

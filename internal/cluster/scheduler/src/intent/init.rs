@@ -6,7 +6,7 @@ use jaco_types::{ClusterMeta, Node, NodeSchedulability, NodeState, NodeStatus, U
 use crate::error::JoinError;
 
 /// Maximum length of a cluster name, in bytes.
-const MAX_NAME: usize = 128;
+const MAX_NAME_BYTES: usize = 128;
 
 /// Returns a cluster's first transaction, which creates the cluster record and the first node. The node is `joining`
 /// until it reports that it is ready.
@@ -14,13 +14,15 @@ const MAX_NAME: usize = 128;
 /// Errors: `cluster_already_initialized`; `validation_failed` for a name that cannot be displayed in lists.
 pub fn init(view: &View, cluster: ClusterMeta, node: Node, identity: &str) -> Result<Transaction, UserError> {
     if let Some(existing) = view.cluster() {
-        return Err(
-            JoinError::AlreadyFounded { name: existing.name.clone(), cluster_id: existing.cluster_id.clone() }.into()
-        );
+        return Err(JoinError::AlreadyInitialized {
+            name: existing.name.clone(),
+            cluster_id: existing.cluster_id.clone(),
+        }
+        .into());
     }
     // The name is displayed in lists, so it must be short and printable.
-    if cluster.name.len() > MAX_NAME || cluster.name.chars().any(char::is_control) {
-        return Err(JoinError::BadClusterName { most_bytes: MAX_NAME }.into());
+    if cluster.name.len() > MAX_NAME_BYTES || cluster.name.chars().any(char::is_control) {
+        return Err(JoinError::BadClusterName { max_bytes: MAX_NAME_BYTES }.into());
     }
     let id = node.id;
     let mut transaction = Transaction::new(identity);

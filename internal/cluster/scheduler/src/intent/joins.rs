@@ -10,10 +10,10 @@ use jaco_types::{
 };
 
 use crate::error::JoinError;
-use crate::tombstone::replace_by_tombstone;
+use crate::tombstone::replace_with_tombstone;
 
 /// Maximum lifetime of a join token.
-pub const MAX_JOIN_TOKEN_LIFE: Duration = Duration::from_secs(7 * 24 * 3600);
+pub const MAX_JOIN_TOKEN_TTL: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// Issues a join token whose secret has this hash.
 ///
@@ -25,7 +25,7 @@ pub fn issue_join_token(
     now_ms: u64,
     actor: &str,
 ) -> Result<(Transaction, JoinToken), UserError> {
-    if lifetime.is_zero() || lifetime > MAX_JOIN_TOKEN_LIFE {
+    if lifetime.is_zero() || lifetime > MAX_JOIN_TOKEN_TTL {
         return Err(JoinError::BadLifetime.into());
     }
     let token = JoinToken {
@@ -123,7 +123,7 @@ pub fn join(view: &View, joining: &Joining, certificate: String, copies: Vec<Dat
         transaction.check_unchanged::<DataKey>(key.clone(), view.version::<DataKey>(&key)).put(copy);
     }
     for replaced in view.list::<Node>().filter(|known| known.hostname == node.hostname) {
-        replace_by_tombstone(&mut transaction, view, replaced, view.now_ms());
+        replace_with_tombstone(&mut transaction, view, replaced, view.now_ms());
     }
     transaction.audit("node_join", [("hostname", node.hostname.to_string())]);
     transaction.put(node);

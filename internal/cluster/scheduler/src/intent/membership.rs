@@ -15,7 +15,7 @@ use crate::node_operations::{assigned_replicas, check_drain, check_stopped_data}
 ///
 /// Errors: `node_not_found`; `conflict` when removing the last node; `drain_no_placement` if replicas cannot be
 /// rescheduled, unless `force` is set.
-pub fn operate(
+pub fn request_node_operation(
     view: &View,
     hostname: &Hostname,
     kind: NodeOperationKind,
@@ -96,7 +96,7 @@ fn check_node_remains(view: &View, node: &Node, transaction: &mut Transaction) -
         operation.is_some_and(|operation| operation.kind == NodeOperationKind::Remove && !operation.timed_out)
     };
     let Some(remaining) = view.list::<Node>().find(|other| other.id != node.id && !is_removed(other)) else {
-        return Err(NodeError::LastMember(node.hostname.clone()));
+        return Err(NodeError::LastNode(node.hostname.clone()));
     };
     let key = remaining.id.to_string();
     transaction.check_unchanged::<Node>(key.clone(), view.version::<Node>(&key));

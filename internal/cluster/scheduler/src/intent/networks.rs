@@ -7,8 +7,8 @@ use ipnet::Ipv4Net;
 use jaco_state::{Transaction, View};
 use jaco_types::ranges::overlap;
 use jaco_types::{
-    Claim, ClaimKind, ClusterMeta, Deployment, DeploymentSpec, ExternalNetwork, Hostname, MeshPeer, NetworkName, Node,
-    Placement, ReplicaDesired, Scope, ServiceSpec, Subnet, UserError,
+    Claim, ClaimKind, ClusterMeta, Deployment, DeploymentSpec, ExternalNetwork, Hostname, MeshPeer, NetworkName,
+    NetworkScope, Node, Placement, ReplicaDesired, ServiceSpec, Subnet, UserError,
 };
 
 use crate::error::{MissingFeature, NetworkError, RangeOwner};
@@ -32,7 +32,7 @@ pub fn create_network(view: &View, name: &NetworkName, actor: &str) -> Result<Tr
     if view.count::<ExternalNetwork>() >= MAX_EXTERNAL_NETWORKS {
         return Err(NetworkError::TooMany { limit: MAX_EXTERNAL_NETWORKS }.into());
     }
-    check_bridge_names(view, [Scope::external(name)].into_iter())?;
+    check_bridge_names(view, [NetworkScope::external(name)].into_iter())?;
     let mut transaction = Transaction::new(actor);
     transaction.check_absent::<ExternalNetwork>(name.as_str()).put(ExternalNetwork { name: name.clone() });
     transaction.audit("network_create", [("network", name.as_str())]);
@@ -58,14 +58,14 @@ pub fn remove_network(view: &View, name: &NetworkName, actor: &str) -> Result<Tr
 /// Rejects networks that the cluster cannot provide for this spec.
 pub(super) fn check(transaction: &mut Transaction, view: &View, spec: &DeploymentSpec) -> Result<(), UserError> {
     check_aliases(spec)?;
-    check_bridge_names(view, spec.networks.keys().map(|key| Scope::of(&spec.name, key)))?;
+    check_bridge_names(view, spec.networks.keys().map(|key| NetworkScope::of(&spec.name, key)))?;
     for (name, service) in &spec.services {
         let attachments = || service.container.networks.values();
         if service.keep_client_address || attachments().any(|network| network.gw_priority != 0) {
             require_mesh(view, MissingFeature::ClientAddresses)?;
         }
         if service.replicas > 1 && attachments().any(|network| network.ipv4_address.is_some()) {
-            return Err(NetworkError::AddressForSeveral(name.clone()).into());
+            return Err(NetworkError::StaticAddressWithReplicas(name.clone()).into());
         }
     }
     for (key, network) in &spec.networks {
@@ -94,10 +94,10 @@ fn check_aliases(spec: &DeploymentSpec) -> Result<(), NetworkError> {
 /// Rejects bridge name collisions. The firewall identifies a network by its bridge name, which is a hash short enough
 /// for an attacker to find a collision. Claims keep deployments apart, but external networks and the bridges of deleted
 /// or older deployments have no claims.
-fn check_bridge_names(view: &View, wanted: impl Iterator<Item = Scope>) -> Result<(), NetworkError> {
-    let external = view.list::<ExternalNetwork>().map(|network| Scope::external(&network.name));
+fn check_bridge_names(view: &View, wanted: impl Iterator<Item = NetworkScope>) -> Result<(), NetworkError> {
+    let external = view.list::<ExternalNetwork>().map(|network| NetworkScope::external(&network.name));
     let known = view.list::<Subnet>().map(|subnet| subnet.scope.clone()).chain(external);
-    let mut by_bridge: BTreeMap<String, Scope> = known.map(|scope| (scope.bridge_name(), scope)).collect();
+    let mut by_bridge: BTreeMap<String, NetworkScope> = known.map(|scope| (scope.bridge_name(), scope)).collect();
     for scope in wanted {
         let bridge = scope.bridge_name();
         let claim = view.get::<Claim>(&Claim::key_of(ClaimKind::NetworkName, &bridge));

@@ -6,8 +6,8 @@ use jaco_types::{DeploymentSpec, NodeId, Placement, ReplicaDesired, Reschedule, 
 use super::volume_users::data_nodes;
 use crate::cluster::Cluster;
 use crate::data::awaited::waiting_nodes;
-use crate::data::{data_mounts, homes};
-use crate::dependencies::companions;
+use crate::data::{data_locations, data_mounts};
+use crate::dependencies::colocated_services;
 use crate::error::OneOffError;
 use crate::facts::Facts;
 
@@ -19,7 +19,7 @@ pub fn one_off_node(
     name: &ServiceName,
     service: &ServiceSpec,
 ) -> Result<NodeId, UserError> {
-    if service.exclusive || !companions(service).is_empty() {
+    if service.exclusive || !colocated_services(service).is_empty() {
         return Err(OneOffError::CannotRunAlone(name.clone()).into());
     }
     let cluster = Cluster::new(view, &Default::default(), &Facts::default());
@@ -36,16 +36,16 @@ pub fn one_off_node(
         .container
         .volumes()
         .flat_map(|volume| data_nodes(view, spec, name, volume))
-        .chain(paths.flat_map(|mount| homes(view, spec, name, &mount).into_values().map(|home| home.node)))
+        .chain(paths.flat_map(|mount| data_locations(view, spec, name, &mount).into_values().map(|home| home.node)))
         .chain(replicas.map(|replica| replica.node))
         .chain(eligible.iter().map(|node| node.id));
     let waiting = waiting_nodes(view, spec, name);
     if let Some(node) = nodes.find(|node| !waiting.contains_key(node)) {
         return Ok(node);
     }
-    let refusal = match waiting.values().next() {
+    let error = match waiting.values().next() {
         Some(why) => OneOffError::DataMissing(why.clone()),
         None => OneOffError::NoNode { deployment: spec.name.clone(), service: name.clone() },
     };
-    Err(refusal.into())
+    Err(error.into())
 }

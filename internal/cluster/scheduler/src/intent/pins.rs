@@ -19,11 +19,11 @@ use jaco_types::{
 };
 
 use super::data_images::{
-    Configs, Hazard, before_with_data, changed_images, has_floating_version, hazard, is_database, predecessor,
+    Configs, Hazard, changed_images, has_floating_version, hazard, is_database, predecessor, stateful_predecessor,
 };
 use super::pushes::pushed_for;
 use crate::data::{written_by, written_copies};
-use crate::error::{ImageError, Misfit};
+use crate::error::{ArchitectureMismatch, ImageError};
 
 /// The placeholder that a dry run uses for the digest of an image that it does not build.
 pub const NOT_BUILT: &str = "(to be built)";
@@ -53,10 +53,10 @@ impl Pinning {
     pub fn images_to_compare(self, view: &View, spec: &DeploymentSpec, lookups: &Lookups) -> Vec<ServiceSpec> {
         let mut spec = spec.clone();
         self.take_pushed_images(view, &mut spec);
-        let asked = spec.clone();
+        let requested = spec.clone();
         for (name, service) in &mut spec.services {
             if let Some(Ok(found)) = lookups.get(&service.container.image)
-                && self.looks_up(view, &asked, name, service)
+                && self.looks_up(view, &requested, name, service)
             {
                 set_pin(service, Some(found.clone()));
             }
@@ -77,32 +77,32 @@ impl Pinning {
         configs: &Configs,
     ) -> Result<Vec<UserError>, UserError> {
         self.take_pushed_images(view, spec);
-        let asked = spec.clone();
+        let requested = spec.clone();
         let mut warnings = Vec::new();
         for (name, service) in &mut spec.services {
-            let before = active_service(view, &asked, name);
+            let before = active_service(view, &requested, name);
             if service.image_source == ImageSource::Cluster {
-                check_fits(view, (&asked.name, name), service)?;
-                self.check_built_database(view, (&asked, name), service, configs)?;
+                check_architecture(view, (&requested.name, name), service)?;
+                self.check_built_database(view, (&requested, name), service, configs)?;
                 continue;
             }
             let mut lookup = lookups.get(&service.container.image);
             // The tag may have been resolved for another service.
-            if lookup.is_some() && !self.looks_up(view, &asked, name, service) {
+            if lookup.is_some() && !self.looks_up(view, &requested, name, service) {
                 lookup = None;
             }
             match lookup {
                 Some(Ok(found)) => {
-                    if let Some((kept, warning)) = self.held_back(view, (&asked, name), &found.digest, configs) {
+                    if let Some((kept, warning)) = self.held_back(view, (&requested, name), &found.digest, configs) {
                         set_pin(service, Some(kept));
                         warnings.push(warning.into());
                         continue;
                     }
                     set_pin(service, Some(found.clone()));
-                    check_fits(view, (&asked.name, name), service)?;
+                    check_architecture(view, (&requested.name, name), service)?;
                 }
                 Some(Err(why)) => {
-                    set_pin(service, fallback(view, (&asked, name), service));
+                    set_pin(service, fallback(view, (&requested, name), service));
                     let failure = self.failed_lookup(name, service, why).into();
                     if self == Pinning::Pull {
                         return Err(failure);
@@ -110,12 +110,12 @@ impl Pinning {
                     warnings.extend((service.pull_policy != PullPolicy::Missing).then_some(failure));
                 }
                 None => {
-                    let before = before.map(Cow::Borrowed).or_else(|| predecessor(view, &asked, name));
+                    let before = before.map(Cow::Borrowed).or_else(|| predecessor(view, &requested, name));
                     set_pin(service, before.and_then(|before| pin_for(service, &before)));
                 }
             }
         }
-        follow_services(view, &asked, spec);
+        follow_services(view, &requested, spec);
         Ok(warnings)
     }
 
@@ -133,12 +133,12 @@ impl Pinning {
         let old_pin = |name: &ServiceName| {
             let service = spec.services.get(name).filter(|service| self.looks_up(view, spec, name, service))?;
             let before = predecessor(view, spec, name)?;
-            let is_asked = self == Pinning::Pull || service.pull_policy == PullPolicy::Always;
-            pin_for(service, &before).filter(|kept| !is_asked && kept.digest != digest)
+            let is_requested = self == Pinning::Pull || service.pull_policy == PullPolicy::Always;
+            pin_for(service, &before).filter(|kept| !is_requested && kept.digest != digest)
         };
         let (kept, image) = (old_pin(name)?, &spec.services.get(name)?.container.image);
         let held = |(holder, service): (&ServiceName, &ServiceSpec)| {
-            let before = before_with_data(view, spec, holder)?;
+            let before = stateful_predecessor(view, spec, holder)?;
             old_pin(holder).filter(|pin| pin.digest == kept.digest && service.container.image == *image)?;
             let hazard = hazard(configs, &kept.digest, digest)?;
             // Otherwise, an application in a registry that only Docker can reach could never be updated. A written
@@ -160,15 +160,15 @@ impl Pinning {
         service: &ServiceSpec,
         configs: &Configs,
     ) -> Result<(), UserError> {
-        let is_asked = self != Pinning::Apply || service.pull_policy == PullPolicy::Always;
+        let is_requested = self != Pinning::Apply || service.pull_policy == PullPolicy::Always;
         let found = || {
-            let before = before_with_data(view, spec, name).filter(|before| before.built_from.is_some())?;
-            let (old, new) = (before.container.pin()?, service.container.pin()?);
+            let before = stateful_predecessor(view, spec, name).filter(|before| before.built_from.is_some())?;
+            let (old, new) = (before.container.pinned_digest()?, service.container.pinned_digest()?);
             let is_compared = old != new && new != NOT_BUILT && is_database(&before, configs);
             hazard(configs, old, new).filter(|_| is_compared)
         };
         match found() {
-            Some(hazard) if !is_asked && service.built_from.is_some() => {
+            Some(hazard) if !is_requested && service.built_from.is_some() => {
                 Err(ImageError::BuiltOnOtherVersion { service: name.clone(), hazard: hazard.to_string() }.into())
             }
             Some(_) | None => Ok(()),
@@ -178,16 +178,17 @@ impl Pinning {
     /// Applies pushed images. A push is a request to deploy that image, so every apply uses it. A restart uses it for
     /// the restarted services and their jobs.
     fn take_pushed_images(self, view: &View, spec: &mut DeploymentSpec) {
-        let asked = spec.clone();
+        let requested = spec.clone();
         let is_restarted = |(name, service): (&ServiceName, &ServiceSpec)| {
-            service.has_pushed_image() && is_replaced(service, active_service(view, &asked, name))
+            service.has_pushed_image() && is_replaced(service, active_service(view, &requested, name))
         };
         for (name, service) in &mut spec.services {
             let restart_takes_it = || {
-                let is_concerned = is_restarted((name, service)) || services_of_job(&asked, service).any(is_restarted);
-                is_concerned && !is_returning(view, &asked)
+                let is_concerned =
+                    is_restarted((name, service)) || services_of_job(&requested, service).any(is_restarted);
+                is_concerned && !is_rolling_back(view, &requested)
             };
-            if let Some(push) = pushed_for(view, &asked, service)
+            if let Some(push) = pushed_for(view, &requested, service)
                 && (self != Pinning::Restart || restart_takes_it())
             {
                 service.image_source = ImageSource::Cluster;
@@ -210,7 +211,7 @@ impl Pinning {
         if self == Pinning::Restart {
             // A first pinned digest would look like a new image and trigger the migrations. During a rollback, a new
             // image would run without migrations.
-            if is_returning(view, spec) || before.is_none_or(|before| before.container.digest.is_none()) {
+            if is_rolling_back(view, spec) || before.is_none_or(|before| before.container.digest.is_none()) {
                 return false;
             }
         }
@@ -230,8 +231,8 @@ impl Pinning {
         let noun = if service.sandbox.is_some() { "template" } else { "service" };
         let why = why.to_owned();
         match (self, service.container.digest.clone()) {
-            (Pinning::Pull, _) => ImageError::NotLookedUp { service: name.clone(), image, why },
-            (_, Some(digest)) => ImageError::StaysOnPin { noun, service: name.clone(), image, digest, why },
+            (Pinning::Pull, _) => ImageError::LookupFailed { service: name.clone(), image, why },
+            (_, Some(digest)) => ImageError::KeepsPinnedDigest { noun, service: name.clone(), image, digest, why },
             (_, None) => ImageError::Unpinned { noun, service: name.clone(), image, why },
         }
     }
@@ -240,13 +241,14 @@ impl Pinning {
 /// Whether a service is known to start without data. A host path or an external volume may contain data that the node's
 /// local image wrote.
 fn starts_empty(view: &View, spec: &DeploymentSpec, name: &ServiceName, service: &ServiceSpec) -> bool {
-    let is_external = |mount: &Mount| matches!(mount, Mount::Volume { source, .. } if !spec.holds_its_data(source));
+    let is_external =
+        |mount: &Mount| matches!(mount, Mount::Volume { source, .. } if !spec.is_self_contained_volume(source));
     let has_outside_data =
         service.container.mounts.iter().any(is_external) || service.data_paths().any(|(_, is_written)| is_written);
     !has_outside_data && predecessor(view, spec, name).is_none() && written_copies(view, spec, name).next().is_none()
 }
 
-fn is_returning(view: &View, spec: &DeploymentSpec) -> bool {
+fn is_rolling_back(view: &View, spec: &DeploymentSpec) -> bool {
     view.get::<Deployment>(spec.name.as_str()).is_some_and(|deployment| deployment.outcomes.is_returning)
 }
 
@@ -285,12 +287,13 @@ fn services_of_job<'s>(
 
 /// Gives jobs the pinned digests of their services. A migration must come from the revision that it precedes, never
 /// from a newer image.
-fn follow_services(view: &View, asked: &DeploymentSpec, spec: &mut DeploymentSpec) {
-    for (name, job) in asked.services.iter().filter(|(_, job)| job.image_source == ImageSource::Registry) {
+fn follow_services(view: &View, requested: &DeploymentSpec, spec: &mut DeploymentSpec) {
+    for (name, job) in requested.services.iter().filter(|(_, job)| job.image_source == ImageSource::Registry) {
         let has_new_pin = |(name, service): &(&ServiceName, &ServiceSpec)| {
-            active_service(view, asked, name).is_none_or(|before| before.container.digest != service.container.digest)
+            active_service(view, requested, name)
+                .is_none_or(|before| before.container.digest != service.container.digest)
         };
-        let is_changed = is_replaced(job, active_service(view, asked, name));
+        let is_changed = is_replaced(job, active_service(view, requested, name));
         let mut followed = services_of_job(spec, job).find(has_new_pin);
         if followed.is_none() && is_changed {
             followed = services_of_job(spec, job).next();
@@ -337,15 +340,15 @@ fn set_pin(service: &mut ServiceSpec, pin: Option<ImageInfo>) {
 }
 
 /// Rejects an image that none of the service's nodes can run, or that cannot run on a node that a replica cannot leave.
-fn check_fits(
+fn check_architecture(
     view: &View,
     (deployment, name): (&DeploymentName, &ServiceName),
     service: &ServiceSpec,
 ) -> Result<(), UserError> {
-    let refusal = |misfit| {
+    let reject = |mismatch| {
         let image = service.container.image.clone();
-        let made_for = service.architectures.clone();
-        Err(ImageError::OtherArchitecture { service: name.clone(), image, made_for, misfit }.into())
+        let built_for = service.architectures.clone();
+        Err(ImageError::WrongArchitecture { service: name.clone(), image, built_for, misfit: mismatch }.into())
     };
     let is_listed = |node: &Node| match &service.placement {
         Placement::Hosts(hosts) => hosts.contains(&node.hostname),
@@ -354,7 +357,9 @@ fn check_fits(
     let is_allowed = |node: &&Node| is_listed(node) && service.node_rules.unmet_by(node).is_none();
     let of_nodes = BTreeSet::from_iter(view.list::<Node>().filter(is_allowed).map(|node| node.architecture.as_str()));
     if !of_nodes.is_empty() && !of_nodes.iter().any(|architecture| service.runs_on(architecture)) {
-        return refusal(Misfit::AllNodes { architectures: of_nodes.into_iter().map(str::to_owned).collect() });
+        return reject(ArchitectureMismatch::AllNodes {
+            architectures: of_nodes.into_iter().map(str::to_owned).collect(),
+        });
     }
     let unfit = view.list::<Node>().filter(is_allowed).filter(|node| !service.runs_on(&node.architecture));
     for Node { id, hostname, architecture, .. } in unfit {
@@ -364,13 +369,16 @@ fn check_fits(
         };
         // Such replicas would be removed without a replacement, before any health verification.
         if service.placement == Placement::Global {
-            return refusal(Misfit::NodeOfGlobalService {
+            return reject(ArchitectureMismatch::GlobalServiceNode {
                 hostname: hostname.clone(),
                 architecture: architecture.clone(),
             });
         }
         if service.reschedule != Reschedule::Always && !written_by(view, replica).is_empty() {
-            return refusal(Misfit::NodeWithData { hostname: hostname.clone(), architecture: architecture.clone() });
+            return reject(ArchitectureMismatch::NodeWithData {
+                hostname: hostname.clone(),
+                architecture: architecture.clone(),
+            });
         }
     }
     Ok(())

@@ -52,7 +52,7 @@ pub fn label_node(
             && text.chars().all(|c| c.is_ascii_alphanumeric() || "._-/".contains(c))
     };
     if node.labels.len() > MAX_LABELS || !node.labels.iter().all(|(name, value)| is_plain(name) && is_plain(value)) {
-        return Err(NodeError::BadLabels { most: MAX_LABELS, most_bytes: MAX_LABEL_BYTES }.into());
+        return Err(NodeError::BadLabels { max: MAX_LABELS, max_bytes: MAX_LABEL_BYTES }.into());
     }
     let key = node.id.to_string();
     transaction.audit("node_label", [("hostname", node.hostname.to_string())]);

@@ -12,7 +12,7 @@ const MAX_TAGS: usize = 500;
 /// Returns the latest image pushed under a service's tag by an identity that could have applied the service.
 pub(super) fn pushed_for<'v>(view: &'v View, spec: &DeploymentSpec, service: &ServiceSpec) -> Option<&'v PushedImage> {
     let is_built = service.image_source == ImageSource::Cluster && !service.has_pushed_image();
-    if is_built || view.count::<PushedImage>() == 0 || !service.container.names_a_tag() {
+    if is_built || view.count::<PushedImage>() == 0 || !service.container.is_tag_reference() {
         return None;
     }
     view.pushes_of(&service.container.image).into_iter().find(|push| could_apply(view, spec, service, &push.pusher()))
@@ -21,9 +21,12 @@ pub(super) fn pushed_for<'v>(view: &'v View, spec: &DeploymentSpec, service: &Se
 /// Validates a push before its layers are uploaded.
 ///
 /// Errors: `validation_failed` for a name that is not a tag; `request_too_large`.
-pub fn judge_push(view: &View, image: &str, by: &Requester) -> Result<(), UserError> {
+pub fn validate_push(view: &View, image: &str, by: &Requester) -> Result<(), UserError> {
     let container = jaco_types::ContainerSpec { image: image.to_owned(), ..Default::default() };
-    if image.len() > 255 || !container.names_a_tag() || jaco_types::RegistryCredential::repository_of(image).is_none() {
+    if image.len() > 255
+        || !container.is_tag_reference()
+        || jaco_types::RegistryCredential::repository_of(image).is_none()
+    {
         return Err(ImageError::NoTag(image.to_owned()).into());
     }
     let is_new = view.pushes_of(image).iter().all(|push| push.identity != by.identity);
@@ -33,14 +36,14 @@ pub fn judge_push(view: &View, image: &str, by: &Requester) -> Result<(), UserEr
     Ok(())
 }
 
-/// Records an image that a quorum of voters has stored. Errors: those of [`judge_push`].
+/// Records an image that a quorum of voters has stored. Errors: those of [`validate_push`].
 pub fn push_image(
     view: &View,
     (image, pushed): (&str, ImageInfo),
     by: &Requester,
     now_ms: u64,
 ) -> Result<Transaction, UserError> {
-    judge_push(view, image, by)?;
+    validate_push(view, image, by)?;
     let mut transaction = Transaction::new(by.identity.as_str());
     transaction.within_quota(Growth::default());
     transaction.audit("image_push", [("image", image), ("digest", pushed.digest.as_str())]).put(PushedImage {
@@ -48,8 +51,8 @@ pub fn push_image(
         digest: pushed.digest,
         architectures: pushed.architectures,
         identity: by.identity.clone(),
-        role: by.rights.role,
-        allows_privileged: by.rights.allows_privileged,
+        role: by.permissions.role,
+        allows_privileged: by.permissions.allows_privileged,
         deployments: by.deployments.clone(),
         pushed_at_ms: now_ms,
     });
@@ -62,7 +65,7 @@ pub fn push_image(
 /// Errors: `validation_failed` if there is no push to remove.
 pub fn remove_image(view: &View, image: &str, by: &Requester) -> Result<Transaction, UserError> {
     let mut pushes = view.pushes_of(image);
-    pushes.retain(|push| push.is_within(&by.deployments) && by.rights.covers(push.pusher().rights));
+    pushes.retain(|push| push.is_within(&by.deployments) && by.permissions.covers(push.pusher().permissions));
     if pushes.is_empty() {
         return Err(ImageError::NothingToRemove { identity: by.identity.clone(), image: image.to_owned() }.into());
     }

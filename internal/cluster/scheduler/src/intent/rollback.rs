@@ -5,7 +5,8 @@ use jaco_types::{Deployment, DeploymentName, DeploymentRevision, DeploymentSpec,
 
 use super::pending::{keep_counts, pending_deployment};
 use super::{
-    AllowedBinds, claims, find_deployment, growth, host_access, judge_host_access, judge_reach, networks, routes,
+    AllowedBinds, authorize_host_access, authorize_scope, claims, find_deployment, growth, host_access, networks,
+    routes,
 };
 use crate::error::DeploymentError;
 
@@ -36,24 +37,24 @@ pub fn rollback(
 ) -> Result<RolledBack, UserError> {
     let deployment = find_deployment(view, name)?;
     let knows_outcomes = view.cluster().is_some_and(|cluster| cluster.has_rollouts());
-    let usual = if knows_outcomes { deployment.last_other_that_ran() } else { deployment.previous_revision };
+    let default_target = if knows_outcomes { deployment.last_other_that_ran() } else { deployment.previous_revision };
     let active = deployment.active_revision;
-    let Some(target) = to.or(usual) else {
+    let Some(target) = to.or(default_target) else {
         return Err(DeploymentError::NoEarlierRevision { name: name.clone(), active }.into());
     };
     let key = DeploymentRevision::key_of(name, target);
     let Some(revision) = view.get::<DeploymentRevision>(&key) else {
         return Err(DeploymentError::NoSuchRevision { name: name.clone(), revision: target }.into());
     };
-    judge_reach(view, &revision.spec, by)?;
-    let admitted = judge_host_access(&revision.spec, by, &AllowedBinds::of(view))?;
+    authorize_scope(view, &revision.spec, by)?;
+    let admitted = authorize_host_access(&revision.spec, by, &AllowedBinds::of(view))?;
 
     let mut transaction = Transaction::new(by.identity.as_str());
     transaction.within_quota(growth::of_rollback(view, deployment, &revision.spec));
     transaction.check_unchanged::<Deployment>(name.as_str(), view.version::<Deployment>(name.as_str()));
     transaction.check_unchanged::<DeploymentRevision>(key.as_str(), view.version::<DeploymentRevision>(&key));
-    put_in_force(&mut transaction, view, &revision.spec)?;
-    let limited_binds = !by.rights.may_reach_host();
+    reactivate(&mut transaction, view, &revision.spec)?;
+    let limited_binds = !by.permissions.has_host_access();
     transaction.put(DeploymentRevision {
         identity: by.identity.clone(),
         applied_at_ms: now_ms,
@@ -61,20 +62,20 @@ pub fn rollback(
         limited_binds,
         ..revision.clone()
     });
-    let returned = pending_deployment(view, Some(deployment), &revision.spec, target, RevisionKind::Rollback);
-    transaction.put(keep_counts(view, returned, &revision.spec));
+    let rolled_back = pending_deployment(view, Some(deployment), &revision.spec, target, RevisionKind::Rollback);
+    transaction.put(keep_counts(view, rolled_back, &revision.spec));
     transaction.audit("rollback", [("deployment", name.to_string()), ("revision", target.to_string())]);
     host_access::audit(&mut transaction, name, by, admitted);
     Ok(RolledBack { transaction, revision: target, previous_revision: active })
 }
 
 /// Reactivates the routes, ports and names of a stored spec.
-pub(super) fn put_in_force(transaction: &mut Transaction, view: &View, spec: &DeploymentSpec) -> Result<(), UserError> {
+pub(super) fn reactivate(transaction: &mut Transaction, view: &View, spec: &DeploymentSpec) -> Result<(), UserError> {
     claims::check_container_names(view, spec)?;
     super::projects::check(transaction, view, spec)?;
     networks::check(transaction, view, spec)?;
     super::sandboxes::check(transaction, view, spec)?;
-    claims::exchange(transaction, view, &spec.name, &claims::wanted(spec))?;
+    claims::reconcile(transaction, view, &spec.name, &claims::wanted(spec))?;
     routes::replace(transaction, view, &spec.name, Some(spec));
     Ok(())
 }

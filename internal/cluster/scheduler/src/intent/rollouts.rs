@@ -7,7 +7,7 @@ use jaco_types::{
 };
 
 use super::pending::pending_deployment;
-use super::{AllowedBinds, find_deployment, judge_host_access, rollback};
+use super::{AllowedBinds, authorize_host_access, find_deployment, rollback};
 use crate::error::{MissingFeature, RolloutError, ServiceError};
 use crate::jobs;
 
@@ -41,9 +41,9 @@ pub(super) fn check_level(view: &View) -> Result<(), MissingFeature> {
 }
 
 pub(super) fn check_spec(view: &View, spec: &DeploymentSpec) -> Result<(), UserError> {
-    let mut listing_siblings = spec.services.iter().filter(|(_, service)| service.templates == Some(Templates::Peers));
-    if let Some((name, _)) = listing_siblings.find(|(_, service)| service.replicas > Templates::MAX_PEERS) {
-        return Err(ServiceError::TooManySiblings(name.clone()).into());
+    let mut listing_peers = spec.services.iter().filter(|(_, service)| service.templates == Some(Templates::Peers));
+    if let Some((name, _)) = listing_peers.find(|(_, service)| service.replicas > Templates::MAX_PEERS) {
+        return Err(ServiceError::TooManyPeers(name.clone()).into());
     }
     if spec.needs_probes_level() && !view.cluster().is_some_and(ClusterMeta::has_probes) {
         return Err(MissingFeature::Probes.into());
@@ -61,8 +61,8 @@ pub(super) fn check_spec(view: &View, spec: &DeploymentSpec) -> Result<(), UserE
 fn begin(view: &View, name: &DeploymentName, revision: u64, by: &Requester) -> Result<Transaction, UserError> {
     check_level(view)?;
     if let Some(spec) = view.spec(name, revision) {
-        super::judge_reach(view, spec, by)?;
-        judge_host_access(spec, by, &AllowedBinds::of(view))?;
+        super::authorize_scope(view, spec, by)?;
+        authorize_host_access(spec, by, &AllowedBinds::of(view))?;
     }
     let mut transaction = Transaction::new(by.identity.as_str());
     transaction.check_unchanged::<Deployment>(name.as_str(), view.version::<Deployment>(name.as_str()));
@@ -82,12 +82,13 @@ pub fn command_rollouts(
 ) -> Result<Transaction, UserError> {
     let deployment = find_deployment(view, name)?;
     let active = deployment.active_revision;
-    if matches!(command, RolloutCommand::Abort { revision: Some(meant) } if meant != active) {
-        return Err(RolloutError::Overtaken { active }.into());
+    if matches!(command, RolloutCommand::Abort { revision: Some(expected) } if expected != active) {
+        return Err(RolloutError::Superseded { active }.into());
     }
-    let is_meant = |rollout: &&Rollout| rollout.is_open() && service.is_none_or(|service| rollout.service == *service);
-    let open: Vec<&Rollout> = view.of_deployment::<Rollout>(name).filter(is_meant).collect();
-    let first = *open.first().ok_or_else(|| RolloutError::NoneOpen(name.clone()))?;
+    let is_selected =
+        |rollout: &&Rollout| rollout.is_open() && service.is_none_or(|service| rollout.service == *service);
+    let open: Vec<&Rollout> = view.of_deployment::<Rollout>(name).filter(is_selected).collect();
+    let first = *open.first().ok_or_else(|| RolloutError::NoneInProgress(name.clone()))?;
     let Transition { event, state, reason, new_attempts } = match command {
         RolloutCommand::Pause => Transition {
             event: "rollout_paused",
@@ -138,22 +139,24 @@ pub(crate) fn abort(
 ) -> Result<Transaction, UserError> {
     let name = &deployment.name;
     let aborted = deployment.active_revision;
-    let no_way_back = || RolloutError::NoWayBack(name.clone());
-    let revision = deployment.outcomes.baseline.filter(|baseline| *baseline != aborted).ok_or_else(no_way_back)?;
-    let spec = view.spec(name, revision).ok_or_else(no_way_back)?;
-    rollback::put_in_force(&mut transaction, view, spec)?;
+    let no_rollback_target = || RolloutError::NoRollbackTarget(name.clone());
+    let revision =
+        deployment.outcomes.baseline.filter(|baseline| *baseline != aborted).ok_or_else(no_rollback_target)?;
+    let spec = view.spec(name, revision).ok_or_else(no_rollback_target)?;
+    rollback::reactivate(&mut transaction, view, spec)?;
     let subject = |revision: u64| [("deployment", name.to_string()), ("revision", revision.to_string())];
     transaction.audit(
         "rollout_aborted",
         subject(aborted).into_iter().chain([("service", cause.service.to_string()), ("reason", cause.reason.clone())]),
     );
     transaction.audit("rollback", subject(revision));
-    let mut returned = pending_deployment(view, Some(deployment), spec, revision, jaco_types::RevisionKind::Rollback);
-    returned.outcomes.aborted.insert(aborted);
-    returned.outcomes.ran.retain(|revision| *revision != aborted);
-    returned.outcomes.last_abort =
+    let mut rolled_back =
+        pending_deployment(view, Some(deployment), spec, revision, jaco_types::RevisionKind::Rollback);
+    rolled_back.outcomes.aborted.insert(aborted);
+    rolled_back.outcomes.ran.retain(|revision| *revision != aborted);
+    rolled_back.outcomes.last_abort =
         Some(Box::new(Rollout { state: RolloutState::Aborted, target_revision: aborted, ..cause }));
-    transaction.put(returned);
+    transaction.put(rolled_back);
     Ok(transaction)
 }
 
@@ -178,7 +181,7 @@ pub fn run_job(
     let mut transaction = begin(view, deployment, record.active_revision, by)?;
     let mut job = jobs::record(view, record, name);
     let Some(number) = jobs::add_run(view, &mut job, spec, RunTrigger::Manual, now_ms) else {
-        return Err(RolloutError::JobRuns { deployment: deployment.clone(), job: name.clone() }.into());
+        return Err(RolloutError::JobAlreadyRunning { deployment: deployment.clone(), job: name.clone() }.into());
     };
     transaction
         .within_quota(Growth::default())

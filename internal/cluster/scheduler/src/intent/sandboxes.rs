@@ -13,7 +13,7 @@ const FIXED_NAMES: [&str; 2] = ["api", "sandbox"];
 /// Rejects a spec whose domains or egress rules conflict with another deployment's sandboxes, or vice versa.
 pub(super) fn check(transaction: &mut Transaction, view: &View, spec: &DeploymentSpec) -> Result<(), ClaimError> {
     check_domains(view, spec)?;
-    hold_domains(transaction, view, spec);
+    guard_domains(transaction, view, spec);
     check_egresses(view, spec)
 }
 
@@ -31,7 +31,7 @@ fn check_domains(view: &View, spec: &DeploymentSpec) -> Result<(), ClaimError> {
         let other_is_for_sandboxes =
             view.active_spec(&other.deployment).is_some_and(|spec| spec.is_sandbox_template(&other.service));
         if other_is_for_sandboxes || spec.is_sandbox_template(&own.service) {
-            return Err(ClaimError::DomainOfSandboxes {
+            return Err(ClaimError::SandboxDomain {
                 own: own.domain.clone(),
                 other: other.domain.clone(),
                 owner: other.deployment.clone(),
@@ -42,17 +42,17 @@ fn check_domains(view: &View, spec: &DeploymentSpec) -> Result<(), ClaimError> {
 }
 
 /// Makes the transaction fail if a concurrent apply introduces the other side of such a conflict.
-fn hold_domains(transaction: &mut Transaction, view: &View, spec: &DeploymentSpec) {
-    let mut hold = |domain: String| {
+fn guard_domains(transaction: &mut Transaction, view: &View, spec: &DeploymentSpec) {
+    let mut guard = |domain: String| {
         let key = Claim::key_of(ClaimKind::Domain, &domain);
         transaction.check_unchanged::<Claim>(key.as_str(), view.version::<Claim>(&key));
     };
     for route in &spec.routes {
         let (label, parent) = route.domain.as_str().split_once('.').unwrap_or_default();
         if spec.is_sandbox_template(&route.service) {
-            FIXED_NAMES.iter().for_each(|name| hold(format!("{name}.{parent}")));
+            FIXED_NAMES.iter().for_each(|name| guard(format!("{name}.{parent}")));
         } else if FIXED_NAMES.contains(&label) {
-            hold(format!("*.{parent}"));
+            guard(format!("*.{parent}"));
         }
     }
 }
@@ -69,7 +69,7 @@ fn check_egresses(view: &View, spec: &DeploymentSpec) -> Result<(), ClaimError> 
     by_key.insert(none.key(), &none);
     for (name, _, template) in spec.sandbox_templates() {
         if **by_key.entry(template.egress.key()).or_insert(&template.egress) != template.egress {
-            return Err(ClaimError::BridgeOfEgress(name.clone()));
+            return Err(ClaimError::EgressBridgeCollision(name.clone()));
         }
     }
     Ok(())

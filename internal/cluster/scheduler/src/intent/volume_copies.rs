@@ -10,9 +10,9 @@ use jaco_types::{
 };
 
 use crate::cluster::{Availability, Cluster};
-use crate::data::awaited::heir_on;
+use crate::data::awaited::replacement_on;
 use crate::data::{
-    diverged, has_filled_name, is_left_behind, is_listed, mounts, node_name, renamed_on, writers_without_home,
+    diverged, has_templated_name, is_listed, is_unassigned, mounts, node_name, renamed_on, writers_without_copy,
 };
 use crate::error::{CopyError, MissingFeature};
 use crate::facts::Facts;
@@ -25,14 +25,14 @@ pub struct CopyChoice {
     /// The copy to continue with, as listed by its node.
     pub take: Option<VolumeCopy>,
     /// The copy to abandon, if there are several candidates.
-    pub instead_of: Option<GivenUp>,
+    pub instead_of: Option<AbandonedCopy>,
     /// The nodes that responded and do not have the volume.
     pub absent_on: BTreeSet<NodeId>,
 }
 
 /// The node of the copy that a [`CopyChoice`] abandons.
 #[derive(Debug, Clone)]
-pub enum GivenUp {
+pub enum AbandonedCopy {
     /// The copy is replaced by its backup.
     Restored {
         /// The copy's node.
@@ -41,7 +41,7 @@ pub enum GivenUp {
         saved_at_ms: u64,
     },
     /// The node name that the operator entered.
-    Typed(String),
+    Named(String),
 }
 
 pub(super) fn waits_for_data(deployment: &Deployment) -> bool {
@@ -77,7 +77,7 @@ pub fn take_restored(view: &View, restored: &[(&VolumeCopy, NodeId)], actor: &st
         check_keeps_volumes(view, *node)?;
         transaction.check_unchanged::<VolumeCopy>(lost.key(), view.version::<VolumeCopy>(&lost.key()));
         transaction.delete::<VolumeCopy>(lost.key());
-        put_newest(&mut transaction, view, heir_on(view, lost, *node));
+        put_newest(&mut transaction, view, replacement_on(view, lost, *node));
         let on_lost_node = view.on_node::<ReplicaDesired>(lost.node);
         replicas.extend(on_lost_node.filter(|replica| mounts(view, replica, &lost.volume)).map(|replica| &replica.id));
         let hosts = [("host", node_name(view, *node)), ("instead_of", node_name(view, lost.node))];
@@ -117,11 +117,11 @@ pub fn check_keeps_volumes(view: &View, node: NodeId) -> Result<(), UserError> {
 
 /// Returns the writers for a copy that does not replace another. Errors: `conflict` if no replica would use the copy.
 fn first_writers(view: &View, taken: &VolumeCopy) -> Result<BTreeSet<Writer>, CopyError> {
-    let writers = writers_without_home(view, taken);
+    let writers = writers_without_copy(view, taken);
     // The only copy of a volume with a plain name attracts its replicas even if they are not its writers.
-    let needs_writers = taken.is_host_path() || has_filled_name(view, taken) || may_be_named_after_node(view, taken);
+    let needs_writers = taken.is_host_path() || has_templated_name(view, taken) || may_be_named_after_node(view, taken);
     if needs_writers && writers.is_empty() {
-        return Err(CopyError::NotLacked { name: taken.name() });
+        return Err(CopyError::NotMissing { name: taken.name() });
     }
     Ok(writers)
 }
@@ -135,12 +135,12 @@ fn may_be_named_after_node(view: &View, taken: &VolumeCopy) -> bool {
     let host = |copy: &VolumeCopy| view.hostname(copy.node).map_or_else(|| copy.node.to_string(), ToString::to_string);
     view.list::<VolumeCopy>()
         .filter(|valid| valid.deployment == taken.deployment && !valid.writers.is_empty())
-        .any(|valid| differ_in_host_alone((&valid.volume, &host(valid)), (&taken.volume, &host(taken))))
+        .any(|valid| differ_only_in_hostname((&valid.volume, &host(valid)), (&taken.volume, &host(taken))))
 }
 
 /// Whether two volume names differ only in their hostnames, such as `data-node1` on `node1` and `data-node2` on
 /// `node2`.
-fn differ_in_host_alone((volume, host): (&str, &str), (other_volume, other_host): (&str, &str)) -> bool {
+fn differ_only_in_hostname((volume, host): (&str, &str), (other_volume, other_host): (&str, &str)) -> bool {
     let with_other_host_at = |at: usize| {
         let (head, rest) = volume.split_at(at);
         format!("{head}{}", rest.replacen(host, other_host, 1))
@@ -163,52 +163,53 @@ impl CopyChoice {
             return Err(CopyError::AlreadyValid { host: node_name(view, taken.node) }.into());
         }
         let mut transaction = Transaction::new(actor);
-        let old = self.to_give_up(view, &cluster)?;
+        let old = self.copy_to_abandon(view, &cluster)?;
         if let Some(taken) = taken {
             check_keeps_volumes(view, taken.node)?;
             let key = taken.node.to_string();
             transaction.check_unchanged::<NodeOperation>(&key, view.version::<NodeOperation>(&key));
         }
         if let Some(old) = old {
-            self.give_up(&mut transaction, view, &cluster, old)?;
+            self.abandon(&mut transaction, view, &cluster, old)?;
         }
         // If no writer is known, the operator may want to keep one of several copies, and abandons the others one by
         // one.
         if taken.is_some() || old.is_some_and(|old| !old.writers.is_empty()) {
-            let left_behind = self.other_valid(view).filter(|other| is_left_behind(view, other));
+            let left_behind = self.other_valid(view).filter(|other| is_unassigned(view, other));
             left_behind.for_each(|other| put(&mut transaction, view, diverged(view, other, None)));
         }
         if let Some(taken) = taken {
             let writers = old.map_or_else(|| first_writers(view, taken), |old| Ok(old.writers.clone()))?;
-            let unnamed = view.unnamed_copy(&self.volume);
-            let kind = unnamed.unwrap_or(taken).kind.clone();
+            let anonymous = view.anonymous_copy(&self.volume);
+            let kind = anonymous.unwrap_or(taken).kind.clone();
             // A restored copy must not wait for its node's report, because the replica would start empty if the node
             // failed first.
-            let is_restored = matches!(self.instead_of, Some(GivenUp::Restored { .. }));
+            let is_restored = matches!(self.instead_of, Some(AbandonedCopy::Restored { .. }));
             // An anonymous volume or writable file mount binds its replica only while it is marked as written.
-            let is_written = taken.is_written || is_restored || unnamed.is_some() || taken.is_host_path();
+            let is_written = taken.is_written || is_restored || anonymous.is_some() || taken.is_host_path();
             let taken = VolumeCopy { writers, kind, is_written, ..taken.clone() };
             put_newest(&mut transaction, view, if taken.owner().is_some() { taken.attached() } else { taken });
         }
-        let given_up = old.map(|old| node_name(view, old.node));
-        let hosts = [("host", taken.map(|taken| node_name(view, taken.node))), ("instead_of", given_up.clone())];
-        let facts =
+        let abandoned = old.map(|old| node_name(view, old.node));
+        let hosts = [("host", taken.map(|taken| node_name(view, taken.node))), ("instead_of", abandoned.clone())];
+        let payload =
             hosts.into_iter().filter_map(|(name, host)| Some((name, host?))).chain([("volume", self.volume.clone())]);
-        transaction.audit(if taken.is_some() { "volume_use" } else { "volume_start_empty" }, facts);
-        Ok((transaction, given_up))
+        transaction.audit(if taken.is_some() { "volume_use" } else { "volume_start_empty" }, payload);
+        Ok((transaction, abandoned))
     }
 
     fn other_valid<'v>(&self, view: &'v View) -> impl Iterator<Item = &'v VolumeCopy> + use<'v> {
         let volume = self.volume.clone();
-        let unnamed = view.unnamed_copy(&self.volume);
+        let anonymous = view.anonymous_copy(&self.volume);
         let taken = self.take.as_ref().map(Stored::key);
         let new_node = self.take.as_ref().map(|taken| taken.node);
-        let is_rival = move |copy: &&VolumeCopy| {
+        let is_alternative = move |copy: &&VolumeCopy| {
             let renamed = new_node.and_then(|node| renamed_on(view, copy, node));
-            renamed.as_ref().unwrap_or(copy).volume == volume || unnamed.is_some_and(|own| own.is_rival_of(copy))
+            renamed.as_ref().unwrap_or(copy).volume == volume
+                || anonymous.is_some_and(|own| own.is_alternative_to(copy))
         };
         view.list::<VolumeCopy>()
-            .filter(is_rival)
+            .filter(is_alternative)
             .filter(move |copy| !copy.is_superseded() && Some(copy.key()) != taken)
     }
 
@@ -217,12 +218,12 @@ impl CopyChoice {
     }
 
     /// Returns the copy to abandon, preferring a missing copy over one that is present.
-    fn to_give_up<'v>(&self, view: &'v View, cluster: &Cluster<'_>) -> Result<Option<&'v VolumeCopy>, CopyError> {
+    fn copy_to_abandon<'v>(&self, view: &'v View, cluster: &Cluster<'_>) -> Result<Option<&'v VolumeCopy>, CopyError> {
         let is_named = |copy: &VolumeCopy| match &self.instead_of {
             None => true,
-            Some(GivenUp::Restored { node, .. }) => *node == copy.node,
+            Some(AbandonedCopy::Restored { node, .. }) => *node == copy.node,
             // A removed node and a member with the same name differ only in how `volume list` displays them.
-            Some(GivenUp::Typed(text)) => {
+            Some(AbandonedCopy::Named(text)) => {
                 *text == node_name(view, copy.node)
                     || view.hostname(copy.node).is_some_and(|host| text.eq_ignore_ascii_case(host.as_str()))
             }
@@ -238,7 +239,7 @@ impl CopyChoice {
         if found.iter().any(is_missing) {
             found.retain(is_missing);
         } else if self.instead_of.is_none()
-            && self.take.as_ref().is_some_and(|taken| !writers_without_home(view, taken).is_empty())
+            && self.take.as_ref().is_some_and(|taken| !writers_without_copy(view, taken).is_empty())
         {
             // Some replica is missing this copy, so no other replica needs to abandon one that is named after its own
             // node.
@@ -262,7 +263,7 @@ impl CopyChoice {
         }
     }
 
-    fn give_up(
+    fn abandon(
         &self,
         transaction: &mut Transaction,
         view: &View,
@@ -279,9 +280,9 @@ impl CopyChoice {
         if starts_empty && is_there && !users.any(waits_for_data) {
             let host = node_name(view, old.node);
             return Err(if old.is_host_path() {
-                CopyError::PathIsThere { host }
+                CopyError::PathPresent { host }
             } else {
-                CopyError::VolumeIsThere { host }
+                CopyError::VolumePresent { host }
             });
         }
         let replicas = Vec::from_iter(
@@ -299,8 +300,8 @@ impl CopyChoice {
                 .delete::<VolumeCopy>(old.key());
         } else {
             let backup_ms = match self.instead_of {
-                Some(GivenUp::Restored { saved_at_ms, .. }) => Some(saved_at_ms),
-                Some(GivenUp::Typed(_)) | None => None,
+                Some(AbandonedCopy::Restored { saved_at_ms, .. }) => Some(saved_at_ms),
+                Some(AbandonedCopy::Named(_)) | None => None,
             };
             put(transaction, view, diverged(view, old, backup_ms));
         }

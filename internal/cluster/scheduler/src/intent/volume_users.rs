@@ -6,31 +6,33 @@ use jaco_state::View;
 use jaco_types::{DeploymentSpec, Mount, NodeId, Reschedule, ServiceName, ServiceSpec, VolumeCopy, VolumeName};
 
 use crate::data::awaited::is_awaited_by;
-use crate::data::{DataMount, homes};
-use crate::dependencies::companions;
+use crate::data::{DataMount, data_locations};
+use crate::dependencies::colocated_services;
 
 /// Returns the services that must be co-located with a volume, directly or through each other.
-pub(super) fn tied_services(view: &View, spec: &DeploymentSpec, volume: &str) -> BTreeSet<ServiceName> {
+pub(super) fn services_bound_to(view: &View, spec: &DeploymentSpec, volume: &str) -> BTreeSet<ServiceName> {
     let mut waiting = Vec::from_iter(spec.services.iter().filter(|(name, _)| view.has_data_in(spec, name, volume)));
-    let mut tied: BTreeSet<ServiceName> = waiting.iter().map(|(name, _)| (*name).clone()).collect();
+    let mut bound: BTreeSet<ServiceName> = waiting.iter().map(|(name, _)| (*name).clone()).collect();
     while let Some((name, service)) = waiting.pop() {
         for (other_name, other) in &spec.services {
             let shares_volume =
                 || service.container.volumes().any(|key| spec.mounts_volume(other, &spec.engine_volume(key)));
-            if !tied.contains(other_name)
-                && (shares_volume() || companions(service).contains(other_name) || companions(other).contains(name))
+            if !bound.contains(other_name)
+                && (shares_volume()
+                    || colocated_services(service).contains(other_name)
+                    || colocated_services(other).contains(name))
             {
-                tied.insert(other_name.clone());
+                bound.insert(other_name.clone());
                 waiting.push((other_name, other));
             }
         }
     }
-    tied
+    bound
 }
 
 /// Returns the nodes on which a service has, or will find, a volume's data. This includes the data of stopped replicas.
 pub fn data_nodes(view: &View, spec: &DeploymentSpec, service: &ServiceName, volume: &VolumeName) -> Vec<NodeId> {
-    nodes_by_number(view, spec, service, volume).map(|(_, node)| node).collect()
+    nodes_by_index(view, spec, service, volume).map(|(_, node)| node).collect()
 }
 
 /// Whether a service needs the copy on this node. The copy of a replica that was removed by scaling down does not
@@ -44,10 +46,10 @@ pub fn needs_copy(view: &View, spec: &DeploymentSpec, name: &ServiceName, volume
         return false;
     };
     let replicas = service.stopped.as_ref().map_or(service.replicas, |stopped| stopped.replicas);
-    nodes_by_number(view, spec, name, volume).any(|(number, home)| home == node && number < replicas.max(1))
+    nodes_by_index(view, spec, name, volume).any(|(number, home)| home == node && number < replicas.max(1))
 }
 
-fn nodes_by_number(
+fn nodes_by_index(
     view: &View,
     spec: &DeploymentSpec,
     service: &ServiceName,
@@ -61,5 +63,5 @@ fn nodes_by_number(
             .any(|mount| matches!(mount, Mount::Volume { source, read_only: false, .. } if source == volume))
     };
     let mount = DataMount::of_volume(spec, volume, spec.services.get(service).is_some_and(writes));
-    homes(view, spec, service, &mount).into_iter().map(|(number, home)| (number, home.node))
+    data_locations(view, spec, service, &mount).into_iter().map(|(number, home)| (number, home.node))
 }

@@ -10,7 +10,7 @@ use jaco_types::{
 };
 
 use super::volume_copies::{put, replace_copy, waits_for_data};
-use super::volume_users::tied_services;
+use super::volume_users::services_bound_to;
 use crate::cluster::Cluster;
 use crate::data::{data_mounts, engine_name, mounts, own_key};
 use crate::error::{MoveError, MoveObstacle};
@@ -52,7 +52,7 @@ fn obstacle(
     let own = on_old_node.filter(|writer| writer.deployment == spec.name && writer.service == *name);
     let leaving = BTreeSet::from_iter(own.map(|writer| writer.number));
     let is_recorded_on_new_node = |path: &str| {
-        let path_of = |number: u32| view.filled_on(to.id, path, spec, (name, number));
+        let path_of = |number: u32| view.expand_on_node(to.id, path, spec, (name, number));
         let is_own = |copy: &VolumeCopy, writer: &Writer| {
             writer.deployment == spec.name && path_of(writer.number) == copy.source
         };
@@ -77,7 +77,7 @@ fn obstacle(
         (volumes.any(|volume| volume.external || !volume.driver_opts.is_empty()), MoveObstacle::SpecialVolume),
         (spec.fixed_subnets_of(service).next().is_some(), MoveObstacle::FixedSubnet),
         // Checked last, because following this advice stops the service until the move is complete.
-        (!written_paths().all(is_recorded_on_new_node), MoveObstacle::PathNotBrought),
+        (!written_paths().all(is_recorded_on_new_node), MoveObstacle::PathNotCopied),
     ];
     obstacles.into_iter().find(|(applies, _)| *applies).map(|(_, obstacle)| obstacle)
 }
@@ -85,7 +85,7 @@ fn obstacle(
 impl VolumeMove {
     /// Returns the active spec that a volume belongs to.
     pub fn owner<'a>(view: &'a View, volume: &str) -> Option<&'a DeploymentSpec> {
-        if let Some(copy) = view.unnamed_copy(volume) {
+        if let Some(copy) = view.anonymous_copy(volume) {
             return view.active_spec(&copy.deployment);
         }
         let specs = view.list::<Deployment>().filter_map(|deployment| view.active_spec(&deployment.name));
@@ -111,9 +111,9 @@ impl VolumeMove {
         }
         // Neither node may have unaccepted data from a snapshot restore. A move from such a node would hide that its
         // data is stale, and a move to it would block good data.
-        if let Some(node) = [from, to.id].into_iter().find(|node| view.data_waits(*node)) {
+        if let Some(node) = [from, to.id].into_iter().find(|node| view.awaits_data_acceptance(*node)) {
             let hostname = view.get::<Node>(&node.to_string()).map_or("NODE", |node| node.hostname.as_str());
-            return Err(MoveError::DataWaits { host: hostname.to_owned() });
+            return Err(MoveError::DataNotAccepted { host: hostname.to_owned() });
         }
         // If a service mounts volumes from two nodes, only one node's volumes need to move.
         let is_elsewhere = |volume: &str| {
@@ -124,12 +124,12 @@ impl VolumeMove {
         if is_elsewhere(volume) {
             return Err(unused());
         }
-        let services = tied_services(view, spec, volume);
+        let services = services_bound_to(view, spec, volume);
         let mut volumes = BTreeSet::new();
         let mut data_keys = BTreeSet::new();
         for (name, service) in spec.services.iter().filter(|(name, _)| services.contains(*name)) {
             if let Some(obstacle) = obstacle(view, spec, (name, service), from, to) {
-                return Err(MoveError::CannotFollow { service: name.clone(), to: to.hostname.clone(), obstacle });
+                return Err(MoveError::ServiceCannotMove { service: name.clone(), to: to.hostname.clone(), obstacle });
             }
             for key in service.container.volumes().filter(|key| !is_elsewhere(&spec.engine_volume(key))) {
                 volumes.insert(spec.engine_volume(key));
@@ -139,23 +139,23 @@ impl VolumeMove {
             let unrecorded = data_mounts(spec, service).filter(|mount| mount.recorded.is_none());
             data_keys.extend(unrecorded.map(|mount| own_key(&mount.key, name)));
             // Include those that the current image does not use, because a rollback must find them.
-            let unnamed =
+            let anonymous =
                 view.on_node::<VolumeCopy>(from).filter(|copy| !copy.is_superseded() && copy.is_for(spec, name));
-            volumes.extend(unnamed.map(|copy| copy.volume.clone()));
+            volumes.extend(anonymous.map(|copy| copy.volume.clone()));
         }
         let planned = VolumeMove { deployment: spec.name.clone(), from, to: to.id, volumes, services, data_keys };
         if planned.has_data_on(view, to.id) {
-            return Err(MoveError::AlreadyThere { to: to.hostname.clone(), volume: volume.to_owned() });
+            return Err(MoveError::AlreadyHasData { to: to.hostname.clone(), volume: volume.to_owned() });
         }
-        let mut in_the_way = planned.volumes.iter().filter_map(|volume| view.copy_on(volume, to.id));
-        if let Some((name, writes)) = in_the_way.find_map(|copy| Some((copy.name(), copy.divergence()?))) {
+        let mut at_destination = planned.volumes.iter().filter_map(|volume| view.copy_on(volume, to.id));
+        if let Some((name, writes)) = at_destination.find_map(|copy| Some((copy.name(), copy.divergence()?))) {
             return Err(MoveError::Diverged { to: to.hostname.clone(), name, writes });
         }
-        if let Some(rival) = planned.rivals(view).find(|rival| rival.is_written) {
-            return Err(MoveError::OtherDataThere {
+        if let Some(conflicting) = planned.conflicting_copies(view).find(|conflicting| conflicting.is_written) {
+            return Err(MoveError::ConflictingData {
                 to: to.hostname.clone(),
-                name: rival.name(),
-                volume: rival.volume.clone(),
+                name: conflicting.name(),
+                volume: conflicting.volume.clone(),
             });
         }
         if !planned.has_data_on(view, from) || !planned.volumes.contains(volume) {
@@ -171,12 +171,12 @@ impl VolumeMove {
 
     /// Returns the anonymous volumes and files that the replicas previously left on the destination node and that
     /// conflict with the ones being moved.
-    fn rivals<'a>(&self, view: &'a View) -> impl Iterator<Item = &'a VolumeCopy> {
+    fn conflicting_copies<'a>(&self, view: &'a View) -> impl Iterator<Item = &'a VolumeCopy> {
         view.on_node::<VolumeCopy>(self.to).filter(|other| {
             let mut moved = self.volumes.iter().filter_map(|volume| view.copy_on(volume, self.from));
             !other.writers.is_empty()
                 && !self.volumes.contains(&other.volume)
-                && moved.any(|old| other.is_rival_of(old))
+                && moved.any(|old| other.is_alternative_to(old))
         })
     }
 
@@ -196,10 +196,10 @@ impl VolumeMove {
         }
         let mut former =
             view.on_node::<ReplicaDesired>(self.from).filter(|replica| !self.services.contains(&replica.service));
-        let has_unnamed = |replica: &&ReplicaDesired| {
-            self.volumes.iter().any(|volume| view.unnamed_copy(volume).is_some() && mounts(view, replica, volume))
+        let has_anonymous = |replica: &&ReplicaDesired| {
+            self.volumes.iter().any(|volume| view.anonymous_copy(volume).is_some() && mounts(view, replica, volume))
         };
-        if let Some(replica) = former.find(has_unnamed) {
+        if let Some(replica) = former.find(has_anonymous) {
             return Err(MoveError::BeingReplaced(replica.id.clone()));
         }
         for replica in
@@ -208,7 +208,7 @@ impl VolumeMove {
             let seen = view.get::<ReplicaObserved>(replica.id.as_str());
             let mut copies = view.on_node::<VolumeCopy>(self.from);
             if seen.is_some_and(|seen| seen.has_anonymous_volumes)
-                && !copies.any(|copy| copy.is_taken_by(spec, replica))
+                && !copies.any(|copy| copy.is_mounted_by(spec, replica))
             {
                 return Err(MoveError::UnrecordedData(replica.id.clone()));
             }
@@ -242,8 +242,8 @@ impl VolumeMove {
             replace_copy(&mut transaction, view, old, VolumeCopy { node: self.to, ..old.clone() });
         }
         // Otherwise, their node could not determine which of the two copies to mount.
-        for rival in self.rivals(view) {
-            put(&mut transaction, view, rival.superseded());
+        for conflicting in self.conflicting_copies(view) {
+            put(&mut transaction, view, conflicting.superseded());
         }
         for replica in self.replicas_on(view, self.from) {
             transaction.delete::<ReplicaDesired>(replica.id.as_str());
@@ -259,7 +259,7 @@ impl VolumeMove {
     /// Returns a transaction that cancels the move by changing only a version that [`VolumeMove::transaction`] checks.
     /// Only the first of the two to arrive is committed. Returns `None` if the deployment's records are gone, which has
     /// the same effect.
-    pub fn call_off(&self, view: &View, actor: &str) -> Option<Transaction> {
+    pub fn cancel(&self, view: &View, actor: &str) -> Option<Transaction> {
         let mut transaction = Transaction::new(actor);
         let name = self.deployment.as_str();
         transaction.check_unchanged::<RevisionCounter>(name, view.version::<RevisionCounter>(name));

@@ -20,14 +20,16 @@ impl Unfinished<'_> {
     pub(super) fn awaited(&self, cluster: &Cluster<'_>) -> String {
         let is_alive = cluster.availability(self.node).is_alive();
         match cluster.get(self.node) {
-            Some(node) if !is_alive => format!("{} to exit on {}", self.replica, silent(node.hostname.as_str())),
+            Some(node) if !is_alive => {
+                format!("{} to exit on {}", self.replica, describe_down_node(node.hostname.as_str()))
+            }
             Some(_) | None => format!("{} to exit", self.replica),
         }
     }
 }
 
 /// Describes a node that is down, with the remedy.
-pub(super) fn silent(hostname: &str) -> String {
+pub(super) fn describe_down_node(hostname: &str) -> String {
     format!("{hostname}, which is unresponsive; if that node is permanently down, run `jaco node remove {hostname}`")
 }
 
@@ -35,11 +37,12 @@ pub(super) fn silent(hostname: &str) -> String {
 pub(super) fn of_run<'a>(view: &View, cluster: &Cluster<'_>, run: &'a JobRun) -> Option<Unfinished<'a>> {
     let replica = view.get::<ReplicaDesired>(run.replica.as_str()).filter(|replica| replica.is_run())?;
     let is_over = observed(view, replica).is_some_and(|seen| seen.has_ended() || seen.state == ReplicaState::Stopped);
-    (!is_over && !cluster.is_given_up(replica.node)).then_some(Unfinished { replica: &run.replica, node: replica.node })
+    (!is_over && !cluster.is_presumed_dead(replica.node))
+        .then_some(Unfinished { replica: &run.replica, node: replica.node })
 }
 
 /// Returns a container with the job's name whose desired record is gone, such as one from a deleted deployment.
-pub(super) fn left_over<'a>(view: &'a View, cluster: &Cluster<'_>, job: &'a Job) -> Option<Unfinished<'a>> {
+pub(super) fn leftover<'a>(view: &'a View, cluster: &Cluster<'_>, job: &'a Job) -> Option<Unfinished<'a>> {
     let is_left_over = |seen: &&ReplicaObserved| {
         seen.deployment == job.deployment
             && seen.service == job.name
@@ -47,10 +50,11 @@ pub(super) fn left_over<'a>(view: &'a View, cluster: &Cluster<'_>, job: &'a Job)
     };
     // A node reports `stopped` while it is still stopping such a container. If the node is down by now, the stop
     // completed long ago.
-    let may_work = |seen: &&ReplicaObserved| {
+    let may_be_running = |seen: &&ReplicaObserved| {
         let was_stopped = seen.state == ReplicaState::Stopped && !cluster.availability(seen.node).is_alive();
-        !(seen.has_ended() || was_stopped || cluster.is_given_up(seen.node))
+        !(seen.has_ended() || was_stopped || cluster.is_presumed_dead(seen.node))
     };
-    let found = view.list_prefix::<ReplicaObserved>(job.deployment.as_str()).filter(is_left_over).find(may_work)?;
+    let found =
+        view.list_prefix::<ReplicaObserved>(job.deployment.as_str()).filter(is_left_over).find(may_be_running)?;
     Some(Unfinished { replica: &found.id, node: found.node })
 }

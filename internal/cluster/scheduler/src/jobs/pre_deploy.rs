@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use jaco_state::View;
 use jaco_types::{Deployment, DeploymentSpec, Job, JobRun, RunState, RunTrigger, ServiceName, service_key};
 
-use crate::changeover::{Changeover, have_same_containers};
 use crate::dependencies::planning_order;
+use crate::deployment_update::{DeploymentUpdate, have_same_containers};
 
 /// The state of the active revision's `pre_deploy` jobs.
 #[derive(Default)]
@@ -28,12 +28,12 @@ impl<'a> PreDeploy<'a> {
         view: &'a View,
         deployment: &Deployment,
         spec: &'a DeploymentSpec,
-        changeover: &Changeover<'_>,
+        update: &DeploymentUpdate<'_>,
     ) -> Self {
         let is_pre_deploy = |name: &&ServiceName| {
             spec.services.get(*name).and_then(|service| service.job.as_ref()).is_some_and(|job| job.pre_deploy)
         };
-        if !spec.services.keys().any(|name| is_pre_deploy(&name)) || !changeover.needs_pre_deploy(spec) {
+        if !spec.services.keys().any(|name| is_pre_deploy(&name)) || !update.needs_pre_deploy(spec) {
             return PreDeploy::default();
         }
         // A run counts for its own revision and for any revision with the same containers. A failed run counts for
@@ -43,7 +43,7 @@ impl<'a> PreDeploy<'a> {
                 || view.spec(&spec.name, run.revision).is_some_and(|earlier| have_same_containers(earlier, spec));
             run.revision == deployment.active_revision
                 || run.state == RunState::Pending
-                || ((run.state != RunState::Failed || changeover.is_from_command) && is_alike())
+                || ((run.state != RunState::Failed || update.is_from_command) && is_alike())
         };
         let run_of =
             |name: &ServiceName| view.get::<Job>(&service_key(&spec.name, name)).and_then(last_run).filter(counts);
@@ -70,8 +70,8 @@ impl<'a> PreDeploy<'a> {
     }
 
     /// Whether the next job depends on a service that is not in the last stable revision.
-    pub(crate) fn needs_new_service(&self, changeover: &Changeover<'_>) -> bool {
-        self.needed.iter().any(|name| changeover.before(name).is_none())
+    pub(crate) fn needs_new_service(&self, update: &DeploymentUpdate<'_>) -> bool {
+        self.needed.iter().any(|name| update.before(name).is_none())
     }
 
     pub(super) fn needs_run(&self, job: &ServiceName) -> bool {

@@ -1,16 +1,18 @@
 //! Advances a job run through its states: places it on a node, and detects when it finishes.
 
-use jaco_types::{NodeId, ReplaceOrder, ReplicaIndex, ReplicaRole, ReplicaState, Trial, TrialState};
+use jaco_types::{
+    HealthVerification, NodeId, ReplaceOrder, ReplicaIndex, ReplicaRole, ReplicaState, VerificationState,
+};
 
 use super::*;
 use crate::cluster::Availability;
-use crate::refusal::{BoundBy, PlacementRequest};
+use crate::rejection::{BoundBy, PlacementRequest};
 use crate::service::observed;
 use crate::service_plan::Put;
 use crate::{admission, data, dependencies, failure};
 
 /// Maximum length of a run's reason in characters, so that a job record with its full history stays small.
-const REASON_CHARACTERS: usize = 1000;
+const MAX_REASON_CHARS: usize = 1000;
 
 impl JobPlanner<'_> {
     /// Returns the run's state after this pass.
@@ -42,9 +44,10 @@ impl JobPlanner<'_> {
             return JobRun { state, reason, ended_at_ms: Some(self.now_ms), ..run };
         }
         if run.state == RunState::Running {
-            let silent = replica.filter(|replica| cluster.is_missed(replica.node));
-            let reason = silent
-                .map(|replica| format!("it may still be running on {}", overlap::silent(replica.hostname.as_str())));
+            let unresponsive = replica.filter(|replica| cluster.may_still_run(replica.node));
+            let reason = unresponsive.map(|replica| {
+                format!("it may still be running on {}", overlap::describe_down_node(replica.hostname.as_str()))
+            });
             return JobRun { reason: reason.unwrap_or_default(), ..run };
         }
         let Some(service) = self.service else { return run };
@@ -55,7 +58,7 @@ impl JobPlanner<'_> {
                 revision: self.input.deployment.active_revision,
                 ..run
             },
-            Err(reason) => JobRun { reason: reason.chars().take(REASON_CHARACTERS).collect(), ..run },
+            Err(reason) => JobRun { reason: reason.chars().take(MAX_REASON_CHARS).collect(), ..run },
         }
     }
 
@@ -68,16 +71,16 @@ impl JobPlanner<'_> {
     ) -> Option<Result<(), String>> {
         match replica.and_then(|replica| observed(self.input.pass.view, replica)) {
             Some(seen) if seen.state == ReplicaState::Completed => return Some(Ok(())),
-            Some(seen) if seen.trial == Some(TrialState::Failed) => return Some(Err(failure::cause(seen))),
+            Some(seen) if seen.trial == Some(VerificationState::Failed) => return Some(Err(failure::cause(seen))),
             Some(_) | None => {}
         }
         let is_pending = run.state == RunState::Pending;
-        let is_called_off =
+        let is_canceled =
             run.trigger == RunTrigger::PreDeploy && !self.input.pre_deploy.awaited.contains(&&self.job.name);
         let is_newest = self.job.runs.last().is_some_and(|last| last.number == run.number);
         // Failing the run would abort the update, and stop the migration halfway when its node returns.
         let is_lost = |replica: &ReplicaDesired| {
-            let is_awaited = run.trigger == RunTrigger::PreDeploy && cluster.is_missed(replica.node);
+            let is_awaited = run.trigger == RunTrigger::PreDeploy && cluster.may_still_run(replica.node);
             !cluster.availability(replica.node).is_alive() && !is_awaited
         };
         let reasons = [
@@ -89,7 +92,7 @@ impl JobPlanner<'_> {
                 "it did not finish within its `deadline`",
             ),
             (self.spec.concurrency == Concurrency::Replace && !is_newest, "it was replaced by a newer run"),
-            (is_pending && (is_called_off || self.service.is_none()), "its revision is no longer active"),
+            (is_pending && (is_canceled || self.service.is_none()), "its revision is no longer active"),
             (self.service.is_some_and(|service| service.stopped.is_some()), "the job was stopped"),
         ];
         reasons.into_iter().find_map(|(applies, reason)| applies.then(|| Err(reason.to_owned())))
@@ -108,9 +111,9 @@ impl JobPlanner<'_> {
             return Err(format!("it is waiting for {awaited}"));
         }
         if let Some(ambiguous) = data::ambiguous(pass.view, spec, &self.job.name, service) {
-            return Err(ambiguous.described(pass.view));
+            return Err(ambiguous.describe(pass.view));
         }
-        if let Some(why) = data::awaited::missed_by_job(pass.view, spec, &self.job.name) {
+        if let Some(why) = data::awaited::job_wait_reason(pass.view, spec, &self.job.name) {
             return Err(why);
         }
         let waiting = data::awaited::waiting_nodes(pass.view, spec, &self.job.name);
@@ -121,8 +124,8 @@ impl JobPlanner<'_> {
             bound: self.bound(service, cluster, data),
             counts: BTreeMap::new(),
         };
-        let willing = cluster.eligible().filter(|node| request.refusal(cluster, node).is_none());
-        let node = willing
+        let candidates = cluster.eligible().filter(|node| request.rejection(cluster, node).is_none());
+        let node = candidates
             .filter(|node| !waiting.contains_key(&node.id))
             .min_by_key(|node| (!node.is_fit_for_balancing(), node.load.replicas));
         let node = node.ok_or_else(|| {
@@ -142,7 +145,7 @@ impl JobPlanner<'_> {
             attempt: deployment.attempt,
             order: ReplaceOrder::StopFirst,
             waiting_on: Vec::new(),
-            trial: Some(Trial::default()),
+            trial: Some(HealthVerification::default()),
             outgoing_revision: None,
         };
         let node = record.node;
@@ -150,7 +153,7 @@ impl JobPlanner<'_> {
             let known = data.entry(mount.key.clone()).or_default().entry(0).or_insert(node);
             *known = if has_data(cluster, service, &mount, *known) { *known } else { node };
         }
-        cluster.add_load(node, &Need::of(service));
+        cluster.add_load(node, &Reservation::of(service));
         self.put(record, Some(node));
         Ok(())
     }
@@ -162,7 +165,7 @@ impl JobPlanner<'_> {
         if let Some(name) = dependencies::unmet(spec, service, services, false).first().or(migration.copied()) {
             return Some(name.to_string());
         }
-        if let Some(unfinished) = self.in_the_way(run, cluster) {
+        if let Some(unfinished) = self.blocking_container(run, cluster) {
             return Some(unfinished.awaited(cluster));
         }
         // A run that this pass has started is not in the view yet.
@@ -176,7 +179,7 @@ impl JobPlanner<'_> {
     }
 
     /// Returns a container that a run must not overlap with: a migration of its deployment, or another run of its job.
-    fn in_the_way(&self, run: &JobRun, cluster: &Cluster<'_>) -> Option<overlap::Unfinished<'_>> {
+    fn blocking_container(&self, run: &JobRun, cluster: &Cluster<'_>) -> Option<overlap::Unfinished<'_>> {
         let view = self.input.pass.view;
         let all_runs = view.of_deployment::<Job>(&self.job.deployment).flat_map(|job| &job.runs);
         let mut migrations = all_runs.filter(|other| other.trigger == RunTrigger::PreDeploy);
@@ -186,7 +189,7 @@ impl JobPlanner<'_> {
             return migration;
         }
         let earlier = self.job.runs.iter().find_map(|other| overlap::of_run(view, cluster, other));
-        earlier.or_else(|| overlap::left_over(view, cluster, &self.job))
+        earlier.or_else(|| overlap::leftover(view, cluster, &self.job))
     }
 
     /// Returns the node that stores the job's data, or else the node of its fixed-subnet network.
@@ -194,8 +197,10 @@ impl JobPlanner<'_> {
         let spec = self.input.spec;
         let owner = self.spec.copy_of.as_ref().unwrap_or(&self.job.name);
         let data_node = data::data_mounts(spec, service).find_map(|mount| {
-            let stored =
-                data::homes(self.input.pass.view, spec, owner, &mount).into_values().next().map(|home| home.node);
+            let stored = data::data_locations(self.input.pass.view, spec, owner, &mount)
+                .into_values()
+                .next()
+                .map(|home| home.node);
             // Replicas that this pass has placed are not in the view yet.
             let keys = [data::own_key(&mount.key, owner), mount.key.clone()];
             let placed = keys.iter().find_map(|key| data.get(key)?.values().next().copied());
@@ -204,11 +209,11 @@ impl JobPlanner<'_> {
         let shares_subnet = |other: &ServiceSpec| {
             spec.fixed_subnets_of(other).any(|subnet| spec.fixed_subnets_of(service).any(|own| own == subnet))
         };
-        let mut neighbours =
+        let mut neighbors =
             self.input.services.iter().filter(|(name, _)| spec.services.get(**name).is_some_and(shares_subnet));
         data_node
             .map(|node| (node, BoundBy::Data))
-            .or_else(|| neighbours.find_map(|(_, plan)| Some((plan.replicas.first()?.record.node, BoundBy::Services))))
+            .or_else(|| neighbors.find_map(|(_, plan)| Some((plan.replicas.first()?.record.node, BoundBy::Services))))
     }
 
     fn put(&mut self, record: ReplicaDesired, placed: Option<NodeId>) {
@@ -219,7 +224,7 @@ impl JobPlanner<'_> {
 /// Whether the data on a node is still valid, because no operator has abandoned it.
 fn has_data(cluster: &Cluster<'_>, service: &ServiceSpec, mount: &data::DataMount<'_>, node: NodeId) -> bool {
     if mount.recorded.is_some() && service.reschedule != jaco_types::Reschedule::Always {
-        !cluster.gives_up_volumes(node)
+        !cluster.abandons_volumes(node)
     } else {
         cluster.availability(node) != Availability::Removed && !cluster.is_forced(node)
     }

@@ -8,11 +8,11 @@ use jaco_types::{
     ReplicaId, ReplicaObserved, Subnet,
 };
 
-use super::{NAMED, join, with_moves};
-use crate::tombstone::replace_by_tombstone;
+use super::{MAX_LISTED_REPLICAS, join, with_moves};
+use crate::tombstone::replace_with_tombstone;
 
 /// Maximum number of records of one kind that a transaction deletes. Far below the transaction size limit.
-const AT_ONCE: usize = 400;
+const MAX_DELETES_PER_KIND: usize = 400;
 
 /// Returns the final transaction of a removal, which replaces the node's records with a tombstone and frees its
 /// subnets. If the node has too many records for one transaction, only some are deleted and the next pass continues.
@@ -23,10 +23,10 @@ pub(super) fn finish_removal(
     operation: &NodeOperation,
 ) -> Transaction {
     let observed = view.on_node::<ReplicaObserved>(node.id);
-    let observed: Vec<&ReplicaId> = observed.map(|observed| &observed.id).take(AT_ONCE).collect();
+    let observed: Vec<&ReplicaId> = observed.map(|observed| &observed.id).take(MAX_DELETES_PER_KIND).collect();
     let subnets = view.on_node::<Subnet>(node.id);
-    let subnets: Vec<&Subnet> = subnets.take(AT_ONCE).collect();
-    let is_last = observed.len() < AT_ONCE && subnets.len() < AT_ONCE;
+    let subnets: Vec<&Subnet> = subnets.take(MAX_DELETES_PER_KIND).collect();
+    let is_last = observed.len() < MAX_DELETES_PER_KIND && subnets.len() < MAX_DELETES_PER_KIND;
     for id in observed {
         transaction.delete::<ReplicaObserved>(id.as_str());
     }
@@ -42,7 +42,7 @@ pub(super) fn finish_removal(
     let updated = with_moves(view, operation);
     let dropped: BTreeSet<&ReplicaId> = updated.dropped.iter().chain(&updated.replicas).collect();
     let described = |migrated: &MigratedReplica| format!("{}:{}", migrated.replica, migrated.to);
-    let migrated: Vec<String> = updated.migrated.iter().take(NAMED).map(described).collect();
+    let migrated: Vec<String> = updated.migrated.iter().take(MAX_LISTED_REPLICAS).map(described).collect();
     transaction.audit(
         "node_remove",
         [
@@ -54,13 +54,13 @@ pub(super) fn finish_removal(
             ("dropped", join(dropped.into_iter().map(ReplicaId::as_str))),
         ],
     );
-    replace_by_tombstone(&mut transaction, view, node, view.now_ms());
+    replace_with_tombstone(&mut transaction, view, node, view.now_ms());
     transaction
 }
 
 /// Returns the transaction that removes a node that joined but never reported, which frees its name. Returns `None` for
 /// any other node. The caller decides when this is due, because it has the clock.
-pub fn remove_unheard(view: &View, term: u64, node: &Node) -> Option<Transaction> {
+pub fn remove_never_reported(view: &View, term: u64, node: &Node) -> Option<Transaction> {
     let key = node.id.to_string();
     let is_joining = view.get::<NodeStatus>(&key).is_none_or(|status| status.state == NodeState::Joining);
     if !is_joining || view.get::<NodeSchedulability>(&key).is_some() {
@@ -72,6 +72,6 @@ pub fn remove_unheard(view: &View, term: u64, node: &Node) -> Option<Transaction
     let payload =
         [("hostname", node.hostname.to_string()), ("reason", "the node never reported after joining".to_owned())];
     transaction.audit("node_remove", payload);
-    replace_by_tombstone(&mut transaction, view, node, view.now_ms());
+    replace_with_tombstone(&mut transaction, view, node, view.now_ms());
     Some(transaction)
 }

@@ -3,13 +3,13 @@ use jaco_types::{Claim, ClaimKind, ErrorCode, ReplicaObserved, Reschedule, Servi
 
 use super::*;
 use crate::tests::{World, host, hosts, node, node_id, service, spec, with_placement, with_volume};
-use crate::{intent, replace_by_tombstone};
+use crate::{intent, replace_with_tombstone};
 
 const TERM: u64 = 1;
 const SECOND: Duration = Duration::from_secs(1);
 
 fn request(world: &World, name: &str, kind: NodeOperationKind, force: bool) -> Result<(), UserError> {
-    let transaction = intent::operate(&world.view(), &host(name), kind, force, 5, "local")?;
+    let transaction = intent::request_node_operation(&world.view(), &host(name), kind, force, 5, "local")?;
     world.commit(transaction).unwrap();
     Ok(())
 }
@@ -23,9 +23,9 @@ fn state(world: &World, name: &str) -> Option<NodeState> {
 }
 
 /// Runs a pass and commits its transactions. Returns whether there were any.
-fn pass(world: &World, departures: &mut NodeOperations, now: Duration, in_raft: &[&str]) -> bool {
+fn pass(world: &World, operations: &mut NodeOperations, now: Duration, in_raft: &[&str]) -> bool {
     let in_raft = in_raft.iter().map(|name| node_id(name)).collect();
-    let plan = departures.pass(&world.view(), TERM, now, &in_raft);
+    let plan = operations.pass(&world.view(), TERM, now, &in_raft);
     for transaction in &plan.transactions {
         assert!(transaction.checks.contains(&Check::Term(TERM)));
         world.commit(transaction.clone()).unwrap();
@@ -34,10 +34,10 @@ fn pass(world: &World, departures: &mut NodeOperations, now: Duration, in_raft: 
 }
 
 /// Plans, starts replicas and runs passes until nothing is left to do.
-fn settle(world: &World, departures: &mut NodeOperations, in_raft: &[&str]) {
+fn settle(world: &World, operations: &mut NodeOperations, in_raft: &[&str]) {
     for _ in 0..100 {
         world.settle();
-        if !pass(world, departures, Duration::ZERO, in_raft) {
+        if !pass(world, operations, Duration::ZERO, in_raft) {
             return;
         }
     }
@@ -83,15 +83,15 @@ fn a_drain_records_where_its_replicas_went_and_then_writes_nothing() {
     let assigned = assigned_replicas(&world.view(), node_id("b"));
     request(&world, "b", NodeOperationKind::Drain, false).unwrap();
     assert_eq!(operation(&world, "b").unwrap().replicas, assigned.into_iter().collect::<Vec<_>>());
-    let mut departures = NodeOperations::new();
-    settle(&world, &mut departures, &["a", "b", "c"]);
+    let mut operations = NodeOperations::new();
+    settle(&world, &mut operations, &["a", "b", "c"]);
     let done = operation(&world, "b").unwrap();
     assert!(done.replicas.is_empty());
     assert_eq!(done.migrated.len(), 2);
     assert!(done.migrated.iter().all(|moved| moved.from == host("b") && moved.to != host("b")));
     assert_eq!(done.dropped.iter().map(ReplicaId::as_str).collect::<Vec<_>>(), ["web-agent-b"]);
     assert!(!has_vacated(&world.view(), &done), "a drained node stays in raft");
-    assert!(!pass(&world, &mut departures, 3_600 * SECOND, &["a", "b", "c"]), "an empty node is late for nothing");
+    assert!(!pass(&world, &mut operations, 3_600 * SECOND, &["a", "b", "c"]), "an empty node is late for nothing");
 }
 
 #[test]
@@ -101,7 +101,7 @@ fn a_removal_waits_for_raft_and_ends_with_the_tombstone_and_free_subnets() {
     world.settle();
     let mut subnet = Transaction::new("test");
     subnet.put(Subnet {
-        scope: jaco_types::Scope::of(
+        scope: jaco_types::NetworkScope::of(
             &jaco_types::DeploymentName::new("web").unwrap(),
             &jaco_types::NetworkName::new("default").unwrap(),
         ),
@@ -118,11 +118,11 @@ fn a_removal_waits_for_raft_and_ends_with_the_tombstone_and_free_subnets() {
     });
     world.commit(subnet).unwrap();
     request(&world, "b", NodeOperationKind::Remove, false).unwrap();
-    let mut departures = NodeOperations::new();
-    settle(&world, &mut departures, &["a", "b", "c"]);
+    let mut operations = NodeOperations::new();
+    settle(&world, &mut operations, &["a", "b", "c"]);
     assert!(has_vacated(&world.view(), &operation(&world, "b").unwrap()));
     assert!(world.view().get::<Node>(&node_id("b").to_string()).is_some(), "still in raft");
-    settle(&world, &mut departures, &["a", "c"]);
+    settle(&world, &mut operations, &["a", "c"]);
     let view = world.view();
     let key = node_id("b").to_string();
     assert!(view.get::<Node>(&key).is_none() && operation(&world, "b").is_none() && state(&world, "b").is_none());
@@ -135,7 +135,7 @@ fn a_removal_waits_for_raft_and_ends_with_the_tombstone_and_free_subnets() {
 }
 
 #[test]
-fn a_refused_removal_names_the_replicas_that_cannot_move_and_changes_nothing() {
+fn a_rejected_removal_lists_the_unmovable_replicas_and_changes_nothing() {
     let world = World::new(&["a", "b"]);
     let never = ServiceSpec { reschedule: Reschedule::Never, ..service(2) };
     let mut always = ServiceSpec { reschedule: Reschedule::Always, ..service(2) };
@@ -165,7 +165,7 @@ fn a_refused_removal_names_the_replicas_that_cannot_move_and_changes_nothing() {
 }
 
 #[test]
-fn a_refused_removal_advises_a_move_only_from_a_node_that_is_alive() {
+fn a_rejected_removal_suggests_a_volume_move_only_from_a_live_node() {
     let world = World::new(&["a", "b"]);
     world.apply(spec("web", [("db", with_volume(service(2)))]));
     world.settle();
@@ -178,15 +178,15 @@ fn a_refused_removal_advises_a_move_only_from_a_node_that_is_alive() {
 }
 
 #[test]
-fn with_force_a_removal_ends_although_replicas_wait_for_their_data_or_have_no_target() {
+fn a_forced_removal_completes_even_if_replicas_lack_their_data_or_a_target() {
     let world = World::new(&["a", "b"]);
     let pinned = with_placement(service(2), hosts(&["a", "b"]));
     world.apply(spec("web", [("db", with_volume(service(2))), ("pinned", pinned)]));
     world.settle();
     request(&world, "b", NodeOperationKind::Remove, true).unwrap();
-    let mut departures = NodeOperations::new();
-    settle(&world, &mut departures, &["a", "b"]);
-    settle(&world, &mut departures, &["a"]);
+    let mut operations = NodeOperations::new();
+    settle(&world, &mut operations, &["a", "b"]);
+    settle(&world, &mut operations, &["a"]);
     let view = world.view();
     assert!(view.get::<Node>(&node_id("b").to_string()).is_none());
     let event = view.audit().find(|record| record.event == "node_remove").unwrap();
@@ -202,64 +202,64 @@ fn a_dead_node_can_be_removed_with_force() {
     world.set_node("b", NodeState::Down);
     request(&world, "b", NodeOperationKind::Remove, true).unwrap();
     assert_eq!(state(&world, "b"), Some(NodeState::Down), "it gives nothing away itself");
-    let mut departures = NodeOperations::new();
-    settle(&world, &mut departures, &["a", "b", "c"]);
+    let mut operations = NodeOperations::new();
+    settle(&world, &mut operations, &["a", "b", "c"]);
     assert!(has_vacated(&world.view(), &operation(&world, "b").unwrap()));
-    settle(&world, &mut departures, &["a", "c"]);
+    settle(&world, &mut operations, &["a", "c"]);
     assert!(world.view().get::<Tombstone>(&node_id("b").to_string()).is_some());
     assert_eq!(world.replicas("web").len(), 3);
     assert_eq!(world.view().list::<ReplicaObserved>().filter(|observed| observed.node == node_id("b")).count(), 0);
 }
 
 #[test]
-fn a_removal_times_out_after_five_minutes_without_a_move_and_goes_on_when_it_is_requested_again() {
+fn a_removal_times_out_without_progress_and_resumes_when_requested_again() {
     let world = World::new(&["a", "b", "c"]);
     world.apply(spec("web", [("app", service(3))]));
     world.settle();
     request(&world, "b", NodeOperationKind::Remove, false).unwrap();
-    let mut departures = NodeOperations::new();
+    let mut operations = NodeOperations::new();
     let all = ["a", "b", "c"];
     let in_raft: BTreeSet<NodeId> = all.iter().map(|name| node_id(name)).collect();
     // Nothing is rescheduled, because the test does not run the planner.
-    let first = departures.pass(&world.view(), TERM, 10 * SECOND, &in_raft);
-    assert_eq!(first, NodeOperationsPlan { transactions: Vec::new(), again_at: Some(10 * SECOND + MOVE_LIMIT) });
-    assert!(!pass(&world, &mut departures, 9 * SECOND + MOVE_LIMIT, &all));
-    assert!(pass(&world, &mut departures, 10 * SECOND + MOVE_LIMIT, &all));
+    let first = operations.pass(&world.view(), TERM, 10 * SECOND, &in_raft);
+    assert_eq!(first, NodeOperationsPlan { transactions: Vec::new(), again_at: Some(10 * SECOND + DRAIN_TIMEOUT) });
+    assert!(!pass(&world, &mut operations, 9 * SECOND + DRAIN_TIMEOUT, &all));
+    assert!(pass(&world, &mut operations, 10 * SECOND + DRAIN_TIMEOUT, &all));
     assert!(operation(&world, "b").unwrap().timed_out);
     assert_eq!(state(&world, "b"), Some(NodeState::DrainTimeout));
-    assert!(!pass(&world, &mut departures, 20 * MOVE_LIMIT, &all), "it rests until somebody asks");
+    assert!(!pass(&world, &mut operations, 20 * DRAIN_TIMEOUT, &all), "it rests until somebody asks");
     request(&world, "b", NodeOperationKind::Remove, false).unwrap();
     assert_eq!(state(&world, "b"), Some(NodeState::Draining));
-    settle(&world, &mut departures, &all);
-    settle(&world, &mut departures, &["a", "c"]);
+    settle(&world, &mut operations, &all);
+    settle(&world, &mut operations, &["a", "c"]);
     assert!(operation(&world, "b").is_none());
 }
 
 #[test]
-fn a_forced_drain_gets_the_whole_time_after_an_earlier_one() {
+fn forcing_a_drain_restarts_its_timeout() {
     for web in [service(2), crate::tests::with_volume(service(2))] {
         let world = World::new(&["a", "b"]);
         world.apply(spec("web", [("app", web)]));
         world.settle();
-        let mut departures = NodeOperations::new();
-        for (force, now) in [(false, SECOND), (true, 2 * MOVE_LIMIT)] {
+        let mut operations = NodeOperations::new();
+        for (force, now) in [(false, SECOND), (true, 2 * DRAIN_TIMEOUT)] {
             request(&world, "b", NodeOperationKind::Drain, force).unwrap();
-            pass(&world, &mut departures, now, &["a", "b"]);
+            pass(&world, &mut operations, now, &["a", "b"]);
         }
         assert!(!operation(&world, "b").unwrap().timed_out);
     }
 }
 
 #[test]
-fn another_leader_continues_a_drain_and_grants_the_whole_time_again() {
+fn a_new_leader_continues_a_drain_and_restarts_its_timeout() {
     let world = World::new(&["a", "b"]);
     world.apply(spec("web", [("app", service(2))]));
     world.settle();
     request(&world, "b", NodeOperationKind::Drain, false).unwrap();
-    let mut departures = NodeOperations::new();
-    assert!(!pass(&world, &mut departures, SECOND, &["a", "b"]));
-    departures.forget();
-    assert!(!pass(&world, &mut departures, 2 * MOVE_LIMIT, &["a", "b"]), "its clock began now");
+    let mut operations = NodeOperations::new();
+    assert!(!pass(&world, &mut operations, SECOND, &["a", "b"]));
+    operations.reset();
+    assert!(!pass(&world, &mut operations, 2 * DRAIN_TIMEOUT, &["a", "b"]), "its clock began now");
     let mut of_new_leader = NodeOperations::new();
     settle(&world, &mut of_new_leader, &["a", "b"]);
     assert_eq!(operation(&world, "b").unwrap().migrated.len(), 1);
@@ -268,7 +268,8 @@ fn another_leader_continues_a_drain_and_grants_the_whole_time_again() {
 #[test]
 fn one_node_remains_also_when_all_are_removed_at_the_same_time() {
     let world = World::new(&["a", "b"]);
-    let remove = |name| intent::operate(&world.view(), &host(name), NodeOperationKind::Remove, true, 5, "local");
+    let remove =
+        |name| intent::request_node_operation(&world.view(), &host(name), NodeOperationKind::Remove, true, 5, "local");
     let (first, second) = (remove("a").unwrap(), remove("b").unwrap());
     world.commit(first).unwrap();
     world.commit(second).unwrap_err();
@@ -277,7 +278,7 @@ fn one_node_remains_also_when_all_are_removed_at_the_same_time() {
 }
 
 #[test]
-fn only_a_node_that_has_never_reported_is_removed_as_unheard() {
+fn only_a_node_that_never_reported_is_removed_automatically() {
     let world = World::new(&["a", "b"]);
     let mut joined = Transaction::new("test");
     joined.put(node("c"));
@@ -289,9 +290,9 @@ fn only_a_node_that_has_never_reported_is_removed_as_unheard() {
     });
     world.commit(joined).unwrap();
     world.set_node("b", NodeState::Joining);
-    assert_eq!(remove_unheard(&world.view(), TERM, &node("b")), None);
+    assert_eq!(remove_never_reported(&world.view(), TERM, &node("b")), None);
     request(&world, "c", NodeOperationKind::Drain, false).unwrap();
-    let transaction = remove_unheard(&world.view(), TERM, &node("c")).unwrap();
+    let transaction = remove_never_reported(&world.view(), TERM, &node("c")).unwrap();
     world.commit(transaction).unwrap();
     assert!(world.view().get::<Tombstone>(&node_id("c").to_string()).is_some());
 }
@@ -309,7 +310,7 @@ fn a_tombstone_is_small_whatever_the_nodes_record_was() {
     };
     let world = World::new(&["a", "b"]);
     let mut removal = Transaction::new("system");
-    replace_by_tombstone(&mut removal, &View::empty(), &record, u64::MAX);
+    replace_with_tombstone(&mut removal, &View::empty(), &record, u64::MAX);
     world.commit(removal).unwrap();
     let view = world.view();
     let tombstone = view.record(jaco_types::Kind::Tombstone as u32, &node_id("b").to_string()).unwrap();

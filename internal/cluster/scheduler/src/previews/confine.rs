@@ -5,17 +5,17 @@ use std::path::Path;
 
 use jaco_state::View;
 use jaco_types::{
-    Autoscale, BuildNetwork, DeploymentName, DeploymentSpec, Mount, NetworkMode, Placement, PreviewMark, PreviewRules,
-    RestartMode, RouteTls, SecretSource, ServiceSpec, Templates, UserError, VolumeName, VolumeSpec, is_data_path,
-    is_time_zone_path, node_path, split_preview_name, store_key,
+    Autoscale, BuildNetwork, DeploymentName, DeploymentSpec, Mount, NetworkMode, Placement, PreviewMarker,
+    PreviewRules, RestartMode, RouteTls, SecretSource, ServiceSpec, Templates, UserError, VolumeName, VolumeSpec,
+    is_data_path, is_time_zone_path, node_path, split_preview_name, store_key,
 };
 
 use super::{check_level, original, routes, rules_of};
 use crate::error::PreviewError;
 
 /// Limits per preview. Each network allocates subnets from the address pool that all deployments share.
-const MOST_SERVICES: usize = 32;
-const MOST_NETWORKS: usize = 8;
+const MAX_SERVICES: usize = 32;
+const MAX_NETWORKS: usize = 8;
 
 /// Confines a spec that has a preview name. Returns a note for each setting that was removed or replaced.
 ///
@@ -27,41 +27,41 @@ pub fn confine(view: &View, spec: &mut DeploymentSpec, ttl_ms: Option<u64>) -> R
     let (of, label) = split_preview_name(name.as_str()).ok_or_else(|| PreviewError::BadName(name.clone()))?;
     let original = original(view, &DeploymentName::new(of)?)?;
     let rules = rules_of(original);
-    spec.preview = Some(PreviewMark { original: original.name.clone(), ttl_ms: life(ttl_ms, &rules)? });
+    spec.preview = Some(PreviewMarker { original: original.name.clone(), ttl_ms: resolve_ttl(ttl_ms, &rules)? });
     (spec.preview_rules, spec.acme_email) = (None, original.acme_email.clone());
 
     check_size(spec)?;
     check_builds(spec)?;
-    let mut losses = Vec::new();
+    let mut notes = Vec::new();
     if spec.remove_sandbox_templates() {
-        losses.push("sandbox templates are omitted".to_owned());
+        notes.push("sandbox templates are omitted".to_owned());
     }
     replace_secrets(spec, original, &rules)?;
-    routes::move_below(view, spec, original, label, &mut losses)?;
-    own_volumes(spec, &rules, &mut losses);
-    replace_binds(spec, &rules, &mut losses)?;
-    own_networks(spec, &rules, &mut losses);
+    routes::assign_subdomains(view, spec, original, label, &mut notes)?;
+    isolate_volumes(spec, &rules, &mut notes);
+    replace_binds(spec, &rules, &mut notes)?;
+    isolate_networks(spec, &rules, &mut notes);
     let url = spec.routes.first().map(|route| format!("{}://{}", route.tls.scheme(), route.domain));
     for (name, service) in &mut spec.services {
-        one_replica(service);
+        limit_to_one_replica(service);
         if !std::mem::take(&mut service.ports).is_empty() {
-            losses.push(format!("published ports of service {name} are omitted"));
+            notes.push(format!("published ports of service {name} are omitted"));
         }
         service.keep_client_address = false;
         if let Some(job) = service.job.as_mut().filter(|job| job.schedule.is_some() && !rules.schedules) {
             job.schedule = None;
-            losses.push(format!("the schedule of job {name} is disabled"));
+            notes.push(format!("the schedule of job {name} is disabled"));
         }
-        let variables = &mut service.container.environment;
-        variables.insert("JACO_PREVIEW".to_owned(), label.to_owned());
-        variables.extend(url.clone().map(|url| ("JACO_PREVIEW_URL".to_owned(), url)));
+        let environment = &mut service.container.environment;
+        environment.insert("JACO_PREVIEW".to_owned(), label.to_owned());
+        environment.extend(url.clone().map(|url| ("JACO_PREVIEW_URL".to_owned(), url)));
     }
-    let_sleep(spec, rules.sleep_after_ms);
-    Ok(losses)
+    enable_sleep(spec, rules.sleep_after_ms);
+    Ok(notes)
 }
 
-fn life(wanted_ms: Option<u64>, rules: &PreviewRules) -> Result<u64, PreviewError> {
-    let ttl_ms = wanted_ms.unwrap_or(PreviewRules::USUAL_TTL_MS.min(rules.max_ttl_ms));
+fn resolve_ttl(wanted_ms: Option<u64>, rules: &PreviewRules) -> Result<u64, PreviewError> {
+    let ttl_ms = wanted_ms.unwrap_or(PreviewRules::DEFAULT_TTL_MS.min(rules.max_ttl_ms));
     if (1..=rules.max_ttl_ms).contains(&ttl_ms) {
         return Ok(ttl_ms);
     }
@@ -70,7 +70,7 @@ fn life(wanted_ms: Option<u64>, rules: &PreviewRules) -> Result<u64, PreviewErro
 
 fn check_size(spec: &DeploymentSpec) -> Result<(), PreviewError> {
     for (unit, count, limit) in
-        [("services", spec.services.len(), MOST_SERVICES), ("networks", spec.networks.len(), MOST_NETWORKS)]
+        [("services", spec.services.len(), MAX_SERVICES), ("networks", spec.networks.len(), MAX_NETWORKS)]
     {
         if count > limit {
             return Err(PreviewError::TooLarge { unit, limit, count });
@@ -104,7 +104,7 @@ fn replace_secrets(
 }
 
 /// Names each volume after the preview, so that it starts empty. An allowed external volume is mounted read-only.
-fn own_volumes(spec: &mut DeploymentSpec, rules: &PreviewRules, losses: &mut Vec<String>) {
+fn isolate_volumes(spec: &mut DeploymentSpec, rules: &PreviewRules, notes: &mut Vec<String>) {
     let mut shared = BTreeSet::new();
     for (key, volume) in &mut spec.volumes {
         if volume.external && volume.literal_name.as_ref().is_some_and(|name| rules.volumes.contains(name)) {
@@ -115,7 +115,7 @@ fn own_volumes(spec: &mut DeploymentSpec, rules: &PreviewRules, losses: &mut Vec
         let VolumeSpec { literal_name: _, external, driver_opts, bound_path: _, project, labels } =
             std::mem::take(volume);
         if external || !driver_opts.is_empty() {
-            losses.push(format!("volume {key} is replaced with an empty private volume"));
+            notes.push(format!("volume {key} is replaced with an empty private volume"));
         }
         *volume = VolumeSpec { project, labels, ..VolumeSpec::default() };
     }
@@ -125,7 +125,7 @@ fn own_volumes(spec: &mut DeploymentSpec, rules: &PreviewRules, losses: &mut Vec
                 && shared.contains(source)
             {
                 if !*read_only {
-                    losses.push(format!("volume {source} is mounted read-only"));
+                    notes.push(format!("volume {source} is mounted read-only"));
                 }
                 // Docker would copy the image's files into an empty volume, even for a read-only mount.
                 (*read_only, *nocopy) = (true, true);
@@ -141,7 +141,7 @@ fn own_volumes(spec: &mut DeploymentSpec, rules: &PreviewRules, losses: &mut Vec
 fn replace_binds(
     spec: &mut DeploymentSpec,
     rules: &PreviewRules,
-    losses: &mut Vec<String>,
+    notes: &mut Vec<String>,
 ) -> Result<(), jaco_types::InvalidName> {
     let is_allowed =
         |path: &str| is_time_zone_path(path) || node_path(path).is_some_and(|path| rules.paths.contains(&path));
@@ -152,14 +152,14 @@ fn replace_binds(
             volumes.insert(path.to_owned(), VolumeName::new(format!("path-{}", store_key(path)))?);
         }
     }
-    let mut left_out = BTreeSet::new();
+    let mut omitted = BTreeSet::new();
     let mut replace = |mount| {
         let Mount::Bind { source, target, read_only, .. } = mount else { return Some(mount) };
         if is_allowed(&source) {
             return Some(Mount::Bind { source, target, read_only: true, create_host_path: false, propagation: None });
         }
         let Some(key) = volumes.get(&source) else {
-            left_out.insert(source);
+            omitted.insert(source);
             return None;
         };
         Some(Mount::Volume { source: key.clone(), target, read_only, nocopy: false, subpath: None })
@@ -168,24 +168,24 @@ fn replace_binds(
         let mounts = &mut service.container.mounts;
         *mounts = std::mem::take(mounts).into_iter().filter_map(&mut replace).collect();
     }
-    losses.extend(left_out.iter().map(|path| format!("host path {path} is not mounted")));
-    losses.extend(volumes.keys().map(|path| format!("host path {path} is replaced with an empty volume")));
+    notes.extend(omitted.iter().map(|path| format!("host path {path} is not mounted")));
+    notes.extend(volumes.keys().map(|path| format!("host path {path} is replaced with an empty volume")));
     spec.volumes.extend(volumes.into_values().map(|key| (key, VolumeSpec::default())));
     spec.paths_to_make.clear();
     Ok(())
 }
 
 /// Replaces each external network with a private network, or with the substitute that the rules specify.
-fn own_networks(spec: &mut DeploymentSpec, rules: &PreviewRules, losses: &mut Vec<String>) {
+fn isolate_networks(spec: &mut DeploymentSpec, rules: &PreviewRules, notes: &mut Vec<String>) {
     for (key, network) in &mut spec.networks {
         if let Some(named) = network.external.take() {
             network.external = rules.networks.get(&named).cloned();
             if network.external.is_none() {
-                losses.push(format!("network {key} is replaced with a private network"));
+                notes.push(format!("network {key} is replaced with a private network"));
             }
         }
         if network.fixed.take().is_some() {
-            losses.push(format!("fixed addresses of network {key} are omitted"));
+            notes.push(format!("fixed addresses of network {key} are omitted"));
         }
     }
     for container in spec.services.values_mut().map(|service| &mut service.container) {
@@ -203,7 +203,7 @@ fn own_networks(spec: &mut DeploymentSpec, rules: &PreviewRules, losses: &mut Ve
     }
 }
 
-fn one_replica(service: &mut ServiceSpec) {
+fn limit_to_one_replica(service: &mut ServiceSpec) {
     (service.replicas, service.autoscale) = (service.replicas.min(1), None);
     match &mut service.placement {
         Placement::Global => (service.placement, service.replicas) = (Placement::Spread, 1),
@@ -217,12 +217,12 @@ pub(super) fn has_schedule(spec: &DeploymentSpec) -> bool {
 }
 
 /// Makes all long-running services scale to zero together, if a request to any route would wake them.
-fn let_sleep(spec: &mut DeploymentSpec, after_ms: u64) {
+fn enable_sleep(spec: &mut DeploymentSpec, after_ms: u64) {
     let mut sleepers = BTreeSet::new();
     for (name, service) in &spec.services {
         // A service that exits by itself would run again on every wake-up.
-        let may_end = service.job.is_some() || service.restart == RestartMode::No || spec.awaits_end_of(name);
-        if service.replicas > 0 && !may_end && service.templates != Some(Templates::Peers) {
+        let may_exit = service.job.is_some() || service.restart == RestartMode::No || spec.awaits_completion_of(name);
+        if service.replicas > 0 && !may_exit && service.templates != Some(Templates::Peers) {
             sleepers.insert(name.clone());
         }
     }

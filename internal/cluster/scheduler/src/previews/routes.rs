@@ -9,17 +9,17 @@ use super::rules_of;
 use crate::error::PreviewError;
 
 /// Moves each route to a subdomain of a domain that the original chose. Routes that have no such subdomain are omitted.
-pub(super) fn move_below(
+pub(super) fn assign_subdomains(
     view: &View,
     spec: &mut DeploymentSpec,
     original: &DeploymentSpec,
     label: &str,
-    losses: &mut Vec<String>,
+    notes: &mut Vec<String>,
 ) -> Result<(), UserError> {
     let base = rules_of(original).domain;
     let (wildcards, routes): (Vec<_>, Vec<_>) =
         std::mem::take(&mut spec.routes).into_iter().partition(|route| route.domain.wildcard_base().is_some());
-    losses.extend(wildcards.iter().map(|route| format!("wildcard route {} is omitted", route.domain)));
+    notes.extend(wildcards.iter().map(|route| format!("wildcard route {} is omitted", route.domain)));
     let main = routes.first().map(|route| route.domain.clone());
     // Maps each new domain to the domain in the files.
     let mut written_as: BTreeMap<String, Domain> = BTreeMap::new();
@@ -31,7 +31,7 @@ pub(super) fn move_below(
             Some(base) => format!("{label}--{}.{base}", written.as_str().split('.').next().unwrap_or_default()),
             None if original.routes.iter().any(|own| own.domain == *written) => format!("{label}.{written}"),
             None => {
-                losses.push(format!(
+                notes.push(format!(
                     "the route on {written} is omitted because {} does not serve that domain",
                     original.name
                 ));
@@ -39,7 +39,7 @@ pub(super) fn move_below(
             }
         };
         if written_as.entry(moved.clone()).or_insert_with(|| written.clone()) != written {
-            losses.push(format!("the route on {written} is omitted because another route already maps to {moved}"));
+            notes.push(format!("the route on {written} is omitted because another route already maps to {moved}"));
             continue;
         }
         route.domain = Domain::new(&moved)?;
@@ -56,7 +56,7 @@ pub(super) fn move_below(
         redirect.to = within_preview(&redirect.to, &written_as);
     }
     if spec.routes.is_empty() {
-        losses.push("no URL is available; add `routes` to jaco.yaml to get one".to_owned());
+        notes.push("no URL is available; add `routes` to jaco.yaml to get one".to_owned());
     }
     Ok(())
 }

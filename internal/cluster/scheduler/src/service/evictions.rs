@@ -20,23 +20,23 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         &mut self,
         cluster: &mut Cluster<'_>,
         placer: &mut Placer<'_>,
-        place: &Place<'a>,
+        instance: &Instance<'a>,
         replica: &ExistingReplica<'a>,
     ) -> bool {
         let record = replica.record;
         let is_evicted = cluster.get(record.node).is_some_and(|node| node.is_evicted);
-        if !(is_evicted || self.cannot_be_created(replica)) || !self.is_free_to_leave(cluster, place, replica) {
+        if !(is_evicted || self.cannot_be_created(replica)) || !self.is_free_to_leave(cluster, instance, replica) {
             return false;
         }
-        let left = if is_evicted { Vec::new() } else { self.hosts_left(|id| id == record.id.as_str()) };
+        let left = if is_evicted { Vec::new() } else { self.failed_hosts(|id| id == record.id.as_str()) };
         if left.len() + 1 >= MAX_NODES_TRIED {
             return false;
         }
         let is_untried = |node: &&ClusterNode<'_>| !left.contains(&node.hostname.as_str()) && node.id != record.node;
         let healthy = cluster.eligible().filter(|node| node.is_healthy);
         let targets = BTreeSet::from_iter(healthy.filter(is_untried).map(|node| node.id));
-        let is_target = |node| targets.contains(&node) && self.may_go_to(None, place, node);
-        let Some(node) = placer.place(cluster, place.number, is_target) else {
+        let is_target = |node| targets.contains(&node) && self.may_go_to(None, instance, node);
+        let Some(node) = placer.place(cluster, instance.number, is_target) else {
             self.plan.needs_another_pass = true;
             return false;
         };
@@ -50,20 +50,21 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         true
     }
 
-    fn is_free_to_leave(&self, cluster: &Cluster<'_>, place: &Place<'a>, replica: &ExistingReplica<'a>) -> bool {
-        let (spec, data) = (self.input.spec, self.input.ties.data.get(&place.number));
+    fn is_free_to_leave(&self, cluster: &Cluster<'_>, instance: &Instance<'a>, replica: &ExistingReplica<'a>) -> bool {
+        let (spec, data) = (self.input.spec, self.input.constraints.data.get(&instance.number));
         // Containers outlive a Docker daemon that hangs or uses `live-restore`.
         let node = cluster.get(replica.record.node);
         let may_overlap = spec.exclusive && node.is_some_and(ClusterNode::has_lost_engine);
         let is_evicted = node.is_some_and(|node| node.is_evicted);
-        let runs_once = spec.restart == RestartMode::No || self.input.ties.is_awaited || is_completed(replica.observed);
-        let is_bound = place.pinned.is_some()
+        let runs_once =
+            spec.restart == RestartMode::No || self.input.constraints.is_awaited || is_completed(replica.observed);
+        let is_bound = instance.pinned.is_some()
             || spec.is_stateful()
             || data.is_some_and(|data| data.is_held_by_follower(replica.record.node))
-            || (is_evicted && self.is_with_its_data(cluster, replica.record.node))
-            || !may_move(cluster, spec, replica.record);
+            || (is_evicted && self.must_stay_near_data(cluster, replica.record.node))
+            || !may_reschedule(cluster, spec, replica.record);
         // A move would never complete if its destination is evicted or cannot create the container.
-        let is_moving = self.moving.contains(&place.number) && !is_evicted && !self.cannot_be_created(replica);
+        let is_moving = self.moving.contains(&instance.number) && !is_evicted && !self.cannot_be_created(replica);
         let moves_anyway = !replica.stays || is_moving;
         !(may_overlap || runs_once || is_bound || moves_anyway)
     }
@@ -71,7 +72,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
     /// Whether this node runs a single-replica service of the deployment that must stay with its data. This replica may
     /// be the only one that can reach that service, so it is rescheduled only if it is the sole replica of its own
     /// service and declares no dependency on the other.
-    fn is_with_its_data(&self, cluster: &Cluster<'_>, node: NodeId) -> bool {
+    fn must_stay_near_data(&self, cluster: &Cluster<'_>, node: NodeId) -> bool {
         let ServiceInput { view, deployment, services, name, spec, .. } = self.input;
         let needed = all_dependencies(services, name);
         let is_its_data = |record: &ReplicaDesired| {
@@ -81,15 +82,15 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             let runs = observed(view, record).is_some_and(|seen| seen.state == ReplicaState::Running);
             stays && is_single && runs && (spec.replicas > 1 || needed.contains(&record.service))
         };
-        let mut neighbours = view.on_node::<ReplicaDesired>(node).filter(|record| record.deployment == deployment.name);
-        cluster.get(node).is_some_and(|node| node.can_run) && neighbours.any(is_its_data)
+        let mut neighbors = view.on_node::<ReplicaDesired>(node).filter(|record| record.deployment == deployment.name);
+        cluster.get(node).is_some_and(|node| node.can_run) && neighbors.any(is_its_data)
     }
 
     /// Whether the replica's node has not received its assignment, or the image pull or container creation keeps
     /// failing for a reason that may be specific to the node. A container that starts and then exits would do so on any
     /// node, and a rollout verifies its own containers.
     pub(super) fn cannot_be_created(&self, replica: &ExistingReplica<'a>) -> bool {
-        let is_of_node = |seen: &ReplicaObserved| {
+        let is_node_specific = |seen: &ReplicaObserved| {
             matches!(seen.code, Some(ErrorCode::DockerError | ErrorCode::ImagePullFailed))
                 && !seen.has_permanent_problem()
         };
@@ -98,7 +99,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         let keeps_failing = |seen: &ReplicaObserved| {
             record.trial.is_none()
                 && seen.details.contains_key(REPEATED_DETAIL)
-                && is_of_node(seen)
+                && is_node_specific(seen)
                 && has_never_run(seen)
         };
         // The node may have just started the container. In that case it has received no traffic, and rescheduling
@@ -112,7 +113,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
 
     /// Returns the hosts that the selected replicas have left because of start failures since the active revision was
     /// applied.
-    pub(super) fn hosts_left(&self, is_chosen: impl Fn(&str) -> bool) -> Vec<&'a str> {
+    pub(super) fn failed_hosts(&self, is_chosen: impl Fn(&str) -> bool) -> Vec<&'a str> {
         let ServiceInput { view, deployment, .. } = self.input;
         let key = DeploymentRevision::key_of(&deployment.name, deployment.active_revision);
         let applied_at_ms = view.get::<DeploymentRevision>(&key).map_or(0, |revision| revision.applied_at_ms);

@@ -9,7 +9,7 @@ use jaco_types::Reschedule;
 use super::*;
 use crate::cluster::ClusterNode;
 use crate::exclusive::{Assignment, MayStart};
-use crate::placement::Levelling;
+use crate::placement::SpreadStep;
 
 /// Whether the replica's node reports that this record's container is running, with no earlier container alongside it.
 fn runs_alone(view: &View, record: &ReplicaDesired) -> bool {
@@ -23,7 +23,7 @@ enum MoveKind {
     /// Its old copy keeps serving on the old node until the replica is running on the new one.
     Overlapping,
     /// It is not serving on the old node, so its record is simply assigned to the new node.
-    AtOnce,
+    Immediate,
     /// Its record is deleted, and recreated for the new node after the old node confirms that the container is gone.
     StopFirst,
 }
@@ -39,10 +39,10 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         record: &ReplicaDesired,
     ) -> bool {
         let spec = self.input.spec;
-        let data = self.input.ties.data.get(&number);
+        let data = self.input.constraints.data.get(&number);
         let is_held = data.is_some_and(|data| data.is_held_by_follower(record.node));
         // A replica also stays if its service must share this node with other services.
-        let must_stay = is_held || self.shared_node() == Some(record.node) || !may_move(cluster, spec, record);
+        let must_stay = is_held || self.shared_node() == Some(record.node) || !may_reschedule(cluster, spec, record);
         let node_allows_it = match availability {
             Availability::Active => true,
             Availability::Draining => must_stay,
@@ -57,31 +57,34 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         };
         let placement_allows_it = match &spec.placement {
             Placement::Hosts(hosts) => cluster.get(record.node).is_some_and(|node| hosts.contains(node.hostname)),
-            Placement::Spread | Placement::Pack => self.bonds.allow(number, record.node),
+            Placement::Spread | Placement::Pack => self.colocation.allow(number, record.node),
             Placement::Global => true,
         };
         // The service may have gained a volume that another service has written to on another node.
-        let may_go_to_data = spec.reschedule != Reschedule::Never && self.bonds.is_empty();
+        let may_go_to_data = spec.reschedule != Reschedule::Never && self.colocation.is_empty();
         let data_allows_it = !(may_go_to_data && data.is_some_and(|data| data.is_elsewhere(record.node)));
         let rules_allow_it = self.rules_allow(record) || must_stay;
-        let may_still_work = self.input.ties.is_awaited
-            && cluster.is_missed(record.node)
+        let may_still_be_running = self.input.constraints.is_awaited
+            && cluster.may_still_run(record.node)
             && !observed(self.input.view, record).is_some_and(ReplicaObserved::has_ended);
         (node_allows_it && placement_allows_it && data_allows_it && rules_allow_it)
-            || may_still_work
+            || may_still_be_running
             || (!availability.is_alive() && self.may_still_run(record))
     }
 
     /// Whether `deploy.placement` and the node's host paths allow a replica to stay. Also counts the replica toward its
     /// node.
     fn rules_allow(&mut self, record: &ReplicaDesired) -> bool {
-        let has_room = self.input.spec.node_rules.max_replicas_per_node.is_none_or(|most| {
+        let is_within_limit = self.input.spec.node_rules.max_replicas_per_node.is_none_or(|max| {
             let count = self.staying.entry(record.node).or_default();
             *count += 1;
-            *count <= most
+            *count <= max
         });
-        has_room
-            && matches!(self.input.ties.excluded.get(&record.node), None | Some(crate::admission::Exclusion::Undecided))
+        is_within_limit
+            && matches!(
+                self.input.constraints.excluded.get(&record.node),
+                None | Some(crate::admission::Exclusion::PathCheckPending)
+            )
     }
 
     /// Whether this is an exclusive replica that may still be running on its lost node.
@@ -109,31 +112,31 @@ impl<'a> ServicePlanner<'a, '_, '_> {
                 self.plan.again_at = Some(self.plan.again_at.map_or(at, |earliest| earliest.min(at)));
                 true
             }
-            MayStart::WhenGivenBack => true,
+            MayStart::WhenReleased => true,
         }
     }
 
     /// Returns the node for all new replicas of the service, if there is one. Returns `None` for a service that shares
     /// another service's namespaces or volumes, because its replicas follow that service.
     pub(super) fn shared_node(&self) -> Option<NodeId> {
-        if self.bonds.is_empty() { self.input.ties.shared_node } else { None }
+        if self.colocation.is_empty() { self.input.constraints.shared_node } else { None }
     }
 
     /// Returns the node that owns an exclusive replica's slot, if it can accept the replica. Any other node would have
     /// to wait for the slot.
-    pub(super) fn preferred_owner(&self, cluster: &Cluster<'_>, place: &Place<'a>) -> Option<NodeId> {
-        let slot = self.input.view.get::<ExclusiveSlot>(place.id.as_str()).filter(|slot| !slot.released)?;
-        let may_run = self.only_node(place).is_none_or(|node| node == slot.owner)
-            && !self.input.ties.excluded.contains_key(&slot.owner)
+    pub(super) fn preferred_owner(&self, cluster: &Cluster<'_>, instance: &Instance<'a>) -> Option<NodeId> {
+        let slot = self.input.view.get::<ExclusiveSlot>(instance.id.as_str()).filter(|slot| !slot.released)?;
+        let may_run = self.only_node(instance).is_none_or(|node| node == slot.owner)
+            && !self.input.constraints.excluded.contains_key(&slot.owner)
             && cluster.get(slot.owner).is_some_and(|owner| owner.can_take(&self.need) && !owner.is_evicted);
         (self.input.spec.exclusive && may_run).then_some(slot.owner)
     }
 
     /// Returns the node that stores an instance's data. A replica that shares another service's namespaces or volumes
     /// follows that service, but waits rather than start without the data that it writes.
-    pub(super) fn data_node(&self, place: &Place<'a>) -> Option<NodeId> {
-        let data = self.input.ties.data.get(&place.number)?;
-        if self.bonds.is_empty() {
+    pub(super) fn data_node(&self, instance: &Instance<'a>) -> Option<NodeId> {
+        let data = self.input.constraints.data.get(&instance.number)?;
+        if self.colocation.is_empty() {
             return data.node();
         }
         if self.input.spec.reschedule == Reschedule::Always {
@@ -144,18 +147,18 @@ impl<'a> ServicePlanner<'a, '_, '_> {
 
     /// Returns the only node allowed for an instance, if any: the node with its data, or else the node of the services
     /// that it must be co-located with.
-    fn only_node(&self, place: &Place<'a>) -> Option<NodeId> {
-        self.data_node(place).or_else(|| self.shared_node())
+    fn only_node(&self, instance: &Instance<'a>) -> Option<NodeId> {
+        self.data_node(instance).or_else(|| self.shared_node())
     }
 
     /// Whether an instance may be placed on a node. `owner` is its [`ServicePlanner::preferred_owner`].
-    pub(super) fn may_go_to(&self, owner: Option<NodeId>, place: &Place<'a>, node: NodeId) -> bool {
-        !self.input.ties.excluded.contains_key(&node)
-            && !self.input.ties.waiting_nodes.contains_key(&node)
-            && self.input.ties.missing_data(place.number).is_none()
-            && self.input.ties.data.get(&place.number).is_none_or(|data| !data.older.contains(&node))
-            && self.bonds.allow(place.number, node)
-            && self.only_node(place).is_none_or(|only| only == node)
+    pub(super) fn may_go_to(&self, owner: Option<NodeId>, instance: &Instance<'a>, node: NodeId) -> bool {
+        !self.input.constraints.excluded.contains_key(&node)
+            && !self.input.constraints.waiting_nodes.contains_key(&node)
+            && self.input.constraints.missing_data(instance.number).is_none()
+            && self.input.constraints.data.get(&instance.number).is_none_or(|data| !data.outdated.contains(&node))
+            && self.colocation.allow(instance.number, node)
+            && self.only_node(instance).is_none_or(|only| only == node)
             && owner.is_none_or(|owner| owner == node)
     }
 
@@ -166,15 +169,15 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         let elsewhere = view.get::<ReplicaObserved>(id.as_str()).filter(|observed| observed.node != node);
         let still_there = self.order == ReplaceOrder::StopFirst
             && elsewhere.is_some_and(|observed| self.awaits_stop_on(cluster, observed.node));
-        let may_still_work = self.input.ties.is_awaited
+        let may_still_be_running = self.input.constraints.is_awaited
             && elsewhere.is_some_and(|observed| {
-                cluster.is_missed(observed.node) && !observed.has_ended() && observed.state != ReplicaState::Stopped
+                cluster.may_still_run(observed.node) && !observed.has_ended() && observed.state != ReplicaState::Stopped
             });
         let slot = if self.input.spec.exclusive { view.get::<ExclusiveSlot>(id.as_str()) } else { None };
         still_there
-            || may_still_work
+            || may_still_be_running
             || self.may_write_beside_another(id, node)
-            || self.awaits_forerunners_file(cluster)
+            || self.awaits_predecessor_file(cluster)
             || self.must_wait_for_slot(exclusive::may_start(slot, node, self.input.facts))
     }
 
@@ -186,37 +189,37 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         let is_deleted_now = |id: &ReplicaId| {
             self.plan.changes.iter().any(|change| matches!(change, Change::Delete { id: own } if own == id))
         };
-        let is_to_end = |observed: &ReplicaObserved| {
+        let is_being_removed = |observed: &ReplicaObserved| {
             let desired = view.get::<ReplicaDesired>(observed.id.as_str());
             if observed.service == **name {
-                let is_sibling = observed.id != *id && self.order == ReplaceOrder::StopFirst;
-                return is_sibling && (desired.is_none() || is_deleted_now(&observed.id));
+                let is_peer = observed.id != *id && self.order == ReplaceOrder::StopFirst;
+                return is_peer && (desired.is_none() || is_deleted_now(&observed.id));
             }
-            let had_data = self.input.changeover.before(&observed.service).is_none_or(ServiceSpec::has_named_data);
+            let had_data = self.input.update.before(&observed.service).is_none_or(ServiceSpec::has_named_data);
             desired.is_none_or(|desired| !services.contains_key(&observed.service) && had_data && !desired.is_run())
         };
-        (spec.is_stateful() || self.input.ties.data.values().any(|data| data.written_node() == Some(node)))
-            && view
-                .list_prefix::<ReplicaObserved>(&format!("{}-", deployment.name))
-                .any(|observed| observed.node == node && observed.deployment == deployment.name && is_to_end(observed))
+        (spec.is_stateful() || self.input.constraints.data.values().any(|data| data.written_node() == Some(node)))
+            && view.list_prefix::<ReplicaObserved>(&format!("{}-", deployment.name)).any(|observed| {
+                observed.node == node && observed.deployment == deployment.name && is_being_removed(observed)
+            })
     }
 
     /// Whether this service is new, and a service that it may have been renamed from is still using a file that both
     /// write to, on any node. Only after that service exits do the records show whether the file holds data, and where.
-    fn awaits_forerunners_file(&self, cluster: &Cluster<'_>) -> bool {
-        let ServiceInput { view, deployment, spec, services, changeover, name, .. } = self.input;
-        let is_forerunner = |observed: &ReplicaObserved| {
+    fn awaits_predecessor_file(&self, cluster: &Cluster<'_>) -> bool {
+        let ServiceInput { view, deployment, spec, services, update, name, .. } = self.input;
+        let is_predecessor = |observed: &ReplicaObserved| {
             observed.deployment == deployment.name
                 && !services.contains_key(&observed.service)
                 && cluster.availability(observed.node).is_alive()
                 && view.get::<ReplicaDesired>(observed.id.as_str()).is_none_or(|desired| !desired.is_run())
-                && changeover
+                && update
                     .before(&observed.service)
-                    .is_some_and(|before| crate::data::unnamed::write_same_file(before, spec))
+                    .is_some_and(|before| crate::data::anonymous::write_same_file(before, spec))
         };
-        changeover.before(name).is_none()
+        update.before(name).is_none()
             && spec.container.project_mounts().any(|mount| !mount.read_only)
-            && view.list_prefix::<ReplicaObserved>(deployment.name.as_str()).any(is_forerunner)
+            && view.list_prefix::<ReplicaObserved>(deployment.name.as_str()).any(is_predecessor)
     }
 
     /// Returns the slot to store together with this record, or `None` if the stored slot is correct or the service is
@@ -233,7 +236,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             is_new: view.version::<ReplicaDesired>(record.id.as_str()).is_none(),
             nothing_older_runs: record.spec_hash == self.hash && runs_alone(view, record),
         };
-        exclusive::take(view.get(record.id.as_str()), &assignment, view.index())
+        exclusive::acquire(view.get(record.id.as_str()), &assignment, view.index())
     }
 
     /// Moves a replica to `node`, whose load already includes it. If the old container must stop first, this pass only
@@ -241,8 +244,8 @@ impl<'a> ServicePlanner<'a, '_, '_> {
     pub(super) fn move_to(&mut self, cluster: &mut Cluster<'_>, replica: &ExistingReplica<'a>, node: NodeId) {
         let mut old_copy = None;
         let kind = match self.move_kind(cluster, replica) {
-            MoveKind::AtOnce if self.may_write_beside_another(&replica.record.id, node) => MoveKind::StopFirst,
-            kind @ (MoveKind::AtOnce | MoveKind::StopFirst | MoveKind::Overlapping) => kind,
+            MoveKind::Immediate if self.may_write_beside_another(&replica.record.id, node) => MoveKind::StopFirst,
+            kind @ (MoveKind::Immediate | MoveKind::StopFirst | MoveKind::Overlapping) => kind,
         };
         match kind {
             MoveKind::StopFirst => {
@@ -260,10 +263,10 @@ impl<'a> ServicePlanner<'a, '_, '_> {
                 old_copy = replica.record.to_old_copy().filter(is_new);
                 self.plan.has_leftovers = true;
             }
-            MoveKind::AtOnce => {}
+            MoveKind::Immediate => {}
         }
         if old_copy.is_none() {
-            cluster.remove_load(replica.record.node, &Need::of_replica(self.input.view, replica.record));
+            cluster.remove_load(replica.record.node, &Reservation::of_replica(self.input.view, replica.record));
         }
         let record = self.renewed(cluster, replica, node);
         self.put(cluster, Put { record, placed: Some(node), old_copy, slot: None }, true);
@@ -293,7 +296,8 @@ impl<'a> ServicePlanner<'a, '_, '_> {
     /// Docker cannot report that, but may keep running its containers. Only replicas that must never run twice wait for
     /// such a node.
     fn awaits_stop_on(&self, cluster: &Cluster<'_>, node: NodeId) -> bool {
-        let must_not_overlap = self.input.spec.exclusive || self.input.ties.is_awaited || self.input.spec.is_stateful();
+        let must_not_overlap =
+            self.input.spec.exclusive || self.input.constraints.is_awaited || self.input.spec.is_stateful();
         let has_lost_engine = cluster.get(node).is_some_and(ClusterNode::has_lost_engine);
         cluster.availability(node).is_alive() && (must_not_overlap || !has_lost_engine)
     }
@@ -305,22 +309,22 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             let last_seen = self.input.view.get::<ReplicaObserved>(replica.record.id.as_str());
             let is_still_there = last_seen.is_some_and(|observed| is_alive(observed.node));
             let must_stop = is_still_there && self.order == ReplaceOrder::StopFirst;
-            return if must_stop { MoveKind::StopFirst } else { MoveKind::AtOnce };
+            return if must_stop { MoveKind::StopFirst } else { MoveKind::Immediate };
         }
         match self.order {
-            ReplaceOrder::StopFirst if self.cannot_be_created(replica) => MoveKind::AtOnce,
+            ReplaceOrder::StopFirst if self.cannot_be_created(replica) => MoveKind::Immediate,
             ReplaceOrder::StopFirst => MoveKind::StopFirst,
             ReplaceOrder::StartFirst if replica.serves => MoveKind::Overlapping,
-            ReplaceOrder::StartFirst => MoveKind::AtOnce,
+            ReplaceOrder::StartFirst => MoveKind::Immediate,
         }
     }
 
     /// Deletes the old copies that are no longer needed, because their replica is serving on the new node, is back on
     /// the old node or was removed, or because the old node is lost.
-    pub(super) fn end_moves(
+    pub(super) fn finish_moves(
         &mut self,
         cluster: &mut Cluster<'_>,
-        places: &[Place<'a>],
+        instances: &[Instance<'a>],
         old_copies: Vec<&'a ReplicaDesired>,
     ) {
         for record in old_copies {
@@ -329,8 +333,10 @@ impl<'a> ServicePlanner<'a, '_, '_> {
                 // Unreachable: a global replica has no old copy.
                 ReplicaIndex::Host(_) => continue,
             };
-            let place = usize::try_from(number).ok().and_then(|number| places.get(number));
-            let replica = place.filter(|place| place.index == record.index).and_then(|place| place.replica.as_ref());
+            let instance = usize::try_from(number).ok().and_then(|number| instances.get(number));
+            let replica = instance
+                .filter(|instance| instance.index == record.index)
+                .and_then(|instance| instance.replica.as_ref());
             let is_needed = replica.is_some_and(|replica| !replica.is_good() && replica.record.node != record.node)
                 && cluster.availability(record.node).is_alive();
             // This applies even if the old copy is deleted, because its id becomes free for another move only after
@@ -346,47 +352,49 @@ impl<'a> ServicePlanner<'a, '_, '_> {
 
     /// Returns the next spread rebalancing move, as the position of an instance and its new node. Moves happen one at a
     /// time, only for start-first replicas, and only while the service is otherwise settled.
-    pub(super) fn next_levelling_move(
+    pub(super) fn next_spread_move(
         &mut self,
         cluster: &Cluster<'_>,
         placer: &Placer<'_>,
-        places: &[Place<'a>],
+        instances: &[Instance<'a>],
         settled: bool,
     ) -> Option<(usize, NodeId)> {
         let spec = self.input.spec;
-        let may_be_levelled = spec.placement == Placement::Spread
+        let may_rebalance = spec.placement == Placement::Spread
             && spec.node_rules.spread_over.is_empty()
-            && self.input.ties.is_free(spec);
+            && self.input.constraints.is_free(spec);
         let at_rest = settled
             && !self.plan.has_open_rollout()
             && self.waiting == 0
             && self.moving.is_empty()
             && self.input.unmet.is_empty();
-        if !may_be_levelled {
+        if !may_rebalance {
             return None;
         }
-        let left = LazyCell::new(|| self.hosts_left(|id| places.iter().any(|place| place.id.as_str() == id)));
+        let left =
+            LazyCell::new(|| self.failed_hosts(|id| instances.iter().any(|instance| instance.id.as_str() == id)));
         let is_allowed = |node: &ClusterNode<'_>| {
-            !self.input.ties.excluded.contains_key(&node.id) && !left.contains(&node.hostname.as_str())
+            !self.input.constraints.excluded.contains_key(&node.id) && !left.contains(&node.hostname.as_str())
         };
-        let (from, to) = match placer.levelling(cluster, is_allowed) {
-            Levelling::Even => return None,
-            Levelling::Full => {
+        let (from, to) = match placer.spread_step(cluster, is_allowed) {
+            SpreadStep::Even => return None,
+            SpreadStep::Full => {
                 self.plan.needs_another_pass = true;
                 return None;
             }
-            Levelling::Move { from, to } => (from, to),
+            SpreadStep::Move { from, to } => (from, to),
         };
-        let is_settled =
-            |place: &Place<'a>| place.replica.as_ref().is_some_and(|replica| replica.serves && !replica.outdated());
-        if !at_rest || !places.iter().all(is_settled) {
+        let is_settled = |instance: &Instance<'a>| {
+            instance.replica.as_ref().is_some_and(|replica| replica.serves && !replica.outdated())
+        };
+        if !at_rest || !instances.iter().all(is_settled) {
             self.plan.needs_another_pass = true;
             return None;
         }
-        let can_go = |place: &Place<'a>| {
-            let replica = place.replica.as_ref().filter(|replica| replica.record.node == from);
+        let can_go = |instance: &Instance<'a>| {
+            let replica = instance.replica.as_ref().filter(|replica| replica.record.node == from);
             replica.is_some_and(|replica| !cluster.keeps_data(spec, replica.record))
         };
-        places.iter().rposition(can_go).map(|position| (position, to))
+        instances.iter().rposition(can_go).map(|position| (position, to))
     }
 }

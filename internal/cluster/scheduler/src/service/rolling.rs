@@ -1,6 +1,6 @@
 //! Maintains a service's rollout record, and chooses the replicas to replace in a pass.
 
-use jaco_types::{DeploymentSpec, FailureAction, Rollout, RolloutState, TrialState, service_key};
+use jaco_types::{DeploymentSpec, FailureAction, Rollout, RolloutState, VerificationState, service_key};
 
 use super::timed_wait::TimedWait;
 use super::*;
@@ -8,10 +8,10 @@ use crate::failure::{self, Failure};
 use crate::rollout::{Decision, Health, next};
 
 /// Time after an apply by which the nodes have tried to open a newly published port.
-const PORTS_TRIED_MS: u64 = 1_500;
+const PORT_CHECK_DELAY_MS: u64 = 1_500;
 /// With `max_5xx`, a rollout stays open this long after its last health verification, so that requests reach the new
 /// containers.
-const ANSWERS_WATCHED_MS: u64 = 10_000;
+const ERROR_RATE_WINDOW_MS: u64 = 10_000;
 
 /// When a replica gets its new container.
 enum Timing {
@@ -31,18 +31,18 @@ impl<'a> ServicePlanner<'a, '_, '_> {
     /// Returns the service's open rollout: the stored one, one that takes it over, or a new one. `records` lists the
     /// service's replicas in all roles.
     pub(super) fn current_rollout(&self, cluster: &Cluster<'_>, records: &[&ReplicaDesired]) -> Option<Rollout> {
-        let ServiceInput { deployment, changeover, name, spec, facts, .. } = self.input;
+        let ServiceInput { deployment, update, name, spec, facts, .. } = self.input;
         let open = self.stored_rollout().filter(|stored| stored.is_open());
         // A command such as `jaco scale` also creates a revision, but must neither restart a rollout nor resume a
         // paused one.
-        let is_same_changeover = self.has_rollout_for_revision() || changeover.is_from_command;
-        if let Some(open) = open.filter(|open| open.target_hash == self.hash && is_same_changeover) {
+        let is_same_update = self.has_rollout_for_revision() || update.is_from_command;
+        if let Some(open) = open.filter(|open| open.target_hash == self.hash && is_same_update) {
             return Some(Rollout { target_revision: deployment.active_revision, ..open.clone() });
         }
         if !cluster.has_rollouts || (open.is_none() && !self.needs_rollout(records)) {
             return None;
         }
-        let mut rollout = crate::changeover::new_rollout(deployment, name, spec, facts.wall_ms);
+        let mut rollout = crate::deployment_update::new_rollout(deployment, name, spec, facts.wall_ms);
         // A later update that leaves a broken service unchanged did not break it, and must be able to become the last
         // stable revision.
         let stays_broken = self.policy.failure_action == FailureAction::Continue
@@ -50,7 +50,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         let worked = self.worked_without_replicas(records)
             || open.map_or_else(|| records.iter().any(|record| self.works(record)), |open| open.worked_before);
         rollout.worked_before = worked && !stays_broken;
-        if let Some(paused) = open.filter(|open| open.state == RolloutState::Paused && changeover.is_from_command) {
+        if let Some(paused) = open.filter(|open| open.state == RolloutState::Paused && update.is_from_command) {
             rollout.state = RolloutState::Paused;
             rollout.reason = paused.reason.clone();
         }
@@ -64,10 +64,10 @@ impl<'a> ServicePlanner<'a, '_, '_> {
     /// Whether the active revision has something to verify: changed replicas, the first replicas of a service that
     /// worked before, or a new port.
     fn needs_rollout(&self, records: &[&ReplicaDesired]) -> bool {
-        let ServiceInput { changeover, name, spec, .. } = self.input;
+        let ServiceInput { update, name, spec, .. } = self.input;
         let has_outdated =
             records.iter().any(|record| record.role == ReplicaRole::Current && record.spec_hash != self.hash);
-        let has_new_port = changeover.new_ports(name, spec).next().is_some();
+        let has_new_port = update.new_ports(name, spec).next().is_some();
         has_outdated || (!self.has_rollout_for_revision() && (has_new_port || self.worked_without_replicas(records)))
     }
 
@@ -75,12 +75,11 @@ impl<'a> ServicePlanner<'a, '_, '_> {
     /// renamed, is sleeping, or is in the middle of a stop-first move. Only a service that worked is rolled back after
     /// a failure.
     fn worked_without_replicas(&self, records: &[&ReplicaDesired]) -> bool {
-        let ServiceInput { deployment, changeover, name, spec, takes_over, .. } = self.input;
-        let baseline_ran =
-            deployment.outcomes.baseline.is_some_and(|baseline| deployment.outcomes.ran.contains(&baseline));
-        let was_in_use = |before: &ServiceSpec| spec.autoscale.is_some() || (before.replicas > 0 && baseline_ran);
-        *takes_over
-            || (records.is_empty() && changeover.before(name).is_some_and(was_in_use) && changeover.changes(name, spec))
+        let ServiceInput { deployment, update, name, spec, takes_over, .. } = self.input;
+        let last_stable_ran =
+            deployment.outcomes.baseline.is_some_and(|last_stable| deployment.outcomes.ran.contains(&last_stable));
+        let was_in_use = |before: &ServiceSpec| spec.autoscale.is_some() || (before.replicas > 0 && last_stable_ran);
+        *takes_over || (records.is_empty() && update.before(name).is_some_and(was_in_use) && update.changes(name, spec))
     }
 
     fn works(&self, record: &ReplicaDesired) -> bool {
@@ -93,17 +92,17 @@ impl<'a> ServicePlanner<'a, '_, '_> {
     /// autoscaler adds during a migration.
     ///
     /// Returns `None` for a stateful replica, whose data the new version may already have converted.
-    pub(super) fn baseline_while_frozen(&self, place: &Place<'a>) -> Option<(u64, SpecHash)> {
+    pub(super) fn last_stable_while_frozen(&self, instance: &Instance<'a>) -> Option<(u64, SpecHash)> {
         let is_frozen = self.is_paused() || (self.input.awaits_migration && self.input.spec.autoscale.is_some());
         if !is_frozen {
             return None;
         }
-        let hash = self.input.changeover.before(self.input.name)?.hash();
-        let baseline = self.input.deployment.outcomes.baseline?;
-        if hash == self.hash || self.data_node(place).is_some() {
+        let hash = self.input.update.before(self.input.name)?.hash();
+        let last_stable = self.input.deployment.outcomes.baseline?;
+        if hash == self.hash || self.data_node(instance).is_some() {
             return None;
         }
-        Some((baseline, hash))
+        Some((last_stable, hash))
     }
 
     fn is_paused(&self) -> bool {
@@ -111,8 +110,12 @@ impl<'a> ServicePlanner<'a, '_, '_> {
     }
 
     /// Returns the health verification request for the containers that this pass creates.
-    pub(super) fn trial(&self) -> Option<Trial> {
-        self.plan.rollout.as_ref().filter(|rollout| rollout.is_open()).map(|_| Trial { monitor: self.policy.monitor })
+    pub(super) fn verification(&self) -> Option<HealthVerification> {
+        self.plan
+            .rollout
+            .as_ref()
+            .filter(|rollout| rollout.is_open())
+            .map(|_| HealthVerification { monitor: self.policy.monitor })
     }
 
     /// Whether replicas currently keep their old spec, even if they must be rescheduled.
@@ -128,41 +131,42 @@ impl<'a> ServicePlanner<'a, '_, '_> {
     pub(super) fn choose_replacements(
         &mut self,
         cluster: &Cluster<'_>,
-        places: &[Place<'a>],
+        instances: &[Instance<'a>],
         created: usize,
     ) -> BTreeSet<usize> {
-        let replicas: Vec<&ExistingReplica<'a>> = places.iter().filter_map(|place| place.replica.as_ref()).collect();
+        let replicas: Vec<&ExistingReplica<'a>> =
+            instances.iter().filter_map(|instance| instance.replica.as_ref()).collect();
         let missing = created + self.waiting;
         let all_serve = missing == 0 && replicas.iter().all(|replica| replica.is_good());
         let moves_at_once = usize::from(all_serve);
         let batch = self.advance_rollout(cluster, &replicas, missing).unwrap_or(moves_at_once);
         let mut chosen = BTreeSet::new();
         let mut for_batches = Vec::new();
-        for (position, place) in places.iter().enumerate() {
-            match self.timing_of(place) {
+        for (position, instance) in instances.iter().enumerate() {
+            match self.timing_of(instance) {
                 Timing::Keep => {}
                 Timing::Now => chosen.extend([position]),
                 Timing::InBatch => for_batches.push(position),
             }
         }
-        if self.input.unmet.is_empty() && self.input.unsettled.is_empty() {
+        if self.input.unmet.is_empty() && self.input.still_updating.is_empty() {
             chosen.extend(for_batches.into_iter().take(batch));
         } else if replicas.iter().any(|replica| replica.outdated()) {
             self.plan.held_for =
-                if self.input.unmet.is_empty() { &self.input.unsettled } else { &self.input.unmet }.clone();
+                if self.input.unmet.is_empty() { &self.input.still_updating } else { &self.input.unmet }.clone();
         }
         chosen
     }
 
-    fn timing_of(&self, place: &Place<'a>) -> Timing {
-        let Some(replica) = &place.replica else { return Timing::Keep };
+    fn timing_of(&self, instance: &Instance<'a>) -> Timing {
+        let Some(replica) = &instance.replica else { return Timing::Keep };
         let keeps_spec = replica.same_spec || self.is_frozen();
         if keeps_spec && replica.stays {
             return Timing::Keep;
         }
-        if self.moving.contains(&place.number) && replica.serves {
+        if self.moving.contains(&instance.number) && replica.serves {
             // Its old copy serves during health verification. Otherwise, the previous move must finish first.
-            return if replica.stays && replica.is_on_trial() { Timing::Now } else { Timing::Keep };
+            return if replica.stays && replica.is_verifying() { Timing::Now } else { Timing::Keep };
         }
         // The dependencies belong to the active revision, so they do not hold back a replica that moves with its old
         // spec.
@@ -174,7 +178,9 @@ impl<'a> ServicePlanner<'a, '_, '_> {
     fn has_failed(&self, replica: &ExistingReplica<'_>) -> bool {
         let attempt = self.input.deployment.attempt;
         replica.same_spec
-            && replica.observed.is_some_and(|seen| seen.attempt == attempt && seen.trial == Some(TrialState::Failed))
+            && replica
+                .observed
+                .is_some_and(|seen| seen.attempt == attempt && seen.trial == Some(VerificationState::Failed))
     }
 
     fn health(&self, cluster: &Cluster<'_>, replicas: &[&ExistingReplica<'a>], missing: usize) -> Health {
@@ -208,22 +214,22 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         health: Health,
         replicas: &[&ExistingReplica<'a>],
     ) -> (Decision, Option<Failure>) {
-        let ServiceInput { view, facts, changeover, name, spec, .. } = self.input;
+        let ServiceInput { view, facts, update, name, spec, .. } = self.input;
         let attempt = self.input.deployment.attempt;
-        let watches_answers = rollout.worked_before
-            && changeover.has_way_back()
-            && view.active_spec(&rollout.deployment).is_some_and(DeploymentSpec::limits_errors);
+        let monitors_errors = rollout.worked_before
+            && update.can_roll_back()
+            && view.active_spec(&rollout.deployment).is_some_and(DeploymentSpec::has_max_5xx);
         let errors = rollout.more_errors.as_ref().filter(|found| found.is_over_limit && found.attempt == attempt);
-        let taken = changeover.new_ports(name, spec).find_map(|port| failure::of_port(view, port));
-        let failure = if watches_answers { taken.or(errors.map(failure::of_answers)) } else { taken };
+        let taken = update.new_ports(name, spec).find_map(|port| failure::of_port(view, port));
+        let failure = if monitors_errors { taken.or(errors.map(failure::of_error_rate)) } else { taken };
         match self.policy.failure_action {
             FailureAction::Rollback if failure.is_some() => return (Decision::Abort, failure),
             FailureAction::Pause if failure.is_some() => return (Decision::Pause, failure),
             FailureAction::Rollback | FailureAction::Pause | FailureAction::Continue => {}
         }
         let decision = next(rollout, &self.policy, health, facts.wall_ms);
-        let ports_tried_ms = rollout.started_at_ms + PORTS_TRIED_MS;
-        let awaits_ports = changeover.new_ports(name, spec).next().is_some()
+        let ports_tried_ms = rollout.started_at_ms + PORT_CHECK_DELAY_MS;
+        let awaits_ports = update.new_ports(name, spec).next().is_some()
             && (rollout.started_at_ms..ports_tried_ms).contains(&facts.wall_ms);
         if decision == Decision::Complete && awaits_ports {
             self.plan.wake_at(ports_tried_ms);
@@ -231,11 +237,11 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         }
         let since_ms = match TimedWait::of(rollout) {
             // A time in the future was written by a leader whose clock was ahead.
-            Some(TimedWait::Answers { since_ms }) => since_ms.min(facts.wall_ms),
+            Some(TimedWait::ErrorRate { since_ms }) => since_ms.min(facts.wall_ms),
             Some(TimedWait::Delay { .. }) | None => facts.wall_ms,
         };
-        let until_ms = since_ms + ANSWERS_WATCHED_MS;
-        if decision == Decision::Complete && watches_answers && facts.wall_ms < until_ms {
+        let until_ms = since_ms + ERROR_RATE_WINDOW_MS;
+        if decision == Decision::Complete && monitors_errors && facts.wall_ms < until_ms {
             return (Decision::Delay { since_ms, until_ms }, None);
         }
         let first_failed = replicas.iter().find(|replica| self.has_failed(replica));
@@ -270,7 +276,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             Decision::Delay { since_ms, until_ms } => {
                 let is_after_last_batch = health.outdated == 0;
                 let wait =
-                    if is_after_last_batch { TimedWait::Answers { since_ms } } else { TimedWait::Delay { since_ms } };
+                    if is_after_last_batch { TimedWait::ErrorRate { since_ms } } else { TimedWait::Delay { since_ms } };
                 wait.write_to(&mut rollout);
                 self.plan.wake_at(until_ms);
             }
@@ -281,7 +287,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
                 }
             }
             Decision::Pause => rollout.state = RolloutState::Paused,
-            Decision::Abort if rollout.worked_before && self.input.changeover.has_way_back() => {
+            Decision::Abort if rollout.worked_before && self.input.update.can_roll_back() => {
                 rollout.state = RolloutState::Aborted
             }
             // If a rollback is impossible, the failed replicas keep retrying and the others stay unchanged.
@@ -290,7 +296,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         }
         if rollout.is_open()
             && rollout.reason.is_empty()
-            && let Some(awaited) = self.input.unmet.first().or(self.input.unsettled.first())
+            && let Some(awaited) = self.input.unmet.first().or(self.input.still_updating.first())
         {
             rollout.reason = format!("it is waiting for {awaited}");
         }

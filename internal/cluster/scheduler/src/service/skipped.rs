@@ -6,7 +6,7 @@ use super::*;
 
 /// Whether the replica's process is running. It may never count as serving, because its image may define a health check
 /// that it never passes.
-fn is_at_work(cluster: &Cluster<'_>, replica: &ExistingReplica<'_>) -> bool {
+fn is_running(cluster: &Cluster<'_>, replica: &ExistingReplica<'_>) -> bool {
     let is_up = |seen: &ReplicaObserved| {
         matches!(seen.state, ReplicaState::Pending | ReplicaState::Degraded)
             && seen.container_id.is_some()
@@ -24,7 +24,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             let replica = self.existing_replica(cluster, record.index.number().unwrap_or(0), record);
             if !replica.outdated() && is_completed(replica.observed) {
                 self.refresh(cluster, &replica);
-            } else if self.input.ties.is_awaited && is_at_work(cluster, &replica) {
+            } else if self.input.constraints.is_awaited && is_running(cluster, &replica) {
                 self.plan.has_leftovers = true;
             } else {
                 self.delete(cluster, record);
@@ -35,7 +35,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             self.plan.rollout = Some(Rollout {
                 state: RolloutState::Completed,
                 reason: "a rollback does not run it again".to_owned(),
-                ..crate::changeover::new_rollout(deployment, name, spec, facts.wall_ms)
+                ..crate::deployment_update::new_rollout(deployment, name, spec, facts.wall_ms)
             });
         }
     }

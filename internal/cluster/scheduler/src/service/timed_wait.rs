@@ -7,7 +7,7 @@ use jaco_types::Rollout;
 
 const DELAY_REASON: &str = "it is waiting for its `delay`";
 /// A stored format that other releases compare, so it must not be reworded.
-const ANSWERS_REASON: &str = "it watches the answers of the routes";
+const ERROR_RATE_REASON: &str = "it watches the answers of the routes";
 
 /// A wait that starts when a batch ends. Times are in milliseconds since the Unix epoch.
 #[derive(Debug, Clone, Copy)]
@@ -15,22 +15,22 @@ pub(super) enum TimedWait {
     /// Between two batches, until `delay` has passed.
     Delay { since_ms: u64 },
     /// After the last batch, while the routes' error rates are monitored.
-    Answers { since_ms: u64 },
+    ErrorRate { since_ms: u64 },
 }
 
 impl TimedWait {
     /// Returns the wait whose start is stored in the record.
     pub(super) fn of(rollout: &Rollout) -> Option<Self> {
         let since_ms = rollout.batch_ended_at_ms?;
-        let watches_answers = rollout.reason == ANSWERS_REASON;
-        Some(if watches_answers { TimedWait::Answers { since_ms } } else { TimedWait::Delay { since_ms } })
+        let monitors_errors = rollout.reason == ERROR_RATE_REASON;
+        Some(if monitors_errors { TimedWait::ErrorRate { since_ms } } else { TimedWait::Delay { since_ms } })
     }
 
     /// Writes the wait's start time and reason to the record.
     pub(super) fn write_to(self, rollout: &mut Rollout) {
         let (since_ms, reason) = match self {
             TimedWait::Delay { since_ms } => (since_ms, DELAY_REASON),
-            TimedWait::Answers { since_ms } => (since_ms, ANSWERS_REASON),
+            TimedWait::ErrorRate { since_ms } => (since_ms, ERROR_RATE_REASON),
         };
         rollout.batch_ended_at_ms = Some(since_ms);
         reason.clone_into(&mut rollout.reason);

@@ -31,8 +31,8 @@ fn running(spec: DeploymentSpec) -> World {
     world
 }
 
-fn is_refused(world: &World, spec: &DeploymentSpec) -> bool {
-    refuse_split_database(&world.view(), spec).inspect_err(|error| assert_eq!(error.code, ErrorCode::Conflict)).is_err()
+fn is_rejected(world: &World, spec: &DeploymentSpec) -> bool {
+    check_split_database(&world.view(), spec).inspect_err(|error| assert_eq!(error.code, ErrorCode::Conflict)).is_err()
 }
 
 fn warnings(world: &World, spec: &DeploymentSpec) -> String {
@@ -40,15 +40,15 @@ fn warnings(world: &World, spec: &DeploymentSpec) -> String {
 }
 
 #[test]
-fn a_database_gets_no_second_replica_by_a_number_by_autoscaling_or_as_a_global_service() {
+fn a_database_cannot_be_scaled_up_autoscaled_or_made_global() {
     let world = running(plain("postgres:17", 1));
     let autoscaled = shop("postgres:17", 1, |db, _| db.autoscale = Some(Autoscale { max: 3, ..Default::default() }));
     let global = shop("postgres:17", 0, |db, _| db.placement = Placement::Global);
     for grown in [plain("postgres:17", 2), autoscaled, global] {
-        assert!(is_refused(&world, &grown));
+        assert!(is_rejected(&world, &grown));
         assert!(!warnings(&world, &grown).contains("Replica.Index"), "a placeholder would rename the volume");
     }
-    assert!(!is_refused(&world, &plain("postgres:18", 1)));
+    assert!(!is_rejected(&world, &plain("postgres:18", 1)));
 }
 
 #[test]
@@ -67,40 +67,40 @@ fn a_database_is_known_by_its_image_or_its_directory() {
         ("app:1", "/var/lib/mysql-files", false),
     ] {
         let world = running(at(image, path, 1));
-        assert_eq!(is_refused(&world, &at(image, path, 2)), is_database, "{image}");
+        assert_eq!(is_rejected(&world, &at(image, path, 2)), is_database, "{image}");
         assert!(warnings(&world, &at(image, path, 2)).contains("On any other it starts empty"), "{image}");
     }
 }
 
 #[test]
-fn a_detour_over_zero_replicas_or_another_name_does_not_pass() {
+fn scaling_to_zero_or_renaming_does_not_bypass_the_check() {
     let world = running(plain("postgres:17", 1));
     let mut renamed = plain("postgres:17", 2);
     renamed.services = renamed.services.into_values().map(|db| ("postgres".parse().unwrap(), db)).collect();
-    assert!(is_refused(&world, &renamed));
+    assert!(is_rejected(&world, &renamed));
     deploy(&world, plain("postgres:17", 0));
-    assert!(is_refused(&world, &plain("postgres:17", 2)));
+    assert!(is_rejected(&world, &plain("postgres:17", 2)));
 }
 
 #[test]
-fn a_global_service_that_returns_and_a_cache_are_not_refused() {
+fn a_returning_global_service_and_a_cache_are_not_rejected() {
     let global = || shop("redis:8", 0, |db, _| db.placement = Placement::Global);
     let world = running(global());
     deploy(&world, plain("redis:8", 0));
-    assert!(!is_refused(&world, &global()));
+    assert!(!is_rejected(&world, &global()));
     let cache = |replicas| shop("redis:8", replicas, |db, _| db.reschedule = Reschedule::Always);
-    assert!(!is_refused(&running(cache(1)), &cache(2)));
+    assert!(!is_rejected(&running(cache(1)), &cache(2)));
 }
 
 #[test]
 fn a_volume_that_only_the_image_declares_counts() {
     let bare = |replicas| shop("postgres:17", replicas, |db, _| db.container.mounts.clear());
     let world = running(bare(1));
-    assert!(!is_refused(&world, &bare(2)));
+    assert!(!is_rejected(&world, &bare(2)));
     let owner = DataOwner::of_volume("db".parse().unwrap(), ReplicaIndex::Index(0), "/var/lib/postgresql/data");
     let copy = VolumeCopy::unnamed("e".repeat(64), node_id("a"), "shop".parse().unwrap(), owner).attached();
     world.put(VolumeCopy { is_written: true, ..copy });
-    assert!(is_refused(&world, &bare(2)));
+    assert!(is_rejected(&world, &bare(2)));
 }
 
 #[test]
@@ -108,12 +108,12 @@ fn placeholders_are_recommended_only_for_a_new_database_and_allow_growth() {
     let numbered =
         |replicas| shop("etcd:3", replicas, |_, volume| volume.literal_name = Some("etcd-{{.Task.Slot}}".into()));
     let world = World::current(&["a", "b", "c"]);
-    assert!(!is_refused(&world, &plain("etcd:3", 3)));
+    assert!(!is_rejected(&world, &plain("etcd:3", 3)));
     assert!(warnings(&world, &plain("etcd:3", 3)).contains("{{ .Replica.Index }}"));
     assert!(!warnings(&world, &plain("app:1", 3)).contains("Replica.Index"));
     assert_eq!(warnings(&world, &numbered(3)), "");
     deploy(&world, numbered(1));
-    assert!(!is_refused(&world, &numbered(3)));
+    assert!(!is_rejected(&world, &numbered(3)));
     assert!(warnings(&world, &numbered(3)).starts_with("each new replica of db starts empty"));
 }
 
@@ -122,9 +122,9 @@ fn a_deployment_with_several_replicas_is_left_alone_until_it_grows_or_shrinks() 
     let world = running(plain("postgres:17", 2));
     for replicas in [0, 2] {
         let changed = plain("postgres:17", replicas);
-        assert_eq!((is_refused(&world, &changed), warnings(&world, &changed)), (false, String::new()), "{replicas}");
+        assert_eq!((is_rejected(&world, &changed), warnings(&world, &changed)), (false, String::new()), "{replicas}");
     }
-    assert!(!is_refused(&world, &plain("postgres:17", 4)));
+    assert!(!is_rejected(&world, &plain("postgres:17", 4)));
     assert!(warnings(&world, &plain("postgres:17", 4)).contains("run on the same files"));
     let shrunk = warnings(&world, &plain("postgres:17", 1));
     assert!(
@@ -142,58 +142,61 @@ fn a_second_service_does_not_run_a_database_on_the_same_files() {
         spec.services.insert("another".parse().unwrap(), second);
         spec
     };
-    let (world, twins) = (running(plain("postgres:17", 1)), with_second(|_| {}));
-    assert!(is_refused(&world, &twins));
-    assert!(!is_refused(&world, &with_second(|backup| backup.container.command = Some(vec!["pg_basebackup".into()]))));
+    let (world, duplicates) = (running(plain("postgres:17", 1)), with_second(|_| {}));
+    assert!(is_rejected(&world, &duplicates));
+    assert!(!is_rejected(&world, &with_second(|backup| backup.container.command = Some(vec!["pg_basebackup".into()]))));
     let new = World::current(&["a"]);
-    assert!(!is_refused(&new, &twins) && warnings(&new, &twins).starts_with("another and db run the same database"));
-    deploy(&world, twins.clone());
-    assert!(!is_refused(&world, &twins) && warnings(&world, &twins).is_empty(), "it runs already");
+    assert!(
+        !is_rejected(&new, &duplicates)
+            && warnings(&new, &duplicates).starts_with("another and db run the same database")
+    );
+    deploy(&world, duplicates.clone());
+    assert!(!is_rejected(&world, &duplicates) && warnings(&world, &duplicates).is_empty(), "it runs already");
 }
 
 #[test]
-fn the_order_of_the_names_of_twins_does_not_matter() {
+fn duplicate_databases_are_detected_in_either_name_order() {
     for name in ["another", "other"] {
         let mut spec = plain("redis:7", 1);
         let world = running(spec.clone());
-        let mut twin = ServiceSpec { reschedule: Reschedule::Always, ..spec.services["db"].clone() };
-        twin.container.mounts.push(twin.container.mounts[0].clone());
-        let Mount::Volume { source, target, .. } = &mut twin.container.mounts[1] else { unreachable!() };
+        let mut duplicate = ServiceSpec { reschedule: Reschedule::Always, ..spec.services["db"].clone() };
+        duplicate.container.mounts.push(duplicate.container.mounts[0].clone());
+        let Mount::Volume { source, target, .. } = &mut duplicate.container.mounts[1] else { unreachable!() };
         (*source, *target) = ("dumps".parse().unwrap(), "/dumps".to_owned());
-        spec.services.insert(name.parse().unwrap(), twin);
-        assert!(is_refused(&world, &spec), "{name}");
+        spec.services.insert(name.parse().unwrap(), duplicate);
+        assert!(is_rejected(&world, &spec), "{name}");
     }
 }
 
 #[test]
-fn an_expendable_twin_does_not_hide_one_that_keeps_its_data() {
+fn a_disposable_duplicate_does_not_hide_one_that_keeps_its_data() {
     let mut spec = plain("postgres:17", 1);
     let expendable = ServiceSpec { reschedule: Reschedule::Always, ..spec.services["db"].clone() };
     spec.services.insert("cache".parse().unwrap(), expendable.clone());
     let world = running(spec.clone());
     spec.services.insert("third".parse().unwrap(), expendable);
-    assert!(is_refused(&world, &spec));
+    assert!(is_rejected(&world, &spec));
 }
 
 #[test]
-fn twins_are_told_by_their_data_and_not_by_a_shared_folder_for_dumps() {
-    let are_twins = |volume_name: Option<&str>, change: fn(&mut ServiceSpec, &str)| {
+fn duplicates_are_detected_by_their_data_and_not_by_a_shared_dump_directory() {
+    let are_duplicates = |volume_name: Option<&str>, change: fn(&mut ServiceSpec, &str)| {
         let mut spec = shop("postgres:17", 1, |_, volume| volume.literal_name = volume_name.map(str::to_owned));
         spec.services.insert("another".parse().unwrap(), spec.services["db"].clone());
         spec.services.iter_mut().for_each(|(name, service)| change(service, name.as_str()));
         warnings(&World::current(&["a"]), &spec).contains("run the same database")
     };
-    assert!(are_twins(Some("db-{{.Replica.Index}}"), |_, _| {}));
-    assert!(are_twins(None, |service, _| {
+    assert!(are_duplicates(Some("db-{{.Replica.Index}}"), |_, _| {}));
+    assert!(are_duplicates(None, |service, _| {
         let target = "/var/lib/postgresql/data".to_owned();
         service.container.mounts.push(Mount::Anonymous { target, read_only: false });
     }));
-    assert!(!are_twins(None, |service, _| {
+    assert!(!are_duplicates(None, |service, _| {
         let target = "/var/lib/postgresql/data".to_owned();
         service.container.mounts.push(Mount::Tmpfs(jaco_types::TmpfsMount { target, ..Default::default() }));
     }));
-    assert!(!are_twins(Some("db-{{.Replica.Service}}"), |_, _| {}));
-    assert!(!are_twins(None, |service, name| {
+    assert!(!are_duplicates(Some("db-{{.Replica.Service}}"), |_, _| {}));
+    assert!(!are_duplicates(None, |service, name| {
         let mut own = service.container.mounts[0].clone();
         let Mount::Volume { source, target, .. } = &mut own else { unreachable!() };
         (*source, *target) = (name.parse().unwrap(), "/var/lib/postgresql/data".to_owned());

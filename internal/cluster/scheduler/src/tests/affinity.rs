@@ -45,7 +45,7 @@ fn services_with_the_same_volume_run_on_one_node_and_other_services_are_spread()
 }
 
 #[test]
-fn a_volume_is_known_by_the_name_that_the_engine_has_for_it() {
+fn a_volume_is_identified_by_its_docker_name() {
     let world = World::new(&["a", "b"]);
     let mut export = with_volume(service(1));
     if let Mount::Volume { source, .. } = &mut export.container.mounts[0] {
@@ -169,7 +169,7 @@ fn a_service_waits_for_data_on_a_dead_node_and_moves_together_with_stateless_ser
 }
 
 #[test]
-fn the_chosen_node_has_room_for_all_services_or_the_status_names_the_missing_resource() {
+fn the_chosen_node_fits_all_services_or_the_status_names_the_missing_resource() {
     let world = World::new(&["a", "b"]);
     let capacity = |memory: u64| Capacity { nano_cpus: 4_000_000_000, memory: memory << 20 };
     world.facts.borrow_mut().capacity = [(node_id("a"), capacity(1000)), (node_id("b"), capacity(3000))].into();
@@ -208,8 +208,8 @@ fn with_the_mesh_only_a_fixed_subnet_keeps_services_on_one_node() {
         project.networks.insert(NetworkName::new("net").unwrap(), NetworkSpec { fixed, ..NetworkSpec::default() });
         project
     };
-    let refusal = |name, subnet| world.try_apply(project(name, subnet)).unwrap_err().code;
-    assert_eq!(refusal("fixed", "172.28.0.0/24"), ErrorCode::VersionIncompatible);
+    let error_code = |name, subnet| world.try_apply(project(name, subnet)).unwrap_err().code;
+    assert_eq!(error_code("fixed", "172.28.0.0/24"), ErrorCode::VersionIncompatible);
     let mut upgrade = Transaction::new("test");
     upgrade.put(ClusterMeta { feature_level: ClusterMeta::MESH_LEVEL, ..jaco_testkit::cluster_meta() });
     world.commit(upgrade).unwrap();
@@ -217,6 +217,9 @@ fn with_the_mesh_only_a_fixed_subnet_keeps_services_on_one_node() {
     world.apply(project("fixed", "172.28.0.0/24"));
     world.settle();
     assert_eq!(["shop", "fixed"].map(|name| world.spread(name).len()), [3, 1]);
-    assert_eq!(["172.28.0.0/16", "10.244.9.0/24"].map(|subnet| refusal("other", subnet)), [ErrorCode::NameConflict; 2]);
-    assert_eq!(refusal("shop", "172.29.0.0/24"), ErrorCode::ValidationFailed, "its replicas are spread already");
+    assert_eq!(
+        ["172.28.0.0/16", "10.244.9.0/24"].map(|subnet| error_code("other", subnet)),
+        [ErrorCode::NameConflict; 2]
+    );
+    assert_eq!(error_code("shop", "172.29.0.0/24"), ErrorCode::ValidationFailed, "its replicas are spread already");
 }

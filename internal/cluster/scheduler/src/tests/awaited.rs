@@ -41,7 +41,7 @@ fn take(world: &World, from: &str, to: &str) {
 }
 
 #[test]
-fn a_replica_that_may_leave_its_data_waits_for_it_all_the_same() {
+fn a_replica_with_reschedule_always_waits_for_its_data_after_a_restore() {
     let world = restored(shop([("db", roaming())]), |_| VOLUME.to_owned());
     assert_waits(&world, "shop/data was on a");
     assert_eq!(placed(&world), ["db a"]);
@@ -53,7 +53,7 @@ fn a_replica_that_may_leave_its_data_waits_for_it_all_the_same() {
 }
 
 #[test]
-fn a_global_service_starts_on_each_node_that_has_inherited_a_copy_and_everywhere_once_none_is_left() {
+fn a_global_service_starts_on_restored_nodes_and_everywhere_once_no_copy_is_left() {
     let world = restored(shop([("db", global())]), |_| VOLUME.to_owned());
     world.add_node("z");
     assert_waits(&world, "which has left the cluster");
@@ -61,12 +61,12 @@ fn a_global_service_starts_on_each_node_that_has_inherited_a_copy_and_everywhere
     restore(&world, "a", "y");
     assert_waits(&world, "shop/data was on b");
     assert_eq!(placed(&world), ["db y"]);
-    choose(&world, &CopyChoice { instead_of: Some(intent::GivenUp::Typed("b".into())), ..choice(None) }).unwrap();
+    choose(&world, &CopyChoice { instead_of: Some(intent::AbandonedCopy::Named("b".into())), ..choice(None) }).unwrap();
     assert_eq!(placed(&world), ["db x", "db y", "db z"]);
 }
 
 #[test]
-fn a_volume_with_the_name_of_its_host_gets_that_of_its_heir() {
+fn a_volume_named_after_its_host_is_renamed_for_the_new_host() {
     let mut spec = shop([("db", global())]);
     spec.volumes.get_mut("data").unwrap().literal_name = Some("data-{{.Node.Hostname}}".into());
     let world = restored(spec, |host| format!("data-{host}"));

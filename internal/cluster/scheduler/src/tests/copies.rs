@@ -83,10 +83,10 @@ fn a_copy_that_a_backup_replaces_is_diverged_once_every_node_knows_that_state() 
         let until_ms = world.view().now_ms();
         world.wait(600);
         world.set_node("b", NodeState::Ready);
-        let instead_of = Some(intent::GivenUp::Restored { node: node_id("a"), saved_at_ms: 7 });
+        let instead_of = Some(intent::AbandonedCopy::Restored { node: node_id("a"), saved_at_ms: 7 });
         choose(&world, &CopyChoice { instead_of, ..choice(Some("b")) }).unwrap();
         let diverged = CopyState::Diverged(Divergence { from_ms: Some(7), until_ms });
-        assert_eq!(copy().state, if is_diverged { diverged } else { CopyState::Older });
+        assert_eq!(copy().state, if is_diverged { diverged } else { CopyState::Outdated });
 
         world.set_node("a", NodeState::Ready);
         world.settle();
@@ -105,7 +105,10 @@ fn a_forced_removal_ends_and_leaves_the_database_and_its_sidecar_waiting() {
     sidecar.container.pid = Some("service:db".to_owned());
     deploy(&world, shop([("db", db()), ("sidecar", sidecar)]));
     world
-        .commit(intent::operate(&world.view(), &host("a"), NodeOperationKind::Remove, true, 1, "local").unwrap())
+        .commit(
+            intent::request_node_operation(&world.view(), &host("a"), NodeOperationKind::Remove, true, 1, "local")
+                .unwrap(),
+        )
         .unwrap();
     assert_waits(&world, "shop/data was on a, which has left the cluster; restore it");
     assert!(crate::has_vacated(&world.view(), world.view().list::<NodeOperation>().next().unwrap()));
@@ -133,7 +136,7 @@ fn a_job_waits_for_a_lost_volume_as_well() {
 }
 
 #[test]
-fn a_forced_drain_starts_empty_and_never_on_an_older_copy() {
+fn a_forced_drain_starts_empty_and_never_on_an_outdated_copy() {
     let world = running();
     move_volume(&world, "a", "b").unwrap();
     world.settle();
@@ -145,7 +148,7 @@ fn a_forced_drain_starts_empty_and_never_on_an_older_copy() {
 }
 
 #[test]
-fn another_pin_waits_for_the_move_or_the_choice() {
+fn changing_hosts_waits_for_a_volume_move_or_a_copy_choice() {
     let world = running();
     deploy(&world, shop([("db", with_placement(db(), hosts(&["b"])))]));
     assert_waits(&world, "which the service's `hosts` leave out");
@@ -201,13 +204,14 @@ fn each_replica_has_its_own_copy_and_a_choice_must_name_one() {
     assert_waits(&world, "has left the cluster");
     assert_eq!(choose(&world, &choice(Some("d"))), Err(ErrorCode::Usage));
     assert_eq!(choose(&world, &choice(Some("a"))), Err(ErrorCode::Conflict));
-    choose(&world, &CopyChoice { instead_of: Some(intent::GivenUp::Typed("c".into())), ..choice(Some("d")) }).unwrap();
+    choose(&world, &CopyChoice { instead_of: Some(intent::AbandonedCopy::Named("c".into())), ..choice(Some("d")) })
+        .unwrap();
     assert_eq!(placed(&world), ["db a", "db b", "db d"]);
     assert_waits(&world, "has left the cluster");
 }
 
 #[test]
-fn copies_that_only_their_nodes_know_are_taken_if_there_is_one_and_asked_about_otherwise() {
+fn several_unassigned_copies_require_the_operator_to_choose_one() {
     let world = World::current(&["a", "b", "c"]);
     for host in ["b", "c"] {
         world.put(VolumeCopy { is_written: true, ..choice(Some(host)).take.unwrap() });
@@ -219,7 +223,7 @@ fn copies_that_only_their_nodes_know_are_taken_if_there_is_one_and_asked_about_o
 }
 
 #[test]
-fn what_an_older_cluster_remembers_becomes_records_and_is_not_revived() {
+fn remembered_data_nodes_become_records_and_are_not_revived() {
     let world = World::current(&["a", "b"]);
     let set_level = |feature_level| world.put(ClusterMeta { feature_level, ..cluster_meta() });
     set_level(ClusterMeta::ROLLOUTS_LEVEL);
@@ -268,7 +272,7 @@ fn leave_behind(world: &World, host: &str) {
 }
 
 #[test]
-fn to_start_empty_never_leads_to_a_copy_that_was_left_behind() {
+fn starting_empty_never_uses_an_unassigned_copy() {
     let ways: [fn(&World); 2] = [
         |world| operate(world, "a", NodeOperationKind::Drain, true),
         |world| {
@@ -276,10 +280,10 @@ fn to_start_empty_never_leads_to_a_copy_that_was_left_behind() {
             choose(world, &choice(None)).unwrap();
         },
     ];
-    for give_up in ways {
+    for abandon in ways {
         let world = running();
         leave_behind(&world, "b");
-        give_up(&world);
+        abandon(&world);
         world.settle();
         assert_eq!(placed(&world), ["db c"]);
     }
@@ -305,7 +309,7 @@ fn the_only_copy_stays_that_of_the_first_replica_while_its_node_is_down() {
 }
 
 #[test]
-fn a_move_ends_the_wait_of_a_changeover_that_also_changes_the_pin() {
+fn a_move_unblocks_an_update_that_also_changes_hosts() {
     let world = running();
     deploy(&world, shop([("db", with_placement(with_image(db(), "db:2"), hosts(&["b"])))]));
     assert_waits(&world, "jaco volume move");
@@ -353,7 +357,7 @@ fn two_renamed_services_keep_their_separate_copies() {
 }
 
 #[test]
-fn a_copy_that_is_in_use_and_within_reach_is_not_given_up_for_an_empty_one() {
+fn an_available_copy_in_use_cannot_be_abandoned_for_an_empty_one() {
     assert_eq!(choose(&running(), &choice(None)), Err(ErrorCode::Conflict));
 }
 
@@ -391,7 +395,7 @@ fn a_replica_keeps_its_copy_when_its_host_is_allowed_again_before_it_has_left() 
 }
 
 #[test]
-fn starting_empty_ends_the_wait_for_a_volume_that_is_gone_from_a_host_which_is_left_out() {
+fn starting_empty_ends_the_wait_for_a_volume_missing_from_an_excluded_host() {
     let world = running();
     world.apply(shop([("db", with_placement(db(), hosts(&["b"])))]));
     assert_waits(&world, "is on a, which");
@@ -411,13 +415,14 @@ fn a_service_that_only_reads_goes_to_the_copy_that_was_brought_in_for_it() {
 
 #[test]
 fn no_volume_moves_from_or_to_a_node_whose_data_is_not_accepted() {
-    for put_back in ["a", "b"] {
+    for restored_node in ["a", "b"] {
         let world = running();
-        let record = jaco_types::NodeMark { data_waits: true, ..jaco_types::NodeMark::unmarked(node_id(put_back)) };
+        let record =
+            jaco_types::NodeMark { data_waits: true, ..jaco_types::NodeMark::unmarked(node_id(restored_node)) };
         world.commit(Transaction::new("test").put(record).clone()).unwrap();
-        let refusal = move_volume(&world, "a", "b").unwrap_err();
-        assert!(refusal.message.contains(&format!("`jaco node accept-data {put_back}`")), "{refusal:?}");
-        let accepted = intent::accept_data(&world.view(), &node(put_back).hostname, "local").unwrap();
+        let error = move_volume(&world, "a", "b").unwrap_err();
+        assert!(error.message.contains(&format!("`jaco node accept-data {restored_node}`")), "{error:?}");
+        let accepted = intent::accept_data(&world.view(), &node(restored_node).hostname, "local").unwrap();
         world.commit(accepted.unwrap()).unwrap();
         move_volume(&world, "a", "b").unwrap();
     }
@@ -434,16 +439,16 @@ fn new_data_avoids_a_node_whose_data_is_not_accepted_and_old_data_stays_there() 
 }
 
 #[test]
-fn the_status_asks_about_a_second_copy_until_it_is_taken_or_removed() {
+fn the_status_warns_about_a_second_copy_until_it_is_used_or_removed() {
     let world = running();
-    let question = || crate::question_about_copies(&world.view(), &shop([("db", db())])).unwrap_or_default();
-    assert_eq!(question(), "");
+    let warning = || crate::unassigned_copy_warning(&world.view(), &shop([("db", db())])).unwrap_or_default();
+    assert_eq!(warning(), "");
     world.put(VolumeCopy { is_written: true, ..choice(Some("b")).take.unwrap() });
     world.settle();
-    assert!(question().contains("`jaco volume use shop/data --node b`"), "{}", question());
+    assert!(warning().contains("`jaco volume use shop/data --node b`"), "{}", warning());
     assert_eq!(placed(&world), ["db a"]);
     choose(&world, &choice(Some("b"))).unwrap();
-    assert_eq!((question(), placed(&world).concat()), (String::new(), "db b".to_owned()));
+    assert_eq!((warning(), placed(&world).concat()), (String::new(), "db b".to_owned()));
 }
 
 #[test]

@@ -78,7 +78,7 @@ fn a_database_waits_for_the_node_of_its_volume_unless_its_data_may_be_left() {
 }
 
 #[test]
-fn a_replica_is_not_bound_to_data_that_an_operator_gave_up() {
+fn a_replica_is_not_bound_to_data_that_an_operator_abandoned() {
     let world = World::new(&["a", "b"]);
     world.apply(spec("shop", [("db", with_volume(service(1)))]));
     world.settle();
@@ -192,11 +192,16 @@ fn a_node_with_the_data_of_a_stopped_service_is_not_removed_without_force() {
     database.stopped = Some(StoppedService { replicas: 1, placement: Placement::default() });
     world.apply(spec("shop", [("db", database)]));
     world.settle();
-    let remove = |force| intent::operate(&world.view(), &home, NodeOperationKind::Remove, force, 1, "local");
-    let refused = remove(false).map(|_| ()).unwrap_err();
-    assert!(refused.code == ErrorCode::DrainNoPlacement && refused.message.contains("shop/db"), "{refused}");
+    let remove =
+        |force| intent::request_node_operation(&world.view(), &home, NodeOperationKind::Remove, force, 1, "local");
+    let error = remove(false).map(|_| ()).unwrap_err();
+    assert!(error.code == ErrorCode::DrainNoPlacement && error.message.contains("shop/db"), "{error}");
     // A drain keeps the data on the node, so accepting it does not imply accepting a removal.
-    world.commit(intent::operate(&world.view(), &home, NodeOperationKind::Drain, true, 1, "local").unwrap()).unwrap();
+    world
+        .commit(
+            intent::request_node_operation(&world.view(), &home, NodeOperationKind::Drain, true, 1, "local").unwrap(),
+        )
+        .unwrap();
     assert_eq!(remove(false).map(|_| ()).unwrap_err().code, ErrorCode::DrainNoPlacement);
     remove(true).unwrap();
 }
@@ -265,7 +270,7 @@ fn a_replica_that_must_never_move_stays_when_it_gets_a_volume_of_another_node() 
 }
 
 #[test]
-fn a_companion_returns_to_the_data_of_its_follower_and_waits_there() {
+fn a_colocated_service_returns_to_its_followers_data_and_waits_there() {
     let world = World::new(&["a", "b"]);
     let deploy = |replicas| {
         let mut db = with_volume(service(replicas));
@@ -291,21 +296,20 @@ fn a_node_with_the_data_of_a_service_that_is_scaled_to_0_is_not_removed_without_
         world.apply(spec("shop", [("db", with_volume(service(replicas)))]));
         world.settle();
     }
-    let remove = |name| intent::operate(&world.view(), &host(name), NodeOperationKind::Remove, false, 1, "local");
+    let remove =
+        |name| intent::request_node_operation(&world.view(), &host(name), NodeOperationKind::Remove, false, 1, "local");
     assert!(remove("a").unwrap_err().message.contains("shop/db"));
     remove("b").unwrap();
 }
 
 #[test]
-fn a_refused_removal_names_the_cause_for_each_replica() {
+fn a_rejected_removal_names_the_cause_for_each_replica() {
     let world = World::new(&["a", "b"]);
     world.apply(spec("shop", [("db", with_volume(service(1))), ("web", on_host(service(1), "a"))]));
     world.settle();
-    let refused = intent::operate(&world.view(), &host("a"), NodeOperationKind::Remove, false, 1, "local").unwrap_err();
-    assert!(
-        refused.message.contains("take shop-web-0:") && refused.message.contains("keeps shop-db-0 there"),
-        "{refused}"
-    );
+    let error = intent::request_node_operation(&world.view(), &host("a"), NodeOperationKind::Remove, false, 1, "local")
+        .unwrap_err();
+    assert!(error.message.contains("take shop-web-0:") && error.message.contains("keeps shop-db-0 there"), "{error}");
 }
 
 #[test]
@@ -320,7 +324,7 @@ fn a_stopped_service_keeps_its_node_when_another_writer_moves_away() {
 }
 
 #[test]
-fn a_follower_does_not_start_without_its_data_when_its_companion_has_moved() {
+fn a_follower_does_not_start_without_its_data_if_its_colocated_service_moved() {
     let world = World::new(&["a", "b"]);
     let deploy = |app, replicas| {
         let mut db = with_volume(service(replicas));

@@ -127,7 +127,7 @@ fn a_chain_starts_in_order() {
     assert_eq!(started, [1, 3, 5, 5]);
 }
 
-fn await_health(world: &World, id: &str, trial: Option<TrialState>) {
+fn await_health(world: &World, id: &str, trial: Option<VerificationState>) {
     let details = [(AWAITS_HEALTH_DETAIL.to_owned(), "true".to_owned())].into();
     world.put(ReplicaObserved { details, trial, ..observation(&world.replica(id), ReplicaState::Pending, None) });
     world.plan_all();
@@ -145,7 +145,7 @@ fn a_plain_dependency_waits_for_the_start_and_not_for_the_health_check() {
 }
 
 #[test]
-fn a_dependency_on_trial_starts_a_new_service_and_replaces_no_serving_one() {
+fn an_unverified_dependency_unblocks_new_services_but_not_replacements() {
     let world = World::current(&["a"]);
     world.apply(shop(Started, true));
     world.settle();
@@ -155,7 +155,7 @@ fn a_dependency_on_trial_starts_a_new_service_and_replaces_no_serving_one() {
     world.apply(changed);
     world.plan_all();
     assert_eq!(waiting_on(&world, "shop-setup-0"), ["db"]);
-    await_health(&world, "shop-db-0", Some(TrialState::Open));
+    await_health(&world, "shop-db-0", Some(VerificationState::Open));
     assert!(waiting_on(&world, "shop-setup-0").is_empty());
     assert_eq!(world.replica("shop-web-0").generation, 1);
 }

@@ -5,24 +5,24 @@ use jaco_types::{
     Reschedule,
 };
 
+use super::anonymous::{reported, with_file};
 use super::moves::report_anonymous_volumes;
-use super::unnamed::{reported, with_file};
 use super::*;
 use crate::Evictions;
 
 /// A cluster and its leader's in-memory eviction state.
-struct Led {
+struct Fixture {
     world: World,
     evictions: Evictions,
     seconds: u64,
 }
 
-impl Led {
-    fn running(nodes: &[&str], web: ServiceSpec) -> Led {
+impl Fixture {
+    fn running(nodes: &[&str], web: ServiceSpec) -> Fixture {
         let world = World::current(nodes);
         world.apply(spec("shop", [("web", web)]));
         world.settle();
-        Led { world, evictions: Evictions::default(), seconds: 0 }
+        Fixture { world, evictions: Evictions::default(), seconds: 0 }
     }
 
     fn report(&self, node: &str, detail: &str, is_present: bool) {
@@ -36,7 +36,7 @@ impl Led {
     fn pass(&mut self, seconds: u64) {
         for _ in 0..seconds {
             self.seconds += 1;
-            for transaction in self.evictions.judge(&self.world.view(), TERM, Duration::from_secs(self.seconds)) {
+            for transaction in self.evictions.evaluate(&self.world.view(), TERM, Duration::from_secs(self.seconds)) {
                 self.world.commit(transaction).unwrap();
             }
             self.world.wait(1);
@@ -68,35 +68,39 @@ fn stop_first(mut web: ServiceSpec) -> ServiceSpec {
 }
 
 #[test]
-fn a_replica_leaves_a_node_without_its_engine_but_not_for_a_restart_of_that() {
+fn a_replica_is_evicted_for_a_docker_outage_but_not_for_a_docker_restart() {
     for web in [service(1), stop_first(service(1))] {
-        let mut led = Led::running(&THREE, web);
+        let mut fixture = Fixture::running(&THREE, web);
         for _restart in 0..3 {
-            led.report("a", ENGINE_DETAIL, true);
-            led.pass(19);
-            led.report("a", ENGINE_DETAIL, false);
-            led.pass(1);
+            fixture.report("a", ENGINE_DETAIL, true);
+            fixture.pass(19);
+            fixture.report("a", ENGINE_DETAIL, false);
+            fixture.pass(1);
         }
-        assert_eq!(led.host(), "a");
-        led.report("a", ENGINE_DETAIL, true);
-        led.pass(21);
-        assert_eq!((led.world.ids("shop").len(), led.host().as_str()), (1, "b"), "that node cannot report a stop");
-        led.report("a", ENGINE_DETAIL, false);
-        led.pass(20);
-        assert_eq!(led.evicted(), 1, "a restarted daemon may not have found the fault yet");
-        led.pass(1);
-        assert_eq!((led.evicted(), led.host().as_str()), (0, "b"));
+        assert_eq!(fixture.host(), "a");
+        fixture.report("a", ENGINE_DETAIL, true);
+        fixture.pass(21);
+        assert_eq!(
+            (fixture.world.ids("shop").len(), fixture.host().as_str()),
+            (1, "b"),
+            "that node cannot report a stop"
+        );
+        fixture.report("a", ENGINE_DETAIL, false);
+        fixture.pass(20);
+        assert_eq!(fixture.evicted(), 1, "a restarted daemon may not have found the fault yet");
+        fixture.pass(1);
+        assert_eq!((fixture.evicted(), fixture.host().as_str()), (0, "b"));
     }
 }
 
 #[test]
 fn a_replica_leaves_an_isolated_node_start_first() {
-    let mut led = Led::running(&THREE, service(1));
-    led.report("a", MESH_ISOLATED_DETAIL, true);
-    led.pass(11);
-    assert_eq!(led.world.spread("shop"), [("a".to_owned(), 1), ("b".to_owned(), 1)].into());
-    led.world.settle();
-    assert_eq!(led.world.spread("shop"), [("b".to_owned(), 1)].into());
+    let mut fixture = Fixture::running(&THREE, service(1));
+    fixture.report("a", MESH_ISOLATED_DETAIL, true);
+    fixture.pass(11);
+    assert_eq!(fixture.world.spread("shop"), [("a".to_owned(), 1), ("b".to_owned(), 1)].into());
+    fixture.world.settle();
+    assert_eq!(fixture.world.spread("shop"), [("b".to_owned(), 1)].into());
 }
 
 #[test]
@@ -108,14 +112,14 @@ fn data_and_pinned_replicas_stay_and_can_still_be_changed() {
         with_placement(service(1), Placement::Global),
         ServiceSpec { reschedule: Reschedule::Never, ..service(1) },
     ] {
-        let mut led = Led::running(&THREE, web.clone());
-        let before = led.world.replicas("shop");
-        led.report("a", MESH_ISOLATED_DETAIL, true);
-        led.pass(60);
-        assert_eq!((led.evicted(), led.world.replicas("shop")), (1, before));
-        let revision = led.world.apply(spec("shop", [("web", with_image(web, "web:2"))]));
-        led.world.settle();
-        assert!(led.world.replicas("shop").iter().all(|replica| replica.revision == revision));
+        let mut fixture = Fixture::running(&THREE, web.clone());
+        let before = fixture.world.replicas("shop");
+        fixture.report("a", MESH_ISOLATED_DETAIL, true);
+        fixture.pass(60);
+        assert_eq!((fixture.evicted(), fixture.world.replicas("shop")), (1, before));
+        let revision = fixture.world.apply(spec("shop", [("web", with_image(web, "web:2"))]));
+        fixture.world.settle();
+        assert!(fixture.world.replicas("shop").iter().all(|replica| replica.revision == revision));
     }
 }
 
@@ -124,14 +128,14 @@ fn a_replica_leaves_only_a_volume_of_its_image_and_only_if_it_may_always_move() 
     for (reschedule, path, host) in
         [(Reschedule::Always, "/data", "b"), (Reschedule::Auto, "/data", "a"), (Reschedule::Always, "./app.db", "a")]
     {
-        let mut led = Led::running(&THREE, ServiceSpec { reschedule, ..with_file(service(1)) });
-        led.world.put(reported(1, "a", "web", path));
-        report_anonymous_volumes(&led.world, "shop-web-0");
+        let mut fixture = Fixture::running(&THREE, ServiceSpec { reschedule, ..with_file(service(1)) });
+        fixture.world.put(reported(1, "a", "web", path));
+        report_anonymous_volumes(&fixture.world, "shop-web-0");
         let hosts = [true, false].map(|is_failing| {
-            led.report("a", MESH_ISOLATED_DETAIL, is_failing);
-            led.pass(21);
-            led.world.settle();
-            led.host()
+            fixture.report("a", MESH_ISOLATED_DETAIL, is_failing);
+            fixture.pass(21);
+            fixture.world.settle();
+            fixture.host()
         });
         assert_eq!(hosts, [host; 2], "{reschedule:?} {path}");
     }
@@ -139,27 +143,27 @@ fn a_replica_leaves_only_a_volume_of_its_image_and_only_if_it_may_always_move() 
 
 #[test]
 fn a_node_with_a_stalled_disk_keeps_its_replicas_but_not_one_that_it_has_not_learned_of() {
-    let mut led = Led::running(&THREE, service(3));
-    led.world.apply(spec("shop", [("web", service(4))]));
-    led.world.plan_all();
-    let host_of_new = |led: &Led| led.world.replica("shop-web-3").hostname.to_string();
-    assert_eq!(host_of_new(&led), "a");
-    led.report("a", jaco_types::DISK_STALLED_DETAIL, true);
-    led.pass(60);
-    assert_eq!((led.host(), host_of_new(&led)), ("a".to_owned(), "b".to_owned()));
+    let mut fixture = Fixture::running(&THREE, service(3));
+    fixture.world.apply(spec("shop", [("web", service(4))]));
+    fixture.world.plan_all();
+    let host_of_new = |fixture: &Fixture| fixture.world.replica("shop-web-3").hostname.to_string();
+    assert_eq!(host_of_new(&fixture), "a");
+    fixture.report("a", jaco_types::DISK_STALLED_DETAIL, true);
+    fixture.pass(60);
+    assert_eq!((fixture.host(), host_of_new(&fixture)), ("a".to_owned(), "b".to_owned()));
 }
 
 #[test]
 fn the_run_of_a_job_and_a_one_off_avoid_a_node_that_an_eviction_has_emptied() {
-    let mut led = Led::running(&THREE, service(3));
-    led.report("a", jaco_types::PACKET_LOSS_DETAIL, true);
-    let view = led.world.view();
+    let mut fixture = Fixture::running(&THREE, service(3));
+    fixture.report("a", jaco_types::PACKET_LOSS_DETAIL, true);
+    let view = fixture.world.view();
     let shop = view.active_spec(&deployment("shop")).unwrap();
     assert_eq!(intent::one_off_node(&view, shop, &service_name("tool"), &service(0)).unwrap(), node_id("b"));
-    led.pass(11);
-    led.world.settle();
-    super::jobs::migrating(&led.world, "web:2", 3);
-    assert_ne!(led.world.replica("shop-job-1").node, node_id("a"));
+    fixture.pass(11);
+    fixture.world.settle();
+    super::jobs::migrating(&fixture.world, "web:2", 3);
+    assert_ne!(fixture.world.replica("shop-job-1").node, node_id("a"));
 }
 
 #[test]
@@ -171,74 +175,79 @@ fn a_replica_stays_with_a_database_that_only_it_can_reach_and_does_not_wait_for_
         (MESH_ISOLATED_DETAIL, service(1), "b"),
         (ENGINE_DETAIL, dependent(), "b"),
     ] {
-        let mut led = Led::running(&THREE, service(1));
+        let mut fixture = Fixture::running(&THREE, service(1));
         let db = with_placement(with_volume(service(1)), hosts(&["a"]));
-        led.world.apply(spec("shop", [("db", db), ("web", web)]));
-        led.world.settle();
-        assert_eq!(led.host(), "a");
-        led.report("a", detail, true);
-        led.pass(60);
-        assert_eq!((led.host().as_str(), led.world.replica("shop-web-0").waiting_on), (host, Vec::new()), "{detail}");
+        fixture.world.apply(spec("shop", [("db", db), ("web", web)]));
+        fixture.world.settle();
+        assert_eq!(fixture.host(), "a");
+        fixture.report("a", detail, true);
+        fixture.pass(60);
+        assert_eq!(
+            (fixture.host().as_str(), fixture.world.replica("shop-web-0").waiting_on),
+            (host, Vec::new()),
+            "{detail}"
+        );
     }
 }
 
 #[test]
 fn nothing_more_leaves_an_evicted_node_that_serves_again() {
-    let mut led = Led::running(&THREE, service(1));
-    let set_others = |led: &Led, is_full| ["b", "c"].map(|node| led.report(node, DISK_PRESSURE_DETAIL, is_full));
-    set_others(&led, true);
-    led.report("a", ENGINE_DETAIL, true);
-    led.pass(21);
-    led.report("a", ENGINE_DETAIL, false);
-    set_others(&led, false);
-    led.pass(1);
-    assert_eq!((led.evicted(), led.host().as_str()), (1, "a"));
+    let mut fixture = Fixture::running(&THREE, service(1));
+    let set_others =
+        |fixture: &Fixture, is_full| ["b", "c"].map(|node| fixture.report(node, DISK_PRESSURE_DETAIL, is_full));
+    set_others(&fixture, true);
+    fixture.report("a", ENGINE_DETAIL, true);
+    fixture.pass(21);
+    fixture.report("a", ENGINE_DETAIL, false);
+    set_others(&fixture, false);
+    fixture.pass(1);
+    assert_eq!((fixture.evicted(), fixture.host().as_str()), (1, "a"));
 }
 
 #[test]
 fn a_deployment_is_pending_while_nobody_can_observe_its_replica() {
-    let mut led = Led::running(&THREE, with_volume(service(1)));
+    let mut fixture = Fixture::running(&THREE, with_volume(service(1)));
     let statuses = [true, false].map(|is_failing| {
-        led.report("a", ENGINE_DETAIL, is_failing);
-        led.pass(1);
-        led.world.view().get::<Deployment>("shop").unwrap().status
+        fixture.report("a", ENGINE_DETAIL, is_failing);
+        fixture.pass(1);
+        fixture.world.view().get::<Deployment>("shop").unwrap().status
     });
     assert_eq!(statuses, [DeploymentStatus::Pending, DeploymentStatus::Active]);
 }
 
 #[test]
 fn a_move_goes_on_to_a_third_node_if_its_target_is_evicted() {
-    let mut led = Led::running(&["a", "b", "c", "d", "e"], service(1));
-    led.report("a", MESH_ISOLATED_DETAIL, true);
-    led.pass(11);
-    led.report("b", ENGINE_DETAIL, true);
-    led.pass(31);
-    assert_eq!(led.host(), "c");
+    let mut fixture = Fixture::running(&["a", "b", "c", "d", "e"], service(1));
+    fixture.report("a", MESH_ISOLATED_DETAIL, true);
+    fixture.pass(11);
+    fixture.report("b", ENGINE_DETAIL, true);
+    fixture.pass(31);
+    assert_eq!(fixture.host(), "c");
 }
 
 #[test]
 fn an_exclusive_replica_moves_only_after_its_node_has_reported_the_stop() {
     let exclusive = ServiceSpec { exclusive: true, ..service(1) };
-    let mut led = Led::running(&THREE, exclusive.clone());
-    led.report("a", ENGINE_DETAIL, true);
-    led.pass(120);
-    assert_eq!((led.evicted(), led.host().as_str()), (1, "a"), "with live-restore its container still runs");
+    let mut fixture = Fixture::running(&THREE, exclusive.clone());
+    fixture.report("a", ENGINE_DETAIL, true);
+    fixture.pass(120);
+    assert_eq!((fixture.evicted(), fixture.host().as_str()), (1, "a"), "with live-restore its container still runs");
 
-    let mut led = Led::running(&THREE, exclusive);
-    led.report("a", MESH_ISOLATED_DETAIL, true);
-    led.pass(120);
-    assert!(led.world.ids("shop").is_empty());
-    led.world.settle();
-    assert_eq!(led.host(), "b");
+    let mut fixture = Fixture::running(&THREE, exclusive);
+    fixture.report("a", MESH_ISOLATED_DETAIL, true);
+    fixture.pass(120);
+    assert!(fixture.world.ids("shop").is_empty());
+    fixture.world.settle();
+    assert_eq!(fixture.host(), "b");
 }
 
 #[test]
 fn a_fault_of_half_of_the_nodes_evicts_none_and_others_are_evicted_one_at_a_time() {
     let evicted_after = |nodes: &[&str], failing: &[&str], seconds| {
-        let mut led = Led::running(nodes, service(5));
-        failing.iter().for_each(|node| led.report(node, MESH_ISOLATED_DETAIL, true));
-        led.pass(seconds);
-        led.evicted()
+        let mut fixture = Fixture::running(nodes, service(5));
+        failing.iter().for_each(|node| fixture.report(node, MESH_ISOLATED_DETAIL, true));
+        fixture.pass(seconds);
+        fixture.evicted()
     };
     assert_eq!(evicted_after(&["a", "b"], &["a"], 100), 0);
     assert_eq!(evicted_after(&THREE, &["a", "b"], 100), 0);
@@ -246,80 +255,80 @@ fn a_fault_of_half_of_the_nodes_evicts_none_and_others_are_evicted_one_at_a_time
 }
 
 #[test]
-fn the_node_that_recovers_last_from_a_shared_fault_gets_the_whole_wait() {
-    let mut led = Led::running(&THREE, service(3));
-    THREE.iter().for_each(|node| led.report(node, ENGINE_DETAIL, true));
-    led.pass(60);
-    ["a", "b"].iter().for_each(|node| led.report(node, ENGINE_DETAIL, false));
+fn the_last_node_to_recover_from_a_shared_fault_gets_the_full_timeout() {
+    let mut fixture = Fixture::running(&THREE, service(3));
+    THREE.iter().for_each(|node| fixture.report(node, ENGINE_DETAIL, true));
+    fixture.pass(60);
+    ["a", "b"].iter().for_each(|node| fixture.report(node, ENGINE_DETAIL, false));
     let evicted = [19, 2].map(|seconds| {
-        led.pass(seconds);
-        led.evicted()
+        fixture.pass(seconds);
+        fixture.evicted()
     });
     assert_eq!(evicted, [0, 1]);
 }
 
 #[test]
 fn nothing_is_evicted_while_an_older_leader_could_take_over() {
-    let mut led = Led::running(&THREE, service(1));
-    led.world.put(ClusterMeta { feature_level: ClusterMeta::CONDITIONS_LEVEL - 1, ..cluster_meta() });
-    led.report("a", ENGINE_DETAIL, true);
-    led.pass(60);
-    assert_eq!(led.evicted(), 0);
+    let mut fixture = Fixture::running(&THREE, service(1));
+    fixture.world.put(ClusterMeta { feature_level: ClusterMeta::CONDITIONS_LEVEL - 1, ..cluster_meta() });
+    fixture.report("a", ENGINE_DETAIL, true);
+    fixture.pass(60);
+    assert_eq!(fixture.evicted(), 0);
 }
 
 #[test]
 fn replicas_stop_returning_to_a_node_that_fails_again_and_again() {
-    let mut led = Led::running(&THREE, service(3));
+    let mut fixture = Fixture::running(&THREE, service(3));
     let returns = [(); 5].map(|()| {
         for is_failing in [true, false] {
-            led.report("a", MESH_ISOLATED_DETAIL, is_failing);
-            led.pass(45);
-            led.world.settle();
+            fixture.report("a", MESH_ISOLATED_DETAIL, is_failing);
+            fixture.pass(45);
+            fixture.world.settle();
         }
-        led.world.spread("shop").contains_key("a")
+        fixture.world.spread("shop").contains_key("a")
     });
     assert_eq!(returns, [true, true, false, false, false]);
 }
 
 #[test]
 fn a_node_with_a_full_disk_keeps_its_replicas_and_gets_only_those_that_can_go_nowhere_else() {
-    let mut led = Led::running(&THREE, service(1));
-    led.report("a", DISK_PRESSURE_DETAIL, true);
-    led.pass(60);
+    let mut fixture = Fixture::running(&THREE, service(1));
+    fixture.report("a", DISK_PRESSURE_DETAIL, true);
+    fixture.pass(60);
     let pinned = with_placement(service(1), hosts(&["a"]));
-    led.world.apply(spec("shop", [("web", service(1)), ("more", service(4)), ("pinned", pinned)]));
-    led.world.settle();
-    assert_eq!((led.host().as_str(), led.world.spread("shop")["a"]), ("a", 2));
+    fixture.world.apply(spec("shop", [("web", service(1)), ("more", service(4)), ("pinned", pinned)]));
+    fixture.world.settle();
+    assert_eq!((fixture.host().as_str(), fixture.world.spread("shop")["a"]), ("a", 2));
 }
 
 #[test]
 fn a_replica_that_cannot_be_created_is_tried_on_two_more_nodes() {
     for web in [service(1), stop_first(service(1))] {
-        let led = Led::running(&["a", "b", "c", "d"], web);
-        led.fail_to_create(&[PERMANENT_DETAIL]);
-        assert_eq!(led.host(), "a", "a bad image");
+        let fixture = Fixture::running(&["a", "b", "c", "d"], web);
+        fixture.fail_to_create(&[PERMANENT_DETAIL]);
+        assert_eq!(fixture.host(), "a", "a bad image");
         let hosts = [(); 4].map(|()| {
-            led.fail_to_create(&[]);
-            led.host()
+            fixture.fail_to_create(&[]);
+            fixture.host()
         });
         assert_eq!(hosts, ["b", "c", "c", "c"]);
     }
 }
 
 #[test]
-fn levelling_brings_no_replica_back_to_a_node_that_could_not_create_it() {
-    let led = Led::running(&THREE, service(3));
-    led.fail_to_create(&[]);
-    led.world.settle();
-    assert!(!led.world.spread("shop").contains_key("a"));
+fn rebalancing_returns_no_replica_to_a_node_that_could_not_create_it() {
+    let fixture = Fixture::running(&THREE, service(3));
+    fixture.fail_to_create(&[]);
+    fixture.world.settle();
+    assert!(!fixture.world.spread("shop").contains_key("a"));
 }
 
 #[test]
 fn an_eviction_goes_on_to_another_node_if_the_first_cannot_create_the_container() {
-    let mut led = Led::running(&THREE, service(1));
-    led.report("a", MESH_ISOLATED_DETAIL, true);
-    led.pass(11);
-    led.fail_to_create(&[]);
-    led.world.settle();
-    assert_eq!(led.world.spread("shop"), [("c".to_owned(), 1)].into());
+    let mut fixture = Fixture::running(&THREE, service(1));
+    fixture.report("a", MESH_ISOLATED_DETAIL, true);
+    fixture.pass(11);
+    fixture.fail_to_create(&[]);
+    fixture.world.settle();
+    assert_eq!(fixture.world.spread("shop"), [("c".to_owned(), 1)].into());
 }

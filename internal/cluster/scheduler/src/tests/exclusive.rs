@@ -3,7 +3,7 @@
 use super::*;
 use proptest::prelude::*;
 
-use crate::exclusive::{Assignment, MayStart, may_start, take};
+use crate::exclusive::{Assignment, MayStart, acquire, may_start};
 use crate::{LeaseTerms, Leases};
 
 const A: NodeId = NodeId(1);
@@ -23,7 +23,7 @@ fn slot(owner: NodeId, released: bool) -> ExclusiveSlot {
 }
 
 #[test]
-fn the_wait_is_a_second_longer_than_lease_and_grace_by_a_slow_clock() {
+fn the_wait_exceeds_lease_plus_grace_by_a_second_even_on_a_slow_clock() {
     for millis in [1, 99, 100, 1_001, 9_999, 10_000, 123_457] {
         let terms = LeaseTerms { lease: Duration::from_millis(millis), grace: Duration::from_millis(2 * millis) };
         assert!(terms.wait(None).as_secs_f64() >= 3.0 * millis as f64 / 1000.0 * 1.01 + 1.0);
@@ -61,7 +61,7 @@ proptest! {
 }
 
 #[test]
-fn the_time_to_stop_is_the_grace_in_whole_seconds_with_the_engines_default_and_at_least_one_second() {
+fn time_to_stop_rounds_the_grace_period_up_and_defaults_to_dockers() {
     let time_to_stop = |grace: Option<u64>| ExclusiveSlot::time_to_stop(grace.map(Duration::from_millis)).as_millis();
     assert_eq!(
         [
@@ -86,18 +86,18 @@ fn may_start_follows_the_rule() {
     for slot in &slots {
         for node in [A, B] {
             let own_or_free = slot.as_ref().is_none_or(|slot| slot.released || slot.owner == node);
-            let expected = if own_or_free { MayStart::Now } else { MayStart::WhenGivenBack };
+            let expected = if own_or_free { MayStart::Now } else { MayStart::WhenReleased };
             assert_eq!(may_start(slot.as_ref(), node, &Facts::default()), expected, "nothing is known of leases");
             for elected in 0..6 {
                 for leased_at in [None, Some(0), Some(3), Some(9)] {
-                    for stranger_answered in [None, Some(30)] {
+                    for other_leased_at in [None, Some(30)] {
                         for now in 0..40 {
                             let owner = slot.as_ref().map_or(A, |slot| slot.owner);
-                            let stranger = NodeId(77);
-                            let answers = [(owner, leased_at), (stranger, stranger_answered)];
+                            let other = NodeId(77);
+                            let grants = [(owner, leased_at), (other, other_leased_at)];
                             let leases = Leases {
                                 elected: step * elected,
-                                leased_at: answers.into_iter().filter_map(|(id, at)| Some((id, step * at?))).collect(),
+                                leased_at: grants.into_iter().filter_map(|(id, at)| Some((id, step * at?))).collect(),
                                 terms: terms(),
                             };
                             let facts = Facts { now: step * now, leases: Some(leases), ..Facts::default() };
@@ -122,7 +122,7 @@ fn a_replica_that_a_node_of_an_earlier_incarnation_may_run_waits_for_an_operator
     let leases = Leases { elected: Duration::ZERO, leased_at: BTreeMap::new(), terms: LeaseTerms::default() };
     for leases in [None, Some(leases)] {
         let facts = Facts { now: seconds(1_000_000), leases, ..Facts::default() };
-        assert_eq!(may_start(Some(&held), A, &facts), MayStart::WhenGivenBack);
+        assert_eq!(may_start(Some(&held), A, &facts), MayStart::WhenReleased);
         assert_eq!(may_start(Some(&ExclusiveSlot { released: true, ..held.clone() }), A, &facts), MayStart::Now);
     }
 }
@@ -132,8 +132,8 @@ fn epochs_grow_with_every_owner_and_with_the_log() {
     let id = ReplicaId::new("shop-db-0").unwrap();
     let assignment =
         |node| Assignment { replica: &id, node, stop_within: seconds(1), is_new: false, nothing_older_runs: false };
-    assert_eq!(take(Some(&slot(A, false)), &assignment(A), 100), None, "it has it already");
-    let epoch = |slot: Option<&ExclusiveSlot>, node, index| take(slot, &assignment(node), index).unwrap().epoch;
+    assert_eq!(acquire(Some(&slot(A, false)), &assignment(A), 100), None, "it has it already");
+    let epoch = |slot: Option<&ExclusiveSlot>, node, index| acquire(slot, &assignment(node), index).unwrap().epoch;
     assert_eq!(epoch(None, A, 100), 100);
     assert_eq!(epoch(Some(&slot(A, true)), A, 2), 5, "also for the same owner, once it was given back");
     assert_eq!(epoch(Some(&slot(A, false)), B, 2), 5);
@@ -148,7 +148,7 @@ fn a_slot_that_stays_with_its_owner_has_the_longest_grace_of_any_container_that_
     let taken = |known: Option<u64>, wanted, nothing_older_runs| {
         let stop_within = seconds(wanted);
         let assignment = Assignment { replica: &id, node: A, stop_within, is_new: false, nothing_older_runs };
-        take(Some(&held(known.map(seconds))), &assignment, 100)
+        acquire(Some(&held(known.map(seconds))), &assignment, 100)
     };
     assert_eq!(taken(Some(5), 8, false), Some(held(Some(seconds(8)))), "more at once, and the epoch stays");
     assert_eq!(taken(Some(5), 3, false), None, "what took longer may run still");
@@ -159,7 +159,7 @@ fn a_slot_that_stays_with_its_owner_has_the_longest_grace_of_any_container_that_
     let assignment =
         Assignment { replica: &id, node: B, stop_within: seconds(3), is_new: false, nothing_older_runs: false };
     assert_eq!(
-        take(Some(&held(Some(seconds(9)))), &assignment, 1).unwrap().stop_within,
+        acquire(Some(&held(Some(seconds(9)))), &assignment, 1).unwrap().stop_within,
         Some(seconds(3)),
         "a new owner"
     );
@@ -197,7 +197,7 @@ fn a_slot_comes_with_its_replica_and_stays_while_nothing_moves() {
 /// The write that releases the slot for an earlier record of the replica may still be in flight when the next record is
 /// created.
 #[test]
-fn giving_back_the_slot_of_an_earlier_record_frees_nothing() {
+fn releasing_the_slot_of_an_earlier_record_frees_nothing() {
     let world = World::new(&["a"]);
     world.apply(spec("shop", [("db", exclusive(1))]));
     world.settle();
@@ -206,14 +206,14 @@ fn giving_back_the_slot_of_an_earlier_record_frees_nothing() {
     let held = owner_of(&world, key);
     let deleted = intent::delete(&before, &deployment("shop"), "local").unwrap();
     world.commit(deleted.transaction).unwrap();
-    let mut giving_back = Transaction::new("node");
-    giving_back.check_unchanged::<ExclusiveSlot>(key, before.version::<ExclusiveSlot>(key));
-    giving_back.put(ExclusiveSlot { released: true, ..held.clone() });
+    let mut release = Transaction::new("node");
+    release.check_unchanged::<ExclusiveSlot>(key, before.version::<ExclusiveSlot>(key));
+    release.put(ExclusiveSlot { released: true, ..held.clone() });
     world.apply(spec("shop", [("db", exclusive(1))]));
     world.plan_once();
     assert_eq!(world.replica(key).hostname, host("a"), "it goes on where it was");
     assert_eq!(owner_of(&world, key), held, "by the same right");
-    assert!(world.commit(giving_back).is_err(), "but what was said of the record before does not count for this one");
+    assert!(world.commit(release).is_err(), "but what was said of the record before does not count for this one");
 }
 
 #[test]
@@ -228,7 +228,7 @@ fn a_service_that_becomes_exclusive_gets_its_slots() {
 }
 
 #[test]
-fn a_silent_node_keeps_its_exclusive_replica_until_its_lease_has_ended() {
+fn an_unresponsive_node_keeps_its_exclusive_replica_until_its_lease_expires() {
     let world = World::new(&["a", "b"]);
     world.apply(spec("shop", [("db", exclusive(1))]));
     world.settle();
@@ -250,7 +250,7 @@ fn a_silent_node_keeps_its_exclusive_replica_until_its_lease_has_ended() {
 
 /// The slot stores the manifest's grace period, and the wait depends on the slot.
 #[test]
-fn a_replica_moves_after_the_grace_that_its_silent_node_may_take() {
+fn a_replica_moves_after_the_grace_period_that_its_unresponsive_node_may_use() {
     let world = World::new(&["a", "b"]);
     let with_grace = |grace: u64| {
         let mut service = exclusive(1);
@@ -277,7 +277,7 @@ fn a_replica_moves_after_the_grace_that_its_silent_node_may_take() {
 }
 
 #[test]
-fn a_shorter_grace_counts_once_the_node_says_that_nothing_else_runs() {
+fn a_shorter_grace_applies_once_the_node_reports_that_nothing_else_runs() {
     let world = World::new(&["a", "b"]);
     let with_grace = |grace: u64| {
         let mut service = exclusive(1);
@@ -310,16 +310,16 @@ fn a_removed_node_keeps_its_slot_until_its_container_has_certainly_ended() {
 
 #[test]
 fn a_slot_outlives_delete_and_recreate() {
-    for silent in [NodeState::Unreachable, NodeState::Down] {
+    for state in [NodeState::Unreachable, NodeState::Down] {
         let world = World::new(&["a", "b"]);
         world.apply(spec("shop", [("db", exclusive(1))]));
         world.settle();
-        world.set_node("a", silent);
+        world.set_node("a", state);
         let deleted = intent::delete(&world.view(), &deployment("shop"), "local").unwrap();
         world.commit(deleted.transaction).unwrap();
         world.apply(spec("shop", [("db", exclusive(1))]));
         world.settle();
-        assert!(world.ids("shop").is_empty(), "the node that is {silent:?} may still run it");
+        assert!(world.ids("shop").is_empty(), "the node that is {state:?} may still run it");
         world.set_node("a", NodeState::Ready);
         world.settle();
         assert_eq!(world.replica("shop-db-0").hostname, host("a"));
@@ -350,17 +350,17 @@ fn the_slots_of_deleted_replicas_are_deleted_once_their_containers_are_certainly
 
 #[test]
 fn an_exclusive_replica_is_placed_only_on_a_ready_node() {
-    for silent in [NodeState::Unreachable, NodeState::Down, NodeState::Joining] {
+    for state in [NodeState::Unreachable, NodeState::Down, NodeState::Joining] {
         let world = World::new(&["a", "b"]);
-        world.set_node("a", silent);
+        world.set_node("a", state);
         world.apply(spec("shop", [("db", exclusive(1))]));
         world.settle();
-        assert_eq!(world.replica("shop-db-0").hostname, host("b"), "a is {silent:?}");
+        assert_eq!(world.replica("shop-db-0").hostname, host("b"), "a is {state:?}");
         let alone = World::new(&["a"]);
-        alone.set_node("a", silent);
+        alone.set_node("a", state);
         alone.apply(spec("shop", [("db", exclusive(1))]));
         alone.settle();
-        assert!(alone.ids("shop").is_empty(), "a is {silent:?}");
+        assert!(alone.ids("shop").is_empty(), "a is {state:?}");
     }
 }
 

@@ -123,7 +123,7 @@ impl History {
         two.services.values_mut().for_each(|service| service.replicas = 2);
         let view = self.world.view();
         let is_numbered = self.volume.0.is_some_and(|name| name.contains("Slot"));
-        assert!(is_numbered || !self.has_recorded_rows() || crate::refuse_split_database(&view, &two).is_err());
+        assert!(is_numbered || !self.has_recorded_rows() || crate::check_split_database(&view, &two).is_err());
         assert!(!self.has_recorded_rows() || !crate::scaling_warnings(&view, &two).is_empty());
         let runs_at_home = view.list::<ReplicaObserved>().any(|replica| Some(replica.node) == self.home);
         if self.volume.0.is_some() || !runs_at_home || !self.has_recorded_rows() {
@@ -151,7 +151,7 @@ impl History {
     fn take(&mut self, step: Step, row: usize) {
         let active = self.world.view().active_spec(&deployment("shop")).cloned();
         match (step, active) {
-            (Step::Event(event), _) => self.happen(event, row),
+            (Step::Event(event), _) => self.apply_event(event, row),
             (Step::MoveTag { is_major }, _) => self.tag = (self.tag.0 + u32::from(is_major), self.tag.1 + 1),
             (Step::Edit(pinning), Some(mut spec)) => {
                 spec.services.values_mut().for_each(|service| service.container.user = Some(row.to_string()));
@@ -180,12 +180,12 @@ impl History {
             instead_of: None,
             absent_on: absent.map(node_id).collect(),
         };
-        if let Ok((transaction, given_up)) = choice.plan(&self.world.view(), "local") {
+        if let Ok((transaction, abandoned)) = choice.plan(&self.world.view(), "local") {
             let home = self.home.map(|home| crate::data::node_name(&self.world.view(), home));
             self.world.commit(transaction).unwrap();
             // The command reports the copy that it abandons, which may be a missing one that the database had already
             // left.
-            if take.is_none() && home.is_some() && given_up != home {
+            if take.is_none() && home.is_some() && abandoned != home {
                 return;
             }
             self.home = take.map(node_id);
@@ -207,7 +207,7 @@ impl History {
         for replica in view.list::<ReplicaDesired>().filter(|replica| World::is_alive(&view, replica.node)) {
             let is_there = self.disks.contains_key(&replica.node);
             let record = view.copy_on(&self.volume.on(replica.node), replica.node);
-            if record.is_some_and(|copy| copy.objection(is_there).is_some()) {
+            if record.is_some_and(|copy| copy.unusable_reason(is_there).is_some()) {
                 continue;
             }
             if !is_there && self.home.is_some_and(|home| self.drained.contains(&home)) {
@@ -224,7 +224,7 @@ impl History {
         }
     }
 
-    fn happen(&mut self, event: Event, row: usize) {
+    fn apply_event(&mut self, event: Event, row: usize) {
         let (world, view) = (&self.world, self.world.view());
         match event {
             Event::Move(to) => {
@@ -274,13 +274,13 @@ impl History {
 }
 
 #[test]
-fn a_copy_that_is_named_after_its_node_is_taken_only_while_a_spec_says_whose_it_is() {
+fn a_copy_named_after_its_node_can_be_used_only_if_a_spec_identifies_its_owner() {
     let mut history = History::new(VOLUMES[2]);
     let apply = |replicas| Event::Store(StoreEvent::Apply { service: "db", replicas, pin: None });
     let [plan, down, delete] =
         [StoreEvent::Plan, StoreEvent::Node("a", NodeState::Down), StoreEvent::Delete].map(Event::Store);
     for event in [apply(1), plan, Event::Run, down, delete] {
-        history.happen(event, 1);
+        history.apply_event(event, 1);
     }
     history.disks.insert(node_id("b"), history.rows.clone());
     let take = Some(history.volume.first_record(node_id("b")));
@@ -290,10 +290,10 @@ fn a_copy_that_is_named_after_its_node_is_taken_only_while_a_spec_says_whose_it_
         instead_of: None,
         absent_on: Default::default(),
     };
-    let refusal = choice.plan(&history.world.view(), "local").unwrap_err();
-    assert!(refusal.message.ends_with("apply its service first, with 0 replicas"), "{refusal:?}");
+    let error = choice.plan(&history.world.view(), "local").unwrap_err();
+    assert!(error.message.ends_with("apply its service first, with 0 replicas"), "{error:?}");
     for event in [apply(0), plan, Event::Use("b"), apply(1), plan, plan, Event::Run] {
-        history.happen(event, 2);
+        history.apply_event(event, 2);
     }
     assert_eq!(history.disks[&node_id("b")], [1, 2]);
 }
@@ -308,7 +308,7 @@ proptest! {
             history.take(step, row);
             let view = history.world.view();
             for copy in history.only_there.iter().filter_map(|node| view.copy_on(&volume.on(*node), *node)) {
-                prop_assert_ne!(copy.state, CopyState::Older, "its rows are in no other copy: {:?}", copy);
+                prop_assert_ne!(copy.state, CopyState::Outdated, "its rows are in no other copy: {:?}", copy);
             }
             // No command could select or abandon an outdated copy that has writers.
             prop_assert!(history.world.view().list::<VolumeCopy>().all(|copy| !copy.is_superseded() || copy.writers.is_empty()));

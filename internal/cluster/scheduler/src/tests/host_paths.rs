@@ -46,7 +46,7 @@ fn services_that_run_apart_stay_where_they_are_and_get_a_warning() {
 }
 
 #[test]
-fn an_apply_warns_once_of_replicas_on_one_node_and_of_hosts_that_may_part_services() {
+fn an_apply_warns_once_about_colocated_replicas_and_separated_services() {
     let world = World::current(&["a", "b"]);
     let pinned = with_placement(binding(1, "/srv/logs", false), hosts(&["b"]));
     let (reader, shared) = (binding(1, "/srv/logs", true), with_volume(service(1)));
@@ -60,7 +60,7 @@ fn an_apply_warns_once_of_replicas_on_one_node_and_of_hosts_that_may_part_servic
 }
 
 #[test]
-fn a_missing_path_is_made_only_when_no_node_has_it_or_has_had_it() {
+fn a_missing_path_is_created_only_if_no_node_has_ever_had_it() {
     let runs_on = |has_it: &str, has_had_it: bool| {
         let world = World::current(&["a", "b"]);
         for name in ["a", "b"] {
@@ -152,7 +152,7 @@ fn a_service_of_another_deployment_goes_to_the_node_that_writes_into_its_path() 
 }
 
 #[test]
-fn another_deployment_draws_replicas_only_while_it_writes_and_the_apply_says_so_once() {
+fn another_deployment_attracts_replicas_only_while_it_writes_and_apply_warns_once() {
     let (world, readers) = (World::current(&["a", "b"]), spec("logs", [("ship", binding(2, "/srv", true))]));
     deploy(&world, shop([("db", binding(1, "/srv/db", false))]));
     assert!(
@@ -183,7 +183,7 @@ fn a_replica_starts_only_when_all_of_its_paths_and_volumes_are_on_one_node() {
 }
 
 #[test]
-fn a_path_that_a_forced_drain_has_left_draws_no_replica_back() {
+fn no_replica_returns_to_a_path_abandoned_by_a_forced_drain() {
     let world = World::current(&["a", "b", "c"]);
     deploy(&world, shop([("db", binding(1, "/srv/db", false))]));
     world.put(VolumeCopy { is_written: true, ..world.view().list::<VolumeCopy>().next().unwrap().clone() });
@@ -220,7 +220,7 @@ fn a_socket_keeps_no_volume_from_moving() {
 }
 
 #[test]
-fn a_path_with_placeholders_is_waited_for_and_given_up_by_its_replica_alone() {
+fn a_path_with_placeholders_is_awaited_and_abandoned_per_replica() {
     let (world, own) = (World::current(&["a", "b"]), binding(1, "/srv/{{ .Service.Name }}", false));
     world.set_node("b", NodeState::Down);
     deploy(&world, shop([("db", own.clone()), ("cache", own)]));
@@ -251,7 +251,7 @@ fn a_device_keeps_a_volume_from_moving() {
 }
 
 #[test]
-fn a_choice_of_a_path_that_replaces_none_draws_the_replica_or_is_refused() {
+fn choosing_a_path_that_replaces_none_attracts_the_replica_or_is_rejected() {
     let world = World::current(&["a", "b", "c"]);
     assert_eq!(choose(&world, &choice(Some("c"))), Err(ErrorCode::Conflict));
     deploy(&world, shop([("db", binding(0, "/srv/db", false))]));
@@ -281,8 +281,8 @@ fn another_replicas_path_on_the_new_node_lets_no_volume_move() {
     let world = World::current(&["a", "b"]);
     deploy(&world, shop([("db", binding(2, "/srv/db-{{.Task.Slot}}", false))]));
     assert_eq!(placed(&world), ["db a", "db b"]);
-    let volume = super::unnamed::reported(1, "a", "db", "/data");
+    let volume = super::anonymous::reported(1, "a", "db", "/data");
     world.put(volume.clone());
-    let refused = intent::VolumeMove::plan(&world.view(), &volume.volume, volume.node, &node("b")).unwrap_err();
-    assert!(refused.message.contains("jaco volume use PATH"), "{refused}");
+    let error = intent::VolumeMove::plan(&world.view(), &volume.volume, volume.node, &node("b")).unwrap_err();
+    assert!(error.message.contains("jaco volume use PATH"), "{error}");
 }

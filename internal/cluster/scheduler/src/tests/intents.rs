@@ -54,8 +54,8 @@ fn a_clusters_name_can_be_shown_in_a_list() {
     let fresh = MemoryStore::new(Arc::new(CountingClock::default()));
     for name in ["two\nlines".to_owned(), "x".repeat(129)] {
         let cluster = ClusterMeta { name, ..cluster_meta() };
-        let refused = intent::init(&fresh.view(), cluster, node("a"), "local");
-        assert_eq!(code_of(refused).0, ErrorCode::ValidationFailed);
+        let result = intent::init(&fresh.view(), cluster, node("a"), "local");
+        assert_eq!(code_of(result).0, ErrorCode::ValidationFailed);
     }
 }
 
@@ -134,7 +134,7 @@ fn no_route_gets_the_requests_for_the_dashboard() {
 }
 
 #[test]
-fn a_conflict_with_another_deployment_is_refused_with_its_name() {
+fn a_conflict_with_another_deployment_is_rejected_with_its_name() {
     let world = World::new(&["a"]);
     let mut first = shop("one", &[route("app.test", "", RouteTls::Off)], &[8080]);
     let literal = VolumeSpec { literal_name: Some("shared".to_owned()), ..VolumeSpec::default() };
@@ -158,7 +158,7 @@ fn a_conflict_with_another_deployment_is_refused_with_its_name() {
 }
 
 #[test]
-fn derived_container_names_that_collide_are_refused() {
+fn derived_container_names_that_collide_are_rejected() {
     let world = World::new(&["a"]);
     world.apply(spec("a-b", [("c", service(1))]));
     assert_eq!(
@@ -193,7 +193,7 @@ fn two_simultaneous_applies_cannot_both_win() {
     };
     let failed = race(shop("one", &[], &[8080]), shop("two", &[], &[8080]));
     let expected = Check::Absent { kind: Kind::Claim, key: "port:tcp/8080".to_owned() };
-    assert!(matches!(failed, ProposeError::Refused { failed, .. } if failed == expected));
+    assert!(matches!(failed, ProposeError::CheckFailed { failed, .. } if failed == expected));
     race(
         shop("three", &[route("app.test", "/a", RouteTls::Off)], &[]),
         shop("four", &[route("app.test", "/b", RouteTls::Auto)], &[]),
@@ -219,7 +219,7 @@ fn deployments_with_the_same_tls_mode_share_a_domain_and_the_second_keeps_it() {
 }
 
 #[test]
-fn a_domain_cannot_be_given_back_while_another_deployment_joins_it() {
+fn a_domain_cannot_be_released_while_another_deployment_joins_it() {
     let world = World::new(&["a"]);
     world.apply(shop("one", &[route("app.test", "", RouteTls::Off)], &[]));
     let view = world.view();
@@ -230,7 +230,7 @@ fn a_domain_cannot_be_given_back_while_another_deployment_joins_it() {
 }
 
 #[test]
-fn a_spec_with_the_same_port_or_route_twice_is_refused() {
+fn a_spec_with_a_duplicate_port_or_route_is_rejected() {
     let world = World::new(&["a"]);
     assert_eq!(code_of(world.try_apply(shop("one", &[], &[8080, 8080]))).0, ErrorCode::PortConflict);
     let twice = [route("a.test", "/x", RouteTls::Off), route("a.test", "/x", RouteTls::Off)];
@@ -250,7 +250,7 @@ fn pinned_hosts_must_be_in_the_cluster_but_not_ready() {
 }
 
 #[test]
-fn a_rollback_restores_the_stored_revision_and_can_be_taken_back() {
+fn a_rollback_restores_the_stored_revision_and_can_be_undone() {
     let world = World::new(&["a"]);
     world.apply(shop("shop", &[route("one.test", "", RouteTls::Off)], &[8080]));
     world.settle();
@@ -260,7 +260,7 @@ fn a_rollback_restores_the_stored_revision_and_can_be_taken_back() {
     world.apply(second);
     world.settle();
     let back =
-        intent::rollback(&world.view(), &deployment("shop"), None, &Requester::unlimited("anna", Rights::ALL), 77)
+        intent::rollback(&world.view(), &deployment("shop"), None, &Requester::unscoped("anna", Permissions::ALL), 77)
             .unwrap();
     assert_eq!((back.revision, back.previous_revision), (1, 2));
     world.commit(back.transaction).unwrap();
@@ -282,7 +282,7 @@ fn a_rollback_restores_the_stored_revision_and_can_be_taken_back() {
 }
 
 #[test]
-fn a_rollback_is_refused_where_there_is_nothing_to_go_back_to() {
+fn a_rollback_without_a_target_revision_is_rejected() {
     let world = World::new(&["a"]);
     let rollback =
         |to| intent::rollback(&world.view(), &deployment("shop"), to, &Requester::local(), 7).map(|back| back.revision);
@@ -294,7 +294,7 @@ fn a_rollback_is_refused_where_there_is_nothing_to_go_back_to() {
 }
 
 #[test]
-fn a_rollback_is_refused_when_another_deployment_has_taken_a_port_since() {
+fn a_rollback_is_rejected_if_another_deployment_has_claimed_a_port_since() {
     let world = World::new(&["a"]);
     world.apply(shop("shop", &[], &[8080]));
     world.apply(shop("shop", &[], &[]));
@@ -333,7 +333,7 @@ fn a_delete_leaves_only_the_revision_counter() {
 }
 
 #[test]
-fn a_revision_counter_goes_a_month_after_its_deployment() {
+fn a_revision_counter_expires_a_month_after_its_deployment_is_deleted() {
     let world = World::new(&["a"]);
     let counters = || world.view().list::<RevisionCounter>().map(|c| c.deployment.to_string()).collect::<Vec<_>>();
     let delete = |name: &str| {
@@ -351,7 +351,7 @@ fn a_revision_counter_goes_a_month_after_its_deployment() {
         world.apply(shop(name, &[], &[]));
         delete(name);
     }
-    let month = crate::counters::KEPT_MS;
+    let month = crate::counters::COUNTER_TTL_MS;
     wait(month / 2);
     assert_eq!(world.apply(shop("shop", &[], &[])), 2, "numbers go on");
     wait(month / 2 + 1_000);
@@ -387,7 +387,7 @@ fn token(name: &str) -> intent::NewToken {
 }
 
 #[test]
-fn revoked_tokens_go_with_an_issue_after_thirty_days() {
+fn issuing_a_token_deletes_tokens_revoked_thirty_days_ago() {
     const DAY_MS: u64 = 24 * 3600 * 1000;
     let world = World::new(&["a"]);
     let commit = |transaction| {
@@ -407,5 +407,8 @@ fn revoked_tokens_go_with_an_issue_after_thirty_days() {
     let plan = intent::issue_token(&world.view(), token("ci-2"), 31 * DAY_MS, &Requester::local()).unwrap();
     assert_eq!(issue("again", 31), ["active", "again", "ci-1"], "a name that is due may be issued anew");
     let overtaken = world.commit(plan);
-    assert!(matches!(overtaken, Err(ProposeError::Refused { .. })), "it would remove the token that was just issued");
+    assert!(
+        matches!(overtaken, Err(ProposeError::CheckFailed { .. })),
+        "it would remove the token that was just issued"
+    );
 }

@@ -36,7 +36,7 @@ pub(super) fn migrating(world: &World, image: &str, replicas: u32) {
 }
 
 #[test]
-fn a_migration_runs_once_for_each_changeover_and_its_failure_changes_nothing() {
+fn a_migration_runs_once_per_update_and_its_failure_changes_nothing() {
     let world = World::current(&["a", "b"]);
     migrating(&world, "web:1", 1);
     assert_eq!(world.replica("shop-web-0").waiting_on, [service_name("job")]);
@@ -56,7 +56,7 @@ fn a_migration_runs_once_for_each_changeover_and_its_failure_changes_nothing() {
 }
 
 #[test]
-fn a_new_changeover_lets_the_running_migration_end_first() {
+fn a_new_update_lets_the_running_migration_finish_first() {
     let world = World::current(&["a"]);
     migrating(&world, "web:1", 1);
     migrating(&world, "web:2", 1);
@@ -97,10 +97,10 @@ fn an_outage_and_a_wrong_clock_cause_one_run_at_most() {
 
 #[test]
 fn a_run_that_is_due_beside_another_follows_the_concurrency() {
-    for (concurrency, most) in [(Concurrency::Forbid, 1), (Concurrency::Allow, JobSpec::MAX_ACTIVE_RUNS)] {
+    for (concurrency, max_runs) in [(Concurrency::Forbid, 1), (Concurrency::Allow, JobSpec::MAX_ACTIVE_RUNS)] {
         let world = scheduled("* * * * *", JobSpec { concurrency, ..JobSpec::default() });
         (0..15).for_each(|_| world.wait(60));
-        assert_eq!(runs(&world).len(), most);
+        assert_eq!(runs(&world).len(), max_runs);
         assert!(!world.audited("job_skipped").is_empty());
     }
     let world = scheduled("* * * * *", JobSpec { concurrency: Concurrency::Replace, ..JobSpec::default() });
@@ -186,7 +186,7 @@ fn reason_of_last_run(world: &World) -> String {
 }
 
 #[test]
-fn a_migration_on_a_silent_node_is_waited_for_and_its_result_counts() {
+fn a_migration_on_an_unresponsive_node_is_awaited_and_its_result_counts() {
     let world = World::current(&["a", "b"]);
     migrating(&world, "web:1", 1);
     let host = world.replica("shop-job-1").hostname.to_string();

@@ -20,11 +20,11 @@ pub(super) fn operate(world: &World, name: &str, kind: NodeOperationKind, force:
 }
 
 fn hosts_of(world: &World) -> Vec<(String, String)> {
-    let place = |replica: &ReplicaDesired| (replica.id.to_string(), replica.hostname.to_string());
-    world.replicas("shop").iter().map(place).collect()
+    let placement = |replica: &ReplicaDesired| (replica.id.to_string(), replica.hostname.to_string());
+    world.replicas("shop").iter().map(placement).collect()
 }
 
-fn places(pairs: &[(&str, &str)]) -> Vec<(String, String)> {
+fn placements(pairs: &[(&str, &str)]) -> Vec<(String, String)> {
     pairs.iter().map(|(id, host)| ((*id).to_owned(), (*host).to_owned())).collect()
 }
 
@@ -38,7 +38,7 @@ fn a_drained_replica_serves_on_until_its_replacement_runs() {
     operate(&world, "a", NodeOperationKind::Drain, false);
     world.plan_once();
     let moving = [("shop-web-0", "b"), ("shop-web-0.old", "a"), ("shop-web-1", "b"), ("shop-web-1.old", "a")];
-    assert_eq!(hosts_of(&world), places(&moving));
+    assert_eq!(hosts_of(&world), placements(&moving));
     let view = world.view();
     for id in ["shop-web-0.old", "shop-web-1.old"] {
         let old_copy = world.replica(id);
@@ -49,15 +49,15 @@ fn a_drained_replica_serves_on_until_its_replacement_runs() {
     assert!(!world.plan_once(), "nothing more until one runs");
     world.observe("shop-web-1", ReplicaState::Running, None);
     world.plan_once();
-    assert_eq!(hosts_of(&world), places(&[("shop-web-0", "b"), ("shop-web-0.old", "a"), ("shop-web-1", "b")]));
+    assert_eq!(hosts_of(&world), placements(&[("shop-web-0", "b"), ("shop-web-0.old", "a"), ("shop-web-1", "b")]));
     assert_eq!(world.deployment("shop").status, DeploymentStatus::Pending);
     world.settle();
-    assert_eq!(hosts_of(&world), places(&[("shop-web-0", "b"), ("shop-web-1", "b")]));
+    assert_eq!(hosts_of(&world), placements(&[("shop-web-0", "b"), ("shop-web-1", "b")]));
     assert_eq!(world.deployment("shop").status, DeploymentStatus::Active);
 }
 
 #[test]
-fn a_replica_with_data_moves_only_when_that_is_allowed_and_then_stop_first() {
+fn a_stateful_replica_moves_only_if_allowed_and_then_stop_first() {
     let world = World::new(&["a", "b"]);
     world.set_node("b", NodeState::Joining);
     let always = ServiceSpec { reschedule: Reschedule::Always, ..with_volume(service(1)) };
@@ -70,13 +70,13 @@ fn a_replica_with_data_moves_only_when_that_is_allowed_and_then_stop_first() {
     assert_eq!(world.ids("shop"), ["shop-data-0", "shop-never-0"], "the one that may is removed first");
     assert!(!world.plan_once(), "and made only when its node says that it is gone");
     world.settle();
-    assert_eq!(hosts_of(&world), places(&[("shop-always-0", "b"), ("shop-data-0", "a"), ("shop-never-0", "a")]));
+    assert_eq!(hosts_of(&world), placements(&[("shop-always-0", "b"), ("shop-data-0", "a"), ("shop-never-0", "a")]));
     operate(&world, "a", NodeOperationKind::Remove, true);
     world.settle();
-    assert_eq!(hosts_of(&world), places(&[("shop-always-0", "b"), ("shop-data-0", "a"), ("shop-never-0", "b")]));
+    assert_eq!(hosts_of(&world), placements(&[("shop-always-0", "b"), ("shop-data-0", "a"), ("shop-never-0", "b")]));
     operate(&world, "a", NodeOperationKind::Drain, true);
     world.settle();
-    assert_eq!(hosts_of(&world), places(&[("shop-always-0", "b"), ("shop-data-0", "b"), ("shop-never-0", "b")]));
+    assert_eq!(hosts_of(&world), placements(&[("shop-always-0", "b"), ("shop-data-0", "b"), ("shop-never-0", "b")]));
 }
 
 /// Reports that the replica's container has anonymous volumes that its image declares.
@@ -107,11 +107,17 @@ fn a_replica_with_volumes_that_only_its_image_declares_is_not_moved() {
     assert!(!world.plan_once(), "two on one node are not levelled out");
     world.set_node("a", NodeState::Down);
     while world.plan_once() {}
-    assert_eq!(hosts_of(&world), places(&[("shop-cache-0", "b"), ("shop-db-0", "a"), ("shop-db-1", "a")]));
+    assert_eq!(hosts_of(&world), placements(&[("shop-cache-0", "b"), ("shop-db-0", "a"), ("shop-db-1", "a")]));
     world.set_node("a", NodeState::Ready);
-    let refused =
-        intent::operate(&world.view(), &Hostname::new("a").unwrap(), NodeOperationKind::Remove, false, 1, "local");
-    assert!(refused.unwrap_err().message.contains("shop-db-0,shop-db-1"));
+    let result = intent::request_node_operation(
+        &world.view(),
+        &Hostname::new("a").unwrap(),
+        NodeOperationKind::Remove,
+        false,
+        1,
+        "local",
+    );
+    assert!(result.unwrap_err().message.contains("shop-db-0,shop-db-1"));
 }
 
 #[test]
@@ -145,10 +151,10 @@ fn a_move_whose_target_dies_goes_to_another_node_and_the_old_copy_serves_on() {
     world.set_node("b", NodeState::Down);
     world.set_node("c", NodeState::Ready);
     world.plan_once();
-    assert_eq!(hosts_of(&world), places(&[("shop-web-0", "c"), ("shop-web-0.old", "a")]));
+    assert_eq!(hosts_of(&world), placements(&[("shop-web-0", "c"), ("shop-web-0.old", "a")]));
     world.set_node("a", NodeState::Down);
     world.plan_once();
-    assert_eq!(hosts_of(&world), places(&[("shop-web-0", "c")]), "a lost node serves nothing");
+    assert_eq!(hosts_of(&world), placements(&[("shop-web-0", "c")]), "a lost node serves nothing");
 }
 
 #[test]
@@ -158,14 +164,14 @@ fn a_replica_moves_to_changed_hosts_without_an_interruption() {
     world.settle();
     world.apply(spec("shop", [("web", with_placement(service(1), hosts(&["b"])))]));
     world.plan_once();
-    assert_eq!(hosts_of(&world), places(&[("shop-web-0", "b"), ("shop-web-0.old", "a")]));
+    assert_eq!(hosts_of(&world), placements(&[("shop-web-0", "b"), ("shop-web-0.old", "a")]));
     world.apply(spec("shop", [("web", with_placement(service(1), hosts(&["a"])))]));
     world.settle();
-    assert_eq!(hosts_of(&world), places(&[("shop-web-0", "a")]));
+    assert_eq!(hosts_of(&world), placements(&[("shop-web-0", "a")]));
 }
 
 #[test]
-fn levelling_moves_one_replica_at_a_time_and_only_when_all_serve() {
+fn spread_rebalancing_moves_one_replica_at_a_time_and_only_when_all_serve() {
     let world = World::new(&["a", "b"]);
     world.set_node("b", NodeState::Joining);
     world.apply(spec("shop", [("web", service(6))]));
@@ -176,19 +182,19 @@ fn levelling_moves_one_replica_at_a_time_and_only_when_all_serve() {
         !plan.writes.iter().any(|write| matches!(write, jaco_state::Write::Put(Entity::ReplicaDesired(_))))
     }));
     world.observe("shop-web-2", ReplicaState::Running, None);
-    let mut most = 0;
+    let mut max_replicas = 0;
     for _ in 0..20 {
         world.plan_once();
-        most = most.max(world.ids("shop").len());
+        max_replicas = max_replicas.max(world.ids("shop").len());
         world.start_all();
     }
-    assert_eq!(most, 7, "one replica is in two places at a time");
+    assert_eq!(max_replicas, 7, "one replica is in two places at a time");
     assert_eq!(world.spread("shop"), [("a".to_owned(), 3), ("b".to_owned(), 3)].into());
     assert_eq!(world.replica("shop-web-5").hostname, host("b"), "the highest indexes go");
 }
 
 #[test]
-fn services_with_data_and_companions_are_not_levelled() {
+fn stateful_and_colocated_services_are_not_rebalanced() {
     let world = World::new(&["a", "b"]);
     world.set_node("b", NodeState::Joining);
     let mut side = service(4);
@@ -258,7 +264,7 @@ fn a_replica_on_a_lost_node_meets_no_dependency() {
 }
 
 #[test]
-fn a_replica_is_bound_to_the_companion_replica_with_its_own_number() {
+fn a_replica_is_colocated_with_the_replica_that_has_the_same_index() {
     let world = World::new(&["a", "b", "c", "d"]);
     world.set_node("d", NodeState::Joining);
     let mut side = service(3);

@@ -23,7 +23,7 @@ enum Event {
     StopAll,
     StartAll,
     Time(u64),
-    Answer,
+    RenewLeases,
 }
 
 fn event() -> impl Strategy<Value = Event> {
@@ -38,7 +38,7 @@ fn event() -> impl Strategy<Value = Event> {
         2 => Just(Event::StopAll),
         4 => Just(Event::StartAll),
         1 => (0..20_u64).prop_map(Event::Time),
-        2 => Just(Event::Answer),
+        2 => Just(Event::RenewLeases),
     ]
 }
 
@@ -80,7 +80,7 @@ impl TrackedWorld {
         ALL.into_iter().filter(|name| self.is_member(name)).collect()
     }
 
-    fn answer_all(&mut self) {
+    fn renew_leases(&mut self) {
         let view = self.world.view();
         for name in self.members().into_iter().filter(|name| World::is_alive(&view, node_id(name))) {
             self.leased_at.insert(node_id(name), self.now);
@@ -137,14 +137,14 @@ impl TrackedWorld {
             // A deleted slot proves nothing: its last owner may run the container until it is fenced.
             let slot = view.get::<ExclusiveSlot>(id.as_str());
             nodes.retain(|node| {
-                let is_given_back = slot.is_some_and(|slot| slot.owner == *node && slot.released);
+                let is_released = slot.is_some_and(|slot| slot.owner == *node && slot.released);
                 let is_fenced = leased_at.get(node).copied().unwrap_or(100) + 10 <= now;
-                !(is_given_back || is_fenced && slot.is_none_or(|slot| slot.owner != *node))
+                !(is_released || is_fenced && slot.is_none_or(|slot| slot.owner != *node))
             });
         }
     }
 
-    fn happen(&mut self, event: Event) {
+    fn apply_event(&mut self, event: Event) {
         let world = &self.world;
         match event {
             Event::Apply { kinds } => {
@@ -153,7 +153,7 @@ impl TrackedWorld {
                     built.services.insert(service_name(&format!("kind{kind}")), of_kind(kind, replicas));
                 }
                 // The apply is rejected while a pinned host is not in the cluster.
-                let _may_be_refused = world.try_apply(built);
+                let _may_be_rejected = world.try_apply(built);
             }
             Event::Node { pick, state } if self.is_member(ALL[pick]) => {
                 let states = [NodeState::Ready, NodeState::Unreachable, NodeState::Down, NodeState::Joining];
@@ -175,7 +175,7 @@ impl TrackedWorld {
                 self.expire();
             }
             Event::Time(seconds) => self.now += seconds,
-            Event::Answer => self.answer_all(),
+            Event::RenewLeases => self.renew_leases(),
             Event::Node { .. } | Event::Operate { .. } | Event::Remove { .. } | Event::Join { .. } => {}
         }
     }
@@ -201,7 +201,7 @@ impl TrackedWorld {
     }
 
     /// Does to this feature level's remembered nodes what `jaco volume start-empty` does to the records.
-    fn give_up_lost_volumes(&self) {
+    fn abandon_lost_volumes(&self) {
         let (view, mut transaction) = (self.world.view(), Transaction::new("test"));
         let is_member = |node: &NodeId| view.get::<Node>(&node.to_string()).is_some();
         let Some(mut counter) =
@@ -248,9 +248,9 @@ impl TrackedWorld {
                 let observed = crate::service::observed(&view, replica);
                 assert!(observed.is_some_and(|observed| observed.state == ReplicaState::Running));
             }
-            let (least, most) = (counts.values().min().unwrap(), counts.values().max().unwrap());
+            let (min, max) = (counts.values().min().unwrap(), counts.values().max().unwrap());
             if name.as_str() == "kind0" {
-                assert!(most - least <= 1, "not level: {counts:?}");
+                assert!(max - min <= 1, "not level: {counts:?}");
             }
         }
         let expected = if short { DeploymentStatus::Pending } else { DeploymentStatus::Active };
@@ -269,14 +269,14 @@ proptest! {
     ) {
         let mut tracked = TrackedWorld::new(nodes);
         for event in events {
-            tracked.happen(event);
+            tracked.apply_event(event);
         }
         for name in tracked.members() {
             tracked.world.set_node(name, NodeState::Ready);
             tracked.uncordon(name);
         }
         tracked.settle();
-        tracked.give_up_lost_volumes();
+        tracked.abandon_lost_volumes();
         tracked.settle();
         tracked.check_settled();
     }
@@ -289,7 +289,7 @@ proptest! {
         force in any::<bool>(),
     ) {
         let mut tracked = TrackedWorld::new(nodes.max(3));
-        tracked.happen(Event::Apply { kinds });
+        tracked.apply_event(Event::Apply { kinds });
         tracked.settle();
         let name = ALL[drained % tracked.members().len()];
         super::moves::operate(&tracked.world, name, NodeOperationKind::Drain, force);

@@ -16,7 +16,7 @@ fn apply_version(world: &World, version: u32) {
     let migration = view.get::<ReplicaDesired>("shop-migrate-0").filter(|replica| World::is_alive(&view, replica.node));
     if migration.is_some_and(|replica| replica.trial.is_some()) {
         // It stays in health verification until it exits.
-        world.observe_trial("shop-migrate-0", ReplicaState::Running, TrialState::Open);
+        world.observe_verification("shop-migrate-0", ReplicaState::Running, VerificationState::Open);
     }
     world.settle();
 }
@@ -36,7 +36,7 @@ fn running() -> World {
 }
 
 #[test]
-fn a_migration_has_one_container_at_a_time_also_when_its_node_is_silent() {
+fn a_migration_has_one_container_at_a_time_even_if_its_node_is_unresponsive() {
     let world = running();
     apply_version(&world, 2);
     let migration = world.replica("shop-migrate-0");
@@ -75,8 +75,8 @@ fn assert_runs_without_migration(world: &World, image: &str) {
 }
 
 #[test]
-fn the_way_back_neither_runs_the_old_migration_nor_waits_for_it() {
-    let ways_back: [fn(&World); 3] = [
+fn a_rollback_neither_runs_the_old_migration_nor_waits_for_it() {
+    let rollback_triggers: [fn(&World); 3] = [
         |world| world.fail("shop-migrate-0"),
         |world| {
             complete(world, "shop-migrate-0");
@@ -88,10 +88,10 @@ fn the_way_back_neither_runs_the_old_migration_nor_waits_for_it() {
             super::rollouts::roll_back(world);
         },
     ];
-    for way_back in ways_back {
+    for trigger_rollback in rollback_triggers {
         let world = running();
         apply_version(&world, 2);
-        way_back(&world);
+        trigger_rollback(&world);
         assert_runs_without_migration(&world, "web:1");
         world.change(&intent::ServiceChange::Restart([service_name("web")].into()));
         assert_runs_without_migration(&world, "web:1");
@@ -109,7 +109,11 @@ fn an_abort_lets_a_running_migration_end() {
         let world = running();
         apply_version(&world, 2);
         let seen = observation(&world.replica("shop-migrate-0"), state, None);
-        world.put(ReplicaObserved { container_id: Some("c1".to_owned()), trial: Some(TrialState::Open), ..seen });
+        world.put(ReplicaObserved {
+            container_id: Some("c1".to_owned()),
+            trial: Some(VerificationState::Open),
+            ..seen
+        });
         let abort = intent::RolloutCommand::Abort { revision: Some(2) };
         let aborted = intent::command_rollouts(&world.view(), &deployment("shop"), None, abort, &Requester::local());
         world.commit(aborted.unwrap()).unwrap();
@@ -121,7 +125,7 @@ fn an_abort_lets_a_running_migration_end() {
 }
 
 #[test]
-fn a_restart_runs_the_migration_that_the_way_back_has_left_out() {
+fn a_restart_runs_the_migration_that_a_rollback_skipped() {
     let world = running();
     apply_version(&world, 2);
     world.fail("shop-migrate-0");
@@ -132,7 +136,7 @@ fn a_restart_runs_the_migration_that_the_way_back_has_left_out() {
 }
 
 #[test]
-fn the_way_back_tells_a_service_that_had_ended_from_one_that_ran() {
+fn a_rollback_distinguishes_completed_services_from_running_ones() {
     let world = World::current(&["a"]);
     for image in ["old:1", "new:1"] {
         let mut reader = with_image(service(1), image);
@@ -174,7 +178,7 @@ fn a_cluster_with_older_nodes_stores_nothing_that_they_would_lose() {
 }
 
 #[test]
-fn the_way_back_leaves_a_one_shot_service_alone_that_the_changeover_has_not_changed() {
+fn a_rollback_keeps_a_one_shot_service_that_the_update_did_not_change() {
     let world = World::current(&["a"]);
     for image in ["web:1", "bad:1"] {
         let prepare = with_placement(one_shot("prepare:1"), Placement::Global);
@@ -209,7 +213,7 @@ fn a_replica_that_is_lost_during_a_migration_serves_again_in_its_old_version() {
 }
 
 #[test]
-fn commands_on_the_whole_deployment_do_not_run_the_migration_that_was_left_out() {
+fn commands_on_the_whole_deployment_do_not_run_a_skipped_migration() {
     use intent::ServiceChange::{Restart, Start, Stop};
     let world = running();
     apply_version(&world, 2);
@@ -225,7 +229,7 @@ fn commands_on_the_whole_deployment_do_not_run_the_migration_that_was_left_out()
 }
 
 #[test]
-fn the_way_back_does_not_take_a_running_service_with_anonymous_volumes_for_a_one_shot() {
+fn a_rollback_does_not_skip_a_running_service_with_anonymous_volumes() {
     let world = World::current(&["a"]);
     world.apply(spec("shop", [("db", one_shot("db:1"))]));
     world.settle();

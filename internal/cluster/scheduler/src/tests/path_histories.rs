@@ -32,9 +32,9 @@ impl History {
         let (view, take) = (self.world.view(), take.map(|name| self.record(node_id(name))));
         let volume = take.clone().unwrap_or_else(|| self.record(self.home.unwrap_or(node_id("a")))).volume;
         let choice = intent::CopyChoice { volume, take, instead_of: None, absent_on: BTreeSet::new() };
-        let Ok((transaction, given_up)) = choice.plan(&view, "local") else { return };
+        let Ok((transaction, abandoned)) = choice.plan(&view, "local") else { return };
         self.world.commit(transaction).unwrap();
-        if choice.take.is_some() || given_up == self.home.map(|home| crate::data::node_name(&view, home)) {
+        if choice.take.is_some() || abandoned == self.home.map(|home| crate::data::node_name(&view, home)) {
             self.home = choice.take.map(|taken| taken.node);
             self.drained.retain(|node| Some(*node) != self.home);
         }
@@ -53,7 +53,7 @@ impl History {
         }
     }
 
-    fn happen(&mut self, event: Event) {
+    fn apply_event(&mut self, event: Event) {
         match event {
             // The operator has copied the rows there.
             Event::Move(to) | Event::Restore(to) | Event::Use(to) => {
@@ -87,6 +87,6 @@ proptest! {
     #[test]
     fn a_database_in_a_path_starts_only_beside_its_rows(path in prop::sample::select(&PATHS[..]), events in events()) {
         let mut history = History { world: World::current(&NODES), path, home: None, drained: BTreeSet::new() };
-        events.into_iter().for_each(|event| history.happen(event));
+        events.into_iter().for_each(|event| history.apply_event(event));
     }
 }

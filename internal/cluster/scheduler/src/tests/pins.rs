@@ -14,7 +14,7 @@ fn image(digest: &str, architectures: &[&str]) -> Result<ImageInfo, String> {
     })
 }
 
-fn away() -> Result<ImageInfo, String> {
+fn unreachable_registry() -> Result<ImageInfo, String> {
     Err("no such host".to_owned())
 }
 
@@ -37,10 +37,10 @@ fn apply(
     world: &World,
     pinning: Pinning,
     mut spec: DeploymentSpec,
-    answer: &Result<ImageInfo, String>,
+    response: &Result<ImageInfo, String>,
 ) -> Result<(String, Vec<UserError>), UserError> {
     let view = world.view();
-    let lookups = Lookups::from_iter(pinning.tags(&view, &spec).into_iter().map(|tag| (tag, answer.clone())));
+    let lookups = Lookups::from_iter(pinning.tags(&view, &spec).into_iter().map(|tag| (tag, response.clone())));
     let configs = pinning.images_to_compare(&view, &spec, &lookups).iter().map(config).collect();
     let mut warnings = pinning.pin(&view, &mut spec, &lookups, &configs)?;
     let changes = intent::image_changes(&view, &spec, &configs).into_iter();
@@ -69,7 +69,7 @@ fn pinned_to_old(service: ServiceSpec) -> World {
 }
 
 #[test]
-fn a_tag_is_looked_up_again_only_for_new_containers_or_when_asked() {
+fn a_tag_is_resolved_again_only_for_new_containers_or_on_request() {
     use PullPolicy::{Always, Missing, Never, PreferRemote};
     // The digests after an unchanged apply, scaling up, a changed setting, a restart, a restart of another service, and
     // --pull.
@@ -113,32 +113,43 @@ fn nothing_is_pinned_below_the_feature_level_and_nothing_restarts_for_a_pin_abov
 }
 
 #[test]
-fn without_an_answer_a_service_stays_on_its_image_and_says_so() {
+fn a_service_keeps_its_image_with_a_warning_if_the_registry_does_not_respond() {
     let service = web(PullPolicy::PreferRemote);
     for name in ["web", "renamed"] {
         let world = pinned_to_old(service.clone());
         let (digests, warnings) =
-            apply(&world, Pinning::Apply, shop([(name, edited(service.clone()))]), &away()).unwrap();
+            apply(&world, Pinning::Apply, shop([(name, edited(service.clone()))]), &unreachable_registry()).unwrap();
         assert_eq!(digests, "old");
         assert!(warnings[0].message.ends_with("stays on old: no such host"), "{warnings:?}");
     }
     let world = pinned_to_old(service.clone());
-    let refused = apply(&world, Pinning::Pull, shop([("web", service.clone())]), &away()).unwrap_err();
-    assert_eq!(refused.code, ErrorCode::ImagePullFailed);
-    let other_tag = apply(&world, Pinning::Apply, shop([("web", with_image(service, "app:2"))]), &away());
+    let rejected = apply(&world, Pinning::Pull, shop([("web", service.clone())]), &unreachable_registry()).unwrap_err();
+    assert_eq!(rejected.code, ErrorCode::ImagePullFailed);
+    let other_tag =
+        apply(&world, Pinning::Apply, shop([("web", with_image(service, "app:2"))]), &unreachable_registry());
     let (digests, warnings) = other_tag.unwrap();
     assert!(digests == "-" && warnings[0].message.contains("its first pull"), "{digests} {warnings:?}");
-    let unpinned =
-        apply(&world, Pinning::Pull, shop([("web", with_image(web(PullPolicy::Missing), "app:2"))]), &away());
+    let unpinned = apply(
+        &world,
+        Pinning::Pull,
+        shop([("web", with_image(web(PullPolicy::Missing), "app:2"))]),
+        &unreachable_registry(),
+    );
     assert_eq!(unpinned.unwrap_err().code, ErrorCode::ImagePullFailed);
 }
 
 #[test]
-fn with_always_new_containers_never_get_the_old_image_for_want_of_an_answer() {
+fn with_always_new_containers_never_fall_back_to_the_old_image() {
     let service = web(PullPolicy::Always);
     let world = pinned_to_old(service.clone());
-    assert_eq!(apply(&world, Pinning::Apply, shop([("web", service.clone())]), &away()).unwrap().0, "old");
-    assert_eq!(apply(&world, Pinning::Apply, shop([("web", edited(service))]), &away()).unwrap().0, "-");
+    assert_eq!(
+        apply(&world, Pinning::Apply, shop([("web", service.clone())]), &unreachable_registry()).unwrap().0,
+        "old"
+    );
+    assert_eq!(
+        apply(&world, Pinning::Apply, shop([("web", edited(service))]), &unreachable_registry()).unwrap().0,
+        "-"
+    );
 }
 
 #[test]
@@ -174,11 +185,14 @@ fn a_migration_never_runs_a_newer_image_than_its_service() {
 #[test]
 fn a_change_to_missing_gives_the_nodes_their_own_image_back() {
     let world = pinned_to_old(web(PullPolicy::PreferRemote));
-    assert_eq!(apply(&world, Pinning::Apply, shop([("web", web(PullPolicy::Missing))]), &away()).unwrap().0, "-");
+    assert_eq!(
+        apply(&world, Pinning::Apply, shop([("web", web(PullPolicy::Missing))]), &unreachable_registry()).unwrap().0,
+        "-"
+    );
 }
 
 #[test]
-fn a_restart_on_the_way_back_takes_no_new_image() {
+fn a_restart_during_a_rollback_takes_no_new_image() {
     let service = web(PullPolicy::PreferRemote);
     let world = pinned_to_old(service.clone());
     apply(&world, Pinning::Pull, shop([("web", service.clone())]), &image("new", &[])).unwrap();
@@ -203,8 +217,8 @@ fn a_global_service_does_not_lose_a_node_to_a_new_image() {
     let world = mixed_cluster();
     let spec = || shop([("agent", with_placement(web(PullPolicy::PreferRemote), Placement::Global))]);
     apply(&world, Pinning::Apply, spec(), &image("old", &["amd64", "arm64"])).unwrap();
-    let refused = apply(&world, Pinning::Pull, spec(), &image("new", &["amd64"])).unwrap_err();
-    assert!(refused.message.contains("it also runs on b"), "{refused}");
+    let rejected = apply(&world, Pinning::Pull, spec(), &image("new", &["amd64"])).unwrap_err();
+    assert!(rejected.message.contains("it also runs on b"), "{rejected}");
 }
 
 fn mixed_cluster() -> World {
@@ -228,23 +242,23 @@ fn replicas_go_only_to_nodes_that_run_their_image() {
 }
 
 #[test]
-fn an_image_that_fits_no_node_is_refused_unless_its_platform_is_chosen() {
+fn an_image_that_no_node_can_run_is_rejected_unless_platform_is_set() {
     let (world, mut service) = (mixed_cluster(), web(PullPolicy::PreferRemote));
-    let refused = |service: &ServiceSpec, architecture| {
+    let rejected = |service: &ServiceSpec, architecture| {
         apply(&world, Pinning::Apply, shop([("web", service.clone())]), &image("old", &[architecture])).err()
     };
-    assert!(refused(&service, "s390x").unwrap().message.contains("is made for s390x, and its nodes are amd64, arm64"));
-    assert!(refused(&with_placement(service.clone(), hosts(&["a"])), "arm64").is_some());
+    assert!(rejected(&service, "s390x").unwrap().message.contains("is made for s390x, and its nodes are amd64, arm64"));
+    assert!(rejected(&with_placement(service.clone(), hosts(&["a"])), "arm64").is_some());
     service.container.platform = Some("linux/s390x".to_owned());
-    assert_eq!(refused(&service, "s390x"), None);
+    assert_eq!(rejected(&service, "s390x"), None);
 }
 
 #[test]
 fn an_image_that_does_not_run_where_the_data_is_does_not_take_the_service_down() {
     let (world, db) = (mixed_cluster(), with_volume(web(PullPolicy::PreferRemote)));
     apply(&world, Pinning::Apply, shop([("db", db.clone())]), &image("old", &["arm64"])).unwrap();
-    let refused = apply(&world, Pinning::Pull, shop([("db", db)]), &image("new", &["amd64"])).unwrap_err();
-    assert!(refused.message.contains("its data is on b"), "{refused}");
+    let rejected = apply(&world, Pinning::Pull, shop([("db", db)]), &image("new", &["amd64"])).unwrap_err();
+    assert!(rejected.message.contains("its data is on b"), "{rejected}");
     assert_eq!(placed(&world), ["db b"]);
 }
 
@@ -253,9 +267,9 @@ fn push(world: &World, (tag, digest): (&str, &str), by: &jaco_types::Requester) 
 }
 
 fn deployer(limit: &[&str]) -> jaco_types::Requester {
-    let rights = jaco_types::Rights { role: jaco_types::Role::Deployer, allows_privileged: false };
+    let permissions = jaco_types::Permissions { role: jaco_types::Role::Deployer, allows_privileged: false };
     let deployments = jaco_types::DeploymentLimit::to(limit).unwrap_or_default();
-    jaco_types::Requester { identity: format!("ci{}", limit.concat()), rights, deployments }
+    jaco_types::Requester { identity: format!("ci{}", limit.concat()), permissions, deployments }
 }
 
 #[test]
@@ -281,11 +295,11 @@ fn a_restart_takes_a_newer_push_for_its_own_service_only() {
     let (world, admin) = (World::current(&["a"]), jaco_types::Requester::local());
     push(&world, ("app", "one"), &admin);
     let both = shop([("a", web(PullPolicy::Never)), ("b", web(PullPolicy::Never))]);
-    apply(&world, Pinning::Apply, both, &away()).unwrap();
+    apply(&world, Pinning::Apply, both, &unreachable_registry()).unwrap();
     push(&world, ("app", "two"), &admin);
     let mut spec = world.view().active_spec(&"shop".parse().unwrap()).unwrap().clone();
     spec.services.get_mut("a").unwrap().restarts = 1;
-    assert_eq!(apply(&world, Pinning::Restart, spec, &away()).unwrap().0, "two one");
+    assert_eq!(apply(&world, Pinning::Restart, spec, &unreachable_registry()).unwrap().0, "two one");
 }
 
 #[test]
@@ -298,32 +312,32 @@ fn a_push_reaches_only_the_services_that_its_identity_could_apply() {
         push(&world, ("app", "pushed"), &deployer(limit));
         assert_eq!(apply(&world, Pinning::Apply, spec.clone(), &image("theirs", &[])).unwrap().0, expected);
     }
-    let refusal = intent::judge_image_names(&World::current(&["a"]).view(), &spec, &deployer(&["shop"]));
-    assert!(refusal.is_ok());
+    let result = intent::authorize_image_names(&World::current(&["a"]).view(), &spec, &deployer(&["shop"]));
+    assert!(result.is_ok());
     let other = World::current(&["a"]);
     push(&other, ("app", "pushed"), &deployer(&[]));
-    let refusal = intent::judge_image_names(&other.view(), &spec, &deployer(&["shop"])).unwrap_err();
-    assert_eq!(refusal.code, jaco_types::ErrorCode::PermissionDenied);
+    let result = intent::authorize_image_names(&other.view(), &spec, &deployer(&["shop"])).unwrap_err();
+    assert_eq!(result.code, jaco_types::ErrorCode::PermissionDenied);
 }
 
 #[test]
 fn a_revoked_token_leaves_only_the_pushes_that_were_deployed() {
     let (world, ci) = (World::current(&["a"]), deployer(&[]));
     let (identity, hash) = (ci.identity.parse().unwrap(), "0".repeat(64));
-    let (role, deployments, certificate_keys) = (ci.rights.role, Default::default(), Default::default());
+    let (role, deployments, certificate_keys) = (ci.permissions.role, Default::default(), Default::default());
     let token = intent::NewToken { identity, hash, role, allows_privileged: false, deployments, certificate_keys };
     world.commit(intent::issue_token(&world.view(), token, 0, &jaco_types::Requester::local()).unwrap()).unwrap();
     push(&world, ("app", "deployed"), &ci);
-    apply(&world, Pinning::Apply, shop([("web", web(PullPolicy::Never))]), &away()).unwrap();
+    apply(&world, Pinning::Apply, shop([("web", web(PullPolicy::Never))]), &unreachable_registry()).unwrap();
     push(&world, ("postgres", "waiting"), &ci);
     world.commit(intent::revoke_token(&world.view(), &ci.identity, 0, "local").unwrap().0).unwrap();
     assert_eq!(Vec::from_iter(world.view().list::<jaco_types::PushedImage>().map(|push| &push.digest)), ["deployed"]);
 }
 
 #[test]
-fn the_pin_of_a_first_pull_restarts_nothing_and_stays_while_the_registry_is_away() {
+fn a_digest_pinned_at_first_pull_restarts_nothing_and_survives_a_registry_outage() {
     let (world, service) = (World::current(&["a"]), web(PullPolicy::PreferRemote));
-    let applied = |service| apply(&world, Pinning::Apply, shop([("web", service)]), &away()).unwrap().0;
+    let applied = |service| apply(&world, Pinning::Apply, shop([("web", service)]), &unreachable_registry()).unwrap().0;
     applied(service.clone());
     let (deployment, name, digest) = ("shop".parse().unwrap(), "web".parse().unwrap(), "first".to_owned());
     world.put(jaco_types::LatePin { deployment, service: name, spec_hash: service.hash(), digest });
@@ -336,7 +350,7 @@ fn a_database_follows_its_tag_to_another_major_version_only_when_asked() {
     let usual = db(PullPolicy::PreferRemote);
     let restarted = ServiceSpec { restarts: 1, ..usual.clone() };
     let held = "keeps its image";
-    for (pinning, service, tag, expected, said) in [
+    for (pinning, service, tag, expected, expected_message) in [
         (Pinning::Restart, restarted.clone(), "pg18.0", "pg17.1", held),
         (Pinning::Apply, edited(usual.clone()), "pg18.0", "pg17.1", "from 17 to 18"),
         (Pinning::Apply, edited(usual.clone()), "unread", "pg17.1", "could not be compared"),
@@ -349,7 +363,7 @@ fn a_database_follows_its_tag_to_another_major_version_only_when_asked() {
         assert_eq!(apply(&world, Pinning::Apply, shop([("db", usual.clone())]), &image("pg17.1", &[])).unwrap().1, []);
         let (digests, warnings) = apply(&world, pinning, shop([("db", service)]), &image(tag, &[])).unwrap();
         assert!(
-            digests == expected && warnings.len() == 1 && warnings[0].message.contains(said),
+            digests == expected && warnings.len() == 1 && warnings[0].message.contains(expected_message),
             "{digests} {warnings:?}"
         );
     }
@@ -404,8 +418,8 @@ fn a_database_with_a_floating_tag_has_a_pin_also_with_the_policy_missing() {
     }
     // It may already be running any version, so the registry's digest must not be pinned.
     let world = World::current(&["a"]);
-    for answer in [away(), image("pg16", &[])] {
-        let (digest, warnings) = apply(&world, Pinning::Apply, db(PullPolicy::Missing), &answer).unwrap();
+    for response in [unreachable_registry(), image("pg16", &[])] {
+        let (digest, warnings) = apply(&world, Pinning::Apply, db(PullPolicy::Missing), &response).unwrap();
         assert!(
             digest == "-" && warnings.len() == 1 && warnings[0].message.contains("has no pin"),
             "{digest} {warnings:?}"
@@ -426,7 +440,8 @@ fn with_the_policy_missing_data_from_outside_stays_on_the_image_of_its_node() {
 fn a_service_with_data_that_loses_its_pin_is_announced() {
     let world = pinned_to_old(with_volume(web(PullPolicy::PreferRemote)));
     let (_, warnings) =
-        apply(&world, Pinning::Apply, shop([("web", with_volume(web(PullPolicy::Never)))]), &away()).unwrap();
+        apply(&world, Pinning::Apply, shop([("web", with_volume(web(PullPolicy::Never)))]), &unreachable_registry())
+            .unwrap();
     assert!(warnings[0].message.contains("may get another image"), "{warnings:?}");
 }
 
@@ -439,13 +454,13 @@ fn a_built_database_takes_another_major_version_only_with_pull() {
     };
     let world = World::current(&["a"]);
     for digest in ["pg15.1", "pg15.2", "pg15.2"] {
-        apply(&world, Pinning::Apply, built(digest), &away()).unwrap();
+        apply(&world, Pinning::Apply, built(digest), &unreachable_registry()).unwrap();
     }
-    let unread = apply(&world, Pinning::Apply, built("unread"), &away()).unwrap_err();
+    let unread = apply(&world, Pinning::Apply, built("unread"), &unreachable_registry()).unwrap_err();
     assert!(unread.message.contains("could not be compared"), "{unread}");
-    let refused = apply(&world, Pinning::Apply, built("pg16.1"), &away()).unwrap_err();
-    assert!(refused.message.contains("from 15 to 16") && refused.message.contains("--pull"), "{refused}");
-    assert_eq!(apply(&world, Pinning::Pull, built("pg16.1"), &away()).unwrap().0, "pg16.1");
+    let rejected = apply(&world, Pinning::Apply, built("pg16.1"), &unreachable_registry()).unwrap_err();
+    assert!(rejected.message.contains("from 15 to 16") && rejected.message.contains("--pull"), "{rejected}");
+    assert_eq!(apply(&world, Pinning::Pull, built("pg16.1"), &unreachable_registry()).unwrap().0, "pg16.1");
 }
 
 #[test]

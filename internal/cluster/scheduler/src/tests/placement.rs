@@ -26,7 +26,7 @@ fn a_node_without_the_mesh_gets_only_what_can_go_nowhere_else() {
 }
 
 #[test]
-fn a_new_node_gets_replicas_by_levelling_and_by_scaling_up() {
+fn a_new_node_gets_replicas_by_rebalancing_and_by_scaling_up() {
     let world = World::new(&["a", "b"]);
     world.apply(spec("shop", [("web", service(4))]));
     world.settle();
@@ -54,7 +54,7 @@ fn pack_fills_the_node_that_has_the_service_already() {
 }
 
 #[test]
-fn pinned_replicas_follow_their_list_by_number() {
+fn pinned_replicas_follow_their_host_list_by_index() {
     let world = World::new(&["a", "b", "c"]);
     world.apply(spec("shop", [("web", with_placement(service(2), hosts(&["c", "a"])))]));
     world.settle();
@@ -194,7 +194,7 @@ fn replicas_of_a_dead_node_move_when_they_have_no_data_there() {
 }
 
 #[test]
-fn replicas_run_on_the_nodes_of_their_companions() {
+fn replicas_run_on_the_nodes_of_their_colocated_services() {
     let world = World::new(&["a", "b", "c"]);
     let mut sidecar = service(3);
     sidecar.container.network_mode = NetworkMode::Service(service_name("web"));
@@ -211,7 +211,7 @@ fn replicas_run_on_the_nodes_of_their_companions() {
 }
 
 #[test]
-fn a_plan_is_refused_when_its_node_is_not_schedulable_any_more() {
+fn a_plan_is_rejected_if_its_node_is_no_longer_schedulable() {
     let world = World::new(&["a"]);
     world.apply(spec("shop", [("web", service(1))]));
     let stale = world.plan();
@@ -219,12 +219,12 @@ fn a_plan_is_refused_when_its_node_is_not_schedulable_any_more() {
     close.put(NodeSchedulability { id: node_id("a"), schedulable: false });
     world.commit(close).unwrap();
     let refused = world.commit(stale.transactions[0].clone()).unwrap_err();
-    assert!(matches!(refused, ProposeError::Refused { .. }), "{refused}");
+    assert!(matches!(refused, ProposeError::CheckFailed { .. }), "{refused}");
     assert!(world.ids("shop").is_empty());
 }
 
 #[test]
-fn a_placement_is_not_refused_because_a_node_status_has_changed() {
+fn a_node_status_change_does_not_invalidate_a_placement() {
     let world = World::new(&["a", "b"]);
     world.apply(spec("shop", [("web", service(1))]));
     let plan = world.plan();
@@ -233,7 +233,7 @@ fn a_placement_is_not_refused_because_a_node_status_has_changed() {
 }
 
 #[test]
-fn the_plan_of_another_term_is_refused() {
+fn a_plan_from_another_term_is_rejected() {
     let world = World::new(&["a"]);
     world.apply(spec("shop", [("web", service(1))]));
     let deposed = plan(&world.view(), TERM + 1, &Facts::default());

@@ -1,7 +1,7 @@
 //! Tests the preview lifecycle: the limit on their number, sleeping, expiry and cleanup.
 
 use super::*;
-use crate::previews::{confine, end_previews, note_cleared, note_empty};
+use crate::previews::{clean_up_previews, confine, record_cleared, record_empty};
 use crate::{Autoscaler, Requests, Usage};
 
 const NAME: &str = "shop--pr-1";
@@ -38,7 +38,7 @@ fn with_preview() -> World {
 
 /// Runs one pass of a leader whose clock is ahead by `ahead_ms`.
 fn pass(world: &World, ahead_ms: u64) {
-    for transaction in end_previews(&world.view(), TERM, world.clock.now_ms() + ahead_ms) {
+    for transaction in clean_up_previews(&world.view(), TERM, world.clock.now_ms() + ahead_ms) {
         world.commit(transaction).unwrap();
     }
     world.settle();
@@ -90,24 +90,25 @@ fn a_name_is_free_again_only_when_its_data_is_gone() {
     for is_node_removed in [false, true] {
         let world = with_preview();
         let [data] = copies(&world, NAME).try_into().unwrap();
-        let (holder, other) = if data.node == node_id("a") { ("a", "b") } else { ("b", "a") };
+        let (data_node, other) = if data.node == node_id("a") { ("a", "b") } else { ("b", "a") };
         world.commit(intent::delete(&world.view(), &deployment(NAME), "local").unwrap().transaction).unwrap();
         world.settle();
         assert!(world.view().is_left_by_preview(&data) && !world.view().is_left_by_preview(&copies(&world, "shop")[0]));
-        let clear = |node| world.commit(note_cleared(&world.view(), &record(&world).unwrap(), node_id(node)).unwrap());
+        let clear =
+            |node| world.commit(record_cleared(&world.view(), &record(&world).unwrap(), node_id(node)).unwrap());
         clear(other).unwrap();
-        world.set_node(holder, NodeState::Down);
+        world.set_node(data_node, NodeState::Down);
         pass(&world, 0);
         assert_eq!(world.try_apply(confined(&world, shop(NAME))).unwrap_err().code, ErrorCode::Conflict);
 
         if is_node_removed {
-            world.remove_node(holder);
+            world.remove_node(data_node);
         } else {
-            world.set_node(holder, NodeState::Ready);
+            world.set_node(data_node, NodeState::Ready);
             world.commit(intent::forget_copy(&world.view(), &data.volume, data.node, "system").unwrap()).unwrap();
             pass(&world, 0);
             assert!(record(&world).is_some(), "the node may have a volume without a record");
-            clear(holder).unwrap();
+            clear(data_node).unwrap();
         }
         pass(&world, 0);
         assert!(record(&world).is_none() && copies(&world, NAME).is_empty() && copies(&world, "shop").len() == 1);
@@ -121,12 +122,12 @@ fn a_name_is_free_again_only_when_its_data_is_gone() {
 fn a_preview_starts_on_a_node_only_when_that_has_found_no_data_under_its_name() {
     let world = World::current(&["a", "b"]);
     world.apply(shop("shop"));
-    let unanswered = ApplyRequest { nodes_without_data: [].into(), ..World::request(confined(&world, shop(NAME))) };
-    world.commit(intent::apply(&world.view(), &unanswered).unwrap().transaction).unwrap();
+    let unconfirmed = ApplyRequest { nodes_without_data: [].into(), ..World::request(confined(&world, shop(NAME))) };
+    world.commit(intent::apply(&world.view(), &unconfirmed).unwrap().transaction).unwrap();
     world.settle();
     assert!(world.replicas(NAME).is_empty() && copies(&world, NAME).is_empty());
 
-    world.commit(note_empty(&world.view(), &deployment(NAME), node_id("b")).unwrap()).unwrap();
+    world.commit(record_empty(&world.view(), &deployment(NAME), node_id("b")).unwrap()).unwrap();
     world.settle();
     assert_eq!(Vec::from_iter(world.replicas(NAME).iter().map(|replica| replica.node)), [node_id("b"); 2]);
 }
@@ -198,7 +199,7 @@ fn a_preview_that_no_request_would_wake_never_sleeps() {
 }
 
 #[test]
-fn a_preview_whose_node_has_left_is_not_sent_to_the_backups() {
+fn no_backup_restore_is_suggested_for_a_preview_whose_node_has_left() {
     let world = with_preview();
     world.put(jaco_testkit::backup_settings("/backups"));
     for (name, is_backed_up) in [("shop", true), (NAME, false)] {

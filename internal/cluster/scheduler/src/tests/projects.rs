@@ -65,8 +65,9 @@ fn replicas_spread_over_zones_up_to_the_limit_of_each_node() {
     let (world, mut web) = (cluster(), service(8));
     zones(&world, ["x", "x", "y"]);
     web.node_rules.spread_over.push("zone".to_owned());
-    for (most, replicas, expected) in [(None, 8, [2, 2, 4]), (Some(3), 8, [3, 2, 3]), (Some(3), 10, [3, 3, 3])] {
-        (web.node_rules.max_replicas_per_node, web.replicas) = (most, replicas);
+    for (max_per_node, replicas, expected) in [(None, 8, [2, 2, 4]), (Some(3), 8, [3, 2, 3]), (Some(3), 10, [3, 3, 3])]
+    {
+        (web.node_rules.max_replicas_per_node, web.replicas) = (max_per_node, replicas);
         world.apply(spec("shop", [("web", web.clone())]));
         assert_eq!(settled(&world), expected);
     }
@@ -74,7 +75,7 @@ fn replicas_spread_over_zones_up_to_the_limit_of_each_node() {
 }
 
 #[test]
-fn a_bind_waits_for_all_nodes_to_look_and_goes_where_the_path_is() {
+fn a_bind_mount_waits_for_all_nodes_to_check_and_goes_where_the_path_exists() {
     let (world, mut web) = (cluster(), service(1));
     web.container.mounts.push(Mount::Bind {
         source: "/srv".into(),

@@ -146,16 +146,14 @@ fn checked_plan(world: &World) {
             .is_some_and(|old_copy| old_copy.node == old.node && serves(&after, old_copy));
         if !same && serves(&before, old) && !serves_on {
             *disturbed.entry((old.deployment.clone(), old.service.clone())).or_insert(0) += 1;
-            let siblings = before
+            let peers = before
                 .list::<ReplicaDesired>()
-                .filter(|sibling| {
-                    sibling.deployment == old.deployment && sibling.service == old.service && sibling.id != old.id
-                })
-                .filter(|sibling| after.get::<ReplicaDesired>(sibling.id.as_str()).is_some())
-                .filter(|sibling| !sibling.is_old_copy() && !is_surplus(&before, sibling))
-                .filter(|sibling| std::mem::discriminant(&sibling.index) == std::mem::discriminant(&old.index));
-            for sibling in siblings {
-                assert!(serves(&before, sibling), "{} was taken while {} was down", old.id, sibling.id);
+                .filter(|peer| peer.deployment == old.deployment && peer.service == old.service && peer.id != old.id)
+                .filter(|peer| after.get::<ReplicaDesired>(peer.id.as_str()).is_some())
+                .filter(|peer| !peer.is_old_copy() && !is_surplus(&before, peer))
+                .filter(|peer| std::mem::discriminant(&peer.index) == std::mem::discriminant(&old.index));
+            for peer in peers {
+                assert!(serves(&before, peer), "{} was taken while {} was down", old.id, peer.id);
             }
         }
     }
@@ -189,7 +187,7 @@ fn check_indexes(before: &View, view: &View) {
     }
 }
 
-fn happen(world: &World, event: Event) {
+fn apply_event(world: &World, event: Event) {
     match event {
         Event::Apply { deployment, services } => {
             world.apply(build(NAMES[deployment], &services));
@@ -200,7 +198,7 @@ fn happen(world: &World, event: Event) {
             if !ids.is_empty() {
                 let (id, state) = (ids[pick % ids.len()].as_str(), REPLICA_STATES[state]);
                 if state == ReplicaState::Failed && world.replica(id).trial.is_some() {
-                    world.observe_trial(id, state, TrialState::Failed);
+                    world.observe_verification(id, state, VerificationState::Failed);
                 } else {
                     world.observe(id, state, None);
                 }
@@ -227,7 +225,7 @@ fn leave_data_behind(world: &World) {
         let details = view.get::<Deployment>(name).map(|deployment| &deployment.status_details);
         if details.and_then(|details| details.get("message")).is_some_and(|message| message.contains("is on a, which"))
         {
-            let instead_of = Some(intent::GivenUp::Typed("a".to_owned()));
+            let instead_of = Some(intent::AbandonedCopy::Named("a".to_owned()));
             let choice =
                 intent::CopyChoice { volume: volume.clone(), take: None, instead_of, absent_on: Default::default() };
             world.commit(choice.plan(&view, "local").unwrap().0).unwrap();
@@ -265,7 +263,7 @@ fn check_converged(world: &World) {
 /// Applies the events, lets the cluster converge, and checks each pass and the final state.
 fn check_events(world: &World, events: Vec<Event>) {
     for event in events {
-        happen(world, event);
+        apply_event(world, event);
     }
     for node in NODES {
         world.set_node(node, NodeState::Ready);
@@ -356,8 +354,8 @@ proptest! {
                 for replica in world.replicas("one").into_iter().filter(|replica| replica.service.as_str() == name) {
                     *counts.get_mut(&replica.hostname).unwrap() += 1;
                 }
-                let (least, most) = (counts.values().min().unwrap(), counts.values().max().unwrap());
-                prop_assert!(most - least <= 1, "{}: {:?}", name, counts);
+                let (min, max) = (counts.values().min().unwrap(), counts.values().max().unwrap());
+                prop_assert!(max - min <= 1, "{}: {:?}", name, counts);
                 prop_assert_eq!(counts.values().sum::<u32>(), current[name]);
             }
         }

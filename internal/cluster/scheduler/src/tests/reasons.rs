@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::{explain, rehearse, staying};
+use crate::{explain, plan_dry_run, unmovable_replicas};
 
 const NODES: [&str; 4] = ["a", "b", "c", "d"];
 
@@ -37,9 +37,15 @@ fn a_drain_moves_what_it_can_and_names_the_rest() {
     world.add_node("b");
     for (force, expected) in [(false, &["shop-db-0", "shop-model-0"][..]), (true, &["shop-model-0"])] {
         world
-            .commit(intent::operate(&world.view(), &host("a"), NodeOperationKind::Drain, force, 1, "local").unwrap())
+            .commit(
+                intent::request_node_operation(&world.view(), &host("a"), NodeOperationKind::Drain, force, 1, "local")
+                    .unwrap(),
+            )
             .unwrap();
-        assert_eq!(staying(&world.view(), node_id("a")).keys().map(ReplicaId::as_str).collect::<Vec<_>>(), expected);
+        assert_eq!(
+            unmovable_replicas(&world.view(), node_id("a")).keys().map(ReplicaId::as_str).collect::<Vec<_>>(),
+            expected
+        );
         world.settle();
         assert_eq!(world.spread("shop")["a"], expected.len());
     }
@@ -49,7 +55,7 @@ proptest! {
     #![proptest_config(super::property_config(100))]
 
     #[test]
-    fn no_node_is_overbooked_and_a_replica_waits_only_if_every_node_refuses(
+    fn no_node_is_overbooked_and_a_replica_waits_only_if_no_node_is_eligible(
         gpus in prop::array::uniform4(0..6_u64),
         cordoned in 0..4_usize,
         services in prop::collection::vec((1..6_u32, 0..3_u64, 0..4_usize), 1..5),
@@ -62,7 +68,7 @@ proptest! {
             let (name, mut web) = (format!("app{number}"), with_gpus(service(replicas), need));
             web.node_rules.constraints.push(Constraint { label: None, equals: false, value: NODES[avoided].into() });
             world.apply(spec(&name, [("web", web)]));
-            let promised = rehearse(&world.view(), &deployment(&name)).unwrap().placed;
+            let promised = plan_dry_run(&world.view(), &deployment(&name)).unwrap().placed;
             world.settle();
             prop_assert_eq!(&promised, &world.replicas(&name).into_iter().map(|replica| (replica.id, replica.hostname)).collect());
             for node in promised.values().map(|host| NODES.iter().position(|name| *name == host.as_str()).unwrap()) {
@@ -71,7 +77,7 @@ proptest! {
             }
             let explained = explain(&world.view(), &format!("{name}/web")).unwrap();
             prop_assert_eq!(explained.host.is_some(), promised.len() == replicas as usize);
-            prop_assert!(explained.host.is_some() || explained.others.iter().all(|(_, refusal)| refusal.is_some()));
+            prop_assert!(explained.host.is_some() || explained.others.iter().all(|(_, rejection)| rejection.is_some()));
         }
     }
 

@@ -109,7 +109,7 @@ fn containers_that_cannot_run_side_by_side_are_replaced_stop_first() {
 }
 
 #[test]
-fn old_revisions_go_when_nothing_refers_to_them() {
+fn old_revisions_are_pruned_when_nothing_refers_to_them() {
     let world = World::new(&["a"]);
     let revisions =
         || -> Vec<u64> { world.view().list::<DeploymentRevision>().map(|record| record.revision).collect() };

@@ -120,7 +120,7 @@ fn a_scale_up_first_creates_the_new_replicas_and_then_replaces_the_old_ones() {
 }
 
 #[test]
-fn a_change_that_is_taken_back_half_way_touches_only_the_replaced_replicas() {
+fn a_change_that_is_reverted_halfway_touches_only_the_replaced_replicas() {
     let world = running(3);
     roll_to(&world, "web:2", 3);
     world.plan_once();

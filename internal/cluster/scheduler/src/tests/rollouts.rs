@@ -41,14 +41,14 @@ pub(super) fn roll_back(world: &World) -> u64 {
 }
 
 #[test]
-fn the_next_batch_follows_the_trial_and_the_delay() {
+fn the_next_batch_waits_for_verification_and_the_delay() {
     let world = rolling(RolloutPolicy {
         parallelism: Some(2),
         delay: Some(Duration::from_secs(30)),
         ..RolloutPolicy::default()
     });
     world.start_all();
-    world.observe_trial("shop-web-1", ReplicaState::Running, TrialState::Open);
+    world.observe_verification("shop-web-1", ReplicaState::Running, VerificationState::Open);
     world.wait(100);
     assert_eq!((revisions(&world), rollout(&world).step), (vec![2, 2, 1, 1], 1));
     world.observe("shop-web-1", ReplicaState::Running, None);
@@ -63,7 +63,7 @@ fn the_next_batch_follows_the_trial_and_the_delay() {
 }
 
 #[test]
-fn a_failed_step_brings_back_the_revision_before_for_good() {
+fn a_failed_step_permanently_rolls_back_to_the_previous_revision() {
     let world = rolling(RolloutPolicy::default());
     world.start_all();
     world.plan_all();
@@ -96,7 +96,7 @@ fn many_bad_revisions_in_a_row_do_not_lose_the_good_one() {
 }
 
 #[test]
-fn the_way_back_and_the_repair_of_a_broken_service_are_never_aborted() {
+fn a_rollback_and_the_repair_of_a_broken_service_are_never_aborted() {
     let world = rolling(RolloutPolicy::default());
     world.fail("shop-web-0");
     world.fail("shop-web-0");
@@ -144,7 +144,7 @@ fn a_paused_rollout_rescues_replicas_with_their_old_spec() {
 }
 
 #[test]
-fn the_way_back_follows_rollback_config() {
+fn a_rollback_follows_rollback_config() {
     let world = World::current(&["a"]);
     let rollback_config =
         RolloutPolicy { parallelism: Some(0), order: Some(ReplaceOrder::StopFirst), ..RolloutPolicy::default() };
@@ -168,7 +168,7 @@ fn a_rollout_holds_while_a_replica_waits_for_its_dead_node() {
 }
 
 #[test]
-fn a_rollout_pauses_when_another_deployment_has_closed_the_way_back() {
+fn a_rollout_pauses_if_another_deployment_blocks_the_rollback() {
     let world = World::current(&["a"]);
     world.apply(spec("shop", [("web", with_port(service(2)))]));
     world.settle();
@@ -188,7 +188,7 @@ fn a_restart_does_not_resume_a_paused_rollout() {
 }
 
 #[test]
-fn a_changeover_removes_replicas_and_services_only_when_it_has_completed() {
+fn an_update_removes_replicas_and_services_only_after_it_completes() {
     let world = World::current(&["a"]);
     world.apply(spec("shop", [("cache", service(1)), ("web", service(2))]));
     world.settle();
@@ -213,7 +213,7 @@ fn a_constraint_that_no_node_meets_leaves_a_global_service_running() {
 }
 
 #[test]
-fn a_new_dependency_that_cannot_start_aborts_the_changeover() {
+fn a_new_dependency_that_cannot_start_aborts_the_update() {
     let world = rolling(RolloutPolicy::default());
     world.settle();
     world.apply(spec(
@@ -226,7 +226,7 @@ fn a_new_dependency_that_cannot_start_aborts_the_changeover() {
 }
 
 #[test]
-fn a_command_during_a_changeover_keeps_the_services_that_an_abort_needs() {
+fn a_command_during_an_update_keeps_the_services_that_an_abort_needs() {
     let world = World::current(&["a"]);
     world.apply(spec("shop", [("cache", service(1)), ("web", service(1))]));
     world.settle();
@@ -236,7 +236,7 @@ fn a_command_during_a_changeover_keeps_the_services_that_an_abort_needs() {
 }
 
 #[test]
-fn a_replica_that_is_created_during_a_pause_gets_the_baseline() {
+fn a_replica_created_during_a_pause_uses_the_last_stable_revision() {
     let world = rolling(RolloutPolicy::default());
     command(&world, RolloutCommand::Pause).unwrap();
     world.change(&intent::ServiceChange::Scale([(service_name("web"), 5)].into()));
@@ -273,7 +273,7 @@ fn a_failure_does_not_start_a_service_that_was_stopped_meanwhile() {
 }
 
 #[test]
-fn a_broken_service_does_not_hold_back_the_baseline_of_the_others() {
+fn a_broken_service_does_not_keep_a_revision_from_becoming_stable() {
     let world = World::current(&["a"]);
     for image in ["bad:1", "bad:2"] {
         world.apply(spec("shop", [("cache", service(1)), ("web", with_image(service(1), image))]));
@@ -285,7 +285,7 @@ fn a_broken_service_does_not_hold_back_the_baseline_of_the_others() {
 }
 
 #[test]
-fn a_revision_that_never_ran_is_no_baseline() {
+fn a_revision_that_never_ran_does_not_become_stable() {
     let world = World::current(&["a"]);
     for image in ["bad:1", "bad:2"] {
         world.apply(shop(image, RolloutPolicy::default()));
@@ -312,7 +312,7 @@ fn a_revision_that_never_ran_is_no_baseline() {
 }
 
 #[test]
-fn the_record_names_the_revision_that_serves_on_the_way_there_and_back() {
+fn the_record_names_the_serving_revision_during_update_and_rollback() {
     let world = rolling(RolloutPolicy::default());
     world.start_all();
     world.plan_all();
@@ -324,7 +324,7 @@ fn the_record_names_the_revision_that_serves_on_the_way_there_and_back() {
 }
 
 #[test]
-fn a_service_that_stays_broken_does_not_hold_back_the_baseline_of_the_others() {
+fn a_service_that_stays_broken_does_not_keep_later_revisions_from_being_stable() {
     let world = World::current(&["a"]);
     let apply = |web, worker| {
         let update_config = RolloutPolicy { failure_action: FailureAction::Continue, ..RolloutPolicy::default() };
@@ -346,7 +346,7 @@ fn a_service_that_stays_broken_does_not_hold_back_the_baseline_of_the_others() {
 }
 
 #[test]
-fn a_changeover_without_any_replica_completes() {
+fn an_update_without_any_replica_completes() {
     let world = World::current(&["a"]);
     for replicas in [1, 0] {
         world.apply(spec("shop", [("web", service(replicas))]));

@@ -34,11 +34,8 @@ fn no_other_deployment_gets_a_name_of_the_sandboxes_even_at_the_same_moment() {
             let planned = intent::apply(&world.view(), &World::request(second.clone())).unwrap();
             world.apply(first.clone());
             assert!(world.commit(planned.transaction).is_err(), "{name} after {}", first.name);
-            let refusal = world.try_apply(second.clone()).unwrap_err();
-            assert_eq!(
-                (refusal.code, refusal.details["owner"].as_str()),
-                (ErrorCode::RouteConflict, first.name.as_str())
-            );
+            let error = world.try_apply(second.clone()).unwrap_err();
+            assert_eq!((error.code, error.details["owner"].as_str()), (ErrorCode::RouteConflict, first.name.as_str()));
         }
     }
 }
@@ -53,7 +50,7 @@ fn names_above_and_further_below_the_sandboxes_stay_free() {
 }
 
 #[test]
-fn an_egress_with_the_key_of_another_is_refused() {
+fn an_egress_with_a_colliding_key_is_rejected() {
     let world = World::current(&["a"]);
     world.apply(boxes("first", "10.0.215.209/32"));
     world.apply(boxes("same", "10.0.215.209/32"));
@@ -61,7 +58,7 @@ fn an_egress_with_the_key_of_another_is_refused() {
 }
 
 #[test]
-fn templates_wait_for_the_last_node() {
+fn templates_require_all_nodes_to_be_upgraded() {
     let world = World::current(&["a"]);
     let mut lower = Transaction::new("test");
     lower.put(ClusterMeta { feature_level: 6, ..world.view().cluster().unwrap().clone() });

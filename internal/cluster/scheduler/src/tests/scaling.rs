@@ -1,7 +1,7 @@
 //! Tests the autoscaler and the rebalancer over simulated hours.
 
 use super::*;
-use crate::{Autoscaler, Pressure, Rebalancer, ReplicaUsage, Requests, Usage};
+use crate::{Autoscaler, Rebalancer, ReplicaUsage, Requests, Usage, Utilization};
 
 fn share_cores(world: &World, cores: f64) -> BTreeMap<ReplicaId, ReplicaUsage> {
     let replicas = world.replicas("shop");
@@ -75,7 +75,7 @@ fn rebalance(web: ServiceSpec, cores: f64, foreign: [f64; 2]) -> Vec<String> {
         let nodes = ["a", "b"]
             .into_iter()
             .zip(foreign)
-            .map(|(name, cpu)| (node_id(name), Pressure { cpu: cpu + share(name), memory: 0.1 }));
+            .map(|(name, cpu)| (node_id(name), Utilization { cpu: cpu + share(name), memory: 0.1 }));
         let usage = Usage { nodes: nodes.collect(), replicas: share_cores(&world, cores), ..Usage::default() };
         if let Some(transaction) = rebalancer.pass(&world.view(), TERM, Duration::from_secs(second), &usage) {
             assert!(second > 60, "pressure is smoothed");
@@ -91,7 +91,7 @@ fn rebalance(web: ServiceSpec, cores: f64, foreign: [f64; 2]) -> Vec<String> {
 }
 
 #[test]
-fn a_hot_node_gives_up_one_replica_or_says_why_not() {
+fn a_busy_node_sheds_one_replica_or_the_skip_reason_is_audited() {
     assert_eq!(rebalance(service(1), 0.4, [0.55, 0.1]), ["pressure"]);
     assert_eq!(rebalance(service(1), 0.4, [0.4, 0.0]), [""; 0], "not hot");
     assert_eq!(rebalance(service(1), 0.4, [0.55, 0.8]), [""; 0], "no cool node");
@@ -113,8 +113,8 @@ fn with_one_replica() -> World {
 /// Runs a rebalancer pass while the replica's node is fully loaded and the other node is idle.
 fn pass_with_hot_replica(world: &World, rebalancer: &mut Rebalancer, second: u64) {
     let hot = world.replica("shop-web-0").node;
-    let pressure = |node| (node, Pressure { cpu: if node == hot { 1.0 } else { 0.1 }, memory: 0.1 });
-    let nodes = [node_id("a"), node_id("b")].map(pressure).into();
+    let utilization = |node| (node, Utilization { cpu: if node == hot { 1.0 } else { 0.1 }, memory: 0.1 });
+    let nodes = [node_id("a"), node_id("b")].map(utilization).into();
     let usage = Usage { nodes, replicas: share_cores(world, 0.4), ..Usage::default() };
     if let Some(transaction) = rebalancer.pass(&world.view(), TERM, Duration::from_secs(second), &usage) {
         world.commit(transaction).unwrap();
@@ -144,7 +144,7 @@ fn the_rebalancer_leaves_a_replica_alone_until_its_rollout_has_completed() {
     let mut rebalancer = Rebalancer::default();
     world.apply(spec("shop", [("web", with_image(service(1), "web:2"))]));
     world.plan_all();
-    world.observe_trial("shop-web-0", ReplicaState::Running, TrialState::Open);
+    world.observe_verification("shop-web-0", ReplicaState::Running, VerificationState::Open);
     world.plan_all();
     for second in (0..300).step_by(30) {
         pass_with_hot_replica(&world, &mut rebalancer, second);
@@ -159,7 +159,7 @@ fn the_rebalancer_leaves_a_replica_alone_until_its_rollout_has_completed() {
 }
 
 #[test]
-fn an_aborted_changeover_without_autoscale_leaves_the_replicas_that_the_load_needs() {
+fn aborting_an_update_that_removed_autoscale_keeps_the_scaled_replica_count() {
     let world = World::current(&["a"]);
     let scaled =
         ServiceSpec { autoscale: Some(Autoscale { max: 8, cpu: Some(50), ..Autoscale::default() }), ..service(8) };

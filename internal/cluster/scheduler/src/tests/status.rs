@@ -26,7 +26,7 @@ fn active_means_that_every_replica_of_the_active_revision_runs() {
 }
 
 #[test]
-fn observations_of_another_generation_say_nothing() {
+fn observations_of_another_generation_are_ignored() {
     let world = World::new(&["a"]);
     world.apply(spec("shop", [("web", service(1))]));
     world.settle();
@@ -78,7 +78,7 @@ fn a_missing_revision_changes_no_replica_and_is_shown() {
 }
 
 #[test]
-fn one_deployments_refused_transaction_does_not_hold_the_others() {
+fn one_deployments_rejected_transaction_does_not_block_the_others() {
     let world = World::new(&["a"]);
     world.apply(spec("one", [("web", service(1))]));
     world.apply(spec("two", [("web", service(1))]));

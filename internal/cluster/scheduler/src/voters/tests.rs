@@ -15,7 +15,7 @@ fn member(id: u64, suffrage: Suffrage) -> NodeRaftState {
     }
 }
 
-fn carry_out(
+fn apply_step(
     members: &mut [NodeRaftState],
     removed: &mut BTreeMap<NodeId, Suffrage>,
     leader: &mut NodeId,
@@ -43,7 +43,7 @@ fn settle(
     let mut steps = Vec::new();
     while let Some(step) = membership_step(members, &list(removed), *leader) {
         assert!(steps.len() < 200, "it never ends: {:?}", &steps[150..]);
-        carry_out(members, removed, leader, step);
+        apply_step(members, removed, leader, step);
         steps.push(step);
     }
     steps
@@ -58,7 +58,7 @@ fn voters(members: &[NodeRaftState]) -> Vec<u64> {
 }
 
 #[test]
-fn a_cluster_grows_by_the_table() {
+fn the_voter_count_grows_with_the_cluster_size() {
     let mut members = vec![member(1, Suffrage::Voter)];
     let mut leader = NodeId(1);
     for (count, expected) in [(2, 1), (3, 3), (4, 3), (5, 5), (6, 5), (7, 7), (8, 7)] {
@@ -143,7 +143,7 @@ proptest! {
                 }
                 MembershipStep::AddLearner(_) => {}
             }
-            carry_out(&mut members, &mut removed, &mut leader, step);
+            apply_step(&mut members, &mut removed, &mut leader, step);
             prop_assert!(!voters(&members).is_empty());
         }
         prop_assert_eq!(membership_step(&members, &list(&removed), leader), None, "it never ends");

@@ -23,7 +23,7 @@ fn full() -> Entry {
 }
 
 #[test]
-fn an_entry_comes_back_as_it_was() {
+fn an_entry_round_trips() {
     let entry = full();
     let bytes = entry.encode();
     assert_eq!(bytes.len(), entry.encoded_len());
@@ -77,7 +77,7 @@ fn a_command_has_only_deletes_unless_it_has_a_put() {
 }
 
 #[test]
-fn bytes_that_are_no_entry_are_refused_with_the_reason() {
+fn invalid_entry_bytes_are_rejected_with_the_reason() {
     let good = full().encode();
     assert_eq!(Entry::decode(Bytes::new()), Err(EntryError::NotAnEntry));
     assert_eq!(Entry::decode(good.slice(1..)), Err(EntryError::NotAnEntry));
@@ -109,7 +109,7 @@ struct NewerCheck {
 }
 
 #[test]
-fn an_entry_with_an_unknown_part_is_refused() {
+fn an_entry_with_an_unknown_part_is_rejected() {
     let unknown = NewerCheck { what: "quota".to_owned() };
     let check = Newer { checks: vec![unknown.clone()], ..Newer::default() };
     assert_eq!(Entry::decode(stored_bytes(&check)), Err(EntryError::Unknown { what: "check" }));

@@ -3,7 +3,7 @@
 use jaco_types::{NodeSchedulability, RevisionCounter};
 
 use super::*;
-use crate::audit::AUDIT_LIMIT;
+use crate::audit::MAX_AUDIT_EVENTS;
 use crate::fixture::{apply, command, counter, raw_put, request, schedulability};
 use crate::request::REQUEST_WINDOW;
 use crate::transaction::Check;
@@ -32,7 +32,7 @@ fn a_version_is_the_index_of_the_last_write_even_if_the_record_is_equal() {
 }
 
 #[test]
-fn the_first_failed_check_refuses_everything() {
+fn the_first_failed_check_rejects_the_whole_transaction() {
     let mut machine = StateMachine::new();
     committed(apply(&mut machine, |transaction| {
         transaction.put(counter("a", 1));
@@ -57,7 +57,7 @@ fn the_first_failed_check_refuses_everything() {
         if holds {
             committed(outcome);
         } else {
-            assert_eq!(outcome, Outcome::Refused { failed: 1 }, "{check}");
+            assert_eq!(outcome, Outcome::CheckFailed { failed: 1 }, "{check}");
             let view = attempt.view();
             assert_eq!(view.records().cloned().collect::<Vec<_>>(), before, "{check}");
             assert_eq!((view.index(), view.audit().count()), (2, 0), "{check}");
@@ -66,13 +66,13 @@ fn the_first_failed_check_refuses_everything() {
 }
 
 #[test]
-fn a_refusal_names_the_check_to_its_proposer() {
-    let refused = command(|transaction| {
+fn a_rejection_reports_the_failed_check_to_its_proposer() {
+    let rejected = command(|transaction| {
         transaction.check_term(5);
     });
-    let error = Outcome::Refused { failed: 0 }.into_result(&refused, 9);
-    assert_eq!(error, Err(ProposeError::Refused { failed: Check::Term(5), index: 9 }));
-    assert_eq!(Outcome::Refused { failed: 1 }.into_result(&refused, 9), Err(ProposeError::OutcomeUnknown));
+    let error = Outcome::CheckFailed { failed: 0 }.into_result(&rejected, 9);
+    assert_eq!(error, Err(ProposeError::CheckFailed { failed: Check::Term(5), index: 9 }));
+    assert_eq!(Outcome::CheckFailed { failed: 1 }.into_result(&rejected, 9), Err(ProposeError::OutcomeUnknown));
 }
 
 #[test]
@@ -134,7 +134,7 @@ fn cluster_time_never_goes_back() {
 }
 
 #[test]
-fn a_repeated_request_gets_the_first_answer_and_writes_nothing() {
+fn a_retried_request_gets_the_original_reply_and_writes_nothing() {
     let mut machine = StateMachine::new();
     machine.advance(10, 1);
     let (first, _) = committed(apply(&mut machine, |transaction| {
@@ -152,19 +152,19 @@ fn a_repeated_request_gets_the_first_answer_and_writes_nothing() {
 }
 
 #[test]
-fn a_refused_request_is_not_remembered() {
+fn a_rejected_request_is_not_retained() {
     let mut machine = StateMachine::new();
     let send = |machine: &mut StateMachine, term: u64| {
         apply(machine, |transaction| {
             transaction.request_id(request(0, 1)).check_term(term).put(counter("a", 1));
         })
     };
-    assert_eq!(send(&mut machine, 9), Outcome::Refused { failed: 0 });
+    assert_eq!(send(&mut machine, 9), Outcome::CheckFailed { failed: 0 });
     assert!(!committed(send(&mut machine, 1)).0.repeated);
 }
 
 #[test]
-fn a_request_is_remembered_for_the_window_and_refused_below_it() {
+fn a_request_is_retained_for_the_window_and_rejected_below_it() {
     let mut machine = StateMachine::new();
     machine.advance(100, 1);
     let send = |machine: &mut StateMachine, base: u64, token: u8| {
@@ -186,7 +186,7 @@ fn a_request_is_remembered_for_the_window_and_refused_below_it() {
 }
 
 #[test]
-fn a_request_id_from_the_future_is_refused() {
+fn a_request_id_from_the_future_is_rejected() {
     let mut machine = StateMachine::new();
     machine.advance(10, 1);
     let send = |machine: &mut StateMachine, base: u64| {
@@ -211,7 +211,7 @@ fn the_audit_log_keeps_the_newest() {
     }
     let view = machine.view();
     let numbers: Vec<_> = view.audit().map(|event| event.payload["number"].parse::<usize>().unwrap()).collect();
-    assert_eq!(numbers, (2_000..2_000 + AUDIT_LIMIT).collect::<Vec<_>>());
+    assert_eq!(numbers, (2_000..2_000 + MAX_AUDIT_EVENTS).collect::<Vec<_>>());
     let newest = view.audit().last().unwrap();
     assert_eq!(
         (newest.raft_index, newest.sequence, newest.time_ms, newest.identity.as_str(), newest.event.as_str()),
@@ -244,11 +244,11 @@ fn unknown_kinds_and_bodies_keep_their_bytes() {
     let outcome = apply(&mut machine, |transaction| {
         transaction.check_absent::<RevisionCounter>("a").put(counter("a", 1));
     });
-    assert_eq!(outcome, Outcome::Refused { failed: 0 });
+    assert_eq!(outcome, Outcome::CheckFailed { failed: 0 });
 }
 
 #[test]
-fn a_view_stays_as_it_was() {
+fn a_view_is_immutable() {
     let mut machine = StateMachine::new();
     committed(apply(&mut machine, |transaction| {
         transaction.put(counter("a", 1)).put(counter("b", 1));
@@ -270,7 +270,7 @@ fn a_view_stays_as_it_was() {
 }
 
 #[test]
-fn lists_are_in_key_order_and_cut_by_prefix() {
+fn lists_are_in_key_order_and_filtered_by_prefix() {
     let mut machine = StateMachine::new();
     committed(apply(&mut machine, |transaction| {
         for name in ["b", "ab", "a", "aa", "ba"] {

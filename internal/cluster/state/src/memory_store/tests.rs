@@ -3,11 +3,11 @@
 use jaco_types::RevisionCounter;
 
 use super::*;
-use crate::fixture::{Still, counter, request, transaction};
+use crate::fixture::{FixedClock, counter, request, transaction};
 use crate::watch::Event;
 
 fn store() -> MemoryStore {
-    MemoryStore::new(Arc::new(Still(5_000)))
+    MemoryStore::new(Arc::new(FixedClock(5_000)))
 }
 
 #[test]
@@ -23,7 +23,7 @@ fn a_commit_is_stamped_applied_and_seen() {
 }
 
 #[test]
-fn refusals_and_repeats_come_back_typed_and_use_up_an_index() {
+fn rejections_and_retries_return_typed_results_and_consume_an_index() {
     let store = store();
     let put = || {
         transaction(|transaction| {
@@ -31,7 +31,7 @@ fn refusals_and_repeats_come_back_typed_and_use_up_an_index() {
         })
     };
     store.commit(put()).unwrap();
-    assert!(matches!(store.commit(put()), Err(ProposeError::Refused { index: 2, .. })));
+    assert!(matches!(store.commit(put()), Err(ProposeError::CheckFailed { index: 2, .. })));
     let with_id = || {
         transaction(|transaction| {
             transaction.request_id(request(2, 1)).put(counter("b", 1));
@@ -60,7 +60,7 @@ fn leadership_and_failures_are_set_by_the_test() {
 }
 
 #[tokio::test]
-async fn a_stopped_store_ends_watchers_and_refuses_every_call() {
+async fn a_stopped_store_ends_watchers_and_rejects_every_call() {
     let store = store();
     let mut watcher = store.watch(WatchFrom::Now);
     assert!(matches!(watcher.next().await, Some(Event::Snapshot(_))));

@@ -6,7 +6,7 @@ use super::*;
 fn each_error_has_its_code_and_says_what_to_do() {
     let check = Check::Version { kind: Kind::Deployment, key: "web".to_owned(), version: 7 };
     let cases = [
-        (ProposeError::Refused { failed: check, index: 9 }, ErrorCode::Conflict),
+        (ProposeError::CheckFailed { failed: check, index: 9 }, ErrorCode::Conflict),
         (ProposeError::RequestTooOld, ErrorCode::Conflict),
         (ProposeError::TooLarge { unit: "writes", size: 10_001, limit: 10_000 }, ErrorCode::RequestTooLarge),
         (ProposeError::QuotaExceeded { used: 9 << 20, added: 2 << 20, quota: 10 << 20 }, ErrorCode::RequestTooLarge),
@@ -32,7 +32,7 @@ fn each_error_has_its_code_and_says_what_to_do() {
 #[test]
 fn details_carry_the_facts() {
     let check = Check::Absent { kind: Kind::Claim, key: "port:tcp/80".to_owned() };
-    let error = ProposeError::Refused { failed: check, index: 9 }.user_error();
+    let error = ProposeError::CheckFailed { failed: check, index: 9 }.user_error();
     assert_eq!(error.details.get("index").map(String::as_str), Some("9"));
     assert_eq!(error.details.get("check").map(String::as_str), Some("Claim \"port:tcp/80\" must not exist"));
     let error = ProposeError::TooLarge { unit: "bytes", size: 2, limit: 1 }.user_error();

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn a_forgotten_request_leaves_nothing_behind_and_its_token_can_be_used_again() {
+fn an_expired_request_is_fully_removed_and_its_token_can_be_reused() {
     let mut table = RequestTable::default();
     let request =
         |index: u64, token: u8| CommittedRequest { index, time_ms: 0, token: [token; 16], reply: Bytes::new() };

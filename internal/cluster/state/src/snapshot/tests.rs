@@ -26,7 +26,7 @@ fn written(machine: &StateMachine) -> Vec<u8> {
 }
 
 #[test]
-fn a_snapshot_comes_back_as_it_was() {
+fn a_snapshot_round_trips() {
     let machine = sample();
     let bytes = written(&machine);
     let (mut back, header) = read_snapshot(&bytes[..]).unwrap();
@@ -52,11 +52,11 @@ fn an_empty_state_has_a_snapshot() {
 #[test]
 fn a_change_of_any_byte_is_found() {
     let bytes = written(&sample());
-    for place in 0..bytes.len() {
+    for offset in 0..bytes.len() {
         for flip in [0x01, 0x10, 0x80, 0xff] {
-            let mut damaged = bytes.clone();
-            damaged[place] ^= flip;
-            assert!(read_snapshot(&damaged[..]).is_err(), "byte {place} xor {flip:#x} went unnoticed");
+            let mut corrupt = bytes.clone();
+            corrupt[offset] ^= flip;
+            assert!(read_snapshot(&corrupt[..]).is_err(), "byte {offset} xor {flip:#x} went unnoticed");
         }
     }
 }
@@ -75,11 +75,11 @@ fn missing_and_additional_bytes_are_found() {
     }
     let mut longer = bytes;
     longer.push(0);
-    assert!(matches!(read_snapshot(&longer[..]), Err(SnapshotError::Damaged { .. })));
+    assert!(matches!(read_snapshot(&longer[..]), Err(SnapshotError::Corrupt { .. })));
 }
 
 #[test]
-fn a_newer_format_is_refused_by_name() {
+fn a_newer_format_is_rejected_with_its_version() {
     let mut bytes = written(&sample());
     bytes[8] = 2;
     let error = read_snapshot(&bytes[..]).map(|_| ()).unwrap_err();
@@ -88,7 +88,7 @@ fn a_newer_format_is_refused_by_name() {
 }
 
 /// Recomputes the checksum, so that the other checks are tested in isolation.
-fn sealed(mut bytes: Vec<u8>) -> Vec<u8> {
+fn with_valid_checksum(mut bytes: Vec<u8>) -> Vec<u8> {
     let end = bytes.len() - 4;
     let crc = crc32fast::hash(&bytes[..end]);
     bytes[end..].copy_from_slice(&crc.to_le_bytes());
@@ -105,11 +105,11 @@ fn of_frames(incarnation: u64, frames: &[Vec<u8>]) -> Vec<u8> {
         bytes.extend_from_slice(frame);
     }
     bytes.extend_from_slice(&[0; 4]);
-    sealed(bytes)
+    with_valid_checksum(bytes)
 }
 
 #[test]
-fn wrong_content_is_refused_even_with_a_right_checksum() {
+fn invalid_content_is_rejected_even_with_a_valid_checksum() {
     let header = |records, requests, audit| {
         StoredHeader { index: 10, term: 1, now_ms: 0, records, requests, audit }.encode_to_vec()
     };
@@ -140,10 +140,10 @@ fn wrong_content_is_refused_even_with_a_right_checksum() {
     ];
     for (what, frames) in wrong {
         let error = read_snapshot(&of_frames(0, &frames)[..]).map(|_| ());
-        assert!(matches!(error, Err(SnapshotError::Damaged { .. })), "{what}: {error:?}");
+        assert!(matches!(error, Err(SnapshotError::Corrupt { .. })), "{what}: {error:?}");
     }
     let error = read_snapshot(&of_frames(5, &good)[..]).map(|_| ());
-    assert!(matches!(error, Err(SnapshotError::Damaged { .. })), "another incarnation: {error:?}");
+    assert!(matches!(error, Err(SnapshotError::Corrupt { .. })), "another incarnation: {error:?}");
 
     let mut unknown = record("a", 1);
     unknown.extend_from_slice(&[0xa0, 0x06, 0x01]); // Field 100, a varint.
@@ -152,23 +152,23 @@ fn wrong_content_is_refused_even_with_a_right_checksum() {
 }
 
 #[test]
-fn an_absurd_length_is_refused_before_memory_is_taken() {
+fn an_absurd_length_is_rejected_before_memory_is_allocated() {
     let mut bytes = of_frames(0, &[]);
     bytes.truncate(20);
     bytes.extend_from_slice(&u32::MAX.to_le_bytes());
-    assert!(matches!(read_snapshot(&bytes[..]), Err(SnapshotError::Damaged { .. })));
+    assert!(matches!(read_snapshot(&bytes[..]), Err(SnapshotError::Corrupt { .. })));
 }
 
 /// A writer that counts its bytes, and fails when its capacity is exhausted.
-struct Measure {
+struct CountingWriter {
     taken: usize,
     largest: usize,
-    room: usize,
+    capacity: usize,
 }
 
-impl Write for Measure {
+impl Write for CountingWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.taken + bytes.len() > self.room {
+        if self.taken + bytes.len() > self.capacity {
             return Err(io::Error::from(io::ErrorKind::StorageFull));
         }
         self.taken += bytes.len();
@@ -182,7 +182,7 @@ impl Write for Measure {
 }
 
 #[test]
-fn a_large_state_is_written_in_small_pieces_and_a_full_disk_is_an_error() {
+fn a_large_state_is_written_in_small_chunks_and_a_full_disk_is_an_error() {
     let mut machine = StateMachine::new();
     for round in 0..20 {
         apply(&mut machine, |transaction| {
@@ -191,12 +191,17 @@ fn a_large_state_is_written_in_small_pieces_and_a_full_disk_is_an_error() {
             }
         });
     }
-    let mut sink = Measure { taken: 0, largest: 0, room: usize::MAX };
+    let mut sink = CountingWriter { taken: 0, largest: 0, capacity: usize::MAX };
     let header = write_snapshot(&machine.view(), &mut sink).unwrap();
     assert_eq!(header.bytes, sink.taken as u64);
-    assert!(sink.taken > 10 * BUFFER && sink.largest < 2 * BUFFER, "{} in pieces of {}", sink.taken, sink.largest);
+    assert!(
+        sink.taken > 10 * BUFFER_BYTES && sink.largest < 2 * BUFFER_BYTES,
+        "{} in pieces of {}",
+        sink.taken,
+        sink.largest
+    );
 
-    let mut full = Measure { taken: 0, largest: 0, room: sink.taken - 1 };
+    let mut full = CountingWriter { taken: 0, largest: 0, capacity: sink.taken - 1 };
     let error = write_snapshot(&machine.view(), &mut full).unwrap_err();
     assert_eq!(error.kind(), io::ErrorKind::StorageFull);
 }
@@ -219,7 +224,7 @@ fn a_failing_reader_is_an_error_with_its_cause() {
 fn fuzz_snapshot() {
     jaco_fuzz::fuzz([written(&sample()), written(&StateMachine::new())], |data| {
         if data.len() >= 4
-            && let Ok((machine, _)) = read_snapshot(&sealed(data.to_vec())[..])
+            && let Ok((machine, _)) = read_snapshot(&with_valid_checksum(data.to_vec())[..])
         {
             let bytes = written(&machine);
             assert_eq!(written(&read_snapshot(&bytes[..]).unwrap().0), bytes);

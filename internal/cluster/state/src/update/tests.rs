@@ -6,14 +6,14 @@ use std::sync::{Arc, Mutex};
 use jaco_types::{ErrorCode, RevisionCounter};
 
 use super::*;
-use crate::fixture::{Still, counter, transaction};
+use crate::fixture::{FixedClock, counter, transaction};
 use crate::memory_store::MemoryStore;
 use crate::store::{BoxFuture, Leadership};
 use crate::transaction::Check;
 use crate::watch::{TooManyWatchers, WatchFrom, Watcher};
 
 fn store() -> MemoryStore {
-    MemoryStore::new(Arc::new(Still(1)))
+    MemoryStore::new(Arc::new(FixedClock(1)))
 }
 
 /// Increments a counter, with a check on the version that was read.
@@ -59,16 +59,16 @@ async fn after_the_last_attempt_it_is_a_conflict() {
     .await
     .unwrap_err();
     assert_eq!(calls.get(), 8);
-    assert!(matches!(&error, UpdateError::Propose(ProposeError::Refused { failed: Check::Term(9), .. })));
+    assert!(matches!(&error, UpdateError::Propose(ProposeError::CheckFailed { failed: Check::Term(9), .. })));
     assert_eq!(error.into_user_error().code, ErrorCode::Conflict);
 }
 
 #[tokio::test]
-async fn an_empty_plan_a_refused_plan_and_other_errors_are_not_tried_again() {
+async fn an_empty_plan_a_rejected_plan_and_other_errors_are_not_retried() {
     let store = store();
     assert!(matches!(update(&store, Retry::default(), |_| Ok::<_, UserError>(None)).await, Ok(None)));
-    let refuse = |_: &View| Err(UserError::new(ErrorCode::RouteConflict, "taken"));
-    let error = update(&store, Retry::default(), refuse).await.unwrap_err();
+    let reject = |_: &View| Err(UserError::new(ErrorCode::RouteConflict, "taken"));
+    let error = update(&store, Retry::default(), reject).await.unwrap_err();
     assert_eq!(error.into_user_error().code, ErrorCode::RouteConflict);
     store.fail_next(ProposeError::DiskFull);
     let error = update(&store, Retry::default(), |view| Ok::<_, UserError>(Some(increment(view)))).await.unwrap_err();
@@ -77,17 +77,17 @@ async fn an_empty_plan_a_refused_plan_and_other_errors_are_not_tried_again() {
 }
 
 #[test]
-fn pauses_grow_are_bounded_and_differ() {
+fn retry_delays_grow_are_bounded_and_differ() {
     let retry = Retry::seeded(42);
-    let pauses: Vec<_> = (0..40).map(|attempt| retry.pause(attempt)).collect();
-    for (attempt, pause) in (0..).zip(&pauses) {
+    let delays: Vec<_> = (0..40).map(|attempt| retry.delay(attempt)).collect();
+    for (attempt, delay) in (0..).zip(&delays) {
         assert!(
-            *pause <= retry.first_pause * (1 << attempt.min(16)) && *pause <= retry.longest_pause,
-            "{attempt}: {pause:?}"
+            *delay <= retry.initial_delay * (1 << attempt.min(16)) && *delay <= retry.max_delay,
+            "{attempt}: {delay:?}"
         );
     }
-    assert!(pauses.iter().any(|pause| *pause > retry.longest_pause / 2));
-    assert_ne!(pauses, (0..40).map(|attempt| Retry::seeded(43).pause(attempt)).collect::<Vec<_>>());
+    assert!(delays.iter().any(|delay| *delay > retry.max_delay / 2));
+    assert_ne!(delays, (0..40).map(|attempt| Retry::seeded(43).delay(attempt)).collect::<Vec<_>>());
 }
 
 #[tokio::test]
@@ -135,13 +135,13 @@ impl Store for Lagging {
         Leadership::Follower { leader: None }
     }
 
-    fn lead_gained(&self) -> tokio::sync::watch::Receiver<()> {
-        self.leader.lead_gained()
+    fn leadership_gained(&self) -> tokio::sync::watch::Receiver<()> {
+        self.leader.leadership_gained()
     }
 }
 
 #[tokio::test]
-async fn a_follower_waits_for_the_index_of_the_refusal() {
+async fn a_follower_waits_for_the_index_of_the_rejection() {
     let store = Lagging { leader: store(), behind: View::empty(), waited_for: Mutex::default() };
     for _ in 0..3 {
         store.leader.commit(increment(&store.leader.view())).unwrap();

@@ -84,7 +84,7 @@ async fn a_waiting_watcher_is_woken_and_a_dropped_wait_loses_nothing() {
 }
 
 #[tokio::test]
-async fn a_watcher_goes_on_from_a_cursor() {
+async fn a_watcher_resumes_from_a_cursor() {
     let mut rig = Rig::new(HubLimits::default());
     for highest in 1..=4 {
         rig.count(highest);
@@ -96,7 +96,7 @@ async fn a_watcher_goes_on_from_a_cursor() {
 }
 
 #[tokio::test]
-async fn a_position_that_left_the_ring_gets_a_snapshot() {
+async fn a_position_that_left_the_ring_buffer_gets_a_snapshot() {
     let mut rig = Rig::new(HubLimits { ring_batches: 2, ..HubLimits::default() });
     let mut slow = rig.hub.watch(WatchFrom::Now);
     assert_eq!(snapshot_index(slow.next().await), Some(0));
@@ -113,7 +113,7 @@ async fn a_position_that_left_the_ring_gets_a_snapshot() {
 }
 
 #[tokio::test]
-async fn the_ring_is_bounded_in_bytes() {
+async fn the_ring_buffer_is_bounded_in_bytes() {
     let mut rig = Rig::new(HubLimits { ring_bytes: 4_000, ..HubLimits::default() });
     let mut slow = rig.hub.watch(WatchFrom::Now);
     slow.next().await;
@@ -245,7 +245,7 @@ async fn an_index_is_waited_for_until_the_hub_stops() {
 /// The target is 5 ms for 1,000 watchers. The test prints the measurement, but fails only far above the target, because
 /// other load on the machine must not make it fail.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_thousand_watchers_have_a_commit_soon() {
+async fn a_commit_reaches_a_thousand_watchers_quickly() {
     const WATCHERS: usize = 1_000;
     const COMMITS: u64 = 50;
     let mut rig = Rig::new(HubLimits::default());

@@ -14,29 +14,29 @@ pub(crate) enum PartError {
     )]
     NodeLost { host: String },
     #[error("the connection to the node was closed")]
-    ConnectionEnded,
+    ConnectionClosed,
     /// The command stream ended early, or a command arrived out of sequence.
     #[error("the coordinating node aborted the operation")]
-    GivenUp,
+    Aborted,
     #[error("a restore is running; run `jaco backup prune` after it finishes")]
-    RestoreRuns,
+    RestoreRunning,
     #[error(
         "jobs were always running on at least one of the deployment's nodes; schedule a quieter time with `jaco \
          backup configure`"
     )]
     NeverFreeOfJobs,
-    #[error("{}", NodeMark::why_data_waits(.host))]
+    #[error("{}", NodeMark::data_waits_message(.host))]
     DataWaits { host: String },
     #[error("{name} was just moved off the node; try again")]
-    VolumeLeft { name: String },
-    #[error("a restore can include at most {most} volumes per node; restore them one at a time")]
-    TooManyVolumes { most: usize },
+    VolumeMoved { name: String },
+    #[error("a restore can include at most {max} volumes per node; restore them one at a time")]
+    TooManyVolumes { max: usize },
     #[error(
         "the restore needs {} of disk space, but only {} is available; free up space",
         size_text(*.needed_bytes),
         size_text(*.free_bytes)
     )]
-    NoRoom { needed_bytes: u64, free_bytes: u64 },
+    InsufficientSpace { needed_bytes: u64, free_bytes: u64 },
 }
 
 impl From<PartError> for UserError {
@@ -44,12 +44,12 @@ impl From<PartError> for UserError {
         let coded = |code| UserError::new(code, error.to_string());
         match &error {
             PartError::NodeLost { .. } | PartError::DataWaits { .. } => coded(ErrorCode::DataMissing),
-            PartError::ConnectionEnded | PartError::GivenUp => coded(ErrorCode::Unreachable),
-            PartError::RestoreRuns | PartError::NeverFreeOfJobs | PartError::VolumeLeft { .. } => {
+            PartError::ConnectionClosed | PartError::Aborted => coded(ErrorCode::Unreachable),
+            PartError::RestoreRunning | PartError::NeverFreeOfJobs | PartError::VolumeMoved { .. } => {
                 coded(ErrorCode::Conflict)
             }
             PartError::TooManyVolumes { .. } => coded(ErrorCode::RequestTooLarge),
-            PartError::NoRoom { needed_bytes, free_bytes } => {
+            PartError::InsufficientSpace { needed_bytes, free_bytes } => {
                 coded(ErrorCode::DiskFull).with("needed_bytes", needed_bytes).with("free_bytes", free_bytes)
             }
         }
@@ -58,33 +58,33 @@ impl From<PartError> for UserError {
 
 /// An error that prevented restic or the SFTP server from completing.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ProgramError {
+pub(crate) enum ProcessError {
     #[error("{name} is not installed; install it, for example with `apt-get install {package}`")]
     NotInstalled { name: String, package: String },
     #[error("{} is not restic {major}.{minor} or newer; install a newer version in /usr/local/bin", .path.display())]
     ResticTooOld { path: PathBuf, major: u32, minor: u32 },
     #[error("the restic helper exited: {0}")]
-    HelperEnded(String),
+    HelperExited(String),
     #[error("cannot write the cluster state from the backup: {0}")]
     StoreNotWritten(io::Error),
     #[error("the request does not specify a directory")]
     NoDirectory,
     #[error("the client disconnected")]
-    CallerGone,
+    ClientDisconnected,
     #[error("the SFTP server for {directory} failed; check the disk that contains it")]
     SftpServer { directory: String },
 }
 
-impl From<ProgramError> for UserError {
-    fn from(error: ProgramError) -> Self {
+impl From<ProcessError> for UserError {
+    fn from(error: ProcessError) -> Self {
         let coded = |code| UserError::new(code, error.to_string());
         match &error {
-            ProgramError::NotInstalled { .. } | ProgramError::ResticTooOld { .. } => {
+            ProcessError::NotInstalled { .. } | ProcessError::ResticTooOld { .. } => {
                 coded(ErrorCode::RepositoryUnavailable).with("reason", "no_program")
             }
-            ProgramError::HelperEnded(_) | ProgramError::StoreNotWritten(_) => coded(ErrorCode::CopyFailed),
-            ProgramError::NoDirectory | ProgramError::CallerGone => coded(ErrorCode::Unreachable),
-            ProgramError::SftpServer { .. } => coded(ErrorCode::RepositoryUnavailable),
+            ProcessError::HelperExited(_) | ProcessError::StoreNotWritten(_) => coded(ErrorCode::CopyFailed),
+            ProcessError::NoDirectory | ProcessError::ClientDisconnected => coded(ErrorCode::Unreachable),
+            ProcessError::SftpServer { .. } => coded(ErrorCode::RepositoryUnavailable),
         }
     }
 }

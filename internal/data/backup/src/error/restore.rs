@@ -6,20 +6,20 @@ use jaco_types::{DeploymentName, ErrorCode, Hostname, ServiceName, UserError};
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RestoreError {
     #[error("a prune is deleting old backups; wait for it to finish, or cancel it with `jaco backup pause`")]
-    PruneRuns,
+    PruneRunning,
     #[error("the restore plan changed after it was shown, so nothing was restored; run the command again")]
     PlanChanged,
     #[error("{host} is back up and still has {name}, so the backup was not restored")]
     NodeIsBack { name: String, host: String },
     #[error("{name} was moved off {host} during the restore; run the command again")]
-    CopyLeft { name: String, host: String },
+    CopyMoved { name: String, host: String },
     #[error(
         "{name} uses driver_opts and may be shared between nodes; stop its services, then restore only this volume \
          with --node"
     )]
     SharedByNodes { name: String },
     #[error("the volume for {name} on {host} belongs to deployment {maker}, so it was left unchanged; {advice}")]
-    OfOtherDeployment { name: String, host: String, maker: DeploymentName, advice: String },
+    OwnedByOtherDeployment { name: String, host: String, maker: DeploymentName, advice: String },
     #[error(
         "{name} on {host} is skipped because it was backed up under deployment {other}; restore it with `jaco \
          backup restore {name}`"
@@ -29,12 +29,12 @@ pub(crate) enum RestoreError {
         "{deployment} and {rival} both claim volume {volume} on {host}, and neither the node nor the backup \
          identifies its owner; extract its files with restic and pass them to `jaco volume restore`"
     )]
-    UnknownMaker { deployment: DeploymentName, rival: DeploymentName, volume: String, host: String },
+    UnknownCreator { deployment: DeploymentName, rival: DeploymentName, volume: String, host: String },
     #[error(
         "cannot determine the owner of {name} because {host} did not list its volumes ({reason}); nothing was \
          restored; run the command again once {host} responds or is marked down"
     )]
-    NodeIsSilent { name: String, host: String, reason: String },
+    NodeUnresponsive { name: String, host: String, reason: String },
     #[error(
         "{host} is not down and has no missing volumes; wait until `jaco node list` shows it as down, or specify a \
          deployment or volume to restore to an earlier time"
@@ -58,7 +58,7 @@ pub(crate) enum RestoreError {
     NoNewNode { name: String, advice: String },
     /// `latest` is the time that the operator specified.
     #[error("no complete backup of {name} exists{}; see `jaco backup list {name}`", up_to(.latest.as_deref()))]
-    NoWholeBackup { name: DeploymentName, latest: Option<String> },
+    NoCompleteBackup { name: DeploymentName, latest: Option<String> },
     #[error("no backup of {name} exists{}; {advice}", up_to(.latest.as_deref()))]
     NoBackup { name: String, latest: Option<String>, advice: String },
 }
@@ -67,21 +67,21 @@ impl From<RestoreError> for UserError {
     fn from(error: RestoreError) -> Self {
         let coded = |code| UserError::new(code, error.to_string());
         match &error {
-            RestoreError::PruneRuns
+            RestoreError::PruneRunning
             | RestoreError::PlanChanged
             | RestoreError::NodeIsBack { .. }
-            | RestoreError::CopyLeft { .. }
+            | RestoreError::CopyMoved { .. }
             | RestoreError::SharedByNodes { .. }
-            | RestoreError::OfOtherDeployment { .. }
+            | RestoreError::OwnedByOtherDeployment { .. }
             | RestoreError::SavedUnderOther { .. }
-            | RestoreError::UnknownMaker { .. }
+            | RestoreError::UnknownCreator { .. }
             | RestoreError::NodeIsUp { .. } => coded(ErrorCode::Conflict),
-            RestoreError::NodeIsSilent { host, .. } => coded(ErrorCode::Unreachable).with("host", host),
+            RestoreError::NodeUnresponsive { host, .. } => coded(ErrorCode::Unreachable).with("host", host),
             RestoreError::NoData { .. } => coded(ErrorCode::VolumeNotFound),
             RestoreError::NotAwaited { .. } | RestoreError::External { .. } | RestoreError::NoNewNode { .. } => {
                 coded(ErrorCode::DataMissing)
             }
-            RestoreError::NoWholeBackup { .. } | RestoreError::NoBackup { .. } => coded(ErrorCode::BackupNotFound),
+            RestoreError::NoCompleteBackup { .. } | RestoreError::NoBackup { .. } => coded(ErrorCode::BackupNotFound),
         }
     }
 }
@@ -96,11 +96,11 @@ fn up_to(latest: Option<&str>) -> String {
 
 /// An error that prevents a restore into a second deployment.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum SecondError {
+pub(crate) enum SecondDeploymentError {
     #[error("--as restores an entire deployment; specify a deployment, not a volume or --node")]
     NoDeploymentNamed,
     #[error("{0} was deleted, so its services are unknown; apply it first")]
-    FirstDeleted(DeploymentName),
+    OriginalDeleted(DeploymentName),
     #[error("deployment {0} already exists; choose another name")]
     NameTaken(DeploymentName),
     #[error("deployment {0} was created in the meantime; choose another name")]
@@ -109,7 +109,7 @@ pub(crate) enum SecondError {
         "volume {volume} remains from an earlier deployment named {name}; choose another name, or run `jaco volume \
          remove {volume}`"
     )]
-    EarlierData { name: DeploymentName, volume: String },
+    LeftoverData { name: DeploymentName, volume: String },
     #[error(
         "service {0} is privileged or uses host devices, the host network or host IPC, which a second deployment \
          would share"
@@ -128,20 +128,20 @@ pub(crate) enum SecondError {
     OlderNodes,
 }
 
-impl From<SecondError> for UserError {
-    fn from(error: SecondError) -> Self {
+impl From<SecondDeploymentError> for UserError {
+    fn from(error: SecondDeploymentError) -> Self {
         let coded = |code| UserError::new(code, error.to_string());
         match &error {
-            SecondError::NoDeploymentNamed => coded(ErrorCode::Usage),
-            SecondError::NoCopy { .. } => coded(ErrorCode::VolumeNotFound),
-            SecondError::OlderNodes => coded(ErrorCode::VersionIncompatible),
-            SecondError::FirstDeleted(_) => coded(ErrorCode::DeploymentNotFound),
-            SecondError::NameTaken(_)
-            | SecondError::NameTakenMeanwhile(_)
-            | SecondError::EarlierData { .. }
-            | SecondError::SharesHost(_)
-            | SecondError::CopiesOnOneNode { .. }
-            | SecondError::NoNode { .. } => coded(ErrorCode::Conflict),
+            SecondDeploymentError::NoDeploymentNamed => coded(ErrorCode::Usage),
+            SecondDeploymentError::NoCopy { .. } => coded(ErrorCode::VolumeNotFound),
+            SecondDeploymentError::OlderNodes => coded(ErrorCode::VersionIncompatible),
+            SecondDeploymentError::OriginalDeleted(_) => coded(ErrorCode::DeploymentNotFound),
+            SecondDeploymentError::NameTaken(_)
+            | SecondDeploymentError::NameTakenMeanwhile(_)
+            | SecondDeploymentError::LeftoverData { .. }
+            | SecondDeploymentError::SharesHost(_)
+            | SecondDeploymentError::CopiesOnOneNode { .. }
+            | SecondDeploymentError::NoNode { .. } => coded(ErrorCode::Conflict),
         }
     }
 }

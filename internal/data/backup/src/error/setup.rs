@@ -1,6 +1,6 @@
 //! Defines the errors of configuring, opening and scheduling a backup repository.
 
-use jaco_types::{ErrorCode, Hostname, LONGEST_FREEZE, ScheduleError, UserError};
+use jaco_types::{ErrorCode, Hostname, MAX_FREEZE, ScheduleError, UserError};
 
 /// An invalid repository address or credentials. No variant includes the address, which may contain a password.
 #[derive(Debug, thiserror::Error)]
@@ -9,13 +9,13 @@ pub(crate) enum AddressError {
         "invalid repository address; use /DIRECTORY, s3:https://HOST/BUCKET[/PREFIX], sftp:USER@HOST:PATH or \
          sftp://USER@HOST:PORT//PATH"
     )]
-    Form,
+    InvalidFormat,
     #[error("the repository address must not contain credentials; pass them with --login-file")]
-    HasLogin,
+    ContainsCredentials,
     #[error("the bucket name must be at least three characters long")]
     ShortBucket,
     #[error("the credential files total {bytes} bytes, which exceeds the limit of {limit}")]
-    LoginTooLarge { bytes: usize, limit: usize },
+    CredentialsTooLarge { bytes: usize, limit: usize },
     #[error("--login-file and --repository-ca-file apply only to an S3 repository")]
     OnlyForS3,
     #[error("--ssh-key-file and --known-hosts-file apply only to an SFTP repository")]
@@ -26,26 +26,26 @@ pub(crate) enum AddressError {
         .needed[1],
         .optional.join(" and ")
     )]
-    S3Login { needed: [&'static str; 2], optional: [&'static str; 2] },
+    S3Credentials { needed: [&'static str; 2], optional: [&'static str; 2] },
     #[error(
         "SFTP requires --ssh-key-file with a private key, and --known-hosts-file with the output of `ssh-keyscan \
          HOST`"
     )]
-    SftpLogin,
+    SftpCredentials,
 }
 
 impl From<AddressError> for UserError {
     fn from(error: AddressError) -> Self {
         let coded = |code| UserError::new(code, error.to_string());
         match &error {
-            AddressError::Form
-            | AddressError::HasLogin
+            AddressError::InvalidFormat
+            | AddressError::ContainsCredentials
             | AddressError::ShortBucket
             | AddressError::OnlyForS3
             | AddressError::OnlyForSftp
-            | AddressError::S3Login { .. }
-            | AddressError::SftpLogin => coded(ErrorCode::ValidationFailed),
-            AddressError::LoginTooLarge { limit, .. } => coded(ErrorCode::RequestTooLarge).with("limit", limit),
+            | AddressError::S3Credentials { .. }
+            | AddressError::SftpCredentials => coded(ErrorCode::ValidationFailed),
+            AddressError::CredentialsTooLarge { limit, .. } => coded(ErrorCode::RequestTooLarge).with("limit", limit),
         }
     }
 }
@@ -59,7 +59,7 @@ pub(crate) enum InitError {
     #[error("{0}")]
     MalformedKey(String),
     #[error("this is not the cluster's recovery key; use the key that `jaco cluster init` printed")]
-    OtherKey,
+    WrongKey,
     #[error("a directory repository is local to one node; specify the node with --node")]
     NodeNeeded,
     #[error("--node applies only to a directory repository; every node connects to S3 and SFTP directly")]
@@ -73,7 +73,7 @@ impl From<InitError> for UserError {
         let coded = |code| UserError::new(code, error.to_string());
         match &error {
             InitError::OlderNode => coded(ErrorCode::VersionIncompatible),
-            InitError::MalformedKey(_) | InitError::OtherKey => {
+            InitError::MalformedKey(_) | InitError::WrongKey => {
                 coded(ErrorCode::ValidationFailed).with("field", "recovery-key-file")
             }
             InitError::NodeNeeded | InitError::NodeNotNeeded => coded(ErrorCode::Usage),
@@ -93,11 +93,11 @@ pub(crate) enum AccessError {
     )]
     NodeLost { host: Hostname },
     #[error("cannot store the repository credentials")]
-    LoginNotStored(String),
+    CredentialsNotStored(String),
     #[error("cannot encrypt the repository credentials")]
-    LoginNotSealed(String),
+    CredentialsNotEncrypted(String),
     #[error("cannot decrypt the repository credentials")]
-    LoginNotOpened(String),
+    CredentialsNotDecrypted(String),
 }
 
 impl From<AccessError> for UserError {
@@ -106,9 +106,9 @@ impl From<AccessError> for UserError {
         match &error {
             AccessError::NoRepository => coded(ErrorCode::BackupNotFound),
             AccessError::NodeLost { .. } => coded(ErrorCode::RepositoryUnavailable).with("reason", "missing"),
-            AccessError::LoginNotStored(cause)
-            | AccessError::LoginNotSealed(cause)
-            | AccessError::LoginNotOpened(cause) => coded(ErrorCode::Internal).with("reason", cause),
+            AccessError::CredentialsNotStored(cause)
+            | AccessError::CredentialsNotEncrypted(cause)
+            | AccessError::CredentialsNotDecrypted(cause) => coded(ErrorCode::Internal).with("reason", cause),
         }
     }
 }
@@ -125,7 +125,7 @@ pub(crate) enum SettingsError {
          settings"
     )]
     TooManyEntries { limit: usize },
-    #[error("the freeze limit must be greater than 0 and at most {}s", LONGEST_FREEZE.as_secs())]
+    #[error("the freeze limit must be greater than 0 and at most {}s", MAX_FREEZE.as_secs())]
     FreezeLimit,
     #[error("{}", for_backups(.0))]
     Schedule(ScheduleError),

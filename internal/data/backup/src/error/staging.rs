@@ -16,29 +16,32 @@ enum StagingError {
          dump it into another volume with `pre_backup`",
         humantime::format_duration(*.limit)
     )]
-    Late { limit: Duration },
+    FreezeTimeout { limit: Duration },
     #[error(
         "the backup needs {} of disk space for a staging copy, but only {} is available; free up space, or use \
          `jaco backup configure --leave-out`",
         size_text(*.needed_bytes),
         size_text(*.free_bytes)
     )]
-    NoRoom { needed_bytes: u64, free_bytes: u64 },
+    InsufficientSpace { needed_bytes: u64, free_bytes: u64 },
 }
 
 impl StagingError {
-    fn recognise(error: &UserError) -> Option<Self> {
+    fn recognize(error: &UserError) -> Option<Self> {
         let number = |name: &str| error.details.get(name).and_then(|value| value.parse::<u64>().ok());
         if let Some(limit_ms) = number("freeze_limit_ms") {
-            return Some(StagingError::Late { limit: Duration::from_millis(limit_ms) });
+            return Some(StagingError::FreezeTimeout { limit: Duration::from_millis(limit_ms) });
         }
-        Some(StagingError::NoRoom { needed_bytes: number("needed_bytes")?, free_bytes: number("free_bytes")? })
+        Some(StagingError::InsufficientSpace {
+            needed_bytes: number("needed_bytes")?,
+            free_bytes: number("free_bytes")?,
+        })
     }
 }
 
 /// Gives an error the advice of `jaco backup configure`, if that can help. Its code and its details stay.
-pub(crate) fn with_advice_on_settings(error: UserError) -> UserError {
-    match StagingError::recognise(&error) {
+pub(crate) fn with_settings_hint(error: UserError) -> UserError {
+    match StagingError::recognize(&error) {
         Some(known) => UserError { message: known.to_string(), ..error },
         None => error,
     }
@@ -51,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_late_freeze_and_a_lack_of_room_get_another_message() {
+    fn only_freeze_timeouts_and_disk_space_errors_are_reworded() {
         let late = UserError::new(ErrorCode::CopyFailed, "as it was").with("freeze_limit_ms", 10_000);
         let full = UserError::new(ErrorCode::DiskFull, "as it was").with("free_bytes", 999);
         for (error, message) in [
@@ -69,7 +72,7 @@ mod tests {
             (full, "as it was"),
         ] {
             let expected = UserError { message: message.to_owned(), ..error.clone() };
-            assert_eq!(with_advice_on_settings(error), expected);
+            assert_eq!(with_settings_hint(error), expected);
         }
     }
 }

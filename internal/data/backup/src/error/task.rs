@@ -11,13 +11,13 @@ pub(crate) enum TaskError {
     #[error("the cluster is electing a leader; try again")]
     NoLeader,
     #[error("interrupted because the leader changed or its daemon exited")]
-    CutOff,
+    Interrupted,
     #[error("the leader does not support this task")]
     Unknown,
     #[error(
         "a backup, restore test or prune is running; try again once `jaco backup status` shows that it has finished"
     )]
-    AnotherRuns,
+    AlreadyRunning,
     #[error("backups are paused; if no other cluster writes to the repository, run `jaco backup resume`")]
     Paused,
     #[error("the task was canceled")]
@@ -25,19 +25,19 @@ pub(crate) enum TaskError {
     #[error("the task was canceled by `jaco backup pause`")]
     CancelledByPause,
     #[error("{}: {cause}", .folder.display())]
-    WorkFolder { folder: PathBuf, cause: io::Error },
+    WorkDir { dir: PathBuf, cause: io::Error },
 }
 
 impl From<TaskError> for UserError {
     fn from(error: TaskError) -> Self {
         let coded = |code| UserError::new(code, error.to_string());
         match &error {
-            TaskError::NoLeader | TaskError::CutOff => coded(ErrorCode::NoLeader),
+            TaskError::NoLeader | TaskError::Interrupted => coded(ErrorCode::NoLeader),
             TaskError::Unknown => coded(ErrorCode::VersionIncompatible),
-            TaskError::AnotherRuns | TaskError::Paused | TaskError::Cancelled | TaskError::CancelledByPause => {
+            TaskError::AlreadyRunning | TaskError::Paused | TaskError::Cancelled | TaskError::CancelledByPause => {
                 coded(ErrorCode::Conflict)
             }
-            TaskError::WorkFolder { .. } => coded(ErrorCode::CopyFailed),
+            TaskError::WorkDir { .. } => coded(ErrorCode::CopyFailed),
         }
     }
 }
@@ -47,15 +47,15 @@ impl From<TaskError> for UserError {
 pub(crate) enum BackupError {
     /// Contains the item that was omitted from the cluster files, and the reason.
     #[error("the backup is missing {0}")]
-    StoreLacks(String),
+    ItemOmitted(String),
     #[error("on {host}: {name} is missing; restore it with `jaco backup restore --missing`")]
-    VolumeGone { name: String, host: String },
+    VolumeMissing { name: String, host: String },
     #[error("the repository contains no backups yet; create one with `jaco backup now`")]
-    NoneYet,
+    NoBackups,
     #[error("repository {repository} contains no backup of the cluster that has this recovery key")]
-    NoneOfCluster { repository: String },
+    NoBackupsOfCluster { repository: String },
     #[error("the oldest backup is from {oldest}; choose a later time")]
-    AllLater { oldest: String },
+    BeforeOldestBackup { oldest: String },
     #[error("the newest backup of {name}, from {time}, is missing a volume; see `jaco backup status` for the reason")]
     LacksVolume { name: DeploymentName, time: String },
     #[error("the newest backup is missing an image; see `jaco backup status` for the reason")]
@@ -75,12 +75,12 @@ impl From<BackupError> for UserError {
     fn from(error: BackupError) -> Self {
         let coded = |code| UserError::new(code, error.to_string());
         match &error {
-            BackupError::StoreLacks(_) => coded(ErrorCode::CopyFailed),
+            BackupError::ItemOmitted(_) => coded(ErrorCode::CopyFailed),
             BackupError::IncompleteList { .. } => coded(ErrorCode::RepositoryUnavailable).with("reason", "incomplete"),
-            BackupError::VolumeGone { .. } => coded(ErrorCode::DataMissing),
-            BackupError::NoneYet | BackupError::NoneOfCluster { .. } | BackupError::AllLater { .. } => {
-                coded(ErrorCode::BackupNotFound)
-            }
+            BackupError::VolumeMissing { .. } => coded(ErrorCode::DataMissing),
+            BackupError::NoBackups
+            | BackupError::NoBackupsOfCluster { .. }
+            | BackupError::BeforeOldestBackup { .. } => coded(ErrorCode::BackupNotFound),
             BackupError::LacksVolume { .. }
             | BackupError::LacksImage
             | BackupError::NotListed

@@ -6,25 +6,25 @@ use std::io::{self, Read};
 use bytes::{Buf, Bytes, BytesMut};
 use jaco_file_copy::{frame_length, read_frame};
 
-const HEAD_BYTES: usize = 5;
+const HEADER_BYTES: usize = 5;
 const MAX_CONTENT_BYTES: usize = 16 << 20;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// To the helper, as the first frame: the request as JSON.
-    Order = 1,
+    Request = 1,
     /// In both directions: SFTP connection data.
     Tunnel,
     /// To the helper: no more tunnel data follows.
     TunnelEnd,
     /// The child's standard output.
-    Output,
+    Stdout,
     /// The child's standard error.
-    Errors,
+    Stderr,
     /// The bytes that the child has read and written so far, as two 64-bit numbers.
     Traffic,
     /// The child's exit code. This is the last frame.
-    Ended,
+    Exited,
 }
 
 pub(crate) fn encode(kind: Kind, content: &[u8]) -> Vec<u8> {
@@ -33,8 +33,8 @@ pub(crate) fn encode(kind: Kind, content: &[u8]) -> Vec<u8> {
 }
 
 fn decode_kind(kind: u8) -> io::Result<Kind> {
-    use Kind::{Ended, Errors, Order, Output, Traffic, Tunnel, TunnelEnd};
-    let kinds = [Order, Tunnel, TunnelEnd, Output, Errors, Traffic, Ended];
+    use Kind::{Exited, Request, Stderr, Stdout, Traffic, Tunnel, TunnelEnd};
+    let kinds = [Request, Tunnel, TunnelEnd, Stdout, Stderr, Traffic, Exited];
     kinds.into_iter().find(|known| *known as u8 == kind).ok_or_else(|| io::Error::other("invalid frame"))
 }
 
@@ -46,12 +46,12 @@ pub(crate) fn read(input: &mut impl Read) -> io::Result<(Kind, Vec<u8>)> {
 
 /// Removes the first frame from a buffer, if it is complete.
 pub(crate) fn take(buffer: &mut BytesMut) -> io::Result<Option<(Kind, Bytes)>> {
-    let Some(&[kind, length @ ..]) = buffer.first_chunk::<HEAD_BYTES>() else { return Ok(None) };
+    let Some(&[kind, length @ ..]) = buffer.first_chunk::<HEADER_BYTES>() else { return Ok(None) };
     let (kind, length) = (decode_kind(kind)?, frame_length(length, MAX_CONTENT_BYTES)?);
-    if buffer.len() < HEAD_BYTES + length {
+    if buffer.len() < HEADER_BYTES + length {
         return Ok(None);
     }
-    buffer.advance(HEAD_BYTES);
+    buffer.advance(HEADER_BYTES);
     Ok(Some((kind, buffer.split_to(length).freeze())))
 }
 
@@ -61,15 +61,15 @@ mod tests {
 
     #[test]
     fn a_frame_is_its_kind_its_big_endian_length_and_its_content() {
-        assert_eq!(encode(Kind::Output, b"ab"), b"\x04\0\0\0\x02ab");
-        assert_eq!(read(&mut &b"\x04\0\0\0\x02ab"[..]).unwrap(), (Kind::Output, b"ab".to_vec()));
+        assert_eq!(encode(Kind::Stdout, b"ab"), b"\x04\0\0\0\x02ab");
+        assert_eq!(read(&mut &b"\x04\0\0\0\x02ab"[..]).unwrap(), (Kind::Stdout, b"ab".to_vec()));
         assert!(take(&mut BytesMut::from(&b"\x04\x01\0\0\0"[..])).unwrap().is_none(), "16 MiB are allowed");
         assert!(take(&mut BytesMut::from(&b"\x04\x01\0\0\x01"[..])).is_err());
     }
 
     #[test]
     fn fuzz_helper_frames() {
-        jaco_fuzz::fuzz([encode(Kind::Output, b"text"), encode(Kind::TunnelEnd, b"")], |data| {
+        jaco_fuzz::fuzz([encode(Kind::Stdout, b"text"), encode(Kind::TunnelEnd, b"")], |data| {
             let mut rest = BytesMut::from(data);
             let frame = take(&mut rest).ok().flatten().map(|(kind, content)| (kind, content.to_vec()));
             assert_eq!(frame, read(&mut &*data).ok());

@@ -7,41 +7,41 @@
 use std::io::{self, Write};
 
 /// A request starts with a four-byte length and a one-byte type.
-const HEAD_BYTES: usize = 5;
+const HEADER_BYTES: usize = 5;
 /// The request types that remove or rename a file. restic renames through a protocol extension if the server supports
 /// it.
-const DECISIVE: [u8; 3] = [13, 18, 200];
+const COMMIT_TYPES: [u8; 3] = [13, 18, 200];
 
 /// Forwards requests to the server, and syncs the disk before each request that commits earlier ones.
-pub(super) struct DurableOrder<W, S> {
+pub(super) struct SyncingWriter<W, S> {
     server: W,
     sync: S,
-    head: Vec<u8>,
+    header: Vec<u8>,
     /// The remaining bytes of the current request after its header.
-    left: usize,
+    remaining: usize,
 }
 
-impl<W, S> DurableOrder<W, S> {
+impl<W, S> SyncingWriter<W, S> {
     pub(super) fn new(server: W, sync: S) -> Self {
-        DurableOrder { server, sync, head: Vec::new(), left: 0 }
+        SyncingWriter { server, sync, header: Vec::new(), remaining: 0 }
     }
 }
 
-impl<W: Write, S: FnMut() -> io::Result<()>> Write for DurableOrder<W, S> {
+impl<W: Write, S: FnMut() -> io::Result<()>> Write for SyncingWriter<W, S> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.left > 0 {
-            let count = self.server.write(&bytes[..bytes.len().min(self.left)])?;
-            self.left -= count;
+        if self.remaining > 0 {
+            let count = self.server.write(&bytes[..bytes.len().min(self.remaining)])?;
+            self.remaining -= count;
             return Ok(count);
         }
-        let count = bytes.len().min(HEAD_BYTES - self.head.len());
-        self.head.extend_from_slice(&bytes[..count]);
-        if let Some(&[length @ .., kind]) = self.head.first_chunk::<HEAD_BYTES>() {
-            if DECISIVE.contains(&kind) {
+        let count = bytes.len().min(HEADER_BYTES - self.header.len());
+        self.header.extend_from_slice(&bytes[..count]);
+        if let Some(&[length @ .., kind]) = self.header.first_chunk::<HEADER_BYTES>() {
+            if COMMIT_TYPES.contains(&kind) {
                 (self.sync)()?;
             }
-            self.server.write_all(&std::mem::take(&mut self.head))?;
-            self.left = (u32::from_be_bytes(length) as usize).saturating_sub(1);
+            self.server.write_all(&std::mem::take(&mut self.header))?;
+            self.remaining = (u32::from_be_bytes(length) as usize).saturating_sub(1);
         }
         Ok(count)
     }
@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn the_disk_is_synced_just_before_a_rename_or_a_removal_however_the_bytes_are_cut() {
+    fn disk_is_synced_before_each_rename_or_removal_for_any_chunk_size() {
         let write = [0, 0, 0, 7, 6, 0, 0, 0, 1, 13, 200];
         let requests = [&write[..], &[0, 0, 0, 2, 200, 9], &write, &[0, 0, 0, 1, 13]].concat();
         for piece in 1..requests.len() {
@@ -79,7 +79,7 @@ mod tests {
                 synced_at.push(received.borrow().len());
                 Ok(())
             };
-            let mut order = DurableOrder::new(Server(&received), sync);
+            let mut order = SyncingWriter::new(Server(&received), sync);
             requests.chunks(piece).for_each(|piece| order.write_all(piece).unwrap());
             assert_eq!((synced_at, &*received.borrow()), (vec![11, 28], &requests));
         }

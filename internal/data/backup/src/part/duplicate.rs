@@ -6,7 +6,7 @@ use jaco_proto::v1::part_order::Fetch;
 use jaco_types::{DeploymentName, UserError};
 use jaco_volumes::Output;
 
-use super::fetch::check_room;
+use super::fetch::check_disk_space;
 use super::progress;
 use crate::Backups;
 
@@ -16,15 +16,15 @@ pub(super) async fn duplicate(
     output: &Output<PartAnswer>,
 ) -> Result<Reached, UserError> {
     let volumes = &backups.parts().volumes;
-    let report = |doing: &str| progress(output, doing, 0);
+    let report = |activity: &str| progress(output, activity, 0);
     for wanted in &order.volumes {
         let mut source = volumes.disk().open(&wanted.saved_name).await?;
         let deployment = DeploymentName::new(&wanted.deployment).ok();
         let mut target = volumes.open_for_restore(&wanted.engine_name, deployment.as_ref(), &report).await?;
-        check_room(source.measure().await?.used_bytes, target.volume.measure().await?.free_bytes)?;
+        check_disk_space(source.measure().await?.used_bytes, target.volume.measure().await?.free_bytes)?;
         // A node that just came back up may still be running a container on the source volume.
-        let held = [wanted.saved_name.clone(), target.name.clone()];
-        let _hold = volumes.disk().hold(&held, &report).await?;
+        let locked = [wanted.saved_name.clone(), target.name.clone()];
+        let _lock = volumes.disk().lock_volumes(&locked, &report).await?;
         report("copying");
         target.volume.restore(source.pack().await?).await?;
     }

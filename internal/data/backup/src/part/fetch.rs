@@ -13,11 +13,11 @@ use jaco_proto::v1::PartAnswer;
 use jaco_proto::v1::part_answer::Reached;
 use jaco_proto::v1::part_order::{Fetch, Order, fetch};
 use jaco_types::{DeploymentName, UserError};
-use jaco_volumes::{Output, RestoreTarget, Room, Staged, Staging};
+use jaco_volumes::{DiskUsage, Output, RestoreTarget, Staged, Staging};
 use tokio::sync::Barrier;
 use tokio_util::sync::CancellationToken;
 
-use super::{Orders, progress};
+use super::{CommandStream, progress};
 use crate::Backups;
 use crate::error::PartError;
 use crate::restic::{Access, Command, volume_path};
@@ -32,49 +32,51 @@ pub(super) async fn restore(
     backups: &Backups,
     access: &Access,
     order: &Fetch,
-    orders: Orders<'_>,
+    commands: CommandStream<'_>,
 ) -> Result<Reached, UserError> {
     let mut targets = Vec::new();
-    let ended = fetch_and_replace(backups, access, order, orders, &mut targets).await;
+    let result = fetch_and_replace(backups, access, order, commands, &mut targets).await;
     for scratch in targets.into_iter().filter_map(|target| target.scratch) {
         // The node retries a failed cleanup on its own.
         drop(scratch.discard().await);
     }
-    ended.map(|()| Reached::default())
+    result.map(|()| Reached::default())
 }
 
 async fn fetch_and_replace(
     backups: &Backups,
     access: &Access,
     order: &Fetch,
-    mut orders: Orders<'_>,
+    mut commands: CommandStream<'_>,
     targets: &mut Vec<Target>,
 ) -> Result<(), UserError> {
-    let output = orders.output;
-    let report = |doing: &str| progress(output, doing, 0);
-    let fetch_and_hold = async {
+    let output = commands.output;
+    let report = |activity: &str| progress(output, activity, 0);
+    let fetch_and_lock = async {
         fetch(backups, access, order, output, targets).await?;
-        let Order::Hold(_) = orders.confirm(Reached::default()).await? else { return Err(PartError::GivenUp.into()) };
+        let Order::Hold(_) = commands.acknowledge(Reached::default()).await? else {
+            return Err(PartError::Aborted.into());
+        };
         let names = Vec::from_iter(targets.iter().map(|target| target.open.name.clone()));
-        let hold = backups.parts().volumes.disk().hold(&names, &report).await?;
+        let lock = backups.parts().volumes.disk().lock_volumes(&names, &report).await?;
         for target in targets.iter_mut() {
             let replaces_content = target.scratch.is_some();
             if replaces_content && !order.discards_content {
                 report("saving the current content while services are stopped");
-                target.open.volume.keep_aside().await?;
+                target.open.volume.save_content().await?;
             }
         }
-        Ok(hold)
+        Ok(lock)
     };
-    let _hold = output.while_wanted(fetch_and_hold).await?;
+    let _lock = output.until_disconnected(fetch_and_lock).await?;
     report("replacing the content while services are stopped");
-    replace(targets, orders).await
+    replace(targets, commands).await
 }
 
 /// Unpacks all volumes next to their current content, and commits them only on the `replace` command. From then on it
 /// continues without the caller, because services must not start on a mix of old and new volumes.
-async fn replace(targets: &mut [Target], mut orders: Orders<'_>) -> Result<(), UserError> {
-    let output = orders.output;
+async fn replace(targets: &mut [Target], mut commands: CommandStream<'_>) -> Result<(), UserError> {
+    let output = commands.output;
     let unpacked = Barrier::new(targets.len() + 1);
     let decided = CancellationToken::new();
     let wait_for_decision = || async {
@@ -98,13 +100,13 @@ async fn replace(targets: &mut [Target], mut orders: Orders<'_>) -> Result<(), U
     }
     let decide = async {
         unpacked.wait().await;
-        let Order::Replace(_) = orders.confirm(Reached::default()).await? else {
-            return Err(PartError::GivenUp.into());
+        let Order::Replace(_) = commands.acknowledge(Reached::default()).await? else {
+            return Err(PartError::Aborted.into());
         };
         decided.cancel();
         Ok(())
     };
-    tokio::try_join!(try_join_all(replacements), output.while_wanted(decide)).map(drop)
+    tokio::try_join!(try_join_all(replacements), output.until_disconnected(decide)).map(drop)
 }
 
 /// Opens the volumes and downloads their data.
@@ -116,32 +118,32 @@ async fn fetch(
     targets: &mut Vec<Target>,
 ) -> Result<(), UserError> {
     let volumes = &backups.parts().volumes;
-    if order.volumes.len() > Staging::MOST_VOLUMES {
-        return Err(PartError::TooManyVolumes { most: Staging::MOST_VOLUMES }.into());
+    if order.volumes.len() > Staging::MAX_VOLUMES {
+        return Err(PartError::TooManyVolumes { max: Staging::MAX_VOLUMES }.into());
     }
-    let report = |doing: &str| progress(output, doing, 0);
+    let report = |activity: &str| progress(output, activity, 0);
     let mut needed = 0;
     let mut free = u64::MAX;
     for wanted in &order.volumes {
         let deployment = DeploymentName::new(&wanted.deployment).ok();
         let mut open = volumes.open_for_restore(&wanted.engine_name, deployment.as_ref(), &report).await?;
         let is_direct = open.volume.begin_fill().await?;
-        let room = open.volume.measure().await?;
-        let kept_aside = if order.discards_content { 0 } else { room.used_bytes };
+        let usage = open.volume.measure().await?;
+        let saved_bytes = if order.discards_content { 0 } else { usage.used_bytes };
         // A restore unpacks next to the current content, so the data is briefly on disk twice.
-        needed += if is_direct { wanted.bytes } else { 2 * wanted.bytes + kept_aside };
-        free = free.min(room.free_bytes);
+        needed += if is_direct { wanted.bytes } else { 2 * wanted.bytes + saved_bytes };
+        free = free.min(usage.free_bytes);
         let scratch = if is_direct { None } else { Some(volumes.disk().scratch(&open.name).await?) };
         targets.push(Target { open, scratch });
     }
-    check_room(needed, free)?;
+    check_disk_space(needed, free)?;
     let names =
         targets.iter().map(|target| target.scratch.as_ref().map_or(target.open.name.clone(), |scratch| scratch.name()));
     download(backups, access, order.volumes.iter().zip(Vec::from_iter(names)), output).await
 }
 
 /// Downloads and discards each volume, one at a time, so that a restore test needs no more disk space than a backup.
-pub(super) async fn drill(
+pub(super) async fn test_restore(
     backups: &Backups,
     access: &Access,
     order: &Fetch,
@@ -149,13 +151,13 @@ pub(super) async fn drill(
 ) -> Result<Reached, UserError> {
     let mut reached = Reached::default();
     for wanted in &order.volumes {
-        let mut scratch = output.while_wanted(backups.parts().volumes.disk().scratch("/drill")).await?;
+        let mut scratch = output.until_disconnected(backups.parts().volumes.disk().scratch("/drill")).await?;
         let fetched = async {
-            check_room(wanted.bytes, scratch.measure().await?.free_bytes)?;
+            check_disk_space(wanted.bytes, scratch.measure().await?.free_bytes)?;
             download(backups, access, [(wanted, scratch.name())].into_iter(), output).await?;
             scratch.measure().await
         };
-        let fetched = output.while_wanted(fetched).await;
+        let fetched = output.until_disconnected(fetched).await;
         drop(scratch.discard().await);
         reached.bytes.insert(wanted.saved_name.clone(), fetched?.used_bytes);
     }
@@ -182,10 +184,10 @@ async fn download(
 }
 
 /// Checks the free disk space, because a full disk would break the node's other services.
-pub(super) fn check_room(bytes: u64, free_bytes: u64) -> Result<(), PartError> {
-    let needed_bytes = Room::needed_for(bytes);
+pub(super) fn check_disk_space(bytes: u64, free_bytes: u64) -> Result<(), PartError> {
+    let needed_bytes = DiskUsage::needed_for(bytes);
     if needed_bytes > free_bytes {
-        return Err(PartError::NoRoom { needed_bytes, free_bytes });
+        return Err(PartError::InsufficientSpace { needed_bytes, free_bytes });
     }
     Ok(())
 }

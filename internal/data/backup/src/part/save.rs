@@ -8,37 +8,37 @@ use jaco_types::UserError;
 use jaco_volumes::{FrozenBackup, Settled, Staging};
 use tokio::time::timeout;
 
-use super::{Orders, SETTLED_LIMIT, progress};
-use crate::error::{PartError, with_advice_on_settings};
-use crate::restic::{Access, Command, Label, volume_path};
+use super::{CommandStream, SETTLED_TIMEOUT, progress};
+use crate::error::{PartError, with_settings_hint};
+use crate::restic::{Access, Command, SnapshotMetadata, volume_path};
 use crate::{Backups, added_bytes, copies};
 
 pub(super) async fn save(
     backups: &Backups,
     access: &Access,
     order: &Save,
-    orders: Orders<'_>,
+    commands: CommandStream<'_>,
 ) -> Result<Reached, UserError> {
     let mut staging = Staging::default();
-    let ended = stage_and_upload(backups, access, order, orders, &mut staging).await;
-    if ended.is_ok() {
+    let result = stage_and_upload(backups, access, order, commands, &mut staging).await;
+    if result.is_ok() {
         staging.cache().await;
     } else {
         staging.discard().await;
     }
-    ended.map_err(with_advice_on_settings)
+    result.map_err(with_settings_hint)
 }
 
 async fn stage_and_upload(
     backups: &Backups,
     access: &Access,
     order: &Save,
-    mut orders: Orders<'_>,
+    mut commands: CommandStream<'_>,
     staging: &mut Staging,
 ) -> Result<Reached, UserError> {
-    let output = orders.output;
+    let output = commands.output;
     let disk = backups.parts().volumes.disk();
-    let report = |doing: &str| progress(output, doing, 0);
+    let report = |activity: &str| progress(output, activity, 0);
     let others = order.engine_names.iter().skip(1).cloned().collect();
     let limit = FrozenBackup::new(others, Duration::from_millis(order.freeze_limit_ms))?.limit();
     let mut names = order.engine_names.clone();
@@ -50,7 +50,7 @@ async fn stage_and_upload(
         let mut reached = Reached { bytes: names.iter().cloned().zip(bytes).collect(), ..Reached::default() };
         let mut settled = staging.catch_up(disk, &report).await?;
         loop {
-            settled = match wait_settled(&mut orders, std::mem::take(&mut reached), settled).await? {
+            settled = match wait_settled(&mut commands, std::mem::take(&mut reached), settled).await? {
                 (Order::CatchUp(_), settled) => {
                     drop(settled);
                     staging.catch_up(disk, &report).await?
@@ -64,16 +64,16 @@ async fn stage_and_upload(
                 (Order::Freeze(_), None) => {
                     return Err(PartError::NeverFreeOfJobs.into());
                 }
-                _ => return Err(PartError::GivenUp.into()),
+                _ => return Err(PartError::Aborted.into()),
             };
         }
     };
-    let (freeze, settled) = output.while_wanted(copy_live).await?;
+    let (freeze, settled) = output.until_disconnected(copy_live).await?;
 
     let mut next = None;
     let wait_for_others = async {
         if freeze.waits {
-            next = Some(orders.confirm(Reached::default()).await?);
+            next = Some(commands.acknowledge(Reached::default()).await?);
         }
         Ok(())
     };
@@ -81,27 +81,27 @@ async fn stage_and_upload(
     let frozen = staging.freeze(settled, limit, wait_for_others, &report).await?;
 
     let upload = async {
-        let next = if let Some(next) = next { next } else { orders.confirm(Reached::default()).await? };
-        let Order::Upload(Upload { tags, time_ms }) = next else { return Err(PartError::GivenUp.into()) };
+        let next = if let Some(next) = next { next } else { commands.acknowledge(Reached::default()).await? };
+        let Order::Upload(Upload { tags, time_ms }) = next else { return Err(PartError::Aborted.into()) };
         let volumes =
             staging.copies().iter().zip(&names).map(|(copy, name)| (copy.name(), volume_path(name))).collect();
-        let command = Command::SaveVolumes(volumes, Label { host: backups.own_host(), time_ms, tags });
+        let command = Command::SaveVolumes(volumes, SnapshotMetadata { host: backups.own_host(), time_ms, tags });
         report("sending");
         backups.write(access, &command, &|traffic| progress(output, "sending", traffic.read)).await
     };
-    let printed = output.while_wanted(upload).await?;
+    let stdout = output.until_disconnected(upload).await?;
     let frozen_ms = u64::try_from(frozen.as_millis()).unwrap_or(u64::MAX);
-    Ok(Reached { added_bytes: added_bytes(&printed), frozen_ms, ..Reached::default() })
+    Ok(Reached { added_bytes: added_bytes(&stdout), frozen_ms, ..Reached::default() })
 }
 
 /// Returns the next command, and the volumes if they are still settled.
 async fn wait_settled(
-    orders: &mut Orders<'_>,
+    commands: &mut CommandStream<'_>,
     reached: Reached,
     settled: Box<dyn Settled>,
 ) -> Result<(Order, Option<Box<dyn Settled>>), UserError> {
-    let mut next = std::pin::pin!(orders.confirm(reached));
-    if let Ok(order) = timeout(SETTLED_LIMIT, &mut next).await {
+    let mut next = std::pin::pin!(commands.acknowledge(reached));
+    if let Ok(order) = timeout(SETTLED_TIMEOUT, &mut next).await {
         return Ok((order?, Some(settled)));
     }
     drop(settled);
@@ -113,11 +113,11 @@ async fn wait_settled(
 async fn check_are_current(backups: &Backups, names: &[String]) -> Result<(), UserError> {
     let view = backups.current_view().await?;
     let node = backups.parts().node;
-    if view.data_waits(node) {
+    if view.awaits_data_acceptance(node) {
         return Err(PartError::DataWaits { host: copies::host_of(&view, node) }.into());
     }
     match names.iter().filter_map(|name| view.copy_on(name, node)).find(|copy| copy.is_superseded()) {
-        Some(moved) => Err(PartError::VolumeLeft { name: moved.name() }.into()),
+        Some(moved) => Err(PartError::VolumeMoved { name: moved.name() }.into()),
         None => Ok(()),
     }
 }

@@ -4,10 +4,10 @@ use std::path::PathBuf;
 
 use jaco_types::secret::SecretText;
 
-use super::{Access, CLUSTER_PATH, Command, Label, STORE_FILE};
+use super::{Access, CLUSTER_PATH, Command, STORE_FILE, SnapshotMetadata};
 use crate::address::{Address, SftpAddress};
-use crate::helper::{Order, TunnelEnd};
-use crate::launch::Needs;
+use crate::helper::{HelperRequest, TunnelEnd};
+use crate::launch::HelperResources;
 
 /// Caches the repository index, which each run would otherwise download in full.
 const CACHE_VOLUME: &str = "jaco-restic-cache";
@@ -23,7 +23,7 @@ pub(super) struct Installation {
     /// The `ssh` executable, for SFTP.
     pub(super) ssh: PathBuf,
     /// The node's CA bundle.
-    pub(super) authorities: Option<PathBuf>,
+    pub(super) ca_bundle: Option<PathBuf>,
     /// Proxy environment variables, such as `HTTPS_PROXY`.
     pub(super) proxy_variables: Vec<(String, String)>,
 }
@@ -52,26 +52,26 @@ impl Command {
     }
 }
 
-pub(super) fn plan(access: &Access, command: &Command, installed: &Installation) -> (Order, Needs) {
-    let mut order = Order { program: installed.restic.clone(), ..Order::default() };
-    let mut needs = Needs::default();
-    needs.read(&installed.restic);
-    add_command(&mut order, &mut needs, command, installed.version);
-    add_repository(&mut order, &mut needs, access, command, installed);
+pub(super) fn plan(access: &Access, command: &Command, installed: &Installation) -> (HelperRequest, HelperResources) {
+    let mut request = HelperRequest { program: installed.restic.clone(), ..HelperRequest::default() };
+    let mut resources = HelperResources::default();
+    resources.read(&installed.restic);
+    add_command(&mut request, &mut resources, command, installed.version);
+    add_repository(&mut request, &mut resources, access, command, installed);
     // Read-only commands skip the cache, which would hide damage from a restore test.
     if command.writes() {
-        needs.volumes.push((CACHE_VOLUME.to_owned(), CACHE_PATH.to_owned(), true));
-        order.add(&["--cache-dir", CACHE_PATH, "--cleanup-cache"]);
+        resources.volumes.push((CACHE_VOLUME.to_owned(), CACHE_PATH.to_owned(), true));
+        request.add(&["--cache-dir", CACHE_PATH, "--cleanup-cache"]);
     } else {
-        order.add(&["--no-lock", "--no-cache"]);
+        request.add(&["--no-lock", "--no-cache"]);
     }
-    order.set("RESTIC_PASSWORD", access.secrets.password.reveal());
-    order.set("RESTIC_KEY_HINT", &access.secrets.key_hint);
-    order.set("TZ", "UTC");
-    (order, needs)
+    request.set("RESTIC_PASSWORD", access.secrets.password.reveal());
+    request.set("RESTIC_KEY_HINT", &access.secrets.key_hint);
+    request.set("TZ", "UTC");
+    (request, resources)
 }
 
-impl Order {
+impl HelperRequest {
     fn add(&mut self, arguments: &[&str]) {
         self.arguments.extend(arguments.iter().map(|&argument| argument.to_owned()));
     }
@@ -84,105 +84,111 @@ impl Order {
         self.files.insert(name.to_owned(), content);
     }
 
-    fn add_backup(&mut self, Label { host, time_ms, tags }: &Label) {
+    fn add_backup(&mut self, SnapshotMetadata { host, time_ms, tags }: &SnapshotMetadata) {
         let time = jiff::Timestamp::from_millisecond(time_ms.cast_signed()).unwrap_or_default();
         self.add(&["backup", "--json", "--quiet", "--host", host, "--time", &time.strftime("%F %T").to_string()]);
         tags.iter().for_each(|tag| self.add(&["--tag", tag]));
     }
 }
 
-fn add_command(order: &mut Order, needs: &mut Needs, command: &Command, version: (u32, u32)) {
+fn add_command(request: &mut HelperRequest, resources: &mut HelperResources, command: &Command, version: (u32, u32)) {
     match command {
-        Command::Open => order.add(&["cat", "config"]),
-        Command::Lock => order.add(&["key", "list", "--json"]),
-        Command::Init => order.add(&["init", "--quiet"]),
+        Command::Open => request.add(&["cat", "config"]),
+        Command::Lock => request.add(&["key", "list", "--json"]),
+        Command::Init => request.add(&["init", "--quiet"]),
         Command::AddKey(password) => {
-            order.write("password", password.clone());
-            order.add(&["key", "add", "--new-password-file", "password", "--user", "jacod", "--host", "cluster"]);
+            request.write("password", password.clone());
+            request.add(&["key", "add", "--new-password-file", "password", "--user", "jacod", "--host", "cluster"]);
         }
-        Command::Snapshots => order.add(&["snapshots", "--json"]),
+        Command::Snapshots => request.add(&["snapshots", "--json"]),
         Command::SaveVolumes(volumes, label) => {
-            order.add_backup(label);
+            request.add_backup(label);
             // Size and modification time are unreliable for memory-mapped files, so read every file.
-            order.add(&["--force"]);
+            request.add(&["--force"]);
             for (volume, path) in volumes {
-                needs.volumes.push((volume.clone(), path.clone(), false));
-                order.add(&[path]);
+                resources.volumes.push((volume.clone(), path.clone(), false));
+                request.add(&[path]);
             }
         }
-        Command::SaveCluster(folder, label) => {
-            order.add_backup(label);
-            needs.paths.push((folder.clone(), CLUSTER_PATH.to_owned(), false));
+        Command::SaveCluster(dir, label) => {
+            request.add_backup(label);
+            resources.paths.push((dir.clone(), CLUSTER_PATH.to_owned(), false));
             // Image blobs are content-addressed, so those in the last snapshot need not be read again.
-            order.add(&["--ignore-inode", CLUSTER_PATH]);
+            request.add(&["--ignore-inode", CLUSTER_PATH]);
         }
         Command::Fetch(snapshot, volumes) => {
-            order.add(&["restore", snapshot, "--target", RESTORE_PATH]);
+            request.add(&["restore", snapshot, "--target", RESTORE_PATH]);
             for (volume, path) in volumes {
-                needs.volumes.push((volume.clone(), format!("{RESTORE_PATH}{path}"), true));
-                order.add(&["--include", path]);
+                resources.volumes.push((volume.clone(), format!("{RESTORE_PATH}{path}"), true));
+                request.add(&["--include", path]);
             }
             if version >= (0, 15) {
-                order.add(&["--sparse"]);
+                request.add(&["--sparse"]);
             }
             if version >= (0, 18) {
                 // Other attributes, such as SELinux labels, are specific to the node that created the backup.
                 for attribute in ["user.*", "system.posix_acl_*", "security.capability"] {
-                    order.add(&["--include-xattr", attribute]);
+                    request.add(&["--include-xattr", attribute]);
                 }
             }
         }
-        Command::Unpack(snapshot, folder) => order.add(&["restore", snapshot, "--target", &folder.to_string_lossy()]),
-        Command::DumpStore(snapshot, _) => order.add(&["dump", snapshot, &format!("{CLUSTER_PATH}/{STORE_FILE}")]),
-        Command::Check => order.add(&["check", "--quiet"]),
+        Command::Unpack(snapshot, dir) => request.add(&["restore", snapshot, "--target", &dir.to_string_lossy()]),
+        Command::DumpStore(snapshot, _) => request.add(&["dump", snapshot, &format!("{CLUSTER_PATH}/{STORE_FILE}")]),
+        Command::Check => request.add(&["check", "--quiet"]),
         Command::Tag(snapshots, tag) => {
-            order.add(&["tag", "--quiet", "--add", tag]);
-            order.arguments.extend(snapshots.iter().cloned());
+            request.add(&["tag", "--quiet", "--add", tag]);
+            request.arguments.extend(snapshots.iter().cloned());
         }
         Command::Forget(snapshots) => {
-            order.add(&["forget", "--quiet"]);
-            order.arguments.extend(snapshots.iter().cloned());
+            request.add(&["forget", "--quiet"]);
+            request.arguments.extend(snapshots.iter().cloned());
         }
-        Command::Prune => order.add(&["prune", "--quiet"]),
-        Command::Unlock => order.add(&["unlock", "--quiet"]),
+        Command::Prune => request.add(&["prune", "--quiet"]),
+        Command::Unlock => request.add(&["unlock", "--quiet"]),
     }
 }
 
-fn add_repository(order: &mut Order, needs: &mut Needs, access: &Access, command: &Command, installed: &Installation) {
+fn add_repository(
+    request: &mut HelperRequest,
+    resources: &mut HelperResources,
+    access: &Access,
+    command: &Command,
+    installed: &Installation,
+) {
     let secrets = &access.secrets;
-    order.set("RESTIC_REPOSITORY", &access.address.to_string());
+    request.set("RESTIC_REPOSITORY", &access.address.to_string());
     match &access.address {
         Address::Directory(path) if access.other_node.is_some() => {
-            order.set("RESTIC_REPOSITORY", &format!("sftp:node:{path}"));
-            order.add(&["--option", "sftp.command=/jacod restic-helper --connect"]);
-            order.tunnel = Some(TunnelEnd::Client);
+            request.set("RESTIC_REPOSITORY", &format!("sftp:node:{path}"));
+            request.add(&["--option", "sftp.command=/jacod restic-helper --connect"]);
+            request.tunnel = Some(TunnelEnd::Client);
         }
-        Address::Directory(path) => needs.directory(path, command.writes(), *command == Command::Init),
+        Address::Directory(path) => resources.directory(path, command.writes(), *command == Command::Init),
         Address::S3(_) => {
-            needs.has_network = true;
-            order.environment.extend(secrets.variables.clone());
-            installed.proxy_variables.iter().for_each(|(name, value)| order.set(name, value));
+            resources.has_network = true;
+            request.environment.extend(secrets.variables.clone());
+            installed.proxy_variables.iter().for_each(|(name, value)| request.set(name, value));
             if !secrets.authority.is_empty() {
-                order.write("authority.pem", secrets.authority.clone().into());
-                order.add(&["--cacert", "authority.pem"]);
-            } else if let Some(file) = &installed.authorities {
-                needs.read(file);
-                order.set("SSL_CERT_FILE", &file.to_string_lossy());
+                request.write("authority.pem", secrets.authority.clone().into());
+                request.add(&["--cacert", "authority.pem"]);
+            } else if let Some(file) = &installed.ca_bundle {
+                resources.read(file);
+                request.set("SSL_CERT_FILE", &file.to_string_lossy());
             }
         }
         Address::Sftp(SftpAddress { user, host, port, .. }) => {
-            needs.has_network = true;
-            needs.read(&installed.ssh);
+            resources.has_network = true;
+            resources.read(&installed.ssh);
             // ssh refuses to run as a user that has no name.
-            needs.read("/etc/passwd".as_ref());
-            order.write("ssh-key", secrets.ssh_key.clone());
-            order.write("known-hosts", secrets.known_hosts.clone().into());
+            resources.read("/etc/passwd".as_ref());
+            request.write("ssh-key", secrets.ssh_key.clone());
+            request.write("known-hosts", secrets.known_hosts.clone().into());
             let ssh = format!(
                 "sftp.command={} -F none -i ssh-key -oIdentitiesOnly=yes -oBatchMode=yes -oUserKnownHostsFile=known-hosts \
                  -oStrictHostKeyChecking=yes -oConnectTimeout=20 -oServerAliveInterval=20 -p {port} -l {user} {host} -s sftp",
                 installed.ssh.display()
             );
-            order.add(&["--option", &ssh]);
+            request.add(&["--option", &ssh]);
         }
     }
 }
@@ -192,7 +198,7 @@ mod tests {
     use super::*;
     use crate::address::Secrets;
 
-    fn planned(address: &str, command: &Command) -> (Order, Needs) {
+    fn planned(address: &str, command: &Command) -> (HelperRequest, HelperResources) {
         let variables = [("AWS_SECRET_ACCESS_KEY".to_owned(), "hunter2".to_owned().into())].into();
         let secrets = Secrets { variables, ssh_key: "hunter2".to_owned().into(), ..Secrets::default() };
         let (address, secrets) = (Address::parse(address).unwrap(), secrets.with_password("hunter2"));
@@ -200,23 +206,23 @@ mod tests {
     }
 
     #[test]
-    fn no_secret_is_an_argument_or_a_setting_of_the_container() {
+    fn secrets_are_not_in_arguments_or_container_settings() {
         for address in ["/backups", "s3:host/bucket", "sftp:user@host:path"] {
             for command in [Command::Open, Command::AddKey("hunter2".to_owned().into())] {
-                let (order, needs) = planned(address, &command);
-                assert!(!format!("{order:?} {needs:?}").contains("hunter2"), "{address}");
-                assert_eq!(order.environment["RESTIC_PASSWORD"].reveal(), "hunter2");
+                let (request, resources) = planned(address, &command);
+                assert!(!format!("{request:?} {resources:?}").contains("hunter2"), "{address}");
+                assert_eq!(request.environment["RESTIC_PASSWORD"].reveal(), "hunter2");
             }
         }
     }
 
     #[test]
-    fn only_init_makes_a_directory_and_a_restore_cannot_write_to_it() {
+    fn only_init_creates_the_directory_and_a_restore_mounts_it_read_only() {
         assert_eq!(planned("/backups", &Command::Init).1.new_directories, ["/backups"]);
         for (command, is_written) in [(Command::Prune, true), (Command::Fetch("id".into(), Vec::new()), false)] {
-            let needs = planned("/backups", &command).1;
-            assert!(needs.paths.contains(&("/backups".into(), "/backups".into(), is_written)));
-            assert!(needs.new_directories.is_empty() && !needs.has_network);
+            let resources = planned("/backups", &command).1;
+            assert!(resources.paths.contains(&("/backups".into(), "/backups".into(), is_written)));
+            assert!(resources.new_directories.is_empty() && !resources.has_network);
         }
     }
 }

@@ -6,9 +6,9 @@ use jaco_types::{ErrorCode, UserError};
 
 use super::Command;
 
-const QUOTED_CHARACTERS: usize = 300;
+const MAX_QUOTED_CHARS: usize = 300;
 const ABSENT: [&str; 2] = ["no such file", "does not exist"];
-const REFUSED: [&str; 4] =
+const ACCESS_DENIED: [&str; 4] =
     ["signature we calculated does not match", "access key id you provided", "access denied", "unauthorized"];
 const FULL: [&str; 4] = ["no space left", "disk quota exceeded", "quota exceeded", "minimum free drive threshold"];
 const DAMAGED: [&str; 7] = [
@@ -26,12 +26,12 @@ fn error(code: ErrorCode, reason: &str, text: String) -> UserError {
 }
 
 /// Whether an error from [`super::Restic::run`] has this `reason` detail.
-pub(crate) fn is(error: &UserError, reason: &str) -> bool {
+pub(crate) fn has_reason(error: &UserError, reason: &str) -> bool {
     error.details.get("reason").is_some_and(|given| given == reason)
 }
 
 pub(crate) fn is_damage(error: &UserError) -> bool {
-    is(error, "damaged")
+    has_reason(error, "damaged")
 }
 
 pub(crate) fn missing(repository: &str) -> UserError {
@@ -41,13 +41,13 @@ pub(crate) fn missing(repository: &str) -> UserError {
 }
 
 pub(super) fn slow(repository: &str, seconds: u64, messages: &str) -> UserError {
-    let said = if messages.trim().is_empty() { String::new() } else { format!(" ({})", quote(messages)) };
-    let text = format!("repository {repository} made no progress for {seconds} s{said}; check its server");
+    let excerpt = if messages.trim().is_empty() { String::new() } else { format!(" ({})", quote(messages)) };
+    let text = format!("repository {repository} made no progress for {seconds} s{excerpt}; check its server");
     error(ErrorCode::RepositoryUnavailable, "slow", text)
 }
 
-fn has_any(text: &str, marks: &[&str]) -> bool {
-    marks.iter().any(|mark| text.contains(mark))
+fn has_any(text: &str, patterns: &[&str]) -> bool {
+    patterns.iter().any(|pattern| text.contains(pattern))
 }
 
 /// SFTP has no status code for a full disk or quota, but a write rarely fails this way for another reason.
@@ -55,23 +55,23 @@ fn is_full(line: &str) -> bool {
     has_any(line, &FULL) || (line.contains("save(") && line.contains("write") && line.contains("ssh_fx_failure"))
 }
 
-fn tells_of_damage(line: &str) -> bool {
+fn indicates_damage(line: &str) -> bool {
     has_any(line, &DAMAGED) || (line.contains("<data/") && line.contains("load(") && has_any(line, &ABSENT))
 }
 
 /// Whether a line reports such an error for `config`, the first file that restic reads and the one that identifies a
 /// repository.
-fn is_of_config(line: &str, marks: &[&str]) -> bool {
-    has_any(line, &["unable to open config file", "stat(<config/"]) && has_any(line, marks)
+fn is_config_error(line: &str, patterns: &[&str]) -> bool {
+    has_any(line, &["unable to open config file", "stat(<config/"]) && has_any(line, patterns)
 }
 
 /// Whether the run can no longer succeed. restic itself would continue with the other files, or retry each one for a
 /// minute.
-pub(super) fn is_final(line: &str) -> bool {
+pub(super) fn is_fatal(line: &str) -> bool {
     let line = line.to_lowercase();
-    let lacks_pack = tells_of_damage(&line) && has_any(&line, &ABSENT);
-    let is_shut = is_of_config(&line, &REFUSED) || is_of_config(&line, &ABSENT);
-    line.contains("ignoring error for") || is_full(&line) || lacks_pack || is_shut
+    let lacks_pack = indicates_damage(&line) && has_any(&line, &ABSENT);
+    let is_inaccessible = is_config_error(&line, &ACCESS_DENIED) || is_config_error(&line, &ABSENT);
+    line.contains("ignoring error for") || is_full(&line) || lacks_pack || is_inaccessible
 }
 
 /// Whether `restic snapshots` skipped one or all snapshots because it could not load them.
@@ -80,9 +80,9 @@ pub(super) fn is_omission(line: &str) -> bool {
 }
 
 /// Converts a failure into an error. `messages` is restic's standard error, with secrets redacted.
-pub(super) fn explain(repository: &str, command: &Command, messages: &str) -> UserError {
+pub(super) fn classify(repository: &str, command: &Command, messages: &str) -> UserError {
     let lower = messages.to_lowercase();
-    let said = quote(messages);
+    let excerpt = quote(messages);
     if lower.contains("wrong password or no key found") {
         let text = format!(
             "the key cannot decrypt repository {repository}; the repository belongs to another cluster or \
@@ -91,7 +91,7 @@ pub(super) fn explain(repository: &str, command: &Command, messages: &str) -> Us
         error(ErrorCode::ValidationFailed, "wrong_key", text)
     } else if lower.contains("repository is already locked") {
         let text = format!(
-            "repository {repository} is locked ({said}); try again once the lock is released. The lock of a dead \
+            "repository {repository} is locked ({excerpt}); try again once the lock is released. The lock of a dead \
              process expires after 30 minutes"
         );
         error(ErrorCode::Conflict, "locked", text)
@@ -110,25 +110,29 @@ pub(super) fn explain(repository: &str, command: &Command, messages: &str) -> Us
             ),
         };
         error(ErrorCode::DiskFull, "full", text)
-    } else if lower.lines().any(|line| is_of_config(line, &REFUSED)) {
+    } else if lower.lines().any(|line| is_config_error(line, &ACCESS_DENIED)) {
         let text = format!(
-            "the server of {repository} rejected the credentials ({said}); correct the file passed to --login-file"
+            "the server of {repository} rejected the credentials ({excerpt}); correct the file passed to --login-file"
         );
         error(ErrorCode::RepositoryUnavailable, "refused", text)
-    } else if lower.lines().any(|line| is_of_config(line, &ABSENT)) {
+    } else if lower.lines().any(|line| is_config_error(line, &ABSENT)) {
         missing(repository)
     } else if lower.contains("source file could not be read") {
-        error(ErrorCode::CopyFailed, "unread", format!("restic could not read a file ({said}); check the node's disk"))
-    } else if lower.lines().any(tells_of_damage) {
+        error(
+            ErrorCode::CopyFailed,
+            "unread",
+            format!("restic could not read a file ({excerpt}); check the node's disk"),
+        )
+    } else if lower.lines().any(indicates_damage) {
         let text = format!(
-            "repository {repository} is damaged ({said}); other backups in it may be intact. Delete the files that \
+            "repository {repository} is damaged ({excerpt}); other backups in it may be intact. Delete the files that \
              `restic check --read-data` reports, run `restic rebuild-index`, create a new backup, and `restic \
              forget` the snapshots that are still damaged. Alternatively, create another repository with `jaco \
              backup init`"
         );
         error(ErrorCode::BackupIncompatible, "damaged", text)
     } else {
-        error(ErrorCode::RepositoryUnavailable, "other", format!("restic failed on {repository}: {said}"))
+        error(ErrorCode::RepositoryUnavailable, "other", format!("restic failed on {repository}: {excerpt}"))
     }
 }
 
@@ -142,7 +146,7 @@ pub(super) fn quote(messages: &str) -> String {
     let lines = Vec::from_iter(messages.lines().map(plain).filter(|line| !line.is_empty()));
     let fatal = lines.iter().skip(1).find(|line| line.starts_with("Fatal:"));
     let quoted = lines.first().into_iter().chain(fatal).map(|line| line.trim_start_matches("Fatal: "));
-    let quoted = Vec::from_iter(quoted.map(|line| format!("{line:.QUOTED_CHARACTERS$}"))).join("; ");
+    let quoted = Vec::from_iter(quoted.map(|line| format!("{line:.MAX_QUOTED_CHARS$}"))).join("; ");
     if quoted.is_empty() { "the process was killed or ran out of memory".to_owned() } else { quoted }
 }
 
@@ -152,7 +156,7 @@ mod tests {
 
     /// The messages are from restic 0.14 and 0.18, with shortened names.
     #[test]
-    fn each_reason_is_told_from_the_messages_of_old_and_new_versions() {
+    fn messages_of_old_and_new_restic_versions_are_classified() {
         let cases = [
             ("missing", true, "Fatal: unable to open config file: stat /r/config: no such file or directory"),
             ("missing", true, "Fatal: repository does not exist: unable to open config file: file does not exist"),
@@ -183,13 +187,13 @@ mod tests {
             ("other", false, ""),
         ];
         for (reason, ends_the_run, messages) in cases {
-            assert!(is(&explain("/r", &Command::Prune, messages), reason), "{messages}");
-            assert_eq!(messages.lines().any(is_final), ends_the_run, "{messages}");
+            assert!(has_reason(&classify("/r", &Command::Prune, messages), reason), "{messages}");
+            assert_eq!(messages.lines().any(is_fatal), ends_the_run, "{messages}");
         }
     }
 
     #[test]
-    fn an_omitted_snapshot_is_told_from_a_retry() {
+    fn omitted_snapshot_is_distinguished_from_a_retry() {
         for (line, expected) in [
             ("could not load snapshot 5c1f0b2a: load(<snapshot/5c1f0b2a>): invalid data returned", true),
             ("could not load snapshots: Access Denied.", true),

@@ -2,15 +2,17 @@
 
 use std::cmp::Reverse;
 
-use jaco_scheduler::intent::{find_node, has_heir, heir_on, holder, is_of_host, new_homes};
+use jaco_scheduler::intent::{
+    find_node, has_replacement, is_per_host, owning_deployment, replacement_on, restore_targets,
+};
 use jaco_scheduler::node_name;
 use jaco_types::{Hostname, Node, NodeId, ReplicaDesired, UserError, VolumeCopy};
 
 use super::Plan;
-use super::plan::Facts;
+use super::plan::PlanInputs;
 use crate::{copies, settings};
 
-impl Facts<'_> {
+impl PlanInputs<'_> {
     /// Returns the node specified with `--to`.
     pub(super) fn chosen_node(&self) -> Result<Option<NodeId>, UserError> {
         if self.request.to.is_empty() {
@@ -20,7 +22,7 @@ impl Facts<'_> {
     }
 
     /// Returns the current member that has the same hostname as the copy's node.
-    pub(super) fn namesake(&self, copy: &VolumeCopy) -> Option<NodeId> {
+    pub(super) fn node_with_same_name(&self, copy: &VolumeCopy) -> Option<NodeId> {
         let host = copies::host_of(self.view, copy.node);
         self.view.list::<Node>().find(|node| node.hostname.as_str() == host).map(|node| node.id)
     }
@@ -29,9 +31,10 @@ impl Facts<'_> {
     fn is_taken(&self, plan: &Plan, node: NodeId, lost: &VolumeCopy) -> bool {
         let view = self.view;
         let mut others = plan.steps.iter().filter(|step| step.node == node && step.copy.node != lost.node);
-        if is_of_host(view, lost) && lost.awaits_restore() {
-            let heir = heir_on(view, lost, node);
-            return has_heir(view, lost, node) || others.any(|step| heir_on(view, &step.copy, node).is_rival_of(&heir));
+        if is_per_host(view, lost) && lost.awaits_restore() {
+            let heir = replacement_on(view, lost, node);
+            return has_replacement(view, lost, node)
+                || others.any(|step| replacement_on(view, &step.copy, node).is_alternative_to(&heir));
         }
         view.copy_on(&lost.volume, node).is_some_and(|other| !other.writers.is_empty())
             || others.any(|step| step.copy.volume == lost.volume)
@@ -40,27 +43,27 @@ impl Facts<'_> {
     /// Returns the number of lost hosts whose copy of this global service volume has no new node yet.
     fn hosts_waiting_like(&self, plan: &Plan, lost: &VolumeCopy) -> usize {
         let view = self.view;
-        let is_awaited_data_of_host = lost.awaits_restore() && is_of_host(view, lost);
+        let is_awaited_data_of_host = lost.awaits_restore() && is_per_host(view, lost);
         if !is_awaited_data_of_host {
             return 0;
         }
         let Some(any) = view.list::<Node>().next() else { return 0 };
-        let heir = heir_on(view, lost, any.id);
+        let heir = replacement_on(view, lost, any.id);
         let is_waiting =
             |other: &&VolumeCopy| other.awaits_restore() && plan.steps.iter().all(|step| step.copy != **other);
         copies::with_data(view)
             .filter(is_waiting)
-            .filter(|other| heir_on(view, other, any.id).is_rival_of(&heir))
+            .filter(|other| replacement_on(view, other, any.id).is_alternative_to(&heir))
             .count()
     }
 
     /// Whether this is one host's data of a global service, and every node has or will receive another host's data. In
     /// that case no replica waits for it.
-    pub(super) fn is_one_host_too_many(&self, plan: &Plan, copy: &VolumeCopy) -> bool {
-        let Some(spec) = self.view.active_spec(holder(self.view, copy)) else { return false };
-        let nodes = new_homes(self.view, spec, &copy.volume).nodes;
+    pub(super) fn is_surplus_host_data(&self, plan: &Plan, copy: &VolumeCopy) -> bool {
+        let Some(spec) = self.view.active_spec(owning_deployment(self.view, copy)) else { return false };
+        let nodes = restore_targets(self.view, spec, &copy.volume).nodes;
         copy.awaits_restore()
-            && is_of_host(self.view, copy)
+            && is_per_host(self.view, copy)
             && !nodes.is_empty()
             && nodes.into_iter().all(|node| self.is_taken(plan, node, copy))
     }
@@ -68,42 +71,46 @@ impl Facts<'_> {
     /// Returns the new node for a lost copy, or advice on how to make one available.
     pub(super) fn new_node(&self, plan: &Plan, copy: &VolumeCopy) -> Result<Result<NodeId, String>, UserError> {
         let view = self.view;
-        let Some(spec) = view.active_spec(holder(view, copy)) else {
+        let Some(spec) = view.active_spec(owning_deployment(view, copy)) else {
             return Ok(Err("apply its deployment".to_owned()));
         };
-        if spec.volumes.keys().any(|key| spec.is_volume_of(key, &copy.volume) && !spec.holds_its_data(key)) {
+        if spec.volumes.keys().any(|key| spec.is_volume_of(key, &copy.volume) && !spec.is_self_contained_volume(key)) {
             return Ok(Err(format!(
                 "it uses driver_opts, so remount it with `jaco volume start-empty {}`",
                 copy.name()
             )));
         }
-        let homes = new_homes(view, spec, &copy.volume);
-        let is_tied = |other: &VolumeCopy| {
+        let homes = restore_targets(view, spec, &copy.volume);
+        let is_colocated = |other: &VolumeCopy| {
             other.node == copy.node
                 && homes.services.iter().any(|service| view.has_data_in(spec, service, &other.volume))
         };
         // This copy and the copies that must be co-located with it.
-        let tied = Vec::from_iter(copies::with_data(view).filter(|other| is_tied(other)).chain([copy]));
-        let planned = plan.steps.iter().find(|step| is_tied(&step.copy)).map(|step| step.node);
+        let colocated = Vec::from_iter(copies::with_data(view).filter(|other| is_colocated(other)).chain([copy]));
+        let planned = plan.steps.iter().find(|step| is_colocated(&step.copy)).map(|step| step.node);
         let chosen = self.chosen_node()?;
         let anchor = planned.or_else(|| self.node_of_its_writers(copy));
 
         let is_possible = |node: &NodeId| {
             // A node that just died still counts as ready for a short time.
-            let has_answered = !self.listed.unanswered.contains_key(&node_name(view, *node));
+            let has_responded = !self.listed.unanswered.contains_key(&node_name(view, *node));
             let is_as_required = [chosen, anchor].iter().flatten().all(|required| node == required);
             // Never overwrite another replica's copy.
-            let is_free = !tied.iter().any(|lost| self.is_taken(plan, *node, lost));
-            has_answered && is_as_required && is_free
+            let is_free = !colocated.iter().any(|lost| self.is_taken(plan, *node, lost));
+            has_responded && is_as_required && is_free
         };
         let nodes = Vec::from_iter(homes.nodes.iter().copied().filter(is_possible));
 
-        if let Some(namesake) = self.namesake(copy).filter(|node| nodes.contains(node) && is_of_host(view, copy)) {
-            return Ok(Ok(namesake));
+        if let Some(node_with_same_name) =
+            self.node_with_same_name(copy).filter(|node| nodes.contains(node) && is_per_host(view, copy))
+        {
+            return Ok(Ok(node_with_same_name));
         }
         // The host with the same name may not have joined yet.
         let is_chosen = planned.is_some() || chosen.is_some();
-        if !is_chosen && !nodes.is_empty() && tied.iter().any(|lost| self.hosts_waiting_like(plan, lost) > nodes.len())
+        if !is_chosen
+            && !nodes.is_empty()
+            && colocated.iter().any(|lost| self.hosts_waiting_like(plan, lost) > nodes.len())
         {
             let host = copies::host_of(view, copy.node);
             return Ok(Err(format!(
@@ -111,15 +118,15 @@ impl Facts<'_> {
                  restore --node {host} --to NODE`, or add more nodes"
             )));
         }
-        Ok(self.least_burdened(plan, copy, nodes)?.ok_or_else(|| {
+        Ok(self.lowest_cost_node(plan, copy, nodes)?.ok_or_else(|| {
             // Suggest deleting a copy only if that frees up a node.
-            let frees_node = |node: &NodeId| homes.with_older_copy.contains(node) && is_possible(node);
-            let in_the_way = Vec::from_iter(self.nodes_with_older(copy).into_iter().filter(frees_node));
-            if let Some(note) = copies::diverged_note(view, copy, &in_the_way) {
+            let frees_node = |node: &NodeId| homes.with_outdated_copy.contains(node) && is_possible(node);
+            let blocking = Vec::from_iter(self.nodes_with_outdated_copy(copy).into_iter().filter(frees_node));
+            if let Some(note) = copies::diverged_note(view, copy, &blocking) {
                 return format!("add a node. {note}");
             }
-            let hosts = Vec::from_iter(in_the_way.into_iter().map(|node| copies::host_of(view, node)));
-            if let Some(advice) = advice_on_older(copy, &hosts) {
+            let hosts = Vec::from_iter(blocking.into_iter().map(|node| copies::host_of(view, node)));
+            if let Some(advice) = outdated_copy_advice(copy, &hosts) {
                 return advice;
             }
             if homes.pinned_to.is_empty() {
@@ -132,11 +139,11 @@ impl Facts<'_> {
 
     /// Returns the live nodes that have an outdated copy of a lost volume, newest copy first. A restore never
     /// overwrites these, because a move may have left them behind after the last backup.
-    pub(super) fn nodes_with_older(&self, lost: &VolumeCopy) -> Vec<NodeId> {
+    pub(super) fn nodes_with_outdated_copy(&self, lost: &VolumeCopy) -> Vec<NodeId> {
         let is_usable = |copy: &&VolumeCopy| copy.is_superseded() && self.has_content(&copy.volume, copy.node);
-        let mut older = Vec::from_iter(self.view.copies_of(&lost.volume).filter(is_usable));
-        older.sort_by_key(|copy| Reverse(copy.generation));
-        older.into_iter().map(|copy| copy.node).collect()
+        let mut outdated = Vec::from_iter(self.view.copies_of(&lost.volume).filter(is_usable));
+        outdated.sort_by_key(|copy| Reverse(copy.generation));
+        outdated.into_iter().map(|copy| copy.node).collect()
     }
 
     /// Returns the live node that has another volume of the replicas that write to this copy.
@@ -150,7 +157,7 @@ impl Facts<'_> {
             .map(|other| other.node)
     }
 
-    fn least_burdened(
+    fn lowest_cost_node(
         &self,
         plan: &Plan,
         copy: &VolumeCopy,
@@ -161,7 +168,7 @@ impl Facts<'_> {
         let old_host = copies::host_of(view, copy.node);
         Ok(nodes.into_iter().min_by_key(|node| {
             let host = copies::host_of(view, *node);
-            Burden {
+            NodeCost {
                 has_other_content: self.has_content(&copy.volume, *node),
                 has_other_name: host != old_host,
                 has_repository: repository == Some(&host),
@@ -173,7 +180,7 @@ impl Facts<'_> {
 }
 
 /// Returns advice for when outdated copies on these hosts (newest first) leave no node for a lost copy.
-fn advice_on_older(lost: &VolumeCopy, hosts: &[String]) -> Option<String> {
+fn outdated_copy_advice(lost: &VolumeCopy, hosts: &[String]) -> Option<String> {
     let newest = hosts.first()?;
     let oldest = hosts.last()?;
     let name = lost.name();
@@ -187,7 +194,7 @@ fn advice_on_older(lost: &VolumeCopy, hosts: &[String]) -> Option<String> {
 
 /// The cost of choosing a node. The fields are in order of priority.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Burden {
+struct NodeCost {
     has_other_content: bool,
     has_other_name: bool,
     has_repository: bool,

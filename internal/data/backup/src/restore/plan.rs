@@ -3,20 +3,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_proto::v1;
-use jaco_scheduler::intent::{find_node, holder, is_own_in, sole_claimant};
+use jaco_scheduler::intent::{find_node, owning_deployment, sole_claimant, spec_creates_volume};
 use jaco_scheduler::node_name;
 use jaco_state::View;
 use jaco_types::{Deployment, DeploymentName, Hostname, Node, NodeId, SavedVolume, UserError, VolumeCopy};
 
 use super::{Plan, Step};
 use crate::catalog::{Catalog, SavedDeployment};
-use crate::copies::{Found, diverged_note};
+use crate::copies::{BackupMatch, diverged_note};
 use crate::error::RestoreError;
 use crate::ownership::{Claimant, Labels, Ownership, is_named_in};
 use crate::{copies, settings, time_text};
 
 /// The inputs to a restore plan.
-pub(super) struct Facts<'a> {
+pub(super) struct PlanInputs<'a> {
     pub(super) view: &'a View,
     pub(super) catalog: &'a Catalog,
     pub(super) listed: &'a v1::ListVolumesResponse,
@@ -27,24 +27,26 @@ pub(super) struct Facts<'a> {
     pub(super) request: &'a v1::RestoreBackupRequest,
 }
 
-impl<'a> Facts<'a> {
+impl<'a> PlanInputs<'a> {
     pub(super) fn plan(&self) -> Result<Plan, UserError> {
         let mut plan = Plan::default();
         let mut by_deployment: BTreeMap<&DeploymentName, Vec<&VolumeCopy>> = BTreeMap::new();
         let mut wanted = self.wanted(&mut plan)?;
         // Sort by host, with same-name replacements first so that no other copy takes their node.
-        wanted.sort_by_cached_key(|copy| (self.namesake(copy).is_none(), copies::host_of(self.view, copy.node)));
+        wanted.sort_by_cached_key(|copy| {
+            (self.node_with_same_name(copy).is_none(), copies::host_of(self.view, copy.node))
+        });
         for copy in wanted {
-            by_deployment.entry(holder(self.view, copy)).or_default().push(copy);
+            by_deployment.entry(owning_deployment(self.view, copy)).or_default().push(copy);
         }
         let is_deployment = !self.request.name.is_empty() && !self.request.name.contains('/');
         for (name, wanted) in by_deployment {
             // A deployment is restored to one point in time. A single or lost volume uses the newest backup that
             // contains it.
-            let whole = if is_deployment { Some(self.whole_backup(name, &mut plan)?) } else { None };
+            let complete = if is_deployment { Some(self.complete_backup(name, &mut plan)?) } else { None };
             let mut revisions = BTreeSet::new();
             for copy in wanted {
-                let found = match whole {
+                let found = match complete {
                     Some(backup) => copies::find_in(self.view, copy, name, backup),
                     None => self.newest_backup(copy),
                 };
@@ -61,7 +63,7 @@ impl<'a> Facts<'a> {
                     None => plan.unmet.push(self.no_backup_of(copy)),
                 }
             }
-            let own = Vec::from_iter(plan.steps.iter().filter(|step| holder(self.view, &step.copy) == name));
+            let own = Vec::from_iter(plan.steps.iter().filter(|step| owning_deployment(self.view, &step.copy) == name));
             self.check_shares(name, &own)?;
             if own.windows(2).any(|pair| pair[0].saved.saved_at_ms != pair[1].saved.saved_at_ms) {
                 plan.notes.push(format!(
@@ -84,7 +86,7 @@ impl<'a> Facts<'a> {
     /// Each node has its own record of a network share, and two nodes must not unpack into it concurrently.
     fn check_shares(&self, name: &DeploymentName, steps: &[&Step]) -> Result<(), UserError> {
         let Some(spec) = self.view.active_spec(name) else { return Ok(()) };
-        for key in spec.volumes.keys().filter(|key| !spec.holds_its_data(key)) {
+        for key in spec.volumes.keys().filter(|key| !spec.is_self_contained_volume(key)) {
             let volume = spec.engine_volume(key);
             if steps.iter().filter(|step| step.copy.volume == volume).count() > 1 {
                 return Err(RestoreError::SharedByNodes { name: format!("{name}/{}", spec.volume_source(key)) }.into());
@@ -112,16 +114,16 @@ impl<'a> Facts<'a> {
         saved: &SavedVolume,
         records: &[&VolumeCopy],
     ) -> Ownership {
-        if self.catalog.maker(snapshot, &saved.volume).is_some() {
+        if self.catalog.creator(snapshot, &saved.volume).is_some() {
             return Ownership::Ours;
         }
-        claimant.ownership(&saved.volume, self.labels.maker(&saved.volume, &saved.host), records)
+        claimant.ownership(&saved.volume, self.labels.creator(&saved.volume, &saved.host), records)
     }
 
     /// Returns the reason to deny a deployment the data of a copy on a host, or `None` if the deployment owns the data.
     ///
     /// Errors: `unreachable` if the host has not responded but could still identify the owner.
-    fn refusal(
+    fn rejection(
         &self,
         claimant: &Claimant<'_>,
         ownership: Ownership,
@@ -130,51 +132,56 @@ impl<'a> Facts<'a> {
     ) -> Result<Option<UserError>, RestoreError> {
         let name = format!("{}/{}", claimant.name, copy.source);
         let host = host.to_owned();
-        let refusal = match ownership {
+        let rejection = match ownership {
             Ownership::Ours => return Ok(None),
-            Ownership::Anothers { maker } => {
+            Ownership::Foreign { creator } => {
                 let advice = match claimant.spec {
                     Some(_) => format!("rename the volume in {}", claimant.name),
-                    None => format!("to restore it for {maker}, run `jaco backup restore {maker}/{}`", copy.source),
+                    None => format!("to restore it for {creator}, run `jaco backup restore {creator}/{}`", copy.source),
                 };
-                RestoreError::OfOtherDeployment { name, host, maker, advice }
+                RestoreError::OwnedByOtherDeployment { name, host, maker: creator, advice }
             }
             Ownership::Unknown { rival } => {
-                self.check_has_answered(&name, &host)?;
+                self.check_responded(&name, &host)?;
                 let deployment = claimant.name.clone();
-                RestoreError::UnknownMaker { deployment, rival, volume: copy.volume.clone(), host }
+                RestoreError::UnknownCreator { deployment, rival, volume: copy.volume.clone(), host }
             }
         };
-        Ok(Some(refusal.into()))
+        Ok(Some(rejection.into()))
     }
 
     /// A missing volume would be created for the only deployment that claims it, which must not receive the recorded
     /// creator's data.
-    fn refusal_for_sole_claimant(
+    fn sole_claimant_rejection(
         &self,
         copy: &VolumeCopy,
-        found: &Found<'_>,
+        found: &BackupMatch<'_>,
     ) -> Result<Option<UserError>, RestoreError> {
         let Some(name) = sole_claimant(self.view, copy).filter(|_| self.is_missing(copy)) else { return Ok(None) };
         let claimant = Claimant::new(self.view, name);
-        let ownership = claimant.ownership(&copy.volume, self.catalog.maker(found.snapshot, &copy.volume), &[copy]);
-        self.refusal(&claimant, ownership, copy, &found.saved.host)
+        let ownership = claimant.ownership(&copy.volume, self.catalog.creator(found.snapshot, &copy.volume), &[copy]);
+        self.rejection(&claimant, ownership, copy, &found.saved.host)
     }
 
     /// Records why a deployment's restore skips a copy that another deployment owns, if both use that volume.
-    fn leave_out(&self, plan: &mut Plan, claimant: &Claimant<'_>, copy: &VolumeCopy) -> Result<(), RestoreError> {
+    fn skip_foreign_copy(
+        &self,
+        plan: &mut Plan,
+        claimant: &Claimant<'_>,
+        copy: &VolumeCopy,
+    ) -> Result<(), RestoreError> {
         let view = self.view;
-        let still_has_it = claimant.spec.is_none_or(|spec| is_own_in(spec, &copy.volume));
+        let still_has_it = claimant.spec.is_none_or(|spec| spec_creates_volume(spec, &copy.volume));
         if !is_named_in(copy, claimant.name) || !still_has_it {
             return Ok(());
         }
-        let by_label = self.labels.maker(&copy.volume, &node_name(view, copy.node));
-        let maker = by_label.or_else(|| self.catalog.maker(self.newest_backup(copy)?.snapshot, &copy.volume));
-        let ownership = claimant.ownership(&copy.volume, maker, &[copy]);
-        if let Some(refusal) = self.refusal(claimant, ownership, copy, &copies::host_of(view, copy.node))? {
-            plan.unmet.push(refusal);
+        let by_label = self.labels.creator(&copy.volume, &node_name(view, copy.node));
+        let creator = by_label.or_else(|| self.catalog.creator(self.newest_backup(copy)?.snapshot, &copy.volume));
+        let ownership = claimant.ownership(&copy.volume, creator, &[copy]);
+        if let Some(rejection) = self.rejection(claimant, ownership, copy, &copies::host_of(view, copy.node))? {
+            plan.unmet.push(rejection);
         } else if claimant.spec.is_some() {
-            let other = holder(view, copy);
+            let other = owning_deployment(view, copy);
             let name = copy.name();
             plan.notes.push(format!(
                 "{name} is skipped because {other} also uses it and it is backed up under {other}. To restore it, \
@@ -187,10 +194,12 @@ impl<'a> Facts<'a> {
     /// Returns the error for a copy that is missing from its owner's complete backup because it was backed up under
     /// another deployment.
     fn saved_under_other(&self, copy: &'a VolumeCopy) -> Option<UserError> {
-        let holder = holder(self.view, copy);
+        let holder = owning_deployment(self.view, copy);
         let other = self.newest_backup(copy)?.deployment;
-        let whole = self.backups_of(holder).into_iter().find(|saved| saved.is_whole);
-        if other == holder || whole.is_some_and(|whole| copies::find_in(self.view, copy, holder, whole).is_some()) {
+        let complete = self.backups_of(holder).into_iter().find(|saved| saved.is_complete);
+        if other == holder
+            || complete.is_some_and(|complete| copies::find_in(self.view, copy, holder, complete).is_some())
+        {
             return None;
         }
         let host = copies::host_of(self.view, copy.node);
@@ -199,24 +208,24 @@ impl<'a> Facts<'a> {
 
     /// Checks that a node listed its volumes, because its labels are unknown otherwise. The entire restore fails, so
     /// that a deployment's volumes stay consistent. `name` is the volume name.
-    pub(super) fn check_has_answered(&self, name: &str, host: &str) -> Result<(), RestoreError> {
+    pub(super) fn check_responded(&self, name: &str, host: &str) -> Result<(), RestoreError> {
         let Some(reason) = self.listed.unanswered.get(host) else { return Ok(()) };
         let is_up = |node: &Node| node.hostname.as_str() == host && !self.view.is_lost(node.id);
         if !self.view.list::<Node>().any(is_up) {
             return Ok(());
         }
-        Err(RestoreError::NodeIsSilent { name: name.to_owned(), host: host.to_owned(), reason: reason.clone() })
+        Err(RestoreError::NodeUnresponsive { name: name.to_owned(), host: host.to_owned(), reason: reason.clone() })
     }
 
     /// A node that is merely unresponsive may still have its copy.
     fn is_missing(&self, copy: &VolumeCopy) -> bool {
-        let is_silent = self.listed.unanswered.contains_key(&node_name(self.view, copy.node));
-        self.view.is_lost(copy.node) || !(is_silent || self.has_content(&copy.volume, copy.node))
+        let is_unresponsive = self.listed.unanswered.contains_key(&node_name(self.view, copy.node));
+        self.view.is_lost(copy.node) || !(is_unresponsive || self.has_content(&copy.volume, copy.node))
     }
 
     /// Without a label, listings and messages show a copy under the name in its record.
     fn has_name(&self, copy: &VolumeCopy, name: &str) -> bool {
-        let has_label = self.labels.maker(&copy.volume, &node_name(self.view, copy.node)).is_some();
+        let has_label = self.labels.creator(&copy.volume, &node_name(self.view, copy.node)).is_some();
         let is_recorded_so = self.view.copy_on(&copy.volume, copy.node).is_some_and(|record| record.name() == name);
         copy.name() == name || (is_recorded_so && !has_label)
     }
@@ -231,17 +240,17 @@ impl<'a> Facts<'a> {
             self.check_node_is_lost()?;
             // Unused volumes are only reported, and only if they were lost with their node. Runs may have left hundreds
             // of anonymous ones.
-            let is_of_note = |copy: &VolumeCopy| view.is_lost(copy.node) && copy.owner().is_none();
+            let is_reportable = |copy: &VolumeCopy| view.is_lost(copy.node) && copy.owner().is_none();
             let is_wanted = |copy: &&VolumeCopy| {
                 self.is_missing(copy)
-                    && (copies::is_used(view, copy) || copies::is_needed(view, copy) || is_of_note(copy))
+                    && (copies::is_used(view, copy) || copies::is_needed(view, copy) || is_reportable(copy))
             };
             Vec::from_iter(all.filter(is_wanted))
         } else if name.contains('/') {
             Vec::from_iter(all.filter(|copy| self.has_name(copy, name)))
         } else {
             let deployment = settings::known_deployment(view, settings::settings(view)?, name)?;
-            self.of_deployment(plan, &deployment, all)?
+            self.deployment_copies(plan, &deployment, all)?
         };
         if named.is_empty() && !name.is_empty() && plan.unmet.is_empty() {
             return Err(RestoreError::NoData { name: name.clone(), node: node.clone() }.into());
@@ -249,19 +258,20 @@ impl<'a> Facts<'a> {
         let (wanted, unneeded): (Vec<_>, Vec<_>) =
             named.into_iter().partition(|copy| !view.is_lost(copy.node) || copies::is_needed(view, copy));
         for copy in unneeded {
-            let left_out = RestoreError::NotAwaited { name: copy.name(), host: copies::host_of(view, copy.node) };
+            let skipped = RestoreError::NotAwaited { name: copy.name(), host: copies::host_of(view, copy.node) };
             if wanted.is_empty() && !name.is_empty() {
-                plan.unmet.push(left_out.into());
+                plan.unmet.push(skipped.into());
             } else {
-                plan.notes.push(left_out.to_string());
+                plan.notes.push(skipped.to_string());
             }
         }
         if name.is_empty() {
             let is_lost_path =
                 |copy: &&VolumeCopy| copy.is_external() && !copy.writers.is_empty() && view.is_lost(copy.node);
             for path in view.list::<VolumeCopy>().filter(is_on_node).filter(is_lost_path) {
-                if path.writers.iter().any(|writer| view.present_writer(writer, path).is_some()) {
-                    plan.unmet.push(RestoreError::External { name: path.name(), ways_out: path.ways_out() }.into());
+                if path.writers.iter().any(|writer| view.current_writer(writer, path).is_some()) {
+                    plan.unmet
+                        .push(RestoreError::External { name: path.name(), ways_out: path.recovery_options() }.into());
                 }
             }
         }
@@ -269,7 +279,7 @@ impl<'a> Facts<'a> {
     }
 
     /// Selects the copies to restore for a deployment, and records why its other copies are skipped.
-    fn of_deployment(
+    fn deployment_copies(
         &self,
         plan: &mut Plan,
         deployment: &DeploymentName,
@@ -279,8 +289,8 @@ impl<'a> Facts<'a> {
         let is_deleted = claimant.spec.is_none();
         let mut taken = Vec::new();
         for copy in all {
-            if holder(self.view, copy) != deployment {
-                self.leave_out(plan, &claimant, copy)?;
+            if owning_deployment(self.view, copy) != deployment {
+                self.skip_foreign_copy(plan, &claimant, copy)?;
             } else if is_deleted || copies::is_used(self.view, copy) {
                 match self.saved_under_other(copy) {
                     Some(error) => plan.unmet.push(error),
@@ -312,23 +322,23 @@ impl<'a> Facts<'a> {
     /// Returns the deployment's backups up to the requested time, newest first.
     fn backups_of(&self, name: &'a DeploymentName) -> Vec<&'a SavedDeployment> {
         self.catalog
-            .of(name)
+            .backups_of(name)
             .filter(|saved| self.request.at_ms.is_none_or(|at_ms| saved.taken_at_ms() <= at_ms))
             .collect()
     }
 
     /// Returns the copy's newest backup up to the requested time.
-    fn newest_backup(&self, copy: &VolumeCopy) -> Option<Found<'a>> {
+    fn newest_backup(&self, copy: &VolumeCopy) -> Option<BackupMatch<'a>> {
         copies::find_newest(self.view, self.catalog, copy, self.request.at_ms)
     }
 
-    pub(super) fn whole_backup(
+    pub(super) fn complete_backup(
         &self,
         name: &'a DeploymentName,
         plan: &mut Plan,
     ) -> Result<&'a SavedDeployment, UserError> {
         let backups = self.backups_of(name);
-        if let Some(partial) = backups.first().filter(|newest| !newest.is_whole) {
+        if let Some(partial) = backups.first().filter(|newest| !newest.is_complete) {
             let time = time_text(partial.taken_at_ms());
             plan.notes.push(format!(
                 "The backup from {time} is newer, but is missing a volume. To restore the volumes that it contains, \
@@ -337,8 +347,8 @@ impl<'a> Facts<'a> {
         }
         backups
             .into_iter()
-            .find(|saved| saved.is_whole)
-            .ok_or_else(|| RestoreError::NoWholeBackup { name: name.clone(), latest: self.latest() }.into())
+            .find(|saved| saved.is_complete)
+            .ok_or_else(|| RestoreError::NoCompleteBackup { name: name.clone(), latest: self.latest() }.into())
     }
 
     /// Returns the time that the operator requested.
@@ -347,7 +357,7 @@ impl<'a> Facts<'a> {
     }
 
     fn no_backup_of(&self, copy: &VolumeCopy) -> UserError {
-        let advice = if self.is_missing(copy) { copy.ways_out() } else { "see `jaco backup list`".to_owned() };
+        let advice = if self.is_missing(copy) { copy.recovery_options() } else { "see `jaco backup list`".to_owned() };
         RestoreError::NoBackup { name: copy.name(), latest: self.latest(), advice }.into()
     }
 
@@ -366,9 +376,11 @@ impl<'a> Facts<'a> {
     }
 
     /// Returns a note if a backup matches a copy only by its writers.
-    fn doubt(&self, copy: &VolumeCopy, found: &Found<'_>) -> Option<String> {
+    fn ambiguity_note(&self, copy: &VolumeCopy, found: &BackupMatch<'_>) -> Option<String> {
         let other = found.deployment;
-        if other == holder(self.view, copy) || self.catalog.maker(found.snapshot, &found.saved.volume).is_some() {
+        if other == owning_deployment(self.view, copy)
+            || self.catalog.creator(found.snapshot, &found.saved.volume).is_some()
+        {
             return None;
         }
         let name = copy.name();
@@ -379,28 +391,28 @@ impl<'a> Facts<'a> {
         ))
     }
 
-    fn add_step(&self, plan: &mut Plan, copy: &VolumeCopy, found: &Found<'_>) -> Result<(), UserError> {
-        if let Some(refusal) = self.refusal_for_sole_claimant(copy, found)? {
-            plan.unmet.push(refusal);
+    fn add_step(&self, plan: &mut Plan, copy: &VolumeCopy, found: &BackupMatch<'_>) -> Result<(), UserError> {
+        if let Some(rejection) = self.sole_claimant_rejection(copy, found)? {
+            plan.unmet.push(rejection);
             return Ok(());
         }
-        let claimant = Claimant::new(self.view, holder(self.view, copy));
-        let of_saved = self.ownership_of_saved(&claimant, found.snapshot, found.saved, &[copy]);
-        if let Some(refusal) = self.refusal(&claimant, of_saved, copy, &found.saved.host)? {
-            plan.unmet.push(refusal);
+        let claimant = Claimant::new(self.view, owning_deployment(self.view, copy));
+        let saved_ownership = self.ownership_of_saved(&claimant, found.snapshot, found.saved, &[copy]);
+        if let Some(rejection) = self.rejection(&claimant, saved_ownership, copy, &found.saved.host)? {
+            plan.unmet.push(rejection);
             return Ok(());
         }
         let placed = if self.view.is_lost(copy.node) { self.new_node(plan, copy)? } else { Ok(copy.node) };
         match placed {
             Ok(node) => {
                 let host = copies::host_of(self.view, node);
-                self.check_has_answered(&copy.name(), &host)?;
-                let of_present = claimant.ownership(&copy.volume, self.labels.maker(&copy.volume, &host), &[]);
-                if let Some(refusal) = self.refusal(&claimant, of_present, copy, &host)? {
-                    plan.unmet.push(refusal);
+                self.check_responded(&copy.name(), &host)?;
+                let current_ownership = claimant.ownership(&copy.volume, self.labels.creator(&copy.volume, &host), &[]);
+                if let Some(rejection) = self.rejection(&claimant, current_ownership, copy, &host)? {
+                    plan.unmet.push(rejection);
                     return Ok(());
                 }
-                let superseded = if node == copy.node { Vec::new() } else { self.nodes_with_older(copy) };
+                let superseded = if node == copy.node { Vec::new() } else { self.nodes_with_outdated_copy(copy) };
                 if let Some(note) = diverged_note(self.view, copy, &superseded) {
                     plan.notes.push(format!("{note}."));
                 } else if let Some(newest) = superseded.first() {
@@ -412,7 +424,7 @@ impl<'a> Facts<'a> {
                          --node {host}`."
                     ));
                 }
-                plan.notes.extend(self.doubt(copy, found));
+                plan.notes.extend(self.ambiguity_note(copy, found));
                 let replaces_content = self.has_content(&copy.volume, node);
                 plan.steps.push(Step {
                     copy: copy.clone(),
@@ -422,7 +434,7 @@ impl<'a> Facts<'a> {
                     replaces_content,
                 });
             }
-            Err(_) if self.is_one_host_too_many(plan, copy) => plan.notes.push(format!(
+            Err(_) if self.is_surplus_host_data(plan, copy) => plan.notes.push(format!(
                 "{} from {} is waiting for another node. Once a node has joined, run `jaco backup restore --missing`.",
                 copy.name(),
                 copies::host_of(self.view, copy.node)

@@ -4,27 +4,30 @@
 use std::cmp::Reverse;
 
 use jaco_scheduler::intent::find_node;
-use jaco_scheduler::{can_be_opened_unused, is_scaled_down};
+use jaco_scheduler::{can_open_unused_copy, is_scaled_down};
 use jaco_state::{Transaction, View};
 use jaco_types::{ClusterMeta, DeploymentSpec, Hostname, Node, SavedVolume, Stored, UserError, VolumeCopy};
 
 use super::Step;
-use super::plan::Facts;
-use crate::error::SecondError;
+use super::plan::PlanInputs;
+use crate::error::SecondDeploymentError;
 
 /// Returns the node and its copies, with the newest copy of each volume first.
-pub(super) fn find<'a>(facts: &Facts<'a>, spec: &DeploymentSpec) -> Result<(&'a Node, Vec<SavedVolume>), UserError> {
-    let view = facts.view;
+pub(super) fn find<'a>(
+    inputs: &PlanInputs<'a>,
+    spec: &DeploymentSpec,
+) -> Result<(&'a Node, Vec<SavedVolume>), UserError> {
+    let view = inputs.view;
     if !view.cluster().is_some_and(ClusterMeta::records_divergence) {
-        return Err(SecondError::OlderNodes.into());
+        return Err(SecondDeploymentError::OlderNodes.into());
     }
-    let node = find_node(view, &Hostname::new(&facts.request.node)?)?;
-    facts.check_has_answered(spec.name.as_str(), node.hostname.as_str())?;
-    let is_meant = |copy: &&VolumeCopy| {
-        let is_unused = is_scaled_down(view, copy) && can_be_opened_unused(spec, copy);
-        copy.deployment == spec.name && (copy.is_superseded() || is_unused) && facts.has_content(&copy.volume, node.id)
+    let node = find_node(view, &Hostname::new(&inputs.request.node)?)?;
+    inputs.check_responded(spec.name.as_str(), node.hostname.as_str())?;
+    let is_candidate = |copy: &&VolumeCopy| {
+        let is_unused = is_scaled_down(view, copy) && can_open_unused_copy(spec, copy);
+        copy.deployment == spec.name && (copy.is_superseded() || is_unused) && inputs.has_content(&copy.volume, node.id)
     };
-    let mut copies = Vec::from_iter(view.on_node::<VolumeCopy>(node.id).filter(is_meant));
+    let mut copies = Vec::from_iter(view.on_node::<VolumeCopy>(node.id).filter(is_candidate));
     copies.sort_by_key(|copy| Reverse((copy.divergence().map(|writes| writes.until_ms), copy.generation)));
     let saved = |copy: &VolumeCopy| SavedVolume {
         volume: copy.volume.clone(),
@@ -45,14 +48,14 @@ fn first_writer(view: &View, spec: &DeploymentSpec, copy: &VolumeCopy) -> Option
     spec.services.iter().filter(|(_, service)| service.job.is_none()).find_map(|(name, service)| {
         let mounts_it = |number: &u32| {
             let mut names = service.container.volumes().map(|key| spec.engine_volume(key));
-            names.any(|pattern| view.filled_on(copy.node, &pattern, spec, (name, *number)) == copy.volume)
+            names.any(|pattern| view.expand_on_node(copy.node, &pattern, spec, (name, *number)) == copy.volume)
         };
         Some((name.clone(), (0..service.replicas.max(1)).find(mounts_it)?))
     })
 }
 
 /// Marks the diverged sources of these steps as outdated, because their writes are now in the second deployment.
-pub(super) fn end_divergence(view: &View, steps: &[&Step], actor: &str) -> Option<Transaction> {
+pub(super) fn resolve_divergence(view: &View, steps: &[&Step], actor: &str) -> Option<Transaction> {
     let mut transaction = Transaction::new(actor);
     let sources = steps.iter().filter_map(|step| view.copy_on(&step.saved.volume, step.node));
     for copy in sources.filter(|copy| copy.divergence().is_some()) {

@@ -9,17 +9,17 @@ use jaco_testkit::deployed;
 use jaco_types::{ClusterMeta, ErrorCode, NodeMark, NodeState, VolumeCopy};
 use tokio::time::sleep;
 
-use super::repository::COMMAND_TIME;
-use super::rig::{DB, FILES, Rig, end_of, node, shop};
+use super::repository::COMMAND_DELAY;
+use super::rig::{DB, FILES, Rig, node, shop, wait_for_result};
 use crate::Command;
 
 const DAY: Duration = Duration::from_hours(24);
 
 #[tokio::test(start_paused = true)]
-async fn the_volumes_of_two_nodes_are_of_one_moment_whichever_is_slower() {
+async fn volumes_on_two_nodes_are_consistent_whichever_is_slower() {
     for slow in ["b", "c"] {
         let rig = Rig::new().await;
-        rig.disk(slow).lock().slowness = Duration::from_secs(2);
+        rig.disk(slow).lock().delay = Duration::from_secs(2);
         let acknowledged = rig.content("b", DB);
         rig.back_up().await.unwrap();
         let (db, files) = (rig.saved(DB), rig.saved(FILES));
@@ -38,13 +38,13 @@ async fn no_service_is_frozen_while_restic_works_or_for_a_repository_that_is_mis
     assert_eq!(rig.disk("b").lock().freezes, 0);
     assert!(rig.status().warnings.iter().any(|text| text.starts_with("the last backup has failed: there is no")));
     rig.repository().passwords = passwords;
-    rig.set(|change| change.freeze_limit_ms = Some(COMMAND_TIME.as_millis() as u64 / 2)).await.unwrap();
+    rig.set(|change| change.freeze_limit_ms = Some(COMMAND_DELAY.as_millis() as u64 / 2)).await.unwrap();
     rig.back_up().await.unwrap();
     assert_eq!(rig.status().warnings, [""; 0]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_dump_begins_that_a_missing_repository_would_cut_off() {
+async fn no_dump_starts_if_the_repository_is_missing() {
     let rig = Rig::new().await;
     let mut spec = shop();
     spec.services.values_mut().for_each(|service| service.container.hooks.pre_backup.push(Default::default()));
@@ -58,9 +58,9 @@ async fn no_dump_begins_that_a_missing_repository_would_cut_off() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_freeze_that_passes_its_limit_saves_nothing_and_says_what_to_do() {
+async fn freeze_timeout_backs_up_nothing_and_gives_advice() {
     let rig = Rig::new().await;
-    rig.disk("b").lock().slowness = Duration::from_secs(11);
+    rig.disk("b").lock().delay = Duration::from_secs(11);
     let error = rig.back_up().await.unwrap_err();
     assert!(
         error.message.contains("within the freeze of 10s") && error.message.contains("jaco backup configure"),
@@ -103,7 +103,7 @@ async fn what_fails_on_one_node_leaves_a_partial_backup_of_the_other() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_connection_that_breaks_at_any_message_leaves_no_backup_that_seems_whole() {
+async fn broken_connection_never_leaves_a_backup_that_appears_complete() {
     for messages in 0.. {
         let rig = Rig::new().await;
         rig.messages_left.store(messages, Ordering::Relaxed);
@@ -117,10 +117,10 @@ async fn a_connection_that_breaks_at_any_message_leaves_no_backup_that_seems_who
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_second_backup_is_refused_and_one_whose_client_goes_is_recorded_as_failed() {
+async fn concurrent_backup_is_rejected_and_a_disconnect_is_recorded_as_failure() {
     for gone_after in (1..12).map(|step| Duration::from_millis(300 * step)) {
         let rig = Rig::new().await;
-        rig.disk("b").lock().slowness = Duration::from_millis(400);
+        rig.disk("b").lock().delay = Duration::from_millis(400);
         let unread = rig.start_backup();
         sleep(gone_after).await;
         assert_eq!(rig.back_up().await.unwrap_err().code, ErrorCode::Conflict);
@@ -139,7 +139,7 @@ async fn the_lock_of_a_dead_node_is_removed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_volume_that_is_left_out_or_gone_without_a_user_fails_no_backup() {
+async fn excluded_or_unused_missing_volume_does_not_fail_a_backup() {
     let rig = Rig::new().await;
     assert_eq!(
         rig.set(|change| change.leave_out = vec!["shop/typo".into()]).await.unwrap_err().code,
@@ -162,24 +162,24 @@ async fn after_an_incomplete_listing_nothing_is_pruned_and_a_restore_warns() {
     let rig = Rig::new().await;
     rig.back_up().await.unwrap();
     let older_store = rig.repository().snapshots.keys().last().cloned();
-    rig.pass(3 * DAY);
+    rig.advance_clock(3 * DAY);
     rig.back_up().await.unwrap();
     rig.repository().unreadable = older_store;
-    let pruned = end_of(rig.start(Task::Prune(Default::default()))).await.1;
+    let pruned = wait_for_result(rig.start(Task::Prune(Default::default()))).await.1;
     assert_eq!(rig.repository().snapshots.len(), 6);
     assert_eq!(pruned.unwrap_err().details["reason"], "incomplete");
     let (plan, restored) = rig.restore(|request| request.name = "shop".into()).await;
     restored.unwrap();
     assert!(plan.notes.iter().any(|note| note.contains("could not list every snapshot")), "{plan:?}");
-    let (_, refused) = rig.restore(|request| (request.name, request.at_ms) = ("shop".into(), Some(1))).await;
-    assert!(refused.unwrap_err().message.contains("could not list every snapshot"));
+    let (_, rejected) = rig.restore(|request| (request.name, request.at_ms) = ("shop".into(), Some(1))).await;
+    assert!(rejected.unwrap_err().message.contains("could not list every snapshot"));
     rig.repository().unreadable = None;
-    end_of(rig.start(Task::Prune(Default::default()))).await.1.unwrap();
+    wait_for_result(rig.start(Task::Prune(Default::default()))).await.1.unwrap();
     assert_eq!(rig.listed().await, [true, true]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_prune_keeps_the_last_whole_backup_and_the_last_copy_of_each_volume() {
+async fn prune_keeps_the_last_complete_backup_and_the_last_backup_of_each_volume() {
     let rig = Rig::new().await;
     let keep_one = |change: &mut jaco_proto::v1::ChangeBackupsRequest| {
         (change.keep_within_ms, change.keep_daily, change.keep_weekly, change.keep_monthly) =
@@ -192,36 +192,36 @@ async fn a_prune_keeps_the_last_whole_backup_and_the_last_copy_of_each_volume() 
     rig.back_up().await.unwrap_err();
     rig.repository().fault = Some(|host, _| host == "c");
     for _ in 0..3 {
-        rig.pass(DAY);
+        rig.advance_clock(DAY);
         rig.back_up().await.unwrap_err();
     }
-    end_of(rig.start(Task::Prune(Default::default()))).await.1.unwrap();
+    wait_for_result(rig.start(Task::Prune(Default::default()))).await.1.unwrap();
     assert_eq!(rig.listed().await, [false, false, true]);
     // Three cluster state snapshots with their four parts, plus the parts that failed in the last two days.
     assert_eq!(rig.repository().snapshots.len(), 3 + 4 + 2);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_drill_fetches_every_volume_and_touches_none() {
+async fn restore_test_downloads_every_volume_and_changes_none() {
     let mut rig = Rig::new().await;
-    let drill = async |rig: &Rig, recovery_key: &str| {
-        end_of(rig.start(Task::Drill(Drill { recovery_key: recovery_key.into() }))).await.1
+    let restore_test = async |rig: &Rig, recovery_key: &str| {
+        wait_for_result(rig.start(Task::Drill(Drill { recovery_key: recovery_key.into() }))).await.1
     };
-    assert_eq!(drill(&rig, "").await.unwrap_err().code, ErrorCode::BackupNotFound);
+    assert_eq!(restore_test(&rig, "").await.unwrap_err().code, ErrorCode::BackupNotFound);
     rig.back_up().await.unwrap();
     rig.shop = None;
     let before = rig.content("b", DB);
-    let lines = drill(&rig, &rig.key.reveal()).await.unwrap();
+    let lines = restore_test(&rig, &rig.key.reveal()).await.unwrap();
     assert!(
         lines[0].ends_with("with the recovery key.") && lines[1].ends_with(&format!(": {}B.", rig.saved(DB).len())),
         "{lines:?}"
     );
     assert_eq!(
-        drill(&rig, &RecoveryKey::generate().unwrap().reveal()).await.unwrap_err().code,
+        restore_test(&rig, &RecoveryKey::generate().unwrap().reveal()).await.unwrap_err().code,
         ErrorCode::ValidationFailed
     );
     rig.repository().fault = Some(|host, command| host == "c" && matches!(command, Command::Fetch(..)));
-    drill(&rig, "").await.unwrap_err();
+    restore_test(&rig, "").await.unwrap_err();
     assert!(rig.status().warnings[0].starts_with("the last drill has failed: shop of"));
     assert_eq!((rig.content("b", DB), rig.disk("b").lock().stops), (before, 0));
     rig.assert_undisturbed().await;
@@ -241,7 +241,7 @@ async fn the_recovery_key_opens_the_repository_and_is_not_stored() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn init_makes_no_repository_in_the_place_of_one_that_is_not_mounted_or_is_anothers() {
+async fn init_does_not_replace_an_unmounted_or_foreign_repository() {
     let rig = Rig::new().await;
     rig.back_up().await.unwrap();
     rig.init(|_| {}).await.unwrap();
@@ -274,7 +274,7 @@ async fn no_node_is_frozen_while_another_waits_for_a_job() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_store_that_restic_could_not_read_whole_is_no_backup() {
+async fn partly_unreadable_cluster_state_is_not_a_backup() {
     let rig = Rig::new().await;
     rig.repository().fault = Some(|_, command| matches!(command, Command::SaveCluster(..)));
     rig.back_up().await.unwrap_err();
@@ -282,26 +282,28 @@ async fn a_store_that_restic_could_not_read_whole_is_no_backup() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_pause_ends_the_backup_that_is_running() {
+async fn pause_cancels_the_running_backup() {
     let rig = Rig::new().await;
-    rig.disk("b").lock().slowness = Duration::from_secs(5);
+    rig.disk("b").lock().delay = Duration::from_secs(5);
     let backup = rig.start_backup();
     sleep(Duration::from_secs(3)).await;
     rig.set(|change| change.is_paused = Some(true)).await.unwrap();
-    assert!(end_of(backup).await.1.unwrap_err().message.contains("pause") && rig.repository().snapshots.is_empty());
+    assert!(
+        wait_for_result(backup).await.1.unwrap_err().message.contains("pause") && rig.repository().snapshots.is_empty()
+    );
     rig.assert_undisturbed().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_last_backup_of_a_volume_that_was_left_out_stays() {
+async fn last_backup_of_an_excluded_volume_is_kept() {
     let rig = Rig::new().await;
     rig.back_up().await.unwrap();
     rig.set(|change| change.leave_out = vec!["shop/files".into()]).await.unwrap();
     for _ in 0..20 {
-        rig.pass(31 * DAY);
+        rig.advance_clock(31 * DAY);
         rig.back_up().await.unwrap();
     }
-    end_of(rig.start(Task::Prune(Default::default()))).await.1.unwrap();
+    wait_for_result(rig.start(Task::Prune(Default::default()))).await.1.unwrap();
     assert_eq!(rig.listed().await.len(), 14 + 1);
     rig.restore(|request| request.name = "shop/files".into()).await.1.unwrap();
 }
@@ -320,17 +322,17 @@ async fn the_backups_of_a_repository_count_again_when_the_cluster_returns_to_it(
 }
 
 #[tokio::test(start_paused = true)]
-async fn once_damage_is_known_a_backup_that_shares_it_fails_until_a_drill_has_passed() {
+async fn backup_that_shares_known_damage_fails_until_a_restore_test_passes() {
     let mut rig = Rig::new().await;
     rig.shop = None;
     rig.disk("c").lock().volumes.insert(FILES.to_owned(), b"unlike the database".to_vec());
     rig.back_up().await.unwrap();
     let (volumes, content) = (rig.status().volumes, rig.saved(DB));
     rig.repository().damaged = Some(content);
-    end_of(rig.start(Task::Drill(Drill::default()))).await.1.unwrap_err();
+    wait_for_result(rig.start(Task::Drill(Drill::default()))).await.1.unwrap_err();
 
     rig.repository().fault = Some(|_, command| *command == Command::Check);
-    end_of(rig.start(Task::Drill(Drill::default()))).await.1.unwrap_err();
+    wait_for_result(rig.start(Task::Drill(Drill::default()))).await.1.unwrap_err();
     rig.repository().fault = None;
 
     let error = rig.back_up().await.unwrap_err();
@@ -345,7 +347,7 @@ async fn once_damage_is_known_a_backup_that_shares_it_fails_until_a_drill_has_pa
 
     rig.repository().damaged = None;
     rig.back_up().await.unwrap();
-    end_of(rig.start(Task::Drill(Drill::default()))).await.1.unwrap();
+    wait_for_result(rig.start(Task::Drill(Drill::default()))).await.1.unwrap();
     rig.repository().fault = Some(|_, command| matches!(command, Command::Fetch(..)));
     rig.back_up().await.unwrap();
     rig.assert_undisturbed().await;
@@ -359,6 +361,6 @@ async fn the_list_has_the_newest_first() {
     }
     let view = rig.view();
     let catalog = rig.leader.catalog(&view, &rig.leader.access(&view).unwrap()).await.unwrap();
-    let times = Vec::from_iter(crate::status::listed(&catalog, "").iter().map(|row| row.taken_at_ms));
+    let times = Vec::from_iter(crate::status::list_rows(&catalog, "").iter().map(|row| row.taken_at_ms));
     assert!(times.len() == 4 && times.is_sorted_by(|newer, older| newer >= older) && times[0] > times[3], "{times:?}");
 }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use jaco_proto::v1;
 use jaco_types::{DeploymentSpec, ErrorCode, UserError};
-use jaco_volumes::{Call, Disk, Hold, OpenVolume, Pieces, Room, Round, Settled, Staged};
+use jaco_volumes::{Call, ChunkStream, Disk, DiskUsage, OpenVolume, Settled, Staged, SyncPass, VolumeLock};
 use tokio::time::sleep;
 
 #[derive(Default)]
@@ -19,16 +19,16 @@ pub(super) struct DiskState {
     pub(super) labels: BTreeMap<String, String>,
     /// Volumes that were created for a restore and are not complete yet.
     pub(super) incomplete: BTreeSet<String>,
-    pub(super) kept_aside: Vec<Vec<u8>>,
+    pub(super) saved_contents: Vec<Vec<u8>>,
     pub(super) is_full: bool,
     /// The number of active locks and freezes, followed by the totals of each.
-    pub(super) standstills: u32,
+    pub(super) active_pauses: u32,
     pub(super) stops: u32,
     pub(super) freezes: u32,
     /// The number of `pre_backup` calls.
     pub(super) dumps: u32,
     /// The duration of each sync pass of a staging copy, and the delay before its freeze starts.
-    pub(super) slowness: Duration,
+    pub(super) delay: Duration,
     /// The durations of the upcoming waits for jobs.
     pub(super) jobs: std::collections::VecDeque<Duration>,
 }
@@ -54,27 +54,27 @@ impl MemoryDisk {
             .collect()
     }
 
-    fn room(&self, name: &str) -> Call<'static, Room> {
+    fn usage(&self, name: &str) -> Call<'static, DiskUsage> {
         let disk = self.lock();
         let used_bytes = disk.volumes.get(name).map_or(0, Vec::len) as u64;
-        done(Room { used_bytes, free_bytes: if disk.is_full { 0 } else { u64::MAX }, is_empty: false })
+        done(DiskUsage { used_bytes, free_bytes: if disk.is_full { 0 } else { u64::MAX }, is_empty: false })
     }
 
     fn volume(&self, name: &str) -> Volume {
         Volume { disk: self.clone(), name: name.to_owned() }
     }
 
-    fn stand_still(&self) -> Standstill {
-        self.lock().standstills += 1;
-        Standstill(self.clone())
+    fn pause_services(&self) -> PauseGuard {
+        self.lock().active_pauses += 1;
+        PauseGuard(self.clone())
     }
 }
 
-struct Standstill(MemoryDisk);
+struct PauseGuard(MemoryDisk);
 
-impl Drop for Standstill {
+impl Drop for PauseGuard {
     fn drop(&mut self) {
-        self.0.lock().standstills -= 1;
+        self.0.lock().active_pauses -= 1;
     }
 }
 
@@ -105,9 +105,9 @@ impl Disk for MemoryDisk {
         done(Box::new(self.volume(name)))
     }
 
-    fn hold<'a>(&'a self, _: &'a [String], _: &'a (dyn Fn(&str) + Sync)) -> Call<'a, Hold> {
+    fn lock_volumes<'a>(&'a self, _: &'a [String], _: &'a (dyn Fn(&str) + Sync)) -> Call<'a, VolumeLock> {
         self.lock().stops += 1;
-        done(Box::new(self.stand_still()))
+        done(Box::new(self.pause_services()))
     }
 
     fn stage<'a>(&'a self, name: &'a str) -> Call<'a, Box<dyn Staged>> {
@@ -132,7 +132,7 @@ impl Disk for MemoryDisk {
         done(false)
     }
 
-    fn of_compose<'a>(&'a self, _: &'a str) -> Call<'a, Vec<v1::ComposeVolume>> {
+    fn compose_volumes<'a>(&'a self, _: &'a str) -> Call<'a, Vec<v1::ComposeVolume>> {
         unreachable!()
     }
 
@@ -148,7 +148,7 @@ impl Disk for MemoryDisk {
         unreachable!()
     }
 
-    fn of_compose_with_key<'a>(&'a self, _: &'a str) -> Call<'a, Vec<v1::ComposeVolume>> {
+    fn compose_volumes_with_key<'a>(&'a self, _: &'a str) -> Call<'a, Vec<v1::ComposeVolume>> {
         unreachable!()
     }
 
@@ -164,10 +164,10 @@ impl Disk for MemoryDisk {
 impl Settled for MemoryDisk {
     fn freeze_for<'a>(self: Box<Self>, limit: Duration, work: Call<'a, ()>) -> Call<'a, ()> {
         Box::pin(async move {
-            let slowness = self.lock().slowness;
-            sleep(slowness).await;
+            let delay = self.lock().delay;
+            sleep(delay).await;
             self.lock().freezes += 1;
-            let _frozen = self.stand_still();
+            let _frozen = self.pause_services();
             let late = |_| UserError::new(ErrorCode::CopyFailed, "late").with("freeze_limit_ms", limit.as_millis());
             tokio::time::timeout(limit, work).await.map_err(late)?
         })
@@ -185,24 +185,24 @@ impl Staged for Volume {
         format!("staged-{}", self.name)
     }
 
-    fn measure(&mut self) -> Call<'_, Room> {
+    fn measure(&mut self) -> Call<'_, DiskUsage> {
         let has_source = self.disk.lock().volumes.contains_key(&self.name);
-        self.disk.room(&if has_source { self.name.clone() } else { self.name() })
+        self.disk.usage(&if has_source { self.name.clone() } else { self.name() })
     }
 
-    fn refresh(&mut self, _: Round) -> Call<'_, ()> {
+    fn refresh(&mut self, _: SyncPass) -> Call<'_, ()> {
         Box::pin(async move {
-            let (content, slowness) = {
+            let (content, delay) = {
                 let disk = self.disk.lock();
-                (disk.volumes[&self.name].clone(), disk.slowness)
+                (disk.volumes[&self.name].clone(), disk.delay)
             };
-            sleep(slowness).await;
+            sleep(delay).await;
             self.disk.lock().volumes.insert(self.name(), content);
             Ok(())
         })
     }
 
-    fn pack(&mut self) -> Call<'_, Pieces<'_>> {
+    fn pack(&mut self) -> Call<'_, ChunkStream<'_>> {
         done(stream::iter([Ok(Bytes::from(self.disk.lock().volumes[&self.name()].clone()))]).boxed())
     }
 
@@ -213,25 +213,25 @@ impl Staged for Volume {
 }
 
 impl OpenVolume for Volume {
-    fn measure(&mut self) -> Call<'_, Room> {
-        self.disk.room(&self.name)
+    fn measure(&mut self) -> Call<'_, DiskUsage> {
+        self.disk.usage(&self.name)
     }
 
-    fn keep_aside(&mut self) -> Call<'_, ()> {
+    fn save_content(&mut self) -> Call<'_, ()> {
         let mut disk = self.disk.lock();
         let content = disk.volumes[&self.name].clone();
-        disk.kept_aside.push(content);
+        disk.saved_contents.push(content);
         done(())
     }
 
-    fn restore<'a>(&'a mut self, archive: Pieces<'a>) -> Call<'a, ()> {
+    fn restore<'a>(&'a mut self, archive: ChunkStream<'a>) -> Call<'a, ()> {
         Box::pin(async move {
-            let slowness = self.disk.lock().slowness;
-            sleep(slowness).await;
-            let pieces: Vec<Bytes> = archive.try_collect().await?;
+            let delay = self.disk.lock().delay;
+            sleep(delay).await;
+            let chunks: Vec<Bytes> = archive.try_collect().await?;
             let mut disk = self.disk.lock();
-            assert_eq!(disk.standstills, 1, "its services are running");
-            disk.volumes.insert(self.name.clone(), pieces.concat());
+            assert_eq!(disk.active_pauses, 1, "its services are running");
+            disk.volumes.insert(self.name.clone(), chunks.concat());
             Ok(())
         })
     }
@@ -245,15 +245,15 @@ impl OpenVolume for Volume {
         done(())
     }
 
-    fn pack(&mut self) -> Call<'_, Pieces<'_>> {
+    fn pack(&mut self) -> Call<'_, ChunkStream<'_>> {
         done(stream::iter([Ok(Bytes::from(self.disk.lock().volumes[&self.name].clone()))]).boxed())
     }
 
-    fn changes(&mut self) -> Call<'_, Pieces<'_>> {
+    fn changes(&mut self) -> Call<'_, ChunkStream<'_>> {
         unreachable!()
     }
 
-    fn receive<'a>(&'a mut self, _: Pieces<'a>) -> Call<'a, ()> {
+    fn receive<'a>(&'a mut self, _: ChunkStream<'a>) -> Call<'a, ()> {
         unreachable!()
     }
 

@@ -41,7 +41,7 @@ async fn a_diverged_copy_opens_as_a_second_deployment_without_a_repository() {
     let view = rig.view();
     assert_eq!(view.active_spec(&"old".parse().unwrap()).unwrap().services["db"].placement, Placement::Spread);
     assert_eq!(view.copy_on("jaco_old_db", node("b")).unwrap().writers.len(), 1);
-    assert_eq!(view.copy_on(DB, node("b")).unwrap().state, CopyState::Older);
+    assert_eq!(view.copy_on(DB, node("b")).unwrap().state, CopyState::Outdated);
 }
 
 #[tokio::test(start_paused = true)]
@@ -62,13 +62,13 @@ async fn a_restore_that_a_diverged_copy_blocks_does_not_advise_deleting_it() {
     let to_b = |request: &mut RestoreBackupRequest| {
         (request.node, request.to, request.dry_run) = ("c".into(), "b".into(), true)
     };
-    let (plan, ended) = rig.restore(to_b).await;
-    let said = format!("{plan:?} {ended:?}");
-    assert!(said.contains("jaco volume open shop/db --node b") && !said.contains("volume remove"), "{said}");
+    let (plan, result) = rig.restore(to_b).await;
+    let output = format!("{plan:?} {result:?}");
+    assert!(output.contains("jaco volume open shop/db --node b") && !output.contains("volume remove"), "{output}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_copy_that_a_scale_down_has_left_opens_too() {
+async fn copy_left_by_a_scale_down_can_be_opened() {
     let rig = backed_up().await;
     set_level(&rig, ClusterMeta::DIVERGENCE_LEVEL);
     let mut unused = rig.view().copy_on(DB, node("b")).unwrap().clone();

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use jaco_proto::v1::{self, ListVolumesResponse, RestoreBackupRequest, backup_task_request};
-use jaco_scheduler::intent::is_of_host;
+use jaco_scheduler::intent::is_per_host;
 use jaco_testkit::{deployed, deployment_name, hostname, service_name};
 use jaco_types::{
     Deployment, DeploymentSpec, ErrorCode, NodeId, NodeState, Placement, Preview, Requester, Stored, Tombstone,
@@ -11,10 +11,10 @@ use jaco_types::{
 };
 
 use super::restores::{apply, backed_up};
-use super::rig::{DB, Ended, FILES, NEW_YEAR_2027, Rig, end_of, node, shop};
+use super::rig::{DB, FILES, NEW_YEAR_2027, Rig, TaskResult, node, shop, wait_for_result};
 
 /// Returns a volume list in which b reports that `owner` created the database volume.
-fn labelled(owner: &str) -> ListVolumesResponse {
+fn labeled(owner: &str) -> ListVolumesResponse {
     let volume = |name: &str, host: &str, deployment: &str| v1::Volume {
         engine_name: name.into(),
         host: host.into(),
@@ -27,7 +27,7 @@ fn labelled(owner: &str) -> ListVolumesResponse {
 
 /// Returns a volume list to which b did not respond.
 fn without_b() -> ListVolumesResponse {
-    let mut listed = labelled("shop");
+    let mut listed = labeled("shop");
     listed.volumes.retain(|volume| volume.host != "b");
     listed.unanswered.insert("b".into(), "no answer in time".into());
     listed
@@ -37,26 +37,30 @@ fn of(name: &str) -> RestoreBackupRequest {
     RestoreBackupRequest { name: name.into(), ..Default::default() }
 }
 
-fn beside(name: &str) -> RestoreBackupRequest {
+fn as_second_deployment(name: &str) -> RestoreBackupRequest {
     RestoreBackupRequest { second: "old".into(), dry_run: true, ..of(name) }
 }
 
-async fn restore(rig: &Rig, request: RestoreBackupRequest, listed: ListVolumesResponse) -> (v1::RestorePlan, Ended) {
-    end_of(rig.leader.restore(request, Requester::local(), listed, |_, _, _| Ok(()))).await
+async fn restore(
+    rig: &Rig,
+    request: RestoreBackupRequest,
+    listed: ListVolumesResponse,
+) -> (v1::RestorePlan, TaskResult) {
+    wait_for_result(rig.leader.restore(request, Requester::local(), listed, |_, _, _| Ok(()))).await
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_volume_that_another_deployment_has_made_is_overwritten_only_if_it_is_declared_external() {
+async fn another_deployments_volume_is_overwritten_only_if_declared_external() {
     let rig = backed_up().await;
     let before = rig.content("b", DB);
-    let error = restore(&rig, of("shop"), labelled("blog")).await.1.unwrap_err();
+    let error = restore(&rig, of("shop"), labeled("blog")).await.1.unwrap_err();
     assert_eq!(error.code, ErrorCode::Conflict);
     assert!(error.message.starts_with("on b the volume of shop/db belongs to deployment blog"), "{error}");
     assert_eq!([rig.content("b", DB), rig.content("c", FILES)], [before, rig.saved(FILES)]);
 
     let external = VolumeSpec { literal_name: Some(DB.into()), external: true, ..Default::default() };
     apply(&rig, |spec| _ = spec.volumes.insert("db".parse().unwrap(), external));
-    restore(&rig, of("shop"), labelled("blog")).await.1.unwrap();
+    restore(&rig, of("shop"), labeled("blog")).await.1.unwrap();
     assert_eq!(rig.content("b", DB), rig.saved(DB));
 }
 
@@ -97,8 +101,8 @@ fn record(rig: &Rig) -> VolumeCopy {
     rig.view().copy_on(DB, node("b")).unwrap().clone()
 }
 
-fn record_maker(rig: &Rig, maker: &str) {
-    let copy = VolumeCopy { deployment: deployment_name(maker), ..record(rig) };
+fn record_creator(rig: &Rig, creator: &str) {
+    let copy = VolumeCopy { deployment: deployment_name(creator), ..record(rig) };
     rig.cluster.write(|transaction| _ = transaction.put(copy)).unwrap();
 }
 
@@ -120,7 +124,7 @@ async fn saved_under_app(external: bool) -> Rig {
     let rig = claimed_by("app", external).await;
     rig.back_up().await.unwrap();
     assert_eq!(saved_under(&rig).as_deref(), Some("app"));
-    record_maker(&rig, "shop");
+    record_creator(&rig, "shop");
     rig.disk("b").lock().volumes.insert(DB.into(), vec![9]);
     rig
 }
@@ -129,10 +133,10 @@ async fn saved_under_app(external: bool) -> Rig {
 async fn a_backup_has_a_volume_under_the_deployment_of_its_label() {
     for (recorded, is_scheduled) in [("app", false), ("app", true), ("shop", false)] {
         let rig = claimed_by("app", false).await;
-        record_maker(&rig, recorded);
+        record_creator(&rig, recorded);
         label_as_shops(&rig);
         if is_scheduled {
-            rig.pass(Duration::from_hours(4));
+            rig.advance_clock(Duration::from_hours(4));
             rig.leader.run_due().await.unwrap();
         } else {
             rig.back_up().await.unwrap();
@@ -160,7 +164,7 @@ async fn claimed_by_preview_of(original: &str) -> Rig {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_backup_has_a_volume_whose_first_writer_is_a_refused_preview() {
+async fn backup_includes_a_volume_whose_first_writer_is_a_rejected_preview() {
     let rig = claimed_by_preview_of("app").await;
     label_as_shops(&rig);
     rig.back_up().await.unwrap();
@@ -178,11 +182,11 @@ async fn a_volume_that_a_preview_claims_too_is_left_out_only_by_its_label() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refused_writer_does_not_hide_that_a_copy_is_of_a_global_service() {
+async fn rejected_writer_does_not_hide_that_a_copy_belongs_to_a_global_service() {
     let rig = claimed_by("app", false).await;
-    record_maker(&rig, "shop");
+    record_creator(&rig, "shop");
     apply(&rig, |spec| spec.services.get_mut("db").unwrap().placement = Placement::Global);
-    assert!(is_of_host(&rig.view(), &record(&rig)));
+    assert!(is_per_host(&rig.view(), &record(&rig)));
 }
 
 #[tokio::test(start_paused = true)]
@@ -190,8 +194,11 @@ async fn a_backup_that_has_seen_the_label_is_restored_for_its_deployment_without
     let rig = claimed_by("app", false).await;
     label_as_shops(&rig);
     rig.back_up().await.unwrap();
-    assert_eq!(restore(&rig, beside("shop"), without_b()).await.0.volumes.len(), 2);
-    assert_eq!(restore(&rig, beside("app"), without_b()).await.1.unwrap_err().code, ErrorCode::BackupNotFound);
+    assert_eq!(restore(&rig, as_second_deployment("shop"), without_b()).await.0.volumes.len(), 2);
+    assert_eq!(
+        restore(&rig, as_second_deployment("app"), without_b()).await.1.unwrap_err().code,
+        ErrorCode::BackupNotFound
+    );
 
     rig.set_state("b", NodeState::Down);
     let text = "on b the volume of app/db belongs to deployment shop, so it stays as it is; rename the volume of app";
@@ -204,7 +211,10 @@ async fn a_backup_that_has_seen_the_label_is_restored_for_its_deployment_without
 #[tokio::test(start_paused = true)]
 async fn a_volume_that_two_deployments_claim_is_not_restored_without_a_label() {
     let rig = saved_under_app(false).await;
-    assert_eq!(restore(&rig, beside("app"), without_b()).await.1.unwrap_err().code, ErrorCode::Unreachable);
+    assert_eq!(
+        restore(&rig, as_second_deployment("app"), without_b()).await.1.unwrap_err().code,
+        ErrorCode::Unreachable
+    );
 
     rig.set_state("b", NodeState::Down);
     let text = |name: &str, rival: &str| {
@@ -213,9 +223,11 @@ async fn a_volume_that_two_deployments_claim_is_not_restored_without_a_label() {
              whose it is; take its files out with plain restic, and give them to `jaco volume restore`"
         )
     };
-    for (request, text) in
-        [(beside("app"), text("app", "shop")), (of("app"), text("app", "shop")), (of(""), text("shop", "app"))]
-    {
+    for (request, text) in [
+        (as_second_deployment("app"), text("app", "shop")),
+        (of("app"), text("app", "shop")),
+        (of(""), text("shop", "app")),
+    ] {
         let error = restore(&rig, request, without_b()).await.1.unwrap_err();
         assert_eq!((error.code, error.message), (ErrorCode::Conflict, text));
     }
@@ -225,10 +237,10 @@ async fn a_volume_that_two_deployments_claim_is_not_restored_without_a_label() {
 #[tokio::test(start_paused = true)]
 async fn a_volume_that_no_other_deployment_claims_is_restored_without_a_label() {
     let rig = backed_up().await;
-    assert_eq!(restore(&rig, beside("shop"), without_b()).await.0.volumes.len(), 2);
+    assert_eq!(restore(&rig, as_second_deployment("shop"), without_b()).await.0.volumes.len(), 2);
 
     let rig = saved_under_app(true).await;
-    assert_eq!(restore(&rig, beside("app"), without_b()).await.0.volumes.len(), 1);
+    assert_eq!(restore(&rig, as_second_deployment("app"), without_b()).await.0.volumes.len(), 1);
     rig.set_state("b", NodeState::Down);
     rig.cluster.write(|transaction| _ = transaction.delete::<Deployment>("app")).unwrap();
     restore(&rig, of(""), without_b()).await.1.unwrap();
@@ -241,86 +253,86 @@ const SAVED_UNDER_APP: &str =
 #[tokio::test(start_paused = true)]
 async fn a_restore_names_the_volume_that_backups_have_under_another_deployment() {
     let rig = saved_under_app(false).await;
-    let (plan, ended) = restore(&rig, of("shop"), labelled("shop")).await;
+    let (plan, result) = restore(&rig, of("shop"), labeled("shop")).await;
     assert_eq!(plan.unmet, [SAVED_UNDER_APP]);
-    assert_eq!((ended.unwrap_err().code, rig.content("c", FILES)), (ErrorCode::Conflict, rig.saved(FILES)));
+    assert_eq!((result.unwrap_err().code, rig.content("c", FILES)), (ErrorCode::Conflict, rig.saved(FILES)));
     let only_on_b = RestoreBackupRequest { node: "b".into(), ..of("shop") };
-    assert_eq!(restore(&rig, only_on_b, labelled("shop")).await.1.unwrap_err().message, SAVED_UNDER_APP);
+    assert_eq!(restore(&rig, only_on_b, labeled("shop")).await.1.unwrap_err().message, SAVED_UNDER_APP);
 
-    restore(&rig, of("shop/db"), labelled("shop")).await.1.unwrap();
+    restore(&rig, of("shop/db"), labeled("shop")).await.1.unwrap();
     assert_eq!(rig.content("b", DB), rig.saved(DB));
 
     // The label applies even before a backup has corrected the record.
-    let (plan, ended) = restore(&rig, of("app"), labelled("app")).await;
-    ended.unwrap();
+    let (plan, result) = restore(&rig, of("app"), labeled("app")).await;
+    result.unwrap();
     assert_eq!(plan.volumes[0].name, "app/db");
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_advice_is_to_rename_the_volume_of_a_deleted_deployment() {
+async fn advice_never_suggests_renaming_a_deleted_deployments_volume() {
     let rig = saved_under_app(false).await;
-    record_maker(&rig, "app");
+    record_creator(&rig, "app");
     rig.cluster.write(|transaction| _ = transaction.delete::<Deployment>("app")).unwrap();
-    assert_eq!(restore(&rig, of("shop"), labelled("shop")).await.0.unmet, [SAVED_UNDER_APP]);
+    assert_eq!(restore(&rig, of("shop"), labeled("shop")).await.0.unmet, [SAVED_UNDER_APP]);
     let text = "on b the volume of app/db belongs to deployment shop, so it stays as it is; \
                 `jaco backup restore shop/db` restores it for shop";
-    assert_eq!(restore(&rig, of("app"), labelled("shop")).await.1.unwrap_err().message, text);
-    restore(&rig, of("shop/db"), labelled("shop")).await.1.unwrap();
+    assert_eq!(restore(&rig, of("app"), labeled("shop")).await.1.unwrap_err().message, text);
+    restore(&rig, of("shop/db"), labeled("shop")).await.1.unwrap();
     assert_eq!(rig.content("b", DB), rig.saved(DB));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_second_deployment_gets_the_data_of_another_only_if_the_first_declares_it_external() {
     let rig = saved_under_app(false).await;
-    let (plan, ended) = restore(&rig, beside("app"), labelled("shop")).await;
-    ended.unwrap();
+    let (plan, result) = restore(&rig, as_second_deployment("app"), labeled("shop")).await;
+    result.unwrap();
     assert_eq!(plan.volumes.len(), 0);
     assert_eq!(plan.notes[0], "On b the volume jaco_shop_db belongs to deployment shop, so its backup is left out.");
-    assert_eq!(restore(&rig, beside("app"), labelled("app")).await.0.volumes.len(), 1);
+    assert_eq!(restore(&rig, as_second_deployment("app"), labeled("app")).await.0.volumes.len(), 1);
 
     let rig = saved_under_app(true).await;
-    assert_eq!(restore(&rig, beside("app"), labelled("shop")).await.0.volumes.len(), 1);
+    assert_eq!(restore(&rig, as_second_deployment("app"), labeled("shop")).await.0.volumes.len(), 1);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_restore_says_that_it_leaves_out_a_volume_that_another_deployment_shares() {
+async fn restore_reports_skipping_a_volume_that_another_deployment_shares() {
     let rig = saved_under_app(true).await;
-    let (plan, ended) = restore(&rig, of("shop"), labelled("shop")).await;
-    ended.unwrap();
+    let (plan, result) = restore(&rig, of("shop"), labeled("shop")).await;
+    result.unwrap();
     let note = "shop/db is left out: app uses it too, and backups have it under app. `jaco backup restore shop/db` \
                 restores it.";
     assert!(plan.notes.iter().any(|found| found == note), "{:?}", plan.notes);
-    restore(&rig, of("shop/db"), labelled("shop")).await.1.unwrap();
+    restore(&rig, of("shop/db"), labeled("shop")).await.1.unwrap();
     assert_eq!(rig.content("b", DB), rig.saved(DB));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_backup_that_is_refused_corrects_no_record() {
+async fn rejected_backup_corrects_no_record() {
     let bare = Rig::bare();
-    record_maker(&bare, "app");
+    record_creator(&bare, "app");
     label_as_shops(&bare);
     bare.back_up().await.unwrap_err();
     assert_eq!(record(&bare).name(), "app/db", "there is no repository");
 
     let rig = claimed_by("app", false).await;
     label_as_shops(&rig);
-    let _turn = rig.leader.0.turn.try_lock().unwrap();
+    let _lock = rig.leader.0.task_lock.try_lock().unwrap();
     let cases = [
         (true, "gone", "backups are paused"),
         (false, "gone", "there is no deployment"),
         (false, "shop", "a backup, a drill"),
     ];
-    for (is_paused, name, refusal) in cases {
+    for (is_paused, name, rejection) in cases {
         rig.set(|change| change.is_paused = Some(is_paused)).await.unwrap();
         let backup = backup_task_request::Backup { deployments: vec![name.into()] };
-        let error = end_of(rig.start(backup_task_request::Task::Backup(backup))).await.1.unwrap_err();
-        assert!(error.message.starts_with(refusal), "{error}");
-        assert_eq!(record(&rig).name(), "app/db", "{refusal}");
+        let error = wait_for_result(rig.start(backup_task_request::Task::Backup(backup))).await.1.unwrap_err();
+        assert!(error.message.starts_with(rejection), "{error}");
+        assert_eq!(record(&rig).name(), "app/db", "{rejection}");
     }
 }
 
 async fn assert_db_has_no_backup(rig: &Rig) {
-    let error = restore(rig, of("shop/db"), labelled("shop")).await.1.unwrap_err();
+    let error = restore(rig, of("shop/db"), labeled("shop")).await.1.unwrap_err();
     assert_eq!((error.code, rig.content("b", DB)), (ErrorCode::BackupNotFound, vec![9]));
 }
 
@@ -346,11 +358,11 @@ async fn the_backup_of_an_earlier_volume_of_another_deployment_is_not_restored()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_plan_says_that_it_takes_a_backup_of_another_deployment() {
+async fn plan_notes_that_it_uses_another_deployments_backup() {
     let rig = saved_under_app(false).await;
     let note = "The backup of shop/db is under app, and has no label. If app had a volume of that name on b then, \
                 this is its data.";
-    assert_eq!(restore(&rig, of("shop/db"), labelled("shop")).await.0.notes, [note]);
+    assert_eq!(restore(&rig, of("shop/db"), labeled("shop")).await.0.notes, [note]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -388,20 +400,20 @@ async fn two_deployments_that_have_each_lost_a_volume_of_one_name_get_their_own(
     }
     rig.restore(|request| request.node = "b".into()).await.1.unwrap();
     rig.restore(|_| {}).await.1.unwrap();
-    for (host, maker, content) in cases {
+    for (host, creator, content) in cases {
         assert_eq!(rig.content(host, DB), [content]);
-        assert_eq!(rig.disk(host).lock().labels[DB], maker);
+        assert_eq!(rig.disk(host).lock().labels[DB], creator);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lost_volume_whose_record_names_a_deleted_maker_is_restored_for_the_writer_that_has_saved_it() {
+async fn lost_volume_with_a_deleted_creator_is_restored_for_the_writer_that_backed_it_up() {
     let of_b = RestoreBackupRequest { node: "b".into(), ..of("") };
     for request in [of(""), of_b, of("shop"), of("shop/db"), of("gone/db")] {
         let rig = backed_up().await;
-        record_maker(&rig, "gone");
+        record_creator(&rig, "gone");
         rig.set_state("b", NodeState::Down);
-        assert_eq!(restore(&rig, beside("shop"), without_b()).await.0.volumes.len(), 2);
+        assert_eq!(restore(&rig, as_second_deployment("shop"), without_b()).await.0.volumes.len(), 2);
         rig.back_up().await.unwrap_err();
         assert_eq!(rig.listed().await, [false, true], "the newest backup lacks the volume");
 
@@ -413,10 +425,10 @@ async fn a_lost_volume_whose_record_names_a_deleted_maker_is_restored_for_the_wr
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lost_volume_whose_newest_backup_is_under_its_deleted_maker_fails_a_restore() {
+async fn restore_fails_if_a_lost_volumes_newest_backup_is_under_its_deleted_creator() {
     for (label, text) in [(None, "shop and gone both claim"), (Some("gone"), "belongs to deployment gone")] {
         let rig = backed_up().await;
-        record_maker(&rig, "gone");
+        record_creator(&rig, "gone");
         rig.disk("b").lock().labels.extend(label.map(|label| (DB.to_owned(), label.to_owned())));
         rig.back_up().await.unwrap();
         rig.set_state("b", NodeState::Down);

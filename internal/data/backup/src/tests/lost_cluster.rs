@@ -69,7 +69,7 @@ fn awaited(rig: &Rig) -> usize {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_data_of_a_host_stays_together_and_goes_to_its_namesake_before_any_other_node() {
+async fn host_data_stays_together_and_prefers_the_node_with_the_same_name() {
     let rig = with_global_db(&["b", "c"]).await;
     lose_cluster(&rig, ["a", "c", "x"]);
     assert_eq!(awaited(&rig), 5);
@@ -78,18 +78,18 @@ async fn the_data_of_a_host_stays_together_and_goes_to_its_namesake_before_any_o
     for (disk, old) in [("b", "c"), ("c", "b")] {
         assert_eq!([rig.content(disk, DB), rig.content(disk, &anonymous(old))], [old.as_bytes(); 2]);
     }
-    assert_eq!(rig.view().unnamed_copy(&anonymous("b")).unwrap().name(), "shop/db-x:/log");
+    assert_eq!(rig.view().anonymous_copy(&anonymous("b")).unwrap().name(), "shop/db-x:/log");
     let files = rig.view().copies_of(FILES).map(|copy| (copy.node.0, copy.writers.len())).collect::<Vec<_>>();
     assert!(matches!(files[..], [(1..=3, 1)]), "{files:?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_data_of_hosts_is_not_dealt_out_by_chance_while_nodes_are_missing() {
+async fn host_data_is_not_assigned_arbitrarily_while_nodes_are_missing() {
     let rig = with_global_db(&HOSTS).await;
     lose_cluster(&rig, ["a", "x", "y"]);
     ["b", "c"].into_iter().for_each(|host| rig.set_state(host, NodeState::Joining));
-    let (plan, ended) = rig.restore(|_| {}).await;
-    assert!(ended.is_ok() && plan.notes.concat().matches("waits for another node").count() == 4, "{plan:?}");
+    let (plan, result) = rig.restore(|_| {}).await;
+    assert!(result.is_ok() && plan.notes.concat().matches("waits for another node").count() == 4, "{plan:?}");
     let view = rig.view();
     let to_save = crate::copies::to_save(&view, crate::settings::settings(&view).unwrap());
     assert!(to_save.values().flatten().all(|copy| !copy.awaits_restore()), "they would fail the backups of a");
@@ -114,7 +114,7 @@ async fn a_volume_that_backups_leave_out_or_lack_is_not_waited_for() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_volume_whose_record_names_a_deleted_maker_is_waited_for_by_its_writer() {
+async fn writer_waits_for_a_volume_whose_record_names_a_deleted_creator() {
     let rig = with_global_db(&["b"]).await;
     let files = rig.view().copy_on(FILES, node("c")).unwrap().clone();
     let files = VolumeCopy { deployment: deployment_name("gone"), ..files };

@@ -10,10 +10,10 @@ use serde_json::json;
 
 use super::disk::MemoryDisk;
 use crate::restic::failure;
-use crate::{Access, Command, Label, Printed, Restic, Traffic, time_text};
+use crate::{Access, Command, Restic, ResticOutput, SnapshotMetadata, Traffic, time_text};
 
 /// The duration of each command.
-pub(super) const COMMAND_TIME: Duration = Duration::from_secs(1);
+pub(super) const COMMAND_DELAY: Duration = Duration::from_secs(1);
 
 /// Decides whether a command fails on a node.
 pub(super) type Fault = fn(&str, &Command) -> bool;
@@ -23,7 +23,7 @@ pub(super) struct Repository {
     /// Empty until the repository exists.
     pub(super) passwords: BTreeSet<String>,
     /// The snapshots by ID, each with the content of its paths.
-    pub(super) snapshots: BTreeMap<String, (Label, BTreeMap<String, Vec<u8>>)>,
+    pub(super) snapshots: BTreeMap<String, (SnapshotMetadata, BTreeMap<String, Vec<u8>>)>,
     /// A failed snapshot is still stored, as restic does when it cannot read a file.
     pub(super) fault: Option<Fault>,
     pub(super) has_stale_lock: bool,
@@ -31,7 +31,7 @@ pub(super) struct Repository {
     pub(super) damaged: Option<Vec<u8>>,
     /// The snapshot that listings omit.
     pub(super) unreadable: Option<String>,
-    made: u32,
+    snapshot_count: u32,
 }
 
 pub(super) struct MemoryRestic {
@@ -40,7 +40,7 @@ pub(super) struct MemoryRestic {
     pub(super) repository: Arc<Mutex<Repository>>,
 }
 
-fn refusal(reason: &str) -> UserError {
+fn rejection(reason: &str) -> UserError {
     UserError::new(ErrorCode::RepositoryUnavailable, format!("the repository says: {reason}")).with("reason", reason)
 }
 
@@ -50,9 +50,9 @@ impl Restic for MemoryRestic {
         access: &'a Access,
         command: &'a Command,
         _: &'a (dyn Fn(Traffic) + Sync),
-    ) -> Call<'a, Printed> {
+    ) -> Call<'a, ResticOutput> {
         Box::pin(async move {
-            tokio::time::sleep(COMMAND_TIME).await;
+            tokio::time::sleep(COMMAND_DELAY).await;
             let mut repository = self.repository.lock().unwrap();
             let password = access.secrets.password.reveal().to_owned();
             if *command == Command::Init {
@@ -60,10 +60,10 @@ impl Restic for MemoryRestic {
             } else if repository.passwords.is_empty() {
                 return Err(failure::missing("the repository"));
             } else if !repository.passwords.contains(&password) {
-                return Err(refusal("wrong_key"));
+                return Err(rejection("wrong_key"));
             }
             if repository.has_stale_lock && *command == Command::Lock {
-                return Err(refusal("locked"));
+                return Err(rejection("locked"));
             }
             if let Command::Fetch(id, wanted) = command {
                 let content = |path| repository.snapshots[id].1.get(path);
@@ -71,31 +71,31 @@ impl Restic for MemoryRestic {
                     .iter()
                     .any(|(_, path)| content(path).is_some_and(|found| Some(found) == repository.damaged.as_ref()))
                 {
-                    return Err(UserError { code: ErrorCode::BackupIncompatible, ..refusal("damaged") });
+                    return Err(UserError { code: ErrorCode::BackupIncompatible, ..rejection("damaged") });
                 }
             }
             let has_fault = repository.fault.is_some_and(|fault| fault(&self.host, command));
             let is_kept = matches!(command, Command::SaveVolumes(..) | Command::SaveCluster(..));
             if has_fault && !is_kept {
-                return Err(refusal("other"));
+                return Err(rejection("other"));
             }
-            let printed = self.carry_out(&mut repository, command);
+            let stdout = self.execute(&mut repository, command);
             let omission = repository.unreadable.as_ref().map(|id| format!("could not load snapshot {id}"));
             if has_fault {
-                Err(refusal("unread"))
+                Err(rejection("unread"))
             } else {
-                Ok(Printed { output: printed.to_string().into(), omission })
+                Ok(ResticOutput { output: stdout.to_string().into(), omission })
             }
         })
     }
 }
 
 impl MemoryRestic {
-    fn carry_out(&self, repository: &mut Repository, command: &Command) -> serde_json::Value {
+    fn execute(&self, repository: &mut Repository, command: &Command) -> serde_json::Value {
         let volumes = &mut self.disk.lock().volumes;
-        let mut save = |label: &Label, paths| {
-            repository.made += 1;
-            repository.snapshots.insert(format!("{:04}", repository.made), (label.clone(), paths));
+        let mut save = |label: &SnapshotMetadata, paths| {
+            repository.snapshot_count += 1;
+            repository.snapshots.insert(format!("{:04}", repository.snapshot_count), (label.clone(), paths));
         };
         match command {
             Command::SaveVolumes(saved, label) => {
@@ -106,7 +106,7 @@ impl MemoryRestic {
             }
             Command::AddKey(password) => drop(repository.passwords.insert(password.reveal().to_owned())),
             Command::Snapshots => {
-                let entry = |(id, (label, _)): (_, &(Label, _))| json!({"id": id, "time": time_text(label.time_ms), "hostname": label.host, "tags": label.tags});
+                let entry = |(id, (label, _)): (_, &(SnapshotMetadata, _))| json!({"id": id, "time": time_text(label.time_ms), "hostname": label.host, "tags": label.tags});
                 let readable =
                     repository.snapshots.iter().filter(|(id, _)| Some(*id) != repository.unreadable.as_ref());
                 return readable.map(entry).collect();

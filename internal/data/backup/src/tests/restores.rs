@@ -12,7 +12,7 @@ use jaco_types::{
 use serde_json::{from_value, json};
 use tokio::time::sleep;
 
-use super::rig::{DB, FILES, Rig, end_of, node, shop};
+use super::rig::{DB, FILES, Rig, node, shop, wait_for_result};
 use crate::Command;
 
 fn of_shop(request: &mut RestoreBackupRequest) {
@@ -44,7 +44,7 @@ fn homes(rig: &Rig, volume: &str) -> Vec<u64> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_deployment_goes_back_to_the_chosen_time_and_keeps_what_it_had() {
+async fn deployment_is_restored_to_the_chosen_time_and_its_old_content_is_saved() {
     let mut rig = Rig::new().await;
     rig.back_up().await.unwrap();
     let (first, at_ms) = ([rig.saved(DB), rig.saved(FILES)], rig.status().volumes[0].saved_at_ms.unwrap());
@@ -58,24 +58,24 @@ async fn a_deployment_goes_back_to_the_chosen_time_and_keeps_what_it_had() {
     }
     rig.restore(|request| (request.name, request.at_ms) = ("shop".into(), Some(at_ms))).await.1.unwrap();
     assert_eq!([rig.content("b", DB), rig.content("c", FILES)], first);
-    assert_eq!(rig.disk("b").lock().kept_aside, [before]);
+    assert_eq!(rig.disk("b").lock().saved_contents, [before]);
     rig.assert_undisturbed().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_deployment_takes_the_newest_whole_backup_and_a_volume_the_newest_that_has_it() {
+async fn deployment_uses_the_newest_complete_backup_and_a_volume_the_newest_with_it() {
     let mut rig = Rig::new().await;
     rig.back_up().await.unwrap();
-    let (whole_db, whole_files) = (rig.saved(DB), rig.saved(FILES));
+    let (complete_db, complete_files) = (rig.saved(DB), rig.saved(FILES));
     rig.repository().fault = Some(|host, command| host == "c" && matches!(command, Command::SaveVolumes(..)));
     rig.back_up().await.unwrap_err();
     rig.shop = None;
-    let (plan, ended) = rig.restore(of_shop).await;
-    assert!(ended.is_ok() && plan.notes[0].contains("lacks a volume") && rig.content("b", DB) == whole_db);
+    let (plan, result) = rig.restore(of_shop).await;
+    assert!(result.is_ok() && plan.notes[0].contains("lacks a volume") && rig.content("b", DB) == complete_db);
     for name in ["shop/db", "shop/files"] {
         rig.restore(|request| request.name = name.into()).await.1.unwrap();
     }
-    assert_eq!([rig.content("b", DB), rig.content("c", FILES)], [rig.saved(DB), whole_files]);
+    assert_eq!([rig.content("b", DB), rig.content("c", FILES)], [rig.saved(DB), complete_files]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -93,7 +93,7 @@ async fn a_repository_that_fails_or_a_full_disk_stops_no_service_and_changes_not
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_the_plan_that_was_shown_is_carried_out() {
+async fn only_the_plan_that_was_shown_is_executed() {
     let rig = backed_up().await;
     let before = rig.content("b", DB);
     let shown = rig.restore(|request| (request.name, request.dry_run) = ("shop".into(), true)).await.0;
@@ -104,27 +104,27 @@ async fn only_the_plan_that_was_shown_is_carried_out() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_copy_of_a_dead_node_counts_until_its_successor_is_whole_and_is_kept_then() {
+async fn dead_nodes_copy_stays_valid_until_its_replacement_is_complete_and_is_kept() {
     for messages in 0.. {
         let rig = backed_up().await;
         assert_eq!(rig.restore(of_dead_b).await.1.unwrap_err().code, ErrorCode::Conflict, "b is not down");
         rig.set_state("b", NodeState::Down);
         rig.messages_left.store(messages, Ordering::Relaxed);
-        let (plan, ended) = rig.restore(of_dead_b).await;
+        let (plan, result) = rig.restore(of_dead_b).await;
         assert_eq!(
             (plan.volumes[0].instead_of.as_str(), plan.volumes[0].host.as_str()),
             ("b", "c"),
             "a has the repository"
         );
         rig.assert_undisturbed().await;
-        if ended.is_err() {
+        if result.is_err() {
             assert_eq!(homes(&rig, DB), [2]);
             rig.messages_left.store(u64::MAX, Ordering::Relaxed);
             rig.restore(|request| (request.node, request.to) = ("b".into(), "c".into())).await.1.unwrap();
         }
         assert_eq!((homes(&rig, DB), rig.content("c", DB)), (vec![3], rig.saved(DB)));
         assert!(rig.view().is_superseded(DB, node("b")) && rig.disk("c").with_content().contains(&DB.to_owned()));
-        if ended.is_ok() {
+        if result.is_ok() {
             return assert!(rig.status().volumes[0].saved_at_ms.is_some(), "the status follows the copy");
         }
     }
@@ -137,7 +137,7 @@ async fn a_node_that_comes_back_during_the_download_keeps_its_newer_data() {
     let restore = rig.start_restore(of_dead_b);
     sleep(Duration::from_millis(1500)).await;
     rig.set_state("b", NodeState::Ready);
-    assert!(end_of(restore).await.1.unwrap_err().message.contains("b is back"));
+    assert!(wait_for_result(restore).await.1.unwrap_err().message.contains("b is back"));
     assert_eq!(homes(&rig, DB), [2]);
 }
 
@@ -158,7 +158,7 @@ async fn lost_data_goes_only_where_its_service_may_run() {
 
 /// A move leaves an outdated copy, which may have been written after the last backup.
 #[tokio::test(start_paused = true)]
-async fn a_restore_of_lost_data_names_the_newest_copy_that_a_living_node_has() {
+async fn restore_of_lost_data_reports_the_newest_copy_on_a_live_node() {
     let rig = backed_up().await;
     let leave_on = |host, generation| {
         let copy =
@@ -197,12 +197,12 @@ async fn a_restore_of_lost_data_names_the_newest_copy_that_a_living_node_has() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn lost_data_does_not_go_to_a_node_that_has_just_fallen_silent() {
+async fn lost_data_is_not_restored_to_a_node_that_just_became_unresponsive() {
     let rig = backed_up().await;
     rig.set_state("b", NodeState::Down);
     let listed = ListVolumesResponse { unanswered: [("c".into(), "silent".into())].into(), ..Default::default() };
     let request = RestoreBackupRequest { node: "b".into(), ..Default::default() };
-    end_of(rig.leader.restore(request, Requester::local(), listed, |_, _, _| Ok(()))).await.1.unwrap();
+    wait_for_result(rig.leader.restore(request, Requester::local(), listed, |_, _, _| Ok(()))).await.1.unwrap();
     assert_eq!(homes(&rig, DB), [1]);
 }
 
@@ -231,8 +231,8 @@ async fn each_replica_gets_its_own_data_and_its_volumes_stay_together() {
 async fn a_volume_that_is_gone_from_its_node_comes_back_there() {
     let rig = backed_up().await;
     rig.disk("b").lock().volumes.remove(DB);
-    let (plan, ended) = rig.restore(|_| {}).await;
-    assert!(ended.is_ok() && plan.volumes.len() == 1 && !plan.volumes[0].replaces_content);
+    let (plan, result) = rig.restore(|_| {}).await;
+    assert!(result.is_ok() && plan.volumes.len() == 1 && !plan.volumes[0].replaces_content);
     assert_eq!((homes(&rig, DB), rig.content("b", DB)), (vec![2], rig.saved(DB)));
 }
 
@@ -258,23 +258,24 @@ async fn a_second_deployment_has_the_data_and_shares_nothing_with_the_first() {
         db.container.mounts.push(from_value(json!({"type": "bind", "source": "/srv/wal", "target": "/wal"})).unwrap());
     });
     let before = rig.content("b", DB);
-    let beside = |request: &mut RestoreBackupRequest| (request.name, request.second) = ("shop".into(), "old".into());
-    rig.restore(beside).await.1.unwrap();
+    let as_second_deployment =
+        |request: &mut RestoreBackupRequest| (request.name, request.second) = ("shop".into(), "old".into());
+    rig.restore(as_second_deployment).await.1.unwrap();
     assert_eq!([rig.content("b", "jaco_old_db"), rig.content("b", DB)], [rig.saved(DB), before]);
     assert_eq!(homes(&rig, "jaco_old_files"), [3]);
     let spec = serde_json::to_string(rig.view().active_spec(&deployment_name("old")).unwrap()).unwrap();
     for shared in ["shop", "mail", "external", "driver_opts", "literal_name", "5432", "container_name", "/srv"] {
         assert!(!spec.contains(shared), "{shared}: {spec}");
     }
-    assert_eq!(rig.restore(beside).await.1.unwrap_err().code, ErrorCode::Conflict);
+    assert_eq!(rig.restore(as_second_deployment).await.1.unwrap_err().code, ErrorCode::Conflict);
 }
 
 #[tokio::test(start_paused = true)]
-async fn whenever_the_client_goes_either_all_volumes_are_replaced_or_none() {
+async fn client_disconnect_at_any_time_replaces_all_volumes_or_none() {
     let mut seen = std::collections::BTreeSet::new();
     for gone_after in (0..25).map(|step| Duration::from_millis(250 * step)) {
         let rig = backed_up().await;
-        rig.disk("c").lock().slowness = Duration::from_secs(2);
+        rig.disk("c").lock().delay = Duration::from_secs(2);
         let unread = rig.start_restore(of_shop);
         sleep(gone_after).await;
         drop(unread);
@@ -292,8 +293,8 @@ async fn a_restore_and_a_prune_exclude_each_other() {
         let first = if is_prune_first { prune() } else { rig.start_restore(of_shop) };
         sleep(Duration::from_millis(500)).await;
         let second = if is_prune_first { rig.start_restore(of_shop) } else { prune() };
-        assert_eq!(end_of(second).await.1.unwrap_err().code, ErrorCode::Conflict);
-        end_of(first).await.1.unwrap();
+        assert_eq!(wait_for_result(second).await.1.unwrap_err().code, ErrorCode::Conflict);
+        wait_for_result(first).await.1.unwrap();
     }
 }
 
@@ -344,7 +345,7 @@ async fn a_named_volume_that_is_not_restored_is_an_error() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_store_that_was_copied_during_a_backup_learns_how_that_has_ended() {
+async fn cluster_state_copied_during_a_backup_learns_the_backups_result() {
     let mut rig = Rig::new().await;
     rig.disk("b").lock().is_full = true;
     rig.back_up().await.unwrap_err();
@@ -352,7 +353,7 @@ async fn a_store_that_was_copied_during_a_backup_learns_how_that_has_ended() {
     let backup = rig.start_backup();
     sleep(Duration::from_millis(500)).await;
     let copied = Vec::from_iter(rig.view().list::<BackupResult>().cloned());
-    end_of(backup).await.1.unwrap();
+    wait_for_result(backup).await.1.unwrap();
     let volumes = rig.status().volumes;
     for result in copied {
         rig.cluster.write(|transaction| _ = transaction.put(BackupResult { is_running: false, ..result })).unwrap();

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
-use jaco_controlplane::{Deployments, Sealing, first_data_key};
-use jaco_identity::{Authority, RecoveryKey, SealSecretKey};
+use jaco_controlplane::{Deployments, Encryption, first_data_key};
+use jaco_identity::{Authority, EncryptionSecretKey, RecoveryKey};
 use jaco_proto::v1::backup_event::Event;
 use jaco_proto::v1::{self, backup_task_request};
 use jaco_state::{Store, View};
@@ -21,7 +21,7 @@ use jaco_types::{
     ClusterMeta, DeploymentSpec, Mount, Node, NodeId, NodeState, NodeStatus, RecoveryRecipient, Requester, UserError,
     VolumeCopy, VolumeName, Writer,
 };
-use jaco_volumes::{Answers, Call, Volumes};
+use jaco_volumes::{Call, CallResponses, Volumes};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -35,7 +35,7 @@ pub(super) const FILES: &str = "jaco_shop_files";
 pub(super) const NEW_YEAR_2027: u64 = 1_798_761_600_000;
 const TICK: Duration = Duration::from_millis(20);
 
-pub(super) type Ended = Result<Vec<String>, UserError>;
+pub(super) type TaskResult = Result<Vec<String>, UserError>;
 
 pub(super) fn node(host: &str) -> NodeId {
     NodeId(HOSTS.iter().position(|known| *known == host).unwrap() as u64 + 1)
@@ -65,7 +65,7 @@ struct Link {
 }
 
 impl Link {
-    fn carry<T: Send + 'static>(&self, messages: BoxStream<'static, T>) -> BoxStream<'static, T> {
+    fn forward<T: Send + 'static>(&self, messages: BoxStream<'static, T>) -> BoxStream<'static, T> {
         let left = Arc::clone(&self.messages_left);
         let passes = move |_: &T| {
             std::future::ready(
@@ -81,11 +81,11 @@ impl Peers for Link {
         &'a self,
         node: &'a Node,
         orders: BoxStream<'static, v1::PartOrder>,
-    ) -> Call<'a, Answers<v1::PartAnswer>> {
-        done(self.carry(self.nodes.get().unwrap()[&node.id].do_part(self.carry(orders))))
+    ) -> Call<'a, CallResponses<v1::PartAnswer>> {
+        done(self.forward(self.nodes.get().unwrap()[&node.id].start_part(self.forward(orders))))
     }
 
-    fn lead<'a>(&'a self, _: &'a Node, _: v1::BackupTaskRequest) -> Call<'a, Answers<v1::BackupEvent>> {
+    fn lead<'a>(&'a self, _: &'a Node, _: v1::BackupTaskRequest) -> Call<'a, CallResponses<v1::BackupEvent>> {
         unreachable!("the tests call the leader")
     }
 
@@ -99,7 +99,7 @@ impl jaco_volumes::Peers for Link {
         &'a self,
         _: &'a Node,
         _: BoxStream<'static, v1::ReceiveVolumeRequest>,
-    ) -> Call<'a, Answers<v1::ReceiveVolumeResponse>> {
+    ) -> Call<'a, CallResponses<v1::ReceiveVolumeResponse>> {
         unreachable!("no volume moves")
     }
 }
@@ -111,7 +111,7 @@ impl ClusterFiles for NoFiles {
         done(Vec::new())
     }
 
-    fn rehearse<'a>(&'a self, _: &'a Path, _: Option<RecoveryKey>) -> Call<'a, ()> {
+    fn test_restore<'a>(&'a self, _: &'a Path, _: Option<RecoveryKey>) -> Call<'a, ()> {
         done(())
     }
 }
@@ -125,14 +125,14 @@ pub(super) struct Rig {
     pub(super) shop: Option<JoinSet<()>>,
     repository: Arc<Mutex<Repository>>,
     disks: [MemoryDisk; 3],
-    _folder: tempfile::TempDir,
+    _dir: tempfile::TempDir,
 }
 
 impl Rig {
     /// Creates a cluster without a repository.
     pub(super) fn bare() -> Rig {
         let (cluster, key, secret) =
-            (cluster_store(&HOSTS), RecoveryKey::generate().unwrap(), SealSecretKey::generate().unwrap());
+            (cluster_store(&HOSTS), RecoveryKey::generate().unwrap(), EncryptionSecretKey::generate().unwrap());
         cluster.clock.set_wall(NEW_YEAR_2027);
         let meta = ClusterMeta { feature_level: ClusterMeta::BACKUPS_LEVEL, ..cluster_meta() };
         let authority = Authority::generate(&meta.cluster_id, NEW_YEAR_2027).unwrap();
@@ -149,7 +149,7 @@ impl Rig {
         };
         cluster.write(fill).unwrap();
 
-        let (link, repository, folder) =
+        let (link, repository, dir) =
             (Arc::<Link>::default(), Arc::<Mutex<Repository>>::default(), tempfile::tempdir().unwrap());
         link.messages_left.store(u64::MAX, Ordering::Relaxed);
         let disks: [MemoryDisk; 3] = Default::default();
@@ -157,7 +157,7 @@ impl Rig {
             let parts = Parts {
                 node: node(host),
                 store: cluster.store.clone(),
-                sealing: Sealing::new(node("a"), secret.clone()),
+                sealing: Encryption::new(node("a"), secret.clone()),
                 deployments: Deployments::new(cluster.store.clone(), cluster.clock.clone()),
                 volumes: Volumes::new(node(host), cluster.store.clone(), Arc::new(disk.clone()), link.clone()),
                 restic: Arc::new(MemoryRestic {
@@ -168,7 +168,7 @@ impl Rig {
                 launcher: Arc::new(InProcess),
                 peers: link.clone(),
                 files: Arc::new(NoFiles),
-                work_folder: folder.path().join(host),
+                work_dir: dir.path().join(host),
             };
             (node(host), Backups::new(parts))
         };
@@ -176,7 +176,7 @@ impl Rig {
         disks[1].lock().volumes.insert(DB.to_owned(), vec![0]);
         disks[2].lock().volumes.insert(FILES.to_owned(), vec![0]);
         let mut shop = JoinSet::new();
-        shop.spawn(write_for_ever([(disks[1].clone(), DB), (disks[2].clone(), FILES)]));
+        shop.spawn(write_forever([(disks[1].clone(), DB), (disks[2].clone(), FILES)]));
         Rig {
             cluster,
             leader,
@@ -185,7 +185,7 @@ impl Rig {
             shop: Some(shop),
             repository,
             disks,
-            _folder: folder,
+            _dir: dir,
         }
     }
 
@@ -196,7 +196,7 @@ impl Rig {
         rig
     }
 
-    pub(super) async fn init(&self, change: impl FnOnce(&mut v1::InitRepositoryRequest)) -> Ended {
+    pub(super) async fn init(&self, change: impl FnOnce(&mut v1::InitRepositoryRequest)) -> TaskResult {
         let recovery_key = self.key.reveal().to_string();
         let mut request = v1::InitRepositoryRequest {
             address: "/backups".into(),
@@ -205,7 +205,7 @@ impl Rig {
             ..Default::default()
         };
         change(&mut request);
-        end_of(self.leader.init(request, "local".into())).await.1
+        wait_for_result(self.leader.init(request, "local".into())).await.1
     }
 
     pub(super) fn view(&self) -> View {
@@ -230,7 +230,7 @@ impl Rig {
         self.repository().snapshots.values().rev().find_map(|(_, paths)| paths.get(&path).cloned()).unwrap()
     }
 
-    pub(super) fn pass(&self, time: Duration) {
+    pub(super) fn advance_clock(&self, time: Duration) {
         self.cluster.clock.advance(time);
     }
 
@@ -239,18 +239,18 @@ impl Rig {
         self.cluster.write(|transaction| _ = transaction.put(NodeStatus { state, ..status })).unwrap();
     }
 
-    pub(super) fn start(&self, task: backup_task_request::Task) -> Answers<v1::BackupEvent> {
+    pub(super) fn start(&self, task: backup_task_request::Task) -> CallResponses<v1::BackupEvent> {
         self.leader.lead(v1::BackupTaskRequest { task: Some(task), identity: "local".into() })
     }
 
-    pub(super) fn start_backup(&self) -> Answers<v1::BackupEvent> {
+    pub(super) fn start_backup(&self) -> CallResponses<v1::BackupEvent> {
         self.start(backup_task_request::Task::Backup(Default::default()))
     }
 
     /// Advances the clock by a minute, and runs a backup.
-    pub(super) async fn back_up(&self) -> Ended {
-        self.pass(Duration::from_secs(60));
-        end_of(self.start_backup()).await.1
+    pub(super) async fn back_up(&self) -> TaskResult {
+        self.advance_clock(Duration::from_secs(60));
+        wait_for_result(self.start_backup()).await.1
     }
 
     pub(super) async fn set(&self, change: impl FnOnce(&mut v1::ChangeBackupsRequest)) -> Result<(), UserError> {
@@ -259,7 +259,10 @@ impl Rig {
         self.leader.change(&request, "local").await
     }
 
-    pub(super) fn start_restore(&self, change: impl FnOnce(&mut v1::RestoreBackupRequest)) -> Answers<v1::BackupEvent> {
+    pub(super) fn start_restore(
+        &self,
+        change: impl FnOnce(&mut v1::RestoreBackupRequest),
+    ) -> CallResponses<v1::BackupEvent> {
         let (mut request, mut listed) = (v1::RestoreBackupRequest::default(), v1::ListVolumesResponse::default());
         change(&mut request);
         for host in HOSTS.into_iter().filter(|host| !self.view().is_lost(node(host))) {
@@ -270,8 +273,11 @@ impl Rig {
         self.leader.restore(request, Requester::local(), listed, |_, _, _| Ok(()))
     }
 
-    pub(super) async fn restore(&self, change: impl FnOnce(&mut v1::RestoreBackupRequest)) -> (v1::RestorePlan, Ended) {
-        end_of(self.start_restore(change)).await
+    pub(super) async fn restore(
+        &self,
+        change: impl FnOnce(&mut v1::RestoreBackupRequest),
+    ) -> (v1::RestorePlan, TaskResult) {
+        wait_for_result(self.start_restore(change)).await
     }
 
     pub(super) fn status(&self) -> v1::BackupStatus {
@@ -281,11 +287,11 @@ impl Rig {
     /// Returns whether each backup of `shop` is complete, newest first.
     pub(super) async fn listed(&self) -> Vec<bool> {
         let events = self.leader.list(v1::ListBackupsRequest { deployment: "shop".into() });
-        let is_whole = async |event: Result<v1::BackupEvent, UserError>| match event.unwrap().event {
+        let is_complete = async |event: Result<v1::BackupEvent, UserError>| match event.unwrap().event {
             Some(Event::Listed(listed)) => Some(listed.is_whole),
             _ => None,
         };
-        events.filter_map(is_whole).collect().await
+        events.filter_map(is_complete).collect().await
     }
 
     /// Asserts that no service is stopped or frozen, and no staging copy is left.
@@ -293,12 +299,12 @@ impl Rig {
         sleep(Duration::from_secs(20)).await;
         for disk in &self.disks {
             let disk = disk.lock();
-            assert!(disk.standstills == 0 && disk.volumes.keys().all(|name| !name.starts_with("staged-")));
+            assert!(disk.active_pauses == 0 && disk.volumes.keys().all(|name| !name.starts_with("staged-")));
         }
     }
 }
 
-pub(super) async fn end_of(mut events: Answers<v1::BackupEvent>) -> (v1::RestorePlan, Ended) {
+pub(super) async fn wait_for_result(mut events: CallResponses<v1::BackupEvent>) -> (v1::RestorePlan, TaskResult) {
     let mut plan = v1::RestorePlan::default();
     loop {
         match events.next().await.unwrap().map(|event| event.event.unwrap()) {
@@ -317,11 +323,11 @@ pub(super) async fn end_of(mut events: Answers<v1::BackupEvent>) -> (v1::Restore
 
 /// Simulates two services that write independently, except that a file is written only for a row that is in the
 /// database.
-async fn write_for_ever([(db_disk, db), (files_disk, files)]: [(MemoryDisk, &'static str); 2]) {
+async fn write_forever([(db_disk, db), (files_disk, files)]: [(MemoryDisk, &'static str); 2]) {
     loop {
         sleep(TICK).await;
         let (mut db_disk, mut files_disk) = (db_disk.lock(), files_disk.lock());
-        let is_running = [db_disk.standstills == 0, files_disk.standstills == 0];
+        let is_running = [db_disk.active_pauses == 0, files_disk.active_pauses == 0];
         let (Some(db), Some(files)) = (db_disk.volumes.get_mut(db), files_disk.volumes.get_mut(files)) else {
             continue;
         };

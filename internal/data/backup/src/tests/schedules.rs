@@ -18,7 +18,7 @@ fn cron(text: &str) -> Option<BackupSchedule> {
 /// Checks for due tasks once per simulated minute.
 async fn run_for(rig: &Rig, minutes: u32) {
     for _ in 0..minutes {
-        rig.pass(MINUTE);
+        rig.advance_clock(MINUTE);
         rig.leader.run_due().await.unwrap();
     }
 }
@@ -28,7 +28,7 @@ fn has_run(rig: &Rig, task: &str) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_deployment_follows_the_cluster_until_it_has_times_of_its_own() {
+async fn deployment_inherits_the_cluster_schedule_until_it_has_its_own() {
     let rig = Rig::new().await;
     run_for(&rig, 209).await;
     assert_eq!(rig.listed().await.len(), 0);
@@ -43,7 +43,7 @@ async fn a_deployment_follows_the_cluster_until_it_has_times_of_its_own() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_schedule_that_is_too_tight_or_wrong_is_refused() {
+async fn too_frequent_or_invalid_schedule_is_rejected() {
     let rig = Rig::new().await;
     for text in ["*/5 * * * *", "0,50 3,4 * * *", "* 3 1 1 *", "nightly"] {
         assert_eq!(
@@ -59,20 +59,20 @@ async fn a_schedule_that_is_too_tight_or_wrong_is_refused() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_time_that_was_missed_is_overdue_and_is_made_up_for_once() {
+async fn missed_run_is_overdue_and_is_made_up_once() {
     let rig = Rig::new().await;
-    rig.pass(Duration::from_hours(4));
+    rig.advance_clock(Duration::from_hours(4));
     assert_eq!(rig.status().warnings, [""; 0]);
-    rig.pass(Duration::from_hours(16));
+    rig.advance_clock(Duration::from_hours(16));
     assert_eq!(rig.status().warnings[1], "the backup of shop is overdue; run `jaco backup now shop`");
     run_for(&rig, 5).await;
     assert_eq!((rig.listed().await.len(), rig.status().warnings.len()), (1, 0));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_backup_that_ends_with_its_leader_is_shown_as_failed_and_repeated_once() {
+async fn backup_interrupted_by_a_leader_change_is_shown_as_failed_and_retried_once() {
     let rig = Rig::new().await;
-    rig.pass(Duration::from_hours(4));
+    rig.advance_clock(Duration::from_hours(4));
     for term in [2, 3] {
         let lose_lead = async {
             tokio::time::sleep(Duration::from_millis(1500)).await;
@@ -88,9 +88,9 @@ async fn a_backup_that_ends_with_its_leader_is_shown_as_failed_and_repeated_once
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_run_under_a_clock_in_the_future_does_not_put_off_the_next() {
+async fn run_with_a_clock_in_the_future_does_not_postpone_the_next() {
     let rig = Rig::new().await;
-    rig.pass(Duration::from_hours(9000));
+    rig.advance_clock(Duration::from_hours(9000));
     rig.back_up().await.unwrap();
     rig.cluster.clock.set_wall(NEW_YEAR_2027);
     run_for(&rig, 3).await;
@@ -98,10 +98,10 @@ async fn a_run_under_a_clock_in_the_future_does_not_put_off_the_next() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nothing_is_written_while_backups_are_paused_and_nothing_is_pruned_after_a_failed_drill() {
+async fn pause_blocks_writes_and_a_failed_restore_test_blocks_pruning() {
     let rig = Rig::new().await;
     rig.set(|change| (change.is_paused, change.drill) = (Some(true), cron("@daily"))).await.unwrap();
-    rig.pass(Duration::from_hours(30));
+    rig.advance_clock(Duration::from_hours(30));
     run_for(&rig, 5).await;
     assert_eq!(rig.back_up().await.unwrap_err().code, ErrorCode::Conflict);
     assert!(rig.repository().snapshots.is_empty() && !has_run(&rig, "prune"));
@@ -111,19 +111,19 @@ async fn nothing_is_written_while_backups_are_paused_and_nothing_is_pruned_after
     run_for(&rig, 5).await;
     assert!(has_run(&rig, "volumes") && has_run(&rig, "verify") && !has_run(&rig, "prune"));
     rig.repository().fault = None;
-    rig.pass(Duration::from_hours(24));
+    rig.advance_clock(Duration::from_hours(24));
     run_for(&rig, 5).await;
     assert!(has_run(&rig, "prune") && rig.status().warnings.is_empty());
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_identity_with_a_limit_sees_neither_the_repository_nor_other_deployments() {
+async fn scoped_identity_sees_neither_the_repository_nor_other_deployments() {
     let rig = Rig::new().await;
     rig.repository().passwords.clear();
     rig.back_up().await.unwrap_err();
     let seen = |name: &str| {
         let limit: DeploymentLimit = serde_json::from_value(serde_json::json!([name])).unwrap();
-        format!("{:?}", crate::status(&rig.view().limited_to(&limit), None, true, NEW_YEAR_2027).unwrap())
+        format!("{:?}", crate::status(&rig.view().scoped_to(&limit), None, true, NEW_YEAR_2027).unwrap())
     };
     assert!(
         seen("shop").contains("has failed")
@@ -134,22 +134,22 @@ async fn an_identity_with_a_limit_sees_neither_the_repository_nor_other_deployme
 }
 
 #[tokio::test(start_paused = true)]
-async fn backups_that_are_always_due_leave_a_turn_to_the_prune() {
+async fn backups_that_are_always_due_do_not_starve_the_prune() {
     let rig = Rig::new().await;
     rig.set(|change| change.schedule = cron("*/15 * * * *")).await.unwrap();
-    rig.pass(Duration::from_hours(23));
+    rig.advance_clock(Duration::from_hours(23));
     for _ in 0..6 {
-        rig.pass(20 * MINUTE);
+        rig.advance_clock(20 * MINUTE);
         rig.leader.run_due().await.unwrap();
     }
     assert!(has_run(&rig, "prune") && rig.listed().await.len() == 5);
 }
 
 #[tokio::test(start_paused = true)]
-async fn drills_run_each_week_unasked_once_there_is_a_backup() {
+async fn restore_tests_run_weekly_by_default_once_there_is_a_backup() {
     let rig = Rig::new().await;
     rig.set(|change| change.schedule = cron("")).await.unwrap();
-    rig.pass(Duration::from_hours(24 * 8));
+    rig.advance_clock(Duration::from_hours(24 * 8));
     run_for(&rig, 3).await;
     assert!(!has_run(&rig, "verify") && rig.status().warnings.is_empty());
     rig.back_up().await.unwrap();
@@ -158,13 +158,13 @@ async fn drills_run_each_week_unasked_once_there_is_a_backup() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn volumes_are_drilled_although_the_store_always_lacks_an_image() {
+async fn restore_test_runs_even_if_the_cluster_state_backup_always_lacks_an_image() {
     let rig = Rig::new().await;
     rig.set(|change| change.schedule = cron("")).await.unwrap();
     rig.back_up().await.unwrap();
     let store = rig.view().get::<BackupResult>(&BackupSubject::Store.key()).unwrap().clone();
     rig.cluster.write(|transaction| _ = transaction.put(BackupResult { succeeded_at_ms: None, ..store })).unwrap();
-    rig.pass(Duration::from_hours(24 * 8));
+    rig.advance_clock(Duration::from_hours(24 * 8));
     run_for(&rig, 3).await;
     assert!(has_run(&rig, "verify"));
 }

@@ -27,7 +27,7 @@ pub(super) enum Change {
 }
 
 pub(super) trait Receiver {
-    fn take(&mut self, change: Change) -> io::Result<()>;
+    fn apply(&mut self, change: Change) -> io::Result<()>;
     fn write(&mut self, path: &OsStr, offset: u64, block: &[u8]) -> io::Result<()>;
 }
 
@@ -35,18 +35,18 @@ pub(super) trait Receiver {
 pub(super) struct Stream<W>(pub(super) W);
 
 impl<W: Write> Receiver for Stream<W> {
-    fn take(&mut self, change: Change) -> io::Result<()> {
+    fn apply(&mut self, change: Change) -> io::Result<()> {
         write_json(&mut self.0, &change)
     }
 
     fn write(&mut self, path: &OsStr, offset: u64, block: &[u8]) -> io::Result<()> {
-        self.take(Change::Write { path: path.to_owned(), offset })?;
+        self.apply(Change::Write { path: path.to_owned(), offset })?;
         write_frame(&mut self.0, block)
     }
 }
 
 impl Receiver for Directory<'_> {
-    fn take(&mut self, change: Change) -> io::Result<()> {
+    fn apply(&mut self, change: Change) -> io::Result<()> {
         match change {
             Change::Put(entry) => self.put(&entry, &mut io::empty()),
             Change::Write { .. } => Err(invalid("a block has no data")),
@@ -80,7 +80,7 @@ pub(crate) fn receive(root: &Path, mut input: impl Read) -> io::Result<()> {
             Change::Write { path, offset } => {
                 directory.write(&path, offset, &read_frame(&mut input, MAX_FRAME_BYTES)?)?
             }
-            Change::Put(_) | Change::Complete(_) | Change::Remove(_) => directory.take(change)?,
+            Change::Put(_) | Change::Complete(_) | Change::Remove(_) => directory.apply(change)?,
         }
     }
     directory.finish()

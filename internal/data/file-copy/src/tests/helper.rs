@@ -15,22 +15,22 @@ fn request(root: &TempDir, operation: Operation, body: &[u8]) -> Vec<u8> {
 }
 
 /// Returns the body of each response, or its error message.
-fn answers(input: &[u8]) -> Vec<Result<Vec<u8>, String>> {
+fn responses(input: &[u8]) -> Vec<Result<Vec<u8>, String>> {
     let mut output = Vec::new();
     serve(input, &mut output).unwrap();
     let mut rest = &output[..];
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     while !rest.is_empty() {
         let mut body = Vec::new();
         BodyReader::new(&mut rest).read_to_end(&mut body).unwrap();
         let reply: Reply = read_json(&mut rest).unwrap().unwrap();
-        answers.push(reply.map(|_| body).map_err(|failure| failure.message));
+        responses.push(reply.map(|_| body).map_err(|failure| failure.message));
     }
-    answers
+    responses
 }
 
-fn answer(root: &TempDir, operation: Operation, body: &[u8]) -> Result<Vec<u8>, String> {
-    answers(&request(root, operation, body)).remove(0)
+fn response(root: &TempDir, operation: Operation, body: &[u8]) -> Result<Vec<u8>, String> {
+    responses(&request(root, operation, body)).remove(0)
 }
 
 #[test]
@@ -42,41 +42,41 @@ fn requests_are_served_in_order_and_none_after_a_failure() {
         request(&volume, Operation::Restore, &[0; 4096]),
         request(&volume, Operation::Clear, &[]),
     ];
-    let refusal = "this is no tar archive, or it is empty or damaged".to_owned();
-    assert_eq!(answers(&requests.concat()), [Ok(Vec::new()), Err(refusal)]);
+    let rejection = "this is no tar archive, or it is empty or damaged".to_owned();
+    assert_eq!(responses(&requests.concat()), [Ok(Vec::new()), Err(rejection)]);
     assert_eq!(shell(&volume, "ls -A"), "a\n");
 }
 
 #[test]
-fn a_whole_archive_replaces_nothing_unless_its_body_has_its_end() {
+fn complete_archive_replaces_nothing_without_the_end_frame() {
     let volume = tree("touch old");
-    let whole = request(&volume, Operation::Restore, &packed(&tree("touch new")));
-    let without_end = &whole[..whole.len() - 4];
-    assert!(matches!(answers(without_end)[..], [Err(_)]));
+    let complete = request(&volume, Operation::Restore, &packed(&tree("touch new")));
+    let without_end = &complete[..complete.len() - 4];
+    assert!(matches!(responses(without_end)[..], [Err(_)]));
     assert_eq!(shell(&volume, "ls -A"), "old\n");
-    assert_eq!(answers(&whole), [Ok(Vec::new())]);
+    assert_eq!(responses(&complete), [Ok(Vec::new())]);
     assert_eq!(shell(&volume, "ls -A"), "new\n");
 }
 
 #[test]
-fn a_round_that_is_cut_off_is_not_confirmed() {
-    let changes = answer(&tree("echo 1 >a; echo 2 >b"), Operation::SendChanges, &[]).unwrap();
+fn truncated_pass_is_not_confirmed() {
+    let changes = response(&tree("echo 1 >a; echo 2 >b"), Operation::SendChanges, &[]).unwrap();
     let target = tree("");
     for length in (0..changes.len()).step_by(50) {
         let part = request(&target, Operation::ReceiveChanges, &changes[..length]);
-        assert!(matches!(answers(&part[..part.len() - 4])[..], [Err(_)]), "{length}");
+        assert!(matches!(responses(&part[..part.len() - 4])[..], [Err(_)]), "{length}");
     }
-    assert_eq!(answer(&target, Operation::ReceiveChanges, &changes), Ok(Vec::new()));
+    assert_eq!(response(&target, Operation::ReceiveChanges, &changes), Ok(Vec::new()));
     assert_eq!(shell(&target, "cat a b"), "1\n2\n");
 }
 
 #[test]
 fn the_directory_of_a_moved_file_keeps_its_mode_and_that_of_a_volume_gets_the_senders() {
-    let changes = answer(&tree("echo 1 >file; chmod 755 ."), Operation::SendChanges, &[]).unwrap();
+    let changes = response(&tree("echo 1 >file; chmod 755 ."), Operation::SendChanges, &[]).unwrap();
     for (operation, expected) in [(Operation::ReceiveFileChanges, "700\n1\n"), (Operation::ReceiveChanges, "755\n1\n")]
     {
         let target = tree("chmod 700 .");
-        answer(&target, operation, &changes).unwrap();
+        response(&target, operation, &changes).unwrap();
         assert_eq!(shell(&target, "stat -c %a .; cat file"), expected);
     }
 }
@@ -86,7 +86,7 @@ fn a_secret_in_the_root_is_rewritten_in_place_and_one_below_it_is_replaced() {
     let secrets = tree("");
     let write = |value: &str| {
         let archive = packed(&tree(&format!("mkdir d; echo {value} | tee own d/shared")));
-        answer(&secrets, Operation::WriteSecrets, &archive).unwrap();
+        response(&secrets, Operation::WriteSecrets, &archive).unwrap();
     };
     write("the-first");
     // An open file keeps its inode, as a single-file bind mount does.
@@ -97,7 +97,7 @@ fn a_secret_in_the_root_is_rewritten_in_place_and_one_below_it_is_replaced() {
 }
 
 #[test]
-fn a_frame_above_the_limit_is_refused_by_its_length() {
+fn oversized_frame_is_rejected_by_its_length() {
     let kind = |length: usize| read_frame(&mut &(length as u32).to_be_bytes()[..], MAX_FRAME_BYTES).unwrap_err().kind();
     assert_eq!(kind(MAX_FRAME_BYTES + 1), io::ErrorKind::InvalidData);
     assert_eq!(kind(MAX_FRAME_BYTES), io::ErrorKind::UnexpectedEof);

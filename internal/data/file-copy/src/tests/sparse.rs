@@ -30,14 +30,14 @@ fn an_archive_has_only_the_data_of_a_sparse_file_and_gnu_tar_reads_it() {
 }
 
 #[test]
-fn a_sparse_entry_of_gnu_tar_is_restored_whole_or_refused() {
+fn gnu_tar_sparse_entry_is_restored_intact_or_rejected() {
     let (source, target) = (tree(FILES), tree(""));
     let archive = |format: &str| {
         let arguments = ["-cSf", "-", "--format", format, "."];
         Command::new("tar").args(arguments).current_dir(&source).output().unwrap().stdout
     };
-    let refusal = restore::restore(target.path(), &archive("pax")[..]).unwrap_err();
-    assert!(refusal.to_string().contains("--format=gnu"), "{refusal}");
+    let rejection = restore::restore(target.path(), &archive("pax")[..]).unwrap_err();
+    assert!(rejection.to_string().contains("--format=gnu"), "{rejection}");
     restore::restore(target.path(), &archive("gnu")[..]).unwrap();
     assert_eq!(samples(&target), samples(&source));
 }
@@ -45,7 +45,7 @@ fn a_sparse_entry_of_gnu_tar_is_restored_whole_or_refused() {
 #[test]
 fn a_mirror_skips_holes_and_clears_data_that_has_become_a_hole() {
     let (source, staged, mut sender) = (tree(FILES), tree(""), mirror::Sender::default());
-    sender.round_into(source.path(), staged.path(), mirror::Round::Live).unwrap();
+    sender.pass_into(source.path(), staged.path(), mirror::SyncPass::Live).unwrap();
     assert_eq!(samples(&staged), samples(&source));
     // The second sender must read what the first one left.
     for (mut sender, kept) in [(sender, "30G"), (mirror::Sender::default(), "20G")] {
@@ -55,7 +55,7 @@ fn a_mirror_skips_holes_and_clears_data_that_has_become_a_hole() {
                 "truncate -s {kept} many; truncate -s 1T many; echo {kept} | dd of=many bs=1G seek=40 conv=notrunc"
             ),
         );
-        sender.round_into(source.path(), staged.path(), mirror::Round::Last).unwrap();
+        sender.pass_into(source.path(), staged.path(), mirror::SyncPass::Last).unwrap();
         assert_eq!(samples(&staged), samples(&source));
     }
 }

@@ -19,14 +19,14 @@ fn restore_for(deployment: &str) -> Verb {
 async fn a_restore_does_not_overwrite_the_volume_of_another_deployment() {
     let rig = Rig::new();
     label(&rig, NAMES[0], "blog");
-    let error = ended(rig.start(restore_for("shop"), [Ok(vec![7_u8].into())])).await.unwrap_err();
+    let error = wait_for_result(rig.start(restore_for("shop"), [Ok(vec![7_u8].into())])).await.unwrap_err();
     let text = "on that node the volume jaco_shop_data belongs to deployment blog, so it stays as it is; \
                 rename the volume of shop";
     assert_eq!((error.code, error.message.as_str()), (ErrorCode::Conflict, text));
     assert_eq!(rig.disk(OLD).lock().stops, 0);
-    rig.assert_whole_on(OLD).await;
+    rig.assert_intact_on(OLD).await;
 
-    ended(rig.start(restore_for("blog"), [Ok(vec![7_u8].into())])).await.unwrap();
+    wait_for_result(rig.start(restore_for("blog"), [Ok(vec![7_u8].into())])).await.unwrap();
     assert_eq!(rig.disk(OLD).lock().volumes[NAMES[0]][0], 7);
 }
 
@@ -34,7 +34,7 @@ async fn a_restore_does_not_overwrite_the_volume_of_another_deployment() {
 async fn a_deleted_deployment_is_not_told_to_rename_its_volume() {
     let rig = Rig::new();
     label(&rig, NAMES[0], "shop");
-    let error = ended(rig.start(restore_for("gone"), [Ok(vec![7_u8].into())])).await.unwrap_err();
+    let error = wait_for_result(rig.start(restore_for("gone"), [Ok(vec![7_u8].into())])).await.unwrap_err();
     let text = "on that node the volume jaco_shop_data belongs to deployment shop, so it stays as it is; \
                 apply gone with another name for the volume, and restore that";
     assert_eq!((error.code, error.message.as_str()), (ErrorCode::Conflict, text));
@@ -46,15 +46,15 @@ async fn a_move_does_not_take_along_the_volume_of_another_deployment() {
         let rig = Rig::new();
         label(&rig, NAMES[0], "shop");
         label(&rig, NAMES[1], of_second);
-        let refusal = ended(rig.start(a_move(), [])).await.err().map(|error| error.code);
-        assert_eq!(refusal, (node == OLD).then_some(ErrorCode::Conflict));
+        let rejection = wait_for_result(rig.start(a_move(), [])).await.err().map(|error| error.code);
+        assert_eq!(rejection, (node == OLD).then_some(ErrorCode::Conflict));
         assert_eq!(rig.disk(NEW).lock().volumes.is_empty(), node == OLD);
-        rig.assert_whole_on(node).await;
+        rig.assert_intact_on(node).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_ended_preview_gives_up_its_record_of_another_deployments_volume_and_leaves_the_data() {
+async fn ended_preview_drops_its_record_of_another_deployments_volume_but_keeps_the_data() {
     let rig = Rig::new();
     let name = deployment_name("shop--pr-1");
     let mut transaction = Transaction::new("test");

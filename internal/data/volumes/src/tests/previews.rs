@@ -20,7 +20,7 @@ fn unchecked(name: &str, slot: u32) -> Preview {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_preview_takes_along_what_it_has_made_and_nothing_else() {
+async fn preview_deletes_only_the_volumes_that_it_created() {
     let (rig, name) = (Rig::new(), deployment_name("shop--pr-1"));
     let write = |fill: &dyn Fn(&mut Transaction)| {
         let mut transaction = Transaction::new("test");
@@ -64,18 +64,18 @@ async fn a_preview_takes_along_what_it_has_made_and_nothing_else() {
     assert_eq!(left().await, ["external", "mounted", "replaced", "taken"]);
     let view = rig.store.view();
     assert!(view.copy_on("own", OLD).is_none() && view.preview(&name).unwrap().cleared_by == [OLD].into());
-    rig.assert_whole_on(OLD).await;
+    rig.assert_intact_on(OLD).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_was_not_asked_deletes_nothing_unless_it_has_found_the_name_empty() {
+async fn unqueried_node_deletes_nothing_unless_it_found_no_preexisting_data() {
     let rig = Rig::new();
     let write = |fill: &dyn Fn(&mut Transaction)| {
         let mut transaction = Transaction::new("test");
         fill(&mut transaction);
         rig.store.commit(transaction).unwrap();
     };
-    let make = |volume: &str, deployment: &str| {
+    let create = |volume: &str, deployment: &str| {
         let mut disk = rig.disk(OLD).lock();
         disk.volumes.insert(volume.into(), Vec::new());
         disk.listed.push(v1::Volume {
@@ -84,12 +84,12 @@ async fn a_node_that_was_not_asked_deletes_nothing_unless_it_has_found_the_name_
             ..Default::default()
         });
     };
-    make("reported", "shop--old");
-    make("unreported", "shop--old");
+    create("reported", "shop--old");
+    create("unreported", "shop--old");
     write(&|transaction| _ = transaction.put(unchecked("shop--old", 0)).put(unchecked("shop--new", 1)));
-    rig.old.look_for_data_before_previews().await.unwrap();
+    rig.old.check_preexisting_preview_data().await.unwrap();
 
-    make("own", "shop--new");
+    create("own", "shop--new");
     write(&|transaction| {
         transaction.put(VolumeCopy::new("reported".into(), OLD, deployment_name("shop--old"), "data".into()));
         for preview in rig.store.view().list::<Preview>() {

@@ -21,19 +21,19 @@ pub(super) const NEW: NodeId = NodeId(2);
 pub(super) const NAMES: [&str; 2] = ["jaco_shop_data", "jaco_shop_wal"];
 /// The initial size of each volume.
 pub(super) const FIRST_BYTES: usize = 40;
-const PIECE: usize = 16;
+const CHUNK_SIZE: usize = 16;
 /// The latency of each message, and the interval between database writes.
 const TICK: Duration = Duration::from_millis(20);
 
 #[derive(Default)]
 pub(super) struct DiskState {
     pub(super) volumes: BTreeMap<String, Vec<u8>>,
-    pub(super) kept_aside: Vec<Vec<u8>>,
+    pub(super) saved_contents: Vec<Vec<u8>>,
     pub(super) of_compose: Vec<v1::ComposeVolume>,
     pub(super) listed: Vec<v1::Volume>,
     pub(super) free_bytes: u64,
     /// The number of active locks, followed by the total so far.
-    pub(super) holds: u32,
+    pub(super) locks: u32,
     pub(super) stops: u32,
     /// The number of staging copies that were not discarded.
     pub(super) staged: u32,
@@ -62,11 +62,11 @@ fn done<'a, T: Send + 'a>(value: T) -> Call<'a, T> {
     Box::pin(async { Ok(value) })
 }
 
-struct MemoryHold(MemoryDisk);
+struct MemoryLock(MemoryDisk);
 
-impl Drop for MemoryHold {
+impl Drop for MemoryLock {
     fn drop(&mut self) {
-        self.0.lock().holds -= 1;
+        self.0.lock().locks -= 1;
     }
 }
 
@@ -75,7 +75,7 @@ impl Disk for MemoryDisk {
         done(self.lock().listed.clone())
     }
 
-    fn of_compose<'a>(&'a self, project: &'a str) -> Call<'a, Vec<v1::ComposeVolume>> {
+    fn compose_volumes<'a>(&'a self, project: &'a str) -> Call<'a, Vec<v1::ComposeVolume>> {
         done(self.lock().of_compose.iter().filter(|volume| volume.project == project).cloned().collect())
     }
 
@@ -84,11 +84,11 @@ impl Disk for MemoryDisk {
     }
 
     /// Each project is in `/srv/PROJECT`.
-    fn compose_projects_from<'a>(&'a self, folder: &'a str) -> Call<'a, std::collections::BTreeSet<String>> {
-        done(folder.strip_prefix("/srv/").map(str::to_owned).into_iter().collect())
+    fn compose_projects_from<'a>(&'a self, dir: &'a str) -> Call<'a, std::collections::BTreeSet<String>> {
+        done(dir.strip_prefix("/srv/").map(str::to_owned).into_iter().collect())
     }
 
-    fn of_compose_with_key<'a>(&'a self, key: &'a str) -> Call<'a, Vec<v1::ComposeVolume>> {
+    fn compose_volumes_with_key<'a>(&'a self, key: &'a str) -> Call<'a, Vec<v1::ComposeVolume>> {
         done(self.lock().of_compose.iter().filter(|volume| volume.key == key).cloned().collect())
     }
 
@@ -107,7 +107,7 @@ impl Disk for MemoryDisk {
         self.volume(name)
     }
 
-    fn until_free<'a>(&'a self, name: &'a str, _: &'a (dyn Fn(&str) + Sync)) -> Call<'a, ()> {
+    fn wait_until_free<'a>(&'a self, name: &'a str, _: &'a (dyn Fn(&str) + Sync)) -> Call<'a, ()> {
         Box::pin(async move {
             while self.lock().open.iter().any(|open| open == name) {
                 sleep(TICK).await;
@@ -131,10 +131,10 @@ impl Disk for MemoryDisk {
         done(())
     }
 
-    fn hold<'a>(&'a self, _: &'a [String], _: &'a (dyn Fn(&str) + Sync)) -> Call<'a, Hold> {
+    fn lock_volumes<'a>(&'a self, _: &'a [String], _: &'a (dyn Fn(&str) + Sync)) -> Call<'a, VolumeLock> {
         let mut state = self.lock();
-        (state.holds, state.stops) = (state.holds + 1, state.stops + 1);
-        done(Box::new(MemoryHold(self.clone())))
+        (state.locks, state.stops) = (state.locks + 1, state.stops + 1);
+        done(Box::new(MemoryLock(self.clone())))
     }
 
     fn stage<'a>(&'a self, name: &'a str) -> Call<'a, Box<dyn Staged>> {
@@ -165,8 +165,8 @@ impl Disk for MemoryDisk {
 
 impl Settled for MemoryDisk {
     fn freeze_for<'a>(self: Box<Self>, limit: Duration, work: Call<'a, ()>) -> Call<'a, ()> {
-        self.lock().holds += 1;
-        let frozen = MemoryHold(*self);
+        self.lock().locks += 1;
+        let frozen = MemoryLock(*self);
         Box::pin(async move {
             let _frozen = frozen;
             tokio::time::timeout(limit, work).await.map_err(|_| UserError::new(ErrorCode::CopyFailed, "late"))?
@@ -185,13 +185,17 @@ impl Staged for MemoryStaged {
         format!("staged-{}", self.name)
     }
 
-    fn measure(&mut self) -> Call<'_, Room> {
+    fn measure(&mut self) -> Call<'_, DiskUsage> {
         let disk = self.disk.lock();
-        done(Room { used_bytes: disk.volumes[&self.name].len() as u64, free_bytes: disk.free_bytes, is_empty: false })
+        done(DiskUsage {
+            used_bytes: disk.volumes[&self.name].len() as u64,
+            free_bytes: disk.free_bytes,
+            is_empty: false,
+        })
     }
 
     /// Copies four times as fast as the database writes.
-    fn refresh(&mut self, _: Round) -> Call<'_, ()> {
+    fn refresh(&mut self, _: SyncPass) -> Call<'_, ()> {
         let content = self.disk.lock().volumes[&self.name].clone();
         Box::pin(async move {
             sleep(TICK / 4 * u32::try_from(content.len() - self.copy.len()).unwrap()).await;
@@ -200,8 +204,8 @@ impl Staged for MemoryStaged {
         })
     }
 
-    fn pack(&mut self) -> Call<'_, Pieces<'_>> {
-        done(stream::iter(self.copy.chunks(PIECE)).map(|piece| Ok(Bytes::copy_from_slice(piece))).boxed())
+    fn pack(&mut self) -> Call<'_, ChunkStream<'_>> {
+        done(stream::iter(self.copy.chunks(CHUNK_SIZE)).map(|chunk| Ok(Bytes::copy_from_slice(chunk))).boxed())
     }
 
     fn discard(self: Box<Self>) -> Call<'static, ()> {
@@ -224,27 +228,31 @@ impl Drop for MemoryVolume {
 }
 
 impl OpenVolume for MemoryVolume {
-    fn measure(&mut self) -> Call<'_, Room> {
+    fn measure(&mut self) -> Call<'_, DiskUsage> {
         let disk = self.disk.lock();
-        done(Room { used_bytes: disk.volumes[&self.name].len() as u64, free_bytes: disk.free_bytes, is_empty: false })
+        done(DiskUsage {
+            used_bytes: disk.volumes[&self.name].len() as u64,
+            free_bytes: disk.free_bytes,
+            is_empty: false,
+        })
     }
 
-    fn pack(&mut self) -> Call<'_, Pieces<'_>> {
+    fn pack(&mut self) -> Call<'_, ChunkStream<'_>> {
         self.changes()
     }
 
-    fn keep_aside(&mut self) -> Call<'_, ()> {
+    fn save_content(&mut self) -> Call<'_, ()> {
         let mut disk = self.disk.lock();
-        assert_eq!(disk.holds, 1, "a copy of a running database is of no use");
+        assert_eq!(disk.locks, 1, "a copy of a running database is of no use");
         let content = disk.volumes[&self.name].clone();
-        disk.kept_aside.push(content);
+        disk.saved_contents.push(content);
         done(())
     }
 
-    fn restore<'a>(&'a mut self, archive: Pieces<'a>) -> Call<'a, ()> {
+    fn restore<'a>(&'a mut self, archive: ChunkStream<'a>) -> Call<'a, ()> {
         Box::pin(async move {
-            let pieces: Vec<Bytes> = archive.try_collect().await?;
-            self.disk.lock().volumes.insert(self.name.clone(), pieces.concat());
+            let chunks: Vec<Bytes> = archive.try_collect().await?;
+            self.disk.lock().volumes.insert(self.name.clone(), chunks.concat());
             Ok(())
         })
     }
@@ -257,17 +265,17 @@ impl OpenVolume for MemoryVolume {
         done(())
     }
 
-    fn changes(&mut self) -> Call<'_, Pieces<'_>> {
+    fn changes(&mut self) -> Call<'_, ChunkStream<'_>> {
         let content = self.disk.lock().volumes[&self.name].clone();
         let changes = &content[std::mem::replace(&mut self.sent, content.len())..];
-        let pieces: Vec<_> = changes.chunks(PIECE).map(|piece| Ok(Bytes::copy_from_slice(piece))).collect();
-        done(stream::iter(pieces).boxed())
+        let chunks: Vec<_> = changes.chunks(CHUNK_SIZE).map(|chunk| Ok(Bytes::copy_from_slice(chunk))).collect();
+        done(stream::iter(chunks).boxed())
     }
 
-    fn receive<'a>(&'a mut self, mut changes: Pieces<'a>) -> Call<'a, ()> {
+    fn receive<'a>(&'a mut self, mut changes: ChunkStream<'a>) -> Call<'a, ()> {
         Box::pin(async move {
-            while let Some(piece) = changes.try_next().await? {
-                self.disk.lock().volumes.get_mut(&self.name).unwrap().extend(piece);
+            while let Some(chunk) = changes.try_next().await? {
+                self.disk.lock().volumes.get_mut(&self.name).unwrap().extend(chunk);
             }
             Ok(())
         })
@@ -277,8 +285,8 @@ impl OpenVolume for MemoryVolume {
         done(self.name.clone().into_bytes())
     }
 
-    fn take_over<'a>(&'a mut self, ledger: &'a [u8]) -> Call<'a, ()> {
-        self.disk.lock().incomplete.retain(|name| name.as_bytes() != ledger);
+    fn take_over<'a>(&'a mut self, state_file: &'a [u8]) -> Call<'a, ()> {
+        self.disk.lock().incomplete.retain(|name| name.as_bytes() != state_file);
         done(())
     }
 }
@@ -290,7 +298,7 @@ struct Link {
 }
 
 /// Forwards the messages that come before the interruption.
-fn carry<T: Send + 'static>(messages: BoxStream<'static, T>, left: &Arc<AtomicU64>) -> BoxStream<'static, T> {
+fn forward<T: Send + 'static>(messages: BoxStream<'static, T>, left: &Arc<AtomicU64>) -> BoxStream<'static, T> {
     let left = Arc::clone(left);
     let passing = messages.take_while(move |_| {
         let passes = left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok();
@@ -307,9 +315,9 @@ impl Peers for Link {
         &'a self,
         _: &'a Node,
         messages: BoxStream<'static, v1::ReceiveVolumeRequest>,
-    ) -> Call<'a, Answers<v1::ReceiveVolumeResponse>> {
-        let answers = self.to.as_ref().unwrap().receive(carry(messages, &self.messages_left));
-        done(carry(answers, &self.messages_left))
+    ) -> Call<'a, CallResponses<v1::ReceiveVolumeResponse>> {
+        let responses = self.to.as_ref().unwrap().receive(forward(messages, &self.messages_left));
+        done(forward(responses, &self.messages_left))
     }
 }
 
@@ -320,20 +328,20 @@ pub(super) enum Commit {
     /// The proposal takes a second. Like a real one, it proceeds even if its proposer stops waiting.
     Slow,
     /// The proposal is committed, but the proposer does not learn the outcome.
-    AnswerLost,
+    ResponseLost,
     /// The outcome is unknown, and there is no leader for ten seconds. The proposal reaches the log after this many
     /// seconds.
     ArrivesAfter(u64),
 }
 
-struct ShakyStore {
+struct FlakyStore {
     store: Arc<MemoryStore>,
     commit: Arc<Mutex<Commit>>,
     has_leader: Arc<AtomicBool>,
     in_flight: Mutex<JoinSet<()>>,
 }
 
-impl ShakyStore {
+impl FlakyStore {
     fn after(&self, seconds: u64, work: impl FnOnce() + Send + 'static) {
         self.in_flight.lock().unwrap().spawn(async move {
             sleep(Duration::from_secs(seconds)).await;
@@ -342,7 +350,7 @@ impl ShakyStore {
     }
 }
 
-impl StoreWrapper for ShakyStore {
+impl StoreWrapper for FlakyStore {
     fn inner(&self) -> &dyn Store {
         &*self.store
     }
@@ -352,7 +360,7 @@ impl StoreWrapper for ShakyStore {
         let commit = move || drop(sender.send(store.commit(transaction)));
         let fate = std::mem::replace(&mut *self.commit.lock().unwrap(), Commit::Prompt);
         match fate {
-            Commit::Prompt | Commit::AnswerLost => commit(),
+            Commit::Prompt | Commit::ResponseLost => commit(),
             Commit::Slow => self.after(1, commit),
             Commit::ArrivesAfter(seconds) => {
                 let has_leader = Arc::clone(&self.has_leader);
@@ -361,8 +369,8 @@ impl StoreWrapper for ShakyStore {
                 self.after(seconds, commit);
             }
         }
-        let is_answered = matches!(fate, Commit::Prompt | Commit::Slow);
-        Box::pin(async move { if is_answered { result.await.unwrap() } else { Err(ProposeError::OutcomeUnknown) } })
+        let gets_response = matches!(fate, Commit::Prompt | Commit::Slow);
+        Box::pin(async move { if gets_response { result.await.unwrap() } else { Err(ProposeError::OutcomeUnknown) } })
     }
 
     fn linearizable_view(&self) -> BoxFuture<'_, Result<View, ProposeError>> {
@@ -427,11 +435,11 @@ impl Rig {
         let link = |to| Arc::new(Link { to, messages_left: Arc::clone(&messages_left) });
         let new = Volumes::new(NEW, store.clone(), Arc::new(disks[&NEW].clone()), link(None));
         let has_leader = Arc::new(AtomicBool::new(true));
-        let shaky =
-            ShakyStore { store: store.clone(), commit: commit.clone(), has_leader, in_flight: Mutex::default() };
-        let old = Volumes::new(OLD, Arc::new(AsStore(shaky)), Arc::new(disks[&OLD].clone()), link(Some(new)));
+        let flaky =
+            FlakyStore { store: store.clone(), commit: commit.clone(), has_leader, in_flight: Mutex::default() };
+        let old = Volumes::new(OLD, Arc::new(AsStore(flaky)), Arc::new(disks[&OLD].clone()), link(Some(new)));
         let mut database = JoinSet::new();
-        database.spawn(write_for_ever(store.clone(), disks.clone(), written.clone()));
+        database.spawn(write_forever(store.clone(), disks.clone(), written.clone()));
         Rig { old, messages_left, commit, store, disks, written, _database: database }
     }
 
@@ -439,7 +447,7 @@ impl Rig {
         &self,
         verb: Verb,
         archive: [Result<Bytes, UserError>; N],
-    ) -> Answers<v1::VolumeEvent> {
+    ) -> CallResponses<v1::VolumeEvent> {
         self.old.start(
             Command { volume: NAMES[0].to_owned(), verb, identity: "local".to_owned() },
             stream::iter(archive).boxed(),
@@ -469,7 +477,7 @@ impl Rig {
 
     /// Asserts that the cluster state places the data on this node, the database runs there, and both volumes contain
     /// every write.
-    pub(super) async fn assert_whole_on(&self, node: NodeId) {
+    pub(super) async fn assert_intact_on(&self, node: NodeId) {
         let before = self.written.lock().unwrap().len();
         sleep(TICK * 5).await;
         let (disk, written) = (self.disk(node).lock(), self.written.lock().unwrap());
@@ -483,11 +491,11 @@ impl Rig {
 }
 
 /// Simulates the database on the node that has its data, except while that node's volumes are locked.
-async fn write_for_ever(store: Arc<MemoryStore>, disks: BTreeMap<NodeId, MemoryDisk>, written: Arc<Mutex<Vec<u8>>>) {
+async fn write_forever(store: Arc<MemoryStore>, disks: BTreeMap<NodeId, MemoryDisk>, written: Arc<Mutex<Vec<u8>>>) {
     for row in (1..=u8::MAX).cycle() {
         sleep(TICK).await;
         let mut disk = disks[&data_node(&store)].lock();
-        if disk.holds == 0 {
+        if disk.locks == 0 {
             disk.volumes.values_mut().for_each(|volume| volume.push(row));
             written.lock().unwrap().push(row);
         }

@@ -17,13 +17,13 @@ use super::*;
 use crate::Login;
 
 const DEADLINE: Duration = Duration::from_secs(30);
-const POLICY: Needs = Needs { source_policy: true, named_contexts: false };
+const POLICY: RequiredFeatures = RequiredFeatures { source_policy: true, named_contexts: false };
 /// A step that never finishes and has a child process, like the buildx plugin.
 const ENDLESS: &str = "sleep 600 & echo pid $!; wait";
 
 struct Node {
     builder: Builder,
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
 }
 
 /// What the client observed during a build.
@@ -49,7 +49,7 @@ fn job(deployment: &str) -> Job {
         secrets: Default::default(),
         logins: Vec::new(),
         pull: false,
-        closed_repositories: Default::default(),
+        denied_repositories: Default::default(),
     }
 }
 
@@ -65,12 +65,12 @@ fn entry(&(path, text): &(&str, &str)) -> ContextEntry {
 
 impl Node {
     fn new(change: impl FnOnce(&mut Options)) -> Node {
-        let folder = tempfile::tempdir().unwrap();
-        let [directory, private, socket] = ["builds", "private", "docker.sock"].map(|name| folder.path().join(name));
+        let dir = tempfile::tempdir().unwrap();
+        let [directory, private, socket] = ["builds", "private", "docker.sock"].map(|name| dir.path().join(name));
         let mut options = Options::new(Hostname::new("node-a").unwrap(), directory, private, socket);
         options.search_path = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata:/usr/bin:/bin").into();
         change(&mut options);
-        Node { builder: Builder::new(options), folder }
+        Node { builder: Builder::new(options), dir }
     }
 
     async fn build(&self, job: Job, files: &[(&str, &str)]) -> Seen {
@@ -85,7 +85,7 @@ impl Node {
         sent: fn(&[u8]) -> Option<Vec<u8>>,
         stays: impl Fn(&str) -> bool,
     ) -> Seen {
-        let ((input, mut messages), (events, mut answers)) = (mpsc::unbounded_channel(), mpsc::channel(4));
+        let ((input, mut messages), (events, mut responses)) = (mpsc::unbounded_channel(), mpsc::channel(4));
         let messages = futures_util::stream::poll_fn(move |context| messages.poll_recv(context)).boxed();
         let building = async move {
             let store = |tag| async { Ok(ImageInfo { digest: tag, architectures: ["amd64".to_owned()].into() }) };
@@ -94,7 +94,7 @@ impl Node {
         let client = async move {
             let send = |message| drop(input.send(v1::BuildRequest { message: Some(message) }));
             let (mut has_waited, mut wanted, mut output) = (false, Vec::new(), Vec::new());
-            while let Some(event) = answers.recv().await {
+            while let Some(event) = responses.recv().await {
                 match event.unwrap().event.unwrap() {
                     Event::Waiting(_) => has_waited = true,
                     Event::Ready(_) | Event::AdditionalContext(_) => {
@@ -124,11 +124,11 @@ impl Node {
     }
 
     fn calls(&self) -> String {
-        fs::read_to_string(self.folder.path().join("calls")).unwrap()
+        fs::read_to_string(self.dir.path().join("calls")).unwrap()
     }
 
-    fn count(&self, folder: &str) -> usize {
-        fs::read_dir(self.folder.path().join(folder)).unwrap().count()
+    fn count(&self, dir: &str) -> usize {
+        fs::read_dir(self.dir.path().join(dir)).unwrap().count()
     }
 }
 
@@ -164,22 +164,22 @@ async fn the_builder_gets_the_context_and_the_ticket_gives_the_image_to_its_depl
 }
 
 #[tokio::test]
-async fn only_changed_files_travel_and_each_deployment_has_its_own_caches() {
+async fn only_changed_files_are_uploaded_and_each_deployment_has_its_own_caches() {
     let (node, large) = (Node::new(|_| {}), "x".repeat(2500));
     let files = |text| [("Dockerfile", "cat b"), ("a", &*large), ("b", text), ("copy", &*large)];
     assert_eq!(node.build(job("shop"), &files("one")).await.wanted, ["Dockerfile", "a", "b"]);
     let second = node.build(job("shop"), &files("two")).await;
     assert_eq!((second.wanted, second.output), (vec!["b".to_owned()], vec!["two".to_owned()]));
-    assert_eq!(node.builder.status(&name("blog"), Needs::default()).await.last_build_ms, 0);
+    assert_eq!(node.builder.status(&name("blog"), RequiredFeatures::default()).await.last_build_ms, 0);
     assert_eq!(node.build(job("blog"), &files("two")).await.wanted, ["Dockerfile", "a", "b"]);
-    assert!(node.builder.status(&name("blog"), Needs::default()).await.last_build_ms > 0);
+    assert!(node.builder.status(&name("blog"), RequiredFeatures::default()).await.last_build_ms > 0);
     let calls = node.calls();
     let namespaces = Vec::from_iter(calls.split(' ').filter(|word| word.contains(BuildSpec::CACHE_NAMESPACE)));
     assert!(namespaces[0] == namespaces[1] && namespaces[1] != namespaces[2], "{namespaces:?}");
 }
 
 #[tokio::test]
-async fn the_kept_files_stay_within_the_quota() {
+async fn cached_files_stay_within_the_quota() {
     let node = Node::new(|options| options.quota_bytes = 4 * 4096);
     let wanted =
         async |deployment, text| node.build(job(deployment), &[("Dockerfile", "true"), ("a", text)]).await.wanted.len();
@@ -190,7 +190,7 @@ async fn the_kept_files_stay_within_the_quota() {
 }
 
 #[tokio::test]
-async fn secrets_and_logins_are_in_files_for_as_long_as_the_build_runs() {
+async fn secrets_and_credentials_are_in_files_only_while_the_build_runs() {
     let (node, mut job) = (Node::new(|_| {}), job("shop"));
     job.build.secrets.insert("npm".into(), SecretSource::Environment("NPM".into()));
     job.secrets.insert("npm".into(), b"hidden".to_vec());
@@ -212,25 +212,25 @@ async fn a_failed_step_gives_its_reason_and_last_lines() {
 
 #[tokio::test]
 async fn wrong_missing_and_damaged_files_are_never_built() {
-    let node = Node::new(|options| options.patience = Duration::from_millis(200));
+    let node = Node::new(|options| options.client_idle_timeout = Duration::from_millis(200));
     let files = [("Dockerfile", "echo built")];
-    let silent = node.build_with(job("shop"), &files, |_| None, |_| true).await.result.unwrap_err();
-    assert!(silent.message.contains("has sent nothing"), "{silent:?}");
+    let idle = node.build_with(job("shop"), &files, |_| None, |_| true).await.result.unwrap_err();
+    assert!(idle.message.contains("has sent nothing"), "{idle:?}");
     let wrong = node.build_with(job("shop"), &files, |data| Some(data.to_ascii_uppercase()), |_| true).await;
     assert_eq!(wrong.result.unwrap_err().code, ErrorCode::DigestMismatch);
     assert!(node.build(job("shop"), &[("other", "x")]).await.result.unwrap_err().message.contains("no file"));
     assert!(!node.calls().contains("\nbuild "));
 
     node.build(job("shop"), &files).await.result.unwrap();
-    let kept = fs::read_dir(node.folder.path().join("builds/contexts")).unwrap().next().unwrap().unwrap().path();
+    let kept = fs::read_dir(node.dir.path().join("builds/contexts")).unwrap().next().unwrap().unwrap().path();
     fs::write(kept.join(hex::encode(Sha256::digest("echo built"))), "echo wrong").unwrap();
-    let restarted = Node::new(|options| options.directory = node.folder.path().join("builds"));
+    let restarted = Node::new(|options| options.directory = node.dir.path().join("builds"));
     let seen = restarted.build(job("shop"), &files).await;
     assert_eq!((seen.wanted, seen.output), (vec!["Dockerfile".to_owned()], vec!["built".to_owned()]));
 }
 
 #[tokio::test]
-async fn a_build_is_killed_when_its_client_goes_and_the_next_one_gets_its_turn() {
+async fn build_is_killed_when_its_client_disconnects_and_the_next_one_starts() {
     let node = Node::new(|_| {});
     let (first, second) = tokio::join!(
         biased;
@@ -259,31 +259,35 @@ async fn a_build_is_killed_when_memory_runs_short() {
 
 #[tokio::test]
 async fn a_build_that_never_ends_is_stopped() {
-    let node = Node::new(|options| options.time_limit = Duration::from_millis(200));
+    let node = Node::new(|options| options.build_timeout = Duration::from_millis(200));
     let seen = node.build(job("shop"), &[("Dockerfile", ENDLESS)]).await;
     assert_eq!(seen.result.unwrap_err().details["limit"], "time");
 }
 
 #[tokio::test]
-async fn a_node_says_why_it_cannot_build() {
+async fn node_reports_why_it_cannot_build() {
     let node = Node::new(|options| options.search_path = options.directory.clone().into());
-    assert!(node.builder.status(&name("shop"), Needs::default()).await.problem.contains("install docker-cli"));
+    assert!(
+        node.builder.status(&name("shop"), RequiredFeatures::default()).await.problem.contains("install docker-cli")
+    );
     assert_eq!(
-        UserError::from(crate::reserve::check_disk(node.folder.path(), u64::MAX).unwrap_err()).code,
+        UserError::from(crate::reserve::check_disk(node.dir.path(), u64::MAX).unwrap_err()).code,
         ErrorCode::DiskFull
     );
 }
 
 #[tokio::test]
-async fn an_engine_that_would_ignore_the_closed_images_builds_nothing() {
+async fn docker_that_would_ignore_the_source_policy_builds_nothing() {
     let (node, closed_repositories) = (Node::new(|_| ()), ["r.test/blog".to_owned()].into());
     assert!(node.builder.status(&name("shop"), POLICY).await.problem.contains("Docker 25"));
-    let seen = node.build(Job { closed_repositories, ..job("shop") }, &[("Dockerfile", "echo built")]).await;
+    let seen = node
+        .build(Job { denied_repositories: closed_repositories, ..job("shop") }, &[("Dockerfile", "echo built")])
+        .await;
     assert_eq!((seen.result.unwrap_err().code, seen.output.len()), (ErrorCode::BuildFailed, 0));
 }
 
 #[tokio::test]
-async fn an_additional_directory_is_a_folder_of_its_own_and_needs_docker_23() {
+async fn additional_context_has_its_own_directory_and_needs_docker_23() {
     let job = || {
         let mut job = job("shop");
         let directory = AdditionalContext::Files(BuildContext::Directory(".".into()));
@@ -310,17 +314,17 @@ fn node_with_engine(program: &str, api: &str) -> (Node, JoinSet<()>) {
     let node = Node::new(|options| {
         options.search_path = format!("{}:/usr/bin:/bin", options.docker_socket.with_file_name("bin").display()).into();
     });
-    let api_file = node.folder.path().join("api");
+    let api_file = node.dir.path().join("api");
     fs::write(&api_file, api).unwrap();
-    install_program(&node, program);
-    let listener = tokio::net::UnixListener::bind(node.folder.path().join("docker.sock")).unwrap();
+    install_cli(&node, program);
+    let listener = tokio::net::UnixListener::bind(node.dir.path().join("docker.sock")).unwrap();
     let mut engine = JoinSet::new();
     engine.spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
             let api = fs::read_to_string(&api_file).unwrap();
             assert!(stream.read(&mut [0; 1024]).await.unwrap() > 0);
-            let answer = format!("HTTP/1.1 200 OK\r\napi-version: {api}\r\ncontent-length: 2\r\n\r\nOK");
-            stream.write_all(answer.as_bytes()).await.unwrap();
+            let response = format!("HTTP/1.1 200 OK\r\napi-version: {api}\r\ncontent-length: 2\r\n\r\nOK");
+            stream.write_all(response.as_bytes()).await.unwrap();
         }
     });
     (node, engine)
@@ -328,51 +332,51 @@ fn node_with_engine(program: &str, api: &str) -> (Node, JoinSet<()>) {
 
 /// Copies the script in a child process. A file that this process writes may still be open in another test's child, and
 /// could then not be executed.
-fn install_program(node: &Node, version: &str) {
+fn install_cli(node: &Node, version: &str) {
     let script = r#"mkdir -p bin; sed "s/20.10.24/$1/" "$2" >new; chmod +x new; mv new bin/docker"#;
     let mut shell = std::process::Command::new("sh");
     shell.args(["-ec", script, "sh", version, concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/docker")]);
-    assert!(shell.current_dir(node.folder.path()).status().unwrap().success());
+    assert!(shell.current_dir(node.dir.path()).status().unwrap().success());
 }
 
 /// On a busy node, starting the CLI can take longer than the requesting node waits.
 #[tokio::test]
-async fn a_node_that_has_found_its_program_answers_a_limited_token_without_starting_it() {
+async fn status_for_a_scoped_token_uses_the_cached_cli_lookup() {
     let (node, _engine) = node_with_engine("28.5.1", "1.51");
-    assert_eq!(node.builder.status(&name("shop"), Needs::default()).await.problem, "");
+    assert_eq!(node.builder.status(&name("shop"), RequiredFeatures::default()).await.problem, "");
     let calls = node.calls();
     assert_eq!((node.builder.status(&name("shop"), POLICY).await.problem, node.calls()), (String::new(), calls));
 }
 
 #[tokio::test]
-async fn an_engine_or_a_program_that_was_replaced_by_an_older_one_is_noticed() {
+async fn docker_daemon_or_cli_downgrade_is_detected() {
     let (node, _engine) = node_with_engine("25.0.0", "1.44");
     let problem = async || node.builder.status(&name("shop"), POLICY).await.problem;
     assert_eq!(problem().await, "");
-    fs::write(node.folder.path().join("api"), "1.43").unwrap();
+    fs::write(node.dir.path().join("api"), "1.43").unwrap();
     assert!(problem().await.contains("Docker 25"));
-    fs::write(node.folder.path().join("api"), "1.100").unwrap();
+    fs::write(node.dir.path().join("api"), "1.100").unwrap();
     assert_eq!(problem().await, "");
-    install_program(&node, "24.0.9");
+    install_cli(&node, "24.0.9");
     assert!(problem().await.contains("Docker 25"));
 }
 
 #[tokio::test]
-async fn a_refused_base_image_and_a_missing_git_say_what_to_do() {
+async fn denied_base_image_and_missing_git_come_with_advice() {
     let node = Node::new(|_| ());
-    for (said, ending) in [
+    for (message, ending) in [
         ("unexpected status: 401 Unauthorized", "`jaco registry login`"),
         (r#"exec: "git": executable file not found"#, "install git on that node"),
         ("exit code: 1", "exit code: 1"),
     ] {
-        let step = format!("echo 'ERROR: {said}'; exit 1");
+        let step = format!("echo 'ERROR: {message}'; exit 1");
         let error = node.build(job("shop"), &[("Dockerfile", &step)]).await.result.unwrap_err();
         assert!(error.message.ends_with(ending), "{error}");
     }
 }
 
 #[tokio::test]
-async fn a_context_is_a_folder_in_which_each_content_has_a_time_of_its_own() {
+async fn context_is_a_directory_in_which_each_content_has_its_own_timestamp() {
     let node = Node::new(|_| ());
     let step = "stat -c '%h %a' a copy empty d; readlink link; stat -c %y a b copy";
     let files =
@@ -381,12 +385,12 @@ async fn a_context_is_a_folder_in_which_each_content_has_a_time_of_its_own() {
     assert_eq!(first[..5], ["1 750", "1 750", "1 750", "2 750", "d"]);
     assert!(first[5] != first[6] && first[5] == first[7], "{first:?}");
     assert_eq!(node.build(job("shop"), &files).await.output, first);
-    assert!(!node.calls().contains("-- -\n") && !node.folder.path().join("builds/tree").exists());
+    assert!(!node.calls().contains("-- -\n") && !node.dir.path().join("builds/tree").exists());
 }
 
 #[test]
-fn a_link_that_may_lead_out_and_a_mode_that_the_daemon_cannot_keep_need_an_archive() {
-    let suits = |text, mode| tree::suits(&[ContextEntry { mode, ..entry(&("a", text)) }]);
+fn escaping_links_and_unsupported_modes_require_an_archive() {
+    let suits = |text, mode| tree::can_materialize(&[ContextEntry { mode, ..entry(&("a", text)) }]);
     assert!(suits("x", 0o444) && suits("/", 0o755) && suits("->b/c", 0o777));
     for (text, mode) in [("->/etc", 0o777), ("->b/../..", 0o777), ("x", 0o4755), ("x", 0o044), ("/", 0o555)] {
         assert!(!suits(text, mode), "{text} {mode:o}");
@@ -394,17 +398,17 @@ fn a_link_that_may_lead_out_and_a_mode_that_the_daemon_cannot_keep_need_an_archi
 }
 
 #[tokio::test]
-async fn only_a_build_whose_layer_the_engine_has_lost_runs_again() {
-    for (said, runs) in [("failed to prepare extraction snapshot", 2), ("exit code: 1", 1)] {
+async fn only_a_build_whose_layer_docker_lost_is_retried() {
+    for (message, runs) in [("failed to prepare extraction snapshot", 2), ("exit code: 1", 1)] {
         let (node, step) =
-            (Node::new(|_| ()), format!("test -e ../tried || {{ touch ../tried; echo 'ERROR: {said}'; exit 1; }}"));
+            (Node::new(|_| ()), format!("test -e ../tried || {{ touch ../tried; echo 'ERROR: {message}'; exit 1; }}"));
         let seen = node.build(job("shop"), &[("Dockerfile", &step)]).await;
         assert_eq!((seen.result.is_ok(), node.calls().matches("\nbuild ").count()), (runs == 2, runs));
     }
 }
 
 #[tokio::test]
-async fn the_program_is_looked_for_again_only_after_a_failure_or_without_an_engine() {
+async fn cli_lookup_is_repeated_only_after_a_failure_or_without_a_daemon() {
     let (node, mut engine) = node_with_engine("20.10.24", "1.41");
     let searches = async |step| {
         node.build(job("shop"), &[("Dockerfile", step)]).await;

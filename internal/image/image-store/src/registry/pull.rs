@@ -8,13 +8,13 @@ use http::{HeaderMap, Response, StatusCode, header};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 
-use super::shared::{Answer, DIGEST_HEADER, Refusal, Shared, empty, full, parse_digest};
+use super::shared::{DIGEST_HEADER, ErrorResponse, HandlerResult, Shared, empty, full, parse_digest};
 use crate::digest::Digest;
-use crate::fetch::Wanted;
+use crate::fetch::WantedBlob;
 use crate::order::earlier;
 
-pub(super) async fn manifest(shared: &Shared, reference: &str) -> Answer {
-    let unknown = || Refusal::new(StatusCode::NOT_FOUND, "MANIFEST_UNKNOWN", "manifest unknown");
+pub(super) async fn manifest(shared: &Shared, reference: &str) -> HandlerResult {
+    let unknown = || ErrorResponse::new(StatusCode::NOT_FOUND, "MANIFEST_UNKNOWN", "manifest unknown");
     let digest = if reference.contains(':') {
         parse_digest(reference)?
     } else {
@@ -41,21 +41,21 @@ pub(super) async fn manifest(shared: &Shared, reference: &str) -> Answer {
 
 /// A pull can access only its own image's blobs. A push may query any blob, so that it sends only those that this node
 /// lacks.
-fn size_of(shared: &Shared, digest: Digest) -> Result<u64, Refusal> {
+fn size_of(shared: &Shared, digest: Digest) -> Result<u64, ErrorResponse> {
     let size = match shared.offered {
         Some(_) => shared.state().sizes.get(&digest).copied(),
         None => shared.images.disk.use_blob(digest, shared.images.now()).map(|(_, size)| size),
     };
-    size.ok_or_else(|| Refusal::new(StatusCode::NOT_FOUND, "BLOB_UNKNOWN", "blob unknown"))
+    size.ok_or_else(|| ErrorResponse::new(StatusCode::NOT_FOUND, "BLOB_UNKNOWN", "blob unknown"))
 }
 
-pub(super) fn blob_size(shared: &Shared, digest: &str) -> Answer {
+pub(super) fn blob_size(shared: &Shared, digest: &str) -> HandlerResult {
     let digest = parse_digest(digest)?;
     let size = size_of(shared, digest)?;
     empty(Response::builder().header(header::CONTENT_LENGTH, size).header(DIGEST_HEADER, digest.to_string()))
 }
 
-pub(super) async fn blob(shared: &Arc<Shared>, digest: &str, headers: &HeaderMap) -> Answer {
+pub(super) async fn blob(shared: &Arc<Shared>, digest: &str, headers: &HeaderMap) -> HandlerResult {
     let digest = parse_digest(digest)?;
     let size = size_of(shared, digest)?;
     let mut response = Response::builder()
@@ -63,11 +63,15 @@ pub(super) async fn blob(shared: &Arc<Shared>, digest: &str, headers: &HeaderMap
         .header(header::ACCEPT_RANGES, "bytes")
         .header(DIGEST_HEADER, digest.to_string());
     let mut range = 0..size;
-    if let Some(asked) = headers.get(header::RANGE) {
+    if let Some(requested) = headers.get(header::RANGE) {
         let outside = || {
-            Refusal::new(StatusCode::RANGE_NOT_SATISFIABLE, "SIZE_INVALID", "the requested range is outside the blob")
+            ErrorResponse::new(
+                StatusCode::RANGE_NOT_SATISFIABLE,
+                "SIZE_INVALID",
+                "the requested range is outside the blob",
+            )
         };
-        range = asked.to_str().ok().and_then(|asked| parse_range(asked, size)).ok_or_else(outside)?;
+        range = requested.to_str().ok().and_then(|requested| parse_range(requested, size)).ok_or_else(outside)?;
         let sent = format!("bytes {}-{}/{size}", range.start, range.end - 1);
         response = response.status(StatusCode::PARTIAL_CONTENT).header(header::CONTENT_RANGE, sent);
     }
@@ -77,10 +81,10 @@ pub(super) async fn blob(shared: &Arc<Shared>, digest: &str, headers: &HeaderMap
     let is_first = earlier.is_empty();
     let read = async move {
         images.await_earlier(digest, &earlier).await;
-        images.read(&Wanted { digest, size: Some(size), repository }, range.start).await
+        images.read(&WantedBlob { digest, size: Some(size), repository }, range.start).await
     };
     // Docker waits only briefly for the response headers.
-    let pieces = if is_first {
+    let chunks = if is_first {
         read.await.map_err(|error| shared.failed(error))?
     } else {
         stream::once(read).try_flatten().boxed()
@@ -89,10 +93,10 @@ pub(super) async fn blob(shared: &Arc<Shared>, digest: &str, headers: &HeaderMap
     let shared = Arc::clone(shared);
     let mut left = length;
     let frames =
-        pieces.inspect_err(move |error| drop(shared.failed(error.clone()))).try_filter_map(move |mut piece| {
-            piece.truncate(usize::try_from(left).unwrap_or(usize::MAX));
-            left -= piece.len() as u64;
-            future::ok((!piece.is_empty()).then(|| Frame::data(piece)))
+        chunks.inspect_err(move |error| drop(shared.failed(error.clone()))).try_filter_map(move |mut chunk| {
+            chunk.truncate(usize::try_from(left).unwrap_or(usize::MAX));
+            left -= chunk.len() as u64;
+            future::ok((!chunk.is_empty()).then(|| Frame::data(chunk)))
         });
     Ok(response.header(header::CONTENT_LENGTH, length).body(StreamBody::new(frames).boxed_unsync())?)
 }

@@ -5,8 +5,8 @@ use http::{Method, Request, Response, StatusCode, Uri, header};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 
-use super::shared::{Answer, DIGEST_HEADER, Refusal, Shared, empty, parse_digest, random_word};
-use crate::cluster::Pieces;
+use super::shared::{DIGEST_HEADER, ErrorResponse, HandlerResult, Shared, empty, parse_digest, random_token};
+use crate::cluster::BlobStream;
 use crate::digest::Digest;
 use crate::disk::{Writer, blocking};
 use crate::error::ImageError;
@@ -14,14 +14,14 @@ use crate::manifest::{MAX_MANIFEST_BYTES, Manifest};
 use crate::transfer::{collect, write_all};
 
 /// An image has at most 127 layers.
-const MOST_UPLOADS: usize = 256;
+const MAX_UPLOADS: usize = 256;
 
-fn pieces(request: Request<Incoming>) -> Pieces {
-    request.into_body().into_data_stream().map_err(|error| ImageError::BrokenOff(error.to_string())).boxed()
+fn body_chunks(request: Request<Incoming>) -> BlobStream {
+    request.into_body().into_data_stream().map_err(|error| ImageError::Interrupted(error.to_string())).boxed()
 }
 
 /// Parses the digest in a query parameter. The colon is the only character in it that clients encode.
-fn digest_in(uri: &Uri, name: &str) -> Option<Result<Digest, Refusal>> {
+fn digest_in(uri: &Uri, name: &str) -> Option<Result<Digest, ErrorResponse>> {
     let value = uri.query()?.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))?;
     Some(parse_digest(&value.replace("%3A", ":").replace("%3a", ":")))
 }
@@ -31,14 +31,14 @@ fn repository_path(uri: &Uri, before: &str) -> String {
     uri.path().rsplit_once(before).unwrap_or_default().0.to_owned()
 }
 
-fn created(location: &str, digest: Digest) -> Answer {
+fn created(location: &str, digest: Digest) -> HandlerResult {
     let response = Response::builder().status(StatusCode::CREATED).header(DIGEST_HEADER, digest.to_string());
     empty(response.header(header::LOCATION, format!("{location}/{digest}")))
 }
 
-pub(super) async fn manifest(shared: &Shared, reference: &str, request: Request<Incoming>) -> Answer {
+pub(super) async fn manifest(shared: &Shared, reference: &str, request: Request<Incoming>) -> HandlerResult {
     let location = repository_path(request.uri(), "/manifests/") + "/manifests";
-    let bytes = collect(pieces(request), MAX_MANIFEST_BYTES).await.map_err(|error| shared.failed(error))?;
+    let bytes = collect(body_chunks(request), MAX_MANIFEST_BYTES).await.map_err(|error| shared.failed(error))?;
     let is_tag = !reference.contains(':');
     if !is_tag && parse_digest(reference)? != Digest::of(&bytes) {
         return Err(shared.failed(ImageError::Mismatch(format!("{reference:.19}"))));
@@ -49,7 +49,7 @@ pub(super) async fn manifest(shared: &Shared, reference: &str, request: Request<
         manifest.blobs().chain(manifest.children()).find(|blob| disk.size(blob.digest) != Some(blob.size))
     {
         let text = format!("blob {} ({} bytes) was not pushed", blob.digest, blob.size);
-        return Err(Refusal::new(StatusCode::BAD_REQUEST, "MANIFEST_BLOB_UNKNOWN", text));
+        return Err(ErrorResponse::new(StatusCode::BAD_REQUEST, "MANIFEST_BLOB_UNKNOWN", text));
     }
     let size = bytes.len() as u64;
     let digest = shared.images.store_manifest(bytes).await.map_err(|error| shared.failed(error))?;
@@ -62,7 +62,7 @@ pub(super) async fn manifest(shared: &Shared, reference: &str, request: Request<
 
 /// Starts an upload. A request with a digest contains the entire blob, and mounting a blob that is present needs no
 /// upload.
-pub(super) async fn begin(shared: &Shared, request: Request<Incoming>) -> Answer {
+pub(super) async fn begin(shared: &Shared, request: Request<Incoming>) -> HandlerResult {
     let images = &shared.images;
     let blobs = repository_path(request.uri(), "/blobs/") + "/blobs";
     if let Some(Ok(digest)) = digest_in(request.uri(), "mount")
@@ -70,21 +70,25 @@ pub(super) async fn begin(shared: &Shared, request: Request<Incoming>) -> Answer
     {
         return created(&blobs, digest);
     }
-    if shared.state().uploads.len() >= MOST_UPLOADS {
-        return Err(Refusal::new(StatusCode::TOO_MANY_REQUESTS, "TOOMANYREQUESTS", "too many uploads in progress"));
+    if shared.state().uploads.len() >= MAX_UPLOADS {
+        return Err(ErrorResponse::new(
+            StatusCode::TOO_MANY_REQUESTS,
+            "TOOMANYREQUESTS",
+            "too many uploads in progress",
+        ));
     }
     let writer = images.on_disk(|disk| disk.writer(0)).await.map_err(|error| shared.failed(error))?;
     if let Some(digest) = digest_in(request.uri(), "digest") {
         return finish(shared, writer, digest?, request).await;
     }
-    let id = random_word().map_err(|error| shared.failed(error))?;
+    let id = random_token().map_err(|error| shared.failed(error))?;
     keep_open(shared, &blobs, (&id, writer), StatusCode::ACCEPTED)
 }
 
 /// Handles a subsequent request of an upload. A request that fails midway aborts the upload.
-pub(super) async fn go_on(shared: &Shared, id: &str, request: Request<Incoming>) -> Answer {
+pub(super) async fn continue_upload(shared: &Shared, id: &str, request: Request<Incoming>) -> HandlerResult {
     let blobs = repository_path(request.uri(), "/blobs/") + "/blobs";
-    let unknown = || Refusal::new(StatusCode::NOT_FOUND, "BLOB_UPLOAD_UNKNOWN", "no such upload in progress");
+    let unknown = || ErrorResponse::new(StatusCode::NOT_FOUND, "BLOB_UPLOAD_UNKNOWN", "no such upload in progress");
     let writer = shared.state().uploads.remove(id).ok_or_else(unknown)?;
     let start = |range: &http::HeaderValue| range.to_str().ok()?.split_once('-')?.0.parse::<u64>().ok();
     if request.headers().get(header::CONTENT_RANGE).is_some_and(|range| start(range) != Some(writer.written())) {
@@ -98,7 +102,7 @@ pub(super) async fn go_on(shared: &Shared, id: &str, request: Request<Incoming>)
         }
         (Method::GET, _) => keep_open(shared, &blobs, (id, writer), StatusCode::NO_CONTENT),
         (Method::DELETE, _) => empty(Response::builder().status(StatusCode::NO_CONTENT)),
-        _ => Err(Refusal::new(
+        _ => Err(ErrorResponse::new(
             StatusCode::BAD_REQUEST,
             "BLOB_UPLOAD_INVALID",
             "an upload must end with a PUT request that has a digest",
@@ -106,7 +110,7 @@ pub(super) async fn go_on(shared: &Shared, id: &str, request: Request<Incoming>)
     }
 }
 
-fn keep_open(shared: &Shared, blobs: &str, (id, writer): (&str, Writer), status: StatusCode) -> Answer {
+fn keep_open(shared: &Shared, blobs: &str, (id, writer): (&str, Writer), status: StatusCode) -> HandlerResult {
     let response = Response::builder()
         .status(status)
         .header(header::LOCATION, format!("{blobs}/uploads/{id}"))
@@ -116,11 +120,11 @@ fn keep_open(shared: &Shared, blobs: &str, (id, writer): (&str, Writer), status:
 }
 
 /// Only disk space limits the size of a layer.
-async fn append(shared: &Shared, writer: Writer, request: Request<Incoming>) -> Result<Writer, Refusal> {
-    write_all(writer, pieces(request), u64::MAX, |_| ()).await.map_err(|error| shared.failed(error))
+async fn append(shared: &Shared, writer: Writer, request: Request<Incoming>) -> Result<Writer, ErrorResponse> {
+    write_all(writer, body_chunks(request), u64::MAX, |_| ()).await.map_err(|error| shared.failed(error))
 }
 
-async fn finish(shared: &Shared, writer: Writer, digest: Digest, request: Request<Incoming>) -> Answer {
+async fn finish(shared: &Shared, writer: Writer, digest: Digest, request: Request<Incoming>) -> HandlerResult {
     let blobs = repository_path(request.uri(), "/blobs/") + "/blobs";
     let writer = append(shared, writer, request).await?;
     let now = shared.images.now();

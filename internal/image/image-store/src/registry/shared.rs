@@ -20,7 +20,7 @@ use crate::needs::Image;
 pub(super) const DIGEST_HEADER: &str = "docker-content-digest";
 
 pub(super) type Body = UnsyncBoxBody<Bytes, ImageError>;
-pub(super) type Answer = Result<Response<Body>, Refusal>;
+pub(super) type HandlerResult = Result<Response<Body>, ErrorResponse>;
 
 /// The state shared by all requests to one registry.
 pub(super) struct Shared {
@@ -53,43 +53,47 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn check_login(&self, headers: &HeaderMap) -> Result<(), Refusal> {
+    pub(super) fn check_credentials(&self, headers: &HeaderMap) -> Result<(), ErrorResponse> {
         let Login { username, password } = &self.login;
         let expected = format!("Basic {}", BASE64_STANDARD.encode(format!("{username}:{password}")));
         // Compare digests, so that the comparison's timing reveals nothing about the password.
         let sent = headers.get(header::AUTHORIZATION).map(|sent| Digest::of(sent.as_bytes()));
         if sent != Some(Digest::of(expected.as_bytes())) {
-            return Err(Refusal::new(StatusCode::UNAUTHORIZED, "UNAUTHORIZED", "only jacod may use this registry"));
+            return Err(ErrorResponse::new(
+                StatusCode::UNAUTHORIZED,
+                "UNAUTHORIZED",
+                "only jacod may use this registry",
+            ));
         }
         Ok(())
     }
 
     /// Records the first failure and returns its error response. Never a 5xx, which Docker would retry for minutes.
-    pub(super) fn failed(&self, error: ImageError) -> Refusal {
+    pub(super) fn failed(&self, error: ImageError) -> ErrorResponse {
         let (status, code) = match error {
-            ImageError::Missing | ImageError::Origin(_) => (StatusCode::NOT_FOUND, "BLOB_UNKNOWN"),
+            ImageError::Missing | ImageError::Upstream(_) => (StatusCode::NOT_FOUND, "BLOB_UNKNOWN"),
             ImageError::Mismatch(_) => (StatusCode::BAD_REQUEST, "DIGEST_INVALID"),
             ImageError::Invalid(_) => (StatusCode::BAD_REQUEST, "MANIFEST_INVALID"),
-            ImageError::BrokenOff(_) | ImageError::TooLarge(_) | ImageError::NoRoom | ImageError::Io(_) => {
+            ImageError::Interrupted(_) | ImageError::TooLarge(_) | ImageError::DiskFull | ImageError::Io(_) => {
                 (StatusCode::FORBIDDEN, "DENIED")
             }
         };
-        let refusal = Refusal::new(status, code, error.to_string());
+        let response = ErrorResponse::new(status, code, error.to_string());
         self.state().failure.get_or_insert(error);
-        refusal
+        response
     }
 }
 
 /// An error response in the format of the OCI distribution specification.
-pub(super) struct Refusal {
+pub(super) struct ErrorResponse {
     status: StatusCode,
     code: &'static str,
     message: String,
 }
 
-impl Refusal {
+impl ErrorResponse {
     pub(super) fn new(status: StatusCode, code: &'static str, message: impl Into<String>) -> Self {
-        Refusal { status, code, message: message.into() }
+        ErrorResponse { status, code, message: message.into() }
     }
 
     pub(super) fn into_response(self) -> http::Result<Response<Body>> {
@@ -103,9 +107,9 @@ impl Refusal {
 }
 
 /// An invalid header value, which can only be a media type from a manifest.
-impl From<http::Error> for Refusal {
+impl From<http::Error> for ErrorResponse {
     fn from(error: http::Error) -> Self {
-        Refusal::new(StatusCode::BAD_REQUEST, "MANIFEST_INVALID", error.to_string())
+        ErrorResponse::new(StatusCode::BAD_REQUEST, "MANIFEST_INVALID", error.to_string())
     }
 }
 
@@ -113,16 +117,17 @@ pub(super) fn full(bytes: Bytes) -> Body {
     Full::new(bytes).map_err(|never| match never {}).boxed_unsync()
 }
 
-pub(super) fn empty(response: Builder) -> Answer {
+pub(super) fn empty(response: Builder) -> HandlerResult {
     Ok(response.body(full(Bytes::new()))?)
 }
 
-pub(super) fn parse_digest(text: &str) -> Result<Digest, Refusal> {
-    text.parse().map_err(|error: ImageError| Refusal::new(StatusCode::BAD_REQUEST, "DIGEST_INVALID", error.to_string()))
+pub(super) fn parse_digest(text: &str) -> Result<Digest, ErrorResponse> {
+    text.parse()
+        .map_err(|error: ImageError| ErrorResponse::new(StatusCode::BAD_REQUEST, "DIGEST_INVALID", error.to_string()))
 }
 
 /// Returns 128 random bits in hex.
-pub(super) fn random_word() -> Result<String, ImageError> {
+pub(super) fn random_token() -> Result<String, ImageError> {
     let mut bytes = [0; 16];
     getrandom::fill(&mut bytes).map_err(|error| ImageError::Io(error.to_string()))?;
     Ok(hex::encode(bytes))

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 
-use super::origin::MockOrigin;
 use super::registry::get;
+use super::upstream::MockUpstream;
 use super::*;
-use crate::{Form, Registry};
+use crate::{ManifestSource, Registry};
 
 /// Returns a sample with two large layers, and their digests.
 fn large_sample() -> (Sample, [Digest; 2]) {
@@ -20,7 +20,7 @@ fn large_sample() -> (Sample, [Digest; 2]) {
 }
 
 async fn offer(node: &Arc<Images>, image: &Image, sample: &Sample) -> Registry {
-    let registry = node.offer(image, Form::Original).await.unwrap();
+    let registry = node.serve_pull(image, ManifestSource::Original).await.unwrap();
     for manifest in [image.digest, sample.digest()] {
         get(&registry, &format!("manifests/{manifest}")).await;
     }
@@ -28,10 +28,11 @@ async fn offer(node: &Arc<Images>, image: &Image, sample: &Sample) -> Registry {
 }
 
 #[tokio::test]
-async fn a_large_layer_is_asked_for_only_when_the_one_below_it_has_arrived() {
+async fn large_layer_is_requested_only_after_the_one_below_it_has_arrived() {
     for is_engine in [false, true] {
-        let (fixture, origin, (sample, [lower, upper])) = (Fixture::new(), MockOrigin::start().await, large_sample());
-        let (image, node) = (origin.add(&sample), &fixture.nodes[0]);
+        let (fixture, upstream, (sample, [lower, upper])) =
+            (Fixture::new(), MockUpstream::start().await, large_sample());
+        let (image, node) = (upstream.add(&sample), &fixture.nodes[0]);
         let fetch = async {
             if !is_engine {
                 return node.fetch_tree(&image).await.unwrap();
@@ -42,7 +43,7 @@ async fn a_large_layer_is_asked_for_only_when_the_one_below_it_has_arrived() {
             assert!([first.into_body(), second.into_body()] == sample.blobs[1..]);
         };
         let has_lower = async {
-            while !origin.content.lock().unwrap().sent.contains(&upper) {
+            while !upstream.content.lock().unwrap().sent.contains(&upper) {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
             node.disk.size(lower).is_some()
@@ -53,10 +54,10 @@ async fn a_large_layer_is_asked_for_only_when_the_one_below_it_has_arrived() {
 }
 
 #[tokio::test]
-async fn a_later_layer_that_cannot_be_had_breaks_its_answer_off_and_the_cause_is_kept() {
-    let (fixture, origin, (sample, [_, upper])) = (Fixture::new(), MockOrigin::start().await, large_sample());
-    let registry = offer(&fixture.nodes[0], &origin.add(&sample), &sample).await;
-    origin.content.lock().unwrap().blobs.remove(&upper);
+async fn unavailable_later_layer_aborts_its_response_and_the_cause_is_recorded() {
+    let (fixture, upstream, (sample, [_, upper])) = (Fixture::new(), MockUpstream::start().await, large_sample());
+    let registry = offer(&fixture.nodes[0], &upstream.add(&sample), &sample).await;
+    upstream.content.lock().unwrap().blobs.remove(&upper);
     assert!(AssertUnwindSafe(get(&registry, &format!("blobs/{upper}"))).catch_unwind().await.is_err());
     assert!(registry.failure().is_some());
 }

@@ -7,7 +7,7 @@ use hyper_util::rt::TokioIo;
 
 use super::*;
 use crate::manifest::Manifest;
-use crate::{Form, ImageError, Registry};
+use crate::{ImageError, ManifestSource, Registry};
 
 /// Sends a request such as `GET blobs/…`. A path that starts with a slash is used as is.
 async fn send(registry: &Registry, line: &str, headers: &[(&str, &str)], body: Bytes) -> Response<Bytes> {
@@ -36,8 +36,8 @@ async fn begin_upload(registry: &Registry) -> String {
 }
 
 /// Pulls the configuration and the layers as Docker does.
-pub(super) async fn pull(node: &Arc<Images>, image: &Image, form: Form) -> Result<Vec<Bytes>, ImageError> {
-    let registry = node.offer(image, form).await?;
+pub(super) async fn pull(node: &Arc<Images>, image: &Image, form: ManifestSource) -> Result<Vec<Bytes>, ImageError> {
+    let registry = node.serve_pull(image, form).await?;
     let digest = registry.reference().split_once('@').unwrap().1;
     let mut manifest = Manifest::parse(get(&registry, &format!("manifests/{digest}")).await.body())?;
     if let Some(child) = manifest.children().last() {
@@ -61,7 +61,7 @@ pub(super) async fn push_to(registry: &Registry, sample: &Sample) {
 }
 
 pub(super) async fn push(node: &Arc<Images>, sample: &Sample) -> Image {
-    let registry = node.accept().await.unwrap();
+    let registry = node.accept_push().await.unwrap();
     push_to(&registry, sample).await;
     let image = registry.into_image().await.unwrap();
     assert_eq!(image.digest, sample.digest().to_string());
@@ -74,10 +74,10 @@ async fn a_pull_needs_its_password_and_reaches_only_its_image() {
     let (fixture, [own, other]) = (Fixture::new(), ["own", "other"].map(Sample::new));
     let image = push(&fixture.nodes[0], &own).await;
     push(&fixture.nodes[0], &other).await;
-    let registry = fixture.nodes[0].offer(&image, Form::Original).await.unwrap();
+    let registry = fixture.nodes[0].serve_pull(&image, ManifestSource::Original).await.unwrap();
     let manifest = format!("manifests/{}", image.digest);
-    let refused = send(&registry, &format!("GET {manifest}"), &[("authorization", "Basic eDp5")], Bytes::new()).await;
-    assert!(refused.status() == 401 && refused.headers().contains_key("www-authenticate"));
+    let rejected = send(&registry, &format!("GET {manifest}"), &[("authorization", "Basic eDp5")], Bytes::new()).await;
+    assert!(rejected.status() == 401 && rejected.headers().contains_key("www-authenticate"));
     assert_eq!(get(&registry, &manifest).await.status(), 200);
     assert_eq!(get(&registry, &format!("manifests/{}", other.digest())).await.status(), 404);
     assert_eq!(get(&registry, &format!("blobs/{}", Digest::of(b"other"))).await.status(), 404);
@@ -86,17 +86,17 @@ async fn a_pull_needs_its_password_and_reaches_only_its_image() {
 }
 
 #[tokio::test]
-async fn a_download_goes_on_where_it_broke_off_also_while_the_blob_arrives() {
+async fn download_can_be_resumed_even_while_the_blob_is_arriving() {
     let (fixture, sample) = (Fixture::new(), Sample::new("one"));
     let image = push(&fixture.nodes[0], &sample).await;
-    let registry = fixture.nodes[1].offer(&image, Form::Original).await.unwrap();
+    let registry = fixture.nodes[1].serve_pull(&image, ManifestSource::Original).await.unwrap();
     get(&registry, &format!("manifests/{}", image.digest)).await;
     let (layer, line) = (&sample.blobs[1], format!("GET blobs/{}", Digest::of(&sample.blobs[1])));
     for (range, part) in
         [("bytes=300000-", &layer[300_000..]), ("bytes=2-5", &layer[2..6]), ("bytes=-1", &layer[699_999..])]
     {
-        let answer = send(&registry, &line, &[("range", range)], Bytes::new()).await;
-        assert!(answer.status() == 206 && answer.body() == part, "{range}");
+        let response = send(&registry, &line, &[("range", range)], Bytes::new()).await;
+        assert!(response.status() == 206 && response.body() == part, "{range}");
     }
     assert_eq!(send(&registry, &line, &[("range", "bytes=700000-")], Bytes::new()).await.status(), 416);
 }
@@ -104,7 +104,7 @@ async fn a_download_goes_on_where_it_broke_off_also_while_the_blob_arrives() {
 #[tokio::test]
 async fn a_push_that_is_wrong_or_half_done_stores_nothing() {
     let (fixture, sample) = (Fixture::new(), Sample::new("one"));
-    let registry = fixture.nodes[0].accept().await.unwrap();
+    let registry = fixture.nodes[0].accept_push().await.unwrap();
     let upload = begin_upload(&registry).await;
     let skipping = send(&registry, &format!("PATCH {upload}"), &[("content-range", "5-7")], "one".into()).await;
     assert_eq!(skipping.status(), 416);
@@ -125,13 +125,13 @@ async fn a_push_that_is_wrong_or_half_done_stores_nothing() {
 #[ignore = "it needs the program of the suite"]
 async fn the_oci_conformance_suite_passes() {
     let program = std::env::var("JACO_CONFORMANCE").unwrap();
-    if !jaco_testkit::has_programs(&[&program]) {
+    if !jaco_testkit::has_executables(&[&program]) {
         return;
     }
     let fixture = Fixture::new();
-    let registry = fixture.nodes[0].accept().await.unwrap();
+    let registry = fixture.nodes[0].accept_push().await.unwrap();
     let mut suite = tokio::process::Command::new(program);
-    suite.current_dir(fixture.folder.path()).env("OCI_TLS", "disabled");
+    suite.current_dir(fixture.dir.path()).env("OCI_TLS", "disabled");
     suite.env("OCI_REGISTRY", registry.reference().split('/').next().unwrap());
     suite.env("OCI_USERNAME", &registry.login().username).env("OCI_PASSWORD", &registry.login().password);
     for part in ["BLOBS_DELETE", "MANIFESTS_DELETE", "TAGS_DELETE", "TAGS_LIST", "REFERRER"] {

@@ -7,7 +7,7 @@ use jaco_state::View;
 
 use super::registry::pull;
 use super::*;
-use crate::{Form, ImageError, Upload};
+use crate::{ImageError, ManifestSource, Upload};
 
 fn packed(layer: &str) -> Bytes {
     let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
@@ -37,7 +37,7 @@ async fn upload<'a>(node: &Arc<Images>, known: &View, layers: &[&'a str]) -> (Im
 }
 
 #[tokio::test]
-async fn only_the_layers_travel_that_no_known_image_on_any_node_has() {
+async fn only_layers_that_no_known_image_on_any_node_has_are_uploaded() {
     let fixture = Fixture::new();
     let (first, sent) = upload(&fixture.nodes[0], &fixture.store.store.view(), &["base", "one", "base"]).await;
     assert_eq!(sent, ["base", "one"]);
@@ -46,14 +46,14 @@ async fn only_the_layers_travel_that_no_known_image_on_any_node_has() {
     assert_eq!(upload(&fixture.nodes[1], &view, &["base", "one", "base"]).await, (first, vec![]));
     let (second, sent) = upload(&fixture.nodes[3], &view, &["base", "two"]).await;
     assert_eq!(sent, ["two"]);
-    let pulled = pull(&fixture.nodes[2], &second, Form::Original).await.unwrap();
+    let pulled = pull(&fixture.nodes[2], &second, ManifestSource::Original).await.unwrap();
     assert_eq!(pulled, [configuration(&["base", "two"]), packed("base"), packed("two")]);
-    let of_blog = view.limited_to(&jaco_types::DeploymentLimit::to(&["blog"]).unwrap());
+    let of_blog = view.scoped_to(&jaco_types::DeploymentLimit::to(&["blog"]).unwrap());
     assert_eq!(upload(&fixture.nodes[0], &of_blog, &["base"]).await.1, ["base"]);
 }
 
 #[tokio::test]
-async fn an_image_that_lies_about_its_layers_spoils_no_upload() {
+async fn image_with_false_diff_ids_does_not_poison_an_upload() {
     let fixture = Fixture::new();
     let blobs = [configuration(&["base", "one"]), packed("evil"), packed("one")];
     let [config, base, own] = blobs.each_ref().map(|blob| descriptor(blob));
@@ -63,7 +63,7 @@ async fn an_image_that_lies_about_its_layers_spoils_no_upload() {
 }
 
 #[tokio::test]
-async fn a_wrong_a_cut_and_a_huge_layer_leave_nothing() {
+async fn wrong_truncated_and_oversized_layers_leave_nothing_behind() {
     let (fixture, zeros) = (Fixture::new(), "0".repeat(1 << 20));
     let node = &fixture.nodes[0];
     let mut upload = node.begin_upload(configuration(&["one", &zeros]), &fixture.store.store.view()).await.unwrap();
@@ -77,5 +77,5 @@ async fn a_wrong_a_cut_and_a_huge_layer_leave_nothing() {
     }
     assert!(upload.finish().await.is_err());
     assert_eq!(node.stored_bytes().await.unwrap(), 0);
-    assert_eq!(std::fs::read_dir(fixture.folder.path().join("1/images/partial")).unwrap().count(), 0);
+    assert_eq!(std::fs::read_dir(fixture.dir.path().join("1/images/partial")).unwrap().count(), 0);
 }

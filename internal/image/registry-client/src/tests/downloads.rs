@@ -1,7 +1,7 @@
 //! Tests response bodies that are interrupted, stall, or do not match the request.
 
-use super::mock::{DIGEST, Fixture, Reply, Server, assert_says};
-use crate::OriginError;
+use super::mock::{DIGEST, Fixture, Reply, Server, assert_message_contains};
+use crate::RegistryError;
 
 const BLOB: &str = "0123456789";
 /// Four bytes of the blob, with no size and no final chunk.
@@ -27,16 +27,16 @@ async fn a_broken_download_resumes_through_the_registry() {
     .await;
     let url = storage.url.clone();
     let registry = Server::plain(move |request| Reply::redirect(&format!("{url}/{}", request.number))).await;
-    assert_eq!(fixture.blob(&registry.origin()).await.unwrap(), BLOB);
+    assert_eq!(fixture.blob(&registry.upstream()).await.unwrap(), BLOB);
     assert_eq!(storage.headers("range"), ["", "bytes=4-", "bytes=7-"]);
     assert_eq!(storage.requests()[2].target, "/2");
 }
 
 #[tokio::test]
-async fn bytes_that_come_again_are_passed_on_once() {
+async fn repeated_bytes_are_delivered_once() {
     let fixture = Fixture::new();
     for registry in [breaking(|| Reply::new(200, BLOB)).await, breaking(|| part(2, 10)).await] {
-        assert_eq!(fixture.blob(&registry.origin()).await.unwrap(), BLOB);
+        assert_eq!(fixture.blob(&registry.upstream()).await.unwrap(), BLOB);
     }
 }
 
@@ -49,11 +49,11 @@ async fn a_download_without_a_size_resumes_to_its_end() {
         _ => part(7, 10),
     })
     .await;
-    assert_eq!(fixture.blob(&registry.origin()).await.unwrap(), BLOB);
+    assert_eq!(fixture.blob(&registry.upstream()).await.unwrap(), BLOB);
 }
 
 #[tokio::test]
-async fn a_download_without_a_size_is_not_ended_by_a_doubtful_part() {
+async fn download_without_a_size_is_not_completed_by_an_ambiguous_partial_response() {
     let fixture = Fixture::new();
     for (range, body, words) in [("bytes 4-6/*", "456", "without naming the size"), ("bytes 0-1/2", "01", "more than")]
     {
@@ -62,7 +62,7 @@ async fn a_download_without_a_size_is_not_ended_by_a_doubtful_part() {
             _ => Reply::new(206, body).header("content-range", range),
         })
         .await;
-        assert_says(&fixture.blob(&registry.origin()).await.unwrap_err(), words);
+        assert_message_contains(&fixture.blob(&registry.upstream()).await.unwrap_err(), words);
     }
 }
 
@@ -76,16 +76,16 @@ async fn a_download_that_cannot_be_completed_fails() {
         (breaking(|| part(4, 10).without_last(6)).await, "broke off after 4 bytes", 6),
         (breaking(|| part(4, 10).without_last(5).stalling()).await, "after 5 bytes: no answer for 60 s", 2),
     ] {
-        assert_says(&fixture.blob(&registry.origin()).await.unwrap_err(), words);
+        assert_message_contains(&fixture.blob(&registry.upstream()).await.unwrap_err(), words);
         assert_eq!(registry.requests().len(), requests, "{words}");
     }
 }
 
 #[tokio::test]
-async fn a_part_is_not_taken_for_the_whole() {
+async fn unrequested_partial_response_is_rejected() {
     let (fixture, registry) = (Fixture::new(), Server::plain(|_| part(0, 4)).await);
-    assert_says(&fixture.blob(&registry.origin()).await.unwrap_err(), "only a part");
-    assert_says(&fixture.manifest(&registry.origin()).await.unwrap_err(), "only a part");
+    assert_message_contains(&fixture.blob(&registry.upstream()).await.unwrap_err(), "only a part");
+    assert_message_contains(&fixture.manifest(&registry.upstream()).await.unwrap_err(), "only a part");
 }
 
 #[tokio::test]
@@ -94,17 +94,18 @@ async fn only_a_manifest_has_a_limit() {
     let fixture = Fixture::new();
     let head = || Reply::raw("HTTP/1.1 200 X\r\n\r\n").header("content-length", &SIZE.to_string());
     let registry = Server::plain(move |_| head()).await;
-    assert_says(&fixture.manifest(&registry.origin()).await.unwrap_err(), "over 4194304 bytes");
-    assert_eq!(fixture.client.blob(&registry.origin(), DIGEST).await.unwrap().size, Some(SIZE as u64));
+    assert_message_contains(&fixture.manifest(&registry.upstream()).await.unwrap_err(), "over 4194304 bytes");
+    assert_eq!(fixture.client.blob(&registry.upstream(), DIGEST).await.unwrap().size, Some(SIZE as u64));
 }
 
 #[tokio::test]
-async fn a_missing_tag_is_named_and_an_invalid_one_is_not_asked_for() {
+async fn missing_tag_is_reported_and_an_invalid_one_is_not_requested() {
     let (fixture, registry) = (Fixture::new(), Server::plain(|_| Reply::new(404, "")).await);
-    let origin = registry.origin();
-    let missing = OriginError::NotFound { repository: origin.repository.to_string(), reference: "tag 1.0".to_owned() };
-    assert_eq!(fixture.manifest(&origin).await, Err(missing));
-    assert_says(&fixture.client.manifest(&origin, "../x").await.unwrap_err(), "is not a tag or digest");
-    assert_says(&fixture.client.blob(&origin, "latest").await.err().unwrap(), "is not a digest");
+    let upstream = registry.upstream();
+    let missing =
+        RegistryError::NotFound { repository: upstream.repository.to_string(), reference: "tag 1.0".to_owned() };
+    assert_eq!(fixture.manifest(&upstream).await, Err(missing));
+    assert_message_contains(&fixture.client.manifest(&upstream, "../x").await.unwrap_err(), "is not a tag or digest");
+    assert_message_contains(&fixture.client.blob(&upstream, "latest").await.err().unwrap(), "is not a digest");
     assert_eq!(registry.requests().len(), 1);
 }

@@ -16,14 +16,14 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::{Login, Origin, OriginClient, OriginError, Repository};
+use crate::{Login, RegistryClient, RegistryError, Repository, Upstream};
 
 pub(super) const DIGEST: &str = "sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 const TLS_HANDSHAKE: u8 = 0x16;
 
 /// A client with an empty `certs.d`, on a paused clock that skips waits.
 pub(super) struct Fixture {
-    pub(super) client: OriginClient,
+    pub(super) client: RegistryClient,
     certs_d: TempDir,
     _clock: JoinSet<()>,
 }
@@ -44,26 +44,26 @@ impl Fixture {
             }
         });
         let certs_d = tempfile::tempdir().unwrap();
-        Fixture { client: OriginClient::new(certs_d.path().to_owned(), proxies), certs_d, _clock: clock }
+        Fixture { client: RegistryClient::new(certs_d.path().to_owned(), proxies), certs_d, _clock: clock }
     }
 
     pub(super) fn install(&self, registry: &str, file: &str, content: &str) {
-        let folder = self.certs_d.path().join(registry);
-        std::fs::create_dir_all(&folder).unwrap();
-        std::fs::write(folder.join(file), content).unwrap();
+        let dir = self.certs_d.path().join(registry);
+        std::fs::create_dir_all(&dir).unwrap();
+        std::fs::write(dir.join(file), content).unwrap();
     }
 
     pub(super) fn trust(&self, registry: &Server) {
         self.install(&registry.host, "ca.crt", &registry.root);
     }
 
-    pub(super) async fn manifest(&self, origin: &Origin) -> Result<String, OriginError> {
-        Ok(String::from_utf8(self.client.manifest(origin, "1.0").await?.into()).unwrap())
+    pub(super) async fn manifest(&self, upstream: &Upstream) -> Result<String, RegistryError> {
+        Ok(String::from_utf8(self.client.manifest(upstream, "1.0").await?.into()).unwrap())
     }
 
-    pub(super) async fn blob(&self, origin: &Origin) -> Result<String, OriginError> {
-        let bytes = self.client.blob(origin, DIGEST).await?.bytes.map_ok(Vec::from).try_concat().await;
-        Ok(String::from_utf8(bytes.map_err(|error| error.downcast::<OriginError>().unwrap())?).unwrap())
+    pub(super) async fn blob(&self, upstream: &Upstream) -> Result<String, RegistryError> {
+        let bytes = self.client.blob(upstream, DIGEST).await?.bytes.map_ok(Vec::from).try_concat().await;
+        Ok(String::from_utf8(bytes.map_err(|error| error.downcast::<RegistryError>().unwrap())?).unwrap())
     }
 }
 
@@ -71,12 +71,12 @@ pub(super) async fn skip_seconds(seconds: u64) {
     tokio::time::advance(Duration::from_secs(seconds)).await;
 }
 
-pub(super) fn with_login(origin: Origin, password: &str) -> Origin {
-    Origin { login: Some(Login { username: "deploy".to_owned(), password: password.to_owned() }), ..origin }
+pub(super) fn with_login(upstream: Upstream, password: &str) -> Upstream {
+    Upstream { login: Some(Login { username: "deploy".to_owned(), password: password.to_owned() }), ..upstream }
 }
 
 #[track_caller]
-pub(super) fn assert_says(error: &OriginError, words: &str) {
+pub(super) fn assert_message_contains(error: &RegistryError, words: &str) {
     assert!(error.to_string().contains(words), "`{words}` is not in: {error}");
 }
 
@@ -102,12 +102,12 @@ pub(super) struct Reply {
     bytes: String,
     stalls: bool,
     /// The delay before the headers, and before each byte of the body.
-    pause: Duration,
+    delay: Duration,
 }
 
 impl Reply {
     pub(super) fn raw(bytes: &str) -> Self {
-        Reply { bytes: bytes.to_owned(), stalls: false, pause: Duration::ZERO }
+        Reply { bytes: bytes.to_owned(), stalls: false, delay: Duration::ZERO }
     }
 
     pub(super) fn new(status: u16, body: &str) -> Self {
@@ -140,8 +140,8 @@ impl Reply {
         Reply { stalls: true, ..self }
     }
 
-    pub(super) fn slow(self, pause: Duration) -> Self {
-        Reply { pause, ..self }
+    pub(super) fn slow(self, delay: Duration) -> Self {
+        Reply { delay, ..self }
     }
 }
 
@@ -206,8 +206,8 @@ impl Server {
     }
 
     /// Returns the server's `team/app` repository, marked insecure if the server has no TLS.
-    pub(super) fn origin(&self) -> Origin {
-        Origin { is_insecure: self.shared.acceptor.is_none(), ..origin_at(&self.host) }
+    pub(super) fn upstream(&self) -> Upstream {
+        Upstream { is_insecure: self.shared.acceptor.is_none(), ..upstream_at(&self.host) }
     }
 
     pub(super) fn requests(&self) -> Vec<Request> {
@@ -225,8 +225,8 @@ impl Server {
     }
 }
 
-pub(super) fn origin_at(host: &str) -> Origin {
-    Origin { repository: Repository::of(&format!("{host}/team/app")).unwrap(), login: None, is_insecure: true }
+pub(super) fn upstream_at(host: &str) -> Upstream {
+    Upstream { repository: Repository::of(&format!("{host}/team/app")).unwrap(), login: None, is_insecure: true }
 }
 
 impl Shared {
@@ -238,12 +238,12 @@ impl Shared {
         let is_tls = buffer[0] == TLS_HANDSHAKE;
         self.connections.lock().unwrap().push(is_tls);
         match (&self.acceptor, is_tls) {
-            (None, false) => self.answer(stream).await,
+            (None, false) => self.respond(stream).await,
             (Some(acceptor), true) => {
                 let mut reader = HelloReader::default();
                 while let length @ 1.. = stream.read(&mut buffer).await? {
                     if let Some(hello) = reader.read(&buffer[..length])? {
-                        return self.answer(acceptor.accept(hello, stream).await?).await;
+                        return self.respond(acceptor.accept(hello, stream).await?).await;
                     }
                 }
                 Ok(())
@@ -252,7 +252,7 @@ impl Shared {
         }
     }
 
-    async fn answer(&self, stream: impl AsyncRead + AsyncWrite + Unpin) -> io::Result<()> {
+    async fn respond(&self, stream: impl AsyncRead + AsyncWrite + Unpin) -> io::Result<()> {
         let mut lines = BufReader::new(stream).lines();
         let first = lines.next_line().await?.unwrap_or_default();
         let target = first.split(' ').nth(1).unwrap_or_default().to_owned();
@@ -267,13 +267,13 @@ impl Shared {
             (self.script)(&request)
         };
         let mut stream = lines.into_inner();
-        if reply.pause.is_zero() {
+        if reply.delay.is_zero() {
             stream.write_all(reply.bytes.as_bytes()).await?;
         } else {
             let (head, body) = reply.bytes.as_bytes().split_at(reply.bytes.find("\r\n\r\n").unwrap() + 4);
-            for piece in [head].into_iter().chain(body.chunks(1)) {
-                tokio::time::sleep(reply.pause).await;
-                stream.write_all(piece).await?;
+            for chunk in [head].into_iter().chain(body.chunks(1)) {
+                tokio::time::sleep(reply.delay).await;
+                stream.write_all(chunk).await?;
             }
         }
         stream.flush().await?;

@@ -6,7 +6,7 @@ use super::mock::DIGEST;
 use crate::Repository;
 
 #[test]
-fn a_name_is_completed_and_has_the_registry_of_its_login() {
+fn name_is_normalized_and_matches_the_registry_of_its_credentials() {
     for (image, full) in [
         ("nginx", "docker.io/library/nginx"),
         ("team/app:1.0", "docker.io/team/app"),

@@ -1,6 +1,6 @@
 //! Tests redirects, and what must not be sent along with them.
 
-use super::mock::{Fixture, Reply, Request, Server, assert_says, with_login};
+use super::mock::{Fixture, Reply, Request, Server, assert_message_contains, with_login};
 
 const SIGNED: &str = "/SIGNED-path?signature=SIGNED";
 
@@ -14,26 +14,26 @@ fn redirect_to(location: String) -> impl Fn(&Request) -> Reply {
 }
 
 #[tokio::test]
-async fn the_login_follows_a_redirect_within_the_registry() {
+async fn credentials_follow_a_redirect_within_the_registry() {
     let (fixture, registry) = (Fixture::new(), Server::plain(redirect_to("/moved".to_owned())).await);
-    assert_eq!(fixture.blob(&with_login(registry.origin(), "secret")).await.unwrap(), "content");
+    assert_eq!(fixture.blob(&with_login(registry.upstream(), "secret")).await.unwrap(), "content");
 }
 
 #[tokio::test]
-async fn the_login_goes_to_no_other_host_or_port() {
+async fn credentials_are_not_sent_to_another_host_or_port() {
     let fixture = Fixture::new();
     let echo = |request: &Request| Reply::new(200, &request.target);
     for storage in [Server::plain(echo).await, Server::tls(echo).await] {
         let registry = Server::plain(redirect_to(format!("{}{SIGNED}", storage.url))).await;
         fixture.install(&registry.host, "storage.crt", &storage.root);
-        assert_eq!(fixture.blob(&with_login(registry.origin(), "secret")).await.unwrap(), SIGNED);
+        assert_eq!(fixture.blob(&with_login(registry.upstream(), "secret")).await.unwrap(), SIGNED);
         assert_eq!(storage.headers("authorization"), [""]);
         assert_eq!(storage.headers("host"), [storage.host.as_str()]);
     }
 }
 
 #[tokio::test]
-async fn a_token_server_cannot_pass_the_login_on() {
+async fn token_server_cannot_redirect_the_credentials() {
     let (fixture, other) = (Fixture::new(), Server::plain(|_| Reply::new(200, r#"{"token":"t"}"#)).await);
     let tokens = Server::plain(redirect_to(other.url.clone())).await;
     let challenge = format!("Bearer realm=\"{}\"", tokens.url);
@@ -42,17 +42,17 @@ async fn a_token_server_cannot_pass_the_login_on() {
         _ => Reply::challenge(&challenge),
     })
     .await;
-    assert_eq!(fixture.blob(&with_login(registry.origin(), "secret")).await.unwrap(), "content");
+    assert_eq!(fixture.blob(&with_login(registry.upstream(), "secret")).await.unwrap(), "content");
     assert_eq!(other.headers("authorization"), [""]);
 }
 
 #[tokio::test]
-async fn the_challenge_of_another_host_is_not_answered() {
+async fn challenge_from_another_host_is_ignored() {
     let (fixture, tokens) = (Fixture::new(), Server::plain(|_| Reply::new(200, r#"{"token":"t"}"#)).await);
     let challenge = format!("Bearer realm=\"{}\"", tokens.url);
     let storage = Server::plain(move |_| Reply::challenge(&challenge)).await;
     let registry = Server::plain(redirect_to(storage.url.clone())).await;
-    assert!(fixture.blob(&with_login(registry.origin(), "secret")).await.unwrap_err().is_unreachable());
+    assert!(fixture.blob(&with_login(registry.upstream(), "secret")).await.unwrap_err().is_unreachable());
     assert_eq!(storage.headers("authorization"), [""]);
     assert!(tokens.connections().is_empty());
 }
@@ -77,7 +77,7 @@ async fn no_error_has_a_signed_url() {
                 _ => Reply::redirect(&location),
             })
             .await;
-            let error = fixture.blob(&registry.origin()).await.unwrap_err();
+            let error = fixture.blob(&registry.upstream()).await.unwrap_err();
             assert!(!format!("{error} {error:?}").contains("SIGNED"), "{error}");
         }
         assert_eq!(storage.requests()[0].target, SIGNED);
@@ -85,8 +85,8 @@ async fn no_error_has_a_signed_url() {
 }
 
 #[tokio::test]
-async fn a_circle_of_redirects_ends() {
+async fn redirect_loop_is_stopped() {
     let (fixture, registry) = (Fixture::new(), Server::plain(|_| Reply::redirect("/again")).await);
-    assert_says(&fixture.blob(&registry.origin()).await.unwrap_err(), "more than 10 redirects");
+    assert_message_contains(&fixture.blob(&registry.upstream()).await.unwrap_err(), "more than 10 redirects");
     assert_eq!(registry.requests().len(), 11);
 }

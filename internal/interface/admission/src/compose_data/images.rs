@@ -36,8 +36,8 @@ impl RunningImages {
             let deciding = if own.is_empty() { Vec::from_iter(volumes) } else { own };
             by_host.retain(|host, _| deciding.is_empty() || deciding.iter().any(|volume| volume.host() == host));
             let hosts = BTreeMap::from_iter(by_host.into_iter().map(|(host, digest)| (digest, host)));
-            let moves_in = !volumes.is_empty() || !hosts.is_empty();
-            if hosts.len() == 1 || (moves_in && has_data) {
+            let is_migrating = !volumes.is_empty() || !hosts.is_empty();
+            if hosts.len() == 1 || (is_migrating && has_data) {
                 images.insert(tag, Running { hosts, has_data });
             }
         }
@@ -48,15 +48,15 @@ impl RunningImages {
     /// they may differ.
     ///
     /// Errors: `data_choice_needed` if Compose runs several images for a tag of a stateful service.
-    pub fn keep_in(&self, lookups: &mut Lookups) -> Result<Vec<v1::Remark>, UserError> {
+    pub fn override_lookups(&self, lookups: &mut Lookups) -> Result<Vec<v1::Remark>, UserError> {
         let mut remarks = Vec::new();
         let mut remark = |severity, text| {
             remarks.push(remark_to_wire(severity, UserError::new(ErrorCode::ValidationFailed, text)));
         };
-        for (tag, answer) in lookups {
+        for (tag, lookup) in lookups {
             let Some(Running { hosts, has_data }) = self.0.get(tag) else { continue };
             let keeps = format!("{tag} stays on the image that it ran under Docker Compose");
-            match (Vec::from_iter(hosts.keys()).as_slice(), &mut *answer) {
+            match (Vec::from_iter(hosts.keys()).as_slice(), &mut *lookup) {
                 ([digest], Ok(found)) if found.digest == **digest => {}
                 // The architectures of the newer image are the best estimate.
                 ([digest], Ok(found)) => {
@@ -70,7 +70,7 @@ impl RunningImages {
                 ([_], Err(_)) if !has_data => {}
                 ([digest], Err(why)) => {
                     remark(Severity::Warning, format!("{keeps}, but other nodes may be unable to pull it: {why}"));
-                    *answer = Ok(ImageInfo { digest: (*digest).clone(), architectures: BTreeSet::new() });
+                    *lookup = Ok(ImageInfo { digest: (*digest).clone(), architectures: BTreeSet::new() });
                 }
                 ([], _) => remark(
                     Severity::Warning,
@@ -101,7 +101,7 @@ mod tests {
 
     /// Returns the pinned digest of `db:1` and the messages, when hosts report these digests and the `with_data` hosts
     /// have a volume to copy.
-    fn moved_in(reported: &[(&str, &str)], with_data: &[&str], lookup: Result<&str, &str>) -> (String, String) {
+    fn migrate(reported: &[(&str, &str)], with_data: &[&str], lookup: Result<&str, &str>) -> (String, String) {
         let spec = jaco_testkit::deployment_spec("notes", [("db", jaco_testkit::service("db:1", 1))]);
         let by_host = reported.iter().map(|(host, digest)| ((*host).to_owned(), (*digest).to_owned())).collect();
         let of_another_service = with_data.first().map(|_| ("web", "b"));
@@ -113,33 +113,35 @@ mod tests {
         }));
         let lookup = lookup.map(|digest| ImageInfo { digest: digest.into(), architectures: BTreeSet::new() });
         let mut lookups = Lookups::from([("db:1".into(), lookup.map_err(str::to_owned))]);
-        let said = match RunningImages::new(&spec, [("db:1".into(), by_host)].into(), &volumes).keep_in(&mut lookups) {
+        let messages = match RunningImages::new(&spec, [("db:1".into(), by_host)].into(), &volumes)
+            .override_lookups(&mut lookups)
+        {
             Ok(remarks) => remarks.into_iter().map(|remark| remark.message).collect(),
-            Err(refusal) => format!("refuses: {}", refusal.message),
+            Err(error) => format!("refuses: {}", error.message),
         };
-        (lookups["db:1"].clone().map(|found| found.digest).unwrap_or_default(), said)
+        (lookups["db:1"].clone().map(|found| found.digest).unwrap_or_default(), messages)
     }
 
     #[test]
     fn only_the_nodes_with_the_data_decide_on_the_image_and_they_must_agree() {
         let reported = [("a", "old"), ("b", "newer")];
-        assert_eq!(moved_in(&reported, &["a"], Ok("newest")).0, "old");
-        let (_, said) = moved_in(&reported, &["a", "b"], Ok("newest"));
-        assert!(said.starts_with("refuses") && said.contains("newer on b and old on a"), "{said}");
-        assert_eq!(moved_in(&reported, &[], Ok("newest")), ("newest".into(), String::new()), "without data");
+        assert_eq!(migrate(&reported, &["a"], Ok("newest")).0, "old");
+        let (_, messages) = migrate(&reported, &["a", "b"], Ok("newest"));
+        assert!(messages.starts_with("refuses") && messages.contains("newer on b and old on a"), "{messages}");
+        assert_eq!(migrate(&reported, &[], Ok("newest")), ("newest".into(), String::new()), "without data");
     }
 
     #[test]
-    fn the_image_is_kept_while_its_registry_does_not_answer() {
-        let (pin, said) = moved_in(&[("a", "old")], &["a"], Err("no such host"));
-        assert!(pin == "old" && said.contains("no such host"), "{pin} {said}");
-        assert_eq!(moved_in(&[("a", "old")], &[], Err("no such host")), Default::default(), "without data");
+    fn the_image_is_kept_while_its_registry_is_unreachable() {
+        let (pin, messages) = migrate(&[("a", "old")], &["a"], Err("no such host"));
+        assert!(pin == "old" && messages.contains("no such host"), "{pin} {messages}");
+        assert_eq!(migrate(&[("a", "old")], &[], Err("no such host")), Default::default(), "without data");
     }
 
     #[test]
-    fn an_unknown_image_gets_a_warning_if_data_moves_in() {
-        let (pin, said) = moved_in(&[], &["a"], Ok("newest"));
-        assert!(pin == "newest" && said.contains("cannot tell which image"), "{pin} {said}");
-        assert_eq!(moved_in(&[], &[], Ok("newest")).1, "");
+    fn an_unknown_image_causes_a_warning_if_data_is_migrated() {
+        let (pin, messages) = migrate(&[], &["a"], Ok("newest"));
+        assert!(pin == "newest" && messages.contains("cannot tell which image"), "{pin} {messages}");
+        assert_eq!(migrate(&[], &[], Ok("newest")).1, "");
     }
 }

@@ -8,32 +8,32 @@ use jaco_proto::v1::{self, ComposeData, ComposeVolume};
 use jaco_state::View;
 use jaco_types::DeploymentSpec;
 
-use super::missed::{counterpart, is_settled, placed, with_host};
-use super::objection::{how_to_name, with_projects};
+use super::conflicts::{describe_by_project, project_name_hint};
+use super::matching::{counterpart, is_settled, with_destinations, with_host};
 use super::search::Findings;
 
 impl Findings {
     /// Asks for the project name if Compose ran this directory under another name. `own` is what the apply would copy.
-    pub(super) fn question(
+    pub(super) fn ambiguous_project_message(
         &self,
         view: &View,
         spec: &DeploymentSpec,
         request: &v1::ApplyRequest,
         own: &[ComposeVolume],
     ) -> Option<String> {
-        let mut others = placed(spec, self.from_folder.clone());
+        let mut others = with_destinations(spec, self.from_directory.clone());
         match request.compose_data() {
             ComposeData::Leave => return None,
             ComposeData::Copy => {}
             ComposeData::Unspecified => others.retain(|volume| !is_settled(view, spec, volume)),
         }
-        let is_answered =
+        let is_decided =
             request.is_compose_project_chosen && own.iter().any(|volume| volume.project == request.compose_project);
-        if others.is_empty() || is_answered {
+        if others.is_empty() || is_decided {
             return None;
         }
         const EMPTY: &str = "To start with empty volumes, apply with `--empty-compose-data`";
-        if self.is_limited {
+        if self.is_scoped {
             return Some(format!(
                 "Docker Compose ran this project under a name other than {}, and it has data. A scoped token cannot \
                  migrate that data; use an unscoped identity. {EMPTY}",
@@ -46,29 +46,29 @@ impl Findings {
         Some(format!(
             "Docker Compose ran this directory under another project name. Found {}. To migrate a project's data, \
              stop its containers, {}, and add `--copy-compose-data`. {EMPTY}",
-            with_projects(&all),
-            how_to_name(request)
+            describe_by_project(&all),
+            project_name_hint(request)
         ))
     }
 
     /// Lists the volumes of other projects that have the same keys as the spec, or that come from its directory and
     /// match nothing in it.
-    pub(super) fn alike(&self, spec: &DeploymentSpec) -> Option<String> {
-        if self.is_limited {
+    pub(super) fn similar_volumes(&self, spec: &DeploymentSpec) -> Option<String> {
+        if self.is_scoped {
             return None;
         }
-        let mut volumes = placed(spec, self.with_key.clone());
-        let unfit = self.from_folder.iter().filter(|(_, volume)| counterpart(spec, volume).is_none());
-        volumes.extend(unfit.cloned().map(with_host));
-        (!volumes.is_empty()).then(|| with_projects(&volumes))
+        let mut volumes = with_destinations(spec, self.with_key.clone());
+        let unmatched = self.from_directory.iter().filter(|(_, volume)| counterpart(spec, volume).is_none());
+        volumes.extend(unmatched.cloned().map(with_host));
+        (!volumes.is_empty()).then(|| describe_by_project(&volumes))
     }
 }
 
-/// Returns the warning for an apply that starts empty although [similar](Findings::alike) volumes exist.
-pub(super) fn about_alike(volumes: &str, request: &v1::ApplyRequest) -> String {
+/// Returns the warning for an apply that starts empty although [similar](Findings::similar_volumes) volumes exist.
+pub(super) fn similar_volumes_warning(volumes: &str, request: &v1::ApplyRequest) -> String {
     format!(
         "found no Docker Compose data under this project's name, but found {volumes}. If that data belongs to this \
          project, {}, and add `--copy-compose-data`",
-        how_to_name(request)
+        project_name_hint(request)
     )
 }

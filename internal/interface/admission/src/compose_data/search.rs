@@ -15,15 +15,15 @@ pub(crate) struct Findings {
     /// Volumes under one of the project's names, and volumes that match a `name:` in the spec.
     pub(super) own: Vec<(String, ComposeVolume)>,
     /// Volumes of other projects that Compose ran from the same directory.
-    pub(super) from_folder: Vec<(String, ComposeVolume)>,
+    pub(super) from_directory: Vec<(String, ComposeVolume)>,
     /// Volumes of other projects that share a key with the spec.
     pub(super) with_key: Vec<(String, ComposeVolume)>,
     /// Contains an entry for every tag that was queried.
     pub(super) digests: Reported,
     /// The nodes that did not respond.
-    pub(super) silent: Vec<Node>,
+    pub(super) unresponsive: Vec<Node>,
     /// Whether the caller has a scoped token, in which case other projects must not be named.
-    pub(super) is_limited: bool,
+    pub(super) is_scoped: bool,
 }
 
 impl Findings {
@@ -32,7 +32,7 @@ impl Findings {
         let mut findings = Findings { digests, ..Findings::default() };
         for (node, response) in responses {
             let Ok(response) = response else {
-                findings.silent.push(node);
+                findings.unresponsive.push(node);
                 continue;
             };
             let on_node = |volumes: Vec<ComposeVolume>| volumes.into_iter().map(|one| (node.hostname.to_string(), one));
@@ -40,51 +40,53 @@ impl Findings {
                 findings.digests.entry(tag).or_default().insert(node.hostname.to_string(), digest);
             }
             findings.own.extend(on_node(response.volumes));
-            findings.from_folder.extend(on_node(response.from_folder));
+            findings.from_directory.extend(on_node(response.from_folder));
             findings.with_key.extend(on_node(response.with_key));
         }
         findings
     }
 
     /// Keeps only the findings from this node.
-    pub(super) fn keep_to_node(&mut self, hostname: &str) {
-        for volumes in [&mut self.own, &mut self.from_folder, &mut self.with_key] {
+    pub(super) fn restrict_to_node(&mut self, hostname: &str) {
+        for volumes in [&mut self.own, &mut self.from_directory, &mut self.with_key] {
             volumes.retain(|(host, _)| host == hostname);
         }
         self.digests.values_mut().for_each(|by_host| by_host.retain(|host, _| host == hostname));
-        self.silent.retain(|node| node.hostname.as_str() == hostname);
+        self.unresponsive.retain(|node| node.hostname.as_str() == hostname);
     }
 
     /// Restricts the findings for a scoped token to the project with the deployment's name. For a project with the
     /// other name, or from the same directory, the caller learns only whether it has data for these services. Without
     /// that, a database would silently start empty.
-    pub(super) fn keep_to_deployment(&mut self, spec: &DeploymentSpec) {
+    pub(super) fn restrict_to_deployment(&mut self, spec: &DeploymentSpec) {
         let names = fixed_names::given_names(spec);
         let is_foreign = |(_, volume): &mut (String, ComposeVolume)| {
             volume.project != spec.name.as_str() && !names.contains(&volume.name)
         };
-        self.from_folder.extend(self.own.extract_if(.., is_foreign));
+        self.from_directory.extend(self.own.extract_if(.., is_foreign));
         // Docker may have another deployment's private image under the same tag.
         self.digests.values_mut().for_each(BTreeMap::clear);
-        self.is_limited = true;
+        self.is_scoped = true;
     }
 }
 
-pub(super) fn question(spec: &DeploymentSpec, request: &v1::ApplyRequest) -> v1::ComposeVolumesRequest {
+pub(super) fn query(spec: &DeploymentSpec, request: &v1::ApplyRequest) -> v1::ComposeVolumesRequest {
     let projects = projects(spec, request);
     let names = fixed_names::given_names(spec);
-    let mut question = v1::ComposeVolumesRequest { projects, names, ..Default::default() };
+    let mut query = v1::ComposeVolumesRequest { projects, names, ..Default::default() };
     if request.compose_data() != ComposeData::Leave && !request.is_second && !request.pull {
         let tags = |always: bool| {
             let services = spec.services.values().filter(move |one| (one.pull_policy == PullPolicy::Always) == always);
             BTreeSet::from_iter(services.map(|service| &service.container.image))
         };
-        question.images.extend(tags(false).difference(&tags(true)).map(|tag| (*tag).clone()));
+        query.images.extend(tags(false).difference(&tags(true)).map(|tag| (*tag).clone()));
     }
     // `-p` names the project explicitly, and is used to start a second one from the same files.
     if !request.is_second && request.compose_data() != ComposeData::Leave {
-        question.folders.extend(request.compose_folders.iter().take(2).cloned());
-        question.keys.extend(spec.volumes.keys().filter(|key| spec.holds_its_data(key)).map(ToString::to_string));
+        query.folders.extend(request.compose_folders.iter().take(2).cloned());
+        query
+            .keys
+            .extend(spec.volumes.keys().filter(|key| spec.is_self_contained_volume(key)).map(ToString::to_string));
     }
-    question
+    query
 }

@@ -4,8 +4,8 @@ use jaco_state::Store;
 use jaco_testkit::{cluster_store, deployment_spec, service, service_name};
 use jaco_types::{DeploymentLimit, Mount, NodeId, VolumeCopy, VolumeName, Writer};
 
-use super::missed::counterpart;
-use super::objection::described;
+use super::conflicts::describe;
+use super::matching::counterpart;
 use super::*;
 
 fn notes() -> DeploymentSpec {
@@ -32,7 +32,7 @@ fn record() -> VolumeCopy {
 }
 
 #[test]
-fn only_a_volume_that_a_service_would_miss_counts() {
+fn only_a_volume_that_a_service_would_mount_counts() {
     let counts = |volume: ComposeVolume| counterpart(&notes(), &volume).is_some();
     assert_eq!([named("pgdata"), named("dropped")].map(counts), [true, false]);
     let anonymous = |service: &str, number, path: &str| ComposeVolume {
@@ -51,54 +51,54 @@ fn only_a_volume_that_a_service_would_miss_counts() {
 }
 
 #[test]
-fn an_apply_goes_on_only_with_a_choice_and_after_the_copy() {
+fn an_apply_proceeds_only_with_a_choice_and_after_the_copy() {
     let cluster = cluster_store(&["a"]);
-    let objection = |choice: ComposeData, volumes: &[ComposeVolume]| {
+    let conflict = |choice: ComposeData, volumes: &[ComposeVolume]| {
         let request = v1::ApplyRequest { compose_data: choice.into(), ..Default::default() };
-        objection(&cluster.store.view(), &notes(), &request, volumes).unwrap_or_default()
+        find_conflict(&cluster.store.view(), &notes(), &request, volumes).unwrap_or_default()
     };
     let stopped = [named("pgdata")];
     let running = [ComposeVolume { is_in_use: true, ..named("pgdata") }];
-    assert_eq!(objection(ComposeData::Unspecified, &[]) + &objection(ComposeData::Leave, &running), "");
+    assert_eq!(conflict(ComposeData::Unspecified, &[]) + &conflict(ComposeData::Leave, &running), "");
     assert!(
-        objection(ComposeData::Unspecified, &stopped).contains("notes_pgdata on a. Stop its containers and apply with")
+        conflict(ComposeData::Unspecified, &stopped).contains("notes_pgdata on a. Stop its containers and apply with")
     );
-    assert!(objection(ComposeData::Copy, &[]).contains("no node has a volume of the compose project notes"));
-    assert!(objection(ComposeData::Copy, &stopped).contains("no copy"));
+    assert!(conflict(ComposeData::Copy, &[]).contains("no node has a volume of the compose project notes"));
+    assert!(conflict(ComposeData::Copy, &stopped).contains("no copy"));
     cluster.write(|transaction| _ = transaction.put(record())).unwrap();
-    assert!(objection(ComposeData::Copy, &running).contains("`docker compose -p notes stop`"));
-    assert_eq!(objection(ComposeData::Copy, &stopped), "");
-    assert!(objection(ComposeData::Leave, &stopped).contains("earlier data"), "it would not start empty");
+    assert!(conflict(ComposeData::Copy, &running).contains("`docker compose -p notes stop`"));
+    assert_eq!(conflict(ComposeData::Copy, &stopped), "");
+    assert!(conflict(ComposeData::Leave, &stopped).contains("earlier data"), "it would not start empty");
 
     let writers = [Writer { deployment: notes().name, service: service_name("db"), number: 0 }].into();
     cluster.write(|transaction| _ = transaction.put(VolumeCopy { writers, ..record() })).unwrap();
     assert!(
-        objection(ComposeData::Copy, &stopped).contains("`jaco volume remove notes/pgdata --node a`"),
+        conflict(ComposeData::Copy, &stopped).contains("`jaco volume remove notes/pgdata --node a`"),
         "it would start on that"
     );
-    assert_eq!(objection(ComposeData::Unspecified, &stopped), "");
+    assert_eq!(conflict(ComposeData::Unspecified, &stopped), "");
 }
 
 #[test]
-fn only_the_data_that_is_in_the_way_is_named_for_removal() {
+fn only_conflicting_data_is_suggested_for_removal() {
     let cluster = cluster_store(&["a"]);
     let volumes = [named("pgdata"), named("uploads")];
     let writers = [Writer { deployment: notes().name, service: service_name("db"), number: 0 }].into();
     let fresh = VolumeCopy { volume: "jaco_notes_uploads".into(), source: "uploads".into(), ..record() };
     cluster.write(|transaction| _ = transaction.put(VolumeCopy { writers, ..record() }).put(fresh)).unwrap();
     let request = v1::ApplyRequest { compose_data: ComposeData::Copy.into(), ..Default::default() };
-    let text = objection(&cluster.store.view(), &notes(), &request, &volumes).unwrap();
+    let text = find_conflict(&cluster.store.view(), &notes(), &request, &volumes).unwrap();
     assert!(text.ends_with("delete it with `jaco volume remove notes/pgdata --node a`"), "{text}");
 }
 
 #[test]
-fn a_silent_node_stops_a_copy_and_an_apply_beside_data_that_it_has_reported() {
+fn an_unresponsive_node_blocks_a_copy_and_an_apply_if_it_reported_data() {
     let cluster = cluster_store(&["a"]);
     let spec = DeploymentSpec { volumes: [(VolumeName::new("pgdata").unwrap(), Default::default())].into(), ..notes() };
     let outcome = |choice: ComposeData| {
         let view = cluster.store.view();
         let request = v1::ApplyRequest { compose_data: choice.into(), ..Default::default() };
-        match about_silent_node(&view, &spec, &request, view.list::<Node>().next().unwrap()) {
+        match check_unresponsive_node(&view, &spec, &request, view.list::<Node>().next().unwrap()) {
             Ok(None) => "goes on",
             Ok(Some(_)) => "warns",
             Err(_) => "refuses",
@@ -119,13 +119,13 @@ fn with_fixed_name(deployment: &str, external: bool) -> DeploymentSpec {
 }
 
 #[test]
-fn a_volume_that_compose_has_under_its_fixed_name_is_copied_beside_that() {
+fn a_compose_volume_with_a_fixed_name_is_copied_under_a_prefixed_name() {
     let mut spec = with_fixed_name("notes", false);
     let key = VolumeName::new("pgdata").unwrap();
-    fixed_names::make_way(&mut spec, "notes_pgdata");
+    fixed_names::rename_conflicting(&mut spec, "notes_pgdata");
     assert_eq!(spec.engine_volume(&key), "pg");
     let found = ComposeVolume { name: "pg".into(), ..named("pgdata") };
-    fixed_names::make_way(&mut spec, "pg");
+    fixed_names::rename_conflicting(&mut spec, "pg");
     assert_eq!((counterpart(&spec, &found).unwrap().as_str(), spec.volume_source(&key)), ("jaco-own-pg", "pg"));
 }
 
@@ -139,7 +139,7 @@ fn a_fixed_name_counts_under_any_key_and_in_either_project() {
         };
         let mut spec = with_fixed_name("notes", false);
         let projects = ["folder".into(), "notes".into()];
-        let missed = missed(&mut spec, &projects, found.iter().map(volume).collect());
+        let missed = volumes_to_copy(&mut spec, &projects, found.iter().map(volume).collect());
         Vec::from_iter(missed.into_iter().map(|volume| volume.name))
     };
     assert_eq!(missed(&[("folder", "old-key", "pg")]), ["pg"]);
@@ -170,21 +170,21 @@ fn copy(compose_project: &str, found: &[(String, ComposeVolume)]) -> String {
     let view = cluster_store(&["a", "b"]).store.view();
     let mut spec = with_fixed_name("notes", false);
     let projects = projects(&spec, &request);
-    let volumes = missed(&mut spec, &projects, found.to_vec());
-    objection(&view, &spec, &request, &volumes).unwrap_or_else(|| format!("copies {}", described(&volumes)))
+    let volumes = volumes_to_copy(&mut spec, &projects, found.to_vec());
+    find_conflict(&view, &spec, &request, &volumes).unwrap_or_else(|| format!("copies {}", describe(&volumes)))
 }
 
 #[test]
-fn the_projects_own_volume_goes_before_one_of_the_same_name_on_another_node() {
+fn the_projects_own_volume_wins_over_one_with_the_same_name_on_another_node() {
     assert_eq!(copy("", &[on("a", "blog", "pg"), on("b", "notes", "pg")]), "copies pg on b");
 }
 
 #[test]
-fn a_copy_asks_whose_a_volume_is_on_a_node_where_the_project_has_no_other() {
+fn a_copy_asks_for_the_project_name_if_the_node_has_no_other_project_volume() {
     let of_others = [on("a", "older", "pg"), on("b", "wiki", "pg")];
-    let refusal = copy("", &of_others);
-    assert!(refusal.contains("pg on a for the project older, pg on b for the project wiki"), "{refusal}");
-    assert!(refusal.contains("COMPOSE_PROJECT_NAME"), "{refusal}");
+    let error = copy("", &of_others);
+    assert!(error.contains("pg on a for the project older, pg on b for the project wiki"), "{error}");
+    assert!(error.contains("COMPOSE_PROJECT_NAME"), "{error}");
     assert_eq!(copy("older", &of_others), "copies pg on a");
 
     let beside_stale = [on("a", "older", "pg"), on("b", "notes", "notes_pgdata")];
@@ -193,20 +193,20 @@ fn a_copy_asks_whose_a_volume_is_on_a_node_where_the_project_has_no_other() {
 }
 
 #[test]
-fn no_choice_starts_on_the_data_of_another_deployment_and_only_that_of_a_deleted_one_is_named_for_removal() {
+fn another_deployments_data_blocks_every_choice_and_is_removable_only_if_deleted() {
     let cluster = cluster_store(&["a"]);
     let mut spec = with_fixed_name("notes", false);
-    let of_compose = ComposeVolume { name: "pg".into(), ..named("pgdata") };
-    let found = missed(&mut spec, &[], vec![("a".into(), of_compose)]);
+    let compose_volume = ComposeVolume { name: "pg".into(), ..named("pgdata") };
+    let found = volumes_to_copy(&mut spec, &[], vec![("a".into(), compose_volume)]);
     let mut blog = with_fixed_name("blog", false);
-    fixed_names::make_way(&mut blog, "pg");
+    fixed_names::rename_conflicting(&mut blog, "pg");
     let writers = [Writer { deployment: blog.name.clone(), service: service_name("db"), number: 0 }].into();
     let copy = VolumeCopy::of_spec(&blog, &VolumeName::new("pgdata").unwrap(), NodeId(1));
     cluster.write(|transaction| _ = transaction.put(VolumeCopy { writers, is_written: true, ..copy })).unwrap();
     let check = |offers_removal: bool| {
         for choice in [ComposeData::Unspecified, ComposeData::Copy, ComposeData::Leave] {
             let request = v1::ApplyRequest { compose_data: choice.into(), ..Default::default() };
-            let text = objection(&cluster.store.view(), &spec, &request, &found).unwrap_or_default();
+            let text = find_conflict(&cluster.store.view(), &spec, &request, &found).unwrap_or_default();
             assert!(text.contains("deployment blog") && text.contains("external"), "{choice:?}: {text}");
             assert_eq!(text.contains("`jaco volume remove blog/pg --node a`"), offers_removal, "{text}");
         }
@@ -217,12 +217,12 @@ fn no_choice_starts_on_the_data_of_another_deployment_and_only_that_of_a_deleted
 }
 
 #[test]
-fn later_applies_keep_to_the_copy() {
+fn later_applies_keep_using_the_copy() {
     let cluster = cluster_store(&["a"]);
     let key = VolumeName::new("pgdata").unwrap();
     let mounted = |deployment, external| {
         let mut spec = with_fixed_name(deployment, external);
-        follow_fixed_names(&cluster.store.view(), &mut spec, &DeploymentLimit::default());
+        apply_volume_renames(&cluster.store.view(), &mut spec, &DeploymentLimit::default());
         spec.engine_volume(&key)
     };
     assert_eq!(mounted("notes", false), "pg");
@@ -234,33 +234,33 @@ fn later_applies_keep_to_the_copy() {
 }
 
 #[test]
-fn a_volume_in_which_another_deployment_has_data_is_not_left() {
+fn a_compose_volume_that_another_deployment_uses_blocks_the_apply() {
     let cluster = cluster_store(&["a"]);
     let mut spec = with_fixed_name("notes", false);
     let found = [ComposeVolume { name: "pg".into(), ..named("pgdata") }];
-    fixed_names::make_way(&mut spec, "pg");
+    fixed_names::rename_conflicting(&mut spec, "pg");
     let used = VolumeCopy::of_spec(&with_fixed_name("other", true), &VolumeName::new("pgdata").unwrap(), NodeId(1));
     cluster.write(|transaction| _ = transaction.put(used)).unwrap();
     for choice in [ComposeData::Unspecified, ComposeData::Copy, ComposeData::Leave] {
         let request = v1::ApplyRequest { compose_data: choice.into(), ..Default::default() };
-        let text = objection(&cluster.store.view(), &spec, &request, &found).unwrap();
+        let text = find_conflict(&cluster.store.view(), &spec, &request, &found).unwrap();
         assert!(text.starts_with("another deployment has used compose's volume pg on a"), "{choice:?}: {text}");
     }
 }
 
 #[test]
-fn the_warning_about_a_followed_volume_names_its_deployment_to_those_who_may_reach_that() {
+fn the_renamed_volume_warning_names_the_deployment_only_if_it_is_in_scope() {
     let cluster = cluster_store(&["a"]);
     cluster.write(|transaction| _ = transaction.put(VolumeCopy { volume: "jaco-own-pg".into(), ..record() })).unwrap();
     let names_it = |limit: DeploymentLimit| {
-        let remarks = follow_fixed_names(&cluster.store.view(), &mut with_fixed_name("late", true), &limit);
+        let remarks = apply_volume_renames(&cluster.store.view(), &mut with_fixed_name("late", true), &limit);
         remarks[0].message.contains("the deployment notes")
     };
     assert_eq!([DeploymentLimit::default(), DeploymentLimit::to(&["late"]).unwrap()].map(names_it), [true, false]);
 }
 
 #[test]
-fn a_copy_names_what_starts_empty_and_what_it_passes_over() {
+fn a_copy_lists_the_volumes_that_start_empty_and_those_it_skips() {
     let mut spec = notes();
     let projects = ["folder".into(), "notes".into()];
     let anonymous = ["/cache", "/spool"].map(|target| Mount::Anonymous { target: target.into(), read_only: false });
@@ -268,15 +268,15 @@ fn a_copy_names_what_starts_empty_and_what_it_passes_over() {
     let cache =
         ComposeVolume { project: "folder".into(), service: "db".into(), path: "/cache".into(), ..Default::default() };
     let found = vec![("a".into(), cache), on("b", "notes", "notes_pgdata")];
-    let taken = missed(&mut spec, &projects, found.clone());
+    let taken = volumes_to_copy(&mut spec, &projects, found.clone());
     let empty = without_data(&cluster_store(&["a", "b"]).store.view(), &spec, &taken);
-    let text = about_the_rest(&empty, &passed_over(&spec, &projects, found, &taken)).unwrap();
+    let text = uncopied_warning(&empty, &unmatched_volumes(&spec, &projects, found, &taken)).unwrap();
     assert!(text.contains("start empty: /spool of service db, pgdata;"), "{text}");
     assert!(text.contains("are not copied: notes_pgdata on b."), "{text}");
 }
 
 #[test]
-fn of_a_project_on_two_nodes_only_that_of_the_named_node_is_copied() {
+fn a_project_on_two_nodes_is_copied_only_from_the_selected_node() {
     let anonymous = |host: &str| {
         let project = "notes".into();
         let service = "db".into();
@@ -290,8 +290,8 @@ fn of_a_project_on_two_nodes_only_that_of_the_named_node_is_copied() {
         let request = v1::ApplyRequest { compose_data, compose_node, dry_run: true, ..Default::default() };
         let view = cluster_store(&["a", "b"]).store.view();
         let findings = Findings { own: own.to_vec(), ..Default::default() };
-        let found = judge(&view, &jaco_types::Requester::local(), &mut notes(), &request, findings);
-        found.map_or_else(|error| error.message, |found| format!("copies {}", described(&found.volumes)))
+        let found = evaluate(&view, &jaco_types::Requester::local(), &mut notes(), &request, findings);
+        found.map_or_else(|error| error.message, |found| format!("copies {}", describe(&found.volumes)))
     };
     for own in [[on("a", "notes", "notes_pgdata"), on("b", "notes", "notes_pgdata")], [anonymous("a"), anonymous("b")]]
     {

@@ -17,63 +17,64 @@ fn reseed(seed: u8, choice: Option<SeedChoice>, declined: Option<u8>) -> Option<
     Some(Reseed { seed: Some(blob(seed)), choice, declined: declined.map(blob) })
 }
 
-fn written(active: Option<Reseed>, unpacked: u8) -> Known {
-    Known { active: active.unwrap_or_default(), unpacked: Some(blob(unpacked)), is_written: true }
+fn written(active: Option<Reseed>, unpacked: u8) -> SeededVolume {
+    SeededVolume { active: active.unwrap_or_default(), unpacked: Some(blob(unpacked)), is_written: true }
 }
 
 #[test]
-fn other_files_than_the_last_ones_need_a_choice_and_a_declined_one_is_remembered() {
+fn changed_files_require_a_choice_and_a_declined_merge_is_remembered() {
     let known = written(reseed(1, None, Some(2)), 1);
-    let decisions = |sent| [None, MERGE, KEEP].map(|choice| known.judge(&blob(sent), choice));
+    let decisions = |sent| [None, MERGE, KEEP].map(|choice| known.decide(&blob(sent), choice));
     assert_eq!(decisions(1), [(); 3].map(|()| reseed(1, None, Some(2))));
     assert_eq!(decisions(2), [reseed(1, None, Some(2)), reseed(2, MERGE, None), reseed(1, None, Some(2))]);
     assert_eq!(decisions(3), [None, reseed(3, MERGE, None), reseed(1, None, Some(3))]);
 }
 
 #[test]
-fn a_merge_that_is_due_stays_due_until_it_is_called_off() {
+fn a_pending_merge_stays_pending_until_it_is_canceled() {
     let due = written(reseed(2, MERGE, None), 1);
-    assert_eq!([1, 2].map(|sent| due.judge(&blob(sent), None)), [None, reseed(2, MERGE, None)]);
-    let called_off = written(due.judge(&blob(2), KEEP), 1);
-    assert_eq!(called_off.judge(&blob(2), None), reseed(2, KEEP, Some(2)));
-    assert_eq!(called_off.judge(&blob(2), MERGE), reseed(2, MERGE, None));
+    assert_eq!([1, 2].map(|sent| due.decide(&blob(sent), None)), [None, reseed(2, MERGE, None)]);
+    let canceled = written(due.decide(&blob(2), KEEP), 1);
+    assert_eq!(canceled.decide(&blob(2), None), reseed(2, KEEP, Some(2)));
+    assert_eq!(canceled.decide(&blob(2), MERGE), reseed(2, MERGE, None));
 }
 
 #[test]
-fn files_that_are_kept_out_of_a_volume_still_fill_new_ones_unless_a_node_would_merge_them() {
-    let kept = written(None, 1).judge(&blob(2), KEEP);
+fn declined_files_still_seed_new_volumes_unless_an_old_node_would_merge_them() {
+    let kept = written(None, 1).decide(&blob(2), KEEP);
     assert_eq!(kept, reseed(2, KEEP, Some(2)));
     assert_eq!(without_choice(kept.unwrap()), Reseed { declined: Some(blob(2)), ..Reseed::default() });
 }
 
 #[test]
-fn a_volume_that_no_container_has_had_follows_the_project() {
-    let known = Known { active: reseed(1, None, None).unwrap(), ..Known::default() };
-    assert_eq!([1, 2].map(|sent| known.judge(&blob(sent), None)), [reseed(1, None, None), reseed(2, MERGE, None)]);
+fn a_volume_that_was_never_mounted_follows_the_project_files() {
+    let known = SeededVolume { active: reseed(1, None, None).unwrap(), ..SeededVolume::default() };
+    assert_eq!([1, 2].map(|sent| known.decide(&blob(sent), None)), [reseed(1, None, None), reseed(2, MERGE, None)]);
 }
 
 #[test]
-fn the_record_guards_the_volume_of_a_deleted_deployment() {
+fn the_volume_record_protects_the_volume_of_a_deleted_deployment() {
     let cluster = cluster_store(&["a"]);
     let shop = deployment_name("shop");
-    let known = || Known::of(&cluster.store.view(), &shop, &Existing::default(), "./data").unwrap();
+    let known = || SeededVolume::of(&cluster.store.view(), &shop, &Existing::default(), "./data").unwrap();
     let copy = VolumeCopy::new("jaco_shop_data-c2bbd0".to_owned(), NodeId(1), shop.clone(), "./data".to_owned());
     let put = |copy: VolumeCopy| cluster.write(|transaction| _ = transaction.put(copy)).unwrap();
     put(copy.clone());
     assert!(known().is_none(), "no container has run on it");
-    for state in [jaco_types::CopyState::Valid, jaco_types::CopyState::Older] {
+    for state in [jaco_types::CopyState::Valid, jaco_types::CopyState::Outdated] {
         put(VolumeCopy { is_written: true, state, seed: Some(blob(1)), ..copy.clone() });
-        assert_eq!([1, 2].map(|sent| known().unwrap().judge(&blob(sent), None)), [reseed(1, None, None), None]);
+        assert_eq!([1, 2].map(|sent| known().unwrap().decide(&blob(sent), None)), [reseed(1, None, None), None]);
     }
 }
 
 #[test]
-fn the_question_names_the_first_files() {
+fn the_choice_message_lists_the_first_changed_files() {
     let files = Vec::from_iter((1..=7).map(|number| format!("f{number}")));
     assert!(
-        question("./d", Some(&files)).contains("last (f1, f2, f3, f4, f5 and 2 more); apply with `--merge-files ./d`")
+        choice_message("./d", Some(&files))
+            .contains("last (f1, f2, f3, f4, f5 and 2 more); apply with `--merge-files ./d`")
     );
-    assert!(question("./d", Some(&files[..1])).contains("last (f1);"));
+    assert!(choice_message("./d", Some(&files[..1])).contains("last (f1);"));
 }
 
 /// A seeded volume and its deployment after a sequence of commands.
@@ -84,7 +85,7 @@ struct History {
     /// The archives that were extracted into the volume, with the current one last.
     unpacked: Vec<BlobId>,
     /// The archive that `--merge-files` or a rollback last requested.
-    asked: Option<BlobId>,
+    requested: Option<BlobId>,
     commands: String,
 }
 
@@ -92,10 +93,10 @@ impl History {
     fn apply(mut self, sent: u8, choice: Option<SeedChoice>) -> Self {
         let active = self.revisions.last().cloned().unwrap_or_default();
         let unpacked = self.unpacked.last().cloned();
-        let known = Known { active, is_written: unpacked.is_some(), unpacked };
-        self.revisions.extend(known.judge(&blob(sent), choice));
+        let known = SeededVolume { active, is_written: unpacked.is_some(), unpacked };
+        self.revisions.extend(known.decide(&blob(sent), choice));
         if choice.is_some() {
-            self.asked = (choice == MERGE).then(|| blob(sent));
+            self.requested = (choice == MERGE).then(|| blob(sent));
         }
         self.commands += &format!("apply {sent} {choice:?}; ");
         self
@@ -109,7 +110,7 @@ impl History {
         if self.unpacked.is_empty() {
             self.unpacked.push(seed);
         } else if may_merge && self.unpacked.last() != Some(&seed) {
-            assert_eq!(self.asked.as_ref(), Some(&seed), "{}", self.commands);
+            assert_eq!(self.requested.as_ref(), Some(&seed), "{}", self.commands);
             self.unpacked.push(seed);
             *merges += 1;
         }
@@ -125,7 +126,7 @@ impl History {
         let commands = format!("{}delete; ", self.commands);
         History { unpacked: self.unpacked.clone(), commands, ..History::default() }.try_all(left, merges);
         if let [.., before, _] = &self.revisions[..] {
-            let mut back = History { asked: before.seed.clone(), ..self.clone() };
+            let mut back = History { requested: before.seed.clone(), ..self.clone() };
             back.revisions.push(before.clone());
             back.commands += "rollback; ";
             back.try_all(left, merges);
@@ -134,7 +135,7 @@ impl History {
 }
 
 #[test]
-fn in_no_history_of_six_commands_are_files_merged_unasked() {
+fn no_sequence_of_six_commands_merges_files_without_a_request() {
     let mut merges = 0;
     History::default().try_all(6, &mut merges);
     assert!(merges > 0);

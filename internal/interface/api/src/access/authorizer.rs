@@ -14,28 +14,28 @@ use std::time::Duration;
 
 use jaco_proto::to_status;
 use jaco_state::{Clock, Store, SystemClock, WatchFrom};
-use jaco_types::{ErrorCode, Part, UserError};
+use jaco_types::{Component, ErrorCode, UserError};
 use tonic::Status;
 use tonic::body::Body;
 
 use crate::access::call_limits::{CallLimits, CallPermit};
-use crate::access::calls::{self, Need, Rule};
+use crate::access::calls::{self, Requirement, Rule};
 use crate::access::credentials::Credentials;
 use crate::access::identify::identify;
-use crate::access::majority::Majority;
-use crate::access::open_answer::{OpenAnswer, OpenStreams};
-use crate::access::permit::{is_answered_without_leader, is_served_by_copy, permit, permit_limited};
+use crate::access::open_response::{OpenResponse, OpenStreams};
+use crate::access::permit::{is_served_by_clone, is_served_without_leader, permit, permit_scope};
+use crate::access::quorum::Quorum;
 use crate::access::token_index::TokenIndex;
 use crate::caller::Caller;
 use crate::connections::tls_listener::TlsClient;
 use crate::daemon::Consensus;
 use crate::limits::Limits;
-use crate::scrape::Page;
+use crate::scrape::ScrapeEndpoint;
 
 /// The minimum interval between checks for whether this node is partitioned.
-const CUT_OFF_CHECK: Duration = Duration::from_secs(1);
+const PARTITION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How often open streams are reauthorized even if nothing has changed.
-const RECHECK: Duration = Duration::from_secs(60);
+const REAUTHORIZE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The authorizer of one listener. Cheap to clone.
 #[derive(Clone)]
@@ -47,7 +47,7 @@ pub(crate) struct Authorizer {
 struct Inner {
     store: Arc<dyn Store>,
     consensus: Arc<dyn Consensus>,
-    majority: Majority,
+    quorum: Quorum,
     clock: Arc<dyn Clock>,
     tokens: TokenIndex,
     streams: OpenStreams,
@@ -59,8 +59,8 @@ pub(crate) struct Authorized {
     pub(crate) caller: Caller,
     credentials: Credentials,
     pub(super) rule: Rule,
-    need: Need,
-    streams_answer: bool,
+    requirement: Requirement,
+    streams_response: bool,
 }
 
 impl Authorizer {
@@ -73,9 +73,9 @@ impl Authorizer {
         consensus: Arc<dyn Consensus>,
         clock: Arc<dyn Clock>,
     ) -> Authorizer {
-        let majority = Majority { store: Arc::clone(&store), consensus: Arc::clone(&consensus) };
+        let quorum = Quorum { store: Arc::clone(&store), consensus: Arc::clone(&consensus) };
         let inner =
-            Inner { store, consensus, majority, clock, tokens: TokenIndex::default(), streams: OpenStreams::default() };
+            Inner { store, consensus, quorum, clock, tokens: TokenIndex::default(), streams: OpenStreams::default() };
         Authorizer { inner: Arc::new(inner), call_limits: Arc::new(CallLimits::new(&Limits::default())) }
     }
 
@@ -88,18 +88,18 @@ impl Authorizer {
     /// alongside the listener.
     pub(crate) async fn run(&self) {
         let mut watcher = self.inner.store.watch(WatchFrom::Now);
-        let mut minute = tokio::time::interval(RECHECK);
+        let mut minute = tokio::time::interval(REAUTHORIZE_INTERVAL);
         let mut next_check = tokio::time::Instant::now();
         loop {
             let again = tokio::select! {
                 event = watcher.next() => match event {
                     None => return,
-                    Some(event) => event.wakes(Part::Access),
+                    Some(event) => event.wakes(Component::Access),
                 },
                 _ = minute.tick() => true,
                 () = tokio::time::sleep_until(next_check) => {
-                    next_check = tokio::time::Instant::now() + self.inner.majority.until_cut_off().max(CUT_OFF_CHECK);
-                    self.inner.majority.is_cut_off()
+                    next_check = tokio::time::Instant::now() + self.inner.quorum.time_until_partitioned().max(PARTITION_CHECK_INTERVAL);
+                    self.inner.quorum.is_partitioned()
                 }
             };
             if again {
@@ -111,49 +111,49 @@ impl Authorizer {
     /// Authorizes a call before it reaches its handler.
     pub(crate) fn authorize<B>(&self, request: &http::Request<B>) -> Result<Authorized, Status> {
         let path = request.uri().path();
-        let is_page = Page::of(request).is_some() || jaco_web::serves(path);
+        let is_page = ScrapeEndpoint::of(request).is_some() || jaco_web::serves(path);
         let rule = match calls::rule(path) {
             Some(rule) => rule,
             None if is_page => Rule::Read,
             None => return Err(Status::unimplemented(format!("unknown API method {path}"))),
         };
-        self.judge_call(request, rule).map_err(|error| {
+        self.authorize_call(request, rule).map_err(|error| {
             let from = request.extensions().get::<TlsClient>().map(|client| client.address);
             tracing::debug!(path, ?from, code = %error.code, "rejected an API call");
             to_status(&error)
         })
     }
 
-    fn judge_call<B>(&self, request: &http::Request<B>, rule: Rule) -> Result<Authorized, UserError> {
+    fn authorize_call<B>(&self, request: &http::Request<B>, rule: Rule) -> Result<Authorized, UserError> {
         let path = request.uri().path();
         let credentials = Credentials::of(request)?;
-        let caller = self.judge_caller(&credentials, rule)?;
-        permit_limited(path, &caller)?;
-        if let Some(original) = self.inner.consensus.original()
-            && !is_served_by_copy(path, &caller)
+        let caller = self.authorize_caller(&credentials, rule)?;
+        permit_scope(path, &caller)?;
+        if let Some(original) = self.inner.consensus.cloned_from()
+            && !is_served_by_clone(path, &caller)
         {
-            return Err(crate::marks::is_copy(&original));
+            return Err(crate::clone_status::clone_error(&original));
         }
-        let need = calls::need(path, rule);
-        self.inner.majority.check(need)?;
-        Ok(Authorized { caller, credentials, rule, need, streams_answer: calls::STREAMS.contains(&path) })
+        let requirement = calls::requirement(path, rule);
+        self.inner.quorum.check(requirement)?;
+        Ok(Authorized { caller, credentials, rule, requirement, streams_response: calls::STREAMS.contains(&path) })
     }
 
     /// Authenticates the caller and checks it against the rule.
-    fn judge_caller(&self, credentials: &Credentials, rule: Rule) -> Result<Caller, UserError> {
+    fn authorize_caller(&self, credentials: &Credentials, rule: Rule) -> Result<Caller, UserError> {
         // This rule requires no certificate, so an invalid one is ignored: a removed node may present its old one when
         // it rejoins.
         if rule == Rule::Anyone && matches!(credentials, Credentials::Certificate(_) | Credentials::Nothing) {
             return Ok(self.caller_with(credentials).unwrap_or(Caller::Anonymous));
         }
         let caller = self.caller_with(credentials)?;
-        if credentials.are_of_expired_node() && rule != Rule::Node {
+        if credentials.is_expired_node_certificate() && rule != Rule::Node {
             let text = "the node certificate has expired and can only be used to request a new one";
             return Err(UserError::new(ErrorCode::PermissionDenied, text));
         }
         permit(rule, &caller)?;
-        if !is_answered_without_leader(rule, &caller) && !self.inner.majority.has_leader() {
-            return Err(self.inner.majority.without_leader());
+        if !is_served_without_leader(rule, &caller) && !self.inner.quorum.has_leader() {
+            return Err(self.inner.quorum.no_leader_error());
         }
         Ok(caller)
     }
@@ -172,33 +172,33 @@ impl Authorizer {
         };
         let caller = match &authorized {
             Ok(authorized) => authorized.caller.clone(),
-            Err(_) => self.refused_caller(request),
+            Err(_) => self.rejected_caller(request),
         };
         let permit = self.call_limits.enter(client, &caller).map_err(|error| to_status(&error))?;
         Ok((authorized?, permit))
     }
 
     /// Returns the caller of a rejected call. A caller with an invalid or revoked token counts as anonymous.
-    fn refused_caller<B>(&self, request: &http::Request<B>) -> Caller {
+    fn rejected_caller<B>(&self, request: &http::Request<B>) -> Caller {
         Credentials::of(request).and_then(|credentials| self.caller_with(&credentials)).unwrap_or(Caller::Anonymous)
     }
 
     /// Wraps a handler's response. Over the network, the response counts against the caller's limits until the client
     /// has read it, and a stream is closed when its caller is no longer authorized.
-    pub(super) fn guard_answer(
+    pub(super) fn guard_response(
         &self,
         call: Authorized,
         permit: CallPermit,
-        answer: http::Response<Body>,
+        response: http::Response<Body>,
     ) -> http::Response<Body> {
-        let answer = self.inner.majority.finish(call.need, answer);
+        let response = self.inner.quorum.finish(call.requirement, response);
         if matches!(call.credentials, Credentials::Socket) {
-            return answer;
+            return response;
         }
-        let (head, body) = answer.into_parts();
+        let (head, body) = response.into_parts();
         // An error response consists only of headers, and must not get a second status.
-        let is_stream = call.streams_answer && !http_body::Body::is_end_stream(&body);
-        let open = OpenAnswer::new(call.credentials, call.rule, body, permit);
+        let is_stream = call.streams_response && !http_body::Body::is_end_stream(&body);
+        let open = OpenResponse::new(call.credentials, call.rule, body, permit);
         if is_stream {
             self.inner.streams.add(&open);
             // The caller may have lost its permissions while the handler was opening the stream.
@@ -208,10 +208,10 @@ impl Authorizer {
     }
 
     /// Reauthorizes the caller of an open stream.
-    fn judge_again(&self, credentials: &Credentials, rule: Rule) -> Result<(), UserError> {
-        let caller = self.judge_caller(credentials, rule)?;
+    fn reauthorize(&self, credentials: &Credentials, rule: Rule) -> Result<(), UserError> {
+        let caller = self.authorize_caller(credentials, rule)?;
         let is_operator = matches!(caller, Caller::Operator(_));
-        if is_operator && self.inner.majority.is_cut_off() {
+        if is_operator && self.inner.quorum.is_partitioned() {
             // Not `no_leader`: the client would keep reopening the stream, only to have it closed immediately.
             return Err(UserError::new(
                 ErrorCode::QuorumLost,
@@ -223,9 +223,9 @@ impl Authorizer {
     }
 
     /// Closes a stream if its caller is no longer authorized.
-    fn recheck(&self, answer: &OpenAnswer) {
-        if let Err(reason) = self.judge_again(&answer.credentials, answer.rule) {
-            answer.end(reason);
+    fn recheck(&self, response: &OpenResponse) {
+        if let Err(reason) = self.reauthorize(&response.credentials, response.rule) {
+            response.abort(reason);
         }
     }
 }

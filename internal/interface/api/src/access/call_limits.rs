@@ -14,30 +14,30 @@ use crate::connections::permits::Holder;
 use crate::connections::tls_listener::TlsClient;
 use crate::connections::usage::Call;
 use crate::limits::Limits;
-use crate::limits::anonymous::{Account, AnonymousCallers};
+use crate::limits::anonymous::{AnonymousCallers, ByteAccount};
+use crate::limits::per_identity::{IdentityLimiter, IdentityPermit};
 use crate::limits::request_body::{RequestBody, RequestLimits};
 use crate::limits::request_stream::RequestStream;
-use crate::limits::shares::{Share, Shares};
 
 /// The limits of one node, and the calls and streams that count against them.
 pub(crate) struct CallLimits {
     limits: Limits,
     pub(crate) anonymous: Arc<AnonymousCallers>,
-    calls: Shares,
+    calls: IdentityLimiter,
     /// Watches and `audit -f` streams.
-    pub(crate) watches: Shares,
-    pub(crate) log_streams: Shares,
-    pub(crate) execs: Shares,
+    pub(crate) watches: IdentityLimiter,
+    pub(crate) log_streams: IdentityLimiter,
+    pub(crate) execs: IdentityLimiter,
 }
 
 impl CallLimits {
     pub(crate) fn new(limits: &Limits) -> CallLimits {
         CallLimits {
             anonymous: Arc::new(AnonymousCallers::new(limits.anonymous.clone())),
-            calls: Shares::new(limits.identity.calls, "calls"),
-            watches: Shares::new(limits.identity.watches, "watches"),
-            log_streams: Shares::new(limits.identity.log_streams, "log_streams"),
-            execs: Shares::new(limits.identity.execs, "exec_sessions"),
+            calls: IdentityLimiter::new(limits.identity.calls, "calls"),
+            watches: IdentityLimiter::new(limits.identity.watches, "watches"),
+            log_streams: IdentityLimiter::new(limits.identity.log_streams, "log_streams"),
+            execs: IdentityLimiter::new(limits.identity.execs, "exec_sessions"),
             limits: limits.clone(),
         }
     }
@@ -52,16 +52,20 @@ impl CallLimits {
             Caller::Anonymous => None,
         };
         let is_anonymous = holder.is_none();
-        let most = self.limits.anonymous.calls;
-        let call = client.usage.as_ref().map(|usage| usage.begin_call(holder, most)).transpose()?;
+        let max_calls = self.limits.anonymous.calls;
+        let call = client.usage.as_ref().map(|usage| usage.begin_call(holder, max_calls)).transpose()?;
         if is_anonymous {
             self.anonymous.count_call(client.address, Instant::now())?;
         }
-        let share = match caller {
+        let identity_permit = match caller {
             Caller::Operator(identity) => Some(self.calls.take(identity)?),
             Caller::Node(_) | Caller::Anonymous => None,
         };
-        Ok(CallPermit { _call: call, _share: share, account: is_anonymous.then(|| self.anonymous.open_account()) })
+        Ok(CallPermit {
+            _call: call,
+            _identity_permit: identity_permit,
+            account: is_anonymous.then(|| self.anonymous.open_account()),
+        })
     }
 
     /// Wraps a request body so that it fails if it exceeds the limits for calls with this rule.
@@ -80,12 +84,12 @@ impl CallLimits {
             | Rule::Administer => self.limits.request_bytes,
         };
         let account = permit.account.clone();
-        Body::new(RequestBody::new(body, RequestLimits { bytes, time: self.limits.request_time, account }))
+        Body::new(RequestBody::new(body, RequestLimits { bytes, timeout: self.limits.request_timeout, account }))
     }
 
     /// Wraps a streaming request body so that it fails if any message exceeds the request size limit.
     pub(crate) fn limit_stream(&self, body: Body) -> Body {
-        Body::new(RequestStream::new(body, self.limits.request_bytes, self.limits.request_time))
+        Body::new(RequestStream::new(body, self.limits.request_bytes, self.limits.request_timeout))
     }
 }
 
@@ -94,6 +98,6 @@ impl CallLimits {
 #[derive(Default)]
 pub(crate) struct CallPermit {
     _call: Option<Call>,
-    _share: Option<Share>,
-    account: Option<Arc<Account>>,
+    _identity_permit: Option<IdentityPermit>,
+    account: Option<Arc<ByteAccount>>,
 }

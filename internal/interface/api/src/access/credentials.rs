@@ -46,7 +46,7 @@ impl Credentials {
     }
 
     /// Returns whether the credentials are an expired node certificate.
-    pub(crate) fn are_of_expired_node(&self) -> bool {
+    pub(crate) fn is_expired_node_certificate(&self) -> bool {
         let Credentials::Certificate(identity) = self else { return false };
         matches!(**identity, RemoteIdentity::Node { expired: true, .. })
     }

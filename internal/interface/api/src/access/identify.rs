@@ -1,6 +1,6 @@
 //! Authenticates a caller by looking up its credentials in a view of the cluster state. Pure.
 
-use jaco_controlplane::{Standing, standing};
+use jaco_controlplane::{MembershipStatus, membership_status};
 use jaco_identity::{RemoteIdentity, TokenHash};
 use jaco_state::View;
 use jaco_types::{DeploymentLimit, ErrorCode, NodeId, OperatorName, Role, Token, UserError};
@@ -20,7 +20,7 @@ pub(super) fn identify(
     now_ms: u64,
 ) -> Result<Caller, UserError> {
     match credentials {
-        Credentials::Socket => Ok(Caller::Operator(identity_of_socket())),
+        Credentials::Socket => Ok(Caller::Operator(socket_identity())),
         Credentials::Login(cookie) => by_login(view, cookie, now_ms),
         Credentials::Bearer(hash) => by_token(view, tokens, hash),
         Credentials::Certificate(certificate) => by_certificate(view, certificate, now_ms),
@@ -29,7 +29,7 @@ pub(super) fn identify(
 }
 
 /// Returns the identity that all control socket callers share, which has every permission.
-pub(crate) fn identity_of_socket() -> Identity {
+pub(crate) fn socket_identity() -> Identity {
     Identity {
         name: LOCAL.into(),
         role: Role::Admin,
@@ -46,7 +46,7 @@ fn by_login(view: &View, cookie: &TokenHash, now_ms: u64) -> Result<Caller, User
         Some(token) => operator_of(token),
         // The login link was issued on the control socket, but the browser is remote, so the limits and checks for
         // network callers apply.
-        None => Ok(Caller::Operator(Identity { local: false, ..identity_of_socket() })),
+        None => Ok(Caller::Operator(Identity { local: false, ..socket_identity() })),
     }
 }
 
@@ -123,11 +123,11 @@ fn revoked(what: &str, identity: &OperatorName) -> UserError {
 ///
 /// Errors: `node_removed`, `node_unknown`, `cluster_incarnation_mismatch`.
 pub(crate) fn check_node(view: &View, node: NodeId, public_key: &str, incarnation: u64) -> Result<(), UserError> {
-    let (code, text) = match standing(view, node, public_key, incarnation) {
-        Standing::Known => return Ok(()),
-        Standing::Removed => (ErrorCode::NodeRemoved, "this node was removed from the cluster"),
-        Standing::Unknown(reason) => (ErrorCode::NodeUnknown, reason),
-        Standing::OtherIncarnation => (
+    let (code, text) = match membership_status(view, node, public_key, incarnation) {
+        MembershipStatus::Known => return Ok(()),
+        MembershipStatus::Removed => (ErrorCode::NodeRemoved, "this node was removed from the cluster"),
+        MembershipStatus::Unknown(reason) => (ErrorCode::NodeUnknown, reason),
+        MembershipStatus::OtherIncarnation => (
             ErrorCode::ClusterIncarnationMismatch,
             "the calling and responding nodes belong to different incarnations of the cluster; the node from before \
              the restore or recovery must rejoin",

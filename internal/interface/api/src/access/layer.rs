@@ -14,7 +14,7 @@ use tracing::Instrument;
 
 use crate::access::authorizer::Authorizer;
 use crate::access::calls::UPLOADS;
-use crate::scrape::{self, Page};
+use crate::scrape::{self, ScrapeEndpoint};
 
 impl<S> Layer<S> for Authorizer {
     type Service = AuthorizedService<S>;
@@ -39,7 +39,7 @@ where
 {
     type Response = http::Response<Body>;
     type Error = S::Error;
-    type Future = Answer<S::Error>;
+    type Future = ResponseFuture<S::Error>;
 
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
         self.inner.poll_ready(cx)
@@ -47,15 +47,15 @@ where
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
         if request.method() != http::Method::HEAD {
-            return self.answer(request);
+            return self.reply(request);
         }
         // Otherwise the server would send a body, which breaks the HTTP/2 stream.
-        let answer = self.answer(request);
-        Box::pin(async move { Ok(answer.await?.map(|_| Body::empty())) })
+        let reply = self.reply(request);
+        Box::pin(async move { Ok(reply.await?.map(|_| Body::empty())) })
     }
 }
 
-type Answer<E> = Pin<Box<dyn Future<Output = Result<http::Response<Body>, E>> + Send>>;
+type ResponseFuture<E> = Pin<Box<dyn Future<Output = Result<http::Response<Body>, E>> + Send>>;
 
 impl<S> AuthorizedService<S>
 where
@@ -63,10 +63,10 @@ where
     S::Future: Send + 'static,
     S::Error: Send + 'static,
 {
-    fn answer(&mut self, mut request: http::Request<Body>) -> Answer<S::Error> {
+    fn reply(&mut self, mut request: http::Request<Body>) -> ResponseFuture<S::Error> {
         let (authorized, permit) = match self.authorizer.enter(&request) {
             Ok(entered) => entered,
-            Err(status) => return Box::pin(std::future::ready(Ok(refusal(&request, status)))),
+            Err(status) => return Box::pin(std::future::ready(Ok(rejection(&request, status)))),
         };
         request.extensions_mut().insert(authorized.caller.clone());
         let path = request.uri().path();
@@ -83,21 +83,21 @@ where
                 self.authorizer.call_limits.limit(body, authorized.rule, &permit)
             }
         });
-        let answer = self.inner.call(request).instrument(span);
+        let reply = self.inner.call(request).instrument(span);
         let authorizer = self.authorizer.clone();
-        Box::pin(async move { Ok(authorizer.guard_answer(authorized, permit, answer.await?)) })
+        Box::pin(async move { Ok(authorizer.guard_response(authorized, permit, reply.await?)) })
     }
 }
 
 /// Builds the response to a rejected request, for a browser or HTTP API client, a metrics scraper, or a gRPC client.
-fn refusal(request: &http::Request<Body>, status: Status) -> http::Response<Body> {
+fn rejection(request: &http::Request<Body>, status: Status) -> http::Response<Body> {
     let path = request.uri().path();
     if jaco_web::serves(path) {
-        jaco_web::refusal(path, &from_status(&status))
-    } else if Page::of(request).is_some() {
-        scrape::refusal(&from_status(&status))
+        jaco_web::error_response(path, &from_status(&status))
+    } else if ScrapeEndpoint::of(request).is_some() {
+        scrape::error_response(&from_status(&status))
     } else if request.method() != http::Method::POST {
-        scrape::no_such_page()
+        scrape::not_found()
     } else {
         status.into_http()
     }

@@ -2,7 +2,7 @@
 
 use jaco_types::{ErrorCode, Role, UserError};
 
-use crate::access::calls::{Rule, refuses_limited};
+use crate::access::calls::{Rule, rejects_scoped_tokens};
 use crate::caller::{Caller, Identity};
 
 /// Checks that this caller may make a call with this rule.
@@ -59,21 +59,21 @@ fn denied(text: &str) -> UserError {
 /// table of calls.
 ///
 /// Errors: `permission_denied`.
-pub(super) fn permit_limited(path: &str, caller: &Caller) -> Result<(), UserError> {
+pub(super) fn permit_scope(path: &str, caller: &Caller) -> Result<(), UserError> {
     if jaco_web::serves(path) {
         // A dashboard page shows only the results of its own API calls, each of which is checked.
         return Ok(());
     }
     let Caller::Operator(identity) = caller else { return Ok(()) };
-    if identity.deployments.is_limited() && refuses_limited(path) {
-        return Err(identity.deployments.refusal(&identity.name, "this call applies to the whole cluster"));
+    if identity.deployments.is_limited() && rejects_scoped_tokens(path) {
+        return Err(identity.deployments.denied(&identity.name, "this call applies to the whole cluster"));
     }
     Ok(())
 }
 
 /// Returns whether a cloned node serves this call. Its view of the cluster would be misleading, and any other call
 /// might start a container.
-pub(super) fn is_served_by_copy(path: &str, caller: &Caller) -> bool {
+pub(super) fn is_served_by_clone(path: &str, caller: &Caller) -> bool {
     // The rejection contains addresses, which an anonymous caller must not see.
     matches!(caller, Caller::Anonymous)
         || matches!(path, "/jaco.v1.Cluster/NodeReset" | "/jaco.v1.Node/Diagnose" | "/jaco.v1.Node/SetLogLevel")
@@ -81,7 +81,7 @@ pub(super) fn is_served_by_copy(path: &str, caller: &Caller) -> bool {
 
 /// Returns whether a node without a leader serves this call. It may have missed a revocation, so remote operators get
 /// read-only access.
-pub(super) fn is_answered_without_leader(rule: Rule, caller: &Caller) -> bool {
+pub(super) fn is_served_without_leader(rule: Rule, caller: &Caller) -> bool {
     match caller {
         Caller::Operator(Identity { local: false, .. }) => match rule {
             Rule::Anyone | Rule::Socket | Rule::Node | Rule::Nobody | Rule::Read | Rule::ReadOwn => true,

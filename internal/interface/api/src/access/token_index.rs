@@ -13,11 +13,11 @@ use jaco_types::{OperatorName, Token};
 /// The token index. Each lookup first updates it to match the given view.
 #[derive(Default)]
 pub(crate) struct TokenIndex {
-    built: Mutex<Arc<Built>>,
+    snapshot: Mutex<Arc<Snapshot>>,
 }
 
 #[derive(Default)]
-struct Built {
+struct Snapshot {
     /// The token records that the index was built from, without the rest of their view.
     tokens: View,
     names: HashMap<TokenHash, OperatorName>,
@@ -26,21 +26,21 @@ struct Built {
 impl TokenIndex {
     /// Returns the token with this hash in this view.
     pub(crate) fn find<'a>(&self, view: &'a View, hash: &TokenHash) -> Option<&'a Token> {
-        let built = self.built_of(view);
-        view.get::<Token>(built.names.get(hash)?.as_str())
+        let snapshot = self.snapshot_for(view);
+        view.get::<Token>(snapshot.names.get(hash)?.as_str())
     }
 
-    fn built_of(&self, view: &View) -> Arc<Built> {
-        let mut built = self.built.lock().unwrap_or_else(PoisonError::into_inner);
-        if !built.tokens.shares::<Token>(view) {
-            *built = Arc::new(Built::new(view));
+    fn snapshot_for(&self, view: &View) -> Arc<Snapshot> {
+        let mut snapshot = self.snapshot.lock().unwrap_or_else(PoisonError::into_inner);
+        if !snapshot.tokens.shares::<Token>(view) {
+            *snapshot = Arc::new(Snapshot::new(view));
         }
-        built.clone()
+        snapshot.clone()
     }
 }
 
-impl Built {
-    fn new(view: &View) -> Built {
+impl Snapshot {
+    fn new(view: &View) -> Snapshot {
         let mut names: HashMap<TokenHash, OperatorName> = HashMap::with_capacity(view.count::<Token>());
         for token in view.list::<Token>() {
             let Ok(hash) = token.hash.parse() else { continue };
@@ -49,7 +49,7 @@ impl Built {
                 names.insert(hash, token.identity.clone());
             }
         }
-        Built { tokens: view.only::<Token>(), names }
+        Snapshot { tokens: view.only::<Token>(), names }
     }
 }
 
@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn the_index_follows_every_change_of_a_token_and_no_other() {
+    fn the_index_is_rebuilt_only_when_a_token_changes() {
         let store = jaco_testkit::cluster_store(&["node-a"]);
         let index = TokenIndex::default();
         let find = |digit: &str| {
@@ -90,9 +90,9 @@ mod tests {
         };
         put(token("eve", "a", None));
         assert_eq!((find("a"), find("b")), (Some("eve".into()), None));
-        let built = index.built_of(&store.view());
+        let snapshot = index.snapshot_for(&store.view());
         store.write(|transaction| jaco_testkit::ready_node(2, "node-b").put_into(transaction)).unwrap();
-        assert!(Arc::ptr_eq(&built, &index.built_of(&store.view())), "a node is no token");
+        assert!(Arc::ptr_eq(&snapshot, &index.snapshot_for(&store.view())), "a node is no token");
         put(token("eve", "b", None));
         assert_eq!((find("a"), find("b")), (None, Some("eve".into())));
         let deleted = store.write(|transaction| {

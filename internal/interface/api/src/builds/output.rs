@@ -7,18 +7,18 @@ use jaco_proto::v1::build_event::Event;
 use jaco_types::{DeploymentName, LogLine, LogStream, ServiceName, UserError};
 
 use crate::Api;
-use crate::daemon::Answers;
+use crate::daemon::Responses;
 
-const LINES_AT_ONCE: usize = 16;
+const MAX_BATCH_LINES: usize = 16;
 
 impl Api {
     /// Passes the events through, and stores each line before it is forwarded.
-    pub(super) fn storing_output(
+    pub(super) fn store_output(
         &self,
         deployment: DeploymentName,
         service: ServiceName,
-        events: Answers<v1::BuildEvent>,
-    ) -> Answers<v1::BuildEvent> {
+        events: Responses<v1::BuildEvent>,
+    ) -> Responses<v1::BuildEvent> {
         let api = self.clone();
         let store = move |events: Vec<Result<v1::BuildEvent, UserError>>| {
             let subject =
@@ -37,7 +37,7 @@ impl Api {
                 stream::iter(events)
             }
         };
-        events.ready_chunks(LINES_AT_ONCE).then(store).flatten().boxed()
+        events.ready_chunks(MAX_BATCH_LINES).then(store).flatten().boxed()
     }
 }
 

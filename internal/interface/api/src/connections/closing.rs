@@ -11,7 +11,7 @@ use jaco_client::Closable;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::connections::usage::ConnectionUse;
+use crate::connections::usage::ConnectionUsage;
 
 /// Wraps a connection so that it is aborted when `end` is canceled.
 pub(crate) fn closed_by<S>(connection: S, end: &CancellationToken) -> Closable<S> {
@@ -20,7 +20,7 @@ pub(crate) fn closed_by<S>(connection: S, end: &CancellationToken) -> Closable<S
 }
 
 /// Wraps a connection so that it is aborted when it loses its permit, and closed when it is idle.
-pub(crate) fn closed_when_idle<S>(connection: S, usage: Arc<ConnectionUse>) -> Closable<S> {
+pub(crate) fn closed_when_idle<S>(connection: S, usage: Arc<ConnectionUsage>) -> Closable<S> {
     let mut next_check = Box::pin(tokio::time::sleep_until(Instant::now()));
     closed_by(connection, &usage.permit().end).until_idle(move |cx| {
         while next_check.as_mut().poll(cx).is_ready() {
@@ -41,15 +41,15 @@ mod tests {
     use crate::connections::permits::{ConnectionPermits, Holder, PermitLimits};
     use crate::connections::usage::Timeouts;
 
-    fn usage() -> Arc<ConnectionUse> {
+    fn usage() -> Arc<ConnectionUsage> {
         let permits = ConnectionPermits::new(PermitLimits { all: 1, uncertified: 1, per_address: 1, per_identity: 1 });
         let permit = permits.take(Holder::Address([192, 0, 2, 1].into()), &CancellationToken::new()).unwrap();
         let timeouts = Timeouts { unidentified: Duration::from_secs(15), idle: Duration::from_secs(300) };
-        Arc::new(ConnectionUse::new(permit, timeouts))
+        Arc::new(ConnectionUsage::new(permit, timeouts))
     }
 
     /// Returns the seconds until the server reads EOF from the connection.
-    async fn time_to_end(stream: &mut Closable<tokio::io::DuplexStream>) -> u64 {
+    async fn seconds_until_eof(stream: &mut Closable<tokio::io::DuplexStream>) -> u64 {
         let begin = Instant::now();
         assert_eq!(stream.read(&mut [0; 8]).await.unwrap(), 0);
         begin.elapsed().as_secs()
@@ -73,7 +73,7 @@ mod tests {
         let mut stream = closed_when_idle(stream, usage());
         client.write_all(b"ping").await.unwrap();
         stream.read_exact(&mut [0; 4]).await.unwrap();
-        assert_eq!(time_to_end(&mut stream).await, 15);
+        assert_eq!(seconds_until_eof(&mut stream).await, 15);
     }
 
     #[tokio::test(start_paused = true)]
@@ -83,9 +83,9 @@ mod tests {
         let mut stream = closed_when_idle(stream, usage.clone());
         let call =
             usage.begin_call(Some(Holder::Operator("eve".into())), 0).map_err(|error| error.to_string()).unwrap();
-        let ended = tokio::time::timeout(Duration::from_secs(3600), time_to_end(&mut stream)).await;
+        let ended = tokio::time::timeout(Duration::from_secs(3600), seconds_until_eof(&mut stream)).await;
         assert!(ended.is_err(), "closed under a call after {ended:?} s");
         drop(call);
-        assert_eq!(time_to_end(&mut stream).await, 300);
+        assert_eq!(seconds_until_eof(&mut stream).await, 300);
     }
 }

@@ -14,11 +14,11 @@ use tonic::transport::server::Connected;
 
 use crate::caller::SocketClient;
 use crate::connections::closing::closed_by;
-use crate::connections::listening::{Listening, OUT_OF_DESCRIPTORS, is_out_of_descriptors};
+use crate::connections::listening::{ACCEPT_RETRY_DELAY, Listening, is_out_of_descriptors};
 
 /// The maximum number of over-limit connections that are kept open so that their calls can be rejected. Additional
 /// connections wait in the listen backlog.
-const REFUSALS: usize = 64;
+const MAX_EXCESS_CONNECTIONS: usize = 64;
 
 /// Accepts connections until `stop`. Connections over the limit are accepted too, so that their calls can be rejected
 /// with a reason.
@@ -38,14 +38,14 @@ async fn accept(
     closed: CancellationToken,
 ) -> io::Result<()> {
     let served = Arc::new(Semaphore::new(limit));
-    let refusals = Arc::new(Semaphore::new(REFUSALS));
+    let excess = Arc::new(Semaphore::new(MAX_EXCESS_CONNECTIONS));
     loop {
         let next = async {
-            let refusal = refusals.clone().acquire_owned().await.map_err(io::Error::other)?;
+            let excess_permit = excess.clone().acquire_owned().await.map_err(io::Error::other)?;
             let (stream, _) = listener.accept().await?;
             let (permit, over_limit) = match served.clone().try_acquire_owned() {
                 Ok(permit) => (permit, None),
-                Err(_) => (refusal, Some(limit)),
+                Err(_) => (excess_permit, Some(limit)),
             };
             Ok::<_, io::Error>(ControlConnection { stream, over_limit, _permit: permit })
         };
@@ -61,7 +61,7 @@ async fn accept(
             }
             Err(error) if is_out_of_descriptors(&error) => {
                 tracing::warn!(%error, "cannot accept a control socket connection: out of file descriptors");
-                tokio::time::sleep(OUT_OF_DESCRIPTORS).await;
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
             }
             Err(error) => return Err(error),
         }

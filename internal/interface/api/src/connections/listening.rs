@@ -9,10 +9,10 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// The maximum number of accepted connections that wait to be served.
-const WAITING: usize = 16;
+const MAX_QUEUED_CONNECTIONS: usize = 16;
 
 /// The delay after the process runs out of file descriptors. Meanwhile, connections wait in the listen backlog.
-pub(super) const OUT_OF_DESCRIPTORS: Duration = Duration::from_millis(100);
+pub(super) const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// A listener that accepts connections while `accepting` is polled.
 pub(crate) struct Listening<C> {
@@ -30,7 +30,7 @@ impl<C> Listening<C> {
     where
         F: Future<Output = io::Result<()>> + Send + 'static,
     {
-        let (queue, connections) = mpsc::channel(WAITING);
+        let (queue, connections) = mpsc::channel(MAX_QUEUED_CONNECTIONS);
         let closed = CancellationToken::new();
         Listening {
             connections: ReceiverStream::new(connections),

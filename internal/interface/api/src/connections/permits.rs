@@ -83,7 +83,7 @@ impl Entry {
 #[derive(Debug, PartialEq, Eq)]
 enum PermitDecision {
     Free,
-    InsteadOf(u64),
+    Evict(u64),
     Full,
 }
 
@@ -100,9 +100,9 @@ impl ConnectionPermits {
     /// permit's `end` is canceled, which happens at the latest when `server` is canceled.
     pub(crate) fn take(&self, holder: Holder, server: &CancellationToken) -> Option<ConnectionPermit> {
         let mut taken = self.taken();
-        match taken.judge(&self.limits, &holder) {
+        match taken.decide(&self.limits, &holder) {
             PermitDecision::Free => {}
-            PermitDecision::InsteadOf(id) => {
+            PermitDecision::Evict(id) => {
                 if let Some(entry) = taken.entries.remove(&id) {
                     entry.end.cancel();
                 }
@@ -119,16 +119,16 @@ impl ConnectionPermits {
 }
 
 impl Taken {
-    fn judge(&self, limits: &PermitLimits, holder: &Holder) -> PermitDecision {
+    fn decide(&self, limits: &PermitLimits, holder: &Holder) -> PermitDecision {
         let count = |counts: &dyn Fn(&Holder) -> bool| self.count(counts);
         let own = count(&|present| present == holder);
-        let (most, is_uncertified) = match holder {
+        let (max, is_uncertified) = match holder {
             Holder::Address(_) => (limits.per_address, true),
             Holder::Operator(_) => (limits.per_identity, false),
             Holder::Node(_) if own < limits.per_identity => return PermitDecision::Free,
             Holder::Node(_) => return PermitDecision::Full,
         };
-        if own >= most {
+        if own >= max {
             return self.oldest_borrowed(|present| present == holder);
         }
         let uncertified = count(&|present| matches!(present, Holder::Address(_)));
@@ -145,7 +145,7 @@ impl Taken {
 
     fn oldest_borrowed(&self, counts: impl Fn(&Holder) -> bool) -> PermitDecision {
         let oldest = self.entries.iter().find(|(_, entry)| entry.keeper.is_none() && counts(entry.holder()));
-        oldest.map_or(PermitDecision::Full, |(id, _)| PermitDecision::InsteadOf(*id))
+        oldest.map_or(PermitDecision::Full, |(id, _)| PermitDecision::Evict(*id))
     }
 }
 
@@ -172,7 +172,7 @@ impl ConnectionPermit {
     }
 
     /// Marks the permit as borrowed again, for example after a revocation.
-    pub(crate) fn lend(&self) {
+    pub(crate) fn mark_borrowed(&self) {
         if let Some(entry) = self.permits.taken().entries.get_mut(&self.id) {
             entry.keeper = None;
         }
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_connection_takes_the_oldest_place_of_its_address_then_of_all() {
+    fn a_new_connection_evicts_the_oldest_of_its_address_then_the_oldest_overall() {
         let permits = ConnectionPermits::new(LIMITS);
         let server = CancellationToken::new();
         let take = |holder| permits.take(holder, &server).unwrap();
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn no_connection_takes_the_place_of_an_identified_caller() {
+    fn an_authenticated_connection_is_never_evicted() {
         let permits = ConnectionPermits::new(LIMITS);
         let server = CancellationToken::new();
         let take = |holder| permits.take(holder, &server);
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn an_identity_keeps_only_as_many_places_as_it_may_and_none_after_its_revocation() {
+    fn an_identity_keeps_permits_up_to_its_limit_and_none_after_revocation() {
         let permits = ConnectionPermits::new(LIMITS);
         let server = CancellationToken::new();
         let take = |host| permits.take(address(&format!("192.0.2.{host}")), &server).unwrap();
@@ -247,7 +247,7 @@ mod tests {
         let ended = || held.each_ref().map(|permit| permit.end.is_cancelled());
         let _new = take(9);
         assert_eq!(ended(), [false, false, true, false], "eve keeps two");
-        held[0].lend();
+        held[0].mark_borrowed();
         let _other = take(8);
         assert_eq!(ended(), [true, false, true, false]);
     }

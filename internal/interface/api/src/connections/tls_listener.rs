@@ -17,9 +17,9 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::server::Connected;
 
-use crate::connections::listening::{Listening, OUT_OF_DESCRIPTORS, is_out_of_descriptors};
+use crate::connections::listening::{ACCEPT_RETRY_DELAY, Listening, is_out_of_descriptors};
 use crate::connections::permits::{ConnectionPermit, ConnectionPermits, Holder, PermitLimits};
-use crate::connections::usage::{ConnectionUse, Timeouts};
+use crate::connections::usage::{ConnectionUsage, Timeouts};
 
 /// The limits of one port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -79,12 +79,12 @@ pub(crate) struct TlsClient {
     /// The client's IP address.
     pub(crate) address: IpAddr,
     /// Counts the connection's calls. `None` in tests that have no connection.
-    pub(crate) usage: Option<Arc<ConnectionUse>>,
+    pub(crate) usage: Option<Arc<ConnectionUsage>>,
 }
 
 /// The state needed to set up a new connection on a port.
 #[derive(Clone)]
-struct Reception {
+struct ConnectionSetup {
     acceptor: Acceptor,
     limits: PortLimits,
     permits: ConnectionPermits,
@@ -103,29 +103,29 @@ pub(crate) fn listen(
 ) -> Listening<TlsConnection> {
     let permits = ConnectionPermits::new(limits.permits());
     Listening::new(|connections, closed| {
-        accept(listener, Reception { acceptor, limits, permits, connections, closed }, stop)
+        accept(listener, ConnectionSetup { acceptor, limits, permits, connections, closed }, stop)
     })
 }
 
-async fn accept(listener: TcpListener, reception: Reception, stop: CancellationToken) -> io::Result<()> {
-    let handshakes = ConnectionPermits::new(reception.limits.handshake_permits());
-    let mut under_way = JoinSet::new();
+async fn accept(listener: TcpListener, setup: ConnectionSetup, stop: CancellationToken) -> io::Result<()> {
+    let handshakes = ConnectionPermits::new(setup.limits.handshake_permits());
+    let mut in_progress = JoinSet::new();
     loop {
         let accepted = tokio::select! {
             () = stop.cancelled() => return Ok(()),
-            Some(_ended) = under_way.join_next() => continue,
+            Some(_ended) = in_progress.join_next() => continue,
             accepted = listener.accept() => accepted,
         };
         match accepted {
             Ok((stream, from)) => {
                 let holder = Holder::of(&RemoteIdentity::None, from.ip());
-                if let Some(handshake) = handshakes.take(holder, &reception.closed) {
-                    under_way.spawn(reception.clone().receive(stream, from.ip(), handshake));
+                if let Some(handshake) = handshakes.take(holder, &setup.closed) {
+                    in_progress.spawn(setup.clone().establish(stream, from.ip(), handshake));
                 }
             }
             Err(error) if is_out_of_descriptors(&error) => {
                 tracing::warn!(%error, "cannot accept a connection: out of file descriptors");
-                tokio::time::sleep(OUT_OF_DESCRIPTORS).await;
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
             }
             // The client closed the connection before it was accepted.
             Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
@@ -134,9 +134,9 @@ async fn accept(listener: TcpListener, reception: Reception, stop: CancellationT
     }
 }
 
-impl Reception {
+impl ConnectionSetup {
     /// Performs the TLS handshake and takes a permit for the connection.
-    async fn receive(self, stream: TcpStream, address: IpAddr, handshake: ConnectionPermit) {
+    async fn establish(self, stream: TcpStream, address: IpAddr, handshake: ConnectionPermit) {
         if let Err(error) = stream.set_nodelay(true) {
             tracing::debug!(%address, %error, "connection closed before the TLS handshake");
             return;
@@ -162,7 +162,7 @@ impl Reception {
             return;
         };
         let timeouts = Timeouts { unidentified: self.limits.unidentified, idle: self.limits.idle };
-        let usage = Arc::new(ConnectionUse::new(permit, timeouts));
+        let usage = Arc::new(ConnectionUsage::new(permit, timeouts));
         let client = TlsClient { identity, address, usage: Some(usage.clone()) };
         // Fails when the server has stopped, and the connection is then closed.
         let _ = self.connections.send(TlsConnection { stream, client, usage }).await;
@@ -173,7 +173,7 @@ impl Reception {
 pub(crate) struct TlsConnection {
     stream: TlsStream<TcpStream>,
     client: TlsClient,
-    pub(crate) usage: Arc<ConnectionUse>,
+    pub(crate) usage: Arc<ConnectionUsage>,
 }
 
 impl Connected for TlsConnection {

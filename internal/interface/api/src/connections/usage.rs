@@ -16,7 +16,7 @@ use crate::connections::permits::{ConnectionPermit, Holder};
 use crate::limits::over_limit;
 
 /// The factor by which a running anonymous call extends the timeout, because a join waits for a quorum.
-const EXTENSION: u32 = 4;
+const ANONYMOUS_CALL_TIMEOUT_FACTOR: u32 = 4;
 
 /// How long a connection stays open.
 #[derive(Debug, Clone, Copy)]
@@ -28,7 +28,7 @@ pub(crate) struct Timeouts {
 }
 
 /// Tracks the calls on one connection. Shared by the connection's stream and the authorizer.
-pub(crate) struct ConnectionUse {
+pub(crate) struct ConnectionUsage {
     permit: ConnectionPermit,
     timeouts: Timeouts,
     state: Mutex<State>,
@@ -47,11 +47,11 @@ struct State {
     idle_since: Instant,
 }
 
-impl ConnectionUse {
-    pub(crate) fn new(permit: ConnectionPermit, timeouts: Timeouts) -> ConnectionUse {
+impl ConnectionUsage {
+    pub(crate) fn new(permit: ConnectionPermit, timeouts: Timeouts) -> ConnectionUsage {
         let begin = Instant::now();
         let state = State { begin, identified: false, calls: 0, anonymous_calls: 0, idle_since: begin };
-        ConnectionUse { permit, timeouts, state: Mutex::new(state) }
+        ConnectionUsage { permit, timeouts, state: Mutex::new(state) }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -62,14 +62,14 @@ impl ConnectionUse {
         &self.permit
     }
 
-    /// Counts a call until the result is dropped. `most_anonymous` limits the concurrent calls until a caller is
+    /// Counts a call until the result is dropped. `max_anonymous` limits the concurrent calls until a caller is
     /// authenticated.
     ///
     /// Errors: `request_too_large`.
     pub(crate) fn begin_call(
         self: &Arc<Self>,
         caller: Option<Holder>,
-        most_anonymous: usize,
+        max_anonymous: usize,
     ) -> Result<Call, UserError> {
         let mut state = self.state();
         let is_identified = caller.is_some();
@@ -80,11 +80,11 @@ impl ConnectionUse {
         } else {
             if state.identified && state.calls == 0 {
                 (state.identified, state.begin) = (false, Instant::now());
-                self.permit.lend();
+                self.permit.mark_borrowed();
             }
-            if !state.identified && state.anonymous_calls >= most_anonymous {
-                let text = format!("an unauthenticated connection allows at most {most_anonymous} concurrent calls");
-                return Err(over_limit(text, most_anonymous, "calls"));
+            if !state.identified && state.anonymous_calls >= max_anonymous {
+                let text = format!("an unauthenticated connection allows at most {max_anonymous} concurrent calls");
+                return Err(over_limit(text, max_anonymous, "calls"));
             }
             state.anonymous_calls += 1;
         }
@@ -104,7 +104,9 @@ impl State {
             (true, 0, _) => self.idle_since + timeouts.idle,
             (true, _, _) => now + timeouts.idle,
             (false, _, 0) => self.begin + timeouts.unidentified,
-            (false, _, _) => (self.begin + timeouts.unidentified * EXTENSION).min(now + timeouts.unidentified),
+            (false, _, _) => {
+                (self.begin + timeouts.unidentified * ANONYMOUS_CALL_TIMEOUT_FACTOR).min(now + timeouts.unidentified)
+            }
         };
         (at > now).then_some(at)
     }
@@ -112,7 +114,7 @@ impl State {
 
 /// A running call on a connection.
 pub(crate) struct Call {
-    connection: Arc<ConnectionUse>,
+    connection: Arc<ConnectionUsage>,
     is_identified: bool,
 }
 
@@ -154,10 +156,10 @@ mod tests {
         assert_eq!(next(true, 0, 400), None, "nobody has called for five minutes");
     }
     #[tokio::test(start_paused = true)]
-    async fn calls_that_are_refused_do_not_keep_a_connection() {
+    async fn rejected_calls_do_not_keep_a_connection_open() {
         let permits = ConnectionPermits::new(PermitLimits { all: 2, uncertified: 2, per_address: 2, per_identity: 2 });
         let permit = permits.take(Holder::Address([192, 0, 2, 1].into()), &CancellationToken::new()).unwrap();
-        let connection = Arc::new(ConnectionUse::new(permit, TIMEOUTS));
+        let connection = Arc::new(ConnectionUsage::new(permit, TIMEOUTS));
         let call = |caller| connection.begin_call(caller, 1).map_err(|error| error.to_string()).unwrap();
         let eve = || Some(Holder::Operator("eve".into()));
         let watch = call(eve());

@@ -1,6 +1,6 @@
 //! Finds the node for an exec session, checks the requester's permissions, and builds the audit event. Pure.
 
-use jaco_controlplane::{AllowedBinds, check_projects_level, judge_exec, judge_host_access, one_off_node};
+use jaco_controlplane::{AllowedBinds, authorize_exec, authorize_host_access, check_projects_level, one_off_node};
 use jaco_proto::v1;
 use jaco_proto::v1::exec_start::Action;
 use jaco_state::{Transaction, View};
@@ -10,36 +10,36 @@ use jaco_types::{
 };
 
 use super::target;
-use crate::daemon::{PermittedExec, Subject};
+use crate::daemon::{AuthorizedExec, Subject};
 use crate::read::find_deployment;
 
 /// The maximum length of an executable name or path in the audit log, in characters.
 const MAX_AUDIT_DETAIL_CHARS: usize = 200;
 
-pub(super) fn prepare(view: &View, by: &Requester, mut start: v1::ExecStart) -> Result<PermittedExec, UserError> {
+pub(super) fn prepare(view: &View, by: &Requester, mut start: v1::ExecStart) -> Result<AuthorizedExec, UserError> {
     if start.action.is_some() {
         check_projects_level(view)?;
     } else if start.command.first().is_none_or(String::is_empty) {
         return Err(UserError::new(ErrorCode::ValidationFailed, "the command is empty").with("field", "command"));
     }
-    let known = view.limited_to(&by.deployments);
-    refuse_sleeping_preview(&known, &start.target)?;
-    let Place { node, subject } = match &start.action {
+    let known = view.scoped_to(&by.deployments);
+    check_preview_awake(&known, &start.target)?;
+    let Location { node, subject } = match &start.action {
         None | Some(Action::CopyFrom(_) | Action::CopyTo(_) | Action::ForwardPort(_)) => {
             let (replica, container_id) = target::find(&known, &start.target)?;
-            judge_exec(view, (replica, container_id), by)?;
+            authorize_exec(view, (replica, container_id), by)?;
             start.target = replica.id.to_string();
-            Place { node: replica.node, subject: Subject::Container(container_id.to_owned()) }
+            Location { node: replica.node, subject: Subject::Container(container_id.to_owned()) }
         }
-        Some(Action::Run(_)) => place_one_off(view, by, &start.target)?,
+        Some(Action::Run(_)) => locate_one_off(view, by, &start.target)?,
         Some(Action::Volume(_)) => {
             return Err(UserError::internal("cannot start the exec session", "a volume action has no container"));
         }
     };
-    Ok(PermittedExec { node, subject, identity: by.identity.clone(), start })
+    Ok(AuthorizedExec { node, subject, identity: by.identity.clone(), start })
 }
 
-fn refuse_sleeping_preview(view: &View, target: &str) -> Result<(), UserError> {
+fn check_preview_awake(view: &View, target: &str) -> Result<(), UserError> {
     let deployment = target.split_once('/').map_or(target, |(deployment, _)| deployment);
     if let Ok(name) = deployment.parse()
         && view.is_asleep(&name)
@@ -51,14 +51,14 @@ fn refuse_sleeping_preview(view: &View, target: &str) -> Result<(), UserError> {
 }
 
 /// Where an exec session runs.
-struct Place {
+struct Location {
     node: NodeId,
     subject: Subject,
 }
 
 /// Selects the node for a one-off container. The requester needs the same host access permissions as for applying the
 /// deployment.
-fn place_one_off(view: &View, by: &Requester, target: &str) -> Result<Place, UserError> {
+fn locate_one_off(view: &View, by: &Requester, target: &str) -> Result<Location, UserError> {
     let (name, service) = target.split_once('/').unwrap_or((target, ""));
     by.deployments.check(&by.identity, name)?;
     let deployment = find_deployment(view, name)?;
@@ -67,11 +67,11 @@ fn place_one_off(view: &View, by: &Requester, target: &str) -> Result<Place, Use
         .ok_or_else(|| UserError::new(ErrorCode::RevisionNotFound, "cannot read the active revision"))?;
     let (service, settings) = find_service(&active.spec, name, service)?;
     let allowed_binds = if active.limited_binds { AllowedBinds::of(view) } else { AllowedBinds::default() };
-    judge_host_access(&active.spec, by, &allowed_binds)?;
+    authorize_host_access(&active.spec, by, &allowed_binds)?;
     let node = one_off_node(view, &active.spec, service, settings)?;
     let subject =
         Subject::Service { deployment: deployment.name.clone(), revision: active.revision, service: service.clone() };
-    Ok(Place { node, subject })
+    Ok(Location { node, subject })
 }
 
 /// Finds the service with this name. The name may be empty if the deployment has only one service.
@@ -95,16 +95,16 @@ fn find_service<'a>(
 
 /// Builds the audit event. Arguments and environment variables are omitted, because they may contain passwords. Some
 /// users quote a whole command line as the executable, so its name is truncated at the first space.
-pub(super) fn audit(view: &View, exec: &PermittedExec, host: &str) -> Transaction {
-    let program = |command: &[String]| {
-        command.first().and_then(|program| program.split_whitespace().next()).unwrap_or_default().to_owned()
+pub(super) fn audit(view: &View, exec: &AuthorizedExec, host: &str) -> Transaction {
+    let executable = |command: &[String]| {
+        command.first().and_then(|executable| executable.split_whitespace().next()).unwrap_or_default().to_owned()
     };
     let target = &exec.start.target;
     let is_one_off = matches!(exec.start.action, Some(Action::Run(_)));
     let target_key = if is_one_off { "one_off" } else { "replica_id" };
     let (detail_key, detail) = match &exec.start.action {
-        None | Some(Action::Volume(_)) => ("program", program(&exec.start.command)),
-        Some(Action::Run(run)) => ("program", program(&run.command)),
+        None | Some(Action::Volume(_)) => ("program", executable(&exec.start.command)),
+        Some(Action::Run(run)) => ("program", executable(&run.command)),
         Some(Action::CopyFrom(path)) => ("copy_from", path.clone()),
         Some(Action::CopyTo(path)) => ("copy_to", path.clone()),
         Some(Action::ForwardPort(port)) => ("port", port.to_string()),
@@ -114,12 +114,12 @@ pub(super) fn audit(view: &View, exec: &PermittedExec, host: &str) -> Transactio
         Subject::Container(_) => view.get::<ReplicaObserved>(target).map(|replica| &replica.deployment),
     };
     let deployment = deployment.map(|name| ("deployment", name.to_string()));
-    let facts = [
+    let fields = [
         (target_key, target.clone()),
         ("host", host.to_owned()),
         (detail_key, format!("{detail:.MAX_AUDIT_DETAIL_CHARS$}")),
     ];
     let mut transaction = Transaction::new(&*exec.identity);
-    transaction.audit("exec", facts.into_iter().chain(deployment).filter(|(_, value)| !value.is_empty()));
+    transaction.audit("exec", fields.into_iter().chain(deployment).filter(|(_, value)| !value.is_empty()));
     transaction
 }

@@ -6,21 +6,21 @@ use jaco_types::{ErrorCode, Node, UserError};
 
 use crate::Api;
 
-type Answers<'a> = [(&'a Node, Result<v1::NodeImages, UserError>)];
+type NodeResponses<'a> = [(&'a Node, Result<v1::NodeImages, UserError>)];
 
 impl Api {
     /// Checks that the node does not have the only copy of a required image.
     ///
     /// Errors: `conflict`. The other nodes replicate images automatically, so the condition clears soon.
-    pub(crate) async fn refuse_last_copies(&self, hostname: &str) -> Result<(), UserError> {
+    pub(crate) async fn check_no_last_copy(&self, hostname: &str) -> Result<(), UserError> {
         let view = self.view()?;
         let own = needed_images(&view).into_iter().filter(|(_, needed)| needed.image.repository.is_none());
         let own = Vec::from_iter(own.map(|(digest, _)| digest.to_string()));
         if own.is_empty() || view.count::<Node>() < 2 {
             return Ok(());
         }
-        let answers = self.ask_all(&view, v1::NodeImagesRequest {}).await;
-        let Some(digest) = own.iter().find(|digest| has_last_copy(&answers, hostname, digest)) else { return Ok(()) };
+        let responses = self.call_all_nodes(&view, v1::NodeImagesRequest {}).await;
+        let Some(digest) = own.iter().find(|digest| has_last_copy(&responses, hostname, digest)) else { return Ok(()) };
         let text = format!(
             "{hostname} has the only copy of image {digest:.19}; retry when `jaco image list` shows another copy, \
              or pass --force"
@@ -29,8 +29,9 @@ impl Api {
     }
 }
 
-fn has_last_copy(answers: &Answers<'_>, hostname: &str, digest: &String) -> bool {
-    let copies = answers.iter().filter(|(_, answer)| answer.as_ref().is_ok_and(|node| node.digests.contains(digest)));
+fn has_last_copy(responses: &NodeResponses<'_>, hostname: &str, digest: &String) -> bool {
+    let copies =
+        responses.iter().filter(|(_, response)| response.as_ref().is_ok_and(|node| node.digests.contains(digest)));
     copies.map(|(node, _)| node.hostname.as_str()).eq([hostname])
 }
 
@@ -39,14 +40,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_copy_that_no_answering_node_has_too_is_the_last() {
+    fn a_copy_is_the_last_if_no_responding_node_has_another() {
         let nodes = [(1, "a"), (2, "b"), (3, "c")].map(|(id, name)| jaco_testkit::ready_node(id, name).node);
         let has = |digests: &str| {
             Ok(v1::NodeImages { digests: digests.chars().map(String::from).collect(), ..Default::default() })
         };
-        let silent = Err(UserError::new(ErrorCode::Unreachable, "it is down"));
-        let answers = Vec::from_iter(nodes.iter().zip([has("12"), has("23"), silent]));
-        let is_last = ["1", "2", "3", "4"].map(|digest| has_last_copy(&answers, "a", &digest.to_owned()));
+        let unresponsive = Err(UserError::new(ErrorCode::Unreachable, "it is down"));
+        let responses = Vec::from_iter(nodes.iter().zip([has("12"), has("23"), unresponsive]));
+        let is_last = ["1", "2", "3", "4"].map(|digest| has_last_copy(&responses, "a", &digest.to_owned()));
         assert_eq!(is_last, [true, false, false, false]);
     }
 }

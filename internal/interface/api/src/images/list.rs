@@ -14,7 +14,7 @@ fn is_pinned_tag(service: &ServiceSpec) -> bool {
 /// Returns the pinned tags of the active revisions.
 pub(super) fn active_tags(view: &View) -> BTreeSet<String> {
     let active =
-        view.kept_services().filter(|(revision, _, service)| is_active(view, revision) && is_pinned_tag(service));
+        view.retained_services().filter(|(revision, _, service)| is_active(view, revision) && is_pinned_tag(service));
     active.map(|(.., service)| service.container.image.clone()).collect()
 }
 
@@ -29,8 +29,8 @@ pub(super) fn render(
     lookups: &Lookups,
 ) -> v1::ListImagesResponse {
     let mut images = BTreeMap::new();
-    for (revision, name, service) in view.kept_services() {
-        let Some(digest) = service.container.pin() else { continue };
+    for (revision, name, service) in view.retained_services() {
+        let Some(digest) = service.container.pinned_digest() else { continue };
         let tag = &service.container.image;
         let is_active = is_active(view, revision);
         let image = images.entry((tag.clone(), digest.to_owned())).or_insert_with(|| unused(&service, digest, nodes));
@@ -40,7 +40,7 @@ pub(super) fn render(
         }
         match lookups.get(tag) {
             Some(Ok(now)) if now.digest != digest => image.moved_to = now.digest.clone(),
-            Some(Err(why)) => image.lookup_error = why.clone(),
+            Some(Err(reason)) => image.lookup_error = reason.clone(),
             Some(Ok(_)) | None => {}
         }
     }
@@ -78,8 +78,8 @@ fn unused(
 }
 
 fn copies(digest: &str, nodes: &[(&Node, Result<v1::NodeImages, UserError>)]) -> Vec<String> {
-    let has_it = |answer: &v1::NodeImages| answer.digests.iter().any(|whole| whole == digest);
-    let copies = nodes.iter().filter(|(_, answer)| answer.as_ref().is_ok_and(has_it));
+    let has_it = |response: &v1::NodeImages| response.digests.iter().any(|stored| stored == digest);
+    let copies = nodes.iter().filter(|(_, response)| response.as_ref().is_ok_and(has_it));
     BTreeSet::from_iter(copies.map(|(node, _)| node.hostname.to_string())).into_iter().collect()
 }
 
@@ -99,13 +99,13 @@ fn add_user(image: &mut v1::ClusterImage, revision: &DeploymentRevision, service
     }
 }
 
-fn store((node, answer): &(&Node, Result<v1::NodeImages, UserError>)) -> v1::ImageStore {
+fn store((node, response): &(&Node, Result<v1::NodeImages, UserError>)) -> v1::ImageStore {
     let hostname = node.hostname.to_string();
-    match answer {
-        Ok(answer) => v1::ImageStore {
+    match response {
+        Ok(response) => v1::ImageStore {
             hostname,
-            stored_bytes: answer.stored_bytes,
-            free_bytes: answer.free_bytes,
+            stored_bytes: response.stored_bytes,
+            free_bytes: response.free_bytes,
             error: String::new(),
         },
         Err(error) => v1::ImageStore { hostname, error: error.message.clone(), ..Default::default() },

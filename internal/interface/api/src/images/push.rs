@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use futures_util::{StreamExt, stream};
-use jaco_admission::check_level;
-use jaco_image_store::{ImageError, Pieces, Upload};
+use jaco_admission::check_feature_level;
+use jaco_image_store::{BlobStream, ImageError, Upload};
 use jaco_proto::v1::push_event::Event;
 use jaco_proto::v1::push_request::Message;
 use jaco_proto::{to_status, v1};
@@ -14,9 +14,9 @@ use tokio::sync::Mutex;
 use tonic::Streaming;
 
 use crate::Api;
-use crate::answer_stream::AnswerStream;
 use crate::caller::Identity;
 use crate::long_calls::requester;
+use crate::response_stream::ResponseStream;
 
 /// A fingerprint has 64 digits.
 const MAX_FINGERPRINT_BYTES: usize = 64;
@@ -33,7 +33,7 @@ impl Api {
         &self,
         caller: &Identity,
         mut messages: Streaming<v1::PushRequest>,
-    ) -> Result<AnswerStream<v1::PushEvent>, UserError> {
+    ) -> Result<ResponseStream<v1::PushEvent>, UserError> {
         let permits = self.take_permits(caller)?;
         let Some(Message::Start(start)) = messages.next().await.and_then(|first| first.ok()?.message) else {
             return Err(UserError::new(ErrorCode::ValidationFailed, "the first message does not specify what to push"));
@@ -44,38 +44,43 @@ impl Api {
             let fingerprint = format!("{:.MAX_FINGERPRINT_BYTES$}", start.fingerprint);
             Purpose::Build { deployment: DeploymentName::new(start.deployment)?, fingerprint }
         } else {
-            jaco_controlplane::judge_push(&view, &start.image, &caller.requester())?;
+            jaco_controlplane::validate_push(&view, &start.image, &caller.requester())?;
             Purpose::Tag(start.image)
         };
-        check_level(&view)?;
+        check_feature_level(&view)?;
         let (api, images, identity) = (self.clone(), Arc::clone(self.parts().images()?), Arc::clone(&caller.name));
-        let known = view.limited_to(&caller.deployments);
-        let answers = async move {
+        let known = view.scoped_to(&caller.deployments);
+        let responses = async move {
             let upload = match images.begin_upload(start.configuration.into(), &known).await {
                 Ok(upload) => upload,
-                Err(error) => return stream::iter([Err(refusal(error))]).boxed(),
+                Err(error) => return stream::iter([Err(upload_error(error))]).boxed(),
             };
             let diff_ids = upload.wanted().iter().map(ToString::to_string).collect();
             let pushed = async move {
                 let _held_until_the_end = permits;
-                let image = receive(upload, messages).await.map_err(refusal)?;
+                let image = receive(upload, messages).await.map_err(upload_error)?;
                 api.replicate_image(&image).await?;
-                api.name_pushed(purpose, image, &identity).await.map(Event::Pushed)
+                api.register_pushed(purpose, image, &identity).await.map(Event::Pushed)
             };
             stream::iter([Ok(Event::Wanted(v1::WantedLayers { diff_ids }))]).chain(stream::once(pushed)).boxed()
         };
         let to_wire = |event: Result<Event, UserError>| {
             event.map(|event| v1::PushEvent { event: Some(event) }).map_err(|error| to_status(&error))
         };
-        Ok(stream::once(answers).flatten().map(to_wire).boxed())
+        Ok(stream::once(responses).flatten().map(to_wire).boxed())
     }
 
-    async fn name_pushed(&self, purpose: Purpose, image: ImageInfo, identity: &str) -> Result<v1::Pushed, UserError> {
+    async fn register_pushed(
+        &self,
+        purpose: Purpose,
+        image: ImageInfo,
+        identity: &str,
+    ) -> Result<v1::Pushed, UserError> {
         let parts = self.parts();
         let digest = image.digest.clone();
         let ticket = match purpose {
             Purpose::Build { deployment, fingerprint } => {
-                let id = parts.builder.remember(deployment, fingerprint, image);
+                let id = parts.builder.store_result(deployment, fingerprint, image);
                 Some(v1::BuildTicket { node_id: parts.node.0, id })
             }
             Purpose::Tag(tag) => {
@@ -93,7 +98,7 @@ impl Api {
 }
 
 /// Converts an upload error. Nothing is pulled here, so a malformed image is invalid input.
-fn refusal(error: ImageError) -> UserError {
+fn upload_error(error: ImageError) -> UserError {
     match error {
         ImageError::Invalid(text) => UserError::new(ErrorCode::ValidationFailed, text),
         error => error.into(),
@@ -108,13 +113,15 @@ async fn receive(mut upload: Upload, messages: Streaming<v1::PushRequest>) -> Re
     upload.finish().await
 }
 
-fn next_layer(messages: Arc<Mutex<Streaming<v1::PushRequest>>>) -> Pieces {
-    let pieces = stream::try_unfold(messages, |messages| async move {
+fn next_layer(messages: Arc<Mutex<Streaming<v1::PushRequest>>>) -> BlobStream {
+    let chunks = stream::try_unfold(messages, |messages| async move {
         let next = messages.lock().await.next().await;
         match next.and_then(|message| message.ok()?.message) {
             Some(Message::Data(data)) => Ok((!data.is_empty()).then(|| (data.into(), messages))),
-            Some(Message::Start(_)) | None => Err(ImageError::BrokenOff("the client stopped sending data".to_owned())),
+            Some(Message::Start(_)) | None => {
+                Err(ImageError::Interrupted("the client stopped sending data".to_owned()))
+            }
         }
     });
-    pieces.boxed()
+    chunks.boxed()
 }

@@ -11,10 +11,10 @@ use tokio::time::Instant;
 use crate::limits::{AnonymousLimits, over_limit};
 
 /// The maximum number of tracked addresses. A caller with more addresses than this can evade the rate limit.
-const ADDRESSES: usize = 16_384;
+const MAX_TRACKED_ADDRESSES: usize = 16_384;
 /// The first bytes of each request do not count, so that a small request such as a join succeeds even if others send a
 /// lot of data.
-const FREE_BYTES: usize = 4096;
+const EXEMPT_BYTES: usize = 4096;
 
 /// Tracks the resources that anonymous callers use on this node.
 pub(crate) struct AnonymousCallers {
@@ -37,9 +37,9 @@ impl AnonymousCallers {
         let address = client_network(address);
         let AnonymousLimits { burst, interval, .. } = self.limits;
         let mut calls = self.calls.lock().unwrap_or_else(PoisonError::into_inner);
-        if calls.len() >= ADDRESSES && !calls.contains_key(&address) {
+        if calls.len() >= MAX_TRACKED_ADDRESSES && !calls.contains_key(&address) {
             calls.retain(|_, full_at| *full_at > now);
-            if calls.len() >= ADDRESSES {
+            if calls.len() >= MAX_TRACKED_ADDRESSES {
                 calls.clear();
             }
         }
@@ -57,8 +57,8 @@ impl AnonymousCallers {
     }
 
     /// Starts counting the bytes of one request.
-    pub(crate) fn open_account(self: &Arc<Self>) -> Arc<Account> {
-        Arc::new(Account { callers: self.clone(), bytes: AtomicUsize::new(0) })
+    pub(crate) fn open_account(self: &Arc<Self>) -> Arc<ByteAccount> {
+        Arc::new(ByteAccount { callers: self.clone(), bytes: AtomicUsize::new(0) })
     }
 
     #[cfg(test)]
@@ -68,17 +68,17 @@ impl AnonymousCallers {
 }
 
 /// The bytes that one anonymous request holds until its response is sent.
-pub(crate) struct Account {
+pub(crate) struct ByteAccount {
     callers: Arc<AnonymousCallers>,
     bytes: AtomicUsize,
 }
 
 /// Returns how many bytes of a request count against the limit.
 fn counted(bytes: usize) -> usize {
-    bytes.saturating_sub(FREE_BYTES)
+    bytes.saturating_sub(EXEMPT_BYTES)
 }
 
-impl Account {
+impl ByteAccount {
     /// Counts received bytes.
     ///
     /// Errors: `request_too_large` if the total for all anonymous callers exceeds the limit.
@@ -86,19 +86,19 @@ impl Account {
         // Only one task reads a request, so its count cannot change between the load and the store.
         let before = self.bytes.load(Ordering::Relaxed);
         let more = counted(before + bytes) - counted(before);
-        let most = self.callers.limits.bytes;
-        let fits = |all: usize| (more == 0 || all + more <= most).then_some(all + more);
+        let max = self.callers.limits.bytes;
+        let fits = |all: usize| (more == 0 || all + more <= max).then_some(all + more);
         if self.callers.bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits).is_ok() {
             self.bytes.store(before + bytes, Ordering::Relaxed);
             return Ok(());
         }
         let text =
-            format!("unauthenticated requests to this node exceed the total limit of {most} bytes; retry in a moment");
-        Err(over_limit(text, most, "bytes"))
+            format!("unauthenticated requests to this node exceed the total limit of {max} bytes; retry in a moment");
+        Err(over_limit(text, max, "bytes"))
     }
 }
 
-impl Drop for Account {
+impl Drop for ByteAccount {
     fn drop(&mut self) {
         let held = counted(*self.bytes.get_mut());
         self.callers.bytes.fetch_sub(held, Ordering::Relaxed);
@@ -137,22 +137,22 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn addresses_beyond_number_cost_no_memory() {
+    async fn the_number_of_tracked_addresses_is_bounded() {
         let callers = callers();
         let now = Instant::now();
-        for number in 0..3 * ADDRESSES {
+        for number in 0..3 * MAX_TRACKED_ADDRESSES {
             callers.count_call(IpAddr::from((number as u32).to_be_bytes()), now).unwrap();
         }
-        assert!(callers.calls.lock().unwrap().len() <= ADDRESSES);
+        assert!(callers.calls.lock().unwrap().len() <= MAX_TRACKED_ADDRESSES);
     }
 
     #[test]
-    fn small_requests_find_room_beside_large_ones() {
+    fn small_requests_succeed_alongside_large_ones() {
         let callers = callers();
         let [large, other, small] = [(); 3].map(|()| callers.open_account());
-        large.add(FREE_BYTES + 9000).unwrap();
-        assert!(other.add(FREE_BYTES + 2000).is_err());
-        small.add(FREE_BYTES).unwrap();
+        large.add(EXEMPT_BYTES + 9000).unwrap();
+        assert!(other.add(EXEMPT_BYTES + 2000).is_err());
+        small.add(EXEMPT_BYTES).unwrap();
         assert_eq!(callers.bytes_held(), 9000, "what was refused does not count");
         drop(other);
         drop((large, small));

@@ -7,11 +7,11 @@ use jaco_types::UserError;
 use tonic::Status;
 
 /// The size of the prefix before each gRPC message: a compression flag and a four-byte length.
-pub(super) const HEAD: usize = 5;
+pub(super) const PREFIX_BYTES: usize = 5;
 
 /// Returns the message length in this prefix, or `None` until the prefix is complete.
-pub(super) fn announced_length(head: &[u8]) -> Option<usize> {
-    let [_is_compressed, length @ ..] = <[u8; HEAD]>::try_from(head).ok()?;
+pub(super) fn declared_length(prefix: &[u8]) -> Option<usize> {
+    let [_is_compressed, length @ ..] = <[u8; PREFIX_BYTES]>::try_from(prefix).ok()?;
     Some(u32::from_be_bytes(length) as usize)
 }
 
@@ -34,8 +34,8 @@ pub(super) mod testing {
     use super::*;
 
     /// Returns a body that yields these chunks and never ends.
-    pub(crate) fn endless_body(pieces: Vec<Vec<u8>>) -> Body {
-        let frames = stream::iter(pieces).map(|piece| Ok::<_, Status>(Frame::data(Bytes::from(piece))));
+    pub(crate) fn endless_body(chunks: Vec<Vec<u8>>) -> Body {
+        let frames = stream::iter(chunks).map(|chunk| Ok::<_, Status>(Frame::data(Bytes::from(chunk))));
         Body::new(http_body_util::StreamBody::new(frames.chain(stream::pending())))
     }
 

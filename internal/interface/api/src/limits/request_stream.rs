@@ -13,57 +13,57 @@ use tokio::time::Sleep;
 use tonic::Status;
 use tonic::body::Body;
 
-use crate::limits::frames::{HEAD, announced_length, checked};
+use crate::limits::frames::{PREFIX_BYTES, checked, declared_length};
 use crate::limits::over_limit;
 
 /// The body of a streaming request, which fails if a message exceeds a limit.
 pub(crate) struct RequestStream {
     body: Body,
     /// The maximum message size, in bytes.
-    most: usize,
-    time: Duration,
+    max_bytes: usize,
+    timeout: Duration,
     /// `None` once the first message has arrived.
     deadline: Option<Pin<Box<Sleep>>>,
     /// Buffers the current message's prefix until its length is known.
-    head: Vec<u8>,
+    prefix: Vec<u8>,
     /// The bytes of the current message that have not arrived yet.
-    left: usize,
+    remaining: usize,
 }
 
 impl RequestStream {
-    pub(crate) fn new(body: Body, most: usize, time: Duration) -> RequestStream {
-        let deadline = Some(Box::pin(tokio::time::sleep(time)));
-        RequestStream { body, most, time, deadline, head: Vec::with_capacity(HEAD), left: 0 }
+    pub(crate) fn new(body: Body, max_bytes: usize, timeout: Duration) -> RequestStream {
+        let deadline = Some(Box::pin(tokio::time::sleep(timeout)));
+        RequestStream { body, max_bytes, timeout, deadline, prefix: Vec::with_capacity(PREFIX_BYTES), remaining: 0 }
     }
 
     /// Counts received bytes, and checks the length of each message.
     fn account(&mut self, mut data: &[u8]) -> Result<(), UserError> {
         while !data.is_empty() {
-            if self.left == 0 {
-                let (head, rest) = data.split_at(data.len().min(HEAD - self.head.len()));
-                self.head.extend_from_slice(head);
+            if self.remaining == 0 {
+                let (prefix, rest) = data.split_at(data.len().min(PREFIX_BYTES - self.prefix.len()));
+                self.prefix.extend_from_slice(prefix);
                 data = rest;
-                let Some(length) = announced_length(&self.head) else { continue };
-                self.left = self.judge_length(length)?;
-                self.head.clear();
+                let Some(length) = declared_length(&self.prefix) else { continue };
+                self.remaining = self.check_length(length)?;
+                self.prefix.clear();
             }
-            let taken = data.len().min(self.left);
+            let taken = data.len().min(self.remaining);
             data = data.split_at(taken).1;
-            self.left -= taken;
-            if self.left == 0 {
+            self.remaining -= taken;
+            if self.remaining == 0 {
                 self.deadline = None;
             }
         }
         Ok(())
     }
 
-    fn judge_length(&self, length: usize) -> Result<usize, UserError> {
-        let most = self.most;
-        if length <= most {
+    fn check_length(&self, length: usize) -> Result<usize, UserError> {
+        let max_bytes = self.max_bytes;
+        if length <= max_bytes {
             return Ok(length);
         }
-        let text = format!("a request message of {length} bytes exceeds the limit of {most} bytes");
-        Err(over_limit(text, most, "bytes").with("size", length))
+        let text = format!("a request message of {length} bytes exceeds the limit of {max_bytes} bytes");
+        Err(over_limit(text, max_bytes, "bytes").with("size", length))
     }
 }
 
@@ -84,7 +84,7 @@ impl http_body::Body for RequestStream {
                 None | Some(Poll::Pending) => Poll::Pending,
                 Some(Poll::Ready(())) => {
                     self.deadline = None;
-                    let seconds = self.time.as_secs_f64();
+                    let seconds = self.timeout.as_secs_f64();
                     let text = format!("timed out after {seconds} s waiting for the first message of the request");
                     Poll::Ready(Some(Err(to_status(&over_limit(text, seconds, "seconds")))))
                 }
@@ -106,8 +106,8 @@ mod tests {
     use crate::limits::frames::testing::{endless_body, message};
 
     /// Reads for a minute. Returns the number of bytes received, and the unit of the limit that ended the request.
-    async fn read(pieces: Vec<Vec<u8>>) -> (usize, Option<String>) {
-        let mut body = RequestStream::new(endless_body(pieces), 100, Duration::from_secs(10));
+    async fn read(chunks: Vec<Vec<u8>>) -> (usize, Option<String>) {
+        let mut body = RequestStream::new(endless_body(chunks), 100, Duration::from_secs(10));
         let mut frames =
             futures_util::stream::poll_fn(|cx| http_body::Body::poll_frame(Pin::new(&mut body), cx)).boxed_local();
         let mut bytes = 0;
@@ -121,16 +121,16 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn each_message_has_a_bounded_size_and_the_first_one_a_time() {
-        let refused = |bytes, unit: &str| (bytes, Some(unit.to_owned()));
-        let pieces = [message(100, 100), message(0, 0), message(100, 100)].concat();
+    async fn each_message_has_a_size_limit_and_the_first_has_a_timeout() {
+        let rejected = |bytes, unit: &str| (bytes, Some(unit.to_owned()));
+        let chunks = [message(100, 100), message(0, 0), message(100, 100)].concat();
         for size in [1, 3, 100, 1000] {
-            let pieces = pieces.chunks(size).map(<[u8]>::to_vec).collect();
-            assert_eq!(read(pieces).await, (215, None), "in pieces of {size}");
+            let chunks = chunks.chunks(size).map(<[u8]>::to_vec).collect();
+            assert_eq!(read(chunks).await, (215, None), "in pieces of {size}");
         }
-        assert_eq!(read(vec![message(100, 100), message(101, 0)]).await, refused(105, "bytes"));
-        assert_eq!(read(vec![message(100, 99)]).await, refused(104, "seconds"));
-        assert_eq!(read(vec![]).await, refused(0, "seconds"));
+        assert_eq!(read(vec![message(100, 100), message(101, 0)]).await, rejected(105, "bytes"));
+        assert_eq!(read(vec![message(100, 99)]).await, rejected(104, "seconds"));
+        assert_eq!(read(vec![]).await, rejected(0, "seconds"));
         assert_eq!(read(vec![message(0, 0), message(9, 1)]).await, (11, None), "the second one may take its time");
     }
 }

@@ -4,7 +4,7 @@ use jaco_testkit::{TestStore, cluster_store};
 use jaco_types::DashboardSite;
 
 use super::*;
-use crate::access::identify::identity_of_socket;
+use crate::access::identify::socket_identity;
 
 const ADDRESS: [u8; 4] = [192, 0, 2, 1];
 
@@ -17,7 +17,7 @@ fn cluster() -> TestStore {
 
 async fn link(store: &TestStore, now_ms: u64) -> TokenHash {
     let code = LoginCode::generate().unwrap().hash();
-    store.propose(issue_link(&store.view(), &identity_of_socket(), &code, now_ms).unwrap().unwrap()).await.unwrap();
+    store.propose(issue_link(&store.view(), &socket_identity(), &code, now_ms).unwrap().unwrap()).await.unwrap();
     code
 }
 
@@ -49,12 +49,12 @@ async fn a_node_whose_clock_is_ahead_logs_nobody_out() {
     let now_ms = store.view().now_ms();
     let (cookie, transaction) = plan_login(&store, &link(&store, now_ms).await, now_ms).unwrap();
     store.propose(transaction).await.unwrap();
-    link(&store, end_of(2 * LOGIN_LIFE, now_ms)).await;
+    link(&store, expiry_ms(2 * SESSION_TTL, now_ms)).await;
     assert!(find(&store.view(), &cookie, now_ms).is_ok());
 }
 
 #[test]
-fn a_cluster_has_a_limit_of_logins_and_those_that_have_ended_make_room() {
+fn expired_sessions_do_not_count_toward_the_cluster_limit() {
     let store = cluster();
     let now_ms = store.view().now_ms();
     let code = LoginCode::generate().unwrap().hash();
@@ -65,14 +65,16 @@ fn a_cluster_has_a_limit_of_logins_and_those_that_have_ended_make_room() {
         token_hash: None,
         expires_at_ms: now_ms + 1000,
     };
-    store.write(|transaction| (0..MOST_OF_CLUSTER).for_each(|number| _ = transaction.put(login(number)))).unwrap();
-    let one_more = |now_ms| issue_link(&store.view(), &identity_of_socket(), &code, now_ms);
+    store
+        .write(|transaction| (0..MAX_LOGINS_PER_CLUSTER).for_each(|number| _ = transaction.put(login(number))))
+        .unwrap();
+    let one_more = |now_ms| issue_link(&store.view(), &socket_identity(), &code, now_ms);
     assert_eq!(one_more(now_ms).unwrap_err().details["limit"], "2000");
     assert!(one_more(now_ms + 1000).is_ok());
 }
 
 #[tokio::test]
-async fn of_two_browsers_that_use_a_link_at_once_one_logs_in() {
+async fn only_one_of_two_concurrent_uses_of_a_link_logs_in() {
     let store = cluster();
     let code = link(&store, 0).await;
     let [(_, first), (_, second)] = [0, 1].map(|now_ms| plan_login(&store, &code, now_ms).unwrap());
@@ -80,28 +82,28 @@ async fn of_two_browsers_that_use_a_link_at_once_one_logs_in() {
 }
 
 #[tokio::test]
-async fn the_oldest_login_makes_room_and_unused_links_are_limited() {
+async fn the_oldest_session_is_evicted_and_unused_links_are_limited() {
     let store = cluster();
     let mut cookies = Vec::new();
-    for now_ms in 0..=MOST_LOGINS as u64 {
+    for now_ms in 0..=MAX_SESSIONS_PER_IDENTITY as u64 {
         let (cookie, transaction) = plan_login(&store, &link(&store, now_ms).await, now_ms).unwrap();
         store.propose(transaction).await.unwrap();
         cookies.push(cookie);
     }
-    for _ in 0..MOST_LINKS {
+    for _ in 0..MAX_LINKS_PER_IDENTITY {
         link(&store, 100).await;
     }
     let view = store.view();
     assert!(
         find(&view, &cookies[0], 100).is_err() && cookies[1..].iter().all(|cookie| find(&view, cookie, 100).is_ok())
     );
-    let one_more = |now_ms| issue_link(&view, &identity_of_socket(), &LoginCode::generate().unwrap().hash(), now_ms);
+    let one_more = |now_ms| issue_link(&view, &socket_identity(), &LoginCode::generate().unwrap().hash(), now_ms);
     assert_eq!(one_more(100).unwrap_err().code, ErrorCode::RequestTooLarge);
     assert!(one_more(60_100).is_ok());
 }
 
 #[tokio::test]
-async fn a_link_that_is_used_during_a_logout_makes_the_logout_begin_again() {
+async fn using_a_link_during_a_logout_forces_the_logout_to_retry() {
     let store = cluster();
     let code = link(&store, 0).await;
     let view = store.view();
@@ -111,7 +113,7 @@ async fn a_link_that_is_used_during_a_logout_makes_the_logout_begin_again() {
 }
 
 #[tokio::test]
-async fn a_caller_whose_name_has_gone_to_a_new_token_gets_no_login() {
+async fn a_caller_whose_name_was_reissued_cannot_log_in() {
     let store = cluster();
     let new = Token {
         identity: jaco_types::OperatorName::new("ci").unwrap(),
@@ -124,7 +126,7 @@ async fn a_caller_whose_name_has_gone_to_a_new_token_gets_no_login() {
         certificate_keys: Default::default(),
     };
     store.write(|transaction| _ = transaction.put(new)).unwrap();
-    let earlier = Identity { name: "ci".into(), token_hash: Some("old".to_owned()), ..identity_of_socket() };
+    let earlier = Identity { name: "ci".into(), token_hash: Some("old".to_owned()), ..socket_identity() };
     let code = LoginCode::generate().unwrap().hash();
     store.propose(issue_link(&store.view(), &earlier, &code, 0).unwrap().unwrap()).await.unwrap();
     assert_eq!(plan_login(&store, &code, 0).unwrap_err().code, ErrorCode::TokenRevoked);

@@ -25,11 +25,11 @@ pub(super) struct CallingNode {
 
 impl CallingNode {
     fn of(extensions: &http::Extensions) -> Result<CallingNode, Status> {
-        let refused =
+        let rejected =
             || to_status(&UserError::new(ErrorCode::PermissionDenied, "this port accepts only cluster nodes"));
-        let client = extensions.get::<TlsClient>().ok_or_else(refused)?;
+        let client = extensions.get::<TlsClient>().ok_or_else(rejected)?;
         let RemoteIdentity::Node { node_id, public_key, incarnation, expired: false, .. } = &*client.identity else {
-            return Err(refused());
+            return Err(rejected());
         };
         Ok(CallingNode {
             id: *node_id,
@@ -66,17 +66,17 @@ impl InternalApi {
     pub(crate) async fn authorize(&self, path: &str, extensions: &http::Extensions) -> Result<(), Status> {
         match path {
             "/jaco.v1.Internal/Peer" | "/jaco.v1.Internal/PeerStream" => self.sender(extensions).await.map(drop),
-            "/jaco.v1.Internal/Session" => self.present_or_removed_node(extensions).map(drop),
-            _ => self.present_node(extensions).map(drop),
+            "/jaco.v1.Internal/Session" => self.member_or_removed_node(extensions).map(drop),
+            _ => self.member_node(extensions).map(drop),
         }
     }
 
     /// Returns the calling node, if it belongs to the cluster.
     pub(super) fn caller<T>(&self, request: &Request<T>) -> Result<NodeId, Status> {
-        self.present_node(request.extensions())
+        self.member_node(request.extensions())
     }
 
-    fn present_node(&self, extensions: &http::Extensions) -> Result<NodeId, Status> {
+    fn member_node(&self, extensions: &http::Extensions) -> Result<NodeId, Status> {
         let node = CallingNode::of(extensions)?;
         node.check(&self.parts.store.view()).map_err(|error| to_status(&error))?;
         Ok(node.id)
@@ -85,7 +85,7 @@ impl InternalApi {
     /// Returns the node that opens a session. A removed node may do so, because that is how it learns of its removal:
     /// the leader rejects it inside the session, with its term as proof of leadership, and any other node names the
     /// leader.
-    pub(super) fn present_or_removed_node(&self, extensions: &http::Extensions) -> Result<NodeId, Status> {
+    pub(super) fn member_or_removed_node(&self, extensions: &http::Extensions) -> Result<NodeId, Status> {
         let node = CallingNode::of(extensions)?;
         match node.check(&self.parts.store.view()) {
             Ok(()) => Ok(node.id),

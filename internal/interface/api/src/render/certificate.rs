@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use jaco_certificates::{CertificateStatus, obstacle, statuses};
+use jaco_certificates::{CertificateStatus, blocked_reason, statuses};
 use jaco_proto::v1;
 use jaco_state::View;
 use jaco_types::{DeploymentSpec, Domain, ErrorCode, ManagedCertificate, UserError};
@@ -30,7 +30,7 @@ pub(crate) fn certificates(view: &View, now_ms: u64) -> Vec<v1::Certificate> {
 pub(crate) fn certificate_remarks(view: &View, spec: &DeploymentSpec) -> Vec<v1::Remark> {
     let domains: BTreeMap<_, _> = spec.routes.iter().map(|route| (&route.domain, route.tls)).collect();
     let remarks = domains.into_iter().filter_map(|(domain, tls)| {
-        let text = format!("cannot obtain a certificate for {domain}: {}", obstacle(view, domain, tls)?);
+        let text = format!("cannot obtain a certificate for {domain}: {}", blocked_reason(view, domain, tls)?);
         Some(jaco_proto::remark_to_wire(
             v1::remark::Severity::Note,
             UserError::new(ErrorCode::CertFailed, text).with("domain", domain),

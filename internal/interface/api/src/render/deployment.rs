@@ -13,18 +13,18 @@ use super::autoscaling::autoscaling;
 use super::left_data::left_data_detail;
 use super::network::mesh_detail;
 use super::outcome::outcome;
-use super::ports::{add_taken_ports, client_address_detail};
+use super::ports::{add_unavailable_ports, client_address_detail};
 
 /// Renders a deployment with its status, but without its replicas.
 pub(crate) fn deployment(view: &View, record: &Deployment, now_ms: u64) -> v1::Deployment {
     let mut status_details = record.status_details.clone();
-    add_taken_ports(view, &record.name, &mut status_details);
+    add_unavailable_ports(view, &record.name, &mut status_details);
     let revision = view.get::<DeploymentRevision>(&DeploymentRevision::key_of(&record.name, record.active_revision));
     status_details.extend(revision.and_then(|revision| client_address_detail(view, &revision.spec)));
     status_details.extend(mesh_detail(view, &record.name));
     status_details.extend(revision.and_then(|revision| left_data_detail(view, &revision.spec)));
-    let question = revision.and_then(|revision| jaco_controlplane::question_about_copies(view, &revision.spec));
-    status_details.extend(question.map(|question| ("unassigned_copy".to_owned(), question)));
+    let notice = revision.and_then(|revision| jaco_controlplane::unassigned_copy_warning(view, &revision.spec));
+    status_details.extend(notice.map(|notice| ("unassigned_copy".to_owned(), notice)));
     let preview = revision.and_then(|revision| super::preview(view, &revision.spec, now_ms));
     v1::Deployment {
         name: record.name.to_string(),
@@ -152,10 +152,11 @@ pub(crate) fn unmounted_data_remarks(view: &View, spec: &DeploymentSpec) -> Vec<
     for (key, volume) in &active.volumes {
         let engine_name = active.engine_volume(key);
         let source = active.volume_source(key);
-        if !active.holds_its_data(key) || !is_mounted(active, &engine_name) || is_mounted(spec, &engine_name) {
+        if !active.is_self_contained_volume(key) || !is_mounted(active, &engine_name) || is_mounted(spec, &engine_name)
+        {
             continue;
         }
-        let (detail, way) = match volume.project {
+        let (detail, hint) = match volume.project {
             Some(_) => ("path", String::new()),
             None => {
                 ("volume", format!(". To keep using it under another key, set `name: {engine_name}` on that volume"))
@@ -163,12 +164,12 @@ pub(crate) fn unmounted_data_remarks(view: &View, spec: &DeploymentSpec) -> Vec<
         };
         let text = format!(
             "no service will mount the data in {source} anymore; the data is kept, and `jaco volume list` shows \
-             where{way}"
+             where{hint}"
         );
         let error = UserError::new(ErrorCode::ValidationFailed, text).with(detail, source);
         remarks.push(jaco_proto::remark_to_wire(v1::remark::Severity::Warning, error));
     }
-    remarks.extend(view.list::<jaco_types::VolumeCopy>().filter_map(|copy| unnamed_data_remark(active, spec, copy)));
+    remarks.extend(view.list::<jaco_types::VolumeCopy>().filter_map(|copy| anonymous_data_remark(active, spec, copy)));
     remarks
 }
 
@@ -197,7 +198,7 @@ fn unused_restores(view: &View, spec: &DeploymentSpec) -> Vec<v1::Remark> {
 
 /// Returns a warning about an anonymous volume or writable file mount that the active revision uses but this spec does
 /// not.
-fn unnamed_data_remark(
+fn anonymous_data_remark(
     active: &DeploymentSpec,
     spec: &DeploymentSpec,
     copy: &jaco_types::VolumeCopy,
@@ -267,7 +268,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_first_apply_says_when_it_does_not_mount_what_was_restored_for_it() {
+    fn a_first_apply_warns_if_it_does_not_mount_a_restored_volume() {
         let restored = VolumeCopy::new("jaco_shop_data".into(), NodeId(1), deployment_name("shop"), "data".into());
         let cluster = cluster_store(&["a"]);
         cluster.write(|transaction| _ = transaction.put(VolumeCopy { generation: 1, ..restored })).unwrap();
@@ -281,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn a_migration_that_a_rollback_has_skipped_lacks_no_replica() {
+    fn a_migration_skipped_by_a_rollback_is_not_reported_as_unplaced() {
         let spec = deployment_spec("shop", [("migrate", service("app:1", 1)), ("web", service("app:1", 2))]);
         let mut record = deployed(spec.clone()).deployment;
         record.outcomes.skipped.insert(service_name("migrate"), spec.services["migrate"].hash());

@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_announced_while_a_replica_serves_or_no_request_comes() {
+    fn no_downtime_warning_if_a_replica_keeps_serving_or_there_is_no_traffic() {
         let changes: [fn(&mut ServiceSpec); 5] = [
             |web| web.replicas = 2,
             |web| web.replicas = 0,

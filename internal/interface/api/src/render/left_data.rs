@@ -4,7 +4,7 @@
 use jaco_state::View;
 use jaco_types::{DataOwner, DeploymentSpec, VolumeCopy};
 
-const MANY: usize = 20;
+const MIN_REPORTED_LEFTOVERS: usize = 20;
 
 /// Returns the `left_data` detail of a deployment's status.
 pub(super) fn left_data_detail(view: &View, spec: &DeploymentSpec) -> Option<(String, String)> {
@@ -13,7 +13,7 @@ pub(super) fn left_data_detail(view: &View, spec: &DeploymentSpec) -> Option<(St
     };
     let written = view.list::<VolumeCopy>().filter(|copy| copy.deployment == spec.name && copy.is_written);
     let owners = Vec::from_iter(written.filter_map(|copy| copy.owner()).filter(is_of_run));
-    if owners.len() < MANY {
+    if owners.len() < MIN_REPORTED_LEFTOVERS {
         return None;
     }
     let DataOwner { service, data, .. } = owners.first()?;
@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_data_of_many_runs_is_named() {
+    fn leftover_data_is_reported_only_after_many_job_runs() {
         let job = ServiceSpec { job: Some(Default::default()), ..service("dump:1", 0) };
         let cluster = cluster_store(&["a"]);
         let spec = deployment_spec("shop", [("db", service("db:1", 1)), ("dump", job)]);

@@ -7,7 +7,7 @@ use jaco_proto::v1;
 use jaco_state::View;
 use jaco_types::{
     Deployment, DeploymentName, DeploymentRevision, ErrorCode, ExternalNetwork, JoinedNetwork, MESH_DETAIL,
-    MESH_PEERS_DETAIL, NetworkMode, Node, NodeId, NodeStatus, PoolUsage, ReplicaDesired, ReplicaObserved, Scope,
+    MESH_PEERS_DETAIL, NetworkMode, NetworkScope, Node, NodeId, NodeStatus, PoolUsage, ReplicaDesired, ReplicaObserved,
     Subnet, UserError, rule,
 };
 
@@ -16,7 +16,7 @@ pub(crate) fn networks(view: &View, name: &str) -> Result<v1::ListNetworksRespon
     let cluster = view.cluster().ok_or_else(crate::uninitialized)?;
     let mut found = BTreeMap::new();
     for external in view.list::<ExternalNetwork>() {
-        entry(&mut found, &Scope::external(&external.name));
+        entry(&mut found, &NetworkScope::external(&external.name));
     }
     for spec in view.list::<Deployment>().filter_map(|deployment| view.active_spec(&deployment.name)) {
         for (service, settings) in &spec.services {
@@ -57,7 +57,7 @@ pub(crate) fn networks(view: &View, name: &str) -> Result<v1::ListNetworksRespon
     })
 }
 
-fn entry<'a>(found: &'a mut BTreeMap<Scope, v1::Network>, scope: &Scope) -> &'a mut v1::Network {
+fn entry<'a>(found: &'a mut BTreeMap<NetworkScope, v1::Network>, scope: &NetworkScope) -> &'a mut v1::Network {
     let new = || v1::Network {
         name: scope.to_string(),
         external: scope.deployment.is_none(),
@@ -91,9 +91,9 @@ pub(crate) fn connection(
     from: &ReplicaObserved,
     to: &ReplicaObserved,
 ) -> Result<v1::ExplainConnectionResponse, UserError> {
-    let of_source = networks_of(view, from)?;
-    let of_target = networks_of(view, to)?;
-    let shared = of_source.iter().find_map(|own| of_target.iter().find(|other| other.scope == own.scope));
+    let source_networks = networks_of(view, from)?;
+    let target_networks = networks_of(view, to)?;
+    let shared = source_networks.iter().find_map(|own| target_networks.iter().find(|other| other.scope == own.scope));
     let endpoint = to.endpoints.iter().find(|endpoint| shared.is_none_or(|shared| shared.key == endpoint.network));
     let rule = match shared {
         Some(_) if from.node == to.node => rule::SAME_NODE,
@@ -106,8 +106,8 @@ pub(crate) fn connection(
         networks: networks.iter().map(|network| network.scope.to_string()).collect(),
     };
     Ok(v1::ExplainConnectionResponse {
-        from: Some(end(from, &of_source)),
-        to: Some(end(to, &of_target)),
+        from: Some(end(from, &source_networks)),
+        to: Some(end(to, &target_networks)),
         network: shared.map(|shared| shared.scope.to_string()).unwrap_or_default(),
         rule: rule.to_owned(),
         address: endpoint.map(|endpoint| endpoint.address.to_string()).unwrap_or_default(),
@@ -121,21 +121,20 @@ fn networks_of(view: &View, replica: &ReplicaObserved) -> Result<Vec<JoinedNetwo
             &view.get::<DeploymentRevision>(&DeploymentRevision::key_of(&desired.deployment, desired.revision))?.spec;
         Some((spec, spec.services.get(&desired.service)?))
     });
-    let refusal = |reason: &str| {
+    let error = |reason: &str| {
         UserError::new(ErrorCode::ValidationFailed, format!("{} {reason}", replica.id)).with("replica_id", &replica.id)
     };
-    let (spec, service) = found.ok_or_else(|| refusal("is being removed"))?;
+    let (spec, service) = found.ok_or_else(|| error("is being removed"))?;
     match &service.container.network_mode {
         NetworkMode::Networks => Ok(spec.networks_of(service)),
-        NetworkMode::None => Err(refusal("uses `network_mode: none`, so it has no network connectivity")),
-        NetworkMode::Host => Err(refusal(
+        NetworkMode::None => Err(error("uses `network_mode: none`, so it has no network connectivity")),
+        NetworkMode::Host => Err(error(
             "uses `network_mode: host`, so, like its node, it can reach every container by IP address but none by \
              name",
         )),
-        NetworkMode::Service(owner) => Err(refusal(&format!(
-            "shares the network namespace of another service; check {}/{owner} instead",
-            spec.name
-        ))),
+        NetworkMode::Service(owner) => {
+            Err(error(&format!("shares the network namespace of another service; check {}/{owner} instead", spec.name)))
+        }
     }
 }
 

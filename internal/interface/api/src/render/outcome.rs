@@ -13,7 +13,7 @@ use jaco_state::View;
 use jaco_types::{
     Deployment, DeploymentRevision, DeploymentStatus, ErrorCode, Node, OLD_CONTAINER_DETAIL, ReplicaDesired,
     ReplicaObserved, ReplicaRole, ReplicaState, RevisionKind, Rollout, RolloutState, ServiceName, ServiceSpec,
-    TrialState, UserError,
+    UserError, VerificationState,
 };
 
 use super::replica::is_current;
@@ -21,14 +21,14 @@ use super::scheduling::warning;
 use crate::replica_reports::is_unobserved;
 
 /// A node that cannot open a published port reports that within this time after the change.
-const PORTS_TRIED_MS: u64 = 2_000;
+const PORT_CHECK_DELAY_MS: u64 = 2_000;
 /// The nodes check the bind mount paths within this time after the change.
-const PATHS_TRIED_MS: u64 = 5_000;
+const PATH_CHECK_DELAY_MS: u64 = 5_000;
 /// How long to wait for a failing replica that has dependencies, because those may not have been ready yet.
-const SECOND_CHANCE_MS: u64 = 30_000;
+const DEPENDENCY_GRACE_PERIOD_MS: u64 = 30_000;
 
 /// The state of a change at one point in time, according to the records.
-enum Judgement {
+enum Evaluation {
     Waiting,
     /// Waiting until this time, unless the state changes first.
     WaitingUntil(u64),
@@ -38,12 +38,12 @@ enum Judgement {
 }
 
 /// A replica's progress in the change.
-enum Standing<'a> {
+enum ReplicaProgress<'a> {
     Done,
     /// The replica waits for a dependency, or runs until the rollout replaces it. Either depends on the progress of
     /// other replicas.
-    Held,
-    Working,
+    Blocked,
+    InProgress,
     Failed(&'a ReplicaObserved),
 }
 
@@ -74,21 +74,21 @@ pub(super) fn outcome(
     let aborted = deployment.outcomes.last_abort.as_deref();
     let revision = aborted.map_or(deployment.active_revision, |rollout| rollout.target_revision);
     let change = Change { view, deployment, details, revision, now_ms };
-    let judgement = match aborted {
+    let evaluation = match aborted {
         Some(rollout) => {
             change.failed_with(rollout, &format!("Revision {} is active again", deployment.active_revision))
         }
-        None => change.judge(),
+        None => change.evaluate(),
     };
     let plain = |state: State| v1::Outcome { state: state.into(), revision, ..v1::Outcome::default() };
-    match judgement {
-        Judgement::Waiting => plain(State::Waiting),
-        Judgement::WaitingUntil(at_ms) => v1::Outcome { review_at_ms: Some(at_ms), ..plain(State::Waiting) },
-        Judgement::Reached(notes) => {
+    match evaluation {
+        Evaluation::Waiting => plain(State::Waiting),
+        Evaluation::WaitingUntil(at_ms) => v1::Outcome { review_at_ms: Some(at_ms), ..plain(State::Waiting) },
+        Evaluation::Reached(notes) => {
             let sandbox_templates = templates_to_check(view, deployment);
             v1::Outcome { notes, sandbox_templates, ..plain(State::Reached) }
         }
-        Judgement::Failed(UserError { code, message, details }) => {
+        Evaluation::Failed(UserError { code, message, details }) => {
             let error = Some(v1::ErrorDetail { code: code.to_string(), message, details });
             v1::Outcome { error, ..plain(State::Failed) }
         }
@@ -104,10 +104,10 @@ struct Change<'a> {
 }
 
 impl<'a> Change<'a> {
-    fn judge(&self) -> Judgement {
+    fn evaluate(&self) -> Evaluation {
         let name = &self.deployment.name;
         let Some(active) = self.view.get::<DeploymentRevision>(&DeploymentRevision::key_of(name, self.revision)) else {
-            return Judgement::Waiting;
+            return Evaluation::Waiting;
         };
         let is_paused = |rollout: &&Rollout| {
             rollout.state == RolloutState::Paused && rollout.has_failure() && rollout.target_revision == self.revision
@@ -120,106 +120,113 @@ impl<'a> Change<'a> {
         if let Some(error) =
             self.status_error(ErrorCode::JobFailed).or_else(|| self.status_error(ErrorCode::DataMissing))
         {
-            return Judgement::Failed(error);
+            return Evaluation::Failed(error);
         }
         // Standby replicas and outdated copies are internal to the cluster, and job runs are tracked by their jobs.
         let replicas = self.view.replicas_of(name).filter(|replica| replica.role == ReplicaRole::Current);
-        let standings: Vec<_> = replicas.map(|replica| self.standing(replica, active)).collect();
-        if let Some(judgement) = self.replica_failure(&standings, active) {
-            return judgement;
+        let progresses: Vec<_> = replicas.map(|replica| self.progress(replica, active)).collect();
+        if let Some(evaluation) = self.replica_failure(&progresses, active) {
+            return evaluation;
         }
         if let Some(error) = self.status_error(ErrorCode::PortConflict)
             && !self.is_undecided(None)
         {
-            return Judgement::Failed(error);
+            return Evaluation::Failed(error);
         }
         // The nodes check again after a change, so the scheduler may have decided based on their earlier results.
         if let Some(error) = self.status_error(ErrorCode::BindSourceMissing) {
-            return self.after(active.applied_at_ms, PATHS_TRIED_MS, Judgement::Failed(error));
+            return self.after(active.applied_at_ms, PATH_CHECK_DELAY_MS, Evaluation::Failed(error));
         }
-        let all_run = standings.iter().all(|standing| matches!(standing, Standing::Done));
+        let all_run = progresses.iter().all(|progress| matches!(progress, ReplicaProgress::Done));
         if self.deployment.status != DeploymentStatus::Active || !all_run {
-            return Judgement::Waiting;
+            return Evaluation::Waiting;
         }
-        let Some(mut notes) = self.old_containers() else { return Judgement::Waiting };
-        if active.spec.limits_errors() && self.is_undecided(None) {
-            return Judgement::Waiting;
+        let Some(mut notes) = self.old_containers() else { return Evaluation::Waiting };
+        if active.spec.has_max_5xx() && self.is_undecided(None) {
+            return Evaluation::Waiting;
         }
         notes.extend(
             self.view.of_deployment::<Rollout>(name).find_map(|rollout| warning(self.view, self.deployment, rollout)),
         );
-        let has_ports = !standings.is_empty() && active.spec.services.values().any(|service| !service.ports.is_empty());
-        self.after(active.applied_at_ms, if has_ports { PORTS_TRIED_MS } else { 0 }, Judgement::Reached(notes))
+        let has_ports =
+            !progresses.is_empty() && active.spec.services.values().any(|service| !service.ports.is_empty());
+        self.after(active.applied_at_ms, if has_ports { PORT_CHECK_DELAY_MS } else { 0 }, Evaluation::Reached(notes))
     }
 
-    /// Returns `judgement` once the period has passed. `since_ms` comes from another node's clock, which must not
+    /// Returns `evaluation` once the period has passed. `since_ms` comes from another node's clock, which must not
     /// prolong the wait if it is far ahead.
-    fn after(&self, since_ms: u64, length_ms: u64, judgement: Judgement) -> Judgement {
+    fn after(&self, since_ms: u64, length_ms: u64, evaluation: Evaluation) -> Evaluation {
         if self.now_ms.abs_diff(since_ms) < length_ms {
-            Judgement::WaitingUntil(since_ms + length_ms)
+            Evaluation::WaitingUntil(since_ms + length_ms)
         } else {
-            judgement
+            evaluation
         }
     }
 
-    fn standing(&self, replica: &ReplicaDesired, active: &DeploymentRevision) -> Standing<'a> {
-        let seen = self.view.get::<ReplicaObserved>(replica.id.as_str()).filter(|seen| is_current(replica, seen));
+    fn progress(&self, replica: &ReplicaDesired, active: &DeploymentRevision) -> ReplicaProgress<'a> {
+        let observed =
+            self.view.get::<ReplicaObserved>(replica.id.as_str()).filter(|observed| is_current(replica, observed));
         let is_lost = self.view.is_lost(replica.node) || is_unobserved(self.view, replica);
-        let is_held = !replica.waiting_on.is_empty() && seen.is_none_or(|seen| seen.container_id.is_none());
-        let Some(seen) = seen.filter(|seen| !is_held && (!is_lost || seen.state == ReplicaState::Completed)) else {
-            return if is_held && !is_lost { Standing::Held } else { Standing::Working };
+        let is_blocked =
+            !replica.waiting_on.is_empty() && observed.is_none_or(|observed| observed.container_id.is_none());
+        let Some(observed) =
+            observed.filter(|observed| !is_blocked && (!is_lost || observed.state == ReplicaState::Completed))
+        else {
+            return if is_blocked && !is_lost { ReplicaProgress::Blocked } else { ReplicaProgress::InProgress };
         };
         // A node reports the new attempt after it has inspected the container again. A completed replica needs no such
         // check.
-        let is_fresh = seen.attempt >= self.deployment.attempt || is_lost;
+        let is_fresh = observed.attempt >= self.deployment.attempt || is_lost;
         // The container is running, but its route's port never opened. After a crash, health verification restarts and
         // may still pass.
         if is_fresh
-            && seen.state == ReplicaState::Running
-            && seen.trial == Some(TrialState::Failed)
-            && seen.failures == 0
-            && seen.message.is_some()
+            && observed.state == ReplicaState::Running
+            && observed.trial == Some(VerificationState::Failed)
+            && observed.failures == 0
+            && observed.message.is_some()
         {
-            return Standing::Failed(seen);
+            return ReplicaProgress::Failed(observed);
         }
-        if matches!(seen.state, ReplicaState::Running | ReplicaState::Completed) {
+        if matches!(observed.state, ReplicaState::Running | ReplicaState::Completed) {
             let hash = active.spec.services.get(&replica.service).map(ServiceSpec::hash);
             if !is_fresh || hash.as_ref() != Some(&replica.spec_hash) {
-                return Standing::Held;
+                return ReplicaProgress::Blocked;
             }
-            let has_old_container = seen.details.contains_key(OLD_CONTAINER_DETAIL) && !is_lost;
-            return if has_old_container { Standing::Working } else { Standing::Done };
+            let has_old_container = observed.details.contains_key(OLD_CONTAINER_DETAIL) && !is_lost;
+            return if has_old_container { ReplicaProgress::InProgress } else { ReplicaProgress::Done };
         }
-        if seen.code == Some(ErrorCode::DependsOnUnmet) {
-            Standing::Held
-        } else if is_fresh && seen.has_permanent_problem() {
-            Standing::Failed(seen)
+        if observed.code == Some(ErrorCode::DependsOnUnmet) {
+            ReplicaProgress::Blocked
+        } else if is_fresh && observed.has_permanent_problem() {
+            ReplicaProgress::Failed(observed)
         } else {
-            Standing::Working
+            ReplicaProgress::InProgress
         }
     }
 
     /// Returns the result if replicas have failed permanently and no other replica is still in progress.
-    fn replica_failure(&self, standings: &[Standing<'_>], active: &DeploymentRevision) -> Option<Judgement> {
+    fn replica_failure(&self, progresses: &[ReplicaProgress<'_>], active: &DeploymentRevision) -> Option<Evaluation> {
         let mut failed = Vec::new();
-        for standing in standings {
-            match standing {
-                Standing::Failed(seen) if !self.is_undecided(Some(&seen.service)) => failed.push(*seen),
-                Standing::Failed(_) | Standing::Working => return None,
-                Standing::Done | Standing::Held => {}
+        for progress in progresses {
+            match progress {
+                ReplicaProgress::Failed(observed) if !self.is_undecided(Some(&observed.service)) => {
+                    failed.push(*observed)
+                }
+                ReplicaProgress::Failed(_) | ReplicaProgress::InProgress => return None,
+                ReplicaProgress::Done | ReplicaProgress::Blocked => {}
             }
         }
-        let judgement = Judgement::Failed(self.replica_error(failed.first()?));
-        let may_recover = |seen: &&ReplicaObserved| {
+        let evaluation = Evaluation::Failed(self.replica_error(failed.first()?));
+        let may_recover = |observed: &&ReplicaObserved| {
             let has_dependencies =
-                active.spec.services.get(&seen.service).is_some_and(|service| !service.depends_on.is_empty());
-            has_dependencies && seen.code == Some(ErrorCode::RestartExhausted) && !seen.has_ended()
+                active.spec.services.get(&observed.service).is_some_and(|service| !service.depends_on.is_empty());
+            has_dependencies && observed.code == Some(ErrorCode::RestartExhausted) && !observed.has_ended()
         };
         let failing_since =
-            failed.into_iter().filter(may_recover).filter_map(|seen| Some(seen.history.last()?.at_ms)).max();
+            failed.into_iter().filter(may_recover).filter_map(|observed| Some(observed.history.last()?.at_ms)).max();
         Some(match failing_since {
-            Some(since_ms) => self.after(since_ms, SECOND_CHANCE_MS, judgement),
-            None => judgement,
+            Some(since_ms) => self.after(since_ms, DEPENDENCY_GRACE_PERIOD_MS, evaluation),
+            None => evaluation,
         })
     }
 
@@ -237,19 +244,19 @@ impl<'a> Change<'a> {
     /// has one.
     fn old_containers(&self) -> Option<Vec<String>> {
         let name = &self.deployment.name;
-        let is_to_go = |seen: &&ReplicaObserved| {
-            seen.deployment == *name && self.view.version::<ReplicaDesired>(seen.id.as_str()).is_none()
+        let is_obsolete = |observed: &&ReplicaObserved| {
+            observed.deployment == *name && self.view.version::<ReplicaDesired>(observed.id.as_str()).is_none()
         };
-        let note = |seen: &ReplicaObserved| {
-            let node = self.view.get::<Node>(&seen.node.to_string());
-            let place = node.map_or("a node that was removed from the cluster".to_owned(), |node| {
+        let note = |observed: &ReplicaObserved| {
+            let node = self.view.get::<Node>(&observed.node.to_string());
+            let location = node.map_or("a node that was removed from the cluster".to_owned(), |node| {
                 format!("{}, which is down", node.hostname)
             });
-            self.view
-                .is_lost(seen.node)
-                .then(|| format!("{} is on {place}; the node will remove the container when it is back", seen.id))
+            self.view.is_lost(observed.node).then(|| {
+                format!("{} is on {location}; the node will remove the container when it is back", observed.id)
+            })
         };
-        self.view.list_prefix::<ReplicaObserved>(name.as_str()).filter(is_to_go).map(note).collect()
+        self.view.list_prefix::<ReplicaObserved>(name.as_str()).filter(is_obsolete).map(note).collect()
     }
 
     fn error(&self, why: &str) -> UserError {
@@ -263,10 +270,10 @@ impl<'a> Change<'a> {
         .with("revision", revision)
     }
 
-    fn failed_with(&self, rollout: &Rollout, consequence: &str) -> Judgement {
+    fn failed_with(&self, rollout: &Rollout, consequence: &str) -> Evaluation {
         let mut error = self.error(&format!("{}. {consequence}", rollout.reason));
         error.details.extend(rollout.details.clone());
-        Judgement::Failed(error)
+        Evaluation::Failed(error)
     }
 
     /// Returns the error for a deployment whose status has this reason and a message.
@@ -275,13 +282,13 @@ impl<'a> Change<'a> {
         Some(self.error(self.details.get("message")?).with("cause", reason))
     }
 
-    fn replica_error(&self, seen: &ReplicaObserved) -> UserError {
-        let code = seen.code.map(ErrorCode::as_str).unwrap_or_default();
-        let cause =
-            Vec::from_iter(seen.code.map(ErrorCode::as_str).into_iter().chain(seen.message.as_deref())).join(": ");
-        let exit = seen.details.get("exit_code").map(|code| format!(" (exit code {code})")).unwrap_or_default();
-        let mut error = self.error(&format!("{} failed: {cause}{exit}", seen.id));
-        error.details.extend(seen.details.clone());
-        error.with("replica", &seen.id).with("cause", code)
+    fn replica_error(&self, observed: &ReplicaObserved) -> UserError {
+        let code = observed.code.map(ErrorCode::as_str).unwrap_or_default();
+        let cause = Vec::from_iter(observed.code.map(ErrorCode::as_str).into_iter().chain(observed.message.as_deref()))
+            .join(": ");
+        let exit = observed.details.get("exit_code").map(|code| format!(" (exit code {code})")).unwrap_or_default();
+        let mut error = self.error(&format!("{} failed: {cause}{exit}", observed.id));
+        error.details.extend(observed.details.clone());
+        error.with("replica", &observed.id).with("cause", code)
     }
 }

@@ -11,31 +11,31 @@ use jaco_types::{
 use super::network::hostname;
 
 /// The maximum number of ports listed in a message. A range may have thousands.
-const NAMED: usize = 5;
+const MAX_LISTED_PORTS: usize = 5;
 
 /// Adds the ports that are already in use, and their nodes, to a deployment's status details. If a port is not open on
 /// any node, that becomes the status `reason`.
-pub(super) fn add_taken_ports(view: &View, deployment: &DeploymentName, details: &mut BTreeMap<String, String>) {
+pub(super) fn add_unavailable_ports(view: &View, deployment: &DeploymentName, details: &mut BTreeMap<String, String>) {
     let own: Vec<&PortRoute> = view.list::<PortRoute>().filter(|port| port.deployment == *deployment).collect();
     if own.is_empty() {
         return;
     }
     let ready = view.list::<NodeStatus>().filter(|status| status.state == NodeState::Ready);
     let nodes: Vec<(String, UnavailablePorts)> =
-        ready.map(|status| (hostname(view, status.id), taken(status))).collect();
+        ready.map(|status| (hostname(view, status.id), unavailable(status))).collect();
     let mut texts = Vec::new();
     let mut is_open_nowhere = false;
     for port in own {
         let key = (port.protocol, port.host_port);
         let before = texts.len();
-        texts.extend(nodes.iter().filter_map(|(host, taken)| {
-            let reason = taken.get(&key)?;
+        texts.extend(nodes.iter().filter_map(|(host, unavailable)| {
+            let reason = unavailable.get(&key)?;
             Some(format!("cannot open port {}/{} on {host}: {reason}", port.protocol.as_str(), port.host_port))
         }));
-        is_open_nowhere |= texts.len() > before && nodes.iter().all(|(_, taken)| taken.contains_key(&key));
+        is_open_nowhere |= texts.len() > before && nodes.iter().all(|(_, unavailable)| unavailable.contains_key(&key));
     }
-    let more = texts.len().saturating_sub(NAMED);
-    texts.truncate(NAMED);
+    let more = texts.len().saturating_sub(MAX_LISTED_PORTS);
+    texts.truncate(MAX_LISTED_PORTS);
     let mut message = texts.join("; ");
     if more > 0 {
         message += &format!("; and {more} more");
@@ -66,6 +66,6 @@ pub(super) fn client_address_detail(view: &View, spec: &DeploymentSpec) -> Optio
     (!text.is_empty()).then(|| ("client_address".to_owned(), text))
 }
 
-fn taken(status: &NodeStatus) -> UnavailablePorts {
+fn unavailable(status: &NodeStatus) -> UnavailablePorts {
     status.details.get(PORTS_DETAIL).map(|text| read_unavailable_ports(text)).unwrap_or_default()
 }

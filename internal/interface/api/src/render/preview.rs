@@ -7,11 +7,11 @@ use jaco_types::{DeploymentSpec, RouteSpec};
 /// Returns `None` if the spec is not a preview. Before its first apply, a preview has no record, so its expiry is
 /// calculated from `now_ms`.
 pub(crate) fn preview(view: &View, spec: &DeploymentSpec, now_ms: u64) -> Option<v1::Preview> {
-    let mark = spec.preview.as_ref()?;
+    let marker = spec.preview.as_ref()?;
     let url = |route: &RouteSpec| format!("{}://{}{}", route.tls.scheme(), route.domain, route.path);
     Some(v1::Preview {
-        original: mark.original.to_string(),
-        expires_at_ms: view.preview(&spec.name).map_or(now_ms + mark.ttl_ms, |preview| preview.expires_at_ms),
+        original: marker.original.to_string(),
+        expires_at_ms: view.preview(&spec.name).map_or(now_ms + marker.ttl_ms, |preview| preview.expires_at_ms),
         urls: spec.routes.iter().map(url).collect(),
         is_asleep: view.is_asleep(&spec.name),
     })

@@ -185,12 +185,15 @@ fn fill_waiting(replica: &mut v1::Replica, waiting_on: &[ServiceName]) {
 }
 
 fn fill_unobserved(replica: &mut v1::Replica, view: &View, desired: &ReplicaDesired) {
-    let is_silent = view.get::<NodeStatus>(&desired.node.to_string()).is_some_and(NodeStatus::is_silent);
-    let (code, part) =
-        if is_silent { (ErrorCode::Unreachable, "JACO daemon") } else { (ErrorCode::DockerError, "Docker daemon") };
+    let is_unresponsive = view.get::<NodeStatus>(&desired.node.to_string()).is_some_and(NodeStatus::is_unresponsive);
+    let (code, component) = if is_unresponsive {
+        (ErrorCode::Unreachable, "JACO daemon")
+    } else {
+        (ErrorCode::DockerError, "Docker daemon")
+    };
     replica.state = v1::ReplicaState::Pending.into();
     replica.code = Some(code.as_str().to_owned());
-    replica.message = Some(format!("state unknown: the {part} on {} is not responding", desired.hostname));
+    replica.message = Some(format!("state unknown: the {component} on {} is not responding", desired.hostname));
 }
 
 fn fill_lost(replica: &mut v1::Replica, view: &View, desired: &ReplicaDesired) {

@@ -139,10 +139,10 @@ pub(crate) fn host_port_remarks(spec: &DeploymentSpec) -> impl Iterator<Item = v
         if ports.iter().any(|port| port.target == route.port) {
             return None;
         }
-        let meant = ports.iter().find(|port| port.host_port == route.port)?.target;
+        let container_port = ports.iter().find(|port| port.host_port == route.port)?.target;
         let text = format!(
             "route {}{} forwards to container port {} of service {}, but that is the published host port; did you \
-             mean `port: {meant}`?",
+             mean `port: {container_port}`?",
             route.domain, route.path, route.port, route.service
         );
         Some(jaco_proto::remark_to_wire(v1::remark::Severity::Note, UserError::new(ErrorCode::ValidationFailed, text)))

@@ -9,7 +9,7 @@ use super::autoscaling::autoscaling;
 
 /// Responses are monitored for a minute after a rollout, and a node that fails during that time takes a while to be
 /// marked as down.
-const WATCHED_AFTERWARDS_MS: u64 = 120_000;
+const POST_ROLLOUT_WINDOW_MS: u64 = 120_000;
 
 /// Renders the latest rollout of each service. An aborted rollout comes before those of its rollback.
 pub(crate) fn rollouts<'a>(view: &'a View, deployment: &'a Deployment) -> impl Iterator<Item = v1::Rollout> {
@@ -40,7 +40,7 @@ pub(super) fn warning(view: &View, deployment: &Deployment, rollout: &Rollout) -
     }
     let rise = rollout.more_errors.as_ref()?;
     let watched =
-        rollout.started_at_ms..rollout.batch_ended_at_ms.unwrap_or(rollout.started_at_ms) + WATCHED_AFTERWARDS_MS;
+        rollout.started_at_ms..rollout.batch_ended_at_ms.unwrap_or(rollout.started_at_ms) + POST_ROLLOUT_WINDOW_MS;
     let went_down =
         |node: &&Node| view.last_down_ms(node.hostname.as_str()).is_some_and(|time| watched.contains(&time));
     let cause = view.list::<Node>().find(went_down).map(|node| format!("; {} went down at that time", node.hostname));
@@ -79,8 +79,8 @@ fn run(view: &View, run: &JobRun) -> v1::JobRun {
 
 pub(crate) fn explanation(view: &View, explanation: Explanation) -> v1::ExplainResponse {
     let scaled = view.get::<Deployment>(explanation.deployment.as_str()).map(|record| autoscaling(view, record));
-    let others = explanation.others.into_iter().map(|(hostname, refusal)| {
-        let (reason, remedy) = refusal.map(|refusal| (refusal.reason, refusal.remedy)).unzip();
+    let others = explanation.others.into_iter().map(|(hostname, rejection)| {
+        let (reason, remedy) = rejection.map(|rejection| (rejection.reason, rejection.remedy)).unzip();
         v1::NodeVerdict { hostname: hostname.into(), reason, remedy }
     });
     v1::ExplainResponse {

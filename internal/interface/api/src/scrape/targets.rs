@@ -6,7 +6,7 @@ use jaco_state::View;
 use jaco_types::{ErrorCode, Node, NodeId, ReplicaDesired, ReplicaObserved, UserError, label};
 use serde_json::{Value, json};
 
-use super::REPLICAS;
+use super::REPLICA_METRICS_PREFIX;
 
 pub(super) fn all(view: &View) -> Value {
     let mut groups = Vec::new();
@@ -15,7 +15,7 @@ pub(super) fn all(view: &View) -> Value {
         add(json!({ "job": "jaco", "instance": node.hostname, "node": node.hostname }));
         for replica in view.on_node::<ReplicaDesired>(node.id).filter(|replica| endpoint(view, replica).is_some()) {
             add(json!({
-                "__metrics_path__": format!("{REPLICAS}{}", replica.id),
+                "__metrics_path__": format!("{REPLICA_METRICS_PREFIX}{}", replica.id),
                 "job": format!("{}/{}", replica.deployment, replica.service),
                 "instance": replica.id,
                 "node": node.hostname,

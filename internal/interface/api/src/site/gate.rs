@@ -14,7 +14,7 @@ use jaco_web::HTTP_API_PREFIX;
 pub(super) const COOKIE: &str = "__Host-jaco";
 
 #[derive(Debug, PartialEq)]
-pub(super) enum Wish {
+pub(super) enum RequestKind {
     HttpApi,
     /// A page request, with the hash of its cookie, if any.
     Page(Option<TokenHash>),
@@ -23,21 +23,21 @@ pub(super) enum Wish {
     LogOut(Option<TokenHash>),
 }
 
-pub(super) fn decide(request: &Parts, serves_api: bool) -> Result<Wish, UserError> {
+pub(super) fn classify(request: &Parts, serves_api: bool) -> Result<RequestKind, UserError> {
     let path = request.uri.path();
     if path.starts_with(HTTP_API_PREFIX) {
         let text = "the HTTP API is disabled on this domain; an admin can enable it with `jaco cluster set \
                     dashboard_api=true`";
-        return if serves_api { Ok(Wish::HttpApi) } else { Err(UserError::new(ErrorCode::RouteNotFound, text)) };
+        return if serves_api { Ok(RequestKind::HttpApi) } else { Err(UserError::new(ErrorCode::RouteNotFound, text)) };
     }
-    if !jaco_client::is_from_own_page(request, "https://") {
+    if !jaco_client::is_same_origin(request, "https://") {
         return Err(UserError::new(ErrorCode::PermissionDenied, "the request did not originate from a dashboard page"));
     }
     Ok(match (request.method == Method::POST, path) {
-        (false, "/login") => Wish::LoginPage,
-        (true, "/login") => Wish::LogIn,
-        (true, "/logout") => Wish::LogOut(cookie_of(request)),
-        (_, _) => Wish::Page(cookie_of(request)),
+        (false, "/login") => RequestKind::LoginPage,
+        (true, "/login") => RequestKind::LogIn,
+        (true, "/logout") => RequestKind::LogOut(cookie_of(request)),
+        (_, _) => RequestKind::Page(cookie_of(request)),
     })
 }
 
@@ -60,16 +60,16 @@ mod tests {
     }
 
     #[test]
-    fn a_change_needs_the_own_origin_and_no_other_origin_reads() {
+    fn posts_require_the_same_origin_and_other_origins_are_rejected() {
         for path in ["/actions/stop", "/login", "/logout"] {
-            assert!(decide(&request("POST", path, &[("origin", b"https://jaco.example.org")]), true).is_ok());
-            assert!(decide(&request("POST", path, &[]), true).is_err());
+            assert!(classify(&request("POST", path, &[("origin", b"https://jaco.example.org")]), true).is_ok());
+            assert!(classify(&request("POST", path, &[]), true).is_err());
             for origin in
                 ["https://shop.example.org", "http://jaco.example.org", "https://jaco.example.org:8443", "null"]
             {
                 for method in ["GET", "POST"] {
                     assert!(
-                        decide(&request(method, path, &[("origin", origin.as_bytes())]), true).is_err(),
+                        classify(&request(method, path, &[("origin", origin.as_bytes())]), true).is_err(),
                         "{origin}"
                     );
                 }
@@ -78,10 +78,10 @@ mod tests {
     }
 
     #[test]
-    fn the_cookie_is_found_among_those_of_other_programs() {
+    fn the_cookie_is_found_among_those_of_other_applications() {
         let secret = OperatorToken::generate().unwrap();
         let own = [b"name=\xfc; __Host-jaco2=1; __Host-jaco=", secret.reveal().as_bytes()].concat();
-        let wish = decide(&request("GET", "/", &[("cookie", b"jaco=1"), ("cookie", &own)]), false);
-        assert_eq!(wish.unwrap(), Wish::Page(Some(secret.hash())));
+        let kind = classify(&request("GET", "/", &[("cookie", b"jaco=1"), ("cookie", &own)]), false);
+        assert_eq!(kind.unwrap(), RequestKind::Page(Some(secret.hash())));
     }
 }

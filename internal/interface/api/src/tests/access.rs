@@ -1,7 +1,7 @@
 //! Tests the authorizer. This file contains the cluster and request fixtures that the tests share.
 
 mod identities;
-mod majority;
+mod quorum;
 mod roles;
 mod table;
 
@@ -96,6 +96,6 @@ fn node(id: u64, digits: &str, expired: bool) -> RemoteIdentity {
 }
 
 /// Returns the error code of a rejected call, or `None` if the call is allowed.
-fn refusal(authorizer: &Authorizer, request: &http::Request<()>) -> Option<ErrorCode> {
+fn rejection(authorizer: &Authorizer, request: &http::Request<()>) -> Option<ErrorCode> {
     authorizer.authorize(request).err().map(|status| from_status(&status).code)
 }

@@ -26,7 +26,7 @@ async fn with_events() -> Server {
 }
 
 #[tokio::test]
-async fn every_change_leaves_an_event_of_a_known_type_with_identity_and_facts() {
+async fn every_change_records_an_event_with_a_known_type_identity_and_payload() {
     let server = with_events().await;
     let events = query(&server, v1::AuditQueryRequest::default()).await;
     assert!(types(&events).ends_with(&["apply", "apply", "rollback", "delete"]), "{events:?}");
@@ -36,11 +36,11 @@ async fn every_change_leaves_an_event_of_a_known_type_with_identity_and_facts() 
     }
     let apply = events.iter().find(|event| event.r#type == "apply").unwrap();
     assert_eq!((apply.identity.as_str(), apply.payload["deployment"].as_str()), ("local", "shop"));
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn events_are_selected_by_type_and_age_and_an_unknown_type_is_refused() {
+async fn events_are_filtered_by_type_and_age_and_an_unknown_type_is_rejected() {
     let server = with_events().await;
     let of = |names: &[&str]| v1::AuditQueryRequest {
         types: names.iter().map(|name| (*name).to_owned()).collect(),
@@ -54,11 +54,11 @@ async fn events_are_selected_by_type_and_age_and_an_unknown_type_is_refused() {
     let error = AuditClient::new(server.channel.clone()).query(of(&["apply", "aplly"])).await.unwrap_err();
     let error = from_status(&error);
     assert_eq!((error.code, error.details["type"].as_str()), (ErrorCode::Usage, "aplly"));
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn a_query_goes_on_after_the_place_it_reached() {
+async fn a_query_resumes_after_the_given_position() {
     let server = with_events().await;
     let all = query(&server, v1::AuditQueryRequest::default()).await;
     for (index, event) in all.iter().enumerate() {
@@ -66,7 +66,7 @@ async fn a_query_goes_on_after_the_place_it_reached() {
         let rest = query(&server, v1::AuditQueryRequest { after, ..Default::default() }).await;
         assert_eq!(rest, all[index + 1..], "after event {index}");
     }
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
@@ -85,7 +85,7 @@ async fn following_delivers_each_new_event_once() {
         assert!(next.reached.is_some());
     }
     drop(stream);
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
@@ -107,7 +107,7 @@ async fn a_transaction_with_more_events_than_a_message_holds_arrives_complete() 
     let expected: Vec<String> = (0..150).map(|number| number.to_string()).collect();
     assert_eq!(numbers, expected);
     drop(stream);
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
@@ -123,5 +123,5 @@ async fn many_events_arrive_in_several_messages_without_loss() {
         query(&server, request).await.iter().map(|event| event.payload["number"].clone()).collect();
     let expected: Vec<String> = (0..300).map(|number| number.to_string()).collect();
     assert_eq!(numbers, expected);
-    server.end().await;
+    server.shutdown().await;
 }

@@ -24,7 +24,7 @@ async fn take(server: &Server) -> (Vec<u8>, v1::BackupDone) {
 }
 
 #[tokio::test]
-async fn a_backup_is_the_state_at_one_index_and_leaves_an_event() {
+async fn a_backup_is_the_state_at_one_index_and_is_audited() {
     let server = Server::cluster().await;
     // Fills several chunks with incompressible data.
     for group in 0..8u64 {
@@ -54,7 +54,7 @@ async fn a_backup_is_the_state_at_one_index_and_leaves_an_event() {
     let event = after.audit().find(|event| event.event == "backup_taken").unwrap();
     assert_eq!(event.identity, "local");
     assert_eq!((&event.payload["bytes"], &event.payload["sha256"]), (&done.bytes.to_string(), &done.sha256));
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
@@ -71,16 +71,16 @@ async fn a_backup_that_cannot_be_recorded_has_no_last_message() {
         }
     };
     assert_eq!(error.code, ErrorCode::QuorumLost);
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn without_a_cluster_there_is_nothing_to_back_up_or_to_seal() {
+async fn backup_and_key_rotation_fail_without_a_cluster() {
     let server = Server::start(empty_store(), Limits::default()).await;
     let mut cluster = ClusterClient::new(server.channel.clone());
     let error = from_status(&cluster.backup(v1::BackupRequest {}).await.unwrap_err());
     assert_eq!(error.code, ErrorCode::ClusterUninitialized);
     let error = from_status(&cluster.rotate_key(v1::RotateKeyRequest::default()).await.unwrap_err());
     assert_eq!(error.code, ErrorCode::ClusterUninitialized);
-    server.end().await;
+    server.shutdown().await;
 }

@@ -4,10 +4,10 @@ use super::*;
 
 /// Returns a builder that finds no executable, and therefore never creates its directories.
 pub(super) fn builder() -> jaco_builds::Builder {
-    let folder = tempfile::tempdir().unwrap();
-    let [directory, private, socket] = ["builds", "private", "docker.sock"].map(|name| folder.path().join(name));
+    let temp_dir = tempfile::tempdir().unwrap();
+    let [directory, private, socket] = ["builds", "private", "docker.sock"].map(|name| temp_dir.path().join(name));
     let options = jaco_builds::Options::new(Hostname::new("node-a").unwrap(), directory, private, socket);
-    jaco_builds::Builder::new(jaco_builds::Options { search_path: folder.path().into(), ..options })
+    jaco_builds::Builder::new(jaco_builds::Options { search_path: temp_dir.path().into(), ..options })
 }
 
 #[tokio::test]
@@ -27,7 +27,7 @@ async fn a_service_with_the_tag_of_a_built_one_gets_its_image() {
     server.deploy().apply(request(false)).await.unwrap();
     let diff = format!("{:?}", server.deploy().apply(request(true)).await.unwrap().into_inner().diff);
     assert_eq!(diff.matches("(to be built)").count(), 2, "{diff}");
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
@@ -59,7 +59,7 @@ async fn services_with_the_same_inputs_need_one_build_and_an_unknown_ticket_give
     let guessed = v1::BuildTicket { node_id: 1, id: "guess".into() };
     assert_eq!(code(apply(false, Some(guessed)).await), ErrorCode::Conflict);
     assert_eq!(server.store.view().count::<DeploymentRevision>(), 0);
-    server.end().await;
+    server.shutdown().await;
 }
 
 /// Returns the build plan of a project in which the Dockerfile of `app` refers to the tag of `tagged`.
@@ -75,8 +75,8 @@ async fn plan(server: &Server, services: &str, files_of_base: &str) -> Result<Ve
         dry_run: true,
         ..Default::default()
     };
-    let answer = server.deploy().apply(request).await;
-    answer.map(|answer| answer.into_inner().needed_builds).map_err(|status| from_status(&status).code)
+    let response = server.deploy().apply(request).await;
+    response.map(|response| response.into_inner().needed_builds).map_err(|status| from_status(&status).code)
 }
 
 #[tokio::test]
@@ -107,5 +107,5 @@ async fn a_build_comes_after_the_images_that_it_needs_and_changes_with_them() {
     ] {
         assert_eq!(plan(&server, services, "").await, Err(ErrorCode::ValidationFailed), "{services}");
     }
-    server.end().await;
+    server.shutdown().await;
 }

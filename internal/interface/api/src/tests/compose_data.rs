@@ -5,9 +5,9 @@ use v1::ComposeData;
 
 use super::*;
 
-/// Starts two nodes. On `node-a`, each project has a Compose volume `data`, and the projects in `from_folder` have
+/// Starts two nodes. On `node-a`, each project has a Compose volume `data`, and the projects in `from_directory` have
 /// containers started from `/srv/notes`.
-async fn beside(projects: &[&str], from_folder: &[&str]) -> Server {
+async fn with_compose_projects(projects: &[&str], from_directory: &[&str]) -> Server {
     let server = Server::cluster().await;
     let cluster = server.store.view().cluster().unwrap().clone();
     server.write(|transaction| {
@@ -20,9 +20,9 @@ async fn beside(projects: &[&str], from_folder: &[&str]) -> Server {
         key: "data".into(),
         ..Default::default()
     };
-    server.fake.of_compose.lock().unwrap().extend(projects.iter().map(volume));
-    let from_folder = from_folder.iter().map(ToString::to_string).collect();
-    server.fake.compose_folders.lock().unwrap().insert("/srv/notes".into(), from_folder);
+    server.fake.compose_volumes.lock().unwrap().extend(projects.iter().map(volume));
+    let from_directory = from_directory.iter().map(ToString::to_string).collect();
+    server.fake.compose_dirs.lock().unwrap().insert("/srv/notes".into(), from_directory);
     server
 }
 
@@ -47,10 +47,10 @@ fn dry(request: v1::ApplyRequest) -> v1::ApplyRequest {
 /// Returns the error, or what the response reports about the Compose data.
 async fn outcome(server: &Server, request: v1::ApplyRequest) -> String {
     match server.deploy().apply(request).await {
-        Ok(answer) => {
-            let answer = answer.into_inner();
-            let remarks = answer.remarks.iter().filter(|remark| remark.code == ErrorCode::DataChoiceNeeded.as_str());
-            let copies = answer.compose_volumes.iter().map(|volume| format!("copies {}", volume.name));
+        Ok(response) => {
+            let response = response.into_inner();
+            let remarks = response.remarks.iter().filter(|remark| remark.code == ErrorCode::DataChoiceNeeded.as_str());
+            let copies = response.compose_volumes.iter().map(|volume| format!("copies {}", volume.name));
             Vec::from_iter(copies.chain(remarks.map(|remark| format!("warns: {}", remark.message)))).join("; ")
         }
         Err(status) => {
@@ -62,8 +62,8 @@ async fn outcome(server: &Server, request: v1::ApplyRequest) -> String {
 }
 
 #[tokio::test]
-async fn a_project_that_compose_has_run_from_this_folder_under_another_name_stops_a_first_apply() {
-    let server = beside(&["prod"], &["prod"]).await;
+async fn a_project_from_this_directory_under_another_name_blocks_a_first_apply() {
+    let server = with_compose_projects(&["prod"], &["prod"]).await;
     for choice in [ComposeData::Unspecified, ComposeData::Copy] {
         let text = outcome(&server, notes(choice)).await;
         assert!(text.starts_with("refuses") && text.contains("prod_data on node-a for the project prod"), "{text}");
@@ -73,24 +73,24 @@ async fn a_project_that_compose_has_run_from_this_folder_under_another_name_stop
     assert_eq!(outcome(&server, dry(chosen("prod", ComposeData::Copy))).await, "copies prod_data");
     assert!(outcome(&server, chosen("prdo", ComposeData::Unspecified)).await.starts_with("refuses"));
     assert_eq!(outcome(&server, notes(ComposeData::Leave)).await, "");
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn of_two_projects_from_this_folder_neither_is_copied_until_one_is_named() {
-    let server = beside(&["notes", "prod"], &["prod"]).await;
+async fn neither_of_two_projects_from_this_directory_is_copied_until_one_is_named() {
+    let server = with_compose_projects(&["notes", "prod"], &["prod"]).await;
     for choice in [ComposeData::Unspecified, ComposeData::Copy] {
         let text = outcome(&server, v1::ApplyRequest { compose_project: "notes".into(), ..notes(choice) }).await;
         assert!(text.starts_with("refuses") && text.contains("notes_data") && text.contains("prod_data"), "{text}");
     }
     assert_eq!(outcome(&server, dry(chosen("notes", ComposeData::Copy))).await, "copies notes_data");
     assert_eq!(outcome(&server, dry(chosen("prod", ComposeData::Copy))).await, "copies prod_data");
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn a_project_of_which_only_the_keys_are_alike_gets_a_warning_and_does_not_stop_the_apply() {
-    let server = beside(&["prod", "s1", "s2", "s3", "s4", "s5"], &[]).await;
+async fn a_project_that_only_shares_volume_keys_causes_a_warning_but_no_error() {
+    let server = with_compose_projects(&["prod", "s1", "s2", "s3", "s4", "s5"], &[]).await;
     let texts = [
         outcome(&server, notes(ComposeData::Copy)).await,
         outcome(&server, dry(notes(ComposeData::Unspecified))).await,
@@ -102,20 +102,20 @@ async fn a_project_of_which_only_the_keys_are_alike_gets_a_warning_and_does_not_
     }
     let kinds = texts.map(|text| (text.starts_with("warns"), text.contains("a second time")));
     assert_eq!(kinds, [(false, false), (true, false), (true, true)]);
-    server.end().await;
+    server.shutdown().await;
 
-    let server = beside(&["notes", "blog"], &[]).await;
+    let server = with_compose_projects(&["notes", "blog"], &[]).await;
     assert_eq!(outcome(&server, dry(notes(ComposeData::Copy))).await, "copies notes_data");
     let text = outcome(&server, notes(ComposeData::Unspecified)).await;
     assert!(text.starts_with("refuses") && !text.contains("blog"), "{text}");
     let text = outcome(&server, dry(chosen("bolg", ComposeData::Copy))).await;
     assert!(text.starts_with("refuses: no node has a volume of the compose project bolg"), "{text}");
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn a_second_deployment_is_not_asked_for_another_project_and_answers_for_no_other_deployment() {
-    let server = beside(&["prod"], &["prod"]).await;
+async fn a_second_deployment_ignores_other_projects_and_does_not_decide_for_others() {
+    let server = with_compose_projects(&["prod"], &["prod"]).await;
     let second = |choice| v1::ApplyRequest { is_second: true, ..dry(notes(choice)) };
     assert_eq!(outcome(&server, second(ComposeData::Unspecified)).await, "");
     let text = outcome(&server, second(ComposeData::Copy)).await;
@@ -124,43 +124,44 @@ async fn a_second_deployment_is_not_asked_for_another_project_and_answers_for_no
     let prod = v1::ApplyRequest { jaco_yaml: "deployment: prod\n".into(), ..notes(ComposeData::Leave) };
     server.deploy().apply(prod).await.unwrap();
     assert!(outcome(&server, notes(ComposeData::Unspecified)).await.starts_with("refuses"));
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn a_copy_that_comes_after_the_first_apply_says_that_it_copies_nothing() {
-    let server = beside(&["notes"], &[]).await;
+async fn a_copy_after_the_first_apply_warns_that_nothing_is_copied() {
+    let server = with_compose_projects(&["notes"], &[]).await;
     assert_eq!(outcome(&server, notes(ComposeData::Leave)).await, "");
     let text = outcome(&server, dry(notes(ComposeData::Copy))).await;
     assert!(text.starts_with("warns: notes exists, so nothing is copied") && text.contains("a second time"), "{text}");
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
 async fn the_plan_of_a_dry_run_starts_a_service_on_the_node_of_its_copy() {
-    let server = beside(&["notes"], &[]).await;
+    let server = with_compose_projects(&["notes"], &[]).await;
     let project = "notes".into();
     let service = "cache".into();
     let path = "/data".into();
     let anonymous = v1::ComposeVolume { project, service, path, name: "0f".into(), ..Default::default() };
-    server.fake.of_compose.lock().unwrap().push(anonymous);
+    server.fake.compose_volumes.lock().unwrap().push(anonymous);
     // Without data, the service after `app` is scheduled on the other node.
     for (service, keys) in [("cache", "image: a"), ("db", "image: a, volumes: ['data:/data']")] {
         let host = async |choice| {
             let compose_yaml = format!("services: {{app: {{image: a}}, {service}: {{{keys}}}}}\nvolumes: {{data: }}");
-            let answer = server.deploy().apply(v1::ApplyRequest { compose_yaml, ..dry(notes(choice)) }).await.unwrap();
-            answer.into_inner().diff.unwrap().placements[&format!("notes-{service}-0")].clone()
+            let response =
+                server.deploy().apply(v1::ApplyRequest { compose_yaml, ..dry(notes(choice)) }).await.unwrap();
+            response.into_inner().diff.unwrap().placements[&format!("notes-{service}-0")].clone()
         };
         let hosts =
             [host(ComposeData::Leave).await, host(ComposeData::Copy).await, host(ComposeData::Unspecified).await];
         assert_eq!(hosts, ["node-b", "node-a", "node-a"], "{service}");
     }
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn after_a_delete_the_question_comes_again_unless_the_cluster_still_has_the_data() {
-    let server = beside(&["notes", "prod"], &["prod"]).await;
+async fn after_a_delete_a_choice_is_required_again_unless_the_cluster_kept_the_data() {
+    let server = with_compose_projects(&["notes", "prod"], &["prod"]).await;
     assert_eq!(outcome(&server, notes(ComposeData::Leave)).await, "");
     server.write(|transaction| _ = transaction.delete::<jaco_types::Deployment>("notes"));
     let text = outcome(&server, dry(notes(ComposeData::Unspecified))).await;
@@ -175,12 +176,12 @@ async fn after_a_delete_the_question_comes_again_unless_the_cluster_still_has_th
             "services: {db: {image: a, volumes: ['data:/a', 'new:/b']}}\nvolumes: {data: , new: }".into();
         assert_eq!(outcome(&server, v1::ApplyRequest { compose_yaml, ..dry(notes(choice)) }).await, "");
     }
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn a_volume_whose_key_or_service_was_renamed_is_not_left_in_silence() {
-    let server = beside(&["notes"], &[]).await;
+async fn a_volume_whose_key_or_service_was_renamed_is_not_silently_skipped() {
+    let server = with_compose_projects(&["notes"], &[]).await;
     let renamed = |volume: &str, choice| {
         let compose_yaml = format!("services: {{db: {{image: a, volumes: ['pg:/data']}}}}\nvolumes: {{pg: {volume}}}");
         v1::ApplyRequest { compose_yaml, ..notes(choice) }
@@ -202,29 +203,29 @@ async fn a_volume_whose_key_or_service_was_renamed_is_not_left_in_silence() {
     let service = "cache".into();
     let path = "/data".into();
     let anonymous = v1::ComposeVolume { project, service, path, name: "0f".into(), ..Default::default() };
-    server.fake.of_compose.lock().unwrap().push(anonymous);
+    server.fake.compose_volumes.lock().unwrap().push(anonymous);
     let text = outcome(&server, dry(notes(ComposeData::Copy))).await;
     assert!(text.starts_with("copies notes_data; warns") && text.contains("/data of service cache"), "{text}");
     let no_volumes =
         v1::ApplyRequest { compose_yaml: "services: {redis: {image: a}}".into(), ..notes(ComposeData::Unspecified) };
     let text = outcome(&server, no_volumes).await;
     assert!(text.starts_with("warns") && text.contains("/data of service cache"), "{text}");
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn a_project_from_this_folder_is_named_also_when_its_keys_differ() {
-    let server = beside(&["prod"], &["prod"]).await;
+async fn a_project_from_this_directory_is_reported_even_if_its_keys_differ() {
+    let server = with_compose_projects(&["prod"], &["prod"]).await;
     let request = notes(ComposeData::Unspecified);
     let compose_yaml = request.compose_yaml.replace("data:", "pg:");
     let text = outcome(&server, v1::ApplyRequest { compose_yaml, ..request }).await;
     assert!(text.starts_with("warns") && text.contains("prod_data on node-a for the project prod"), "{text}");
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn an_earlier_copy_stands_in_neither_for_another_node_nor_for_a_mistyped_name() {
-    let server = beside(&["notes"], &[]).await;
+async fn an_earlier_copy_is_not_reused_for_another_node_or_a_mistyped_name() {
+    let server = with_compose_projects(&["notes"], &[]).await;
     let copy =
         VolumeCopy::new("jaco_notes_data".into(), NodeId(2), jaco_testkit::deployment_name("notes"), "data".into());
     server.write(|transaction| _ = transaction.put(VolumeCopy { is_written: true, ..copy }));
@@ -235,11 +236,11 @@ async fn an_earlier_copy_stands_in_neither_for_another_node_nor_for_a_mistyped_n
         let text = outcome(&server, request).await;
         assert!(text.starts_with("refuses: no node"), "{text}");
     }
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn a_project_that_moves_in_keeps_its_images_unless_a_pull_is_asked_for() {
+async fn a_migrated_project_keeps_its_images_unless_a_pull_is_requested() {
     // Without volumes, no copy is needed first.
     let copy =
         v1::ApplyRequest { compose_yaml: "services: {db: {image: 'db:1'}}".into(), ..notes(ComposeData::Unspecified) };
@@ -250,13 +251,13 @@ async fn a_project_that_moves_in_keeps_its_images_unless_a_pull_is_asked_for() {
         (v1::ApplyRequest { compose_yaml: always, ..copy }, "sha256:newest"),
         (notes(ComposeData::Leave), "sha256:newest"),
     ] {
-        let server = beside(&["notes"], &[]).await;
+        let server = with_compose_projects(&["notes"], &[]).await;
         server.fake.tags.lock().unwrap().insert("db:1".into(), "sha256:newest".into());
-        let answer = format!("{:?}", server.deploy().apply(request).await.unwrap().into_inner());
+        let response = format!("{:?}", server.deploy().apply(request).await.unwrap().into_inner());
         let pin =
             server.store.view().active_spec(&"notes".parse().unwrap()).unwrap().services["db"].container.digest.clone();
         assert_eq!(pin.as_deref(), Some(expected));
-        assert_eq!(answer.contains("keeps the image that docker compose has run"), expected == "sha256:running");
-        server.end().await;
+        assert_eq!(response.contains("keeps the image that docker compose has run"), expected == "sha256:running");
+        server.shutdown().await;
     }
 }

@@ -5,7 +5,7 @@ use http_body_util::BodyExt;
 use jaco_client::{Body, Client, Deadline};
 use jaco_types::{DeploymentLimit, ReplicaRole, Role, Token};
 
-use super::secured::Secured;
+use super::tls_server::TlsServer;
 use super::*;
 
 const PAGES: [&str; 9] = [
@@ -25,7 +25,7 @@ struct Browser(Client);
 
 impl Browser {
     async fn send(&self, request: http::request::Builder, body: &str) -> Response<Body> {
-        self.0.ask_dashboard(request.body(Body::new(body.to_owned())).unwrap()).await.unwrap()
+        self.0.forward_to_dashboard(request.body(Body::new(body.to_owned())).unwrap()).await.unwrap()
     }
 
     async fn text(&self, request: http::request::Builder, body: &str) -> (StatusCode, String) {
@@ -69,20 +69,20 @@ pub(super) async fn await_text(events: &mut Body, text: &str) {
 }
 
 /// Returns a cluster with two revisions of `shop`, and an admin's browser.
-async fn cluster() -> (Secured, Browser) {
-    let server = Secured::cluster().await;
+async fn cluster() -> (TlsServer, Browser) {
+    let server = TlsServer::cluster().await;
     let admin = browser(&server, "root-of-all", Role::Admin).await;
     admin.apply("shop", "crimson").await;
     admin.apply("shop", "indigo").await;
     (server, admin)
 }
 
-async fn browser(server: &Secured, name: &str, role: Role) -> Browser {
+async fn browser(server: &TlsServer, name: &str, role: Role) -> Browser {
     Browser(server.client(&server.operator(name, role)).await)
 }
 
 #[tokio::test]
-async fn each_page_is_confined_shows_no_secret_and_keeps_markup_as_text() {
+async fn each_page_has_a_csp_shows_no_secret_and_escapes_markup() {
     let (server, admin) = cluster().await;
     let typed = "%3Cimg+src%3Dx+onerror%3Dalert(1)%3E";
     let searches = [format!("/logs?text={typed}"), format!("/actions/stop?target={typed}")];
@@ -99,11 +99,11 @@ async fn each_page_is_confined_shows_no_secret_and_keeps_markup_as_text() {
         "{changes}"
     );
     assert_eq!(admin.get("/deployments/nothing").await.0, StatusCode::NOT_FOUND);
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn an_action_asks_first_and_is_then_audited_under_the_visitors_name() {
+async fn an_action_asks_for_confirmation_and_is_audited_under_the_users_identity() {
     let (server, _) = cluster().await;
     let deployer = browser(&server, "ci", Role::Deployer).await;
     let scales = || {
@@ -121,7 +121,7 @@ async fn an_action_asks_first_and_is_then_audited_under_the_visitors_name() {
     assert_eq!(status, StatusCode::SEE_OTHER, "{}", page.split("<main>").last().unwrap());
     assert_eq!(scales(), ["ci"]);
     assert_eq!(deployer.post("drain", "target=node-a").await.0, StatusCode::FORBIDDEN);
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
@@ -135,7 +135,7 @@ async fn a_form_that_is_sent_twice_counts_once() {
         assert!(first.0.as_u16() < 400 && second.0.as_u16() < 400, "{first:?} {second:?}");
         assert_eq!(server.store.view().audit().filter(|event| event.event == verb).count(), times);
     }
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
@@ -152,11 +152,11 @@ async fn the_overview_has_the_six_newest_changes() {
     let request = v1::AuditQueryRequest { types: vec!["apply".into()], last: Some(1), ..Default::default() };
     let events = admin.0.audit(request, Deadline::none()).await.unwrap().next().await.unwrap().unwrap().events;
     assert_eq!(Vec::from_iter(events.iter().map(|event| &event.payload["revision"])), ["2"]);
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn a_viewer_gets_no_button_no_action_and_no_value_of_a_variable() {
+async fn a_viewer_gets_no_buttons_actions_or_environment_variable_values() {
     let (server, _) = cluster().await;
     let viewer = browser(&server, "guest", Role::Viewer).await;
     for address in PAGES {
@@ -173,29 +173,29 @@ async fn a_viewer_gets_no_button_no_action_and_no_value_of_a_variable() {
         assert!(status == StatusCode::FORBIDDEN && page.contains("guest has the role viewer"), "{verb}: {page}");
     }
     assert_eq!(server.store.view().index(), index);
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn an_identity_for_one_deployment_learns_nothing_of_another() {
+async fn a_scoped_token_sees_nothing_of_other_deployments() {
     let (server, admin) = cluster().await;
     admin.apply("payroll", "amber").await;
-    let limited = browser(&server, "team", Role::Deployer).await;
+    let scoped = browser(&server, "team", Role::Deployer).await;
     let deployments = DeploymentLimit::to(&["shop"]).unwrap();
     let token = Token { deployments, ..server.store.view().get::<Token>("team").unwrap().clone() };
     server.store.write(|transaction| _ = transaction.put(token)).unwrap();
     assert!(admin.get("/").await.1.contains("payroll"));
     for address in PAGES {
-        let (status, page) = limited.get(address).await;
+        let (status, page) = scoped.get(address).await;
         assert!(status == StatusCode::OK && !page.contains("payroll"), "{address}: {page}");
     }
-    assert!(limited.get("/deployments/payroll").await.0.is_client_error());
-    assert!(limited.post("stop", "target=payroll").await.0.is_client_error());
-    server.end().await;
+    assert!(scoped.get("/deployments/payroll").await.0.is_client_error());
+    assert!(scoped.post("stop", "target=payroll").await.0.is_client_error());
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn a_live_page_shows_a_change_and_ends_with_its_identity() {
+async fn a_live_page_shows_changes_and_closes_when_its_identity_is_revoked() {
     let (server, admin) = cluster().await;
     let viewer = browser(&server, "guest", Role::Viewer).await;
     let mut events = viewer.events("/").await;
@@ -207,21 +207,21 @@ async fn a_live_page_shows_a_change_and_ends_with_its_identity() {
     assert!(events.collect().await.unwrap().to_bytes().is_empty());
     let (status, page) = viewer.get("/").await;
     assert!(status == StatusCode::UNAUTHORIZED && page.contains("Your login has ended"), "{page}");
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn the_question_before_a_scale_names_the_present_number() {
+async fn the_scale_confirmation_shows_the_current_replica_count() {
     let (server, admin) = cluster().await;
     for (replicas, text) in [(3, "It has 1 replica now."), (1, "It has this number already.")] {
         let (_, page) = admin.get(&format!("/actions/scale?target=shop%2Fweb&replicas={replicas}")).await;
         assert!(page.contains(text), "{page}");
     }
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn a_preview_is_marked_and_says_when_it_goes() {
+async fn a_preview_is_labeled_and_shows_when_it_will_be_deleted() {
     let server = Server::cluster().await;
     let meta = jaco_types::ClusterMeta { feature_level: 7, ..jaco_testkit::cluster_meta() };
     server.write(|transaction| _ = transaction.put(meta));
@@ -237,15 +237,15 @@ async fn a_preview_is_marked_and_says_when_it_goes() {
         page.contains("a preview of shop. It is deleted with its data") && !page.contains("/actions/scale"),
         "{page}"
     );
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn an_abort_of_an_earlier_revision_is_refused() {
+async fn aborting_an_earlier_revision_is_rejected() {
     let (server, admin) = cluster().await;
     let (status, page) = admin.post("abort", "target=shop%2Fweb&revision=1").await;
     assert!(status == StatusCode::CONFLICT && page.contains("revision 2 has become the active one"), "{page}");
-    server.end().await;
+    server.shutdown().await;
 }
 
 /// Returns a cluster where `shop` has the services `api` and `web`, and a browser on its control socket.
@@ -264,7 +264,7 @@ async fn with_replicas(states: &[(&str, ReplicaRole, ReplicaState)]) -> (Server,
 }
 
 #[tokio::test]
-async fn a_spare_is_listed_but_is_not_wanted() {
+async fn a_standby_replica_is_listed_but_not_counted_as_desired() {
     let running = |service, role| (service, role, ReplicaState::Running);
     let replicas = [
         running("api", ReplicaRole::Current),
@@ -275,7 +275,7 @@ async fn a_spare_is_listed_but_is_not_wanted() {
     let (_, page) = local.get("/deployments/shop").await;
     assert!(page.contains("2 of 2 replicas") && page.contains("shop-web-1"), "{page}");
     assert!(local.get("/nodes").await.1.contains("3 of 3"));
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
@@ -284,26 +284,26 @@ async fn a_service_that_fails_comes_first() {
         let (server, local) = with_replicas(&[("web", ReplicaRole::Current, state)]).await;
         let (_, page) = local.get("/deployments/shop").await;
         assert!(page.split("<h3>").nth(1).unwrap().starts_with(expected), "{page}");
-        server.end().await;
+        server.shutdown().await;
     }
 }
 
 #[tokio::test]
-async fn a_live_page_says_for_as_long_as_its_node_has_no_majority() {
+async fn a_live_page_shows_a_notice_while_its_node_has_no_quorum() {
     let server = Server::cluster().await;
     server.apply(JACO, COMPOSE).await.unwrap();
     let local = Browser(Client::connect(jaco_client::Endpoint::Socket(server.path.clone())).await.unwrap());
     let mut pages = [local.events("/").await, local.events("/logs").await];
     let no_notice = r#"<div id="majority" role="status"></div>"#;
-    for (silence_ms, text) in [(0, no_notice), (9000, "reaches no majority"), (0, no_notice)] {
-        server.fake.silence_ms.store(silence_ms, std::sync::atomic::Ordering::Relaxed);
+    for (since_quorum_ms, text) in [(0, no_notice), (9000, "reaches no majority"), (0, no_notice)] {
+        server.fake.since_quorum_ms.store(since_quorum_ms, std::sync::atomic::Ordering::Relaxed);
         for events in &mut pages {
             await_text(events, text).await;
         }
     }
     drop(pages);
     assert!(!local.get("/nodes").await.1.contains("not known"));
-    server.fake.silence_ms.store(9000, std::sync::atomic::Ordering::Relaxed);
+    server.fake.since_quorum_ms.store(9000, std::sync::atomic::Ordering::Relaxed);
     assert!(local.get("/nodes").await.1.contains("not known"));
-    server.end().await;
+    server.shutdown().await;
 }

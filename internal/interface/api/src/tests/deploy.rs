@@ -3,7 +3,7 @@ use jaco_types::{ClusterMeta, Deployment, DeploymentName};
 use super::*;
 
 #[tokio::test]
-async fn an_apply_answers_with_revision_diff_and_remarks() {
+async fn an_apply_returns_the_revision_diff_and_remarks() {
     let server = Server::cluster().await;
     let first = server.apply(JACO, COMPOSE).await.unwrap();
     assert_eq!((first.deployment.as_str(), first.applied_revision, first.previous_revision), ("shop", 1, None));
@@ -12,11 +12,11 @@ async fn an_apply_answers_with_revision_diff_and_remarks() {
     assert!(first.remarks.iter().any(|remark| remark.message.contains("gets no certificate")), "{:?}", first.remarks);
     let again = server.apply(JACO, COMPOSE).await.unwrap();
     assert_eq!((again.applied_revision, again.previous_revision, again.changed), (2, Some(1), false));
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn restart_of_a_dependency_is_stored_only_when_every_node_knows_it() {
+async fn depends_on_restart_is_stored_only_if_every_node_supports_it() {
     let server = Server::cluster().await;
     let meta = server.store.view().cluster().unwrap().clone();
     for (feature_level, is_known) in [(1, false), (6, false), (ClusterMeta::DEPENDENT_RESTARTS_LEVEL, true)] {
@@ -27,18 +27,18 @@ async fn restart_of_a_dependency_is_stored_only_when_every_node_knows_it() {
             "services: {{db: {{image: 'db:{feature_level}'}}, \
              web: {{image: a, depends_on: {{db: {{condition: service_started, restart: true}}}}}}}}"
         );
-        let answer = server.apply(JACO, &compose).await.unwrap();
-        let warns = answer.remarks.iter().any(|remark| remark.message.contains("`restart` in `depends_on` of web"));
+        let response = server.apply(JACO, &compose).await.unwrap();
+        let warns = response.remarks.iter().any(|remark| remark.message.contains("`restart` in `depends_on` of web"));
         let view = server.store.view();
         let web = view.active_spec(&DeploymentName::new("shop").unwrap()).unwrap().services.values().last().unwrap();
         let is_stored = web.depends_on.values().any(|dependency| dependency.restart);
         assert_eq!((warns, is_stored, web.restarts), (!is_known, is_known, u32::from(is_known)), "{feature_level}");
     }
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn a_database_grows_by_scale_or_apply_only_with_split_data_and_then_with_a_warning() {
+async fn scaling_up_a_database_requires_split_data_and_causes_a_warning() {
     let server = Server::cluster().await;
     server.write(|transaction| {
         _ = transaction.put(ClusterMeta { feature_level: 2, ..server.store.view().cluster().unwrap().clone() })
@@ -57,15 +57,15 @@ async fn a_database_grows_by_scale_or_apply_only_with_split_data_and_then_with_a
     };
     apply(1, false, false).await.unwrap();
     let before = server.store.view().index();
-    for refused in [apply(2, false, true).await, apply(2, false, false).await, scale(false).await] {
-        assert_eq!(jaco_proto::from_status(&refused.unwrap_err()).details["reason"], "split_data");
+    for rejected in [apply(2, false, true).await, apply(2, false, false).await, scale(false).await] {
+        assert_eq!(jaco_proto::from_status(&rejected.unwrap_err()).details["reason"], "split_data");
     }
     assert_eq!(server.store.view().index(), before);
     for allowed in [apply(2, true, true).await, scale(true).await] {
         assert!(allowed.unwrap().remarks.iter().any(|remark| remark.message.contains("starts empty")));
     }
     apply(2, false, false).await.unwrap();
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
@@ -88,7 +88,7 @@ async fn a_rollback_announces_the_image_of_a_database_and_a_delete_names_its_vol
     server.write(|transaction| _ = transaction.put(jaco_types::VolumeCopy { is_written: true, ..copy }));
     let deleted = server.deploy().delete(v1::DeleteRequest { deployment: "shop".into(), request_id: None }).await;
     assert_eq!(deleted.unwrap().into_inner().kept_volumes, ["shop/db"]);
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
@@ -97,14 +97,14 @@ async fn a_dry_run_leaves_no_trace() {
     let before = server.store.view().index();
     let request =
         v1::ApplyRequest { jaco_yaml: JACO.into(), compose_yaml: COMPOSE.into(), dry_run: true, ..Default::default() };
-    let answer = server.deploy().apply(request).await.unwrap().into_inner();
-    assert_eq!((answer.applied_revision, answer.index, answer.changed), (1, 0, true));
+    let response = server.deploy().apply(request).await.unwrap().into_inner();
+    assert_eq!((response.applied_revision, response.index, response.changed), (1, 0, true));
     assert_eq!(server.store.view().index(), before);
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn bad_manifests_are_refused_with_their_place_and_leave_no_trace() {
+async fn invalid_manifests_are_rejected_with_a_line_number_and_change_nothing() {
     let server = Server::cluster().await;
     let before = server.store.view().index();
     let cases = [
@@ -122,20 +122,20 @@ async fn bad_manifests_are_refused_with_their_place_and_leave_no_trace() {
         assert!(error.details.contains_key("line"), "{compose}: {error:?}");
     }
     assert_eq!(server.store.view().index(), before);
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn all_problems_come_at_once() {
+async fn all_manifest_problems_are_reported_together() {
     let server = Server::cluster().await;
     let error = server.apply(JACO, "services: {web: {image: a, prots: [], tty: maybe}}").await.unwrap_err();
     let problems = &error.details["problems"];
     assert!(problems.contains("prots") && problems.contains("tty"), "{problems}");
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn a_refusal_over_a_limit_names_the_limit() {
+async fn a_limit_error_states_the_limit() {
     let server = Server::start(
         cluster_store(&["node-a"]),
         Limits { manifest_bytes: 1000, deployment_replicas: 5, ..Limits::default() },
@@ -148,11 +148,11 @@ async fn a_refusal_over_a_limit_names_the_limit() {
     let oversized = "x".repeat(jaco_proto::MAX_MESSAGE_BYTES + 1);
     let error = server.apply(JACO, &oversized).await.unwrap_err();
     assert_eq!(error.code, ErrorCode::RequestTooLarge, "{error}");
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn strict_turns_remarks_into_refusals() {
+async fn strict_turns_warnings_into_errors() {
     let server = Server::cluster().await;
     let request = v1::ApplyRequest {
         jaco_yaml: JACO.into(),
@@ -162,20 +162,20 @@ async fn strict_turns_remarks_into_refusals() {
     };
     let error = from_status(&server.deploy().apply(request).await.unwrap_err());
     assert_eq!(error.code.exit_code(), 3, "{error}");
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn a_malformed_request_id_is_refused() {
+async fn a_malformed_request_id_is_rejected() {
     let server = Server::cluster().await;
     let request_id = Some(v1::RequestId { base_index: 0, token: vec![1, 2, 3] });
     let request = v1::DeleteRequest { deployment: "shop".into(), request_id };
     assert_eq!(code(server.deploy().delete(request).await), ErrorCode::ValidationFailed);
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn rollback_and_delete_of_something_missing_are_refused() {
+async fn rollback_and_delete_fail_if_the_target_does_not_exist() {
     let server = Server::cluster().await;
     let mut deploy = server.deploy();
     let nothing = |deployment: &str| v1::RollbackRequest { deployment: deployment.into(), ..Default::default() };
@@ -187,11 +187,11 @@ async fn rollback_and_delete_of_something_missing_are_refused() {
     deploy.delete(v1::DeleteRequest { deployment: "shop".into(), request_id: None }).await.unwrap();
     let again = v1::DeleteRequest { deployment: "shop".into(), request_id: None };
     assert_eq!(code(deploy.delete(again).await), ErrorCode::DeploymentNotFound);
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn a_refusal_of_thousands_of_problems_still_arrives_as_one() {
+async fn an_error_with_thousands_of_problems_still_reaches_the_client() {
     let server = Server::cluster().await;
     let keys: String = (0..5_000).map(|number| format!("    wrong{number}: 1\n")).collect();
     let error = server.apply(JACO, &format!("services:\n  web:\n    image: a\n{keys}")).await.unwrap_err();
@@ -199,11 +199,11 @@ async fn a_refusal_of_thousands_of_problems_still_arrives_as_one() {
     let long = format!("services:\n  web:\n    image: a\n    ? {}\n    : 1\n", "k".repeat(100_000));
     let error = server.apply(JACO, &long).await.unwrap_err();
     assert_eq!(error.code, ErrorCode::ValidationFailed, "{error:?}");
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn a_diff_never_shows_what_a_variable_put_into_a_command() {
+async fn a_diff_never_shows_an_interpolated_value_in_a_command() {
     let server = Server::cluster().await;
     let compose = |word: &str| {
         format!(
@@ -217,11 +217,11 @@ async fn a_diff_never_shows_what_a_variable_put_into_a_command() {
     let request = v1::RollbackRequest { deployment: "shop".into(), ..Default::default() };
     let diff = server.deploy().rollback(request).await.unwrap().into_inner().diff.unwrap();
     assert!(!format!("{diff:?}").contains("hunter"), "{diff:?}");
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[test]
-fn the_client_refuses_what_the_daemon_would_find_too_long() {
+fn the_client_and_the_daemon_have_the_same_manifest_size_limit() {
     assert_eq!(jaco_manifest::MAX_TEXT_BYTES, Limits::default().manifest_bytes);
 }
 
@@ -265,43 +265,43 @@ async fn services_are_changed_without_a_manifest() {
     assert_ne!(replicas(), 4);
     let error = from_status(&change(Scale, &[("nobody", 1)]).await.unwrap_err());
     assert_eq!(error.code, ErrorCode::UnknownService, "{error}");
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn a_text_with_placeholders_for_secrets_is_refused() {
+async fn a_manifest_with_redacted_secrets_is_rejected() {
     let server = Server::cluster().await;
     let error =
         server.apply(JACO, "services: {web: {image: a, environment: {DB_PASSWORD: (hidden)}}}").await.unwrap_err();
     assert!(error.code == ErrorCode::ValidationFailed && error.message.contains("instead of a secret"), "{error}");
-    server.end().await;
+    server.shutdown().await;
 }
 
 /// An unresponsive node would delay the apply.
 #[tokio::test]
-async fn a_first_apply_asks_for_the_data_of_compose_only_if_a_service_could_use_it() {
+async fn a_first_apply_searches_for_compose_data_only_if_a_service_could_use_it() {
     let server = Server::cluster().await;
     let cluster = server.store.view().cluster().unwrap().clone();
     server.write(|transaction| {
         transaction.put(ClusterMeta { feature_level: jaco_consensus::FEATURE_LEVEL, ..cluster });
         jaco_testkit::ready_node(2, "node-b").put_into(transaction);
     });
-    let questions = || server.fake.requests.lock().unwrap().len();
+    let request_count = || server.fake.requests.lock().unwrap().len();
     let idle = COMPOSE.replace("replicas: 2", "replicas: 0");
     server.apply("deployment: idle\n", &idle).await.unwrap();
-    assert_eq!(questions(), 0);
+    assert_eq!(request_count(), 0);
     server.apply("deployment: anonymous\n", COMPOSE).await.unwrap();
-    assert_eq!(questions(), 1);
+    assert_eq!(request_count(), 1);
     server
         .apply("deployment: named\n", &format!("{idle}    volumes: [data:/data]\nvolumes: {{data: }}\n"))
         .await
         .unwrap();
-    assert_eq!(questions(), 2);
-    server.end().await;
+    assert_eq!(request_count(), 2);
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn a_moved_tag_comes_with_pull_and_restart_and_a_rollback_brings_the_old_image_back() {
+async fn pull_and_restart_resolve_a_tag_again_and_a_rollback_restores_the_old_image() {
     let server = Server::cluster().await;
     let compose = "services: {web: {image: app}}";
     let pull =
@@ -340,7 +340,7 @@ async fn a_moved_tag_comes_with_pull_and_restart_and_a_rollback_brings_the_old_i
     server.fake.tags.lock().unwrap().clear();
     let restarted = change(v1::ServiceChange::Restart).await;
     assert!(restarted.remarks[0].message.contains("stays on sha256:222222222222"), "{:?}", restarted.remarks);
-    server.end().await;
+    server.shutdown().await;
 }
 
 /// Returns a compose file with a database on the volume `key`, which has the settings `keys`.
@@ -349,7 +349,7 @@ fn database(key: &str, keys: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_renamed_volume_is_told_what_it_leaves_and_the_advice_takes_that_along() {
+async fn renaming_a_volume_causes_a_warning_whose_advice_keeps_the_data() {
     let server = Server::cluster().await;
     server.apply("deployment: shop\n", &database("data", "")).await.unwrap();
     let warning = async |keys: &str| {
@@ -362,24 +362,24 @@ async fn a_renamed_volume_is_told_what_it_leaves_and_the_advice_takes_that_along
     let text = warning("").await.unwrap();
     assert!(text.contains("written to data any more") && text.ends_with("`name: jaco_shop_data`"), "{text}");
     assert_eq!(warning("name: jaco_shop_data").await, None);
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn only_the_first_apply_that_follows_to_the_volume_of_another_deployment_is_told_so() {
+async fn only_the_first_apply_that_uses_another_deployments_renamed_volume_is_warned() {
     let server = Server::cluster().await;
-    let is_told = async |deployment: &str| {
+    let is_warned = async |deployment: &str| {
         let compose = database("data", "name: pg, external: true");
-        let answer = server.apply(&format!("deployment: {deployment}\n"), &compose).await.unwrap();
-        answer.remarks.iter().any(|remark| remark.message.contains("not docker compose's volume pg"))
+        let response = server.apply(&format!("deployment: {deployment}\n"), &compose).await.unwrap();
+        response.remarks.iter().any(|remark| remark.message.contains("not docker compose's volume pg"))
     };
-    assert!(!is_told("early").await);
+    assert!(!is_warned("early").await);
     let owner = jaco_testkit::deployment_spec("shop", []);
     let key = jaco_types::VolumeName::new("data").unwrap();
     let copy = jaco_types::VolumeCopy::of_spec(&owner, &key, NodeId(1));
     server.write(|transaction| _ = transaction.put(jaco_types::VolumeCopy { volume: "jaco-own-pg".into(), ..copy }));
-    assert_eq!([is_told("late").await, is_told("late").await, is_told("shop").await], [true, false, false]);
-    server.end().await;
+    assert_eq!([is_warned("late").await, is_warned("late").await, is_warned("shop").await], [true, false, false]);
+    server.shutdown().await;
 }
 
 #[tokio::test]
@@ -391,14 +391,14 @@ async fn a_second_deployment_from_the_same_files_gets_volumes_of_its_own() {
         let compose_yaml = database("data", keys);
         server.deploy().apply(v1::ApplyRequest { jaco_yaml, compose_yaml, is_second: true, ..Default::default() }).await
     };
-    let refusal = from_status(&second("name: jaco_shop_data").await.unwrap_err());
-    assert!(refusal.message.contains("jaco_shop_data"), "{refusal}");
-    let answer = second("").await.unwrap().into_inner();
-    assert_eq!((answer.deployment.as_str(), answer.applied_revision), ("staging", 1));
+    let error = from_status(&second("name: jaco_shop_data").await.unwrap_err());
+    assert!(error.message.contains("jaco_shop_data"), "{error}");
+    let response = second("").await.unwrap().into_inner();
+    assert_eq!((response.deployment.as_str(), response.applied_revision), ("staging", 1));
     let view = server.store.view();
     let volume = |deployment: &Deployment| {
         view.active_spec(&deployment.name).unwrap().engine_volume(&jaco_types::VolumeName::new("data").unwrap())
     };
     assert_eq!(Vec::from_iter(view.list::<Deployment>().map(volume)), ["jaco_shop_data", "jaco_staging_data"]);
-    server.end().await;
+    server.shutdown().await;
 }

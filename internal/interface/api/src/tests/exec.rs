@@ -2,10 +2,10 @@
 
 use futures_util::StreamExt;
 use jaco_client::{Client, Deadline, Events};
-use jaco_types::{Rights, Role};
+use jaco_types::{Permissions, Role};
 use v1::exec_response::Event;
 
-use super::secured::Secured;
+use super::tls_server::TlsServer;
 use super::*;
 
 fn soon() -> Deadline {
@@ -16,9 +16,9 @@ impl FakeDaemon {
     /// Runs a command that echoes its input and exits with code 3, in every container except `broken`.
     pub(super) fn echo(
         &self,
-        command: &PermittedExec,
+        command: &AuthorizedExec,
         messages: ExecMessages,
-    ) -> BoxFuture<'static, Result<AnswerStream<v1::ExecResponse>, UserError>> {
+    ) -> BoxFuture<'static, Result<ResponseStream<v1::ExecResponse>, UserError>> {
         let crate::Subject::Container(container) = &command.subject else { panic!("{:?}", command.subject) };
         if container == "broken" {
             let error = UserError::new(ErrorCode::DockerError, "Container broken is not running");
@@ -32,11 +32,11 @@ impl FakeDaemon {
             Some(Event::Stdout(bytes))
         });
         let events = echo.chain(futures_util::stream::iter([Event::ExitCode(3)]));
-        let answers = events.map(move |event| {
+        let responses = events.map(move |event| {
             let _counted = &running;
             Ok(v1::ExecResponse { event: Some(event) })
         });
-        Box::pin(std::future::ready(Ok(Box::pin(answers) as AnswerStream<_>)))
+        Box::pin(std::future::ready(Ok(Box::pin(responses) as ResponseStream<_>)))
     }
 }
 
@@ -77,29 +77,29 @@ fn input(bytes: impl Into<Vec<u8>>) -> v1::ExecRequest {
     v1::ExecRequest { message: Some(v1::exec_request::Message::Input(bytes.into())) }
 }
 
-async fn next(answers: &mut Events<v1::ExecResponse>) -> Event {
-    let answer = tokio::time::timeout(Duration::from_secs(10), answers.next()).await.expect("no answer in 10 s");
-    answer.unwrap().unwrap().event.unwrap()
+async fn next(responses: &mut Events<v1::ExecResponse>) -> Event {
+    let response = tokio::time::timeout(Duration::from_secs(10), responses.next()).await.expect("no answer in 10 s");
+    response.unwrap().unwrap().event.unwrap()
 }
 
-async fn refused(client: &Client, target: &str) -> UserError {
+async fn exec_error(client: &Client, target: &str) -> UserError {
     client.exec(start(target), soon()).await.map(|_| ()).unwrap_err()
 }
 
 #[tokio::test]
-async fn a_command_runs_in_the_named_container_and_leaves_an_audit_event() {
-    let server = Secured::cluster().await;
+async fn a_command_runs_in_the_named_container_and_is_audited() {
+    let server = TlsServer::cluster().await;
     deploy(&server.store, "shop", &["web"], ReplicaState::Running);
     let client = server.client(&server.operator("eve", Role::Deployer)).await;
     for target in ["shop", "shop/web", "shop-web-0"] {
-        let (sender, mut answers) = client.exec(start(target), soon()).await.unwrap();
-        let place = v1::ExecStarted { replica_id: "shop-web-0".into(), host: "node-a".into() };
-        assert_eq!(next(&mut answers).await, Event::Started(place));
+        let (sender, mut responses) = client.exec(start(target), soon()).await.unwrap();
+        let started = v1::ExecStarted { replica_id: "shop-web-0".into(), host: "node-a".into() };
+        assert_eq!(next(&mut responses).await, Event::Started(started));
         sender.send(input("one")).await.unwrap();
-        assert_eq!(next(&mut answers).await, Event::Stdout(b"one".to_vec()));
+        assert_eq!(next(&mut responses).await, Event::Stdout(b"one".to_vec()));
         drop(sender);
-        assert_eq!(next(&mut answers).await, Event::ExitCode(3), "after the end of the input");
-        assert_eq!(answers.next().await.unwrap(), None);
+        assert_eq!(next(&mut responses).await, Event::ExitCode(3), "after the end of the input");
+        assert_eq!(responses.next().await.unwrap(), None);
     }
     let view = server.store.view();
     let event = view.audit().rfind(|event| event.event == "exec").unwrap();
@@ -107,12 +107,12 @@ async fn a_command_runs_in_the_named_container_and_leaves_an_audit_event() {
     let payload: Vec<_> = event.payload.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
     let expected = [("deployment", "shop"), ("host", "node-a"), ("program", "mysql"), ("replica_id", "shop-web-0")];
     assert_eq!(payload, expected, "no arguments: they may hold passwords");
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn a_command_without_a_running_container_or_the_rights_is_refused() {
-    let server = Secured::cluster().await;
+async fn exec_is_rejected_without_a_running_container_or_the_permissions() {
+    let server = TlsServer::cluster().await;
     deploy(&server.store, "shop", &["web", "broken"], ReplicaState::Running);
     deploy(&server.store, "ended", &["job"], ReplicaState::Failed);
     let client = server.client(&server.operator("eve", Role::Deployer)).await;
@@ -126,19 +126,19 @@ async fn a_command_without_a_running_container_or_the_rights_is_refused() {
         ("ended-job-0", ErrorCode::Conflict, "it is failed"),
         ("shop/broken", ErrorCode::DockerError, "not running"),
     ] {
-        let error = refused(&client, target).await;
+        let error = exec_error(&client, target).await;
         assert!(error.code == code && error.message.contains(text), "{target}: {error}");
     }
     let empty = v1::ExecStart { command: Vec::new(), ..start("shop/web") };
     assert_eq!(client.exec(empty, soon()).await.map(|_| ()).unwrap_err().code, ErrorCode::ValidationFailed);
     let viewer = server.client(&server.operator("kim", Role::Viewer)).await;
-    assert_eq!(refused(&viewer, "shop/web").await.code, ErrorCode::PermissionDenied);
-    server.end().await;
+    assert_eq!(exec_error(&viewer, "shop/web").await.code, ErrorCode::PermissionDenied);
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn commands_in_a_container_that_reaches_the_host_need_the_right_to_apply_it() {
-    let server = Secured::cluster().await;
+async fn exec_in_a_container_with_host_access_requires_the_permission_to_apply_it() {
+    let server = TlsServer::cluster().await;
     let mut agent = jaco_testkit::service("a:1", 1);
     agent.container.pid = Some("host".to_owned());
     deploy(&server.store, "shop", &["web"], ReplicaState::Running);
@@ -151,46 +151,46 @@ async fn commands_in_a_container_that_reaches_the_host_need_the_right_to_apply_i
         })
         .unwrap();
     let deployer = server.client(&server.operator("eve", Role::Deployer)).await;
-    assert_eq!(refused(&deployer, "shop/web").await.code, ErrorCode::PrivilegeDenied);
+    assert_eq!(exec_error(&deployer, "shop/web").await.code, ErrorCode::PrivilegeDenied);
     assert!(!server.store.view().audit().any(|event| event.event == "exec"));
-    let rights = Rights { role: Role::Deployer, allows_privileged: true };
+    let rights = Permissions { role: Role::Deployer, allows_privileged: true };
     let trusted = server.client(&server.operator_with("ops", rights)).await;
     trusted.exec(start("shop/web"), soon()).await.unwrap();
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
 async fn an_exec_ends_when_its_caller_is_revoked_and_counts_against_limits_until_then() {
     let mut limits = Limits::default();
     (limits.identity.execs, limits.execs) = (2, 3);
-    let server = Secured::with_limits(limits, PortLimits::default(), Duration::from_secs(5)).await;
+    let server = TlsServer::with_limits(limits, PortLimits::default(), Duration::from_secs(5)).await;
     deploy(&server.store, "shop", &["web"], ReplicaState::Running);
     let eve = server.client(&server.operator("eve", Role::Deployer)).await;
     let kim = server.client(&server.operator("kim", Role::Deployer)).await;
-    let (_first, mut answers) = eve.exec(start("shop/web"), soon()).await.unwrap();
+    let (_first, mut responses) = eve.exec(start("shop/web"), soon()).await.unwrap();
     let _second = eve.exec(start("shop/web"), soon()).await.unwrap();
     let limit = |error: UserError| (error.code, error.details["limit"].clone(), error.details["unit"].clone());
     let over = |limit: &str| (ErrorCode::RequestTooLarge, limit.to_owned(), "exec_sessions".to_owned());
-    assert_eq!(limit(refused(&eve, "shop/web").await), over("2"));
+    assert_eq!(limit(exec_error(&eve, "shop/web").await), over("2"));
     let third = kim.exec(start("shop/web"), soon()).await.unwrap();
-    assert_eq!(limit(refused(&kim, "shop/web").await), over("3"));
+    assert_eq!(limit(exec_error(&kim, "shop/web").await), over("3"));
 
-    assert!(matches!(next(&mut answers).await, Event::Started(_)));
+    assert!(matches!(next(&mut responses).await, Event::Started(_)));
     server.revoke("eve");
-    let ended = tokio::time::timeout(Duration::from_secs(5), answers.next()).await.unwrap();
+    let ended = tokio::time::timeout(Duration::from_secs(5), responses.next()).await.unwrap();
     assert_eq!(ended.unwrap_err().code, ErrorCode::TokenRevoked);
     drop(third);
     let free = async || server.api.inner.execs.available_permits() == 3;
     jaco_testkit::eventually("execs that ended make room", free).await;
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn a_slow_reader_holds_the_writer_back() {
-    let server = Secured::cluster().await;
+async fn a_slow_reader_applies_backpressure_to_the_writer() {
+    let server = TlsServer::cluster().await;
     deploy(&server.store, "shop", &["web"], ReplicaState::Running);
     let client = server.client(&server.operator("eve", Role::Deployer)).await;
-    let (sender, mut answers) = client.exec(start("shop/web"), soon()).await.unwrap();
+    let (sender, mut responses) = client.exec(start("shop/web"), soon()).await.unwrap();
     let mut sent = 0;
     // Sends until the flow control windows of both connections are full, and sending blocks.
     while let Ok(taken) = tokio::time::timeout(Duration::from_millis(300), sender.send(input(vec![7; 32 * 1024]))).await
@@ -202,7 +202,7 @@ async fn a_slow_reader_holds_the_writer_back() {
     drop(sender);
     let mut read = 0;
     loop {
-        match next(&mut answers).await {
+        match next(&mut responses).await {
             Event::Started(_) | Event::Progress(_) => {}
             Event::Stdout(bytes) => read += bytes.len(),
             Event::ExitCode(code) => break assert_eq!(code, 3),
@@ -210,26 +210,26 @@ async fn a_slow_reader_holds_the_writer_back() {
         }
     }
     assert_eq!(read, sent, "nothing is lost");
-    server.end().await;
+    server.shutdown().await;
 }
 
 /// A file that is sent to a command must not look complete if the connection breaks partway.
 #[tokio::test]
-async fn a_message_that_is_too_large_ends_the_exec_and_not_the_input() {
-    let server = Secured::cluster().await;
+async fn an_oversized_message_aborts_the_exec_instead_of_closing_its_input() {
+    let server = TlsServer::cluster().await;
     deploy(&server.store, "shop", &["web"], ReplicaState::Running);
     let client = server.client(&server.operator("eve", Role::Deployer)).await;
-    let (sender, mut answers) = client.exec(start("shop/web"), soon()).await.unwrap();
-    assert!(matches!(next(&mut answers).await, Event::Started(_)));
+    let (sender, mut responses) = client.exec(start("shop/web"), soon()).await.unwrap();
+    assert!(matches!(next(&mut responses).await, Event::Started(_)));
     sender.send(input(vec![0; jaco_proto::MAX_REQUEST_BYTES + 1])).await.unwrap();
-    let ended = tokio::time::timeout(Duration::from_secs(10), answers.next()).await.unwrap();
+    let ended = tokio::time::timeout(Duration::from_secs(10), responses.next()).await.unwrap();
     assert_eq!(ended.unwrap_err().code, ErrorCode::RequestTooLarge);
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
 async fn the_command_of_a_revoked_caller_ends_although_the_caller_reads_nothing() {
-    let server = Secured::cluster().await;
+    let server = TlsServer::cluster().await;
     deploy(&server.store, "shop", &["web"], ReplicaState::Running);
     let client = server.client(&server.operator("eve", Role::Deployer)).await;
     let (sender, _unread) = client.exec(start("shop/web"), soon()).await.unwrap();
@@ -241,12 +241,12 @@ async fn the_command_of_a_revoked_caller_ends_although_the_caller_reads_nothing(
     assert_eq!(running(), 1);
     server.revoke("eve");
     jaco_testkit::eventually("the command ends", async || running() == 0).await;
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
 async fn a_call_that_began_before_a_revocation_starts_no_command_after_it() {
-    let server = Secured::cluster().await;
+    let server = TlsServer::cluster().await;
     deploy(&server.store, "shop", &["web"], ReplicaState::Running);
     let bearer = format!("Bearer {}", *server.operator("eve", Role::Deployer).reveal());
     let (sender, messages) = mpsc::channel(1);
@@ -264,5 +264,5 @@ async fn a_call_that_began_before_a_revocation_starts_no_command_after_it() {
     };
     assert_eq!(code(tokio::join!(client.exec(request), late_start).0), ErrorCode::PermissionDenied);
     assert!(server.fake.requests.lock().unwrap().is_empty());
-    server.end().await;
+    server.shutdown().await;
 }

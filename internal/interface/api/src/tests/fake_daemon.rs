@@ -2,14 +2,14 @@
 
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
-use jaco_proto::Question;
+use jaco_proto::InternalRequest;
 use prost::Message;
 
 use super::*;
 
 #[derive(Default)]
 pub(super) struct FakeDaemon {
-    pub(super) vitals: Mutex<v1::Vitals>,
+    pub(super) health_data: Mutex<v1::Vitals>,
     /// Provides the Raft log index, which is 7 if there is no store.
     pub(super) store: Option<Arc<MemoryStore>>,
     pub(super) level: Mutex<String>,
@@ -17,54 +17,54 @@ pub(super) struct FakeDaemon {
     /// The number of running commands.
     pub(super) running: Arc<AtomicU64>,
     /// The time since the node's last contact with a quorum.
-    pub(super) silence_ms: AtomicU64,
+    pub(super) since_quorum_ms: AtomicU64,
     /// The address of the node that this host is a clone of.
     pub(super) original: Mutex<Option<String>>,
-    pub(super) sightings: Mutex<Vec<(NodeId, jaco_consensus::Sighting)>>,
+    pub(super) sightings: Mutex<Vec<(NodeId, jaco_consensus::SelfCheckFinding)>>,
     /// The digest of each tag in its registry.
     pub(super) tags: Mutex<std::collections::BTreeMap<String, String>>,
     /// The volumes of this node.
     pub(super) volumes: Mutex<Vec<v1::Volume>>,
     /// The volumes that Docker Compose created on this node.
-    pub(super) of_compose: Mutex<Vec<v1::ComposeVolume>>,
+    pub(super) compose_volumes: Mutex<Vec<v1::ComposeVolume>>,
     /// For each directory, the projects that have containers started from it.
-    pub(super) compose_folders: Mutex<std::collections::BTreeMap<String, std::collections::BTreeSet<String>>>,
+    pub(super) compose_dirs: Mutex<std::collections::BTreeMap<String, std::collections::BTreeSet<String>>>,
     /// The directory for the stored logs.
-    pub(super) folder: std::sync::OnceLock<tempfile::TempDir>,
+    pub(super) log_dir: std::sync::OnceLock<tempfile::TempDir>,
     /// The requests sent to other nodes, with the node names. In exec tests, the commands.
     pub(super) requests: Mutex<Vec<String>>,
 }
 
 impl FakeDaemon {
     /// Responds for any node except `away`.
-    fn reply(&self, request: &str, node: &Node, answer: &impl Message) -> Result<Bytes, UserError> {
+    fn reply(&self, request: &str, node: &Node, response: &impl Message) -> Result<Bytes, UserError> {
         if node.hostname.as_str() == "away" {
             return Err(UserError::new(ErrorCode::Unreachable, "away does not answer"));
         }
         self.requests.lock().unwrap().push(format!("{request} {}", node.hostname));
-        Ok(answer.encode_to_vec().into())
+        Ok(response.encode_to_vec().into())
     }
 }
 
 impl OtherNodes for FakeDaemon {
-    fn ask<'a>(
+    fn send_request<'a>(
         &'a self,
         node: &'a Node,
         path: &'static str,
-        question: Bytes,
+        message: Bytes,
         _: Duration,
     ) -> BoxFuture<'a, Result<Bytes, UserError>> {
         let hostname = node.hostname.to_string();
-        let answer = match path {
+        let response = match path {
             v1::JoinRequest::PATH => {
-                let joiner = v1::JoinRequest::decode(question).unwrap().hostname;
+                let joiner = v1::JoinRequest::decode(message).unwrap().hostname;
                 self.reply(&format!("admit {joiner} at"), node, &v1::JoinResponse::default())
             }
             v1::NodeStatusRequest::PATH => {
                 self.reply("status", node, &v1::NodeStatusResponse { hostname, ..Default::default() })
             }
             v1::NodeLogLevelRequest::PATH => {
-                let v1::NodeLogLevelRequest { level, actor } = Message::decode(question).unwrap();
+                let v1::NodeLogLevelRequest { level, actor } = Message::decode(message).unwrap();
                 self.reply(&format!("{level} by {actor}"), node, &v1::SetLogLevelResponse { level, hostname })
             }
             v1::NodeReplicasRequest::PATH => {
@@ -76,7 +76,7 @@ impl OtherNodes for FakeDaemon {
             }
             _ => self.reply(path, node, &()),
         };
-        Box::pin(async { answer })
+        Box::pin(async { response })
     }
 
     /// Records the call, and returns an empty stream.
@@ -85,18 +85,18 @@ impl OtherNodes for FakeDaemon {
         node: &'a Node,
         path: &'static str,
         _: BoxStream<'static, Bytes>,
-    ) -> BoxFuture<'a, Result<Answers<Bytes>, UserError>> {
+    ) -> BoxFuture<'a, Result<Responses<Bytes>, UserError>> {
         Box::pin(async move {
-            self.reply(path, node, &()).map(|_| Box::pin(futures_util::stream::empty()) as Answers<Bytes>)
+            self.reply(path, node, &()).map(|_| Box::pin(futures_util::stream::empty()) as Responses<Bytes>)
         })
     }
 
     fn exec(
         &self,
         _: Node,
-        command: PermittedExec,
+        command: AuthorizedExec,
         messages: ExecMessages,
-    ) -> BoxFuture<'_, Result<AnswerStream<v1::ExecResponse>, UserError>> {
+    ) -> BoxFuture<'_, Result<ResponseStream<v1::ExecResponse>, UserError>> {
         self.echo(&command, messages)
     }
 }
@@ -124,7 +124,7 @@ impl Diagnostics for FakeDaemon {
         Box::pin(async { Ok(bytes::Bytes::new()) })
     }
 
-    fn apply_took(&self, _: Duration) {
+    fn record_apply_duration(&self, _: Duration) {
         self.applies.fetch_add(1, Ordering::Relaxed);
     }
 
@@ -146,7 +146,7 @@ impl Diagnostics for FakeDaemon {
 }
 
 impl Consensus for FakeDaemon {
-    fn initialise<'a>(
+    fn initialize<'a>(
         &'a self,
         request: v1::InitRequest,
         _: &'a str,
@@ -165,11 +165,11 @@ impl Consensus for FakeDaemon {
         "10.0.0.1:7001".to_owned()
     }
 
-    fn since_majority(&self) -> Duration {
-        Duration::from_millis(self.silence_ms.load(Ordering::Relaxed))
+    fn since_quorum_contact(&self) -> Duration {
+        Duration::from_millis(self.since_quorum_ms.load(Ordering::Relaxed))
     }
 
-    fn original(&self) -> Option<String> {
+    fn cloned_from(&self) -> Option<String> {
         self.original.lock().unwrap().clone()
     }
 
@@ -243,9 +243,9 @@ impl Containers for FakeDaemon {
 
     fn exec(
         &self,
-        command: PermittedExec,
+        command: AuthorizedExec,
         messages: ExecMessages,
-    ) -> BoxFuture<'_, Result<AnswerStream<v1::ExecResponse>, UserError>> {
+    ) -> BoxFuture<'_, Result<ResponseStream<v1::ExecResponse>, UserError>> {
         self.echo(&command, messages)
     }
 }
@@ -272,16 +272,16 @@ impl crate::NodeNetwork for FakeDaemon {
 }
 
 impl jaco_problems::Sources for FakeDaemon {
-    fn own_vitals(&self) -> v1::Vitals {
-        self.vitals.lock().unwrap().clone()
+    fn own_health(&self) -> v1::Vitals {
+        self.health_data.lock().unwrap().clone()
     }
 
-    fn vitals_of<'a>(&'a self, _: &'a Node) -> BoxFuture<'a, Result<v1::Vitals, UserError>> {
+    fn health_of<'a>(&'a self, _: &'a Node) -> BoxFuture<'a, Result<v1::Vitals, UserError>> {
         Box::pin(std::future::ready(Ok(v1::Vitals::default())))
     }
 
-    fn cut_off_for(&self) -> Option<Duration> {
-        let silence = self.since_majority();
-        (silence > crate::CUT_OFF_AFTER).then_some(silence)
+    fn no_quorum_for(&self) -> Option<Duration> {
+        let elapsed = self.since_quorum_contact();
+        (elapsed > crate::PARTITION_TIMEOUT).then_some(elapsed)
     }
 }

@@ -1,9 +1,9 @@
 //! Tests who may apply services with host access, over the network and on the control socket.
 
 use jaco_client::{Client, Deadline};
-use jaco_types::{Deployment, Rights, Role};
+use jaco_types::{Deployment, Permissions, Role};
 
-use super::secured::Secured;
+use super::tls_server::TlsServer;
 use super::*;
 
 fn soon() -> Deadline {
@@ -16,7 +16,7 @@ fn request(line: &str, dry_run: bool) -> v1::ApplyRequest {
 }
 
 /// Service settings that grant host access, each with the keys that the error lists.
-const REACHING: &[(&str, &str)] = &[
+const HOST_ACCESS_SETTINGS: &[(&str, &str)] = &[
     ("volumes: ['/:/host:ro']", "volumes"),
     ("volumes: ['/var/run/docker.sock:/docker.sock']", "volumes"),
     ("cap_add: [ALL]", "cap_add"),
@@ -37,8 +37,8 @@ fn service(line: &str) -> String {
     }
 }
 
-async fn client(server: &Secured, name: &str, role: Role, allows_privileged: bool) -> Client {
-    server.client(&server.operator_with(name, Rights { role, allows_privileged })).await
+async fn client(server: &TlsServer, name: &str, role: Role, allows_privileged: bool) -> Client {
+    server.client(&server.operator_with(name, Permissions { role, allows_privileged })).await
 }
 
 async fn roll_back(client: &Client, dry_run: bool) -> Result<v1::RollbackResponse, UserError> {
@@ -47,39 +47,39 @@ async fn roll_back(client: &Client, dry_run: bool) -> Result<v1::RollbackRespons
 }
 
 #[tokio::test]
-async fn an_admin_who_may_not_reach_the_host_cannot_name_a_repository() {
-    let server = Secured::cluster().await;
+async fn an_unprivileged_admin_cannot_initialize_a_backup_repository() {
+    let server = TlsServer::cluster().await;
     let admin = client(&server, "ops", Role::Admin, false).await;
-    let refused = admin.init_repository(v1::InitRepositoryRequest::default(), soon()).await.err().unwrap();
-    assert_eq!(refused.code, ErrorCode::PrivilegeDenied);
-    server.end().await;
+    let error = admin.init_repository(v1::InitRepositoryRequest::default(), soon()).await.err().unwrap();
+    assert_eq!(error.code, ErrorCode::PrivilegeDenied);
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn a_deployer_may_not_apply_services_that_reach_the_host() {
-    let server = Secured::cluster().await;
+async fn a_deployer_cannot_apply_services_with_host_access() {
+    let server = TlsServer::cluster().await;
     let deployer = client(&server, "ci", Role::Deployer, false).await;
     let before = server.store.view().index();
-    for (line, fields) in REACHING {
+    for (line, fields) in HOST_ACCESS_SETTINGS {
         for dry_run in [true, false] {
-            let refused = deployer.apply(request(&service(line), dry_run), soon()).await.unwrap_err();
-            assert_eq!(refused.code, ErrorCode::PrivilegeDenied, "{line}: {refused}");
-            let [service, named] = ["service", "fields"].map(|key| refused.details[key].as_str());
+            let error = deployer.apply(request(&service(line), dry_run), soon()).await.unwrap_err();
+            assert_eq!(error.code, ErrorCode::PrivilegeDenied, "{line}: {error}");
+            let [service, named] = ["service", "fields"].map(|key| error.details[key].as_str());
             assert_eq!((service, named), ("web", *fields), "{line}");
-            assert!(fields.split(',').all(|field| refused.message.contains(field)), "{refused}");
+            assert!(fields.split(',').all(|field| error.message.contains(field)), "{error}");
         }
     }
     assert_eq!(server.store.view().index(), before, "a refusal leaves no trace");
     deployer.apply(request(HARMLESS, false), soon()).await.unwrap();
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn admins_and_tokens_with_the_permission_may_apply_them_and_leave_an_event() {
-    let server = Secured::cluster().await;
+async fn admins_and_privileged_tokens_can_apply_host_access_and_are_audited() {
+    let server = TlsServer::cluster().await;
     for (name, role, allows_privileged) in [("root", Role::Admin, false), ("ops", Role::Deployer, true)] {
         let client = client(&server, name, role, allows_privileged).await;
-        for (line, fields) in REACHING {
+        for (line, fields) in HOST_ACCESS_SETTINGS {
             client.apply(request(&service(line), true), soon()).await.unwrap();
             client.apply(request(&service(line), false), soon()).await.unwrap();
             let view = server.store.view();
@@ -89,30 +89,30 @@ async fn admins_and_tokens_with_the_permission_may_apply_them_and_leave_an_event
             assert_eq!(payload, ["shop", "web", name, fields]);
         }
     }
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
 async fn full_privileges_need_the_permission_whatever_the_role_is() {
-    let server = Secured::cluster().await;
+    let server = TlsServer::cluster().await;
     let line = service(PRIVILEGED);
     for (name, role) in [("ci", Role::Deployer), ("root", Role::Admin)] {
         let client = client(&server, name, role, false).await;
         for dry_run in [true, false] {
-            let refused = client.apply(request(&line, dry_run), soon()).await.unwrap_err();
-            assert_eq!((refused.code, refused.details["fields"].as_str()), (ErrorCode::PrivilegeDenied, "privileged"));
+            let error = client.apply(request(&line, dry_run), soon()).await.unwrap_err();
+            assert_eq!((error.code, error.details["fields"].as_str()), (ErrorCode::PrivilegeDenied, "privileged"));
         }
     }
     let ops = client(&server, "ops", Role::Deployer, true).await;
     let unlabelled = ops.apply(request("privileged: true", false), soon()).await.unwrap_err();
     assert_eq!(unlabelled.code, ErrorCode::ValidationFailed);
     ops.apply(request(&line, false), soon()).await.unwrap();
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn a_rollback_is_judged_by_the_revision_it_goes_back_to() {
-    let server = Secured::cluster().await;
+async fn a_rollback_is_authorized_against_its_target_revision() {
+    let server = TlsServer::cluster().await;
     let root = client(&server, "root", Role::Admin, false).await;
     let deployer = client(&server, "ci", Role::Deployer, false).await;
     root.apply(request("pid: host", false), soon()).await.unwrap();
@@ -124,15 +124,15 @@ async fn a_rollback_is_judged_by_the_revision_it_goes_back_to() {
     for dry_run in [true, false] {
         assert_eq!(roll_back(&root, dry_run).await.unwrap().revision, 1);
     }
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
 async fn the_control_socket_may_apply_everything() {
     let server = Server::cluster().await;
-    for line in REACHING.iter().map(|(line, _)| *line).chain([PRIVILEGED]) {
+    for line in HOST_ACCESS_SETTINGS.iter().map(|(line, _)| *line).chain([PRIVILEGED]) {
         let request = request(&service(line), false);
         server.apply(&request.jaco_yaml, &request.compose_yaml).await.unwrap_or_else(|error| panic!("{line}: {error}"));
     }
-    server.end().await;
+    server.shutdown().await;
 }

@@ -6,7 +6,7 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use http_body::Frame;
-use jaco_client::{Client, Deadline, RemoteChoice};
+use jaco_client::{Client, Deadline, RemoteOptions};
 use jaco_identity::TlsStream;
 use jaco_types::{ClaimKind, Role};
 use tokio::io::AsyncReadExt;
@@ -14,10 +14,10 @@ use tokio::net::TcpStream;
 use tonic::body::Body;
 use tower::{Service, ServiceExt};
 
-use super::secured::{Secured, connect};
+use super::tls_server::{TlsServer, connect};
 use super::*;
 
-const HANDSHAKE: Duration = Duration::from_secs(5);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 fn soon() -> Deadline {
     Deadline::after(Duration::from_secs(10))
@@ -45,15 +45,15 @@ impl http_body::Body for Unending {
 }
 
 /// Sends an incomplete join request, and returns the error.
-async fn half_a_join(mut channel: Channel, announced: u32, sent: usize) -> UserError {
-    let bytes = [&[0][..], &announced.to_be_bytes(), &vec![0; sent]].concat();
+async fn partial_join(mut channel: Channel, declared: u32, sent: usize) -> UserError {
+    let bytes = [&[0][..], &declared.to_be_bytes(), &vec![0; sent]].concat();
     let request = http::Request::post("http://node/jaco.v1.Cluster/Join")
         .header("content-type", "application/grpc")
         .header("te", "trailers")
         .body(Body::new(Unending { bytes: Some(bytes) }))
         .unwrap();
-    let answer = channel.ready().await.unwrap().call(request).await.unwrap();
-    from_status(&Status::from_header_map(answer.headers()).expect("a refusal"))
+    let response = channel.ready().await.unwrap().call(request).await.unwrap();
+    from_status(&Status::from_header_map(response.headers()).expect("a refusal"))
 }
 
 fn limit(error: &UserError) -> (&str, &str) {
@@ -63,69 +63,69 @@ fn limit(error: &UserError) -> (&str, &str) {
 
 #[tokio::test]
 async fn anonymous_callers_cannot_fill_memory_with_requests() {
-    const MOST: usize = 300_000;
-    let mut limits = Limits { request_time: Duration::from_millis(700), ..Limits::default() };
-    limits.anonymous.bytes = MOST;
-    let server = Secured::with_limits(limits, PortLimits::default(), HANDSHAKE).await;
-    let error = half_a_join(server.anonymous().await, 8 << 20, 0).await;
+    const MAX_BYTES: usize = 300_000;
+    let mut limits = Limits { request_timeout: Duration::from_millis(700), ..Limits::default() };
+    limits.anonymous.bytes = MAX_BYTES;
+    let server = TlsServer::with_limits(limits, PortLimits::default(), HANDSHAKE_TIMEOUT).await;
+    let error = partial_join(server.anonymous().await, 8 << 20, 0).await;
     assert_eq!(limit(&error), ("65536", "bytes"), "told before anything is sent");
 
     let mut joins = tokio::task::JoinSet::new();
     for _ in 0..12 {
         let channel = server.anonymous().await;
         for _ in 0..4 {
-            joins.spawn(half_a_join(channel.clone(), 60_000, 59_000));
+            joins.spawn(partial_join(channel.clone(), 60_000, 59_000));
         }
     }
-    let mut refusals = std::collections::BTreeMap::new();
+    let mut rejections = std::collections::BTreeMap::new();
     let mut held = 0;
     while let Some(error) = joins.join_next().await {
         // At each response, other requests are still in flight.
         held = held.max(server.api.call_limits().anonymous.bytes_held());
         let error = error.unwrap();
         let (limit, unit) = limit(&error);
-        *refusals.entry(format!("{limit} {unit}")).or_insert(0) += 1;
+        *rejections.entry(format!("{limit} {unit}")).or_insert(0) += 1;
     }
-    assert!(held <= MOST, "{held}");
-    assert!(refusals["300000 bytes"] > 30, "of 2.8 MB there is room for a tenth: {refusals:?}");
-    assert!(refusals["0.7 seconds"] > 0, "and those are given up in time: {refusals:?}");
+    assert!(held <= MAX_BYTES, "{held}");
+    assert!(rejections["300000 bytes"] > 30, "of 2.8 MB there is room for a tenth: {rejections:?}");
+    assert!(rejections["0.7 seconds"] > 0, "and those are given up in time: {rejections:?}");
     let free = async || server.api.call_limits().anonymous.bytes_held() == 0;
     jaco_testkit::eventually("nothing is held for them", free).await;
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
 async fn a_small_join_is_served_while_anonymous_callers_use_all_their_bytes() {
     let mut limits = Limits::default();
     limits.anonymous.bytes = 50_000;
-    let server = Secured::with_limits(limits, PortLimits::default(), HANDSHAKE).await;
+    let server = TlsServer::with_limits(limits, PortLimits::default(), HANDSHAKE_TIMEOUT).await;
     let mut joins = tokio::task::JoinSet::new();
-    joins.spawn(half_a_join(server.anonymous().await, 60_000, 50_000));
+    joins.spawn(partial_join(server.anonymous().await, 60_000, 50_000));
     let full = async || server.api.call_limits().anonymous.bytes_held() > 40_000;
     jaco_testkit::eventually("the strangers' share is used up", full).await;
     let mut joiner = ClusterClient::new(server.anonymous().await);
-    let refused = code(joiner.join(v1::JoinRequest { secret: "a".repeat(64), ..Default::default() }).await);
-    assert_eq!(refused, ErrorCode::CsrInvalid, "it was read");
+    let rejected = code(joiner.join(v1::JoinRequest { secret: "a".repeat(64), ..Default::default() }).await);
+    assert_eq!(rejected, ErrorCode::CsrInvalid, "it was read");
     status(&server.client(&server.operator("eve", Role::Viewer)).await).await.unwrap();
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn a_connection_without_a_token_carries_a_few_calls_at_once() {
-    let server = Secured::cluster().await;
+async fn an_unauthenticated_connection_allows_only_a_few_concurrent_calls() {
+    let server = TlsServer::cluster().await;
     let channel = server.anonymous().await;
     let mut joins = tokio::task::JoinSet::new();
     for _ in 0..5 {
-        joins.spawn(half_a_join(channel.clone(), 100, 1));
+        joins.spawn(partial_join(channel.clone(), 100, 1));
     }
     let error = joins.join_next().await.unwrap().unwrap();
     assert_eq!(limit(&error), ("4", "calls"));
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn the_largest_legal_apply_is_taken() {
-    let server = Secured::cluster().await;
+async fn the_largest_valid_apply_is_accepted() {
+    let server = TlsServer::cluster().await;
     let client = server.client(&server.operator("dan", Role::Deployer)).await;
     let padded = |text: &str| {
         let rest = jaco_proto::MAX_MANIFEST_BYTES - text.len() - 2;
@@ -133,7 +133,7 @@ async fn the_largest_legal_apply_is_taken() {
     };
     let request = v1::ApplyRequest { jaco_yaml: padded(JACO), compose_yaml: padded(COMPOSE), ..Default::default() };
     assert_eq!(client.apply(request, soon()).await.unwrap().applied_revision, 1);
-    server.end().await;
+    server.shutdown().await;
 }
 
 /// Returns whether the peer closes the connection within the timeout.
@@ -143,10 +143,10 @@ async fn is_closed(stream: &mut TlsStream<TcpStream>) -> bool {
 }
 
 #[tokio::test]
-async fn an_idle_connection_is_closed_and_a_watch_goes_on() {
+async fn an_idle_connection_is_closed_but_a_watch_stays_open() {
     let short = Duration::from_millis(300);
     let ports = PortLimits { unidentified: short, idle: short, ..PortLimits::default() };
-    let server = Secured::with_limits(Limits::default(), ports, HANDSHAKE).await;
+    let server = TlsServer::with_limits(Limits::default(), ports, HANDSHAKE_TIMEOUT).await;
     let client = server.client(&server.operator("eve", Role::Viewer)).await;
     let request = v1::SubscribeRequest { kinds: vec!["Deployment".into()], ..Default::default() };
     let mut watch = client.subscribe(request, soon()).await.unwrap();
@@ -157,17 +157,17 @@ async fn an_idle_connection_is_closed_and_a_watch_goes_on() {
     let spec = jaco_testkit::deployment_spec("shop", [("web", jaco_testkit::service("web:1", 1))]);
     server.store.write(|transaction| jaco_testkit::deployed(spec).put_into(transaction)).unwrap();
     assert!(watch.next().await.unwrap().is_some(), "longer than a connection may be idle");
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn anonymous_callers_on_all_places_lock_out_neither_operators_nor_nodes() {
+async fn anonymous_callers_using_all_permits_lock_out_neither_operators_nor_nodes() {
     let ports = PortLimits { connections: 12, per_address: 4, handshakes: 8, ..PortLimits::default() };
-    let server = Secured::start(ports, HANDSHAKE).await;
+    let server = TlsServer::start(ports, HANDSHAKE_TIMEOUT).await;
     let token = server.operator("eve", Role::Viewer);
     let known = server.client(&token).await;
     status(&known).await.unwrap();
-    let (mut anonymous, mut silent) = (Vec::new(), Vec::new());
+    let (mut anonymous, mut idle) = (Vec::new(), Vec::new());
     for host in 1..=6 {
         for _ in 0..4 {
             anonymous.push(server.tls_from(host).await);
@@ -176,7 +176,7 @@ async fn anonymous_callers_on_all_places_lock_out_neither_operators_nor_nodes() 
         for _ in 0..4 {
             let socket = tokio::net::TcpSocket::new_v4().unwrap();
             socket.bind(([127, 0, 0, host], 0).into()).unwrap();
-            silent.push(socket.connect(server.address).await.unwrap());
+            idle.push(socket.connect(server.address).await.unwrap());
         }
     }
     assert!(is_closed(&mut anonymous[0]).await, "the oldest made room");
@@ -184,14 +184,14 @@ async fn anonymous_callers_on_all_places_lock_out_neither_operators_nor_nodes() 
     status(&server.client(&token).await).await.expect("an operator does not come in");
     let renewed = server.renew_expired(&[]).await.expect("a node cannot renew its certificate");
     assert!(renewed.certificate.contains("BEGIN CERTIFICATE"));
-    server.end().await;
+    server.shutdown().await;
 }
 
 /// All users in an office may share one address.
 #[tokio::test]
 async fn a_viewer_with_many_connections_locks_out_no_other_user_of_its_address() {
     let ports = PortLimits { per_address: 4, per_identity: 2, ..PortLimits::default() };
-    let server = Secured::start(ports, HANDSHAKE).await;
+    let server = TlsServer::start(ports, HANDSHAKE_TIMEOUT).await;
     let (viewer, admin) = (server.operator("eve", Role::Viewer), server.operator("kim", Role::Admin));
     let mut held = Vec::new();
     for _ in 0..8 {
@@ -201,14 +201,14 @@ async fn a_viewer_with_many_connections_locks_out_no_other_user_of_its_address()
     let admin = server.client(&admin).await;
     status(&admin).await.expect("the viewer has all places");
     status(&held[0]).await.expect("an identity keeps its first connections");
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn each_viewer_has_a_limit_of_streams_of_its_own() {
+async fn each_viewer_has_its_own_stream_limit() {
     let mut limits = Limits::default();
     (limits.identity.watches, limits.identity.log_streams) = (2, 2);
-    let server = Secured::with_limits(limits, PortLimits::default(), HANDSHAKE).await;
+    let server = TlsServer::with_limits(limits, PortLimits::default(), HANDSHAKE_TIMEOUT).await;
     let spec = jaco_testkit::deployment_spec("shop", [("web", jaco_testkit::service("web:1", 1))]);
     server.store.write(|transaction| jaco_testkit::deployed(spec).put_into(transaction)).unwrap();
     let (eve, kim) = (server.operator("eve", Role::Viewer), server.operator("kim", Role::Viewer));
@@ -232,30 +232,30 @@ async fn each_viewer_has_a_limit_of_streams_of_its_own() {
     drop(watch);
     let free = async || eve.audit(audit(), soon()).await.is_ok();
     jaco_testkit::eventually("a watch that ended makes room", free).await;
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn the_calls_at_once_of_an_identity_are_limited() {
+async fn the_concurrent_calls_of_an_identity_are_limited() {
     let mut limits = Limits::default();
     limits.identity.calls = 2;
-    let server = Secured::with_limits(limits, PortLimits::default(), HANDSHAKE).await;
+    let server = TlsServer::with_limits(limits, PortLimits::default(), HANDSHAKE_TIMEOUT).await;
     let (eve, kim) = (server.operator("eve", Role::Viewer), server.operator("kim", Role::Viewer));
     let (eve, kim) = (server.client(&eve).await, server.client(&kim).await);
     let subscribe = || eve.subscribe(v1::SubscribeRequest::default(), soon());
     let _open = (subscribe().await.unwrap(), subscribe().await.unwrap());
     assert_eq!(limit(&status(&eve).await.unwrap_err()), ("2", "calls"));
     status(&kim).await.unwrap();
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
 async fn calls_with_wrong_tokens_are_limited_and_those_with_valid_ones_are_not() {
     let mut limits = Limits::default();
     (limits.anonymous.burst, limits.anonymous.interval) = (5, Duration::from_secs(60));
-    let server = Secured::with_limits(limits, PortLimits::default(), HANDSHAKE).await;
+    let server = TlsServer::with_limits(limits, PortLimits::default(), HANDSHAKE_TIMEOUT).await;
     let token = server.operator("eve", Role::Viewer);
-    let wrong = RemoteChoice { token: Some("0".repeat(64)), ..server.remote() };
+    let wrong = RemoteOptions { token: Some("0".repeat(64)), ..server.remote() };
     let guess = connect(wrong).await.unwrap();
     for _ in 0..5 {
         assert_eq!(status(&guess).await.unwrap_err().code, ErrorCode::TokenInvalid);
@@ -267,10 +267,10 @@ async fn calls_with_wrong_tokens_are_limited_and_those_with_valid_ones_are_not()
     for _ in 0..10 {
         status(&client).await.unwrap();
         let level = v1::SetLogLevelRequest { level: "debug".into(), ..Default::default() };
-        let refused = client.set_log_level(level, soon()).await.unwrap_err();
-        assert_eq!(refused.code, ErrorCode::PermissionDenied, "refused, but no stranger");
+        let rejected = client.set_log_level(level, soon()).await.unwrap_err();
+        assert_eq!(rejected.code, ErrorCode::PermissionDenied, "refused, but no stranger");
     }
-    server.end().await;
+    server.shutdown().await;
 }
 
 /// Returns this process's resident memory, in bytes.
@@ -283,7 +283,7 @@ fn resident() -> usize {
 #[tokio::test]
 async fn watches_that_nobody_reads_hold_no_copy_of_the_state() {
     const MIB: usize = 1 << 20;
-    let limits = Limits { drain: Duration::from_millis(20), ..Limits::default() };
+    let limits = Limits { shutdown_grace_period: Duration::from_millis(20), ..Limits::default() };
     let server = Server::start(cluster_store(&["node-a"]), limits).await;
     for group in 0..16 {
         server.write(|transaction| {
@@ -307,5 +307,5 @@ async fn watches_that_nobody_reads_hold_no_copy_of_the_state() {
     }
     let more = resident().saturating_sub(before);
     assert!(more < 160 * MIB, "{} MiB for 64 watches of 8 MiB", more / MIB);
-    server.end().await;
+    server.shutdown().await;
 }

@@ -1,7 +1,7 @@
 //! Tests the log calls: names, limits, response formats, and the audit event of a purge.
 
 use futures_util::{StreamExt, stream};
-use jaco_logs::{Logs, Reading};
+use jaco_logs::{Logs, ReadOptions};
 use jaco_testkit::{deployment_name, service_name};
 use jaco_types::{LogLine, LogStream, LoggedContainer, ReplicaId};
 use v1::logs_response::Event;
@@ -10,7 +10,7 @@ use super::*;
 
 /// Each container has logged one line, which contains its ID.
 impl jaco_logs::Engine for FakeDaemon {
-    fn read(&self, container: &str, _: Reading) -> Answers<LogLine> {
+    fn read(&self, container: &str, _: ReadOptions) -> Responses<LogLine> {
         let line = LogLine { time_ns: 999_000_000_000, stream: LogStream::Stdout, text: format!("from {container}") };
         stream::iter([Ok(line)]).boxed()
     }
@@ -18,11 +18,11 @@ impl jaco_logs::Engine for FakeDaemon {
 
 /// The other nodes have no stored logs.
 impl jaco_logs::Peers for FakeDaemon {
-    fn search(&self, _: &Node, _: v1::NodeLogSearch) -> Answers<v1::LogsResponse> {
+    fn search(&self, _: &Node, _: v1::NodeLogSearch) -> Responses<v1::LogsResponse> {
         stream::iter([Err(UserError::new(ErrorCode::VersionIncompatible, "too old"))]).boxed()
     }
 
-    fn read_engine(&self, _: &Node, _: v1::NodeLogsRequest) -> Answers<v1::LogsResponse> {
+    fn read_engine(&self, _: &Node, _: v1::NodeLogsRequest) -> Responses<v1::LogsResponse> {
         stream::empty().boxed()
     }
 
@@ -33,10 +33,10 @@ impl jaco_logs::Peers for FakeDaemon {
 
 pub(super) fn stored_logs(store: &Arc<MemoryStore>, fake: &Arc<FakeDaemon>) -> Logs {
     let options = jaco_logs::Options {
-        folder: fake.folder.get_or_init(|| tempfile::tempdir().unwrap()).path().to_owned(),
+        dir: fake.log_dir.get_or_init(|| tempfile::tempdir().unwrap()).path().to_owned(),
         quota_bytes: 1 << 30,
         retention: Duration::MAX,
-        space: Arc::new(|| jaco_logs::Space { free: 1 << 40, reserve: 0 }),
+        space: Arc::new(|| jaco_logs::DiskSpace { free: 1 << 40, reserve: 0 }),
     };
     let logs = Logs::new(jaco_logs::Parts {
         node: NodeId(1),
@@ -78,7 +78,7 @@ fn of(deployment: &str, service: &str) -> v1::LogsRequest {
     v1::LogsRequest { deployment: deployment.into(), service: service.into(), ..Default::default() }
 }
 
-fn thorough(deployment: &str, service: &str) -> v1::LogsRequest {
+fn including_removed(deployment: &str, service: &str) -> v1::LogsRequest {
     v1::LogsRequest {
         search: Some(v1::LogSearch { includes_removed: true, ..Default::default() }),
         ..of(deployment, service)
@@ -86,8 +86,8 @@ fn thorough(deployment: &str, service: &str) -> v1::LogsRequest {
 }
 
 async fn events(server: &Server, request: v1::LogsRequest) -> Vec<Event> {
-    let answers = server.deploy().logs(request).await.unwrap().into_inner();
-    answers.map(|answer| answer.unwrap().event.unwrap()).collect().await
+    let responses = server.deploy().logs(request).await.unwrap().into_inner();
+    responses.map(|response| response.unwrap().event.unwrap()).collect().await
 }
 
 async fn texts(server: &Server, request: v1::LogsRequest) -> Vec<String> {
@@ -96,7 +96,7 @@ async fn texts(server: &Server, request: v1::LogsRequest) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_client_of_an_older_release_gets_one_line_a_message_and_nothing_else() {
+async fn an_older_client_gets_exactly_one_line_per_message() {
     let server = Server::cluster().await;
     server.apply(JACO, COMPOSE).await.unwrap();
     print(&server.api, "shop", "web", 0).await;
@@ -113,30 +113,34 @@ async fn a_client_of_an_older_release_gets_one_line_a_message_and_nothing_else()
             expected.iter().map(|id| (id.to_string(), "node-a".into(), "stdout".into(), 999_000, format!("from {id}")));
         assert_eq!(Vec::from_iter(got.into_iter().map(shown)), Vec::from_iter(expected));
     }
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn what_was_deleted_is_found_only_by_a_search_and_only_if_it_has_lines() {
+async fn deleted_services_are_found_only_by_a_search_and_only_if_they_have_logs() {
     let server = Server::cluster().await;
     server.apply(JACO, COMPOSE).await.unwrap();
     print(&server.api, "blog", "web", 0).await;
     print(&server.api, "shop", "worker", 0).await;
-    assert_eq!(texts(&server, thorough("blog", "")).await, ["from blog-web-0"]);
-    assert_eq!(texts(&server, thorough("shop", "worker")).await, ["from shop-worker-0"]);
+    assert_eq!(texts(&server, including_removed("blog", "")).await, ["from blog-web-0"]);
+    assert_eq!(texts(&server, including_removed("shop", "worker")).await, ["from shop-worker-0"]);
     let mut deploy = server.deploy();
-    for request in [of("blog", ""), thorough("nope", ""), v1::LogsRequest { follow: true, ..thorough("blog", "") }] {
+    for request in [
+        of("blog", ""),
+        including_removed("nope", ""),
+        v1::LogsRequest { follow: true, ..including_removed("blog", "") },
+    ] {
         assert_eq!(code(deploy.logs(request).await), ErrorCode::DeploymentNotFound);
     }
-    for request in [of("shop", "worker"), thorough("shop", "nope")] {
+    for request in [of("shop", "worker"), including_removed("shop", "nope")] {
         assert_eq!(code(deploy.logs(request).await), ErrorCode::UnknownService);
     }
     drop(deploy);
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn streams_are_limited_and_a_client_that_goes_frees_its_own() {
+async fn streams_are_limited_and_a_disconnect_releases_the_permit() {
     let server = Server::start(cluster_store(&["node-a"]), Limits { log_streams: 1, ..Limits::default() }).await;
     server.apply(JACO, COMPOSE).await.unwrap();
     let follow = || v1::LogsRequest { follow: true, ..of("shop", "web") };
@@ -144,7 +148,7 @@ async fn streams_are_limited_and_a_client_that_goes_frees_its_own() {
     assert_eq!(code(server.deploy().logs(follow()).await), ErrorCode::RequestTooLarge);
     drop(open);
     jaco_testkit::eventually("the stream is given back", async || server.deploy().logs(follow()).await.is_ok()).await;
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
@@ -155,11 +159,11 @@ async fn a_purge_is_audited_without_its_text_and_names_the_node_that_has_missed_
         |text: &str| v1::PurgeLogsRequest { deployment: "shop".into(), texts: vec![text.into()], ..Default::default() };
     assert_eq!(code(server.deploy().purge_logs(purge("web")).await), ErrorCode::ValidationFailed);
     let nodes = server.deploy().purge_logs(purge("web-0")).await.unwrap().into_inner().nodes;
-    let told = Vec::from_iter(nodes.iter().map(|node| (node.hostname.as_str(), node.lines, node.error.as_str())));
-    assert_eq!(told, [("node-a", 1, ""), ("away", 0, "away does not answer")]);
-    let found = format!("{:?}", events(&server, thorough("shop", "")).await);
+    let results = Vec::from_iter(nodes.iter().map(|node| (node.hostname.as_str(), node.lines, node.error.as_str())));
+    assert_eq!(results, [("node-a", 1, ""), ("away", 0, "away does not answer")]);
+    let found = format!("{:?}", events(&server, including_removed("shop", "")).await);
     assert!(found.contains("from shop-(purged)"), "{found}");
     let audit = format!("{:?}", Vec::from_iter(server.store.view().audit()));
     assert!(audit.matches("logs_purge").count() == 1 && !audit.contains("web-0"), "{audit}");
-    server.end().await;
+    server.shutdown().await;
 }

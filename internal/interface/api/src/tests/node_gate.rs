@@ -21,12 +21,12 @@ use tokio::net::{TcpListener, TcpStream};
 use tonic::body::Body;
 use tower::{Service, ServiceExt};
 
-use super::secured::{channel, connector, node_credential};
+use super::tls_server::{channel, connector, node_credential};
 use super::*;
 
 /// The bytes that a caller may send before the server reads any of them (the HTTP/2 window of `serve_nodes`).
-const UNREAD: usize = 1 << 20;
-const CHUNK: usize = 16 << 10;
+const WINDOW_BYTES: usize = 1 << 20;
+const CHUNK_BYTES: usize = 16 << 10;
 
 /// A stub for the components behind the port, which no call in these tests reaches.
 struct Unused;
@@ -50,7 +50,7 @@ impl PeerService for Unused {
 }
 
 impl Predecessor for Unused {
-    fn silence(&self) -> Option<(NodeId, Duration)> {
+    fn since_contact(&self) -> Option<(NodeId, Duration)> {
         None
     }
 }
@@ -94,7 +94,7 @@ impl NodePort {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let stop = CancellationToken::new();
-        #[allow(clippy::disallowed_methods)] // The test owns the task, and awaits it in `end`.
+        #[allow(clippy::disallowed_methods)] // The test owns the task, and awaits it in `shutdown`.
         let serving = tokio::spawn(serve_nodes(api, listener, acceptor, PortLimits::default(), stop.clone()));
         NodePort { store, fake, authority, address, stop, serving }
     }
@@ -112,7 +112,7 @@ impl NodePort {
         channel(connector.connect(stream, ExpectedNode::Only(NodeId(1))).await.unwrap()).await
     }
 
-    async fn end(self) {
+    async fn shutdown(self) {
         self.stop.cancel();
         tokio::time::timeout(Duration::from_secs(5), self.serving).await.unwrap().unwrap().unwrap();
     }
@@ -130,11 +130,11 @@ impl http_body::Body for Endless {
     type Error = Infallible;
 
     fn poll_frame(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        let mut bytes = vec![0; CHUNK];
+        let mut bytes = vec![0; CHUNK_BYTES];
         if !std::mem::replace(&mut self.begun, true) {
             bytes[1..5].copy_from_slice(&u32::try_from(MAX_MESSAGE_BYTES).unwrap().to_be_bytes());
         }
-        self.sent.fetch_add(CHUNK, Ordering::Relaxed);
+        self.sent.fetch_add(CHUNK_BYTES, Ordering::Relaxed);
         Poll::Ready(Some(Ok(Frame::data(bytes.into()))))
     }
 }
@@ -148,13 +148,13 @@ async fn call(channel: &Channel, method: &str) -> (Status, usize) {
         .body(Body::new(Endless { begun: false, sent: sent.clone() }))
         .unwrap();
     let mut channel = channel.clone();
-    let answer = async { channel.ready().await.unwrap().call(request).await.unwrap() };
-    let answer = tokio::time::timeout(Duration::from_secs(10), answer).await.expect("an answer");
-    (Status::from_header_map(answer.headers()).expect("a refusal"), sent.load(Ordering::Relaxed))
+    let response = async { channel.ready().await.unwrap().call(request).await.unwrap() };
+    let response = tokio::time::timeout(Duration::from_secs(10), response).await.expect("an answer");
+    (Status::from_header_map(response.headers()).expect("a refusal"), sent.load(Ordering::Relaxed))
 }
 
 #[tokio::test]
-async fn calls_of_unknown_and_removed_nodes_are_refused_before_their_body_is_taken() {
+async fn calls_from_unknown_and_removed_nodes_are_rejected_before_the_body_is_read() {
     let port = NodePort::start().await;
     let [known, unknown, removed] = [port.node(2).await, port.node(3).await, port.node(4).await];
     port.store
@@ -171,20 +171,20 @@ async fn calls_of_unknown_and_removed_nodes_are_refused_before_their_body_is_tak
         ["Peer", "PeerStream", "Admit", "SignNodeCert", "ConfirmNode", "Logs", "NodeStatus", "SetLogLevel", "Diagnose"];
     for (node, expected) in [(&unknown, ErrorCode::NodeUnknown), (&removed, ErrorCode::NodeRemoved)] {
         for method in methods {
-            let (refusal, sent) = call(node, method).await;
-            assert_eq!(from_status(&refusal).code, expected, "{method}: {refusal:?}");
-            assert!(sent <= UNREAD + CHUNK, "{method}: {sent} bytes were taken");
+            let (status, sent) = call(node, method).await;
+            assert_eq!(from_status(&status).code, expected, "{method}: {status:?}");
+            assert!(sent <= WINDOW_BYTES + CHUNK_BYTES, "{method}: {sent} bytes were taken");
         }
     }
     let (_, sent) = call(&known, "ConfirmNode").await;
     assert!(sent >= MAX_MESSAGE_BYTES, "a node of the cluster is listened to: {sent}");
-    port.end().await;
+    port.shutdown().await;
 }
 
 /// When a terminal closes or its user is revoked, the input never ends, so dropping the responses must terminate the
 /// command.
 #[tokio::test]
-async fn a_command_for_another_node_ends_when_its_answers_are_dropped() {
+async fn a_command_for_another_node_ends_when_its_responses_are_dropped() {
     let port = NodePort::start().await;
     super::exec::deploy(&port.store, "shop", &["web"], ReplicaState::Running);
     let members = jaco_client::NodeClient::new(port.connector(2));
@@ -199,12 +199,12 @@ async fn a_command_for_another_node_ends_when_its_answers_are_dropped() {
         let start = v1::NodeExecRequest { message: Some(v1::node_exec_request::Message::Start(start)) };
         let messages = futures_util::stream::iter([prost::Message::encode_to_vec(&start).into()])
             .chain(futures_util::stream::pending());
-        let path = <v1::NodeExecRequest as jaco_proto::Question>::PATH;
-        let answers = members.open_encoded(NodeId(1), &port.address.to_string(), path, Box::pin(messages)).await;
-        let answers = answers.unwrap_or_else(|error| panic!("command {number}: {error}"));
+        let path = <v1::NodeExecRequest as jaco_proto::InternalRequest>::PATH;
+        let responses = members.open_encoded(NodeId(1), &port.address.to_string(), path, Box::pin(messages)).await;
+        let responses = responses.unwrap_or_else(|error| panic!("command {number}: {error}"));
         assert_eq!(running(), 1);
-        drop(answers);
+        drop(responses);
         jaco_testkit::eventually("the command ended", async || running() == 0).await;
     }
-    port.end().await;
+    port.shutdown().await;
 }

@@ -6,7 +6,7 @@ use jaco_testkit::ready_node;
 use super::*;
 
 #[tokio::test]
-async fn a_node_shows_its_loops_and_changes_its_log_level() {
+async fn a_node_lists_its_control_loops_and_changes_its_log_level() {
     let server = Server::cluster().await;
     let mut node = NodeClient::new(server.channel.clone());
     for name in ["", "node-a", "NODE-A"] {
@@ -18,16 +18,16 @@ async fn a_node_shows_its_loops_and_changes_its_log_level() {
     let missing = node.status(v1::NodeStatusRequest { hostname: "node-z".into() }).await;
     assert_eq!(code(missing), ErrorCode::NodeNotFound);
     let set = |level: &str| v1::SetLogLevelRequest { level: level.into(), ..Default::default() };
-    let answer = node.set_log_level(set("debug")).await.unwrap().into_inner();
-    assert_eq!((answer.level.as_str(), answer.hostname.as_str()), ("debug", "node-a"));
+    let response = node.set_log_level(set("debug")).await.unwrap().into_inner();
+    assert_eq!((response.level.as_str(), response.hostname.as_str()), ("debug", "node-a"));
     assert_eq!(code(node.set_log_level(set("loud")).await), ErrorCode::ValidationFailed);
     let diagnosis = node.diagnose(v1::DiagnoseRequest::default()).await.unwrap().into_inner();
     assert_eq!((diagnosis.hostname.as_str(), diagnosis.files[0].name.as_str()), ("node-a", "raft.json"));
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn calls_about_another_node_are_passed_on_to_it() {
+async fn calls_about_another_node_are_forwarded_to_it() {
     let server = Server::cluster().await;
     server.write(|transaction| {
         for (id, name) in [(2, "node-b"), (3, "away")] {
@@ -45,11 +45,11 @@ async fn calls_about_another_node_are_passed_on_to_it() {
     assert_eq!(server.fake.level.lock().unwrap().as_str(), "", "the level here is as it was");
     assert_eq!(code(node.status(named("away")).await), ErrorCode::Unreachable);
     assert_eq!(code(node.diagnose(v1::DiagnoseRequest { hostname: "none".into() }).await), ErrorCode::NodeNotFound);
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn what_nodes_know_of_their_replicas_is_asked_of_them_and_shared_for_a_second() {
+async fn replica_reports_are_fetched_from_the_nodes_and_cached_for_a_second() {
     let server = Server::cluster().await;
     let spec = jaco_testkit::deployment_spec("shop", [("web", jaco_testkit::service("web:1", 2))]);
     let revision = jaco_testkit::revision_of(spec, 1);
@@ -87,7 +87,7 @@ async fn what_nodes_know_of_their_replicas_is_asked_of_them_and_shared_for_a_sec
     assert_eq!(used, [("shop-web-0", "node-a", 0), ("shop-web-1", "node-b", 1)]);
     let unknown = v1::UsageRequest { deployment: "nope".into(), ..Default::default() };
     assert_eq!(code(cluster.get_usage(unknown).await), ErrorCode::DeploymentNotFound);
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
@@ -121,7 +121,7 @@ async fn a_node_is_drained_when_its_last_container_is_removed() {
         transaction.put(down);
     });
     assert_eq!(remaining().await, [] as [&str; 0], "what a dead node ran is not waited for");
-    server.end().await;
+    server.shutdown().await;
 }
 
 fn good_join() -> v1::JoinRequest {
@@ -138,20 +138,20 @@ fn good_join() -> v1::JoinRequest {
         cluster_address: "192.0.2.2:7001".into(),
         version: "1.2.3".into(),
         feature_level: 1,
-        seal_key: jaco_identity::SealSecretKey::generate().unwrap().public().to_string(),
+        seal_key: jaco_identity::EncryptionSecretKey::generate().unwrap().public().to_string(),
         public_names: vec!["node.example.org".into()],
     }
 }
 
 #[tokio::test]
-async fn a_follower_passes_only_joins_with_a_valid_token_on_to_the_leader() {
-    let server = secured::Secured::cluster().await;
+async fn a_follower_forwards_only_joins_with_a_valid_token() {
+    let server = tls_server::TlsServer::cluster().await;
     let join = v1::JoinRequest { feature_level: jaco_consensus::FEATURE_LEVEL, ..good_join() };
     let hash = jaco_identity::JoinSecret::parse(&join.secret).unwrap().hash().to_string();
     server
         .api
         .parts()
-        .enrolment()
+        .enrollment()
         .unwrap()
         .issue_join_token(&hash, Duration::from_secs(600), "local", None)
         .await
@@ -171,7 +171,7 @@ async fn a_follower_passes_only_joins_with_a_valid_token_on_to_the_leader() {
     assert_eq!(code(joiner.join(join.clone()).await), ErrorCode::Unreachable);
     follow(None);
     assert_eq!(code(joiner.join(join).await), ErrorCode::NoLeader);
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[test]
@@ -193,13 +193,13 @@ fn the_addresses_and_the_version_of_a_joining_node_are_checked() {
 }
 
 #[tokio::test]
-async fn the_progress_of_an_empty_node_has_the_move_that_the_leader_has_not_listed_yet() {
-    let server = secured::Secured::cluster().await;
+async fn drain_progress_includes_a_rescheduled_replica_not_yet_recorded_by_the_leader() {
+    let server = tls_server::TlsServer::cluster().await;
     let host = jaco_testkit::hostname("node-a");
     let other = ready_node(2, "node-b").node;
     exec::deploy(&server.store, "shop", &["web"], ReplicaState::Running);
-    let enrolment = server.api.parts().enrolment().unwrap();
-    enrolment.operate(&host, jaco_types::NodeOperationKind::Drain, true, "local", None).await.unwrap();
+    let enrollment = server.api.parts().enrollment().unwrap();
+    enrollment.request_operation(&host, jaco_types::NodeOperationKind::Drain, true, "local", None).await.unwrap();
     let migrated = || crate::node_progress::progress(&server.store.view(), &host).migrated;
     assert_eq!(migrated(), []);
     let replica = server.store.view().get::<ReplicaDesired>("shop-web-0").unwrap().clone();
@@ -209,5 +209,5 @@ async fn the_progress_of_an_empty_node_has_the_move_that_the_leader_has_not_list
         migrated(),
         [v1::MigratedReplica { replica_id: "shop-web-0".into(), from: "node-a".into(), to: "node-b".into() }]
     );
-    server.end().await;
+    server.shutdown().await;
 }

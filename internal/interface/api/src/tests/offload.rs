@@ -4,7 +4,7 @@ use jaco_client::Deadline;
 use jaco_types::{ClusterMeta, Role};
 use tokio::sync::oneshot;
 
-use super::secured::Secured;
+use super::tls_server::TlsServer;
 use super::*;
 
 #[tokio::test]
@@ -25,7 +25,7 @@ async fn offloaded_work_does_not_block_the_runtime_and_counts_until_it_ends() {
     assert_eq!(cpus.available_permits(), all - 1);
     finish.send(()).unwrap();
     drop(tokio::time::timeout(Duration::from_secs(10), cpus.acquire_many(all as u32)).await.unwrap());
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
@@ -43,7 +43,7 @@ async fn a_change_has_its_own_thread_takes_no_cpu_permit_and_ends_with_its_call(
         thread = started => assert_ne!(thread.unwrap(), std::thread::current().id()),
     }
     tokio::time::timeout(Duration::from_secs(10), finish.closed()).await.unwrap();
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
@@ -60,12 +60,12 @@ async fn revisions_are_committed_only_by_offloaded_changes() {
     let stop = v1::ChangeServicesRequest { deployment: "shop".into(), change, ..Default::default() };
     assert_eq!(code(server.deploy().change_services(stop).await), ErrorCode::Internal);
     assert_eq!(server.store.view().index(), before);
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn a_secret_is_not_changed_without_a_slot_to_restart_its_users() {
-    let server = Secured::cluster().await;
+async fn a_secret_is_not_changed_without_a_permit_to_restart_its_services() {
+    let server = TlsServer::cluster().await;
     let admin = server.client(&server.operator("root", Role::Admin)).await;
     let set = async |value: &str| {
         let request = v1::SetSecretRequest { name: "password".into(), value: value.into(), ..Default::default() };
@@ -77,7 +77,7 @@ async fn a_secret_is_not_changed_without_a_slot_to_restart_its_users() {
 
     assert_eq!(set("second").await.unwrap_err().code, ErrorCode::Internal);
     assert_eq!(server.store.view().index(), before);
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
@@ -103,5 +103,5 @@ async fn parsing_redaction_and_pinning_wait_for_a_cpu_but_a_commit_does_not() {
     assert_eq!(code(server.deploy().change_services(request(v1::ServiceChange::Restart)).await), ErrorCode::Internal);
 
     assert!(server.deploy().change_services(request(v1::ServiceChange::Stop)).await.unwrap().into_inner().changed);
-    server.end().await;
+    server.shutdown().await;
 }

@@ -34,7 +34,7 @@ async fn status_shows_desired_and_observed_state() {
     assert_eq!((route.path.as_str(), route.ready_replicas, route.total_replicas), ("/", 1, 2));
     assert_eq!(route.hosts, ["node-a"]);
     assert_eq!(status.certificates.len(), 1);
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[test]
@@ -69,7 +69,7 @@ async fn a_replica_with_a_container_of_an_older_generation_is_updating() {
     assert_eq!(status.replicas[0].state(), v1::ReplicaState::Updating);
     assert!(!status.replicas[0].spec_current);
     assert_eq!(status.routes[0].ready_replicas, 0);
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
@@ -91,7 +91,7 @@ async fn a_replica_of_a_node_that_is_down_waits_for_it_and_serves_no_route() {
     assert_eq!((shown.state(), shown.code.as_deref()), (v1::ReplicaState::Pending, Some("node_down")));
     assert_eq!(shown.message.as_deref(), Some("waits for node-a, which is down"));
     assert_eq!((status.routes[0].ready_replicas, status.routes[0].hosts.len()), (0, 0));
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
@@ -111,7 +111,7 @@ async fn a_replica_that_nobody_can_observe_is_not_shown_as_running() {
         let shown = &status.replicas[0];
         assert_eq!((shown.state(), shown.code.as_deref()), (v1::ReplicaState::Pending, Some(code)));
     }
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
@@ -121,7 +121,7 @@ async fn nodes_are_shown_with_their_last_heartbeat() {
     let status = cluster.status(v1::ClusterStatusRequest {}).await.unwrap().into_inner();
     assert_eq!(status.nodes[0].last_seen_at_ms, Some(5_000));
     drop(cluster);
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
@@ -136,7 +136,7 @@ async fn a_state_is_shown_with_the_attempt_in_which_its_node_reported_it() {
     let status = server.deploy().status(v1::StatusRequest::default()).await.unwrap().into_inner();
     assert_eq!((status.replicas[0].state(), status.replicas[0].attempt), (v1::ReplicaState::Failed, desired.attempt));
     assert_eq!(status.replicas[0].ports, ["8080->80", "53->53/udp"]);
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
@@ -154,7 +154,7 @@ async fn a_waiting_replica_names_what_it_waits_for() {
     assert_eq!(replica.code.as_deref(), Some("depends_on_unmet"));
     assert_eq!(replica.details["waiting_on"], "db");
     assert_eq!((replica.depends_on[0].service.as_str(), replica.depends_on[0].satisfied), ("db", false));
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
@@ -171,7 +171,7 @@ async fn a_deleted_deployment_is_shown_until_its_containers_are_gone() {
         transaction.delete::<ReplicaObserved>(desired.id.as_str());
     });
     assert_eq!(code(deploy.status(request()).await), ErrorCode::DeploymentNotFound);
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
@@ -193,7 +193,7 @@ async fn a_missing_object_is_an_error_and_an_empty_list_is_not() {
     assert!(routes.routes.is_empty());
     let by_case = deploy.get_route(v1::GetRouteRequest { domain: "SHOP.test".into() }).await.unwrap().into_inner();
     assert_eq!(by_case.routes.len(), 1);
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
@@ -214,11 +214,11 @@ async fn history_is_newest_first_and_marks_the_active_one() {
     let stored = deploy.get_deployment(stored).await.unwrap().into_inner();
     assert!(stored.compose_yaml.contains("nginx:2") && stored.revision == 2);
     assert_eq!(stored.services[0].image, "nginx:2");
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn a_deployment_names_its_ports_that_other_programs_use() {
+async fn a_deployment_reports_its_ports_that_other_processes_use() {
     let server = Server::cluster().await;
     let compose = "services:\n  web: {image: a, ports: ['8080:80', '8081:80']}\n";
     server.apply(JACO, compose).await.unwrap();
@@ -241,7 +241,7 @@ async fn a_deployment_names_its_ports_that_other_programs_use() {
     let taken = details("tcp/8081: another program has it (nginx)").await;
     let text = taken.get("message").or(taken.get("ports"));
     assert_eq!(text.unwrap(), "tcp/8081 is not open on node-a: another program has it (nginx)");
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
@@ -252,28 +252,28 @@ async fn a_status_counts_the_replicas_that_have_no_node() {
     let request = v1::StatusRequest { deployment: "shop".into(), service: "web".into() };
     let status = server.deploy().status(request).await.unwrap().into_inner();
     assert_eq!(status.deployments[0].unplaced_replicas, [("web".to_owned(), 2)].into());
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn an_apply_points_out_a_route_to_a_host_port_and_a_pin_away_from_data() {
+async fn an_apply_flags_a_route_to_a_host_port_and_hosts_that_exclude_the_data() {
     let server = Server::start(cluster_store(&["node-a", "node-b"]), Limits::default()).await;
-    let says = async |jaco: &str, compose: &str, text: &str| {
+    let has_remark = async |jaco: &str, compose: &str, text: &str| {
         server.apply(jaco, compose).await.unwrap().remarks.iter().any(|remark| remark.message.contains(text))
     };
     let compose = "services: {web: {image: a, ports: ['8081:8080'], volumes: ['v:/v']}}\nvolumes: {v: {}}";
-    assert!(says(&JACO.replace("80", "8081"), compose, "did you mean `port: 8080`").await);
-    assert!(!says(&JACO.replace("80", "8080"), compose, "did you mean").await);
+    assert!(has_remark(&JACO.replace("80", "8081"), compose, "did you mean `port: 8080`").await);
+    assert!(!has_remark(&JACO.replace("80", "8080"), compose, "did you mean").await);
 
     replica(&server, 0, Some(ReplicaState::Running));
     let pinned = |host| format!("{JACO}services: [{{name: web, placement: hosts, hosts: [{host}]}}]");
-    assert!(says(&pinned("node-b"), compose, "shop-web-0 leaves node-a without its data").await);
-    assert!(!says(&pinned("node-a"), compose, "without its data").await);
-    server.end().await;
+    assert!(has_remark(&pinned("node-b"), compose, "shop-web-0 leaves node-a without its data").await);
+    assert!(!has_remark(&pinned("node-a"), compose, "without its data").await);
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn networks_with_one_bridge_name_and_too_many_aliases_are_refused() {
+async fn colliding_bridge_names_and_too_many_aliases_are_rejected() {
     let server = Server::cluster().await;
     let apply = async |name: &str, aliases: usize| {
         let aliases: Vec<String> = (0..aliases).map(|number| format!("a{number}")).collect();
@@ -284,5 +284,5 @@ async fn networks_with_one_bridge_name_and_too_many_aliases_are_refused() {
     assert!(apply("c1131087", 1001).await.unwrap_err().contains("at most 2000 network aliases"));
     apply("c1131087", 1000).await.unwrap();
     assert!(apply("c238846", 0).await.unwrap_err().contains("jaco-27641a09ea"));
-    server.end().await;
+    server.shutdown().await;
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use futures_util::stream::BoxStream;
-use jaco_sandboxes::{Found, Machine, Order, Peers, Sandboxes, Template};
+use jaco_sandboxes::{Machine, Peers, SandboxInfo, SandboxSpec, Sandboxes, Template};
 use jaco_state::BoxFuture;
 use jaco_types::{Egress, LoggedContainer, Sandbox};
 
@@ -11,7 +11,7 @@ use super::*;
 
 struct NoEngine;
 
-fn refused<'a, T: Send + 'a>() -> BoxFuture<'a, Result<T, UserError>> {
+fn fail<'a, T: Send + 'a>() -> BoxFuture<'a, Result<T, UserError>> {
     Box::pin(async { Err(UserError::new(ErrorCode::DockerError, "there is no engine")) })
 }
 
@@ -20,25 +20,25 @@ impl Machine for NoEngine {
         false
     }
     fn prepare<'a>(&'a self, _: &'a Template) -> BoxFuture<'a, Result<(), UserError>> {
-        refused()
+        fail()
     }
-    fn start<'a>(&'a self, _: &'a Order) -> BoxFuture<'a, Result<Found, UserError>> {
-        refused()
+    fn start<'a>(&'a self, _: &'a SandboxSpec) -> BoxFuture<'a, Result<SandboxInfo, UserError>> {
+        fail()
     }
-    fn why_ended<'a>(&'a self, _: &'a str) -> BoxFuture<'a, Option<String>> {
+    fn exit_reason<'a>(&'a self, _: &'a str) -> BoxFuture<'a, Option<String>> {
         Box::pin(async { None })
     }
-    fn remove<'a>(&'a self, _: &'a Found) -> BoxFuture<'a, Result<(), UserError>> {
-        refused()
+    fn remove<'a>(&'a self, _: &'a SandboxInfo) -> BoxFuture<'a, Result<(), UserError>> {
+        fail()
     }
-    fn list(&self) -> BoxFuture<'_, Result<Vec<Found>, UserError>> {
-        refused()
+    fn list(&self) -> BoxFuture<'_, Result<Vec<SandboxInfo>, UserError>> {
+        fail()
     }
-    fn endings(&self) -> BoxStream<'_, String> {
+    fn exits(&self) -> BoxStream<'_, String> {
         Box::pin(futures_util::stream::empty())
     }
     fn remove_networks<'a>(&'a self, _: &'a BTreeSet<Egress>) -> BoxFuture<'a, Result<(), UserError>> {
-        refused()
+        fail()
     }
     fn follow_logs(&self, _: Vec<LoggedContainer>) {}
 }
@@ -49,7 +49,7 @@ impl Peers for NoEngine {
         _: &'a Node,
         _: v1::OfferSandboxRequest,
     ) -> BoxFuture<'a, Result<v1::OfferSandboxResponse, UserError>> {
-        refused()
+        fail()
     }
 }
 
@@ -58,7 +58,10 @@ pub(super) fn without_containers(store: &Arc<MemoryStore>) -> Sandboxes {
         node: NodeId(1),
         store: store.clone(),
         clock: Arc::new(ManualClock::new(1_000_000)),
-        sealing: jaco_controlplane::Sealing::new(NodeId(1), jaco_identity::SealSecretKey::generate().unwrap()),
+        encryption: jaco_controlplane::Encryption::new(
+            NodeId(1),
+            jaco_identity::EncryptionSecretKey::generate().unwrap(),
+        ),
         machine: Arc::new(NoEngine),
         peers: Arc::new(NoEngine),
     })

@@ -7,7 +7,7 @@ use jaco_client::{Body, Client, Deadline, secrets};
 use jaco_types::{DashboardSite, Domain, Role};
 
 use super::dashboard::await_text;
-use super::secured::Secured;
+use super::tls_server::TlsServer;
 use super::*;
 use crate::Site;
 
@@ -16,7 +16,7 @@ struct Browser {
     cookie: String,
 }
 
-fn offer(server: &Secured, serves_api: bool) -> Site {
+fn enable_site(server: &TlsServer, serves_api: bool) -> Site {
     let site = DashboardSite { domain: Some(Domain::new("jaco.test").unwrap()), serves_api, ..Default::default() };
     server.store.write(|transaction| _ = transaction.put(site)).unwrap();
     Site::new(server.api.clone())
@@ -41,7 +41,7 @@ impl Browser {
 
     async fn send(&self, request: http::request::Builder, body: &str) -> Response<Body> {
         let request = request.header("host", "jaco.test").header("cookie", &self.cookie);
-        self.site.clone().answer(request.body(Bytes::from(body.to_owned())).unwrap(), [192, 0, 2, 1].into()).await
+        self.site.clone().reply(request.body(Bytes::from(body.to_owned())).unwrap(), [192, 0, 2, 1].into()).await
     }
 
     async fn post(&self, path: &str, form: &str) -> Response<Body> {
@@ -54,22 +54,22 @@ impl Browser {
     }
 
     async fn log_in(&mut self, code: &str) -> StatusCode {
-        let answer = self.post("/login", &format!("code={code}")).await;
-        if let Some(cookie) = answer.headers().get("set-cookie") {
+        let response = self.post("/login", &format!("code={code}")).await;
+        if let Some(cookie) = response.headers().get("set-cookie") {
             let (cookie, attributes) = cookie.to_str().unwrap().split_once(';').unwrap();
             assert!(cookie.starts_with("__Host-") && attributes.ends_with("Secure; HttpOnly; SameSite=Strict"));
             self.cookie = cookie.to_owned();
         }
-        answer.status()
+        response.status()
     }
 }
 
 #[tokio::test]
-async fn a_link_logs_one_browser_in_on_any_node_with_the_rights_of_its_identity() {
-    let server = Secured::cluster().await;
+async fn a_link_logs_in_one_browser_on_any_node_with_its_identitys_permissions() {
+    let server = TlsServer::cluster().await;
     let guest = server.client(&server.operator("guest", Role::Viewer)).await;
     assert!(link(&guest).await.unwrap_err().message.contains("dashboard_domain=NAME"));
-    let mut browser = Browser::new(&offer(&server, false));
+    let mut browser = Browser::new(&enable_site(&server, false));
     let (status, page) = browser.get("//evil.test/nodes").await;
     assert!(status == 401 && page.contains("jaco ui --link") && page.contains(r#"href="/evil.test/nodes""#), "{page}");
     assert!(!page.contains("node-a"));
@@ -86,13 +86,13 @@ async fn a_link_logs_one_browser_in_on_any_node_with_the_rights_of_its_identity(
     let stored =
         format!("{:?}", (Vec::from_iter(view.list::<jaco_types::DashboardLogin>()), Vec::from_iter(view.audit())));
     assert!(stored.contains("192.0.2.1") && !stored.contains(browser.cookie.split_once('=').unwrap().1), "{stored}");
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn a_login_ends_with_its_identity_also_if_the_name_is_issued_again() {
-    let server = Secured::cluster().await;
-    let site = offer(&server, false);
+async fn revocation_ends_a_session_even_if_the_name_is_reissued() {
+    let server = TlsServer::cluster().await;
+    let site = enable_site(&server, false);
     let guest = server.client(&server.operator("guest", Role::Viewer)).await;
     let browser = Browser::of(&site, &guest).await;
     let unused = link(&guest).await.unwrap();
@@ -104,13 +104,13 @@ async fn a_login_ends_with_its_identity_also_if_the_name_is_issued_again() {
     server.operator("guest", Role::Admin);
     assert_eq!(browser.get("/").await.0, 401);
     assert_eq!(Browser::new(&site).log_in(&unused).await, StatusCode::UNAUTHORIZED);
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn a_browser_logs_itself_out_and_an_identity_all_of_its_own() {
-    let server = Secured::cluster().await;
-    let site = offer(&server, false);
+async fn a_browser_can_end_its_own_session_and_an_identity_all_its_sessions() {
+    let server = TlsServer::cluster().await;
+    let site = enable_site(&server, false);
     let guest = server.client(&server.operator("guest", Role::Viewer)).await;
     let other = Browser::of(&site, &server.client(&server.operator("other", Role::Viewer)).await).await;
     let (desk, phone) = (Browser::of(&site, &guest).await, Browser::of(&site, &guest).await);
@@ -118,32 +118,32 @@ async fn a_browser_logs_itself_out_and_an_identity_all_of_its_own() {
     assert_eq!((desk.get("/").await.0, phone.get("/").await.0), (401, 200));
     assert_eq!(guest.end_logins(v1::EndLoginsRequest {}, Deadline::none()).await.unwrap().ended, 1);
     assert_eq!((phone.get("/").await.0, other.get("/").await.0), (401, 200));
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn the_http_api_is_a_setting_of_its_own_and_takes_no_cookie() {
-    let server = Secured::cluster().await;
+async fn the_http_api_has_its_own_setting_and_accepts_no_cookie() {
+    let server = TlsServer::cluster().await;
     let token = server.operator("ci", Role::Admin);
-    let browser = Browser::of(&offer(&server, false), &server.client(&token).await).await;
+    let browser = Browser::of(&enable_site(&server, false), &server.client(&token).await).await;
     let with_token = async |path| {
         let request = Request::get(path).header("authorization", format!("Bearer {}", *token.reveal()));
         Browser::new(&browser.site).send(request, "").await.status().as_u16()
     };
     assert_eq!((with_token("/api/v1/status").await, with_token("/").await), (404, 401));
-    offer(&server, true);
+    enable_site(&server, true);
     assert_eq!((with_token("/api/v1/status").await, with_token("/").await), (200, 401));
     assert_eq!(browser.get("/api/v1/status").await.0, 401);
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn guessing_codes_is_limited() {
-    let server = Secured::cluster().await;
-    let mut browser = Browser::new(&offer(&server, false));
+    let server = TlsServer::cluster().await;
+    let mut browser = Browser::new(&enable_site(&server, false));
     for _ in 0..Limits::default().anonymous.burst {
         assert_eq!(browser.log_in("0000-0000-0000-0000").await, StatusCode::UNAUTHORIZED);
     }
     assert_eq!(browser.log_in("0000-0000-0000-0000").await, StatusCode::TOO_MANY_REQUESTS);
-    server.end().await;
+    server.shutdown().await;
 }

@@ -4,7 +4,7 @@ use jaco_client::Deadline;
 use jaco_types::Role;
 use tonic::Streaming;
 
-use super::secured::Secured;
+use super::tls_server::TlsServer;
 use super::*;
 
 fn of(deployment: &str) -> v1::StatusRequest {
@@ -20,7 +20,7 @@ async fn next(stream: &mut Streaming<v1::StatusResponse>) -> Result<v1::StatusRe
     message.map(|message| message.expect("the stream has ended")).map_err(|status| from_status(&status))
 }
 
-async fn is_silent(stream: &mut Streaming<v1::StatusResponse>) -> bool {
+async fn stays_idle(stream: &mut Streaming<v1::StatusResponse>) -> bool {
     tokio::time::timeout(Duration::from_millis(300), stream.message()).await.is_err()
 }
 
@@ -44,8 +44,8 @@ async fn a_watch_begins_with_the_status_and_sends_a_burst_of_changes_once() {
         });
     }
     assert_eq!(next(&mut stream).await.unwrap().replicas.len(), 20, "all changes of a moment are one message");
-    assert!(is_silent(&mut stream).await);
-    server.end().await;
+    assert!(stays_idle(&mut stream).await);
+    server.shutdown().await;
 }
 
 #[tokio::test]
@@ -57,12 +57,12 @@ async fn a_change_that_the_status_does_not_show_sends_nothing() {
     next(&mut all).await.unwrap();
     server.apply("deployment: blog\n", COMPOSE).await.unwrap();
     assert_eq!(next(&mut all).await.unwrap().deployments.len(), 2);
-    assert!(is_silent(&mut shop).await, "another deployment changed");
+    assert!(stays_idle(&mut shop).await, "another deployment changed");
     let node = server.store.view().list::<Node>().next().unwrap().clone();
     server.write(|transaction| {
         transaction.put(Node { version: "9.9.9".into(), ..node.clone() });
     });
-    assert!(is_silent(&mut shop).await && is_silent(&mut all).await, "a status shows no versions");
+    assert!(stays_idle(&mut shop).await && stays_idle(&mut all).await, "a status shows no versions");
     server.write(|transaction| {
         transaction.put(jaco_types::NodeStatus {
             id: node.id,
@@ -72,7 +72,7 @@ async fn a_change_that_the_status_does_not_show_sends_nothing() {
         });
     });
     assert!(!next(&mut shop).await.unwrap().remarks.is_empty(), "a lost node concerns every deployment");
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
@@ -94,26 +94,26 @@ async fn a_watch_ends_with_its_deployment() {
         transaction.delete::<ReplicaObserved>(id.as_str());
     });
     assert_eq!(next(&mut stream).await.unwrap_err().code, ErrorCode::DeploymentNotFound);
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn a_node_that_loses_its_majority_says_so_on_open_watches() {
+async fn a_node_that_loses_its_quorum_marks_open_watches_as_stale() {
     let server = Server::cluster().await;
     let mut stream = watch(&server, "").await;
     assert_eq!(next(&mut stream).await.unwrap().stale_ms, None);
-    for (silence, stale) in [(9_000, Some(9_000)), (0, None)] {
-        server.fake.silence_ms.store(silence, Ordering::Relaxed);
+    for (elapsed_ms, stale) in [(9_000, Some(9_000)), (0, None)] {
+        server.fake.since_quorum_ms.store(elapsed_ms, Ordering::Relaxed);
         assert_eq!(next(&mut stream).await.unwrap().stale_ms, stale);
     }
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn a_watch_over_the_network_counts_and_ends_with_the_rights_of_its_caller() {
+async fn a_remote_watch_counts_against_the_limit_and_ends_on_revocation() {
     let mut limits = Limits::default();
     limits.identity.watches = 1;
-    let server = Secured::with_limits(limits, PortLimits::default(), Duration::from_secs(5)).await;
+    let server = TlsServer::with_limits(limits, PortLimits::default(), Duration::from_secs(5)).await;
     let client = server.client(&server.operator("eve", Role::Viewer)).await;
     let open = || client.watch_status(of(""), Deadline::after(Duration::from_secs(10)));
     let mut watch = open().await.unwrap();
@@ -123,5 +123,5 @@ async fn a_watch_over_the_network_counts_and_ends_with_the_rights_of_its_caller(
     server.revoke("eve");
     let ended = tokio::time::timeout(Duration::from_secs(5), watch.next()).await.unwrap();
     assert_eq!(ended.unwrap_err().code, ErrorCode::TokenRevoked);
-    server.end().await;
+    server.shutdown().await;
 }

@@ -1,7 +1,7 @@
 use super::*;
 
 #[tokio::test]
-async fn a_subscription_begins_with_everything_and_goes_on_with_changes() {
+async fn a_subscription_starts_with_a_snapshot_and_continues_with_changes() {
     let server = Server::cluster().await;
     let request = v1::SubscribeRequest { kinds: vec!["Deployment".into()], ..Default::default() };
     let mut stream = server.watch().subscribe(request).await.unwrap().into_inner();
@@ -14,11 +14,11 @@ async fn a_subscription_begins_with_everything_and_goes_on_with_changes() {
     assert_eq!(changes.changes.len(), 1, "only the kind asked for");
     assert_eq!((changes.changes[0].kind.as_str(), changes.changes[0].key.as_str()), ("Deployment", "shop"));
     assert!(changes.changes[0].body.is_some());
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn a_subscription_goes_on_after_its_cursor() {
+async fn a_subscription_resumes_after_its_cursor() {
     let server = Server::cluster().await;
     let mut stream = server.watch().subscribe(v1::SubscribeRequest::default()).await.unwrap().into_inner();
     let cursor = stream.message().await.unwrap().unwrap().cursor;
@@ -29,22 +29,22 @@ async fn a_subscription_goes_on_after_its_cursor() {
     let next = stream.message().await.unwrap().unwrap();
     let Some(v1::subscribe_response::Event::Changes(changes)) = next.event else { panic!("{next:?}") };
     assert!(changes.changes.iter().any(|change| change.kind == "Route"), "{changes:?}");
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn an_unknown_kind_is_refused() {
+async fn an_unknown_kind_is_rejected() {
     let server = Server::cluster().await;
     let request = v1::SubscribeRequest { kinds: vec!["Pod".into()], ..Default::default() };
     assert_eq!(code(server.watch().subscribe(request).await), ErrorCode::ValidationFailed);
-    server.end().await;
+    server.shutdown().await;
 }
 
 /// The HTTP/2 library serves each connection in its own task, which would keep using daemon components that have
 /// stopped.
 #[tokio::test]
 async fn no_connection_outlives_its_server() {
-    let limits = Limits { drain: Duration::from_millis(50), ..Limits::default() };
+    let limits = Limits { shutdown_grace_period: Duration::from_millis(50), ..Limits::default() };
     let server = Server::start(cluster_store(&["node-a"]), limits).await;
     let mut changes = server.watch().subscribe(v1::SubscribeRequest::default()).await.unwrap().into_inner();
     let mut others = server.deploy();
@@ -52,6 +52,6 @@ async fn no_connection_outlives_its_server() {
     tokio::time::timeout(Duration::from_secs(5), server.serving).await.unwrap().unwrap().unwrap();
     let ended = async { while let Ok(Some(_change)) = changes.message().await {} };
     tokio::time::timeout(Duration::from_secs(5), ended).await.expect("a stream went on after its server");
-    let answer = others.status(v1::StatusRequest::default()).await;
-    assert!(answer.is_err(), "{answer:?}");
+    let response = others.status(v1::StatusRequest::default()).await;
+    assert!(response.is_err(), "{response:?}");
 }

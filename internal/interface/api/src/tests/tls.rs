@@ -1,12 +1,12 @@
 //! Tests the API port: which network callers it serves, and that all others use few resources.
 
-use jaco_client::{Deadline, RemoteChoice};
+use jaco_client::{Deadline, RemoteOptions};
 use jaco_state::Leadership;
 use jaco_types::Role;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use super::secured::{Secured, connect};
+use super::tls_server::{TlsServer, connect};
 use super::*;
 
 fn soon() -> Deadline {
@@ -19,7 +19,7 @@ async fn status(client: &jaco_client::Client) -> Result<v1::StatusResponse, User
 
 #[tokio::test]
 async fn a_token_permits_the_calls_of_its_role() {
-    let server = Secured::cluster().await;
+    let server = TlsServer::cluster().await;
     let viewer = server.client(&server.operator("eve", Role::Viewer)).await;
     status(&viewer).await.unwrap();
     let request = || v1::ApplyRequest { jaco_yaml: JACO.into(), compose_yaml: COMPOSE.into(), ..Default::default() };
@@ -31,7 +31,7 @@ async fn a_token_permits_the_calls_of_its_role() {
     assert_eq!(view.get::<DeploymentRevision>(&key).unwrap().identity, "dan", "what the audit log says");
     let level = v1::SetLogLevelRequest { level: "debug".into(), ..Default::default() };
     assert_eq!(deployer.set_log_level(level, soon()).await.unwrap_err().code, ErrorCode::PermissionDenied);
-    server.end().await;
+    server.shutdown().await;
 }
 
 /// Returns every record in a watch's initial snapshot, as text.
@@ -51,8 +51,8 @@ async fn watched(client: &jaco_client::Client) -> String {
 }
 
 #[tokio::test]
-async fn a_viewer_sees_names_of_variables_and_no_value_anywhere() {
-    let server = Secured::cluster().await;
+async fn a_viewer_sees_environment_variable_names_but_never_their_values() {
+    let server = TlsServer::cluster().await;
     let compose = |number: u64| {
         format!(
             "services:\n  web:\n    image: a\n    command: [run, --requirepass, planted-option-{number}]\n    environment:\n      \
@@ -73,8 +73,8 @@ async fn a_viewer_sees_names_of_variables_and_no_value_anywhere() {
     }
     let text = |client: jaco_client::Client, number: u64| async move {
         let request = v1::GetDeploymentRequest { name: "shop".into(), revision: Some(number), with_changes: false };
-        let answer = client.get_deployment(request, soon()).await.unwrap();
-        format!("{}{}{:?}", answer.jaco_yaml, answer.compose_yaml, answer.services)
+        let response = client.get_deployment(request, soon()).await.unwrap();
+        format!("{}{}{:?}", response.jaco_yaml, response.compose_yaml, response.services)
     };
     for number in [1, 2] {
         for client in [&admin, &deployer] {
@@ -95,24 +95,24 @@ async fn a_viewer_sees_names_of_variables_and_no_value_anywhere() {
     let stored: String =
         server.store.view().records().map(|record| String::from_utf8_lossy(&record.body).into_owned()).collect();
     assert!(stored.contains("\"sealed\"") && !stored.contains("planted"), "{stored}");
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
 async fn an_anonymous_caller_learns_only_whether_there_is_a_cluster() {
-    let server = Secured::cluster().await;
+    let server = TlsServer::cluster().await;
     let channel = server.anonymous().await;
     let mut cluster = ClusterClient::new(channel.clone());
-    let answer = cluster.status(v1::ClusterStatusRequest {}).await.unwrap().into_inner();
-    assert_eq!(answer, v1::ClusterStatusResponse { initialized: true, ..Default::default() });
+    let response = cluster.status(v1::ClusterStatusRequest {}).await.unwrap().into_inner();
+    assert_eq!(response, v1::ClusterStatusResponse { initialized: true, ..Default::default() });
     let mut deploy = DeployClient::new(channel);
     assert_eq!(code(deploy.status(v1::StatusRequest::default()).await), ErrorCode::TokenInvalid);
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn a_revoked_token_is_refused_and_its_streams_end() {
-    let server = Secured::cluster().await;
+async fn a_revoked_token_is_rejected_and_its_streams_are_closed() {
+    let server = TlsServer::cluster().await;
     let (viewer, other) = (server.operator("eve", Role::Viewer), server.operator("kim", Role::Viewer));
     let (viewer, other) = (server.client(&viewer).await, server.client(&other).await);
     let subscribe = || v1::SubscribeRequest { kinds: vec!["Deployment".into()], ..Default::default() };
@@ -135,64 +135,64 @@ async fn a_revoked_token_is_refused_and_its_streams_end() {
     });
     assert_eq!(ended.await.unwrap().unwrap_err().code, ErrorCode::TokenRevoked);
     assert_eq!(status(&viewer).await.unwrap_err().code, ErrorCode::TokenRevoked);
-    let silent = tokio::time::timeout(Duration::from_millis(200), kept.next()).await;
-    assert!(silent.is_err(), "{silent:?}: somebody else's stream goes on");
-    server.end().await;
+    let idle = tokio::time::timeout(Duration::from_millis(200), kept.next()).await;
+    assert!(idle.is_err(), "{idle:?}: somebody else's stream goes on");
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn streams_of_operators_end_when_the_leader_stays_away() {
-    let server = Secured::cluster().await;
+async fn operator_streams_are_closed_when_the_node_is_partitioned() {
+    let server = TlsServer::cluster().await;
     // The authorizer checks again only when the node could be partitioned, so the time without quorum contact must not
     // jump there from zero.
-    server.fake.silence_ms.store(4_000, Ordering::Relaxed);
+    server.fake.since_quorum_ms.store(4_000, Ordering::Relaxed);
     let viewer = server.client(&server.operator("eve", Role::Viewer)).await;
     let mut watch = viewer.subscribe(v1::SubscribeRequest::default(), soon()).await.unwrap();
     assert!(watch.next().await.unwrap().is_some());
     server.store.set_leadership(Leadership::Follower { leader: None });
     status(&viewer).await.unwrap();
-    server.fake.silence_ms.store(5_001, Ordering::Relaxed);
+    server.fake.since_quorum_ms.store(5_001, Ordering::Relaxed);
     let ended = tokio::time::timeout(Duration::from_secs(9), watch.next()).await.unwrap();
     assert_eq!(ended.unwrap_err().code, ErrorCode::QuorumLost);
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn only_the_clusters_own_authority_is_trusted() {
-    let server = Secured::cluster().await;
-    let other = Secured::cluster().await;
+async fn only_the_cluster_ca_is_trusted() {
+    let server = TlsServer::cluster().await;
+    let other = TlsServer::cluster().await;
     let token = server.operator("eve", Role::Viewer).reveal().to_string();
-    let with = |choice: RemoteChoice| RemoteChoice { token: Some(token.clone()), ..choice };
-    let wrong = RemoteChoice { ca_cert: other.remote().ca_cert, ..server.remote() };
+    let with = |choice: RemoteOptions| RemoteOptions { token: Some(token.clone()), ..choice };
+    let wrong = RemoteOptions { ca_cert: other.remote().ca_cert, ..server.remote() };
     assert_eq!(connect(with(wrong)).await.unwrap_err().code, ErrorCode::CaFingerprintMismatch);
     let pinned =
-        |fingerprint: String| RemoteChoice { ca_cert: None, ca_fingerprint: Some(fingerprint), ..server.remote() };
+        |fingerprint: String| RemoteOptions { ca_cert: None, ca_fingerprint: Some(fingerprint), ..server.remote() };
     let error = connect(with(pinned(other.authority.fingerprint().to_string()))).await.unwrap_err();
     assert_eq!(error.code, ErrorCode::CaFingerprintMismatch, "{error}");
     let client = connect(with(pinned(server.authority.fingerprint().to_string()))).await.unwrap();
     status(&client).await.unwrap();
     for path in ["", "/nonexistent/ca.crt"] {
-        let error = connect(with(RemoteChoice { ca_cert: Some(path.into()), ..server.remote() })).await.unwrap_err();
+        let error = connect(with(RemoteOptions { ca_cert: Some(path.into()), ..server.remote() })).await.unwrap_err();
         for part in [format!("{path:?}").as_str(), "--ca-cert", "JACO_CA_CERT"] {
             assert!(error.message.contains(part), "{part} in {error}");
         }
     }
-    server.end().await;
-    other.end().await;
+    server.shutdown().await;
+    other.shutdown().await;
 }
 
 #[tokio::test]
-async fn the_first_server_that_answers_is_used() {
-    let server = Secured::cluster().await;
+async fn the_first_server_that_responds_is_used() {
+    let server = TlsServer::cluster().await;
     let token = server.operator("eve", Role::Viewer).reveal().to_string();
     let dead = jaco_testkit::dead_address();
     let servers = format!("{dead},{}", server.address);
-    let choice = RemoteChoice { servers, token: Some(token.clone()), ..server.remote() };
+    let choice = RemoteOptions { servers, token: Some(token.clone()), ..server.remote() };
     status(&connect(choice).await.unwrap()).await.unwrap();
-    let choice = RemoteChoice { servers: dead.to_string(), token: Some(token), ..server.remote() };
+    let choice = RemoteOptions { servers: dead.to_string(), token: Some(token), ..server.remote() };
     let error = connect(choice).await.unwrap_err();
     assert!(error.code == ErrorCode::Unreachable && error.message.contains(&dead.to_string()), "{error}");
-    server.end().await;
+    server.shutdown().await;
 }
 
 /// Reads until the peer closes the connection, and returns the number of bytes read.
@@ -205,7 +205,7 @@ async fn until_closed(stream: &mut (impl tokio::io::AsyncRead + Unpin)) -> usize
 
 #[tokio::test]
 async fn connections_with_garbage_or_without_data_are_closed() {
-    let server = Secured::start(PortLimits::default(), Duration::from_millis(300)).await;
+    let server = TlsServer::start(PortLimits::default(), Duration::from_millis(300)).await;
     let client = server.client(&server.operator("eve", Role::Viewer)).await;
     for garbage in [&b"GET / HTTP/1.1\r\n\r\n"[..], &[0xff; 4096], b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"] {
         let mut stream = TcpStream::connect(server.address).await.unwrap();
@@ -213,18 +213,18 @@ async fn connections_with_garbage_or_without_data_are_closed() {
         stream.write_all(garbage).await.ok();
         until_closed(&mut stream).await;
     }
-    let mut silent = TcpStream::connect(server.address).await.unwrap();
-    assert_eq!(until_closed(&mut silent).await, 0);
+    let mut idle = TcpStream::connect(server.address).await.unwrap();
+    assert_eq!(until_closed(&mut idle).await, 0);
     let mut garbled = server.tls().await;
     garbled.write_all(b"GET / HTTP/1.1\r\nhost: x\r\n\r\n").await.unwrap();
     until_closed(&mut garbled).await;
     status(&client).await.unwrap();
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn a_handshake_of_single_slow_bytes_is_closed_in_time() {
-    let server = Secured::start(PortLimits::default(), Duration::from_millis(500)).await;
+async fn a_slow_byte_by_byte_handshake_times_out() {
+    let server = TlsServer::start(PortLimits::default(), Duration::from_millis(500)).await;
     let mut stream = TcpStream::connect(server.address).await.unwrap();
     // The start of a handshake record that declares more bytes than are ever sent.
     let mut tick = tokio::time::interval(Duration::from_millis(50));
@@ -237,46 +237,46 @@ async fn a_handshake_of_single_slow_bytes_is_closed_in_time() {
         }
     });
     assert!(closed.await.is_ok(), "still open");
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn a_flood_of_silent_connections_disturbs_nobody_for_long() {
+async fn a_flood_of_idle_connections_delays_other_clients_only_briefly() {
     let limits = PortLimits { connections: 256, per_address: 200, handshakes: 16, ..PortLimits::default() };
-    let server = Secured::start(limits, Duration::from_millis(300)).await;
+    let server = TlsServer::start(limits, Duration::from_millis(300)).await;
     let token = server.operator("eve", Role::Viewer);
     let client = server.client(&token).await;
-    let mut silent = Vec::new();
+    let mut idle = Vec::new();
     for _ in 0..500 {
-        silent.push(TcpStream::connect(server.address).await.unwrap());
+        idle.push(TcpStream::connect(server.address).await.unwrap());
     }
     // Open connections are served immediately. A new one waits for the handshakes ahead of it.
-    let answered = tokio::time::timeout(Duration::from_secs(2), status(&client)).await;
-    answered.unwrap().unwrap();
+    let served = tokio::time::timeout(Duration::from_secs(2), status(&client)).await;
+    served.unwrap().unwrap();
     let end = tokio::time::Instant::now() + Duration::from_secs(30);
     let another = loop {
-        let choice = RemoteChoice { token: Some(token.reveal().to_string()), ..server.remote() };
+        let choice = RemoteOptions { token: Some(token.reveal().to_string()), ..server.remote() };
         match connect(choice).await {
             Ok(another) => break another,
             Err(error) => assert!(tokio::time::Instant::now() < end, "{error}"),
         }
     };
     status(&another).await.unwrap();
-    drop(silent);
-    server.end().await;
+    drop(idle);
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn a_request_that_is_too_large_is_refused_with_the_reason() {
-    let server = Secured::cluster().await;
+async fn an_oversized_request_is_rejected_with_the_reason() {
+    let server = TlsServer::cluster().await;
     let client = server.client(&server.operator("dan", Role::Admin)).await;
     let request = |bytes: usize| v1::ApplyRequest { jaco_yaml: "x".repeat(bytes), dry_run: true, ..Default::default() };
     for bytes in [jaco_proto::MAX_MANIFEST_BYTES + 1, jaco_proto::MAX_MESSAGE_BYTES + 1] {
         assert_eq!(client.apply(request(bytes), soon()).await.unwrap_err().code, ErrorCode::RequestTooLarge, "{bytes}");
     }
     let renewal = server.renew_expired(&vec![0; jaco_proto::MAX_REQUEST_BYTES]).await;
-    let Err(jaco_client::NodeCallError::Answered(error)) = renewal else { panic!("{renewal:?}") };
+    let Err(jaco_client::NodeCallError::Remote(error)) = renewal else { panic!("{renewal:?}") };
     assert_eq!(error.code, ErrorCode::RequestTooLarge);
     status(&client).await.unwrap();
-    server.end().await;
+    server.shutdown().await;
 }

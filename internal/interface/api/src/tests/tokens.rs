@@ -1,9 +1,9 @@
 //! Tests issuing, using and revoking tokens and client certificates, with the real client.
 
-use jaco_client::{Client, Deadline, RemoteChoice, secrets};
-use jaco_types::{Rights, Role, Token};
+use jaco_client::{Client, Deadline, RemoteOptions, secrets};
+use jaco_types::{Permissions, Role, Token};
 
-use super::secured::{Secured, connect};
+use super::tls_server::{TlsServer, connect};
 use super::*;
 
 fn soon() -> Deadline {
@@ -21,13 +21,13 @@ fn request(name: &str, role: v1::Role) -> (v1::IssueTokenRequest, secrets::Opera
     (request, token)
 }
 
-async fn admin(server: &Secured) -> Client {
+async fn admin(server: &TlsServer) -> Client {
     server.client(&server.operator("root", Role::Admin)).await
 }
 
 #[tokio::test]
 async fn a_token_is_issued_used_listed_and_revoked() {
-    let server = Secured::cluster().await;
+    let server = TlsServer::cluster().await;
     let root = admin(&server).await;
     let (request, token) = request("ci", v1::Role::Viewer);
     let issued = root.token_issue(request.clone(), soon()).await.unwrap();
@@ -38,46 +38,46 @@ async fn a_token_is_issued_used_listed_and_revoked() {
     assert_eq!(root.token_issue(request, soon()).await.unwrap_err().code, ErrorCode::IdentityExists);
     let revoked = root.token_revoke(v1::RevokeTokenRequest { identity: "ci".into(), request_id: None }, soon()).await;
     assert!(revoked.unwrap().revoked_at_ms > 0);
-    let refused = ci.status(v1::StatusRequest::default(), soon()).await;
-    assert_eq!(refused.unwrap_err().code, ErrorCode::TokenRevoked);
+    let rejected = ci.status(v1::StatusRequest::default(), soon()).await;
+    assert_eq!(rejected.unwrap_err().code, ErrorCode::TokenRevoked);
     let list = root.token_list(v1::ListTokensRequest {}, soon()).await.unwrap().tokens;
     let rows: Vec<(&str, bool)> = list.iter().map(|t| (t.identity.as_str(), t.revoked_at_ms.is_some())).collect();
     assert_eq!(rows, [("ci", true), ("root", false)]);
     let unknown = v1::RevokeTokenRequest { identity: "nobody".into(), request_id: None };
     assert_eq!(root.token_revoke(unknown, soon()).await.unwrap_err().code, ErrorCode::IdentityNotFound);
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn an_identity_that_revokes_itself_still_gets_its_answer() {
-    let server = Secured::cluster().await;
+async fn an_identity_that_revokes_itself_still_gets_the_response() {
+    let server = TlsServer::cluster().await;
     let root = admin(&server).await;
     root.token_revoke(v1::RevokeTokenRequest { identity: "root".into(), request_id: None }, soon()).await.unwrap();
-    let refused = root.token_list(v1::ListTokensRequest {}, soon()).await;
-    assert_eq!(refused.unwrap_err().code, ErrorCode::TokenRevoked);
-    server.end().await;
+    let rejected = root.token_list(v1::ListTokensRequest {}, soon()).await;
+    assert_eq!(rejected.unwrap_err().code, ErrorCode::TokenRevoked);
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn no_token_can_be_issued_with_more_rights_than_its_issuer_has() {
-    let server = Secured::cluster().await;
+async fn a_token_cannot_have_more_permissions_than_its_issuer() {
+    let server = TlsServer::cluster().await;
     let root = admin(&server).await;
     let more = |name: &str| v1::IssueTokenRequest { allows_privileged: true, ..request(name, v1::Role::Viewer).0 };
-    let refused = root.token_issue(more("mine"), soon()).await.unwrap_err();
-    assert_eq!(refused.code, ErrorCode::PermissionDenied, "{refused}");
+    let rejected = root.token_issue(more("mine"), soon()).await.unwrap_err();
+    assert_eq!(rejected.code, ErrorCode::PermissionDenied, "{rejected}");
     assert!(server.store.view().get::<Token>("mine").is_none());
     root.token_issue(request("ci", v1::Role::Admin).0, soon()).await.unwrap();
-    let ops = server.client(&server.operator_with("ops", Rights::ALL)).await;
+    let ops = server.client(&server.operator_with("ops", Permissions::ALL)).await;
     ops.token_issue(more("yours"), soon()).await.unwrap();
     assert!(server.store.view().get::<Token>("yours").unwrap().allows_privileged);
     // An admin without the privileged permission can still revoke a token that has it.
     root.token_revoke(v1::RevokeTokenRequest { identity: "yours".into(), request_id: None }, soon()).await.unwrap();
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
 async fn bad_requests_for_tokens_leave_no_trace() {
-    let server = Secured::cluster().await;
+    let server = TlsServer::cluster().await;
     let root = admin(&server).await;
     let before = server.store.view().index();
     let good = || request("ci", v1::Role::Admin).0;
@@ -97,23 +97,23 @@ async fn bad_requests_for_tokens_leave_no_trace() {
         assert_eq!(error.code, expected, "{request:?}: {error}");
     }
     assert_eq!(server.store.view().index(), before);
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
 async fn a_client_certificate_works_until_it_is_revoked() {
-    let server = Secured::cluster().await;
+    let server = TlsServer::cluster().await;
     let root = admin(&server).await;
     let order = secrets::PendingCertificate::new().unwrap();
     let (mut request, _) = request("ci", v1::Role::Deployer);
     request.certificate_request = order.request();
     let issued = root.token_issue(request, soon()).await.unwrap();
     let files = ("client.crt", "client.key");
-    let (certificate, key) = (server.folder.path().join(files.0), server.folder.path().join(files.1));
+    let (certificate, key) = (server.dir.path().join(files.0), server.dir.path().join(files.1));
     std::fs::write(&certificate, issued.certificate).unwrap();
     std::fs::write(&key, order.key_pem()).unwrap();
-    let choice = RemoteChoice { certificate: Some((certificate, key)), ..server.remote() };
-    let pinned = RemoteChoice {
+    let choice = RemoteOptions { certificate: Some((certificate, key)), ..server.remote() };
+    let pinned = RemoteOptions {
         ca_cert: None,
         ca_fingerprint: Some(server.authority.fingerprint().to_string()),
         ..choice.clone()
@@ -125,8 +125,8 @@ async fn a_client_certificate_works_until_it_is_revoked() {
         assert_eq!(ci.set_log_level(level, soon()).await.unwrap_err().code, ErrorCode::PermissionDenied);
     }
     assert_eq!(server.store.view().get::<Token>("ci").unwrap().certificate_keys.len(), 1);
-    let ci = connect(RemoteChoice {
-        certificate: Some((server.folder.path().join(files.0), server.folder.path().join(files.1))),
+    let ci = connect(RemoteOptions {
+        certificate: Some((server.dir.path().join(files.0), server.dir.path().join(files.1))),
         ..server.remote()
     });
     let ci = ci.await.unwrap();
@@ -138,7 +138,7 @@ async fn a_client_certificate_works_until_it_is_revoked() {
         watch.next().await
     });
     ended.await.unwrap().ok();
-    let refused = ci.status(v1::StatusRequest::default(), soon()).await;
-    assert_eq!(refused.unwrap_err().code, ErrorCode::TokenRevoked);
-    server.end().await;
+    let rejected = ci.status(v1::StatusRequest::default(), soon()).await;
+    assert_eq!(rejected.unwrap_err().code, ErrorCode::TokenRevoked);
+    server.shutdown().await;
 }

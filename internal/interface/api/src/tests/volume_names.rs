@@ -29,7 +29,7 @@ fn conflict(error: &UserError) -> String {
 }
 
 #[tokio::test]
-async fn an_apply_is_refused_only_if_a_replica_would_get_a_volume_of_another_deployment() {
+async fn an_apply_is_rejected_only_if_a_replica_would_use_another_deployments_volume() {
     let of_node = "name: 'db-{{ .Node.Hostname }}'";
     for ([first_deploy, first], [deploy, second], expected) in [
         (["", "name: db-1"], ["replicas: 2", NUMBERED], Some("db-1 of blog")),
@@ -47,9 +47,9 @@ async fn an_apply_is_refused_only_if_a_replica_would_get_a_volume_of_another_dep
     ] {
         let server = start().await;
         apply(&server, "blog", first_deploy, first).await.unwrap();
-        let refusal = apply(&server, "shop", deploy, second).await.err();
-        assert_eq!(refusal.as_ref().map(conflict).as_deref(), expected, "{first}, then {second}");
-        server.end().await;
+        let rejection = apply(&server, "shop", deploy, second).await.err();
+        assert_eq!(rejection.as_ref().map(conflict).as_deref(), expected, "{first}, then {second}");
+        server.shutdown().await;
     }
 }
 
@@ -75,11 +75,11 @@ async fn neither_a_scale_nor_a_rollback_brings_back_a_replica_whose_volume_is_ta
         let status = server.deploy().rollback(request).await.unwrap_err();
         assert_eq!(conflict(&from_status(&status)), "db-2 of blog");
     }
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn deployments_that_share_a_volume_already_stay_applicable_with_a_warning() {
+async fn deployments_that_already_share_a_volume_can_still_be_applied_with_a_warning() {
     let server = start().await;
     apply(&server, "shop", "", NUMBERED).await.unwrap();
     apply(&server, "blog", "", "name: other").await.unwrap();
@@ -103,5 +103,5 @@ async fn deployments_that_share_a_volume_already_stay_applicable_with_a_warning(
     let remark = jaco_admission::shared_name_remark(&view, &without_blog, shop).unwrap();
     assert!(remark.message.starts_with("another deployment has a volume named db-0 too"), "{remark:?}");
     assert!(!format!("{remark:?}").contains("blog"), "{remark:?}");
-    server.end().await;
+    server.shutdown().await;
 }

@@ -5,11 +5,11 @@ use futures_util::stream::{self, BoxStream};
 use jaco_proto::v1::volume_action::Verb;
 use jaco_proto::v1::volumes_client::VolumesClient;
 use jaco_types::{ClusterMeta, DeploymentSpec};
-use jaco_volumes::{Call, Disk, Hold, OpenVolume, Peers, Settled, Staged};
+use jaco_volumes::{Call, Disk, OpenVolume, Peers, Settled, Staged, VolumeLock};
 
 use super::*;
 
-fn refused<'a, T>() -> Call<'a, T> {
+fn fail<'a, T>() -> Call<'a, T> {
     Box::pin(async { Err(UserError::new(ErrorCode::VolumeNotFound, "this node has no files")) })
 }
 
@@ -19,28 +19,28 @@ impl Disk for FakeDaemon {
         Box::pin(async { Ok(self.volumes.lock().unwrap().clone()) })
     }
 
-    fn of_compose<'a>(&'a self, project: &'a str) -> Call<'a, Vec<v1::ComposeVolume>> {
-        let all = self.of_compose.lock().unwrap().clone();
+    fn compose_volumes<'a>(&'a self, project: &'a str) -> Call<'a, Vec<v1::ComposeVolume>> {
+        let all = self.compose_volumes.lock().unwrap().clone();
         Box::pin(async move { Ok(all.into_iter().filter(|volume| volume.project == project).collect()) })
     }
 
     fn compose_project_of<'a>(&'a self, name: &'a str) -> Call<'a, Option<String>> {
-        let all = self.of_compose.lock().unwrap().clone();
+        let all = self.compose_volumes.lock().unwrap().clone();
         Box::pin(async move { Ok(all.into_iter().find(|volume| volume.name == name).map(|volume| volume.project)) })
     }
 
-    fn compose_projects_from<'a>(&'a self, folder: &'a str) -> Call<'a, std::collections::BTreeSet<String>> {
-        let projects = self.compose_folders.lock().unwrap().get(folder).cloned().unwrap_or_default();
+    fn compose_projects_from<'a>(&'a self, dir: &'a str) -> Call<'a, std::collections::BTreeSet<String>> {
+        let projects = self.compose_dirs.lock().unwrap().get(dir).cloned().unwrap_or_default();
         Box::pin(async { Ok(projects) })
     }
 
-    fn of_compose_with_key<'a>(&'a self, key: &'a str) -> Call<'a, Vec<v1::ComposeVolume>> {
-        let all = self.of_compose.lock().unwrap().clone();
+    fn compose_volumes_with_key<'a>(&'a self, key: &'a str) -> Call<'a, Vec<v1::ComposeVolume>> {
+        let all = self.compose_volumes.lock().unwrap().clone();
         Box::pin(async move { Ok(all.into_iter().filter(|volume| volume.key == key).collect()) })
     }
 
     fn copy_from_compose<'a>(&'a self, _: &'a v1::ComposeVolume, _: &'a str) -> Call<'a, ()> {
-        refused()
+        fail()
     }
 
     fn deployment_of<'a>(&'a self, _: &'a str) -> Call<'a, Option<String>> {
@@ -48,15 +48,15 @@ impl Disk for FakeDaemon {
     }
 
     fn open<'a>(&'a self, _: &'a str) -> Call<'a, Box<dyn OpenVolume>> {
-        refused()
+        fail()
     }
 
     fn open_for_move<'a>(&'a self, _: &'a DeploymentSpec, _: &'a str) -> Call<'a, Box<dyn OpenVolume>> {
-        refused()
+        fail()
     }
 
     fn open_for_restore<'a>(&'a self, _: &'a DeploymentSpec, _: &'a str) -> Call<'a, Box<dyn OpenVolume>> {
-        refused()
+        fail()
     }
 
     fn remove<'a>(&'a self, name: &'a str) -> Call<'a, ()> {
@@ -64,24 +64,24 @@ impl Disk for FakeDaemon {
         Box::pin(async { Ok(()) })
     }
 
-    fn hold<'a>(&'a self, _: &'a [String], _: &'a (dyn Fn(&str) + Sync)) -> Call<'a, Hold> {
-        refused()
+    fn lock_volumes<'a>(&'a self, _: &'a [String], _: &'a (dyn Fn(&str) + Sync)) -> Call<'a, VolumeLock> {
+        fail()
     }
 
     fn stage<'a>(&'a self, _: &'a str) -> Call<'a, Box<dyn Staged>> {
-        refused()
+        fail()
     }
 
     fn scratch<'a>(&'a self, _: &'a str) -> Call<'a, Box<dyn Staged>> {
-        refused()
+        fail()
     }
 
     fn settle<'a>(&'a self, _: &'a [String], _: &'a (dyn Fn(&str) + Sync)) -> Call<'a, Box<dyn Settled>> {
-        refused()
+        fail()
     }
 
     fn run_pre_backup<'a>(&'a self, _: &'a [String]) -> Call<'a, bool> {
-        refused()
+        fail()
     }
 }
 
@@ -90,8 +90,8 @@ impl Peers for FakeDaemon {
         &'a self,
         _: &'a Node,
         _: BoxStream<'static, v1::ReceiveVolumeRequest>,
-    ) -> Call<'a, Answers<v1::ReceiveVolumeResponse>> {
-        refused()
+    ) -> Call<'a, Responses<v1::ReceiveVolumeResponse>> {
+        fail()
     }
 }
 
@@ -103,7 +103,7 @@ fn set_level(server: &Server, feature_level: u32) {
 }
 
 #[tokio::test]
-async fn a_command_is_audited_and_goes_to_its_node_by_a_call_that_the_node_knows() {
+async fn a_command_is_audited_and_forwarded_with_a_call_that_its_node_supports() {
     let server = Server::start(cluster_store(&["node-a", "node-b"]), Limits::default()).await;
     for (level, host) in [(7, "node-a"), (7, "node-b"), (6, "node-b")] {
         set_level(&server, level);
@@ -114,13 +114,13 @@ async fn a_command_is_audited_and_goes_to_its_node_by_a_call_that_the_node_knows
     let expected = ["remove data", "/jaco.v1.Internal/CommandVolume node-b", "/jaco.v1.Internal/Exec node-b"];
     assert_eq!(*server.fake.requests.lock().unwrap(), expected);
     assert_eq!(server.store.view().audit().filter(|record| record.event == "volume_remove").count(), 3);
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
 async fn a_frozen_backup_is_checked_for_each_volume_and_never_goes_to_a_node_that_would_stop_them() {
     let server = Server::start(cluster_store(&["node-a", "node-b"]), Limits::default()).await;
-    for (level, names, freeze_limit_ms, refusal) in [
+    for (level, names, freeze_limit_ms, error) in [
         (6, ["data", "wal"], 1_000, Some(ErrorCode::VersionIncompatible)),
         (7, ["data", "../wal"], 1_000, Some(ErrorCode::ValidationFailed)),
         (7, ["data", "wal"], 0, Some(ErrorCode::ValidationFailed)),
@@ -131,11 +131,11 @@ async fn a_frozen_backup_is_checked_for_each_volume_and_never_goes_to_a_node_tha
         let engine_names = names.map(str::to_owned).into();
         let request = v1::FrozenBackupRequest { host: "node-b".into(), engine_names, freeze_limit_ms };
         let started = VolumesClient::new(server.channel.clone()).backup_frozen(request).await;
-        assert_eq!(started.err().map(|status| jaco_proto::from_status(&status).code), refusal, "{names:?}");
+        assert_eq!(started.err().map(|status| jaco_proto::from_status(&status).code), error, "{names:?}");
     }
     assert_eq!(*server.fake.requests.lock().unwrap(), ["/jaco.v1.Internal/CommandVolume node-b"]);
     assert_eq!(server.store.view().audit().filter(|record| record.event == "volume_backup").count(), 2);
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
@@ -152,18 +152,19 @@ async fn the_released_client_is_served_through_exec_and_cannot_act_as_a_node() {
         let first = v1::ExecRequest { message: Some(v1::exec_request::Message::Start(start)) };
         server.deploy().exec(stream::iter([first])).await?.into_inner().try_collect::<Vec<_>>().await
     };
-    let answers: Vec<_> = exec(Verb::Remove).await.unwrap().into_iter().map(|answer| answer.event.unwrap()).collect();
+    let responses: Vec<_> =
+        exec(Verb::Remove).await.unwrap().into_iter().map(|response| response.event.unwrap()).collect();
     assert!(
-        matches!(answers[..], [v1::exec_response::Event::Started(_), v1::exec_response::Event::ExitCode(0)]),
-        "{answers:?}"
+        matches!(responses[..], [v1::exec_response::Event::Started(_), v1::exec_response::Event::ExitCode(0)]),
+        "{responses:?}"
     );
     assert_eq!(from_status(&exec(Verb::Receive).await.unwrap_err()).code, ErrorCode::VersionIncompatible);
     assert_eq!(*server.fake.requests.lock().unwrap(), ["remove data"]);
-    server.end().await;
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn no_restore_goes_to_a_node_whose_volumes_are_given_up() {
+async fn no_restore_goes_to_a_node_whose_volumes_are_abandoned() {
     let server = Server::start(cluster_store(&["node-a", "node-b"]), Limits::default()).await;
     set_level(&server, 7);
     let drain = serde_json::json!({"node": jaco_types::NodeId(1), "kind": "drain", "force": true, "requested_by": "local", "requested_at_ms": 1});
@@ -171,24 +172,24 @@ async fn no_restore_goes_to_a_node_whose_volumes_are_given_up() {
         .write(|transaction| _ = transaction.put(serde_json::from_value::<jaco_types::NodeOperation>(drain).unwrap()));
     let volume = v1::VolumeOnNode { engine_name: "data".into(), host: "node-a".into(), ..Default::default() };
     let first = v1::RestoreVolumeRequest { message: Some(v1::restore_volume_request::Message::Volume(volume)) };
-    let refusal = VolumesClient::new(server.channel.clone()).restore(stream::iter([first])).await.unwrap_err();
-    assert!(from_status(&refusal).message.contains("`jaco node uncordon node-a`"), "{refusal:?}");
-    server.end().await;
+    let error = VolumesClient::new(server.channel.clone()).restore(stream::iter([first])).await.unwrap_err();
+    assert!(from_status(&error).message.contains("`jaco node uncordon node-a`"), "{error:?}");
+    server.shutdown().await;
 }
 
 #[tokio::test]
-async fn only_an_admin_who_may_reach_the_host_copies_the_data_of_compose() {
-    let server = super::secured::Secured::cluster().await;
+async fn only_a_privileged_admin_can_copy_compose_data() {
+    let server = super::tls_server::TlsServer::cluster().await;
     let meta = server.store.view().cluster().unwrap().clone();
     let meta = ClusterMeta { feature_level: ClusterMeta::VOLUME_COPIES_LEVEL, ..meta };
     server.store.write(|transaction| _ = transaction.put(meta)).unwrap();
     for (name, allows_privileged) in [("eve", false), ("ops", true)] {
-        let rights = jaco_types::Rights { role: jaco_types::Role::Admin, allows_privileged };
+        let rights = jaco_types::Permissions { role: jaco_types::Role::Admin, allows_privileged };
         let client = server.client(&server.operator_with(name, rights)).await;
         let copy = Some(v1::VolumeOnNode { engine_name: "data".into(), host: "node-a".into(), ..Default::default() });
         let deadline = jaco_client::Deadline::after(Duration::from_secs(10));
         let started = client.volume_copy_from_compose(v1::ComposeVolume { copy, ..Default::default() }, deadline).await;
         assert_eq!(started.err().map(|error| error.code), (!allows_privileged).then_some(ErrorCode::PrivilegeDenied));
     }
-    server.end().await;
+    server.shutdown().await;
 }

@@ -3,20 +3,20 @@
 //! That node checks the permissions again, because the first node's cluster state may be stale.
 
 use futures_util::{StreamExt, TryStreamExt};
-use jaco_controlplane::{AllowedBinds, check_keeps_volumes, check_projects_level, find_node, judge_host_access};
+use jaco_controlplane::{AllowedBinds, authorize_host_access, check_keeps_volumes, check_projects_level, find_node};
 use jaco_proto::v1::node_volume_request::Message;
 use jaco_proto::{from_status, to_status, v1};
 use jaco_state::{Transaction, View};
 use jaco_types::{ClusterMeta, Deployment, DeploymentSpec, ErrorCode, Hostname, Role, UserError, VolumeCopy};
-use jaco_volumes::{Command, Pieces, Verb};
+use jaco_volumes::{ChunkStream, Command, Verb};
 use tonic::Streaming;
 
 use super::messages;
-use crate::answer_stream::AnswerStream;
 use crate::caller::Identity;
-use crate::daemon::Answers;
+use crate::daemon::Responses;
 use crate::long_calls::{Permits, requester};
-use crate::{Api, open};
+use crate::response_stream::ResponseStream;
+use crate::{Api, open_node_stream};
 
 impl Api {
     /// Starts an operator's command on the node that has the volume.
@@ -25,11 +25,11 @@ impl Api {
         caller: &Identity,
         volume: &v1::VolumeOnNode,
         verb: Verb,
-        archive: Pieces<'static>,
+        archive: ChunkStream<'static>,
         permits: Permits,
-    ) -> Result<Answers<v1::VolumeEvent>, UserError> {
+    ) -> Result<Responses<v1::VolumeEvent>, UserError> {
         let command = Command { volume: volume.engine_name.clone(), verb, identity: caller.name.to_string() };
-        let view = self.permit(&command).await?;
+        let view = self.authorize_volume_command(&command).await?;
         let node = find_node(&view, &Hostname::new(&volume.host)?)?;
         if matches!(command.verb, Verb::Restore(_) | Verb::CopyFromCompose(_)) {
             check_keeps_volumes(&view, node.id)?;
@@ -39,10 +39,11 @@ impl Api {
         let events = if node.id == self.parts().node {
             self.parts().volumes.start(command, archive)
         } else if view.cluster().is_some_and(ClusterMeta::has_volume_calls) {
-            open(others, node, messages::to_node(command, archive)).await?
+            open_node_stream(others, node, messages::to_node(command, archive)).await?
         } else {
-            let answers = open(others, node, messages::to_older_node(command, &node.hostname, archive)).await?;
-            answers.try_filter_map(|answer| async { Ok(messages::from_exec(answer)) }).boxed()
+            let responses =
+                open_node_stream(others, node, messages::to_older_node(command, &node.hostname, archive)).await?;
+            responses.try_filter_map(|response| async { Ok(messages::from_exec(response)) }).boxed()
         };
         Ok(Box::pin(events.map(move |event| {
             let _held_until_the_end = &permits;
@@ -54,9 +55,9 @@ impl Api {
     pub(super) async fn command_own_volume(
         &self,
         command: Command,
-        archive: Pieces<'static>,
-    ) -> Result<Answers<v1::VolumeEvent>, UserError> {
-        self.permit(&command).await?;
+        archive: ChunkStream<'static>,
+    ) -> Result<Responses<v1::VolumeEvent>, UserError> {
+        self.authorize_volume_command(&command).await?;
         Ok(self.parts().volumes.start(command, archive))
     }
 
@@ -64,7 +65,7 @@ impl Api {
     pub(crate) async fn volume_command_for_node(
         &self,
         mut requests: Streaming<v1::NodeVolumeRequest>,
-    ) -> Result<AnswerStream<v1::VolumeEvent>, UserError> {
+    ) -> Result<ResponseStream<v1::VolumeEvent>, UserError> {
         let first = requests.message().await.map_err(|status| from_status(&status))?;
         let Some(Message::Command(command)) = first.and_then(|first| first.message) else {
             return Err(messages::malformed());
@@ -74,11 +75,11 @@ impl Api {
     }
 
     /// Authorizes a command, and returns the view used for the check.
-    async fn permit(&self, command: &Command) -> Result<View, UserError> {
+    async fn authorize_volume_command(&self, command: &Command) -> Result<View, UserError> {
         let view = self.current_view().await?;
         check_projects_level(&view)?;
         if matches!(command.verb, Verb::CopyFromCompose(_))
-            && !requester(&view, &command.identity)?.rights.allows_privileged
+            && !requester(&view, &command.identity)?.permissions.allows_privileged
         {
             let text = format!(
                 "{} lacks the privileged permission, which is required to copy Docker Compose volumes from the host",
@@ -91,7 +92,7 @@ impl Api {
             return Err(UserError::new(ErrorCode::VersionIncompatible, text));
         }
         for volume in command.volumes() {
-            judge(&view, &command.identity, &volume)?;
+            authorize_volume_access(&view, &command.identity, &volume)?;
         }
         Ok(view)
     }
@@ -99,17 +100,17 @@ impl Api {
 
 /// Checks that an operator may access a volume. A volume's content can make a container run any command, so an admin
 /// also needs the permissions that the deployments that mount it require.
-pub(crate) fn judge(view: &View, identity: &str, volume: &str) -> Result<(), UserError> {
+pub(crate) fn authorize_volume_access(view: &View, identity: &str, volume: &str) -> Result<(), UserError> {
     let by = requester(view, identity)?;
-    if !by.rights.role.allows(Role::Admin) {
-        let text = format!("{identity} has the {} role, but this call requires the admin role", by.rights.role);
+    if !by.permissions.role.allows(Role::Admin) {
+        let text = format!("{identity} has the {} role, but this call requires the admin role", by.permissions.role);
         return Err(UserError::new(ErrorCode::PermissionDenied, text));
     }
     // The name becomes part of file paths, so reject any name that could escape the directory. Volumes and replicas
     // have the same naming rules.
     jaco_types::ReplicaId::new(volume)?;
     for spec in specs_with(view, volume) {
-        judge_host_access(spec, &by, &AllowedBinds::default())?;
+        authorize_host_access(spec, &by, &AllowedBinds::default())?;
     }
     Ok(())
 }
@@ -117,8 +118,8 @@ pub(crate) fn judge(view: &View, identity: &str, volume: &str) -> Result<(), Use
 /// Returns the active specs of the deployment that owns a volume, and of those that mount it.
 fn specs_with<'a>(view: &'a View, volume: &'a str) -> impl Iterator<Item = &'a DeploymentSpec> {
     // The name of replaced content ends with its volume's key.
-    let is_meant = |name: &str| name == volume || volume.ends_with(&jaco_types::store_key(name));
-    let owner = view.list::<VolumeCopy>().find(|copy| is_meant(&copy.volume)).map(|copy| &copy.deployment);
+    let is_match = |name: &str| name == volume || volume.ends_with(&jaco_types::store_key(name));
+    let owner = view.list::<VolumeCopy>().find(|copy| is_match(&copy.volume)).map(|copy| &copy.deployment);
     let active = view.list::<Deployment>().filter_map(|deployment| view.active_spec(&deployment.name));
     active.filter(move |spec| {
         let owns_it = owner == Some(&spec.name);

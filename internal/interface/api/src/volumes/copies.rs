@@ -4,7 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_controlplane::{
-    CopyChoice, GivenUp, data_nodes, find_node, is_awaited_by, is_scaled_down, namesake_on, needs_copy, node_name,
+    AbandonedCopy, CopyChoice, data_nodes, find_node, is_awaited_by, is_scaled_down, needs_copy, node_name,
+    renamed_copy_on,
 };
 use jaco_proto::v1;
 use jaco_state::{Retry, UpdateError, View, update};
@@ -13,19 +14,19 @@ use jaco_types::{
     UserError, VolumeCopy, Writer,
 };
 
-use super::command::judge;
+use super::command::authorize_volume_access;
 use crate::Api;
 use crate::caller::Identity;
 
 impl Api {
     pub(crate) async fn list_copies(&self, view: &View) -> v1::ListVolumesResponse {
         let mut list = v1::ListVolumesResponse::default();
-        let mut answered = BTreeSet::new();
-        for (node, answer) in self.ask_all(view, v1::ListRequest {}).await {
-            match answer {
+        let mut responded = BTreeSet::new();
+        for (node, response) in self.call_all_nodes(view, v1::ListRequest {}).await {
+            match response {
                 Ok(own) => {
-                    answered.insert(node.id);
-                    list.volumes.extend(own.volumes.into_iter().map(|volume| described(view, node.id, volume, true)));
+                    responded.insert(node.id);
+                    list.volumes.extend(own.volumes.into_iter().map(|volume| annotate(view, node.id, volume, true)));
                     let host = node_name(view, node.id);
                     list.replaced
                         .extend(own.replaced.into_iter().map(|volume| v1::Volume { host: host.clone(), ..volume }));
@@ -35,7 +36,7 @@ impl Api {
         }
         let found: BTreeSet<_> = list.volumes.iter().map(|volume| (&volume.engine_name, &volume.host)).collect();
         let is_missing = |copy: &&VolumeCopy| {
-            if answered.contains(&copy.node) {
+            if responded.contains(&copy.node) {
                 copy.is_written && !copy.is_external() && !found.contains(&(&copy.volume, &node_name(view, copy.node)))
             } else {
                 view.is_lost(copy.node)
@@ -49,7 +50,7 @@ impl Api {
             let engine_name = copy.volume.clone();
             let deployment = copy.deployment.to_string();
             let source = copy.source.clone();
-            list.missing.push(described(
+            list.missing.push(annotate(
                 view,
                 copy.node,
                 v1::Volume { engine_name, deployment, source, ..Default::default() },
@@ -60,7 +61,7 @@ impl Api {
             .sort_by_cached_key(|volume| (volume.deployment.clone(), volume.source.clone(), volume.host.clone()));
         // Without a record, no replica would be scheduled on a volume that a restore created.
         if view.records_volumes() {
-            list.not_made = not_made(view, &list);
+            list.not_made = not_created(view, &list);
         }
         list.replaced.sort_by_key(|volume| volume.replaced_at_ms);
         v1::ListVolumesResponse { unlisted: super::unlisted::unlisted(view), paths: written_paths(view), ..list }
@@ -73,11 +74,11 @@ impl Api {
     ) -> Result<v1::ChooseCopyResponse, UserError> {
         let identity = caller.name.to_string();
         let view = self.current_view().await?;
-        judge(&view, &identity, &request.engine_name)?;
+        authorize_volume_access(&view, &identity, &request.engine_name)?;
         let new_node =
             if request.take.is_empty() { None } else { Some(find_node(&view, &Hostname::new(&request.take)?)?) };
-        let namesake = new_node.and_then(|node| namesake_on(&view, &request.engine_name, node.id));
-        let volume = namesake.as_ref().map_or(&request.engine_name, |copy| &copy.volume).clone();
+        let same_name_copy = new_node.and_then(|node| renamed_copy_on(&view, &request.engine_name, node.id));
+        let volume = same_name_copy.as_ref().map_or(&request.engine_name, |copy| &copy.volume).clone();
         let list = self.list_copies(&view).await;
         let on = |node: &Node| {
             list.volumes.iter().find(|found| found.engine_name == volume && found.host == node.hostname.as_str())
@@ -86,33 +87,34 @@ impl Api {
         let mut choice = CopyChoice {
             volume: volume.clone(),
             take: None,
-            instead_of: (!request.instead_of.is_empty()).then(|| GivenUp::Typed(request.instead_of.clone())),
+            instead_of: (!request.instead_of.is_empty()).then(|| AbandonedCopy::Named(request.instead_of.clone())),
             absent_on: view.list::<Node>().filter(lacks_it).map(|node| node.id).collect(),
         };
         if let Some(node) = new_node {
-            choice.take = Some(match namesake.iter().chain(view.copies_of(&volume)).find(|copy| copy.is_host_path()) {
-                // If the path does not exist on the node, the replicas wait there until it does.
-                Some(known) => VolumeCopy::of_host_path(&known.source, node.id, known.deployment.clone()),
-                None => {
-                    let text = format!("node {} is not responding, or has no volume {volume}", node.hostname);
-                    let found = on(node).ok_or_else(|| UserError::new(ErrorCode::VolumeNotFound, text))?;
-                    VolumeCopy::new(
-                        volume.clone(),
-                        node.id,
-                        DeploymentName::new(&found.deployment)?,
-                        found.source.clone(),
-                    )
-                }
-            });
+            choice.take =
+                Some(match same_name_copy.iter().chain(view.copies_of(&volume)).find(|copy| copy.is_host_path()) {
+                    // If the path does not exist on the node, the replicas wait there until it does.
+                    Some(known) => VolumeCopy::of_host_path(&known.source, node.id, known.deployment.clone()),
+                    None => {
+                        let text = format!("node {} is not responding, or has no volume {volume}", node.hostname);
+                        let found = on(node).ok_or_else(|| UserError::new(ErrorCode::VolumeNotFound, text))?;
+                        VolumeCopy::new(
+                            volume.clone(),
+                            node.id,
+                            DeploymentName::new(&found.deployment)?,
+                            found.source.clone(),
+                        )
+                    }
+                });
         }
-        let mut given_up = None;
+        let mut abandoned = None;
         let plan = |view: &View| {
             let (transaction, instead_of) = choice.plan(view, &identity)?;
-            given_up = instead_of;
+            abandoned = instead_of;
             Ok::<_, UserError>(Some(transaction))
         };
         update(&*self.parts().store, Retry::default(), plan).await.map_err(UpdateError::into_user_error)?;
-        Ok(v1::ChooseCopyResponse { instead_of: given_up.unwrap_or_default() })
+        Ok(v1::ChooseCopyResponse { instead_of: abandoned.unwrap_or_default() })
     }
 }
 
@@ -122,7 +124,7 @@ fn written_paths(view: &View) -> Vec<v1::Volume> {
     let paths = view.list_prefix::<VolumeCopy>(VolumeCopy::HOST_PATH_PREFIX);
     let listed = |copy: &VolumeCopy| {
         let still_writes = |writer: &&Writer| {
-            view.present_writer(writer, copy).is_some_and(|service| service.reschedule != Reschedule::Always)
+            view.current_writer(writer, copy).is_some_and(|service| service.reschedule != Reschedule::Always)
         };
         let services =
             BTreeSet::from_iter(copy.writers.iter().filter(still_writes).map(|writer| writer.service.to_string()));
@@ -139,13 +141,13 @@ fn written_paths(view: &View) -> Vec<v1::Volume> {
 }
 
 /// Returns the volumes that active revisions mount, but that are listed as neither present nor missing.
-fn not_made(view: &View, list: &v1::ListVolumesResponse) -> Vec<v1::Volume> {
+fn not_created(view: &View, list: &v1::ListVolumesResponse) -> Vec<v1::Volume> {
     let listed: BTreeSet<&String> =
         list.volumes.iter().chain(&list.missing).map(|volume| &volume.engine_name).collect();
     let mut volumes = BTreeMap::new();
     for spec in view.list::<Deployment>().filter_map(|deployment| view.active_spec(&deployment.name)) {
         let keys = spec.services.values().flat_map(|service| service.container.volumes());
-        for key in keys.filter(|key| spec.holds_its_data(key)) {
+        for key in keys.filter(|key| spec.is_self_contained_volume(key)) {
             let engine_name = spec.engine_volume(key);
             let has_data = view.copies_of(&engine_name).any(|copy| copy.is_written);
             if !listed.contains(&engine_name) && !has_data && !jaco_types::Placeholder::is_in(&engine_name) {
@@ -161,7 +163,7 @@ fn not_made(view: &View, list: &v1::ListVolumesResponse) -> Vec<v1::Volume> {
 
 /// Adds what the cluster state records about a copy. An existing copy counts as used even if its only user was a
 /// replica that was scaled away.
-fn described(view: &View, node: NodeId, mut volume: v1::Volume, is_there: bool) -> v1::Volume {
+fn annotate(view: &View, node: NodeId, mut volume: v1::Volume, is_present: bool) -> v1::Volume {
     volume.host = node_name(view, node);
     volume.hostname = view.hostname(node).map(ToString::to_string).unwrap_or_default();
     let copy = view.copy_on(&volume.engine_name, node);
@@ -171,11 +173,12 @@ fn described(view: &View, node: NodeId, mut volume: v1::Volume, is_there: bool) 
         volume.divergence =
             copy.divergence().map(|Divergence { from_ms, until_ms }| v1::volume::Divergence { from_ms, until_ms });
     }
-    if let Some(unnamed) = copy.filter(|copy| copy.owner().is_some()).or_else(|| view.unnamed_copy(&volume.engine_name))
+    if let Some(unnamed) =
+        copy.filter(|copy| copy.owner().is_some()).or_else(|| view.anonymous_copy(&volume.engine_name))
     {
         (volume.deployment, volume.source) = (unnamed.deployment.to_string(), unnamed.source.clone());
         (volume.is_anonymous, volume.is_file) = (!unnamed.is_file(), unnamed.is_file());
-        volume.services = copy.map(|copy| users_of_unnamed(view, copy, is_there)).unwrap_or_default();
+        volume.services = copy.map(|copy| users_of_anonymous(view, copy, is_present)).unwrap_or_default();
         volume.is_unassigned = copy.is_none();
         volume.has_unknown_path = unnamed.has_unknown_path();
         return volume;
@@ -195,7 +198,7 @@ fn described(view: &View, node: NodeId, mut volume: v1::Volume, is_there: bool) 
                     .any(|replica| replica.deployment == spec.name && replica.service == *name)
             };
             let uses = |key| {
-                if is_there {
+                if is_present {
                     runs_here() || data_nodes(view, spec, name, key).contains(&node)
                 } else {
                     needs_copy(view, spec, name, key, node)
@@ -214,7 +217,7 @@ fn described(view: &View, node: NodeId, mut volume: v1::Volume, is_there: bool) 
 }
 
 /// Returns the services, including stopped ones, whose replica uses this anonymous volume or writable file mount.
-fn users_of_unnamed(view: &View, copy: &VolumeCopy, is_there: bool) -> Vec<String> {
+fn users_of_anonymous(view: &View, copy: &VolumeCopy, is_present: bool) -> Vec<String> {
     if copy.writers.is_empty() {
         return Vec::new();
     }
@@ -227,14 +230,14 @@ fn users_of_unnamed(view: &View, copy: &VolumeCopy, is_there: bool) -> Vec<Strin
         let replicas = stopped.map_or_else(|| deployment.replicas_of(name, service), |stopped| stopped.replicas);
         let has_replica = owner.index.number().map_or(is_global, |number| !is_global && number < replicas);
         let is_needed = !is_global && service.reschedule != Reschedule::Always && copy.is_written;
-        copy.is_for(spec, name) && has_replica && (is_there || is_needed || is_awaited_by(view, spec, name, copy))
+        copy.is_for(spec, name) && has_replica && (is_present || is_needed || is_awaited_by(view, spec, name, copy))
     });
     let mut users = Vec::from_iter(users.map(|(name, _)| name.to_string()));
     // During a rollout, the replica of a removed service may still be running.
     let has_it = |replica: &&ReplicaDesired| {
-        view.spec(&replica.deployment, replica.revision).is_some_and(|spec| copy.is_taken_by(spec, replica))
+        view.spec(&replica.deployment, replica.revision).is_some_and(|spec| copy.is_mounted_by(spec, replica))
     };
-    if users.is_empty() && is_there {
+    if users.is_empty() && is_present {
         users.extend(view.on_node::<ReplicaDesired>(copy.node).find(has_it).map(|replica| replica.service.to_string()));
     }
     users

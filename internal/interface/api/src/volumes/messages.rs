@@ -10,7 +10,7 @@ use jaco_proto::v1::{
     self, exec_request, exec_response, node_exec_request, node_volume_request, restore_volume_request, volume_event,
 };
 use jaco_types::{DeploymentName, ErrorCode, Hostname, UserError};
-use jaco_volumes::{Command, FrozenBackup, Pieces, Restore, Verb, cut_off};
+use jaco_volumes::{ChunkStream, Command, FrozenBackup, Restore, Verb, interrupted};
 
 pub(super) fn malformed() -> UserError {
     UserError::new(ErrorCode::ValidationFailed, "the first message does not specify a volume and an action")
@@ -31,7 +31,7 @@ pub(super) trait ArchiveMessage: Send + 'static {
 impl ArchiveMessage for v1::RestoreVolumeRequest {
     fn into_part(self) -> Option<Part> {
         match self.message? {
-            restore_volume_request::Message::Data(piece) => Some(Part::Data(piece)),
+            restore_volume_request::Message::Data(chunk) => Some(Part::Data(chunk)),
             restore_volume_request::Message::End(_) => Some(Part::End),
             restore_volume_request::Message::Volume(_) => None,
         }
@@ -41,7 +41,7 @@ impl ArchiveMessage for v1::RestoreVolumeRequest {
 impl ArchiveMessage for v1::NodeVolumeRequest {
     fn into_part(self) -> Option<Part> {
         match self.message? {
-            node_volume_request::Message::Data(piece) => Some(Part::Data(piece)),
+            node_volume_request::Message::Data(chunk) => Some(Part::Data(chunk)),
             node_volume_request::Message::End(_) => Some(Part::End),
             node_volume_request::Message::Command(_) => None,
         }
@@ -51,7 +51,7 @@ impl ArchiveMessage for v1::NodeVolumeRequest {
 impl ArchiveMessage for v1::ExecRequest {
     fn into_part(self) -> Option<Part> {
         match self.message? {
-            exec_request::Message::Input(piece) => Some(Part::Data(piece)),
+            exec_request::Message::Input(chunk) => Some(Part::Data(chunk)),
             exec_request::Message::End(_) => Some(Part::End),
             exec_request::Message::Start(_) | exec_request::Message::Size(_) => None,
         }
@@ -71,34 +71,34 @@ impl ArchiveMessage for v1::NodeExecRequest {
 /// broken connection does not look like success.
 pub(super) fn archive<M: ArchiveMessage>(
     messages: impl Stream<Item = Result<M, tonic::Status>> + Send + 'static,
-) -> Pieces<'static> {
+) -> ChunkStream<'static> {
     let next = |mut messages: BoxStream<'static, Result<M, tonic::Status>>| async move {
         match messages.next().await.and_then(|message| message.ok()?.into_part()) {
-            Some(Part::Data(piece)) => Ok(Some((piece.into(), messages))),
+            Some(Part::Data(chunk)) => Ok(Some((chunk.into(), messages))),
             Some(Part::End) => Ok(None),
-            None => Err(cut_off("the transfer was interrupted, so nothing was changed")),
+            None => Err(interrupted("the transfer was interrupted, so nothing was changed")),
         }
     };
     stream::try_unfold(messages.boxed(), next).boxed()
 }
 
 /// Returns the parts of the archive for a restore. An incomplete archive has no end marker.
-fn parts(verb: &Verb, archive: Pieces<'static>) -> BoxStream<'static, Part> {
-    let next = |archive: Option<Pieces<'static>>| async move {
+fn parts(verb: &Verb, archive: ChunkStream<'static>) -> BoxStream<'static, Part> {
+    let next = |archive: Option<ChunkStream<'static>>| async move {
         let mut archive = archive?;
         match archive.next().await {
-            Some(piece) => Some((Part::Data(piece.ok()?.into()), Some(archive))),
+            Some(chunk) => Some((Part::Data(chunk.ok()?.into()), Some(archive))),
             None => Some((Part::End, None)),
         }
     };
     stream::unfold(matches!(verb, Verb::Restore(_)).then_some(archive), next).boxed()
 }
 
-pub(super) fn to_node(command: Command, archive: Pieces<'static>) -> BoxStream<'static, v1::NodeVolumeRequest> {
+pub(super) fn to_node(command: Command, archive: ChunkStream<'static>) -> BoxStream<'static, v1::NodeVolumeRequest> {
     use node_volume_request::Message;
 
     let rest = parts(&command.verb, archive).map(|part| match part {
-        Part::Data(piece) => Message::Data(piece),
+        Part::Data(chunk) => Message::Data(chunk),
         Part::End => Message::End(v1::DataEnd {}),
     });
     let verb = Some(match command.verb {
@@ -150,13 +150,13 @@ fn unknown_verb() -> UserError {
 pub(super) fn to_older_node(
     command: Command,
     host: &Hostname,
-    archive: Pieces<'static>,
+    archive: ChunkStream<'static>,
 ) -> BoxStream<'static, v1::NodeExecRequest> {
     use node_exec_request::Message;
 
     let rest = parts(&command.verb, archive).map(|part| {
         let message = match part {
-            Part::Data(piece) => exec_request::Message::Input(piece),
+            Part::Data(chunk) => exec_request::Message::Input(chunk),
             Part::End => exec_request::Message::End(v1::InputEnd { is_last: true }),
         };
         Message::Further(v1::ExecRequest { message: Some(message) })
@@ -196,7 +196,7 @@ pub(super) fn to_exec(event: v1::VolumeEvent) -> v1::ExecResponse {
         volume_event::Event::Progress(volume_event::Progress { doing, bytes }) => {
             Some(exec_response::Event::Progress(v1::ExecProgress { doing, bytes }))
         }
-        volume_event::Event::Data(piece) => Some(exec_response::Event::Stdout(piece)),
+        volume_event::Event::Data(chunk) => Some(exec_response::Event::Stdout(chunk)),
         volume_event::Event::Done(_) => Some(exec_response::Event::ExitCode(0)),
         // No `Exec` action has more than one archive.
         volume_event::Event::NextArchive(_) => None,
@@ -204,12 +204,12 @@ pub(super) fn to_exec(event: v1::VolumeEvent) -> v1::ExecResponse {
     v1::ExecResponse { event }
 }
 
-pub(super) fn from_exec(answer: v1::ExecResponse) -> Option<v1::VolumeEvent> {
-    let event = match answer.event? {
+pub(super) fn from_exec(response: v1::ExecResponse) -> Option<v1::VolumeEvent> {
+    let event = match response.event? {
         exec_response::Event::Progress(v1::ExecProgress { doing, bytes }) => {
             volume_event::Event::Progress(volume_event::Progress { doing, bytes })
         }
-        exec_response::Event::Stdout(piece) => volume_event::Event::Data(piece),
+        exec_response::Event::Stdout(chunk) => volume_event::Event::Data(chunk),
         exec_response::Event::ExitCode(_) => volume_event::Event::Done(volume_event::Done {}),
         exec_response::Event::Started(_) | exec_response::Event::Stderr(_) => return None,
     };
@@ -223,17 +223,17 @@ mod tests {
     use super::*;
 
     async fn after_the_command<M: ArchiveMessage>(messages: BoxStream<'static, M>) -> Result<Vec<u8>, UserError> {
-        archive(messages.skip(1).map(Ok)).try_collect::<Vec<_>>().await.map(|pieces| pieces.concat())
+        archive(messages.skip(1).map(Ok)).try_collect::<Vec<_>>().await.map(|chunks| chunks.concat())
     }
 
     #[tokio::test]
-    async fn an_archive_that_is_cut_off_does_not_reach_another_node_as_a_whole_one() {
+    async fn an_interrupted_archive_does_not_reach_another_node_as_complete() {
         let command = || Command {
             volume: "data".to_owned(),
             verb: Verb::Restore(Restore::default()),
             identity: "local".to_owned(),
         };
-        for (last, arrives) in [(Ok("b".into()), Some(b"ab".to_vec())), (Err(cut_off("gone")), None)] {
+        for (last, arrives) in [(Ok("b".into()), Some(b"ab".to_vec())), (Err(interrupted("gone")), None)] {
             let sent = || stream::iter([Ok("a".into()), last.clone()]).boxed();
             assert_eq!(after_the_command(to_node(command(), sent())).await.ok(), arrives);
             let host = Hostname::new("a").unwrap();

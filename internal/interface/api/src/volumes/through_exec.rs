@@ -8,12 +8,12 @@ use tonic::Streaming;
 
 use super::messages;
 use crate::Api;
-use crate::answer_stream::AnswerStream;
 use crate::caller::Identity;
-use crate::daemon::Answers;
+use crate::daemon::Responses;
 use crate::long_calls::Permits;
+use crate::response_stream::ResponseStream;
 
-fn as_exec(events: Answers<v1::VolumeEvent>) -> AnswerStream<v1::ExecResponse> {
+fn as_exec(events: Responses<v1::VolumeEvent>) -> ResponseStream<v1::ExecResponse> {
     events.map_ok(messages::to_exec).map_err(|error| to_status(&error)).boxed()
 }
 
@@ -26,7 +26,7 @@ impl Api {
         action: &v1::VolumeAction,
         requests: Streaming<v1::ExecRequest>,
         permits: Permits,
-    ) -> Result<AnswerStream<v1::ExecResponse>, UserError> {
+    ) -> Result<ResponseStream<v1::ExecResponse>, UserError> {
         let volume = v1::VolumeOnNode { engine_name: name.to_owned(), host: action.host.clone(), ..Default::default() };
         let events =
             self.command_volume(caller, &volume, messages::verb(action)?, messages::archive(requests), permits).await?;
@@ -42,7 +42,7 @@ impl Api {
         name: &str,
         action: &v1::VolumeAction,
         requests: Streaming<v1::NodeExecRequest>,
-    ) -> Result<AnswerStream<v1::ExecResponse>, UserError> {
+    ) -> Result<ResponseStream<v1::ExecResponse>, UserError> {
         let command = Command { volume: name.to_owned(), verb: messages::verb(action)?, identity: identity.to_owned() };
         self.command_own_volume(command, messages::archive(requests)).await.map(as_exec)
     }

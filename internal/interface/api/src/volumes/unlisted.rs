@@ -10,7 +10,7 @@ pub(super) fn unlisted(view: &View) -> Vec<String> {
     for replica in view.list::<ReplicaDesired>().filter(|replica| replica.role == ReplicaRole::Current) {
         let Some(spec) = view.spec(&replica.deployment, replica.revision) else { continue };
         let host = &replica.hostname;
-        let is_recorded = || view.on_node::<VolumeCopy>(replica.node).any(|copy| copy.is_taken_by(spec, replica));
+        let is_recorded = || view.on_node::<VolumeCopy>(replica.node).any(|copy| copy.is_mounted_by(spec, replica));
         if view.get::<ReplicaObserved>(replica.id.as_str()).is_some_and(|seen| seen.has_anonymous_volumes)
             && !is_recorded()
         {
@@ -38,7 +38,7 @@ pub(super) fn unlisted(view: &View) -> Vec<String> {
     }
     // A stopped service has no replica, but the records show where it has written.
     for copy in view.list::<VolumeCopy>().filter(|copy| copy.is_external() && copy.is_written) {
-        if copy.writers.iter().any(|writer| view.present_writer(writer, copy).is_some()) {
+        if copy.writers.iter().any(|writer| view.current_writer(writer, copy).is_some()) {
             let (kind, name) =
                 if copy.is_host_path() { ("path", &copy.source) } else { ("external volume", &copy.volume) };
             found.insert(format!("the {kind} {name} on {}", jaco_controlplane::node_name(view, copy.node)));

@@ -106,7 +106,7 @@ fn fields_and_values_are_shown_as_in_a_compose_file() {
 }
 
 #[test]
-fn variables_from_an_environment_file_are_hidden_whatever_their_name() {
+fn env_file_variables_are_hidden_regardless_of_their_name() {
     let mut old = spec("", "services: {web: {image: a, environment: {PLAIN: x}}}");
     let mut new = spec("", "services: {web: {image: a, environment: {PLAIN: y}}}");
     for side in [&mut old, &mut new] {
@@ -159,7 +159,7 @@ fn labels_named_like_secrets_are_hidden() {
 }
 
 #[test]
-fn passwords_within_other_texts_are_not_shown() {
+fn passwords_inside_other_strings_are_hidden() {
     let with = |secret: &str| {
         let url = format!("postgres://app:{secret}@db/app");
         let command = format!("[redis-server, --requirepass, {secret}, --port, '1']");

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use super::{EnvFile, LIMIT_BYTES, Variable};
+use super::{EnvFile, MAX_BYTES, Variable};
 use crate::interpolate::{Problem as TemplateProblem, Template};
 use crate::yaml::quote;
 
@@ -44,7 +44,7 @@ pub(super) fn dotenv(
         outer,
         before,
         earlier: HashMap::new(),
-        bytes_left: LIMIT_BYTES,
+        bytes_left: MAX_BYTES,
         file: EnvFile::default(),
     };
     let mut problems = Vec::new();
@@ -52,11 +52,11 @@ pub(super) fn dotenv(
         let first_line = reader.line;
         match reader.statement() {
             Ok(()) => {}
-            Err(Stop::Line(message)) => {
+            Err(ParseError::Line(message)) => {
                 problems.push(Problem { line: first_line, message: Some(message) });
                 reader.skip_line();
             }
-            Err(Stop::File(message)) => {
+            Err(ParseError::File(message)) => {
                 problems.push(Problem { line: first_line, message });
                 break;
             }
@@ -66,7 +66,7 @@ pub(super) fn dotenv(
 }
 
 /// A parse error and its message.
-enum Stop {
+enum ParseError {
     /// Parsing continues with the next line.
     Line(String),
     /// Parsing stops. The message is `None` if the values exceed the size limit.
@@ -101,13 +101,13 @@ impl<'a> Reader<'a> {
         self.advance(length);
     }
 
-    fn skip_blanks(&mut self) {
+    fn skip_whitespace(&mut self) {
         let length = self.rest.len() - self.rest.trim_start_matches([' ', '\t', '\u{c}', '\r']).len();
         self.advance(length);
     }
 
-    fn statement(&mut self) -> Result<(), Stop> {
-        self.skip_blanks();
+    fn statement(&mut self) -> Result<(), ParseError> {
+        self.skip_whitespace();
         if self.rest.starts_with(['\n', '#']) || self.rest.is_empty() {
             self.skip_line();
             return Ok(());
@@ -115,7 +115,7 @@ impl<'a> Reader<'a> {
         let line = self.line;
         let text = self.rest.get(..self.line_length()).unwrap_or_default();
         if text.contains('\0') {
-            return Err(Stop::Line("a variable must not contain a NUL byte".to_owned()));
+            return Err(ParseError::Line("a variable must not contain a NUL byte".to_owned()));
         }
         if let Some(after) = text.strip_prefix("export").filter(|after| after.starts_with([' ', '\t'])) {
             let blanks = after.len() - after.trim_start().len();
@@ -124,23 +124,23 @@ impl<'a> Reader<'a> {
         let text = self.rest.get(..self.line_length()).unwrap_or_default();
         let Some(end) = text.find(['=', ':']) else {
             let name = text.split_once(" #").map_or(text, |(name, _)| name).trim();
-            check_name(name).map_err(Stop::Line)?;
+            check_name(name).map_err(ParseError::Line)?;
             let name = name.to_owned();
             self.skip_line();
             self.file.variables.push(Variable { name, value: None, line });
             return Ok(());
         };
         let name = text.get(..end).unwrap_or_default().trim().to_owned();
-        check_name(&name).map_err(Stop::Line)?;
+        check_name(&name).map_err(ParseError::Line)?;
         self.advance(end + 1);
         let after_blank = self.rest.starts_with([' ', '\t']);
-        self.skip_blanks();
+        self.skip_whitespace();
         let value = match self.rest.chars().next() {
             Some(quote @ ('"' | '\'')) => self.quoted(quote, &name)?,
             _ => self.unquoted(&name, after_blank)?,
         };
         if value.contains('\0') {
-            return Err(Stop::Line("a variable must not contain a NUL byte".to_owned()));
+            return Err(ParseError::Line("a variable must not contain a NUL byte".to_owned()));
         }
         self.earlier.insert(name.clone(), value.clone());
         self.file.variables.push(Variable { name, value: Some(value), line });
@@ -149,7 +149,7 @@ impl<'a> Reader<'a> {
 
     /// Parses an unquoted value. A comment starts only after whitespace: `A=#fff` is a color, and `A= # unset` is
     /// empty.
-    fn unquoted(&mut self, name: &str, after_blank: bool) -> Result<String, Stop> {
+    fn unquoted(&mut self, name: &str, after_blank: bool) -> Result<String, ParseError> {
         let text = self.rest.get(..self.line_length()).unwrap_or_default();
         let is_comment = after_blank && text.starts_with('#');
         let comment =
@@ -160,11 +160,11 @@ impl<'a> Reader<'a> {
         Ok(value)
     }
 
-    fn quoted(&mut self, quote_mark: char, name: &str) -> Result<String, Stop> {
+    fn quoted(&mut self, quote_mark: char, name: &str) -> Result<String, ParseError> {
         let body = self.rest.get(1..).unwrap_or_default();
         let Some(end) = closing_quote(body, quote_mark) else {
             let message = format!("the value of {} has no closing quote", quote(name));
-            return Err(Stop::File(Some(message)));
+            return Err(ParseError::File(Some(message)));
         };
         let inside = body.get(..end).unwrap_or_default();
         let after = body.get(end + 1..).unwrap_or_default();
@@ -174,9 +174,9 @@ impl<'a> Reader<'a> {
             if check_name(after.trim()).is_err() {
                 let message = format!("unexpected text after the closing quote of {}", quote(name));
                 self.advance(end + 2);
-                return Err(Stop::Line(message));
+                return Err(ParseError::Line(message));
             }
-            self.file.cut.push((name.to_owned(), self.line));
+            self.file.trailing_text.push((name.to_owned(), self.line));
         }
         let value = match quote_mark {
             '\'' => inside.replace("\\'", "'"),
@@ -187,14 +187,14 @@ impl<'a> Reader<'a> {
         Ok(value)
     }
 
-    fn expand(&mut self, text: &str, name: &str) -> Result<String, Stop> {
+    fn expand(&mut self, text: &str, name: &str) -> Result<String, ParseError> {
         if !text.contains('$') {
             return Ok(text.to_owned());
         }
         let explain = |problem: TemplateProblem| match problem {
-            TemplateProblem::TooLong { .. } => Stop::File(None),
+            TemplateProblem::TooLong { .. } => ParseError::File(None),
             TemplateProblem::Required { .. } | TemplateProblem::Syntax { .. } => {
-                Stop::Line(format!("cannot interpolate the value of {}: {problem}", quote(name)))
+                ParseError::Line(format!("cannot interpolate the value of {}: {problem}", quote(name)))
             }
         };
         let template = Template::parse(text).map_err(explain)?;

@@ -8,7 +8,7 @@ fn read(text: &str) -> Vec<(String, Option<String>)> {
     file.variables.into_iter().map(|variable| (variable.name, variable.value)).collect()
 }
 
-fn refused(text: &[u8]) -> Vec<String> {
+fn errors(text: &[u8]) -> Vec<String> {
     let problems = parse("x.env", text, Format::Dotenv, &|_| None).unwrap_err();
     problems.iter().map(ToString::to_string).collect()
 }
@@ -89,7 +89,7 @@ fn lines_and_unset_references_are_reported() {
 }
 
 #[test]
-fn the_outer_value_of_a_reference_wins() {
+fn outer_variables_take_precedence_in_references() {
     assert_eq!(read("OUTER=inside\nA=$OUTER")[1].1.as_deref(), Some("outside"));
 }
 
@@ -103,9 +103,9 @@ fn raw_values_are_taken_literally() {
 }
 
 #[test]
-fn mistakes_have_a_line_and_no_values() {
+fn errors_have_a_line_number_and_omit_values() {
     assert_eq!(
-        refused(b"A=1\n=2\nB C=3\nD='x' y'\nE=${\nF=1\n"),
+        errors(b"A=1\n=2\nB C=3\nD='x' y'\nE=${\nF=1\n"),
         [
             "x.env:2:1: a variable name is missing before the `=`",
             "x.env:3:1: `B C` is not a variable name; a line is `NAME=value`",
@@ -113,25 +113,25 @@ fn mistakes_have_a_line_and_no_values() {
             "x.env:5:1: the value of `E`: a variable name has to follow `${` in `${`; a literal dollar sign is written `$$`",
         ]
     );
-    assert_eq!(refused(b"A=1\nB=\"x\n\n"), ["x.env:2:1: the value of `B` has no closing quote"]);
-    assert_eq!(refused(b"A=1\nB=\xff"), ["x.env:2:1: the file is not UTF-8 text"]);
-    assert_eq!(refused(b"A=\0"), ["x.env:1:1: a NUL byte cannot be part of a variable"]);
-    assert_eq!(refused(b"A='\0'"), ["x.env:1:1: a NUL byte cannot be part of a variable"]);
-    assert_eq!(refused(b"A=${X:?no}"), ["x.env:1:1: the value of `A`: the variable `X` is required: no"]);
+    assert_eq!(errors(b"A=1\nB=\"x\n\n"), ["x.env:2:1: the value of `B` has no closing quote"]);
+    assert_eq!(errors(b"A=1\nB=\xff"), ["x.env:2:1: the file is not UTF-8 text"]);
+    assert_eq!(errors(b"A=\0"), ["x.env:1:1: a NUL byte cannot be part of a variable"]);
+    assert_eq!(errors(b"A='\0'"), ["x.env:1:1: a NUL byte cannot be part of a variable"]);
+    assert_eq!(errors(b"A=${X:?no}"), ["x.env:1:1: the value of `A`: the variable `X` is required: no"]);
 }
 
 #[test]
-fn doubling_references_are_stopped() {
+fn exponential_expansion_is_rejected() {
     let mut text = "A0=xxxxxxxxxx\n".to_owned();
     for i in 1..64 {
         text.push_str(&format!("A{i}=$A{}$A{}\n", i - 1, i - 1));
     }
-    let begin = crate::test_cpu_time::Effort::begin();
+    let timer = crate::test_cpu_time::CpuTimer::start();
     let problems = parse("x", text.as_bytes(), Format::Dotenv, &|_| None).unwrap_err();
     assert_eq!(problems[0].code, ErrorCode::RequestTooLarge);
-    assert!(begin.spent() < Duration::from_secs(2));
+    assert!(timer.elapsed() < Duration::from_secs(2));
     assert_eq!(
-        parse("x", &vec![b'\n'; LIMIT_BYTES + 1], Format::Raw, &|_| None).unwrap_err()[0].code,
+        parse("x", &vec![b'\n'; MAX_BYTES + 1], Format::Raw, &|_| None).unwrap_err()[0].code,
         ErrorCode::RequestTooLarge
     );
 }
@@ -139,10 +139,10 @@ fn doubling_references_are_stopped() {
 #[test]
 fn a_mebibyte_is_read_in_linear_time() {
     for unit in ["A=1\n", "A='\n", "A=\"\\\n", "\n", "#", "A=$A\n", "=\n", "A='x' y\n", "export ", "'", "A=${B:-"] {
-        let text = unit.repeat(LIMIT_BYTES / unit.len());
-        let begin = crate::test_cpu_time::Effort::begin();
+        let text = unit.repeat(MAX_BYTES / unit.len());
+        let timer = crate::test_cpu_time::CpuTimer::start();
         let _result = parse("x", text.as_bytes(), Format::Dotenv, &|_| None);
-        assert!(begin.spent() < Duration::from_secs(5), "{unit:?}: {:?}", begin.spent());
+        assert!(timer.elapsed() < Duration::from_secs(5), "{unit:?}: {:?}", timer.elapsed());
     }
 }
 

@@ -7,7 +7,7 @@ use thiserror::Error;
 use crate::yaml::quote;
 
 /// Maximum nesting depth of variable references inside default values.
-const NESTING: usize = 32;
+const MAX_NESTING: usize = 32;
 
 /// A parsed string.
 #[derive(Debug, Clone, PartialEq)]
@@ -45,7 +45,7 @@ pub struct Expanded {
     /// The interpolated string.
     pub text: String,
     /// Whether the template references any variable.
-    pub touched: bool,
+    pub has_reference: bool,
     /// Whether the result contains a variable's value, rather than only defaults.
     pub from_variable: bool,
     /// The unset variables that have no default, deduplicated and in order.
@@ -170,7 +170,7 @@ impl<'a> Parser<'a> {
         let from = self.at;
         let after = self.text.get(self.at + 1..).unwrap_or_default();
         if let Some(braced) = after.strip_prefix('{') {
-            if depth >= NESTING {
+            if depth >= MAX_NESTING {
                 return Err(self.syntax("default values are nested too deeply", from));
             }
             let name = name_at_start(braced);
@@ -241,7 +241,7 @@ fn evaluate(parts: &[Part], lookup: Lookup<'_>, limit: usize, out: &mut Expanded
         match part {
             Part::Text(text) => push_text(out, text, limit)?,
             Part::Variable { name, form } => {
-                out.touched = true;
+                out.has_reference = true;
                 variable(name, form, lookup, limit, out)?;
             }
         }

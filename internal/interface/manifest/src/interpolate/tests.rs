@@ -10,7 +10,7 @@ fn variables() -> Variables {
 
 fn expand(text: &str) -> Result<Expanded, Problem> {
     let variables = variables();
-    Template::parse(text)?.expand(&|name| variables.get(name).cloned(), EXPANSION_BYTES)
+    Template::parse(text)?.expand(&|name| variables.get(name).cloned(), MAX_EXPANSION_BYTES)
 }
 
 #[test]
@@ -81,7 +81,7 @@ fn every_form_is_expanded() {
 }
 
 #[test]
-fn mistakes_are_refused_with_a_reason() {
+fn invalid_references_are_rejected_with_a_reason() {
     let table = [
         ("${", "name"),
         ("${}", "name"),
@@ -113,13 +113,13 @@ fn mistakes_are_refused_with_a_reason() {
 }
 
 #[test]
-fn a_result_knows_its_variables() {
+fn the_result_records_its_variable_references() {
     let expanded = expand("$A ${B:-x} $A $SET").unwrap();
-    assert_eq!((expanded.unset, expanded.touched, expanded.from_variable), (vec!["A".to_owned()], true, true));
+    assert_eq!((expanded.unset, expanded.has_reference, expanded.from_variable), (vec!["A".to_owned()], true, true));
     let expanded = expand("${UNSET:-d}").unwrap();
-    assert!(expanded.touched && !expanded.from_variable && expanded.unset.is_empty());
+    assert!(expanded.has_reference && !expanded.from_variable && expanded.unset.is_empty());
     let expanded = expand("$$ $(x)").unwrap();
-    assert!(!expanded.touched && !expanded.from_variable);
+    assert!(!expanded.has_reference && !expanded.from_variable);
 }
 
 fn document(text: &str) -> (Node, Vec<Diagnostic>) {
@@ -172,24 +172,24 @@ fn errors_have_a_position() {
 }
 
 #[test]
-fn a_short_text_cannot_become_a_huge_one() {
+fn expansion_size_is_limited() {
     let mut variables = Variables::new();
     variables.insert("A".to_owned(), "x".repeat(1 << 20));
     let mut node = load("x", format!("a: {}", "$A".repeat(200_000)).as_bytes(), Budget::default()).unwrap();
     let mut diagnostics = Diagnostics::default();
-    let begin = crate::test_cpu_time::Effort::begin();
+    let timer = crate::test_cpu_time::CpuTimer::start();
     Interpolator::default().apply(&mut node, &variables, &mut diagnostics);
     assert_eq!(diagnostics.into_vec()[0].code, ErrorCode::RequestTooLarge);
-    assert!(begin.spent() < Duration::from_secs(2));
+    assert!(timer.elapsed() < Duration::from_secs(2));
 }
 
 #[test]
 fn long_texts_are_read_in_linear_time() {
     for unit in ["{", "}", "$", "${A:-", "${A:-{", "${A}", "$A", "${UNSET:-x}"] {
         let text = unit.repeat((1 << 20) / unit.len());
-        let begin = crate::test_cpu_time::Effort::begin();
+        let timer = crate::test_cpu_time::CpuTimer::start();
         let _result = expand(&text);
-        assert!(begin.spent() < Duration::from_secs(5), "{unit}: {:?}", begin.spent());
+        assert!(timer.elapsed() < Duration::from_secs(5), "{unit}: {:?}", timer.elapsed());
     }
 }
 
@@ -222,7 +222,7 @@ mod properties {
 }
 
 #[test]
-fn at_most_a_thousand_mistakes_are_reported() {
+fn at_most_a_thousand_errors_are_reported() {
     let text = format!("a:\n{}", "- ${\n".repeat(50_000));
     let mut node = load("x", text.as_bytes(), Budget::default()).unwrap();
     let mut diagnostics = Diagnostics::default();

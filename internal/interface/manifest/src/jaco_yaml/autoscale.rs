@@ -23,8 +23,8 @@ static AUTOSCALE: Table = Table {
 pub(super) fn read(report: &mut Report<'_>, field: &Field<'_>) -> Autoscale {
     let mut settings = Autoscale { max: 0, ..Autoscale::default() };
     let mut has_target = false;
-    for (key, value) in report.keyed(field, &AUTOSCALE) {
-        has_target |= matches!(key, "cpu" | "memory" | "requests_per_second") && !value.is_off();
+    for (key, value) in report.supported_fields(field, &AUTOSCALE) {
+        has_target |= matches!(key, "cpu" | "memory" | "requests_per_second") && !value.is_unset();
         let mut window = |default| read::long_duration(report, &value).map_or(default, |time| time.as_millis() as u64);
         match key {
             "scale_up_after" => settings.scale_up_after_ms = window(settings.scale_up_after_ms),

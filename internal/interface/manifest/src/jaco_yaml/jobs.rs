@@ -12,10 +12,10 @@ use crate::reading::report::{Field, FieldPosition, Report};
 /// Maximum number of jobs per deployment.
 const MAX_JOBS: usize = 64;
 /// Default deadline of a `pre_deploy` job, so that a hung migration cannot block a release forever.
-const PRE_DEPLOY_DEADLINE: Duration = Duration::from_hours(1);
+const DEFAULT_PRE_DEPLOY_TIMEOUT: Duration = Duration::from_hours(1);
 /// Start time for validating schedules, in the year 4970. The search for the next run ends in 5000, so a schedule that
 /// never fires is detected quickly.
-const CHECKED_FROM_MS: u64 = 94_670_000_000_000;
+const VALIDATION_START_MS: u64 = 94_670_000_000_000;
 
 /// An entry of `jobs`.
 #[derive(Debug, Clone)]
@@ -24,7 +24,7 @@ pub(crate) struct JobEntry {
     /// The command that overrides the service's command.
     pub(crate) command: Option<Vec<String>>,
     pub(crate) spec: JobSpec,
-    pub(crate) spot: FieldPosition,
+    pub(crate) position: FieldPosition,
 }
 
 static JOB: Table = Table {
@@ -56,7 +56,7 @@ fn job(report: &mut Report<'_>, field: &Field<'_>) -> Option<JobEntry> {
     let mut cron = None;
     let mut zone = None;
     let mut spec = JobSpec::default();
-    for (key, value) in report.keyed(field, &JOB) {
+    for (key, value) in report.supported_fields(field, &JOB) {
         match key {
             "name" => name = read::service_name(report, &value),
             "service" => spec.copy_of = read::service_name(report, &value),
@@ -89,14 +89,14 @@ fn job(report: &mut Report<'_>, field: &Field<'_>) -> Option<JobEntry> {
     ];
     problems.into_iter().filter(|(applies, _)| *applies).for_each(|(_, text)| report.invalid(field, text));
     spec.schedule = cron.and_then(|cron| schedule(report, &cron, zone.as_ref()));
-    spec.deadline = spec.deadline.or(spec.pre_deploy.then_some(PRE_DEPLOY_DEADLINE));
-    Some(JobEntry { name: name?, command, spec, spot: field.spot() })
+    spec.deadline = spec.deadline.or(spec.pre_deploy.then_some(DEFAULT_PRE_DEPLOY_TIMEOUT));
+    Some(JobEntry { name: name?, command, spec, position: field.position() })
 }
 
 fn schedule(report: &mut Report<'_>, cron: &Field<'_>, zone: Option<&Field<'_>>) -> Option<Schedule> {
     let time_zone = zone.and_then(|zone| read::text(report, zone)).unwrap_or_else(|| "UTC".to_owned());
     let schedule = Schedule { cron: read::text(report, cron)?, time_zone };
-    if let Err(error) = schedule.next_after(CHECKED_FROM_MS) {
+    if let Err(error) = schedule.next_after(VALIDATION_START_MS) {
         let wrong = if error == ScheduleError::TimeZone { zone.unwrap_or(cron) } else { cron };
         report.invalid(wrong, error.to_string());
     }

@@ -24,10 +24,12 @@ static PREVIEWS: Table = Table {
 
 pub(super) fn read(report: &mut Report<'_>, field: &Field<'_>) -> PreviewRules {
     let mut rules = PreviewRules::default();
-    for (key, value) in report.keyed(field, &PREVIEWS) {
+    for (key, value) in report.supported_fields(field, &PREVIEWS) {
         match key {
             "domain" => rules.domain = domain(report, &value),
-            "max" => rules.max = read::integer(report, &value, 0, PreviewRules::MOST.into()).unwrap_or(0) as u32,
+            "max" => {
+                rules.max = read::integer(report, &value, 0, PreviewRules::MAX_PREVIEWS.into()).unwrap_or(0) as u32
+            }
             "max_ttl" => rules.max_ttl_ms = milliseconds(report, &value),
             "sleep_after" => rules.sleep_after_ms = milliseconds(report, &value),
             "secrets" => {

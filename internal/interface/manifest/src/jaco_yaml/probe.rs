@@ -5,7 +5,7 @@ use std::time::Duration;
 use jaco_types::{Check, Probe};
 
 use super::key;
-use super::route_options::is_word;
+use super::route_options::is_url_safe;
 use super::route_target::port;
 use crate::reading::keys::Table;
 use crate::reading::read;
@@ -14,12 +14,12 @@ use crate::reading::scalar::parse_bool;
 
 /// Default interval, timeout and retries. A restart costs more than briefly not routing to a replica, so `alive` is
 /// more tolerant than `ready`.
-const READY: (Duration, Duration, u32) = (Duration::from_secs(2), Duration::from_secs(2), 3);
-const ALIVE: (Duration, Duration, u32) = (Duration::from_secs(10), Duration::from_secs(5), 6);
+const READY_DEFAULTS: (Duration, Duration, u32) = (Duration::from_secs(2), Duration::from_secs(2), 3);
+const ALIVE_DEFAULTS: (Duration, Duration, u32) = (Duration::from_secs(10), Duration::from_secs(5), 6);
 const START_PERIOD: Duration = Duration::from_mins(2);
 /// A shorter interval would overload a node with many replicas.
-const LEAST_TIME: Duration = Duration::from_millis(100);
-const LONGEST_TIME: Duration = Duration::from_hours(24);
+const MIN_DURATION: Duration = Duration::from_millis(100);
+const MAX_DURATION: Duration = Duration::from_hours(24);
 
 static PROBE: Table = Table {
     scope: "jaco.probe",
@@ -43,9 +43,9 @@ static CHECK: Table = Table {
 
 /// The keys set directly under `probe`, or under `ready` or `alive`, which inherit from `probe`.
 #[derive(Debug, Clone, Default)]
-struct Given {
+struct CheckSettings {
     /// The check type: an HTTP path, or `Some(None)` for `tcp`.
-    way: Option<Option<String>>,
+    check_type: Option<Option<String>>,
     port: Option<u16>,
     host: Option<String>,
     interval: Option<Duration>,
@@ -55,7 +55,7 @@ struct Given {
 
 /// Parses a probe. A check without a port uses port 0 until the service's ports are known.
 pub(super) fn read(report: &mut Report<'_>, field: &Field<'_>) -> Option<Probe> {
-    let mut common = Given::default();
+    let mut common = CheckSettings::default();
     let mut start_period = START_PERIOD;
     let mut own = [None, None];
     if field.scalar().is_some() {
@@ -65,9 +65,9 @@ pub(super) fn read(report: &mut Report<'_>, field: &Field<'_>) -> Option<Probe> 
             return None;
         }
         read::word(report, field, &["tcp"])?;
-        common.way = Some(None);
+        common.check_type = Some(None);
     } else {
-        for (key, value) in report.keyed(field, &PROBE) {
+        for (key, value) in report.supported_fields(field, &PROBE) {
             match key {
                 "start_period" => start_period = time(report, &value).unwrap_or(start_period),
                 "ready" => own[0] = Some(value),
@@ -77,8 +77,8 @@ pub(super) fn read(report: &mut Report<'_>, field: &Field<'_>) -> Option<Probe> 
         }
     }
     let [ready, alive] = own;
-    let ready = check(report, ready.as_ref(), &common, READY);
-    let alive = check(report, alive.as_ref(), &common, ALIVE);
+    let ready = check(report, ready.as_ref(), &common, READY_DEFAULTS);
+    let alive = check(report, alive.as_ref(), &common, ALIVE_DEFAULTS);
     if ready.is_none() && alive.is_none() {
         report.invalid(field, "the probe defines no check; set `http` to a path such as `/health`, or set `tcp: true`");
         return None;
@@ -89,22 +89,22 @@ pub(super) fn read(report: &mut Report<'_>, field: &Field<'_>) -> Option<Probe> 
 fn check(
     report: &mut Report<'_>,
     field: Option<&Field<'_>>,
-    common: &Given,
+    common: &CheckSettings,
     (interval, timeout, retries): (Duration, Duration, u32),
 ) -> Option<Check> {
-    let mut own = Given::default();
+    let mut own = CheckSettings::default();
     if let Some(field) = field {
         match field.scalar().and_then(|scalar| parse_bool(&scalar.text)) {
             Some(false) => return None,
             Some(true) => {}
-            None => report.keyed(field, &CHECK).iter().for_each(|(key, value)| own.read(report, key, value)),
+            None => report.supported_fields(field, &CHECK).iter().for_each(|(key, value)| own.read(report, key, value)),
         }
-        if own.way.is_none() && common.way.is_none() {
+        if own.check_type.is_none() && common.check_type.is_none() {
             report.invalid(field, "`http` or `tcp` is required, either here or directly under `probe`");
         }
     }
     Some(Check {
-        path: own.way.or(common.way.clone())?,
+        path: own.check_type.or(common.check_type.clone())?,
         port: own.port.or(common.port).unwrap_or(0),
         host: own.host.or(common.host.clone()),
         interval_ms: milliseconds(own.interval.or(common.interval).unwrap_or(interval)),
@@ -113,29 +113,29 @@ fn check(
     })
 }
 
-impl Given {
+impl CheckSettings {
     fn read(&mut self, report: &mut Report<'_>, key: &str, field: &Field<'_>) {
-        if matches!(key, "http" | "tcp") && self.way.is_some() {
+        if matches!(key, "http" | "tcp") && self.check_type.is_some() {
             report.invalid(field, "`http` and `tcp` are mutually exclusive; remove one of them");
         }
         match key {
             "http" => {
                 let path = read::text(report, field).unwrap_or_default();
-                if !path.starts_with('/') || !is_word(&path) {
+                if !path.starts_with('/') || !is_url_safe(&path) {
                     report.wrong_type(field, "a path such as /health (without a host or port)");
                 }
-                self.way = Some(Some(path));
+                self.check_type = Some(Some(path));
             }
             "tcp" => {
                 if !field.is_null() && field.scalar().and_then(|scalar| parse_bool(&scalar.text)) != Some(true) {
                     self.port = port(report, field);
                 }
-                self.way = Some(None);
+                self.check_type = Some(None);
             }
             "port" => self.port = port(report, field),
             "host" => {
                 self.host = read::text(report, field);
-                if !self.host.as_deref().is_some_and(is_word) {
+                if !self.host.as_deref().is_some_and(is_url_safe) {
                     report.wrong_type(field, "a hostname such as shop.example.org");
                 }
             }
@@ -148,7 +148,7 @@ impl Given {
 
 fn time(report: &mut Report<'_>, field: &Field<'_>) -> Option<Duration> {
     let time = read::duration(report, field)?;
-    if !(LEAST_TIME..=LONGEST_TIME).contains(&time) {
+    if !(MIN_DURATION..=MAX_DURATION).contains(&time) {
         report.invalid(field, "must be between 100ms and 24h");
     }
     Some(time)

@@ -19,11 +19,11 @@ const MAX_ENTRIES: usize = 256;
 /// Maximum number of headers in one list. The ingress iterates over them for every request.
 const MAX_HEADERS: usize = 32;
 /// Maximum length of a URL or header value, in bytes.
-const MAX_TEXT: usize = 4096;
+const MAX_VALUE_BYTES: usize = 4096;
 /// Maximum bcrypt cost. At this cost, rejecting a wrong password takes 250 ms.
-const MAX_COST: u32 = 12;
+const MAX_BCRYPT_COST: u32 = 12;
 /// Headers that control message framing or routing. Changing them would allow request smuggling.
-const FIXED_HEADERS: [&str; 8] =
+const RESERVED_HEADERS: [&str; 8] =
     ["connection", "content-length", "host", "keep-alive", "te", "trailer", "transfer-encoding", "upgrade"];
 
 static RATE_LIMIT: Table = Table { scope: "jaco.routes.rate_limit", keys: &[key("per_second"), key("burst")] };
@@ -36,13 +36,13 @@ static CHANGES: Table = Table { scope: "jaco.routes.headers", keys: &[key("set")
 /// Parses one key into `options`.
 pub(super) fn read(report: &mut Report<'_>, key: &str, field: &Field<'_>, options: &mut RouteOptions) {
     match key {
-        "allow" | "basic_auth" | "forward_auth" if field.is_off() => {
+        "allow" | "basic_auth" | "forward_auth" if field.is_unset() => {
             report.invalid(
                 field,
                 "must not be empty, because that would allow access to everyone; set a value or remove the key",
             );
         }
-        _ if field.is_off() => {}
+        _ if field.is_unset() => {}
         "allow" => options.allow = allow(report, field),
         "rate_limit" => options.rate_limit = rate_limit(report, field),
         "basic_auth" => options.basic_auth = users(report, field),
@@ -64,15 +64,15 @@ pub(super) fn read(report: &mut Report<'_>, key: &str, field: &Field<'_>, option
     }
 }
 
-/// Returns the values of a mapping by key, and reports each key in `needed` that is missing.
+/// Returns the values of a mapping by key, and reports each key in `required` that is missing.
 fn members<'a>(
     report: &mut Report<'_>,
     field: &Field<'a>,
     table: &'static Table,
-    needed: &[&str],
+    required: &[&str],
 ) -> BTreeMap<&'static str, Field<'a>> {
-    let found: BTreeMap<_, _> = report.keyed(field, table).into_iter().collect();
-    for missing in needed.iter().filter(|key| found.get(**key).is_none_or(Field::is_off)) {
+    let found: BTreeMap<_, _> = report.supported_fields(field, table).into_iter().collect();
+    for missing in required.iter().filter(|key| found.get(**key).is_none_or(Field::is_unset)) {
         report.invalid(field, format!("`{missing}` is required"));
     }
     found
@@ -111,13 +111,13 @@ fn rate_limit(report: &mut Report<'_>, field: &Field<'_>) -> Option<RateLimit> {
 fn users(report: &mut Report<'_>, field: &Field<'_>) -> BTreeMap<String, SecretText> {
     let mut users = BTreeMap::new();
     for (item, line) in list(report, field, MAX_ENTRIES) {
-        match line.split_once(':').filter(|(user, hash)| is_word(user) && is_bcrypt(hash)) {
+        match line.split_once(':').filter(|(user, hash)| is_url_safe(user) && is_bcrypt(hash)) {
             Some((user, hash)) => drop(users.insert(user.to_owned(), hash.to_owned().into())),
             None => report.invalid(
                 &item,
                 format!(
                     "must be `user:hash` as printed by `htpasswd -nB user`: a bcrypt hash with a cost of at most \
-                     {MAX_COST}, in which `$` is not doubled"
+                     {MAX_BCRYPT_COST}, in which `$` is not doubled"
                 ),
             ),
         }
@@ -128,21 +128,21 @@ fn users(report: &mut Report<'_>, field: &Field<'_>) -> BTreeMap<String, SecretT
 fn is_bcrypt(hash: &str) -> bool {
     let ["", "2a" | "2b" | "2y", cost, digits] = hash.split('$').collect::<Vec<_>>()[..] else { return false };
     cost.len() == 2
-        && cost.parse().is_ok_and(|cost: u32| (4..=MAX_COST).contains(&cost))
+        && cost.parse().is_ok_and(|cost: u32| (4..=MAX_BCRYPT_COST).contains(&cost))
         && digits.len() == 53
         && digits.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"./".contains(&byte))
 }
 
 /// Returns whether the string is safe to use unescaped in a URL or a header value.
-pub(super) fn is_word(text: &str) -> bool {
-    (1..=MAX_TEXT).contains(&text.len())
+pub(super) fn is_url_safe(text: &str) -> bool {
+    (1..=MAX_VALUE_BYTES).contains(&text.len())
         && text.bytes().all(|byte| byte.is_ascii_graphic() && !b"\"<>`\\".contains(&byte))
 }
 
 fn forward_auth(report: &mut Report<'_>, field: &Field<'_>) -> Option<ForwardAuth> {
     let keys = members(report, field, &FORWARD_AUTH, &["service", "port"]);
     let path = keys.get("path").and_then(|path| read::text(report, path)).unwrap_or_else(|| "/".to_owned());
-    if !path.starts_with('/') || !is_word(&path) {
+    if !path.starts_with('/') || !is_url_safe(&path) {
         report.wrong_type(keys.get("path")?, "a path such as /verify");
     }
     let copy_headers = header_names(report, keys.get("copy_headers"));
@@ -162,7 +162,7 @@ fn redirect(report: &mut Report<'_>, field: &Field<'_>) -> Option<Redirect> {
     let to = read::text(report, keys.get("to")?)?;
     let keep_path = keys.get("keep_path").and_then(|keep| read::boolean(report, keep)).unwrap_or(true);
     let host = to.strip_prefix("https://").or_else(|| to.strip_prefix("http://"));
-    if !host.is_some_and(|host| is_word(host) && !host.starts_with('/')) {
+    if !host.is_some_and(|host| is_url_safe(host) && !host.starts_with('/')) {
         report.wrong_type(keys.get("to")?, "a URL such as https://example.org");
     } else if keep_path && to.contains(['?', '#']) {
         report.invalid(
@@ -197,10 +197,10 @@ fn changes<V: Default + From<String>>(report: &mut Report<'_>, field: &Field<'_>
     let mut changes = HeaderChanges { set: BTreeMap::new(), remove: header_names(report, keys.get("remove")) };
     let Some(set) = keys.get("set") else { return changes };
     for (name, value) in read::string_map(report, set) {
-        if value.len() > MAX_TEXT || value.contains(char::is_control) {
+        if value.len() > MAX_VALUE_BYTES || value.contains(char::is_control) {
             report.invalid(
                 set,
-                format!("the value of `{}` must be a single line of at most {MAX_TEXT} bytes", shorten(&name)),
+                format!("the value of `{}` must be a single line of at most {MAX_VALUE_BYTES} bytes", shorten(&name)),
             );
         } else if value == HIDDEN {
             report.invalid(
@@ -217,7 +217,8 @@ fn changes<V: Default + From<String>>(report: &mut Report<'_>, field: &Field<'_>
 }
 
 fn header_names(report: &mut Report<'_>, field: Option<&Field<'_>>) -> Vec<String> {
-    let names = field.filter(|field| !field.is_off()).map(|field| list(report, field, MAX_HEADERS)).unwrap_or_default();
+    let names =
+        field.filter(|field| !field.is_unset()).map(|field| list(report, field, MAX_HEADERS)).unwrap_or_default();
     names.iter().map(|(item, name)| header_name(report, item, name)).collect()
 }
 
@@ -225,7 +226,7 @@ fn header_name(report: &mut Report<'_>, field: &Field<'_>, name: &str) -> String
     let name = name.to_ascii_lowercase();
     if name.len() > 128 || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte)) {
         report.invalid(field, "a header name may contain only letters, digits, `-` and `_`");
-    } else if FIXED_HEADERS.contains(&name.as_str()) {
+    } else if RESERVED_HEADERS.contains(&name.as_str()) {
         report.invalid(field, format!("header `{name}` is managed by the ingress and cannot be changed"));
     }
     name

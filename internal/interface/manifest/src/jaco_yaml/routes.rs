@@ -16,7 +16,7 @@ pub struct Route {
     /// The route spec. Its service is validated later, against the compose file.
     pub spec: RouteSpec,
     /// Position of the whole entry.
-    pub(crate) spot: FieldPosition,
+    pub(crate) position: FieldPosition,
 }
 
 static ROUTE: Table = Table {
@@ -60,7 +60,7 @@ fn route(report: &mut Report<'_>, field: &Field<'_>, acme: bool) -> Option<Route
     let mut strip_path = false;
     let mut given = Vec::new();
     let mut options = RouteOptions::default();
-    for (key, value) in report.keyed(field, &ROUTE) {
+    for (key, value) in report.supported_fields(field, &ROUTE) {
         if !value.is_null() {
             given.push(key);
         }
@@ -69,7 +69,7 @@ fn route(report: &mut Report<'_>, field: &Field<'_>, acme: bool) -> Option<Route
             "service" => service = self::service(report, &value),
             "port" => port = self::port(report, &value),
             "tls" => tls = read::variant(report, &value, RouteTls::ALL, RouteTls::as_str).unwrap_or(tls),
-            "path" => path = normal_path(report, &value),
+            "path" => path = normalize_path(report, &value),
             "strip_path" => strip_path = read::boolean(report, &value).unwrap_or_default(),
             _ => route_options::read(report, key, &value, &mut options),
         }
@@ -94,7 +94,7 @@ fn route(report: &mut Report<'_>, field: &Field<'_>, acme: bool) -> Option<Route
              redirects HTTP to HTTPS",
         );
     }
-    Some(Route { spec, spot: field.spot() })
+    Some(Route { spec, position: field.position() })
 }
 
 fn domain(report: &mut Report<'_>, field: &Field<'_>, text: &str) -> Option<Domain> {
@@ -102,7 +102,7 @@ fn domain(report: &mut Report<'_>, field: &Field<'_>, text: &str) -> Option<Doma
 }
 
 /// Normalizes a path prefix. `/api`, `/api/` and `/api/*` are equivalent; `/` or an empty path is the catch-all.
-fn normal_path(report: &mut Report<'_>, field: &Field<'_>) -> Option<String> {
+fn normalize_path(report: &mut Report<'_>, field: &Field<'_>) -> Option<String> {
     let Some(text) = read::text(report, field) else {
         return field.scalar().map(|_| String::new());
     };
@@ -111,8 +111,9 @@ fn normal_path(report: &mut Report<'_>, field: &Field<'_>) -> Option<String> {
         report.invalid(field, format!("a path must start with `/`; write {:?}", shorten(&format!("/{text}"))));
         return None;
     }
-    let strange = |c: char| c.is_whitespace() || c.is_control() || matches!(c, '?' | '#' | '*' | '\\');
-    if prefix.contains("//") || prefix.split('/').any(|part| matches!(part, "." | "..")) || prefix.contains(strange) {
+    let is_invalid = |c: char| c.is_whitespace() || c.is_control() || matches!(c, '?' | '#' | '*' | '\\');
+    if prefix.contains("//") || prefix.split('/').any(|part| matches!(part, "." | "..")) || prefix.contains(is_invalid)
+    {
         report.invalid(field, format!("{:?} is not a valid path prefix; use a prefix such as `/api`", shorten(&text)));
         return None;
     }
@@ -123,13 +124,14 @@ fn normal_path(report: &mut Report<'_>, field: &Field<'_>) -> Option<String> {
 fn check_unique(report: &mut Report<'_>, routes: &[Route]) {
     let mut paths: BTreeMap<(&Domain, &str), ()> = BTreeMap::new();
     let mut modes: BTreeMap<&Domain, RouteTls> = BTreeMap::new();
-    for Route { spec, spot } in routes {
+    for Route { spec, position } in routes {
         if paths.insert((&spec.domain, &spec.path), ()).is_some() {
             if spec.path.is_empty() {
                 let message = format!("{} has two routes without a path; add a `path` to one of them", spec.domain);
-                report.error(ErrorCode::RouteMultipleCatchall, spot, message);
+                report.error(ErrorCode::RouteMultipleCatchall, position, message);
             } else {
-                report.invalid(spot, format!("duplicate route for {}{}; remove one of them", spec.domain, spec.path));
+                report
+                    .invalid(position, format!("duplicate route for {}{}; remove one of them", spec.domain, spec.path));
             }
         }
         if *modes.entry(&spec.domain).or_insert(spec.tls) != spec.tls {
@@ -137,10 +139,10 @@ fn check_unique(report: &mut Report<'_>, routes: &[Route]) {
                 "the routes for {} use different `tls` modes; use the same mode for all routes of a domain",
                 spec.domain
             );
-            report.error(ErrorCode::RouteTlsMixed, spot, message);
+            report.error(ErrorCode::RouteTlsMixed, position, message);
         }
         if spec.strip_path && spec.path.is_empty() {
-            report.note("jaco.routes.strip_path", spot, "`strip_path` has no effect without a `path`");
+            report.note("jaco.routes.strip_path", position, "`strip_path` has no effect without a `path`");
         }
     }
 }

@@ -10,9 +10,9 @@ use crate::reading::read;
 use crate::reading::report::{Field, FieldPosition, Report};
 
 /// Roughly the memory that the sandbox agent and a shell need.
-const LEAST_MEMORY_BYTES: u64 = 16 << 20;
-const MOST_POOL: i64 = 100;
-const MOST_PER_OWNER: i64 = 5_000;
+const MIN_MEMORY_BYTES: u64 = 16 << 20;
+const MAX_POOL_SIZE: i64 = 100;
+const MAX_PER_OWNER: i64 = 5_000;
 /// The sandbox agent's port, used because every route requires a port.
 const ROUTE_PORT: u16 = 49983;
 
@@ -24,7 +24,7 @@ pub(crate) const NO_TEMPLATES: &str =
 pub(crate) struct TemplateEntry {
     pub(crate) name: ServiceName,
     pub(crate) settings: SandboxTemplate,
-    pub(crate) spot: FieldPosition,
+    pub(crate) position: FieldPosition,
 }
 
 static SANDBOXES: Table = Table { scope: "jaco.sandboxes", keys: &[key("domain"), key("tls"), key("templates")] };
@@ -56,9 +56,9 @@ pub(super) fn read(report: &mut Report<'_>, field: &Field<'_>, acme: bool) -> (V
     let mut templates = Vec::new();
     let mut domain = None;
     let mut tls = if acme { RouteTls::Auto } else { RouteTls::Off };
-    for (key, value) in report.keyed(field, &SANDBOXES) {
+    for (key, value) in report.supported_fields(field, &SANDBOXES) {
         match key {
-            "domain" => domain = wildcard(report, &value).map(|domain| (domain, value.spot())),
+            "domain" => domain = wildcard(report, &value).map(|domain| (domain, value.position())),
             "tls" => {
                 let modes = [RouteTls::Auto, RouteTls::Internal, RouteTls::Off];
                 tls = read::variant(report, &value, modes, RouteTls::as_str).unwrap_or(tls);
@@ -69,11 +69,11 @@ pub(super) fn read(report: &mut Report<'_>, field: &Field<'_>, acme: bool) -> (V
     if field.node.get("templates").is_none_or(|templates| templates.entries().is_empty()) {
         report.invalid(field, NO_TEMPLATES);
     }
-    let route = domain.zip(templates.first()).map(|((domain, spot), first)| {
+    let route = domain.zip(templates.first()).map(|((domain, position), first)| {
         let path = String::new();
         let service = first.name.clone();
         let options = RouteOptions::default();
-        Route { spec: RouteSpec { domain, path, service, port: ROUTE_PORT, tls, strip_path: false, options }, spot }
+        Route { spec: RouteSpec { domain, path, service, port: ROUTE_PORT, tls, strip_path: false, options }, position }
     });
     (templates, route)
 }
@@ -88,31 +88,31 @@ fn wildcard(report: &mut Report<'_>, field: &Field<'_>) -> Option<Domain> {
 
 fn templates(report: &mut Report<'_>, field: &Field<'_>) -> Vec<TemplateEntry> {
     let entries = report.entries(field);
-    if entries.len() > SandboxTemplate::MOST {
-        report.too_large(field, "templates", SandboxTemplate::MOST);
+    if entries.len() > SandboxTemplate::MAX_TEMPLATES {
+        report.too_large(field, "templates", SandboxTemplate::MAX_TEMPLATES);
     }
     let mut templates = Vec::new();
-    for entry in entries.iter().take(SandboxTemplate::MOST) {
+    for entry in entries.iter().take(SandboxTemplate::MAX_TEMPLATES) {
         let child = field.child(entry);
         let settings = settings(report, &child);
         // An invalid name is reported when the template's service is parsed.
         let Ok(name) = ServiceName::new(entry.key.as_str()) else { continue };
-        templates.push(TemplateEntry { name, settings, spot: child.spot() });
+        templates.push(TemplateEntry { name, settings, position: child.position() });
     }
     templates
 }
 
 fn settings(report: &mut Report<'_>, field: &Field<'_>) -> SandboxTemplate {
-    let values = report.keyed(field, &TEMPLATE);
+    let values = report.supported_fields(field, &TEMPLATE);
     let is_given = |wanted: &str| values.iter().any(|(key, _)| *key == wanted);
     let memory = values.iter().find(|(key, _)| *key == "memory").and_then(|(_, value)| read::size(report, value));
     let mut template = memory.map_or_else(SandboxTemplate::default, SandboxTemplate::with_memory);
     for (key, value) in &values {
-        let mut count = |least, most, usual| read::integer(report, value, least, most).map_or(usual, |n| n as u32);
+        let mut count = |min, max, fallback| read::integer(report, value, min, max).map_or(fallback, |n| n as u32);
         match *key {
             "processes" => template.processes = count(16, 32_768, template.processes),
-            "pool" => template.pool = count(0, MOST_POOL, template.pool),
-            "max_per_owner" => template.max_per_owner = count(1, MOST_PER_OWNER, template.max_per_owner),
+            "pool" => template.pool = count(0, MAX_POOL_SIZE, template.pool),
+            "max_per_owner" => template.max_per_owner = count(1, MAX_PER_OWNER, template.max_per_owner),
             "cpus" => template.nano_cpus = read::cpus(report, value).unwrap_or(template.nano_cpus),
             "home_size" => template.home_bytes = read::size(report, value).unwrap_or(template.home_bytes),
             "tmp_size" => template.tmp_bytes = read::size(report, value).unwrap_or(template.tmp_bytes),
@@ -136,7 +136,7 @@ fn settings(report: &mut Report<'_>, field: &Field<'_>) -> SandboxTemplate {
 
 /// Returns the template's first validation error and the keys that it applies to.
 fn problem(template: &SandboxTemplate) -> Option<(&'static [&'static str], &'static str)> {
-    if template.memory_bytes < LEAST_MEMORY_BYTES {
+    if template.memory_bytes < MIN_MEMORY_BYTES {
         Some((&["memory"], "`memory` must be at least 16m"))
     } else if template.nano_cpus < 10_000_000 {
         Some((&["cpus"], "`cpus` must be at least 0.01"))
@@ -183,8 +183,8 @@ fn egress(report: &mut Report<'_>, field: &Field<'_>) -> Egress {
     }
     egress.ranges.sort();
     egress.ranges.dedup();
-    if egress.ranges.len() > Egress::MOST_RANGES {
-        report.too_large(field, "ranges", Egress::MOST_RANGES);
+    if egress.ranges.len() > Egress::MAX_RANGES {
+        report.too_large(field, "ranges", Egress::MAX_RANGES);
     }
     egress
 }

@@ -35,7 +35,7 @@ pub struct ServiceOverride {
     /// The health probes that the nodes run.
     pub probe: Option<jaco_types::Probe>,
     /// Position of the whole entry.
-    pub(crate) spot: FieldPosition,
+    pub(crate) position: FieldPosition,
 }
 
 static SERVICE: Table = Table {
@@ -85,13 +85,13 @@ fn service(report: &mut Report<'_>, field: &Field<'_>) -> Option<ServiceOverride
     let mut on_secret_change = OnSecretChange::default();
     let mut pre_backup = None;
     let mut probe = None;
-    for (key, value) in report.keyed(field, &SERVICE) {
+    for (key, value) in report.supported_fields(field, &SERVICE) {
         match key {
             "name" => {
-                has_name = !value.is_off();
+                has_name = !value.is_unset();
                 name = read::service_name(report, &value);
             }
-            "autoscale" => autoscale = (!value.is_off()).then(|| super::autoscale::read(report, &value)),
+            "autoscale" => autoscale = (!value.is_unset()).then(|| super::autoscale::read(report, &value)),
             "replicas" => {
                 replicas = read::integer(report, &value, 0, i64::from(u32::MAX)).and_then(|n| u32::try_from(n).ok());
             }
@@ -137,7 +137,7 @@ fn service(report: &mut Report<'_>, field: &Field<'_>) -> Option<ServiceOverride
         on_secret_change,
         pre_backup,
         probe,
-        spot: field.spot(),
+        position: field.position(),
     })
 }
 
@@ -197,7 +197,7 @@ fn network_list(report: &mut Report<'_>, field: &Field<'_>) -> Option<Vec<(Netwo
     let mut networks: Vec<(NetworkName, FieldPosition)> = Vec::new();
     for (item, text) in read::texts(report, field, false) {
         if let Some(name) = read::network_name(report, &item, &text) {
-            networks.push((name, item.spot()));
+            networks.push((name, item.position()));
         }
     }
     Some(networks)

@@ -21,7 +21,7 @@ fn codes(text: &str) -> BTreeSet<&'static str> {
 }
 
 #[test]
-fn a_whole_file() {
+fn parses_a_complete_file() {
     let (file, diagnostics) = file(
         "deployment: shop.v1\nenvironment: prod.env\nacme: on\nacme_email: ops@example.org\nx-note: hi\n\
          routes:\n  - {domain: Shop.Example.ORG, service: web, port: 8080, tls: off, x-note: hi}\n\
@@ -42,7 +42,7 @@ fn a_whole_file() {
 }
 
 #[test]
-fn paths_of_one_prefix_are_equal() {
+fn equivalent_path_prefixes_are_normalized() {
     for (written, path) in
         [("/api", "/api"), ("/api/", "/api"), ("/api/*", "/api"), ("/", ""), ("/*", ""), ("''", ""), ("", "")]
     {
@@ -58,7 +58,7 @@ fn paths_of_one_prefix_are_equal() {
 }
 
 #[test]
-fn acme_off_means_plain_routes_and_an_unchecked_address() {
+fn acme_off_disables_tls_and_skips_email_validation() {
     let (file, diagnostics) =
         file("deployment: a\nacme: off\nacme_email: nobody\nroutes: [{domain: a.b, service: w, port: 1}]");
     assert_eq!(diagnostics, []);
@@ -68,7 +68,7 @@ fn acme_off_means_plain_routes_and_an_unchecked_address() {
 }
 
 #[test]
-fn mistakes_have_their_codes() {
+fn invalid_settings_have_the_expected_error_codes() {
     let route = |rest: &str| {
         format!("routes: [{{domain: a.b, service: w, port: 1}}, {{domain: A.B, service: w, port: 1{rest}}}]")
     };
@@ -106,7 +106,7 @@ fn mistakes_have_their_codes() {
 }
 
 #[test]
-fn the_schema_is_closed_at_every_level() {
+fn unknown_keys_are_rejected_at_every_level() {
     for (text, field, hint) in [
         ("deploymnt: x", "deploymnt", "deployment"),
         ("routes: [{domain: a.b, service: w, port: 1, pth: /}]", "routes[0].pth", "path"),
@@ -151,7 +151,7 @@ fn the_options_of_a_route() {
 }
 
 #[test]
-fn options_that_would_not_protect_are_refused_without_repeating_a_password() {
+fn unsafe_route_options_are_rejected_without_leaking_passwords() {
     let (costly, many) =
         (format!("basic_auth: 'u:$2y$13${}'", "a".repeat(53)), format!("allow: [{}]", "10.0.0.1,".repeat(257)));
     for keys in [
@@ -176,7 +176,7 @@ fn options_that_would_not_protect_are_refused_without_repeating_a_password() {
 }
 
 #[test]
-fn seeds_say_merge_or_keep_for_a_path_in_any_spelling() {
+fn seeds_accept_merge_or_keep_and_normalize_paths() {
     use crate::project_paths::SeedChoice;
 
     let seeds = crate::seed_choices("deployment: a\nseeds: {site/: merge, ./x/../data: keep, .: merge}");
@@ -188,7 +188,7 @@ fn seeds_say_merge_or_keep_for_a_path_in_any_spelling() {
 }
 
 #[test]
-fn max_5xx_is_a_share_in_percent() {
+fn max_5xx_is_a_percentage() {
     let route = |share: &str| format!("routes: [{{domain: a.b, service: w, port: 1, max_5xx: {share}}}]");
     let (read, _) = file(&format!("deployment: a\n{}", route("2.5%")));
     assert_eq!(read.routes[0].spec.options.max_5xx_permille, Some(25));

@@ -5,7 +5,7 @@
 use crate::diagnostic::Diagnostics;
 use crate::yaml::{Entry, Node, Value};
 
-use super::Bare;
+use super::BareValue;
 
 /// How the values of one key are merged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -15,7 +15,7 @@ pub(super) enum Rule {
     /// The later value replaces the earlier one.
     Replace,
     /// Entries in either the `A: 1` or the `A=1` form are merged by name.
-    KeyValue { bare: Bare },
+    KeyValue { bare: BareValue },
     /// A string or a list of strings, which are appended.
     Sequence,
     /// `depends_on`: a list is treated as a map with default conditions.
@@ -36,7 +36,7 @@ pub(super) fn rule(path: &[&str]) -> Rule {
     match path {
         ["services", _, inner @ ..] => service_rule(inner),
         ["networks", _, "ipam", "config"] => Rule::Subnets,
-        ["networks" | "volumes" | "secrets" | "configs", _, "labels"] => Rule::KeyValue { bare: Bare::Empty },
+        ["networks" | "volumes" | "secrets" | "configs", _, "labels"] => Rule::KeyValue { bare: BareValue::Empty },
         _ => Rule::General,
     }
 }
@@ -44,9 +44,9 @@ pub(super) fn rule(path: &[&str]) -> Rule {
 fn service_rule(path: &[&str]) -> Rule {
     match path {
         ["command" | "entrypoint"] | ["healthcheck", "test"] => Rule::Replace,
-        ["environment"] | ["build", "args"] => Rule::KeyValue { bare: Bare::Null },
+        ["environment"] | ["build", "args"] => Rule::KeyValue { bare: BareValue::Null },
         ["labels" | "annotations" | "sysctls"] | ["deploy" | "build", "labels"] | ["build", "additional_contexts"] => {
-            Rule::KeyValue { bare: Bare::Empty }
+            Rule::KeyValue { bare: BareValue::Empty }
         }
         ["dns" | "dns_search" | "dns_opt" | "tmpfs" | "env_file" | "label_file"] => Rule::Sequence,
         ["depends_on"] => Rule::DependsOn,

@@ -175,7 +175,7 @@ fn each_key_is_merged_by_its_rule() {
 }
 
 #[test]
-fn tags_hold_over_three_documents() {
+fn merge_tags_apply_across_three_documents() {
     check("reset, then set", &["{ports: ['1']}", "{ports: !reset }", "{ports: ['2']}"], "{ports: ['2']}");
     check(
         "override, then append",

@@ -27,16 +27,16 @@ pub(crate) fn all(
 /// Checks that each dependency is another existing service. Links, `volumes_from` and shared namespaces also count as
 /// dependencies.
 fn dependencies(report: &mut Report<'_>, services: &BTreeMap<ServiceName, ServiceWithOverrides>) {
-    for (name, placed) in services {
+    for (name, entry) in services {
         report.set_service(Some(name.as_str()));
-        for (target, (_, spot)) in &placed.draft.depends_on {
+        for (target, (_, position)) in &entry.draft.depends_on {
             if target == name {
-                report.error(ErrorCode::InvalidDependsOn, spot, "a service cannot depend on itself");
+                report.error(ErrorCode::InvalidDependsOn, position, "a service cannot depend on itself");
             } else if !services.contains_key(target) {
                 let hint = report.hint(target.as_str(), services.keys().map(ServiceName::as_str));
                 report.error(
                     ErrorCode::UnknownDependsOnService,
-                    spot,
+                    position,
                     format!("service `{target}` is not defined, or its profile is not active{hint}"),
                 );
             }
@@ -48,44 +48,44 @@ fn dependencies(report: &mut Report<'_>, services: &BTreeMap<ServiceName, Servic
 /// Maximum number of cycles to report.
 const MAX_CYCLES: usize = 10;
 /// Maximum number of services to list in a cycle's error message.
-const MAX_NAMES: usize = 20;
+const MAX_CYCLE_NAMES: usize = 20;
 
 /// The state of a service during cycle detection.
 #[derive(Clone, Copy, PartialEq)]
-enum Mark {
+enum VisitState {
     /// The service is on the current search path.
-    Open,
+    InProgress,
     /// All dependencies of the service have been visited.
     Done,
 }
 
 /// Checks for dependency cycles. A cycle is listed starting from the service at which the search entered it.
 fn cycles(report: &mut Report<'_>, services: &BTreeMap<ServiceName, ServiceWithOverrides>) {
-    let mut marks: BTreeMap<&ServiceName, Mark> = BTreeMap::new();
+    let mut states: BTreeMap<&ServiceName, VisitState> = BTreeMap::new();
     let mut found = 0;
     for start in services.keys() {
-        if marks.contains_key(start) {
+        if states.contains_key(start) {
             continue;
         }
         // The depth-first search is iterative, so that a chain of a thousand services cannot overflow the stack.
         let mut path: Vec<(&ServiceName, Vec<&ServiceName>)> = vec![(start, dependencies_of(services, start))];
-        marks.insert(start, Mark::Open);
+        states.insert(start, VisitState::InProgress);
         while let Some((current, remaining)) = path.last_mut() {
             let current = *current;
             let Some(target) = remaining.pop() else {
-                marks.insert(current, Mark::Done);
+                states.insert(current, VisitState::Done);
                 path.pop();
                 continue;
             };
-            match marks.get(target) {
-                Some(Mark::Done) => {}
-                Some(Mark::Open) if found < MAX_CYCLES => {
+            match states.get(target) {
+                Some(VisitState::Done) => {}
+                Some(VisitState::InProgress) if found < MAX_CYCLES => {
                     found += 1;
                     report_cycle(report, services, &path, current, target);
                 }
-                Some(Mark::Open) => {}
+                Some(VisitState::InProgress) => {}
                 None => {
-                    marks.insert(target, Mark::Open);
+                    states.insert(target, VisitState::InProgress);
                     path.push((target, dependencies_of(services, target)));
                 }
             }
@@ -100,8 +100,8 @@ fn dependencies_of<'a>(
     services: &'a BTreeMap<ServiceName, ServiceWithOverrides>,
     name: &ServiceName,
 ) -> Vec<&'a ServiceName> {
-    let Some(placed) = services.get(name) else { return Vec::new() };
-    placed.draft.depends_on.keys().filter(|target| *target != name && services.contains_key(*target)).rev().collect()
+    let Some(entry) = services.get(name) else { return Vec::new() };
+    entry.draft.depends_on.keys().filter(|target| *target != name && services.contains_key(*target)).rev().collect()
 }
 
 fn report_cycle(
@@ -113,16 +113,16 @@ fn report_cycle(
 ) {
     let mut names: Vec<&str> =
         path.iter().map(|(name, _)| *name).skip_while(|name| *name != target).map(ServiceName::as_str).collect();
-    if names.len() > MAX_NAMES {
-        names.truncate(MAX_NAMES);
+    if names.len() > MAX_CYCLE_NAMES {
+        names.truncate(MAX_CYCLE_NAMES);
         names.push("…");
     }
     names.push(target.as_str());
-    let Some((_, spot)) = services.get(last).and_then(|placed| placed.draft.depends_on.get(target)) else { return };
+    let Some((_, position)) = services.get(last).and_then(|entry| entry.draft.depends_on.get(target)) else { return };
     report.set_service(Some(last.as_str()));
     report.error(
         ErrorCode::InvalidDependsOn,
-        spot,
+        position,
         format!("dependency cycle between services: {}", names.join(" -> ")),
     );
 }
@@ -130,21 +130,21 @@ fn report_cycle(
 /// Checks that each host port is published only once and is not used by the daemon.
 fn ports(report: &mut Report<'_>, services: &BTreeMap<ServiceName, ServiceWithOverrides>, options: &Options) {
     let mut owners: BTreeMap<(Protocol, u16), &ServiceName> = BTreeMap::new();
-    for (name, placed) in services {
+    for (name, entry) in services {
         report.set_service(Some(name.as_str()));
-        for port in &placed.draft.ports {
+        for port in &entry.draft.ports {
             let label = format!("{}/{}", port.host, port.protocol.as_str());
             if is_ingress_port(port.protocol, port.host) {
                 let message = "host ports 80 and 443 are shared with the ingress; the service receives the traffic \
                                for every domain that has no route";
-                report.note("ports.ingress", &port.spot, message);
+                report.note("ports.ingress", &port.position, message);
             } else if options.daemon_ports.contains(&port.host) && !matches!(port.host, HTTP_PORT | HTTPS_PORT) {
                 let message = format!("host port {label} is reserved by JACO; publish a different port");
-                report.refused_as(ErrorCode::ReservedPort, "ports.reserved", &port.spot, message);
+                report.reject_as(ErrorCode::ReservedPort, "ports.reserved", &port.position, message);
             }
             if let Some(owner) = owners.insert((port.protocol, port.host), name) {
                 let message = format!("host port {label} is already published by `{owner}`");
-                report.refused_as(ErrorCode::PortConflict, "ports.conflict", &port.spot, message);
+                report.reject_as(ErrorCode::PortConflict, "ports.conflict", &port.position, message);
             }
         }
     }
@@ -154,15 +154,15 @@ fn ports(report: &mut Report<'_>, services: &BTreeMap<ServiceName, ServiceWithOv
 /// Checks that the replicas fit on their pinned hosts and that the total replica count is within the limit.
 fn replicas(report: &mut Report<'_>, root: &Field<'_>, services: &BTreeMap<ServiceName, ServiceWithOverrides>) {
     let mut total = 0usize;
-    for (name, placed) in services {
-        let count = usize::try_from(placed.replicas).unwrap_or(usize::MAX);
-        if let Placement::Hosts(hosts) = &placed.placement
+    for (name, entry) in services {
+        let count = usize::try_from(entry.replicas).unwrap_or(usize::MAX);
+        if let Placement::Hosts(hosts) = &entry.placement
             && count > hosts.len()
         {
             report.set_service(Some(name.as_str()));
             report.error(
                 ErrorCode::ReplicasExceedPinnedHosts,
-                &placed.spot,
+                &entry.position,
                 format!(
                     "cannot place {count} replicas on {} hosts, because each host runs only one; add hosts or lower \
                      `replicas`",
@@ -171,7 +171,7 @@ fn replicas(report: &mut Report<'_>, root: &Field<'_>, services: &BTreeMap<Servi
             );
             report.set_service(None);
         }
-        total = total.saturating_add(if placed.placement == Placement::Global { 1 } else { count });
+        total = total.saturating_add(if entry.placement == Placement::Global { 1 } else { count });
     }
     if total > MAX_REPLICAS {
         report.too_large(root, "replicas", MAX_REPLICAS);
@@ -182,27 +182,28 @@ fn replicas(report: &mut Report<'_>, root: &Field<'_>, services: &BTreeMap<Servi
 fn container_names(report: &mut Report<'_>, jaco: &JacoFile, services: &BTreeMap<ServiceName, ServiceWithOverrides>) {
     let mut owners: BTreeMap<&str, &ServiceName> = BTreeMap::new();
     let ids = replica_ids(jaco, services);
-    for (name, placed) in services {
-        let (Some(container_name), Some(spot)) = (&placed.draft.container.container_name, &placed.draft.container_name)
+    for (name, entry) in services {
+        let (Some(container_name), Some(position)) =
+            (&entry.draft.container.container_name, &entry.draft.container_name)
         else {
             continue;
         };
         report.set_service(Some(name.as_str()));
-        if placed.placement == Placement::Global || placed.replicas > 1 {
-            report.refused(
+        if entry.placement == Placement::Global || entry.replicas > 1 {
+            report.reject(
                 "container_name.replicas",
-                spot,
+                position,
                 "a container name must be unique, but the service has multiple replicas; remove `container_name`",
             );
         }
         if let Some(owner) = owners.insert(container_name, name) {
             let message = format!("service `{owner}` uses the same `container_name`");
-            report.error(ErrorCode::NameConflict, spot, message);
+            report.error(ErrorCode::NameConflict, position, message);
         }
         if ids.contains(container_name) {
             report.error(
                 ErrorCode::NameConflict,
-                spot,
+                position,
                 "the name is already used by a replica of this deployment; choose a different name",
             );
         }
@@ -213,10 +214,10 @@ fn container_names(report: &mut Report<'_>, jaco: &JacoFile, services: &BTreeMap
 /// Returns the generated container names of the services that have no `container_name`.
 fn replica_ids(jaco: &JacoFile, services: &BTreeMap<ServiceName, ServiceWithOverrides>) -> BTreeSet<String> {
     let Some(deployment) = &jaco.deployment else { return BTreeSet::new() };
-    let unnamed = services.iter().filter(|(_, placed)| placed.draft.container_name.is_none());
+    let unnamed = services.iter().filter(|(_, entry)| entry.draft.container_name.is_none());
     let limit = u32::try_from(MAX_REPLICAS).unwrap_or(u32::MAX);
     unnamed
-        .flat_map(|(name, placed)| (0..placed.replicas.min(limit)).map(move |index| (name, index)))
+        .flat_map(|(name, entry)| (0..entry.replicas.min(limit)).map(move |index| (name, index)))
         // A deployment that exceeds the replica limit is rejected anyway.
         .take(MAX_REPLICAS)
         .filter_map(|(name, index)| ReplicaId::indexed(deployment, name, index).ok())
@@ -234,19 +235,19 @@ fn routes(
     if jaco.routes.len() > MAX_ROUTES {
         report.too_large(root, "routes", MAX_ROUTES);
     }
-    let answering = jaco.routes.iter().map(|route| (route, &route.spec.service));
-    let asked =
+    let backends = jaco.routes.iter().map(|route| (route, &route.spec.service));
+    let auth_services =
         jaco.routes.iter().filter_map(|route| Some((route, &route.spec.options.forward_auth.as_ref()?.service)));
-    for (route, service) in answering.chain(asked) {
+    for (route, service) in backends.chain(auth_services) {
         match services.get(service) {
             None => {
                 let hint = report.hint(service.as_str(), services.keys().map(ServiceName::as_str));
                 let message = format!("service `{service}` is not defined in the compose file{hint}");
-                report.error(ErrorCode::UnknownService, &route.spot, message);
+                report.error(ErrorCode::UnknownService, &route.position, message);
             }
-            Some(placed) if placed.draft.network_mode.is_some() => {
+            Some(entry) if entry.draft.network_mode.is_some() => {
                 report.invalid(
-                    &route.spot,
+                    &route.position,
                     format!("cannot route to service `{service}`, because it uses `network_mode`"),
                 );
             }

@@ -2,7 +2,7 @@
 
 use jaco_types::{NetworkAttachment, NetworkMode, ServiceName};
 
-use super::depends::imply;
+use super::depends::add_implied;
 use super::draft::Draft;
 use crate::reading::report::{Field, Report};
 use crate::reading::{keys, read};
@@ -24,14 +24,14 @@ pub(crate) fn networks(report: &mut Report<'_>, field: &Field<'_>, draft: &mut D
 
 fn join(report: &mut Report<'_>, field: &Field<'_>, name: &str, attachment: NetworkAttachment, draft: &mut Draft) {
     if let Some(name) = read::network_name(report, field, name) {
-        draft.networks.push((name.clone(), field.spot()));
+        draft.networks.push((name.clone(), field.position()));
         draft.container.networks.insert(name, attachment);
     }
 }
 
 fn attachment(report: &mut Report<'_>, field: &Field<'_>) -> NetworkAttachment {
     let mut attachment = NetworkAttachment::default();
-    for (key, value) in report.keyed(field, &keys::ATTACHMENT) {
+    for (key, value) in report.supported_fields(field, &keys::ATTACHMENT) {
         match key {
             "aliases" => attachment.aliases = read::distinct(report, &value, false),
             "priority" => attachment.priority = read::integer(report, &value, i64::MIN, i64::MAX).unwrap_or_default(),
@@ -39,7 +39,7 @@ fn attachment(report: &mut Report<'_>, field: &Field<'_>) -> NetworkAttachment {
                 attachment.gw_priority = read::integer(report, &value, i64::MIN, i64::MAX).unwrap_or_default()
             }
             "ipv4_address" => attachment.ipv4_address = super::ipam::parsed(report, &value, "an IPv4 address"),
-            _ => engine_options(report, &value, "networks.driver_opts"),
+            _ => driver_options(report, &value, "networks.driver_opts"),
         }
     }
     attachment
@@ -47,7 +47,7 @@ fn attachment(report: &mut Report<'_>, field: &Field<'_>) -> NetworkAttachment {
 
 /// Validates a network's `driver_opts`. Docker's built-in network options have no effect. Other options would change
 /// how the network works and are rejected.
-pub(crate) fn engine_options(report: &mut Report<'_>, field: &Field<'_>, feature: &str) {
+pub(crate) fn driver_options(report: &mut Report<'_>, field: &Field<'_>, feature: &str) {
     for (name, value) in read::pairs(report, field) {
         if name.starts_with("com.docker.network.") {
             report.note(feature, field, "Docker's built-in network options have no effect");
@@ -60,23 +60,23 @@ pub(crate) fn engine_options(report: &mut Report<'_>, field: &Field<'_>, feature
 /// Parses `network_mode`.
 pub(crate) fn network_mode(report: &mut Report<'_>, field: &Field<'_>, draft: &mut Draft) {
     let Some(mode) = read::text(report, field) else { return };
-    draft.network_mode = Some(field.spot());
+    draft.network_mode = Some(field.position());
     match mode.as_str() {
         "none" => draft.container.network_mode = NetworkMode::None,
         "host" => draft.container.network_mode = NetworkMode::Host,
         shared if shared.starts_with("service:") => match ServiceName::new(&shared["service:".len()..]) {
             Ok(name) => {
-                imply(name.clone(), field.spot(), &mut draft.depends_on);
+                add_implied(name.clone(), field.position(), &mut draft.depends_on);
                 draft.container.network_mode = NetworkMode::Service(name);
             }
             Err(problem) => report.invalid(field, problem.to_string()),
         },
-        foreign if foreign.starts_with("container:") => report.refused(
+        foreign if foreign.starts_with("container:") => report.reject(
             "network_mode.container",
             field,
             "cannot refer to a container outside the deployment, because its node is unknown; use `service:<name>`",
         ),
-        _ => report.refused(
+        _ => report.reject(
             "network_mode.other",
             field,
             "must be `none`, `host` or `service:<name>`; to choose networks, remove the key and use `networks`",
@@ -85,14 +85,14 @@ pub(crate) fn network_mode(report: &mut Report<'_>, field: &Field<'_>, draft: &m
 }
 
 /// Handles the settings that require the container's own network namespace, for a service with `network_mode`.
-pub(crate) fn without_own_network(report: &mut Report<'_>, draft: &mut Draft) {
-    let Some(spot) = &draft.network_mode else { return };
+pub(crate) fn check_network_mode(report: &mut Report<'_>, draft: &mut Draft) {
+    let Some(position) = &draft.network_mode else { return };
     let container = &mut draft.container;
     match &container.network_mode {
         NetworkMode::Networks => {}
         NetworkMode::Host | NetworkMode::None => {
             if !std::mem::take(&mut draft.ports).is_empty() {
-                report.note("network_mode.ports", spot, "`ports` has no effect with this `network_mode`");
+                report.note("network_mode.ports", position, "`ports` has no effect with this `network_mode`");
             }
         }
         NetworkMode::Service(owner) => {
@@ -105,7 +105,7 @@ pub(crate) fn without_own_network(report: &mut Report<'_>, draft: &mut Draft) {
             ];
             for (key, _) in keys.into_iter().filter(|(_, is_absent)| !is_absent) {
                 report.invalid(
-                    spot,
+                    position,
                     format!("the service shares the network of `{owner}`; move `{key}` to that service"),
                 );
             }
@@ -119,7 +119,7 @@ pub(crate) fn links(report: &mut Report<'_>, field: &Field<'_>, draft: &mut Draf
         let (service, alias) = text.split_once(':').unwrap_or((&text, &text));
         match ServiceName::new(service) {
             Ok(name) if !alias.is_empty() => {
-                imply(name.clone(), item.spot(), &mut draft.depends_on);
+                add_implied(name.clone(), item.position(), &mut draft.depends_on);
                 draft.container.links.retain(|(_, taken)| taken != alias);
                 draft.container.links.push((name, alias.to_owned()));
             }
@@ -135,11 +135,11 @@ pub(crate) fn shared_namespace(report: &mut Report<'_>, key: &str, field: &Field
     let own: &[&str] = if key == "pid" { &["host"] } else { &["host", "private", "shareable", "none"] };
     if let Some(service) = mode.strip_prefix("service:") {
         match ServiceName::new(service) {
-            Ok(name) => imply(name, field.spot(), &mut draft.depends_on),
+            Ok(name) => add_implied(name, field.position(), &mut draft.depends_on),
             Err(problem) => report.invalid(field, problem.to_string()),
         }
     } else if mode.starts_with("container:") {
-        report.refused(
+        report.reject(
             &format!("{key}.container"),
             field,
             "cannot refer to a container outside the deployment, because its node is unknown; use `service:<name>`",

@@ -23,7 +23,7 @@ pub(crate) fn read(
     for entry in report.entries(field) {
         let child = field.child(entry);
         let mut dependency = Dependency::on(DependencyCondition::Started);
-        for (key, value) in report.keyed(&child, &keys::DEPENDENCY) {
+        for (key, value) in report.supported_fields(&child, &keys::DEPENDENCY) {
             match key {
                 "condition" => dependency.condition = condition(report, &value),
                 "restart" => dependency.restart = read::boolean(report, &value).unwrap_or(false),
@@ -59,7 +59,7 @@ fn add(
 ) {
     match ServiceName::new(name) {
         Ok(name) => {
-            into.insert(name, (dependency, field.spot()));
+            into.insert(name, (dependency, field.position()));
         }
         Err(problem) => report.invalid(field, problem.to_string()),
     }
@@ -67,11 +67,11 @@ fn add(
 
 /// Adds a dependency implied by `links`, `volumes_from` or a shared namespace. An entry in `depends_on` takes
 /// precedence.
-pub(crate) fn imply(
+pub(crate) fn add_implied(
     name: ServiceName,
-    spot: FieldPosition,
+    position: FieldPosition,
     into: &mut BTreeMap<ServiceName, (Dependency, FieldPosition)>,
 ) {
     let started = Dependency::on(DependencyCondition::Started);
-    into.entry(name).or_insert((started, spot));
+    into.entry(name).or_insert((started, position));
 }

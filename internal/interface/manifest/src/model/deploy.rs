@@ -9,7 +9,7 @@ use crate::reading::{keys, read};
 
 /// Parses the block into `draft`.
 pub(crate) fn read(report: &mut Report<'_>, field: &Field<'_>, draft: &mut Draft) {
-    for (key, value) in report.keyed(field, &keys::DEPLOY) {
+    for (key, value) in report.supported_fields(field, &keys::DEPLOY) {
         match key {
             "mode" => mode(report, &value, draft),
             "replicas" => {
@@ -20,7 +20,7 @@ pub(crate) fn read(report: &mut Report<'_>, field: &Field<'_>, draft: &mut Draft
             "rollback_config" => draft.rollback_config = rollout_policy(report, &value),
             "labels" => draft.deploy_labels = read::string_map(report, &value),
             "placement" => draft.node_rules = node_rules::read(report, &value),
-            "restart_policy" if value.is_off() => {}
+            "restart_policy" if value.is_unset() => {}
             "restart_policy" => draft.restart = Some(lifecycle::restart_policy(report, &value)),
             _ => resources(report, &value, draft),
         }
@@ -41,14 +41,14 @@ fn mode(report: &mut Report<'_>, field: &Field<'_>, draft: &mut Draft) {
 }
 
 fn resources(report: &mut Report<'_>, field: &Field<'_>, draft: &mut Draft) {
-    for (key, value) in report.keyed(field, &keys::RESOURCES) {
+    for (key, value) in report.supported_fields(field, &keys::RESOURCES) {
         if key == "limits" {
-            if !value.is_off() {
+            if !value.is_unset() {
                 limits::read_limits(report, &value, &mut draft.limits);
             }
             continue;
         }
-        for (key, value) in report.keyed(&value, &keys::RESERVATIONS) {
+        for (key, value) in report.supported_fields(&value, &keys::RESERVATIONS) {
             if key == "devices" {
                 let requests = devices::requests(report, &value, false);
                 draft.container.device_requests.extend(requests);
@@ -63,7 +63,7 @@ fn resources(report: &mut Report<'_>, field: &Field<'_>, draft: &mut Draft) {
 
 fn rollout_policy(report: &mut Report<'_>, field: &Field<'_>) -> RolloutPolicy {
     let mut policy = RolloutPolicy::default();
-    for (key, value) in report.keyed(field, &keys::ROLLOUT) {
+    for (key, value) in report.supported_fields(field, &keys::ROLLOUT) {
         match key {
             "parallelism" => policy.parallelism = read::count(report, &value),
             "delay" => policy.delay = read::duration(report, &value),
@@ -91,10 +91,10 @@ fn rollout_policy(report: &mut Report<'_>, field: &Field<'_>) -> RolloutPolicy {
 fn generic_resources(report: &mut Report<'_>, field: &Field<'_>) -> Amounts {
     let mut amounts = Amounts::new();
     for item in report.items(field) {
-        for (_, discrete) in report.keyed(&item, &keys::GENERIC_RESOURCE) {
+        for (_, discrete) in report.supported_fields(&item, &keys::GENERIC_RESOURCE) {
             let mut kind = None;
             let mut count = None;
-            for (key, value) in report.keyed(&discrete, &keys::DISCRETE_RESOURCE) {
+            for (key, value) in report.supported_fields(&discrete, &keys::DISCRETE_RESOURCE) {
                 if key == "kind" {
                     kind = read::text(report, &value);
                 } else {

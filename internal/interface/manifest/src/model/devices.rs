@@ -10,9 +10,9 @@ pub(crate) fn read(report: &mut Report<'_>, field: &Field<'_>) -> Vec<DeviceMapp
     let mut devices: Vec<DeviceMapping> = Vec::new();
     for item in report.items(field) {
         let device = match item.scalar() {
-            Some(_) if item.is_off() => continue,
-            Some(scalar) => short(report, &item, &scalar.text),
-            None => long(report, &item),
+            Some(_) if item.is_unset() => continue,
+            Some(scalar) => short_syntax(report, &item, &scalar.text),
+            None => long_syntax(report, &item),
         };
         if let Some(device) = device {
             devices.retain(|earlier| earlier.container != device.container);
@@ -22,7 +22,7 @@ pub(crate) fn read(report: &mut Report<'_>, field: &Field<'_>) -> Vec<DeviceMapp
     devices
 }
 
-fn short(report: &mut Report<'_>, field: &Field<'_>, text: &str) -> Option<DeviceMapping> {
+fn short_syntax(report: &mut Report<'_>, field: &Field<'_>, text: &str) -> Option<DeviceMapping> {
     let parts: Vec<&str> = text.split(':').collect();
     let (host, container, permissions) = match parts.as_slice() {
         [host] => (*host, *host, "rwm"),
@@ -38,11 +38,11 @@ fn short(report: &mut Report<'_>, field: &Field<'_>, text: &str) -> Option<Devic
     mapping(report, field, host, container, permissions)
 }
 
-fn long(report: &mut Report<'_>, field: &Field<'_>) -> Option<DeviceMapping> {
+fn long_syntax(report: &mut Report<'_>, field: &Field<'_>) -> Option<DeviceMapping> {
     let mut source = None;
     let mut target = None;
     let mut permissions = None;
-    for (key, value) in report.keyed(field, &keys::DEVICE) {
+    for (key, value) in report.supported_fields(field, &keys::DEVICE) {
         let text = read::text(report, &value);
         match key {
             "source" => source = text,
@@ -70,7 +70,7 @@ fn mapping(
     permissions: &str,
 ) -> Option<DeviceMapping> {
     if !host.starts_with('/') && host.contains('=') {
-        report.refused("devices.cdi", field, "CDI device names are not supported; use the device path or `gpus`");
+        report.reject("devices.cdi", field, "CDI device names are not supported; use the device path or `gpus`");
         return None;
     }
     if !host.starts_with('/') || !container.starts_with('/') {
@@ -107,7 +107,7 @@ fn request(report: &mut Report<'_>, field: &Field<'_>, gpu: bool) -> Option<Devi
     let mut request = DeviceRequest::default();
     let mut count = None;
     let mut capabilities = Vec::new();
-    for (key, value) in report.keyed(field, &keys::DEVICE_REQUEST) {
+    for (key, value) in report.supported_fields(field, &keys::DEVICE_REQUEST) {
         match key {
             "capabilities" => capabilities = read::distinct(report, &value, false),
             "count" => count = self::count(report, &value),

@@ -13,7 +13,7 @@ pub(crate) struct Draft {
     /// The container spec. Its resources are filled in from [`Draft::limits`] at the end.
     pub(crate) container: ContainerSpec,
     /// The position of the service name.
-    pub(crate) spot: FieldPosition,
+    pub(crate) position: FieldPosition,
     /// `deploy.replicas` or `scale`.
     pub(crate) replicas: Option<u32>,
     /// `deploy.mode: global`.
@@ -57,17 +57,17 @@ pub(crate) struct Draft {
     /// Resource limits from both `deploy.resources` and the legacy keys.
     pub(super) limits: Limits,
     /// `build`.
-    pub(super) build: Option<super::image_build::ReadBuild>,
+    pub(super) build: Option<super::image_build::ParsedBuild>,
     /// Whether `image` is set, even to an invalid value.
     pub(super) has_image: bool,
 }
 
 impl Draft {
     /// Creates a service with default settings at the given position.
-    pub(super) fn new(spot: FieldPosition) -> Draft {
+    pub(super) fn new(position: FieldPosition) -> Draft {
         Draft {
             container: ContainerSpec::default(),
-            spot,
+            position,
             replicas: None,
             global: false,
             restart: None,

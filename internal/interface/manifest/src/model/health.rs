@@ -12,11 +12,11 @@ pub(crate) fn read(report: &mut Report<'_>, field: &Field<'_>) -> Option<Healthc
     let mut check = Healthcheck::default();
     let mut disable = false;
     let mut has_test = false;
-    for (key, value) in report.keyed(field, &keys::HEALTHCHECK) {
+    for (key, value) in report.supported_fields(field, &keys::HEALTHCHECK) {
         match key {
             "disable" => disable = read::boolean(report, &value).unwrap_or_default(),
             "test" => {
-                has_test = !value.is_off();
+                has_test = !value.is_unset();
                 check.test = test(report, &value);
             }
             "interval" => check.interval = time(report, &value),

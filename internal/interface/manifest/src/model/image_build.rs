@@ -6,7 +6,7 @@ use jaco_types::{
     AdditionalContext, BuildContext, BuildNetwork, BuildSpec, DeploymentName, Dockerfile, SecretSource, ServiceName,
 };
 
-use crate::project_paths::normal;
+use crate::project_paths::normalize;
 use crate::reading::report::{Field, Report};
 use crate::reading::{keys, read};
 use crate::{Diagnostics, Node, Severity};
@@ -17,16 +17,19 @@ const MAX_SECRETS: usize = 64;
 const MAX_VALUE_BYTES: usize = 64 * 1024;
 
 /// A parsed `build` block and the keys of the top-level secrets that it uses.
-pub(super) struct ReadBuild {
+pub(super) struct ParsedBuild {
     pub(super) spec: BuildSpec,
     pub(super) secrets: BTreeSet<String>,
 }
 
 /// Parses a build that runs on every apply. `declared` is the top-level `secrets` block.
-pub(super) fn required(report: &mut Report<'_>, field: &Field<'_>, declared: Option<&Node>) -> ReadBuild {
-    let mut build = ReadBuild { spec: BuildSpec::default(), secrets: BTreeSet::new() };
-    let settings =
-        if field.scalar().is_some() { vec![("context", field.clone())] } else { report.keyed(field, &keys::BUILD) };
+pub(super) fn required(report: &mut Report<'_>, field: &Field<'_>, declared: Option<&Node>) -> ParsedBuild {
+    let mut build = ParsedBuild { spec: BuildSpec::default(), secrets: BTreeSet::new() };
+    let settings = if field.scalar().is_some() {
+        vec![("context", field.clone())]
+    } else {
+        report.supported_fields(field, &keys::BUILD)
+    };
     let spec = &mut build.spec;
     let mut dockerfiles = Vec::new();
     for (key, value) in settings {
@@ -42,12 +45,12 @@ pub(super) fn required(report: &mut Report<'_>, field: &Field<'_>, declared: Opt
             }
             "target" => spec.target = read::text(report, &value),
             "args" => {
-                let set = settings_of(report, &value).filter_map(|(name, value)| Some((name, value?.into())));
+                let set = key_values(report, &value).filter_map(|(name, value)| Some((name, value?.into())));
                 spec.args = set.collect();
             }
             "labels" => {
                 spec.labels =
-                    settings_of(report, &value).map(|(name, value)| (name, value.unwrap_or_default())).collect();
+                    key_values(report, &value).map(|(name, value)| (name, value.unwrap_or_default())).collect();
             }
             "network" => spec.network = network(report, &value),
             "pull" => spec.pull = read::boolean(report, &value).unwrap_or_default(),
@@ -72,7 +75,7 @@ pub(super) fn required(report: &mut Report<'_>, field: &Field<'_>, declared: Opt
 
 /// Parses the build of a service that also has `image`. Only misspelled keys are rejected immediately, because the
 /// service can run without the build.
-pub(super) fn optional(report: &mut Report<'_>, field: &Field<'_>, declared: Option<&Node>) -> ReadBuild {
+pub(super) fn optional(report: &mut Report<'_>, field: &Field<'_>, declared: Option<&Node>) -> ParsedBuild {
     let entries = if field.scalar().is_some() { &[] } else { report.entries(field) };
     for entry in entries.iter().filter(|entry| !entry.key.starts_with("x-") && keys::BUILD.find(&entry.key).is_none()) {
         report.unknown_key(&field.child(entry), &entry.key, keys::BUILD.names());
@@ -84,7 +87,7 @@ pub(super) fn optional(report: &mut Report<'_>, field: &Field<'_>, declared: Opt
     build.spec.is_optional = true;
     // Omit the position, which differs between the user's file and the YAML that the daemon receives.
     let first = problems.iter().find(|problem| problem.severity == Severity::Error);
-    build.spec.obstacle =
+    build.spec.deferred_error =
         first.map(|problem| crate::Diagnostic { at: None, ..problem.clone() }.to_user_error().message);
     build
 }
@@ -129,16 +132,16 @@ fn context(report: &mut Report<'_>, field: &Field<'_>, text: String) -> BuildCon
     let url = if text.starts_with("github.com/") { with_git_scheme(&text) } else { text };
     let (scheme, rest) = url.split_once("://").unwrap_or_default();
     if scheme.is_empty() && !url.starts_with("git@") {
-        return BuildContext::Directory(normal(&url));
+        return BuildContext::Directory(normalize(&url));
     }
     if !matches!(scheme, "https" | "http" | "git") {
         let text = "only https://, http:// and git:// URLs are supported, because the node has no SSH key; use such \
                     a URL or a local clone";
-        report.refused("build.context.scheme", field, text);
+        report.reject("build.context.scheme", field, text);
     } else if rest.split('/').next().is_some_and(|authority| authority.contains('@')) {
         let text =
             "credentials in the URL would be visible on the node; pass them in the build secret `GIT_AUTH_TOKEN`";
-        report.refused("build.context.login", field, text);
+        report.reject("build.context.login", field, text);
     }
     BuildContext::Url(url)
 }
@@ -150,12 +153,12 @@ fn with_git_scheme(short: &str) -> String {
 }
 
 fn dockerfile(path: &str) -> Dockerfile {
-    let path = normal(path);
+    let path = normalize(path);
     Dockerfile::Path(path.strip_prefix("./").unwrap_or(&path).to_owned())
 }
 
 /// Parses the entries of `args` or `labels`. Each is passed to the builder as one `name=value` argument.
-fn settings_of(report: &mut Report<'_>, field: &Field<'_>) -> impl Iterator<Item = (String, Option<String>)> + use<> {
+fn key_values(report: &mut Report<'_>, field: &Field<'_>) -> impl Iterator<Item = (String, Option<String>)> + use<> {
     let pairs = read::pairs(report, field);
     if pairs.keys().any(|name| name.contains('=')) {
         report.invalid(field, "a name must not contain `=`");
@@ -172,7 +175,7 @@ fn network(report: &mut Report<'_>, field: &Field<'_>) -> BuildNetwork {
         Some("none") => BuildNetwork::None,
         Some("host") => BuildNetwork::Host,
         Some(_) => {
-            report.refused(
+            report.reject(
                 "build.network.named",
                 field,
                 "a build cannot join a named network; use `default`, `none` or `host`",
@@ -200,7 +203,7 @@ fn secret(
     let settings = if field.scalar().is_some() {
         vec![("source", field.clone())]
     } else {
-        report.keyed(field, &keys::SECRET_MOUNT)
+        report.supported_fields(field, &keys::SECRET_MOUNT)
     };
     let mut key = None;
     let mut id = None;
@@ -229,7 +232,7 @@ fn secret(
     let text = |setting| declaration.get(setting).and_then(Node::as_str).map(str::to_owned);
     let source = text("file").map(SecretSource::File).or_else(|| text("environment").map(SecretSource::Environment));
     if source.is_none() {
-        report.refused("build.secrets.external", field, "a build secret must be defined with `file` or `environment`");
+        report.reject("build.secrets.external", field, "a build secret must be defined with `file` or `environment`");
     }
     Some((id, key, source?))
 }
@@ -238,7 +241,7 @@ fn check(report: &mut Report<'_>, field: &Field<'_>, build: &BuildSpec) {
     if build.args.contains_key(BuildSpec::CACHE_NAMESPACE) {
         let text =
             format!("JACO sets `{}` to isolate deployments from each other; remove it", BuildSpec::CACHE_NAMESPACE);
-        report.refused("build.args.cache_namespace", field, text);
+        report.reject("build.args.cache_namespace", field, text);
     }
     let is_in_context = match &build.dockerfile {
         Dockerfile::Path(path) => !path.starts_with(['/', '~']) && !path.starts_with("../") && path != "-",
@@ -247,6 +250,6 @@ fn check(report: &mut Report<'_>, field: &Field<'_>, build: &BuildSpec) {
     if matches!(build.context, BuildContext::Url(_)) && !is_in_context {
         let text = "if the build context is a URL, the Dockerfile must be a file in that context; alternatively, \
                     use a local clone";
-        report.refused("build.dockerfile.with_url", field, text);
+        report.reject("build.dockerfile.with_url", field, text);
     }
 }

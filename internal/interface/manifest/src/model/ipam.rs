@@ -13,7 +13,7 @@ use crate::reading::read;
 use crate::reading::report::{Field, Report};
 
 /// A subnet with a longer prefix has no address left for a container.
-const LONGEST_PREFIX: u8 = 30;
+const MAX_PREFIX_LEN: u8 = 30;
 
 /// Returns the fixed subnet that `ipam` defines, if any.
 pub(super) fn read(report: &mut Report<'_>, field: &Field<'_>) -> Option<FixedSubnet> {
@@ -22,9 +22,9 @@ pub(super) fn read(report: &mut Report<'_>, field: &Field<'_>) -> Option<FixedSu
         let child = field.child(entry);
         match entry.key.as_str() {
             "driver" if read::text(report, &child).is_none_or(|driver| driver == "default") => {}
-            "config" | "options" if child.is_off() => {}
+            "config" | "options" if child.is_unset() => {}
             "driver" | "options" => {
-                report.refused("network.ipam.driver", &child, "custom IPAM drivers are not supported; remove the key")
+                report.reject("network.ipam.driver", &child, "custom IPAM drivers are not supported; remove the key")
             }
             "config" => {
                 for item in report.items(&child) {
@@ -68,12 +68,12 @@ fn config(report: &mut Report<'_>, field: &Field<'_>) -> Option<FixedSubnet> {
         keys.get("gateway").and_then(|value| parsed(report, value, "an IPv4 address")).unwrap_or(first_host(subnet));
     let ip_range =
         keys.get("ip_range").and_then(|value| parsed(report, value, "an IPv4 subnet")).unwrap_or(subnet).trunc();
-    if !subnet.network().is_private() || !subnet.broadcast().is_private() || subnet.prefix_len() > LONGEST_PREFIX {
+    if !subnet.network().is_private() || !subnet.broadcast().is_private() || subnet.prefix_len() > MAX_PREFIX_LEN {
         let text = format!(
             "every node would route {subnet} to this network; use a /30 or larger subnet of 10.0.0.0/8, \
              172.16.0.0/12 or 192.168.0.0/16"
         );
-        report.refused("network.ipam.public", field, text);
+        report.reject("network.ipam.public", field, text);
     } else if !is_host_of(subnet, gateway) || !subnet.contains(&ip_range) {
         report.invalid(field, format!("`gateway` and `ip_range` must be inside {subnet}"));
     } else {
@@ -93,7 +93,7 @@ pub(super) fn check_addresses(
     networks: &BTreeMap<NetworkName, NetworkSpec>,
     taken: &mut BTreeSet<Ipv4Addr>,
 ) {
-    for (key, spot) in &draft.networks {
+    for (key, position) in &draft.networks {
         let Some(address) = draft.container.networks.get(key).and_then(|network| network.ipv4_address) else {
             continue;
         };
@@ -110,7 +110,7 @@ pub(super) fn check_addresses(
             }
             Some(_) => continue,
         };
-        report.refused("networks.ipv4_address", spot, problem);
+        report.reject("networks.ipv4_address", position, problem);
     }
 }
 
@@ -118,7 +118,7 @@ fn is_host_of(subnet: Ipv4Net, address: Ipv4Addr) -> bool {
     subnet.network() < address && address < subnet.broadcast()
 }
 
-/// Parses a string as `T`. `wanted` describes the expected value in the error message.
-pub(super) fn parsed<T: FromStr>(report: &mut Report<'_>, field: &Field<'_>, wanted: &str) -> Option<T> {
-    read::text(report, field)?.parse().map_err(|_| report.wrong_type(field, wanted)).ok()
+/// Parses a string as `T`. `expected` describes the expected value in the error message.
+pub(super) fn parsed<T: FromStr>(report: &mut Report<'_>, field: &Field<'_>, expected: &str) -> Option<T> {
+    read::text(report, field)?.parse().map_err(|_| report.wrong_type(field, expected)).ok()
 }

@@ -10,26 +10,26 @@ use super::draft::Draft;
 use crate::reading::report::Report;
 
 /// Maximum number of services to list in the warning.
-const NAMED: usize = 5;
+const MAX_LISTED_SERVICES: usize = 5;
 
 pub(super) fn warn(report: &mut Report<'_>, services: &BTreeMap<ServiceName, ServiceWithOverrides>) {
     let drafts = || services.iter().map(|(name, service)| (name, &service.draft));
-    let Some((proxy, draft)) = drafts().find(|(_, draft)| mounts_engine_socket(draft)) else { return };
-    let labelled = drafts().filter(|(name, draft)| *name != proxy && asks_a_proxy(draft));
-    let names: Vec<String> = labelled.map(|(name, _)| format!("`{name}`")).collect();
+    let Some((proxy, draft)) = drafts().find(|(_, draft)| mounts_docker_socket(draft)) else { return };
+    let labeled = drafts().filter(|(name, draft)| *name != proxy && has_proxy_settings(draft));
+    let names: Vec<String> = labeled.map(|(name, _)| format!("`{name}`")).collect();
     if names.is_empty() {
         return;
     }
-    let more = if names.len() > NAMED { " and others" } else { "" };
+    let more = if names.len() > MAX_LISTED_SERVICES { " and others" } else { "" };
     let message = format!(
         "a label-based proxy discovers {}{more} only if they run on its own node; replace it with routes in \
          jaco.yaml, or run all of them on one node with `placement: hosts`",
-        names.get(..NAMED).unwrap_or(&names).join(", ")
+        names.get(..MAX_LISTED_SERVICES).unwrap_or(&names).join(", ")
     );
-    report.warn("labels.proxy", &draft.spot, message);
+    report.warn("labels.proxy", &draft.position, message);
 }
 
-fn mounts_engine_socket(draft: &Draft) -> bool {
+fn mounts_docker_socket(draft: &Draft) -> bool {
     draft
         .container
         .mounts
@@ -38,7 +38,7 @@ fn mounts_engine_socket(draft: &Draft) -> bool {
 }
 
 /// Returns whether the service is configured for Traefik, caddy-docker-proxy or nginx-proxy.
-fn asks_a_proxy(draft: &Draft) -> bool {
+fn has_proxy_settings(draft: &Draft) -> bool {
     let is_for_proxy = |(key, value): (&String, &String)| {
         (key.starts_with("traefik.") && value != "false") || key == "caddy" || key.starts_with("caddy_")
     };

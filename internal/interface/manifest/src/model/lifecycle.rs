@@ -32,7 +32,7 @@ pub(super) fn restart(report: &mut Report<'_>, field: &Field<'_>) -> Restart {
 
 pub(super) fn restart_policy(report: &mut Report<'_>, field: &Field<'_>) -> Restart {
     let (mut mode, mut limits) = Restart::default();
-    for (key, value) in report.keyed(field, &keys::RESTART_POLICY) {
+    for (key, value) in report.supported_fields(field, &keys::RESTART_POLICY) {
         match key {
             "condition" => {
                 mode =
@@ -60,7 +60,7 @@ pub(super) fn hooks(report: &mut Report<'_>, field: &Field<'_>) -> Vec<Hook> {
 
 fn hook(report: &mut Report<'_>, field: &Field<'_>) -> Hook {
     let mut hook = Hook::default();
-    for (key, value) in report.keyed(field, &keys::HOOK) {
+    for (key, value) in report.supported_fields(field, &keys::HOOK) {
         match key {
             "command" => hook.command = read::command(report, &value).unwrap_or_default(),
             "user" => hook.user = read::text(report, &value).unwrap_or_default(),

@@ -9,37 +9,39 @@ use crate::reading::report::{Field, FieldPosition, Report};
 use crate::reading::{keys, read};
 
 /// An optional value and its position.
-type Written<T> = Option<(T, FieldPosition)>;
+type Positioned<T> = Option<(T, FieldPosition)>;
 
 /// The resource limits of a service, as written in the file.
 #[derive(Default)]
 pub(crate) struct Limits {
-    cpus: Written<u64>,
-    memory: Written<u64>,
-    reservation: Written<u64>,
-    pids: Written<i64>,
-    shares: Written<u64>,
-    cpuset: Written<String>,
+    cpus: Positioned<u64>,
+    memory: Positioned<u64>,
+    reservation: Positioned<u64>,
+    pids: Positioned<i64>,
+    shares: Positioned<u64>,
+    cpuset: Positioned<String>,
     /// `deploy.resources`.
     modern: Option<Resources>,
 }
 
 /// Parses one of the legacy keys.
 pub(crate) fn read_legacy(report: &mut Report<'_>, key: &str, field: &Field<'_>, limits: &mut Limits) {
-    let spot = field.spot();
+    let position = field.position();
     match key {
-        "cpus" => limits.cpus = read::cpus(report, field).filter(|n| *n > 0).map(|n| (n, spot)),
-        "mem_limit" => limits.memory = read::size(report, field).filter(|n| *n > 0).map(|n| (n, spot)),
-        "mem_reservation" => limits.reservation = read::size(report, field).filter(|n| *n > 0).map(|n| (n, spot)),
-        "pids_limit" => limits.pids = read::integer(report, field, -1, i64::MAX).filter(|n| *n != 0).map(|n| (n, spot)),
-        "cpu_shares" => limits.shares = read::unsigned(report, field).filter(|n| *n > 0).map(|n| (n, spot)),
-        _ => limits.cpuset = read::text(report, field).map(|text| (text, spot)),
+        "cpus" => limits.cpus = read::cpus(report, field).filter(|n| *n > 0).map(|n| (n, position)),
+        "mem_limit" => limits.memory = read::size(report, field).filter(|n| *n > 0).map(|n| (n, position)),
+        "mem_reservation" => limits.reservation = read::size(report, field).filter(|n| *n > 0).map(|n| (n, position)),
+        "pids_limit" => {
+            limits.pids = read::integer(report, field, -1, i64::MAX).filter(|n| *n != 0).map(|n| (n, position))
+        }
+        "cpu_shares" => limits.shares = read::unsigned(report, field).filter(|n| *n > 0).map(|n| (n, position)),
+        _ => limits.cpuset = read::text(report, field).map(|text| (text, position)),
     }
 }
 
 /// Parses `deploy.resources.limits`.
 pub(crate) fn read_limits(report: &mut Report<'_>, field: &Field<'_>, limits: &mut Limits) {
-    for (key, value) in report.keyed(field, &keys::LIMITS) {
+    for (key, value) in report.supported_fields(field, &keys::LIMITS) {
         match key {
             "cpus" => limits.set(read::cpus(report, &value).filter(|n| *n > 0), |all| &mut all.nano_cpus),
             "memory" => limits.set(read::size(report, &value).filter(|n| *n > 0), |all| &mut all.memory),
@@ -66,7 +68,7 @@ impl Limits {
     }
 
     /// Chooses between `deploy.resources` and the legacy keys, and stores the effective limits in `resources`.
-    pub(crate) fn settle(self, report: &mut Report<'_>, resources: &mut Resources) {
+    pub(crate) fn resolve(self, report: &mut Report<'_>, resources: &mut Resources) {
         let Some(modern) = self.modern else {
             resources.nano_cpus = self.cpus.map(|(n, _)| n);
             resources.memory = self.memory.map(|(n, _)| n);
@@ -76,18 +78,18 @@ impl Limits {
             resources.cpuset = self.cpuset.map(|(text, _)| text);
             return;
         };
-        compare_older(report, self.cpus.as_ref(), modern.nano_cpus.as_ref(), "cpus", "limits.cpus");
-        compare_older(report, self.memory.as_ref(), modern.memory.as_ref(), "mem_limit", "limits.memory");
-        compare_older(
+        compare_legacy(report, self.cpus.as_ref(), modern.nano_cpus.as_ref(), "cpus", "limits.cpus");
+        compare_legacy(report, self.memory.as_ref(), modern.memory.as_ref(), "mem_limit", "limits.memory");
+        compare_legacy(
             report,
             self.reservation.as_ref(),
             modern.memory_reservation.as_ref(),
             "mem_reservation",
             "reservations.memory",
         );
-        compare_older(report, self.pids.as_ref(), modern.pids.as_ref(), "pids_limit", "limits.pids");
-        compare_older(report, self.shares.as_ref(), None, "cpu_shares", "limits.cpus");
-        compare_older(report, self.cpuset.as_ref(), None, "cpuset", "limits.cpus");
+        compare_legacy(report, self.pids.as_ref(), modern.pids.as_ref(), "pids_limit", "limits.pids");
+        compare_legacy(report, self.shares.as_ref(), None, "cpu_shares", "limits.cpus");
+        compare_legacy(report, self.cpuset.as_ref(), None, "cpuset", "limits.cpus");
         resources.nano_cpus = modern.nano_cpus;
         resources.reserved_nano_cpus = modern.reserved_nano_cpus;
         resources.memory = modern.memory;
@@ -97,24 +99,24 @@ impl Limits {
 }
 
 /// Reports a legacy key whose limit differs from `deploy.resources` or is missing there.
-fn compare_older<T: PartialEq>(
+fn compare_legacy<T: PartialEq>(
     report: &mut Report<'_>,
     old: Option<&(T, FieldPosition)>,
     modern: Option<&T>,
     key: &str,
     path: &str,
 ) {
-    let Some((old, spot)) = old else { return };
+    let Some((old, position)) = old else { return };
     match modern {
         Some(modern) if modern == old => {}
-        Some(_) => report.refused(
+        Some(_) => report.reject(
             "limits.conflict",
-            spot,
+            position,
             format!("`{key}` and `deploy.resources.{path}` have different values; remove one of them"),
         ),
         None => report.warn(
             "limits.overridden",
-            spot,
+            position,
             format!(
                 "`{key}` has no effect, because `deploy.resources` overrides all older resource keys; use \
                  `deploy.resources.{path}` instead"

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_types::{Mount, ProjectMount, ServiceName, TmpfsMount, VolumeName, VolumesFrom, is_time_zone_path};
 
-use super::depends::imply;
+use super::depends::add_implied;
 use super::draft::Draft;
 use crate::reading::report::{Field, Located, Report, shorten};
 use crate::reading::{keys, read};
@@ -17,7 +17,7 @@ pub(crate) fn read(report: &mut Report<'_>, field: &Field<'_>, draft: &mut Draft
     for item in report.items(field) {
         let mount = match item.scalar() {
             Some(_) if item.is_null() => continue,
-            Some(scalar) => short(report, &item, &scalar.text),
+            Some(scalar) => short_syntax(report, &item, &scalar.text),
             None => long(report, &item),
         };
         let Some(mut mount) = mount else { continue };
@@ -29,10 +29,10 @@ pub(crate) fn read(report: &mut Report<'_>, field: &Field<'_>, draft: &mut Draft
             *read_only = true;
         }
         if let (Mount::Bind { source, .. }, Some(_)) = (&mount, item.scalar()) {
-            draft.paths_to_make.extend(may_be_made(source).then(|| source.clone()));
+            draft.paths_to_make.extend(may_be_created(source).then(|| source.clone()));
         }
         if let Mount::Volume { source, .. } = &mount {
-            draft.volumes.push((source.clone(), item.spot()));
+            draft.volumes.push((source.clone(), item.position()));
         }
         mounts.retain(|earlier| earlier.target() != mount.target());
         mounts.push(mount);
@@ -46,12 +46,12 @@ pub(crate) fn read(report: &mut Report<'_>, field: &Field<'_>, draft: &mut Draft
 /// Returns whether a missing host path may be created as a directory. A directory at a socket's path would break the
 /// process that creates the socket. Paths with placeholders are never looked up on the nodes, so it is unknown whether
 /// another node has their data.
-fn may_be_made(path: &str) -> bool {
+fn may_be_created(path: &str) -> bool {
     jaco_types::is_data_path(path) && !jaco_types::Placeholder::is_in(path)
 }
 
 /// Parses the short syntax: `[source:]target[:options]`.
-fn short(report: &mut Report<'_>, field: &Field<'_>, text: &str) -> Option<Mount> {
+fn short_syntax(report: &mut Report<'_>, field: &Field<'_>, text: &str) -> Option<Mount> {
     let parts: Vec<&str> = text.split(':').collect();
     let (source, target, options) = match parts.as_slice() {
         [target] => (None, *target, ""),
@@ -134,7 +134,7 @@ impl Options {
 }
 
 fn project_mount(source: &str, target: String, read_only: bool) -> Mount {
-    Mount::Project(ProjectMount { source: crate::project_paths::normal(source), target, read_only, content: None })
+    Mount::Project(ProjectMount { source: crate::project_paths::normalize(source), target, read_only, content: None })
 }
 
 /// Validates and normalizes the host path of a bind mount.
@@ -161,21 +161,21 @@ pub(super) fn clean(path: &str) -> String {
     format!("/{}", parts.join("/"))
 }
 
-fn volume_name(report: &mut Report<'_>, place: &impl Located, name: &str) -> Option<VolumeName> {
+fn volume_name(report: &mut Report<'_>, position: &impl Located, name: &str) -> Option<VolumeName> {
     if jaco_types::Placeholder::is_in(name) {
         report.invalid(
-            place,
+            position,
             "a volume key cannot contain a placeholder; mount a plain key and put the placeholder in the volume's \
              name: `volumes: {data: {name: \"data-{{ .Replica.Index }}\"}}`",
         );
         return None;
     }
-    VolumeName::new(name).map_err(|problem| report.invalid(place, problem.to_string())).ok()
+    VolumeName::new(name).map_err(|problem| report.invalid(position, problem.to_string())).ok()
 }
 
 /// The fields of the long syntax.
 #[derive(Default)]
-struct Long {
+struct LongSyntax {
     kind: Option<&'static str>,
     source: Option<String>,
     target: Option<String>,
@@ -189,10 +189,10 @@ struct Long {
 }
 
 fn long(report: &mut Report<'_>, field: &Field<'_>) -> Option<Mount> {
-    let mut long = Long::default();
+    let mut long = LongSyntax::default();
     let mut blocks = Vec::new();
-    for (key, value) in report.keyed(field, &keys::MOUNT) {
-        if matches!(key, "bind" | "volume" | "tmpfs" | "image") && !value.is_off() {
+    for (key, value) in report.supported_fields(field, &keys::MOUNT) {
+        if matches!(key, "bind" | "volume" | "tmpfs" | "image") && !value.is_unset() {
             blocks.push((key, value.clone()));
         }
         match key {
@@ -226,8 +226,8 @@ fn long(report: &mut Report<'_>, field: &Field<'_>) -> Option<Mount> {
     long_mount(report, field, long)
 }
 
-fn long_bind(report: &mut Report<'_>, field: &Field<'_>, long: &mut Long) {
-    for (key, value) in report.keyed(field, &keys::MOUNT_BIND) {
+fn long_bind(report: &mut Report<'_>, field: &Field<'_>, long: &mut LongSyntax) {
+    for (key, value) in report.supported_fields(field, &keys::MOUNT_BIND) {
         match key {
             "create_host_path" => long.create_host_path = read::boolean(report, &value).unwrap_or_default(),
             "propagation" => long.propagation = read::word(report, &value, &PROPAGATIONS).map(str::to_owned),
@@ -241,8 +241,8 @@ fn long_bind(report: &mut Report<'_>, field: &Field<'_>, long: &mut Long) {
     }
 }
 
-fn long_volume(report: &mut Report<'_>, field: &Field<'_>, long: &mut Long) {
-    for (key, value) in report.keyed(field, &keys::MOUNT_VOLUME) {
+fn long_volume(report: &mut Report<'_>, field: &Field<'_>, long: &mut LongSyntax) {
+    for (key, value) in report.supported_fields(field, &keys::MOUNT_VOLUME) {
         match key {
             "nocopy" => long.nocopy = read::boolean(report, &value).unwrap_or_default(),
             _ => long.subpath = read::text(report, &value),
@@ -250,8 +250,8 @@ fn long_volume(report: &mut Report<'_>, field: &Field<'_>, long: &mut Long) {
     }
 }
 
-fn long_tmpfs(report: &mut Report<'_>, field: &Field<'_>, long: &mut Long) {
-    for (key, value) in report.keyed(field, &keys::MOUNT_TMPFS) {
+fn long_tmpfs(report: &mut Report<'_>, field: &Field<'_>, long: &mut LongSyntax) {
+    for (key, value) in report.supported_fields(field, &keys::MOUNT_TMPFS) {
         match key {
             "size" => long.size = read::size(report, &value),
             _ => {
@@ -265,13 +265,13 @@ fn long_tmpfs(report: &mut Report<'_>, field: &Field<'_>, long: &mut Long) {
     }
 }
 
-fn long_mount(report: &mut Report<'_>, field: &Field<'_>, long: Long) -> Option<Mount> {
+fn long_mount(report: &mut Report<'_>, field: &Field<'_>, long: LongSyntax) -> Option<Mount> {
     let Some(kind) = long.kind else {
         report.invalid(field, "`type` is missing or invalid; use bind, volume or tmpfs");
         return None;
     };
     if matches!(kind, "npipe" | "cluster" | "image") {
-        report.refused(
+        report.reject(
             &format!("volumes.{kind}"),
             field,
             format!("mounts of type {kind} are not supported; use volume, bind or tmpfs"),
@@ -319,7 +319,7 @@ pub(crate) fn read_tmpfs(report: &mut Report<'_>, field: &Field<'_>, tmpfs: &mut
 pub(crate) fn read_from(report: &mut Report<'_>, field: &Field<'_>, draft: &mut Draft) {
     for (item, text) in read::texts(report, field, false) {
         if text.starts_with("container:") {
-            report.refused(
+            report.reject(
                 "volumes_from.container",
                 &item,
                 "cannot refer to a container outside the deployment, because its node is unknown; use a service name",
@@ -329,7 +329,7 @@ pub(crate) fn read_from(report: &mut Report<'_>, field: &Field<'_>, draft: &mut 
         let (service, mode) = text.split_once(':').unwrap_or((&text, "rw"));
         match (ServiceName::new(service), mode) {
             (Ok(service), "ro" | "rw") => {
-                imply(service.clone(), item.spot(), &mut draft.depends_on);
+                add_implied(service.clone(), item.position(), &mut draft.depends_on);
                 draft.container.volumes_from.retain(|earlier| earlier.service != service);
                 draft.container.volumes_from.push(VolumesFrom { service, read_only: mode == "ro" });
             }
@@ -347,12 +347,12 @@ pub(crate) fn check_targets(report: &mut Report<'_>, draft: &Draft) {
         let path = if secret.target.starts_with(&format!("{directory}/")) { directory } else { &secret.target };
         if targets.contains(path) || draft.container.tmpfs.contains_key(path) {
             report.invalid(
-                &draft.spot,
+                &draft.position,
                 format!("{path:?} is already a mount target, so `{}` cannot be mounted there", secret.source),
             );
         }
     }
     for path in draft.container.tmpfs.keys().filter(|path| targets.contains(path.as_str())) {
-        report.invalid(&draft.spot, format!("both `volumes` and `tmpfs` mount {path:?}; remove one of them"));
+        report.invalid(&draft.position, format!("both `volumes` and `tmpfs` mount {path:?}; remove one of them"));
     }
 }

@@ -5,13 +5,13 @@ use jaco_types::{Constraint, NodeRules};
 use crate::reading::report::{Field, Report};
 use crate::reading::{keys, read};
 
-const LABEL: &str = "node.labels.";
+const LABEL_PREFIX: &str = "node.labels.";
 /// Maximum number of constraints and preferences. The scheduler evaluates every rule for every node.
 const MAX_RULES: usize = 32;
 
 pub(super) fn read(report: &mut Report<'_>, field: &Field<'_>) -> NodeRules {
     let mut rules = NodeRules::default();
-    for (key, value) in report.keyed(field, &keys::PLACEMENT) {
+    for (key, value) in report.supported_fields(field, &keys::PLACEMENT) {
         match key {
             "constraints" => {
                 rules.constraints = read::texts(report, &value, false)
@@ -22,7 +22,7 @@ pub(super) fn read(report: &mut Report<'_>, field: &Field<'_>) -> NodeRules {
             "preferences" => {
                 rules.spread_over = report.items(&value).iter().filter_map(|item| preference(report, item)).collect()
             }
-            _ => rules.max_replicas_per_node = read::count(report, &value).filter(|most| *most > 0),
+            _ => rules.max_replicas_per_node = read::count(report, &value).filter(|max| *max > 0),
         }
     }
     if rules.constraints.len() + rules.spread_over.len() > MAX_RULES {
@@ -32,12 +32,13 @@ pub(super) fn read(report: &mut Report<'_>, field: &Field<'_>) -> NodeRules {
 }
 
 fn constraint(report: &mut Report<'_>, field: &Field<'_>, text: &str) -> Option<Constraint> {
-    let split = |(sign, equals)| text.split_once(sign).map(|(subject, value)| (subject.trim(), equals, value.trim()));
+    let split =
+        |(operator, equals)| text.split_once(operator).map(|(subject, value)| (subject.trim(), equals, value.trim()));
     let Some((subject, equals, value)) = [("!=", false), ("==", true)].into_iter().find_map(split) else {
         report.wrong_type(field, "a comparison such as node.labels.disk == ssd");
         return None;
     };
-    let label = subject.strip_prefix(LABEL).map(str::to_owned);
+    let label = subject.strip_prefix(LABEL_PREFIX).map(str::to_owned);
     if label.is_some() || subject == "node.hostname" {
         return Some(Constraint { label, equals, value: value.to_owned() });
     }
@@ -48,7 +49,7 @@ fn constraint(report: &mut Report<'_>, field: &Field<'_>, text: &str) -> Option<
             "`node.role` has no effect, because every node is both a manager and a worker",
         );
     } else if subject != "node.platform.os" || value.eq_ignore_ascii_case("linux") != equals {
-        report.refused(
+        report.reject(
             "deploy.placement.subject",
             field,
             "unsupported constraint; use node.hostname or node.labels.NAME, and set labels with `jaco node label`",
@@ -58,8 +59,8 @@ fn constraint(report: &mut Report<'_>, field: &Field<'_>, text: &str) -> Option<
 }
 
 fn preference(report: &mut Report<'_>, field: &Field<'_>) -> Option<String> {
-    let (_, value) = report.keyed(field, &keys::PREFERENCE).pop()?;
-    let label = read::text(report, &value)?.strip_prefix(LABEL).map(str::to_owned);
+    let (_, value) = report.supported_fields(field, &keys::PREFERENCE).pop()?;
+    let label = read::text(report, &value)?.strip_prefix(LABEL_PREFIX).map(str::to_owned);
     if label.is_none() {
         report.wrong_type(&value, "a label such as node.labels.zone");
     }

@@ -20,7 +20,7 @@ pub(crate) struct Port {
     /// The container port.
     pub(crate) target: u16,
     /// The position of the entry.
-    pub(crate) spot: FieldPosition,
+    pub(crate) position: FieldPosition,
 }
 
 /// Container ports that are only passed to Docker as exposed. Overlapping ranges are merged, so that no port is listed
@@ -46,12 +46,12 @@ impl Exposed {
     }
 
     /// Returns the ranges in the spec's format, in file order.
-    pub(super) fn settle(&self, report: &mut Report<'_>, place: &FieldPosition) -> Vec<String> {
+    pub(super) fn to_spec(&self, report: &mut Report<'_>, position: &FieldPosition) -> Vec<String> {
         let count: usize = self.0.iter().map(|(_, range)| range.len()).sum();
         if count > MAX_EXPOSED_PORTS {
             report.note(
                 "expose.many",
-                place,
+                position,
                 format!(
                     "exposing more than {MAX_EXPOSED_PORTS} ports with `expose` has no effect; other services can \
                      already reach every port"
@@ -69,7 +69,7 @@ impl Exposed {
 }
 
 /// An entry of `ports`, before its ranges are expanded.
-struct Publication {
+struct PortEntry {
     address: String,
     /// `None` if the entry has no host port, in which case standalone Docker would choose one.
     host: Option<RangeInclusive<u16>>,
@@ -81,20 +81,20 @@ struct Publication {
 pub(crate) fn read(report: &mut Report<'_>, field: &Field<'_>, expose: &mut Exposed) -> Vec<Port> {
     let mut ports: Vec<Port> = Vec::new();
     for item in report.items(field) {
-        let publication = match item.scalar() {
-            Some(_) if item.is_off() => continue,
-            Some(scalar) => short(&scalar.text).map_err(|problem| report.invalid(&item, problem)).ok(),
-            None => long(report, &item),
+        let port_entry = match item.scalar() {
+            Some(_) if item.is_unset() => continue,
+            Some(scalar) => short_syntax(&scalar.text).map_err(|problem| report.invalid(&item, problem)).ok(),
+            None => long_syntax(report, &item),
         };
-        if let Some(publication) = publication {
-            open(report, &item, &publication, &mut ports, expose);
+        if let Some(port_entry) = port_entry {
+            publish(report, &item, &port_entry, &mut ports, expose);
         }
     }
     ports
 }
 
-fn open(report: &mut Report<'_>, item: &Field<'_>, entry: &Publication, ports: &mut Vec<Port>, expose: &mut Exposed) {
-    let one_address = !matches!(entry.address.as_str(), "" | "0.0.0.0" | "::");
+fn publish(report: &mut Report<'_>, item: &Field<'_>, entry: &PortEntry, ports: &mut Vec<Port>, expose: &mut Exposed) {
+    let has_host_ip = !matches!(entry.address.as_str(), "" | "0.0.0.0" | "::");
     let Some(host) = &entry.host else {
         report.note(
             "ports.container_only",
@@ -104,7 +104,7 @@ fn open(report: &mut Report<'_>, item: &Field<'_>, entry: &Publication, ports: &
         );
         return only_expose(expose, entry);
     };
-    if one_address {
+    if has_host_ip {
         report.warn(
             "ports.host_ip",
             item,
@@ -116,38 +116,38 @@ fn open(report: &mut Report<'_>, item: &Field<'_>, entry: &Publication, ports: &
         );
         return only_expose(expose, entry);
     }
-    let is_choice = host.len() > 1 && entry.target.len() == 1;
-    if is_choice {
+    let is_host_range = host.len() > 1 && entry.target.len() == 1;
+    if is_host_range {
         report.note(
             "ports.choice",
             item,
             format!("only port {} of this range is published; it forwards to all replicas", host.start()),
         );
     }
-    let host = &if is_choice { *host.start()..=*host.start() } else { host.clone() };
-    let (many_hosts, many_targets) = (host.clone().count(), entry.target.clone().count());
-    if many_hosts != many_targets {
+    let host = &if is_host_range { *host.start()..=*host.start() } else { host.clone() };
+    let (host_count, target_count) = (host.clone().count(), entry.target.clone().count());
+    if host_count != target_count {
         report.invalid(
             item,
             format!(
-                "cannot map {many_hosts} host ports to {many_targets} container ports; both ranges must have the \
+                "cannot map {host_count} host ports to {target_count} container ports; both ranges must have the \
                  same length"
             ),
         );
         return;
     }
-    if !report.take_ports(item, many_hosts) {
+    if !report.take_ports(item, host_count) {
         return;
     }
     for (host, target) in host.clone().zip(entry.target.clone()) {
         let same = |p: &Port| p.protocol == entry.protocol && p.host == host && p.target == target;
         if !ports.iter().any(same) {
-            ports.push(Port { protocol: entry.protocol, host, target, spot: item.spot() });
+            ports.push(Port { protocol: entry.protocol, host, target, position: item.position() });
         }
     }
 }
 
-fn only_expose(expose: &mut Exposed, entry: &Publication) {
+fn only_expose(expose: &mut Exposed, entry: &PortEntry) {
     expose.add(entry.protocol, entry.target.clone());
 }
 
@@ -163,7 +163,7 @@ pub(crate) fn read_expose(report: &mut Report<'_>, field: &Field<'_>, expose: &m
 }
 
 /// Parses the short syntax: `[[address:][host[-host]]:]container[-container][/protocol]`.
-fn short(text: &str) -> Result<Publication, String> {
+fn short_syntax(text: &str) -> Result<PortEntry, String> {
     let (text, protocol) = split_protocol(text.trim())?;
     let (before, target) = match text.rsplit_once(':') {
         Some((before, target)) => (Some(before), target),
@@ -171,7 +171,7 @@ fn short(text: &str) -> Result<Publication, String> {
     };
     let target = range(target)?;
     let Some(before) = before else {
-        return Ok(Publication { address: String::new(), host: None, target, protocol });
+        return Ok(PortEntry { address: String::new(), host: None, target, protocol });
     };
     let (address, host) = match before.strip_prefix('[') {
         Some(bracketed) => {
@@ -184,15 +184,15 @@ fn short(text: &str) -> Result<Publication, String> {
         return Err(format!("{:?} is not a valid IP address", shorten(address)));
     }
     let host = if host.is_empty() { None } else { Some(range(host)?) };
-    Ok(Publication { address: address.to_owned(), host, target, protocol })
+    Ok(PortEntry { address: address.to_owned(), host, target, protocol })
 }
 
-fn long(report: &mut Report<'_>, field: &Field<'_>) -> Option<Publication> {
+fn long_syntax(report: &mut Report<'_>, field: &Field<'_>) -> Option<PortEntry> {
     let mut address = String::new();
     let mut host = None;
     let mut target = None;
     let mut protocol = Protocol::Tcp;
-    for (key, value) in report.keyed(field, &keys::PORT) {
+    for (key, value) in report.supported_fields(field, &keys::PORT) {
         let Some(text) = read::text(report, &value) else { continue };
         let problem = match key {
             "target" => range(&text).map(|range| target = Some(range)).err(),
@@ -225,7 +225,7 @@ fn long(report: &mut Report<'_>, field: &Field<'_>) -> Option<Publication> {
         report.invalid(field, "`target` is required");
         return None;
     };
-    Some(Publication { address, host, target, protocol })
+    Some(PortEntry { address, host, target, protocol })
 }
 
 fn split_protocol(text: &str) -> Result<(&str, Protocol), String> {

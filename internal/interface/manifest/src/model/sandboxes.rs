@@ -1,4 +1,4 @@
-//! Marks the services generated for sandbox templates as templates, and checks that nothing uses them as regular
+//! Marks the services generated for sandbox templates, and checks that nothing uses them as regular
 //! services.
 
 use jaco_types::{ErrorCode, Placement};
@@ -10,7 +10,7 @@ use crate::reading::report::Report;
 pub(super) fn complete(report: &mut Report<'_>, jaco: &JacoFile, services: &mut Services) {
     for entry in &jaco.templates {
         let name = &entry.name;
-        let is_named = jaco.routes.iter().any(|route| {
+        let is_referenced = jaco.routes.iter().any(|route| {
             route.spec.service == *name
                 || route.spec.options.forward_auth.as_ref().is_some_and(|auth| auth.service == *name)
         }) || jaco.services.iter().any(|overrides| overrides.name == *name)
@@ -21,18 +21,20 @@ pub(super) fn complete(report: &mut Report<'_>, jaco: &JacoFile, services: &mut 
                 "the submitted compose file has no service for template `{name}`; apply the project with `jaco \
                  apply`"
             );
-            report.error(ErrorCode::UnknownService, &entry.spot, text);
+            report.error(ErrorCode::UnknownService, &entry.position, text);
             continue;
         };
-        if is_named || service.replicas > 0 || service.placement != Placement::Spread || !service.ports.is_empty() {
+        if is_referenced || service.replicas > 0 || service.placement != Placement::Spread || !service.ports.is_empty()
+        {
             let text = "a sandbox template has no replicas, so no route, job, override or dependency can refer to it";
-            report.invalid(&entry.spot, text);
+            report.invalid(&entry.position, text);
         }
         service.sandbox = Some(Box::new(entry.settings.clone()));
     }
     let Some(own) = &jaco.sandbox_route else { return };
     let is_below = |domain: &str| domain.split_once('.').map(|(_, rest)| rest) == own.spec.domain.wildcard_base();
     if let Some(route) = jaco.routes.iter().find(|route| is_below(route.spec.domain.as_str())) {
-        report.invalid(&route.spot, format!("{} is reserved for sandboxes; use a different domain", own.spec.domain));
+        report
+            .invalid(&route.position, format!("{} is reserved for sandboxes; use a different domain", own.spec.domain));
     }
 }

@@ -23,23 +23,27 @@ pub(super) fn complete(
     for entry in &jaco.jobs {
         add_job(report, jaco, entry, services);
     }
-    for (name, (service, spot)) in services {
+    for (name, (service, position)) in services {
         report.set_service(Some(name.as_str()));
         let problems = [
             find_templates(name, service, volumes),
             autoscale_problem(jaco, name, service),
-            follow_jobs(jaco, service),
+            check_job_dependencies(jaco, service),
             complete_probe(jaco, name, service),
         ];
-        problems.into_iter().flatten().for_each(|problem| report.invalid(&*spot, problem));
-        let asks_for_overlap =
+        problems.into_iter().flatten().for_each(|problem| report.invalid(&*position, problem));
+        let is_start_first =
             [service.update_config.order, service.rollback_config.order].contains(&Some(ReplaceOrder::StartFirst));
-        if asks_for_overlap && let Some(reason) = service.overlap_obstacle() {
-            report.warn("order.start_first", &*spot, format!("`order: start-first` has no effect, because {reason}"));
-        } else if asks_for_overlap && service.is_stateful() {
+        if is_start_first && let Some(reason) = service.overlap_obstacle() {
+            report.warn(
+                "order.start_first",
+                &*position,
+                format!("`order: start-first` has no effect, because {reason}"),
+            );
+        } else if is_start_first && service.is_stateful() {
             report.note(
                 "order.shared_data",
-                &*spot,
+                &*position,
                 "with `order: start-first`, the old and the new container write to the same volumes at the same time",
             );
         }
@@ -58,31 +62,31 @@ fn add_job(report: &mut Report<'_>, jaco: &JacoFile, entry: &JobEntry, services:
             "service `{source}` is not defined in the compose file, or its profile is not active; set `service` to \
              the service whose settings the job should use"
         );
-        return report.error(ErrorCode::UnknownService, &entry.spot, text);
+        return report.error(ErrorCode::UnknownService, &entry.position, text);
     };
     let container = &service.container;
-    let has_companion = !container.volumes_from.is_empty()
+    let shares_with_service = !container.volumes_from.is_empty()
         || matches!(container.network_mode, NetworkMode::Service(_))
         || [&container.ipc, &container.pid].into_iter().flatten().any(|mode| mode.starts_with("service:"));
     let is_taken =
         services.get(&entry.name).is_some_and(|(taken, _)| taken.job.is_some() || entry.spec.copy_of.is_some());
-    let is_served = jaco.routes.iter().any(|route| route.spec.service == entry.name)
+    let receives_traffic = jaco.routes.iter().any(|route| route.spec.service == entry.name)
         || (entry.spec.copy_of.is_none() && !service.ports.is_empty());
     match first_problem([
         (is_taken, "another job or a service already uses this name; choose a different job name"),
         (
-            is_served,
+            receives_traffic,
             "a job cannot have routes or published ports; to run a command with the settings of a service, set \
              `service` to that service",
         ),
         (
-            has_companion || service.exclusive,
+            shares_with_service || service.exclusive,
             "a job cannot be exclusive or share the namespaces or mounts of another service",
         ),
     ]) {
-        Some(problem) => report.invalid(&entry.spot, problem),
+        Some(problem) => report.invalid(&entry.position, problem),
         None => {
-            services.insert(entry.name.clone(), (as_job(service.clone(), entry), entry.spot.clone()));
+            services.insert(entry.name.clone(), (as_job(service.clone(), entry), entry.position.clone()));
         }
     }
 }
@@ -104,7 +108,7 @@ fn as_job(mut service: ServiceSpec, entry: &JobEntry) -> ServiceSpec {
 
 /// Validates dependencies on jobs. Changed services always wait for the `pre_deploy` jobs, so `depends_on` only orders
 /// those jobs among themselves.
-fn follow_jobs(jaco: &JacoFile, service: &mut ServiceSpec) -> Option<&'static str> {
+fn check_job_dependencies(jaco: &JacoFile, service: &mut ServiceSpec) -> Option<&'static str> {
     let awaited: Vec<&JobEntry> = jaco.jobs.iter().filter(|job| service.depends_on.contains_key(&job.name)).collect();
     service.depends_on.retain(|name, _| service.job.is_some() || !awaited.iter().any(|job| job.name == *name));
     first_problem([(
@@ -188,9 +192,8 @@ fn find_templates(
     });
     let in_paths: Vec<Placeholder> =
         paths.chain(&container.hostname).flat_map(|text| kinds(text)).chain(in_names).collect();
-    let lists_siblings = all.contains(&Placeholder::Peers);
-    service.templates =
-        (!all.is_empty()).then_some(if lists_siblings { Templates::Peers } else { Templates::Identity });
+    let lists_peers = all.contains(&Placeholder::Peers);
+    service.templates = (!all.is_empty()).then_some(if lists_peers { Templates::Peers } else { Templates::Identity });
     first_problem([
         (all.len() > Templates::MAX_PLACEHOLDERS, "a service can have at most 128 placeholders"),
         // An empty peer list, or a service name that consists of dots, could turn a path component into `..`.
@@ -207,7 +210,7 @@ fn find_templates(
             "a project path cannot contain placeholders; use a volume with placeholders in its `name`",
         ),
         (
-            lists_siblings && (service.autoscale.is_some() || service.placement == Placement::Global),
+            lists_peers && (service.autoscale.is_some() || service.placement == Placement::Global),
             "`.Replica.Peers` requires a fixed replica count; use the service name instead, which resolves to all \
              replicas",
         ),

@@ -20,7 +20,7 @@ pub(super) fn read_mounts(report: &mut Report<'_>, section: &str, field: &Field<
         if draft.secrets.len() >= MAX_MOUNTS {
             return report.too_large(field, "secrets and configs", MAX_MOUNTS);
         }
-        draft.secrets.push((mount.source.clone(), item.spot()));
+        draft.secrets.push((mount.source.clone(), item.position()));
         draft.container.secrets.retain(|earlier| earlier.target != mount.target);
         draft.container.secrets.push(mount);
     }
@@ -33,7 +33,7 @@ fn mount(report: &mut Report<'_>, section: &str, field: &Field<'_>) -> Option<Se
     let settings = if field.scalar().is_some() {
         vec![("source", field.clone())]
     } else {
-        report.keyed(field, &keys::SECRET_MOUNT)
+        report.supported_fields(field, &keys::SECRET_MOUNT)
     };
     for (key, value) in settings {
         match key {
@@ -75,12 +75,12 @@ fn mode(report: &mut Report<'_>, field: &Field<'_>) -> Option<u32> {
 }
 
 /// Returns the secrets and configs that services use. `used` has the position of each reference. The secrets in
-/// `of_builds` are used only by builds and are not part of the deployment.
+/// `build_secrets` are used only by builds and are not part of the deployment.
 pub(super) fn declared(
     report: &mut Report<'_>,
     sections: &[(&str, Field<'_>)],
     used: &BTreeMap<String, FieldPosition>,
-    of_builds: &BTreeSet<String>,
+    build_secrets: &BTreeSet<String>,
 ) -> BTreeMap<String, SecretSpec> {
     let mut specs = BTreeMap::new();
     for (section, field) in sections {
@@ -90,13 +90,13 @@ pub(super) fn declared(
         for entry in entries {
             let key = format!("{section}.{}", entry.key);
             let child = field.child(entry);
-            let settings = report.keyed(&child, table);
+            let settings = report.supported_fields(&child, table);
             if used.contains_key(&key) {
                 specs.insert(key, declaration(report, &entry.key, &child, &settings));
             }
         }
-        let is_built_with = entries.iter().any(|entry| of_builds.contains(&format!("{section}.{}", entry.key)));
-        if !entries.is_empty() && specs.len() == before && !is_built_with {
+        let is_used_by_build = entries.iter().any(|entry| build_secrets.contains(&format!("{section}.{}", entry.key)));
+        if !entries.is_empty() && specs.len() == before && !is_used_by_build {
             report.note(
                 &format!("unused.{}", table.scope),
                 field,
@@ -104,8 +104,8 @@ pub(super) fn declared(
             );
         }
     }
-    for (key, spot) in used.iter().filter(|(key, _)| !specs.contains_key(*key)) {
-        report.invalid(spot, format!("`{key}` is not declared at the top level"));
+    for (key, position) in used.iter().filter(|(key, _)| !specs.contains_key(*key)) {
+        report.invalid(position, format!("`{key}` is not declared at the top level"));
     }
     specs
 }
@@ -121,7 +121,7 @@ fn declaration(report: &mut Report<'_>, key: &str, field: &Field<'_>, settings: 
                 content = read::text(report, value).unwrap_or_default();
                 sources.push(SecretSource::Content);
             }
-            "external" if !value.is_off() => {
+            "external" if !value.is_unset() => {
                 // The legacy syntax is `external: {name: …}`.
                 let name =
                     value.node.get("name").or(field.node.get("name")).and_then(crate::Node::as_str).unwrap_or(key);
@@ -131,8 +131,8 @@ fn declaration(report: &mut Report<'_>, key: &str, field: &Field<'_>, settings: 
                         .map_err(|problem| report.invalid(field, problem.to_string())),
                 );
             }
-            "driver" | "driver_opts" | "template_driver" if !value.is_off() => {
-                report.refused(
+            "driver" | "driver_opts" | "template_driver" if !value.is_unset() => {
+                report.reject(
                     "secret.driver",
                     value,
                     "secret drivers are not supported; store the value with `jaco secret set` and use `external: \

@@ -16,9 +16,9 @@ use crate::reading::report::{Field, Report};
 
 /// Parses one service, and continues after an invalid key. `secrets` is the top-level `secrets` block.
 pub(crate) fn read(report: &mut Report<'_>, field: &Field<'_>, secrets: Option<&Node>) -> Draft {
-    let mut draft = Draft::new(field.spot());
+    let mut draft = Draft::new(field.position());
     let (build, others): (Vec<_>, Vec<_>) =
-        report.keyed(field, &keys::SERVICE).into_iter().partition(|(key, _)| *key == "build");
+        report.supported_fields(field, &keys::SERVICE).into_iter().partition(|(key, _)| *key == "build");
     for (key, value) in others {
         let known =
             settings::read(report, key, &value, &mut draft.container) || read_key(report, key, &value, &mut draft);
@@ -28,9 +28,9 @@ pub(crate) fn read(report: &mut Report<'_>, field: &Field<'_>, secrets: Option<&
         }
     }
     // An empty mapping requests a build with default settings.
-    if let Some((_, build)) = build.iter().find(|(_, build)| !build.is_off() || build.node.as_map().is_some()) {
-        let is_asked_for = field.node.get("pull_policy").and_then(Node::as_str) == Some("build");
-        let read = if draft.has_image && !is_asked_for { image_build::optional } else { image_build::required };
+    if let Some((_, build)) = build.iter().find(|(_, build)| !build.is_unset() || build.node.as_map().is_some()) {
+        let always_builds = field.node.get("pull_policy").and_then(Node::as_str) == Some("build");
+        let read = if draft.has_image && !always_builds { image_build::optional } else { image_build::required };
         draft.build = Some(read(report, build, secrets));
     }
     finish(report, field, &mut draft);
@@ -41,7 +41,7 @@ pub(crate) fn read(report: &mut Report<'_>, field: &Field<'_>, secrets: Option<&
 fn read_key(report: &mut Report<'_>, key: &str, field: &Field<'_>, draft: &mut Draft) -> bool {
     match key {
         "image" => {
-            draft.has_image = !field.is_off();
+            draft.has_image = !field.is_unset();
             draft.container.image = image(report, field);
         }
         "command" => draft.container.command = read::command(report, field),
@@ -57,7 +57,7 @@ fn read_key(report: &mut Report<'_>, key: &str, field: &Field<'_>, draft: &mut D
         "scale" => {
             draft.scale = read::integer(report, field, 0, i64::from(u32::MAX))
                 .and_then(|n| u32::try_from(n).ok())
-                .map(|n| (n, field.spot()));
+                .map(|n| (n, field.position()));
         }
         "healthcheck" => draft.container.healthcheck = health::read(report, field),
         "ports" => draft.ports = ports::read(report, field, &mut draft.exposed),
@@ -86,24 +86,26 @@ fn finish(report: &mut Report<'_>, field: &Field<'_>, draft: &mut Draft) {
         report.invalid(field, "the service requires `image` or `build`");
     }
     let limits = std::mem::take(&mut draft.limits);
-    limits.settle(report, &mut draft.container.resources);
-    if let Some((scale, spot)) = draft.scale.take() {
+    limits.resolve(report, &mut draft.container.resources);
+    if let Some((scale, position)) = draft.scale.take() {
         if draft.replicas.is_some_and(|replicas| replicas != scale) {
-            report.invalid(&spot, "`scale` and `deploy.replicas` have different values; remove one of them");
+            report.invalid(&position, "`scale` and `deploy.replicas` have different values; remove one of them");
         }
         draft.replicas = Some(scale);
     }
     if draft.global && draft.replicas.take().is_some() {
-        report
-            .invalid(&draft.spot, "`deploy.mode: global` runs one replica on each node; remove `replicas` and `scale`");
+        report.invalid(
+            &draft.position,
+            "`deploy.mode: global` runs one replica on each node; remove `replicas` and `scale`",
+        );
     }
     mounts::check_targets(report, draft);
-    draft.container.expose = draft.exposed.settle(report, &draft.spot);
+    draft.container.expose = draft.exposed.to_spec(report, &draft.position);
     if draft.container.lacks_privileged_label() {
         let label = jaco_types::label::ALLOW_PRIVILEGED;
-        report.refused(
+        report.reject(
             "privileged.label",
-            &draft.spot,
+            &draft.position,
             format!("a privileged service requires the label `{label}` with the value \"true\""),
         );
     }
@@ -130,7 +132,7 @@ fn reference_problem(text: &str) -> Option<&'static str> {
     // Only the registry host may contain uppercase letters and a port.
     let path = name.split_once('/').filter(|(first, _)| first.contains(['.', ':'])).map_or(name, |(_, path)| path);
     let (path, tag) = path.split_once(':').map_or((path, None), |(path, tag)| (path, Some(tag)));
-    let is_made_of = |text: &str, signs: &str| text.chars().all(|c| c.is_ascii_alphanumeric() || signs.contains(c));
+    let is_made_of = |text: &str, symbols: &str| text.chars().all(|c| c.is_ascii_alphanumeric() || symbols.contains(c));
     if tag == Some("") || text.ends_with('@') || name.split('/').chain([path]).any(str::is_empty) {
         Some("a component is empty; check for an unset variable")
     } else if path.rsplit('/').next().is_some_and(|last| last.contains(|c: char| c.is_ascii_uppercase())) {
@@ -178,7 +180,7 @@ fn container_name(report: &mut Report<'_>, field: &Field<'_>, draft: &mut Draft)
         return;
     }
     draft.container.container_name = Some(name);
-    draft.container_name = Some(field.spot());
+    draft.container_name = Some(field.position());
 }
 
 fn pull_policy(report: &mut Report<'_>, field: &Field<'_>) -> PullPolicy {
@@ -188,7 +190,7 @@ fn pull_policy(report: &mut Report<'_>, field: &Field<'_>) -> PullPolicy {
         Some("missing" | "if_not_present" | "build") => PullPolicy::Missing,
         Some("never") => PullPolicy::Never,
         Some(by_age) if matches!(by_age, "daily" | "weekly" | "refresh") || by_age.starts_with("every_") => {
-            report.refused(
+            report.reject(
                 "pull_policy.by_age",
                 field,
                 "time-based pull policies are not supported; use `always`, `missing` or `never`, or a new image tag",

@@ -125,7 +125,7 @@ fn security_options(report: &mut Report<'_>, field: &Field<'_>) -> Vec<String> {
 fn runtime(report: &mut Report<'_>, field: &Field<'_>) -> Option<String> {
     let runtime = read::text(report, field)?;
     if ["wasm", "spin", "slight"].iter().any(|kind| runtime.contains(kind)) {
-        report.refused(
+        report.reject(
             "runtime.wasm",
             field,
             "WebAssembly runtimes are not supported; use runc, nvidia or another OCI runtime",
@@ -139,7 +139,7 @@ fn runtime(report: &mut Report<'_>, field: &Field<'_>) -> Option<String> {
 fn platform(report: &mut Report<'_>, field: &Field<'_>) -> Option<String> {
     let text = read::text(report, field)?.to_ascii_lowercase();
     if text.contains("wasm") || text.contains("wasi") {
-        report.refused(
+        report.reject(
             "platform.wasm",
             field,
             "WebAssembly platforms are not supported; use a platform such as linux/amd64 or linux/arm64",
@@ -151,7 +151,7 @@ fn platform(report: &mut Report<'_>, field: &Field<'_>) -> Option<String> {
     let system = parts.next().unwrap_or_default();
     let architecture = parts.next().unwrap_or_default();
     if system != "linux" {
-        report.refused(
+        report.reject(
             "platform.other",
             field,
             "only Linux containers are supported; use a platform such as linux/amd64 or linux/arm64",
@@ -185,12 +185,12 @@ const LOG_DRIVERS: [&str; 4] = ["json-file", "local", "journald", "none"];
 
 fn logging(report: &mut Report<'_>, field: &Field<'_>) -> Option<Logging> {
     let mut logging = Logging::default();
-    for (key, value) in report.keyed(field, &keys::LOGGING) {
+    for (key, value) in report.supported_fields(field, &keys::LOGGING) {
         match key {
             "driver" => {
                 logging.driver = read::text(report, &value);
                 if logging.driver.as_deref().is_some_and(|driver| !LOG_DRIVERS.contains(&driver)) {
-                    report.refused(
+                    report.reject(
                         "logging.driver",
                         &value,
                         format!("unsupported logging driver; use one of {}", LOG_DRIVERS.join(", ")),
@@ -268,7 +268,7 @@ fn ulimit(report: &mut Report<'_>, field: &Field<'_>) -> Option<Ulimit> {
     }
     let mut soft = None;
     let mut hard = None;
-    for (key, value) in report.keyed(field, &keys::ULIMIT) {
+    for (key, value) in report.supported_fields(field, &keys::ULIMIT) {
         let number = read::integer(report, &value, -1, i64::MAX);
         match key {
             "soft" => soft = number,

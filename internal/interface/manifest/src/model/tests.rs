@@ -47,12 +47,12 @@ fn web(keys: &str) -> ServiceSpec {
 }
 
 /// Returns the diagnostic tags for `web` with the given keys, such as `not_yet:configs` or `validation_failed`.
-fn web_verdicts(keys: &str) -> BTreeSet<String> {
-    verdicts(&compose(&with_web(keys)).1)
+fn web_tags(keys: &str) -> BTreeSet<String> {
+    tags(&compose(&with_web(keys)).1)
 }
 
 /// Summarizes each diagnostic as a tag: its kind and feature, or the error code if it has no feature.
-fn verdicts(diagnostics: &[Diagnostic]) -> BTreeSet<String> {
+fn tags(diagnostics: &[Diagnostic]) -> BTreeSet<String> {
     let tag = |diagnostic: &Diagnostic| {
         let feature = diagnostic.details.get("feature").cloned();
         match (diagnostic.severity, feature) {
@@ -78,6 +78,6 @@ fn lines(diagnostics: &[Diagnostic]) -> String {
 fn check(table: &[(&str, &[&str])]) {
     for (keys, expected) in table {
         let expected: BTreeSet<String> = expected.iter().map(|tag| (*tag).to_owned()).collect();
-        assert_eq!(web_verdicts(keys), expected, "{keys}\n{}", lines(&compose(&with_web(keys)).1));
+        assert_eq!(web_tags(keys), expected, "{keys}\n{}", lines(&compose(&with_web(keys)).1));
     }
 }

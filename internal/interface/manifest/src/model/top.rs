@@ -31,7 +31,7 @@ pub(crate) fn networks(
             report.set_unused(!used.contains_key(&key));
             let (spec, name) = network(report, &child, &key);
             if name.is_some_and(|name| names.insert(name, ()).is_some()) {
-                report.refused(
+                report.reject(
                     "network.name.twice",
                     &child,
                     "two networks have the same `name`; merge them into one network",
@@ -52,14 +52,14 @@ pub(crate) fn networks(
             specs.insert(key, spec);
         }
     }
-    for (name, spots) in used {
+    for (name, positions) in used {
         if name.as_str() == "default" {
             specs.entry(name.clone()).or_default();
         } else if !specs.contains_key(name) {
             let hint = report.hint(name.as_str(), specs.keys().map(NetworkName::as_str));
             let message = format!("network `{name}` is not declared in the top-level `networks` section{hint}");
-            for spot in spots {
-                report.error(ErrorCode::UnknownNetwork, spot, message.clone());
+            for position in positions {
+                report.error(ErrorCode::UnknownNetwork, position, message.clone());
             }
         }
     }
@@ -72,10 +72,10 @@ fn network(report: &mut Report<'_>, field: &Field<'_>, key: &NetworkName) -> (Ne
     let mut spec = NetworkSpec::default();
     let mut name = None;
     let mut is_external = false;
-    for (key, value) in report.keyed(field, &keys::NETWORK) {
+    for (key, value) in report.supported_fields(field, &keys::NETWORK) {
         match key {
             "driver" => network_driver(report, &value),
-            "driver_opts" => connect::engine_options(report, &value, "network.driver_opts"),
+            "driver_opts" => connect::driver_options(report, &value, "network.driver_opts"),
             "enable_ipv4" => {
                 if read::boolean(report, &value) == Some(false) {
                     report.not_yet("network.enable_ipv4", &value, "remove the key; containers always use IPv4");
@@ -96,10 +96,10 @@ fn network(report: &mut Report<'_>, field: &Field<'_>, key: &NetworkName) -> (Ne
         }
     }
     if !is_external {
-        if let Some((_, place)) = &name {
+        if let Some((_, name_field)) = &name {
             let text = "a network's `name` has no effect, because networks are private to their deployment; create \
                         a shared network with `jaco network create`";
-            report.note("network.name", place, text);
+            report.note("network.name", name_field, text);
         }
         return (spec, name.map(|(name, _)| name));
     }
@@ -113,7 +113,7 @@ fn network(report: &mut Report<'_>, field: &Field<'_>, key: &NetworkName) -> (Ne
 fn network_driver(report: &mut Report<'_>, field: &Field<'_>) {
     match read::text(report, field).as_deref() {
         None | Some("bridge" | "overlay" | "default") => {}
-        Some(_) => report.refused(
+        Some(_) => report.reject(
             "network.driver",
             field,
             "unsupported network driver; use bridge or overlay, which both select the cluster network",
@@ -146,11 +146,11 @@ pub(crate) fn volumes(
             }
         }
     }
-    for (name, spots) in used.iter().filter(|(name, _)| !specs.contains_key(*name)) {
-        for spot in spots {
+    for (name, positions) in used.iter().filter(|(name, _)| !specs.contains_key(*name)) {
+        for position in positions {
             let message =
                 format!("volume `{name}` is not declared; add it to the top-level `volumes` section, or use a path");
-            report.invalid(spot, message);
+            report.invalid(position, message);
         }
     }
     specs.retain(|name, _| used.contains_key(name));
@@ -160,12 +160,12 @@ pub(crate) fn volumes(
 fn volume(report: &mut Report<'_>, field: &Field<'_>, key: &VolumeName) -> VolumeSpec {
     let mut spec = VolumeSpec::default();
     let mut driver = None;
-    for (key, value) in report.keyed(field, &keys::VOLUME) {
+    for (key, value) in report.supported_fields(field, &keys::VOLUME) {
         match key {
             "driver" => {
                 driver = read::text(report, &value);
                 if driver.as_deref().is_some_and(|driver| driver != "local" && driver != "default") {
-                    report.refused("volume.driver", &value, "unsupported volume driver; use `local` or omit the key");
+                    report.reject("volume.driver", &value, "unsupported volume driver; use `local` or omit the key");
                 }
             }
             "driver_opts" => driver_options(report, &value, &mut spec),
@@ -195,7 +195,7 @@ fn driver_options(report: &mut Report<'_>, field: &Field<'_>, spec: &mut VolumeS
     if options.get("o").is_some_and(|words| words.split(',').any(|word| matches!(word, "bind" | "rbind"))) {
         spec.bound_path = options.get("device").filter(|path| path.starts_with('/')).cloned();
         if spec.bound_path.is_none() {
-            report.refused(
+            report.reject(
                 "volume.relative_device",
                 field,
                 "`device` must be an absolute host path; mount a project directory directly, as in `./data:/data`",

@@ -15,7 +15,7 @@ fn bound(mounts: [&str; 2], found: &[(&str, Found)], existing: &Existing<'_>) ->
 }
 
 #[test]
-fn services_share_a_directory_however_they_reach_it() {
+fn services_share_a_directory_through_equivalent_and_nested_paths() {
     let (mounts, found) =
         (["./x/../data/:/d:ro", "./data/up:/u"], [("./data", Found::Seed(blob())), ("./data/up", Found::Nothing)]);
     let spec = bound(mounts, &found, &Existing::default()).unwrap();

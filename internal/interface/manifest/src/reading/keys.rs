@@ -17,13 +17,13 @@ pub use parts::*;
 
 /// The support status of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict {
+pub enum SupportStatus {
     /// The key is parsed and applied.
     Supported,
     /// The key is accepted but has no effect on running containers. Contains the reason.
     Note(&'static str),
     /// The key will never be supported. Contains the reason and an alternative.
-    Refused(&'static str),
+    Rejected(&'static str),
     /// The key is rejected until a later version supports it. Contains a workaround.
     NotYet(&'static str),
     /// The key belongs to a legacy file format. Contains the key that replaces it.
@@ -39,7 +39,7 @@ pub struct Key {
     /// The key name.
     pub name: &'static str,
     /// The support status.
-    pub verdict: Verdict,
+    pub status: SupportStatus,
 }
 
 /// The valid keys of one kind of mapping.
@@ -69,27 +69,27 @@ impl Table {
 }
 
 const fn yes(name: &'static str) -> Key {
-    Key { name, verdict: Verdict::Supported }
+    Key { name, status: SupportStatus::Supported }
 }
 
 const fn note(name: &'static str, why: &'static str) -> Key {
-    Key { name, verdict: Verdict::Note(why) }
+    Key { name, status: SupportStatus::Note(why) }
 }
 
 const fn no(name: &'static str, why: &'static str) -> Key {
-    Key { name, verdict: Verdict::Refused(why) }
+    Key { name, status: SupportStatus::Rejected(why) }
 }
 
-const fn later(name: &'static str, way_out: &'static str) -> Key {
-    Key { name, verdict: Verdict::NotYet(way_out) }
+const fn later(name: &'static str, workaround: &'static str) -> Key {
+    Key { name, status: SupportStatus::NotYet(workaround) }
 }
 
 const fn legacy(name: &'static str, modern: &'static str) -> Key {
-    Key { name, verdict: Verdict::Legacy(modern) }
+    Key { name, status: SupportStatus::Legacy(modern) }
 }
 
 const fn client(name: &'static str, code: ErrorCode) -> Key {
-    Key { name, verdict: Verdict::Client(code) }
+    Key { name, status: SupportStatus::Client(code) }
 }
 
 const WINDOWS: &str = "supported only on Windows; remove the key";

@@ -64,7 +64,7 @@ impl<'a> Field<'a> {
     }
 
     /// Returns the path and position without the value.
-    pub(crate) fn spot(&self) -> FieldPosition {
+    pub(crate) fn position(&self) -> FieldPosition {
         FieldPosition { path: self.path.clone(), at: self.at.clone() }
     }
 
@@ -82,7 +82,7 @@ impl<'a> Field<'a> {
     }
 
     /// Returns whether the value is equivalent to omitting the key: null, `false`, or an empty string, list or mapping.
-    pub(crate) fn is_off(&self) -> bool {
+    pub(crate) fn is_unset(&self) -> bool {
         match &self.node.value {
             Value::Scalar(scalar) => {
                 self.is_null() || scalar.text.is_empty() || scalar.text.eq_ignore_ascii_case("false")

@@ -31,12 +31,12 @@ pub(crate) fn text(report: &mut Report<'_>, field: &Field<'_>) -> Option<String>
     }
 }
 
-/// Parses a scalar with `parse`. `wanted` describes the expected value in the error message.
-fn parsed<T>(report: &mut Report<'_>, field: &Field<'_>, parse: fn(&str) -> Option<T>, wanted: &str) -> Option<T> {
+/// Parses a scalar with `parse`. `expected` describes the expected value in the error message.
+fn parsed<T>(report: &mut Report<'_>, field: &Field<'_>, parse: fn(&str) -> Option<T>, expected: &str) -> Option<T> {
     let text = text(report, field)?;
     let value = parse(&text);
     if value.is_none() {
-        report.wrong_type(field, wanted);
+        report.wrong_type(field, expected);
     }
     value
 }
@@ -62,12 +62,12 @@ pub(crate) fn cpus(report: &mut Report<'_>, field: &Field<'_>) -> Option<u64> {
 }
 
 /// Parses an integer within an inclusive range.
-pub(crate) fn integer(report: &mut Report<'_>, field: &Field<'_>, least: i64, most: i64) -> Option<i64> {
+pub(crate) fn integer(report: &mut Report<'_>, field: &Field<'_>, min: i64, max: i64) -> Option<i64> {
     let value = parsed(report, field, parse_integer, "an integer")?;
-    if (least..=most).contains(&value) {
+    if (min..=max).contains(&value) {
         return Some(value);
     }
-    let range = if most == i64::MAX { format!("at least {least}") } else { format!("between {least} and {most}") };
+    let range = if max == i64::MAX { format!("at least {min}") } else { format!("between {min} and {max}") };
     report.invalid(field, format!("must be {range}, not {value}"));
     None
 }
@@ -181,11 +181,11 @@ pub(crate) fn variant<T: Copy, const N: usize>(
 
 /// Returns whether a container path is absolute, and reports an error if it is not.
 pub(crate) fn container_path(report: &mut Report<'_>, field: &Field<'_>, path: &str) -> bool {
-    let good = path.starts_with('/');
-    if !good {
+    let is_absolute = path.starts_with('/');
+    if !is_absolute {
         report.invalid(field, format!("the container path must be absolute, not {:?}", shorten(path)));
     }
-    good
+    is_absolute
 }
 
 /// Parses a network name. `_default` is an alias for the implicit `default` network.
@@ -212,14 +212,14 @@ pub(crate) fn command(report: &mut Report<'_>, field: &Field<'_>) -> Option<Vec<
         {
             Ok(words) => {
                 let is_bare = |word: &&str| matches!(*word, "&&" | "||" | "|" | ";");
-                if let Some(sign) = words
+                if let Some(operator) = words
                     .iter()
                     .map(String::as_str)
                     .find(is_bare)
-                    .filter(|sign| line.text.contains(&format!(" {sign} ")))
+                    .filter(|operator| line.text.contains(&format!(" {operator} ")))
                 {
                     let message = format!(
-                        "the command does not run in a shell, so `{sign}` is passed as an argument (Docker Compose \
+                        "the command does not run in a shell, so `{operator}` is passed as an argument (Docker Compose \
                          ends the command there); wrap it in `sh -c '…'`"
                     );
                     report.warn("command.operator", field, message);

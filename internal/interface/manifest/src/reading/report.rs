@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 
 use jaco_types::ErrorCode;
 
-use super::keys::{Table, Verdict};
+use super::keys::{SupportStatus, Table};
 use super::spelling::nearest;
 use crate::{Diagnostic, Diagnostics, Entry, Severity, Value};
 
 pub(crate) use super::located::{Field, FieldPosition, Located};
 
 /// Maximum number of errors, and of warnings, to keep, so that a malicious file cannot exhaust memory.
-const MAX_REMARKS: usize = 1_000;
+const MAX_DIAGNOSTICS: usize = 1_000;
 
 /// Maximum number of misspelled words for which a suggestion is computed.
 const MAX_HINTS: usize = 100;
@@ -73,13 +73,13 @@ impl<'d> Report<'d> {
     }
 
     /// Reports an error with the given code.
-    pub(crate) fn error(&mut self, code: ErrorCode, place: &impl Located, message: impl Into<String>) {
-        self.push(Severity::Error, code, None, place, message.into());
+    pub(crate) fn error(&mut self, code: ErrorCode, location: &impl Located, message: impl Into<String>) {
+        self.push(Severity::Error, code, None, location, message.into());
     }
 
     /// Adds a note for an environment variable without a value. The client already reports such variables with their
     /// positions while it reads the files. This note is for the daemon, which sees only the resolved YAML.
-    pub(crate) fn unset_variable(&mut self, place: &impl Located, name: &str) {
+    pub(crate) fn unset_variable(&mut self, location: &impl Located, name: &str) {
         let feature = "environment.unset";
         let is_noted = |diagnostic: &Diagnostic| {
             diagnostic.severity == Severity::Note && diagnostic.details.contains_key("variable")
@@ -90,7 +90,7 @@ impl<'d> Report<'d> {
         let name = shorten(name);
         self.note(
             feature,
-            place,
+            location,
             format!(
                 "`{name}` has no value and is left unset; define it in this file, in the `environment:` file, in \
                  .env or with -e"
@@ -100,11 +100,11 @@ impl<'d> Report<'d> {
 
     /// Counts published host ports toward the deployment's limit. If the limit is exceeded, reports an error and
     /// returns `false`.
-    pub(crate) fn take_ports(&mut self, place: &impl Located, count: usize) -> bool {
+    pub(crate) fn take_ports(&mut self, location: &impl Located, count: usize) -> bool {
         match self.ports_left.checked_sub(count) {
             Some(left) => self.ports_left = left,
             None => {
-                self.too_large(place, "published host ports", super::MAX_PORTS);
+                self.too_large(location, "published host ports", super::MAX_PORTS);
                 return false;
             }
         }
@@ -121,12 +121,12 @@ impl<'d> Report<'d> {
     }
 
     /// Reports a `validation_failed` error.
-    pub(crate) fn invalid(&mut self, place: &impl Located, message: impl Into<String>) {
-        self.error(ErrorCode::ValidationFailed, place, message);
+    pub(crate) fn invalid(&mut self, location: &impl Located, message: impl Into<String>) {
+        self.error(ErrorCode::ValidationFailed, location, message);
     }
 
     /// Reports a value of the wrong type.
-    pub(crate) fn wrong_type(&mut self, field: &Field<'_>, wanted: &str) {
+    pub(crate) fn wrong_type(&mut self, field: &Field<'_>, expected: &str) {
         let given = match &field.node.value {
             // An interpolated value may be a secret.
             Value::Scalar(scalar) if scalar.interpolated => "the interpolated value".to_owned(),
@@ -135,46 +135,51 @@ impl<'d> Report<'d> {
             Value::List(_) => "a list".to_owned(),
             Value::Map(_) => "a mapping".to_owned(),
         };
-        self.invalid(field, format!("must be {wanted}, not {given}"));
+        self.invalid(field, format!("must be {expected}, not {given}"));
     }
 
     /// Rejects a feature with the given error code, and records the feature name in the details.
-    pub(crate) fn refused_as(
+    pub(crate) fn reject_as(
         &mut self,
         code: ErrorCode,
         feature: &str,
-        place: &impl Located,
+        location: &impl Located,
         message: impl Into<String>,
     ) {
-        self.refuse(code, feature, place, message.into());
+        self.push_rejection(code, feature, location, message.into());
     }
 
     /// Rejects a feature that will never be supported.
-    pub(crate) fn refused(&mut self, feature: &str, place: &impl Located, message: impl Into<String>) {
-        self.refuse(ErrorCode::ValidationFailed, feature, place, message.into());
+    pub(crate) fn reject(&mut self, feature: &str, location: &impl Located, message: impl Into<String>) {
+        self.push_rejection(ErrorCode::ValidationFailed, feature, location, message.into());
     }
 
     /// Rejects a feature that is not supported yet.
-    pub(crate) fn not_yet(&mut self, feature: &str, place: &impl Located, way_out: impl Into<String>) {
-        self.refuse(ErrorCode::NotSupportedYet, feature, place, format!("not supported yet: {}", way_out.into()));
+    pub(crate) fn not_yet(&mut self, feature: &str, location: &impl Located, workaround: impl Into<String>) {
+        self.push_rejection(
+            ErrorCode::NotSupportedYet,
+            feature,
+            location,
+            format!("not supported yet: {}", workaround.into()),
+        );
     }
 
     /// Reports a note. Only the first note about each feature is kept.
-    pub(crate) fn note(&mut self, feature: &str, place: &impl Located, message: impl Into<String>) {
+    pub(crate) fn note(&mut self, feature: &str, location: &impl Located, message: impl Into<String>) {
         if self.noted.insert(feature.to_owned()) {
-            self.push(Severity::Note, ErrorCode::ValidationFailed, Some(feature), place, message.into());
+            self.push(Severity::Note, ErrorCode::ValidationFailed, Some(feature), location, message.into());
         }
     }
 
     /// Reports a warning: the value is accepted, but may not work as the user expects.
-    pub(crate) fn warn(&mut self, feature: &str, place: &impl Located, message: impl Into<String>) {
-        self.push(Severity::Warning, ErrorCode::ValidationFailed, Some(feature), place, message.into());
+    pub(crate) fn warn(&mut self, feature: &str, location: &impl Located, message: impl Into<String>) {
+        self.push(Severity::Warning, ErrorCode::ValidationFailed, Some(feature), location, message.into());
     }
 
     /// Reports a key that is not valid in its mapping.
     pub(crate) fn unknown_key<'k>(
         &mut self,
-        place: &impl Located,
+        location: &impl Located,
         key: &str,
         known: impl IntoIterator<Item = &'k str>,
     ) {
@@ -182,7 +187,7 @@ impl<'d> Report<'d> {
             _ if key == "compose_service" => {
                 "; use `service` in a route, and `name` in an entry of `services`".to_owned()
             }
-            _ if place.path().starts_with("routes") && matches!(key, "password" | "auth") => {
+            _ if location.path().starts_with("routes") && matches!(key, "password" | "auth") => {
                 "; use `basic_auth` to require a password".to_owned()
             }
             none if none.is_empty() => {
@@ -190,12 +195,16 @@ impl<'d> Report<'d> {
             }
             hint => hint,
         };
-        self.invalid(place, format!("unknown key `{}`{hint}", shorten(key)));
+        self.invalid(location, format!("unknown key `{}`{hint}", shorten(key)));
     }
 
     /// Returns the mapping entries whose keys the table lists as supported. Other keys are reported according to their
     /// support status, unless their value is equivalent to omitting them.
-    pub(crate) fn keyed<'a>(&mut self, field: &Field<'a>, table: &'static Table) -> Vec<(&'static str, Field<'a>)> {
+    pub(crate) fn supported_fields<'a>(
+        &mut self,
+        field: &Field<'a>,
+        table: &'static Table,
+    ) -> Vec<(&'static str, Field<'a>)> {
         let mut supported = Vec::new();
         for entry in self.entries(field) {
             let child = field.child(entry);
@@ -209,14 +218,14 @@ impl<'d> Report<'d> {
                 self.unknown_key(&child, &entry.key, table.names());
                 continue;
             };
-            match key.verdict {
-                Verdict::Supported => supported.push((key.name, child)),
-                _ if child.is_off() => {}
-                Verdict::Note(why) => self.note(&table.feature(key.name), &child, why),
-                Verdict::Refused(why) => self.refused(&table.feature(key.name), &child, why),
-                Verdict::NotYet(way_out) => self.not_yet(&table.feature(key.name), &child, way_out),
-                Verdict::Legacy(modern) => self.legacy(&child, key.name, modern),
-                Verdict::Client(code) => self.refused_as(
+            match key.status {
+                SupportStatus::Supported => supported.push((key.name, child)),
+                _ if child.is_unset() => {}
+                SupportStatus::Note(why) => self.note(&table.feature(key.name), &child, why),
+                SupportStatus::Rejected(why) => self.reject(&table.feature(key.name), &child, why),
+                SupportStatus::NotYet(workaround) => self.not_yet(&table.feature(key.name), &child, workaround),
+                SupportStatus::Legacy(modern) => self.legacy(&child, key.name, modern),
+                SupportStatus::Client(code) => self.reject_as(
                     code,
                     &table.feature(key.name),
                     &child,
@@ -259,23 +268,23 @@ impl<'d> Report<'d> {
         }
     }
 
-    fn legacy(&mut self, place: &impl Located, name: &str, modern: &'static str) {
+    fn legacy(&mut self, location: &impl Located, name: &str, modern: &'static str) {
         let mut diagnostic = self.diagnostic(
             Severity::Error,
             ErrorCode::LegacyComposeField,
             Some(name),
-            place,
+            location,
             format!("`{name}` is from a legacy compose file format; use {modern}"),
         );
         diagnostic.details.insert("modern_equivalent".to_owned(), modern.to_owned());
         self.add(diagnostic);
     }
 
-    fn refuse(&mut self, code: ErrorCode, feature: &str, place: &impl Located, message: String) {
+    fn push_rejection(&mut self, code: ErrorCode, feature: &str, location: &impl Located, message: String) {
         if self.unused {
-            self.note(&format!("unused.{feature}"), place, "has no effect, because no service uses it");
+            self.note(&format!("unused.{feature}"), location, "has no effect, because no service uses it");
         } else {
-            self.push(Severity::Error, code, Some(feature), place, message);
+            self.push(Severity::Error, code, Some(feature), location, message);
         }
     }
 
@@ -284,10 +293,10 @@ impl<'d> Report<'d> {
         severity: Severity,
         code: ErrorCode,
         feature: Option<&str>,
-        place: &impl Located,
+        location: &impl Located,
         message: String,
     ) {
-        let diagnostic = self.diagnostic(severity, code, feature, place, message);
+        let diagnostic = self.diagnostic(severity, code, feature, location, message);
         self.add(diagnostic);
     }
 
@@ -300,7 +309,7 @@ impl<'d> Report<'d> {
             Severity::Error => &mut self.errors,
         };
         *count += 1;
-        if *count <= MAX_REMARKS {
+        if *count <= MAX_DIAGNOSTICS {
             self.diagnostics.push(diagnostic);
         }
     }
@@ -310,12 +319,12 @@ impl<'d> Report<'d> {
         severity: Severity,
         code: ErrorCode,
         feature: Option<&str>,
-        place: &impl Located,
+        location: &impl Located,
         message: String,
     ) -> Diagnostic {
-        let mut diagnostic = Diagnostic::new(severity, code, message).at(place.at());
-        if !place.path().is_empty() {
-            diagnostic = diagnostic.field(place.path());
+        let mut diagnostic = Diagnostic::new(severity, code, message).at(location.at());
+        if !location.path().is_empty() {
+            diagnostic = diagnostic.field(location.path());
         }
         if let Some(service) = &self.service {
             diagnostic = diagnostic.service(service);
@@ -327,9 +336,9 @@ impl<'d> Report<'d> {
     }
 
     /// Reports a list or count that exceeds its limit.
-    pub(crate) fn too_large(&mut self, place: &impl Located, what: &str, limit: usize) {
+    pub(crate) fn too_large(&mut self, location: &impl Located, what: &str, limit: usize) {
         let message = format!("exceeds the limit of {limit} {what}; split the deployment");
-        let mut diagnostic = self.diagnostic(Severity::Error, ErrorCode::RequestTooLarge, None, place, message);
+        let mut diagnostic = self.diagnostic(Severity::Error, ErrorCode::RequestTooLarge, None, location, message);
         diagnostic.details.insert("limit".to_owned(), limit.to_string());
         self.add(diagnostic);
     }

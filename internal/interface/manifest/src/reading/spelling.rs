@@ -16,7 +16,7 @@ pub fn nearest<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) ->
             continue;
         }
         let distance = distance(word, candidate);
-        if distance <= limit && best.is_none_or(|(least, _)| distance < least) {
+        if distance <= limit && best.is_none_or(|(min, _)| distance < min) {
             best = Some((distance, candidate));
         }
     }
@@ -34,12 +34,12 @@ fn distance(left: &str, right: &str) -> usize {
         let mut row = vec![i + 1];
         for (j, b) in right.iter().enumerate() {
             let cell = |row: &[usize], at: usize| row.get(at).copied().unwrap_or(usize::MAX - 1);
-            let mut least = (cell(&last, j) + usize::from(a != b)).min(cell(&last, j + 1) + 1).min(cell(&row, j) + 1);
+            let mut min = (cell(&last, j) + usize::from(a != b)).min(cell(&last, j + 1) + 1).min(cell(&row, j) + 1);
             let swapped = i > 0 && j > 0 && left.get(i - 1) == Some(b) && right.get(j - 1) == Some(a);
             if swapped {
-                least = least.min(cell(&before_last, j - 1) + 1);
+                min = min.min(cell(&before_last, j - 1) + 1);
             }
-            row.push(least);
+            row.push(min);
         }
         before_last = std::mem::replace(&mut last, row);
     }
@@ -51,7 +51,7 @@ mod tests {
     use super::nearest;
 
     #[test]
-    fn misspelt_keys_find_their_word_and_strange_ones_do_not() {
+    fn suggests_keys_for_misspellings_but_not_for_unrelated_words() {
         let keys = ["image", "environment", "volumes", "volumes_from", "ports", "expose"];
         for (word, expected) in [
             ("imgae", Some("image")),

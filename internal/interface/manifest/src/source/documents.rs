@@ -5,19 +5,19 @@ use std::collections::{BTreeSet, HashSet};
 use jaco_types::ErrorCode;
 
 use super::files::{Files, ReadError};
-use super::reading::Reading;
-use super::request::{PREVIEW_ENDING, PROJECT_VARIABLE, ProjectRequest};
-use super::{folder, paths};
+use super::parsing_mode::ParsingMode;
+use super::request::{PREVIEW_SUFFIX, PROJECT_VARIABLE, ProjectRequest};
+use super::{paths, project_directory};
 use crate::diagnostic::{Diagnostic, Diagnostics, Severity};
 use crate::interpolate::{Interpolator, Variables};
 use crate::merge;
 use crate::yaml::{Budget, Node, Position, Value, load, quote, with_line_feeds};
 
 /// Maximum number of files per project, including env files.
-const FILES: usize = 256;
+const MAX_FILES: usize = 256;
 
 /// Maximum number of YAML documents per file.
-const DOCUMENTS: usize = 16;
+const MAX_DOCUMENTS: usize = 16;
 
 /// The state for reading one project.
 pub(super) struct ProjectReader<'a> {
@@ -26,12 +26,12 @@ pub(super) struct ProjectReader<'a> {
     /// against it.
     pub(super) project_directory: String,
     pub(super) diagnostics: Diagnostics,
-    pub(super) reading: Reading,
+    pub(super) reading: ParsingMode,
     /// The absolute path of the project directory, if it is the value of `${PWD}`.
-    pub(super) folder: Option<String>,
+    pub(super) pwd: Option<String>,
     pub(super) interpolator: Interpolator,
     /// For a preview, the env files of the original deployment.
-    pub(super) withheld: Option<BTreeSet<String>>,
+    pub(super) withheld_env_files: Option<BTreeSet<String>>,
     /// Whether a compose file could not be read. That error has been reported, and may be the only reason that a
     /// service or key is missing.
     pub(super) is_incomplete: bool,
@@ -53,19 +53,19 @@ pub(super) struct Location {
 }
 
 impl<'a> ProjectReader<'a> {
-    pub(super) fn new(files: &'a dyn Files, reading: Reading) -> ProjectReader<'a> {
+    pub(super) fn new(files: &'a dyn Files, reading: ParsingMode) -> ProjectReader<'a> {
         let mut interpolator = Interpolator::default();
-        interpolator.guards_mounts = reading == Reading::Compose;
+        interpolator.rejects_unset_mount_source = reading == ParsingMode::Compose;
         ProjectReader {
             files,
             project_directory: String::new(),
             reading,
-            folder: None,
+            pwd: None,
             diagnostics: Diagnostics::default(),
             interpolator,
-            withheld: None,
+            withheld_env_files: None,
             is_incomplete: false,
-            files_left: FILES,
+            files_left: MAX_FILES,
             reported: HashSet::new(),
             values_left: Budget::default().nodes,
             exhausted: false,
@@ -73,14 +73,16 @@ impl<'a> ProjectReader<'a> {
     }
 
     /// Sets the project directory, and defines the variables that Docker Compose always provides.
-    pub(super) fn enter(&mut self, directory: &str, request: &ProjectRequest) {
+    pub(super) fn set_project_directory(&mut self, directory: &str, request: &ProjectRequest) {
         directory.clone_into(&mut self.project_directory);
-        if self.reading == Reading::Earlier {
+        if self.reading == ParsingMode::Earlier {
             return;
         }
-        self.folder = request.current_folder.as_ref().map(|current| paths::normal(&paths::join(current, directory)));
-        let implicit =
-            [("PWD", self.folder.as_deref().map(folder::marked)), (PROJECT_VARIABLE, request.project_name.clone())];
+        self.pwd = request.current_dir.as_ref().map(|current| paths::normalize(&paths::join(current, directory)));
+        let implicit = [
+            ("PWD", self.pwd.as_deref().map(project_directory::marked)),
+            (PROJECT_VARIABLE, request.project_name.clone()),
+        ];
         self.interpolator.implicit =
             implicit.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect();
     }
@@ -105,7 +107,7 @@ impl<'a> ProjectReader<'a> {
     /// Reads a file. Error messages describe it as `what` and point to `at`, where the project references it.
     pub(super) fn read(&mut self, path: &str, what: &str, at: Option<(&Position, &str)>) -> Option<Vec<u8>> {
         let Some(left) = self.files_left.checked_sub(1) else {
-            self.too_large(at.map(|(at, _)| at), &format!("a project can have at most {FILES} files"), FILES);
+            self.too_large(at.map(|(at, _)| at), &format!("a project can have at most {MAX_FILES} files"), MAX_FILES);
             return None;
         };
         self.files_left = left;
@@ -119,15 +121,15 @@ impl<'a> ProjectReader<'a> {
     }
 
     /// Returns the file to read for one of the project's env files, or `None` if a preview has no replacement for it.
-    pub(super) fn variables_file(&mut self, path: &str) -> Option<String> {
-        if path.ends_with(PREVIEW_ENDING) {
+    pub(super) fn select_env_file(&mut self, path: &str) -> Option<String> {
+        if path.ends_with(PREVIEW_SUFFIX) {
             return Some(path.to_owned());
         }
-        let Some(withheld) = self.withheld.as_mut() else {
+        let Some(withheld_env_files) = self.withheld_env_files.as_mut() else {
             return Some(path.to_owned());
         };
-        withheld.insert(path.to_owned());
-        let own = format!("{path}{PREVIEW_ENDING}");
+        withheld_env_files.insert(path.to_owned());
+        let own = format!("{path}{PREVIEW_SUFFIX}");
         if self.files.exists(&own) {
             return Some(own);
         }
@@ -238,8 +240,9 @@ fn split_documents(text: &[u8]) -> Vec<Vec<u8>> {
     let mut parts = vec![Vec::new()];
     let mut has_content = false;
     for (number, line) in with_line_feeds(text).split_inclusive(|byte| *byte == b'\n').enumerate() {
-        let begins_one = line.strip_prefix(b"---").is_some_and(|rest| rest.first().is_none_or(u8::is_ascii_whitespace));
-        if begins_one && has_content && parts.len() < DOCUMENTS && text.len() <= Budget::default().text_bytes {
+        let starts_document =
+            line.strip_prefix(b"---").is_some_and(|rest| rest.first().is_none_or(u8::is_ascii_whitespace));
+        if starts_document && has_content && parts.len() < MAX_DOCUMENTS && text.len() <= Budget::default().text_bytes {
             parts.push(vec![b'\n'; number]);
         }
         has_content |= line.trim_ascii_start().first().is_some_and(|first| !b"#%".contains(first));

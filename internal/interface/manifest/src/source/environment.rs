@@ -6,12 +6,12 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use jaco_types::ErrorCode;
 
 use super::documents::{ProjectReader, located};
+use super::parsing_mode::ParsingMode;
 use super::paths;
-use super::reading::Reading;
 use crate::diagnostic::{Diagnostic, Severity};
 use crate::envfile::{self, Format, Variable};
 use crate::interpolate::Variables;
-use crate::merge::{Bare, key_value};
+use crate::merge::{BareValue, key_value};
 use crate::yaml::{Entry, MergeTag, Node, Position, Scalar, Value, quote};
 
 /// Reads an env file for interpolation. A name without a value stays unset.
@@ -34,7 +34,7 @@ fn parse(
     before: &dyn Fn(&str) -> Option<String>,
 ) -> Option<Vec<Variable>> {
     let mut text = text.to_vec();
-    if reader.reading == Reading::Compose && !text.contains(&b'\n') {
+    if reader.reading == ParsingMode::Compose && !text.contains(&b'\n') {
         text.iter_mut().filter(|byte| **byte == b'\r').for_each(|byte| *byte = b'\n');
     }
     let used = RefCell::new(&mut reader.interpolator.used);
@@ -63,7 +63,7 @@ fn parse(
         unset.details.insert("variable".to_owned(), name);
         reader.push_once(unset);
     }
-    for (name, line) in file.cut {
+    for (name, line) in file.trailing_text {
         reader.push_once(warning(format!("ignoring the text after the closing quote of {}", quote(&name)), line));
     }
     Some(file.variables)
@@ -81,14 +81,14 @@ struct Reference {
 type Cache = BTreeMap<String, Option<Vec<u8>>>;
 
 /// The hint appended to the error if env files make a project too large.
-pub(super) const COPIES_ADVICE: &str = "; each service gets its own copy of its `env_file`, so give each service a \
+pub(super) const ENV_FILE_SIZE_HINT: &str = "; each service gets its own copy of its `env_file`, so give each service a \
                                         file with only the variables that it needs";
 
 /// The number of file bytes that count as one value toward the project's size limit.
 const BYTES_PER_VALUE: usize = 256;
 
 /// Maximum number of variable names to list in one note.
-const NAMED: usize = 4;
+const MAX_LISTED_NAMES: usize = 4;
 
 /// Merges `env_file` into `environment`, and `label_file` into `labels`. Explicit values take precedence over files,
 /// and later files over earlier ones. An environment key without a value takes the value of the project variable with
@@ -101,8 +101,8 @@ pub(super) fn apply(reader: &mut ProjectReader<'_>, document: &mut Node, variabl
     for service in services {
         let name = &service.key;
         let service = &mut service.value;
-        copied += fold(reader, service, (name, "label_file", "labels"), variables, &mut cache);
-        copied += fold(reader, service, (name, "env_file", "environment"), variables, &mut cache);
+        copied += inline_files(reader, service, (name, "label_file", "labels"), variables, &mut cache);
+        copied += inline_files(reader, service, (name, "env_file", "environment"), variables, &mut cache);
         pass_through(reader, service, name, variables, &mut unset);
         let args = service.get_mut("build").and_then(|build| build.get_mut("args"));
         // A build argument without a value is common and needs no note: it uses the default from the Dockerfile.
@@ -113,26 +113,26 @@ pub(super) fn apply(reader: &mut ProjectReader<'_>, document: &mut Node, variabl
 
 /// Entries in insertion order, with an index. A YAML map would need a linear search for each new entry.
 #[derive(Default)]
-struct Folded {
+struct OrderedEntries {
     entries: Vec<Entry>,
-    places: HashMap<String, usize>,
+    indexes: HashMap<String, usize>,
 }
 
-impl Folded {
+impl OrderedEntries {
     fn get(&self, key: &str) -> Option<&Node> {
-        Some(&self.entries.get(*self.places.get(key)?)?.value)
+        Some(&self.entries.get(*self.indexes.get(key)?)?.value)
     }
 
     fn set(&mut self, entry: Entry) {
-        let place = *self.places.entry(entry.key.clone()).or_insert(self.entries.len());
-        match self.entries.get_mut(place) {
+        let index = *self.indexes.entry(entry.key.clone()).or_insert(self.entries.len());
+        match self.entries.get_mut(index) {
             Some(known) => known.value = entry.value,
             None => self.entries.push(entry),
         }
     }
 }
 
-fn fold(
+fn inline_files(
     reader: &mut ProjectReader<'_>,
     service: &mut Node,
     (name, from, into): (&str, &str, &str),
@@ -141,15 +141,15 @@ fn fold(
 ) -> usize {
     let Some(entry) = service.remove(from) else { return 0 };
     let field = format!("services.{name}.{from}");
-    let bare = if into == "labels" { Bare::Empty } else { Bare::Null };
+    let bare = if into == "labels" { BareValue::Empty } else { BareValue::Null };
     let written = service.get(into).filter(|explicit| !explicit.is_null());
     let explicit =
         written.map_or_else(|| Ok(Node::map(Vec::new(), &entry.at)), |explicit| key_value(explicit.clone(), bare));
     // The model reports a value that is neither a list nor a mapping.
     let Ok(explicit) = explicit else { return 0 };
-    let is_compose = reader.reading == Reading::Compose;
+    let is_compose = reader.reading == ParsingMode::Compose;
     let text_of = |node: Option<&Node>| node.filter(|node| is_compose && !node.is_null())?.as_str().map(str::to_owned);
-    let mut folded = Folded::default();
+    let mut merged = OrderedEntries::default();
     let mut copied = 0;
     let mut lacks_file = false;
     for reference in references(reader, &entry.value, &field) {
@@ -157,13 +157,13 @@ fn fold(
             return copied;
         }
         let path = reader.real_path("", &reference.path);
-        let chosen = if from == "env_file" { reader.variables_file(&path) } else { Some(path) };
+        let chosen = if from == "env_file" { reader.select_env_file(&path) } else { Some(path) };
         let Some(path) = chosen else { continue };
         if !reference.required && !reader.files.exists(&path) {
             continue;
         }
         let read = || reader.read(&path, "env file", Some((&reference.at, &field)));
-        let Some(text) = cache.entry(paths::normal(&path)).or_insert_with(read) else {
+        let Some(text) = cache.entry(paths::normalize(&path)).or_insert_with(read) else {
             lacks_file = true;
             continue;
         };
@@ -172,9 +172,10 @@ fn fold(
             continue;
         }
         let outer = |name: &str| variables.get(name).cloned().or_else(|| text_of(explicit.get(name)));
-        let values = parse(reader, (&path, text, reference.format), &outer, &|name| text_of(folded.get(name)))
+        let values = parse(reader, (&path, text, reference.format), &outer, &|name| text_of(merged.get(name)))
             .unwrap_or_default();
-        if !reader.charge_with_advice(values.len().max(text.len() / BYTES_PER_VALUE), &reference.at, COPIES_ADVICE) {
+        if !reader.charge_with_advice(values.len().max(text.len() / BYTES_PER_VALUE), &reference.at, ENV_FILE_SIZE_HINT)
+        {
             return copied;
         }
         for Variable { name, value, .. } in values {
@@ -185,23 +186,23 @@ fn fold(
                 None if into == "labels" => Node::string("", &reference.at),
                 None => Node::null(&reference.at),
             };
-            folded.set(Entry { key: name, at: reference.at.clone(), value });
+            merged.set(Entry { key: name, at: reference.at.clone(), value });
         }
     }
-    if folded.entries.is_empty() {
+    if merged.entries.is_empty() {
         return copied;
     }
     for explicit in explicit.entries() {
         // In the `earlier` parsing mode, a key without a value keeps the value from the file.
-        if is_compose || !explicit.value.is_null() || folded.get(&explicit.key).is_none() {
-            folded.set(explicit.clone());
+        if is_compose || !explicit.value.is_null() || merged.get(&explicit.key).is_none() {
+            merged.set(explicit.clone());
         }
     }
     let at = service
         .remove(into)
         .filter(|written| !written.value.is_null())
         .map_or_else(|| entry.at.clone(), |written| written.at);
-    service.set(into, &at, Node::map(folded.entries, &entry.at));
+    service.set(into, &at, Node::map(merged.entries, &entry.at));
     copied
 }
 
@@ -271,13 +272,15 @@ fn pass_through(
         missing.extend(unset.insert(key.to_owned()).then(|| (key.to_owned(), at.clone())));
     });
     let Some((first, at)) = missing.first() else { return };
-    let names = Vec::from_iter(missing.iter().take(NAMED).map(|(key, _)| quote(key))).join(", ");
+    let names = Vec::from_iter(missing.iter().take(MAX_LISTED_NAMES).map(|(key, _)| quote(key))).join(", ");
     let message = match missing.len() {
         1 => format!("{names} has no value here or in the project variables, so it is left unset"),
-        2..=NAMED => format!("{names} have no value here or in the project variables, so they are left unset"),
+        2..=MAX_LISTED_NAMES => {
+            format!("{names} have no value here or in the project variables, so they are left unset")
+        }
         all => format!(
             "{names} and {} more have no value here or in the project variables, so they are left unset",
-            all - NAMED
+            all - MAX_LISTED_NAMES
         ),
     };
     let mut note = Diagnostic::new(Severity::Note, ErrorCode::ValidationFailed, message).at(at);

@@ -9,7 +9,7 @@ pub(super) fn apply(reader: &ProjectReader<'_>, document: &mut Node) {
     for section in ["configs", "secrets"] {
         let declared = document.get(section).map(Node::entries).unwrap_or_default().iter();
         let is_executable = |file: &str| reader.files.is_executable(&reader.real_path("", file));
-        let programs: Vec<String> = declared
+        let executables: Vec<String> = declared
             .filter(|entry| entry.value.get("file").and_then(Node::as_str).is_some_and(is_executable))
             .map(|entry| entry.key.clone())
             .collect();
@@ -18,15 +18,15 @@ pub(super) fn apply(reader: &ProjectReader<'_>, document: &mut Node) {
         };
         for service in services {
             if let Some(Value::List(mounts)) = service.value.get_mut(section).map(|mounts| &mut mounts.value) {
-                mounts.iter_mut().for_each(|mount| set_mode(mount, &programs));
+                mounts.iter_mut().for_each(|mount| set_mode(mount, &executables));
             }
         }
     }
 }
 
-fn set_mode(mount: &mut Node, programs: &[String]) {
+fn set_mode(mount: &mut Node, executables: &[String]) {
     let Some(source) = mount.get("source").unwrap_or(mount).as_str().map(str::to_owned) else { return };
-    if !programs.contains(&source) || mount.get("mode").is_some() {
+    if !executables.contains(&source) || mount.get("mode").is_some() {
         return;
     }
     let at = mount.at.clone();

@@ -10,7 +10,7 @@ use crate::merge::merge;
 use crate::yaml::{Entry, Node, Position, Value, quote};
 
 /// Maximum length of an `extends` chain.
-const CHAIN: usize = 32;
+const MAX_CHAIN_LENGTH: usize = 32;
 
 /// The services of a loaded file.
 #[derive(Clone)]
@@ -64,7 +64,7 @@ pub(super) fn apply(reader: &mut ProjectReader<'_>, location: &Location, documen
 impl Resolver<'_, '_> {
     /// Returns the service merged over the services that it extends, or `None` after reporting an error.
     fn resolve(&mut self, file: &File, name: &str) -> Option<Node> {
-        let identity = (paths::normal(&file.location.path), name.to_owned());
+        let identity = (paths::normalize(&file.location.path), name.to_owned());
         if let Some(done) = self.resolved.get(&identity) {
             return Some(done.clone());
         }
@@ -81,11 +81,11 @@ impl Resolver<'_, '_> {
             self.reader.error(&reference.at, &field, message);
             return None;
         }
-        if self.chain.len() >= CHAIN {
+        if self.chain.len() >= MAX_CHAIN_LENGTH {
             self.reader.error(
                 &reference.at,
                 &field,
-                format!("the `extends` chain exceeds the limit of {CHAIN} services"),
+                format!("the `extends` chain exceeds the limit of {MAX_CHAIN_LENGTH} services"),
             );
             return None;
         }
@@ -171,10 +171,10 @@ impl Resolver<'_, '_> {
             return None;
         }
         let real = self.reader.real_path(&from.location.base, path);
-        if paths::normal(&real) == paths::normal(&from.location.path) {
+        if paths::normalize(&real) == paths::normalize(&from.location.path) {
             return Some(from.clone());
         }
-        if let Some(known) = self.files.get(&paths::normal(&real)) {
+        if let Some(known) = self.files.get(&paths::normalize(&real)) {
             return known.clone();
         }
         let base = paths::directory(&paths::join(&from.location.base, path)).to_owned();
@@ -186,7 +186,7 @@ impl Resolver<'_, '_> {
             let services = services.unwrap_or_else(|| Node::map(Vec::new(), &document.at));
             File { location, services: Arc::new(services) }
         });
-        self.files.insert(paths::normal(&real), opened.clone());
+        self.files.insert(paths::normalize(&real), opened.clone());
         opened
     }
 }

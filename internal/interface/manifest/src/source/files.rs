@@ -10,7 +10,7 @@ use thiserror::Error;
 use super::paths;
 
 /// Maximum number of bytes to read from one file. The parsers have lower limits.
-const READ_LIMIT: u64 = (4 << 20) + 1;
+const MAX_READ_BYTES: u64 = (4 << 20) + 1;
 
 /// The reason that a file could not be read.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -73,7 +73,7 @@ impl Files for Disk {
             return Err(ReadError::NotAFile);
         }
         let mut content = Vec::new();
-        std::fs::File::open(&path).map_err(failed)?.take(READ_LIMIT).read_to_end(&mut content).map_err(failed)?;
+        std::fs::File::open(&path).map_err(failed)?.take(MAX_READ_BYTES).read_to_end(&mut content).map_err(failed)?;
         Ok(from_utf16(&content).map_or(content, String::into_bytes))
     }
 
@@ -92,8 +92,8 @@ impl Files for Disk {
 
 /// Decodes a file that starts with a UTF-16 byte order mark, as written by Windows PowerShell.
 fn from_utf16(content: &[u8]) -> Option<String> {
-    let (mark, rest) = content.split_first_chunk::<2>()?;
-    let unit = match mark {
+    let (bom, rest) = content.split_first_chunk::<2>()?;
+    let unit = match bom {
         [0xFF, 0xFE] => u16::from_le_bytes,
         [0xFE, 0xFF] => u16::from_be_bytes,
         _ => return None,
@@ -110,17 +110,17 @@ pub struct MapFiles {
 impl MapFiles {
     /// Creates a set of files from names and contents.
     pub fn new<N: Into<String>, C: Into<Vec<u8>>>(files: impl IntoIterator<Item = (N, C)>) -> MapFiles {
-        let files = files.into_iter().map(|(name, content)| (paths::normal(&name.into()), content.into()));
+        let files = files.into_iter().map(|(name, content)| (paths::normalize(&name.into()), content.into()));
         MapFiles { files: files.collect() }
     }
 }
 
 impl Files for MapFiles {
     fn read(&self, path: &str) -> Result<Vec<u8>, ReadError> {
-        self.files.get(&paths::normal(path)).cloned().ok_or(ReadError::NotFound)
+        self.files.get(&paths::normalize(path)).cloned().ok_or(ReadError::NotFound)
     }
 
     fn exists(&self, path: &str) -> bool {
-        self.files.contains_key(&paths::normal(path))
+        self.files.contains_key(&paths::normalize(path))
     }
 }

@@ -8,7 +8,7 @@ use crate::merge;
 use crate::yaml::{self, Budget, Node, Position, Value, quote, same};
 
 /// Maximum number of files in an `include` chain. Every file of a multi-file project counts.
-const CHAIN: usize = 16;
+const MAX_CHAIN_LENGTH: usize = 16;
 
 /// The sections that are imported from an included project.
 const SECTIONS: [&str; 6] = ["services", "networks", "volumes", "configs", "secrets", "models"];
@@ -25,7 +25,7 @@ struct Reference {
 pub(super) struct Merged {
     pub(super) tree: Node,
     /// For a single-file project, the original content and the tree before any step changed it.
-    pub(super) untouched: Option<(Vec<u8>, Node)>,
+    pub(super) original: Option<(Vec<u8>, Node)>,
 }
 
 /// Reads the files of a project and merges later files over earlier ones. Used for both the main project and included
@@ -38,14 +38,14 @@ pub(super) fn merged(
     at: Option<(&Position, &str)>,
 ) -> Option<Merged> {
     let mut result: Option<Node> = None;
-    let mut untouched = None;
+    let mut original = None;
     for location in locations {
         let Some((mut document, text)) = reader.document(location, variables, at) else {
             reader.is_incomplete = true;
             continue;
         };
         if locations.len() == 1 {
-            untouched = yaml::load(&location.path, &text, Budget::default()).ok().map(|tree| (text, tree));
+            original = yaml::load(&location.path, &text, Budget::default()).ok().map(|tree| (text, tree));
         }
         // Rebase before `include` and `extends` add values from documents with a different base directory.
         paths::rebase(&mut document, &location.base);
@@ -56,7 +56,7 @@ pub(super) fn merged(
             Some(base) => merge::merge(base, document, &mut Vec::new(), &mut reader.diagnostics),
         });
     }
-    Some(Merged { tree: result?, untouched })
+    Some(Merged { tree: result?, original })
 }
 
 /// Replaces `include` in a document with the included resources. `chain` lists the files through which this document
@@ -159,20 +159,24 @@ fn load(
         .map(|path| Location { path: reader.real_path(&from.base, path), base: base.clone() })
         .collect();
     for location in &locations {
-        let path = paths::normal(&location.path);
+        let path = paths::normalize(&location.path);
         if chain.contains(&path) {
             let names = [chain.as_slice(), &[path]].concat().join(" -> ");
             reader.error(&reference.at, field, format!("circular `include` between files: {names}"));
             return None;
         }
     }
-    if chain.len() >= CHAIN {
-        reader.error(&reference.at, field, format!("the `include` chain exceeds the limit of {CHAIN} files"));
+    if chain.len() >= MAX_CHAIN_LENGTH {
+        reader.error(
+            &reference.at,
+            field,
+            format!("the `include` chain exceeds the limit of {MAX_CHAIN_LENGTH} files"),
+        );
         return None;
     }
     let variables = included_variables(reader, from, reference, &base, variables)?;
     let depth = chain.len();
-    chain.extend(locations.iter().map(|location| paths::normal(&location.path)));
+    chain.extend(locations.iter().map(|location| paths::normalize(&location.path)));
     let included = merged(reader, &locations, &variables, chain, Some((&reference.at, field)));
     chain.truncate(depth);
     let mut tree = included?.tree;
@@ -194,14 +198,14 @@ fn included_variables(
         Some(files) => files.iter().map(|file| reader.real_path(&from.base, file)).collect(),
         None => {
             let default = reader.real_path(base, ".env");
-            let own = paths::normal(base) == paths::normal(&from.base);
+            let own = paths::normalize(base) == paths::normalize(&from.base);
             let exists = reader.files.exists(&default) && !reader.files.is_directory(&default);
-            if !own && (exists || reader.withheld.is_some()) { vec![default] } else { Vec::new() }
+            if !own && (exists || reader.withheld_env_files.is_some()) { vec![default] } else { Vec::new() }
         }
     };
     let mut result = Variables::new();
     for file in files {
-        let Some(file) = reader.variables_file(&file) else { continue };
+        let Some(file) = reader.select_env_file(&file) else { continue };
         let outer = |name: &str| variables.get(name).cloned();
         result.extend(environment::read_variables(reader, &file, Some(&reference.at), &outer)?);
     }

@@ -21,7 +21,7 @@ pub(super) fn join(directory: &str, path: &str) -> String {
 }
 
 /// Removes `.` components, and `..` where possible. The current directory becomes an empty string.
-pub(super) fn normal(path: &str) -> String {
+pub(super) fn normalize(path: &str) -> String {
     let mut parts: Vec<&str> = Vec::new();
     for part in path.split('/') {
         match part {
@@ -47,7 +47,7 @@ pub(super) fn is_remote(path: &str) -> bool {
 
 /// Resolves a path against `base`, and returns it in the form that compose files use: `./a`, `../a` or `/a`.
 pub(crate) fn rebased(base: &str, path: &str) -> String {
-    let moved = normal(&join(base, path));
+    let moved = normalize(&join(base, path));
     if moved.is_empty() {
         ".".to_owned()
     } else if moved.starts_with('/') || moved.starts_with("../") || moved == ".." {
@@ -60,7 +60,7 @@ pub(crate) fn rebased(base: &str, path: &str) -> String {
 /// Rewrites the relative paths of a document from `base` to the project directory. `base` is itself relative to the
 /// project directory.
 pub(super) fn rebase(document: &mut Node, base: &str) {
-    if normal(base).is_empty() {
+    if normalize(base).is_empty() {
         return;
     }
     for service in children(document, "services") {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jaco_types::ErrorCode;
 
 use super::documents::located;
-use crate::diagnostic::{Diagnostic, Diagnostics, INFORMS, Severity};
+use crate::diagnostic::{Diagnostic, Diagnostics, INFORMATIONAL, Severity};
 use crate::yaml::{Node, Value, quote};
 
 /// Removes every service whose profiles are all inactive, and removes the `profiles` key from the others. It is an
@@ -17,7 +17,7 @@ pub(super) fn apply(document: &mut Node, active: &[String], diagnostics: &mut Di
         let Some(node) = service.value.get("profiles") else { continue };
         match names(node) {
             Ok(profiles) => {
-                if is_off(&profiles, active) {
+                if is_disabled(&profiles, active) {
                     dropped.insert(service.key.clone(), profiles);
                 }
             }
@@ -39,7 +39,7 @@ pub(super) fn apply(document: &mut Node, active: &[String], diagnostics: &mut Di
 
 /// Warns about active profiles that no service uses. A typo in a profile name would make the apply remove the intended
 /// services.
-pub(super) fn warn_of_unknown(document: &Node, active: &[String], diagnostics: &mut Diagnostics) {
+pub(super) fn warn_about_unknown(document: &Node, active: &[String], diagnostics: &mut Diagnostics) {
     let services = document.get("services").map(Node::entries).unwrap_or_default().iter();
     let known: BTreeSet<String> =
         services.filter_map(|service| names(service.value.get("profiles")?).ok()).flatten().collect();
@@ -48,12 +48,12 @@ pub(super) fn warn_of_unknown(document: &Node, active: &[String], diagnostics: &
     if !unknown.is_empty() && !known.is_empty() {
         let message = format!("no service has the profile {}", unknown.join(" or "));
         let mut warning = Diagnostic::new(Severity::Warning, ErrorCode::ValidationFailed, message);
-        warning.details.insert(INFORMS.to_owned(), "profiles".to_owned());
+        warning.details.insert(INFORMATIONAL.to_owned(), "profiles".to_owned());
         diagnostics.push(warning);
     }
 }
 
-fn is_off(profiles: &[String], active: &[String]) -> bool {
+fn is_disabled(profiles: &[String], active: &[String]) -> bool {
     !profiles.is_empty() && !active.iter().any(|active| active == "*" || profiles.contains(active))
 }
 
@@ -64,7 +64,10 @@ pub(super) fn keep_for_jobs(document: &mut Node, active: &[String], jaco: Option
         let copied = job.get("service");
         let name = copied.or_else(|| job.get("name")).and_then(Node::as_str);
         let Some(service) = name.and_then(|name| document.get_mut("services")?.get_mut(name)) else { continue };
-        if !service.get("profiles").and_then(|node| names(node).ok()).is_some_and(|profiles| is_off(&profiles, active))
+        if !service
+            .get("profiles")
+            .and_then(|node| names(node).ok())
+            .is_some_and(|profiles| is_disabled(&profiles, active))
         {
             continue;
         }

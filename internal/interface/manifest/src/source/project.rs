@@ -7,9 +7,9 @@ use jaco_types::ErrorCode;
 use super::documents::{Location, ProjectReader};
 use super::files::Files;
 use super::include::{Merged, merged};
-use super::reading::Reading;
+use super::parsing_mode::ParsingMode;
 use super::request::ProjectRequest;
-use super::{environment, executables, folder, paths, profiles, render, sandboxes, variables};
+use super::{environment, executables, paths, profiles, project_directory, render, sandboxes, variables};
 use crate::diagnostic::{Diagnostic, Diagnostics, Severity};
 use crate::interpolate::Variables;
 use crate::merge;
@@ -45,7 +45,7 @@ pub struct Project {
     pub used_variables: BTreeSet<String>,
     /// For a preview, the paths of the original deployment's env files, which must not reach the preview in any other
     /// way either.
-    pub withheld: Option<BTreeSet<String>>,
+    pub withheld_env_files: Option<BTreeSet<String>>,
     /// Notes and warnings.
     pub diagnostics: Diagnostics,
 }
@@ -71,7 +71,7 @@ pub fn read_project(files: &dyn Files, request: &ProjectRequest) -> Result<Proje
 pub(crate) fn read(files: &dyn Files, request: &ProjectRequest) -> Result<Project, Box<Failure>> {
     let jaco_path = request.jaco_path.clone().unwrap_or_default();
     let mut reader = ProjectReader::new(files, request.reading);
-    reader.withheld = request.is_preview.then(BTreeSet::new);
+    reader.withheld_env_files = request.is_preview.then(BTreeSet::new);
     let jaco = request.jaco_path.as_ref().and_then(|path| read_jaco(&mut reader, path));
     let jaco_tree = jaco.as_ref().map(|(_, node)| node);
     // Without `jaco.yaml` nothing else can be read: it selects the env file and may replace the compose file, and the
@@ -83,11 +83,11 @@ pub(crate) fn read(files: &dyn Files, request: &ProjectRequest) -> Result<Projec
         return Err(Box::new(Failure { diagnostics: reader.diagnostics, jaco_yaml, compose: None }));
     };
     let locations: Vec<Location> = found.into_iter().map(|path| Location { path, base: String::new() }).collect();
-    let mut chain = locations.iter().map(|location| paths::normal(&location.path)).collect();
+    let mut chain = locations.iter().map(|location| paths::normalize(&location.path)).collect();
     let mut merged = merged(&mut reader, &locations, &variables, &mut chain, None);
     if let Some(templates) = sandboxes::templates(jaco_tree) {
         if locations.is_empty() {
-            merged = Some(Merged { tree: Node::map(Vec::new(), &templates.at), untouched: None });
+            merged = Some(Merged { tree: Node::map(Vec::new(), &templates.at), original: None });
         }
         merged
             .iter_mut()
@@ -104,7 +104,7 @@ pub(crate) fn read(files: &dyn Files, request: &ProjectRequest) -> Result<Projec
             compose_yaml: compose_yaml.unwrap_or_default(),
             compose,
             used_variables: reader.interpolator.used,
-            withheld: reader.withheld,
+            withheld_env_files: reader.withheld_env_files,
             directory: reader.project_directory,
             variables,
             diagnostics: reader.diagnostics,
@@ -145,12 +145,12 @@ fn files_and_variables(
 ) -> Option<(Vec<String>, Variables)> {
     let first = request.compose.first().or(request.jaco_path.as_ref());
     let directory = paths::directory(first.map_or("", String::as_str));
-    reader.enter(directory, request);
+    reader.set_project_directory(directory, request);
     let mut variables = variables::collect(reader, jaco, request)?;
     if !request.compose.is_empty() {
         return Some((request.compose.clone(), variables));
     }
-    let named = if request.reading == Reading::Compose { variables::compose_files(&variables) } else { Vec::new() };
+    let named = if request.reading == ParsingMode::Compose { variables::compose_files(&variables) } else { Vec::new() };
     let named: Vec<String> = named.into_iter().map(|path| paths::join(directory, &path)).collect();
     if let Some(missing) = named.iter().find(|path| !reader.files.exists(path)) {
         let message =
@@ -161,8 +161,8 @@ fn files_and_variables(
     let Some(own_directory) = named.first().map(|first| paths::directory(first)) else {
         return Some((discover(reader, jaco, request), variables));
     };
-    if paths::normal(own_directory) != paths::normal(directory) {
-        reader.enter(own_directory, request);
+    if paths::normalize(own_directory) != paths::normalize(directory) {
+        reader.set_project_directory(own_directory, request);
         let outer = std::mem::take(&mut variables);
         variables = variables::collect(reader, jaco, request)?;
         variables.extend(outer);
@@ -178,7 +178,7 @@ fn discover(reader: &mut ProjectReader<'_>, jaco: Option<&Node>, request: &Proje
         paths.filter(|path| reader.files.exists(path)).collect()
     };
     let mut names = COMPOSE_NAMES;
-    if request.reading == Reading::Earlier {
+    if request.reading == ParsingMode::Earlier {
         names.swap(0, 1);
     }
     let mut found = present(names).into_iter();
@@ -215,24 +215,24 @@ fn discover(reader: &mut ProjectReader<'_>, jaco: Option<&Node>, request: &Proje
 /// tree and its YAML, or `None` if the project is too large to validate.
 fn finish(
     reader: &mut ProjectReader<'_>,
-    Merged { mut tree, untouched }: Merged,
+    Merged { mut tree, original: untouched }: Merged,
     variables: &mut Variables,
     jaco: Option<&Node>,
     request: &ProjectRequest,
 ) -> Option<(Node, String)> {
-    if let Some(own) = reader.folder.clone() {
-        folder::settle(&mut tree, &own);
+    if let Some(own) = reader.pwd.clone() {
+        project_directory::resolve(&mut tree, &own);
         let values = variables.values_mut().chain(reader.interpolator.implicit.values_mut());
-        values.for_each(|value| *value = folder::unmarked(value, &own));
+        values.for_each(|value| *value = project_directory::unmarked(value, &own));
     }
     let mut active = request.profiles.clone();
-    if request.reading == Reading::Compose {
+    if request.reading == ParsingMode::Compose {
         if active.is_empty() {
             active = variables::list(variables, variables::PROFILES, ",");
         }
         executables::apply(reader, &mut tree);
     }
-    profiles::warn_of_unknown(&tree, &active, &mut reader.diagnostics);
+    profiles::warn_about_unknown(&tree, &active, &mut reader.diagnostics);
     profiles::keep_for_jobs(&mut tree, &active, jaco);
     profiles::apply(&mut tree, &active, &mut reader.diagnostics);
     let copied_bytes = environment::apply(reader, &mut tree, variables);
@@ -244,7 +244,7 @@ fn finish(
     let text = verbatim.unwrap_or_else(|| render::render(&tree));
     let limit = MAX_TEXT_BYTES;
     if text.len() > limit {
-        let cause = if copied_bytes > text.len() / 10 { environment::COPIES_ADVICE } else { "" };
+        let cause = if copied_bytes > text.len() / 10 { environment::ENV_FILE_SIZE_HINT } else { "" };
         let message = format!(
             "the resolved compose file is {} bytes, which exceeds the limit of {limit} bytes{cause}",
             text.len()

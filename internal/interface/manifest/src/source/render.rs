@@ -11,18 +11,18 @@ use crate::yaml::{Budget, Entry, Node, Value, emit, load};
 
 /// The top-level key that lists the interpolated values as JSON pointers, so that the daemon can redact them. It is an
 /// extension key, so any compose parser still accepts the document.
-const MARKS: &str = "x-jaco-interpolated";
+const INTERPOLATED_KEY: &str = "x-jaco-interpolated";
 
 /// Renders a resolved tree as YAML, including the list of interpolated values.
 pub(super) fn render(tree: &Node) -> String {
     let mut pointers = Vec::new();
     collect(tree, &mut String::new(), &mut pointers);
     let mut tree = tree.clone();
-    tree.remove(MARKS);
+    tree.remove(INTERPOLATED_KEY);
     if !pointers.is_empty() {
         let at = tree.at.clone();
         let items = pointers.into_iter().map(|pointer| Node::string(pointer, &at)).collect();
-        tree.set(MARKS, &at, Node::list(items, &at));
+        tree.set(INTERPOLATED_KEY, &at, Node::list(items, &at));
     }
     emit(&tree)
 }
@@ -73,18 +73,18 @@ fn descend(pointer: &mut String, segment: &str, act: impl FnOnce(&mut String)) {
 
 /// Returns the service and key of every interpolated value in a submitted document. Returns nothing if the document
 /// cannot be parsed.
-pub(crate) fn marked_service_keys(text: &str) -> Vec<(String, String)> {
+pub(crate) fn interpolated_service_keys(text: &str) -> Vec<(String, String)> {
     // Most documents have no interpolated values and do not need to be parsed.
-    if !text.contains(MARKS) {
+    if !text.contains(INTERPOLATED_KEY) {
         return Vec::new();
     }
     let Ok(document) = load("compose.yaml", text.as_bytes(), Budget::default()) else { return Vec::new() };
-    let marks = document.get(MARKS).and_then(Node::as_list).unwrap_or_default();
-    let place = |pointer: &str| {
+    let pointers = document.get(INTERPOLATED_KEY).and_then(Node::as_list).unwrap_or_default();
+    let service_and_key = |pointer: &str| {
         let mut segments = pointer.strip_prefix("/services/")?.split('/');
         Some((unescaped(segments.next()?), unescaped(segments.next()?)))
     };
-    marks.iter().filter_map(Node::as_str).filter_map(place).collect()
+    pointers.iter().filter_map(Node::as_str).filter_map(service_and_key).collect()
 }
 
 /// Unescapes a JSON pointer segment into a key.
@@ -101,12 +101,12 @@ fn escaped(key: &str) -> String {
 /// duplicate list entries. Also removes services that still have profiles, because the client decides which profiles
 /// are active. Rejects `include` and `extends`, which only the client can resolve.
 pub(crate) fn finish_received(document: &mut Node, diagnostics: &mut Diagnostics) {
-    document.remove(super::reading::MARK);
-    if let Some(Entry { value, .. }) = document.remove(MARKS) {
+    document.remove(super::parsing_mode::MARKER);
+    if let Some(Entry { value, .. }) = document.remove(INTERPOLATED_KEY) {
         let pointers = value.as_list().unwrap_or_default().iter().filter_map(Node::as_str).map(str::to_owned).collect();
         mark(document, &mut String::new(), &pointers);
     }
-    let refuse = |entry: &Entry, field: String| {
+    let reject = |entry: &Entry, field: String| {
         let message = format!(
             "`{}` refers to a file and must be resolved before the compose file is sent to the daemon",
             entry.key
@@ -114,13 +114,13 @@ pub(crate) fn finish_received(document: &mut Node, diagnostics: &mut Diagnostics
         Diagnostic::new(Severity::Error, ErrorCode::ValidationFailed, message).at(&entry.at).field(field)
     };
     if let Some(include) = document.remove("include") {
-        diagnostics.push(refuse(&include, "include".to_owned()));
+        diagnostics.push(reject(&include, "include".to_owned()));
     }
     if let Some(Value::Map(services)) = document.get_mut("services").map(|services| &mut services.value) {
         for service in services {
             if let Some(extends) = service.value.remove("extends") {
                 let field = format!("services.{}.extends", service.key);
-                diagnostics.push(refuse(&extends, field).service(&service.key));
+                diagnostics.push(reject(&extends, field).service(&service.key));
             }
         }
     }

@@ -1,13 +1,13 @@
 //! Defines the files and options with which a caller reads a project.
 
-use super::reading::Reading;
+use super::parsing_mode::ParsingMode;
 use crate::interpolate::Variables;
 
 /// The variable that sets the project name.
 pub const PROJECT_VARIABLE: &str = "COMPOSE_PROJECT_NAME";
 
 /// The suffix of the file that a preview reads instead of an env file or a secret file.
-pub const PREVIEW_ENDING: &str = ".preview";
+pub const PREVIEW_SUFFIX: &str = ".preview";
 
 /// The files of a project and the options for reading them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -26,11 +26,11 @@ pub struct ProjectRequest {
     /// The [`COMPOSE_VARIABLES`](super::COMPOSE_VARIABLES) that are set in the shell.
     pub compose_variables: Variables,
     /// The parsing mode.
-    pub reading: Reading,
+    pub reading: ParsingMode,
     /// The value of `COMPOSE_PROJECT_NAME`, unless the project defines that variable.
     pub project_name: Option<String>,
     /// The absolute path of the working directory, for `${PWD}`.
-    pub current_folder: Option<String>,
+    pub current_dir: Option<String>,
     /// Whether the files are read for a preview, which uses none of the original deployment's env files.
     pub is_preview: bool,
 }

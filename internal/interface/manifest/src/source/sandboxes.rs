@@ -6,7 +6,7 @@ use crate::interpolate::Variables;
 use crate::yaml::{Node, quote};
 
 /// The template keys that are passed on to its compose service.
-const OF_SERVICE: [&str; 4] = ["image", "build", "command", "environment"];
+const SERVICE_KEYS: [&str; 4] = ["image", "build", "command", "environment"];
 
 /// Returns the templates mapping in `jaco.yaml`.
 pub(super) fn templates(jaco: Option<&Node>) -> Option<&Node> {
@@ -33,7 +33,7 @@ pub(super) fn add_services(reader: &mut ProjectReader<'_>, tree: &mut Node, temp
 
 fn service_of(template: &Node) -> Node {
     let at = &template.at;
-    let own = template.entries().iter().filter(|entry| OF_SERVICE.contains(&entry.key.as_str()));
+    let own = template.entries().iter().filter(|entry| SERVICE_KEYS.contains(&entry.key.as_str()));
     let mut service = Node::map(own.cloned().collect(), at);
     service.set("scale", at, Node::string("0", at));
     service.set("network_mode", at, Node::string("none", at));
@@ -76,11 +76,11 @@ mod tests {
             None,
         )
         .unwrap();
-        let [(_, base, usual), (_, own, large)] = Vec::from_iter(spec.sandbox_templates())[..] else {
+        let [(_, base, default_settings), (_, own, large)] = Vec::from_iter(spec.sandbox_templates())[..] else {
             panic!("{spec:?}")
         };
         assert_eq!(
-            (base.container.image.as_str(), base.replicas, usual),
+            (base.container.image.as_str(), base.replicas, default_settings),
             ("python:3.13", 0, &SandboxTemplate::default())
         );
         assert!(own.build.is_some() && large.home_bytes == 512 << 20 && spec.networks.is_empty());
@@ -88,13 +88,13 @@ mod tests {
     }
 
     #[test]
-    fn sandboxes_without_templates_are_not_told_to_add_a_compose_file() {
+    fn missing_templates_are_reported_instead_of_a_missing_compose_file() {
         let error = spec("{domain: boxes.test}", None).unwrap_err();
         assert!(error.contains("needs `templates`"), "{error}");
     }
 
     #[test]
-    fn a_mistake_is_named_at_its_place_in_jaco_yaml() {
+    fn template_errors_point_to_their_position_in_jaco_yaml() {
         let web = Some("services: {web: {image: nginx, depends_on: [base]}}");
         for (template, compose, words) in [
             ("", None, "needs `templates`"),

@@ -8,7 +8,7 @@ mod unreadable;
 use super::*;
 use crate::yaml::{Budget, emit, load};
 
-mod readings;
+mod parsing_modes;
 
 /// An in-memory project. A minimal `jaco.yaml` is added if the files have none.
 struct Case {

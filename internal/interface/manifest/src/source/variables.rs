@@ -3,10 +3,10 @@
 use jaco_types::ErrorCode;
 
 use super::documents::{ProjectReader, located};
-use super::reading::Reading;
-use super::request::{PREVIEW_ENDING, PROJECT_VARIABLE, ProjectRequest};
+use super::parsing_mode::ParsingMode;
+use super::request::{PREVIEW_SUFFIX, PROJECT_VARIABLE, ProjectRequest};
 use super::{environment, paths};
-use crate::diagnostic::{Diagnostic, INFORMS, Severity};
+use crate::diagnostic::{Diagnostic, INFORMATIONAL, Severity};
 use crate::interpolate::Variables;
 use crate::yaml::{Node, Position, quote};
 
@@ -38,16 +38,16 @@ pub(super) fn collect(
     request: &ProjectRequest,
 ) -> Option<Variables> {
     let mut given = Variables::new();
-    if reader.reading == Reading::Compose {
+    if reader.reading == ParsingMode::Compose {
         given.extend(request.compose_variables.clone().into_iter().chain(request.variables.clone()));
     }
     let mut variables = Variables::new();
     let files = files(reader, jaco, request, &given)?;
     let last = files.last().map_or_else(|| default_file(reader), |(path, _)| path.clone());
-    let is_read_as_named = !request.is_preview || request.env_files.contains(&last) || last.ends_with(PREVIEW_ENDING);
-    reader.interpolator.advised_file = if is_read_as_named { last } else { format!("{last}{PREVIEW_ENDING}") };
+    let is_read_as_named = !request.is_preview || request.env_files.contains(&last) || last.ends_with(PREVIEW_SUFFIX);
+    reader.interpolator.suggested_env_file = if is_read_as_named { last } else { format!("{last}{PREVIEW_SUFFIX}") };
     for (path, at) in files {
-        let chosen = if request.env_files.contains(&path) { Some(path) } else { reader.variables_file(&path) };
+        let chosen = if request.env_files.contains(&path) { Some(path) } else { reader.select_env_file(&path) };
         let Some(path) = chosen else { continue };
         let outer = |name: &str| given.get(name).or_else(|| variables.get(name)).cloned();
         let read = environment::read_variables(reader, &path, at.as_ref(), &outer)?;
@@ -69,13 +69,13 @@ fn files(
     request: &ProjectRequest,
     given: &Variables,
 ) -> Option<Vec<(String, Option<Position>)>> {
-    let unplaced = |paths: Vec<String>| Some(Vec::from_iter(paths.into_iter().map(|path| (path, None))));
+    let without_positions = |paths: Vec<String>| Some(Vec::from_iter(paths.into_iter().map(|path| (path, None))));
     let default = default_file(reader);
-    if let Some(withheld) = &mut reader.withheld {
+    if let Some(withheld) = &mut reader.withheld_env_files {
         withheld.insert(default.clone());
     }
     if !request.env_files.is_empty() {
-        return unplaced(request.env_files.clone());
+        return without_positions(request.env_files.clone());
     }
     if let Some(node) = jaco.and_then(|jaco| jaco.get("environment")).filter(|node| !node.is_null()) {
         let Some(path) = node.as_str().filter(|path| !path.is_empty()) else {
@@ -89,10 +89,10 @@ fn files(
     if !named.is_empty()
         || given.get(NO_ENV_FILE).is_some_and(|text| matches!(text.to_lowercase().as_str(), "1" | "true"))
     {
-        return unplaced(named);
+        return without_positions(named);
     }
     if request.is_preview {
-        return unplaced(vec![default]);
+        return without_positions(vec![default]);
     }
     // A Python virtual environment directory is often named `.env`.
     if !reader.files.exists(&default) || reader.files.is_directory(&default) {
@@ -102,8 +102,8 @@ fn files(
         let message =
             format!("using variables from {}; set `environment:` in jaco.yaml to select the env file", quote(&default));
         let mut note = Diagnostic::new(Severity::Note, ErrorCode::ValidationFailed, message);
-        note.details.insert(INFORMS.to_owned(), "variables".to_owned());
+        note.details.insert(INFORMATIONAL.to_owned(), "variables".to_owned());
         reader.diagnostics.push(note);
     }
-    unplaced(vec![default])
+    without_positions(vec![default])
 }

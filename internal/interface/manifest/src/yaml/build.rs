@@ -24,7 +24,7 @@ pub(super) struct Tagged<'a> {
 }
 
 /// The meaning of a tag.
-enum Meaning {
+enum TagKind {
     Merge(MergeTag),
     /// The scalar is a string, whatever it looks like.
     Text,
@@ -79,7 +79,7 @@ pub(super) struct Builder {
     anchors: HashMap<usize, Anchored>,
     size: Size,
     /// The size of the anchored copies that are kept for later aliases. They count toward the same limits.
-    kept: Size,
+    anchored_size: Size,
     problems: Vec<Diagnostic>,
 }
 
@@ -92,7 +92,7 @@ impl Builder {
             root: None,
             anchors: HashMap::new(),
             size: Size::default(),
-            kept: Size::default(),
+            anchored_size: Size::default(),
             problems: Vec::new(),
         }
     }
@@ -112,7 +112,7 @@ impl Builder {
     pub(super) fn alias(&mut self, anchor: usize, at: &Position) -> Result<(), Box<Diagnostic>> {
         let Some(anchored) = self.anchors.get(&anchor) else {
             let message = "recursive alias: the alias is inside the value that it refers to";
-            return Err(refused(message, at));
+            return Err(parse_error(message, at));
         };
         let depth = self.frames.len() + depth_of(&anchored.node, self.budget.depth);
         let size = anchored.size;
@@ -128,16 +128,16 @@ impl Builder {
 
     pub(super) fn scalar(&mut self, text: String, plain: bool, tagged: Tagged<'_>) -> Result<(), Box<Diagnostic>> {
         self.charge(Size { nodes: 1, bytes: text.len() }, &tagged.at)?;
-        let (plain, tag) = match self.meaning(&tagged) {
-            Meaning::Merge(tag) => (plain, tag),
-            Meaning::Text => (false, MergeTag::None),
-            Meaning::Typed => (true, MergeTag::None),
-            Meaning::Nothing => (plain, MergeTag::None),
+        let (plain, tag) = match self.tag_kind(&tagged) {
+            TagKind::Merge(tag) => (plain, tag),
+            TagKind::Text => (false, MergeTag::None),
+            TagKind::Typed => (true, MergeTag::None),
+            TagKind::Nothing => (plain, MergeTag::None),
         };
         let size = Size { nodes: 1, bytes: text.len() };
         let scalar = Scalar { text, plain, interpolated: false };
         let node = Node { value: Value::Scalar(scalar), at: tagged.at, tag };
-        self.keep(tagged.anchor, &node, size, plain)?;
+        self.store_anchor(tagged.anchor, &node, size, plain)?;
         self.value(node, plain)
     }
 
@@ -147,9 +147,9 @@ impl Builder {
         }
         let start = self.size;
         self.charge(Size { nodes: 1, bytes: 0 }, &tagged.at)?;
-        let tag = match self.meaning(&tagged) {
-            Meaning::Merge(tag) => tag,
-            Meaning::Text | Meaning::Typed | Meaning::Nothing => MergeTag::None,
+        let tag = match self.tag_kind(&tagged) {
+            TagKind::Merge(tag) => tag,
+            TagKind::Text | TagKind::Typed | TagKind::Nothing => MergeTag::None,
         };
         let content = if map { Content::Map { entries: Vec::new(), key: None } } else { Content::List(Vec::new()) };
         self.frames.push(Frame { at: tagged.at, anchor: tagged.anchor, tag, content, start });
@@ -164,7 +164,7 @@ impl Builder {
         };
         let size = Size { nodes: self.size.nodes - frame.start.nodes, bytes: self.size.bytes - frame.start.bytes };
         let node = Node { value, at: frame.at, tag: frame.tag };
-        self.keep(frame.anchor, &node, size, false)?;
+        self.store_anchor(frame.anchor, &node, size, false)?;
         self.value(node, false)
     }
 
@@ -184,11 +184,11 @@ impl Builder {
                 None => {
                     let Value::Scalar(scalar) = node.value else {
                         let message = "a key must be a string, not a list or a mapping";
-                        return Err(refused(message, &node.at));
+                        return Err(parse_error(message, &node.at));
                     };
                     if scalar.is_null() {
                         let message = "missing key before `:`";
-                        return Err(refused(message, &node.at));
+                        return Err(parse_error(message, &node.at));
                     }
                     *key = Some(Key { merge: plain && scalar.text == "<<", text: scalar.text, at: node.at });
                 }
@@ -197,12 +197,12 @@ impl Builder {
         Ok(())
     }
 
-    fn keep(&mut self, anchor: usize, node: &Node, size: Size, plain: bool) -> Result<(), Box<Diagnostic>> {
+    fn store_anchor(&mut self, anchor: usize, node: &Node, size: Size, plain: bool) -> Result<(), Box<Diagnostic>> {
         if anchor == 0 {
             return Ok(());
         }
-        self.kept.nodes += size.nodes;
-        self.kept.bytes += size.bytes;
+        self.anchored_size.nodes += size.nodes;
+        self.anchored_size.bytes += size.bytes;
         self.check_budget(&node.at)?;
         self.anchors.insert(anchor, Anchored { node: node.clone(), size, plain });
         Ok(())
@@ -215,9 +215,9 @@ impl Builder {
     }
 
     fn check_budget(&self, at: &Position) -> Result<(), Box<Diagnostic>> {
-        let (what, limit) = if self.size.nodes + self.kept.nodes > self.budget.nodes {
+        let (what, limit) = if self.size.nodes + self.anchored_size.nodes > self.budget.nodes {
             ("values", self.budget.nodes)
-        } else if self.size.bytes + self.kept.bytes > self.budget.scalar_bytes {
+        } else if self.size.bytes + self.anchored_size.bytes > self.budget.scalar_bytes {
             ("bytes of text", self.budget.scalar_bytes)
         } else {
             return Ok(());
@@ -325,32 +325,32 @@ impl Builder {
         }
     }
 
-    fn meaning(&mut self, tagged: &Tagged<'_>) -> Meaning {
-        let Some(tag) = tagged.tag else { return Meaning::Nothing };
+    fn tag_kind(&mut self, tagged: &Tagged<'_>) -> TagKind {
+        let Some(tag) = tagged.tag else { return TagKind::Nothing };
         if tag.is_yaml_core_schema() {
             match tag.suffix.as_str() {
-                "str" => return Meaning::Text,
-                "null" | "bool" | "int" | "float" => return Meaning::Typed,
-                "map" | "seq" | "merge" => return Meaning::Nothing,
+                "str" => return TagKind::Text,
+                "null" | "bool" | "int" | "float" => return TagKind::Typed,
+                "map" | "seq" | "merge" => return TagKind::Nothing,
                 _ => {}
             }
         }
         let text = format!("{}{}", tag.handle, tag.suffix);
         match text.as_str() {
-            "!" => Meaning::Text,
-            "!reset" => Meaning::Merge(MergeTag::Reset),
-            "!override" => Meaning::Merge(MergeTag::Override),
+            "!" => TagKind::Text,
+            "!reset" => TagKind::Merge(MergeTag::Reset),
+            "!override" => TagKind::Merge(MergeTag::Override),
             _ => {
                 let message = format!("unsupported YAML tag {}; remove it", super::quote(&text));
                 let path = self.path();
                 self.invalid(message, &tagged.at, &path);
-                Meaning::Nothing
+                TagKind::Nothing
             }
         }
     }
 }
 
-fn refused(message: &str, at: &Position) -> Box<Diagnostic> {
+fn parse_error(message: &str, at: &Position) -> Box<Diagnostic> {
     Box::new(Diagnostic::new(Severity::Error, ErrorCode::ParseFailed, message).at(at))
 }
 

@@ -7,7 +7,7 @@ use super::node::{Node, Value};
 use super::scalar::{Core, looks_typed, resolve};
 
 /// Longer keys use the explicit `? ` syntax, because YAML limits implicit keys to 1024 characters.
-const IMPLICIT_KEY_CHARS: usize = 120;
+const MAX_IMPLICIT_KEY_CHARS: usize = 120;
 
 /// Serializes a tree as YAML. Positions, merge tags and the `interpolated` flag are not written.
 pub fn emit(node: &Node) -> String {
@@ -54,7 +54,7 @@ fn collection(out: &mut String, node: &Node, indent: usize) {
         Value::Map(entries) => {
             for entry in entries {
                 spaces(out, indent);
-                if entry.key.chars().nth(IMPLICIT_KEY_CHARS).is_some() {
+                if entry.key.chars().nth(MAX_IMPLICIT_KEY_CHARS).is_some() {
                     out.push_str("? ");
                     text(out, &entry.key);
                     out.push('\n');

@@ -10,7 +10,7 @@ use super::budget::Budget;
 use super::build::{Builder, Tagged};
 use super::node::Node;
 use super::position::Position;
-use super::slips::{Padding, Slip};
+use super::quirks::{Padding, Quirk};
 use crate::diagnostic::{Diagnostic, Severity};
 
 /// Parses one YAML 1.2 document. `file` is the file name to use in positions.
@@ -26,23 +26,23 @@ pub fn load(file: &str, text: &[u8], budget: Budget) -> Result<Node, Vec<Diagnos
     let text = with_line_feeds(text);
     let mut text = Cow::Borrowed(decode(&file, &text, budget).map_err(|diagnostic| vec![*diagnostic])?);
     let mut padding = Padding::new();
-    let mut work_left = REPAIR_BYTES;
+    let mut work_left = MAX_REPAIR_BYTES;
     let mut last_repair = None;
     loop {
         let mut builder = Builder::new(Arc::clone(&file), budget);
         match read_events(&text, &mut builder, &padding) {
             Ok(()) => return builder.finish(),
-            Err(Stop::Refused(diagnostic)) => return Err(vec![*diagnostic]),
-            Err(Stop::Repairable { slip, index, line, diagnostic }) => {
+            Err(LoadError::Fatal(diagnostic)) => return Err(vec![*diagnostic]),
+            Err(LoadError::Repairable { quirk, index, line, diagnostic }) => {
                 // A repair that did not help would be repeated, and the work after `index` is not counted toward the
                 // limit.
-                if last_repair.replace((slip, index)) == Some((slip, index)) {
+                if last_repair.replace((quirk, index)) == Some((quirk, index)) {
                     return Err(vec![*diagnostic]);
                 }
                 // A repair costs reparsing up to `index`, plus copying the text, which is about 30 times faster.
                 let Some(left) = work_left.checked_sub(index + text.len() / 32) else { return Err(vec![*diagnostic]) };
                 work_left = left;
-                let Some(repaired) = slip.repair(&text, index, line, &mut padding) else {
+                let Some(repaired) = quirk.repair(&text, index, line, &mut padding) else {
                     return Err(vec![*diagnostic]);
                 };
                 text = Cow::Owned(repaired);
@@ -62,23 +62,23 @@ pub(crate) fn with_line_feeds(text: &[u8]) -> Cow<'_, [u8]> {
 }
 
 /// Maximum number of bytes to reparse when repairing syntax errors that other parsers tolerate.
-const REPAIR_BYTES: usize = 8 << 20;
+const MAX_REPAIR_BYTES: usize = 8 << 20;
 
 /// The reason that parsing stopped early.
-enum Stop {
-    Refused(Box<Diagnostic>),
+enum LoadError {
+    Fatal(Box<Diagnostic>),
     /// A repairable syntax error at character `index`.
     Repairable {
-        slip: Slip,
+        quirk: Quirk,
         index: usize,
         line: usize,
         diagnostic: Box<Diagnostic>,
     },
 }
 
-impl From<Box<Diagnostic>> for Stop {
+impl From<Box<Diagnostic>> for LoadError {
     fn from(diagnostic: Box<Diagnostic>) -> Self {
-        Stop::Refused(diagnostic)
+        LoadError::Fatal(diagnostic)
     }
 }
 
@@ -127,10 +127,10 @@ fn position_after(file: &Arc<str>, before: &str) -> Position {
     Position { file: Arc::clone(file), line, column }
 }
 
-fn read_events(text: &str, builder: &mut Builder, padding: &Padding) -> Result<(), Stop> {
+fn read_events(text: &str, builder: &mut Builder, padding: &Padding) -> Result<(), LoadError> {
     let mut parser = Parser::new_from_str(text);
     let mut documents = 0usize;
-    let place = |builder: &Builder, marker: &Marker| {
+    let position_of = |builder: &Builder, marker: &Marker| {
         let line = marker.line().max(1);
         let moved = padding.get(&line).copied().unwrap_or_default();
         builder.position(line, (marker.col() + 1).saturating_sub(moved).max(1))
@@ -138,21 +138,21 @@ fn read_events(text: &str, builder: &mut Builder, padding: &Padding) -> Result<(
     while let Some(event) = parser.next_event() {
         let (event, span) = event.map_err(|error| {
             let marker = error.marker();
-            let at = place(builder, marker);
-            let has_hard_space =
+            let at = position_of(builder, marker);
+            let has_no_break_space =
                 text.lines().skip(at.line.saturating_sub(2)).take(2).any(|line| line.contains('\u{A0}'));
-            let hint = if has_hard_space {
+            let hint = if has_no_break_space {
                 "; replace the no-break space (U+00A0) near this position, which looks like a regular space"
             } else {
                 ""
             };
             let diagnostic = parse_failed(format!("invalid YAML: {}{hint}", error.info()), &at);
-            match Slip::of(error.info()) {
-                Some(slip) => Stop::Repairable { slip, index: marker.index(), line: at.line, diagnostic },
-                None => Stop::Refused(diagnostic),
+            match Quirk::of(error.info()) {
+                Some(quirk) => LoadError::Repairable { quirk, index: marker.index(), line: at.line, diagnostic },
+                None => LoadError::Fatal(diagnostic),
             }
         })?;
-        let at = place(builder, &span.start);
+        let at = position_of(builder, &span.start);
         match event {
             Event::Nothing | Event::StreamStart | Event::StreamEnd | Event::DocumentEnd => {}
             Event::DocumentStart(_) => {

@@ -8,7 +8,7 @@ fn read(text: &str) -> Node {
     load("compose.yml", text.as_bytes(), Budget::default()).unwrap_or_else(|problems| panic!("{text:?}: {problems:?}"))
 }
 
-fn refused(text: &[u8]) -> (ErrorCode, String) {
+fn first_error(text: &[u8]) -> (ErrorCode, String) {
     match load("compose.yml", text, Budget::default()) {
         Ok(node) => panic!("accepted {:?} as {node:?}", String::from_utf8_lossy(text)),
         Err(problems) => (problems[0].code, problems[0].to_string()),
@@ -119,11 +119,11 @@ fn lines_inside_brackets_may_be_indented_less_than_yaml_requires() {
     assert_eq!((items[1].at.line, items[1].at.column, node.get("b").unwrap().at.line), (2, 4, 4));
     let many: String = (0..100).map(|i| format!("k{i}: [\n{i}\n]\n")).collect();
     assert_eq!(read(&many).entries().len(), 100);
-    assert_eq!(refused(b"a: [\n]]").0, ErrorCode::ParseFailed);
+    assert_eq!(first_error(b"a: [\n]]").0, ErrorCode::ParseFailed);
 }
 
 #[test]
-fn refusals_name_the_position() {
+fn errors_include_the_position() {
     let table: [(&[u8], ErrorCode, &str); 21] = [
         (b"a: 1\rb: \0", ErrorCode::ParseFailed, "compose.yml:2:4"),
         (b"a: 1\na: 2", ErrorCode::ValidationFailed, "compose.yml:2:1: a: the key `a` is already there, at 1:1"),
@@ -152,7 +152,7 @@ fn refusals_name_the_position() {
         (b"a: \"\\q\"", ErrorCode::ParseFailed, "compose.yml:1:"),
     ];
     for (text, code, expected) in table {
-        let (found, message) = refused(text);
+        let (found, message) = first_error(text);
         assert_eq!(found, code, "{message}");
         assert!(message.contains(expected), "{:?}: {message}", String::from_utf8_lossy(text));
     }
@@ -165,7 +165,7 @@ fn all_duplicates_are_reported() {
 }
 
 #[test]
-fn positions_are_those_of_the_text() {
+fn positions_match_the_source_text() {
     let node = read("services:\n  wéb:\n    image: \"x\"\n    ports:\n      - 80\n");
     let web = node.get("services").unwrap().entry("wéb").unwrap();
     assert_eq!((web.at.line, web.at.column), (2, 3));
@@ -203,7 +203,7 @@ fn alias_bomb() -> String {
 }
 
 #[test]
-fn a_mebibyte_of_any_text_is_answered_quickly() {
+fn a_mebibyte_of_any_text_is_parsed_or_rejected_quickly() {
     let inputs = [
         ("nested aliases", alias_bomb()),
         ("one long scalar, many aliases", format!("a: &a {}\nb:\n{}", "x".repeat(1 << 18), "- *a\n".repeat(100_000))),
@@ -234,20 +234,20 @@ fn a_mebibyte_of_any_text_is_answered_quickly() {
         ("deepening lines", (0..1400).map(|i| format!("{}a:\n", " ".repeat(i))).collect()),
     ];
     for (name, text) in inputs {
-        let begin = crate::test_cpu_time::Effort::begin();
+        let timer = crate::test_cpu_time::CpuTimer::start();
         let result = load("x", text.as_bytes(), Budget { text_bytes: 2 << 20, ..Budget::default() });
-        let took = begin.spent();
+        let took = timer.elapsed();
         println!("{name}: {took:?}, {}", result.as_ref().map_or_else(|p| p[0].to_string(), |_| "accepted".to_owned()));
         assert!(took < Duration::from_secs(8), "{name} took {took:?}");
     }
 }
 
 #[test]
-fn an_alias_bomb_is_refused_in_less_than_a_second() {
+fn an_alias_bomb_is_rejected_in_less_than_a_second() {
     let text = alias_bomb();
-    let begin = crate::test_cpu_time::Effort::begin();
-    assert_eq!(refused(text.as_bytes()).0, ErrorCode::RequestTooLarge);
-    assert!(begin.spent() < Duration::from_secs(1), "{:?}", begin.spent());
+    let timer = crate::test_cpu_time::CpuTimer::start();
+    assert_eq!(first_error(text.as_bytes()).0, ErrorCode::RequestTooLarge);
+    assert!(timer.elapsed() < Duration::from_secs(1), "{:?}", timer.elapsed());
 }
 
 #[test]
@@ -351,9 +351,9 @@ mod properties {
 #[test]
 fn many_duplicates_below_a_long_key_cost_little() {
     let text = format!("? {}\n:\n{}", "k".repeat(100_000), "  a: 1\n".repeat(20_000));
-    let test_cpu_time = crate::test_cpu_time::Effort::begin();
+    let test_cpu_time = crate::test_cpu_time::CpuTimer::start();
     let problems = load("x", text.as_bytes(), Budget::default()).unwrap_err();
     assert_eq!(problems.len(), 1_000);
     assert!(problems.iter().all(|problem| problem.field.as_ref().is_some_and(|field| field.len() < 300)));
-    assert!(test_cpu_time.spent() < std::time::Duration::from_secs(5), "{:?}", test_cpu_time.spent());
+    assert!(test_cpu_time.elapsed() < std::time::Duration::from_secs(5), "{:?}", test_cpu_time.elapsed());
 }

@@ -41,9 +41,9 @@ pub(crate) struct Corpus {
 impl Corpus {
     /// Returns our own corpus, and the external one if it exists.
     pub(crate) fn all() -> Vec<Corpus> {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR"));
-        let default = Some(folder.join("../../../../shared/corpus/compose-dev")).filter(|root| root.exists());
-        let mut all = vec![Corpus::open(folder.join("tests/corpus"), false)];
+        let dir = Path::new(env!("CARGO_MANIFEST_DIR"));
+        let default = Some(dir.join("../../../../shared/corpus/compose-dev")).filter(|root| root.exists());
+        let mut all = vec![Corpus::open(dir.join("tests/corpus"), false)];
         match std::env::var_os("JACO_COMPOSE_CORPUS").map(PathBuf::from).or(default) {
             Some(root) => all.push(Corpus::open(root, true)),
             None => {
@@ -53,7 +53,7 @@ impl Corpus {
         all
     }
 
-    fn verdicts_path(&self) -> PathBuf {
+    fn results_path(&self) -> PathBuf {
         let file = if self.is_external { "tests/corpus-verdicts.tsv" } else { "tests/corpus/verdicts.tsv" };
         Path::new(env!("CARGO_MANIFEST_DIR")).join(file)
     }
@@ -151,14 +151,14 @@ fn table(text: &str) -> impl Iterator<Item = BTreeMap<&str, &str>> {
 
 /// Returns the results for a file: whether it is accepted, and the kind and feature of each diagnostic.
 fn verdicts<'a>(accepted: bool, diagnostics: impl Iterator<Item = &'a Diagnostic>) -> BTreeSet<String> {
-    let mut verdicts: BTreeSet<String> = diagnostics.map(verdict).collect();
+    let mut verdicts: BTreeSet<String> = diagnostics.map(result_tag).collect();
     if accepted {
         verdicts.insert("accepted".to_owned());
     }
     verdicts
 }
 
-fn verdict(diagnostic: &Diagnostic) -> String {
+fn result_tag(diagnostic: &Diagnostic) -> String {
     let feature = match diagnostic.details.get("feature") {
         Some(feature) => feature.as_str(),
         // Diagnostics about a variable have no feature. A note is about a key without a value, and a warning is about a
@@ -177,41 +177,42 @@ fn verdict(diagnostic: &Diagnostic) -> String {
     }
 }
 
-fn verdicts_of(checked: &Checked) -> BTreeSet<String> {
+fn results_of(checked: &Checked) -> BTreeSet<String> {
     verdicts(checked.resolution.spec.is_some(), checked.resolution.diagnostics.iter())
 }
 
 #[test]
-fn every_real_file_has_its_reviewed_verdict() {
-    Corpus::all().iter().for_each(check_verdicts);
+fn every_real_file_produces_its_reviewed_result() {
+    Corpus::all().iter().for_each(check_results);
 }
 
-fn check_verdicts(corpus: &Corpus) {
+fn check_results(corpus: &Corpus) {
     let rows: Vec<&Row> = corpus.rows.iter().filter(|row| row.status == "ok" && row.role != "testdata").collect();
-    let refused: Vec<&Row> =
+    let rejected: Vec<&Row> =
         corpus.rows.iter().filter(|row| matches!(row.status.as_str(), "invalid" | "overlay")).collect();
     let mut found = BTreeMap::new();
     let mut explain = String::new();
-    for row in rows.iter().chain(&refused) {
+    for row in rows.iter().chain(&rejected) {
         let checked = corpus.check_file(row);
-        found.insert(row.name(), verdicts_of(&checked).into_iter().collect::<Vec<_>>().join(" "));
+        found.insert(row.name(), results_of(&checked).into_iter().collect::<Vec<_>>().join(" "));
         if std::env::var_os("JACO_EXPLAIN").is_some() {
-            let lines = checked.resolution.diagnostics.iter().map(|d| format!("{}\t{}\t{d}\n", row.name(), verdict(d)));
+            let lines =
+                checked.resolution.diagnostics.iter().map(|d| format!("{}\t{}\t{d}\n", row.name(), result_tag(d)));
             explain.extend(lines);
         }
     }
     if let Some(path) = std::env::var_os("JACO_EXPLAIN") {
         std::fs::write(path, explain).unwrap();
     }
-    for row in &refused {
+    for row in &rejected {
         assert!(!found[&row.name()].contains("accepted"), "{} must be refused", row.name());
     }
     print_counts(rows.len(), rows.iter().map(|row| found[&row.name()].as_str()));
     if std::env::var_os("JACO_BLESS").is_some() {
         let lines: String = found.iter().map(|(path, verdicts)| format!("{path}\t{verdicts}\n")).collect();
-        std::fs::write(corpus.verdicts_path(), format!("path\tverdicts\n{lines}")).unwrap();
+        std::fs::write(corpus.results_path(), format!("path\tverdicts\n{lines}")).unwrap();
     }
-    let reviewed = std::fs::read_to_string(corpus.verdicts_path()).unwrap_or_default();
+    let reviewed = std::fs::read_to_string(corpus.results_path()).unwrap_or_default();
     let reviewed: BTreeMap<&str, &str> = reviewed.lines().skip(1).filter_map(|line| line.split_once('\t')).collect();
     let differences: String = found
         .iter()
@@ -225,18 +226,18 @@ fn check_verdicts(corpus: &Corpus) {
 }
 
 fn print_counts<'a>(files: usize, verdicts: impl Iterator<Item = &'a str>) {
-    let (mut accepted, mut noted, mut warned, mut not_yet, mut refused) = (0, 0, 0, 0, 0);
+    let (mut accepted, mut noted, mut warned, mut not_yet, mut rejected) = (0, 0, 0, 0, 0);
     let mut features: BTreeMap<&str, usize> = BTreeMap::new();
     for line in verdicts {
         accepted += usize::from(line.starts_with("accepted"));
         noted += usize::from(line.contains("noted:"));
         warned += usize::from(line.contains("warned:"));
-        refused += usize::from(line.contains("refused:"));
+        rejected += usize::from(line.contains("refused:"));
         not_yet += usize::from(line.contains("not_yet:") && !line.contains("refused:"));
-        line.split(' ').for_each(|verdict| *features.entry(verdict).or_default() += 1);
+        line.split(' ').for_each(|result_tag| *features.entry(result_tag).or_default() += 1);
     }
     println!(
-        "{files} real compose files: {accepted} accepted, {not_yet} wait for a later version only, {refused} refused"
+        "{files} real compose files: {accepted} accepted, {not_yet} wait for a later version only, {rejected} refused"
     );
     println!("({noted} have notes, {warned} have warnings); by verdict:");
     for (feature, count) in features {
@@ -246,7 +247,7 @@ fn print_counts<'a>(files: usize, verdicts: impl Iterator<Item = &'a str>) {
 
 /// The daemon must build the same spec from the sent documents as the client does from the files.
 #[test]
-fn the_text_that_is_sent_means_the_same_to_the_daemon() {
+fn the_daemon_builds_the_same_spec_as_the_client() {
     for corpus in Corpus::all() {
         let mut compared = 0;
         for row in corpus.rows.iter().filter(|row| row.status == "ok") {
@@ -266,7 +267,7 @@ fn the_text_that_is_sent_means_the_same_to_the_daemon() {
 /// Test data from other tools is intentionally unusual. It may be accepted or rejected, but must produce a spec or an
 /// error.
 #[test]
-fn odd_files_get_an_answer() {
+fn unusual_files_yield_a_spec_or_an_error() {
     for corpus in Corpus::all() {
         for row in corpus.rows.iter().filter(|row| row.role == "testdata") {
             let checked = corpus.check_file(row);

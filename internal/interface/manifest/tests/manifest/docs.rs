@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use jaco_manifest::reading::keys::{self, Table, Verdict};
+use jaco_manifest::reading::keys::{self, SupportStatus, Table};
 
 /// Every key table, with the name of its marker in the page.
 const TABLES: &[(&str, &Table)] = &[
@@ -55,33 +55,33 @@ fn documented(page: &str) -> BTreeMap<String, Rows> {
         } else if let Some(rows) = current.as_deref_mut()
             && let Some((key, rest)) = line.strip_prefix("| `").and_then(|line| line.split_once("` | "))
         {
-            let verdict = rest.split(" |").next().unwrap_or_default().trim();
-            let known = rows.insert(key.to_owned(), verdict.to_owned());
+            let status = rest.split(" |").next().unwrap_or_default().trim();
+            let known = rows.insert(key.to_owned(), status.to_owned());
             assert!(known.is_none(), "`{key}` stands twice in one table");
         }
     }
     tables
 }
 
-fn word(verdict: Verdict) -> &'static str {
-    match verdict {
-        Verdict::Supported => "supported",
-        Verdict::Note(_) => "no effect",
-        Verdict::Refused(_) => "refused",
-        Verdict::NotYet(_) => "not yet",
-        Verdict::Legacy(_) => "old format",
-        Verdict::Client(_) => "client",
+fn word(status: SupportStatus) -> &'static str {
+    match status {
+        SupportStatus::Supported => "supported",
+        SupportStatus::Note(_) => "no effect",
+        SupportStatus::Rejected(_) => "refused",
+        SupportStatus::NotYet(_) => "not yet",
+        SupportStatus::Legacy(_) => "old format",
+        SupportStatus::Client(_) => "client",
     }
 }
 
 #[test]
-fn the_compose_reference_has_every_key_with_its_verdict() {
+fn the_compose_reference_lists_every_key_with_its_status() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/reference/compose.md");
     let documented = documented(&std::fs::read_to_string(path).unwrap());
     let expected: BTreeMap<String, Rows> = TABLES
         .iter()
         .map(|(name, table)| {
-            let row = |key: &keys::Key| (key.name.to_owned(), word(key.verdict).to_owned());
+            let row = |key: &keys::Key| (key.name.to_owned(), word(key.status).to_owned());
             ((*name).to_owned(), table.keys.iter().map(row).collect())
         })
         .collect();

@@ -3,7 +3,7 @@
 // Test code may panic, and prints which tests it skips.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::print_stdout)]
 
-mod beside_compose;
+mod compose_parity;
 mod corpus;
 mod docs;
 mod scheduling;

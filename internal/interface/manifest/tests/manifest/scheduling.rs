@@ -11,7 +11,7 @@ fn read(jaco: &str, web: &str) -> Resolution {
 }
 
 #[test]
-fn every_key_of_a_rollout_is_read_and_a_job_leaves_out_the_ports() {
+fn every_rollout_key_is_parsed_and_a_job_omits_the_ports() {
     let keys =
         "{parallelism: 2, delay: 1s, monitor: 2s, order: stop-first, failure_action: pause, max_failure_ratio: 0.25}";
     let web = format!("ports: ['81:80'], deploy: {{update_config: {keys}, rollback_config: {keys}}}");
@@ -33,7 +33,7 @@ fn every_key_of_a_rollout_is_read_and_a_job_leaves_out_the_ports() {
 }
 
 #[test]
-fn mistakes_are_refused_with_their_reason() {
+fn invalid_settings_are_rejected_with_a_reason() {
     let many_jobs = format!("jobs: [{}]", "{name: web},".repeat(65));
     let many_placeholders = format!("command: '{}'", "{{.Replica.Peers}}".repeat(129));
     for (jaco, web, expected) in [

@@ -55,7 +55,7 @@ fn crowded() -> v1::StatusResponse {
 }
 
 #[test]
-fn long_names_and_many_rows_fit_every_width_and_reasons_stay_whole() {
+fn long_names_and_many_rows_fit_every_width_without_truncating_reasons() {
     let view = status::Status::try_from(crowded()).unwrap();
     for columns in [80, 120] {
         let text = view.on_screen(&Screen::plain(columns, 24));
@@ -92,7 +92,7 @@ fn long_names_and_many_rows_fit_every_width_and_reasons_stay_whole() {
 }
 
 #[test]
-fn domains_and_host_names_stay_whole_at_80_columns() {
+fn domains_and_hostnames_are_not_truncated_at_80_columns() {
     let route = v1::Route {
         domain: "storefront.staging.example.org".into(),
         hosts: vec!["node-1.eu-central.example.org".into(), "node-2.eu-central.example.org".into()],
@@ -136,7 +136,7 @@ fn a_filter_keeps_the_rows_that_have_its_text() {
 }
 
 #[test]
-fn an_empty_status_says_what_to_do_and_stays_three_tables_in_a_pipe() {
+fn empty_status_shows_a_hint_on_a_terminal_and_three_tables_in_a_pipe() {
     let view = status::Status::try_from(v1::StatusResponse::default()).unwrap();
     assert_eq!(view.on_screen(&Screen::plain(80, 24)), "Nothing is deployed yet: jaco apply compose.yml\n");
     assert_eq!(view.table().matches(":\n").count(), 3);
@@ -171,7 +171,7 @@ fn the_node_list_is_a_table_on_a_terminal_with_trouble_first() {
 }
 
 #[test]
-fn commands_and_secrets_are_whole_on_the_narrowest_terminal() {
+fn commands_and_secrets_are_not_broken_on_the_narrowest_terminal() {
     let secret = "a1b2".repeat(32);
     let init = init::Initialized {
         cluster_id: "id".into(),
@@ -201,7 +201,7 @@ fn commands_and_secrets_are_whole_on_the_narrowest_terminal() {
 }
 
 #[test]
-fn a_containers_id_is_whole_and_fits_80_columns() {
+fn full_container_id_fits_80_columns() {
     let id = "0123456789abcdef".repeat(4);
     let view =
         replica_detail::Detail::try_from(v1::Replica { container_id: Some(id.clone()), ..replica("shop-web-0") });

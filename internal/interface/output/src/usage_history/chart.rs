@@ -10,8 +10,8 @@ const AXIS_COLUMNS: usize = 12;
 
 /// Draws bars scaled from zero to the highest value, or to `min_top` if that is higher. Only zero has no bar, so even a
 /// single error is visible.
-pub(super) fn bars(values: &[Option<f32>], least_top: f32) -> String {
-    let top = values.iter().flatten().copied().fold(least_top, f32::max);
+pub(super) fn bars(values: &[Option<f32>], min_top: f32) -> String {
+    let top = values.iter().flatten().copied().fold(min_top, f32::max);
     let bar = |value: &Option<f32>| match value {
         None => ' ',
         Some(..=0.0) => '.',
@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_zero_and_little_look_different() {
+    fn missing_zero_and_small_values_look_different() {
         assert_eq!(bars(&[None, Some(0.0), Some(0.001), Some(4.0), Some(8.0)], 0.0), " .▁▄█");
         assert_eq!(bars(&[Some(0.001), Some(0.002)], 0.05), "▁▁");
     }

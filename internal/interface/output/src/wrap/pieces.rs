@@ -6,18 +6,18 @@
 use console::measure_text_width;
 
 /// The executables whose commands our messages print without backticks.
-const PROGRAMS: [&str; 10] =
+const EXECUTABLES: [&str; 10] =
     ["apt-get", "chown", "firewall-cmd", "jaco", "journalctl", "nft", "sudo", "systemctl", "timedatectl", "usermod"];
 
 /// The words that can introduce such a command in a sentence, in addition to a colon.
 const BEFORE_COMMAND: [&str; 4] = ["and", "before", "or", "with"];
 
 /// Longer text in double quotes is a message from another tool, not a value to copy.
-const WIDEST_VALUE: usize = 40;
+const MAX_VALUE_WIDTH: usize = 40;
 
 /// A part of a line that is never broken.
 pub(super) struct Piece {
-    pub(super) blanks_before: usize,
+    pub(super) spaces_before: usize,
     pub(super) text: String,
 }
 
@@ -28,7 +28,7 @@ impl Piece {
 
     /// Columns are separated by several spaces, and words by one.
     pub(super) fn begins_column(&self) -> bool {
-        self.blanks_before > 1
+        self.spaces_before > 1
     }
 }
 
@@ -46,38 +46,38 @@ pub(super) fn pieces(line: &str) -> Vec<Piece> {
 
 fn words(line: &str) -> Vec<Piece> {
     let mut words = Vec::new();
-    let mut blanks_before = 0;
+    let mut spaces_before = 0;
     for text in line.split(' ') {
         if !text.is_empty() {
-            words.push(Piece { blanks_before, text: text.to_owned() });
-            blanks_before = 0;
+            words.push(Piece { spaces_before, text: text.to_owned() });
+            spaces_before = 0;
         }
-        blanks_before += 1;
+        spaces_before += 1;
     }
     words
 }
 
 fn joined(words: &[Piece]) -> Piece {
-    let text = String::from_iter(words.iter().map(|word| " ".repeat(word.blanks_before) + &word.text));
-    let blanks_before = words.first().map_or(0, |first| first.blanks_before);
-    Piece { blanks_before, text: text.trim_start_matches(' ').to_owned() }
+    let text = String::from_iter(words.iter().map(|word| " ".repeat(word.spaces_before) + &word.text));
+    let spaces_before = words.first().map_or(0, |first| first.spaces_before);
+    Piece { spaces_before, text: text.trim_start_matches(' ').to_owned() }
 }
 
 /// Returns the number of words from the first, which opens `delimiter`, to the one that closes it. Returns `None` if it
 /// is not opened or not closed.
-fn enclosed(words: &[Piece], mark: char) -> Option<usize> {
-    let has_odd_marks = |word: &Piece| word.text.matches(mark).count() % 2 == 1;
+fn enclosed(words: &[Piece], delimiter: char) -> Option<usize> {
+    let has_odd_delimiters = |word: &Piece| word.text.matches(delimiter).count() % 2 == 1;
     let (first, others) = words.split_first()?;
-    if !has_odd_marks(first) {
+    if !has_odd_delimiters(first) {
         return None;
     }
-    Some(others.iter().position(has_odd_marks)? + 2)
+    Some(others.iter().position(has_odd_delimiters)? + 2)
 }
 
 /// Returns the number of words in the double-quoted value at the start of `words`.
 fn quoted_value(words: &[Piece]) -> Option<usize> {
     let count = enclosed(words, '"')?;
-    (joined(words.get(..count)?).width() <= WIDEST_VALUE).then_some(count)
+    (joined(words.get(..count)?).width() <= MAX_VALUE_WIDTH).then_some(count)
 }
 
 /// Returns the number of words in the command without backticks at the start of `words`. `before` is the preceding
@@ -95,11 +95,11 @@ fn bare_command(before: Option<&Piece>, words: &[Piece]) -> Option<usize> {
 /// name.
 fn begins_command(before: Option<&Piece>, word: &Piece) -> bool {
     if let Some((_, after_parenthesis)) = word.text.split_once('(') {
-        return PROGRAMS.contains(&after_parenthesis);
+        return EXECUTABLES.contains(&after_parenthesis);
     }
     let begins_line = before.is_none();
     let is_announced = before.is_some_and(announces_command);
-    PROGRAMS.contains(&word.text.as_str()) && (begins_line || word.begins_column() || is_announced)
+    EXECUTABLES.contains(&word.text.as_str()) && (begins_line || word.begins_column() || is_announced)
 }
 
 fn announces_command(word: &Piece) -> bool {

@@ -16,7 +16,7 @@ fn lines_break_between_words_and_those_that_fit_stay_as_they_are() {
 }
 
 #[test]
-fn wide_characters_take_two_columns_and_accents_and_colours_none() {
+fn wide_characters_take_two_columns_and_accents_and_colors_none() {
     assert_lines("日本語 日本語 ab", 12, &["日本語", "日本語 ab"]);
     assert_lines("cafe\u{301} größer als", 11, &["cafe\u{301} größer", "als"]);
     assert_lines("\x1b[31m✗\x1b[0m \x1b[1mone\x1b[0m two six", 9, &["\x1b[31m✗\x1b[0m \x1b[1mone\x1b[0m two", "  six"]);
@@ -33,7 +33,7 @@ fn messages_and_items_hang_and_plain_text_keeps_its_indent() {
 }
 
 #[test]
-fn the_last_column_goes_on_below_itself_if_it_has_room() {
+fn last_column_wraps_within_itself_if_it_is_wide_enough() {
     let row = "nft   OK   it is there, and its version is new enough";
     assert_lines(row, 35, &["nft   OK   it is there, and its", "           version is new enough"]);
     assert_lines(row, 34, &["nft   OK   it is there, and its", "  version is new enough"]);
@@ -48,7 +48,7 @@ fn a_long_word_is_never_broken() {
 }
 
 #[test]
-fn commands_in_backticks_and_short_values_in_quotes_stay_whole() {
+fn commands_in_backticks_and_short_quoted_values_are_not_broken() {
     assert_lines("now run (`git  pull -r`), please", 18, &["now run", "(`git  pull -r`),", "please"]);
     assert_lines("use `a` or `b c`/`d e` too", 11, &["use `a` or", "`b c`/`d e`", "too"]);
     assert_lines("the file \"My Shop/a\" lacks", 14, &["the file", "\"My Shop/a\"", "lacks"]);
@@ -58,7 +58,7 @@ fn commands_in_backticks_and_short_values_in_quotes_stay_whole() {
 }
 
 #[test]
-fn commands_without_backticks_stay_whole_to_the_end_of_their_clause() {
+fn commands_without_backticks_are_not_broken_until_their_clause_ends() {
     assert_lines("  sudo jaco node join --peer=a:1", 10, &["  sudo jaco node join --peer=a:1"]);
     assert_lines("Do it: systemctl start jaco; then wait", 22, &["Do it:", "systemctl start jaco;", "then wait"]);
     assert_lines("be in it (usermod -aG jaco ann) now", 23, &["be in it", "(usermod -aG jaco ann)", "now"]);

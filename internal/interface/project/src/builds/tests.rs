@@ -6,19 +6,19 @@ use jaco_types::{ADDED_DOCKERFILE, ContextContent, ErrorCode};
 
 use super::*;
 
-/// Calls `look` with the project that `script` creates in the directory `p`. The project's service `a` has the given
+/// Calls `inspect` with the project that `script` creates in the directory `p`. The project's service `a` has the given
 /// keys.
-fn with_project<T>(script: &str, keys: &str, look: impl FnOnce(Project<'_>) -> T) -> T {
-    let folder = tempfile::tempdir().unwrap();
+fn with_project<T>(script: &str, keys: &str, inspect: impl FnOnce(Project<'_>) -> T) -> T {
+    let dir = tempfile::tempdir().unwrap();
     let script = format!(
         "mkdir p; cd p; echo 'deployment: p' >jaco.yaml; echo 'services: {{a: {{{keys}}}}}' >compose.yml; \
          echo 'FROM scratch' >Dockerfile; printf '*.y*ml\\n.dockerignore\\n' >.dockerignore; {script}"
     );
-    assert!(std::process::Command::new("sh").args(["-ec", &script]).current_dir(&folder).status().unwrap().success());
-    let jaco_path = Some(format!("{}/p/jaco.yaml", folder.path().display()));
+    assert!(std::process::Command::new("sh").args(["-ec", &script]).current_dir(&dir).status().unwrap().success());
+    let jaco_path = Some(format!("{}/p/jaco.yaml", dir.path().display()));
     let checked = check(&Disk::new("."), &ProjectRequest { jaco_path, ..Default::default() }, &Options::default());
     let (read, spec) = (checked.project.unwrap(), checked.resolution.spec.unwrap());
-    look(Project {
+    inspect(Project {
         spec: &spec,
         directory: Path::new(&read.directory),
         variables: &read.variables,
@@ -33,7 +33,7 @@ fn context(script: &str, build: &str) -> Result<Arc<Context>, UserError> {
 }
 
 #[test]
-fn a_context_has_the_files_that_docker_would_send_without_those_of_secrets() {
+fn a_context_has_the_files_that_docker_would_send_except_secrets() {
     let secret = "touch key; echo 'secrets: {key: {file: key}}' >>compose.yml";
     for (script, build, expected) in [
         ("mkdir -p a/b; touch a/b/c a.txt; ln -s /etc l; mkfifo pipe", ".", "Dockerfile a a/b a/b/c a.txt l"),
@@ -60,7 +60,7 @@ fn a_context_has_the_files_that_docker_would_send_without_those_of_secrets() {
 }
 
 #[test]
-fn the_digest_follows_names_modes_and_contents_and_not_times() {
+fn the_digest_depends_on_names_modes_and_contents_but_not_timestamps() {
     let digest = |script| context(script, ".").unwrap().digest.clone();
     assert_eq!(digest("echo 1 >a"), digest("echo 1 >a; touch -d 2001-01-01 a; touch ignored.yml"));
     let all = ["echo 1 >a", "echo 2 >a", "echo 1 >b", "echo 1 >a; chmod +x a", "ln -s 1 a", "mkdir a"].map(digest);
@@ -68,7 +68,7 @@ fn the_digest_follows_names_modes_and_contents_and_not_times() {
 }
 
 #[test]
-fn a_context_that_cannot_be_sent_is_refused_with_the_way_out() {
+fn an_invalid_context_is_rejected_with_a_suggested_fix() {
     for (script, build, code, text) in [
         ("", "./missing", ErrorCode::ProjectFileInvalid, "does not exist"),
         ("", "Dockerfile", ErrorCode::ProjectFileInvalid, "must be a directory"),
@@ -84,7 +84,7 @@ fn a_context_that_cannot_be_sent_is_refused_with_the_way_out() {
 }
 
 #[test]
-fn a_build_beside_an_image_is_read_only_when_it_is_asked_for() {
+fn a_service_with_an_image_is_built_only_on_request() {
     let count = |build: &str, all| {
         let choices = BuildChoices { all, ..Default::default() };
         with_project("", &format!("image: x, build: {build}"), |project| {
@@ -96,7 +96,7 @@ fn a_build_beside_an_image_is_read_only_when_it_is_asked_for() {
 }
 
 #[test]
-fn the_secrets_of_a_build_may_together_have_just_the_limit() {
+fn build_secrets_may_total_exactly_the_limit() {
     for (second, is_allowed) in [(1, true), (2, false)] {
         let script = format!(
             "head -c {} /dev/zero >a; head -c {second} /dev/zero >b; echo 'secrets: {{a: {{file: a}}, b: {{file: b}}}}' \
@@ -106,8 +106,8 @@ fn the_secrets_of_a_build_may_together_have_just_the_limit() {
         let secrets = with_project(&script, "build: {secrets: [a, b]}", |project| {
             build_secrets(project, project.spec.services["a"].build.as_ref().unwrap(), &BuildChoices::default())
         });
-        let refusal = secrets.err().map(|error| error.code);
-        assert_eq!(refusal, (!is_allowed).then_some(jaco_types::ErrorCode::RequestTooLarge));
+        let error_code = secrets.err().map(|error| error.code);
+        assert_eq!(error_code, (!is_allowed).then_some(jaco_types::ErrorCode::RequestTooLarge));
     }
 }
 
@@ -130,7 +130,7 @@ fn secrets_and_arguments_take_their_values_from_files_and_variables() {
 }
 
 #[test]
-fn an_additional_directory_has_its_own_rules_and_no_secret_and_is_part_of_the_digest() {
+fn an_additional_context_is_filtered_separately_and_affects_the_digest() {
     let files = |more: &str| {
         let script = format!(
             "mkdir app lib; mv Dockerfile app; touch lib/a lib/b lib/key; echo b >lib/.dockerignore; \

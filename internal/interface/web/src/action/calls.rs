@@ -5,7 +5,7 @@ use jaco_proto::v1::{self, Remark, RequestId, RolloutCommand, ServiceChange};
 use jaco_types::UserError;
 
 use super::{Action, Verb};
-use crate::visit::deadline;
+use crate::request_context::deadline;
 
 impl Action {
     /// Performs the action, and returns the warnings that the equivalent command would print.

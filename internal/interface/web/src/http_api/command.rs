@@ -6,7 +6,7 @@ use jaco_text::{parse_field, parse_time};
 use jaco_types::{ErrorCode, UserError};
 
 use super::options::{Options, usage};
-use crate::answers::ALLOWED_METHODS;
+use crate::responses::ALLOWED_METHODS;
 
 #[derive(Debug, PartialEq)]
 pub(super) enum Command {
@@ -20,7 +20,7 @@ pub(super) enum Command {
 const PREFIX: &str = "/api/v1/";
 
 /// Each command with its HTTP method and the path syntax that follows it.
-const FORMS: [(&str, Method, &str); 6] = [
+const ENDPOINTS: [(&str, Method, &str); 6] = [
     ("status", Method::GET, "[/DEPLOYMENT[/SERVICE]]"),
     ("problems", Method::GET, "[/DEPLOYMENT]"),
     ("logs", Method::GET, "/DEPLOYMENT[/SERVICE]"),
@@ -34,20 +34,20 @@ impl Command {
         let mut words = path.strip_prefix(PREFIX).unwrap_or_default().split('/');
         let verb = words.next().unwrap_or_default();
         let names = Vec::from_iter(words);
-        let Some((_, expected, form)) = FORMS.into_iter().find(|(known, ..)| *known == verb) else {
-            let verbs = FORMS.map(|(verb, ..)| verb).join(", ");
+        let Some((_, expected, form)) = ENDPOINTS.into_iter().find(|(known, ..)| *known == verb) else {
+            let verbs = ENDPOINTS.map(|(verb, ..)| verb).join(", ");
             return Err(UserError::new(
                 ErrorCode::RouteNotFound,
                 format!("unknown endpoint; {PREFIX} must be followed by one of {verbs}"),
             ));
         };
-        let misuse = || usage(format!("invalid request; use {expected} {PREFIX}{verb}{form}"));
+        let usage_error = || usage(format!("invalid request; use {expected} {PREFIX}{verb}{form}"));
         if *method != expected {
-            return Err(misuse().with(ALLOWED_METHODS, &expected));
+            return Err(usage_error().with(ALLOWED_METHODS, &expected));
         }
         // An empty name, such as from an unset variable, must not select all services.
         if names.contains(&"") {
-            return Err(misuse());
+            return Err(usage_error());
         }
         let name = |position: usize| names.get(position).copied().unwrap_or_default().to_owned();
         let deployment = name(0);
@@ -60,7 +60,7 @@ impl Command {
                 let count = options.number("replicas")?;
                 let split_data = options.switch("split_data")?;
                 options.finish()?;
-                let replicas = [(service, count.ok_or_else(misuse)?)].into();
+                let replicas = [(service, count.ok_or_else(usage_error)?)].into();
                 let change = ServiceChange::Scale.into();
                 Command::ChangeServices(v1::ChangeServicesRequest {
                     deployment,
@@ -85,7 +85,7 @@ impl Command {
                 let dry_run = options.switch("dry_run")?;
                 Command::Rollback(v1::RollbackRequest { deployment, to, dry_run, request_id: None })
             }
-            _ => return Err(misuse()),
+            _ => return Err(usage_error()),
         };
         options.finish()?;
         Ok(command)
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_that_may_mean_something_else_is_refused_with_what_to_write() {
+    fn an_ambiguous_request_is_rejected_with_the_correct_usage() {
         for (line, body, advice) in [
             ("GET restart/shop", "", "POST /api/v1/restart/DEPLOYMENT[/SERVICE]"),
             ("POST restart/shop/", "", "POST /api/v1/restart/"),
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn each_released_request_is_still_taken() {
+    fn every_released_request_is_still_accepted() {
         for line in include_str!("../../../../../tests/released/interface/http-api.txt").lines() {
             assert!(read(line, "").is_ok(), "{line}");
         }

@@ -5,19 +5,19 @@ use jaco_types::UserError;
 use maud::{Markup, html};
 
 use crate::action::Verb;
-use crate::parts::{ACTIONS, Row, Tone, empty, left_out, prose, section, state, table, text, when};
-use crate::visit::{Visit, Visitor, deadline};
+use crate::components::{ACTIONS, Row, Tone, empty_state, prose, section, state, table, text, truncation_notice, when};
+use crate::request_context::{RequestContext, UserContext, deadline};
 
-const MOST_ROWS: usize = 200;
+const MAX_ROWS: usize = 200;
 /// Matches the interval at which an alert is repeated.
 const SILENCE_HOURS: u32 = 4;
 
-pub(super) async fn load(visit: &Visit) -> Result<Markup, UserError> {
-    Ok(render(&visit.visitor, &visit.client.alert_list(v1::ListRequest::default(), deadline()).await?))
+pub(super) async fn load(context: &RequestContext) -> Result<Markup, UserError> {
+    Ok(render(&context.user, &context.client.alert_list(v1::ListRequest::default(), deadline()).await?))
 }
 
-fn render(visitor: &Visitor, list: &v1::AlertList) -> Markup {
-    let now_ms = visitor.now_ms;
+fn render(user: &UserContext, list: &v1::AlertList) -> Markup {
+    let now_ms = user.now_ms;
     let alert = |alert: &v1::Alert| {
         let (tone, word) = match alert.is_critical {
             _ if alert.is_silenced => (Tone::Off, "silenced"),
@@ -25,30 +25,30 @@ fn render(visitor: &Visitor, list: &v1::AlertList) -> Markup {
             false => (Tone::Warning, "warning"),
         };
         let silence = Verb::Silence { hours: SILENCE_HOURS }.on(&alert.subject);
-        let button = html! { @if !alert.is_silenced { (silence.button(visitor)) } };
+        let button = html! { @if !alert.is_silenced { (silence.button(user)) } };
         [prose(&alert.what), state(tone, word), when(alert.since_ms, now_ms), text(alert.told.join(", ")), button]
     };
     let silence = |silence: &v1::AlertSilence| {
-        let button = Verb::EndSilence.on(&silence.subject).button(visitor);
+        let button = Verb::EndSilence.on(&silence.subject).button(user);
         [text(&silence.subject), when(silence.until_ms, now_ms), text(&silence.identity), button]
     };
     let target = |target: &v1::AlertTarget| {
         let condition =
             if target.failure.is_empty() { state(Tone::Good, "no failures") } else { state(Tone::Bad, "failing") };
         let cells = [text(&target.name), condition, text(&target.service), when(target.added_at_ms, now_ms)];
-        Row { cells, remark: (!target.failure.is_empty()).then(|| prose(&target.failure)) }
+        Row { cells, note: (!target.failure.is_empty()).then(|| prose(&target.failure)) }
     };
     html! {
         h1 { "Alerts" }
         div.card {
             @if list.targets.is_empty() {
-                (empty("No alert targets are configured, so nobody is notified of problems. \
+                (empty_state("No alert targets are configured, so nobody is notified of problems. \
                         Add Slack, Discord, ntfy, Telegram, email or a webhook:", "jaco alert add ntfy"))
             } @else if list.alerts.is_empty() {
-                (empty("No alerts are firing. A problem fires an alert if it persists.", ""))
+                (empty_state("No alerts are firing. A problem fires an alert if it persists.", ""))
             } @else {
-                (table(["Alert", "State", "Started", "Sent to", ACTIONS], list.alerts.iter().take(MOST_ROWS).map(alert)))
-                (left_out(list.alerts.len(), MOST_ROWS, "jaco alert list"))
+                (table(["Alert", "State", "Started", "Sent to", ACTIONS], list.alerts.iter().take(MAX_ROWS).map(alert)))
+                (truncation_notice(list.alerts.len(), MAX_ROWS, "jaco alert list"))
             }
         }
         @if !list.silences.is_empty() {

@@ -6,29 +6,33 @@ use jaco_proto::v1;
 use jaco_types::{AUDIT_TYPES, UserError};
 use maud::{Markup, html};
 
-use crate::address;
-use crate::parts::{empty, pairs, table, text, when};
-use crate::visit::{Visit, deadline};
+use crate::components::{empty_state, pairs, table, text, when};
+use crate::request_context::{RequestContext, deadline};
+use crate::urls;
 
-const MOST_ROWS: usize = 200;
+const MAX_ROWS: usize = 200;
 
 /// Returns the most recent events, newest first. An empty `types` selects all event types.
-pub(super) async fn newest(visit: &Visit, types: &[&str], most: usize) -> Result<Vec<v1::AuditEvent>, UserError> {
+pub(super) async fn newest(
+    context: &RequestContext,
+    types: &[&str],
+    limit: usize,
+) -> Result<Vec<v1::AuditEvent>, UserError> {
     let types = types.iter().map(ToString::to_string).collect();
-    let last = u32::try_from(most).ok();
+    let last = u32::try_from(limit).ok();
     let request = v1::AuditQueryRequest { types, last, ..Default::default() };
-    let mut answers = visit.client.audit(request, deadline()).await?;
+    let mut responses = context.client.audit(request, deadline()).await?;
     let mut events = VecDeque::new();
-    while let Some(answer) = answers.next().await? {
-        answer.events.into_iter().for_each(|event| events.push_front(event));
-        events.truncate(most);
+    while let Some(response) = responses.next().await? {
+        response.events.into_iter().for_each(|event| events.push_front(event));
+        events.truncate(limit);
     }
     Ok(events.into())
 }
 
-pub(super) async fn load(visit: &Visit, kind: &str) -> Result<Markup, UserError> {
+pub(super) async fn load(context: &RequestContext, kind: &str) -> Result<Markup, UserError> {
     let types = if kind.is_empty() { &[][..] } else { &[kind] };
-    Ok(render(kind, &newest(visit, types, MOST_ROWS).await?, visit.visitor.now_ms))
+    Ok(render(kind, &newest(context, types, MAX_ROWS).await?, context.user.now_ms))
 }
 
 fn render(kind: &str, events: &[v1::AuditEvent], now_ms: u64) -> Markup {
@@ -55,11 +59,11 @@ fn render(kind: &str, events: &[v1::AuditEvent], now_ms: u64) -> Markup {
         }
         div.card {
             @if events.is_empty() {
-                (empty("No matching events. The audit log records every change made by an operator or by the \
+                (empty_state("No matching events. The audit log records every change made by an operator or by the \
                         cluster itself.", ""))
             } @else {
                 (table(["Event", "Time", "Identity", "Details"], events.iter().map(row)))
-                @if events.len() == MOST_ROWS { p.more { "To see older events, run " code { "jaco audit" } } }
+                @if events.len() == MAX_ROWS { p.more { "To see older events, run " code { "jaco audit" } } }
             }
         }
     }
@@ -68,13 +72,13 @@ fn render(kind: &str, events: &[v1::AuditEvent], now_ms: u64) -> Markup {
 /// Renders the list of recent changes for the overview page.
 pub(super) fn changes(events: &[v1::AuditEvent], now_ms: u64) -> Markup {
     if events.is_empty() {
-        return empty("No changes yet. Deploys and node events appear here.", "");
+        return empty_state("No changes yet. Deploys and node events appear here.", "");
     }
     let row = |event: &v1::AuditEvent| {
         let revision = event.payload.get("revision").and_then(|number| number.parse().ok());
         let subject = match (event.payload.get("deployment"), revision) {
             (Some(name), Some(number)) => {
-                html! { a href=(address::revision(name, number)) { (name) ", revision " (number) } }
+                html! { a href=(urls::revision(name, number)) { (name) ", revision " (number) } }
             }
             (Some(name), None) => text(name),
             (None, _) => text(event.payload.get("hostname").map_or("", String::as_str)),

@@ -4,24 +4,24 @@ use jaco_proto::v1::{BackupStatus, backup_status};
 use jaco_types::size_text;
 use maud::{Markup, html};
 
-use crate::parts::{Row, Tone, empty, left_out, nothing, prose, section, state, table, text, when};
-use crate::visit::Visitor;
+use crate::components::{Row, Tone, empty_state, nothing, prose, section, state, table, text, truncation_notice, when};
+use crate::request_context::UserContext;
 
-const MOST_ROWS: usize = 500;
+const MAX_ROWS: usize = 500;
 const INIT: &str = "jaco backup init s3:https://HOST/BUCKET --login-file login --recovery-key-file recovery.key";
 
-pub(super) fn render(visitor: &Visitor, status: Option<&BackupStatus>) -> Markup {
+pub(super) fn render(user: &UserContext, status: Option<&BackupStatus>) -> Markup {
     let Some(status) = status else {
-        let how = "Backups are not configured. Set up a repository on S3, SFTP or a disk to back up the cluster \
+        let hint = "Backups are not configured. Set up a repository on S3, SFTP or a disk to back up the cluster \
                    every night:";
-        return html! { h1 { "Backups" } div.card { (empty(how, INIT)) } };
+        return html! { h1 { "Backups" } div.card { (empty_state(hint, INIT)) } };
     };
-    let tasks = status.tasks.iter().take(MOST_ROWS).map(|one| task(one, visitor.now_ms));
+    let tasks = status.tasks.iter().take(MAX_ROWS).map(|one| task(one, user.now_ms));
     html! {
         header.title { div { h1 { "Backups" } p.faint { (status.repository) @if !status.node.is_empty() { " on " (status.node) } } } }
         div { @for warning in &status.warnings { p.notice { (state(Tone::Warning, "warning")) " " (prose(warning)) } } }
         div.card { (table(["Task", "State", "Last success", "Next run"], tasks)) }
-        @if !status.volumes.is_empty() { (section("Volumes", &volumes(&status.volumes, visitor.now_ms))) }
+        @if !status.volumes.is_empty() { (section("Volumes", &volumes(&status.volumes, user.now_ms))) }
     }
 }
 
@@ -45,7 +45,7 @@ fn task(task: &backup_status::Task, now_ms: u64) -> Row<4> {
         (Tone::Off, "not run yet")
     };
     let cells = [text(name), state(tone, word), when(task.succeeded_at_ms, now_ms), when(task.next_at_ms, now_ms)];
-    Row { cells, remark: (!task.error.is_empty()).then(|| prose(&task.error)) }
+    Row { cells, note: (!task.error.is_empty()).then(|| prose(&task.error)) }
 }
 
 pub(super) fn volumes(volumes: &[backup_status::Volume], now_ms: u64) -> Markup {
@@ -58,7 +58,7 @@ pub(super) fn volumes(volumes: &[backup_status::Volume], now_ms: u64) -> Markup 
         [text(&volume.name), text(&volume.host), backup, size]
     };
     html! {
-        (table(["Volume", "Node", "Last backup", "Backup size"], volumes.iter().take(MOST_ROWS).map(row)))
-        (left_out(volumes.len(), MOST_ROWS, "jaco backup status"))
+        (table(["Volume", "Node", "Last backup", "Backup size"], volumes.iter().take(MAX_ROWS).map(row)))
+        (truncation_notice(volumes.len(), MAX_ROWS, "jaco backup status"))
     }
 }

@@ -6,39 +6,39 @@ use maud::{Markup, html};
 
 use super::revisions;
 use crate::action::{Action, Verb};
+use crate::components::{counted, prose, section};
 use crate::form;
-use crate::parts::{counted, prose, section};
-use crate::visit::{Visit, deadline};
+use crate::request_context::{RequestContext, deadline};
 
-const MOST_NAMED: usize = 20;
+const MAX_LISTED_REPLICAS: usize = 20;
 
 /// What the cluster reports about the expected effect of an action.
 #[derive(Default)]
-struct Outlook {
+struct Impact {
     /// The dry run result, for a rollback.
     dry_run: Option<v1::RollbackResponse>,
     /// The current replica count, when scaling a service.
-    present_replicas: Option<u32>,
+    current_replicas: Option<u32>,
 }
 
-pub(super) async fn load(visit: &Visit, action: &Action) -> Result<Markup, UserError> {
-    let id = visit.client.new_request_id(deadline()).await?;
-    let mut outlook = Outlook::default();
+pub(super) async fn load(context: &RequestContext, action: &Action) -> Result<Markup, UserError> {
+    let id = context.client.new_request_id(deadline()).await?;
+    let mut impact = Impact::default();
     if let Verb::Rollback { to } = action.verb {
         let request =
             v1::RollbackRequest { deployment: action.target.clone(), to: Some(to), dry_run: true, request_id: None };
-        outlook.dry_run = Some(visit.client.rollback(request, deadline()).await?);
+        impact.dry_run = Some(context.client.rollback(request, deadline()).await?);
     } else if let Verb::Scale { .. } = action.verb {
         let (name, service) = action.deployment_and_service();
         let request = v1::GetDeploymentRequest { name, ..Default::default() };
-        let services = visit.client.get_deployment(request, deadline()).await?.services;
-        outlook.present_replicas = services.iter().find(|one| one.name == service).map(|one| one.replicas);
+        let services = context.client.get_deployment(request, deadline()).await?.services;
+        impact.current_replicas = services.iter().find(|one| one.name == service).map(|one| one.replicas);
     }
-    Ok(render(action, &id, &outlook))
+    Ok(render(action, &id, &impact))
 }
 
-fn render(action: &Action, id: &v1::RequestId, outlook: &Outlook) -> Markup {
-    let dry_run = outlook.dry_run.as_ref();
+fn render(action: &Action, id: &v1::RequestId, impact: &Impact) -> Markup {
+    let dry_run = impact.dry_run.as_ref();
     let is_disruptive =
         matches!(action.verb, Verb::Stop | Verb::Abort { .. } | Verb::Drain | Verb::Scale { replicas: 0 });
     html! {
@@ -47,7 +47,7 @@ fn render(action: &Action, id: &v1::RequestId, outlook: &Outlook) -> Markup {
             @for (name, value) in action.fields() { input type="hidden" name=(name) value=(value); }
             input type="hidden" name=(form::ID_FIELD) value=(form::write_id(id));
             p { (action.effect()) }
-            @match outlook.present_replicas {
+            @match impact.current_replicas {
                 Some(replicas) if action.verb == (Verb::Scale { replicas }) => p.notice { "The service already has this number of replicas." },
                 Some(replicas) => p { "The service currently has " (counted(replicas as usize, "replica")) "." },
                 None => {},
@@ -57,7 +57,7 @@ fn render(action: &Action, id: &v1::RequestId, outlook: &Outlook) -> Markup {
             pre.command { (action.command()) }
             p.buttons {
                 button.primary.disruptive[is_disruptive] { (action.verb.label()) }
-                a.button href=(action.origin()) { "Cancel" }
+                a.button href=(action.return_url()) { "Cancel" }
             }
         }
         @if let Some(diff) = dry_run.and_then(|dry_run| dry_run.diff.as_ref()) {
@@ -69,7 +69,7 @@ fn render(action: &Action, id: &v1::RequestId, outlook: &Outlook) -> Markup {
 
 /// Renders the side effects of a diff. A container may be replaced even if no setting differs, such as after a restart.
 fn consequences(diff: &v1::Diff) -> Markup {
-    let (restarts, more) = diff.restarts.split_at(diff.restarts.len().min(MOST_NAMED));
+    let (restarts, more) = diff.restarts.split_at(diff.restarts.len().min(MAX_LISTED_REPLICAS));
     html! {
         @if !diff.jobs.is_empty() { p.notice { "These jobs will run first: " (diff.jobs.join(", ")) } }
         @if !restarts.is_empty() {
@@ -87,7 +87,7 @@ pub(crate) fn done(action: &Action, remarks: &[v1::Remark]) -> Markup {
     html! {
         h1 { (action.verb.label()) " " (action.target) ": done" }
         div { @for remark in remarks { p.notice { (prose(&remark.message)) } } }
-        p.buttons { a.button href=(action.origin()) { "Continue" } }
+        p.buttons { a.button href=(action.return_url()) { "Continue" } }
     }
 }
 
@@ -96,12 +96,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_question_before_a_rollback_names_the_replicas_that_restart() {
+    fn the_rollback_confirmation_lists_the_replicas_that_restart() {
         let diff =
             v1::Diff { restarts: (0..22).map(|index| format!("shop-web-{index}")).collect(), ..Default::default() };
         let dry_run = v1::RollbackResponse { diff: Some(diff), ..Default::default() };
-        let outlook = Outlook { dry_run: Some(dry_run), present_replicas: None };
-        let page = render(&Verb::Rollback { to: 1 }.on("shop"), &v1::RequestId::default(), &outlook).0;
+        let impact = Impact { dry_run: Some(dry_run), current_replicas: None };
+        let page = render(&Verb::Rollback { to: 1 }.on("shop"), &v1::RequestId::default(), &impact).0;
         assert!(page.contains("new container: shop-web-0, ") && page.contains("shop-web-19, and 2 more"), "{page}");
     }
 }

@@ -6,21 +6,25 @@ use jaco_proto::v1;
 use jaco_types::{RolloutState, RunState, Urgency, UserError};
 use maud::{Markup, html};
 
-use super::replicas::{self, Tally};
+use super::replicas::{self, ReplicaCounts};
 use super::{backups, problems, revisions, routes};
 use crate::action::Verb;
-use crate::address::{self, link};
-use crate::parts::{ACTIONS, Row, Tone, nothing, outputs, pairs, prose, section, state, table, text, when};
-use crate::visit::{Visit, Visitor, deadline};
+use crate::components::{ACTIONS, Row, Tone, nothing, outputs, pairs, prose, section, state, table, text, when};
+use crate::request_context::{RequestContext, UserContext, deadline};
+use crate::urls::{self, link};
 
-pub(super) async fn load(visit: &Visit, name: &str, status: &v1::StatusResponse) -> Result<Markup, UserError> {
+pub(super) async fn load(
+    context: &RequestContext,
+    name: &str,
+    status: &v1::StatusResponse,
+) -> Result<Markup, UserError> {
     let request = v1::GetDeploymentRequest { name: name.to_owned(), ..Default::default() };
-    let active = visit.client.get_deployment(request, deadline()).await?;
-    let history = visit.client.history(v1::HistoryRequest { deployment: name.to_owned() }, deadline()).await?;
-    Ok(render(&visit.visitor, status, &active, &history))
+    let active = context.client.get_deployment(request, deadline()).await?;
+    let history = context.client.history(v1::HistoryRequest { deployment: name.to_owned() }, deadline()).await?;
+    Ok(render(&context.user, status, &active, &history))
 }
 
-fn is_under_way(rollout: &v1::Rollout) -> bool {
+fn is_in_progress(rollout: &v1::Rollout) -> bool {
     matches!(RolloutState::parse(&rollout.state), Some(RolloutState::InProgress | RolloutState::Paused))
 }
 
@@ -30,12 +34,12 @@ fn is_asleep(deployment: &v1::Deployment) -> bool {
 
 pub(super) fn condition(
     deployment: &v1::Deployment,
-    tally: Tally,
+    tally: ReplicaCounts,
     status: &v1::StatusResponse,
 ) -> (Tone, &'static str) {
     let mut problems = status.problems.iter().filter(|problem| problem.deployment == deployment.name);
     let is_updating =
-        status.rollouts.iter().any(|rollout| rollout.deployment == deployment.name && is_under_way(rollout));
+        status.rollouts.iter().any(|rollout| rollout.deployment == deployment.name && is_in_progress(rollout));
     match problems.clone().next() {
         _ if tally.failing > 0 => tally.condition(),
         Some(_) if problems.any(|problem| problem.is_critical) => (Tone::Bad, "has a problem"),
@@ -47,14 +51,14 @@ pub(super) fn condition(
 }
 
 fn render(
-    visitor: &Visitor,
+    user: &UserContext,
     status: &v1::StatusResponse,
     active: &v1::GetDeploymentResponse,
     history: &v1::HistoryResponse,
 ) -> Markup {
     let deployment = active.deployment.clone().unwrap_or_default();
     let name = deployment.name.as_str();
-    let tally = Tally::of(&status.replicas, deployment.unplaced_replicas.values().sum());
+    let tally = ReplicaCounts::of(&status.replicas, deployment.unplaced_replicas.values().sum());
     let (tone, word) = condition(&deployment, tally, status);
     let is_job = |service: &&v1::Service| status.jobs.iter().any(|job| job.name == service.name);
     let mut services =
@@ -63,7 +67,7 @@ fn render(
     let failing = status.replicas.iter().filter(|replica| replicas::urgency(replica) == Urgency::Failing);
     let failing = BTreeSet::from_iter(failing.map(|replica| &replica.service));
     services.sort_by_key(|service| !failing.contains(&service.name));
-    let is_news =
+    let is_notable =
         |rollout: &&v1::Rollout| rollout.state != RolloutState::Completed.as_str() || !rollout.warning.is_empty();
     // Details with only these keys just point to a replica or rollout that is shown below.
     let has_own_details =
@@ -75,25 +79,25 @@ fn render(
                 p.facts { (state(tone, word)) span.faint { (tally) " replicas · revision " (deployment.applied_revision) } }
             }
             p.buttons {
-                a.button href=(address::logs(name, "")) { "Logs" }
+                a.button href=(urls::logs(name, "")) { "Logs" }
                 a.button href=(link("/charts", &[("deployment", name)])) { "Charts" }
-                @if services.iter().any(|service| service.is_stopped) { (Verb::Start.on(name).button(visitor)) }
+                @if services.iter().any(|service| service.is_stopped) { (Verb::Start.on(name).button(user)) }
                 @if services.iter().any(|service| !service.is_stopped) {
-                    (Verb::Restart.on(name).button(visitor))
-                    (Verb::Stop.on(name).button(visitor))
+                    (Verb::Restart.on(name).button(user))
+                    (Verb::Stop.on(name).button(user))
                 }
             }
         }
-        (problems::render(&problems::causes(&status.problems), name, visitor.now_ms))
+        (problems::render(&problems::causes(&status.problems), name, user.now_ms))
         div {
             @if let Some(preview) = &deployment.preview {
                 p.notice {
-                    "This is a preview of " (preview.original) ". The preview and its data will be deleted " (when(preview.expires_at_ms, visitor.now_ms)) "."
+                    "This is a preview of " (preview.original) ". The preview and its data will be deleted " (when(preview.expires_at_ms, user.now_ms)) "."
                     @if preview.is_asleep { " It is asleep and wakes on a request to one of its URLs." }
                 }
             }
             @if has_own_details { p.notice { (pairs(&deployment.status_details)) } }
-            @for one in status.rollouts.iter().filter(is_news) { (rollout(visitor, one, deployment.applied_revision)) }
+            @for one in status.rollouts.iter().filter(is_notable) { (rollout(user, one, deployment.applied_revision)) }
         }
         @if active.services.iter().any(|service| service.is_template) {
             p.notice { "This deployment defines templates for " a href="/sandboxes" { "sandboxes" } "." }
@@ -101,17 +105,17 @@ fn render(
         @if !services.is_empty() {
             section {
                 h2 { "Services" }
-                @for one in services { (service(visitor, &deployment, one, status)) }
+                @for one in services { (service(user, &deployment, one, status)) }
             }
         }
         @if !status.routes.is_empty() { (section("URLs", &routes::list(&status.routes))) }
-        @if !status.jobs.is_empty() { (section("Jobs", &jobs(visitor, &status.jobs))) }
-        @if !active.volumes.is_empty() { (section("Volumes", &backups::volumes(&active.volumes, visitor.now_ms))) }
-        (section("Revisions", &revisions::list(visitor, history)))
+        @if !status.jobs.is_empty() { (section("Jobs", &jobs(user, &status.jobs))) }
+        @if !active.volumes.is_empty() { (section("Volumes", &backups::volumes(&active.volumes, user.now_ms))) }
+        (section("Revisions", &revisions::list(user, history)))
     }
 }
 
-fn rollout(visitor: &Visitor, rollout: &v1::Rollout, active: u64) -> Markup {
+fn rollout(user: &UserContext, rollout: &v1::Rollout, active: u64) -> Markup {
     let abort = Verb::Abort { revision: active };
     let target = format!("{}/{}", rollout.deployment, rollout.service);
     let (tone, verbs): (Tone, &[Verb]) = match RolloutState::parse(&rollout.state) {
@@ -127,9 +131,9 @@ fn rollout(visitor: &Visitor, rollout: &v1::Rollout, active: u64) -> Markup {
                     h2 { "Rollout of " (rollout.service) " to revision " (rollout.target_revision) }
                     p.facts { (state(tone, &rollout.state)) span.faint { (rollout.step) " of " (rollout.total) " replicas updated" } }
                 }
-                p.buttons { @for verb in verbs { (verb.on(&target).button(visitor)) } }
+                p.buttons { @for verb in verbs { (verb.on(&target).button(user)) } }
             }
-            @if is_under_way(rollout) { progress value=(rollout.step) max=(rollout.total.max(1)) aria-label="Replicas updated" {} }
+            @if is_in_progress(rollout) { progress value=(rollout.step) max=(rollout.total.max(1)) aria-label="Replicas updated" {} }
             @for sentence in [&rollout.reason, &rollout.warning] { @if !sentence.is_empty() { p { (prose(sentence)) } } }
             (outputs(&rollout.details))
         }
@@ -137,25 +141,26 @@ fn rollout(visitor: &Visitor, rollout: &v1::Rollout, active: u64) -> Markup {
 }
 
 fn service(
-    visitor: &Visitor,
+    user: &UserContext,
     deployment: &v1::Deployment,
     service: &v1::Service,
     status: &v1::StatusResponse,
 ) -> Markup {
     let target = format!("{}/{}", deployment.name, service.name);
     let own = Vec::from_iter(status.replicas.iter().filter(|replica| replica.service == service.name));
-    let tally = Tally::of(own.iter().copied(), deployment.unplaced_replicas.get(&service.name).copied().unwrap_or(0));
+    let tally =
+        ReplicaCounts::of(own.iter().copied(), deployment.unplaced_replicas.get(&service.name).copied().unwrap_or(0));
     let (tone, word) = if service.is_stopped {
         (Tone::Off, "stopped")
-    } else if is_asleep(deployment) && tally.wanted == 0 {
+    } else if is_asleep(deployment) && tally.desired == 0 {
         (Tone::Off, "asleep")
     } else {
         tally.condition()
     };
     let scaled = deployment.autoscaling.iter().find(|scaled| scaled.service == service.name);
     let scale = Verb::Scale { replicas: service.replicas };
-    let has_own_number = scaled.is_none() && deployment.preview.is_none() && service.placement != "global";
-    let can_scale = scale.is_offered_to(visitor) && !service.is_stopped && has_own_number;
+    let has_fixed_count = scaled.is_none() && deployment.preview.is_none() && service.placement != "global";
+    let can_scale = scale.is_offered_to(user) && !service.is_stopped && has_fixed_count;
     html! {
         article.card.service {
             header.title {
@@ -178,21 +183,21 @@ fn service(
                             button aria-label={ "Scale " (target) } { "Scale" }
                         }
                     }
-                    a.button href=(address::logs(&deployment.name, &service.name)) aria-label={ "Logs for " (target) } { "Logs" }
+                    a.button href=(urls::logs(&deployment.name, &service.name)) aria-label={ "Logs for " (target) } { "Logs" }
                     @if service.is_stopped {
-                        (Verb::Start.on(&target).button(visitor))
+                        (Verb::Start.on(&target).button(user))
                     } @else {
-                        (Verb::Restart.on(&target).button(visitor))
-                        (Verb::Stop.on(&target).button(visitor))
+                        (Verb::Restart.on(&target).button(user))
+                        (Verb::Stop.on(&target).button(user))
                     }
                 }
             }
-            @if !own.is_empty() { (replicas::render(own, &format!("jaco status {target}"), visitor.now_ms)) }
+            @if !own.is_empty() { (replicas::render(own, &format!("jaco status {target}"), user.now_ms)) }
         }
     }
 }
 
-fn jobs(visitor: &Visitor, jobs: &[v1::Job]) -> Markup {
+fn jobs(user: &UserContext, jobs: &[v1::Job]) -> Markup {
     let row = |job: &v1::Job| {
         let last = job.runs.last();
         let result = last.map_or_else(nothing, |run| {
@@ -201,21 +206,21 @@ fn jobs(visitor: &Visitor, jobs: &[v1::Job]) -> Markup {
                 Some(RunState::Failed) => Tone::Bad,
                 Some(RunState::Pending | RunState::Running) | None => Tone::Busy,
             };
-            html! { (state(tone, &run.state)) " " span.faint { (when(run.created_at_ms, visitor.now_ms)) } }
+            html! { (state(tone, &run.state)) " " span.faint { (when(run.created_at_ms, user.now_ms)) } }
         });
-        let occasion = if job.pre_deploy { "before each rollout" } else { "on demand" };
+        let trigger = if job.pre_deploy { "before each rollout" } else { "on demand" };
         let buttons = html! {
-            a.button href=(address::logs(&job.deployment, &job.name)) aria-label={ "Logs for " (job.name) } { "Logs" }
-            (Verb::RunJob.on(format!("{}/{}", job.deployment, job.name)).button(visitor))
+            a.button href=(urls::logs(&job.deployment, &job.name)) aria-label={ "Logs for " (job.name) } { "Logs" }
+            (Verb::RunJob.on(format!("{}/{}", job.deployment, job.name)).button(user))
         };
         let cells = [
             text(&job.name),
-            text(job.schedule.as_deref().unwrap_or(occasion)),
+            text(job.schedule.as_deref().unwrap_or(trigger)),
             result,
-            when(job.next_run_at_ms, visitor.now_ms),
+            when(job.next_run_at_ms, user.now_ms),
             buttons,
         ];
-        Row { cells, remark: last.filter(|run| !run.reason.is_empty()).map(|run| prose(&run.reason)) }
+        Row { cells, note: last.filter(|run| !run.reason.is_empty()).map(|run| prose(&run.reason)) }
     };
     table(["Job", "Schedule", "Last run", "Next run", ACTIONS], jobs.iter().map(row))
 }

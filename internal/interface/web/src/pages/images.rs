@@ -4,21 +4,21 @@ use jaco_proto::v1;
 use jaco_types::{UserError, size_text};
 use maud::{Markup, html};
 
-use crate::address;
-use crate::parts::{Row, Tone, empty, left_out, nothing, prose, section, state, table, text};
-use crate::visit::{Visit, deadline};
+use crate::components::{Row, Tone, empty_state, nothing, prose, section, state, table, text, truncation_notice};
+use crate::request_context::{RequestContext, deadline};
+use crate::urls;
 
-const MOST_ROWS: usize = 500;
+const MAX_ROWS: usize = 500;
 
-pub(super) async fn load(visit: &Visit) -> Result<Markup, UserError> {
-    Ok(render(&visit.client.image_list(v1::ListImagesRequest {}, deadline()).await?))
+pub(super) async fn load(context: &RequestContext) -> Result<Markup, UserError> {
+    Ok(render(&context.client.image_list(v1::ListImagesRequest {}, deadline()).await?))
 }
 
 fn render(listed: &v1::ListImagesResponse) -> Markup {
     let store = |node: &v1::ImageStore| {
         let size = |bytes| if node.error.is_empty() { text(size_text(bytes)) } else { nothing() };
         let cells = [text(&node.hostname), size(node.stored_bytes), size(node.free_bytes)];
-        Row { cells, remark: (!node.error.is_empty()).then(|| prose(&node.error)) }
+        Row { cells, note: (!node.error.is_empty()).then(|| prose(&node.error)) }
     };
     let mut stores = Vec::from_iter(&listed.nodes);
     stores.sort_by(|a, b| jaco_text::natural(&a.hostname, &b.hostname));
@@ -26,11 +26,11 @@ fn render(listed: &v1::ListImagesResponse) -> Markup {
         h1 { "Images" }
         div.card {
             @if listed.images.is_empty() {
-                (empty("No images yet. The cluster stores the images that an apply pulls or \
+                (empty_state("No images yet. The cluster stores the images that an apply pulls or \
                         builds, and the images that you push:", "jaco push IMAGE"))
             } @else {
-                (table(["Image", "State", "Used by", "Stored on"], listed.images.iter().take(MOST_ROWS).map(image)))
-                (left_out(listed.images.len(), MOST_ROWS, "jaco image list"))
+                (table(["Image", "State", "Used by", "Stored on"], listed.images.iter().take(MAX_ROWS).map(image)))
+                (truncation_notice(listed.images.len(), MAX_ROWS, "jaco image list"))
             }
         }
         @if !listed.nodes.is_empty() {
@@ -52,8 +52,8 @@ fn image(image: &v1::ClusterImage) -> Row<4> {
     let cells = [
         html! { span.name { (image.image) } " " span.faint title=(image.digest) { (image.digest.get(7..19).unwrap_or_default()) } },
         state(tone, word),
-        html! { @for user in &image.users { a href=(address::deployment(&user.deployment)) { (user.deployment) "/" (user.service) } " " } },
+        html! { @for user in &image.users { a href=(urls::deployment(&user.deployment)) { (user.deployment) "/" (user.service) } " " } },
         text(image.copies.join(", ")),
     ];
-    Row { cells, remark: (!image.lookup_error.is_empty()).then(|| prose(&image.lookup_error)) }
+    Row { cells, note: (!image.lookup_error.is_empty()).then(|| prose(&image.lookup_error)) }
 }

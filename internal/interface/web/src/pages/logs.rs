@@ -10,14 +10,14 @@ use jaco_types::{ErrorCode, UserError};
 use maud::{Markup, html};
 use tokio::time::{Instant, timeout_at};
 
-use crate::address::{Query, link};
-use crate::parts::{empty, exact_time, printable, prose};
-use crate::visit::{Visit, deadline};
+use crate::components::{empty_state, exact_time, printable, prose};
+use crate::request_context::{RequestContext, deadline};
+use crate::urls::{Query, link};
 
 /// Maximum number of lines per page and per event.
-const MOST_LINES: usize = 500;
-const MOST_LINE_CHARACTERS: usize = 2000;
-const MOST_WARNINGS: usize = 10;
+const MAX_LINES: usize = 500;
+const MAX_LINE_CHARS: usize = 2000;
+const MAX_WARNINGS: usize = 10;
 
 /// The search form's fields, exactly as typed.
 pub(crate) struct Search {
@@ -31,7 +31,7 @@ pub(crate) struct Search {
 
 /// The last lines that match a search.
 #[derive(Default)]
-struct Found {
+struct SearchResult {
     lines: VecDeque<v1::LogLine>,
     /// The number of earlier lines that were dropped to stay within the limit.
     dropped: usize,
@@ -41,20 +41,21 @@ struct Found {
 }
 
 /// The open log stream of a search whose stored lines have been shown.
-pub(crate) struct Following(Events<v1::LogsResponse>);
+pub(crate) struct LogStream(Events<v1::LogsResponse>);
 
 /// What a live page does next after a search.
-pub(crate) enum Sequel {
-    Lines(Box<Following>),
-    AnotherTry,
+pub(crate) enum NextStep {
+    Lines(Box<LogStream>),
+    Retry,
     /// Do not retry: the same search would fail again, possibly after every node has read all of its logs.
-    Nothing,
+    Stop,
 }
 
-impl Sequel {
-    fn after(error: &UserError) -> Sequel {
-        let is_lasting = matches!(error.code, ErrorCode::WaitTimeout | ErrorCode::Usage | ErrorCode::ValidationFailed);
-        if is_lasting { Sequel::Nothing } else { Sequel::AnotherTry }
+impl NextStep {
+    fn after(error: &UserError) -> NextStep {
+        let is_permanent =
+            matches!(error.code, ErrorCode::WaitTimeout | ErrorCode::Usage | ErrorCode::ValidationFailed);
+        if is_permanent { NextStep::Stop } else { NextStep::Retry }
     }
 }
 
@@ -74,41 +75,48 @@ impl Search {
         self.until.is_empty()
     }
 
-    pub(super) async fn load(&self, visit: &Visit) -> Result<Markup, UserError> {
-        Ok(self.open(visit, false).await?.1)
+    pub(super) async fn load(&self, context: &RequestContext) -> Result<Markup, UserError> {
+        Ok(self.open(context, false).await?.1)
     }
 
     /// Runs the search in follow mode. Returns the next step and the page.
-    pub(crate) async fn follow(&self, visit: &Visit) -> Result<(Sequel, Markup), UserError> {
-        self.open(visit, true).await
+    pub(crate) async fn follow(&self, context: &RequestContext) -> Result<(NextStep, Markup), UserError> {
+        self.open(context, true).await
     }
 
-    async fn open(&self, visit: &Visit, follow: bool) -> Result<(Sequel, Markup), UserError> {
-        let deployments = visit.client.get_deployments(v1::GetDeploymentsRequest {}, deadline()).await?.deployments;
+    async fn open(&self, context: &RequestContext, follow: bool) -> Result<(NextStep, Markup), UserError> {
+        let deployments = context.client.get_deployments(v1::GetDeploymentsRequest {}, deadline()).await?.deployments;
         let first = deployments.first().map(|deployment| &deployment.name);
         let chosen = if self.deployment.is_empty() { first } else { Some(&self.deployment) };
         let Some(name) = chosen else {
-            let how = empty("No logs yet. To deploy, run this in a directory with a compose file:", "jaco apply");
-            return Ok((Sequel::AnotherTry, html! { h1 { "Logs" } div.card { (how) } }));
+            let hint =
+                empty_state("No logs yet. To deploy, run this in a directory with a compose file:", "jaco apply");
+            return Ok((NextStep::Retry, html! { h1 { "Logs" } div.card { (hint) } }));
         };
-        let late = || UserError::new(ErrorCode::WaitTimeout, "the search timed out; use a shorter time range");
-        let read = deadline().limit(self.read_stored(visit, name, follow)).await.unwrap_or_else(|| Err(late()));
+        let timeout_error = || UserError::new(ErrorCode::WaitTimeout, "the search timed out; use a shorter time range");
+        let read =
+            deadline().limit(self.read_stored(context, name, follow)).await.unwrap_or_else(|| Err(timeout_error()));
         // Show a search error next to the form.
-        let (sequel, result) = match read {
-            Ok((following, found)) => (Sequel::Lines(Box::new(following)), self.list(name, &found)),
-            Err(error) => (Sequel::after(&error), html! { p.notice.bad role="alert" { (prose(&error.message)) } }),
+        let (next_step, result) = match read {
+            Ok((following, found)) => (NextStep::Lines(Box::new(following)), self.list(name, &found)),
+            Err(error) => (NextStep::after(&error), html! { p.notice.bad role="alert" { (prose(&error.message)) } }),
         };
-        Ok((sequel, html! { h1 { "Logs" } (self.form(name, &deployments)) (result) }))
+        Ok((next_step, html! { h1 { "Logs" } (self.form(name, &deployments)) (result) }))
     }
 
-    async fn read_stored(&self, visit: &Visit, name: &str, follow: bool) -> Result<(Following, Found), UserError> {
-        let mut answers = visit.client.logs(v1::LogsRequest { follow, ..self.request(name)? }, deadline()).await?;
-        let mut found = Found::default();
+    async fn read_stored(
+        &self,
+        context: &RequestContext,
+        name: &str,
+        follow: bool,
+    ) -> Result<(LogStream, SearchResult), UserError> {
+        let mut responses = context.client.logs(v1::LogsRequest { follow, ..self.request(name)? }, deadline()).await?;
+        let mut found = SearchResult::default();
         while !(follow && found.has_cursor) {
-            let Some(answer) = answers.next().await? else { break };
-            found.take(answer);
+            let Some(response) = responses.next().await? else { break };
+            found.take(response);
         }
-        Ok((Following(answers), found))
+        Ok((LogStream(responses), found))
     }
 
     fn request(&self, deployment: &str) -> Result<v1::LogsRequest, UserError> {
@@ -130,7 +138,7 @@ impl Search {
             deployment: deployment.to_owned(),
             service: self.service.clone(),
             since_ms: Some(u64::MAX),
-            tail: Some(MOST_LINES as u32),
+            tail: Some(MAX_LINES as u32),
             search: Some(search),
             ..Default::default()
         })
@@ -157,8 +165,8 @@ impl Search {
         }
     }
 
-    fn list(&self, name: &str, found: &Found) -> Markup {
-        let cut_before = if found.lines.len() == MOST_LINES { found.lines.front() } else { None };
+    fn list(&self, name: &str, found: &SearchResult) -> Markup {
+        let cut_before = if found.lines.len() == MAX_LINES { found.lines.front() } else { None };
         let earlier = cut_before.map(|first| {
             // Include the first line's millisecond, which may have more lines.
             let until = jaco_text::timestamp(first.ts_ms + 1);
@@ -180,20 +188,20 @@ impl Search {
     }
 }
 
-impl Found {
-    fn take(&mut self, answer: v1::LogsResponse) {
-        match answer.event {
+impl SearchResult {
+    fn take(&mut self, response: v1::LogsResponse) {
+        match response.event {
             Some(Event::Lines(batch)) => {
                 self.has_cursor |= batch.cursor.is_some();
                 for mut line in batch.lines {
-                    if let Some((end, _)) = line.line.char_indices().nth(MOST_LINE_CHARACTERS) {
+                    if let Some((end, _)) = line.line.char_indices().nth(MAX_LINE_CHARS) {
                         line.line = format!("{} …", line.line.split_at(end).0);
                     }
                     self.lines.push_back(line);
                 }
-                self.dropped += self.lines.drain(..self.lines.len().saturating_sub(MOST_LINES)).count();
+                self.dropped += self.lines.drain(..self.lines.len().saturating_sub(MAX_LINES)).count();
             }
-            Some(Event::Warning(warning)) if self.warnings.len() < MOST_WARNINGS => {
+            Some(Event::Warning(warning)) if self.warnings.len() < MAX_WARNINGS => {
                 self.warnings.push(format!("{}: {}", warning.host, warning.message));
             }
             Some(Event::Warning(_) | Event::Line(_)) | None => {}
@@ -201,10 +209,10 @@ impl Found {
     }
 }
 
-impl Following {
+impl LogStream {
     /// Returns new lines as soon as any arrive, or `None` if none arrive before `until`.
     pub(crate) async fn next_lines(&mut self, until: Instant) -> Result<Option<Markup>, UserError> {
-        let mut found = Found::default();
+        let mut found = SearchResult::default();
         // A flood of lines must not starve the event stream's other work.
         while Instant::now() < until {
             let next = if found.lines.is_empty() && found.warnings.is_empty() {
@@ -226,7 +234,7 @@ impl Following {
     }
 }
 
-fn lines(found: &Found) -> Markup {
+fn lines(found: &SearchResult) -> Markup {
     html! {
         @for line in &found.lines {
             li {
@@ -245,8 +253,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_live_page_repeats_a_search_only_if_its_error_may_pass() {
-        let is_repeated = |code| matches!(Sequel::after(&UserError::new(code, "")), Sequel::AnotherTry);
+    fn a_live_page_retries_a_search_only_after_a_transient_error() {
+        let is_repeated = |code| matches!(NextStep::after(&UserError::new(code, "")), NextStep::Retry);
         assert!(is_repeated(ErrorCode::Unreachable) && is_repeated(ErrorCode::DeploymentNotFound));
         assert!(!is_repeated(ErrorCode::WaitTimeout) && !is_repeated(ErrorCode::ValidationFailed));
     }

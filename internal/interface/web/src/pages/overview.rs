@@ -7,13 +7,13 @@ use jaco_text::natural;
 use jaco_types::UserError;
 use maud::{Markup, html};
 
-use super::replicas::Tally;
+use super::replicas::ReplicaCounts;
 use super::{audit, deployment, nodes, problems, routes};
-use crate::address;
-use crate::parts::{Tone, counted, empty, left_out, nothing, section, state, table, text};
-use crate::visit::{Visit, Visitor};
+use crate::components::{Tone, counted, empty_state, nothing, section, state, table, text, truncation_notice};
+use crate::request_context::{RequestContext, UserContext};
+use crate::urls;
 
-const CHANGES: [&str; 12] = [
+const CHANGE_EVENT_TYPES: [&str; 12] = [
     "apply",
     "rollback",
     "scale",
@@ -27,19 +27,19 @@ const CHANGES: [&str; 12] = [
     "node_evicted",
     "node_drain",
 ];
-const MOST_CHANGES: usize = 6;
-const MOST_DEPLOYMENTS: usize = 200;
+const MAX_CHANGES: usize = 6;
+const MAX_DEPLOYMENTS: usize = 200;
 
-pub(super) async fn load(visit: &Visit, status: &v1::StatusResponse) -> Result<Markup, UserError> {
-    Ok(render(&visit.visitor, status, &audit::newest(visit, &CHANGES, MOST_CHANGES).await?))
+pub(super) async fn load(context: &RequestContext, status: &v1::StatusResponse) -> Result<Markup, UserError> {
+    Ok(render(&context.user, status, &audit::newest(context, &CHANGE_EVENT_TYPES, MAX_CHANGES).await?))
 }
 
-fn render(visitor: &Visitor, status: &v1::StatusResponse, changes: &[v1::AuditEvent]) -> Markup {
+fn render(user: &UserContext, status: &v1::StatusResponse, changes: &[v1::AuditEvent]) -> Markup {
     let causes = problems::causes(&status.problems);
     let unplaced = status.deployments.iter().flat_map(|deployment| deployment.unplaced_replicas.values()).sum();
-    let tally = Tally::of(&status.replicas, unplaced);
-    let (tone, headline) = headline(&causes, tally, &visitor.cluster.nodes);
-    let all_nodes = &visitor.cluster.nodes;
+    let tally = ReplicaCounts::of(&status.replicas, unplaced);
+    let (tone, headline) = headline(&causes, tally, &user.cluster.nodes);
+    let all_nodes = &user.cluster.nodes;
     let ready = all_nodes.iter().filter(|node| node.status() == v1::NodeState::Ready).count();
     html! {
         header class={ "headline " (tone.class()) } {
@@ -49,49 +49,54 @@ fn render(visitor: &Visitor, status: &v1::StatusResponse, changes: &[v1::AuditEv
                     span { (counted(status.deployments.len(), "deployment")) " ·" } " " span { (tally) " replicas running ·" } " "
                 }
                 span { (ready) " of " (counted(all_nodes.len(), "node")) " ready" }
-                @if visitor.cut_off_for.is_some() { " (as of when this node last had a quorum)" }
+                @if user.no_quorum_for.is_some() { " (as of when this node last had a quorum)" }
             }
         }
-        (problems::render(&causes, "", visitor.now_ms))
+        (problems::render(&causes, "", user.now_ms))
         (section("Deployments", &deployments(status)))
-        (section("Nodes", &nodes::list(visitor, status, false)))
-        (section("Recent changes", &audit::changes(changes, visitor.now_ms)))
+        (section("Nodes", &nodes::list(user, status, false)))
+        (section("Recent changes", &audit::changes(changes, user.now_ms)))
     }
 }
 
-fn headline(causes: &[problems::Cause<'_>], tally: Tally, nodes: &[v1::NodeInfo]) -> (Tone, String) {
-    let silent = nodes.iter().filter(|node| node.status() == v1::NodeState::Unreachable).count();
+fn headline(causes: &[problems::RootCause<'_>], tally: ReplicaCounts, nodes: &[v1::NodeInfo]) -> (Tone, String) {
+    let unresponsive = nodes.iter().filter(|node| node.status() == v1::NodeState::Unreachable).count();
     match causes.first() {
         Some(first) => {
             (if first.problem.is_critical { Tone::Bad } else { Tone::Warning }, counted(causes.len(), "problem"))
         }
         // A failure that just started is not a problem yet, but the cluster is not healthy either.
-        None if silent > 0 => (Tone::Warning, format!("No response from {}", counted(silent, "node"))),
+        None if unresponsive > 0 => (Tone::Warning, format!("No response from {}", counted(unresponsive, "node"))),
         None if tally.failing > 0 => (Tone::Warning, format!("{} failing", counted(tally.failing, "replica"))),
-        None if tally.running < tally.wanted => (Tone::Busy, "Replicas are starting".to_owned()),
+        None if tally.running < tally.desired => (Tone::Busy, "Replicas are starting".to_owned()),
         None => (Tone::Good, "The cluster is healthy".to_owned()),
     }
 }
 
 fn deployments(status: &v1::StatusResponse) -> Markup {
     if status.deployments.is_empty() {
-        return empty("No deployments yet. To deploy, run this in a directory with a compose file:", "jaco apply");
+        return empty_state(
+            "No deployments yet. To deploy, run this in a directory with a compose file:",
+            "jaco apply",
+        );
     }
     let mut replicas: BTreeMap<&str, Vec<&v1::Replica>> = BTreeMap::new();
     for replica in &status.replicas {
         replicas.entry(&replica.deployment).or_default().push(replica);
     }
     let mut listed = Vec::from_iter(status.deployments.iter().map(|one| {
-        let tally =
-            Tally::of(replicas.remove(one.name.as_str()).unwrap_or_default(), one.unplaced_replicas.values().sum());
+        let tally = ReplicaCounts::of(
+            replicas.remove(one.name.as_str()).unwrap_or_default(),
+            one.unplaced_replicas.values().sum(),
+        );
         (deployment::condition(one, tally, status), tally, one)
     }));
     listed.sort_by(|(a, _, one), (b, _, other)| {
         (a.0 != Tone::Bad).cmp(&(b.0 != Tone::Bad)).then_with(|| natural(&one.name, &other.name))
     });
-    let rows = listed.iter().take(MOST_DEPLOYMENTS).map(|((tone, word), tally, one)| {
+    let rows = listed.iter().take(MAX_DEPLOYMENTS).map(|((tone, word), tally, one)| {
         let name = html! {
-            a.name href=(address::deployment(&one.name)) { (one.name) }
+            a.name href=(urls::deployment(&one.name)) { (one.name) }
             @if one.preview.is_some() { " " span.faint { "preview" } }
         };
         let route = status.routes.iter().find(|route| route.deployment == one.name);
@@ -99,7 +104,7 @@ fn deployments(status: &v1::StatusResponse) -> Markup {
     });
     html! {
         (table(["Deployment", "State", "Replicas", "Revision", "URL"], rows))
-        (left_out(listed.len(), MOST_DEPLOYMENTS, "jaco status"))
+        (truncation_notice(listed.len(), MAX_DEPLOYMENTS, "jaco status"))
     }
 }
 
@@ -108,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_is_well_only_while_every_node_answers_and_every_replica_runs() {
+    fn healthy_only_if_every_node_responds_and_every_replica_runs() {
         use v1::NodeState::{Draining, Ready, Unreachable};
         let problem = [v1::Problem::default()];
         for (problems, node, running, failing, expected) in [
@@ -121,7 +126,7 @@ mod tests {
         ] {
             let nodes = [v1::NodeInfo { status: node.into(), ..Default::default() }];
             assert_eq!(
-                headline(&problems::causes(problems), Tally { running, failing, wanted: 2 }, &nodes).1,
+                headline(&problems::causes(problems), ReplicaCounts { running, failing, desired: 2 }, &nodes).1,
                 expected
             );
         }

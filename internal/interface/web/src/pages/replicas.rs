@@ -5,10 +5,10 @@ use jaco_text::natural;
 use jaco_types::{ReplicaState, Urgency, size_text};
 use maud::{Markup, html};
 
-use crate::parts::{Row, Tone, left_out, outputs, prose, state, table, text, when};
+use crate::components::{Row, Tone, outputs, prose, state, table, text, truncation_notice, when};
 
 /// Maximum number of rows per service. Replicas that need attention are listed first.
-const MOST_ROWS: usize = 30;
+const MAX_ROWS: usize = 30;
 
 fn state_of(replica: &v1::Replica) -> ReplicaState {
     ReplicaState::try_from(replica.state()).unwrap_or(ReplicaState::Pending)
@@ -20,23 +20,23 @@ pub(super) fn urgency(replica: &v1::Replica) -> Urgency {
 
 /// The numbers of running, failing and desired replicas.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Tally {
+pub(super) struct ReplicaCounts {
     pub(super) running: usize,
     pub(super) failing: usize,
-    pub(super) wanted: usize,
+    pub(super) desired: usize,
 }
 
-impl Tally {
-    pub(super) fn of<'a>(replicas: impl IntoIterator<Item = &'a v1::Replica>, unplaced: u32) -> Tally {
-        let tally = Tally::with_extras(replicas.into_iter().filter(|replica| !replica.is_extra));
-        Tally { wanted: tally.wanted + unplaced as usize, ..tally }
+impl ReplicaCounts {
+    pub(super) fn of<'a>(replicas: impl IntoIterator<Item = &'a v1::Replica>, unplaced: u32) -> ReplicaCounts {
+        let tally = ReplicaCounts::with_extras(replicas.into_iter().filter(|replica| !replica.is_extra));
+        ReplicaCounts { desired: tally.desired + unplaced as usize, ..tally }
     }
 
     /// Also counts standby replicas and the old containers of rescheduled replicas, because a node must run those too.
-    pub(super) fn with_extras<'a>(replicas: impl IntoIterator<Item = &'a v1::Replica>) -> Tally {
-        let mut tally = Tally::default();
-        for urgency in replicas.into_iter().map(urgency).filter(|urgency| *urgency != Urgency::Going) {
-            tally.wanted += 1;
+    pub(super) fn with_extras<'a>(replicas: impl IntoIterator<Item = &'a v1::Replica>) -> ReplicaCounts {
+        let mut tally = ReplicaCounts::default();
+        for urgency in replicas.into_iter().map(urgency).filter(|urgency| *urgency != Urgency::Stopping) {
+            tally.desired += 1;
             tally.running += usize::from(urgency == Urgency::Running);
             tally.failing += usize::from(urgency == Urgency::Failing);
         }
@@ -44,11 +44,11 @@ impl Tally {
     }
 
     pub(super) fn condition(self) -> (Tone, &'static str) {
-        if self.wanted == 0 {
+        if self.desired == 0 {
             (Tone::Off, "no replicas")
         } else if self.failing > 0 {
             (Tone::Bad, "failing")
-        } else if self.running < self.wanted {
+        } else if self.running < self.desired {
             (Tone::Busy, "starting")
         } else {
             (Tone::Good, "running")
@@ -56,9 +56,9 @@ impl Tally {
     }
 }
 
-impl std::fmt::Display for Tally {
+impl std::fmt::Display for ReplicaCounts {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} of {}", self.running, self.wanted)
+        write!(f, "{} of {}", self.running, self.desired)
     }
 }
 
@@ -67,9 +67,9 @@ pub(super) fn render(mut replicas: Vec<&v1::Replica>, command: &str, now_ms: u64
     let row = |(number, replica): (usize, &&v1::Replica)| {
         let tone = match urgency(replica) {
             Urgency::Failing => Tone::Bad,
-            Urgency::Coming => Tone::Busy,
+            Urgency::Starting => Tone::Busy,
             Urgency::Running => Tone::Good,
-            Urgency::Going => Tone::Off,
+            Urgency::Stopping => Tone::Off,
         };
         let word = if replica.on_trial && tone == Tone::Good { "verifying" } else { state_of(replica).as_str() };
         let cells = [
@@ -81,17 +81,17 @@ pub(super) fn render(mut replicas: Vec<&v1::Replica>, command: &str, now_ms: u64
             text(replica.revision),
         ];
         // The replicas of a service usually fail in the same way, so only the first shows its output.
-        Row { cells, remark: remark(replica, number == 0, now_ms) }
+        Row { cells, note: status_note(replica, number == 0, now_ms) }
     };
-    let rows = replicas.iter().take(MOST_ROWS).enumerate().map(row);
+    let rows = replicas.iter().take(MAX_ROWS).enumerate().map(row);
     html! {
         (table(["Replica", "State", "Node", "Started", "Restarts", "Revision"], rows))
-        (left_out(replicas.len(), MOST_ROWS, command))
+        (truncation_notice(replicas.len(), MAX_ROWS, command))
     }
 }
 
 /// Explains why the replica is not running, or how it last exited.
-fn remark(replica: &v1::Replica, with_outputs: bool, now_ms: u64) -> Option<Markup> {
+fn status_note(replica: &v1::Replica, with_outputs: bool, now_ms: u64) -> Option<Markup> {
     if let Some(reason) = replica.message.as_ref().or(replica.details.get("reason")).or(replica.code.as_ref()) {
         return Some(html! {
             p { strong { "Reason: " } (prose(reason)) @if let Some(code) = replica.details.get("exit_code") { " (exit code " (code) ")" } }
@@ -103,10 +103,10 @@ fn remark(replica: &v1::Replica, with_outputs: bool, now_ms: u64) -> Option<Mark
             html! { p { "Pulling the image: " (size_text(pull.bytes_done)) " of " (size_text(pull.bytes_total)) "." } },
         );
     }
-    let ending = replica.last_ending.as_ref()?;
-    let at = when(ending.at_ms, now_ms);
-    let how = match ending.exit_code {
-        _ if ending.out_of_memory => html! { "OOM-killed " (at) "." },
+    let last_exit = replica.last_ending.as_ref()?;
+    let at = when(last_exit.at_ms, now_ms);
+    let how = match last_exit.exit_code {
+        _ if last_exit.out_of_memory => html! { "OOM-killed " (at) "." },
         Some(code) => html! { "Exited " (at) " with code " (code) "." },
         None => html! { "Failed its health check " (at) "." },
     };

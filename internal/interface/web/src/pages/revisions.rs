@@ -5,20 +5,20 @@ use jaco_types::UserError;
 use maud::{Markup, html};
 
 use crate::action::Verb;
-use crate::address;
-use crate::parts::{ACTIONS, Tone, empty, nothing, section, state, table, text, when};
-use crate::visit::{Visit, Visitor, deadline};
+use crate::components::{ACTIONS, Tone, empty_state, nothing, section, state, table, text, when};
+use crate::request_context::{RequestContext, UserContext, deadline};
+use crate::urls;
 
-pub(super) fn list(visitor: &Visitor, history: &v1::HistoryResponse) -> Markup {
+pub(super) fn list(user: &UserContext, history: &v1::HistoryResponse) -> Markup {
     let row = |revision: &v1::Revision| {
         let number = revision.revision;
         [
-            html! { a.name href=(address::revision(&history.deployment, number)) { "Revision " (number) } },
+            html! { a.name href=(urls::revision(&history.deployment, number)) { "Revision " (number) } },
             result(revision),
             text(&revision.kind),
             text(&revision.identity),
-            when(revision.applied_at_ms, visitor.now_ms),
-            html! { @if !revision.active { (Verb::Rollback { to: number }.on(&history.deployment).button(visitor)) } },
+            when(revision.applied_at_ms, user.now_ms),
+            html! { @if !revision.active { (Verb::Rollback { to: number }.on(&history.deployment).button(user)) } },
         ]
     };
     table(["Revision", "Result", "Change", "Identity", "Time", ACTIONS], history.revisions.iter().map(row))
@@ -34,40 +34,40 @@ fn result(revision: &v1::Revision) -> Markup {
     state(tone, &revision.result)
 }
 
-pub(super) async fn load(visit: &Visit, name: &str, number: u64) -> Result<Markup, UserError> {
+pub(super) async fn load(context: &RequestContext, name: &str, number: u64) -> Result<Markup, UserError> {
     let request = v1::GetDeploymentRequest { name: name.to_owned(), revision: Some(number), with_changes: true };
     // Keep the manifests out of the page, because they are not redacted on the control socket.
-    let changed = visit.client.get_deployment(request, deadline()).await?.changes;
-    let history = visit.client.history(v1::HistoryRequest { deployment: name.to_owned() }, deadline()).await?;
+    let changed = context.client.get_deployment(request, deadline()).await?.changes;
+    let history = context.client.history(v1::HistoryRequest { deployment: name.to_owned() }, deadline()).await?;
     let revision = history.revisions.iter().find(|revision| revision.revision == number).cloned().unwrap_or_default();
     // After a rollback, this is not the revision that was running before.
     let compared = history.revisions.iter().map(|other| other.revision).filter(|other| *other < number).max();
-    Ok(render(&visit.visitor, name, &revision, compared.zip(changed.as_ref())))
+    Ok(render(&context.user, name, &revision, compared.zip(changed.as_ref())))
 }
 
-fn render(visitor: &Visitor, name: &str, revision: &v1::Revision, compared: Option<(u64, &v1::Diff)>) -> Markup {
+fn render(user: &UserContext, name: &str, revision: &v1::Revision, compared: Option<(u64, &v1::Diff)>) -> Markup {
     html! {
         header.title {
             div {
-                h1 { a href=(address::deployment(name)) { (name) } ", revision " (revision.revision) }
+                h1 { a href=(urls::deployment(name)) { (name) } ", revision " (revision.revision) }
                 p.facts {
                     (result(revision))
-                    span.faint { (revision.kind) " by " (revision.identity) ", " (when(revision.applied_at_ms, visitor.now_ms)) }
+                    span.faint { (revision.kind) " by " (revision.identity) ", " (when(revision.applied_at_ms, user.now_ms)) }
                 }
             }
-            p.buttons { @if !revision.active { (Verb::Rollback { to: revision.revision }.on(name).button(visitor)) } }
+            p.buttons { @if !revision.active { (Verb::Rollback { to: revision.revision }.on(name).button(user)) } }
         }
         @if let Some((number, diff)) = compared {
             (section(&format!("Changes from revision {number}"), &changes(diff)))
         } @else {
-            div.card { (empty("This is the oldest stored revision, so there is nothing to compare it with.", "")) }
+            div.card { (empty_state("This is the oldest stored revision, so there is nothing to compare it with.", "")) }
         }
     }
 }
 
 pub(super) fn changes(diff: &v1::Diff) -> Markup {
     if diff.adds.is_empty() && diff.updates.is_empty() && diff.removes.is_empty() {
-        return empty("No configuration changes.", "");
+        return empty_state("No configuration changes.", "");
     }
     let object = |kind: &str, name: &str| html! { span.faint { (kind) } " " (name) };
     let whole = |word: &'static str| {

@@ -4,29 +4,29 @@ use jaco_proto::v1;
 use jaco_types::UserError;
 use maud::{Markup, html};
 
-use crate::address;
-use crate::parts::{Row, Tone, empty, left_out, prose, section, state, table, text, when};
-use crate::visit::{Visit, Visitor, deadline};
+use crate::components::{Row, Tone, empty_state, prose, section, state, table, text, truncation_notice, when};
+use crate::request_context::{RequestContext, UserContext, deadline};
+use crate::urls;
 
-const MOST_ROWS: usize = 500;
+const MAX_ROWS: usize = 500;
 const EXAMPLE: &str = "routes:\n  - {domain: shop.example.com, service: web, port: 80}";
 
-pub(super) async fn load(visit: &Visit, status: &v1::StatusResponse) -> Result<Markup, UserError> {
-    let listed = visit.client.certificate_list(v1::ListCertificatesRequest::default(), deadline()).await?;
-    Ok(render(&visit.visitor, &status.routes, &listed.certificates))
+pub(super) async fn load(context: &RequestContext, status: &v1::StatusResponse) -> Result<Markup, UserError> {
+    let listed = context.client.certificate_list(v1::ListCertificatesRequest::default(), deadline()).await?;
+    Ok(render(&context.user, &status.routes, &listed.certificates))
 }
 
-fn render(visitor: &Visitor, routes: &[v1::Route], all: &[v1::Certificate]) -> Markup {
+fn render(user: &UserContext, routes: &[v1::Route], all: &[v1::Certificate]) -> Markup {
     html! {
         h1 { "Routes" }
         div.card {
             @if routes.is_empty() {
-                (empty("No routes yet. To route a domain to a service, add this to jaco.yaml and apply it:", EXAMPLE))
+                (empty_state("No routes yet. To route a domain to a service, add this to jaco.yaml and apply it:", EXAMPLE))
             } @else {
                 (list(routes))
             }
         }
-        (section("Certificates", &certificates(all, visitor.now_ms)))
+        (section("Certificates", &certificates(all, user.now_ms)))
     }
 }
 
@@ -45,7 +45,7 @@ pub(super) fn list(routes: &[v1::Route]) -> Markup {
             return [
                 url(route),
                 html! { a href="/sandboxes" { "sandboxes of " (route.deployment) } },
-                crate::parts::nothing(),
+                crate::components::nothing(),
                 text(&route.tls),
             ];
         }
@@ -57,20 +57,20 @@ pub(super) fn list(routes: &[v1::Route]) -> Markup {
         };
         [
             url(route),
-            html! { a href=(address::deployment(&route.deployment)) { (route.deployment) "/" (route.service) } span.faint { ":" (route.port) } },
+            html! { a href=(urls::deployment(&route.deployment)) { (route.deployment) "/" (route.service) } span.faint { ":" (route.port) } },
             state(tone, &format!("{} of {}", route.ready_replicas, route.total_replicas)),
             text(&route.tls),
         ]
     };
     html! {
-        (table(["URL", "Service", "Replicas", "TLS"], routes.iter().take(MOST_ROWS).map(row)))
-        (left_out(routes.len(), MOST_ROWS, "jaco get routes"))
+        (table(["URL", "Service", "Replicas", "TLS"], routes.iter().take(MAX_ROWS).map(row)))
+        (truncation_notice(routes.len(), MAX_ROWS, "jaco get routes"))
     }
 }
 
 fn certificates(all: &[v1::Certificate], now_ms: u64) -> Markup {
     if all.is_empty() {
-        return empty(
+        return empty_state(
             "No certificates yet. A certificate is issued automatically for each route that does not set `tls: off`.",
             "",
         );
@@ -89,10 +89,10 @@ fn certificates(all: &[v1::Certificate], now_ms: u64) -> Markup {
             text(certificate.issuer.as_ref().unwrap_or(&certificate.environment)),
             when(certificate.not_after_ms, now_ms),
         ];
-        Row { cells, remark: certificate.message.as_deref().or(certificate.warning.as_deref()).map(prose) }
+        Row { cells, note: certificate.message.as_deref().or(certificate.warning.as_deref()).map(prose) }
     };
     html! {
-        (table(["Domain", "State", "Issuer", "Expires"], all.iter().take(MOST_ROWS).map(row)))
-        (left_out(all.len(), MOST_ROWS, "jaco certificate list"))
+        (table(["Domain", "State", "Issuer", "Expires"], all.iter().take(MAX_ROWS).map(row)))
+        (truncation_notice(all.len(), MAX_ROWS, "jaco certificate list"))
     }
 }

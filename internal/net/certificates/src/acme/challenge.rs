@@ -6,9 +6,9 @@ use jaco_types::{FailureClass, ManagedCertificate};
 use super::failure::{Failure, OrderError};
 use super::hook::DnsHook;
 use super::order::POLLING;
-use super::{OpenAccount, diagnosis};
+use super::{AccountSession, diagnosis};
 
-impl OpenAccount<'_> {
+impl AccountSession<'_> {
     /// Returns when the order is ready to be finalized.
     pub(super) async fn validate(&self, order: &mut Order) -> Result<(), OrderError> {
         let authorization = order.authorizations().next().await.transpose()?.map(|authorization| authorization.status);
@@ -23,33 +23,33 @@ impl OpenAccount<'_> {
     async fn validate_http01(&self, order: &mut Order) -> Result<(), OrderError> {
         let issuer = &self.job.issuer;
         let domain = &self.job.domain;
-        let answer = key_authorization(order, ChallengeType::Http01).await?;
+        let response = key_authorization(order, ChallengeType::Http01).await?;
         self.job
             .edit(|edit| {
                 if let Some(order) = &mut edit.record.order {
-                    order.key_authorization = Some(answer.as_str().to_owned());
+                    order.key_authorization = Some(response.as_str().to_owned());
                 }
                 Ok(())
             })
             .await?;
         let index = issuer.store.view().version::<ManagedCertificate>(domain.as_str()).unwrap_or_default();
-        issuer.surroundings.routes_applied(index).await;
-        match ask_to_validate(order, ChallengeType::Http01).await {
-            Err(failure) if failure.class == FailureClass::Validation => Err(failure
-                .with_advice(&diagnosis::explain(&*issuer.surroundings, domain, answer.as_str()).await)
-                .into()),
+        issuer.network.routes_applied(index).await;
+        match request_validation(order, ChallengeType::Http01).await {
+            Err(failure) if failure.class == FailureClass::Validation => {
+                Err(failure.with_advice(&diagnosis::explain(&*issuer.network, domain, response.as_str()).await).into())
+            }
             result => Ok(result?),
         }
     }
 
     async fn validate_dns_persist01(&self, order: &mut Order, base: &str) -> Result<(), Failure> {
-        let Some(ca) = self.https.notes().issuer_domain.clone() else {
+        let Some(ca) = self.https.hints().issuer_domain.clone() else {
             let text = "a wildcard domain requires DNS validation, and this CA does not offer DNS-PERSIST-01 or \
                         offers only a later draft; set `acme_dns_hook` in jacod.yaml on every node, or use `jaco \
                         certificate add`";
             return Err(Failure::new(FailureClass::DnsSetup, text));
         };
-        match ask_to_validate(order, ChallengeType::Unknown("dns-persist-01".to_owned())).await {
+        match request_validation(order, ChallengeType::Unknown("dns-persist-01".to_owned())).await {
             Err(failure) if failure.class == FailureClass::Validation => {
                 let advice = format!(
                     "create this DNS record once, then run `jaco certificate retry '*.{base}'`: \
@@ -67,7 +67,7 @@ async fn validate_dns01(order: &mut Order, base: &str, hook: &DnsHook) -> Result
     let name = format!("_acme-challenge.{base}.");
     let value = key_authorization(order, ChallengeType::Dns01).await?.dns_value();
     let result = match hook.run("present", &name, &value).await {
-        Ok(()) => ask_to_validate(order, ChallengeType::Dns01).await,
+        Ok(()) => request_validation(order, ChallengeType::Dns01).await,
         Err(error) => Err(Failure::new(
             FailureClass::DnsSetup,
             &format!("acme_dns_hook failed: {error}; see its output in the leader's journal"),
@@ -90,7 +90,7 @@ async fn key_authorization(order: &mut Order, kind: ChallengeType) -> Result<Key
     Ok(authorization.challenge(kind.clone()).ok_or_else(|| not_offered(&kind))?.key_authorization())
 }
 
-async fn ask_to_validate(order: &mut Order, kind: ChallengeType) -> Result<(), Failure> {
+async fn request_validation(order: &mut Order, kind: ChallengeType) -> Result<(), Failure> {
     let mut authorizations = order.authorizations();
     let mut authorization = authorizations.next().await.ok_or_else(|| not_offered(&kind))??;
     let mut challenge = authorization.challenge(kind.clone()).ok_or_else(|| not_offered(&kind))?;

@@ -29,7 +29,7 @@ pub(crate) struct Failure {
 /// How to recover from a failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Remedy {
-    TryAgain,
+    Retry,
     NewAccount,
     Backoff,
 }
@@ -48,30 +48,30 @@ impl Failure {
     }
 
     /// Returns whether the CA rejected this specific request, so that a different request may succeed.
-    pub(super) fn is_refusal(&self) -> bool {
+    pub(super) fn is_rejection(&self) -> bool {
         self.remedy == Remedy::Backoff && !matches!(self.class, FailureClass::RateLimited | FailureClass::CaUnreachable)
     }
 
-    fn of_problem(problem: &Problem) -> Self {
+    fn from_problem(problem: &Problem) -> Self {
         let kind = problem.r#type.as_deref().and_then(|urn| urn.rsplit(':').next()).unwrap_or_default();
-        let said =
+        let reported =
             |class| Failure::new(class, &format!("the CA reports: {}", problem.detail.as_deref().unwrap_or(kind)));
         match kind {
-            "connection" | "dns" | "incorrectResponse" | "tls" | "unauthorized" => said(FailureClass::Validation),
-            "caa" => said(FailureClass::Caa)
+            "connection" | "dns" | "incorrectResponse" | "tls" | "unauthorized" => reported(FailureClass::Validation),
+            "caa" => reported(FailureClass::Caa)
                 .with_advice("add a CAA record for this CA, or choose another CA with `jaco cluster set acme_ca=URL`"),
             "rateLimited" if problem.detail.as_deref().is_some_and(|detail| detail.contains("unpause")) => {
-                said(FailureClass::RateLimited)
+                reported(FailureClass::RateLimited)
                     .with_advice("waiting will not help; open the CA's link, then run `jaco certificate retry`")
             }
             "rateLimited" => {
-                said(FailureClass::RateLimited).with_advice("the order is retried when the rate limit allows it")
+                reported(FailureClass::RateLimited).with_advice("the order is retried when the rate limit allows it")
             }
-            "badNonce" | "serverInternal" => Failure { remedy: Remedy::TryAgain, ..said(FailureClass::CaUnreachable) },
-            "accountDoesNotExist" => Failure { remedy: Remedy::NewAccount, ..said(FailureClass::Protocol) },
-            "externalAccountRequired" => said(FailureClass::Protocol)
+            "badNonce" | "serverInternal" => Failure { remedy: Remedy::Retry, ..reported(FailureClass::CaUnreachable) },
+            "accountDoesNotExist" => Failure { remedy: Remedy::NewAccount, ..reported(FailureClass::Protocol) },
+            "externalAccountRequired" => reported(FailureClass::Protocol)
                 .with_advice("run `jaco cluster set acme_eab_key_id=ID acme_eab_hmac_key=FILE`"),
-            _ => said(FailureClass::Protocol),
+            _ => reported(FailureClass::Protocol),
         }
     }
 }
@@ -79,17 +79,17 @@ impl Failure {
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         match error {
-            Error::Api(problem) => Failure::of_problem(&problem),
+            Error::Api(problem) => Failure::from_problem(&problem),
             Error::Timeout(until) => Failure {
                 retry_after: until.map(|until| {
-                    until.saturating_duration_since(std::time::Instant::now()).min(super::https::LONGEST_WAIT)
+                    until.saturating_duration_since(std::time::Instant::now()).min(super::https::MAX_RETRY_DELAY)
                 }),
                 ..Failure::new(FailureClass::CaUnreachable, "timed out waiting for the CA to complete the order")
             },
             Error::Other(error) if error.is::<std::io::Error>() => {
                 let failure = Failure::new(FailureClass::CaUnreachable, &error.to_string());
                 Failure {
-                    remedy: Remedy::TryAgain,
+                    remedy: Remedy::Retry,
                     ..failure.with_advice(
                         "check the leader's outbound connectivity, and acme_ca and acme_ca_root in `jaco cluster \
                          settings`",
@@ -129,7 +129,7 @@ impl From<KeyError> for OrderError {
 mod tests {
     use super::*;
 
-    fn of(kind: &str, detail: &str) -> Failure {
+    fn problem_failure(kind: &str, detail: &str) -> Failure {
         let kind = Some(format!("urn:ietf:params:acme:error:{kind}"));
         Error::Api(Problem { r#type: kind, detail: Some(detail.to_owned()), status: None, subproblems: Vec::new() })
             .into()
@@ -137,30 +137,36 @@ mod tests {
 
     #[test]
     fn each_problem_of_the_ca_has_its_class_and_remedy() {
-        for (kind, class, remedy, is_refusal) in [
+        for (kind, class, remedy, is_rejection) in [
             ("connection", FailureClass::Validation, Remedy::Backoff, true),
             ("unauthorized", FailureClass::Validation, Remedy::Backoff, true),
             ("caa", FailureClass::Caa, Remedy::Backoff, true),
             ("rateLimited", FailureClass::RateLimited, Remedy::Backoff, false),
-            ("badNonce", FailureClass::CaUnreachable, Remedy::TryAgain, false),
-            ("serverInternal", FailureClass::CaUnreachable, Remedy::TryAgain, false),
+            ("badNonce", FailureClass::CaUnreachable, Remedy::Retry, false),
+            ("serverInternal", FailureClass::CaUnreachable, Remedy::Retry, false),
             ("accountDoesNotExist", FailureClass::Protocol, Remedy::NewAccount, false),
             ("alreadyReplaced", FailureClass::Protocol, Remedy::Backoff, true),
         ] {
-            let failure = of(kind, "");
-            assert_eq!((failure.class, failure.remedy, failure.is_refusal()), (class, remedy, is_refusal), "{kind}");
+            let failure = problem_failure(kind, "");
+            assert_eq!(
+                (failure.class, failure.remedy, failure.is_rejection()),
+                (class, remedy, is_rejection),
+                "{kind}"
+            );
         }
     }
 
     #[test]
-    fn a_paused_name_gets_other_advice_than_a_limit_that_passes() {
-        assert!(of("rateLimited", "visit the link to unpause").message.ends_with("`jaco certificate retry`"));
-        assert!(of("rateLimited", "too many orders").message.ends_with("when the limit allows it"));
+    fn paused_name_and_temporary_rate_limit_get_different_advice() {
+        assert!(
+            problem_failure("rateLimited", "visit the link to unpause").message.ends_with("`jaco certificate retry`")
+        );
+        assert!(problem_failure("rateLimited", "too many orders").message.ends_with("when the limit allows it"));
     }
 
     #[test]
-    fn a_text_of_the_ca_is_cut_and_cannot_control_a_terminal() {
-        assert_eq!(of("dns", "a\n\u{1b}[2Jb").message, "the CA says: a  [2Jb");
-        assert_eq!(of("dns", &"ä".repeat(5000)).message.chars().count(), MAX_CHARACTERS);
+    fn ca_message_is_truncated_and_stripped_of_control_characters() {
+        assert_eq!(problem_failure("dns", "a\n\u{1b}[2Jb").message, "the CA says: a  [2Jb");
+        assert_eq!(problem_failure("dns", &"ä".repeat(5000)).message.chars().count(), MAX_CHARACTERS);
     }
 }

@@ -17,12 +17,12 @@ const TIMEOUT: Duration = Duration::from_mins(5);
 pub struct DnsHook(pub PathBuf);
 
 /// Kills the hook and its children on drop, if it is still running.
-struct Running(Child);
+struct HookProcess(Child);
 
-impl Drop for Running {
+impl Drop for HookProcess {
     fn drop(&mut self) {
         if let Some(group) = self.0.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)) {
-            let _has_ended = kill_process_group(group, Signal::KILL);
+            let _has_exited = kill_process_group(group, Signal::KILL);
         }
     }
 }
@@ -32,7 +32,7 @@ impl DnsHook {
         let mut command = Command::new(&self.0);
         command.args([action, name, value]).env_clear().env("PATH", "/usr/local/bin:/usr/bin:/bin");
         command.current_dir("/").stdin(Stdio::null()).process_group(0);
-        let mut running = Running(spawn_without_capabilities(command)?);
+        let mut running = HookProcess(spawn_without_capabilities(command)?);
         let status = tokio::time::timeout(TIMEOUT, running.0.wait()).await??;
         if status.success() { Ok(()) } else { Err(io::Error::other(status.to_string())) }
     }

@@ -19,19 +19,19 @@ use crate::error::JobError;
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for each address of the CA. Hosts often have a broken IPv6 route.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
-pub(super) const MAX_ANSWER_BYTES: usize = 64 * 1024;
+pub(super) const MAX_RESPONSE_BYTES: usize = 64 * 1024;
 /// The cap on `Retry-After`, which is the longest window of the Let's Encrypt rate limits.
-pub(super) const LONGEST_WAIT: Duration = Duration::from_hours(7 * 24);
+pub(super) const MAX_RETRY_DELAY: Duration = Duration::from_hours(7 * 24);
 
 #[derive(Clone)]
 pub(super) struct Https {
     client: Arc<Client>,
     extra_roots: Arc<str>,
-    notes: Arc<Mutex<Notes>>,
+    hints: Arc<Mutex<ResponseHints>>,
 }
 
 #[derive(Default)]
-pub(super) struct Notes {
+pub(super) struct ResponseHints {
     /// The `Retry-After` of the last response, if it was an error.
     pub(super) retry_after: Option<Duration>,
     /// The issuer domain name that the CA expects in a DNS-PERSIST-01 record.
@@ -42,11 +42,11 @@ impl Https {
     pub(super) async fn new(extra_roots: &str, proxies: &Proxies) -> Result<Self, JobError> {
         let client = Arc::new(Client::new(proxies.clone()));
         client.connector(extra_roots).await.map_err(|error| JobError::Roots(error.into()))?;
-        Ok(Https { client, extra_roots: extra_roots.into(), notes: Arc::default() })
+        Ok(Https { client, extra_roots: extra_roots.into(), hints: Arc::default() })
     }
 
-    pub(super) fn notes(&self) -> MutexGuard<'_, Notes> {
-        self.notes.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn hints(&self) -> MutexGuard<'_, ResponseHints> {
+        self.hints.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     async fn send(&self, request: Request<BodyWrapper<Bytes>>) -> io::Result<BytesResponse> {
@@ -57,22 +57,22 @@ impl Https {
         let (head, body) = request.into_parts();
         let Ok(body) = body.collect().await;
         let request = Request::from_parts(head, body.to_bytes());
-        let (mut parts, body) = connection.fetch(request, REQUEST_TIMEOUT, MAX_ANSWER_BYTES).await?.into_parts();
+        let (mut parts, body) = connection.fetch(request, REQUEST_TIMEOUT, MAX_RESPONSE_BYTES).await?.into_parts();
         let json: Value = serde_json::from_slice(&body).unwrap_or_default();
-        let wait = parts.headers.remove(RETRY_AFTER).and_then(|value| parse_wait(value.to_str().ok()?));
+        let wait = parts.headers.remove(RETRY_AFTER).and_then(|value| parse_retry_after(value.to_str().ok()?));
         if let Some(wait) = wait {
             // The library adds this value to the current time without checking for overflow.
             parts.headers.insert(RETRY_AFTER, wait.as_secs().max(1).into());
         }
-        let mut notes = self.notes();
-        notes.retry_after = if parts.status.is_success() { None } else { wait };
+        let mut hints = self.hints();
+        hints.retry_after = if parts.status.is_success() { None } else { wait };
         if let Some(name) = json["challenges"]
             .as_array()
             .into_iter()
             .flatten()
             .find_map(|challenge| challenge["issuer-domain-names"][0].as_str())
         {
-            notes.issuer_domain = Some(name.to_owned());
+            hints.issuer_domain = Some(name.to_owned());
         }
         if parts.status.is_server_error() {
             return Err(io::Error::other(format!(
@@ -90,17 +90,17 @@ impl HttpClient for Https {
         let https = self.clone();
         let host = request.uri().host().unwrap_or_default().to_owned();
         Box::pin(async move {
-            let answer = within(REQUEST_TIMEOUT, https.send(request)).await;
-            answer.map_err(|error| {
+            let response = within(REQUEST_TIMEOUT, https.send(request)).await;
+            response.map_err(|error| {
                 Error::Other(io::Error::other(format!("cannot reach the CA at {host}: {error}")).into())
             })
         })
     }
 }
 
-fn parse_wait(text: &str) -> Option<Duration> {
+fn parse_retry_after(text: &str) -> Option<Duration> {
     let until_date = || httpdate::parse_http_date(text).ok()?.duration_since(SystemTime::now()).ok();
-    Some(text.parse().ok().map(Duration::from_secs).or_else(until_date)?.min(LONGEST_WAIT))
+    Some(text.parse().ok().map(Duration::from_secs).or_else(until_date)?.min(MAX_RETRY_DELAY))
 }
 
 #[cfg(test)]
@@ -125,12 +125,12 @@ mod tests {
 
     #[test]
     fn retry_after_is_seconds_or_a_date_and_a_week_at_most() {
-        assert_eq!(parse_wait("120"), Some(Duration::from_secs(120)));
+        assert_eq!(parse_retry_after("120"), Some(Duration::from_secs(120)));
         for far in ["604801", "18446744073709551615", "Fri, 31 Dec 9999 23:59:59 GMT"] {
-            assert_eq!(parse_wait(far), Some(LONGEST_WAIT), "{far}");
+            assert_eq!(parse_retry_after(far), Some(MAX_RETRY_DELAY), "{far}");
         }
         for useless in ["", "-1", "soon", "Thu, 01 Jan 1970 00:00:01 GMT"] {
-            assert_eq!(parse_wait(useless), None, "{useless}");
+            assert_eq!(parse_retry_after(useless), None, "{useless}");
         }
     }
 }

@@ -9,7 +9,7 @@ use jaco_types::{AcmeAccount, AcmeOrder, AcmeSettings, FailureClass, ManagedCert
 
 use super::failure::{Failure, OrderError, Remedy};
 use super::https::Https;
-use super::{OpenAccount, renewal_id};
+use super::{AccountSession, renewal_id};
 use crate::error::KeyError;
 use crate::job::{Edit, Job};
 use crate::plan::{self, ORDER_WINDOW_MS};
@@ -17,12 +17,12 @@ use crate::plan::{self, ORDER_WINDOW_MS};
 /// The polling policy while the CA validates or signs.
 pub(super) const POLLING: RetryPolicy = RetryPolicy::new().backoff(1.5).timeout(Duration::from_secs(120));
 /// Timeout for one try, including the hook. A CA that sends `Retry-After: 0` could otherwise be polled forever.
-const LONGEST_TRY: Duration = Duration::from_mins(15);
+const TRY_TIMEOUT: Duration = Duration::from_mins(15);
 /// Maximum number of tries within one attempt, for transient errors.
-const TRIES: u32 = 3;
-const TRY_PAUSE: Duration = Duration::from_millis(500);
+const MAX_TRIES: u32 = 3;
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-impl OpenAccount<'_> {
+impl AccountSession<'_> {
     /// Makes one attempt to obtain the job's certificate from the ACME `directory`.
     pub(crate) async fn obtain(
         job: &Job,
@@ -34,22 +34,22 @@ impl OpenAccount<'_> {
         loop {
             tries += 1;
             let tried = Box::pin(async {
-                let account = OpenAccount::open(job, settings, directory, &https).await?;
-                let result = account.complete_order(tries == TRIES).await;
+                let account = AccountSession::open(job, settings, directory, &https).await?;
+                let result = account.complete_order(tries == MAX_TRIES).await;
                 if matches!(result, Err(OrderError::Failed(Failure { remedy: Remedy::NewAccount, .. }))) {
-                    account.forget_account().await?;
+                    account.delete_account().await?;
                 }
                 result
             });
             let result =
-                tokio::time::timeout(LONGEST_TRY, tried).await.map_err(|_| instant_acme::Error::Timeout(None))?;
+                tokio::time::timeout(TRY_TIMEOUT, tried).await.map_err(|_| instant_acme::Error::Timeout(None))?;
             let Err(OrderError::Failed(mut failure)) = result else { return result };
-            failure.retry_after = failure.retry_after.or(https.notes().retry_after);
+            failure.retry_after = failure.retry_after.or(https.hints().retry_after);
             let must_wait = failure.remedy == Remedy::Backoff || failure.retry_after.is_some();
-            if must_wait || tries >= TRIES {
+            if must_wait || tries >= MAX_TRIES {
                 return Err(failure.into());
             }
-            tokio::time::sleep(TRY_PAUSE * tries).await;
+            tokio::time::sleep(RETRY_DELAY * tries).await;
         }
     }
 
@@ -61,8 +61,8 @@ impl OpenAccount<'_> {
         match self.advance(order, key).await {
             // An earlier leader or try may have requested the same step. If the CA completed it after the order was
             // read, it rejects the second request. The next try reads the order again.
-            Err(OrderError::Failed(failure)) if failure.class == FailureClass::Protocol && failure.is_refusal() => {
-                Err(Failure { remedy: Remedy::TryAgain, ..failure }.into())
+            Err(OrderError::Failed(failure)) if failure.class == FailureClass::Protocol && failure.is_rejection() => {
+                Err(Failure { remedy: Remedy::Retry, ..failure }.into())
             }
             result => result,
         }
@@ -94,13 +94,13 @@ impl OpenAccount<'_> {
         let Some(stored) = record.order.as_ref().filter(|order| order.account == self.account_name) else {
             return Ok(None);
         };
-        let key = self.job.unseal(&view, &record, &stored.key)?;
+        let key = self.job.decrypt(&view, &record, &stored.key)?;
         match self.account.order(stored.url.clone()).await.map_err(Failure::from) {
             Ok(mut order) => match order.state().status {
                 OrderStatus::Invalid => Ok(None),
                 _ => Ok(Some((order, key))),
             },
-            Err(failure) if failure.is_refusal() => Ok(None),
+            Err(failure) if failure.is_rejection() => Ok(None),
             Err(failure) => Err(failure.into()),
         }
     }
@@ -124,7 +124,7 @@ impl OpenAccount<'_> {
         let order = self.send_order(&record, is_last_try).await?;
         let key = WebCertificate::new_key().map_err(KeyError::Certificate)?;
         job.edit(|Edit { record, transaction, view, keyring }| {
-            let key = keyring.seal_text::<ManagedCertificate>(job.domain.as_str(), &key)?;
+            let key = keyring.encrypt_text::<ManagedCertificate>(job.domain.as_str(), &key)?;
             record.order =
                 Some(AcmeOrder { account: name.to_owned(), url: order.url().to_owned(), key, key_authorization: None });
             if let Some(mut account) = view.get::<AcmeAccount>(name).cloned() {
@@ -153,7 +153,7 @@ impl OpenAccount<'_> {
             && let Some(id) = record.issued.as_ref().and_then(renewal_id)
         {
             match self.account.new_order(&plain().replaces(id)).await.map_err(Failure::from) {
-                Err(failure) if failure.is_refusal() => {}
+                Err(failure) if failure.is_rejection() => {}
                 result => return result,
             }
         }
@@ -167,12 +167,12 @@ impl OpenAccount<'_> {
     }
 
     /// Deletes an account that the CA deactivated, or lost when it was reinstalled. The next try creates a new account.
-    async fn forget_account(&self) -> Result<(), OrderError> {
+    async fn delete_account(&self) -> Result<(), OrderError> {
         let deleted = self.job.edit(|edit| {
             // Another job may have replaced the account already.
             let stored = edit.view.get::<AcmeAccount>(&self.account_name);
-            let is_the_refused_one = stored.is_some_and(|stored| stored.url == self.account.id());
-            if is_the_refused_one {
+            let is_rejected_account = stored.is_some_and(|stored| stored.url == self.account.id());
+            if is_rejected_account {
                 let version = edit.view.version::<AcmeAccount>(&self.account_name);
                 edit.transaction.check_unchanged::<AcmeAccount>(&self.account_name, version);
                 edit.transaction.delete::<AcmeAccount>(&self.account_name);

@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use jaco_types::FailureClass::{CaUnreachable, Caa, DnsSetup, NameNotFound, Protocol, RateLimited, Validation};
-use jaco_types::{AcmeOrder, CertificateSource, Domain, SealedValue};
+use jaco_types::{AcmeOrder, CertificateSource, Domain, EncryptedValue};
 
 use super::*;
 use crate::plan::DAY_MS;
@@ -27,7 +27,7 @@ impl Attempts {
 
     /// Records a failure, and returns whether it is audited.
     fn fail(&mut self, class: FailureClass, retry_after: Option<Duration>) -> bool {
-        let key = SealedValue { epoch: 1, bytes: String::new() };
+        let key = EncryptedValue { epoch: 1, bytes: String::new() };
         self.record.order = Some(AcmeOrder { account: "a".into(), url: "u".into(), key, key_authorization: None });
         let failure = Failure { retry_after, ..Failure::new(class, "why") };
         let attempt = FailedAttempt { failure: &failure, goal: &self.goal, on_staging: self.on_staging, at_ms: NOW };
@@ -37,7 +37,7 @@ impl Attempts {
     }
 
     /// Records a failure, and returns the delay until the next attempt.
-    fn pause_after(&mut self, class: FailureClass, retry_after: Option<Duration>) -> Duration {
+    fn delay_after(&mut self, class: FailureClass, retry_after: Option<Duration>) -> Duration {
         self.fail(class, retry_after);
         let due_ms = plan::next_attempt_ms(&self.record, &self.goal.source, self.goal.settings_version, NOW);
         Duration::from_millis(due_ms.saturating_sub(NOW))
@@ -60,28 +60,28 @@ fn only_an_outage_of_the_ca_keeps_the_order_and_only_twice() {
 }
 
 #[test]
-fn only_a_rate_limit_can_ask_for_a_wait_of_more_than_an_hour() {
+fn only_a_rate_limit_can_request_a_delay_over_an_hour() {
     let [week, hour] = [7 * 24, 1].map(Duration::from_hours);
-    let pauses = [RateLimited, CaUnreachable, Protocol].map(|class| Attempts::new().pause_after(class, Some(week)));
-    assert_eq!(pauses, [week, hour, hour]);
+    let delays = [RateLimited, CaUnreachable, Protocol].map(|class| Attempts::new().delay_after(class, Some(week)));
+    assert_eq!(delays, [week, hour, hour]);
 }
 
 #[test]
-fn a_busy_ca_names_the_first_five_pauses() {
+fn busy_ca_sets_the_first_five_delays() {
     let mut attempts = Attempts::new();
-    let pauses = [1, 30, 30, 30, 30, 30]
-        .map(|seconds| attempts.pause_after(CaUnreachable, Some(Duration::from_secs(seconds))).as_secs());
-    assert_eq!(pauses, [5, 30, 30, 30, 30, 3600]);
+    let delays = [1, 30, 30, 30, 30, 30]
+        .map(|seconds| attempts.delay_after(CaUnreachable, Some(Duration::from_secs(seconds))).as_secs());
+    assert_eq!(delays, [5, 30, 30, 30, 30, 3600]);
 }
 
 #[test]
-fn the_backoff_grows_with_the_failures_at_one_ca_and_a_missing_name_is_none() {
+fn backoff_grows_per_ca_and_a_missing_name_does_not_count() {
     let mut attempts = Attempts::new();
     let minutes =
-        [Validation, NameNotFound, Caa, Protocol].map(|class| attempts.pause_after(class, None).as_secs() / 60);
+        [Validation, NameNotFound, Caa, Protocol].map(|class| attempts.delay_after(class, None).as_secs() / 60);
     assert_eq!(minutes, [15, 0, 30, 60]);
     attempts.goal.source = CertificateSource::Acme { directory: "b".into() };
-    assert_eq!(attempts.pause_after(Validation, None), Duration::from_mins(15));
+    assert_eq!(attempts.delay_after(Validation, None), Duration::from_mins(15));
 }
 
 #[test]
@@ -95,7 +95,7 @@ fn a_failure_is_audited_three_times_and_again_when_its_class_changes() {
 fn staging_ends_with_the_third_failed_validation_or_with_any_fault_of_its_own() {
     let mut attempts = Attempts::on_staging();
     let steps = [NameNotFound, Validation, Caa, Validation]
-        .map(|class| (attempts.pause_after(class, None).as_secs() / 60, attempts.record.staging_done));
+        .map(|class| (attempts.delay_after(class, None).as_secs() / 60, attempts.record.staging_done));
     assert_eq!(steps, [(0, false), (5, false), (5, false), (0, true)]);
     for class in [CaUnreachable, RateLimited, Protocol] {
         let mut attempts = Attempts::on_staging();

@@ -1,7 +1,7 @@
 use std::sync::Arc;
 
 use jaco_state::{MemoryStore, Store, SystemClock, Transaction};
-use jaco_types::{CertificateFailure, NodeId, NodeState, SealedValue};
+use jaco_types::{CertificateFailure, EncryptedValue, NodeId, NodeState};
 
 use super::*;
 
@@ -11,10 +11,18 @@ fn source() -> CertificateSource {
     CertificateSource::Acme { directory: LETS_ENCRYPT.to_owned() }
 }
 
-fn issued(life: u64) -> IssuedCertificate {
+fn issued(lifetime: u64) -> IssuedCertificate {
     let (chain, issuer, serial, key) =
-        (String::new(), String::new(), "01".to_owned(), SealedValue { epoch: 1, bytes: String::new() });
-    IssuedCertificate { chain, key, issuer, serial, not_before_ms: NOW, not_after_ms: NOW + life, stored_at_ms: NOW }
+        (String::new(), String::new(), "01".to_owned(), EncryptedValue { epoch: 1, bytes: String::new() });
+    IssuedCertificate {
+        chain,
+        key,
+        issuer,
+        serial,
+        not_before_ms: NOW,
+        not_after_ms: NOW + lifetime,
+        stored_at_ms: NOW,
+    }
 }
 
 fn record(issued: Option<IssuedCertificate>) -> ManagedCertificate {
@@ -22,12 +30,12 @@ fn record(issued: Option<IssuedCertificate>) -> ManagedCertificate {
 }
 
 #[test]
-fn every_life_is_renewed_at_two_thirds_with_time_for_failures_before_the_warning() {
-    for life in [90 * DAY_MS, 64 * DAY_MS, 45 * DAY_MS, 6 * DAY_MS, 10 * MINUTE_MS] {
-        let due = next_attempt_ms(&record(Some(issued(life))), &source(), 1, NOW);
-        assert_eq!(due, NOW + life * 2 / 3);
-        assert!(!is_overdue(&issued(life), due + backoff_ms(9, Some(&issued(life)), due)));
-        assert!(is_overdue(&issued(life), NOW + life * 6 / 7));
+fn renewal_at_two_thirds_of_lifetime_leaves_time_to_retry_before_the_warning() {
+    for lifetime in [90 * DAY_MS, 64 * DAY_MS, 45 * DAY_MS, 6 * DAY_MS, 10 * MINUTE_MS] {
+        let due = next_attempt_ms(&record(Some(issued(lifetime))), &source(), 1, NOW);
+        assert_eq!(due, NOW + lifetime * 2 / 3);
+        assert!(!is_overdue(&issued(lifetime), due + backoff_ms(9, Some(&issued(lifetime)), due)));
+        assert!(is_overdue(&issued(lifetime), NOW + lifetime * 6 / 7));
     }
 }
 
@@ -40,12 +48,12 @@ fn a_wrong_clock_causes_neither_a_flood_of_orders_nor_an_expiry() {
 }
 
 #[test]
-fn new_settings_end_the_backoff_but_not_the_wait_that_the_ca_asked_for() {
+fn new_settings_end_the_backoff_but_not_a_delay_requested_by_the_ca() {
     assert_eq!(
         [1, 2, 3, 24, 25, 99].map(|count| backoff_ms(count, None, NOW) / MINUTE_MS),
         [15, 30, 60, 60, 120, 1440]
     );
-    let busy = |class, failures| pause_of_busy_ca(class, Some(std::time::Duration::from_secs(7)), failures);
+    let busy = |class, failures| busy_ca_delay_ms(class, Some(std::time::Duration::from_secs(7)), failures);
     assert_eq!(busy(FailureClass::CaUnreachable, 1), Some(7_000));
     assert_eq!([busy(FailureClass::CaUnreachable, 6), busy(FailureClass::Validation, 1)], [None, None]);
     let failure = CertificateFailure {
@@ -74,9 +82,9 @@ fn the_suggested_window_is_spread_and_never_too_late() {
 
 #[test]
 fn an_account_stays_below_the_limit_of_orders() {
-    assert_eq!(orders_paused_until(&[NOW; NEW_ORDERS - 1], NOW), None);
-    assert_eq!(orders_paused_until(&[NOW; NEW_ORDERS], NOW), Some(NOW + ORDER_WINDOW_MS));
-    assert_eq!(orders_paused_until(&[NOW; NEW_ORDERS], NOW + ORDER_WINDOW_MS), None);
+    assert_eq!(orders_paused_until(&[NOW; MAX_NEW_ORDERS - 1], NOW), None);
+    assert_eq!(orders_paused_until(&[NOW; MAX_NEW_ORDERS], NOW), Some(NOW + ORDER_WINDOW_MS));
+    assert_eq!(orders_paused_until(&[NOW; MAX_NEW_ORDERS], NOW + ORDER_WINDOW_MS), None);
 }
 
 #[test]
@@ -95,45 +103,45 @@ fn settings(ca: &str) -> AcmeSettings {
 }
 
 /// Returns a domain's certificate source, or the result that blocks it.
-fn supplied(view: &View, name: &str, tls: RouteTls, now_ms: u64) -> &'static str {
-    match supply(view, &Domain::new(name).unwrap(), tls, now_ms) {
-        Supply::Custom(_) => "custom",
-        Supply::Managed(CertificateSource::Acme { .. }) => "acme",
-        Supply::Managed(CertificateSource::Internal { .. }) => "internal",
-        Supply::Blocked { result, .. } => result,
+fn source_of(view: &View, name: &str, tls: RouteTls, now_ms: u64) -> &'static str {
+    match provisioning(view, &Domain::new(name).unwrap(), tls, now_ms) {
+        Provisioning::Custom(_) => "custom",
+        Provisioning::Managed(CertificateSource::Acme { .. }) => "acme",
+        Provisioning::Managed(CertificateSource::Internal { .. }) => "internal",
+        Provisioning::Blocked { result, .. } => result,
     }
 }
 
 #[test]
-fn a_domain_is_ordered_only_from_a_ca_that_can_know_it() {
+fn domain_is_ordered_only_from_a_ca_that_can_validate_it() {
     let of_all = |settings: AcmeSettings| {
         let view = view_with(|transaction| transaction.put(settings));
-        ["a.org", "a.lan", "nas", "192.0.2.1"].map(|name| supplied(&view, name, RouteTls::Auto, NOW))
+        ["a.org", "a.lan", "nas", "192.0.2.1"].map(|name| source_of(&view, name, RouteTls::Auto, NOW))
     };
     assert_eq!(of_all(settings(LETS_ENCRYPT)), ["acme", "not_public", "not_public", "not_a_name"]);
     assert_eq!(of_all(settings("https://ca.lan/")), ["acme", "acme", "acme", "not_a_name"]);
     assert_eq!(of_all(AcmeSettings { enabled: false, ..settings(LETS_ENCRYPT) })[..3], ["acme_disabled"; 3]);
-    assert_eq!(supplied(&View::default(), "a.org", RouteTls::Auto, NOW), "upgrade_pending");
+    assert_eq!(source_of(&View::default(), "a.org", RouteTls::Auto, NOW), "upgrade_pending");
 }
 
 #[test]
-fn the_internal_authority_signs_within_its_zones_also_without_acme() {
+fn internal_ca_signs_within_its_zones_even_without_acme() {
     let authority = InternalAuthority { domains: vec![Domain::new("a.lan").unwrap()], root: issued(DAY_MS) };
     let settings = AcmeSettings { enabled: false, ..settings(LETS_ENCRYPT) };
     let view = view_with(|transaction| transaction.put(settings).put(authority));
     assert_eq!(
-        ["a.lan", "*.x.a.lan", "ba.lan", "lan"].map(|name| supplied(&view, name, RouteTls::Internal, NOW)),
+        ["a.lan", "*.x.a.lan", "ba.lan", "lan"].map(|name| source_of(&view, name, RouteTls::Internal, NOW)),
         ["internal", "internal", "no_authority", "no_authority"]
     );
 }
 
 #[test]
-fn a_custom_certificate_is_taken_over_near_its_end_if_a_ca_can_do_that() {
-    let around = |name: &str, life, left| {
+fn expiring_custom_certificate_is_replaced_if_a_ca_is_available() {
+    let around = |name: &str, lifetime, left| {
         let domain = Domain::new(name).unwrap();
-        let custom = CustomCertificate { name: domain.clone(), domains: vec![domain], issued: issued(life) };
+        let custom = CustomCertificate { name: domain.clone(), domains: vec![domain], issued: issued(lifetime) };
         let view = view_with(|transaction| transaction.put(settings(LETS_ENCRYPT)).put(custom));
-        [left + 1, left].map(|left| supplied(&view, name, RouteTls::Auto, NOW + life - left))
+        [left + 1, left].map(|left| source_of(&view, name, RouteTls::Auto, NOW + lifetime - left))
     };
     assert_eq!(around("a.org", 90 * DAY_MS, 3 * DAY_MS), ["custom", "acme"]);
     assert_eq!(around("a.org", 6 * DAY_MS, DAY_MS), ["custom", "acme"]);
@@ -156,7 +164,7 @@ fn a_clock_is_credible_until_most_nodes_disagree_with_it() {
 }
 
 #[test]
-fn what_a_clock_from_the_future_has_written_holds_nothing_back() {
+fn future_timestamps_delay_nothing() {
     let ahead = NOW + 400 * DAY_MS;
     let failure = CertificateFailure {
         class: FailureClass::RateLimited,
@@ -169,7 +177,7 @@ fn what_a_clock_from_the_future_has_written_holds_nothing_back() {
         settings_version: 1,
     };
     assert_eq!(next_attempt_ms(&ManagedCertificate { failure: Some(failure), ..record(None) }, &source(), 1, NOW), 0);
-    assert_eq!(orders_paused_until(&[ahead; NEW_ORDERS], NOW), None);
+    assert_eq!(orders_paused_until(&[ahead; MAX_NEW_ORDERS], NOW), None);
     let internal = CertificateSource::Internal { root: "01".to_owned() };
     let signed_ahead = ManagedCertificate {
         source: Some(internal.clone()),

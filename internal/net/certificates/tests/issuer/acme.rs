@@ -8,19 +8,19 @@ use std::time::Duration;
 use jaco_certificates::{Change, DnsHook, Staging};
 use jaco_identity::{SystemWallClock, WallClock};
 use jaco_state::{BoxFuture, Commit, MemoryStore, ProposeError, Store, Transaction, Write};
-use jaco_testkit::{AsStore, StoreWrapper, has_programs};
+use jaco_testkit::{AsStore, StoreWrapper, has_executables};
 use jaco_types::{AcmeAccount, Entity, ErrorCode, ManagedCertificate, RouteTls::Auto};
 use serde_json::{Value, json};
 
-use crate::ca::{INSTALLED, Pebble, ScriptedCa, newest, post};
+use crate::ca::{INSTALLED, Pebble, ScriptedCa, newest_pebble, post};
 use crate::leader::{Leader, domain, until};
 
 const NAME: &str = "shop.example";
 const WILDCARD: &str = "*.shop.example";
 
-async fn start(programs: &str, config: Value) -> (Leader, Pebble) {
+async fn start(bin_dir: &str, config: Value) -> (Leader, Pebble) {
     let mut leader = Leader::new();
-    let pebble = Pebble::start(programs, &leader, config).await;
+    let pebble = Pebble::start(bin_dir, &leader, config).await;
     leader.lead(&pebble.directory, |_| {}).await;
     (leader, pebble)
 }
@@ -47,8 +47,8 @@ impl StoreWrapper for WithoutAri {
 /// Pebble dates certificates by the system clock. The test clock is therefore reset after each renewal, so that the new
 /// certificate has its full lifetime.
 #[tokio::test]
-async fn lives_of_six_days_and_of_ten_minutes_are_renewed_in_time_twice() {
-    if !has_programs(&["/usr/bin/pebble"]) {
+async fn six_day_and_ten_minute_certificates_are_renewed_in_time_twice() {
+    if !has_executables(&["/usr/bin/pebble"]) {
         return;
     }
     for seconds in [6 * 86_400, 600] {
@@ -58,15 +58,15 @@ async fn lives_of_six_days_and_of_ten_minutes_are_renewed_in_time_twice() {
         leader.route(NAME, Auto);
         let mut issued = leader.issued(NAME, "").await;
         for (orders, percent) in [(1, 68), (2, 80)] {
-            leader.clock.set_wall(issued.not_before_ms + issued.life_ms() * 65 / 100);
+            leader.clock.set_wall(issued.not_before_ms + issued.lifetime_ms() * 65 / 100);
             leader.passes().await;
             assert_eq!(pebble.orders(), orders);
-            leader.clock.set_wall(issued.not_before_ms + issued.life_ms() * percent / 100);
+            leader.clock.set_wall(issued.not_before_ms + issued.lifetime_ms() * percent / 100);
             issued = leader.issued(NAME, &issued.serial).await;
             leader.clock.set_wall(SystemWallClock.now_ms());
         }
         drop(pebble);
-        leader.clock.set_wall(issued.not_before_ms + issued.life_ms() * 95 / 100);
+        leader.clock.set_wall(issued.not_before_ms + issued.lifetime_ms() * 95 / 100);
         assert!(leader.result("ca_unreachable").await.contains("expires at"));
         assert_eq!(leader.issued(NAME, "").await, issued, "the old certificate stays");
     }
@@ -74,7 +74,7 @@ async fn lives_of_six_days_and_of_ten_minutes_are_renewed_in_time_twice() {
 
 #[tokio::test]
 async fn many_domains_share_one_account_and_each_has_one_order() {
-    if !has_programs(&["/usr/bin/pebble"]) {
+    if !has_executables(&["/usr/bin/pebble"]) {
         return;
     }
     let (leader, pebble) = start(INSTALLED, json!({})).await;
@@ -91,12 +91,12 @@ async fn many_domains_share_one_account_and_each_has_one_order() {
 
 #[tokio::test]
 async fn a_domain_that_does_not_point_here_is_explained_and_backed_off_by_every_leader() {
-    if !has_programs(&["/usr/bin/pebble"]) {
+    if !has_executables(&["/usr/bin/pebble"]) {
         return;
     }
     let (mut leader, pebble) = start(INSTALLED, json!({})).await;
-    leader.outside.names_exist.store(false, SeqCst);
-    leader.outside.points_here.store(false, SeqCst);
+    leader.network.names_exist.store(false, SeqCst);
+    leader.network.points_here.store(false, SeqCst);
     leader.route(NAME, Auto);
     leader.result("name_not_found").await;
     leader.passes().await;
@@ -108,7 +108,7 @@ async fn a_domain_that_does_not_point_here_is_explained_and_backed_off_by_every_
         (0, index),
         "waiting for a name costs no order and no write"
     );
-    leader.outside.names_exist.store(true, SeqCst);
+    leader.network.names_exist.store(true, SeqCst);
     for (count, minutes) in [(1, 15), (2, 30), (3, 60), (4, 60)] {
         leader.clock.advance(Duration::from_mins(1));
         let failure =
@@ -118,16 +118,16 @@ async fn a_domain_that_does_not_point_here_is_explained_and_backed_off_by_every_
         leader.lead("", |_| {}).await;
         assert_eq!(pebble.orders(), count as usize);
     }
-    leader.outside.points_here.store(true, SeqCst);
+    leader.network.points_here.store(true, SeqCst);
     leader.change(Change::Retry(domain(NAME))).await.unwrap();
     leader.issued(NAME, "").await;
 }
 
 #[tokio::test]
-async fn limits_and_caa_are_named_and_retry_after_binds_the_operator_too() {
+async fn rate_limit_and_caa_are_reported_and_retry_after_blocks_manual_retry() {
     let mut leader = Leader::new();
-    let limited = ScriptedCa::refusing(&leader, "rateLimited", "Retry-After: 18446744073709551615\r\n").await;
-    let forbidden = ScriptedCa::refusing(&leader, "caa", "").await;
+    let limited = ScriptedCa::rejecting(&leader, "rateLimited", "Retry-After: 18446744073709551615\r\n").await;
+    let forbidden = ScriptedCa::rejecting(&leader, "caa", "").await;
     leader.lead(&limited.directory, |_| {}).await;
     leader.route(NAME, Auto);
     leader.result("rate_limited").await;
@@ -142,13 +142,13 @@ async fn limits_and_caa_are_named_and_retry_after_binds_the_operator_too() {
 
 #[tokio::test]
 async fn staging_comes_first_and_never_blocks_production_for_ever() {
-    if !has_programs(&["/usr/bin/pebble"]) {
+    if !has_executables(&["/usr/bin/pebble"]) {
         return;
     }
     let (mut leader, production) = start(INSTALLED, json!({})).await;
     let good = Pebble::start(INSTALLED, &leader, json!({"certificateValidityPeriod": 600})).await;
     let blind = Pebble::start(INSTALLED, &leader, json!({"httpPort": 1})).await;
-    let broken = ScriptedCa::refusing(&leader, "malformed", "").await;
+    let broken = ScriptedCa::rejecting(&leader, "malformed", "").await;
     for (before, (directory, held_back)) in
         [(&good.directory, 0), (&broken.directory, 0), (&blind.directory, 2)].into_iter().enumerate()
     {
@@ -164,14 +164,14 @@ async fn staging_comes_first_and_never_blocks_production_for_ever() {
             assert_eq!(production.orders(), before);
             leader.clock.advance(Duration::from_mins(5));
         }
-        assert!(leader.issued(&name, "").await.life_ms() > 600_000, "the certificate of staging is never stored");
+        assert!(leader.issued(&name, "").await.lifetime_ms() > 600_000, "the certificate of staging is never stored");
     }
     assert_eq!([&good, &blind, &production].map(Pebble::orders), [1, 3, 3]);
 }
 
 #[tokio::test]
-async fn an_external_account_can_be_set_after_the_ca_has_asked_for_it() {
-    if !has_programs(&["/usr/bin/pebble"]) {
+async fn external_account_can_be_set_after_the_ca_requires_it() {
+    if !has_executables(&["/usr/bin/pebble"]) {
         return;
     }
     let key = "a2V5".repeat(12);
@@ -189,14 +189,14 @@ async fn an_external_account_can_be_set_after_the_ca_has_asked_for_it() {
 
 #[tokio::test]
 async fn a_wildcard_needs_the_hook_which_runs_without_capabilities() {
-    if !has_programs(&["/usr/bin/pebble", "curl"]) {
+    if !has_executables(&["/usr/bin/pebble", "curl"]) {
         return;
     }
     let (mut leader, pebble) = start(INSTALLED, json!({})).await;
     leader.route(WILDCARD, Auto);
     assert!(leader.result("dns_setup").await.contains("acme_dns_hook"));
-    let folder = tempfile::tempdir().unwrap();
-    let hook = folder.path().join("hook");
+    let dir = tempfile::tempdir().unwrap();
+    let hook = dir.path().join("hook");
     let set = format!(r#"curl -fs -d "{{\"host\": \"$2\", \"value\": \"$3\"}}" {}/set-txt"#, pebble.dns_management);
     std::fs::write(&hook, format!("#!/bin/sh\necho $1 $(grep CapPrm /proc/self/status) >>$0.log\n{set}\n")).unwrap();
     std::fs::set_permissions(&hook, PermissionsExt::from_mode(0o755)).unwrap();
@@ -211,8 +211,8 @@ async fn a_wildcard_needs_the_hook_which_runs_without_capabilities() {
 
 #[tokio::test]
 async fn a_wildcard_is_issued_with_the_one_record_that_the_status_names() {
-    let Some(programs) = newest("a_wildcard_is_issued_with_the_one_record_that_the_status_names") else { return };
-    let (leader, pebble) = start(programs, json!({})).await;
+    let Some(bin_dir) = newest_pebble("a_wildcard_is_issued_with_the_one_record_that_the_status_names") else { return };
+    let (leader, pebble) = start(bin_dir, json!({})).await;
     leader.route(WILDCARD, Auto);
     let message = leader.result("dns_setup").await;
     let (host, value) = message.rsplit('`').nth(1).and_then(|record| record.split_once(" TXT ")).expect(&message);
@@ -223,9 +223,9 @@ async fn a_wildcard_is_issued_with_the_one_record_that_the_status_names() {
 
 #[tokio::test]
 async fn a_profile_is_ordered_and_the_ca_can_call_for_an_early_renewal() {
-    let Some(programs) = newest("a_profile_is_ordered_and_the_ca_can_call_for_an_early_renewal") else { return };
+    let Some(bin_dir) = newest_pebble("a_profile_is_ordered_and_the_ca_can_call_for_an_early_renewal") else { return };
     let profiles = json!({"default": {"validityPeriod": 7_776_000}, "short": {"validityPeriod": 518_400}});
-    let (leader, pebble) = start(programs, json!({"profiles": profiles})).await;
+    let (leader, pebble) = start(bin_dir, json!({"profiles": profiles})).await;
     leader.set(&[("acme_profile", "short")]).await.unwrap();
     leader.route(NAME, Auto);
     let first = leader.issued(NAME, "").await;
@@ -235,7 +235,7 @@ async fn a_profile_is_ordered_and_the_ca_can_call_for_an_early_renewal() {
         .await;
     leader.passes().await;
     leader.clock.advance(Duration::from_hours(7));
-    assert!(first.life_ms().max(leader.issued(NAME, &first.serial).await.life_ms()) <= 518_400_000);
+    assert!(first.lifetime_ms().max(leader.issued(NAME, &first.serial).await.lifetime_ms()) <= 518_400_000);
     // Pebble cannot find a serial number that needs a leading zero: https://github.com/letsencrypt/pebble/issues/550
     let is_named = || pebble.logged("is a replacement of") > 0 || first.serial.starts_with("00");
     until(|| is_named().then_some(()).ok_or("the order does not name the old certificate")).await;
@@ -243,8 +243,8 @@ async fn a_profile_is_ordered_and_the_ca_can_call_for_an_early_renewal() {
 
 #[tokio::test]
 async fn a_certificate_that_the_ca_fails_to_look_up_is_renewed() {
-    let Some(programs) = newest("a_certificate_that_the_ca_fails_to_look_up_is_renewed") else { return };
-    let (leader, _pebble) = start(programs, json!({})).await;
+    let Some(bin_dir) = newest_pebble("a_certificate_that_the_ca_fails_to_look_up_is_renewed") else { return };
+    let (leader, _pebble) = start(bin_dir, json!({})).await;
     leader.route(NAME, Auto);
     let mut unknown = leader.issued(NAME, "").await;
     // This character is within the serial number.
@@ -254,6 +254,6 @@ async fn a_certificate_that_the_ca_fails_to_look_up_is_renewed() {
     let record = leader.record_with(NAME, |record| Some(record.clone())).await;
     let record = ManagedCertificate { issued: Some(unknown.clone()), ..record };
     leader.store.commit(Transaction::new("local").put(record).clone()).unwrap();
-    leader.clock.set_wall(unknown.not_before_ms + unknown.life_ms() * 9 / 10);
+    leader.clock.set_wall(unknown.not_before_ms + unknown.lifetime_ms() * 9 / 10);
     assert_ne!(leader.issued(NAME, &unknown.serial).await.chain, unknown.chain);
 }

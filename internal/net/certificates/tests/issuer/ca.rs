@@ -17,12 +17,12 @@ pub(crate) const INSTALLED: &str = "/usr/bin";
 
 /// Returns the directory of a Pebble build with ARI, profiles and DNS-PERSIST-01. If there is none, prints that the
 /// test is skipped.
-pub(crate) fn newest(test: &str) -> Option<&'static str> {
-    let folder = Some("/var/cache/jaco-lab/sid").filter(|folder| Path::new(folder).join("pebble").exists());
-    if folder.is_none() {
+pub(crate) fn newest_pebble(test: &str) -> Option<&'static str> {
+    let dir = Some("/var/cache/jaco-lab/sid").filter(|dir| Path::new(dir).join("pebble").exists());
+    if dir.is_none() {
         println!("SKIPPED {test}: the Pebble of Debian sid is not installed");
     }
-    folder
+    dir
 }
 
 /// Returns a free port below the ephemeral range, so that no connection takes it in the meantime.
@@ -36,23 +36,23 @@ pub(crate) struct Pebble {
     pub(crate) directory: String,
     pub(crate) management: String,
     pub(crate) dns_management: String,
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
     _processes: [Child; 2],
 }
 
 impl Pebble {
     /// Starts Pebble. Every name resolves to the leader's ingress. `more` is merged into Pebble's configuration.
-    pub(crate) async fn start(programs: &str, leader: &Leader, more: Value) -> Pebble {
-        let folder = tempfile::tempdir().unwrap();
+    pub(crate) async fn start(bin_dir: &str, leader: &Leader, more: Value) -> Pebble {
+        let dir = tempfile::tempdir().unwrap();
         let (port, own) = (free_port(), Ipv4Addr::new(127, 9, rand::random(), rand::random()));
         let certificate = leader.ca_root.issue(&domain("localhost"), SystemWallClock.now_ms()).unwrap();
         let mut config = json!({"listenAddress": format!("127.0.0.1:{port}"), "managementListenAddress": format!("{own}:9000"),
             "certificate": "tls", "privateKey": "tls", "httpPort": leader.http.port(), "retryAfter": {"authz": 1, "order": 1}});
         config.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
-        std::fs::write(folder.path().join("tls"), certificate.chain + certificate.key.reveal()).unwrap();
-        std::fs::write(folder.path().join("config"), json!({"pebble": config}).to_string()).unwrap();
+        std::fs::write(dir.path().join("tls"), certificate.chain + certificate.key.reveal()).unwrap();
+        std::fs::write(dir.path().join("config"), json!({"pebble": config}).to_string()).unwrap();
         // The flags differ between the versions in Debian 12, 13 and sid.
-        let help = Command::new(Path::new(programs).join("pebble-challtestsrv")).arg("-h").output().await.unwrap();
+        let help = Command::new(Path::new(bin_dir).join("pebble-challtestsrv")).arg("-h").output().await.unwrap();
         let has = |flag: &&str| String::from_utf8_lossy(&help.stderr).contains(flag.trim_end_matches('='));
         let dns = Vec::from_iter(["-doh=", "-dns01", "-dnsserver"].into_iter().filter(has)).join(" ");
         let processes = [
@@ -63,13 +63,13 @@ impl Pebble {
             ("pebble", format!("-config config -dnsserver {own}:9002")),
         ]
         .map(|(name, arguments)| {
-            let mut command = Command::new(Path::new(programs).join(name));
+            let mut command = Command::new(Path::new(bin_dir).join(name));
             command
                 .args(arguments.split(' '))
                 .env_clear()
                 .envs([("PEBBLE_VA_NOSLEEP", "1"), ("PEBBLE_AUTHZREUSE", "50")]);
-            command.stdout(std::fs::File::create(folder.path().join(name)).unwrap()).stderr(Stdio::null());
-            command.current_dir(folder.path()).kill_on_drop(true).spawn().unwrap()
+            command.stdout(std::fs::File::create(dir.path().join(name)).unwrap()).stderr(Stdio::null());
+            command.current_dir(dir.path()).kill_on_drop(true).spawn().unwrap()
         });
         let addresses = [(Ipv4Addr::LOCALHOST, port), (own, 9001), (own, 9002)].map(SocketAddr::from);
         until(|| addresses.iter().try_for_each(|address| std::net::TcpStream::connect(address).map(drop))).await;
@@ -78,14 +78,14 @@ impl Pebble {
             directory,
             management: format!("https://{own}:9000"),
             dns_management: format!("http://{own}:9001"),
-            folder,
+            dir,
             _processes: processes,
         }
     }
 
     /// Returns how often this text appears in Pebble's log.
     pub(crate) fn logged(&self, text: &str) -> usize {
-        std::fs::read_to_string(self.folder.path().join("pebble")).unwrap().matches(text).count()
+        std::fs::read_to_string(self.dir.path().join("pebble")).unwrap().matches(text).count()
     }
 
     pub(crate) fn orders(&self) -> usize {
@@ -99,26 +99,26 @@ pub(crate) async fn post(base: &str, path: &str, body: Value) {
 }
 
 /// The response of a [`ScriptedCa`] to a signed request.
-pub(crate) struct Answer {
+pub(crate) struct CaResponse {
     pub(crate) status: u16,
     /// Headers, each with its line break.
     pub(crate) fields: String,
     pub(crate) body: Value,
 }
 
-impl Answer {
-    pub(crate) fn problem(kind: &str, fields: &str) -> Answer {
+impl CaResponse {
+    pub(crate) fn problem(kind: &str, fields: &str) -> CaResponse {
         let body = json!({"type": format!("urn:ietf:params:acme:error:{kind}")});
-        Answer { status: 403, fields: fields.to_owned(), body }
+        CaResponse { status: 403, fields: fields.to_owned(), body }
     }
 
-    pub(crate) fn created(url: &str, body: Value) -> Answer {
-        Answer { status: 201, fields: format!("Location: {url}\r\n"), body }
+    pub(crate) fn created(url: &str, body: Value) -> CaResponse {
+        CaResponse { status: 201, fields: format!("Location: {url}\r\n"), body }
     }
 }
 
 /// A signed request to a [`ScriptedCa`].
-pub(crate) struct Asked<'a> {
+pub(crate) struct CaRequest<'a> {
     /// The URL of the CA, without a path.
     pub(crate) base: &'a str,
     /// `/account`, `/order`, or a path that the script has returned.
@@ -136,7 +136,10 @@ pub(crate) struct ScriptedCa {
 }
 
 impl ScriptedCa {
-    pub(crate) async fn start(leader: &Leader, script: impl Fn(&Asked<'_>) -> Answer + Send + 'static) -> ScriptedCa {
+    pub(crate) async fn start(
+        leader: &Leader,
+        script: impl Fn(&CaRequest<'_>) -> CaResponse + Send + 'static,
+    ) -> ScriptedCa {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let base = format!("https://localhost:{}", listener.local_addr().unwrap().port());
         let directory = format!("{base}/directory");
@@ -144,15 +147,15 @@ impl ScriptedCa {
         let acceptor = WebAcceptor::new(&certificate, &Arc::new(SessionTickets::new(SystemWallClock))).unwrap();
         let paths: Arc<Mutex<Vec<String>>> = Arc::default();
         let seen = Arc::clone(&paths);
-        let answer_to = move |request_line: &str| {
+        let respond_to = move |request_line: &str| {
             let Some(path) = request_line.strip_prefix("POST ").and_then(|rest| rest.split(' ').next()) else {
                 let [nonce, account, order] = ["nonce", "account", "order"].map(|path| format!("{base}/{path}"));
                 let body = json!({"newNonce": nonce, "newAccount": account, "newOrder": order});
-                return Answer { status: 200, fields: String::new(), body };
+                return CaResponse { status: 200, fields: String::new(), body };
             };
             let mut seen = seen.lock().unwrap();
             seen.push(path.to_owned());
-            script(&Asked { base: &base, path, number: seen.iter().filter(|other| *other == path).count() })
+            script(&CaRequest { base: &base, path, number: seen.iter().filter(|other| *other == path).count() })
         };
         let serve = async move {
             let mut bytes = vec![0; 4096];
@@ -162,7 +165,7 @@ impl ScriptedCa {
                 let mut stream = BufReader::new(acceptor.accept(hello, stream).await.unwrap());
                 let mut request_line = String::new();
                 stream.read_line(&mut request_line).await.unwrap();
-                let Answer { status, fields, body } = answer_to(&request_line);
+                let CaResponse { status, fields, body } = respond_to(&request_line);
                 let body = body.to_string();
                 let head = format!("HTTP/1.1 {status} \r\nReplay-Nonce: n\r\n{fields}Content-Length: {}", body.len());
                 stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).await.unwrap();
@@ -173,12 +176,12 @@ impl ScriptedCa {
     }
 
     /// Starts a CA that responds to every signed request with this problem.
-    pub(crate) async fn refusing(leader: &Leader, problem: &'static str, fields: &'static str) -> ScriptedCa {
-        ScriptedCa::start(leader, move |_| Answer::problem(problem, fields)).await
+    pub(crate) async fn rejecting(leader: &Leader, problem: &'static str, fields: &'static str) -> ScriptedCa {
+        ScriptedCa::start(leader, move |_| CaResponse::problem(problem, fields)).await
     }
 
     /// Returns the paths of the signed requests so far.
-    pub(crate) fn asked(&self) -> Vec<String> {
+    pub(crate) fn requests(&self) -> Vec<String> {
         self.paths.lock().unwrap().clone()
     }
 }

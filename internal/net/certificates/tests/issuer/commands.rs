@@ -24,7 +24,7 @@ fn custom(leader: &Leader, name: &str) -> CustomCertificate {
 }
 
 #[tokio::test]
-async fn a_custom_certificate_is_not_replaced_by_one_that_leaves_a_route_without_cover() {
+async fn custom_certificate_is_not_replaced_by_one_that_leaves_a_route_uncovered() {
     let leader = with_settings();
     add(&leader, "a.lan").await.unwrap();
     let wide = CustomCertificate { domains: vec![domain("a.lan"), domain("*.a.lan")], ..custom(&leader, "a.lan") };
@@ -66,29 +66,29 @@ async fn remove_and_retry_name_the_domain_that_they_do_not_find() {
 }
 
 #[tokio::test]
-async fn the_root_of_the_internal_authority_stays_unless_it_is_replaced_on_purpose() {
+async fn internal_ca_root_is_kept_unless_explicitly_replaced() {
     let leader = with_settings();
-    let authority = async |zones: &[&str], replace| {
+    let create_ca = async |zones: &[&str], replace| {
         let domains = zones.iter().copied().map(domain).collect();
         leader.change(Change::Authority { domains, replace }).await.map_err(|error| error.code)
     };
     let root = || leader.store.view().get::<InternalAuthority>(CLUSTER_KEY).unwrap().root.serial.clone();
-    authority(&["lan", "corp"], false).await.unwrap();
+    create_ca(&["lan", "corp"], false).await.unwrap();
     let first = root();
-    assert_eq!(authority(&["corp", "lan"], false).await, Ok(()));
+    assert_eq!(create_ca(&["corp", "lan"], false).await, Ok(()));
     for other in [&["lan"][..], &["lan", "home"], &["lan", "corp", "home"]] {
-        assert_eq!(authority(other, false).await, Err(ErrorCode::NameConflict), "{other:?}");
+        assert_eq!(create_ca(other, false).await, Err(ErrorCode::NameConflict), "{other:?}");
     }
     for invalid in [&[][..], &["*.lan"], &["lan"; 65]] {
-        assert_eq!(authority(invalid, true).await, Err(ErrorCode::ValidationFailed), "{invalid:?}");
+        assert_eq!(create_ca(invalid, true).await, Err(ErrorCode::ValidationFailed), "{invalid:?}");
     }
     assert_eq!(root(), first);
-    authority(&["lan", "corp"], true).await.unwrap();
+    create_ca(&["lan", "corp"], true).await.unwrap();
     assert_ne!(root(), first);
 }
 
 #[tokio::test]
-async fn a_refused_setting_is_named_with_its_problem() {
+async fn rejected_setting_is_named_with_its_problem() {
     let leader = with_settings();
     for (key, value, problem) in [
         ("acme_ca", "https://user@ca.example/", "the value is not an https URL"),

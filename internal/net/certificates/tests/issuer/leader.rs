@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
-use jaco_certificates::{Change, ISSUER, Issuer, Surroundings, statuses};
-use jaco_controlplane::{Sealing, first_data_key};
-use jaco_identity::{Authority, SealSecretKey, SystemWallClock, WallClock, WebCertificate};
+use jaco_certificates::{Change, ISSUER, Issuer, IssuerNetwork, statuses};
+use jaco_controlplane::{Encryption, first_data_key};
+use jaco_identity::{Authority, EncryptionSecretKey, SystemWallClock, WallClock, WebCertificate};
 use jaco_ingress::{HttpListener, Ingress, Options, render};
 use jaco_state::{BoxFuture, Clock, MemoryStore, Store, Transaction};
 use jaco_task::Supervisor;
@@ -23,10 +23,10 @@ pub(crate) fn domain(text: &str) -> Domain {
     Domain::new(text).unwrap()
 }
 
-pub(crate) async fn until<T, E: std::fmt::Debug>(mut look: impl FnMut() -> Result<T, E>) -> T {
+pub(crate) async fn until<T, E: std::fmt::Debug>(mut check: impl FnMut() -> Result<T, E>) -> T {
     let began = Instant::now();
     loop {
-        match look() {
+        match check() {
             Ok(found) => return found,
             Err(seen) => assert!(began.elapsed().as_secs() < 40, "{seen:?}"),
         }
@@ -34,7 +34,7 @@ pub(crate) async fn until<T, E: std::fmt::Debug>(mut look: impl FnMut() -> Resul
     }
 }
 
-pub(crate) struct Outside {
+pub(crate) struct TestNetwork {
     store: Arc<MemoryStore>,
     ingress: Ingress,
     pub(crate) names_exist: AtomicBool,
@@ -42,7 +42,7 @@ pub(crate) struct Outside {
     pub(crate) points_here: AtomicBool,
 }
 
-impl Surroundings for Outside {
+impl IssuerNetwork for TestNetwork {
     /// The ingress learns about a challenge only here, so an order that did not wait would fail.
     fn routes_applied(&self, _index: u64) -> BoxFuture<'_, ()> {
         if self.points_here.load(SeqCst) {
@@ -64,18 +64,18 @@ impl Surroundings for Outside {
 pub(crate) struct Leader {
     pub(crate) store: Arc<MemoryStore>,
     pub(crate) clock: Arc<ManualClock>,
-    pub(crate) outside: Arc<Outside>,
+    pub(crate) network: Arc<TestNetwork>,
     pub(crate) http: SocketAddr,
     /// Signs the HTTPS certificates of the test CAs.
     pub(crate) ca_root: WebCertificate,
-    pub(crate) sealing: Sealing,
+    pub(crate) sealing: Encryption,
     supervisor: Supervisor,
 }
 
 impl Leader {
     pub(crate) fn new() -> Leader {
         let now_ms = SystemWallClock.now_ms();
-        let (clock, key) = (Arc::new(ManualClock::new(now_ms)), SealSecretKey::generate().unwrap());
+        let (clock, key) = (Arc::new(ManualClock::new(now_ms)), EncryptionSecretKey::generate().unwrap());
         let store = Arc::new(MemoryStore::new(clock.clone()));
         let cluster = ClusterMeta { feature_level: ClusterMeta::HTTPS_LEVEL, ..cluster_meta() };
         let (data_key, _) = first_data_key(
@@ -90,14 +90,14 @@ impl Leader {
         let ingress = Ingress::start(Options::new(vec![HttpListener::Bind(([127, 0, 0, 1], 0).into())])).unwrap();
         Leader {
             http: ingress.addresses()[0],
-            outside: Arc::new(Outside {
+            network: Arc::new(TestNetwork {
                 store: store.clone(),
                 ingress,
                 names_exist: true.into(),
                 points_here: true.into(),
             }),
             ca_root: WebCertificate::new_root("test", &[domain("localhost")], now_ms).unwrap(),
-            sealing: Sealing::new(NodeId(1), key),
+            sealing: Encryption::new(NodeId(1), key),
             supervisor: Supervisor::new(),
             store,
             clock,
@@ -111,8 +111,8 @@ impl Leader {
             store: self.store.clone(),
             sealing: self.sealing.clone(),
             clock: self.clock.clone(),
-            surroundings: self.outside.clone(),
-            first_settings: AcmeSettings {
+            network: self.network.clone(),
+            initial_settings: AcmeSettings {
                 enabled: true,
                 ca: ca.to_owned(),
                 ca_root: self.ca_root.chain.clone(),

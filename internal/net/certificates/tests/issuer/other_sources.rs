@@ -18,23 +18,23 @@ async fn start() -> Leader {
 }
 
 #[tokio::test]
-async fn the_internal_authority_signs_for_its_domains_for_a_year() {
+async fn internal_ca_keeps_renewing_for_its_domains_for_a_year() {
     let leader = start().await;
-    let authority =
+    let create_ca =
         async |zone, replace| leader.change(Change::Authority { domains: vec![domain(zone)], replace }).await;
     leader.route("a.lan", RouteTls::Internal);
     assert!(leader.result("no_authority").await.ends_with("--domains lan`"));
-    authority("an", false).await.unwrap();
+    create_ca("an", false).await.unwrap();
     assert!(leader.result("no_authority").await.ends_with("--domains an,lan`"));
-    assert_eq!(authority("lan", false).await.unwrap_err().code, ErrorCode::NameConflict);
-    authority("lan", true).await.unwrap();
+    assert_eq!(create_ca("lan", false).await.unwrap_err().code, ErrorCode::NameConflict);
+    create_ca("lan", true).await.unwrap();
     let mut issued = leader.issued("a.lan", "").await;
     for _ in 0..19 {
         leader.clock.advance(Duration::from_millis(20 * DAY_MS));
         assert!(leader.now() < issued.not_after_ms);
         issued = leader.issued("a.lan", &issued.serial).await;
     }
-    authority("lan", true).await.unwrap();
+    create_ca("lan", true).await.unwrap();
     assert_ne!(leader.issued("a.lan", &issued.serial).await.issuer, issued.issuer);
     leader.route("a.lan", RouteTls::Off);
     leader.passes().await;
@@ -60,7 +60,7 @@ async fn the_ticket_secret_costs_one_write_a_day_while_a_route_has_tls() {
 }
 
 #[tokio::test]
-async fn custom_certificates_are_checked_limited_and_watched_to_their_end() {
+async fn custom_certificates_are_validated_limited_and_monitored_for_expiry() {
     let leader = start().await;
     let issue = |name: &str, at| leader.ca_root.issue(&domain(name), at).unwrap();
     let good = issue("*.a.lan", leader.now());

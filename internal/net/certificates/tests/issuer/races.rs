@@ -2,13 +2,13 @@
 
 use jaco_certificates::{Change, LETS_ENCRYPT};
 use jaco_state::{MemoryStore, Store, Transaction, Write};
-use jaco_testkit::{DisturbedStore, claim, route};
+use jaco_testkit::{FaultyStore, claim, route};
 use jaco_types::{
     AcmeAccount, Claim, ClaimKind, CustomCertificate, DashboardSite, Kind, ManagedCertificate, Route, RouteTls,
 };
 use serde_json::json;
 
-use crate::ca::{Answer, Asked, ScriptedCa};
+use crate::ca::{CaRequest, CaResponse, ScriptedCa};
 use crate::leader::{Leader, domain};
 
 fn deletes(transaction: &Transaction, deleted: Kind) -> bool {
@@ -18,8 +18,8 @@ fn deletes(transaction: &Transaction, deleted: Kind) -> bool {
 /// Makes the certificate for `a.lan` unused, and commits `comeback` just before it is deleted.
 async fn assert_certificate_stays(comeback: Transaction) {
     let mut leader = Leader::new();
-    let store = DisturbedStore::new(leader.store.clone());
-    store.overtake(
+    let store = FaultyStore::new(leader.store.clone());
+    store.inject_race(
         |proposal| deletes(proposal, Kind::ManagedCertificate),
         move |store| _ = store.commit(comeback).unwrap(),
     );
@@ -55,20 +55,20 @@ const OTHER_ACCOUNT: &str = "https://ca.example/account/of-another-job";
 
 /// Changes the URL of the only account, like a job that was rejected a moment earlier and has created a new account.
 fn replace_account(store: &MemoryStore) {
-    let refused = store.view().list::<AcmeAccount>().next().unwrap().clone();
+    let rejected = store.view().list::<AcmeAccount>().next().unwrap().clone();
     let mut transaction = Transaction::new("local");
-    transaction.put(AcmeAccount { url: OTHER_ACCOUNT.to_owned(), ..refused });
+    transaction.put(AcmeAccount { url: OTHER_ACCOUNT.to_owned(), ..rejected });
     store.commit(transaction).unwrap();
 }
 
 /// Rejects the account on the first order, and ends the attempt on the second.
-fn refusing_the_account_once(asked: &Asked<'_>) -> Answer {
-    match (asked.path, asked.number) {
+fn reject_account_once(request: &CaRequest<'_>) -> CaResponse {
+    match (request.path, request.number) {
         ("/account", number) => {
-            Answer::created(&format!("{}/account/{number}", asked.base), json!({"status": "valid"}))
+            CaResponse::created(&format!("{}/account/{number}", request.base), json!({"status": "valid"}))
         }
-        (_, 1) => Answer::problem("accountDoesNotExist", ""),
-        (_, _) => Answer::problem("caa", ""),
+        (_, 1) => CaResponse::problem("accountDoesNotExist", ""),
+        (_, _) => CaResponse::problem("caa", ""),
     }
 }
 
@@ -78,18 +78,18 @@ async fn assert_other_account_stays(leader: &Leader, ca: &ScriptedCa) {
     leader.result("caa").await;
     let accounts: Vec<String> = leader.store.view().list::<AcmeAccount>().map(|account| account.url.clone()).collect();
     assert_eq!(accounts, [OTHER_ACCOUNT]);
-    assert_eq!(ca.asked(), ["/account", "/order", "/order"]);
+    assert_eq!(ca.requests(), ["/account", "/order", "/order"]);
 }
 
 #[tokio::test]
-async fn an_account_that_replaces_the_refused_one_during_the_order_stays() {
+async fn account_that_replaces_the_rejected_one_during_the_order_is_kept() {
     let mut leader = Leader::new();
     let store = leader.store.clone();
-    let script = move |asked: &Asked<'_>| {
-        if asked.path == "/order" && asked.number == 1 {
+    let script = move |request: &CaRequest<'_>| {
+        if request.path == "/order" && request.number == 1 {
             replace_account(&store);
         }
-        refusing_the_account_once(asked)
+        reject_account_once(request)
     };
     let ca = ScriptedCa::start(&leader, script).await;
     leader.lead(&ca.directory, |_| {}).await;
@@ -97,11 +97,11 @@ async fn an_account_that_replaces_the_refused_one_during_the_order_stays() {
 }
 
 #[tokio::test]
-async fn an_account_that_replaces_the_refused_one_during_the_deletion_stays() {
+async fn account_that_replaces_the_rejected_one_during_deletion_is_kept() {
     let mut leader = Leader::new();
-    let store = DisturbedStore::new(leader.store.clone());
-    store.overtake(|proposal| deletes(proposal, Kind::AcmeAccount), replace_account);
-    let ca = ScriptedCa::start(&leader, refusing_the_account_once).await;
+    let store = FaultyStore::new(leader.store.clone());
+    store.inject_race(|proposal| deletes(proposal, Kind::AcmeAccount), replace_account);
+    let ca = ScriptedCa::start(&leader, reject_account_once).await;
     leader.lead(&ca.directory, |issuer| issuer.store = store).await;
     assert_other_account_stays(&leader, &ca).await;
 }
@@ -116,10 +116,10 @@ async fn a_custom_certificate_does_not_replace_a_wider_one_that_is_added_at_the_
     let wide = CustomCertificate { domains: vec![domain("a.lan"), domain("www.a.lan")], ..stored() };
     let mut add_wide = Transaction::new("local");
     add_wide.put(wide.clone());
-    let store = DisturbedStore::new(leader.store.clone());
-    store.overtake(|_| true, move |store| _ = store.commit(add_wide).unwrap());
+    let store = FaultyStore::new(leader.store.clone());
+    store.inject_race(|_| true, move |store| _ = store.commit(add_wide).unwrap());
 
-    let refusal = add_narrow.commit(&*store, &leader.sealing, "local", None, leader.now()).await.unwrap_err();
-    assert!(refusal.message.starts_with("it would replace the certificate that serves www.a.lan"), "{refusal}");
+    let error = add_narrow.commit(&*store, &leader.sealing, "local", None, leader.now()).await.unwrap_err();
+    assert!(error.message.starts_with("it would replace the certificate that serves www.a.lan"), "{error}");
     assert_eq!(stored(), wide);
 }

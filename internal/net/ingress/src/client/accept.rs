@@ -17,7 +17,7 @@ use crate::proxy_protocol::Addresses;
 use crate::worker::Worker;
 
 /// Interval between sweeps for upstream connections that have been idle too long.
-const SWEEP_EVERY: Duration = Duration::from_secs(5);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Delay after the system ran out of file descriptors or memory for a new connection.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
@@ -50,7 +50,7 @@ pub(crate) async fn run(worker: Arc<Worker>, listeners: Vec<(Scheme, TcpListener
 
 async fn sweep(worker: &Worker) {
     let max_idle = worker.shared.limits.upstream_idle_timeout;
-    let mut tick = tokio::time::interval(SWEEP_EVERY.min(max_idle));
+    let mut tick = tokio::time::interval(SWEEP_INTERVAL.min(max_idle));
     loop {
         tick.tick().await;
         let upstreams = worker.shared.state().registry.all();
@@ -80,7 +80,7 @@ fn admit(worker: &Arc<Worker>, scheme: Scheme, stream: TcpStream, client: Socket
     let stats = worker.stats();
     let Some(guard) = worker.shared.clients.enter(client.ip()) else {
         if let Some(stats) = stats {
-            stats.refused.fetch_add(1, Relaxed);
+            stats.rejected.fetch_add(1, Relaxed);
         }
         // The socket buffer is empty, so one attempt is enough. If it fails, the client receives no response.
         if scheme == Scheme::Http {

@@ -36,11 +36,11 @@ pub(crate) struct Activity {
     unread: AtomicBool,
     lingers_since: AtomicU64,
     /// Whether the stream is shutting down.
-    ending: AtomicBool,
+    shutting_down: AtomicBool,
     /// See [`Activity::keeping_open`].
     kept_open: AtomicBool,
     /// Bytes written to the client socket.
-    taken: AtomicU64,
+    sent: AtomicU64,
 }
 
 /// What to do with a connection or stream whose timer has expired.
@@ -67,9 +67,9 @@ impl Activity {
             body_offered_since: AtomicU64::new(0),
             unread: AtomicBool::new(false),
             lingers_since: AtomicU64::new(0),
-            ending: AtomicBool::new(false),
+            shutting_down: AtomicBool::new(false),
             kept_open: AtomicBool::new(false),
-            taken: AtomicU64::new(0),
+            sent: AtomicU64::new(0),
         }
     }
 
@@ -79,8 +79,8 @@ impl Activity {
     }
 
     /// Returns the number of bytes written to the client so far.
-    pub(crate) fn bytes_taken(&self) -> u64 {
-        self.taken.load(Relaxed)
+    pub(crate) fn bytes_sent(&self) -> u64 {
+        self.sent.load(Relaxed)
     }
 
     /// Records that a request head is complete. Returns the start time of the request.
@@ -104,7 +104,7 @@ impl Activity {
     ///
     /// The last chunks may be sent after their request has ended, and the connection counts as idle only from then on.
     /// While a response makes progress, the request body may stall.
-    pub(crate) fn answer_moves(&self) {
+    pub(crate) fn record_response_progress(&self) {
         if self.in_flight.load(Relaxed) == 0 {
             self.idle_since.store(self.clock.now_micros(), Relaxed);
         }
@@ -133,8 +133,8 @@ impl Activity {
     /// Returns the time since which there has been nothing to read or write, or `None` if the connection is busy.
     pub(super) fn idle_since(&self) -> Option<Instant> {
         let has_request = self.in_flight.load(Relaxed) > 0 || self.head_since.load(Relaxed) != 0;
-        let has_remains = self.write_blocked_since.load(Relaxed) != 0 || self.unread.load(Relaxed);
-        if has_request || has_remains || self.ending.load(Relaxed) {
+        let has_pending_io = self.write_blocked_since.load(Relaxed) != 0 || self.unread.load(Relaxed);
+        if has_request || has_pending_io || self.shutting_down.load(Relaxed) {
             return None;
         }
         Some(self.clock.instant(self.idle_since.load(Relaxed)))
@@ -161,9 +161,9 @@ impl Activity {
         let idle = self.in_flight.load(Relaxed) == 0;
         let first = self.served.load(Relaxed) == 0;
         let head_since = self.head_since.load(Relaxed);
-        let patience = if first && !self.multiplexed { limits.header_timeout } else { limits.idle_timeout };
+        let timeout = if first && !self.multiplexed { limits.header_timeout } else { limits.idle_timeout };
         let bounds: [(bool, u64, Duration); 6] = [
-            (idle && head_since == 0, self.idle_since.load(Relaxed), patience),
+            (idle && head_since == 0, self.idle_since.load(Relaxed), timeout),
             (idle, head_since, limits.header_timeout),
             (true, self.write_blocked_since.load(Relaxed), limits.stall_timeout),
             (!idle, self.body_awaited_since.load(Relaxed), limits.stall_timeout),
@@ -256,10 +256,10 @@ impl AsyncRead for ClientStream {
 }
 
 impl ClientStream {
-    fn wrote(&self, polled: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+    fn record_write(&self, polled: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
         mark(&self.activity.write_blocked_since, polled.is_pending(), self.activity.clock);
         if let Poll::Ready(Ok(length)) = polled {
-            self.activity.taken.fetch_add(length as u64, Relaxed);
+            self.activity.sent.fetch_add(length as u64, Relaxed);
         }
         polled
     }
@@ -268,7 +268,7 @@ impl ClientStream {
 impl AsyncWrite for ClientStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         let polled = Pin::new(&mut self.stream).poll_write(cx, buf);
-        self.wrote(polled)
+        self.record_write(polled)
     }
 
     fn poll_write_vectored(
@@ -277,7 +277,7 @@ impl AsyncWrite for ClientStream {
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let polled = Pin::new(&mut self.stream).poll_write_vectored(cx, bufs);
-        self.wrote(polled)
+        self.record_write(polled)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -300,7 +300,7 @@ impl AsyncWrite for ClientStream {
         if self.activity.kept_open.load(Relaxed) {
             return Poll::Ready(Ok(()));
         }
-        self.activity.ending.store(true, Relaxed);
+        self.activity.shutting_down.store(true, Relaxed);
         if self.activity.lingers_since.load(Relaxed) == 0 {
             ready!(Pin::new(&mut self.stream).poll_shutdown(cx))?;
             if !self.activity.unread.load(Relaxed) {
@@ -308,9 +308,9 @@ impl AsyncWrite for ClientStream {
             }
             mark(&self.activity.lingers_since, true, self.activity.clock);
         }
-        let mut waste = [0; 8 * 1024];
+        let mut discarded = [0; 8 * 1024];
         loop {
-            let mut buf = ReadBuf::new(&mut waste);
+            let mut buf = ReadBuf::new(&mut discarded);
             let read = ready!(Pin::new(&mut self.stream).poll_read(cx, &mut buf));
             if read.is_err() || buf.filled().is_empty() {
                 return Poll::Ready(Ok(()));

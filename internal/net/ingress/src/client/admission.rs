@@ -21,16 +21,16 @@ fn share(free: usize, total: usize) -> usize {
 }
 
 /// Counts and limits connections per client.
-pub(crate) struct ClientCount {
+pub(crate) struct ClientLimiter {
     /// Limit across all clients.
-    most: u32,
+    max: u32,
     /// Limit for one client.
-    most_per_client: u32,
-    counted: Mutex<Counted>,
+    max_per_client: u32,
+    counts: Mutex<Counts>,
 }
 
 #[derive(Default)]
-struct Counted {
+struct Counts {
     total: u32,
     by_client: HashMap<IpAddr, Client>,
 }
@@ -41,38 +41,38 @@ struct Client {
     memory: Arc<Budget>,
 }
 
-impl ClientCount {
-    pub(crate) fn new(most: u32, most_per_client: u32) -> Self {
-        ClientCount { most, most_per_client, counted: Mutex::default() }
+impl ClientLimiter {
+    pub(crate) fn new(max: u32, max_per_client: u32) -> Self {
+        ClientLimiter { max, max_per_client, counts: Mutex::default() }
     }
 
-    fn counted(&self) -> MutexGuard<'_, Counted> {
-        self.counted.lock().unwrap_or_else(PoisonError::into_inner)
+    fn counts(&self) -> MutexGuard<'_, Counts> {
+        self.counts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Counts a new connection. Returns `None` if it would exceed a limit.
     pub(crate) fn enter(self: &Arc<Self>, client: IpAddr) -> Option<ClientGuard> {
         let client = client_network(client);
-        let mut counted = self.counted();
-        let free = self.most.checked_sub(counted.total + 1)?;
-        let own = counted.by_client.get(&client).map_or(0, |own| own.connections);
-        if own >= self.most_per_client || own as usize >= share(free as usize, self.most as usize) {
+        let mut counts = self.counts();
+        let free = self.max.checked_sub(counts.total + 1)?;
+        let own = counts.by_client.get(&client).map_or(0, |own| own.connections);
+        if own >= self.max_per_client || own as usize >= share(free as usize, self.max as usize) {
             return None;
         }
-        counted.total += 1;
-        let own = counted.by_client.entry(client).or_default();
+        counts.total += 1;
+        let own = counts.by_client.entry(client).or_default();
         own.connections += 1;
         let memory = Arc::clone(&own.memory);
         Some(ClientGuard { count: Arc::clone(self), client, memory })
     }
 
     fn leave(&self, client: IpAddr) {
-        let mut counted = self.counted();
-        counted.total = counted.total.saturating_sub(1);
-        if let Some(own) = counted.by_client.get_mut(&client) {
+        let mut counts = self.counts();
+        counts.total = counts.total.saturating_sub(1);
+        if let Some(own) = counts.by_client.get_mut(&client) {
             own.connections = own.connections.saturating_sub(1);
             if own.connections == 0 {
-                counted.by_client.remove(&client);
+                counts.by_client.remove(&client);
             }
         }
     }
@@ -80,7 +80,7 @@ impl ClientCount {
 
 /// Keeps a client connection counted until it is dropped.
 pub(crate) struct ClientGuard {
-    count: Arc<ClientCount>,
+    count: Arc<ClientLimiter>,
     client: IpAddr,
     memory: Arc<Budget>,
 }
@@ -105,17 +105,17 @@ pub(crate) struct Budget(AtomicUsize);
 impl Budget {
     /// Reserves bytes for a client, within a total limit of `max` and a per-client limit of `max_per_client`. Returns
     /// false if a limit would be exceeded.
-    pub(crate) fn take(&self, client: &Budget, bytes: usize, (most, most_per_client): (usize, usize)) -> bool {
+    pub(crate) fn take(&self, client: &Budget, bytes: usize, (max, max_per_client): (usize, usize)) -> bool {
         let all = self.add(bytes);
         let own = client.add(bytes);
-        let granted = most.checked_sub(all).is_some_and(|free| own <= most_per_client.min(share(free, most)));
+        let granted = max.checked_sub(all).is_some_and(|free| own <= max_per_client.min(share(free, max)));
         if !granted {
-            self.give_back(client, bytes);
+            self.release(client, bytes);
         }
         granted
     }
 
-    pub(crate) fn give_back(&self, client: &Budget, bytes: usize) {
+    pub(crate) fn release(&self, client: &Budget, bytes: usize) {
         client.0.fetch_sub(bytes, Relaxed);
         self.0.fetch_sub(bytes, Relaxed);
     }
@@ -134,9 +134,9 @@ mod tests {
     /// An attacker may well control the 256 networks of an IPv6 /56. A new client must still get connections, and
     /// memory for its requests.
     #[test]
-    fn hundreds_of_greedy_clients_leave_room_for_another() {
+    fn hundreds_of_greedy_clients_leave_capacity_for_another() {
         let (all, limits) = (Budget::default(), (2048 * MIB, 256 * MIB));
-        let clients = Arc::new(ClientCount::new(32_768, 4096));
+        let clients = Arc::new(ClientLimiter::new(32_768, 4096));
         let mut held = Vec::new();
         for number in 0..=u8::MAX {
             let (client, before) = (Budget::default(), held.len());
@@ -146,8 +146,8 @@ mod tests {
                 assert_eq!((client.0.load(Relaxed), held.len() - before), (256 * MIB, 4096), "alone it has an eighth");
             }
         }
-        let visitor = Budget::default();
-        assert!(all.take(&visitor, MIB / 8, limits), "{} MiB are held", all.0.load(Relaxed) / MIB);
+        let new_client = Budget::default();
+        assert!(all.take(&new_client, MIB / 8, limits), "{} MiB are held", all.0.load(Relaxed) / MIB);
         let connections: Vec<_> = (0..2).map_while(|_| clients.enter([198, 51, 100, 1].into())).collect();
         assert_eq!(connections.len(), 2, "beside {}", held.len());
     }

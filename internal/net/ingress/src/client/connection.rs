@@ -26,7 +26,7 @@ use crate::worker::Worker;
 
 /// How long idle connections are still served after shutdown begins. Their next response has `Connection: close`.
 /// Closing them immediately would drop requests that are in transit.
-const STOP_GRACE: Duration = Duration::from_millis(500);
+const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_millis(500);
 
 /// Serves a client until it disconnects or times out, or the ingress shuts down.
 ///
@@ -34,7 +34,7 @@ const STOP_GRACE: Duration = Duration::from_millis(500);
 pub(super) async fn serve(worker: Arc<Worker>, stream: TcpStream, mut remote: Remote) -> io::Result<()> {
     let opening = Box::pin(async {
         listen::prepare(&stream)?;
-        while_opening(&worker, opening::open(&worker, stream, &mut remote)).await?
+        with_setup_timeout(&worker, opening::open(&worker, stream, &mut remote)).await?
     });
     let result = match opening.await {
         Ok(Opened::Http { transport, prefix, multiplexed }) => {
@@ -44,7 +44,7 @@ pub(super) async fn serve(worker: Arc<Worker>, stream: TcpStream, mut remote: Re
         Err(error) => Err(error),
     };
     // An HTTP connection records its own close, because a tunnel may outlive this task.
-    worker.closed();
+    worker.record_closed();
     result
 }
 
@@ -80,7 +80,7 @@ async fn serve_http(
         let batch = Arc::new(ReadBatch::default());
         let stream = ClientStream::new(stream, prefix, Arc::clone(&activity), Some(Arc::clone(&batch)));
         let opening = Box::pin(async {
-            let opened = while_opening(worker, Http2Connection::open(connection, stream, batch)).await?;
+            let opened = with_setup_timeout(worker, Http2Connection::open(connection, stream, batch)).await?;
             opened.map(Box::pin).map_err(io::Error::other)
         });
         let served = opening.await?;
@@ -93,23 +93,23 @@ async fn serve_http(
 }
 
 /// Runs a connection setup step, with the same timeout as a request head.
-async fn while_opening<T>(worker: &Worker, step: impl Future<Output = T>) -> io::Result<T> {
+async fn with_setup_timeout<T>(worker: &Worker, step: impl Future<Output = T>) -> io::Result<T> {
     tokio::select! {
         done = tokio::time::timeout(worker.shared.limits.header_timeout, step) => Ok(done?),
-        () = grace_is_over(worker) => Err(io::Error::other("the ingress is shutting down")),
+        () = grace_period_elapsed(worker) => Err(io::Error::other("the ingress is shutting down")),
     }
 }
 
-/// Resolves [`STOP_GRACE`] after shutdown begins.
-async fn grace_is_over(worker: &Worker) {
+/// Resolves [`SHUTDOWN_GRACE_PERIOD`] after shutdown begins.
+async fn grace_period_elapsed(worker: &Worker) {
     worker.draining.cancelled().await;
-    tokio::time::sleep(STOP_GRACE).await;
+    tokio::time::sleep(SHUTDOWN_GRACE_PERIOD).await;
 }
 
 /// Runs a connection until it closes, times out, or has finished its requests during shutdown.
 async fn drive<C: ServedConnection>(worker: &Worker, mut connection: Pin<Box<C>>, activity: &Activity) {
     let mut timer = pin!(tokio::time::sleep_until(Instant::now().into()));
-    let mut grace_is_over = pin!(grace_is_over(worker));
+    let mut grace_period_elapsed = pin!(grace_period_elapsed(worker));
     let mut registered = false;
     let mut closing = false;
     poll_fn(|cx| {
@@ -122,11 +122,11 @@ async fn drive<C: ServedConnection>(worker: &Worker, mut connection: Pin<Box<C>>
                 TimerDecision::Close => return Poll::Ready(()),
             }
         }
-        // After its first poll, `grace_is_over` wakes this task itself, so it does not need to be polled on every
+        // After its first poll, `grace_period_elapsed` wakes this task itself, so it does not need to be polled on every
         // request.
         if !closing && (!registered || worker.is_draining()) {
             registered = true;
-            if grace_is_over.as_mut().poll(cx).is_ready() {
+            if grace_period_elapsed.as_mut().poll(cx).is_ready() {
                 closing = true;
                 connection.as_mut().close_gracefully();
                 return connection.as_mut().poll_served(cx);
@@ -145,7 +145,7 @@ trait ServedConnection {
 
 impl ServedConnection for Http1Connection {
     fn poll_served(self: Pin<&mut Self>, cx: &mut std::task::Context<'_>) -> Poll<()> {
-        self.get_mut().poll_end(cx).map(log_end)
+        self.get_mut().poll_closed(cx).map(log_close)
     }
 
     fn close_gracefully(self: Pin<&mut Self>) {
@@ -155,7 +155,7 @@ impl ServedConnection for Http1Connection {
 
 impl ServedConnection for Http2Connection {
     fn poll_served(self: Pin<&mut Self>, cx: &mut std::task::Context<'_>) -> Poll<()> {
-        self.get_mut().poll_end(cx).map(log_end)
+        self.get_mut().poll_closed(cx).map(log_close)
     }
 
     fn close_gracefully(self: Pin<&mut Self>) {
@@ -163,7 +163,7 @@ impl ServedConnection for Http2Connection {
     }
 }
 
-fn log_end(result: Result<(), impl std::fmt::Display>) {
+fn log_close(result: Result<(), impl std::fmt::Display>) {
     if let Err(error) = result {
         tracing::debug!(%error, "client connection closed");
     }

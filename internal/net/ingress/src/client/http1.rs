@@ -33,14 +33,14 @@ pub(super) struct Http1Connection {
 
 enum State {
     Serving(Box<Serving>),
-    Resting(ClientStream),
+    Parked(ClientStream),
     Ended,
 }
 
 struct Serving {
     connection: http1::UpgradeableConnection<TokioIo<ClientStream>, Requests>,
     /// When to check whether the connection can be parked. `None` once it is closing.
-    next_look: Option<Pin<Box<Sleep>>>,
+    next_check: Option<Pin<Box<Sleep>>>,
 }
 
 impl Http1Connection {
@@ -48,7 +48,7 @@ impl Http1Connection {
         Http1Connection { state: State::Serving(Serving::begin(&client, stream)), client }
     }
 
-    pub(super) fn poll_end(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), hyper::Error>> {
+    pub(super) fn poll_closed(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), hyper::Error>> {
         loop {
             match &mut self.state {
                 State::Serving(serving) => {
@@ -56,14 +56,14 @@ impl Http1Connection {
                         return Poll::Ready(end);
                     }
                     ready!(serving.poll_idle(&self.client, cx));
-                    ready!(serving.poll_let_go(&self.client, cx))?;
-                    self.rest();
+                    ready!(serving.poll_release(&self.client, cx))?;
+                    self.park();
                 }
-                State::Resting(stream) => {
+                State::Parked(stream) => {
                     if ready!(stream.poll_next_byte(cx)).is_err() {
                         return Poll::Ready(Ok(()));
                     }
-                    self.wake();
+                    self.unpark();
                 }
                 State::Ended => return Poll::Ready(Ok(())),
             }
@@ -72,13 +72,13 @@ impl Http1Connection {
 
     /// Closes the connection immediately if it is idle, and otherwise after the current request.
     pub(super) fn go_away(&mut self) {
-        self.wake();
+        self.unpark();
         if let State::Serving(serving) = &mut self.state {
             serving.close_gracefully();
         }
     }
 
-    fn rest(&mut self) {
+    fn park(&mut self) {
         let State::Serving(serving) = std::mem::replace(&mut self.state, State::Ended) else { return };
         // There are no parts after an upgrade.
         let Some(parts) = serving.connection.into_parts() else { return };
@@ -87,15 +87,15 @@ impl Http1Connection {
         // after a body does not count.
         let line_ends = parts.read_buf.iter().take_while(|byte| matches!(byte, b'\r' | b'\n')).count();
         stream.put_back(parts.read_buf.get(line_ends..).unwrap_or_default());
-        self.state = State::Resting(stream);
+        self.state = State::Parked(stream);
         if let Some(stats) = self.client.worker.stats() {
-            stats.rests.fetch_add(1, Relaxed);
+            stats.parks.fetch_add(1, Relaxed);
         }
     }
 
-    fn wake(&mut self) {
+    fn unpark(&mut self) {
         self.state = match std::mem::replace(&mut self.state, State::Ended) {
-            State::Resting(stream) => State::Serving(Serving::begin(&self.client, stream)),
+            State::Parked(stream) => State::Serving(Serving::begin(&self.client, stream)),
             other => other,
         };
     }
@@ -110,33 +110,33 @@ impl Serving {
             .max_buf_size(limits.header_bytes)
             .serve_connection(TokioIo::new(stream), Requests(Arc::clone(client)))
             .with_upgrades();
-        Box::new(Serving { connection, next_look: Some(Box::pin(sleep(limits.rest_after))) })
+        Box::new(Serving { connection, next_check: Some(Box::pin(sleep(limits.park_after))) })
     }
 
     /// Ready when the connection has been idle long enough to be parked.
     fn poll_idle(&mut self, client: &ClientConnection, cx: &mut Context<'_>) -> Poll<()> {
-        let Some(next_look) = &mut self.next_look else { return Poll::Pending };
-        let rest_after = client.worker.shared.limits.rest_after;
+        let Some(next_check) = &mut self.next_check else { return Poll::Pending };
+        let park_after = client.worker.shared.limits.park_after;
         loop {
-            ready!(next_look.as_mut().poll(cx));
+            ready!(next_check.as_mut().poll(cx));
             let now = Instant::now();
-            let rests_at = client.activity.idle_since().map_or(now, Instant::from_std) + rest_after;
-            if rests_at <= now {
+            let park_at = client.activity.idle_since().map_or(now, Instant::from_std) + park_after;
+            if park_at <= now {
                 return Poll::Ready(());
             }
-            next_look.as_mut().reset(rests_at);
+            next_check.as_mut().reset(park_at);
         }
     }
 
     /// Makes the library finish without closing the connection. Only the library knows for certain whether it has
     /// anything left to read or write. If it does, it completes that first and then really closes the connection.
-    fn poll_let_go(&mut self, client: &ClientConnection, cx: &mut Context<'_>) -> Poll<Result<(), hyper::Error>> {
+    fn poll_release(&mut self, client: &ClientConnection, cx: &mut Context<'_>) -> Poll<Result<(), hyper::Error>> {
         self.close_gracefully();
         client.activity.keeping_open(|| Pin::new(&mut self.connection).poll(cx))
     }
 
     fn close_gracefully(&mut self) {
-        self.next_look = None;
+        self.next_check = None;
         Pin::new(&mut self.connection).graceful_shutdown();
     }
 }
@@ -150,6 +150,6 @@ impl Service<Request<Incoming>> for Requests {
     type Future = BoxFuture<'static, Result<Self::Response, Infallible>>;
 
     fn call(&self, request: Request<Incoming>) -> Self::Future {
-        Box::pin(proxy::serve(Exchange::begin(&self.0), request.map(ClientBody::of_http1)).map(Ok))
+        Box::pin(proxy::serve(Exchange::begin(&self.0), request.map(ClientBody::from_http1)).map(Ok))
     }
 }

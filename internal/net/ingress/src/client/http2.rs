@@ -21,17 +21,17 @@ use crate::client::http2_body::Http2Body;
 use crate::client::read_ahead::ReadAhead;
 use crate::client::read_batch::ReadBatch;
 use crate::limits::Limits;
-use crate::proxy::exchange::{Exchange, Piece};
+use crate::proxy::exchange::{Chunk, Exchange};
 use crate::proxy::streams;
 
 /// Maximum number of streams per connection that may be blocked with a full window without shrinking the window of the
 /// other streams.
-const HELD_CALLS: u32 = 16;
+const MAX_BLOCKED_STREAMS: u32 = 16;
 /// The largest window that the protocol allows.
 const MAX_WINDOW: u32 = (1 << 31) - 1;
 
 pub(super) struct Http2Connection {
-    library: server::Connection<ClientStream, Piece>,
+    inner: server::Connection<ClientStream, Chunk>,
     client: Arc<ClientConnection>,
     batch: Arc<ReadBatch>,
     read_ahead: ReadAhead,
@@ -50,7 +50,7 @@ impl Http2Connection {
         batch: Arc<ReadBatch>,
     ) -> Result<Self, h2::Error> {
         let limits = &client.worker.shared.limits;
-        let mut library = server::Builder::new()
+        let mut inner = server::Builder::new()
             .max_header_list_size(u32::try_from(limits.header_bytes).unwrap_or(u32::MAX))
             .max_concurrent_streams(limits.http2_streams)
             // When a deadline expires, a gRPC client cancels all its calls at once. Many more resets than that in one
@@ -60,10 +60,10 @@ impl Http2Connection {
             .initial_connection_window_size(limits.http2_window)
             .handshake(stream)
             .await?;
-        let pings = Pings::new(library.ping_pong(), limits);
+        let pings = Pings::new(inner.ping_pong(), limits);
         let window = limits.http2_window;
         Ok(Http2Connection {
-            library,
+            inner,
             read_ahead: ReadAhead::new(Arc::clone(&client)),
             is_paused: false,
             window,
@@ -75,13 +75,13 @@ impl Http2Connection {
 
     /// Sends GOAWAY, so that the client starts no more requests on this connection.
     pub(super) fn go_away(&mut self) {
-        self.library.graceful_shutdown();
+        self.inner.graceful_shutdown();
     }
 
     /// Ready when the connection has closed.
-    pub(super) fn poll_end(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), h2::Error>> {
+    pub(super) fn poll_closed(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), h2::Error>> {
         loop {
-            while let Poll::Ready(accepted) = self.library.poll_accept(cx) {
+            while let Poll::Ready(accepted) = self.inner.poll_accept(cx) {
                 let Some((request, mut reply)) = accepted.transpose()? else { return Poll::Ready(Ok(())) };
                 // A request that is already canceled must not cause any work for a replica.
                 if reply.poll_reset(cx).is_pending() {
@@ -89,9 +89,9 @@ impl Http2Connection {
                 }
             }
             if !self.is_paused && self.batch.has_read() {
-                self.pings.heard();
+                self.pings.record_activity();
             }
-            self.is_paused = self.read_ahead.poll_paid(cx).is_pending();
+            self.is_paused = self.read_ahead.poll_reserved(cx).is_pending();
             self.adjust_window();
             if self.is_paused {
                 self.batch.end();
@@ -103,23 +103,23 @@ impl Http2Connection {
                 break;
             }
         }
-        self.pings.poll_vanished(cx).map(Ok)
+        self.pings.poll_timeout(cx).map(Ok)
     }
 
     /// Adjusts the connection window. A replica may block a call for a long time, and such calls must not use up the
     /// window that other requests need.
     fn adjust_window(&mut self) {
         let limits = &self.client.worker.shared.limits;
-        let most = limits.http2_stream_window.saturating_mul(HELD_CALLS);
-        let held = u32::try_from(self.read_ahead.two_way_bytes()).map_or(most, |bytes| bytes.min(most));
-        let window = limits.http2_window.saturating_add(held).min(MAX_WINDOW);
+        let max = limits.http2_stream_window.saturating_mul(MAX_BLOCKED_STREAMS);
+        let blocked = u32::try_from(self.read_ahead.bidirectional_bytes()).map_or(max, |bytes| bytes.min(max));
+        let window = limits.http2_window.saturating_add(blocked).min(MAX_WINDOW);
         if window != self.window {
             self.window = window;
-            self.library.set_target_window_size(window);
+            self.inner.set_target_window_size(window);
         }
     }
 
-    fn begin(&mut self, request: Request<RecvStream>, reply: SendResponse<Piece>) {
+    fn begin(&mut self, request: Request<RecvStream>, reply: SendResponse<Chunk>) {
         // The library resets a stream whose data does not match this header.
         let length = request.headers().get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
         let exchange = Exchange::begin(&self.client);
@@ -127,8 +127,8 @@ impl Http2Connection {
             if stream.is_end_stream() {
                 return None;
             }
-            let (body, inlet) = Http2Body::new(stream, length);
-            self.read_ahead.add(inlet, &exchange);
+            let (body, handle) = Http2Body::new(stream, length);
+            self.read_ahead.add(handle, &exchange);
             Some(body)
         });
         streams::spawn(exchange, request, reply);
@@ -137,46 +137,46 @@ impl Http2Connection {
 
 /// Pings an inactive client to check that it is still alive. A bidirectional streaming call has no other timeout.
 struct Pings {
-    library: Option<PingPong>,
+    inner: Option<PingPong>,
     interval: Duration,
     timeout: Duration,
-    heard_at: Instant,
-    is_asked: bool,
+    last_read_at: Instant,
+    is_ping_pending: bool,
     timer: Pin<Box<Sleep>>,
 }
 
 impl Pings {
-    fn new(library: Option<PingPong>, limits: &Limits) -> Self {
+    fn new(inner: Option<PingPong>, limits: &Limits) -> Self {
         let interval = limits.stall_timeout;
         let timeout = limits.ping_timeout;
         let timer = Box::pin(tokio::time::sleep(interval));
-        Pings { library, interval, timeout, heard_at: Instant::now(), is_asked: false, timer }
+        Pings { inner, interval, timeout, last_read_at: Instant::now(), is_ping_pending: false, timer }
     }
 
-    fn heard(&mut self) {
-        (self.heard_at, self.is_asked) = (Instant::now(), false);
+    fn record_activity(&mut self) {
+        (self.last_read_at, self.is_ping_pending) = (Instant::now(), false);
     }
 
     /// Ready when the client has sent nothing since a ping, and the ping timeout has expired.
-    fn poll_vanished(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+    fn poll_timeout(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         loop {
             ready!(self.timer.as_mut().poll(cx));
             let now = Instant::now();
-            let due = self.heard_at + self.interval;
-            if self.is_asked {
+            let due = self.last_read_at + self.interval;
+            if self.is_ping_pending {
                 return Poll::Ready(());
             }
             if now < due {
                 self.timer.as_mut().reset(due);
                 continue;
             }
-            if let Some(library) = &mut self.library {
+            if let Some(inner) = &mut self.inner {
                 // The previous pong must be consumed before a new ping can be sent. If it never arrived, the previous
                 // ping serves as this one.
-                let _answer = library.poll_pong(cx);
-                let _sent = library.send_ping(Ping::opaque());
+                let _pong = inner.poll_pong(cx);
+                let _sent = inner.send_ping(Ping::opaque());
             }
-            self.is_asked = true;
+            self.is_ping_pending = true;
             self.timer.as_mut().reset(now + self.timeout);
         }
     }

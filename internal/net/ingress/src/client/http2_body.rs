@@ -13,7 +13,7 @@ use h2::RecvStream;
 use http_body::{Body, Frame, SizeHint};
 
 /// Size of the chunks into which buffered bytes are packed. It equals one full frame.
-const PIECE_BYTES: usize = 16 * 1024;
+const CHUNK_BYTES: usize = 16 * 1024;
 
 /// The request's handle to the body. Dropping it discards the buffered data and any data that arrives later.
 pub(crate) struct Http2Body {
@@ -23,11 +23,11 @@ pub(crate) struct Http2Body {
 }
 
 /// The connection's handle to the same body.
-pub(super) struct Inlet(Weak<Mutex<Inbox>>);
+pub(super) struct BodyHandle(Weak<Mutex<Inbox>>);
 
 struct Inbox {
     stream: RecvStream,
-    waiting: Pieces,
+    buffered: ChunkQueue,
     /// Set when no more data will arrive. Holds the error if the client aborted.
     end: Option<Result<(), h2::Error>>,
     /// The task that reads the body.
@@ -41,27 +41,27 @@ fn lock(inbox: &Mutex<Inbox>) -> MutexGuard<'_, Inbox> {
 }
 
 impl Http2Body {
-    pub(super) fn new(stream: RecvStream, length: Option<u64>) -> (Self, Inlet) {
-        let waiting = Pieces::default();
+    pub(super) fn new(stream: RecvStream, length: Option<u64>) -> (Self, BodyHandle) {
+        let buffered = ChunkQueue::default();
         let reader = Waker::noop().clone();
-        let inbox = Inbox { stream, waiting, end: None, reader, connection: None };
+        let inbox = Inbox { stream, buffered, end: None, reader, connection: None };
         let inbox = Arc::new(Mutex::new(inbox));
-        let inlet = Inlet(Arc::downgrade(&inbox));
-        (Http2Body { inbox, remaining: length }, inlet)
+        let handle = BodyHandle(Arc::downgrade(&inbox));
+        (Http2Body { inbox, remaining: length }, handle)
     }
 }
 
-impl Inlet {
+impl BodyHandle {
     /// Packs the frames that have arrived, and returns the number of buffered bytes, or `None` if the body was dropped.
     pub(super) fn collect(&self) -> Option<usize> {
         let inbox = self.0.upgrade()?;
         let mut inbox = lock(&inbox);
         inbox.collect();
-        Some(inbox.waiting.bytes)
+        Some(inbox.buffered.bytes)
     }
 
     /// Wakes `task` when a chunk is read or the body is dropped.
-    pub(super) fn wake_when_taken(&self, task: &Waker) {
+    pub(super) fn wake_on_read(&self, task: &Waker) {
         if let Some(inbox) = self.0.upgrade() {
             lock(&inbox).connection = Some(task.clone());
         }
@@ -77,7 +77,7 @@ impl Inbox {
             && let Poll::Ready(next) = self.stream.poll_data(&mut cx)
         {
             match next {
-                Some(Ok(data)) => self.waiting.push(&data),
+                Some(Ok(data)) => self.buffered.push(&data),
                 Some(Err(error)) => self.end = Some(Err(error)),
                 None => self.end = Some(Ok(())),
             }
@@ -85,7 +85,7 @@ impl Inbox {
     }
 
     /// Allows the client to send this many more bytes.
-    fn give_back_window(&mut self, bytes: usize) {
+    fn release_window(&mut self, bytes: usize) {
         // This fails only if more bytes are released than have arrived.
         let _released = self.stream.flow_control().release_capacity(bytes);
         if let Some(connection) = self.connection.take() {
@@ -96,7 +96,7 @@ impl Inbox {
 
 impl Drop for Inbox {
     fn drop(&mut self) {
-        self.give_back_window(self.waiting.bytes);
+        self.release_window(self.buffered.bytes);
     }
 }
 
@@ -112,10 +112,10 @@ impl Body for Http2Body {
         if let Some(Err(error)) = inbox.end.take_if(|end| end.is_err()) {
             return Poll::Ready(Some(Err(error)));
         }
-        if let Some(piece) = inbox.waiting.pop() {
-            inbox.give_back_window(piece.len());
-            body.remaining = body.remaining.map(|bytes| bytes.saturating_sub(piece.len() as u64));
-            return Poll::Ready(Some(Ok(Frame::data(piece))));
+        if let Some(chunk) = inbox.buffered.pop() {
+            inbox.release_window(chunk.len());
+            body.remaining = body.remaining.map(|bytes| bytes.saturating_sub(chunk.len() as u64));
+            return Poll::Ready(Some(Ok(Frame::data(chunk))));
         }
         if inbox.end.is_none() {
             return Poll::Pending;
@@ -126,7 +126,7 @@ impl Body for Http2Body {
 
     fn is_end_stream(&self) -> bool {
         let inbox = lock(&self.inbox);
-        inbox.waiting.bytes == 0 && !matches!(inbox.end, Some(Err(_))) && inbox.stream.is_end_stream()
+        inbox.buffered.bytes == 0 && !matches!(inbox.end, Some(Err(_))) && inbox.stream.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
@@ -136,12 +136,12 @@ impl Body for Http2Body {
 
 /// A byte queue in which only the last chunk has spare capacity.
 #[derive(Default)]
-struct Pieces {
+struct ChunkQueue {
     queue: VecDeque<Vec<u8>>,
     bytes: usize,
 }
 
-impl Pieces {
+impl ChunkQueue {
     fn push(&mut self, mut data: &[u8]) {
         self.bytes += data.len();
         if let Some(last) = self.queue.back_mut() {
@@ -151,19 +151,19 @@ impl Pieces {
         }
         if !data.is_empty() {
             // A replica that keeps up reads each frame on its own, so the chunk needs no extra capacity.
-            let room = if self.queue.is_empty() { data.len() } else { data.len().max(PIECE_BYTES) };
-            let mut piece = Vec::with_capacity(room);
-            piece.extend_from_slice(data);
-            self.queue.push_back(piece);
+            let capacity = if self.queue.is_empty() { data.len() } else { data.len().max(CHUNK_BYTES) };
+            let mut chunk = Vec::with_capacity(capacity);
+            chunk.extend_from_slice(data);
+            self.queue.push_back(chunk);
         }
     }
 
     fn pop(&mut self) -> Option<Bytes> {
-        let mut piece = self.queue.pop_front()?;
+        let mut chunk = self.queue.pop_front()?;
         // The upstream connection limits the bytes that it queues, but not their unused capacity.
-        piece.shrink_to_fit();
-        self.bytes -= piece.len();
-        Some(piece.into())
+        chunk.shrink_to_fit();
+        self.bytes -= chunk.len();
+        Some(chunk.into())
     }
 }
 
@@ -171,20 +171,20 @@ impl Pieces {
 mod tests {
     use proptest::prelude::*;
 
-    use super::{PIECE_BYTES, Pieces};
+    use super::{CHUNK_BYTES, ChunkQueue};
 
     proptest! {
         #[test]
-        fn pieces_keep_the_order_and_waste_less_than_one(sizes in prop::collection::vec(prop_oneof![0..9_usize, 0..=PIECE_BYTES], 0..60)) {
-            let (mut pieces, mut sent) = (Pieces::default(), Vec::new());
+        fn chunks_preserve_order_and_waste_less_than_one_chunk(sizes in prop::collection::vec(prop_oneof![0..9_usize, 0..=CHUNK_BYTES], 0..60)) {
+            let (mut chunks, mut sent) = (ChunkQueue::default(), Vec::new());
             for (number, size) in (0_u8..).zip(sizes) {
-                pieces.push(&vec![number; size]);
+                chunks.push(&vec![number; size]);
                 sent.resize(sent.len() + size, number);
             }
-            prop_assert_eq!(pieces.bytes, sent.len());
-            prop_assert!(pieces.queue.iter().map(Vec::capacity).sum::<usize>() < sent.len() + PIECE_BYTES);
-            let taken: Vec<Vec<u8>> = std::iter::from_fn(|| pieces.pop()).map(Vec::from).collect();
-            prop_assert!(taken.iter().all(|piece| piece.capacity() == piece.len()));
+            prop_assert_eq!(chunks.bytes, sent.len());
+            prop_assert!(chunks.queue.iter().map(Vec::capacity).sum::<usize>() < sent.len() + CHUNK_BYTES);
+            let taken: Vec<Vec<u8>> = std::iter::from_fn(|| chunks.pop()).map(Vec::from).collect();
+            prop_assert!(taken.iter().all(|chunk| chunk.capacity() == chunk.len()));
             prop_assert_eq!(taken.concat(), sent);
         }
     }

@@ -53,7 +53,7 @@ pub(super) async fn open(worker: &Worker, stream: TcpStream, remote: &mut Remote
         && let Some(addresses) = read_proxy_header(&mut stream).await?
     {
         let client = addresses.client.ip();
-        remote.guard = worker.shared.clients.enter(client).ok_or_else(|| refused(worker, "too many connections"))?;
+        remote.guard = worker.shared.clients.enter(client).ok_or_else(|| reject(worker, "too many connections"))?;
         remote.addresses = addresses;
         remote.is_trusted = worker.shared.trusts(client);
     }
@@ -89,14 +89,14 @@ async fn open_tls(worker: &Worker, mut stream: Replay, remote: &mut Remote) -> i
             shared.limits.handshakes,
             shared.clock.now_micros(),
         );
-        taken.map_err(|_wait| refused(worker, "too many handshakes"))?;
+        taken.map_err(|_wait| reject(worker, "too many handshakes"))?;
     }
     detect_version(Transport::Tls(Box::new(acceptor.accept(hello?, stream).await?))).await
 }
 
-fn refused(worker: &Worker, reason: &str) -> io::Error {
+fn reject(worker: &Worker, reason: &str) -> io::Error {
     if let Some(stats) = worker.stats() {
-        stats.refused.fetch_add(1, Relaxed);
+        stats.rejected.fetch_add(1, Relaxed);
     }
     io::Error::other(reason)
 }

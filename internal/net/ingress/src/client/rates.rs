@@ -16,7 +16,7 @@ const MAX_CLIENTS: usize = 100_000;
 /// Additional clients share this many entries per subject. They remain rate limited, and few of them share an entry
 /// with an attacker.
 const SHARED_ENTRIES: u64 = 256;
-const SWEEP_MICROS: u64 = 1_000_000;
+const SWEEP_INTERVAL_MICROS: u64 = 1_000_000;
 
 /// The activity that is rate limited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -28,49 +28,49 @@ pub(crate) enum Subject {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
-enum Payer {
+enum ClientKey {
     Client(IpAddr),
     Shared(u64),
 }
 
 #[derive(Default)]
-pub(crate) struct Rates(Mutex<Entries>);
+pub(crate) struct RateLimiter(Mutex<Entries>);
 
 #[derive(Default)]
 struct Entries {
-    paid_until: HashMap<(Subject, Payer), u64>,
+    paid_until: HashMap<(Subject, ClientKey), u64>,
     swept_at: u64,
 }
 
-impl Rates {
+impl RateLimiter {
     /// Counts one use at `now`, in microseconds. If the limit is exceeded, returns how long the client must wait.
     pub(crate) fn take(&self, subject: Subject, client: IpAddr, limit: RateLimit, now: u64) -> Result<(), Duration> {
-        self.with_entry(subject, client, now, |until| pay(*until, limit, now).map(|next| *until = next))
+        self.with_entry(subject, client, now, |until| charge(*until, limit, now).map(|next| *until = next))
     }
 
     /// Checks the limit without counting a use.
     pub(crate) fn check(&self, subject: Subject, client: IpAddr, limit: RateLimit, now: u64) -> Result<(), Duration> {
-        self.with_entry(subject, client, now, |until| pay(*until, limit, now).map(drop))
+        self.with_entry(subject, client, now, |until| charge(*until, limit, now).map(drop))
     }
 
     fn with_entry<T>(&self, subject: Subject, client: IpAddr, now: u64, work: impl FnOnce(&mut u64) -> T) -> T {
         let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let Entries { paid_until, swept_at } = &mut *entries;
-        if now >= *swept_at + SWEEP_MICROS {
+        if now >= *swept_at + SWEEP_INTERVAL_MICROS {
             paid_until.retain(|_, until| *until > now);
             paid_until.shrink_to(2 * paid_until.len());
             *swept_at = now;
         }
-        let mut payer = Payer::Client(client_network(client));
-        if paid_until.len() >= MAX_CLIENTS && !paid_until.contains_key(&(subject, payer)) {
-            payer = Payer::Shared(paid_until.hasher().hash_one(payer) % SHARED_ENTRIES);
+        let mut client_key = ClientKey::Client(client_network(client));
+        if paid_until.len() >= MAX_CLIENTS && !paid_until.contains_key(&(subject, client_key)) {
+            client_key = ClientKey::Shared(paid_until.hasher().hash_one(client_key) % SHARED_ENTRIES);
         }
-        work(paid_until.entry((subject, payer)).or_default())
+        work(paid_until.entry((subject, client_key)).or_default())
     }
 }
 
 /// Returns an entry's value after one more use, or the delay until that use is allowed.
-fn pay(paid_until: u64, limit: RateLimit, now: u64) -> Result<u64, Duration> {
+fn charge(paid_until: u64, limit: RateLimit, now: u64) -> Result<u64, Duration> {
     let cost = 1_000_000 / u64::from(limit.per_second.max(1));
     let next = now.max(paid_until) + cost;
     let latest = now + cost * u64::from(limit.burst);
@@ -81,20 +81,20 @@ fn pay(paid_until: u64, limit: RateLimit, now: u64) -> Result<u64, Duration> {
 mod tests {
     use super::*;
 
-    fn granted(rates: &Rates, client: u32, tries: usize, now: u64) -> usize {
+    fn granted(rates: &RateLimiter, client: u32, tries: usize, now: u64) -> usize {
         let limit = RateLimit { per_second: 20, burst: 100 };
         (0..tries).filter(|_| rates.take(Subject::Route(1), client.to_be_bytes().into(), limit, now).is_ok()).count()
     }
 
     #[test]
     fn a_client_gets_its_burst_then_its_rate_and_saves_no_more_than_the_burst() {
-        let rates = Rates::default();
+        let rates = RateLimiter::default();
         assert_eq!([0, 1, 2, 86_400].map(|second| granted(&rates, 1, 500, second * 1_000_000)), [100, 20, 20, 100]);
     }
 
     #[test]
-    fn a_crowd_neither_fills_the_memory_nor_switches_the_limit_off() {
-        let rates = Rates::default();
+    fn many_clients_neither_exhaust_memory_nor_disable_the_limit() {
+        let rates = RateLimiter::default();
         let entries = || rates.0.lock().unwrap().paid_until.len();
         assert!((0..MAX_CLIENTS as u32 + 5000).all(|client| granted(&rates, client, 1, 0) == 1));
         assert!(entries() <= MAX_CLIENTS + SHARED_ENTRIES as usize);

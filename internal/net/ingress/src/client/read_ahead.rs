@@ -9,21 +9,21 @@ use std::task::{Context, Poll};
 
 use crate::client::ClientConnection;
 use crate::client::admission::Budget;
-use crate::client::http2_body::Inlet;
+use crate::client::http2_body::BodyHandle;
 use crate::limits::UPLOAD_BYTES;
 use crate::proxy::exchange::Exchange;
 
 /// Memory is borrowed in steps of this size, so that ordinary uploads rarely touch the budgets.
-const STEP: usize = 512 * 1024;
+const STEP_BYTES: usize = 512 * 1024;
 
 /// Maximum number of uploads per connection whose own reservations count toward the buffered bytes.
-const COUNTED_UPLOADS: usize = 16;
+const MAX_COUNTED_UPLOADS: usize = 16;
 
 pub(super) struct ReadAhead {
     client: Arc<ClientConnection>,
-    uploads: Vec<(Inlet, Weak<Exchange>)>,
+    uploads: Vec<(BodyHandle, Weak<Exchange>)>,
     /// Bytes buffered for [bidirectional](Exchange::is_bidirectional) requests.
-    two_way_bytes: usize,
+    bidirectional_bytes: usize,
     /// The connection's share of the pool.
     share: Budget,
     /// Bytes borrowed from the pool.
@@ -34,52 +34,59 @@ pub(super) struct ReadAhead {
 
 impl ReadAhead {
     pub(super) fn new(client: Arc<ClientConnection>) -> Self {
-        ReadAhead { client, uploads: Vec::new(), two_way_bytes: 0, share: Budget::default(), borrowed: 0, reserved: 0 }
+        ReadAhead {
+            client,
+            uploads: Vec::new(),
+            bidirectional_bytes: 0,
+            share: Budget::default(),
+            borrowed: 0,
+            reserved: 0,
+        }
     }
 
-    pub(super) fn add(&mut self, upload: Inlet, exchange: &Arc<Exchange>) {
+    pub(super) fn add(&mut self, upload: BodyHandle, exchange: &Arc<Exchange>) {
         self.uploads.push((upload, Arc::downgrade(exchange)));
     }
 
     /// Returns the bytes buffered for bidirectional requests, rounded down to whole steps.
-    pub(super) fn two_way_bytes(&self) -> usize {
-        self.two_way_bytes / STEP * STEP
+    pub(super) fn bidirectional_bytes(&self) -> usize {
+        self.bidirectional_bytes / STEP_BYTES * STEP_BYTES
     }
 
     /// Collects the frames that have arrived. Ready when memory is reserved for all buffered bytes, so that more may be
     /// read.
-    pub(super) fn poll_paid(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+    pub(super) fn poll_reserved(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let mut bytes = 0;
-        self.two_way_bytes = 0;
+        self.bidirectional_bytes = 0;
         self.uploads.retain(|(upload, exchange)| {
             let Some(waiting) = upload.collect() else { return false };
             bytes += waiting;
-            if exchange.upgrade().is_some_and(|exchange| exchange.is_two_way()) {
-                self.two_way_bytes += waiting;
+            if exchange.upgrade().is_some_and(|exchange| exchange.is_bidirectional()) {
+                self.bidirectional_bytes += waiting;
             }
             true
         });
-        let due = bytes.saturating_sub(self.uploads.len().min(COUNTED_UPLOADS) * UPLOAD_BYTES);
+        let due = bytes.saturating_sub(self.uploads.len().min(MAX_COUNTED_UPLOADS) * UPLOAD_BYTES);
         // Keep one more step than needed, so that small changes do not touch the budgets every time.
-        self.keep_at_most(if due == 0 { 0 } else { due.next_multiple_of(STEP) + STEP });
+        self.shrink_to(if due == 0 { 0 } else { due.next_multiple_of(STEP_BYTES) + STEP_BYTES });
         if due > 0 {
-            self.uploads.iter().for_each(|(upload, _)| upload.wake_when_taken(cx.waker()));
+            self.uploads.iter().for_each(|(upload, _)| upload.wake_on_read(cx.waker()));
         }
-        if self.pay(due) { Poll::Ready(()) } else { Poll::Pending }
+        if self.reserve(due) { Poll::Ready(()) } else { Poll::Pending }
     }
 
     /// Reserves memory for `due` bytes. A bidirectional request must not wait for the pool: the client's window updates
     /// for the response would remain unread, so the replica would never read the body. It uses the client's own memory
     /// budget instead.
-    fn pay(&mut self, due: usize) -> bool {
+    fn reserve(&mut self, due: usize) -> bool {
         let shared = &self.client.worker.shared;
         // The window already limits each connection.
-        let most = (shared.limits.read_ahead, usize::MAX);
+        let max = (shared.limits.read_ahead, usize::MAX);
         while self.borrowed + self.reserved < due {
-            if shared.read_ahead.take(&self.share, STEP, most) {
-                self.borrowed += STEP;
-            } else if self.two_way_bytes > 0 && self.client.reserve(STEP) {
-                self.reserved += STEP;
+            if shared.read_ahead.take(&self.share, STEP_BYTES, max) {
+                self.borrowed += STEP_BYTES;
+            } else if self.bidirectional_bytes > 0 && self.client.reserve(STEP_BYTES) {
+                self.reserved += STEP_BYTES;
             } else {
                 return false;
             }
@@ -88,21 +95,21 @@ impl ReadAhead {
     }
 
     /// Releases the memory above `bytes`. The client's memory is released first, because its other requests need it.
-    fn keep_at_most(&mut self, bytes: usize) {
+    fn shrink_to(&mut self, bytes: usize) {
         let surplus = (self.borrowed + self.reserved).saturating_sub(bytes);
         if surplus == 0 {
             return;
         }
-        let of_client = surplus.min(self.reserved);
-        self.reserved -= of_client;
-        self.client.give_back(of_client);
-        self.borrowed -= surplus - of_client;
-        self.client.worker.shared.read_ahead.give_back(&self.share, surplus - of_client);
+        let from_client = surplus.min(self.reserved);
+        self.reserved -= from_client;
+        self.client.release(from_client);
+        self.borrowed -= surplus - from_client;
+        self.client.worker.shared.read_ahead.release(&self.share, surplus - from_client);
     }
 }
 
 impl Drop for ReadAhead {
     fn drop(&mut self) {
-        self.keep_at_most(0);
+        self.shrink_to(0);
     }
 }

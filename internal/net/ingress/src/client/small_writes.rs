@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Up to this size, copying is cheaper than a vectored write.
-const COPIED_BYTES: usize = 2048;
+const MAX_COALESCED_BYTES: usize = 2048;
 
 /// A stream that coalesces small vectored writes.
 pub(crate) struct SmallWrites<S>(pub(crate) S);
@@ -31,14 +31,14 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for SmallWrites<S> {
         if let [only] = bufs {
             return Pin::new(&mut self.0).poll_write(cx, only);
         }
-        if bufs.iter().map(|buf| buf.len()).sum::<usize>() > COPIED_BYTES {
+        if bufs.iter().map(|buf| buf.len()).sum::<usize>() > MAX_COALESCED_BYTES {
             return Pin::new(&mut self.0).poll_write_vectored(cx, bufs);
         }
-        let mut copied = [0; COPIED_BYTES];
+        let mut copied = [0; MAX_COALESCED_BYTES];
         let mut length = 0;
         for buf in bufs {
-            if let Some(place) = copied.get_mut(length..length + buf.len()) {
-                place.copy_from_slice(buf);
+            if let Some(slot) = copied.get_mut(length..length + buf.len()) {
+                slot.copy_from_slice(buf);
                 length += buf.len();
             }
         }
@@ -77,9 +77,9 @@ mod tests {
             _cx: &mut Context<'_>,
             bufs: &[IoSlice<'_>],
         ) -> Poll<io::Result<usize>> {
-            let whole: Vec<u8> = bufs.iter().flat_map(|buf| buf.iter().copied()).collect();
-            let length = whole.len();
-            self.0.push((bufs.len(), whole));
+            let joined: Vec<u8> = bufs.iter().flat_map(|buf| buf.iter().copied()).collect();
+            let length = joined.len();
+            self.0.push((bufs.len(), joined));
             Poll::Ready(Ok(length))
         }
 
@@ -99,16 +99,16 @@ mod tests {
     #[test]
     fn short_lists_are_one_write_and_long_ones_are_not_copied() {
         let head = [b'h'; 100];
-        let rest = COPIED_BYTES - head.len();
+        let rest = MAX_COALESCED_BYTES - head.len();
         for (body, buffers) in [(1, 1), (rest, 1), (rest + 1, 2)] {
             let body = vec![b'b'; body];
             let mut stream = SmallWrites(Recorder::default());
             let bufs = [IoSlice::new(&head), IoSlice::new(&body)];
             let mut cx = Context::from_waker(std::task::Waker::noop());
             let written = Pin::new(&mut stream).poll_write_vectored(&mut cx, &bufs);
-            let whole = [&head[..], &body].concat();
-            assert!(matches!(written, Poll::Ready(Ok(length)) if length == whole.len()));
-            assert!(stream.0.0 == [(buffers, whole)]);
+            let joined = [&head[..], &body].concat();
+            assert!(matches!(written, Poll::Ready(Ok(length)) if length == joined.len()));
+            assert!(stream.0.0 == [(buffers, joined)]);
         }
     }
 }

@@ -7,7 +7,7 @@ const KIB: usize = 1024;
 #[test]
 fn a_request_reserves_what_it_may_hold() {
     let limits = Limits::default();
-    let plain = 2 * limits.piece_bytes;
+    let plain = 2 * limits.chunk_bytes;
     for (head, body, bytes) in [
         (0, Some(0), plain),
         (500, Some(0), plain + 500),
@@ -26,7 +26,7 @@ fn a_request_reserves_what_it_may_hold() {
 fn a_slow_network_is_distinguished_from_a_client_that_does_not_read() {
     let limits = Limits::default();
     let minute = Duration::from_secs(60);
-    for (taken, is_slow) in [(0, false), (2 * 1024, false), (60 * 1024, true), (3 << 20, true), (4 << 20, false)] {
-        assert_eq!(limits.is_slow_network(minute, taken), is_slow, "{taken}");
+    for (sent, is_slow) in [(0, false), (2 * 1024, false), (60 * 1024, true), (3 << 20, true), (4 << 20, false)] {
+        assert_eq!(limits.is_slow_network(minute, sent), is_slow, "{sent}");
     }
 }

@@ -16,7 +16,7 @@ mod tests;
 pub(super) type FlowKey = (SocketAddr, SocketAddr);
 
 /// An active flow is reranked at most once per interval, so that frequent datagrams are cheap.
-const STEP_MS: u64 = 1000;
+const RERANK_INTERVAL_MS: u64 = 1000;
 
 /// The eviction order: unproven flows before proven ones, then least recently used first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,8 +29,8 @@ struct Rank {
 
 /// All flows of a node, each with a caller-defined value.
 pub(super) struct FlowTable<T> {
-    most: usize,
-    most_per_client: usize,
+    max: usize,
+    max_per_client: usize,
     flows: HashMap<FlowKey, (Rank, T)>,
     ranked: BTreeMap<Rank, FlowKey>,
     ranked_by_client: HashMap<IpAddr, BTreeMap<Rank, FlowKey>>,
@@ -38,10 +38,10 @@ pub(super) struct FlowTable<T> {
 }
 
 impl<T> FlowTable<T> {
-    pub(super) fn new(most: usize, most_per_client: usize) -> Self {
+    pub(super) fn new(max: usize, max_per_client: usize) -> Self {
         FlowTable {
-            most,
-            most_per_client,
+            max,
+            max_per_client,
             flows: HashMap::new(),
             ranked: BTreeMap::new(),
             ranked_by_client: HashMap::new(),
@@ -51,10 +51,10 @@ impl<T> FlowTable<T> {
 
     /// Finds the flow of a client that just sent a datagram, and records its use. `responded` returns whether the
     /// client has already received a response.
-    pub(super) fn used(&mut self, key: &FlowKey, now_ms: u64, answered: impl FnOnce(&T) -> bool) -> Option<&T> {
+    pub(super) fn touch(&mut self, key: &FlowKey, now_ms: u64, responded: impl FnOnce(&T) -> bool) -> Option<&T> {
         let (rank, flow) = self.flows.get(key)?;
-        let proven = rank.proven || answered(flow);
-        if proven != rank.proven || now_ms >= rank.used_ms + STEP_MS {
+        let proven = rank.proven || responded(flow);
+        if proven != rank.proven || now_ms >= rank.used_ms + RERANK_INTERVAL_MS {
             let (before, flow) = self.unrank(key)?;
             self.rank(*key, Rank { proven, used_ms: now_ms, ..before }, flow);
         }
@@ -63,10 +63,10 @@ impl<T> FlowTable<T> {
 
     /// Adds a new flow. Returns the flow that was evicted for it, if the per-client or total limit was reached.
     pub(super) fn add(&mut self, key: FlowKey, now_ms: u64, flow: T) -> Option<T> {
-        let of_client = self.ranked_by_client.get(&client_network(key.1.ip()));
-        let evicted = match of_client.filter(|flows| flows.len() >= self.most_per_client) {
+        let client_flows = self.ranked_by_client.get(&client_network(key.1.ip()));
+        let evicted = match client_flows.filter(|flows| flows.len() >= self.max_per_client) {
             Some(flows) => flows.first_key_value(),
-            None if self.flows.len() >= self.most => self.ranked.first_key_value(),
+            None if self.flows.len() >= self.max => self.ranked.first_key_value(),
             None => None,
         };
         let evicted = evicted.map(|(_, key)| *key).and_then(|key| self.unrank(&key));

@@ -47,7 +47,7 @@ pub enum PortSocket {
 impl PortSocket {
     /// Binds `address`. If it is the dual-stack wildcard and cannot be bound, falls back to IPv4 only, because another
     /// process may be using the port on IPv6.
-    pub(super) fn bind_widest(key: PortKey, address: IpAddr) -> io::Result<PortSocket> {
+    pub(super) fn bind_with_fallback(key: PortKey, address: IpAddr) -> io::Result<PortSocket> {
         match PortSocket::bind(key, address) {
             Err(_) if address == Ipv6Addr::UNSPECIFIED => PortSocket::bind(key, Ipv4Addr::UNSPECIFIED.into()),
             result => result,

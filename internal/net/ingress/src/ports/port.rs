@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use super::flows::FlowTable;
-use crate::client::admission::ClientCount;
+use crate::client::admission::ClientLimiter;
 use crate::limits::Limits;
 use crate::shared::Shared;
 use crate::upstream::Upstream;
@@ -21,23 +21,23 @@ pub(super) type PortKey = (Protocol, u16);
 #[derive(Clone)]
 pub(super) struct Port {
     pub(super) shared: Arc<Shared>,
-    pub(super) shares: Arc<Shares>,
+    pub(super) usage: Arc<PortUsage>,
     pub(super) key: PortKey,
     /// Canceled when the port is removed from the table or the ingress shuts down.
     pub(super) closed: CancellationToken,
 }
 
 /// Per-client usage across all published ports of the node.
-pub(super) struct Shares {
+pub(super) struct PortUsage {
     /// Counts TCP connections.
-    pub(super) clients: Arc<ClientCount>,
+    pub(super) clients: Arc<ClientLimiter>,
     flows: Mutex<FlowTable<Arc<Flow>>>,
 }
 
-impl Shares {
+impl PortUsage {
     pub(super) fn new(limits: &Limits) -> Self {
-        Shares {
-            clients: Arc::new(ClientCount::new(limits.port_connections, limits.port_connections_per_client)),
+        PortUsage {
+            clients: Arc::new(ClientLimiter::new(limits.port_connections, limits.port_connections_per_client)),
             flows: Mutex::new(FlowTable::new(limits.udp_flows, limits.udp_flows_per_client)),
         }
     }
@@ -53,7 +53,7 @@ pub(super) struct Flow {
     pub(super) upstream: Arc<Upstream>,
     pub(super) used_ms: AtomicU64,
     /// Whether the replica has responded.
-    pub(super) answered: AtomicBool,
+    pub(super) responded: AtomicBool,
     /// Notified when the flow must end, because it was evicted or its replica is no longer usable.
     pub(super) ended: Notify,
 }

@@ -44,7 +44,7 @@ pub(super) async fn serve(port: Port, listener: Arc<TcpListener>, threads: Arc<R
 }
 
 fn admit(port: &Port, stream: TcpStream, client: SocketAddr, threads: &RelayThreads, connections: &mut JoinSet<()>) {
-    let Some(counted) = port.shares.clients.enter(client.ip()) else {
+    let Some(counted) = port.usage.clients.enter(client.ip()) else {
         tracing::debug!(port = port.key.1, %client, "client has too many connections to published ports");
         return;
     };

@@ -20,7 +20,7 @@ impl RelayThreads {
 
     /// Returns the runtime for the next connection, in round-robin order that includes the calling thread.
     pub(super) fn next(&self) -> Handle {
-        let turn = self.connections.fetch_add(1, Relaxed) % (self.others.len() + 1);
-        self.others.get(turn).cloned().unwrap_or_else(Handle::current)
+        let index = self.connections.fetch_add(1, Relaxed) % (self.others.len() + 1);
+        self.others.get(index).cloned().unwrap_or_else(Handle::current)
     }
 }

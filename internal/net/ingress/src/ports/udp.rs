@@ -10,8 +10,8 @@ use tokio::net::UdpSocket;
 use tokio::sync::{Mutex, Notify};
 use tokio::task::JoinSet;
 
-use super::asked::{self, Ends};
 use super::flows::FlowKey;
+use super::packet_info::{self, DatagramAddresses};
 use super::port::{Flow, Port};
 use crate::upstream::{InFlightGuard, Upstream, UpstreamSet};
 
@@ -20,21 +20,21 @@ const DATAGRAM_BYTES: usize = 65_536;
 
 pub(super) async fn serve(port: Port, listener: UdpSocket) {
     let closed = port.closed.clone();
-    let listener = Arc::new(Listener { socket: listener, answer: Mutex::new(vec![0; DATAGRAM_BYTES]), port });
+    let listener = Arc::new(Listener { socket: listener, response: Mutex::new(vec![0; DATAGRAM_BYTES]), port });
     // Owns one task per flow, which relays the responses to the client.
-    let mut answers = JoinSet::new();
+    let mut return_paths = JoinSet::new();
     let mut datagram = vec![0; DATAGRAM_BYTES];
     loop {
         tokio::select! {
             () = closed.cancelled() => return,
-            Some(_ended) = answers.join_next() => {}
-            received = asked::receive(&listener.socket, &mut datagram) => {
+            Some(_ended) = return_paths.join_next() => {}
+            received = packet_info::receive(&listener.socket, &mut datagram) => {
                 // An error here results from an earlier response to a client that is gone. The next datagram is
                 // unaffected.
-                if let Ok((length, ends)) = received
+                if let Ok((length, addresses)) = received
                     && let Some(data) = datagram.get(..length)
                 {
-                    listener.forward(ends, data, &mut answers).await;
+                    listener.forward(addresses, data, &mut return_paths).await;
                 }
             }
         }
@@ -45,7 +45,7 @@ struct Listener {
     port: Port,
     socket: UdpSocket,
     /// One response buffer for all flows, because a buffer per flow would use too much memory.
-    answer: Mutex<Vec<u8>>,
+    response: Mutex<Vec<u8>>,
 }
 
 impl Listener {
@@ -53,41 +53,48 @@ impl Listener {
         self.port.shared.clock.now_ms()
     }
 
-    fn key_of(&self, ends: Ends) -> FlowKey {
-        ((ends.asked, self.port.key.1).into(), ends.client)
+    fn key_of(&self, addresses: DatagramAddresses) -> FlowKey {
+        ((addresses.destination, self.port.key.1).into(), addresses.client)
     }
 
     /// Forwards one datagram. If it cannot be sent, it is dropped, as UDP allows.
-    async fn forward(self: &Arc<Self>, ends: Ends, data: &[u8], answers: &mut JoinSet<()>) {
+    async fn forward(self: &Arc<Self>, addresses: DatagramAddresses, data: &[u8], return_paths: &mut JoinSet<()>) {
         let Some(set) = self.port.shared.table.load().ports.get(&self.port.key).cloned() else { return };
         // Try twice, because a dead replica is detected only when the next datagram fails.
         for _ in 0..2 {
-            let Some(flow) = self.flow_of(ends, &set).or_else(|| self.open(ends, &set, answers)) else { return };
+            let Some(flow) = self.flow_of(addresses, &set).or_else(|| self.open(addresses, &set, return_paths)) else {
+                return;
+            };
             match flow.socket.send(data).await {
                 Ok(_sent) => return,
                 Err(error) => {
-                    tracing::debug!(client = %ends.client, %error, "failed to send a datagram to the replica");
+                    tracing::debug!(client = %addresses.client, %error, "failed to send a datagram to the replica");
                     self.eject(&flow.upstream);
-                    self.end(ends, &flow);
+                    self.end(addresses, &flow);
                 }
             }
         }
     }
 
     /// Returns the client's flow, unless its replica is no longer usable.
-    fn flow_of(&self, ends: Ends, set: &UpstreamSet) -> Option<Arc<Flow>> {
+    fn flow_of(&self, addresses: DatagramAddresses, set: &UpstreamSet) -> Option<Arc<Flow>> {
         let now_ms = self.now_ms();
-        let key = self.key_of(ends);
-        let flow = self.port.shares.flows().used(&key, now_ms, |flow| flow.answered.load(Relaxed)).cloned()?;
+        let key = self.key_of(addresses);
+        let flow = self.port.usage.flows().touch(&key, now_ms, |flow| flow.responded.load(Relaxed)).cloned()?;
         if set.contains(&flow.upstream) && !flow.upstream.is_withdrawn() {
             flow.used_ms.store(now_ms, Relaxed);
             return Some(flow);
         }
-        self.end(ends, &flow);
+        self.end(addresses, &flow);
         None
     }
 
-    fn open(self: &Arc<Self>, ends: Ends, set: &UpstreamSet, answers: &mut JoinSet<()>) -> Option<Arc<Flow>> {
+    fn open(
+        self: &Arc<Self>,
+        addresses: DatagramAddresses,
+        set: &UpstreamSet,
+        return_paths: &mut JoinSet<()>,
+    ) -> Option<Arc<Flow>> {
         let now_ms = self.now_ms();
         let in_flight = set.choose(rand::random(), now_ms, &[])?;
         let upstream = Arc::clone(in_flight.upstream());
@@ -95,24 +102,24 @@ impl Listener {
             socket: connected(upstream.key.address).ok()?,
             upstream,
             used_ms: AtomicU64::new(now_ms),
-            answered: AtomicBool::new(false),
+            responded: AtomicBool::new(false),
             ended: Notify::new(),
         });
-        let key = self.key_of(ends);
-        if let Some(evicted) = self.port.shares.flows().add(key, now_ms, Arc::clone(&flow)) {
+        let key = self.key_of(addresses);
+        if let Some(evicted) = self.port.usage.flows().add(key, now_ms, Arc::clone(&flow)) {
             evicted.ended.notify_one();
         }
         let return_path = ReturnPath { listener: Arc::clone(self), key, flow: Arc::clone(&flow), in_flight };
-        answers.spawn(return_path.run());
+        return_paths.spawn(return_path.run());
         Some(flow)
     }
 
     fn eject(&self, upstream: &Upstream) {
-        upstream.eject(self.now_ms(), self.port.shared.limits.eject_for);
+        upstream.eject(self.now_ms(), self.port.shared.limits.ejection_period);
     }
 
-    fn end(&self, ends: Ends, flow: &Arc<Flow>) {
-        self.port.shares.flows().remove(&self.key_of(ends), |known| Arc::ptr_eq(known, flow));
+    fn end(&self, addresses: DatagramAddresses, flow: &Arc<Flow>) {
+        self.port.usage.flows().remove(&self.key_of(addresses), |known| Arc::ptr_eq(known, flow));
         flow.ended.notify_one();
     }
 }
@@ -143,15 +150,16 @@ impl ReturnPath {
         let withdrawn = self.in_flight.upstream().until_withdrawn();
         tokio::pin!(withdrawn);
         loop {
-            let patience = if self.flow.answered.load(Relaxed) { limits.udp_idle } else { limits.udp_unanswered };
-            let silent = Duration::from_millis(self.listener.now_ms().saturating_sub(self.flow.used_ms.load(Relaxed)));
-            let Some(left) = patience.checked_sub(silent).filter(|left| !left.is_zero()) else { return };
+            let idle_timeout =
+                if self.flow.responded.load(Relaxed) { limits.udp_idle_timeout } else { limits.udp_unreplied_timeout };
+            let idle = Duration::from_millis(self.listener.now_ms().saturating_sub(self.flow.used_ms.load(Relaxed)));
+            let Some(left) = idle_timeout.checked_sub(idle).filter(|left| !left.is_zero()) else { return };
             tokio::select! {
                 () = &mut withdrawn => return,
                 () = self.flow.ended.notified() => return,
                 () = tokio::time::sleep(left) => {}
                 _ready = self.flow.socket.readable() => {
-                    if let Err(error) = self.pass_answer().await {
+                    if let Err(error) = self.relay_response().await {
                         tracing::debug!(client = %self.key.1, %error, "replica of a UDP flow is unreachable");
                         self.listener.eject(&self.flow.upstream);
                         return;
@@ -161,18 +169,22 @@ impl ReturnPath {
         }
     }
 
-    async fn pass_answer(&self) -> io::Result<()> {
-        let mut answer = self.listener.answer.lock().await;
-        let length = match self.flow.socket.try_recv(&mut answer) {
+    async fn relay_response(&self) -> io::Result<()> {
+        let mut response = self.listener.response.lock().await;
+        let length = match self.flow.socket.try_recv(&mut response) {
             Ok(length) => length,
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(()),
             Err(error) => return Err(error),
         };
-        self.flow.answered.store(true, Relaxed);
+        self.flow.responded.store(true, Relaxed);
         self.flow.used_ms.store(self.listener.now_ms(), Relaxed);
-        if let Some(data) = answer.get(..length)
-            && let Err(error) =
-                asked::answer(&self.listener.socket, data, Ends { asked: self.key.0.ip(), client: self.key.1 }).await
+        if let Some(data) = response.get(..length)
+            && let Err(error) = packet_info::respond(
+                &self.listener.socket,
+                data,
+                DatagramAddresses { destination: self.key.0.ip(), client: self.key.1 },
+            )
+            .await
         {
             tracing::debug!(client = %self.key.1, %error, "failed to send a UDP response");
         }
@@ -182,6 +194,6 @@ impl ReturnPath {
 
 impl Drop for ReturnPath {
     fn drop(&mut self) {
-        self.listener.port.shares.flows().remove(&self.key, |known| Arc::ptr_eq(known, &self.flow));
+        self.listener.port.usage.flows().remove(&self.key, |known| Arc::ptr_eq(known, &self.flow));
     }
 }

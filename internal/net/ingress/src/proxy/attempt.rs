@@ -13,7 +13,7 @@ use crate::upstream::{InFlightGuard, connect};
 use crate::worker::Worker;
 
 /// The head of a replica's response, and the connection on which the body follows.
-pub(super) struct Answer {
+pub(super) struct UpstreamResponse {
     pub(super) response: Response<Incoming>,
     pub(super) borrowed: BorrowedConnection,
 }
@@ -21,16 +21,16 @@ pub(super) struct Answer {
 /// Why an attempt failed.
 pub(super) enum Failure {
     /// No connection could be opened, so the request was not sent.
-    Unconnected(Box<Request<RequestBody>>),
+    ConnectFailed(Box<Request<RequestBody>>),
     /// The connection closed before the response started. `request` is set if it was never written.
-    Unanswered { request: Option<Box<Request<RequestBody>>>, reused: bool },
+    NoResponse { request: Option<Box<Request<RequestBody>>>, reused: bool },
     /// An h2c replica reported that it did not process the request.
     Unprocessed { reused: bool },
     /// The response is not valid HTTP.
-    Unreadable,
+    InvalidResponse,
 }
 
-type Sent = Result<Answer, (Failure, InFlightGuard)>;
+type Sent = Result<UpstreamResponse, (Failure, InFlightGuard)>;
 
 pub(super) async fn http1(
     worker: &Arc<Worker>,
@@ -53,14 +53,14 @@ pub(super) async fn http1(
             Ok(connection) => connection,
             Err(error) => {
                 tracing::debug!(address = %target.upstream().key.address, %error, "cannot connect to the upstream");
-                return Err((Failure::Unconnected(Box::new(request)), target));
+                return Err((Failure::ConnectFailed(Box::new(request)), target));
             }
         },
     };
-    let answer = connection.sender.try_send_request(request).await;
-    match answer {
-        Ok(answer) => Ok(Answer {
-            response: answer,
+    let response = connection.sender.try_send_request(request).await;
+    match response {
+        Ok(response) => Ok(UpstreamResponse {
+            response: response,
             borrowed: BorrowedConnection {
                 worker: Arc::clone(worker),
                 target,
@@ -71,7 +71,7 @@ pub(super) async fn http1(
         }),
         Err(mut error) => {
             let request = error.take_message().map(Box::new);
-            Err((failure_of(error.error(), request, reused), target))
+            Err((classify_error(error.error(), request, reused), target))
         }
     }
 }
@@ -84,7 +84,7 @@ pub(super) async fn http2(
     fresh_only: bool,
 ) -> Sent {
     let permit =
-        target.upstream().key.remote.and_then(|_| Arc::clone(&worker.shared.distant_answers).try_acquire_owned().ok());
+        target.upstream().key.remote.and_then(|_| Arc::clone(&worker.shared.remote_responses).try_acquire_owned().ok());
     let window = if permit.is_some() { Window::Wide } else { Window::Narrow };
     let shared = if fresh_only { None } else { target.upstream().shared_http2(worker.index, window) };
     let reused = shared.is_some();
@@ -92,15 +92,15 @@ pub(super) async fn http2(
         Some(connection) => connection,
         None => match connect::http2(worker, target.upstream(), addresses, window).await {
             Ok(connection) => connection,
-            Err(_error) => return Err((Failure::Unconnected(Box::new(request)), target)),
+            Err(_error) => return Err((Failure::ConnectFailed(Box::new(request)), target)),
         },
     };
-    let answer = connection.sender.try_send_request(request).await;
-    match answer {
-        Ok(answer) => {
+    let response = connection.sender.try_send_request(request).await;
+    match response {
+        Ok(response) => {
             let _stream = Some(Box::new((connection, permit)));
-            Ok(Answer {
-                response: answer,
+            Ok(UpstreamResponse {
+                response: response,
                 borrowed: BorrowedConnection {
                     worker: Arc::clone(worker),
                     target,
@@ -112,18 +112,18 @@ pub(super) async fn http2(
         }
         Err(mut error) => {
             let request = error.take_message().map(Box::new);
-            Err((failure_of(error.error(), request, reused), target))
+            Err((classify_error(error.error(), request, reused), target))
         }
     }
 }
 
-fn failure_of(error: &hyper::Error, request: Option<Box<Request<RequestBody>>>, reused: bool) -> Failure {
+fn classify_error(error: &hyper::Error, request: Option<Box<Request<RequestBody>>>, reused: bool) -> Failure {
     if error.is_parse() {
-        Failure::Unreadable
+        Failure::InvalidResponse
     } else if request.is_none() && is_unprocessed(error) {
         Failure::Unprocessed { reused }
     } else {
-        Failure::Unanswered { request, reused }
+        Failure::NoResponse { request, reused }
     }
 }
 

@@ -9,7 +9,7 @@ use http::header::{AUTHORIZATION, HeaderMap};
 use sha2::{Digest, Sha256};
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::reply::Refusal;
+use super::reply::Rejection;
 use crate::client::rates::Subject;
 use crate::routes::live_route::{LiveRoute, RouteState};
 use crate::shared::Shared;
@@ -21,51 +21,51 @@ pub(super) async fn check(
     route: &LiveRoute,
     client: IpAddr,
     headers: &mut HeaderMap,
-) -> Result<(), Refusal> {
-    let Credentials { user, password } = take_credentials(headers).ok_or(Refusal::Unauthorized)?;
+) -> Result<(), Rejection> {
+    let Credentials { user, password } = take_credentials(headers).ok_or(Rejection::Unauthorized)?;
     let users = &route.options.basic_auth;
     // An unknown user takes as long as a known one, so timing does not reveal which users exist.
-    let hash = users.get(&user).or_else(|| users.values().next()).ok_or(Refusal::Unauthorized)?.clone();
+    let hash = users.get(&user).or_else(|| users.values().next()).ok_or(Rejection::Unauthorized)?.clone();
     let digest: [u8; 32] = Sha256::new().chain_update(hash.reveal()).chain_update(&password).finalize().into();
-    let logins = || route.state.logins.lock().unwrap_or_else(PoisonError::into_inner);
-    let is_known = || users.contains_key(&user) && logins().get(&user) == Some(&digest);
+    let verified = || route.state.verified_passwords.lock().unwrap_or_else(PoisonError::into_inner);
+    let is_known = || users.contains_key(&user) && verified().get(&user) == Some(&digest);
     let limit = shared.limits.password_checks;
     let now = || shared.clock.now_micros();
     // This precedes the cache of verified passwords. Otherwise a rate-limited client could keep guessing against the
     // cache, bypassing bcrypt.
-    shared.rates.check(Subject::PasswordChecks, client, limit, now()).map_err(Refusal::RateLimited)?;
+    shared.rates.check(Subject::PasswordChecks, client, limit, now()).map_err(Rejection::RateLimited)?;
     if !is_known() {
-        shared.rates.take(Subject::PasswordChecks, client, limit, now()).map_err(Refusal::RateLimited)?;
-        let turn = await_turn(shared, &route.state).await?;
+        shared.rates.take(Subject::PasswordChecks, client, limit, now()).map_err(Rejection::RateLimited)?;
+        let permit = acquire_permit(shared, &route.state).await?;
         let verify = move || {
             // Hold the permit until the work is done, even if the client disconnects.
-            let _turn = turn;
+            let _permit = permit;
             bcrypt::verify(password, hash.reveal()).unwrap_or(false)
         };
         // Another request with the same password may have been verified in the meantime.
-        let is_right = is_known() || tokio::task::spawn_blocking(verify).await.unwrap_or(false);
+        let is_correct = is_known() || tokio::task::spawn_blocking(verify).await.unwrap_or(false);
         // An unknown user's password was compared with another user's hash.
         let user_exists = users.contains_key(&user);
-        if !is_right || !user_exists {
-            return Err(Refusal::Unauthorized);
+        if !is_correct || !user_exists {
+            return Err(Rejection::Unauthorized);
         }
-        let mut logins = logins();
-        logins.retain(|known, _| users.contains_key(known));
-        logins.insert(user.clone(), digest);
+        let mut verified = verified();
+        verified.retain(|known, _| users.contains_key(known));
+        verified.insert(user.clone(), digest);
     }
-    headers.insert("x-forwarded-user", user.parse().map_err(|_| Refusal::Unauthorized)?);
+    headers.insert("x-forwarded-user", user.parse().map_err(|_| Rejection::Unauthorized)?);
     Ok(())
 }
 
 /// Waits for the permit to run bcrypt. Only one request per route waits in the shared queue, so a flood on one route
 /// cannot starve the others.
-async fn await_turn(shared: &Shared, route: &RouteState) -> Result<OwnedSemaphorePermit, Refusal> {
+async fn acquire_permit(shared: &Shared, route: &RouteState) -> Result<OwnedSemaphorePermit, Rejection> {
     let queued = async {
         let _first_of_route = route.password_queue.lock().await;
         Arc::clone(&shared.password_check).acquire_owned().await
     };
     let waited = tokio::time::timeout(shared.limits.auth_timeout, queued).await;
-    waited.ok().and_then(Result::ok).ok_or(Refusal::AuthUnavailable)
+    waited.ok().and_then(Result::ok).ok_or(Rejection::AuthUnavailable)
 }
 
 /// Deliberately does not implement `Debug`, so that it cannot end up in a log.
@@ -99,10 +99,10 @@ mod tests {
     async fn a_flood_of_passwords_on_one_route_delays_another_route_by_one_check() {
         let shared = Shared::new(Limits::default(), 1);
         let [flooded, other] = ["flooded", "other"].map(|name| RouteState::new(name.to_owned(), 1));
-        let running = await_turn(&shared, &flooded).await.unwrap();
+        let running = acquire_permit(&shared, &flooded).await.unwrap();
         let checked = RefCell::new(Vec::new());
         let request = async |route: &RouteState| {
-            let _turn = await_turn(&shared, route).await.unwrap();
+            let _permit = acquire_permit(&shared, route).await.unwrap();
             checked.borrow_mut().push(route.name.clone());
             tokio::task::yield_now().await;
         };
@@ -114,17 +114,17 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_password_that_gets_no_turn_in_time_is_refused_and_leaves_the_queue() {
+    async fn queued_password_check_times_out_and_leaves_the_queue() {
         let shared = Shared::new(Limits { auth_timeout: Duration::ZERO, ..Limits::default() }, 1);
         let route = RouteState::new("route".to_owned(), 1);
-        let running = await_turn(&shared, &route).await.unwrap();
-        assert_eq!(await_turn(&shared, &route).await.err(), Some(Refusal::AuthUnavailable));
+        let running = acquire_permit(&shared, &route).await.unwrap();
+        assert_eq!(acquire_permit(&shared, &route).await.err(), Some(Rejection::AuthUnavailable));
         drop(running);
-        assert!(await_turn(&shared, &route).await.is_ok());
+        assert!(acquire_permit(&shared, &route).await.is_ok());
     }
 
     #[test]
-    fn credentials_end_their_user_at_the_first_colon_and_never_stay_in_the_request() {
+    fn credentials_split_at_the_first_colon_and_are_removed_from_the_request() {
         let taken = |scheme: &str, text: &[u8]| {
             let value = format!("{scheme} {}", BASE64_STANDARD.encode(text));
             let mut headers = HeaderMap::from_iter([(AUTHORIZATION, value.parse().unwrap())]);

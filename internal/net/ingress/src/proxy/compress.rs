@@ -24,8 +24,8 @@ const ZSTD_WINDOW_LOG: u32 = 17;
 pub(super) fn choose(offered: &[Encoding], request: &HeaderMap) -> Option<Encoding> {
     let accepts = |item: &str, encoding: Encoding| {
         let (name, weight) = item.split_once(';').unwrap_or((item, ""));
-        let is_refused = weight.split_once('=').is_some_and(|(_, weight)| weight.trim().parse() == Ok(0.0));
-        name.trim().eq_ignore_ascii_case(encoding.as_str()) && !is_refused
+        let is_rejected = weight.split_once('=').is_some_and(|(_, weight)| weight.trim().parse() == Ok(0.0));
+        name.trim().eq_ignore_ascii_case(encoding.as_str()) && !is_rejected
     };
     let items = || {
         request.get_all(ACCEPT_ENCODING).iter().filter_map(|value| value.to_str().ok()).flat_map(|list| list.split(','))
@@ -33,8 +33,8 @@ pub(super) fn choose(offered: &[Encoding], request: &HeaderMap) -> Option<Encodi
     offered.iter().copied().find(|encoding| items().any(|item| accepts(item, *encoding)))
 }
 
-fn is_compressible(answer: &Response<impl Body>) -> bool {
-    let headers = answer.headers();
+fn is_compressible(response: &Response<impl Body>) -> bool {
+    let headers = response.headers();
     let kind =
         headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()?.split(';').next()).unwrap_or_default().trim();
     let is_text =
@@ -45,8 +45,8 @@ fn is_compressible(answer: &Response<impl Body>) -> bool {
         || headers.contains_key(http::header::TRAILER);
     is_text
         && !is_stream
-        && answer.status() != StatusCode::PARTIAL_CONTENT
-        && answer.body().size_hint().upper().is_none_or(|bytes| bytes >= MIN_BYTES)
+        && response.status() != StatusCode::PARTIAL_CONTENT
+        && response.body().size_hint().upper().is_none_or(|bytes| bytes >= MIN_BYTES)
         && !headers.contains_key(CONTENT_ENCODING)
         && !headers.get_all(CACHE_CONTROL).iter().any(|value| has_token(value, "no-transform"))
 }
@@ -66,14 +66,14 @@ impl Encoder {
     /// Updates the response head for compression. Returns `None` if the response stays uncompressed, including when no
     /// permit is available.
     pub(super) fn begin(
-        answer: &mut Response<impl Body>,
+        response: &mut Response<impl Body>,
         encoding: Option<Encoding>,
         permit: Option<OwnedSemaphorePermit>,
     ) -> Option<Box<Self>> {
-        if !is_compressible(answer) {
+        if !is_compressible(response) {
             return None;
         }
-        let headers = answer.headers_mut();
+        let headers = response.headers_mut();
         headers.append(VARY, HeaderValue::from_static("accept-encoding"));
         let (encoding, permit) = encoding.zip(permit)?;
         let codec = match encoding {
@@ -97,8 +97,8 @@ impl Encoder {
 
     /// Compresses a chunk and flushes it, because the client of a streamed response must not have to wait for the next
     /// chunk.
-    pub(super) fn encode(&mut self, piece: &[u8]) -> io::Result<Bytes> {
-        let write = |encoder: &mut dyn Write| encoder.write_all(piece).and_then(|()| encoder.flush());
+    pub(super) fn encode(&mut self, chunk: &[u8]) -> io::Result<Bytes> {
+        let write = |encoder: &mut dyn Write| encoder.write_all(chunk).and_then(|()| encoder.flush());
         let output = match &mut self.codec {
             Codec::Gzip(encoder) => write(encoder).map(|()| encoder.get_mut()),
             Codec::Zstd(encoder) => write(encoder).map(|()| encoder.get_mut()),

@@ -21,9 +21,9 @@ pub(crate) struct Exchange {
     pub(crate) client: Arc<ClientConnection>,
     reserved: AtomicUsize,
     /// Since when a response chunk has been waiting for the client to read it.
-    piece_since: AtomicU64,
+    chunk_since: AtomicU64,
     /// Bytes that had been sent on the entire connection at `chunk_since`.
-    taken_before_piece: AtomicU64,
+    sent_before_chunk: AtomicU64,
     /// Since when the ingress has been waiting for more of the request body. HTTP/2 only: an HTTP/1 connection handles
     /// one request at a time, so its `Activity` tracks this.
     body_awaited_since: AtomicU64,
@@ -32,7 +32,7 @@ pub(crate) struct Exchange {
     body_offered_since: AtomicU64,
     /// Whether the response has started. From then on, the request body may pause, as it does in bidirectional
     /// streaming calls.
-    answered: AtomicBool,
+    response_started: AtomicBool,
     /// Whether this is a call to an h2c replica with a body of unknown length.
     is_streaming_call: AtomicBool,
     /// The task that is waiting to fetch the next chunk.
@@ -44,11 +44,11 @@ impl Exchange {
         Arc::new(Exchange {
             client: Arc::clone(client),
             reserved: AtomicUsize::new(0),
-            piece_since: AtomicU64::new(0),
-            taken_before_piece: AtomicU64::new(0),
+            chunk_since: AtomicU64::new(0),
+            sent_before_chunk: AtomicU64::new(0),
             body_awaited_since: AtomicU64::new(0),
             body_offered_since: AtomicU64::new(0),
-            answered: AtomicBool::new(false),
+            response_started: AtomicBool::new(false),
             is_streaming_call: AtomicBool::new(false),
             waiting_task: Mutex::new(None),
         })
@@ -69,9 +69,9 @@ impl Exchange {
     }
 
     /// Releases memory from [`Exchange::reserve_more`] before the request ends.
-    pub(crate) fn give_back(&self, bytes: usize) {
+    pub(crate) fn release(&self, bytes: usize) {
         self.reserved.fetch_sub(bytes, Relaxed);
-        self.client.give_back(bytes);
+        self.client.release(bytes);
     }
 
     /// Records whether the ingress is waiting for the client to send more of the request body.
@@ -94,8 +94,8 @@ impl Exchange {
         }
     }
 
-    pub(crate) fn answer_begins(&self) {
-        self.answered.store(true, Relaxed);
+    pub(crate) fn mark_response_started(&self) {
+        self.response_started.store(true, Relaxed);
     }
 
     pub(crate) fn mark_streaming_call(&self) {
@@ -104,8 +104,8 @@ impl Exchange {
 
     /// Returns whether the replica may leave the request body unread for a long time, for example until the client has
     /// read more of the response.
-    pub(crate) fn is_two_way(&self) -> bool {
-        self.answered.load(Relaxed) || self.is_streaming_call.load(Relaxed)
+    pub(crate) fn is_bidirectional(&self) -> bool {
+        self.response_started.load(Relaxed) || self.is_streaming_call.load(Relaxed)
     }
 
     fn waiting_task(&self) -> MutexGuard<'_, Option<Waker>> {
@@ -113,12 +113,12 @@ impl Exchange {
     }
 
     /// Ready when the next chunk may be fetched.
-    pub(crate) fn poll_taken(&self, cx: &mut Context<'_>) -> Poll<()> {
-        if self.piece_since.load(Relaxed) != 0 {
+    pub(crate) fn poll_chunk_sent(&self, cx: &mut Context<'_>) -> Poll<()> {
+        if self.chunk_since.load(Relaxed) != 0 {
             // Check again under the lock: if the chunk is being sent right now, the waker must be registered in time to
             // be woken.
             let mut waiting_task = self.waiting_task();
-            if self.piece_since.load(Relaxed) != 0 {
+            if self.chunk_since.load(Relaxed) != 0 {
                 *waiting_task = Some(cx.waker().clone());
                 return Poll::Pending;
             }
@@ -127,23 +127,23 @@ impl Exchange {
     }
 
     /// Wraps a response chunk. The next chunk is fetched only after this one is dropped.
-    pub(crate) fn hand_over(self: &Arc<Self>, data: Bytes) -> Piece {
-        self.taken_before_piece.store(self.client.activity.bytes_taken(), Relaxed);
-        self.piece_since.store(self.client.worker.shared.clock.now_micros(), Relaxed);
+    pub(crate) fn hand_over(self: &Arc<Self>, data: Bytes) -> Chunk {
+        self.sent_before_chunk.store(self.client.activity.bytes_sent(), Relaxed);
+        self.chunk_since.store(self.client.worker.shared.clock.now_micros(), Relaxed);
         let length = data.len();
         if let Some(stats) = self.client.worker.stats() {
             stats.handed_over.fetch_add(length as u64, Relaxed);
         }
-        Piece { data, handed_over: Some((Arc::clone(self), length)) }
+        Chunk { data, handed_over: Some((Arc::clone(self), length)) }
     }
 
-    fn piece_taken(&self, length: usize) {
+    fn record_chunk_sent(&self, length: usize) {
         if let Some(stats) = self.client.worker.stats() {
-            stats.taken.fetch_add(length as u64, Relaxed);
+            stats.drained.fetch_add(length as u64, Relaxed);
         }
-        self.client.activity.answer_moves();
+        self.client.activity.record_response_progress();
         let mut waiting_task = self.waiting_task();
-        self.piece_since.store(0, Relaxed);
+        self.chunk_since.store(0, Relaxed);
         let task = waiting_task.take();
         drop(waiting_task);
         if let Some(task) = task {
@@ -154,47 +154,47 @@ impl Exchange {
     /// Decides whether this stream may continue at `now`.
     pub(crate) fn decision(&self, now: Instant) -> TimerDecision {
         let shared = &self.client.worker.shared;
-        let patience = shared.limits.stall_timeout;
+        let timeout = shared.limits.stall_timeout;
         let waited = |since: &AtomicU64| match since.load(Relaxed) {
             0 => Duration::ZERO,
             since => now.saturating_duration_since(shared.clock.instant(since)),
         };
-        let upload = if self.answered.load(Relaxed) {
+        let upload = if self.response_started.load(Relaxed) {
             Duration::ZERO
         } else {
             waited(&self.body_awaited_since).max(waited(&self.body_offered_since))
         };
-        let answer = waited(&self.piece_since);
-        let taken = self.client.activity.bytes_taken().saturating_sub(self.taken_before_piece.load(Relaxed));
-        if upload >= patience || (answer >= patience && !shared.limits.is_slow_network(answer, taken)) {
+        let download = waited(&self.chunk_since);
+        let sent = self.client.activity.bytes_sent().saturating_sub(self.sent_before_chunk.load(Relaxed));
+        if upload >= timeout || (download >= timeout && !shared.limits.is_slow_network(download, sent)) {
             return TimerDecision::Close;
         }
         // A chunk that is delayed by a slow network is checked again after another full `timeout`.
-        let longest = if answer < patience { upload.max(answer) } else { upload };
-        TimerDecision::Until(now + patience - longest)
+        let longest = if download < timeout { upload.max(download) } else { upload };
+        TimerDecision::Until(now + timeout - longest)
     }
 }
 
 impl Drop for Exchange {
     fn drop(&mut self) {
-        self.client.give_back(self.reserved.load(Relaxed));
+        self.client.release(self.reserved.load(Relaxed));
     }
 }
 
 /// A response chunk that is being written to the client socket.
-pub(crate) struct Piece {
+pub(crate) struct Chunk {
     data: Bytes,
     /// The chunk's exchange and length, or `None` for the short bodies that the ingress generates itself.
     handed_over: Option<(Arc<Exchange>, usize)>,
 }
 
-impl From<Bytes> for Piece {
+impl From<Bytes> for Chunk {
     fn from(text: Bytes) -> Self {
-        Piece { data: text, handed_over: None }
+        Chunk { data: text, handed_over: None }
     }
 }
 
-impl Buf for Piece {
+impl Buf for Chunk {
     fn remaining(&self) -> usize {
         self.data.remaining()
     }
@@ -208,10 +208,10 @@ impl Buf for Piece {
     }
 }
 
-impl Drop for Piece {
+impl Drop for Chunk {
     fn drop(&mut self) {
         if let Some((exchange, length)) = self.handed_over.take() {
-            exchange.piece_taken(length);
+            exchange.record_chunk_sent(length);
         }
     }
 }

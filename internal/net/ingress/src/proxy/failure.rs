@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use http::{Method, StatusCode};
 
 use super::routing::Routed;
-use crate::failed_requests::{FailedRequest, cut};
+use crate::failed_requests::{FailedRequest, truncate};
 
 #[derive(Clone, Copy)]
 pub(super) struct Failure<'a> {
@@ -15,10 +15,10 @@ pub(super) struct Failure<'a> {
     pub(super) began: u64,
     pub(super) status: StatusCode,
     /// Whether the ingress generated the response itself.
-    pub(super) is_refused: bool,
+    pub(super) is_rejected: bool,
 }
 
-pub(super) fn tell(routed: &Routed<'_>, failure: Failure<'_>) {
+pub(super) fn report(routed: &Routed<'_>, failure: Failure<'_>) {
     let shared = &routed.client.worker.shared;
     let route = routed.route;
     let Some(listener) = &shared.failed_requests else { return };
@@ -30,10 +30,10 @@ pub(super) fn tell(routed: &Routed<'_>, failure: Failure<'_>) {
             route: route.state.name.clone(),
             deployment: route.deployment.clone(),
             service: route.service.clone(),
-            method: cut(failure.method.as_str()),
-            path: cut(routed.destination.target.as_sent().path()),
+            method: truncate(failure.method.as_str()),
+            path: truncate(routed.destination.target.as_sent().path()),
             status: failure.status.as_u16(),
-            is_from_container: !failure.is_refused && routed.last_upstream.load(Relaxed) != 0,
+            is_from_container: !failure.is_rejected && routed.last_upstream.load(Relaxed) != 0,
             container,
             omitted,
         };

@@ -33,13 +33,13 @@ pub(crate) fn clean_request(headers: &mut HeaderMap, upgradable: bool) -> Option
             TE => seen.te = true,
             UPGRADE => seen.upgrade = true,
             TRANSFER_ENCODING | EXPECT | FORWARDED => seen.remove.push(name.clone()),
-            _ if is_proxy_field(name.as_str()) => seen.remove.push(name.clone()),
+            _ if is_proxy_header(name.as_str()) => seen.remove.push(name.clone()),
             _ => {}
         }
     }
     let mut switches = false;
     if seen.connection {
-        switches = remove_connection_fields(headers);
+        switches = remove_connection_headers(headers);
     }
     let upgrade = if seen.upgrade { headers.remove(UPGRADE) } else { None };
     if seen.te {
@@ -57,10 +57,10 @@ pub(crate) fn clean_request(headers: &mut HeaderMap, upgradable: bool) -> Option
 }
 
 /// Returns whether this is one of the remaining hop-by-hop or proxy-only headers, in any spelling.
-fn is_proxy_field(name: &str) -> bool {
+fn is_proxy_header(name: &str) -> bool {
     if name.bytes().any(|byte| folded(byte) != byte) {
         let plain: String = name.bytes().map(|byte| char::from(folded(byte))).collect();
-        return matches!(plain.as_str(), "content-length" | "transfer-encoding") || is_proxy_field(&plain);
+        return matches!(plain.as_str(), "content-length" | "transfer-encoding") || is_proxy_header(&plain);
     }
     matches!(
         name,
@@ -111,7 +111,7 @@ pub(crate) fn is_plainly_framed(headers: &HeaderMap) -> bool {
 }
 
 /// Removes `Connection` and the headers that it lists. Returns whether it lists `upgrade`.
-fn remove_connection_fields(headers: &mut HeaderMap) -> bool {
+fn remove_connection_headers(headers: &mut HeaderMap) -> bool {
     let mut upgrade = false;
     let mut named = Vec::new();
     for value in headers.get_all(CONNECTION) {
@@ -184,7 +184,7 @@ pub(crate) fn clean_response(headers: &mut HeaderMap) {
         }
     }
     if connection {
-        remove_connection_fields(headers);
+        remove_connection_headers(headers);
     }
     for name in remove {
         headers.remove(name);

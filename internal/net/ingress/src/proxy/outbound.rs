@@ -11,9 +11,9 @@ use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{Method, Request, Uri, Version};
 use tokio::time::Instant;
 
-use super::attempt::{self, Answer, Failure};
-use super::reply::Refusal;
-use super::request_body::{EndsUpload, Upload};
+use super::attempt::{self, Failure, UpstreamResponse};
+use super::reply::Rejection;
+use super::request_body::{Upload, UploadGuard};
 use super::response_body::BorrowedConnection;
 use super::rewind::Rewind;
 use super::routing::Routed;
@@ -26,7 +26,7 @@ use crate::worker::Worker;
 
 /// How often a waiting request retries, unless the table changes sooner. No event signals that an application has
 /// started listening.
-const HOLD_RETRY: Duration = Duration::from_millis(100);
+const REPLICA_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Which of a route's services receives a request.
 #[derive(Clone, Copy)]
@@ -47,16 +47,16 @@ pub(super) struct Outbound<'a> {
     path: PathAndQuery,
     upload: Option<Arc<Upload>>,
     /// A copy of the request head, for a retry after it was written. `None` if the request must not be sent twice.
-    repeatable: Option<(Method, HeaderMap)>,
+    retryable: Option<(Method, HeaderMap)>,
     /// Set from the first attempt on an h2c replica onward.
     rewind: Option<Rewind>,
     /// Replicas that failed.
     tried: Vec<SocketAddr>,
-    tries: u32,
+    retries: u32,
     /// Whether to use only new connections. An idle connection turned out to be closed, and others may be closed too.
     fresh_only: bool,
     /// The deadline of the wait for a starting replica, and the request's slot among the waiting requests.
-    held: Option<(Instant, ClientGuard)>,
+    waiting: Option<(Instant, ClientGuard)>,
 }
 
 impl<'a> Outbound<'a> {
@@ -72,28 +72,28 @@ impl<'a> Outbound<'a> {
             recipient,
             path,
             upload,
-            repeatable: None,
+            retryable: None,
             rewind: None,
             tried: Vec::new(),
-            tries: 0,
+            retries: 0,
             fresh_only: false,
-            held: None,
+            waiting: None,
         }
     }
 
     /// Sends the request. After a retryable failure, resends it, usually to another replica.
-    pub(super) async fn send(mut self, mut request: Request<RequestBody>) -> Result<Answer, Refusal> {
+    pub(super) async fn send(mut self, mut request: Request<RequestBody>) -> Result<UpstreamResponse, Rejection> {
         let Routed { client, origin, .. } = self.routed;
         let worker = &client.worker;
         let mut addresses = client.remote.addresses;
         addresses.client.set_ip(origin.address);
         if self.upload.is_none() && request.method().is_idempotent() {
-            self.repeatable = Some((request.method().clone(), request.headers().clone()));
+            self.retryable = Some((request.method().clone(), request.headers().clone()));
         }
         loop {
             let target = match self.choose() {
                 Some(target) => target,
-                None => Box::pin(self.hold()).await?,
+                None => Box::pin(self.wait_for_replica()).await?,
             };
             if matches!(self.recipient, Recipient::Service { .. }) {
                 self.routed.last_upstream.store(target.upstream().id, Relaxed);
@@ -102,7 +102,7 @@ impl<'a> Outbound<'a> {
             let tries_upgrade =
                 target.upstream().key.protocol == UpstreamProtocol::H2c && request.headers().contains_key(UPGRADE);
             let protocol = if tries_upgrade { UpstreamProtocol::Http1 } else { target.upstream().key.protocol };
-            if protocol == UpstreamProtocol::H2c && self.repeatable.is_none() && self.rewind.is_none() {
+            if protocol == UpstreamProtocol::H2c && self.retryable.is_none() && self.rewind.is_none() {
                 self.rewind = Some(Rewind::record(&mut request, self.upload.as_ref()));
             }
             self.adapt(&mut request, protocol)?;
@@ -119,12 +119,12 @@ impl<'a> Outbound<'a> {
                 }
             };
             match sent {
-                Ok(Answer { response, borrowed }) => {
-                    let borrowed = BorrowedConnection { _upload: self.upload.map(EndsUpload), ..borrowed };
-                    return Ok(Answer { response, borrowed });
+                Ok(UpstreamResponse { response, borrowed }) => {
+                    let borrowed = BorrowedConnection { _upload: self.upload.map(UploadGuard), ..borrowed };
+                    return Ok(UpstreamResponse { response, borrowed });
                 }
-                Err((Failure::Unanswered { reused: false, .. } | Failure::Unreadable, _)) if tries_upgrade => {
-                    let (method, mut headers) = self.repeatable.clone().ok_or(Refusal::Upstream)?;
+                Err((Failure::NoResponse { reused: false, .. } | Failure::InvalidResponse, _)) if tries_upgrade => {
+                    let (method, mut headers) = self.retryable.clone().ok_or(Rejection::Upstream)?;
                     headers.remove(UPGRADE);
                     request = rebuild(method, headers);
                 }
@@ -155,10 +155,10 @@ impl<'a> Outbound<'a> {
 
     /// Reloads the replicas from the current table. The request passed only the checks of its own route, so it never
     /// switches to another route.
-    fn reload(&mut self) -> Result<(), Refusal> {
+    fn reload(&mut self) -> Result<(), Rejection> {
         let (route, _path) = self.routed.destination.route(&self.routed.client.worker.shared.table.load())?;
         if route.state.name != self.routed.route.state.name {
-            return Err(Refusal::NoReplica);
+            return Err(Rejection::NoReplica);
         }
         self.reloaded = Some(route);
         Ok(())
@@ -169,9 +169,10 @@ impl<'a> Outbound<'a> {
     }
 
     /// Waits for a replica as long as one is starting. The request body remains unread in the meantime.
-    async fn hold(&mut self) -> Result<InFlightGuard, Refusal> {
+    async fn wait_for_replica(&mut self) -> Result<InFlightGuard, Rejection> {
         let shared = &self.routed.client.worker.shared;
-        let refusal = if self.tried.is_empty() && self.tries == 0 { Refusal::NoReplica } else { Refusal::Upstream };
+        let rejection =
+            if self.tried.is_empty() && self.retries == 0 { Rejection::NoReplica } else { Rejection::Upstream };
         let mut table = shared.changed.subscribe();
         loop {
             self.reload()?;
@@ -179,26 +180,29 @@ impl<'a> Outbound<'a> {
                 return Ok(target);
             }
             if !self.expects_replica() {
-                return Err(refusal);
+                return Err(rejection);
             }
-            if self.held.is_none() {
-                let limit = if self.upstreams().is_some_and(|set| set.may_sleep) {
-                    shared.limits.wake_for
+            if self.waiting.is_none() {
+                let limit = if self.upstreams().is_some_and(|set| set.scales_to_zero) {
+                    shared.limits.wake_timeout
                 } else {
-                    shared.limits.hold_for
+                    shared.limits.replica_wait_timeout
                 };
-                self.held = shared.held.enter(self.routed.origin.address).map(|place| (Instant::now() + limit, place));
+                self.waiting = shared
+                    .waiting_requests
+                    .enter(self.routed.origin.address)
+                    .map(|slot| (Instant::now() + limit, slot));
             }
-            if self.held.as_ref().is_none_or(|(end, _)| Instant::now() >= *end) {
-                return Err(refusal);
+            if self.waiting.as_ref().is_none_or(|(end, _)| Instant::now() >= *end) {
+                return Err(rejection);
             }
-            let _unchanged = tokio::time::timeout(HOLD_RETRY, table.changed()).await;
+            let _unchanged = tokio::time::timeout(REPLICA_POLL_INTERVAL, table.changed()).await;
             self.tried.clear();
         }
     }
 
     /// Adapts the request's target, version and framing to the upstream's protocol.
-    fn adapt(&self, request: &mut Request<RequestBody>, protocol: UpstreamProtocol) -> Result<(), Refusal> {
+    fn adapt(&self, request: &mut Request<RequestBody>, protocol: UpstreamProtocol) -> Result<(), Rejection> {
         let host = &self.routed.destination.host;
         let path = &self.path;
         match protocol {
@@ -217,9 +221,9 @@ impl<'a> Outbound<'a> {
             UpstreamProtocol::H2c => {
                 let mut parts = http::uri::Parts::default();
                 parts.scheme = Some(Scheme::HTTP);
-                parts.authority = Some(Authority::try_from(host.as_bytes()).map_err(|_| Refusal::BadHost)?);
+                parts.authority = Some(Authority::try_from(host.as_bytes()).map_err(|_| Rejection::BadHost)?);
                 parts.path_and_query = Some(path.clone());
-                *request.uri_mut() = Uri::from_parts(parts).map_err(|_| Refusal::BadHost)?;
+                *request.uri_mut() = Uri::from_parts(parts).map_err(|_| Rejection::BadHost)?;
                 *request.version_mut() = Version::HTTP_2;
                 // A bidirectional streaming call may be idle for a long time. Pings detect whether its client is still
                 // alive.
@@ -243,30 +247,30 @@ impl<'a> Outbound<'a> {
         worker: &Worker,
         failure: Failure,
         target: &InFlightGuard,
-    ) -> Result<Request<RequestBody>, Refusal> {
+    ) -> Result<Request<RequestBody>, Rejection> {
         if let Some(upload) = &self.upload {
             if upload.is_too_large() {
-                return Err(Refusal::BodyTooLarge);
+                return Err(Rejection::BodyTooLarge);
             }
             if upload.is_broken() {
-                return Err(Refusal::BadBody);
+                return Err(Rejection::BadBody);
             }
         }
         let upstream = target.upstream();
-        let is_too_early = matches!(failure, Failure::Unconnected(_)) && self.expects_replica();
-        let (request, refusal, stale) = match failure {
-            Failure::Unconnected(request) => (Some(request), Refusal::Upstream, false),
-            Failure::Unanswered { request, reused } => (request, Refusal::Upstream, reused),
+        let is_too_early = matches!(failure, Failure::ConnectFailed(_)) && self.expects_replica();
+        let (request, rejection, stale) = match failure {
+            Failure::ConnectFailed(request) => (Some(request), Rejection::Upstream, false),
+            Failure::NoResponse { request, reused } => (request, Rejection::Upstream, reused),
             Failure::Unprocessed { reused } => {
-                (self.rewind.as_ref().and_then(Rewind::request).map(Box::new), Refusal::Upstream, reused)
+                (self.rewind.as_ref().and_then(Rewind::request).map(Box::new), Rejection::Upstream, reused)
             }
-            Failure::Unreadable => return Err(Refusal::Upstream),
+            Failure::InvalidResponse => return Err(Rejection::Upstream),
         };
         if stale {
             // An upstream that has closed an idle connection may still be healthy.
             self.fresh_only = true;
         } else {
-            upstream.eject(worker.shared.clock.now_ms(), worker.shared.limits.eject_for);
+            upstream.eject(worker.shared.clock.now_ms(), worker.shared.limits.ejection_period);
             self.tried.push(upstream.key.address);
             tracing::debug!(address = %upstream.key.address, "upstream failed; ejecting it temporarily");
         }
@@ -274,19 +278,19 @@ impl<'a> Outbound<'a> {
         if let Some(stats) = stats {
             stats.upstream_failures.fetch_add(1, Relaxed);
         }
-        let request = match (request, &self.repeatable) {
+        let request = match (request, &self.retryable) {
             (Some(request), _) => *request,
             (None, Some((method, headers))) => rebuild(method.clone(), headers.clone()),
-            (None, None) => return Err(refusal),
+            (None, None) => return Err(rejection),
         };
         // Each replica is tried once. After that, `wait_for_replica` enforces the limit.
         if is_too_early {
             return Ok(request);
         }
-        if self.tries >= worker.shared.limits.retries {
-            return Err(refusal);
+        if self.retries >= worker.shared.limits.retries {
+            return Err(rejection);
         }
-        self.tries += 1;
+        self.retries += 1;
         if let Some(stats) = stats {
             stats.retries.fetch_add(1, Relaxed);
         }

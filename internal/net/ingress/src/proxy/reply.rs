@@ -10,7 +10,7 @@ use crate::proxy::response_body::ResponseBody;
 
 /// Why a request received no response from a replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Refusal {
+pub(crate) enum Rejection {
     /// The Host header is missing, duplicated or malformed.
     BadHost,
     /// The path traverses above the root.
@@ -49,61 +49,61 @@ pub(crate) enum Refusal {
     UpstreamTimeout,
 }
 
-impl Refusal {
+impl Rejection {
     pub(crate) fn status(self) -> StatusCode {
         match self {
-            Refusal::BadHost | Refusal::BadPath | Refusal::BadBody => StatusCode::BAD_REQUEST,
-            Refusal::TransferCoding => StatusCode::NOT_IMPLEMENTED,
-            Refusal::Connect => StatusCode::METHOD_NOT_ALLOWED,
-            Refusal::BodyTooLarge => StatusCode::PAYLOAD_TOO_LARGE,
-            Refusal::ClientMemory => StatusCode::TOO_MANY_REQUESTS,
-            Refusal::Forbidden => StatusCode::FORBIDDEN,
-            Refusal::RateLimited(_) => StatusCode::TOO_MANY_REQUESTS,
-            Refusal::Unauthorized => StatusCode::UNAUTHORIZED,
-            Refusal::AuthUnavailable => StatusCode::SERVICE_UNAVAILABLE,
-            Refusal::Misdirected => StatusCode::MISDIRECTED_REQUEST,
-            Refusal::NoRoute => StatusCode::NOT_FOUND,
-            Refusal::NoReplica | Refusal::DashboardBusy | Refusal::Unhealthy => StatusCode::SERVICE_UNAVAILABLE,
-            Refusal::Upstream => StatusCode::BAD_GATEWAY,
-            Refusal::UpstreamTimeout => StatusCode::GATEWAY_TIMEOUT,
+            Rejection::BadHost | Rejection::BadPath | Rejection::BadBody => StatusCode::BAD_REQUEST,
+            Rejection::TransferCoding => StatusCode::NOT_IMPLEMENTED,
+            Rejection::Connect => StatusCode::METHOD_NOT_ALLOWED,
+            Rejection::BodyTooLarge => StatusCode::PAYLOAD_TOO_LARGE,
+            Rejection::ClientMemory => StatusCode::TOO_MANY_REQUESTS,
+            Rejection::Forbidden => StatusCode::FORBIDDEN,
+            Rejection::RateLimited(_) => StatusCode::TOO_MANY_REQUESTS,
+            Rejection::Unauthorized => StatusCode::UNAUTHORIZED,
+            Rejection::AuthUnavailable => StatusCode::SERVICE_UNAVAILABLE,
+            Rejection::Misdirected => StatusCode::MISDIRECTED_REQUEST,
+            Rejection::NoRoute => StatusCode::NOT_FOUND,
+            Rejection::NoReplica | Rejection::DashboardBusy | Rejection::Unhealthy => StatusCode::SERVICE_UNAVAILABLE,
+            Rejection::Upstream => StatusCode::BAD_GATEWAY,
+            Rejection::UpstreamTimeout => StatusCode::GATEWAY_TIMEOUT,
         }
     }
 
     fn text(self) -> &'static str {
         match self {
-            Refusal::BadHost => "bad_host: the request must have exactly one valid Host header\n",
-            Refusal::BadPath => "bad_path: the path traverses above the root or is too long\n",
-            Refusal::TransferCoding => "transfer_coding: only the `chunked` transfer coding is supported\n",
-            Refusal::Connect => "method_not_allowed: CONNECT is not supported\n",
-            Refusal::BadBody => "bad_body: the request body ended early or is malformed\n",
-            Refusal::BodyTooLarge => "request_too_large: the request body exceeds the size limit of this route\n",
-            Refusal::ClientMemory => "too_many_requests: too many in-flight requests from this address\n",
-            Refusal::Forbidden => "forbidden: your address is not allowed to access this route\n",
-            Refusal::RateLimited(_) => "too_many_requests: rate limit exceeded for this address; see Retry-After\n",
-            Refusal::Unauthorized => "unauthorized: this route requires a user name and password\n",
-            Refusal::AuthUnavailable => "auth_unavailable: authentication for this route is currently unavailable\n",
-            Refusal::Misdirected => "misdirected_request: this host requires a separate connection\n",
-            Refusal::NoRoute => "route_not_found: no route matches this host and path\n",
-            Refusal::NoReplica => {
+            Rejection::BadHost => "bad_host: the request must have exactly one valid Host header\n",
+            Rejection::BadPath => "bad_path: the path traverses above the root or is too long\n",
+            Rejection::TransferCoding => "transfer_coding: only the `chunked` transfer coding is supported\n",
+            Rejection::Connect => "method_not_allowed: CONNECT is not supported\n",
+            Rejection::BadBody => "bad_body: the request body ended early or is malformed\n",
+            Rejection::BodyTooLarge => "request_too_large: the request body exceeds the size limit of this route\n",
+            Rejection::ClientMemory => "too_many_requests: too many in-flight requests from this address\n",
+            Rejection::Forbidden => "forbidden: your address is not allowed to access this route\n",
+            Rejection::RateLimited(_) => "too_many_requests: rate limit exceeded for this address; see Retry-After\n",
+            Rejection::Unauthorized => "unauthorized: this route requires a user name and password\n",
+            Rejection::AuthUnavailable => "auth_unavailable: authentication for this route is currently unavailable\n",
+            Rejection::Misdirected => "misdirected_request: this host requires a separate connection\n",
+            Rejection::NoRoute => "route_not_found: no route matches this host and path\n",
+            Rejection::NoReplica => {
                 "no_replica: the service for this route has no ready replica; run `jaco status` to see why\n"
             }
-            Refusal::DashboardBusy => {
+            Rejection::DashboardBusy => {
                 "dashboard_busy: this node is starting or stopping, or has too many dashboard requests\n"
             }
-            Refusal::Unhealthy => "unhealthy: this node is starting or stopping, or cannot reach the replicas\n",
-            Refusal::Upstream => {
+            Rejection::Unhealthy => "unhealthy: this node is starting or stopping, or cannot reach the replicas\n",
+            Rejection::Upstream => {
                 "upstream_failed: no replica responded on this route's container port, or the response was \
                  interrupted\n"
             }
-            Refusal::UpstreamTimeout => "upstream_timeout: the service for this route did not respond in time\n",
+            Rejection::UpstreamTimeout => "upstream_timeout: the service for this route did not respond in time\n",
         }
     }
 
     pub(crate) fn response(self) -> Response<ResponseBody> {
         let mut response = text(self.status(), self.text().into());
-        if let Refusal::RateLimited(wait) = self {
+        if let Rejection::RateLimited(wait) = self {
             response.headers_mut().insert(RETRY_AFTER, (wait.as_secs_f64().ceil() as u64).into());
-        } else if self == Refusal::Unauthorized {
+        } else if self == Rejection::Unauthorized {
             response
                 .headers_mut()
                 .insert(WWW_AUTHENTICATE, HeaderValue::from_static(r#"Basic realm="restricted", charset="UTF-8""#));
@@ -121,9 +121,9 @@ pub(super) fn text(status: StatusCode, text: Bytes) -> Response<ResponseBody> {
     response
 }
 
-pub(super) fn redirect(status: StatusCode, url: String) -> Result<Response<ResponseBody>, Refusal> {
+pub(super) fn redirect(status: StatusCode, url: String) -> Result<Response<ResponseBody>, Rejection> {
     let mut response = text(status, "redirect: see the Location header\n".into());
-    response.headers_mut().insert(LOCATION, url.try_into().map_err(|_| Refusal::BadPath)?);
+    response.headers_mut().insert(LOCATION, url.try_into().map_err(|_| Rejection::BadPath)?);
     Ok(response)
 }
 

@@ -14,7 +14,7 @@ use crate::client::http2_body::Http2Body;
 use crate::proxy::exchange::Exchange;
 use crate::routes::live_route::RouteState;
 use crate::upstream::body::{RequestBody, UploadError};
-use crate::upstream::executor::OWN_END;
+use crate::upstream::executor::CANCEL_TOKEN;
 
 /// A request body as received from the client.
 pub(crate) enum ClientBody {
@@ -24,14 +24,14 @@ pub(crate) enum ClientBody {
 
 impl ClientBody {
     /// Returns `None` for a request without a body.
-    pub(crate) fn of_http1(incoming: Incoming) -> Option<Self> {
+    pub(crate) fn from_http1(incoming: Incoming) -> Option<Self> {
         (!incoming.is_end_stream()).then_some(ClientBody::Http1(incoming))
     }
 
     fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, UploadError>>> {
         match self {
-            ClientBody::Http1(body) => Pin::new(body).poll_frame(cx).map_err(|_broken| UploadError::of_client()),
-            ClientBody::Http2(body) => Pin::new(body).poll_frame(cx).map_err(|_broken| UploadError::of_client()),
+            ClientBody::Http1(body) => Pin::new(body).poll_frame(cx).map_err(|_broken| UploadError::client_aborted()),
+            ClientBody::Http2(body) => Pin::new(body).poll_frame(cx).map_err(|_broken| UploadError::client_aborted()),
         }
     }
 
@@ -82,8 +82,8 @@ impl Upload {
 
     /// Records that the current task sends the body. HTTP/1 has no such task, because the upload ends with its
     /// connection.
-    pub(super) fn note_task(&self) {
-        let _is_http1 = OWN_END.try_with(|end| *self.task() = Some(end.clone()));
+    pub(super) fn record_task(&self) {
+        let _is_http1 = CANCEL_TOKEN.try_with(|end| *self.task() = Some(end.clone()));
     }
 
     /// Reserves more memory, at most until the request ends. Returns false if the client's memory limit does not allow
@@ -92,9 +92,9 @@ impl Upload {
         self.exchange.upgrade().is_none_or(|exchange| exchange.reserve_more(bytes))
     }
 
-    pub(super) fn give_back(&self, bytes: usize) {
+    pub(super) fn release(&self, bytes: usize) {
         if let Some(exchange) = self.exchange.upgrade() {
-            exchange.give_back(bytes);
+            exchange.release(bytes);
         }
     }
 
@@ -109,9 +109,9 @@ impl Upload {
 
 /// Cancels an upload when dropped, which happens together with the response. Otherwise an upstream that stops reading
 /// the body would hold the upload's memory forever.
-pub(crate) struct EndsUpload(pub(crate) Arc<Upload>);
+pub(crate) struct UploadGuard(pub(crate) Arc<Upload>);
 
-impl Drop for EndsUpload {
+impl Drop for UploadGuard {
     fn drop(&mut self) {
         if let Some(task) = self.0.task().take() {
             task.cancel();

@@ -11,11 +11,11 @@ use hyper::body::Incoming;
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::client::admission::ClientGuard;
-use crate::dashboard::Pieces;
+use crate::dashboard::Chunks;
 use crate::proxy::compress::Encoder;
-use crate::proxy::exchange::{Exchange, Piece};
-use crate::proxy::request_body::EndsUpload;
-use crate::proxy::tally::Tally;
+use crate::proxy::exchange::{Chunk, Exchange};
+use crate::proxy::recorder::RequestRecorder;
+use crate::proxy::request_body::UploadGuard;
 use crate::upstream::http2_pool::Http2Connection;
 use crate::upstream::{Http1Connection, InFlightGuard};
 use crate::worker::Worker;
@@ -29,15 +29,15 @@ pub(crate) struct BorrowedConnection {
     /// HTTP/2 only: the stream's slot on a connection, and its permit for a wide window.
     pub(crate) _stream: Option<Box<(Http2Connection, Option<OwnedSemaphorePermit>)>>,
     /// `None` for a request without a body.
-    pub(crate) _upload: Option<EndsUpload>,
+    pub(crate) _upload: Option<UploadGuard>,
 }
 
 impl BorrowedConnection {
     /// Returns the connection to the pool. Dropping it instead closes an HTTP/1 connection.
-    pub(crate) fn give_back(self) {
+    pub(crate) fn release(self) {
         if let Some(connection) = self.connection {
-            let bound = self.worker.shared.limits.upstream_idle;
-            self.target.upstream().put_http1(self.worker.index, connection, Instant::now(), bound);
+            let max_idle = self.worker.shared.limits.upstream_idle;
+            self.target.upstream().put_http1(self.worker.index, connection, Instant::now(), max_idle);
         }
     }
 }
@@ -47,18 +47,18 @@ pub(crate) struct ResponseBody {
     source: Source,
     pub(super) encoder: Option<Box<Encoder>>,
     /// Dropped with the body, which records the request.
-    tally: Option<Tally>,
+    recorder: Option<RequestRecorder>,
 }
 
 enum Source {
     Text(Option<Bytes>),
     Upstream { incoming: Incoming, borrowed: Option<BorrowedConnection>, exchange: Arc<Exchange> },
-    Dashboard { pieces: Pieces, exchange: Arc<Exchange>, _place: ClientGuard },
+    Dashboard { chunks: Chunks, exchange: Arc<Exchange>, _slot: ClientGuard },
 }
 
 /// Why a response body ended early.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum AnswerError {
+pub(crate) enum ResponseError {
     /// The upstream aborted the response.
     #[error("the upstream response was interrupted")]
     Upstream(#[from] hyper::Error),
@@ -72,11 +72,11 @@ pub(crate) enum AnswerError {
 
 impl ResponseBody {
     pub(crate) fn text(text: Bytes) -> Self {
-        ResponseBody { source: Source::Text(Some(text)), encoder: None, tally: None }
+        ResponseBody { source: Source::Text(Some(text)), encoder: None, recorder: None }
     }
 
     pub(crate) fn empty() -> Self {
-        ResponseBody { source: Source::Text(None), encoder: None, tally: None }
+        ResponseBody { source: Source::Text(None), encoder: None, recorder: None }
     }
 
     pub(crate) fn upstream(incoming: Incoming, borrowed: BorrowedConnection, exchange: Arc<Exchange>) -> Self {
@@ -84,41 +84,41 @@ impl ResponseBody {
         if incoming.is_end_stream()
             && let Some(borrowed) = borrowed.take()
         {
-            borrowed.give_back();
+            borrowed.release();
         }
-        ResponseBody { source: Source::Upstream { incoming, borrowed, exchange }, encoder: None, tally: None }
+        ResponseBody { source: Source::Upstream { incoming, borrowed, exchange }, encoder: None, recorder: None }
     }
 
-    pub(crate) fn dashboard(pieces: Pieces, exchange: Arc<Exchange>, place: ClientGuard) -> Self {
-        ResponseBody { source: Source::Dashboard { pieces, exchange, _place: place }, encoder: None, tally: None }
+    pub(crate) fn dashboard(chunks: Chunks, exchange: Arc<Exchange>, slot: ClientGuard) -> Self {
+        ResponseBody { source: Source::Dashboard { chunks, exchange, _slot: slot }, encoder: None, recorder: None }
     }
 
     /// Records the request when this body ends.
-    pub(crate) fn with_tally(mut self, tally: Tally) -> Self {
-        self.tally = Some(tally);
+    pub(crate) fn with_recorder(mut self, recorder: RequestRecorder) -> Self {
+        self.recorder = Some(recorder);
         self
     }
 
-    fn poll_source(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Frame<Piece>>, AnswerError>> {
+    fn poll_source(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Frame<Chunk>>, ResponseError>> {
         let (incoming, borrowed, exchange) = match &mut self.source {
             Source::Text(text) => return Poll::Ready(Ok(text.take().map(|text| Frame::data(text.into())))),
             Source::Upstream { incoming, borrowed, exchange } => (incoming, borrowed, exchange),
-            Source::Dashboard { pieces, exchange, .. } => {
-                ready!(exchange.poll_taken(cx));
-                let piece = ready!(pieces.poll_recv(cx)).ok_or(AnswerError::Dashboard)?;
-                let frame = piece.map(|data| Frame::data(exchange.hand_over(data)));
+            Source::Dashboard { chunks, exchange, .. } => {
+                ready!(exchange.poll_chunk_sent(cx));
+                let chunk = ready!(chunks.poll_recv(cx)).ok_or(ResponseError::Dashboard)?;
+                let frame = chunk.map(|data| Frame::data(exchange.hand_over(data)));
                 if frame.is_none() {
                     self.source = Source::Text(None);
                 }
                 return Poll::Ready(Ok(frame));
             }
         };
-        ready!(exchange.poll_taken(cx));
+        ready!(exchange.poll_chunk_sent(cx));
         let mut frame = ready!(Pin::new(&mut *incoming).poll_frame(cx)).transpose()?;
         if (frame.is_none() || incoming.is_end_stream())
             && let Some(borrowed) = borrowed.take()
         {
-            borrowed.give_back();
+            borrowed.release();
         }
         if let (Some(encoder), Some(data)) = (&mut self.encoder, frame.as_mut().and_then(Frame::data_mut)) {
             *data = encoder.encode(data)?;
@@ -132,13 +132,13 @@ impl ResponseBody {
 }
 
 impl Body for ResponseBody {
-    type Data = Piece;
-    type Error = AnswerError;
+    type Data = Chunk;
+    type Error = ResponseError;
 
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Piece>, AnswerError>>> {
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Chunk>, ResponseError>>> {
         let frame = ready!(self.poll_source(cx))?;
-        if let (Some(tally), Some(piece)) = (&mut self.tally, frame.as_ref().and_then(Frame::data_ref)) {
-            tally.sent += piece.remaining() as u64;
+        if let (Some(recorder), Some(chunk)) = (&mut self.recorder, frame.as_ref().and_then(Frame::data_ref)) {
+            recorder.sent += chunk.remaining() as u64;
         }
         Poll::Ready(frame.map(Ok))
     }

@@ -15,64 +15,64 @@ use crate::proxy::request_body::Upload;
 use crate::upstream::body::{RequestBody, UploadError};
 
 /// Maximum bytes to buffer: what the initial stream window admits, plus what is queued behind it.
-const KEPT_BYTES: usize = 256 * 1024;
+const MAX_BUFFERED_BYTES: usize = 256 * 1024;
 
 /// The state needed to replay a request. Dropping it frees the buffered bytes.
 pub(super) struct Rewind {
     method: Method,
     headers: HeaderMap,
     /// `None` for a request without a body.
-    body: Option<(Arc<Mutex<Tape>>, Arc<Upload>)>,
+    body: Option<(Arc<Mutex<ReplayBody>>, Arc<Upload>)>,
 }
 
 /// A request body that all attempts share.
-struct Tape {
+struct ReplayBody {
     rest: RequestBody,
     /// What the current attempt has read, or `None` once that is no longer recorded.
-    taken: Option<Taken>,
+    recording: Option<Recording>,
     /// What an earlier attempt has read, but the current attempt has not.
-    again: Bytes,
-    present_try: u32,
+    pending: Bytes,
+    current_attempt: u32,
 }
 
 /// A copy of the start of a body. It counts toward the client's memory limit while it exists.
-struct Taken {
+struct Recording {
     bytes: Vec<u8>,
     reserved_bytes: usize,
     upload: Arc<Upload>,
 }
 
-impl Taken {
+impl Recording {
     /// Appends the data. Returns false if a limit would be exceeded.
-    fn keep(&mut self, data: &[u8]) -> bool {
-        let room = (self.bytes.len() + data.len()).next_power_of_two();
-        if room > self.reserved_bytes {
-            if room > KEPT_BYTES || !self.upload.reserve(room - self.reserved_bytes) {
+    fn append(&mut self, data: &[u8]) -> bool {
+        let capacity = (self.bytes.len() + data.len()).next_power_of_two();
+        if capacity > self.reserved_bytes {
+            if capacity > MAX_BUFFERED_BYTES || !self.upload.reserve(capacity - self.reserved_bytes) {
                 return false;
             }
-            self.reserved_bytes = room;
+            self.reserved_bytes = capacity;
         }
-        self.bytes.reserve_exact(room - self.bytes.len());
+        self.bytes.reserve_exact(capacity - self.bytes.len());
         self.bytes.extend_from_slice(data);
         true
     }
 }
 
-impl Drop for Taken {
+impl Drop for Recording {
     fn drop(&mut self) {
-        self.upload.give_back(self.reserved_bytes);
+        self.upload.release(self.reserved_bytes);
     }
 }
 
 /// The body of one attempt.
-struct Try {
-    tape: Arc<Mutex<Tape>>,
+struct AttemptBody {
+    replay: Arc<Mutex<ReplayBody>>,
     upload: Arc<Upload>,
     number: u32,
 }
 
-fn lock(tape: &Mutex<Tape>) -> MutexGuard<'_, Tape> {
-    tape.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(replay: &Mutex<ReplayBody>) -> MutexGuard<'_, ReplayBody> {
+    replay.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Rewind {
@@ -80,11 +80,11 @@ impl Rewind {
     pub(super) fn record(request: &mut Request<RequestBody>, upload: Option<&Arc<Upload>>) -> Self {
         let body = upload.map(|upload| {
             let rest = std::mem::replace(request.body_mut(), RequestBody::Empty);
-            let taken = Some(Taken { bytes: Vec::new(), reserved_bytes: 0, upload: Arc::clone(upload) });
-            let tape = Tape { rest, taken, again: Bytes::new(), present_try: 0 };
-            let tape = Arc::new(Mutex::new(tape));
-            *request.body_mut() = Try::body(&tape, upload, 0);
-            (tape, Arc::clone(upload))
+            let recording = Some(Recording { bytes: Vec::new(), reserved_bytes: 0, upload: Arc::clone(upload) });
+            let replay = ReplayBody { rest, recording, pending: Bytes::new(), current_attempt: 0 };
+            let replay = Arc::new(Mutex::new(replay));
+            *request.body_mut() = AttemptBody::body(&replay, upload, 0);
+            (replay, Arc::clone(upload))
         });
         Rewind { method: request.method().clone(), headers: request.headers().clone(), body }
     }
@@ -95,12 +95,12 @@ impl Rewind {
         *request.method_mut() = self.method.clone();
         *request.headers_mut() = self.headers.clone();
         if let Some((shared, upload)) = &self.body {
-            let mut tape = lock(shared);
-            let mut again = std::mem::take(&mut tape.taken.as_mut()?.bytes);
-            again.extend_from_slice(&tape.again);
-            tape.again = again.into();
-            tape.present_try += 1;
-            *request.body_mut() = Try::body(shared, upload, tape.present_try);
+            let mut replay = lock(shared);
+            let mut pending = std::mem::take(&mut replay.recording.as_mut()?.bytes);
+            pending.extend_from_slice(&replay.pending);
+            replay.pending = pending.into();
+            replay.current_attempt += 1;
+            *request.body_mut() = AttemptBody::body(shared, upload, replay.current_attempt);
         }
         Some(request)
     }
@@ -108,63 +108,63 @@ impl Rewind {
 
 impl Drop for Rewind {
     fn drop(&mut self) {
-        if let Some((tape, _)) = &self.body {
-            lock(tape).taken = None;
+        if let Some((replay, _)) = &self.body {
+            lock(replay).recording = None;
         }
     }
 }
 
-impl Try {
-    fn body(tape: &Arc<Mutex<Tape>>, upload: &Arc<Upload>, number: u32) -> RequestBody {
-        RequestBody::Streamed(Box::pin(Try { tape: Arc::clone(tape), upload: Arc::clone(upload), number }))
+impl AttemptBody {
+    fn body(replay: &Arc<Mutex<ReplayBody>>, upload: &Arc<Upload>, number: u32) -> RequestBody {
+        RequestBody::Streamed(Box::pin(AttemptBody { replay: Arc::clone(replay), upload: Arc::clone(upload), number }))
     }
 }
 
 /// A body that no attempt needs anymore must be dropped, because it counts as waiting for the replica as long as it
 /// exists.
-impl Drop for Try {
+impl Drop for AttemptBody {
     fn drop(&mut self) {
-        let mut tape = lock(&self.tape);
-        if tape.present_try == self.number && (tape.taken.is_none() || tape.rest.is_end_stream()) {
-            tape.rest = RequestBody::Empty;
+        let mut replay = lock(&self.replay);
+        if replay.current_attempt == self.number && (replay.recording.is_none() || replay.rest.is_end_stream()) {
+            replay.rest = RequestBody::Empty;
         }
     }
 }
 
-impl Body for Try {
+impl Body for AttemptBody {
     type Data = Bytes;
     type Error = UploadError;
 
     fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, UploadError>>> {
-        let mut tape = lock(&self.tape);
-        if tape.present_try != self.number {
+        let mut replay = lock(&self.replay);
+        if replay.current_attempt != self.number {
             return Poll::Ready(Some(Err(UploadError::Superseded)));
         }
-        self.upload.note_task();
-        let frame = if tape.again.is_empty() {
-            ready!(Pin::new(&mut tape.rest).poll_frame(cx))
+        self.upload.record_task();
+        let frame = if replay.pending.is_empty() {
+            ready!(Pin::new(&mut replay.rest).poll_frame(cx))
         } else {
-            Some(Ok(Frame::data(std::mem::take(&mut tape.again))))
+            Some(Ok(Frame::data(std::mem::take(&mut replay.pending))))
         };
         // Neither trailers nor an error can be read from the client a second time.
         let data = frame.as_ref().map(|frame| frame.as_ref().ok().and_then(Frame::data_ref));
-        if let (Some(taken), Some(data)) = (&mut tape.taken, data)
-            && !data.is_some_and(|data| taken.keep(data))
+        if let (Some(recording), Some(data)) = (&mut replay.recording, data)
+            && !data.is_some_and(|data| recording.append(data))
         {
-            tape.taken = None;
+            replay.recording = None;
         }
         Poll::Ready(frame)
     }
 
     fn is_end_stream(&self) -> bool {
-        let tape = lock(&self.tape);
-        tape.present_try == self.number && tape.again.is_empty() && tape.rest.is_end_stream()
+        let replay = lock(&self.replay);
+        replay.current_attempt == self.number && replay.pending.is_empty() && replay.rest.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
-        let tape = lock(&self.tape);
-        let rest = tape.rest.size_hint().exact();
-        rest.map_or_else(SizeHint::default, |rest| SizeHint::with_exact(rest + tape.again.len() as u64))
+        let replay = lock(&self.replay);
+        let rest = replay.rest.size_hint().exact();
+        rest.map_or_else(SizeHint::default, |rest| SizeHint::with_exact(rest + replay.pending.len() as u64))
     }
 }
 
@@ -175,13 +175,13 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_request_is_made_again_only_while_all_that_it_has_sent_is_kept() {
-        for (length, is_kept) in [(KEPT_BYTES, true), (KEPT_BYTES + 1, false)] {
+    async fn request_is_replayed_only_if_everything_sent_is_buffered() {
+        for (length, is_buffered) in [(MAX_BUFFERED_BYTES, true), (MAX_BUFFERED_BYTES + 1, false)] {
             let body = Full::new(Bytes::from(vec![7; length])).map_err(|never| match never {});
             let mut first = Request::new(RequestBody::Streamed(Box::pin(body)));
             let rewind = Rewind::record(&mut first, Some(&Arc::default()));
             first.body_mut().frame().await.unwrap().unwrap();
-            assert_eq!(rewind.request().is_some(), is_kept);
+            assert_eq!(rewind.request().is_some(), is_buffered);
             if let Some(third) = rewind.request() {
                 assert!(first.body_mut().frame().await.unwrap().is_err(), "an earlier try takes nothing more");
                 assert_eq!(third.body().size_hint().exact(), Some(length as u64));

@@ -9,13 +9,13 @@ use http::{HeaderValue, StatusCode};
 use jaco_types::{Domain, HTTP_PORT, Redirect, RouteTls};
 
 use super::origin::Origin;
-use super::reply::Refusal;
+use super::reply::Rejection;
 use crate::client::ClientConnection;
 use crate::listen::Scheme;
 use crate::routes::compiled::{LiveTable, TlsTarget};
 use crate::routes::live_route::LiveRoute;
 use crate::routes::path::Target;
-use crate::routes::router::fold_host;
+use crate::routes::router::normalize_host;
 
 const CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";
 
@@ -66,44 +66,49 @@ impl Destination {
     }
 
     pub(super) fn is_dashboard(&self, table: &LiveTable) -> bool {
-        table.dashboard.as_ref().is_some_and(|domain| fold_host(self.host()).is_some_and(|host| host == *domain))
+        table.dashboard.as_ref().is_some_and(|domain| normalize_host(self.host()).is_some_and(|host| host == *domain))
     }
 
     /// Returns the route, and the path and query to send to its replicas.
-    pub(super) fn route(&self, table: &LiveTable) -> Result<(Arc<LiveRoute>, PathAndQuery), Refusal> {
+    pub(super) fn route(&self, table: &LiveTable) -> Result<(Arc<LiveRoute>, PathAndQuery), Rejection> {
         let found = table.router.find_target(self.host(), &self.target);
         match (self.scheme, found) {
             (scheme, Some((found, path))) if scheme == Scheme::Http || found.value.tls.needs_certificate() => {
-                let path = self.passed_on(table, found.value, path);
+                let path = self.forwarded_target(table, found.value, path);
                 Ok((Arc::clone(found.value), without_prefix(path, found.strip)?))
             }
             (Scheme::Http, _) => {
-                let fallback = table.http_fallback.clone().ok_or(Refusal::NoRoute)?;
-                let path = self.passed_on(table, &fallback, &self.target.normal).clone();
+                let fallback = table.http_fallback.clone().ok_or(Rejection::NoRoute)?;
+                let path = self.forwarded_target(table, &fallback, &self.target.normal).clone();
                 Ok((fallback, path))
             }
             (Scheme::Https, _) => Err(match table.tls_target(Some(self.host())) {
                 // Browsers reuse a connection for every name in its certificate. This response makes them open a new
                 // one.
-                TlsTarget::Passthrough(_) => Refusal::Misdirected,
-                TlsTarget::Certificate(_) | TlsTarget::NoCertificate => Refusal::NoRoute,
+                TlsTarget::Passthrough(_) => Rejection::Misdirected,
+                TlsTarget::Certificate(_) | TlsTarget::NoCertificate => Rejection::NoRoute,
             }),
         }
     }
 
     /// Returns the target as it was sent, unless an application could then serve a path other than the `matched` one
     /// that routing and authorization used.
-    fn passed_on<'a>(&'a self, table: &LiveTable, route: &LiveRoute, matched: &'a PathAndQuery) -> &'a PathAndQuery {
+    fn forwarded_target<'a>(
+        &'a self,
+        table: &LiveTable,
+        route: &LiveRoute,
+        matched: &'a PathAndQuery,
+    ) -> &'a PathAndQuery {
         let Some(sent) = &self.target.sent else { return matched };
-        let was_judged = route.options.forward_auth.is_some() || self.challenge_token().is_some();
-        if was_judged {
+        let was_validated = route.options.forward_auth.is_some() || self.challenge_token().is_some();
+        if was_validated {
             return matched;
         }
         let has_matched_with_slashes_decoded = *matched != self.target.normal;
         if has_matched_with_slashes_decoded {
             return matched;
         }
-        if table.router.may_pass_as_sent(self.host(), &self.target) { sent } else { matched }
+        if table.router.can_forward_as_sent(self.host(), &self.target) { sent } else { matched }
     }
 
     /// Returns whether a client that used this scheme is redirected to HTTPS.
@@ -132,11 +137,11 @@ pub(super) fn redirect_of(redirect: &Redirect, path: &PathAndQuery) -> (StatusCo
 }
 
 /// Returns the path and query without their first `strip` bytes.
-fn without_prefix(whole: &PathAndQuery, strip: usize) -> Result<PathAndQuery, Refusal> {
+fn without_prefix(target: &PathAndQuery, strip: usize) -> Result<PathAndQuery, Rejection> {
     if strip == 0 {
-        return Ok(whole.clone());
+        return Ok(target.clone());
     }
-    let rest = whole.as_str().get(strip..).unwrap_or_default();
+    let rest = target.as_str().get(strip..).unwrap_or_default();
     let stripped = if rest.starts_with('/') { rest.to_owned() } else { format!("/{rest}") };
-    PathAndQuery::try_from(stripped).map_err(|_| Refusal::BadPath)
+    PathAndQuery::try_from(stripped).map_err(|_| Rejection::BadPath)
 }

@@ -19,17 +19,18 @@ use http_body::Body as _;
 
 use crate::client::activity::TimerDecision;
 use crate::client::http2_body::Http2Body;
-use crate::proxy::exchange::{Exchange, Piece};
+use crate::proxy::exchange::{Chunk, Exchange};
 use crate::proxy::request_body::ClientBody;
-use crate::proxy::response_body::{AnswerError, ResponseBody};
+use crate::proxy::response_body::{ResponseBody, ResponseError};
 
 /// Serves a stream in a task of the connection's worker.
-pub(crate) fn spawn(exchange: Arc<Exchange>, request: Request<Option<Http2Body>>, mut reply: SendResponse<Piece>) {
+pub(crate) fn spawn(exchange: Arc<Exchange>, request: Request<Option<Http2Body>>, mut reply: SendResponse<Chunk>) {
     let worker = Arc::clone(&exchange.client.worker);
-    let answered = Box::pin(super::serve(Arc::clone(&exchange), request.map(|body| body.map(ClientBody::Http2))));
+    let response_future =
+        Box::pin(super::serve(Arc::clone(&exchange), request.map(|body| body.map(ClientBody::Http2))));
     worker.clients.spawn(async move {
         let served = async {
-            let response = unless_reset(&mut reply, answered).await?;
+            let response = unless_reset(&mut reply, response_future).await?;
             send(&exchange, &mut reply, response).await
         };
         if let Err(reason) = unless_stalled(&exchange, served).await {
@@ -39,9 +40,9 @@ pub(crate) fn spawn(exchange: Arc<Exchange>, request: Request<Option<Http2Body>>
 }
 
 async fn unless_stalled(exchange: &Exchange, stream: impl Future<Output = Result<(), Reason>>) -> Result<(), Reason> {
-    let patience = exchange.client.worker.shared.limits.stall_timeout;
+    let timeout = exchange.client.worker.shared.limits.stall_timeout;
     let mut stream = pin!(stream);
-    let mut timer = pin!(tokio::time::sleep(patience));
+    let mut timer = pin!(tokio::time::sleep(timeout));
     poll_fn(|cx| {
         if let Poll::Ready(result) = stream.as_mut().poll(cx) {
             return Poll::Ready(result);
@@ -59,10 +60,10 @@ async fn unless_stalled(exchange: &Exchange, stream: impl Future<Output = Result
 
 /// Aborts the request if the client resets the stream.
 async fn unless_reset<F: Future + Unpin>(
-    reply: &mut SendResponse<Piece>,
-    mut answered: F,
+    reply: &mut SendResponse<Chunk>,
+    mut response_future: F,
 ) -> Result<F::Output, Reason> {
-    poll_fn(|cx| match Pin::new(&mut answered).poll(cx) {
+    poll_fn(|cx| match Pin::new(&mut response_future).poll(cx) {
         Poll::Ready(response) => Poll::Ready(Ok(response)),
         Poll::Pending => reply.poll_reset(cx).map(|_| Err(Reason::CANCEL)),
     })
@@ -71,7 +72,7 @@ async fn unless_reset<F: Future + Unpin>(
 
 async fn send(
     exchange: &Exchange,
-    reply: &mut SendResponse<Piece>,
+    reply: &mut SendResponse<Chunk>,
     response: Response<ResponseBody>,
 ) -> Result<(), Reason> {
     let (mut head, mut body) = response.into_parts();
@@ -82,33 +83,33 @@ async fn send(
     if body.is_end_stream() {
         return Ok(());
     }
-    poll_fn(|cx| poll_pass_on(&mut body, &mut stream, cx)).await?;
+    poll_fn(|cx| poll_forward(&mut body, &mut stream, cx)).await?;
     drop(body);
     // The stream timer still covers the last chunk. The library drops that chunk when the stream or connection closes.
-    poll_fn(|cx| exchange.poll_taken(cx)).await;
+    poll_fn(|cx| exchange.poll_chunk_sent(cx)).await;
     Ok(())
 }
 
 /// Forwards the body to the stream. The library needs no buffer limit, because the body yields a chunk only after the
 /// previous one is sent.
-fn poll_pass_on(
+fn poll_forward(
     body: &mut ResponseBody,
-    stream: &mut SendStream<Piece>,
+    stream: &mut SendStream<Chunk>,
     cx: &mut Context<'_>,
 ) -> Poll<Result<(), Reason>> {
     while stream.poll_reset(cx).is_pending() {
-        let frame = ready!(Pin::new(&mut *body).poll_frame(cx)).transpose().map_err(|error| reason_behind(&error))?;
-        let (piece, is_last) = match frame.map(|frame| frame.into_data()) {
+        let frame = ready!(Pin::new(&mut *body).poll_frame(cx)).transpose().map_err(|error| reset_reason(&error))?;
+        let (chunk, is_last) = match frame.map(|frame| frame.into_data()) {
             None => (bytes::Bytes::new().into(), true),
-            Some(Ok(piece)) => (piece, body.is_end_stream()),
+            Some(Ok(chunk)) => (chunk, body.is_end_stream()),
             Some(Err(frame)) => {
                 let trailers = frame.into_trailers().unwrap_or_default();
                 return Poll::Ready(stream.send_trailers(trailers).map_err(|_ended| Reason::INTERNAL_ERROR));
             }
         };
         // Clients treat a large number of empty frames as an attack.
-        if piece.has_remaining() || is_last {
-            stream.send_data(piece, is_last).map_err(|_ended| Reason::INTERNAL_ERROR)?;
+        if chunk.has_remaining() || is_last {
+            stream.send_data(chunk, is_last).map_err(|_ended| Reason::INTERNAL_ERROR)?;
         }
         if is_last {
             return Poll::Ready(Ok(()));
@@ -139,7 +140,7 @@ fn complete_head(head: &mut Parts, body: &ResponseBody) {
 
 /// Returns the reason with which an h2c replica reset its stream. The client needs it, because gRPC derives its status
 /// from it.
-fn reason_behind(error: &AnswerError) -> Reason {
+fn reset_reason(error: &ResponseError) -> Reason {
     let mut causes = std::iter::successors(error.source(), |&cause| cause.source());
     causes.find_map(|cause| cause.downcast_ref::<h2::Error>()?.reason()).unwrap_or(Reason::INTERNAL_ERROR)
 }

@@ -13,7 +13,7 @@ use http_body::Body as _;
 use super::exchange::Exchange;
 use super::headers;
 use super::origin::Origin;
-use super::reply::{self, Refusal};
+use super::reply::{self, Rejection};
 use super::response_body::ResponseBody;
 use super::routing::Destination;
 use crate::dashboard::DashboardRequest;
@@ -21,45 +21,45 @@ use crate::listen::Scheme;
 use crate::upstream::body::RequestBody;
 
 /// The daemon enforces a lower limit, and reports it in its error.
-const BODY_BYTES: usize = 16 * 1024;
-const BODY_TIME: Duration = Duration::from_secs(10);
+const MAX_BODY_BYTES: usize = 16 * 1024;
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(super) async fn answer(
+pub(super) async fn response(
     exchange: Arc<Exchange>,
     origin: Origin,
     destination: &Destination,
     request: Request<RequestBody>,
-) -> Result<Response<ResponseBody>, Refusal> {
+) -> Result<Response<ResponseBody>, Rejection> {
     let shared = &exchange.client.worker.shared;
     // Redirect even if there is no certificate yet, because dashboard traffic must never be sent in plaintext.
     if origin.scheme != Scheme::Https {
         return reply::redirect(StatusCode::PERMANENT_REDIRECT, destination.https_url(shared.https_port));
     }
     if !headers::is_plainly_framed(request.headers()) {
-        return Err(Refusal::TransferCoding);
+        return Err(Rejection::TransferCoding);
     }
-    let place = shared.dashboard_requests.enter(origin.address).ok_or(Refusal::DashboardBusy)?;
+    let slot = shared.dashboard_requests.enter(origin.address).ok_or(Rejection::DashboardBusy)?;
     if !exchange.reserve(headers::size_of(request.headers()), request.body().size_hint().upper()) {
-        return Err(Refusal::ClientMemory);
+        return Err(Rejection::ClientMemory);
     }
     let (mut head, body) = request.into_parts();
     head.headers.insert(HOST, destination.host.clone());
-    let body = tokio::time::timeout(BODY_TIME, read_whole(body)).await.map_err(|_| Refusal::BadBody)??;
-    let (request, answered) = DashboardRequest::new(Request::from_parts(head, body), origin.address);
-    let daemon = shared.dashboard.as_ref().ok_or(Refusal::DashboardBusy)?;
-    daemon.try_send(request).map_err(|_| Refusal::DashboardBusy)?;
-    let answer = answered.await.map_err(|_| Refusal::DashboardBusy)?;
-    exchange.answer_begins();
-    Ok(answer.map(|pieces| ResponseBody::dashboard(pieces, exchange, place)))
+    let body = tokio::time::timeout(BODY_TIMEOUT, read_body(body)).await.map_err(|_| Rejection::BadBody)??;
+    let (request, receiver) = DashboardRequest::new(Request::from_parts(head, body), origin.address);
+    let daemon = shared.dashboard.as_ref().ok_or(Rejection::DashboardBusy)?;
+    daemon.try_send(request).map_err(|_| Rejection::DashboardBusy)?;
+    let response = receiver.await.map_err(|_| Rejection::DashboardBusy)?;
+    exchange.mark_response_started();
+    Ok(response.map(|chunks| ResponseBody::dashboard(chunks, exchange, slot)))
 }
 
-async fn read_whole(mut body: RequestBody) -> Result<Bytes, Refusal> {
-    let mut whole = BytesMut::new();
+async fn read_body(mut body: RequestBody) -> Result<Bytes, Rejection> {
+    let mut buffer = BytesMut::new();
     while let Some(frame) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await {
-        whole.extend_from_slice(&frame.map_err(|_| Refusal::BadBody)?.into_data().unwrap_or_default());
-        if whole.len() > BODY_BYTES {
-            return Err(Refusal::BodyTooLarge);
+        buffer.extend_from_slice(&frame.map_err(|_| Rejection::BadBody)?.into_data().unwrap_or_default());
+        if buffer.len() > MAX_BODY_BYTES {
+            return Err(Rejection::BodyTooLarge);
         }
     }
-    Ok(whole.freeze())
+    Ok(buffer.freeze())
 }

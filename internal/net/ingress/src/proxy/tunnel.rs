@@ -19,15 +19,15 @@ use crate::upstream::InFlightGuard;
 pub(crate) fn switch(
     client: &Arc<ClientConnection>,
     client_side: OnUpgrade,
-    mut answer: Response<Incoming>,
+    mut response: Response<Incoming>,
     target: InFlightGuard,
 ) -> Response<ResponseBody> {
-    let upstream_side = hyper::upgrade::on(&mut answer);
-    let protocol = answer.headers_mut().remove(UPGRADE);
-    headers::clean_response(answer.headers_mut());
-    answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("upgrade"));
+    let upstream_side = hyper::upgrade::on(&mut response);
+    let protocol = response.headers_mut().remove(UPGRADE);
+    headers::clean_response(response.headers_mut());
+    response.headers_mut().insert(CONNECTION, HeaderValue::from_static("upgrade"));
     if let Some(protocol) = protocol {
-        answer.headers_mut().insert(UPGRADE, protocol);
+        response.headers_mut().insert(UPGRADE, protocol);
     }
     let connection = Arc::clone(client);
     client.worker.clients.spawn(async move {
@@ -44,5 +44,5 @@ pub(crate) fn switch(
         drop(target);
         drop(connection);
     });
-    answer.map(|_| ResponseBody::empty())
+    response.map(|_| ResponseBody::empty())
 }

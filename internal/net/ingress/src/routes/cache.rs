@@ -7,8 +7,8 @@ use std::io;
 use std::path::Path;
 
 use jaco_fs::{Durability, create_private_directory, if_present, write_atomic};
-use jaco_identity::{DataKey, DataKeyCopy, SealSecretKey, Sealed, SealedFor};
-use jaco_types::SealedValue;
+use jaco_identity::{Ciphertext, DataKey, DataKeyCopy, EncryptionContext, EncryptionSecretKey};
+use jaco_types::EncryptedValue;
 use serde::{Deserialize, Serialize};
 
 use crate::routes::secrets::TableSecrets;
@@ -28,33 +28,33 @@ struct CacheFile<T> {
     version: u32,
     table: T,
     #[serde(default)]
-    secrets: Option<SealedSecrets>,
+    secrets: Option<EncryptedSecrets>,
 }
 
 /// The table's secrets, encrypted for this node only. They let it serve HTTPS after a restart, even if the cluster has
 /// no quorum.
 #[derive(Serialize, Deserialize)]
-struct SealedSecrets {
+struct EncryptedSecrets {
     /// A random key, encrypted with the node's own key.
     key: String,
-    value: SealedValue,
+    value: EncryptedValue,
 }
 
-impl SealedSecrets {
-    const PLACE: SealedFor<'static> = SealedFor { kind: "route-cache", key: "secrets" };
+impl EncryptedSecrets {
+    const CONTEXT: EncryptionContext<'static> = EncryptionContext { kind: "route-cache", key: "secrets" };
 
-    fn seal(secrets: &TableSecrets, node_key: &SealSecretKey) -> Option<Self> {
+    fn encrypt(secrets: &TableSecrets, node_key: &EncryptionSecretKey) -> Option<Self> {
         let key = DataKey::generate(1).ok()?;
-        let value = key.seal(Self::PLACE, &serde_json::to_vec(secrets).ok()?).ok()?.to_record();
-        Some(SealedSecrets {
-            key: DataKeyCopy::seal(&key, &node_key.public(), Self::PLACE.kind).ok()?.to_text(),
+        let value = key.encrypt(Self::CONTEXT, &serde_json::to_vec(secrets).ok()?).ok()?.to_record();
+        Some(EncryptedSecrets {
+            key: DataKeyCopy::encrypt(&key, &node_key.public(), Self::CONTEXT.kind).ok()?.to_text(),
             value,
         })
     }
 
-    fn open(&self, node_key: &SealSecretKey) -> Option<TableSecrets> {
-        let key = DataKeyCopy::from_text(&self.key).ok()?.open(node_key, Self::PLACE.kind).ok()?;
-        serde_json::from_slice(&key.open(Self::PLACE, &Sealed::from_record(&self.value).ok()?).ok()?).ok()
+    fn decrypt(&self, node_key: &EncryptionSecretKey) -> Option<TableSecrets> {
+        let key = DataKeyCopy::from_text(&self.key).ok()?.decrypt(node_key, Self::CONTEXT.kind).ok()?;
+        serde_json::from_slice(&key.decrypt(Self::CONTEXT, &Ciphertext::from_record(&self.value).ok()?).ok()?).ok()
     }
 }
 
@@ -76,7 +76,7 @@ pub(crate) enum CacheError {
 }
 
 /// Reads the cached table. Returns `None` if the file does not exist yet.
-pub(crate) fn load(path: &Path, node_key: Option<&SealSecretKey>) -> Result<Option<Table>, CacheError> {
+pub(crate) fn load(path: &Path, node_key: Option<&EncryptionSecretKey>) -> Result<Option<Table>, CacheError> {
     let Some(size) = if_present(fs::metadata(path))?.map(|metadata| metadata.len()) else { return Ok(None) };
     if size > MAX_BYTES {
         return Err(CacheError::TooLarge(size));
@@ -88,16 +88,16 @@ pub(crate) fn load(path: &Path, node_key: Option<&SealSecretKey>) -> Result<Opti
         return Err(CacheError::Version(version));
     }
     let file = serde_json::from_slice::<CacheFile<Table>>(&text)?;
-    let secrets = file.secrets.and_then(|sealed| sealed.open(node_key?)).unwrap_or_default();
+    let secrets = file.secrets.and_then(|encrypted| encrypted.decrypt(node_key?)).unwrap_or_default();
     Ok(Some(Table { secrets, ..file.table }))
 }
 
 /// Replaces the cached table atomically. Only the owner can read the file.
-pub(crate) fn store(path: &Path, node_key: Option<&SealSecretKey>, table: &Table) -> Result<(), CacheError> {
-    if let Some(folder) = path.parent() {
-        create_private_directory(folder)?;
+pub(crate) fn store(path: &Path, node_key: Option<&EncryptionSecretKey>, table: &Table) -> Result<(), CacheError> {
+    if let Some(dir) = path.parent() {
+        create_private_directory(dir)?;
     }
-    let secrets = node_key.and_then(|key| SealedSecrets::seal(&table.secrets, key));
+    let secrets = node_key.and_then(|key| EncryptedSecrets::encrypt(&table.secrets, key));
     let text = serde_json::to_vec(&CacheFile { version: FORMAT_VERSION, table, secrets })?;
     // Without this, a power failure after the rename could leave an empty file. Losing the rename itself is harmless.
     Ok(write_atomic(path, &text, 0o600, Durability::Data)?)

@@ -17,7 +17,7 @@ pub(crate) struct Setup<'a> {
     pub(crate) workers: usize,
     pub(crate) tickets: &'a Arc<SessionTickets>,
     /// The deadline of a wait for a replica that starts now, in milliseconds of the ingress clock.
-    pub(crate) hold_until_ms: u64,
+    pub(crate) wait_until_ms: u64,
 }
 
 /// The compiled table, which every request and connection consults.
@@ -63,7 +63,7 @@ pub(crate) struct Registry {
     /// Every upstream that some table or request still uses.
     upstreams: HashMap<UpstreamKey, Weak<Upstream>>,
     /// Containers that the active table lists.
-    named: HashSet<String>,
+    listed: HashSet<String>,
     /// Containers that the active table lists, but that were withdrawn.
     withdrawn: HashSet<String>,
     /// The active routes, by name.
@@ -94,7 +94,7 @@ impl Registry {
         let challenges = table
             .key_authorizations
             .iter()
-            .filter_map(|answer| Some((answer.split_once('.')?.0.to_owned(), answer.clone().into())));
+            .filter_map(|response| Some((response.split_once('.')?.0.to_owned(), response.clone().into())));
         let mut live =
             LiveTable { can_serve: !table.is_cut_off, challenges: challenges.collect(), ..LiveTable::default() };
         let own_certificate = |domain: &str| {
@@ -136,11 +136,11 @@ impl Registry {
 
     fn compile_backends(&mut self, table: &Table, setup: &Setup<'_>) -> Vec<Arc<UpstreamSet>> {
         let endpoints = table.backends.iter().flat_map(|backend| &backend.endpoints);
-        self.named = endpoints.map(|endpoint| endpoint.container.clone()).collect();
-        self.withdrawn.retain(|container| self.named.contains(container));
+        self.listed = endpoints.map(|endpoint| endpoint.container.clone()).collect();
+        self.withdrawn.retain(|container| self.listed.contains(container));
         let is_replaced = |node, container: &String| {
             table.abandoned.get(&node).is_some_and(|remaining| !remaining.contains(container))
-                && !self.named.contains(container)
+                && !self.listed.contains(container)
         };
         let is_lost = |key: &UpstreamKey| {
             key.remote.is_some_and(|node| table.down_nodes.contains(&node) || is_replaced(node, &key.container))
@@ -160,12 +160,12 @@ impl Registry {
             });
             let mut set = UpstreamSet::new(upstreams.collect());
             let service = (backend.deployment.clone(), backend.service.clone());
-            set.may_sleep = backend.may_sleep;
+            set.scales_to_zero = backend.may_sleep;
             set.starting_until_ms = match (backend.endpoints.is_empty(), backend.is_starting) {
                 (true, true) => u64::MAX,
                 (true, false) => 0,
                 // A container without a health check counts as running before its application is listening.
-                (false, _) => was_starting.get(&service).map_or(0, |until| setup.hold_until_ms.min(*until)),
+                (false, _) => was_starting.get(&service).map_or(0, |until| setup.wait_until_ms.min(*until)),
             };
             self.starting.insert(service, set.starting_until_ms);
             Arc::new(set)
@@ -204,19 +204,19 @@ impl Registry {
     /// Withdraws every upstream of a container, and returns those that are still in use. If the active table no longer
     /// lists the container, a later table may restore it, because the container has been restarted by then.
     pub(crate) fn withdraw(&mut self, container: &str) -> Vec<Arc<Upstream>> {
-        if self.named.contains(container) {
+        if self.listed.contains(container) {
             self.withdrawn.insert(container.to_owned());
         }
-        let of_container = self.of_container(container);
-        for upstream in &of_container {
+        let container_upstreams = self.container_upstreams(container);
+        for upstream in &container_upstreams {
             upstream.set_withdrawn(true);
         }
-        of_container
+        container_upstreams
     }
 
     /// Returns whether the active table lists this container.
-    pub(crate) fn names(&self, container: &str) -> bool {
-        self.named.contains(container)
+    pub(crate) fn is_listed(&self, container: &str) -> bool {
+        self.listed.contains(container)
     }
 
     pub(crate) fn in_flight_by_route(&self) -> impl Iterator<Item = (&String, u64)> {
@@ -226,13 +226,13 @@ impl Registry {
     /// Undoes a withdrawal.
     pub(crate) fn restore(&mut self, container: &str) {
         if self.withdrawn.remove(container) {
-            for upstream in self.of_container(container) {
+            for upstream in self.container_upstreams(container) {
                 upstream.set_withdrawn(false);
             }
         }
     }
 
-    fn of_container(&self, container: &str) -> Vec<Arc<Upstream>> {
+    fn container_upstreams(&self, container: &str) -> Vec<Arc<Upstream>> {
         self.upstreams
             .iter()
             .filter(|(key, _)| key.container == container)

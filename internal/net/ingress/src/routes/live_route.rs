@@ -29,7 +29,7 @@ pub(crate) struct LiveRoute {
     pub(crate) request_headers: HeaderEdits,
     pub(crate) response_headers: HeaderEdits,
     /// The request headers that the route options set or remove. The application trusts them.
-    pub(crate) controlled_fields: Vec<HeaderName>,
+    pub(crate) controlled_headers: Vec<HeaderName>,
 }
 
 /// The part of a route that outlives a table update.
@@ -41,7 +41,7 @@ pub(crate) struct RouteState {
     /// One for each worker.
     pub(crate) counters: Box<[RouteCounters]>,
     /// For each `basic_auth` user, a digest of the last correct password and its hash, so that bcrypt runs only once.
-    pub(crate) logins: Mutex<HashMap<String, [u8; 32]>>,
+    pub(crate) verified_passwords: Mutex<HashMap<String, [u8; 32]>>,
     /// Held while a password check for this route is queued, so that a flood on one route delays the others by at most
     /// one check.
     pub(crate) password_queue: tokio::sync::Mutex<()>,
@@ -55,7 +55,7 @@ impl RouteState {
             id: short_hash(&name),
             name,
             counters,
-            logins: Mutex::default(),
+            verified_passwords: Mutex::default(),
             password_queue: tokio::sync::Mutex::default(),
             failures: Throttle::default(),
         }
@@ -71,8 +71,8 @@ impl LiveRoute {
         sets: &[Arc<UpstreamSet>],
         state: Arc<RouteState>,
     ) -> Option<Self> {
-        let opened = table.secrets.route_options.get(&state.name);
-        let options = opened.unwrap_or(&rule.options).clone();
+        let decrypted = table.secrets.route_options.get(&state.name);
+        let options = decrypted.unwrap_or(&rule.options).clone();
         let copied = options.forward_auth.iter().flat_map(|auth| &auth.copy_headers);
         let controlled = options.request_headers.set.keys().chain(&options.request_headers.remove).chain(copied);
         let backend = table.backends.get(rule.backend)?;
@@ -82,12 +82,12 @@ impl LiveRoute {
             service: backend.service.clone(),
             tls: rule.tls,
             https_only: rule.https_only,
-            lacks_secrets: options.has_secrets() && opened.is_none(),
+            lacks_secrets: options.has_secrets() && decrypted.is_none(),
             upstreams: Arc::clone(sets.get(rule.backend)?),
             auth_upstreams: rule.auth_backend.and_then(|backend| sets.get(backend).cloned()),
             request_headers: HeaderEdits::new(&options.request_headers, SecretText::reveal),
             response_headers: HeaderEdits::new(&options.response_headers, String::as_str),
-            controlled_fields: controlled.filter_map(|name| name.parse().ok()).collect(),
+            controlled_headers: controlled.filter_map(|name| name.parse().ok()).collect(),
             options,
         })
     }

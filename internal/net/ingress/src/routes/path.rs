@@ -68,7 +68,7 @@ fn hides_parent(path: &str) -> bool {
 
 /// Returns whether all applications agree on the directory in which this path starts. They differ on dot segments, `\`,
 /// a stray `%` and non-ASCII bytes, and some interpret a leading `//` as the start of a host.
-pub(crate) fn has_one_reading(path: &str) -> bool {
+pub(crate) fn is_unambiguous(path: &str) -> bool {
     let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
     !path.starts_with("//")
         && path.bytes().all(|byte| is_plain(byte) || b"%[]{}|^".contains(&byte))
@@ -77,11 +77,11 @@ pub(crate) fn has_one_reading(path: &str) -> bool {
 }
 
 fn with_query(path: &str, query: Option<&str>) -> Result<PathAndQuery, BadPath> {
-    let whole = match query {
+    let target = match query {
         Some(query) => PathAndQuery::try_from(format!("{path}?{query}")),
         None => PathAndQuery::try_from(path),
     };
-    whole.map_err(|_| BadPath)
+    target.map_err(|_| BadPath)
 }
 
 /// Normalizes a path:
@@ -136,7 +136,7 @@ fn unescape(path: &str) -> String {
     while let Some((&byte, after)) = rest.split_first() {
         let (byte, plain, after) = match (byte, after) {
             (b'%', [high, low, after @ ..]) if high.is_ascii_hexdigit() && low.is_ascii_hexdigit() => {
-                let byte = (value_of(*high) << 4) | value_of(*low);
+                let byte = (hex_value(*high) << 4) | hex_value(*low);
                 (byte, is_unreserved(byte), after)
             }
             _ => (byte, is_plain(byte), after),
@@ -153,7 +153,7 @@ fn unescape(path: &str) -> String {
 }
 
 /// Returns the value of a hexadecimal digit.
-fn value_of(digit: u8) -> u8 {
+fn hex_value(digit: u8) -> u8 {
     if digit.is_ascii_digit() { digit - b'0' } else { digit.to_ascii_lowercase() - b'a' + 10 }
 }
 

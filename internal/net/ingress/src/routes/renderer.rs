@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 
 use jaco_state::View;
 use jaco_types::{
-    AcmeSettings, CustomCertificate, DeploymentName, Echoes, MESH_DETAIL, ManagedCertificate, NodeId, NodeStatus,
-    PACKET_LOSS_DETAIL, PortRoute, ReplicaDesired, ReplicaObserved, Route, VolumeCopy,
+    AcmeSettings, CustomCertificate, DeploymentName, MESH_DETAIL, ManagedCertificate, NodeId, NodeStatus,
+    PACKET_LOSS_DETAIL, PingResults, PortRoute, ReplicaDesired, ReplicaObserved, Route, VolumeCopy,
 };
 
-use super::section::{Entrances, Nodes, Section, section};
+use super::section::{Nodes, RoutesAndPorts, Section, section};
 use super::table::{Backend, PortRule, RouteRule, Table};
 
 #[cfg(test)]
@@ -25,7 +25,7 @@ pub fn render(view: &View, own: NodeId) -> Table {
 /// Caches the sections of the last table, with the inputs that they were rendered from.
 #[derive(Default)]
 pub(crate) struct Renderer {
-    pub(crate) echoes: Echoes,
+    pub(crate) pings: PingResults,
     view: View,
     nodes: Option<Nodes>,
     sections: BTreeMap<DeploymentName, Section>,
@@ -34,16 +34,16 @@ pub(crate) struct Renderer {
 impl Renderer {
     /// Builds the table. Without ping results, it equals the result of [`render`].
     pub(crate) fn render(&mut self, view: &View, own: NodeId) -> Table {
-        let nodes = Nodes::read(view, own, &self.echoes);
+        let nodes = Nodes::read(view, own, &self.pings);
         self.drop_outdated(view, &nodes);
-        let mut table = without_rules(view, &nodes);
-        for (deployment, entrances) in entrances(view) {
-            let fresh = || section(view, &nodes, deployment, &entrances);
+        let mut table = base_table(view, &nodes);
+        for (deployment, routes_and_ports) in routes_and_ports(view) {
+            let fresh = || section(view, &nodes, deployment, &routes_and_ports);
             append(&mut table, self.sections.entry(deployment.clone()).or_insert_with(fresh));
         }
         // Deployments may share a domain, and the domain's last rule decides how TLS is terminated.
         table.routes.sort_by(|one, other| (&one.domain, &one.path).cmp(&(&other.domain, &other.path)));
-        table.is_cut_off = is_cut_off(view, own, &table, &self.echoes);
+        table.is_cut_off = is_partitioned(view, own, &table, &self.pings);
         self.view = view.clone();
         self.nodes = Some(nodes);
         table
@@ -66,7 +66,7 @@ impl Renderer {
 /// Returns whether this node is partitioned: either no other node responds to it and it runs none of the replicas, or
 /// the leader has found that most nodes are healthier. A lost quorum, a mesh-wide failure or a broken service therefore
 /// never takes all nodes out of service.
-fn is_cut_off(view: &View, own: NodeId, table: &Table, echoes: &Echoes) -> bool {
+fn is_partitioned(view: &View, own: NodeId, table: &Table, pings: &PingResults) -> bool {
     let status = view.get::<NodeStatus>(&own.to_string());
     // The replicas that stayed with their data may be the only ones that work.
     let serves_alone = || {
@@ -77,7 +77,7 @@ fn is_cut_off(view: &View, own: NodeId, table: &Table, echoes: &Echoes) -> bool 
     };
     let is_evicted =
         status.is_some_and(|status| status.is_evicted() && !status.conditions().is_reachable && !serves_alone());
-    let misses = echoes.values().filter(|has_answered| !**has_answered).count();
+    let misses = pings.values().filter(|has_responded| !**has_responded).count();
     let mut endpoints = table.backends.iter().flat_map(|backend| &backend.endpoints).peekable();
     let has_only_remote = endpoints.peek().is_some() && endpoints.all(|endpoint| endpoint.remote.is_some());
     // A node whose mesh interface has failed sends no pings.
@@ -85,16 +85,16 @@ fn is_cut_off(view: &View, own: NodeId, table: &Table, echoes: &Echoes) -> bool 
     let misses_peers = has(MESH_DETAIL) || misses > 0;
     // Repeated pings get through a lossy link.
     (is_evicted && (misses_peers || has(PACKET_LOSS_DETAIL)))
-        || (misses_peers && misses == echoes.len() && has_only_remote)
+        || (misses_peers && misses == pings.len() && has_only_remote)
 }
 
-fn without_rules(view: &View, nodes: &Nodes) -> Table {
+fn base_table(view: &View, nodes: &Nodes) -> Table {
     let orders = view.list::<ManagedCertificate>().filter_map(|managed| managed.order.as_ref());
     let remaining = |node: NodeId| {
         let observed = |desired: &ReplicaDesired| view.get::<ReplicaObserved>(desired.id.as_str());
         view.on_node::<ReplicaDesired>(node).filter_map(|desired| observed(desired)?.container_id.clone()).collect()
     };
-    let abandoned = view.list::<NodeStatus>().filter(|status| status.is_given_up());
+    let abandoned = view.list::<NodeStatus>().filter(|status| status.is_down_or_evicted());
     Table {
         down_nodes: nodes.lost().collect(),
         abandoned: abandoned.map(|status| (status.id, remaining(status.id))).collect(),
@@ -104,8 +104,8 @@ fn without_rules(view: &View, nodes: &Nodes) -> Table {
     }
 }
 
-fn entrances(view: &View) -> BTreeMap<&DeploymentName, Entrances<'_>> {
-    let mut all: BTreeMap<_, Entrances<'_>> = BTreeMap::new();
+fn routes_and_ports(view: &View) -> BTreeMap<&DeploymentName, RoutesAndPorts<'_>> {
+    let mut all: BTreeMap<_, RoutesAndPorts<'_>> = BTreeMap::new();
     for route in view.list::<Route>() {
         all.entry(&route.deployment).or_default().routes.push(route);
     }

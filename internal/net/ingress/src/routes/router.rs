@@ -23,7 +23,7 @@ struct Host<T> {
     catch_all: Option<Rule<T>>,
     prefixes: HashMap<Box<str>, Rule<T>>,
     /// Length in bytes of the longest prefix. It bounds the work that a long path can cause.
-    longest: usize,
+    max_prefix_len: usize,
 }
 
 #[derive(Debug)]
@@ -51,15 +51,18 @@ impl<T> Router<T> {
     /// Adds a rule, replacing any rule for the same host and path. `path` is a prefix such as `/api`, and need not be
     /// normalized. An empty path, or one with only slashes, is the host's catch-all.
     pub fn insert(&mut self, domain: &str, path: &str, strip: bool, value: T) {
-        let host = fold_host(domain).unwrap_or(Cow::Borrowed(domain)).into_owned().into_boxed_str();
-        let host =
-            self.hosts.entry(host).or_insert_with(|| Host { catch_all: None, prefixes: HashMap::new(), longest: 0 });
+        let host = normalize_host(domain).unwrap_or(Cow::Borrowed(domain)).into_owned().into_boxed_str();
+        let host = self.hosts.entry(host).or_insert_with(|| Host {
+            catch_all: None,
+            prefixes: HashMap::new(),
+            max_prefix_len: 0,
+        });
         let path = path::normalize_prefix(path);
         let path = path.trim_end_matches('/');
         if path.is_empty() {
             host.catch_all = Some(Rule { strip: false, value });
         } else {
-            host.longest = host.longest.max(path.len());
+            host.max_prefix_len = host.max_prefix_len.max(path.len());
             host.prefixes.insert(path.into(), Rule { strip, value });
         }
     }
@@ -91,7 +94,7 @@ impl<T> Router<T> {
 
     /// Returns whether the target can be forwarded as it was sent, because no application could interpret it as
     /// matching a different rule than its normalized form.
-    pub(crate) fn may_pass_as_sent(&self, host: &str, target: &Target) -> bool {
+    pub(crate) fn can_forward_as_sent(&self, host: &str, target: &Target) -> bool {
         let Some(host) = self.host(host) else { return true };
         let has_one_rule = host.prefixes.is_empty();
         if has_one_rule {
@@ -99,18 +102,18 @@ impl<T> Router<T> {
         }
         let sent = target.as_sent().path();
         let normal = target.normal.path();
-        let begins_alike = match host.longest_prefix(normal) {
+        let has_same_prefix = match host.longest_prefix(normal) {
             None => true,
             Some((length, rule)) => {
                 let rest = normal.get(..length).and_then(|prefix| sent.strip_prefix(prefix));
                 rest.is_some_and(|rest| !(rule.strip && rest.starts_with("//")))
             }
         };
-        begins_alike && path::has_one_reading(sent)
+        has_same_prefix && path::is_unambiguous(sent)
     }
 
     fn host(&self, host: &str) -> Option<&Host<T>> {
-        let name = fold_host(host)?;
+        let name = normalize_host(host)?;
         let wildcard = || {
             let is_label = |label: &str| {
                 !label.is_empty() && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
@@ -127,7 +130,7 @@ impl<T> Host<T> {
         if self.prefixes.is_empty() {
             return None;
         }
-        let mut cut = match path.as_bytes().get(..=self.longest) {
+        let mut cut = match path.as_bytes().get(..=self.max_prefix_len) {
             Some(head) => head.iter().rposition(|byte| *byte == b'/')?,
             None => path.len(),
         };
@@ -143,7 +146,7 @@ impl<T> Host<T> {
 
 /// Normalizes a `Host` header value for comparison: lowercase, without port or trailing dot. Returns `None` if the host
 /// is empty, or if its last colon is not followed by a port.
-pub(crate) fn fold_host(host: &str) -> Option<Cow<'_, str>> {
+pub(crate) fn normalize_host(host: &str) -> Option<Cow<'_, str>> {
     let host = match host.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
         Some(_) => return None,

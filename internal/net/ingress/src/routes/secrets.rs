@@ -11,7 +11,7 @@ use jaco_types::{
 use serde::{Deserialize, Serialize};
 
 /// Decrypts values with this node's key.
-pub trait Unseal: Send + Sync + std::fmt::Debug {
+pub trait Decryptor: Send + Sync + std::fmt::Debug {
     /// Returns the data keys of which this node has copies.
     fn keyring(&self, view: &View) -> Keyring;
 
@@ -33,33 +33,33 @@ pub struct TableSecrets {
 
 impl TableSecrets {
     /// Decrypts the secrets. Values that cannot be decrypted are omitted, so that all other routes are still served.
-    pub(crate) fn open(view: &View, unseal: &dyn Unseal) -> Self {
-        let keyring = unseal.keyring(view);
+    pub(crate) fn decrypt(view: &View, decryptor: &dyn Decryptor) -> Self {
+        let keyring = decryptor.keyring(view);
         let routes = || view.list::<Route>();
         let domains = view.certificate_domains().into_keys();
         let owners: BTreeSet<_> =
             routes().filter(|route| route.options.has_secrets()).map(|route| &route.deployment).collect();
-        let opened = owners.into_iter().filter_map(|owner| unseal.routes(view, owner)).flatten();
-        let open_tickets = |record: &TicketSecrets| {
-            record.secrets.iter().filter_map(|secret| keyring.open_text(record, secret).ok()).collect()
+        let decrypted = owners.into_iter().filter_map(|owner| decryptor.routes(view, owner)).flatten();
+        let decrypt_tickets = |record: &TicketSecrets| {
+            record.secrets.iter().filter_map(|secret| keyring.decrypt_text(record, secret).ok()).collect()
         };
         TableSecrets {
             certificates: domains
                 .filter_map(|domain| Some((domain.to_string(), certificate(view, &keyring, domain)?)))
                 .collect(),
-            tickets: view.get(CLUSTER_KEY).map(open_tickets).unwrap_or_default(),
-            route_options: opened.map(|route| (Route::key_of(&route.domain, &route.path), route.options)).collect(),
+            tickets: view.get(CLUSTER_KEY).map(decrypt_tickets).unwrap_or_default(),
+            route_options: decrypted.map(|route| (Route::key_of(&route.domain, &route.path), route.options)).collect(),
         }
     }
 }
 
 fn certificate(view: &View, keyring: &Keyring, domain: &Domain) -> Option<WebCertificate> {
     let (issued, key) = match view.custom_certificate(domain) {
-        Some(custom) => (&custom.issued, keyring.open_text(custom, &custom.issued.key)),
+        Some(custom) => (&custom.issued, keyring.decrypt_text(custom, &custom.issued.key)),
         None => {
             let managed = view.get::<ManagedCertificate>(domain.as_str())?;
             let issued = managed.issued.as_ref()?;
-            (issued, keyring.open_text(managed, &issued.key))
+            (issued, keyring.decrypt_text(managed, &issued.key))
         }
     };
     let key = key

@@ -5,9 +5,9 @@ use std::net::{IpAddr, SocketAddr};
 
 use jaco_state::View;
 use jaco_types::{
-    AcmeSettings, CLUSTER_KEY, Deployment, DeploymentName, DeploymentSpec, Echoes, ManagedCertificate, MeshPeer,
-    NodeId, NodeStatus, PortRoute, Reachability, ReplicaObserved, ReplicaState, Route, RouteTls, ServiceName,
-    TrialState,
+    AcmeSettings, CLUSTER_KEY, Deployment, DeploymentName, DeploymentSpec, ManagedCertificate, MeshPeer, NodeId,
+    NodeStatus, PingResults, PortRoute, Reachability, ReplicaObserved, ReplicaState, Route, RouteTls, ServiceName,
+    VerificationState,
 };
 
 use crate::routes::table::{Backend, Endpoint, PortRule, RouteRule, UpstreamProtocol};
@@ -39,7 +39,7 @@ struct Candidate {
     /// Whether its node is [`Reachability::Suspect`].
     is_suspect: bool,
     /// Whether it is a new container that has not passed health verification.
-    is_on_trial: bool,
+    is_unverified: bool,
     /// The revision that it runs.
     revision: u64,
 }
@@ -74,11 +74,11 @@ pub(super) struct Nodes {
     own: NodeId,
     in_mesh: BTreeSet<NodeId>,
     /// The nodes that are not fully reachable.
-    troubled: BTreeMap<NodeId, Reachability>,
+    impaired: BTreeMap<NodeId, Reachability>,
 }
 
 impl Nodes {
-    pub(super) fn read(view: &View, own: NodeId, echoes: &Echoes) -> Self {
+    pub(super) fn read(view: &View, own: NodeId, echoes: &PingResults) -> Self {
         // A node needs neither the leader nor the mesh to reach its own containers.
         let reachability = |status: &NodeStatus| match status.id == own {
             true if status.conditions().can_run => Reachability::Reachable,
@@ -89,18 +89,18 @@ impl Nodes {
         Nodes {
             own,
             in_mesh: view.list::<MeshPeer>().map(|peer| peer.node).collect(),
-            troubled: all.filter(|(_, reachability)| *reachability != Reachability::Reachable).collect(),
+            impaired: all.filter(|(_, reachability)| *reachability != Reachability::Reachable).collect(),
         }
     }
 
     pub(super) fn lost(&self) -> impl Iterator<Item = NodeId> {
-        self.troubled.iter().filter(|(_, reachability)| **reachability == Reachability::Lost).map(|(node, _)| *node)
+        self.impaired.iter().filter(|(_, reachability)| **reachability == Reachability::Lost).map(|(node, _)| *node)
     }
 }
 
 /// The routes and published ports of one deployment.
 #[derive(Default)]
-pub(super) struct Entrances<'a> {
+pub(super) struct RoutesAndPorts<'a> {
     pub(super) routes: Vec<&'a Route>,
     pub(super) ports: Vec<&'a PortRoute>,
 }
@@ -121,7 +121,7 @@ pub(super) fn section<'a>(
     view: &'a View,
     nodes: &Nodes,
     deployment: &'a DeploymentName,
-    entrances: &Entrances<'a>,
+    routes_and_ports: &RoutesAndPorts<'a>,
 ) -> Section {
     let candidates = candidates(view, nodes, deployment);
     let starting = starting_services(view, nodes, deployment);
@@ -130,22 +130,22 @@ pub(super) fn section<'a>(
     let mut backend = |section: &mut Section, recipients| -> usize {
         *positions.entry(recipients).or_insert_with_key(|recipients: &Recipients<'_>| {
             let Destination { key, port, .. } = recipients.destination;
-            let may_sleep = may_sleep(view, key);
+            let scales_to_zero = scales_to_zero(view, key);
             let protocol = protocol_of(view.active_spec(key.0), key.1, port).unwrap_or_default();
             section.backends.push(Backend {
                 deployment: key.0.clone(),
                 service: key.1.clone(),
                 port,
                 protocol,
-                may_sleep,
+                may_sleep: scales_to_zero,
                 is_gateway: view.active_spec(key.0).is_some_and(|spec| spec.is_sandbox_template(key.1)),
-                is_starting: (may_sleep || starting.contains(&key)) && !candidates.contains_key(&key),
+                is_starting: (scales_to_zero || starting.contains(&key)) && !candidates.contains_key(&key),
                 endpoints: endpoints(view, &candidates, recipients, protocol),
             });
             section.backends.len() - 1
         })
     };
-    for route in &entrances.routes {
+    for route in &routes_and_ports.routes {
         let auth_backend = route.options.forward_auth.as_ref().map(|auth| {
             let key = (&route.deployment, &auth.service);
             backend(&mut section, Destination { key, port: auth.port, other_ports: BTreeMap::new() }.into())
@@ -166,7 +166,7 @@ pub(super) fn section<'a>(
             auth_backend,
         });
     }
-    for port in &entrances.ports {
+    for port in &routes_and_ports.ports {
         let recipients = recipients(view, &candidates, (&port.deployment, &port.service), port.target, |spec| {
             let mut published =
                 spec.services.iter().flat_map(|(name, service)| service.ports.iter().map(move |old| (name, old)));
@@ -185,32 +185,32 @@ fn candidates<'a>(
     nodes: &Nodes,
     deployment: &'a DeploymentName,
 ) -> BTreeMap<ServiceKey<'a>, Vec<Candidate>> {
-    let &Nodes { own, ref in_mesh, ref troubled } = nodes;
+    let &Nodes { own, ref in_mesh, ref impaired } = nodes;
     let mut found: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for desired in view.replicas_of(deployment).filter(|desired| !desired.is_run()) {
         let Some(observed) = view.get::<ReplicaObserved>(desired.id.as_str()) else { continue };
 
         let remote = (observed.node != own).then_some(observed.node);
-        let trouble = troubled.get(&observed.node).copied();
-        let is_beyond_mesh = remote.is_some_and(|node| !in_mesh.contains(&node) || !in_mesh.contains(&own));
-        if trouble == Some(Reachability::Lost) || is_beyond_mesh {
+        let impairment = impaired.get(&observed.node).copied();
+        let is_outside_mesh = remote.is_some_and(|node| !in_mesh.contains(&node) || !in_mesh.contains(&own));
+        if impairment == Some(Reachability::Lost) || is_outside_mesh {
             continue;
         }
         // A container in health verification shares the requests with its predecessor, which takes over the connections
         // that it refuses.
-        let is_second = observed.trial == Some(TrialState::Open)
+        let is_second = observed.trial == Some(VerificationState::Open)
             && observed.outgoing.is_some()
             && observed.generation == desired.generation;
-        let on_trial = is_second.then_some((observed.container_id.as_deref(), observed.endpoints.as_slice()));
-        for (container, endpoints) in observed.serving(desired).into_iter().chain(on_trial) {
+        let unverified = is_second.then_some((observed.container_id.as_deref(), observed.endpoints.as_slice()));
+        for (container, endpoints) in observed.serving(desired).into_iter().chain(unverified) {
             let Some(first) = endpoints.first() else { continue };
             let is_current = observed.generation == desired.generation && container == observed.container_id.as_deref();
             found.entry((&desired.deployment, &desired.service)).or_default().push(Candidate {
                 container: container.map_or_else(|| format!("{}@{}", observed.id, observed.generation), str::to_owned),
                 address: first.address,
                 remote,
-                is_suspect: trouble.is_some(),
-                is_on_trial: is_current && observed.trial.is_some(),
+                is_suspect: impairment.is_some(),
+                is_unverified: is_current && observed.trial.is_some(),
                 revision: if is_current {
                     desired.revision
                 } else {
@@ -247,18 +247,18 @@ fn recipients<'a>(
         });
         Destination { key: (deployment, service), port, other_ports: other_ports.collect() }
     };
-    let baseline = view.get::<Deployment>(deployment.as_str()).and_then(|record| record.outcomes.baseline);
-    let before = baseline.and_then(target_of).filter(|(old, _)| *old != service && !containers_of(old).is_empty());
+    let last_stable = view.get::<Deployment>(deployment.as_str()).and_then(|record| record.outcomes.baseline);
+    let before = last_stable.and_then(target_of).filter(|(old, _)| *old != service && !containers_of(old).is_empty());
     let Some((old, old_port)) = before else { return destination(service, port).into() };
     if containers_of(service).is_empty() {
         return destination(old, old_port).into();
     }
-    let is_unproven = containers_of(service).iter().all(|candidate| candidate.is_on_trial);
+    let is_unproven = containers_of(service).iter().all(|candidate| candidate.is_unverified);
     Recipients { destination: destination(service, port), predecessor: is_unproven.then(|| destination(old, old_port)) }
 }
 
 /// Returns whether the service scales to zero and its first replica has not failed.
-fn may_sleep(view: &View, (deployment, service): ServiceKey<'_>) -> bool {
+fn scales_to_zero(view: &View, (deployment, service): ServiceKey<'_>) -> bool {
     view.active_spec(deployment)
         .and_then(|spec| spec.services.get(service)?.autoscaling())
         .is_some_and(|limits| limits.min == 0)
@@ -274,7 +274,7 @@ fn endpoints<'a>(
     view: &View,
     candidates: &BTreeMap<ServiceKey<'a>, Vec<Candidate>>,
     recipients: &Recipients<'a>,
-    usual: UpstreamProtocol,
+    default_protocol: UpstreamProtocol,
 ) -> Vec<Endpoint> {
     let mut found = Vec::new();
     for destination in [&recipients.destination].into_iter().chain(&recipients.predecessor) {
@@ -290,7 +290,8 @@ fn endpoints<'a>(
             address: SocketAddr::new(candidate.address, port),
             container: candidate.container.clone(),
             remote: candidate.remote,
-            protocol: protocol_of(view.spec(deployment, candidate.revision), service, port).filter(|own| *own != usual),
+            protocol: protocol_of(view.spec(deployment, candidate.revision), service, port)
+                .filter(|own| *own != default_protocol),
         }
     };
     found.into_iter().map(endpoint).collect()
@@ -303,7 +304,7 @@ fn starting_services<'a>(view: &'a View, nodes: &Nodes, deployment: &'a Deployme
         matches!(replica.state, ReplicaState::Pending | ReplicaState::Updating)
             && (replica.message.is_none() || replica.awaits_health())
             && replica.failures == 0
-            && nodes.troubled.get(&replica.node) != Some(&Reachability::Lost)
+            && nodes.impaired.get(&replica.node) != Some(&Reachability::Lost)
     };
     let replicas =
         view.list_prefix::<ReplicaObserved>(deployment.as_str()).filter(|replica| replica.deployment == *deployment);
@@ -324,6 +325,6 @@ fn is_https_only(view: &View, route: &Route) -> bool {
 fn protocol_of(revision: Option<&DeploymentSpec>, service: &ServiceName, port: u16) -> Option<UpstreamProtocol> {
     let labels = &revision?.services.get(service)?.container.labels;
     let names_port = |ports: &String| ports == "true" || ports.split(',').any(|named| named.trim().parse() == Ok(port));
-    let asked = PROTOCOL_LABELS.iter().find(|(label, _)| labels.get(*label).is_some_and(names_port));
-    Some(asked.map_or(UpstreamProtocol::Http1, |(_, protocol)| *protocol))
+    let requested = PROTOCOL_LABELS.iter().find(|(label, _)| labels.get(*label).is_some_and(names_port));
+    Some(requested.map_or(UpstreamProtocol::Http1, |(_, protocol)| *protocol))
 }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jaco_state::{Store, View, WatchFrom};
-use jaco_task::Pace;
-use jaco_types::{NodeId, Part, ReplicaDesired};
+use jaco_task::PassLimiter;
+use jaco_types::{Component, NodeId, ReplicaDesired};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -17,7 +17,7 @@ use crate::routes::secrets::TableSecrets;
 use crate::routes::table::Table;
 
 /// Maximum interval between cache writes while changes keep arriving. The cache is read only at the next startup.
-const CACHE_PAUSE: Duration = Duration::from_secs(1);
+const MAX_CACHE_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Ingress {
     /// Updates the table whenever the cluster state changes, until `stop` is canceled or the store stops. A change
@@ -29,49 +29,53 @@ impl Ingress {
     pub async fn route_loop(&self, store: Arc<dyn Store>, own: NodeId, stop: CancellationToken) {
         let (tables, to_cache) = watch::channel(Arc::default());
         // A slow disk must not delay the next table.
-        tokio::join!(stop.run_until_cancelled(self.follow(&*store, own, tables)), self.keep_cache(to_cache, &stop));
+        tokio::join!(
+            stop.run_until_cancelled(self.follow(&*store, own, tables)),
+            self.write_cache_loop(to_cache, &stop)
+        );
     }
 
     async fn follow(&self, store: &dyn Store, own: NodeId, tables: watch::Sender<Arc<Table>>) {
         let mut watcher = store.watch(WatchFrom::Now);
-        let mut pace = Pace::new(Pace::OF_TRAFFIC);
+        let mut pace = PassLimiter::new(PassLimiter::MAX_ROUTING_INTERVAL);
         let mut renderer = Renderer::default();
-        let mut echoes = self.shared.echoes.subscribe();
-        renderer.echoes.clone_from(&echoes.borrow());
+        let mut pings = self.shared.pings.subscribe();
+        renderer.pings.clone_from(&pings.borrow());
         // The first event is a snapshot.
         loop {
             tokio::select! {
                 event = watcher.next() => match event {
-                    Some(event) if event.wakes(Part::Ingress) => {}
+                    Some(event) if event.wakes(Component::Ingress) => {}
                     Some(_) => continue,
                     None => return,
                 },
-                Ok(()) = echoes.changed() => renderer.echoes.clone_from(&echoes.borrow_and_update()),
+                Ok(()) = pings.changed() => renderer.pings.clone_from(&pings.borrow_and_update()),
             }
-            pace.turn(store.view().count::<ReplicaDesired>()).await;
+            pace.acquire(store.view().count::<ReplicaDesired>()).await;
             while watcher.try_next().is_some() {}
-            if let Some(table) = self.take_view(&store.view(), own, &mut renderer) {
+            if let Some(table) = self.apply_view(&store.view(), own, &mut renderer) {
                 tables.send_replace(Arc::new(table));
             }
         }
     }
 
     /// Activates the table for a view, and returns it if it has changed.
-    fn take_view(&self, view: &View, own: NodeId, renderer: &mut Renderer) -> Option<Table> {
+    fn apply_view(&self, view: &View, own: NodeId, renderer: &mut Renderer) -> Option<Table> {
         view.cluster()?;
-        let secrets = self.unseal.as_deref().map(|unseal| TableSecrets::open(view, unseal)).unwrap_or_default();
+        let secrets =
+            self.decryptor.as_deref().map(|decryptor| TableSecrets::decrypt(view, decryptor)).unwrap_or_default();
         let table = Table { secrets, ..renderer.render(view, own) };
         let is_new = self.apply(&table);
         self.applied_index.send_replace(view.index());
         is_new.then_some(table)
     }
 
-    async fn keep_cache(&self, mut tables: watch::Receiver<Arc<Table>>, stop: &CancellationToken) {
+    async fn write_cache_loop(&self, mut tables: watch::Receiver<Arc<Table>>, stop: &CancellationToken) {
         let Some(path) = &self.cache_file else { return };
-        let mut pace = Pace::new(CACHE_PAUSE);
+        let mut pace = PassLimiter::new(MAX_CACHE_INTERVAL);
         while tables.changed().await.is_ok() {
             let replicas = tables.borrow().backends.iter().map(|backend| backend.endpoints.len()).sum();
-            stop.run_until_cancelled(pace.turn(replicas)).await;
+            stop.run_until_cancelled(pace.acquire(replicas)).await;
             let table = Arc::clone(&tables.borrow_and_update());
             let (path, key) = (path.clone(), self.cache_key.clone());
             let stored = tokio::task::spawn_blocking(move || cache::store(&path, key.as_ref(), &table)).await;

@@ -29,7 +29,7 @@ pub(crate) enum UploadError {
 impl UploadError {
     /// Returns the error for an aborted body. hyper forwards the reason to an h2c replica. The client's own reason is
     /// not used, because `NO_ERROR` would make a partial body look complete.
-    pub(crate) fn of_client() -> Self {
+    pub(crate) fn client_aborted() -> Self {
         UploadError::Client(h2::Reason::CANCEL.into())
     }
 }

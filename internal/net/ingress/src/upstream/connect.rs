@@ -12,7 +12,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::answer_first::AnswerFirst;
+use super::early_response::EarlyResponseStream;
 use super::executor::TrackedExecutor;
 use super::http2_pool::{Http2Connection, Window};
 use super::lock;
@@ -64,7 +64,7 @@ pub(crate) async fn http1(
     server_name: Option<&str>,
 ) -> Result<Http1Connection, ConnectError> {
     let limits = &worker.shared.limits;
-    let stream = AnswerFirst::new(tcp(limits, upstream, addresses).await?);
+    let stream = EarlyResponseStream::new(tcp(limits, upstream, addresses).await?);
     let Some(name) = server_name else { return http1_over(worker, upstream, stream).await };
     let connector = worker.shared.container_tls()?;
     let stream = timeout(limits.connect_timeout, Box::pin(connector.connect(name, stream))).await??;
@@ -76,10 +76,10 @@ async fn http1_over(
     upstream: &Upstream,
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
 ) -> Result<Http1Connection, ConnectError> {
-    let piece = worker.shared.limits.piece_bytes;
+    let chunk_bytes = worker.shared.limits.chunk_bytes;
     let stream = TokioIo::new(stream);
     // Vectored writes would save a copy of uploaded bodies, but make every request without a body slower.
-    let (sender, connection) = http1::Builder::new().max_buf_size(piece).writev(false).handshake(stream).await?;
+    let (sender, connection) = http1::Builder::new().max_buf_size(chunk_bytes).writev(false).handshake(stream).await?;
     let (address, lost) = (upstream.key.address, upstream.new_lost_token());
     let task = worker.upstreams.spawn(async move {
         if let Some(Err(error)) = lost.run_until_cancelled(connection.with_upgrades()).await {
@@ -97,8 +97,8 @@ pub(crate) async fn http2(
 ) -> Result<Http2Connection, ConnectError> {
     let limits = &worker.shared.limits;
     let stream_window = match window {
-        Window::Narrow => limits.piece_bytes,
-        Window::Wide => limits.distant_answer_bytes,
+        Window::Narrow => limits.chunk_bytes,
+        Window::Wide => limits.remote_response_bytes,
     };
     let stream = tcp(limits, upstream, addresses).await?;
     let executor = TrackedExecutor(worker.upstreams.clone());
@@ -108,7 +108,7 @@ pub(crate) async fn http2(
         .initial_max_send_streams(1)
         .initial_stream_window_size(u32::try_from(stream_window).unwrap_or(HTTP2_WINDOW))
         .initial_connection_window_size(HTTP2_WINDOW)
-        .max_send_buf_size(limits.piece_bytes)
+        .max_send_buf_size(limits.chunk_bytes)
         .handshake(TokioIo::new(stream))
         .await?;
     let (address, lost) = (upstream.key.address, upstream.new_lost_token());

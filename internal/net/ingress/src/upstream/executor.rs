@@ -7,7 +7,7 @@ use tokio_util::task::TaskTracker;
 tokio::task_local! {
     /// Cancels the current task. The HTTP/2 library sends each upload in its own task, and offers no other way to
     /// cancel it.
-    pub(crate) static OWN_END: CancellationToken;
+    pub(crate) static CANCEL_TOKEN: CancellationToken;
 }
 
 /// Runs the tasks that the HTTP/2 library spawns as tasks of the worker.
@@ -19,10 +19,10 @@ where
     F: Future<Output: Send> + Send + 'static,
 {
     fn execute(&self, task: F) {
-        let end = CancellationToken::new();
-        self.0.spawn(OWN_END.scope(end.clone(), async move {
+        let token = CancellationToken::new();
+        self.0.spawn(CANCEL_TOKEN.scope(token.clone(), async move {
             tokio::select! {
-                () = end.cancelled() => {}
+                () = token.cancelled() => {}
                 _done = task => {}
             }
         }));

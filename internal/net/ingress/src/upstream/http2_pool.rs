@@ -43,7 +43,7 @@ impl Http2Connection {
         Arc::strong_count(&self.driver) - 1
     }
 
-    fn has_room(&self) -> bool {
+    fn has_capacity(&self) -> bool {
         self.driver.upgrade().is_some_and(|driver| self.streams() < lock(&driver).current_max_send_streams())
     }
 }
@@ -54,9 +54,9 @@ pub(super) struct Http2Pool(Vec<Http2Connection>);
 
 impl Http2Pool {
     /// Returns the oldest connection with free capacity, so that connections opened during a burst become idle.
-    pub(super) fn with_room(&mut self, window: Window) -> Option<Http2Connection> {
+    pub(super) fn find_available(&mut self, window: Window) -> Option<Http2Connection> {
         self.0.retain(|connection| !connection.sender.is_closed());
-        self.0.iter().find(|connection| connection.window == window && connection.has_room()).cloned()
+        self.0.iter().find(|connection| connection.window == window && connection.has_capacity()).cloned()
     }
 
     /// Adds a connection to the pool. Beyond `bound` connections, it serves only the request that opened it.

@@ -37,7 +37,7 @@ pub(crate) async fn relay(
                     .await
                     .unwrap_or(Ok(()));
             }
-            Err(_) => upstream.eject(shared.clock.now_ms(), shared.limits.eject_for),
+            Err(_) => upstream.eject(shared.clock.now_ms(), shared.limits.ejection_period),
         }
     }
     Err(io::Error::other("no replica is reachable"))
@@ -52,7 +52,7 @@ async fn join(
     counters: Option<&RouteCounters>,
 ) -> io::Result<()> {
     let clock = shared.clock;
-    let limit = shared.limits.tcp_idle;
+    let limit = shared.limits.tcp_idle_timeout;
     let last_read = AtomicU64::new(clock.now_micros());
     let mut client = TimedStream {
         stream: client,
@@ -63,7 +63,7 @@ async fn join(
     let mut upstream =
         TimedStream { stream: upstream, bytes: counters.map(|route| &route.sent_bytes), last_read: &last_read, clock };
     let copied = copy_bidirectional_with_sizes(&mut client, &mut upstream, BUFFER_BYTES, BUFFER_BYTES);
-    let silent = async {
+    let idle = async {
         loop {
             let end = clock.instant(last_read.load(Relaxed)) + limit;
             if end <= std::time::Instant::now() {
@@ -74,7 +74,7 @@ async fn join(
     };
     tokio::select! {
         copied = copied => copied.map(|_bytes| ()),
-        () = silent => Err(io::ErrorKind::TimedOut.into()),
+        () = idle => Err(io::ErrorKind::TimedOut.into()),
     }
 }
 

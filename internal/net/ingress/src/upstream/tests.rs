@@ -52,7 +52,7 @@ fn two_random_choices_keep_the_load_even() {
 }
 
 #[test]
-fn an_ejected_upstream_is_left_out_until_its_time_is_over() {
+fn ejected_upstream_is_skipped_until_the_ejection_expires() {
     let set = set(3);
     set.upstreams[0].eject(1000, Duration::from_secs(10));
     let ports = |now| {
@@ -96,7 +96,7 @@ fn a_withdrawn_upstream_is_never_chosen() {
 }
 
 #[test]
-fn the_nearer_upstream_is_chosen_only_while_the_load_is_equal() {
+fn local_upstream_is_preferred_only_if_the_load_is_equal() {
     let far = Upstream::new(UpstreamKey { remote: Some(jaco_types::NodeId(2)), ..upstream(1).key.clone() }, 1);
     let set = UpstreamSet::new(vec![Arc::new(far), upstream(2)]);
     for random in 0..4 {

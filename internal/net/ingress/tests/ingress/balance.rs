@@ -60,7 +60,7 @@ async fn a_slow_replica_gets_fewer_requests() {
 }
 
 #[tokio::test]
-async fn a_refused_connection_is_tried_elsewhere_and_the_replica_left_out() {
+async fn refused_connection_is_retried_elsewhere_and_the_replica_is_ejected() {
     let dead = dead_address();
     let replica = Replica::named().await;
     let (ingress, address) = start(&table(&[dead, replica.address]));
@@ -75,7 +75,7 @@ async fn a_refused_connection_is_tried_elsewhere_and_the_replica_left_out() {
 }
 
 #[tokio::test]
-async fn the_last_replica_is_never_left_out() {
+async fn last_replica_is_used_even_when_ejected() {
     let address_later = dead_address();
     let (_ingress, address) = start(&table(&[address_later]));
     assert_eq!(fetch(address, get("/")).await.status, 502);
@@ -84,7 +84,7 @@ async fn the_last_replica_is_never_left_out() {
 }
 
 /// Starts a server that reads each request and closes the connection without responding.
-async fn silent(tasks: &mut JoinSet<()>) -> (std::net::SocketAddr, Arc<AtomicUsize>) {
+async fn closing_server(tasks: &mut JoinSet<()>) -> (std::net::SocketAddr, Arc<AtomicUsize>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let seen = Arc::new(AtomicUsize::new(0));
@@ -102,11 +102,11 @@ async fn silent(tasks: &mut JoinSet<()>) -> (std::net::SocketAddr, Arc<AtomicUsi
 }
 
 #[tokio::test]
-async fn a_connection_lost_before_the_answer_is_retried_only_for_what_may_be_repeated() {
+async fn connection_lost_before_the_response_retries_only_idempotent_requests() {
     let mut tasks = JoinSet::new();
-    let (bad, seen) = silent(&mut tasks).await;
+    let (bad, seen) = closing_server(&mut tasks).await;
     let good = Replica::named().await;
-    let limits = Limits { eject_for: Duration::ZERO, ..Limits::default() };
+    let limits = Limits { ejection_period: Duration::ZERO, ..Limits::default() };
     let (_ingress, address) = start_with(&table(&[bad, good.address]), limits);
     for _ in 0..30 {
         assert_eq!(fetch(address, get("/")).await.status, 200);
@@ -122,7 +122,7 @@ async fn a_connection_lost_before_the_answer_is_retried_only_for_what_may_be_rep
 }
 
 #[tokio::test]
-async fn a_request_at_a_replica_without_power_is_repeated_when_its_node_is_lost() {
+async fn request_to_a_dead_replica_is_retried_when_its_node_is_lost() {
     let (dead, good) = (Replica::start(|_| std::future::pending()).await, Replica::named().await);
     let node = jaco_types::NodeId(2);
     let mut before = table(&[dead.address]);
@@ -144,7 +144,7 @@ async fn at_most_two_retries() {
     let mut seen = Vec::new();
     let mut addresses = Vec::new();
     for _ in 0..5 {
-        let (address, counter) = silent(&mut tasks).await;
+        let (address, counter) = closing_server(&mut tasks).await;
         addresses.push(address);
         seen.push(counter);
     }
@@ -257,7 +257,7 @@ async fn held_open() -> (Replica, watch::Sender<bool>) {
 }
 
 #[tokio::test]
-async fn a_withdrawn_container_gets_nothing_new_and_finishes_what_it_has() {
+async fn withdrawn_container_receives_no_new_requests_and_finishes_in_flight_ones() {
     let (leaving, finish) = held_open().await;
     let staying = Replica::named().await;
     let (ingress, address) = start(&table(&[leaving.address]));
@@ -265,7 +265,7 @@ async fn a_withdrawn_container_gets_nothing_new_and_finishes_what_it_has() {
     let open = client.send(get("/")).await.unwrap();
     ingress.apply(&table(&[leaving.address, staying.address]));
 
-    let withdrawn = ingress.withdraw(&container(leaving.address), PATIENCE);
+    let withdrawn = ingress.withdraw(&container(leaving.address), TEST_TIMEOUT);
     tokio::pin!(withdrawn);
     let before = leaving.count();
     for _ in 0..30 {
@@ -287,12 +287,12 @@ async fn a_withdrawn_container_gets_nothing_new_and_finishes_what_it_has() {
 }
 
 #[tokio::test]
-async fn a_container_of_this_node_serves_until_the_table_names_its_successor() {
+async fn local_container_serves_until_the_table_lists_its_successor() {
     let (leaving, finish) = held_open().await;
     let successor = Replica::named().await;
     let (ingress, address) = start(&table(&[leaving.address]));
     let name = container(leaving.address);
-    let mut withdrawn = std::pin::pin!(ingress.withdraw_own(&name, PATIENCE));
+    let mut withdrawn = std::pin::pin!(ingress.withdraw_own(&name, TEST_TIMEOUT));
     assert!(futures_util::FutureExt::now_or_never(&mut withdrawn).is_none());
     let mut client = Client::connect(address).await;
     let open = client.send(get("/")).await.unwrap();
@@ -305,7 +305,7 @@ async fn a_container_of_this_node_serves_until_the_table_names_its_successor() {
     assert_eq!(withdrawn.await, WithdrawalResult::Idle);
 
     // Without a leader, the table does not change.
-    assert_eq!(ingress.withdraw_own(&container(successor.address), PATIENCE).await, WithdrawalResult::Idle);
+    assert_eq!(ingress.withdraw_own(&container(successor.address), TEST_TIMEOUT).await, WithdrawalResult::Idle);
     assert_eq!(fetch(address, get("/")).await.status, 503);
 }
 
@@ -315,25 +315,25 @@ async fn a_container_that_left_the_table_before_its_withdrawal_may_come_back() {
     let (ingress, address) = start(&table(&[replica.address]));
     assert_eq!(fetch(address, get("/")).await.status, 200);
     ingress.apply(&table(&[]));
-    assert_eq!(ingress.withdraw(&container(replica.address), PATIENCE).await, WithdrawalResult::Idle);
+    assert_eq!(ingress.withdraw(&container(replica.address), TEST_TIMEOUT).await, WithdrawalResult::Idle);
     ingress.apply(&table(&[replica.address]));
     assert_eq!(fetch(address, get("/")).await.status, 200);
 }
 
 #[tokio::test]
-async fn a_withdrawal_ends_at_its_deadline_or_when_given_up() {
+async fn withdrawal_ends_at_its_deadline_or_when_dropped() {
     let (replica, _finish) = held_open().await;
     let (ingress, address) = start(&table(&[replica.address]));
     let mut client = Client::connect(address).await;
     let _open = client.send(get("/")).await.unwrap();
     let name = container(replica.address);
-    drop(ingress.withdraw(&name, PATIENCE));
+    drop(ingress.withdraw(&name, TEST_TIMEOUT));
     let mut second = Client::connect(address).await;
     let _open = second.send(get("/")).await.unwrap();
     assert_eq!(replica.count(), 2, "a withdrawal that was given up still holds");
     assert_eq!(ingress.withdraw(&name, Duration::from_millis(30)).await, WithdrawalResult::InFlight(2));
     assert_eq!(fetch(address, get("/")).await.status, 503);
-    assert_eq!(ingress.withdraw("unknown", PATIENCE).await, WithdrawalResult::Idle);
+    assert_eq!(ingress.withdraw("unknown", TEST_TIMEOUT).await, WithdrawalResult::Idle);
 }
 
 /// Many applications wait for their connections to close before they exit, so idle connections must not delay them.
@@ -344,11 +344,11 @@ async fn a_withdrawal_closes_the_idle_connections_to_its_container() {
         let mut table = table(&[replica.address]);
         table.backends[0].protocol = protocol;
         // Longer than this test, so that the connections are not closed by the idle timeout.
-        let limits = Limits { upstream_idle_timeout: PATIENCE * 3, ..Limits::default() };
+        let limits = Limits { upstream_idle_timeout: TEST_TIMEOUT * 3, ..Limits::default() };
         let (ingress, address) = start_with(&table, limits);
         assert_eq!(fetch(address, get("/")).await.status, 200);
         assert_eq!(replica.connections.load(Ordering::SeqCst), 1);
-        assert_eq!(ingress.withdraw(&container(replica.address), PATIENCE).await, WithdrawalResult::Idle);
+        assert_eq!(ingress.withdraw(&container(replica.address), TEST_TIMEOUT).await, WithdrawalResult::Idle);
         jaco_testkit::eventually("they are closed", async || replica.connections.load(Ordering::SeqCst) == 0).await;
     }
 }

@@ -36,7 +36,7 @@ async fn unknown_hosts_and_paths_are_404_and_routes_without_replica_503_by_jaco(
 }
 
 #[tokio::test]
-async fn a_load_balancer_learns_without_a_host_whether_the_node_can_serve() {
+async fn health_check_works_without_a_host_header() {
     let (ingress, address) = start(&table(&[]));
     for (is_cut_off, status) in [(false, " 200 "), (true, " 503 "), (false, " 200 ")] {
         ingress.apply(&Table { is_cut_off, ..table(&[]) });
@@ -46,7 +46,7 @@ async fn a_load_balancer_learns_without_a_host_whether_the_node_can_serve() {
 }
 
 #[tokio::test]
-async fn paths_are_stripped_where_asked() {
+async fn paths_are_stripped_where_configured() {
     let replica = Replica::describing().await;
     let routes = vec![route("", false, 0), route("/api", true, 0), route("/keep", false, 0)];
     let (_ingress, address) = start(&Table { routes, ..table(&[replica.address]) });
@@ -106,8 +106,8 @@ async fn no_spelling_of_a_path_bypasses_a_protecting_route() {
     ];
     for path in paths {
         let request = format!("GET {path} HTTP/1.1\r\nHost: a.example\r\nConnection: close\r\n\r\n");
-        let answer = raw(address, request.as_bytes()).await;
-        assert!(answer.ends_with(&guard.address.to_string()), "{path}: {answer}");
+        let response = raw(address, request.as_bytes()).await;
+        assert!(response.ends_with(&guard.address.to_string()), "{path}: {response}");
     }
     let mut tasks = JoinSet::new();
     let mut http2 = http2(address, &mut tasks).await;
@@ -115,12 +115,12 @@ async fn no_spelling_of_a_path_bypasses_a_protecting_route() {
     assert_eq!(Reply::read(http2.send_request(request).await.unwrap()).await.text(), guard.address.to_string());
     assert_eq!(open.count(), 0);
     // `OPTIONS *` refers to the server, not to a path.
-    let answer = raw(address, b"OPTIONS * HTTP/1.1\r\nHost: a.example\r\nConnection: close\r\n\r\n").await;
-    assert!(answer.contains("OPTIONS * HTTP/1.1\n"), "{answer}");
+    let response = raw(address, b"OPTIONS * HTTP/1.1\r\nHost: a.example\r\nConnection: close\r\n\r\n").await;
+    assert!(response.contains("OPTIONS * HTTP/1.1\n"), "{response}");
 }
 
 #[tokio::test]
-async fn the_upstream_sees_the_clients_host_and_what_the_proxy_knows() {
+async fn upstream_receives_the_original_host_and_forwarding_headers() {
     let replica = Replica::describing().await;
     let (_ingress, address) = start(&table(&[replica.address]));
     let mut request = get("/");
@@ -148,13 +148,13 @@ async fn the_upstream_sees_the_clients_host_and_what_the_proxy_knows() {
 async fn absolute_targets_win_over_the_host_field_and_are_forwarded_as_paths() {
     let replica = Replica::describing().await;
     let (_ingress, address) = start(&table(&[replica.address]));
-    let answer =
+    let response =
         raw(address, b"GET http://a.example/x?y HTTP/1.1\r\nHost: other.example\r\nConnection: close\r\n\r\n").await;
-    assert!(answer.contains("GET /x?y HTTP/1.1\n") && answer.contains("\nhost: a.example\n"), "{answer}");
+    assert!(response.contains("GET /x?y HTTP/1.1\n") && response.contains("\nhost: a.example\n"), "{response}");
 }
 
 #[tokio::test]
-async fn malformed_requests_are_refused() {
+async fn malformed_requests_are_rejected() {
     let replica = Replica::named().await;
     let (_ingress, address) = start(&table(&[replica.address]));
     for (request, status) in [
@@ -173,8 +173,8 @@ async fn malformed_requests_are_refused() {
         ("GET / HTTP/1.1\r\nHost : a.example\r\n\r\n", "400"),
         ("\u{1}\u{2}garbage\r\n\r\n", "400"),
     ] {
-        let answer = raw(address, request.as_bytes()).await;
-        assert!(answer.starts_with(&format!("HTTP/1.1 {status} ")), "{request:?}: {answer}");
+        let response = raw(address, request.as_bytes()).await;
+        assert!(response.starts_with(&format!("HTTP/1.1 {status} ")), "{request:?}: {response}");
     }
     assert_eq!(replica.count(), 0);
 }
@@ -185,15 +185,18 @@ async fn malformed_requests_are_refused() {
 async fn a_request_with_two_framings_is_forwarded_with_one_and_its_connection_ends() {
     let replica = Replica::describing().await;
     let (_ingress, address) = start(&table(&[replica.address]));
-    let answer = raw(
+    let response = raw(
         address,
         b"POST / HTTP/1.1\r\nHost: a.example\r\nContent-Length: 4\r\nTransfer-Encoding: chunked\r\n\r\n\
           0\r\n\r\nGET /smuggled HTTP/1.1\r\nHost: a.example\r\n\r\n",
     )
     .await;
-    assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
-    assert!(answer.contains("transfer-encoding: chunked") && !answer.contains("\ncontent-length: 4\n"), "{answer}");
-    assert!(!answer.contains("/smuggled"), "{answer}");
+    assert!(response.starts_with("HTTP/1.1 200"), "{response}");
+    assert!(
+        response.contains("transfer-encoding: chunked") && !response.contains("\ncontent-length: 4\n"),
+        "{response}"
+    );
+    assert!(!response.contains("/smuggled"), "{response}");
     assert_eq!(replica.count(), 1);
 }
 
@@ -201,10 +204,10 @@ async fn a_request_with_two_framings_is_forwarded_with_one_and_its_connection_en
 async fn http_1_0_is_served() {
     let replica = Replica::named().await;
     let (_ingress, address) = start(&table(&[replica.address]));
-    let answer = raw(address, b"GET / HTTP/1.0\r\nHost: a.example\r\n\r\n").await;
-    assert!(answer.starts_with("HTTP/1.0 200") && answer.ends_with(&replica.address.to_string()), "{answer}");
-    let answer = raw(address, b"GET / HTTP/1.0\r\n\r\n").await;
-    assert!(answer.starts_with("HTTP/1.0 404"), "{answer}");
+    let response = raw(address, b"GET / HTTP/1.0\r\nHost: a.example\r\n\r\n").await;
+    assert!(response.starts_with("HTTP/1.0 200") && response.ends_with(&replica.address.to_string()), "{response}");
+    let response = raw(address, b"GET / HTTP/1.0\r\n\r\n").await;
+    assert!(response.starts_with("HTTP/1.0 404"), "{response}");
 }
 
 #[tokio::test]
@@ -228,12 +231,12 @@ async fn chunks_pass_both_ways_before_their_body_ends() {
     let (_ingress, address) = start(&table(&[replica.address]));
     let (sender, body) = fed_body();
     let mut client = Client::connect(address).await;
-    let (first, answer) =
+    let (first, response) =
         tokio::join!(sender.send(Frame::data(Bytes::from_static(b"one"))), client.send(request("POST", "/", body)),);
     first.unwrap();
-    let mut answer = answer.unwrap().into_body();
+    let mut response = response.unwrap().into_body();
     for word in ["one", "two", "three"] {
-        let frame = tokio::time::timeout(PATIENCE, answer.frame()).await.expect("held back").unwrap().unwrap();
+        let frame = tokio::time::timeout(TEST_TIMEOUT, response.frame()).await.expect("held back").unwrap().unwrap();
         assert_eq!(frame.into_data().unwrap(), word);
         let next = if word == "one" { "two" } else { "three" };
         if word != "three" {
@@ -241,11 +244,11 @@ async fn chunks_pass_both_ways_before_their_body_ends() {
         }
     }
     drop(sender);
-    assert!(answer.frame().await.is_none());
+    assert!(response.frame().await.is_none());
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn big_bodies_pass_both_ways_whole() {
+async fn large_bodies_pass_intact_in_both_directions() {
     const CHUNK: usize = 64 * 1024;
     const CHUNKS: usize = 512;
     let replica = Replica::start(|request: Request<Incoming>| async move {
@@ -257,43 +260,43 @@ async fn big_bodies_pass_both_ways_whole() {
     })
     .await;
     let (_ingress, address) = start(&table(&[replica.address]));
-    let mut whole = Vec::new();
+    let mut payload = Vec::new();
     for chunk in 0..CHUNKS {
-        whole.extend(std::iter::repeat_n(chunk as u8, CHUNK));
+        payload.extend(std::iter::repeat_n(chunk as u8, CHUNK));
     }
-    let whole = Bytes::from(whole);
-    let reply = fetch(address, request("PUT", "/", text(whole.clone()))).await;
+    let payload = Bytes::from(payload);
+    let reply = fetch(address, request("PUT", "/", text(payload.clone()))).await;
     assert_eq!(reply.headers["x-sized"], "yes");
-    assert!(reply.body == whole);
+    assert!(reply.body == payload);
     let (sender, body) = fed_body();
     let mut client = Client::connect(address).await;
     let send = async {
         for chunk in 0..CHUNKS {
-            sender.send(Frame::data(whole.slice(chunk * CHUNK..(chunk + 1) * CHUNK))).await.unwrap();
+            sender.send(Frame::data(payload.slice(chunk * CHUNK..(chunk + 1) * CHUNK))).await.unwrap();
         }
         drop(sender);
     };
     let (_, answer) = tokio::join!(send, client.send(request("POST", "/", body)));
     let reply = Reply::read(answer.unwrap()).await;
     assert_eq!(reply.headers["x-sized"], "no");
-    assert!(reply.body == whole);
+    assert!(reply.body == payload);
 }
 
 #[tokio::test]
 async fn a_chunked_body_of_a_get_is_not_lost() {
     let replica = Replica::describing().await;
     let (_ingress, address) = start(&table(&[replica.address]));
-    let answer = raw(
+    let response = raw(
         address,
         b"GET / HTTP/1.1\r\nHost: a.example\r\nTransfer-Encoding: chunked\r\nConnection: close\r\n\r\n5\r\n\
           hello\r\n0\r\n\r\n",
     )
     .await;
-    assert!(answer.contains("\n\nhello"), "{answer}");
+    assert!(response.contains("\n\nhello"), "{response}");
 }
 
 #[tokio::test]
-async fn head_answers_keep_their_length_and_have_no_body() {
+async fn head_responses_keep_their_length_and_have_no_body() {
     let replica = Replica::start(|_| async {
         let mut response = Response::new(empty());
         response.headers_mut().insert("content-length", HeaderValue::from_static("1234"));
@@ -310,7 +313,7 @@ async fn head_answers_keep_their_length_and_have_no_body() {
 }
 
 #[tokio::test]
-async fn expect_continue_is_answered_by_the_ingress() {
+async fn expect_continue_is_handled_by_the_ingress() {
     let replica = Replica::describing().await;
     let (_ingress, address) = start(&table(&[replica.address]));
     let mut stream = TcpStream::connect(address).await.unwrap();
@@ -322,12 +325,15 @@ async fn expect_continue_is_answered_by_the_ingress() {
         .await
         .unwrap();
     let mut interim = [0; 25];
-    tokio::time::timeout(PATIENCE, stream.read_exact(&mut interim)).await.expect("no 100").unwrap();
+    tokio::time::timeout(TEST_TIMEOUT, stream.read_exact(&mut interim)).await.expect("no 100").unwrap();
     assert_eq!(&interim, b"HTTP/1.1 100 Continue\r\n\r\n");
     stream.write_all(b"hi").await.unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.unwrap();
-    assert!(answer.starts_with("HTTP/1.1 200") && answer.ends_with("\n\nhi") && !answer.contains("expect"), "{answer}");
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.unwrap();
+    assert!(
+        response.starts_with("HTTP/1.1 200") && response.ends_with("\n\nhi") && !response.contains("expect"),
+        "{response}"
+    );
 }
 
 #[tokio::test]
@@ -360,7 +366,7 @@ async fn trailers_pass_both_ways() {
 }
 
 #[tokio::test]
-async fn websockets_pass_and_other_switches_do_not() {
+async fn websocket_upgrades_are_forwarded_and_h2c_upgrades_are_not() {
     let replica = Replica::start(|mut request: Request<Incoming>| async move {
         let mut response = Response::new(empty());
         if request.headers().get("upgrade").is_some_and(|protocol| protocol == "websocket") {
@@ -395,7 +401,7 @@ async fn websockets_pass_and_other_switches_do_not() {
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\nfirst") {
         let mut buffer = [0; 256];
-        let length = tokio::time::timeout(PATIENCE, stream.read(&mut buffer)).await.expect("no echo").unwrap();
+        let length = tokio::time::timeout(TEST_TIMEOUT, stream.read(&mut buffer)).await.expect("no echo").unwrap();
         assert!(length > 0, "{}", String::from_utf8_lossy(&head));
         head.extend_from_slice(&buffer[..length]);
     }
@@ -445,7 +451,7 @@ async fn http2_is_spoken_to_clients_by_prior_knowledge() {
 }
 
 #[tokio::test]
-async fn http2_is_spoken_to_replicas_that_ask_for_it_trailers_included() {
+async fn h2c_replicas_receive_http2_including_trailers() {
     let replica = Replica::start(|request: Request<Incoming>| async move {
         let seen = format!("{:?} {} {}", request.version(), request.uri(), request.headers().contains_key("te"));
         let got = request.into_body().collect().await.unwrap().to_bytes();
@@ -494,15 +500,15 @@ async fn bodies_over_the_limit_are_413() {
         while sender.send(Frame::data(Bytes::from(vec![b'x'; 600]))).await.is_ok() {}
         std::future::pending::<()>().await;
     };
-    let answer = tokio::select! {
-        answer = client.send(request("POST", "/", body)) => answer.unwrap(),
+    let response = tokio::select! {
+        response = client.send(request("POST", "/", body)) => response.unwrap(),
         () = feed => unreachable!("it never ends"),
     };
-    assert_eq!(answer.status(), 413);
+    assert_eq!(response.status(), 413);
 }
 
 #[tokio::test]
-async fn an_unreadable_answer_is_502() {
+async fn invalid_response_is_502() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let replica = listener.local_addr().unwrap();
     let mut tasks = JoinSet::new();
@@ -520,7 +526,7 @@ async fn an_unreadable_answer_is_502() {
 /// With a transfer coding, `Content-Length` is invalid. If it were forwarded, the client could truncate the response,
 /// or mistake the rest of it for the next response.
 #[tokio::test]
-async fn an_answer_with_two_framings_is_passed_on_with_one() {
+async fn response_with_two_framings_is_forwarded_with_one() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let replica = listener.local_addr().unwrap();
     let mut tasks = JoinSet::new();
@@ -529,9 +535,9 @@ async fn an_answer_with_two_framings_is_passed_on_with_one() {
             let (mut stream, _) = listener.accept().await.unwrap();
             let mut buffer = [0; 4096];
             while let Ok(1..) = stream.read(&mut buffer).await {
-                let answer = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\nTransfer-Encoding: chunked\r\n\r\n5\r\n\
+                let response = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\nTransfer-Encoding: chunked\r\n\r\n5\r\n\
                      hello\r\n0\r\n\r\n";
-                stream.write_all(answer).await.unwrap();
+                stream.write_all(response).await.unwrap();
             }
         }
     });

@@ -27,23 +27,26 @@ async fn http2_clients_that_read_slowly_hold_little_memory() {
         slow.push(client);
     }
     jaco_testkit::eventually("all requests are under way", async || replica.count() == streams).await;
-    let mut most = 0;
+    let mut max_waiting = 0;
     for number in 0..50 {
         for client in &mut slow {
             client.read_a_little().await;
         }
         let reply = fetch(address, get(&format!("/{number}"))).await;
         assert_eq!(reply.text(), format!("/{number}"));
-        most = most.max(ingress.stats().waiting_bytes);
+        max_waiting = max_waiting.max(ingress.stats().waiting_bytes);
     }
     // Each response holds one chunk, regardless of its total size.
-    assert!(most > 0 && most <= (streams * limits.piece_bytes) as u64, "{most} bytes wait for {streams} answers");
+    assert!(
+        max_waiting > 0 && max_waiting <= (streams * limits.chunk_bytes) as u64,
+        "{max_waiting} bytes wait for {streams} answers"
+    );
     drop(slow);
     jaco_testkit::eventually("nothing is held any more", async || ingress.stats().waiting_bytes == 0).await;
 }
 
 #[tokio::test]
-async fn a_client_whose_requests_hold_too_much_is_refused_and_others_are_not() {
+async fn only_the_client_over_its_memory_limit_is_rejected() {
     let replica = replica().await;
     // Enough memory for about ten of the requests below.
     let limits = Limits { memory_per_client: 700 * 1024, ..Limits::default() };
@@ -60,21 +63,21 @@ async fn a_client_whose_requests_hold_too_much_is_refused_and_others_are_not() {
         ingress.stats().finished.requests[3] == 5 && replica.count() == 10
     })
     .await;
-    let refused = fetch(address, get("/")).await;
-    assert_eq!((refused.status, &refused.headers["server"].to_str().unwrap()), (429, &"jaco"));
+    let rejected = fetch(address, get("/")).await;
+    assert_eq!((rejected.status, &rejected.headers["server"].to_str().unwrap()), (429, &"jaco"));
     let second_client = TcpSocket::new_v4().unwrap();
     second_client.bind("127.0.0.2:0".parse().unwrap()).unwrap();
     let mut second_client = second_client.connect(address).await.unwrap();
     second_client.write_all(b"GET /other HTTP/1.1\r\nHost: a.example\r\nConnection: close\r\n\r\n").await.unwrap();
-    let mut answer = String::new();
-    second_client.read_to_string(&mut answer).await.unwrap();
-    assert!(answer.starts_with("HTTP/1.1 200") && answer.ends_with("/other"), "{answer}");
+    let mut response = String::new();
+    second_client.read_to_string(&mut response).await.unwrap();
+    assert!(response.starts_with("HTTP/1.1 200") && response.ends_with("/other"), "{response}");
     drop(slow);
     jaco_testkit::eventually("there is room again", async || fetch(address, get("/")).await.status == 200).await;
 }
 
 #[tokio::test]
-async fn an_answer_that_is_not_taken_ends_alone() {
+async fn unread_response_aborts_only_its_own_stream() {
     let replica = replica().await;
     let limits = Limits { stall_timeout: SHORT, upstream_idle: 0, ..Limits::default() };
     let (ingress, address) = start_with(&table(&[replica.address]), limits);
@@ -95,21 +98,24 @@ async fn an_answer_that_is_not_taken_ends_alone() {
 }
 
 #[tokio::test]
-async fn a_client_that_answers_no_ping_is_dropped_and_a_silent_one_that_does_is_kept() {
+async fn idle_client_is_dropped_only_if_it_ignores_pings() {
     let replica = replica().await;
     let limits = Limits { stall_timeout: SHORT, ping_timeout: SHORT, ..Limits::default() };
     let (_ingress, address) = start_with(&table(&[replica.address]), limits);
     let mut tasks = JoinSet::new();
-    let mut silent = http2(address, &mut tasks).await;
+    let mut idle = http2(address, &mut tasks).await;
     // Run twice, so that the idle client receives more than one ping.
     for _ in 0..2 {
-        let mut deaf = SlowReader::connect(address).await;
-        let ended = tokio::time::timeout(PATIENCE, deaf.window_update(1)).await;
+        let mut unresponsive = SlowReader::connect(address).await;
+        let ended = tokio::time::timeout(TEST_TIMEOUT, unresponsive.window_update(1)).await;
         assert_eq!(ended.expect("its connection ends"), None);
     }
-    let answer = silent.send_request(get("http://gone.example/")).await.unwrap();
-    assert_eq!(answer.status(), 404);
-    assert!(answer.headers().contains_key("date") && answer.headers().contains_key("content-length"), "{answer:?}");
+    let response = idle.send_request(get("http://gone.example/")).await.unwrap();
+    assert_eq!(response.status(), 404);
+    assert!(
+        response.headers().contains_key("date") && response.headers().contains_key("content-length"),
+        "{response:?}"
+    );
 }
 
 #[tokio::test]

@@ -19,8 +19,8 @@ pub(crate) const SHORT: Duration = Duration::from_millis(300);
 pub(crate) async fn replica() -> Replica {
     let big = Bytes::from(vec![b'x'; 4 * 1024 * 1024]);
     Replica::start(move |request: Request<Incoming>| {
-        let answer = if request.uri().path() == "/big" { big.clone() } else { request.uri().path().to_owned().into() };
-        async move { Response::new(text(answer)) }
+        let body = if request.uri().path() == "/big" { big.clone() } else { request.uri().path().to_owned().into() };
+        async move { Response::new(text(body)) }
     })
     .await
 }
@@ -34,7 +34,7 @@ impl SlowReader {
     pub(crate) const RESET: u8 = 3;
     pub(crate) const SETTINGS: u8 = 4;
     pub(crate) const WINDOW_UPDATE: u8 = 8;
-    pub(crate) const MOST: u32 = (1 << 31) - 1;
+    pub(crate) const MAX_WINDOW: u32 = (1 << 31) - 1;
 
     pub(crate) async fn connect(address: std::net::SocketAddr) -> Self {
         let socket = TcpSocket::new_v4().unwrap();
@@ -44,9 +44,9 @@ impl SlowReader {
         stream.set_nodelay(true).unwrap();
         stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.unwrap();
         let mut client = SlowReader(stream);
-        let initial_window = [&4u16.to_be_bytes()[..], &Self::MOST.to_be_bytes()].concat();
+        let initial_window = [&4u16.to_be_bytes()[..], &Self::MAX_WINDOW.to_be_bytes()].concat();
         client.send(Self::SETTINGS, 0, 0, &initial_window).await;
-        client.send(Self::WINDOW_UPDATE, 0, 0, &(Self::MOST - 65_535).to_be_bytes()).await;
+        client.send(Self::WINDOW_UPDATE, 0, 0, &(Self::MAX_WINDOW - 65_535).to_be_bytes()).await;
         client
     }
 
@@ -105,7 +105,7 @@ impl SlowReader {
     pub(crate) async fn read_until(&mut self, end: &[u8]) {
         let mut read = Vec::new();
         while !read.ends_with(end) {
-            let length = tokio::time::timeout(PATIENCE, self.0.read_buf(&mut read)).await.unwrap().unwrap();
+            let length = tokio::time::timeout(TEST_TIMEOUT, self.0.read_buf(&mut read)).await.unwrap().unwrap();
             assert_ne!(length, 0, "the connection was closed");
         }
     }

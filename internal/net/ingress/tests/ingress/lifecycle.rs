@@ -30,7 +30,7 @@ async fn a_stop_finishes_what_is_in_flight_and_closes_what_is_idle() {
     busy.spawn(fetch(address, get("/")));
     jaco_testkit::eventually("the request is in flight", async || replica.count() == 2).await;
     let begun = Instant::now();
-    ingress.stop(PATIENCE).await;
+    ingress.stop(TEST_TIMEOUT).await;
     assert!(begun.elapsed() < Duration::from_secs(5), "an idle connection held the stop up: {:?}", begun.elapsed());
     assert_eq!(busy.join_next().await.unwrap().unwrap().text(), "late");
     assert!(idle.send(get("/")).await.is_err());
@@ -66,7 +66,7 @@ async fn a_stop_sends_an_http2_client_a_goaway_in_two_phases() {
         stream.write_all(&[&[0, 0, 8, PING, 1, 0, 0, 0, 0], &ping[..]].concat()).await.unwrap();
         assert_eq!(next_of(&mut stream, GOAWAY).await[..4], [0; 4]);
     };
-    tokio::join!(ingress.stop(PATIENCE), client);
+    tokio::join!(ingress.stop(TEST_TIMEOUT), client);
 }
 
 #[tokio::test]
@@ -83,7 +83,7 @@ async fn a_stop_ends_at_its_deadline() {
 }
 
 #[test]
-fn an_address_that_is_taken_is_an_error() {
+fn address_in_use_is_an_error() {
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let http = vec![HttpListener::Bind(taken.local_addr().unwrap())];
     assert!(Ingress::start(Options::new(http)).is_err());
@@ -119,8 +119,8 @@ async fn every_inherited_socket_is_served_by_any_number_of_workers() {
 async fn a_restart_on_the_same_sockets_refuses_no_connection() {
     let replica = Replica::named().await;
     // As in a real restart, the next process starts with the routes of the previous one.
-    let folder = tempfile::tempdir().unwrap();
-    let cache_file = folder.path().join("routes.json");
+    let dir = tempfile::tempdir().unwrap();
+    let cache_file = dir.path().join("routes.json");
     let cached = serde_json::json!({ "version": 1, "table": table(&[replica.address]) });
     std::fs::write(&cache_file, cached.to_string()).unwrap();
     let (mut current, address) = start(&table(&[replica.address]));
@@ -153,7 +153,7 @@ async fn a_restart_on_the_same_sockets_refuses_no_connection() {
         assert_eq!(inherited.len(), 2);
         let http = inherited.into_iter().map(|socket| HttpListener::Inherited(socket.into())).collect();
         let next = Ingress::start(Options { http, cache_file: Some(cache_file.clone()), ..options() }).unwrap();
-        current.stop(PATIENCE).await;
+        current.stop(TEST_TIMEOUT).await;
         current = next;
     }
     done.store(true, Ordering::SeqCst);
@@ -165,8 +165,8 @@ async fn a_restart_on_the_same_sockets_refuses_no_connection() {
 #[tokio::test]
 async fn a_start_serves_the_last_known_routes_at_once() {
     let replica = Replica::named().await;
-    let folder = tempfile::tempdir().unwrap();
-    let cache_file = folder.path().join("ingress/cache/routes.json");
+    let dir = tempfile::tempdir().unwrap();
+    let cache_file = dir.path().join("ingress/cache/routes.json");
     let with_cache = || Ingress::start(Options { cache_file: Some(cache_file.clone()), ..options() }).unwrap();
     let store = store();
     put_route(&store, "a.example");
@@ -198,8 +198,8 @@ async fn a_start_serves_the_last_known_routes_at_once() {
 
 #[tokio::test]
 async fn after_a_boot_a_request_waits_until_a_replica_can_be_reached() {
-    let folder = tempfile::tempdir().unwrap();
-    let cache_file = folder.path().join("routes.json");
+    let dir = tempfile::tempdir().unwrap();
+    let cache_file = dir.path().join("routes.json");
     let cached = serde_json::json!({ "version": 1, "table": table(&[dead_address()]) });
     std::fs::write(&cache_file, cached.to_string()).unwrap();
     let ingress = Ingress::start(Options { cache_file: Some(cache_file), ..options() }).unwrap();

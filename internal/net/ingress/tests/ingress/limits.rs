@@ -19,8 +19,8 @@ const SHORT: Duration = Duration::from_millis(300);
 /// Reads until the ingress closes the connection, and returns how long that took.
 async fn closed_after(stream: &mut TcpStream) -> Duration {
     let start = Instant::now();
-    let mut answer = Vec::new();
-    let _end = tokio::time::timeout(PATIENCE, stream.read_to_end(&mut answer)).await.expect("never closed");
+    let mut response = Vec::new();
+    let _end = tokio::time::timeout(TEST_TIMEOUT, stream.read_to_end(&mut response)).await.expect("never closed");
     start.elapsed()
 }
 
@@ -34,17 +34,17 @@ async fn a_client_that_never_finishes_its_head_is_closed() {
         stream.write_all(start.as_bytes()).await.unwrap();
         let (mut reading, mut writing) = stream.into_split();
         let mut drip = JoinSet::new();
-        let silent = start.is_empty();
+        let is_idle = start.is_empty();
         drip.spawn(async move {
             // An occasional byte must not count as progress.
-            while !silent && writing.write_all(b"x").await.is_ok() {
+            while !is_idle && writing.write_all(b"x").await.is_ok() {
                 tokio::time::sleep(SHORT / 10).await;
             }
             std::future::pending::<()>().await;
         });
         let begun = Instant::now();
-        let mut answer = Vec::new();
-        let _end = tokio::time::timeout(PATIENCE, reading.read_to_end(&mut answer)).await.expect("never closed");
+        let mut response = Vec::new();
+        let _end = tokio::time::timeout(TEST_TIMEOUT, reading.read_to_end(&mut response)).await.expect("never closed");
         assert!(begun.elapsed() >= SHORT / 2, "{start:?}: closed after {:?}", begun.elapsed());
     }
     jaco_testkit::eventually("no connection is left", async || ingress.stats().active_connections == 0).await;
@@ -52,7 +52,7 @@ async fn a_client_that_never_finishes_its_head_is_closed() {
 }
 
 #[tokio::test]
-async fn a_second_slow_head_on_a_kept_connection_is_closed_too() {
+async fn slow_second_head_on_a_keep_alive_connection_is_closed_too() {
     let replica = Replica::named().await;
     let limits = Limits { header_timeout: SHORT, ..Limits::default() };
     let (ingress, address) = start_with(&table(&[replica.address]), limits);
@@ -77,9 +77,9 @@ async fn an_idle_connection_is_closed_and_a_busy_one_is_not() {
     let (_ingress, address) = start_with(&table(&[replica.address]), limits);
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(b"GET / HTTP/1.1\r\nHost: a.example\r\n\r\n").await.unwrap();
-    let mut answer = String::new();
-    tokio::time::timeout(PATIENCE, stream.read_to_string(&mut answer)).await.expect("never closed").unwrap();
-    assert!(answer.starts_with("HTTP/1.1 200") && answer.ends_with("late"), "{answer}");
+    let mut response = String::new();
+    tokio::time::timeout(TEST_TIMEOUT, stream.read_to_string(&mut response)).await.expect("never closed").unwrap();
+    assert!(response.starts_with("HTTP/1.1 200") && response.ends_with("late"), "{response}");
 }
 
 #[tokio::test]
@@ -100,13 +100,13 @@ async fn a_stalled_upload_is_closed_and_a_slow_one_is_not() {
         }
         drop(sender);
     };
-    let (_, answer) = tokio::join!(feed, client.send(request("POST", "/", body)));
-    let reply = Reply::read(answer.unwrap()).await;
+    let (_, response) = tokio::join!(feed, client.send(request("POST", "/", body)));
+    let reply = Reply::read(response.unwrap()).await;
     assert!(reply.text().ends_with("\n\nxxxxxxxx"), "{}", reply.text());
 }
 
 #[tokio::test]
-async fn an_upload_that_its_replica_does_not_take_is_closed() {
+async fn upload_that_its_replica_does_not_read_is_closed() {
     let replica = Replica::start(|request: Request<Incoming>| async move {
         let _unread = request;
         std::future::pending::<Response<TestBody>>().await
@@ -118,26 +118,26 @@ async fn an_upload_that_its_replica_does_not_take_is_closed() {
         let (ingress, address) = start_with(&table, Limits { stall_timeout: SHORT, ..Limits::default() });
         let mut stream = TcpStream::connect(address).await.unwrap();
         stream.write_all(b"POST / HTTP/1.1\r\nHost: a.example\r\nContent-Length: 999999999\r\n\r\n").await.unwrap();
-        let piece = vec![b'x'; 64 * 1024];
+        let chunk = vec![b'x'; 64 * 1024];
         // The client always has more to send, so the ingress never waits for the client.
-        while tokio::time::timeout(PATIENCE, stream.write_all(&piece)).await.expect("never closed").is_ok() {}
+        while tokio::time::timeout(TEST_TIMEOUT, stream.write_all(&chunk)).await.expect("never closed").is_ok() {}
         jaco_testkit::eventually("its memory is given back", async || ingress.stats().active_connections == 0).await;
     }
 }
 
 #[tokio::test]
-async fn an_upload_may_wait_while_its_answer_moves() {
+async fn upload_may_stall_while_its_response_makes_progress() {
     let replica = Replica::start(|request: Request<Incoming>| async move {
         let (sender, body) = fed_body();
-        let mut answering = JoinSet::new();
-        answering.spawn(async move {
+        let mut responding = JoinSet::new();
+        responding.spawn(async move {
             for _ in 0..20 {
                 tokio::time::sleep(SHORT / 5).await;
                 let _sent = sender.send(Frame::data(Bytes::from_static(b"."))).await;
             }
             let _read_at_last = request.into_body().collect().await;
         });
-        answering.detach_all();
+        responding.detach_all();
         Response::new(body)
     })
     .await;
@@ -148,7 +148,7 @@ async fn an_upload_may_wait_while_its_answer_moves() {
 }
 
 #[tokio::test]
-async fn an_upload_whose_client_left_after_the_answer_began_is_closed() {
+async fn upload_is_closed_if_its_client_disconnects_after_the_response_starts() {
     let replica = Replica::start(|request: Request<Incoming>| async move {
         let (sender, body) = fed_body();
         let mut unread = JoinSet::new();
@@ -167,8 +167,8 @@ async fn an_upload_whose_client_left_after_the_answer_began_is_closed() {
         let mut stream = TcpStream::connect(address).await.unwrap();
         stream.write_all(b"POST / HTTP/1.1\r\nHost: a.example\r\nContent-Length: 999999999\r\n\r\n").await.unwrap();
         assert_ne!(stream.read(&mut [0; 64]).await.unwrap(), 0);
-        let piece = vec![b'x'; 64 * 1024];
-        while matches!(tokio::time::timeout(SHORT, stream.write_all(&piece)).await, Ok(Ok(()))) {}
+        let chunk = vec![b'x'; 64 * 1024];
+        while matches!(tokio::time::timeout(SHORT, stream.write_all(&chunk)).await, Ok(Ok(()))) {}
         drop(stream);
         jaco_testkit::eventually(&format!("{protocol:?}: its memory is given back"), async || {
             ingress.stats().active_connections == 0
@@ -178,7 +178,7 @@ async fn an_upload_whose_client_left_after_the_answer_began_is_closed() {
 }
 
 #[tokio::test]
-async fn a_client_that_does_not_read_its_answer_is_closed() {
+async fn client_that_does_not_read_its_response_is_closed() {
     let replica =
         Replica::start(|_: Request<Incoming>| async { Response::new(text(vec![b'x'; 64 * 1024 * 1024])) }).await;
     let limits = Limits { stall_timeout: SHORT, ..Limits::default() };
@@ -219,26 +219,26 @@ async fn one_client_cannot_take_every_connection() {
         assert_eq!(client.get("/").await.status, 200);
         kept.push(client);
     }
-    let mut refused = TcpStream::connect(address).await.unwrap();
-    let mut answer = String::new();
-    refused.read_to_string(&mut answer).await.unwrap();
-    assert!(answer.starts_with("HTTP/1.1 429") && answer.contains("Server: jaco"), "{answer}");
-    assert_eq!(ingress.stats().refused_connections, 1);
+    let mut rejected = TcpStream::connect(address).await.unwrap();
+    let mut response = String::new();
+    rejected.read_to_string(&mut response).await.unwrap();
+    assert!(response.starts_with("HTTP/1.1 429") && response.contains("Server: jaco"), "{response}");
+    assert_eq!(ingress.stats().rejected_connections, 1);
     // A client with another address has its own limit.
     let socket = tokio::net::TcpSocket::new_v4().unwrap();
     socket.bind("127.0.0.2:0".parse().unwrap()).unwrap();
     let mut second_client = socket.connect(address).await.unwrap();
     second_client.write_all(b"GET / HTTP/1.1\r\nHost: a.example\r\nConnection: close\r\n\r\n").await.unwrap();
-    let mut answer = String::new();
-    second_client.read_to_string(&mut answer).await.unwrap();
-    assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
+    let mut response = String::new();
+    second_client.read_to_string(&mut response).await.unwrap();
+    assert!(response.starts_with("HTTP/1.1 200"), "{response}");
     kept.clear();
     jaco_testkit::eventually("the connections are counted out", async || ingress.stats().active_connections == 0).await;
     assert_eq!(fetch(address, get("/")).await.status, 200);
 }
 
 #[tokio::test]
-async fn an_upstream_that_takes_too_long_is_504_where_a_bound_is_set() {
+async fn slow_upstream_is_504_if_a_timeout_is_set() {
     let replica = Replica::start(|_: Request<Incoming>| std::future::pending::<Response<TestBody>>()).await;
     let limits = Limits { response_timeout: Some(SHORT), ..Limits::default() };
     let (_ingress, address) = start_with(&table(&[replica.address]), limits);

@@ -13,8 +13,8 @@ use tokio::task::JoinSet;
 
 use crate::support::*;
 
+mod client_limits;
 mod restart;
-mod shares;
 
 /// Starts a TCP server that greets with its port, reads to the end, and responds with the number of bytes.
 async fn counting(tasks: &mut JoinSet<()>) -> SocketAddr {
@@ -37,7 +37,7 @@ async fn counting(tasks: &mut JoinSet<()>) -> SocketAddr {
 
 async fn greeting(stream: &mut TcpStream) -> u16 {
     let mut greeting = [0; 6];
-    tokio::time::timeout(PATIENCE, stream.read_exact(&mut greeting)).await.expect("no greeting").unwrap();
+    tokio::time::timeout(TEST_TIMEOUT, stream.read_exact(&mut greeting)).await.expect("no greeting").unwrap();
     std::str::from_utf8(&greeting).unwrap().trim().parse().unwrap()
 }
 
@@ -75,9 +75,9 @@ async fn tcp_connections_go_to_the_less_busy_replica_and_half_close_is_passed_on
     for mut stream in streams {
         stream.write_all(&vec![7; 300_000]).await.unwrap();
         stream.shutdown().await.unwrap();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await.unwrap();
-        assert_eq!(answer, "300000");
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.unwrap();
+        assert_eq!(response, "300000");
     }
     for replica in replicas {
         assert_eq!(seen.iter().filter(|port| **port == replica.port()).count(), 3, "{seen:?}");
@@ -85,7 +85,7 @@ async fn tcp_connections_go_to_the_less_busy_replica_and_half_close_is_passed_on
 }
 
 #[tokio::test]
-async fn the_nearer_replica_wins_a_tie_and_connections_to_a_dead_node_end() {
+async fn local_replica_wins_a_tie_and_connections_to_a_dead_node_close() {
     let mut tasks = JoinSet::new();
     let (far, near) = (counting(&mut tasks).await, counting(&mut tasks).await);
     let (ingress, port, node) = (ingress(Limits::default()), free_port(), jaco_types::NodeId(2));
@@ -99,13 +99,13 @@ async fn the_nearer_replica_wins_a_tie_and_connections_to_a_dead_node_end() {
         streams.push(stream);
     }
     ingress.apply(&jaco_ingress::Table { down_nodes: vec![node], ..port_table(Protocol::Tcp, port, &[near]) });
-    let _end = tokio::time::timeout(PATIENCE, streams[1].read_u8()).await.expect("left open");
+    let _end = tokio::time::timeout(TEST_TIMEOUT, streams[1].read_u8()).await.expect("left open");
     streams[0].shutdown().await.unwrap();
     assert_eq!(streams[0].read_u8().await.unwrap(), b'0');
 }
 
 #[tokio::test]
-async fn a_connection_to_an_abandoned_node_that_still_answers_ends_when_its_replica_is_replaced() {
+async fn connection_to_a_live_abandoned_node_closes_when_its_replica_is_replaced() {
     let mut tasks = JoinSet::new();
     let (far, node) = (counting(&mut tasks).await, jaco_types::NodeId(2));
     let (ingress, port) = (ingress(Limits::default()), free_port());
@@ -121,11 +121,11 @@ async fn a_connection_to_an_abandoned_node_that_still_answers_ends_when_its_repl
     assert_eq!(kept.read_u8().await.unwrap(), b'0');
     table.abandoned.insert(node, Default::default());
     ingress.apply(&table);
-    let _end = tokio::time::timeout(PATIENCE, ended.read_u8()).await.expect("left open");
+    let _end = tokio::time::timeout(TEST_TIMEOUT, ended.read_u8()).await.expect("left open");
 }
 
 #[tokio::test]
-async fn an_unreachable_replica_is_passed_over() {
+async fn unreachable_replica_is_skipped() {
     let mut tasks = JoinSet::new();
     let good = counting(&mut tasks).await;
     let replicas = [dead_address(), good, dead_address()];
@@ -137,9 +137,10 @@ async fn an_unreachable_replica_is_passed_over() {
     }
     // Without any replica, a connection closes immediately.
     ingress.apply(&port_table(Protocol::Tcp, port, &[]));
-    let mut answer = Vec::new();
-    let _end = tokio::time::timeout(PATIENCE, connect(port).await.read_to_end(&mut answer)).await.expect("left open");
-    assert!(answer.is_empty());
+    let mut response = Vec::new();
+    let _end =
+        tokio::time::timeout(TEST_TIMEOUT, connect(port).await.read_to_end(&mut response)).await.expect("left open");
+    assert!(response.is_empty());
 }
 
 #[tokio::test]
@@ -160,14 +161,14 @@ async fn a_removed_port_closes_while_its_connections_go_on_for_a_while() {
     assert!(removed.elapsed() < Duration::from_secs(2), "{:?}", removed.elapsed());
     finishing.write_all(b"abc").await.unwrap();
     finishing.shutdown().await.unwrap();
-    let mut answer = String::new();
-    finishing.read_to_string(&mut answer).await.unwrap();
-    assert_eq!(answer, "3");
-    let _end = tokio::time::timeout(PATIENCE, staying.read_to_string(&mut answer)).await.expect("never ended");
+    let mut response = String::new();
+    finishing.read_to_string(&mut response).await.unwrap();
+    assert_eq!(response, "3");
+    let _end = tokio::time::timeout(TEST_TIMEOUT, staying.read_to_string(&mut response)).await.expect("never ended");
 }
 
 #[tokio::test]
-async fn a_taken_port_is_reported_and_opened_when_it_is_free() {
+async fn port_in_use_is_reported_and_opened_once_it_is_free() {
     let mut tasks = JoinSet::new();
     let replica = counting(&mut tasks).await;
     let ingress = ingress(Limits::default());
@@ -191,7 +192,7 @@ async fn a_taken_port_is_reported_and_opened_when_it_is_free() {
 }
 
 /// Starts a UDP server that responds with its port and the datagram length, and counts the distinct sender addresses.
-async fn answering(tasks: &mut JoinSet<()>) -> (SocketAddr, Arc<AtomicUsize>) {
+async fn udp_responder(tasks: &mut JoinSet<()>) -> (SocketAddr, Arc<AtomicUsize>) {
     let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let address = socket.local_addr().unwrap();
     let senders = Arc::new(AtomicUsize::new(0));
@@ -204,15 +205,15 @@ async fn answering(tasks: &mut JoinSet<()>) -> (SocketAddr, Arc<AtomicUsize>) {
             if known.insert(sender) {
                 counter.fetch_add(1, Ordering::SeqCst);
             }
-            let answer = format!("{} {length}", address.port());
-            let _sent = socket.send_to(answer.as_bytes(), sender).await;
+            let response = format!("{} {length}", address.port());
+            let _sent = socket.send_to(response.as_bytes(), sender).await;
         }
     });
     (address, senders)
 }
 
 /// Sends until a response arrives. Returns the replica's port and the length that it received.
-async fn ask(client: &UdpSocket, port: u16, datagram: &[u8]) -> (u16, usize) {
+async fn query(client: &UdpSocket, port: u16, datagram: &[u8]) -> (u16, usize) {
     let mut buffer = [0; 100];
     let mut length = 0;
     jaco_testkit::eventually("an answer", async || {
@@ -227,25 +228,25 @@ async fn ask(client: &UdpSocket, port: u16, datagram: &[u8]) -> (u16, usize) {
         }
     })
     .await;
-    let answer = std::str::from_utf8(&buffer[..length]).unwrap();
-    let (port, length) = answer.split_once(' ').unwrap();
+    let response = std::str::from_utf8(&buffer[..length]).unwrap();
+    let (port, length) = response.split_once(' ').unwrap();
     (port.parse().unwrap(), length.parse().unwrap())
 }
 
 #[tokio::test]
 async fn udp_keeps_one_flow_per_client() {
     let mut tasks = JoinSet::new();
-    let (replica_a, senders_a) = answering(&mut tasks).await;
-    let (replica_b, senders_b) = answering(&mut tasks).await;
+    let (replica_a, senders_a) = udp_responder(&mut tasks).await;
+    let (replica_b, senders_b) = udp_responder(&mut tasks).await;
     let ingress = ingress(Limits::default());
     let port = free_port();
     ingress.apply(&port_table(Protocol::Udp, port, &[replica_a, replica_b]));
     let mut seen = std::collections::HashSet::new();
     for _ in 0..4 {
         let client = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-        let (first, _) = ask(&client, port, b"x").await;
+        let (first, _) = query(&client, port, b"x").await;
         for length in [0, 1, 1400, 60_000] {
-            assert_eq!(ask(&client, port, &vec![1; length]).await, (first, length));
+            assert_eq!(query(&client, port, &vec![1; length]).await, (first, length));
         }
         seen.insert(first);
     }
@@ -256,21 +257,21 @@ async fn udp_keeps_one_flow_per_client() {
 #[tokio::test]
 async fn a_udp_flow_moves_when_its_replica_leaves() {
     let mut tasks = JoinSet::new();
-    let (replica_a, _) = answering(&mut tasks).await;
-    let (replica_b, _) = answering(&mut tasks).await;
+    let (replica_a, _) = udp_responder(&mut tasks).await;
+    let (replica_b, _) = udp_responder(&mut tasks).await;
     let ingress = ingress(Limits::default());
     let port = free_port();
     ingress.apply(&port_table(Protocol::Udp, port, &[replica_a, replica_b]));
     let client = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-    let (first, _) = ask(&client, port, b"x").await;
+    let (first, _) = query(&client, port, b"x").await;
     let (leaving, staying) = if first == replica_a.port() { (replica_a, replica_b) } else { (replica_b, replica_a) };
-    assert_eq!(ingress.withdraw(&container(leaving), PATIENCE).await, WithdrawalResult::Idle);
-    assert_eq!(ask(&client, port, b"x").await.0, staying.port());
+    assert_eq!(ingress.withdraw(&container(leaving), TEST_TIMEOUT).await, WithdrawalResult::Idle);
+    assert_eq!(query(&client, port, b"x").await.0, staying.port());
     ingress.apply(&port_table(Protocol::Udp, port, &[leaving]));
     // All tables so far have listed the container, so it is still withdrawn. A table without it ends the withdrawal.
     ingress.apply(&port_table(Protocol::Udp, port, &[]));
     ingress.apply(&port_table(Protocol::Udp, port, &[leaving]));
-    assert_eq!(ask(&client, port, b"x").await.0, leaving.port());
+    assert_eq!(query(&client, port, b"x").await.0, leaving.port());
 }
 
 #[tokio::test]
@@ -284,12 +285,12 @@ async fn a_withdrawal_waits_for_tcp_connections() {
     greeting(&mut stream).await;
     let name = container(replica);
     assert_eq!(ingress.withdraw(&name, Duration::from_millis(50)).await, WithdrawalResult::InFlight(1));
-    let (drained, ()) = tokio::join!(ingress.withdraw(&name, PATIENCE), async { drop(stream) });
+    let (drained, ()) = tokio::join!(ingress.withdraw(&name, TEST_TIMEOUT), async { drop(stream) });
     assert_eq!(drained, WithdrawalResult::Idle);
 }
 
 #[tokio::test]
-async fn a_udp_answer_comes_from_the_address_that_was_asked() {
+async fn udp_response_comes_from_the_destination_address() {
     let echo = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let (replica, mut tasks) = (echo.local_addr().unwrap(), JoinSet::new());
     tasks.spawn(async move {
@@ -305,11 +306,11 @@ async fn a_udp_answer_comes_from_the_address_that_was_asked() {
         ingress.apply(&port_table(Protocol::Udp, port, &[replica]));
         let client = UdpSocket::bind("127.0.0.1:0").await.unwrap();
         for last in [2, 3, 1, 2] {
-            let asked = SocketAddr::from(([127, 0, 0, last], port));
+            let destination = SocketAddr::from(([127, 0, 0, last], port));
             jaco_testkit::eventually("the asked address answers", async || {
-                client.send_to(b"?", asked).await.unwrap();
-                let answer = tokio::time::timeout(Duration::from_millis(200), client.recv_from(&mut [0; 16])).await;
-                answer.is_ok_and(|answer| answer.unwrap().1 == asked)
+                client.send_to(b"?", destination).await.unwrap();
+                let response = tokio::time::timeout(Duration::from_millis(200), client.recv_from(&mut [0; 16])).await;
+                response.is_ok_and(|response| response.unwrap().1 == destination)
             })
             .await;
         }

@@ -20,7 +20,7 @@ fn table_with(replicas: &[SocketAddr], options: Value) -> Table {
     table
 }
 
-async fn ask(address: SocketAddr, path: &str, fields: &[(&'static str, &str)]) -> Reply {
+async fn get_with(address: SocketAddr, path: &str, fields: &[(&'static str, &str)]) -> Reply {
     let mut request = get(path);
     for (name, value) in fields {
         request.headers_mut().append(*name, value.parse().unwrap());
@@ -29,25 +29,25 @@ async fn ask(address: SocketAddr, path: &str, fields: &[(&'static str, &str)]) -
 }
 
 #[tokio::test]
-async fn allow_and_rate_limit_believe_only_trusted_proxies() {
+async fn allow_and_rate_limit_honor_only_trusted_proxies() {
     let replica = Replica::describing().await;
     let table =
         table_with(&[replica.address], json!({"allow": ["192.0.2.0/24"], "rate_limit": {"per_second": 1, "burst": 3}}));
     let (_ingress, open) = start(&table);
-    assert_eq!(ask(open, "/", &[("x-forwarded-for", "192.0.2.1")]).await.status, 403);
+    assert_eq!(get_with(open, "/", &[("x-forwarded-for", "192.0.2.1")]).await.status, 403);
     let ingress =
         Ingress::start(Options { trusted_proxies: vec!["127.0.0.0/8".parse().unwrap()], ..options() }).unwrap();
     ingress.apply(&table);
     let from = async |list| {
-        ask(ingress.addresses()[0], "/", &[("x-forwarded-for", list), ("x-forwarded-proto", "https")]).await
+        get_with(ingress.addresses()[0], "/", &[("x-forwarded-for", list), ("x-forwarded-proto", "https")]).await
     };
     assert_eq!([from("192.0.2.1, 203.0.113.1").await.status, from("192.0.2.1, junk").await.status], [403, 403]);
     let mut served = 0;
     while served < 30 && from("192.0.2.1").await.status == 200 {
         served += 1;
     }
-    let refusal = from("192.0.2.1").await;
-    assert!((3..30).contains(&served) && refusal.status == 429 && refusal.headers["retry-after"] == "1");
+    let rejection = from("192.0.2.1").await;
+    assert!((3..30).contains(&served) && rejection.status == 429 && rejection.headers["retry-after"] == "1");
     let other = from("10.0.0.1, 192.0.2.2, 127.0.0.9").await;
     assert!(other.text().contains("x-forwarded-for: 192.0.2.2\n") && other.text().contains("proto: https"));
 }
@@ -60,8 +60,8 @@ async fn basic_auth_hides_the_password_limits_guesses_and_fails_closed() {
         |password| table_with(&[replica.address], json!({"basic_auth": {"u": bcrypt::hash(password, 4).unwrap()}}));
     let (ingress, address) =
         start_with(&with("p"), Limits { password_checks: RateLimit { per_second: 1, burst: 8 }, ..Limits::default() });
-    let login = async |value| ask(address, "/", &[("authorization", value), ("x-forwarded-user", "root")]).await;
-    assert!(ask(address, "/", &[]).await.headers.contains_key("www-authenticate"));
+    let login = async |value| get_with(address, "/", &[("authorization", value), ("x-forwarded-user", "root")]).await;
+    assert!(get_with(address, "/", &[]).await.headers.contains_key("www-authenticate"));
     for _ in 0..20 {
         let seen = login(RIGHT).await;
         assert!(
@@ -78,7 +78,7 @@ async fn basic_auth_hides_the_password_limits_guesses_and_fails_closed() {
     ingress.apply(&with("p"));
     assert_eq!(login(RIGHT).await.status, 200);
     let guessing = async { while login("Basic dTp4").await.status == 401 {} };
-    tokio::time::timeout(PATIENCE, guessing).await.unwrap();
+    tokio::time::timeout(TEST_TIMEOUT, guessing).await.unwrap();
     assert_eq!(login(RIGHT).await.status, 429, "a guess over the limit learns nothing");
 }
 
@@ -97,13 +97,13 @@ async fn forward_auth_decides_and_its_fields_cannot_be_forged() {
     table.backends.push(backend(&[auth.address]));
     table.routes[0].auth_backend = Some(1);
     let (_ingress, address) = start(&table);
-    let seen = ask(address, "/open?a", &[("user", "root"), ("group", "root")]).await;
+    let seen = get_with(address, "/open?a", &[("user", "root"), ("group", "root")]).await;
     assert!(seen.text().contains("user: u\n") && !seen.text().contains("root"), "{}", seen.text());
     assert!(fetch(address, request("POST", "/open?a", text("body"))).await.text().ends_with("body"));
-    let refusal = ask(address, "/closed", &[("x-forwarded-uri", "/open?a")]).await;
-    assert_eq!((refusal.status, refusal.text()), (302, "log in"));
+    let rejection = get_with(address, "/closed", &[("x-forwarded-uri", "/open?a")]).await;
+    assert_eq!((rejection.status, rejection.text()), (302, "log in"));
     drop(auth);
-    assert_eq!((ask(address, "/open?a", &[]).await.status, replica.count()), (503, 2));
+    assert_eq!((get_with(address, "/open?a", &[]).await.status, replica.count()), (503, 2));
 }
 
 #[tokio::test]
@@ -114,20 +114,20 @@ async fn headers_max_body_redirect_and_timeout() {
         &[replica.address],
         json!({"max_body": 4, "request_headers": changes, "response_headers": changes}),
     ));
-    let seen = ask(address, "/", &[("a", "old"), ("a", "old"), ("b", "old"), ("connection", "a")]).await;
+    let seen = get_with(address, "/", &[("a", "old"), ("a", "old"), ("b", "old"), ("connection", "a")]).await;
     assert!(seen.text().contains("a: new") && !seen.text().contains("old") && seen.headers["a"] == "new");
     assert_eq!(fetch(address, request("PUT", "/", text("1234"))).await.status, 200);
     let (feed, chunked) = fed_body();
     feed.send(Frame::data("12345".into())).await.unwrap();
     for body in [text("12345"), chunked] {
-        let refusal = fetch(address, request("PUT", "/", body)).await;
-        assert!(refusal.status == 413 && !refusal.headers.contains_key("server"));
+        let rejection = fetch(address, request("PUT", "/", body)).await;
+        assert!(rejection.status == 413 && !rejection.headers.contains_key("server"));
     }
     ingress
         .apply(&table_with(&[], json!({"redirect": {"to": "https://b.example/", "status": 301, "keep_path": true}})));
-    assert_eq!(ask(address, "//x?y", &[]).await.headers["location"], "https://b.example//x?y");
+    assert_eq!(get_with(address, "//x?y", &[]).await.headers["location"], "https://b.example//x?y");
     ingress.apply(&table_with(&[silent.address], json!({"timeout_ms": 50})));
-    assert_eq!(ask(address, "/", &[]).await.status, 504);
+    assert_eq!(get_with(address, "/", &[]).await.status, 504);
 }
 
 #[tokio::test]
@@ -135,14 +135,17 @@ async fn a_sticky_cookie_works_on_another_node_and_moves_on_when_its_replica_die
     let mut replicas = vec![Replica::named().await, Replica::named().await];
     let table = table_with(&[replicas[0].address, replicas[1].address], json!({"sticky": true}));
     let [(_one, first), (_other, second)] = [start(&table), start(&table)];
-    let welcome = ask(first, "/", &[]).await;
+    let welcome = get_with(first, "/", &[]).await;
     let cookie = format!("a=b; {}", welcome.headers["set-cookie"].to_str().unwrap().split(';').next().unwrap());
     for _ in 0..20 {
-        let again = ask(second, "/", &[("cookie", &cookie)]).await;
+        let again = get_with(second, "/", &[("cookie", &cookie)]).await;
         assert!(again.body == welcome.body && !again.headers.contains_key("set-cookie"));
     }
     replicas.retain(|replica| replica.address.to_string() != welcome.text());
-    assert_ne!(ask(second, "/", &[("cookie", &cookie)]).await.headers["set-cookie"], welcome.headers["set-cookie"]);
+    assert_ne!(
+        get_with(second, "/", &[("cookie", &cookie)]).await.headers["set-cookie"],
+        welcome.headers["set-cookie"]
+    );
 }
 
 #[tokio::test]
@@ -160,7 +163,7 @@ async fn text_is_compressed_as_the_client_accepts_while_there_is_an_encoder() {
     let [(_none, full), (_one, address)] =
         [0, 2].map(|encoders| start_with(&table, Limits { encoders, ..Limits::default() }));
     for accepted in ["gzip, zstd", "zstd;q=0, gzip;q=0.5", "zstd"] {
-        let reply = ask(address, "/text/html", &[("accept-encoding", accepted)]).await;
+        let reply = get_with(address, "/text/html", &[("accept-encoding", accepted)]).await;
         let decoder: Box<dyn Read> = match accepted.ends_with("zstd") {
             true => Box::new(zstd::Decoder::new(&*reply.body).unwrap()),
             false => Box::new(flate2::read::GzDecoder::new(&*reply.body)),
@@ -174,7 +177,7 @@ async fn text_is_compressed_as_the_client_accepts_while_there_is_an_encoder() {
         (address, "/text/html", "br"),
         (full, "/text/html", "gzip"),
     ] {
-        assert!(ask(address, path, &[("accept-encoding", accepted)]).await.text() == page(), "{path} {accepted}");
+        assert!(get_with(address, path, &[("accept-encoding", accepted)]).await.text() == page(), "{path} {accepted}");
     }
 }
 
@@ -186,7 +189,7 @@ fn starting() -> Table {
 
 #[tokio::test]
 async fn a_bounded_number_of_requests_waits_until_the_starting_replica_listens() {
-    let (ingress, address) = start_with(&starting(), Limits { held_requests: 16, ..Limits::default() });
+    let (ingress, address) = start_with(&starting(), Limits { waiting_requests: 16, ..Limits::default() });
     let mut clients: JoinSet<_> = (0..3).map(|_| fetch(address, request("POST", "/", text("order")))).collect();
     assert_eq!(clients.join_next().await.unwrap().unwrap().status, 503, "a client has an eighth of the places");
     let later = dead_address();
@@ -197,31 +200,35 @@ async fn a_bounded_number_of_requests_waits_until_the_starting_replica_listens()
 }
 
 #[tokio::test]
-async fn the_wait_ends_with_its_time_or_when_the_replica_fails() {
+async fn replica_wait_ends_on_timeout_or_when_the_replica_fails() {
     let (_ingress, address) =
-        start_with(&starting(), Limits { hold_for: Duration::from_millis(200), ..Limits::default() });
-    assert_eq!(ask(address, "/", &[]).await.status, 503);
-    let (ingress, address) = start_with(&starting(), Limits { hold_for: 9 * PATIENCE, ..Limits::default() });
+        start_with(&starting(), Limits { replica_wait_timeout: Duration::from_millis(200), ..Limits::default() });
+    assert_eq!(get_with(address, "/", &[]).await.status, 503);
+    let (ingress, address) =
+        start_with(&starting(), Limits { replica_wait_timeout: 9 * TEST_TIMEOUT, ..Limits::default() });
     let fail = async {
         until(|| ingress.stats().routes["a.example"].in_flight == 1).await;
         ingress.apply(&table(&[]));
     };
-    assert_eq!(tokio::join!(tokio::time::timeout(PATIENCE, ask(address, "/", &[])), fail).0.unwrap().status, 503);
+    assert_eq!(
+        tokio::join!(tokio::time::timeout(TEST_TIMEOUT, get_with(address, "/", &[])), fail).0.unwrap().status,
+        503
+    );
 }
 
 #[tokio::test]
-async fn requests_are_counted_by_route_and_logged_without_their_query_unless_asked() {
+async fn requests_are_counted_by_route_and_logged_with_their_query_only_if_enabled() {
     let replica = Replica::named().await;
     for with_query in [false, true] {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("log");
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("log");
         std::fs::File::create(&file).unwrap().set_len(128 << 20).unwrap();
         let ingress = Ingress::start(Options {
             access_log: Some(AccessLogOptions { file: Some(file.clone()), with_query }),
             ..options()
         })
         .unwrap();
-        assert!(folder.path().join("log.1").exists(), "a full file is moved aside");
+        assert!(dir.path().join("log.1").exists(), "a full file is moved aside");
         ingress.apply(&table(&[replica.address]));
         let sent = fetch(ingress.addresses()[0], request("POST", "/x?token", text("123"))).await.body.len() as u64;
         until(|| file.metadata().unwrap().len() > 0 && ingress.stats().routes["a.example"].connections == 0).await;
@@ -240,18 +247,18 @@ async fn requests_are_counted_by_route_and_logged_without_their_query_unless_ask
 }
 
 #[tokio::test]
-async fn fields_with_underscores_arrive_unless_they_spell_one_that_the_route_controls() {
+async fn underscore_headers_are_forwarded_unless_they_alias_a_controlled_header() {
     let replica = Replica::describing().await;
     let options = json!({"request_headers": {"set": {"x-tenant": "a"}, "remove": ["remote_user"]}});
     let (_ingress, address) = start(&table_with(&[replica.address], options));
     let fields = [("api_key", "k"), ("x_tenant", "forged"), ("remote-user", "forged"), ("remote_user", "forged")];
-    let reply = ask(address, "/", &fields).await;
+    let reply = get_with(address, "/", &fields).await;
     let seen = reply.text();
     assert!(seen.contains("api_key: k\n") && seen.contains("x-tenant: a\n") && !seen.contains("forged"), "{seen}");
 }
 
 #[tokio::test]
-async fn a_failed_request_is_told_with_its_container_and_without_its_query() {
+async fn failed_request_is_reported_with_its_container_and_without_its_query() {
     let status = |request: http::Request<_>| {
         let status = if request.uri().path() == "/bad" { 500 } else { 404 };
         async move { Response::builder().status(status).body(empty()).unwrap() }
@@ -264,12 +271,18 @@ async fn a_failed_request_is_told_with_its_container_and_without_its_query() {
     {
         ingress.apply(&table(replicas));
         if is_from_container {
-            assert_eq!(ask(ingress.addresses()[0], "/missing", &[]).await.status, 404);
+            assert_eq!(get_with(ingress.addresses()[0], "/missing", &[]).await.status, 404);
         }
-        assert_eq!(ask(ingress.addresses()[0], "/bad?token", &[]).await.status, status);
-        let told = failed.try_recv().unwrap();
-        assert_eq!((told.route.as_str(), told.method.as_str(), told.path.as_str()), ("a.example", "GET", "/bad"));
+        assert_eq!(get_with(ingress.addresses()[0], "/bad?token", &[]).await.status, status);
+        let reported = failed.try_recv().unwrap();
+        assert_eq!(
+            (reported.route.as_str(), reported.method.as_str(), reported.path.as_str()),
+            ("a.example", "GET", "/bad")
+        );
         let tried = replicas.first().copied().map(container);
-        assert_eq!((told.status, told.is_from_container, told.container), (status, is_from_container, tried));
+        assert_eq!(
+            (reported.status, reported.is_from_container, reported.container),
+            (status, is_from_container, tried)
+        );
     }
 }

@@ -33,7 +33,7 @@ pub(crate) type BoxError = Box<dyn std::error::Error + Send + Sync>;
 pub(crate) type TestBody = UnsyncBoxBody<Bytes, BoxError>;
 
 /// Timeout for any condition that a test waits for.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
+pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(crate) fn text(text: impl Into<Bytes>) -> TestBody {
     Full::new(text.into()).map_err(|never: Infallible| match never {}).boxed_unsync()
@@ -79,8 +79,8 @@ impl Replica {
                 served.spawn(async move {
                     let service = service_fn(move |request| {
                         counter.fetch_add(1, Ordering::SeqCst);
-                        let answer = handler(request);
-                        async move { Ok::<_, Infallible>(answer.await) }
+                        let response = handler(request);
+                        async move { Ok::<_, Infallible>(response.await) }
                     });
                     let builder = auto::Builder::new(TokioExecutor::new());
                     let _end = builder.serve_connection_with_upgrades(TokioIo::new(stream), service).await;
@@ -107,13 +107,13 @@ impl Replica {
     pub(crate) async fn describing() -> Self {
         Self::start(|request: Request<Incoming>| async move {
             let (parts, body) = request.into_parts();
-            let mut answer = format!("{} {} {:?}\n", parts.method, parts.uri, parts.version);
+            let mut response = format!("{} {} {:?}\n", parts.method, parts.uri, parts.version);
             for (name, value) in &parts.headers {
-                answer.push_str(&format!("{name}: {}\n", value.to_str().unwrap()));
+                response.push_str(&format!("{name}: {}\n", value.to_str().unwrap()));
             }
             let body = body.collect().await.map(|body| body.to_bytes()).unwrap_or_default();
-            answer.push_str(&format!("\n{}", String::from_utf8_lossy(&body)));
-            Response::new(text(answer))
+            response.push_str(&format!("\n{}", String::from_utf8_lossy(&body)));
+            Response::new(text(response))
         })
         .await
     }
@@ -269,10 +269,11 @@ pub(crate) async fn fetch(address: SocketAddr, request: Request<TestBody>) -> Re
 pub(crate) async fn raw(address: SocketAddr, bytes: &[u8]) -> String {
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(bytes).await.unwrap();
-    let mut answer = Vec::new();
-    let _end =
-        tokio::time::timeout(PATIENCE, stream.read_to_end(&mut answer)).await.expect("the connection was not closed");
-    String::from_utf8_lossy(&answer).into_owned()
+    let mut response = Vec::new();
+    let _end = tokio::time::timeout(TEST_TIMEOUT, stream.read_to_end(&mut response))
+        .await
+        .expect("the connection was not closed");
+    String::from_utf8_lossy(&response).into_owned()
 }
 
 pub(crate) async fn http2(address: SocketAddr, tasks: &mut JoinSet<()>) -> http2::SendRequest<TestBody> {
@@ -308,5 +309,5 @@ pub(crate) async fn until(holds: impl Fn() -> bool) {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, polled).await.expect("the condition did not come true");
+    tokio::time::timeout(TEST_TIMEOUT, polled).await.expect("the condition did not come true");
 }

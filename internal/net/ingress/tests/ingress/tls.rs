@@ -6,28 +6,28 @@ use std::time::Duration;
 
 use jaco_identity::{SystemWallClock, WallClock, WebCertificate, WebConnector};
 use jaco_ingress::{HttpListener, Ingress, Limits, Options, PortRule, RouteRule, Table, UpstreamProtocol};
-use jaco_testkit::has_programs;
+use jaco_testkit::has_executables;
 use jaco_types::{Domain, Protocol, RateLimit, RouteTls};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::rests;
+use crate::parking;
 use crate::support::*;
 
 /// A CA for `example`, and a directory that contains its root certificate.
 struct Ca {
     root: WebCertificate,
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
 }
 
 impl Ca {
     fn new() -> Self {
         let root =
             WebCertificate::new_root("test", &[Domain::new("example").unwrap()], SystemWallClock.now_ms()).unwrap();
-        let folder = tempfile::tempdir().unwrap();
-        std::fs::write(folder.path().join("root"), &root.chain).unwrap();
-        Ca { root, folder }
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("root"), &root.chain).unwrap();
+        Ca { root, dir }
     }
 
     /// Returns a table that serves these domains over HTTPS.
@@ -45,7 +45,7 @@ impl Ca {
     async fn shell(&self, script: String) -> String {
         let output = tokio::process::Command::new("sh")
             .args(["-c", &script])
-            .current_dir(self.folder.path())
+            .current_dir(self.dir.path())
             .output()
             .await
             .unwrap();
@@ -71,7 +71,7 @@ fn serve(table: &Table, options: Options) -> (Ingress, SocketAddr, SocketAddr) {
 
 #[tokio::test]
 async fn names_versions_redirects_and_challenges() {
-    if !has_programs(&["curl"]) {
+    if !has_executables(&["curl"]) {
         return;
     }
     let (ca, replica) = (Ca::new(), Replica::describing().await);
@@ -94,14 +94,14 @@ async fn names_versions_redirects_and_challenges() {
         (http, "http://a.example/.well-known/acme-challenge/other", " 200 "),
         (http, "'http://a.example/.well-known/acme-challenge/..%5C..%5Cadmin'", " 308 "),
     ] {
-        let answer = ca.curl(address, arguments).await;
-        assert!(answer.contains(expected), "{arguments}: {answer}");
+        let response = ca.curl(address, arguments).await;
+        assert!(response.contains(expected), "{arguments}: {response}");
     }
 }
 
 #[tokio::test]
-async fn the_domain_of_the_dashboard_is_answered_by_the_daemon_and_only_over_https() {
-    if !has_programs(&["curl"]) {
+async fn dashboard_domain_is_served_by_the_daemon_and_only_over_https() {
+    if !has_executables(&["curl"]) {
         return;
     }
     let (ca, replica) = (Ca::new(), Replica::describing().await);
@@ -112,13 +112,13 @@ async fn the_domain_of_the_dashboard_is_answered_by_the_daemon_and_only_over_htt
     let (_ingress, http, https) = serve(&table, Options { dashboard: Some(sender), ..options() });
     let echo = async |request: ::http::Request<bytes::Bytes>, client| {
         let echoed = format!("{client} {:?} {:?}", request.headers()["host"], request.body());
-        let breaks_off = (request.uri().path() == "/broken").then_some(Err(()));
-        let frames = [Ok(http_body::Frame::data(echoed.into()))].into_iter().chain(breaks_off);
+        let interruption = (request.uri().path() == "/broken").then_some(Err(()));
+        let frames = [Ok(http_body::Frame::data(echoed.into()))].into_iter().chain(interruption);
         ::http::Response::new(http_body_util::StreamBody::new(futures_util::stream::iter(frames)))
     };
     let daemon = async {
         while let Some(request) = requests.recv().await {
-            request.answer_by(echo).await;
+            request.respond_with(echo).await;
         }
     };
     let clients = async {
@@ -130,9 +130,9 @@ async fn the_domain_of_the_dashboard_is_answered_by_the_daemon_and_only_over_htt
             (https, "--http1.1 -d $(printf %20000s | tr ' ' x) https://jaco.b.example", " 413 "),
             (http, "-H 'X-Forwarded-Proto: https' http://jaco.b.example/a", "location: https://jaco.b.example/a"),
         ] {
-            let answer = ca.curl(address, arguments).await;
-            assert!(answer.contains(expected), "{arguments}: {answer}");
-            assert_eq!(answer.contains("curl: ("), arguments.ends_with("/broken"), "{arguments}: {answer}");
+            let response = ca.curl(address, arguments).await;
+            assert!(response.contains(expected), "{arguments}: {response}");
+            assert_eq!(response.contains("curl: ("), arguments.ends_with("/broken"), "{arguments}: {response}");
         }
     };
     tokio::select! {
@@ -143,8 +143,8 @@ async fn the_domain_of_the_dashboard_is_answered_by_the_daemon_and_only_over_htt
 }
 
 #[tokio::test]
-async fn a_trusted_proxy_may_end_tls_for_the_dashboard() {
-    if !has_programs(&["curl"]) {
+async fn trusted_proxy_may_terminate_tls_for_the_dashboard() {
+    if !has_executables(&["curl"]) {
         return;
     }
     let table = Table { dashboard: Some("a.example".into()), ..Table::default() };
@@ -155,21 +155,21 @@ async fn a_trusted_proxy_may_end_tls_for_the_dashboard() {
     assert!(ca.curl(http, "http://a.example").await.contains("location: https://a.example"));
     let daemon = async {
         let greet = async |_, client| ::http::Response::new(format!("hello, {client}"));
-        requests.recv().await.unwrap().answer_by(greet).await;
+        requests.recv().await.unwrap().respond_with(greet).await;
     };
     let client = ca.curl(http, "-H 'X-Forwarded-Proto: https' -H 'X-Forwarded-For: 192.0.2.7' http://a.example");
-    let (answer, ()) = tokio::join!(client, daemon);
-    assert!(answer.contains("hello, 192.0.2.7"), "{answer}");
+    let (response, ()) = tokio::join!(client, daemon);
+    assert!(response.contains("hello, 192.0.2.7"), "{response}");
 }
 
 #[tokio::test]
 async fn one_client_takes_only_its_share_of_the_dashboard() {
-    if !has_programs(&["curl"]) {
+    if !has_executables(&["curl"]) {
         return;
     }
     let (ca, replica) = (Ca::new(), Replica::describing().await);
     let table = Table { dashboard: Some("a.example".into()), ..ca.table(&replica, &["a.example"]) };
-    let (sender, mut requests) = tokio::sync::mpsc::channel(jaco_ingress::DASHBOARD_REQUESTS as usize);
+    let (sender, mut requests) = tokio::sync::mpsc::channel(jaco_ingress::MAX_DASHBOARD_REQUESTS as usize);
     let (_ingress, _, https) = serve(&table, Options { dashboard: Some(sender), ..options() });
     let mut waiting = Vec::new();
     for _ in 0..64 {
@@ -180,14 +180,14 @@ async fn one_client_takes_only_its_share_of_the_dashboard() {
     }
     assert!(ca.curl(https, "https://a.example").await.contains("dashboard_busy"));
     tokio::select! {
-        answer = ca.curl(https, "--interface 127.0.0.2 https://a.example") => panic!("{answer}"),
+        response = ca.curl(https, "--interface 127.0.0.2 https://a.example") => panic!("{response}"),
         request = requests.recv() => assert!(request.is_some()),
     }
 }
 
 #[tokio::test]
 async fn only_tls_1_3_resumes_and_without_early_data() {
-    if !has_programs(&["openssl"]) {
+    if !has_executables(&["openssl"]) {
         return;
     }
     let (ca, replica) = (Ca::new(), Replica::describing().await);
@@ -206,7 +206,7 @@ async fn only_tls_1_3_resumes_and_without_early_data() {
 /// The service is a second ingress, which terminates TLS and reads the PROXY header.
 #[tokio::test]
 async fn passthrough_and_the_services_that_publish_80_and_443() {
-    if !has_programs(&["curl"]) {
+    if !has_executables(&["curl"]) {
         return;
     }
     let (ca, replica) = (Ca::new(), Replica::describing().await);
@@ -238,8 +238,8 @@ async fn passthrough_and_the_services_that_publish_80_and_443() {
         (https, "-H 'Host: own.example' https://a.example", "HTTP/2 421"),
         (service_https, "--haproxy-protocol https://own.example", "HTTP/2 200"),
     ] {
-        let answer = ca.curl(address, arguments).await;
-        assert!(answer.contains(expected), "{arguments}: {answer}");
+        let response = ca.curl(address, arguments).await;
+        assert!(response.contains(expected), "{arguments}: {response}");
     }
     // Only a trusted proxy may report the client address. The header and the request are sent in one write, because the
     // ingress closes the connection as soon as it rejects the header, and a second write would fail.
@@ -253,8 +253,8 @@ async fn passthrough_and_the_services_that_publish_80_and_443() {
 }
 
 #[tokio::test]
-async fn slow_large_and_frequent_handshakes_are_cut_off() {
-    if !has_programs(&["curl"]) {
+async fn slow_large_and_frequent_handshakes_are_rejected() {
+    if !has_executables(&["curl"]) {
         return;
     }
     let (ca, replica) = (Ca::new(), Replica::describing().await);
@@ -263,7 +263,7 @@ async fn slow_large_and_frequent_handshakes_are_cut_off() {
     let (_ingress, _, https) = with(Limits { header_timeout: Duration::from_millis(200), ..Limits::default() });
     assert_eq!(raw(https, &[22, 3, 1, 1]).await, "");
     let (ingress, _, https) = with(Limits {
-        header_timeout: 9 * PATIENCE,
+        header_timeout: 9 * TEST_TIMEOUT,
         handshakes: RateLimit { per_second: 1, burst: 3 },
         ..Limits::default()
     });
@@ -272,13 +272,13 @@ async fn slow_large_and_frequent_handshakes_are_cut_off() {
     while accepted < 30 && ca.connect(https).await.is_ok() {
         accepted += 1;
     }
-    assert!((3..30).contains(&accepted) && ingress.stats().refused_connections == 1, "{accepted}");
+    assert!((3..30).contains(&accepted) && ingress.stats().rejected_connections == 1, "{accepted}");
     assert!(ca.curl(https, "--interface 127.0.0.2 https://a.example").await.contains("HTTP/2 200"));
 }
 
 #[tokio::test]
 async fn a_client_that_does_not_read_loses_its_connection_and_others_get_everything() {
-    if !has_programs(&["curl"]) {
+    if !has_executables(&["curl"]) {
         return;
     }
     let (ca, replica) = (Ca::new(), Replica::start(|_| async { http::Response::new(text(vec![0; 32 << 20])) }).await);
@@ -312,21 +312,21 @@ async fn rapid_resets_and_endless_headers_end_the_connection() {
         let _closed_early = stream
             .write_all(&[b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(), frame(4, 0, 0, &[]), flood].concat())
             .await;
-        assert!(timeout(PATIENCE, stream.read_to_end(&mut Vec::new())).await.is_ok());
+        assert!(timeout(TEST_TIMEOUT, stream.read_to_end(&mut Vec::new())).await.is_ok());
     }
     until(|| replica.connections.load(Ordering::SeqCst) == 0).await;
     assert!(replica.count() <= 100);
 }
 
 #[tokio::test]
-async fn a_session_goes_on_after_its_connection_has_rested() {
-    let (ca, replica) = (Ca::new(), rests::naming_the_path().await);
-    let options = Options { limits: rests::resting_soon(), ..options() };
+async fn tls_session_continues_after_its_connection_was_parked() {
+    let (ca, replica) = (Ca::new(), parking::path_echo_replica().await);
+    let options = Options { limits: parking::parking_limits(), ..options() };
     let (ingress, _, https) = serve(&ca.table(&replica, &["a.example"]), options);
     let mut stream = Box::pin(ca.connect(https).await.unwrap());
-    for round in 1..=3 {
-        stream.write_all(rests::REQUEST.as_bytes()).await.unwrap();
-        rests::expect_answer(&mut stream, "/first").await;
-        until(|| ingress.stats().rests >= round).await;
+    for count in 1..=3 {
+        stream.write_all(parking::REQUEST.as_bytes()).await.unwrap();
+        parking::expect_response(&mut stream, "/first").await;
+        until(|| ingress.stats().parks >= count).await;
     }
 }

@@ -23,7 +23,7 @@ async fn reading_replica() -> Replica {
 }
 
 #[tokio::test]
-async fn an_upload_that_stalls_ends_alone_and_one_that_is_being_answered_may_pause() {
+async fn stalled_upload_aborts_only_its_stream_and_may_pause_once_response_starts() {
     let replica = Replica::start(|request: Request<Incoming>| async move {
         if request.uri().path() == "/hangs" {
             return std::future::pending().await;
@@ -48,14 +48,14 @@ async fn an_upload_that_stalls_ends_alone_and_one_that_is_being_answered_may_pau
     let (_stalled, request) = upload("/");
     assert!(client.send_request(request).await.is_err());
     let hangs = Request::post("http://a.example/hangs").body(text(vec![b'x'; 64 * 1024 * 1024])).unwrap();
-    let ended = tokio::time::timeout(PATIENCE, client.send_request(hangs)).await;
+    let ended = tokio::time::timeout(TEST_TIMEOUT, client.send_request(hangs)).await;
     assert!(ended.expect("its replica took nothing").is_err());
     echoed.send(http_body::Frame::data(Bytes::from_static(b"late"))).await.unwrap();
     assert_eq!(echo.frame().await.unwrap().unwrap().into_data().unwrap(), "late");
 }
 
 #[tokio::test]
-async fn an_upload_that_is_reset_without_an_error_does_not_reach_its_replica_as_whole() {
+async fn upload_reset_with_no_error_does_not_reach_its_replica_as_complete() {
     error_of_a_reset_upload(UpstreamProtocol::Http1).await;
     let error = error_of_a_reset_upload(UpstreamProtocol::H2c).await;
     assert!(format!("{error:?}").contains("CANCEL"), "{error:?}");
@@ -75,9 +75,9 @@ async fn error_of_a_reset_upload(protocol: UpstreamProtocol) -> hyper::Error {
     let mut client = SlowReader::connect(address).await;
     client.post("/", 0).await;
     client.send(SlowReader::DATA, 0, 1, b"half").await;
-    let body = tokio::time::timeout(PATIENCE, bodies.recv()).await.unwrap().unwrap();
+    let body = tokio::time::timeout(TEST_TIMEOUT, bodies.recv()).await.unwrap().unwrap();
     client.send(SlowReader::RESET, 0, 1, &[0; 4]).await;
-    tokio::time::timeout(PATIENCE, body.collect()).await.unwrap().unwrap_err()
+    tokio::time::timeout(TEST_TIMEOUT, body.collect()).await.unwrap().unwrap_err()
 }
 
 /// Some clients end each upload with an empty frame, and some keep sending to a domain that no longer exists.
@@ -91,19 +91,19 @@ async fn a_connection_survives_many_odd_uploads() {
     let mut tasks = JoinSet::new();
     let mut client = client(address, 65_535, &mut tasks).await;
     let mut send = async |request: Request<TestBody>, number: usize| {
-        let answer = tokio::time::timeout(PATIENCE, client.send_request(request)).await;
-        answer.expect("an answer").unwrap_or_else(|error| panic!("upload {number}: {error}"))
+        let response = tokio::time::timeout(TEST_TIMEOUT, client.send_request(request)).await;
+        response.expect("an answer").unwrap_or_else(|error| panic!("upload {number}: {error}"))
     };
     for number in 0..300 {
         let (sender, body) = fed_body();
         let feed = async move {
-            for piece in ["hello", ""] {
-                sender.send(http_body::Frame::data(Bytes::from_static(piece.as_bytes()))).await.unwrap();
+            for chunk in ["hello", ""] {
+                sender.send(http_body::Frame::data(Bytes::from_static(chunk.as_bytes()))).await.unwrap();
             }
         };
         let request = Request::post("http://a.example/").body(body).unwrap();
-        let ((), answer) = tokio::join!(feed, send(request, number));
-        assert_eq!(answer.into_body().collect().await.unwrap().to_bytes(), "hello");
+        let ((), response) = tokio::join!(feed, send(request, number));
+        assert_eq!(response.into_body().collect().await.unwrap().to_bytes(), "hello");
     }
     for number in 0..1500 {
         let request = Request::post("http://gone.example/").body(text(vec![b'x'; 48 * 1024])).unwrap();
@@ -131,13 +131,13 @@ const LARGE: usize = 8 * 1024;
 /// many small frames the ingress accepted.
 ///
 /// The large frames put each small frame into a separate buffer of the HTTP/2 library.
-async fn send_small_frames(client: &mut SlowReader, most: usize) -> usize {
+async fn send_small_frames(client: &mut SlowReader, max: usize) -> usize {
     let frames =
         [SlowReader::frame(SlowReader::DATA, 0, 1, b"x"), SlowReader::frame(SlowReader::DATA, 0, 3, &[b'y'; LARGE])]
             .concat();
     // The protocol's initial window, because this client acknowledges no settings.
     let mut window = 65_535;
-    for sent in 0..most {
+    for sent in 0..max {
         while window < LARGE {
             match client.window_update(3).await {
                 Some(more) => window += more,
@@ -149,14 +149,14 @@ async fn send_small_frames(client: &mut SlowReader, most: usize) -> usize {
         }
         window -= LARGE;
     }
-    most
+    max
 }
 
 #[tokio::test]
 async fn small_frames_that_no_replica_reads_hold_up_no_other_upload() {
     const FRAMES: usize = 5000;
     let limits =
-        Limits { memory_per_client: 1024 * 1024, read_ahead: 0, connect_timeout: PATIENCE, ..Limits::default() };
+        Limits { memory_per_client: 1024 * 1024, read_ahead: 0, connect_timeout: TEST_TIMEOUT, ..Limits::default() };
     let (full, _listener, _waiting) = full_listener().await;
     let reading = Replica::start(|request: Request<Incoming>| async move {
         let mut body = request.into_body();
@@ -182,15 +182,15 @@ async fn small_frames_that_no_replica_reads_hold_up_no_other_upload() {
 
 /// Sends up to `max` bytes to `path`, until the client has been blocked for a while. Returns how many bytes were
 /// accepted.
-async fn upload(client: &mut http2::SendRequest<TestBody>, path: &str, most: usize, tasks: &mut JoinSet<()>) -> usize {
+async fn upload(client: &mut http2::SendRequest<TestBody>, path: &str, max: usize, tasks: &mut JoinSet<()>) -> usize {
     let (feed, body) = fed_body();
-    let answer = client.send_request(request("POST", &format!("http://a.example{path}"), body));
-    let (piece, mut sent) = (Bytes::from(vec![0; 16 * 1024]), 0);
-    while sent < most && feed.send_timeout(http_body::Frame::data(piece.clone()), 2 * SHORT).await.is_ok() {
-        sent += piece.len();
+    let response = client.send_request(request("POST", &format!("http://a.example{path}"), body));
+    let (chunk, mut sent) = (Bytes::from(vec![0; 16 * 1024]), 0);
+    while sent < max && feed.send_timeout(http_body::Frame::data(chunk.clone()), 2 * SHORT).await.is_ok() {
+        sent += chunk.len();
     }
     tasks.spawn(async move {
-        let _kept = (answer.await, feed);
+        let _kept = (response.await, feed);
     });
     sent
 }
@@ -203,17 +203,17 @@ async fn an_upload_runs_megabytes_ahead_of_its_replica_and_holds_up_no_other_req
         table.backends[0].protocol = protocol;
         table.routes.push(route("/other", false, 1));
         table.backends.push(backend(&[other.address]));
-        let (_ingress, address) = start_with(&table, Limits { connect_timeout: PATIENCE, ..Limits::default() });
+        let (_ingress, address) = start_with(&table, Limits { connect_timeout: TEST_TIMEOUT, ..Limits::default() });
         let mut client = http2(address, &mut tasks).await;
         let sent = upload(&mut client, "/", 64 << 20, &mut tasks).await;
         assert!((8 << 20..10 << 20).contains(&sent), "{protocol:?}: {sent}");
-        let answer = tokio::time::timeout(PATIENCE / 2, client.send_request(get("http://a.example/other"))).await;
-        assert_eq!(answer.unwrap().unwrap().status(), 200);
+        let response = tokio::time::timeout(TEST_TIMEOUT / 2, client.send_request(get("http://a.example/other"))).await;
+        assert_eq!(response.unwrap().unwrap().status(), 200);
     }
 }
 
 #[tokio::test]
-async fn calls_that_their_replica_holds_back_leave_the_window_to_other_calls() {
+async fn blocked_calls_leave_the_window_to_other_calls() {
     let (mut tasks, other) = (JoinSet::new(), reading_replica().await);
     let holding =
         Replica::start(async |_unread: Request<Incoming>| std::future::pending::<Response<TestBody>>().await).await;
@@ -231,7 +231,7 @@ async fn calls_that_their_replica_holds_back_leave_the_window_to_other_calls() {
 }
 
 #[tokio::test]
-async fn without_room_in_the_pool_a_replica_may_answer_while_it_reads() {
+async fn replica_may_respond_while_reading_when_the_pool_is_exhausted() {
     let mut tasks = JoinSet::new();
     let echo = Replica::start(async |request: Request<Incoming>| {
         Response::new(request.into_body().map_err(BoxError::from).boxed_unsync())
@@ -242,14 +242,14 @@ async fn without_room_in_the_pool_a_replica_may_answer_while_it_reads() {
         table.backends[0].protocol = protocol;
         let (_ingress, address) = start_with(&table, Limits { read_ahead: 0, ..Limits::default() });
         let upload = request("POST", "http://a.example/", text(vec![0; 32 << 20]));
-        let answer = client(address, 65_535, &mut tasks).await.send_request(upload).await.unwrap();
-        let echoed = tokio::time::timeout(PATIENCE, Reply::read(answer)).await.expect("it does not stand still");
+        let response = client(address, 65_535, &mut tasks).await.send_request(upload).await.unwrap();
+        let echoed = tokio::time::timeout(TEST_TIMEOUT, Reply::read(response)).await.expect("it does not stand still");
         assert_eq!(echoed.body.len(), 32 << 20, "{protocol:?}");
     }
 }
 
 #[tokio::test]
-async fn without_room_in_the_pool_an_upload_is_read_only_as_fast_as_its_replica_takes_it() {
+async fn upload_is_read_at_the_replicas_pace_when_the_pool_is_exhausted() {
     let (mut tasks, (full, _listener, _waiting)) = (JoinSet::new(), full_listener().await);
     let reading = reading_replica().await;
     let mut table = table(&[full]);
@@ -257,14 +257,14 @@ async fn without_room_in_the_pool_an_upload_is_read_only_as_fast_as_its_replica_
     table.backends.push(backend(&[reading.address]));
     let wide = 1 << 30;
     let limits = Limits { read_ahead: 0, http2_stream_window: wide, http2_window: wide, ..Limits::default() };
-    let (_ingress, address) = start_with(&table, Limits { connect_timeout: PATIENCE, ..limits });
+    let (_ingress, address) = start_with(&table, Limits { connect_timeout: TEST_TIMEOUT, ..limits });
     let mut client = http2(address, &mut tasks).await;
     let body = Bytes::from(vec![0; 16 << 20]);
     // Data that is still in transit after a rejection belongs to no upload, and must not stop the connection from being
     // read.
     for (host, expected) in [("unknown.example", 404), ("a.example", 200)] {
-        let answer = client.send_request(request("POST", &format!("http://{host}/read"), text(body.clone())));
-        assert_eq!(tokio::time::timeout(PATIENCE, answer).await.unwrap().unwrap().status(), expected);
+        let response = client.send_request(request("POST", &format!("http://{host}/read"), text(body.clone())));
+        assert_eq!(tokio::time::timeout(TEST_TIMEOUT, response).await.unwrap().unwrap().status(), expected);
     }
     // Only the buffers of the two sockets accept any data.
     let sent = upload(&mut client, "/", 128 << 20, &mut tasks).await;

@@ -57,24 +57,24 @@ fn two_streams(stream: TcpStream) -> Pin<Box<dyn Future<Output = ()> + Send>> {
 }
 
 #[tokio::test]
-async fn an_early_refusal_of_an_upload_reaches_the_client() {
+async fn early_rejection_of_an_upload_reaches_the_client() {
     let mut tasks = JoinSet::new();
-    let refusing = server(&mut tasks, async |mut stream| {
+    let rejecting = server(&mut tasks, async |mut stream| {
         stream.read_exact(&mut vec![0; 100_000]).await.unwrap();
         stream.write_all(b"HTTP/1.1 413 Too Large\r\ncontent-length: 2\r\nconnection: close\r\n\r\nno").await.unwrap();
     })
     .await;
-    let (_ingress, address) = start(&table(&[refusing]));
+    let (_ingress, address) = start(&table(&[rejecting]));
     let upload = Bytes::from(vec![0; 8 << 20]);
     for number in 0..40 {
         let mut client = http2(address, &mut tasks).await;
-        let answer = client.send_request(request("POST", "http://a.example/", text(upload.clone()))).await.unwrap();
-        assert_eq!(answer.status(), 413, "request {number}");
+        let response = client.send_request(request("POST", "http://a.example/", text(upload.clone()))).await.unwrap();
+        assert_eq!(response.status(), 413, "request {number}");
     }
 }
 
 #[tokio::test]
-async fn a_container_with_a_certificate_of_its_own_is_asked_by_the_name_of_each_request() {
+async fn https_container_receives_the_host_of_each_request_as_server_name() {
     let mut tasks = JoinSet::new();
     let secure = server(&mut tasks, async |mut stream| {
         let tickets = Arc::new(SessionTickets::new(SystemWallClock));
@@ -110,17 +110,17 @@ async fn endless_streams_beyond_the_limit_of_an_h2c_replica_hold_up_no_request()
     let mut client = http2(address, &mut tasks).await;
     let mut open = Vec::new();
     for number in 0..9 {
-        let answer = tokio::time::timeout(PATIENCE, client.send_request(get("http://a.example/"))).await;
-        open.push(answer.unwrap_or_else(|_| panic!("stream {number} waits")).unwrap());
+        let response = tokio::time::timeout(TEST_TIMEOUT, client.send_request(get("http://a.example/"))).await;
+        open.push(response.unwrap_or_else(|_| panic!("stream {number} waits")).unwrap());
     }
-    assert!(open.iter().all(|answer| answer.status() == 200));
+    assert!(open.iter().all(|response| response.status() == 200));
 }
 
 #[tokio::test]
 async fn an_upgrade_reaches_an_h2c_replica_over_http1_if_it_speaks_that() {
     let mut tasks = JoinSet::new();
     let both = Replica::describing().await;
-    let ask = async |replica| {
+    let upgrade = async |replica| {
         let (ingress, address) = start(&speaking(UpstreamProtocol::H2c, replica));
         let mut request = get("/");
         request.headers_mut().insert("connection", "upgrade".parse().unwrap());
@@ -128,18 +128,18 @@ async fn an_upgrade_reaches_an_h2c_replica_over_http1_if_it_speaks_that() {
         let mut client = Client::connect(address).await;
         (client.send(request).await.unwrap(), client, ingress)
     };
-    let (answer, _client, _ingress) = ask(both.address).await;
-    let seen = Reply::read(answer).await;
+    let (response, _client, _ingress) = upgrade(both.address).await;
+    let seen = Reply::read(response).await;
     assert!(
         seen.text().starts_with("GET / HTTP/1.1\n") && seen.text().contains("upgrade: websocket"),
         "{}",
         seen.text()
     );
-    assert_eq!(ask(server(&mut tasks, two_streams).await).await.0.status(), 200);
+    assert_eq!(upgrade(server(&mut tasks, two_streams).await).await.0.status(), 200);
 }
 
 #[tokio::test]
-async fn a_call_that_streams_to_an_h2c_replica_may_be_silent_before_any_answer() {
+async fn streaming_call_to_an_h2c_replica_may_be_idle_before_the_response() {
     let mut tasks = JoinSet::new();
     let echo = Replica::start(async |request: Request<Incoming>| {
         Response::new(text(request.into_body().collect().await.unwrap().to_bytes()))
@@ -148,11 +148,11 @@ async fn a_call_that_streams_to_an_h2c_replica_may_be_silent_before_any_answer()
     let limits = Limits { stall_timeout: Duration::from_millis(200), ..Limits::default() };
     let (_ingress, address) = start_with(&speaking(UpstreamProtocol::H2c, echo.address), limits);
     let (feed, body) = fed_body();
-    let answer = http2(address, &mut tasks).await.send_request(request("POST", "http://a.example/", body));
+    let response = http2(address, &mut tasks).await.send_request(request("POST", "http://a.example/", body));
     tokio::time::sleep(Duration::from_millis(700)).await;
     feed.send(Frame::data("late".into())).await.unwrap();
     drop(feed);
-    assert_eq!(Reply::read(answer.await.unwrap()).await.text(), "late");
+    assert_eq!(Reply::read(response.await.unwrap()).await.text(), "late");
 }
 
 #[tokio::test]
@@ -172,20 +172,20 @@ async fn echo_small_messages(size: usize, limits: Limits) {
     .await;
     let (_ingress, address) = start_with(&speaking(UpstreamProtocol::H2c, echo.address), limits);
     let (feed, body) = fed_body();
-    let answer = http2(address, &mut tasks).await.send_request(request("POST", "http://a.example/", body));
+    let response = http2(address, &mut tasks).await.send_request(request("POST", "http://a.example/", body));
     tasks.spawn(async move {
         for _ in 0..MESSAGES {
             feed.send(Frame::data(Bytes::from(vec![0; size]))).await.unwrap();
         }
     });
-    let answer = answer.await.unwrap();
+    let response = response.await.unwrap();
     tokio::time::sleep(Duration::from_millis(500)).await;
-    assert_eq!(tokio::time::timeout(PATIENCE, Reply::read(answer)).await.unwrap().body.len(), MESSAGES * size);
+    assert_eq!(tokio::time::timeout(TEST_TIMEOUT, Reply::read(response)).await.unwrap().body.len(), MESSAGES * size);
 }
 
 /// Starts a replica that echoes the body of one request per connection. Once the body of the next request has started,
 /// it reports that it will not process that request.
-async fn renewing_replica(tasks: &mut JoinSet<()>, by_goaway: bool) -> std::net::SocketAddr {
+async fn recycling_replica(tasks: &mut JoinSet<()>, by_goaway: bool) -> std::net::SocketAddr {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let serve = move |mut socket: tokio::net::TcpStream| async move {
@@ -232,20 +232,20 @@ async fn a_request_that_an_h2c_replica_has_not_processed_is_sent_again_with_its_
     for by_goaway in [true, false] {
         let mut tasks = JoinSet::new();
         let (_ingress, address) =
-            start(&speaking(UpstreamProtocol::H2c, renewing_replica(&mut tasks, by_goaway).await));
+            start(&speaking(UpstreamProtocol::H2c, recycling_replica(&mut tasks, by_goaway).await));
         let mut client = http2(address, &mut tasks).await;
         for number in 0..6 {
             let body = format!("order {number};").repeat(1 + 300 * number);
-            let answer = client.send_request(request("POST", "http://a.example/", text(body.clone()))).await.unwrap();
-            assert_eq!(Reply::read(answer).await.text(), body, "by GOAWAY: {by_goaway}");
+            let response = client.send_request(request("POST", "http://a.example/", text(body.clone()))).await.unwrap();
+            assert_eq!(Reply::read(response).await.text(), body, "by GOAWAY: {by_goaway}");
         }
     }
 }
 
 #[tokio::test]
-async fn a_body_that_was_refused_in_its_middle_is_sent_again_whole() {
+async fn body_rejected_midway_is_resent_completely() {
     let mut tasks = JoinSet::new();
-    let (ingress, address) = start(&speaking(UpstreamProtocol::H2c, renewing_replica(&mut tasks, true).await));
+    let (ingress, address) = start(&speaking(UpstreamProtocol::H2c, recycling_replica(&mut tasks, true).await));
     let mut client = Client::connect(address).await;
     let opening = client.send(request("POST", "http://a.example/", text("opens"))).await.unwrap();
     assert_eq!(Reply::read(opening).await.text(), "opens");
@@ -261,24 +261,24 @@ async fn a_body_that_was_refused_in_its_middle_is_sent_again_whole() {
 }
 
 #[tokio::test]
-async fn an_h2c_replica_that_has_the_whole_body_may_take_its_time() {
-    const PATIENT_FOR: Duration = Duration::from_millis(200);
+async fn h2c_replica_may_respond_slowly_after_reading_the_complete_body() {
+    const STALL_TIMEOUT: Duration = Duration::from_millis(200);
     let slow = Replica::start(async |request: Request<Incoming>| {
         let body = request.into_body().collect().await.unwrap().to_bytes();
-        tokio::time::sleep(4 * PATIENT_FOR).await;
+        tokio::time::sleep(4 * STALL_TIMEOUT).await;
         Response::new(text(body))
     })
     .await;
-    let limits = Limits { stall_timeout: PATIENT_FOR, ..Limits::default() };
+    let limits = Limits { stall_timeout: STALL_TIMEOUT, ..Limits::default() };
     let (_ingress, address) = start_with(&speaking(UpstreamProtocol::H2c, slow.address), limits);
     let (mut tasks, post) = (JoinSet::new(), || request("POST", "http://a.example/", text("order")));
     assert_eq!(fetch(address, post()).await.text(), "order");
-    let answer = http2(address, &mut tasks).await.send_request(post()).await.unwrap();
-    assert_eq!(Reply::read(answer).await.text(), "order");
+    let response = http2(address, &mut tasks).await.send_request(post()).await.unwrap();
+    assert_eq!(Reply::read(response).await.text(), "order");
 }
 
 #[tokio::test]
-async fn the_copy_for_a_further_try_costs_its_client_memory_until_the_answer_begins() {
+async fn retry_buffer_counts_toward_client_memory_until_the_response_starts() {
     const SENT: usize = 200 * 1024;
     let (report, mut received) = tokio::sync::mpsc::unbounded_channel();
     let replica = Replica::start(move |request: Request<Incoming>| {
@@ -300,12 +300,12 @@ async fn the_copy_for_a_further_try_costs_its_client_memory_until_the_answer_beg
     // Enough memory for the upload with its retry buffer, or for the upload without it plus a small request.
     let limits = Limits { memory_per_client: 500 * 1024, ..Limits::default() };
     let (_ingress, address) = start_with(&speaking(UpstreamProtocol::H2c, replica.address), limits);
-    let (mut tasks, (feed, body), (_answer_feed, answer)) = (JoinSet::new(), fed_body(), fed_body());
+    let (mut tasks, (feed, body), (_response_feed, response)) = (JoinSet::new(), fed_body(), fed_body());
     let upload = http2(address, &mut tasks).await.send_request(request("POST", "http://a.example/", body));
     feed.send(Frame::data(vec![0; SENT].into())).await.unwrap();
     let (finish, _body) = received.recv().await.unwrap();
     assert_eq!(fetch(address, get("/")).await.status, 429);
-    finish.send(answer).unwrap();
-    let _answer = upload.await.unwrap();
+    finish.send(response).unwrap();
+    let _response = upload.await.unwrap();
     assert_eq!(fetch(address, get("/")).await.status, 200);
 }

@@ -4,12 +4,12 @@ use super::*;
 use crate::testing::{TestCluster, fixed_network, scope};
 
 fn range(cluster: &TestCluster, node: u64, network: &str) -> String {
-    let taken = cluster.take(node, &scope(&format!("shop/{network}")), &NetworkSpec::default());
+    let taken = cluster.allocate(node, &scope(&format!("shop/{network}")), &NetworkSpec::default());
     taken.map_or_else(|error| error.to_string(), |subnet| subnet.cidr.to_string())
 }
 
 #[test]
-fn the_default_pool_carries_16_nodes_with_64_networks_of_61_containers() {
+fn default_pool_fits_16_nodes_with_64_networks_of_61_containers() {
     let cluster = TestCluster::new(16, "10.244.0.0/16");
     for (network, node) in (0..64).flat_map(|network| (1..=16).map(move |node| (network, node))) {
         assert!(range(&cluster, node, &network.to_string()).ends_with("/26"));
@@ -24,12 +24,12 @@ fn the_default_pool_carries_16_nodes_with_64_networks_of_61_containers() {
 }
 
 #[test]
-fn nodes_that_take_a_block_at_the_same_moment_do_not_collide() {
+fn concurrent_block_allocations_do_not_collide() {
     let cluster = TestCluster::new(20, "10.244.0.0/16");
     // The fifth network needs a second block.
     for network in 1..=5 {
         let scope = scope(&format!("shop/n{network}"));
-        let plan = |node| cluster.plan(node, |addresses| addresses.take(&scope, &NetworkSpec::default(), &[]));
+        let plan = |node| cluster.plan(node, |addresses| addresses.allocate(&scope, &NetworkSpec::default(), &[]));
         for transaction in Vec::from_iter((1..=20).map(plan)) {
             cluster.0.commit(transaction.unwrap().unwrap()).unwrap();
         }
@@ -38,7 +38,7 @@ fn nodes_that_take_a_block_at_the_same_moment_do_not_collide() {
 }
 
 #[test]
-fn a_route_of_one_host_is_avoided_by_all_and_named_when_nothing_is_left() {
+fn host_route_is_avoided_by_all_nodes_and_reported_when_the_pool_is_exhausted() {
     let cluster = TestCluster::new(2, "10.244.0.0/23");
     assert_eq!(range(&cluster, 1, "a"), "10.244.0.0/26");
     cluster.join_mesh(2, [2; 32], &["10.244.0.0/24", "10.244.1.0/25", "10.0.0.0/8"]);
@@ -60,7 +60,7 @@ fn a_subnet_of_an_older_version_is_replaced_only_if_its_block_is_shared() {
 }
 
 #[test]
-fn a_subnet_from_before_the_mesh_gives_its_claim_back_when_it_is_replaced() {
+fn pre_mesh_subnet_releases_its_claim_when_it_is_replaced() {
     let cluster = TestCluster::new(2, "10.244.0.0/16");
     let claimed = || -> Vec<String> { cluster.view().list::<Claim>().map(|claim| claim.key.clone()).collect() };
     let upgraded = cluster.view().cluster().unwrap().clone();
@@ -68,7 +68,8 @@ fn a_subnet_from_before_the_mesh_gives_its_claim_back_when_it_is_replaced() {
     assert_eq!([1, 2].map(|node| range(&cluster, node, "a")), ["10.244.0.0/26", "10.244.0.64/26"]);
 
     let avoid: [Ipv4Net; 1] = ["10.244.0.0/26".parse().unwrap()];
-    let replacement = cluster.plan(1, |addresses| addresses.take(&scope("shop/a"), &NetworkSpec::default(), &avoid));
+    let replacement =
+        cluster.plan(1, |addresses| addresses.allocate(&scope("shop/a"), &NetworkSpec::default(), &avoid));
     cluster.0.commit(replacement.unwrap().unwrap()).unwrap();
     assert_eq!(claimed(), ["10.244.0.128/26", "10.244.0.64/26"]);
 
@@ -94,7 +95,7 @@ fn blocks(cluster: &TestCluster) -> Vec<String> {
 }
 
 #[test]
-fn a_node_keeps_its_mesh_address_and_writes_only_news() {
+fn node_keeps_its_mesh_address_and_writes_only_changes() {
     let cluster = TestCluster::new(2, "10.244.0.0/16");
     cluster.join_mesh(1, [1; 32], &["10.245.0.2/31"]);
     cluster.join_mesh(2, [2; 32], &[]);
@@ -108,15 +109,15 @@ fn a_node_keeps_its_mesh_address_and_writes_only_news() {
 }
 
 #[test]
-fn a_full_mesh_range_and_a_full_pool_say_what_to_do() {
+fn exhausted_mesh_range_and_pool_errors_suggest_a_fix() {
     let cluster = TestCluster::new(3, "10.244.0.0/24");
     let meta = cluster.view().cluster().unwrap().clone();
     cluster.put(ClusterMeta { mesh_cidr: "10.245.0.0/30".parse().unwrap(), ..meta });
     cluster.join_mesh(1, [1; 32], &[]);
     cluster.join_mesh(2, [2; 32], &[]);
-    let refused = cluster.plan(3, |addresses| addresses.join_mesh(String::new(), 1, Vec::new())).unwrap_err();
+    let error = cluster.plan(3, |addresses| addresses.join_mesh(String::new(), 1, Vec::new())).unwrap_err();
     assert_eq!(
-        jaco_types::UserError::from(refused).to_string(),
+        jaco_types::UserError::from(error).to_string(),
         "subnet_pool_exhausted: no address is left in mesh_cidr 10.245.0.0/30; remove a node"
     );
     range(&cluster, 1, "a");
@@ -132,7 +133,8 @@ fn a_network_becomes_internal_also_while_its_subnet_cannot_be_replaced() {
     let cluster = TestCluster::new(2, "10.244.0.0/24");
     assert_eq!(["a", "b", "c", "d"].map(|network| range(&cluster, 1, network))[0], "10.244.0.0/26");
     cluster.join_mesh(2, [2; 32], &["10.244.0.0/28"]);
-    let subnet = cluster.take(1, &scope("shop/a"), &NetworkSpec { internal: true, ..NetworkSpec::default() }).unwrap();
+    let subnet =
+        cluster.allocate(1, &scope("shop/a"), &NetworkSpec { internal: true, ..NetworkSpec::default() }).unwrap();
     assert_eq!((subnet.cidr.to_string().as_str(), subnet.internal), ("10.244.0.0/26", true));
 }
 
@@ -147,14 +149,14 @@ fn a_subnet_in_conflict_with_a_host_stays_when_the_pool_has_no_other() {
 }
 
 #[test]
-fn a_block_goes_with_its_last_subnet_and_a_fixed_subnet_needs_none() {
+fn block_is_freed_with_its_last_subnet_and_a_static_subnet_needs_none() {
     let cluster = TestCluster::new(1, "10.244.0.0/16");
     assert_eq!(["a", "b"].map(|network| range(&cluster, 1, network)), ["10.244.0.0/26", "10.244.0.64/26"]);
     let free = |name| cluster.plan(1, |addresses| addresses.free(&scope(name)));
     cluster.0.commit(free("shop/a").unwrap()).unwrap();
     assert!(free("shop/a").is_none());
     assert_eq!(blocks(&cluster), ["10.244.0.0/24"]);
-    let fixed = cluster.take(1, &scope("shop/b"), &fixed_network("172.28.0.0/24")).unwrap();
+    let fixed = cluster.allocate(1, &scope("shop/b"), &fixed_network("172.28.0.0/24")).unwrap();
     assert_eq!((fixed.cidr.to_string().as_str(), blocks(&cluster).len()), ("172.28.0.0/24", 0));
     assert_eq!(range(&cluster, 1, "b"), "10.244.0.0/26", "without `ipam` it returns to the pool");
 }
@@ -164,12 +166,13 @@ fn a_network_that_becomes_internal_keeps_its_range() {
     let cluster = TestCluster::new(1, "10.244.0.0/16");
     range(&cluster, 1, "a");
     let before = range(&cluster, 1, "b");
-    let after = cluster.take(1, &scope("shop/b"), &NetworkSpec { internal: true, ..NetworkSpec::default() }).unwrap();
+    let after =
+        cluster.allocate(1, &scope("shop/b"), &NetworkSpec { internal: true, ..NetworkSpec::default() }).unwrap();
     assert_eq!((after.cidr.to_string(), after.internal), (before, true));
 }
 
 #[test]
-fn free_addresses_wrap_around_within_the_range_and_spare_the_reserved_ones() {
+fn free_addresses_wrap_around_and_skip_reserved_ones() {
     let subnet = Subnet::new(scope("shop/a"), NodeId(1), "172.28.0.0/16".parse().unwrap());
     let used = [Ipv4Addr::new(172, 28, 0, 3)].into();
     let free = free_addresses(&subnet, "172.28.0.0/29".parse().unwrap(), &used, 6);
@@ -185,7 +188,7 @@ proptest! {
         let mut planned: Vec<Transaction> = Vec::new();
         for (action, node, number) in steps {
             let scope = scope(&format!("shop/n{number}"));
-            let take = |avoid: &[Ipv4Net]| cluster.plan(node, |addresses| addresses.take(&scope, &NetworkSpec::default(), avoid)).ok().flatten();
+            let take = |avoid: &[Ipv4Net]| cluster.plan(node, |addresses| addresses.allocate(&scope, &NetworkSpec::default(), avoid)).ok().flatten();
             match action {
                 0 => planned.extend(take(&[])),
                 1 => planned.extend(take(&[format!("10.244.{}.0/25", number % 4).parse().unwrap()])),

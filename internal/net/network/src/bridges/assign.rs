@@ -9,10 +9,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use jaco_runtime::Addressing;
 use jaco_state::View;
-use jaco_types::{DeploymentSpec, NetworkSpec, ReplicaDesired, Scope, Subnet};
+use jaco_types::{DeploymentSpec, NetworkScope, NetworkSpec, ReplicaDesired, Subnet};
 use tokio::time::Instant;
 
-use super::RESERVED_FOR;
+use super::RESERVATION_TTL;
 use super::history::History;
 use super::resolver_files::ResolverFiles;
 use crate::addresses::free_addresses;
@@ -24,7 +24,7 @@ use crate::shared::Shared;
 const HISTORY_FILE: &str = "network/address-history.json";
 
 /// Keyed by network and by the replica or container that receives the address.
-type Reservations = BTreeMap<(Scope, String), Reservation>;
+type Reservations = BTreeMap<(NetworkScope, String), Reservation>;
 
 struct Reservation {
     address: Ipv4Addr,
@@ -41,15 +41,15 @@ pub(crate) struct Assignments {
 
 /// The replica or container that receives an address.
 #[derive(Clone, Copy)]
-pub(super) struct Holder<'a> {
+pub(super) struct Assignee<'a> {
     id: &'a str,
     /// A key that stays the same when a replica is replaced, and across the runs of a job.
-    place: &'a str,
+    stable_key: &'a str,
 }
 
-impl<'a> Holder<'a> {
+impl<'a> Assignee<'a> {
     pub(super) fn unique(id: &'a str) -> Self {
-        Holder { id, place: id }
+        Assignee { id, stable_key: id }
     }
 }
 
@@ -67,14 +67,14 @@ impl Assignments {
         let view = self.shared.options.store.view();
         let mut addressing = Addressing::default();
         let Some(service) = spec.services.get(&replica.service) else { return Ok(addressing) };
-        let place = format!("{}/{}/{}", replica.deployment, replica.service, replica.index);
-        let holder = Holder { id: replica.id.as_str(), place: &place };
+        let stable_key = format!("{}/{}/{}", replica.deployment, replica.service, replica.index);
+        let assignee = Assignee { id: replica.id.as_str(), stable_key: &stable_key };
         for network in spec.networks_of(service) {
             let subnet = subnet_in(&view, &Subnet::key_of(&network.scope, self.shared.options.node))?;
             addressing.resolver.get_or_insert(subnet.gateway());
             if network.attachment.ipv4_address.is_none() {
                 let settings = spec.networks.get(&network.key).cloned().unwrap_or_default();
-                addressing.addresses.insert(network.key, self.reserve(&view, holder, subnet, &settings)?);
+                addressing.addresses.insert(network.key, self.reserve(&view, assignee, subnet, &settings)?);
             }
         }
         addressing.resolv_conf = self.files.write(&view, spec, service)?.map(|path| path.display().to_string());
@@ -86,13 +86,13 @@ impl Assignments {
     pub(super) fn reserve(
         &self,
         view: &View,
-        holder: Holder<'_>,
+        assignee: Assignee<'_>,
         subnet: &Subnet,
         settings: &NetworkSpec,
     ) -> Result<Ipv4Addr, BridgeError> {
         let mut reserved = self.reserved.lock().unwrap_or_else(PoisonError::into_inner);
         let mut used = self.prune_reservations(&mut reserved);
-        let key = (subnet.scope.clone(), holder.id.to_owned());
+        let key = (subnet.scope.clone(), assignee.id.to_owned());
         let before =
             reserved.get(&key).map(|reservation| reservation.address).filter(|address| subnet.cidr.contains(address));
         used.extend(reserved.values().map(|reservation| reservation.address));
@@ -111,7 +111,7 @@ impl Assignments {
         let free = free_addresses(subnet, range, &used, rand::random());
         let take = || {
             let mut history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
-            let taken = history.take(holder.place, &free);
+            let taken = history.take(assignee.stable_key, &free);
             if let Err(error) = file::write(&self.shared.options.data_dir.join(HISTORY_FILE), &*history) {
                 tracing::debug!(%error, "cannot save the address history; it will be lost when the daemon restarts");
             }
@@ -124,7 +124,7 @@ impl Assignments {
     }
 
     /// Releases the reservations for addresses that a container is using.
-    pub(crate) fn end_fulfilled_reservations(&self) {
+    pub(crate) fn release_fulfilled_reservations(&self) {
         self.prune_reservations(&mut self.reserved.lock().unwrap_or_else(PoisonError::into_inner));
     }
 
@@ -137,7 +137,8 @@ impl Assignments {
             .containers()
             .flat_map(|container| container.addresses.values().flatten().copied())
             .collect();
-        reserved.retain(|_, Reservation { address, since }| !seen.contains(address) && since.elapsed() < RESERVED_FOR);
+        reserved
+            .retain(|_, Reservation { address, since }| !seen.contains(address) && since.elapsed() < RESERVATION_TTL);
         seen
     }
 }

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::net::Ipv4Addr;
 
 /// Enough for the addresses of 64 full subnets.
-const REMEMBERED: usize = 4096;
+const MAX_ENTRIES: usize = 4096;
 
 /// Addresses and the replicas that they were assigned to, oldest first.
 #[derive(Debug, Default, serde::Serialize, serde::Deserialize)]
@@ -16,12 +16,12 @@ impl History {
     /// one.
     pub(super) fn take(&mut self, replica: &str, free: &[Ipv4Addr]) -> Option<Ipv4Addr> {
         let known: Vec<&(Ipv4Addr, String)> = self.0.iter().filter(|(address, _)| free.contains(address)).collect();
-        let own = known.iter().find(|(_, holder)| holder == replica).map(|(address, _)| address);
+        let own = known.iter().find(|(_, owner)| owner == replica).map(|(address, _)| address);
         let unknown = || free.iter().find(|address| known.iter().all(|(other, _)| other != *address));
         let address = *own.or_else(unknown).or(known.first().map(|(address, _)| address))?;
         self.0.retain(|(other, _)| *other != address);
         self.0.push_back((address, replica.to_owned()));
-        if self.0.len() > REMEMBERED {
+        if self.0.len() > MAX_ENTRIES {
             self.0.pop_front();
         }
         Some(address)
@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_replica_gets_its_own_addresses_again_and_those_of_others_last() {
+    fn replica_reuses_its_own_addresses_and_takes_those_of_others_last() {
         let mut history = History::default();
         let mut take = |replica, free: &[u8]| {
             let free: Vec<Ipv4Addr> = free.iter().map(|last| [10, 0, 0, *last].into()).collect();

@@ -6,10 +6,10 @@ use std::net::Ipv4Addr;
 use jaco_runtime::engine::Network;
 use jaco_runtime::{NetworkError, container};
 use jaco_state::View;
-use jaco_types::{NetworkSpec, Scope, Subnet};
+use jaco_types::{NetworkScope, NetworkSpec, Subnet};
 
 use super::Bridges;
-use super::assign::Holder;
+use super::assign::Assignee;
 use crate::local::{LocalContainer, ipv4};
 
 impl Bridges {
@@ -52,13 +52,13 @@ impl Bridges {
                 "disconnecting a manually attached container from the network"
             );
         }
-        self.engine().remove_network(&found.id).await.inspect_err(|_| self.announce_reconnection())?;
+        self.engine().remove_network(&found.id).await.inspect_err(|_| self.notify_reconnection())?;
         Ok(())
     }
 
     /// Returns the running containers that are missing a network from their spec, for example after a crash between
     /// disconnecting and reconnecting.
-    pub(crate) fn detached(&self, view: &View) -> BTreeMap<Scope, Vec<LocalContainer>> {
+    pub(crate) fn detached(&self, view: &View) -> BTreeMap<NetworkScope, Vec<LocalContainer>> {
         let mut detached: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for container in self.shared.local.borrow().containers().filter(|container| container.run.is_some()) {
             let networks = container.spec(view).map(|(spec, service)| spec.networks_of(service)).unwrap_or_default();
@@ -73,7 +73,7 @@ impl Bridges {
 
     /// Returns the containers whose address is outside the network's subnet, which Docker cannot start. This happens if
     /// the network is recreated while they are being created.
-    pub(super) fn misplaced(&self, subnet: &Subnet) -> Vec<LocalContainer> {
+    pub(super) fn outside_subnet(&self, subnet: &Subnet) -> Vec<LocalContainer> {
         let name = subnet.scope.engine_name();
         let local = self.shared.local.borrow();
         let is_misplaced =
@@ -106,17 +106,17 @@ impl Bridges {
         let known: Option<Ipv4Addr> = attachment.ipv4_address.or(container.addresses.get(&name).copied().flatten());
         let address = match known.filter(|address| subnet.cidr.contains(address) && *address != subnet.gateway()) {
             Some(address) => address,
-            None => self.assignments.reserve(&view, Holder::unique(&container.id), subnet, settings)?,
+            None => self.assignments.reserve(&view, Assignee::unique(&container.id), subnet, settings)?,
         };
         let endpoint = container::endpoint(&container.service, &attachment.aliases, Some(address));
         let connected = self.engine().connect(&name, &container.id, endpoint).await;
-        self.announce_reconnection();
+        self.notify_reconnection();
         self.assignments.files.rewrite(&view, &container.deployment);
         Ok(connected?)
     }
 
     /// Makes the runtime inspect its containers again.
-    pub(crate) fn announce_reconnection(&self) {
+    pub(crate) fn notify_reconnection(&self) {
         self.shared.status.send_modify(|status| status.iter_mut().for_each(|status| status.reconnections += 1));
     }
 }

@@ -7,17 +7,17 @@ use std::time::Duration;
 
 use jaco_runtime::NetworkError;
 use jaco_state::commit;
-use jaco_types::{ClusterMeta, Scope, Subnet, label};
+use jaco_types::{ClusterMeta, NetworkScope, Subnet, label};
 
-use super::{Bridges, left, needed, request};
+use super::{Bridges, needed, orphans, request};
 use crate::error::BridgeError;
 
 impl Bridges {
     /// Returns the Docker names of the networks that containers are using.
     pub(crate) fn in_use(&self) -> BTreeSet<String> {
-        const UNTIL_CREATED: Duration = Duration::from_secs(60);
+        const ONE_OFF_TTL: Duration = Duration::from_secs(60);
         let mut one_offs = self.one_offs.lock().unwrap_or_else(PoisonError::into_inner);
-        one_offs.retain(|_, since| since.elapsed() < UNTIL_CREATED);
+        one_offs.retain(|_, since| since.elapsed() < ONE_OFF_TTL);
         self.shared
             .local
             .borrow()
@@ -29,7 +29,7 @@ impl Bridges {
     }
 
     /// Keeps a network until the one-off container that needs it exists.
-    pub(crate) fn keep_for_one_off(&self, scope: &Scope) {
+    pub(crate) fn keep_for_one_off(&self, scope: &NetworkScope) {
         self.one_offs
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
@@ -41,24 +41,25 @@ impl Bridges {
         &self,
         cluster: &ClusterMeta,
         name: &str,
-        scope: Option<&Scope>,
+        scope: Option<&NetworkScope>,
     ) -> Result<(), NetworkError> {
         let store = &self.shared.options.store;
         let node = self.shared.options.node;
         let _one_at_a_time = self.lock(name).await;
         // Two networks can have the same Docker name at different times: `a_b/c` and `a/b_c`.
-        let is_meant = |needed: &Scope| scope.map_or(needed.engine_name() == name, |scope| scope == needed);
+        let is_same_network =
+            |needed: &NetworkScope| scope.map_or(needed.engine_name() == name, |scope| scope == needed);
         if self.in_use().contains(name) {
             return Ok(());
         }
-        let may_be_needed = needed(&store.view(), node).is_none_or(|needed| needed.keys().any(is_meant));
+        let may_be_needed = needed(&store.view(), node).is_none_or(|needed| needed.keys().any(is_same_network));
         if may_be_needed {
             return Ok(());
         }
         if let Some(found) = self.engine().network(name).await? {
-            let is_of_cluster = found.labels.get(label::CLUSTER_ID) == Some(&cluster.cluster_id);
-            let is_of_scope = scope.is_none_or(|scope| request::belongs_to(&found, cluster, scope));
-            if is_of_cluster && is_of_scope {
+            let belongs_to_cluster = found.labels.get(label::CLUSTER_ID) == Some(&cluster.cluster_id);
+            let belongs_to_network = scope.is_none_or(|scope| request::belongs_to(&found, cluster, scope));
+            if belongs_to_cluster && belongs_to_network {
                 self.engine().remove_network(&found.id).await?;
             }
         }
@@ -69,11 +70,11 @@ impl Bridges {
     }
 
     /// Removes the bridges that belong to neither a subnet record nor a Docker network.
-    pub(super) async fn remove_left_bridges(&self) -> Result<(), NetworkError> {
-        if !self.has_hosts_engine {
+    pub(super) async fn remove_orphaned_bridges(&self) -> Result<(), NetworkError> {
+        if !self.uses_host_engine {
             return Ok(());
         }
-        let mut bridges = in_kernel(left::routed).await?;
+        let mut bridges = run_blocking(orphans::routed).await?;
         // A subnet is recorded before its bridge is created, so a fresh view includes networks that Docker does not
         // list yet.
         for subnet in self.shared.options.store.view().on_node::<Subnet>(self.shared.options.node) {
@@ -84,13 +85,13 @@ impl Bridges {
         }
         let networks = self.engine().all_networks().await?;
         bridges.retain(|bridge| !networks.iter().any(|network| request::has_bridge(network, bridge)));
-        in_kernel(move || left::delete(&bridges)).await
+        run_blocking(move || orphans::delete(&bridges)).await
     }
 }
 
-async fn in_kernel<T: Send + 'static>(
+async fn run_blocking<T: Send + 'static>(
     call: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T, NetworkError> {
     let result = tokio::task::spawn_blocking(call).await.unwrap_or_else(|error| Err(io::Error::other(error)));
-    result.map_err(|error| BridgeError::LeftBridges(error).into())
+    result.map_err(|error| BridgeError::OrphanedBridges(error).into())
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use jaco_runtime::engine::{Network, NewNetwork};
-use jaco_types::{ClusterMeta, NetworkSpec, Scope, Subnet, label};
+use jaco_types::{ClusterMeta, NetworkScope, NetworkSpec, Subnet, label};
 
 const BRIDGE_NAME: &str = "com.docker.network.bridge.name";
 const MTU: &str = "com.docker.network.driver.mtu";
@@ -29,7 +29,7 @@ pub(super) fn new_network(
     NewNetwork { name: subnet.scope.engine_name(), labels, options, subnet: subnet.cidr, gateway: subnet.gateway() }
 }
 
-fn owner_labels<'a>(cluster: &'a ClusterMeta, scope: &'a Scope) -> [(&'static str, &'a str); 3] {
+fn owner_labels<'a>(cluster: &'a ClusterMeta, scope: &'a NetworkScope) -> [(&'static str, &'a str); 3] {
     [
         (label::CLUSTER_ID, &cluster.cluster_id),
         (label::DEPLOYMENT, scope.owner()),
@@ -37,7 +37,7 @@ fn owner_labels<'a>(cluster: &'a ClusterMeta, scope: &'a Scope) -> [(&'static st
     ]
 }
 
-pub(super) fn belongs_to(network: &Network, cluster: &ClusterMeta, scope: &Scope) -> bool {
+pub(super) fn belongs_to(network: &Network, cluster: &ClusterMeta, scope: &NetworkScope) -> bool {
     owner_labels(cluster, scope)
         .iter()
         .all(|(name, value)| network.labels.get(*name).is_some_and(|found| found == value))
@@ -53,6 +53,6 @@ pub(super) fn has_bridge(network: &Network, bridge: &str) -> bool {
     network.options.get(BRIDGE_NAME).is_some_and(|name| name == bridge)
 }
 
-pub(super) fn suits_firewall(network: &Network, nftables: bool) -> bool {
+pub(super) fn matches_firewall_backend(network: &Network, nftables: bool) -> bool {
     network.options.contains_key(GATEWAY_MODE) == nftables
 }

@@ -12,7 +12,7 @@ use jaco_state::View;
 use jaco_types::{DeploymentName, DeploymentSpec, ReplicaDesired, ServiceSpec, SpecHash, Subnet};
 use tokio::time::Instant;
 
-use super::RESERVED_FOR;
+use super::RESERVATION_TTL;
 use crate::dns::resolv_conf::{self, HostResolver};
 use crate::error::BridgeError;
 use crate::local::LocalContainer;
@@ -67,13 +67,13 @@ impl ResolverFiles {
     pub(super) fn remove_unused(&self, view: &View) {
         let mut reserved = self.reserved.lock().unwrap_or_else(PoisonError::into_inner);
         // A mounted file stays reserved: it may be mounted by another container that is about to be removed.
-        reserved.retain(|_, written| written.elapsed() < RESERVED_FOR);
+        reserved.retain(|_, written| written.elapsed() < RESERVATION_TTL);
         let mut mounted: BTreeSet<PathBuf> =
             self.shared.local.borrow().containers().filter_map(|container| self.file_of(container)).collect();
         // The list above omits containers that Docker cannot inspect.
         let replicas = view.on_node::<ReplicaDesired>(self.shared.options.node);
         mounted.extend(replicas.map(|replica| self.file(&replica.deployment, &replica.spec_hash)));
-        let files = std::fs::read_dir(self.folder()).into_iter().flatten().flatten().map(|entry| entry.path());
+        let files = std::fs::read_dir(self.dir()).into_iter().flatten().flatten().map(|entry| entry.path());
         for file in files.filter(|file| !mounted.contains(file) && !reserved.contains_key(file)) {
             if let Err(error) = std::fs::remove_file(file) {
                 tracing::debug!(%error, "cannot remove an unused resolv.conf");
@@ -81,19 +81,19 @@ impl ResolverFiles {
         }
     }
 
-    fn folder(&self) -> PathBuf {
-        let folder = self.shared.options.data_dir.join("resolv");
-        std::path::absolute(&folder).unwrap_or(folder)
+    fn dir(&self) -> PathBuf {
+        let dir = self.shared.options.data_dir.join("resolv");
+        std::path::absolute(&dir).unwrap_or(dir)
     }
 
     /// Containers with identical settings in the same deployment share a file.
     fn file(&self, deployment: &DeploymentName, hash: &SpecHash) -> PathBuf {
-        self.folder().join(format!("{deployment}-{hash}{RESOLV_CONF_SUFFIX}"))
+        self.dir().join(format!("{deployment}-{hash}{RESOLV_CONF_SUFFIX}"))
     }
 
     /// Uses only the file name from Docker, which may report the directory under a different path.
     fn file_of(&self, container: &LocalContainer) -> Option<PathBuf> {
-        Some(self.folder().join(Path::new(container.resolv_conf.as_ref()?).file_name()?))
+        Some(self.dir().join(Path::new(container.resolv_conf.as_ref()?).file_name()?))
     }
 
     fn text(&self, view: &View, spec: &DeploymentSpec, service: &ServiceSpec) -> Option<String> {

@@ -7,7 +7,7 @@ use jaco_state::SystemClock;
 use jaco_testkit::deployment_spec;
 use jaco_types::{AddressBlock, ErrorCode};
 
-use super::assign::Holder;
+use super::assign::Assignee;
 use super::*;
 use crate::Options;
 use crate::local::{LocalContainer, ipv4};
@@ -20,17 +20,17 @@ struct Fixture {
     cluster: TestCluster,
     engine: Arc<FakeEngine>,
     bridges: Bridges,
-    _folder: tempfile::TempDir,
+    _dir: tempfile::TempDir,
 }
 
 impl Fixture {
     fn new() -> Self {
-        let (cluster, folder) = (TestCluster::new(1, "10.244.0.0/16"), tempfile::tempdir().unwrap());
+        let (cluster, dir) = (TestCluster::new(1, "10.244.0.0/16"), tempfile::tempdir().unwrap());
         cluster.want(deployment_spec("shop", [("web", service(1, "{}"))]));
         let engine = FakeEngine::new(Arc::new(SystemClock::new()));
-        let shared = Shared::new(Options { engine: engine.clone(), ..cluster.options(1, folder.path()) });
+        let shared = Shared::new(Options { engine: engine.clone(), ..cluster.options(1, dir.path()) });
         let bridges = Bridges::with_fake_engine(Arc::new(shared));
-        Fixture { cluster, engine, bridges, _folder: folder }
+        Fixture { cluster, engine, bridges, _dir: dir }
     }
 
     async fn ensure(&self) -> Result<(), NetworkError> {
@@ -62,10 +62,10 @@ impl Fixture {
 }
 
 #[tokio::test]
-async fn a_network_avoids_the_ranges_of_the_engine_and_goes_with_its_last_container() {
+async fn network_avoids_docker_ranges_and_is_removed_with_its_last_container() {
     let fixture = Fixture::new();
     fixture.add_foreign("lan", "10.244.0.0/25");
-    fixture.engine.state().refused_ranges.push("10.244.0.128/26".to_owned());
+    fixture.engine.state().rejected_ranges.push("10.244.0.128/26".to_owned());
     fixture.ensure().await.unwrap();
     let container = LocalContainer { addresses: [(NAME.to_owned(), None)].into(), ..LocalContainer::default() };
     fixture.bridges.shared.set_local(|local| &mut local.containers, Some(vec![container]));
@@ -76,7 +76,7 @@ async fn a_network_avoids_the_ranges_of_the_engine_and_goes_with_its_last_contai
 }
 
 #[tokio::test]
-async fn a_foreign_network_under_a_name_of_ours_is_left_alone() {
+async fn foreign_network_with_the_same_name_is_left_alone() {
     let fixture = Fixture::new();
     fixture.ensure().await.unwrap();
     fixture.add_foreign(NAME, "10.1.0.0/24");
@@ -86,7 +86,7 @@ async fn a_foreign_network_under_a_name_of_ours_is_left_alone() {
 }
 
 #[tokio::test]
-async fn a_network_is_made_again_when_it_does_not_suit_its_record_or_the_engine() {
+async fn network_is_recreated_when_it_does_not_match_its_record_or_docker() {
     let fixture = Fixture::new();
     fixture.ensure().await.unwrap();
     let right = fixture.repair().await.unwrap();
@@ -101,18 +101,18 @@ async fn a_network_is_made_again_when_it_does_not_suit_its_record_or_the_engine(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_full_subnet_says_so_and_reservations_end() {
+async fn full_subnet_is_reported_and_reservations_expire() {
     let fixture = Fixture::new();
-    let subnet = fixture.cluster.take(1, &scope("shop/default"), &NetworkSpec::default()).unwrap();
-    let reserve = |holder: u32| {
+    let subnet = fixture.cluster.allocate(1, &scope("shop/default"), &NetworkSpec::default()).unwrap();
+    let reserve = |assignee: u32| {
         fixture.bridges.assignments.reserve(
             &fixture.cluster.view(),
-            Holder::unique(&holder.to_string()),
+            Assignee::unique(&assignee.to_string()),
             &subnet,
             &NetworkSpec::default(),
         )
     };
-    assert_eq!((0..61).chain(0..61).map(|holder| reserve(holder).unwrap()).collect::<BTreeSet<_>>().len(), 61);
+    assert_eq!((0..61).chain(0..61).map(|assignee| reserve(assignee).unwrap()).collect::<BTreeSet<_>>().len(), 61);
     assert!(NetworkError::from(reserve(61).unwrap_err()).to_string().starts_with("subnet_pool_exhausted"));
     tokio::time::advance(Duration::from_secs(201)).await;
     reserve(61).unwrap();
@@ -147,7 +147,7 @@ fn write_file_of_adjusted_spec(fixture: &Fixture) -> std::path::PathBuf {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_resolv_conf_stays_from_before_its_container_exists_until_that_is_gone() {
+async fn resolv_conf_is_kept_from_before_container_creation_until_removal() {
     let fixture = Fixture::new();
     fixture.ensure().await.unwrap();
     let file = write_file_of_adjusted_spec(&fixture);
@@ -197,10 +197,10 @@ async fn the_resolv_conf_of_a_replica_stays_while_its_container_is_unknown() {
 }
 
 #[test]
-fn a_bridge_goes_when_neither_a_record_nor_the_engine_has_its_network() {
+fn bridge_without_a_record_or_a_docker_network_is_removed() {
     let Some(host) = Namespace::new("a_bridge_goes_when_neither_a_record_nor_the_engine") else { return };
     let mut fixture = Fixture::new();
-    fixture.bridges.has_hosts_engine = true;
+    fixture.bridges.uses_host_engine = true;
     let own = scope("shop/default").bridge_name();
     for (number, name) in
         [&own, "jaco-00000000f0", "jaco-00000000e0", "jaco-of-admin", "jaco-00000000d0"].into_iter().enumerate()
@@ -214,7 +214,7 @@ fn a_bridge_goes_when_neither_a_record_nor_the_engine_has_its_network() {
         host.inside(|| tokio::runtime::Runtime::new().unwrap().block_on(fixture.repair()));
         host.shell("ip -brief link show type bridge | cut -d ' ' -f 1 | xargs")
     };
-    fixture.cluster.take(1, &scope("shop/default"), &NetworkSpec::default()).unwrap();
+    fixture.cluster.allocate(1, &scope("shop/default"), &NetworkSpec::default()).unwrap();
     assert_eq!(after_repair(), format!("{own} jaco-00000000e0 jaco-of-admin jaco-00000000d0\n"));
     fixture.delete_replica();
     assert_eq!(after_repair(), "jaco-00000000e0 jaco-of-admin jaco-00000000d0\n");
@@ -242,7 +242,7 @@ async fn no_network_is_removed_while_the_spec_of_a_replica_is_missing() {
 }
 
 #[tokio::test]
-async fn a_network_that_is_needed_again_outlasts_a_repair_with_an_older_view() {
+async fn network_that_is_needed_again_survives_a_repair_with_a_stale_view() {
     let fixture = Fixture::new();
     fixture.ensure().await.unwrap();
     let replica = fixture.cluster.view().get::<ReplicaDesired>("shop-web-0").unwrap().clone();
@@ -254,7 +254,7 @@ async fn a_network_that_is_needed_again_outlasts_a_repair_with_an_older_view() {
 }
 
 #[tokio::test]
-async fn a_replica_fails_when_the_pool_is_used_up_and_waits_when_its_subnet_or_its_file_is_missing() {
+async fn replica_fails_on_an_exhausted_pool_and_waits_for_a_missing_subnet_or_file() {
     let fixture = Fixture::new();
     fixture.add_foreign("lan", "10.244.0.0/16");
     let error = fixture.ensure().await.unwrap_err();
@@ -267,7 +267,7 @@ async fn a_replica_fails_when_the_pool_is_used_up_and_waits_when_its_subnet_or_i
         other => panic!("{:?}", other.err()),
     };
     assert_eq!(waits_with(), ErrorCode::Conflict);
-    fixture.cluster.take(1, &scope("shop/default"), &NetworkSpec::default()).unwrap();
+    fixture.cluster.allocate(1, &scope("shop/default"), &NetworkSpec::default()).unwrap();
     std::fs::write(&fixture.bridges.shared.options.data_dir, "a file in the place of the folder").unwrap();
     assert_eq!(waits_with(), ErrorCode::Internal);
 }

@@ -16,7 +16,7 @@ use super::table::{Client, DOMAIN, NameTable, Target};
 const TTL: u32 = 5;
 const NEGATIVE_TTL: u32 = 1;
 /// Maximum size of a UDP response, and of any query.
-pub(super) const DATAGRAM_BYTES: u16 = 1232;
+pub(super) const MAX_DATAGRAM_BYTES: u16 = 1232;
 /// Maximum number of records in a response. Rotation ensures that every replica appears in some responses.
 const MAX_RECORDS: usize = 1024;
 
@@ -27,7 +27,7 @@ pub(crate) struct Request {
     pub(super) question: Query,
     edns: Option<Edns>,
     /// The maximum response size that the client accepts.
-    room: u16,
+    max_response_bytes: u16,
 }
 
 impl Request {
@@ -38,23 +38,23 @@ impl Request {
         if flags & 0x80 != 0 {
             return Err(None);
         }
-        let refusal =
+        let error_response =
             |code| Message::error_msg(u16::from_be_bytes([id_high, id_low]), OpCode::Query, code).to_vec().ok();
         // Allow one question and at most an EDNS record. The parser would allocate memory for any record count that the
         // header claims.
         let is_plain = matches!(counts, [0, 1, 0, 0, 0, 0, 0, 0 | 1]);
         let message = is_plain.then(|| Message::from_vec(packet).ok()).flatten();
-        let mut message = message.ok_or_else(|| refusal(ResponseCode::FormErr))?;
+        let mut message = message.ok_or_else(|| error_response(ResponseCode::FormErr))?;
         let question = message.queries.pop().ok_or(None)?;
         let is_transfer = matches!(question.query_type, RecordType::AXFR | RecordType::IXFR);
         if message.metadata.op_code != OpCode::Query || question.query_class != DNSClass::IN || is_transfer {
-            return Err(refusal(ResponseCode::NotImp));
+            return Err(error_response(ResponseCode::NotImp));
         }
-        let room = match transport {
-            Protocol::Udp => message.max_payload().min(DATAGRAM_BYTES),
+        let max_response_bytes = match transport {
+            Protocol::Udp => message.max_payload().min(MAX_DATAGRAM_BYTES),
             Protocol::Tcp => u16::MAX,
         };
-        Ok(Request { metadata: message.metadata, question, edns: message.edns, room })
+        Ok(Request { metadata: message.metadata, question, edns: message.edns, max_response_bytes })
     }
 
     /// Builds the query for an upstream server. It omits the client's options, so that the response is valid for every
@@ -76,7 +76,7 @@ impl Request {
 
     fn own_edns(&self) -> Edns {
         let mut edns = Edns::new();
-        edns.set_max_payload(DATAGRAM_BYTES)
+        edns.set_max_payload(MAX_DATAGRAM_BYTES)
             .set_dnssec_ok(self.edns.as_ref().is_some_and(|edns| edns.flags().dnssec_ok));
         edns
     }
@@ -85,7 +85,7 @@ impl Request {
     pub(super) fn reply(self, content: Content) -> Option<Vec<u8>> {
         let mut packet = Vec::with_capacity(512);
         let mut encoder = BinEncoder::new(&mut packet);
-        encoder.set_max_size(self.room);
+        encoder.set_max_size(self.max_response_bytes);
         let edns = self.edns.is_some().then(|| self.own_edns());
         match content {
             Content::Addresses(records) => {
@@ -131,11 +131,11 @@ pub(super) enum Content {
     Other(Message),
 }
 
-pub(super) fn failure() -> Message {
+pub(super) fn servfail() -> Message {
     Message::error_msg(0, OpCode::Query, ResponseCode::ServFail)
 }
 
-pub(super) fn no_such_name() -> Message {
+pub(super) fn nxdomain() -> Message {
     let mut answer = Message::error_msg(0, OpCode::Query, ResponseCode::NXDomain);
     answer.authorities.push(start_of_authority());
     answer
@@ -160,7 +160,7 @@ pub(crate) fn from_table<'a>(
     request: &Request,
     rotation: usize,
 ) -> Option<Answer<'a>> {
-    let Query { name: asked, query_type, .. } = &request.question;
+    let Query { name: queried, query_type, .. } = &request.question;
     let text = request.name();
     let below_domain =
         text.strip_suffix(DOMAIN).and_then(|rest| if rest.is_empty() { Some(rest) } else { rest.strip_suffix('.') });
@@ -172,9 +172,9 @@ pub(crate) fn from_table<'a>(
         table.all_services.contains(name)
             && name.strip_suffix(&client.deployment).is_some_and(|rest| rest.ends_with('.'))
     };
-    let is_of_deployment =
+    let is_in_deployment =
         |name: &str| is_own_service(name) || is_own_service(&format!("{name}.{}", client.deployment));
-    let is_ours = |name: &str| below_domain.is_some() || is_of_deployment(name);
+    let is_ours = |name: &str| below_domain.is_some() || is_in_deployment(name);
     let mut named = resolve(name);
     if *query_type == RecordType::A
         && let Some(targets) = named.take_if(|targets| !targets.is_empty())
@@ -196,7 +196,7 @@ pub(crate) fn from_table<'a>(
                 .and_then(|target| dns_name(&target.full_name()))
                 .map(|name| vec![RData::PTR(PTR(name))]),
         )
-    } else if let Some((port, protocol, service)) = service_question(name) {
+    } else if let Some((port, protocol, service)) = parse_srv_name(name) {
         let targets = resolve(service);
         if targets.is_none() && !is_ours(service) {
             return None;
@@ -212,12 +212,12 @@ pub(crate) fn from_table<'a>(
     answer.metadata.authoritative = true;
     if *query_type == kind {
         let records = records.into_iter().flatten().take(MAX_RECORDS);
-        answer.answers = records.map(|data| Record::from_rdata(asked.clone(), TTL, data)).collect();
+        answer.answers = records.map(|data| Record::from_rdata(queried.clone(), TTL, data)).collect();
     }
     if answer.answers.is_empty() {
         answer.authorities.push(start_of_authority());
     }
-    let is_miss = named.as_ref().map_or_else(|| is_of_deployment(name), Vec::is_empty);
+    let is_miss = named.as_ref().map_or_else(|| is_in_deployment(name), Vec::is_empty);
     Some(Answer { content: Content::Other(answer), name: name.to_owned(), targets: named.unwrap_or_default(), is_miss })
 }
 
@@ -251,7 +251,7 @@ fn reversed_address(name: &str) -> Option<Ipv4Addr> {
 
 /// Parses an SRV name such as `_8080._tcp.web`. The port is `None` if the first label is a word, as in
 /// `_http._tcp.web`.
-fn service_question(name: &str) -> Option<(Option<u16>, Protocol, &str)> {
+fn parse_srv_name(name: &str) -> Option<(Option<u16>, Protocol, &str)> {
     let (port, rest) = name.strip_prefix('_')?.split_once("._")?;
     let (protocol, service) = rest.split_once('.')?;
     let protocol = [Protocol::Tcp, Protocol::Udp].into_iter().find(|known| known.as_str() == protocol)?;

@@ -10,25 +10,25 @@ use rustix::net::{MMsgHdr, SendAncillaryBuffer, SendFlags, SocketAddrAny, sendmm
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
 
-use super::answer::DATAGRAM_BYTES;
+use super::answer::MAX_DATAGRAM_BYTES;
 
 /// Maximum number of datagrams per call. The first response in a batch waits until the last one is built.
-pub(super) const BATCH: usize = 16;
+pub(super) const BATCH_SIZE: usize = 16;
 
 /// The client's address and the payload.
 pub(super) type Datagram = (SocketAddrV4, Vec<u8>);
 
 /// Receive buffers for one batch of queries.
-pub(super) struct Inbox(Vec<[u8; DATAGRAM_BYTES as usize]>);
+pub(super) struct Inbox(Vec<[u8; MAX_DATAGRAM_BYTES as usize]>);
 
 impl Inbox {
     pub(super) fn new() -> Self {
-        Inbox(vec![[0; DATAGRAM_BYTES as usize]; BATCH])
+        Inbox(vec![[0; MAX_DATAGRAM_BYTES as usize]; BATCH_SIZE])
     }
 
     /// Receives one batch without blocking. Fails if nothing has arrived.
     pub(super) fn receive(&mut self, socket: &UdpSocket) -> io::Result<Vec<Datagram>> {
-        let mut headers = MultiHeaders::<SockaddrIn>::preallocate(BATCH, None);
+        let mut headers = MultiHeaders::<SockaddrIn>::preallocate(BATCH_SIZE, None);
         let mut slices: Vec<[IoSliceMut<'_>; 1]> = self.0.iter_mut().map(|buffer| [IoSliceMut::new(buffer)]).collect();
         let senders = socket.try_io(Interest::READABLE, || {
             let received = recvmmsg(socket.as_raw_fd(), &mut headers, &mut slices, MsgFlags::MSG_DONTWAIT, None)?;
@@ -68,9 +68,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_reply_that_is_refused_does_not_keep_the_others_back() {
+    async fn rejected_response_does_not_block_the_others() {
         let ((sender, from), (receiver, to)) = (socket().await, socket().await);
-        let sent: Vec<Vec<u8>> = (0..BATCH + 3).map(|length| vec![7; length]).collect();
+        let sent: Vec<Vec<u8>> = (0..BATCH_SIZE + 3).map(|length| vec![7; length]).collect();
         let mut replies: Vec<Datagram> = sent.iter().map(|bytes| (to, bytes.clone())).collect();
         for position in [0, 5] {
             replies.insert(position, (SocketAddrV4::new(Ipv4Addr::LOCALHOST, 0), b"to no port".to_vec()));

@@ -9,7 +9,7 @@ use hickory_proto::rr::RData;
 
 /// The memory budget of each of the two generations, and the overhead of an entry in addition to its packets.
 const GENERATION_BYTES: usize = 1 << 20;
-const ENTRY_BYTES: usize = 256;
+const ENTRY_OVERHEAD_BYTES: usize = 256;
 /// Maximum time that a response is cached, in seconds.
 const MAX_TTL: u32 = 300;
 
@@ -20,7 +20,7 @@ pub(super) type Key = (Vec<SocketAddr>, Vec<u8>);
 struct Entry {
     packet: Vec<u8>,
     stored: Instant,
-    life: Duration,
+    ttl: Duration,
 }
 
 /// A two-generation cache. When the newer generation is full, the older one is dropped.
@@ -35,7 +35,7 @@ impl Cache {
     /// Returns the cached response, with each record's TTL reduced to its remaining time.
     pub(super) fn get(&self, key: &Key, now: Instant) -> Option<Message> {
         let entry = self.newer.get(key).or_else(|| self.older.get(key))?;
-        let age = Some(now.duration_since(entry.stored)).filter(|age| *age < entry.life)?;
+        let age = Some(now.duration_since(entry.stored)).filter(|age| *age < entry.ttl)?;
         let mut answer = Message::from_vec(&entry.packet).ok()?;
         for record in answer.answers.iter_mut().chain(&mut answer.authorities).chain(&mut answer.additionals) {
             record.decrement_ttl(age.as_secs() as u32);
@@ -57,7 +57,7 @@ impl Cache {
             self.older = std::mem::take(&mut self.newer);
             self.newer_bytes = 0;
         }
-        self.newer_bytes += ENTRY_BYTES + key.1.capacity() + packet.len();
-        self.newer.insert(key, Entry { packet, stored: now, life: Duration::from_secs(ttl.min(MAX_TTL).into()) });
+        self.newer_bytes += ENTRY_OVERHEAD_BYTES + key.1.capacity() + packet.len();
+        self.newer.insert(key, Entry { packet, stored: now, ttl: Duration::from_secs(ttl.min(MAX_TTL).into()) });
     }
 }

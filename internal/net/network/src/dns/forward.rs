@@ -17,26 +17,26 @@ use super::table::Client;
 use crate::local::ipv4;
 
 /// A query reloads the host's `resolv.conf` if the cached copy is older than this.
-const READ_AGAIN: Duration = Duration::from_secs(1);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct Forwarder {
     /// `dns.forwarders`; empty to use the host's upstream servers.
     configured: Vec<SocketAddr>,
     /// The timeout for each upstream server.
     timeout: Duration,
-    of_host: Mutex<Option<(Instant, HostResolver)>>,
+    host_config: Mutex<Option<(Instant, HostResolver)>>,
     cache: Mutex<Cache>,
 }
 
 impl Forwarder {
     pub(crate) fn new(configured: Vec<SocketAddr>, timeout: Duration) -> Self {
-        Forwarder { configured, timeout, of_host: Mutex::default(), cache: Mutex::default() }
+        Forwarder { configured, timeout, host_config: Mutex::default(), cache: Mutex::default() }
     }
 
     /// Returns a client's upstream servers. A container with only internal networks must not use the node's servers,
     /// because its queries could exfiltrate data.
     pub(super) fn upstreams(&self, client: &Client, inside: &[Ipv4Net]) -> Vec<SocketAddr> {
-        if !client.upstreams.is_empty() || !client.has_way_out() {
+        if !client.upstreams.is_empty() || !client.has_egress() {
             return client.upstreams.clone();
         }
         if !self.configured.is_empty() {
@@ -53,8 +53,8 @@ impl Forwarder {
     }
 
     fn host(&self) -> HostResolver {
-        let mut known = self.of_host.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((_, host)) = known.as_ref().filter(|(read, _)| read.elapsed() < READ_AGAIN) {
+        let mut known = self.host_config.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, host)) = known.as_ref().filter(|(read, _)| read.elapsed() < RELOAD_INTERVAL) {
             return host.clone();
         }
         let host = HostResolver::read();
@@ -72,27 +72,29 @@ impl Forwarder {
     pub(super) async fn resolve(&self, upstreams: Vec<SocketAddr>, request: &Request) -> Message {
         let cache = || self.cache.lock().unwrap_or_else(PoisonError::into_inner);
         let mut query = request.for_upstream();
-        let Ok(key) = query.to_vec().map(|packet| (upstreams, packet)) else { return answer::failure() };
-        if let Some(answer) = cache().get(&key, Instant::now()) {
-            return answer;
+        let Ok(key) = query.to_vec().map(|packet| (upstreams, packet)) else { return answer::servfail() };
+        if let Some(response) = cache().get(&key, Instant::now()) {
+            return response;
         }
         for upstream in &key.0 {
             query.metadata.id = rand::random();
-            let Ok(Ok(answer)) = tokio::time::timeout(self.timeout, ask(*upstream, &query)).await else { continue };
+            let Ok(Ok(response)) = tokio::time::timeout(self.timeout, query_upstream(*upstream, &query)).await else {
+                continue;
+            };
             if !matches!(
-                answer.metadata.response_code,
+                response.metadata.response_code,
                 ResponseCode::ServFail | ResponseCode::Refused | ResponseCode::NotImp | ResponseCode::FormErr
             ) {
-                cache().put(key, &answer, Instant::now());
-                return answer;
+                cache().put(key, &response, Instant::now());
+                return response;
             }
         }
-        answer::failure()
+        answer::servfail()
     }
 }
 
 /// Sends a query over UDP from a new random port, and retries over TCP if the response is truncated.
-async fn ask(upstream: SocketAddr, query: &Message) -> io::Result<Message> {
+async fn query_upstream(upstream: SocketAddr, query: &Message) -> io::Result<Message> {
     let packet = query.to_vec().map_err(io::Error::other)?;
     let any: IpAddr = if upstream.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind((any, 0)).await?;
@@ -101,21 +103,22 @@ async fn ask(upstream: SocketAddr, query: &Message) -> io::Result<Message> {
     let mut buffer = vec![0; 4096];
     loop {
         let length = socket.recv(&mut buffer).await?;
-        match answer_to(query, &buffer[..length]) {
-            Some(answer) if answer.metadata.truncation => break,
-            Some(answer) => return Ok(answer),
+        match parse_response(query, &buffer[..length]) {
+            Some(response) if response.metadata.truncation => break,
+            Some(response) => return Ok(response),
             None => {}
         }
     }
     let mut stream = TcpStream::connect(upstream).await?;
     write_frame(&mut stream, &packet).await?;
-    answer_to(query, &read_frame(&mut stream, u16::MAX).await?).ok_or_else(|| io::ErrorKind::InvalidData.into())
+    parse_response(query, &read_frame(&mut stream, u16::MAX).await?).ok_or_else(|| io::ErrorKind::InvalidData.into())
 }
 
-fn answer_to(query: &Message, packet: &[u8]) -> Option<Message> {
-    let answer = Message::from_vec(packet).ok()?;
-    let is_answer = answer.metadata.message_type == MessageType::Response && answer.metadata.id == query.metadata.id;
-    if is_answer && answer.queries == query.queries { Some(answer) } else { None }
+fn parse_response(query: &Message, packet: &[u8]) -> Option<Message> {
+    let response = Message::from_vec(packet).ok()?;
+    let is_response =
+        response.metadata.message_type == MessageType::Response && response.metadata.id == query.metadata.id;
+    if is_response && response.queries == query.queries { Some(response) } else { None }
 }
 
 /// Reads a length-prefixed message from a TCP stream.

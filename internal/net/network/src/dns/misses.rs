@@ -9,7 +9,7 @@ use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
 
 /// The queries of one lookup arrive in quick succession.
-const ONE_LOOKUP: Duration = Duration::from_secs(2);
+const LOOKUP_WINDOW: Duration = Duration::from_secs(2);
 /// Maximum number of misses to track.
 const MAX_MISSES: usize = 4096;
 
@@ -18,9 +18,9 @@ const MAX_MISSES: usize = 4096;
 pub(super) struct Misses(HashMap<(Ipv4Addr, String), Instant>);
 
 impl Misses {
-    pub(super) fn note(&mut self, source: Ipv4Addr, name: String, now: Instant) {
+    pub(super) fn record(&mut self, source: Ipv4Addr, name: String, now: Instant) {
         if self.0.len() >= MAX_MISSES {
-            self.0.retain(|_, at| now.duration_since(*at) < ONE_LOOKUP);
+            self.0.retain(|_, at| now.duration_since(*at) < LOOKUP_WINDOW);
         }
         if self.0.len() < MAX_MISSES {
             self.0.insert((source, name), now);
@@ -28,12 +28,12 @@ impl Misses {
     }
 
     /// Whether `name` is a recently missed name followed by a search domain.
-    pub(super) fn is_continued_by(&self, source: Ipv4Addr, name: &str, search: &[String], now: Instant) -> bool {
+    pub(super) fn is_search_retry(&self, source: Ipv4Addr, name: &str, search: &[String], now: Instant) -> bool {
         search.iter().any(|domain| {
             let domain = domain.trim_end_matches('.').to_ascii_lowercase();
             let missed = name.strip_suffix(&domain).and_then(|rest| rest.strip_suffix('.'));
             let at = missed.and_then(|missed| self.0.get(&(source, missed.to_owned())));
-            at.is_some_and(|at| now.duration_since(*at) < ONE_LOOKUP)
+            at.is_some_and(|at| now.duration_since(*at) < LOOKUP_WINDOW)
         })
     }
 }
@@ -43,16 +43,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_same_lookup_is_kept_from_the_search_domains() {
-        let (mut misses, now, asker) = (Misses::default(), Instant::now(), Ipv4Addr::new(10, 0, 0, 2));
-        misses.note(asker, "db".to_owned(), now);
+    fn search_domains_are_blocked_only_within_the_same_lookup() {
+        let (mut misses, now, client) = (Misses::default(), Instant::now(), Ipv4Addr::new(10, 0, 0, 2));
+        misses.record(client, "db".to_owned(), now);
         let search = ["lan".to_owned(), "Corp.Test.".to_owned()];
-        let is_continued = |source, name, now| misses.is_continued_by(source, name, &search, now);
-        assert!(is_continued(asker, "db.lan", now) && is_continued(asker, "db.corp.test", now));
-        assert!(!is_continued(asker, "db.example.org", now) && !is_continued(asker, "web.lan", now));
+        let is_continued = |source, name, now| misses.is_search_retry(source, name, &search, now);
+        assert!(is_continued(client, "db.lan", now) && is_continued(client, "db.corp.test", now));
+        assert!(!is_continued(client, "db.example.org", now) && !is_continued(client, "web.lan", now));
         assert!(
             !is_continued(Ipv4Addr::new(10, 0, 0, 3), "db.lan", now)
-                && !is_continued(asker, "db.lan", now + ONE_LOOKUP)
+                && !is_continued(client, "db.lan", now + LOOKUP_WINDOW)
         );
     }
 }

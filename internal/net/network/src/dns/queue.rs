@@ -13,7 +13,7 @@ use socket2::{SockFilter, SockRef};
 use tokio::net::UdpSocket;
 use tokio::time::{Instant, timeout_at};
 
-use super::answer::DATAGRAM_BYTES;
+use super::answer::MAX_DATAGRAM_BYTES;
 use super::batches::{Datagram, Inbox};
 
 /// The requested receive buffer size, which the kernel doubles. The buffer also holds the queries that arrive during a
@@ -21,7 +21,7 @@ use super::batches::{Datagram, Inbox};
 pub(super) const QUEUE_BYTES: usize = 2 << 20;
 /// Approximate kernel overhead per queued datagram.
 const OVERHEAD_BYTES: usize = 1024;
-const MUTED_FOR: Duration = Duration::from_secs(1);
+const MUTE_PERIOD: Duration = Duration::from_secs(1);
 const SUBNET_MASK: u32 = u32::MAX << (32 - Subnet::PREFIX);
 
 pub(super) struct Queue<'a> {
@@ -37,7 +37,7 @@ impl<'a> Queue<'a> {
     /// Replaces any filter that a previous daemon left on the socket.
     pub(super) fn new(socket: &'a UdpSocket) -> Self {
         let queue =
-            Queue { socket, inbox: Inbox::new(), muted: BTreeMap::new(), mutes_from: Instant::now() + MUTED_FOR };
+            Queue { socket, inbox: Inbox::new(), muted: BTreeMap::new(), mutes_from: Instant::now() + MUTE_PERIOD };
         queue.set_filter();
         queue
     }
@@ -53,7 +53,7 @@ impl<'a> Queue<'a> {
             datagrams.extend(batch);
         }
         if Instant::now() >= self.mutes_from {
-            self.muted.extend(busiest_subnet(&datagrams).map(|subnet| (subnet, Instant::now() + MUTED_FOR)));
+            self.muted.extend(busiest_subnet(&datagrams).map(|subnet| (subnet, Instant::now() + MUTE_PERIOD)));
             self.set_filter();
         }
         datagrams
@@ -75,7 +75,7 @@ impl<'a> Queue<'a> {
         let udp_header = 8;
         let source_address = (SKF_NET_OFF + 12).cast_unsigned();
         let mut program = vec![step(BPF_LD | BPF_LEN, 0)];
-        program.extend(drop_if(BPF_JGT, u32::from(DATAGRAM_BYTES) + udp_header));
+        program.extend(drop_if(BPF_JGT, u32::from(MAX_DATAGRAM_BYTES) + udp_header));
         program.extend([step(BPF_LD | BPF_ABS, source_address), step(BPF_ALU | BPF_AND, SUBNET_MASK)]);
         program.extend(self.muted.keys().flat_map(|subnet| drop_if(BPF_JEQ, *subnet)));
         program.push(step(BPF_RET, u32::MAX));
@@ -125,9 +125,9 @@ mod tests {
             senders.len() - 1
         };
         assert_eq!([heard(2500).await, heard(1).await], [2500, 1], "the backlog of a restart");
-        tokio::time::advance(MUTED_FOR).await;
+        tokio::time::advance(MUTE_PERIOD).await;
         assert_eq!([heard(1000).await, heard(2500).await, heard(100).await], [1000, 2500, 0]);
-        tokio::time::advance(MUTED_FOR).await;
+        tokio::time::advance(MUTE_PERIOD).await;
         heard(0).await;
         assert_eq!(heard(100).await, 100);
     }

@@ -8,10 +8,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use ipnet::Ipv4Net;
 
 /// Maximum number of permits per network.
-pub(super) const PER_NETWORK: usize = 256;
-/// Above this total, each network is limited to [`RESERVED`] permits, so that a few networks cannot starve the others.
-const CROWDED: usize = 1024;
-const RESERVED: usize = 8;
+pub(super) const MAX_PER_NETWORK: usize = 256;
+/// Above this total, each network is limited to [`RESERVED_PER_NETWORK`] permits, so that a few networks cannot starve the others.
+const OVERLOAD_THRESHOLD: usize = 1024;
+const RESERVED_PER_NETWORK: usize = 8;
 
 #[derive(Default)]
 pub(super) struct Quotas(Arc<Mutex<HashMap<Ipv4Net, usize>>>);
@@ -22,7 +22,8 @@ pub(super) struct Permit(Arc<Mutex<HashMap<Ipv4Net, usize>>>, Ipv4Net);
 impl Quotas {
     pub(super) fn take(&self, subnet: Ipv4Net) -> Option<Permit> {
         let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let limit = if counts.values().sum::<usize>() < CROWDED { PER_NETWORK } else { RESERVED };
+        let limit =
+            if counts.values().sum::<usize>() < OVERLOAD_THRESHOLD { MAX_PER_NETWORK } else { RESERVED_PER_NETWORK };
         let count = counts.entry(subnet).or_default();
         if *count >= limit {
             return None;

@@ -11,7 +11,7 @@ use jaco_types::ContainerSpec;
 use super::table::DOMAIN;
 
 /// Docker's embedded DNS server, which exists only inside containers.
-pub(crate) const OF_ENGINE: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
+pub(crate) const DOCKER_DNS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
 /// Maximum number of search domains, and of options, in a container's file.
 const MAX_WORDS: usize = 32;
 
@@ -40,7 +40,7 @@ impl HostResolver {
         for mut words in text.lines().map(str::split_whitespace) {
             match words.next() {
                 Some("nameserver") => found.servers.extend(
-                    words.next().and_then(|word| word.parse::<IpAddr>().ok()).filter(|server| *server != OF_ENGINE),
+                    words.next().and_then(|word| word.parse::<IpAddr>().ok()).filter(|server| *server != DOCKER_DNS),
                 ),
                 Some("search" | "domain") => found.search = words.map(str::to_owned).collect(),
                 _ => {}
@@ -92,7 +92,7 @@ mod tests {
             ["nameserver 192.0.2.1\nnameserver 127.0.0.11\nsearch a.test . b.test\n", "domain a.test"],
             |data| {
                 let host = HostResolver::parse(&String::from_utf8_lossy(data));
-                assert!(!host.servers.contains(&OF_ENGINE.into()));
+                assert!(!host.servers.contains(&DOCKER_DNS.into()));
                 let gateway = Ipv4Addr::new(10, 0, 0, 1);
                 let container = HostResolver::parse(&text(gateway, &ContainerSpec::default(), &host));
                 assert_eq!(container.servers, [gateway]);

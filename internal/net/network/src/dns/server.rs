@@ -18,22 +18,22 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::answer::{self, Content, DATAGRAM_BYTES, Request};
-use super::batches::{self, BATCH};
+use super::answer::{self, Content, MAX_DATAGRAM_BYTES, Request};
+use super::batches::{self, BATCH_SIZE};
 use super::forward::{Forwarder, read_frame, write_frame};
-use super::given::{Early, GivenAnswers};
 use super::misses::Misses;
 use super::queue::{QUEUE_BYTES, Queue};
 use super::quotas::Quotas;
 use super::table::{Client, NameTable};
+use super::tracker::{DelayedResponse, ResponseTracker};
 use crate::local::ipv4;
 
 /// How long a query waits for its container's routes or redirects. This is shorter than the clients' retry timeout.
-const ROUTES_LIMIT: Duration = Duration::from_secs(2);
+const ROUTES_TIMEOUT: Duration = Duration::from_secs(2);
 /// A TCP connection is closed if it sends no query, or reads no response, for this long.
-const IDLE_LIMIT: Duration = Duration::from_secs(10);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long forwarded queries may take to finish during shutdown.
-const STOP_LIMIT: Duration = Duration::from_millis(200);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(200);
 /// The delay after the system runs out of file descriptors for new connections.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 
@@ -72,7 +72,7 @@ impl Resolver {
         sockets: DnsSockets,
         table: watch::Receiver<Arc<NameTable>>,
         forwarder: Forwarder,
-        given: GivenAnswers,
+        tracker: ResponseTracker,
     ) -> io::Result<Self> {
         sockets.udp.set_nonblocking(true)?;
         sockets.tcp.set_nonblocking(true)?;
@@ -82,12 +82,12 @@ impl Resolver {
             let udp = UdpSocket::from_std(sockets.udp)?;
             let tcp = TcpListener::from_std(sockets.tcp)?;
             let (misses, queries, connections) = Default::default();
-            let server = Arc::new(Server { udp, table, forwarder, given, misses, queries, connections });
+            let server = Arc::new(Server { udp, table, forwarder, tracker, misses, queries, connections });
             let mut waiting = JoinSet::new();
             stopped
                 .run_until_cancelled(async { tokio::join!(server.serve_udp(&mut waiting), server.serve_tcp(tcp)) })
                 .await;
-            let _in_time = timeout(STOP_LIMIT, async { while waiting.join_next().await.is_some() {} }).await;
+            let _in_time = timeout(SHUTDOWN_TIMEOUT, async { while waiting.join_next().await.is_some() {} }).await;
             io::Result::Ok(())
         };
         let thread = std::thread::Builder::new().name("dns".to_owned()).spawn(|| {
@@ -117,7 +117,7 @@ struct Server {
     udp: UdpSocket,
     table: watch::Receiver<Arc<NameTable>>,
     forwarder: Forwarder,
-    given: GivenAnswers,
+    tracker: ResponseTracker,
     misses: Mutex<Misses>,
     queries: Quotas,
     connections: Quotas,
@@ -127,7 +127,7 @@ impl Server {
     async fn serve_udp(self: &Arc<Self>, waiting: &mut JoinSet<()>) {
         let mut queue = Queue::new(&self.udp);
         loop {
-            for batch in queue.read().await.chunks(BATCH) {
+            for batch in queue.read().await.chunks(BATCH_SIZE) {
                 let mut replies = Vec::with_capacity(batch.len());
                 for (from, packet) in batch {
                     replies.extend(self.handle_datagram(packet, (*from).into(), waiting).map(|reply| (*from, reply)));
@@ -151,14 +151,14 @@ impl Server {
         let (client, subnet) = table.client(source)?;
         let request = match Request::read(packet, Protocol::Udp) {
             Ok(request) => request,
-            Err(refusal) => return refusal,
+            Err(error_response) => return error_response,
         };
         if !client.waits_for_routes
             && let Some((answer, None)) = self.answer_locally(&table, (client, source), &request)
         {
             return request.reply(answer);
         }
-        let Some(permit) = self.queries.take(subnet) else { return request.reply(Content::Other(answer::failure())) };
+        let Some(permit) = self.queries.take(subnet) else { return request.reply(Content::Other(answer::servfail())) };
         while waiting.try_join_next().is_some() {}
         let server = Arc::clone(self);
         waiting.spawn(async move {
@@ -189,24 +189,24 @@ impl Server {
             while connections.try_join_next().is_some() {}
             let server = Arc::clone(self);
             connections.spawn(async move {
-                let _ended = server.converse(stream, *from.ip()).await;
+                let _ended = server.serve_connection(stream, *from.ip()).await;
                 drop(permit);
             });
         }
     }
 
-    async fn converse(&self, mut stream: TcpStream, source: Ipv4Addr) -> io::Result<()> {
+    async fn serve_connection(&self, mut stream: TcpStream, source: Ipv4Addr) -> io::Result<()> {
         stream.set_nodelay(true)?;
         loop {
-            let packet = timeout(IDLE_LIMIT, read_frame(&mut stream, DATAGRAM_BYTES)).await??;
+            let packet = timeout(IDLE_TIMEOUT, read_frame(&mut stream, MAX_DATAGRAM_BYTES)).await??;
             let reply = match Request::read(&packet, Protocol::Tcp) {
                 Ok(request) => {
                     let answer = self.resolve(source, &request).await;
                     request.reply(answer)
                 }
-                Err(refusal) => refusal,
+                Err(error_response) => error_response,
             };
-            timeout(IDLE_LIMIT, write_frame(&mut stream, &reply.ok_or(io::ErrorKind::InvalidData)?)).await??;
+            timeout(IDLE_TIMEOUT, write_frame(&mut stream, &reply.ok_or(io::ErrorKind::InvalidData)?)).await??;
             // A connection with many buffered queries must not starve the other clients.
             tokio::task::yield_now().await;
         }
@@ -222,32 +222,32 @@ impl Server {
         table: &NameTable,
         (client, source): (&Client, Ipv4Addr),
         request: &Request,
-    ) -> Option<(Content, Option<Early>)> {
+    ) -> Option<(Content, Option<DelayedResponse>)> {
         let answer = answer::from_table(table, client, request, random_rotation())?;
         if answer.is_miss {
             for name in [request.name(), answer.name.clone()] {
-                self.misses().note(source, name, Instant::now());
+                self.misses().record(source, name, Instant::now());
             }
         }
         let has_addresses = request.question.query_type == RecordType::A;
-        let early = if has_addresses { self.given.note(client, &answer.name, &answer.targets) } else { None };
-        Some((answer.content, early))
+        let delayed = if has_addresses { self.tracker.record(client, &answer.name, &answer.targets) } else { None };
+        Some((answer.content, delayed))
     }
 
     async fn resolve(&self, source: Ipv4Addr, request: &Request) -> Content {
         let has_routes =
             |table: &Arc<NameTable>| table.client(source).is_none_or(|(client, _)| !client.waits_for_routes);
-        drop(timeout(ROUTES_LIMIT, self.table.clone().wait_for(has_routes)).await);
+        drop(timeout(ROUTES_TIMEOUT, self.table.clone().wait_for(has_routes)).await);
         let table = Arc::clone(&self.table.borrow());
-        let Some((client, subnet)) = table.client(source) else { return Content::Other(answer::failure()) };
-        if let Some((answer, early)) = self.answer_locally(&table, (client, source), request) {
-            if let Some(early) = early {
-                let _elapsed = timeout(ROUTES_LIMIT, self.given.until_right(early)).await;
+        let Some((client, subnet)) = table.client(source) else { return Content::Other(answer::servfail()) };
+        if let Some((answer, delayed)) = self.answer_locally(&table, (client, source), request) {
+            if let Some(delayed) = delayed {
+                let _elapsed = timeout(ROUTES_TIMEOUT, self.tracker.wait_for_redirects(delayed)).await;
             }
             return answer;
         }
-        if self.misses().is_continued_by(source, &request.name(), &self.forwarder.search(client), Instant::now()) {
-            return Content::Other(answer::no_such_name());
+        if self.misses().is_search_retry(source, &request.name(), &self.forwarder.search(client), Instant::now()) {
+            return Content::Other(answer::nxdomain());
         }
         let upstreams =
             if client.may_forward_from(subnet) { self.forwarder.upstreams(client, &table.inside) } else { Vec::new() };
@@ -256,9 +256,9 @@ impl Server {
         let mut answer = self.forwarder.resolve(upstreams, request).await;
         // A router may resolve a single-label name. Otherwise, it is most likely a service that does not exist yet, so
         // the negative response must not be cached for long.
-        let is_word = !request.name().is_empty() && !request.name().contains('.');
-        if is_word && answer.answers.is_empty() {
-            let mut own = answer::no_such_name();
+        let is_single_label = !request.name().is_empty() && !request.name().contains('.');
+        if is_single_label && answer.answers.is_empty() {
+            let mut own = answer::nxdomain();
             // A host without an IPv6 address still exists.
             if answer.metadata.response_code == ResponseCode::NoError && request.question.query_type != RecordType::A {
                 own.metadata.response_code = ResponseCode::NoError;

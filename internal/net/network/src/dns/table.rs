@@ -27,9 +27,9 @@ pub(crate) struct NameTable {
     pub(crate) abandoned: Vec<Ipv4Net>,
     pub(crate) lost: Vec<Ipv4Net>,
     /// The blocks of the other nodes that are suspect or lost.
-    pub(crate) troubled: BTreeSet<Ipv4Net>,
+    pub(crate) suspect_or_lost: BTreeSet<Ipv4Net>,
     /// When this node recovered from being down; `None` if that was long ago.
-    pub(crate) own_return: Option<u64>,
+    pub(crate) recovered_at: Option<u64>,
     /// The IDs of all containers on this node; `None` until Docker has listed them.
     pub(crate) containers: Option<HashSet<String>>,
     /// The running containers.
@@ -46,7 +46,7 @@ pub(crate) struct Client {
     pub(crate) replica: String,
     pub(crate) addresses: Vec<Ipv4Addr>,
     /// Its address and gateway in the network that has its default route.
-    pub(crate) way_to_resolver: Option<(Ipv4Addr, Ipv4Addr)>,
+    pub(crate) resolver_route: Option<(Ipv4Addr, Ipv4Addr)>,
     /// The zones of its networks, starting with the network that has its default route.
     pub(crate) zones: Vec<Arc<Zone>>,
     /// Its `links`: service names by alias.
@@ -113,7 +113,7 @@ pub(crate) struct Target<'a> {
     pub(crate) distance: Distance,
     pub(crate) address: Ipv4Addr,
     /// Whether the name refers to this replica alone.
-    pub(crate) is_of_one: bool,
+    pub(crate) is_replica_name: bool,
 }
 
 impl Target<'_> {
@@ -127,7 +127,7 @@ struct Named<'a> {
     service: &'a Service,
     replicas: &'a [Replica],
     /// Whether the name refers to a single replica.
-    is_of_one: bool,
+    is_replica_name: bool,
 }
 
 impl NameTable {
@@ -152,15 +152,15 @@ impl Zone {
     }
 
     pub(crate) fn add<'a>(&mut self, service: Service, aliases: impl IntoIterator<Item = &'a String>) {
-        let of_all: BTreeSet<String> =
+        let service_names: BTreeSet<String> =
             aliases.into_iter().map(|alias| alias.to_ascii_lowercase()).chain([service.name.clone()]).collect();
-        let of_one = service.replicas.iter().enumerate().flat_map(|(position, replica)| {
+        let replica_names = service.replicas.iter().enumerate().flat_map(|(position, replica)| {
             [format!("{}.{}", replica.index, service.name), replica.id.to_ascii_lowercase()]
                 .into_iter()
                 .chain(replica.hostname.clone())
                 .map(move |name| (name, Some(position)))
         });
-        for (name, replica) in of_all.into_iter().map(|name| (name, None)).chain(of_one) {
+        for (name, replica) in service_names.into_iter().map(|name| (name, None)).chain(replica_names) {
             for name in [format!("{name}.{}", service.deployment), name] {
                 self.names.entry(name).or_default().push((self.services.len(), replica));
             }
@@ -176,7 +176,7 @@ impl Zone {
                 Some(one) => service.replicas.get(one..=one)?,
                 None => &service.replicas[..],
             };
-            Some(Named { service, replicas, is_of_one: replica.is_some() })
+            Some(Named { service, replicas, is_replica_name: replica.is_some() })
         })
     }
 }
@@ -184,7 +184,7 @@ impl Zone {
 impl Client {
     /// Whether any of its networks can reach outside the cluster. The firewall admits queries only from sandboxes that
     /// can.
-    pub(crate) fn has_way_out(&self) -> bool {
+    pub(crate) fn has_egress(&self) -> bool {
         self.is_sandbox || self.zones.iter().any(|zone| !zone.internal)
     }
 
@@ -201,8 +201,9 @@ impl Client {
     /// Whether a query from this subnet may be forwarded. A container with external access queries through that
     /// network, so a query with its address in an internal network may be spoofed by a neighbor.
     pub(crate) fn may_forward_from(&self, subnet: Ipv4Net) -> bool {
-        let is_from_way_out = self.is_sandbox || self.zones.iter().any(|zone| zone.subnet == subnet && !zone.internal);
-        is_from_way_out || !self.has_way_out()
+        let is_from_egress_network =
+            self.is_sandbox || self.zones.iter().any(|zone| zone.subnet == subnet && !zone.internal);
+        is_from_egress_network || !self.has_egress()
     }
 
     /// Returns the replicas that a name resolves to, nearest first, or `None` if none of the client's networks has the
@@ -212,12 +213,12 @@ impl Client {
     /// hijack them.
     pub(crate) fn resolve(&self, name: &str) -> Option<Vec<Target<'_>>> {
         let name = self.links.get(name).map_or(name, String::as_str);
-        let of_own = |service: &Service| service.deployment == self.deployment;
-        let of_named =
+        let in_own_deployment = |service: &Service| service.deployment == self.deployment;
+        let in_named_deployment =
             |service: &Service| name.strip_suffix(&service.deployment).is_some_and(|rest| rest.ends_with('.'));
         let mut targets = self
-            .search(name, of_own)
-            .or_else(|| self.search(name, of_named))
+            .search(name, in_own_deployment)
+            .or_else(|| self.search(name, in_named_deployment))
             .or_else(|| self.search(name, |_| true))?;
         targets.sort_unstable_by_key(|target| (target.distance, target.address));
         targets.dedup_by_key(|target| target.address);
@@ -232,17 +233,17 @@ impl Client {
         let mut found = None;
         for zone in &self.zones {
             let own = self.addresses.iter().find(|address| zone.subnet.contains(*address));
-            for Named { service, replicas, is_of_one } in zone.named(name).filter(|named| counts(named.service)) {
+            for Named { service, replicas, is_replica_name } in zone.named(name).filter(|named| counts(named.service)) {
                 // Include starting replicas, or services whose health checks call each other would never become
                 // healthy.
                 let none_serves = replicas.iter().all(|replica| replica.serving.is_none());
-                let place = |replica: &Replica| match own {
+                let location = |replica: &Replica| match own {
                     Some(own) if replica.id == self.replica => Some((Distance::Own, *own)),
                     Some(_) | None if none_serves => replica.starting,
                     Some(_) | None => replica.serving,
                 };
-                let targets = replicas.iter().filter_map(|replica| target(service, replica, place(replica)));
-                found.get_or_insert_with(Vec::new).extend(targets.map(|target| Target { is_of_one, ..target }));
+                let targets = replicas.iter().filter_map(|replica| target(service, replica, location(replica)));
+                found.get_or_insert_with(Vec::new).extend(targets.map(|target| Target { is_replica_name, ..target }));
             }
             if found.as_ref().is_some_and(|targets| !targets.is_empty()) {
                 break;
@@ -262,5 +263,5 @@ impl Client {
 }
 
 fn target<'a>(service: &'a Service, replica: &'a Replica, at: Option<(Distance, Ipv4Addr)>) -> Option<Target<'a>> {
-    at.map(|(distance, address)| Target { service, replica, distance, address, is_of_one: false })
+    at.map(|(distance, address)| Target { service, replica, distance, address, is_replica_name: false })
 }

@@ -7,7 +7,7 @@ use jaco_testkit::deployment_spec;
 use jaco_types::{NodeId, NodeState, NodeStatus, Protocol, ReplicaObserved, ReplicaState};
 use proptest::prelude::*;
 
-use self::any_packet::answer_any_packet;
+use self::any_packet::respond_to_packet;
 use super::address_record::AddressRecord;
 use super::answer::{Content, Request, from_table};
 use super::resolv_conf::{self, HostResolver};
@@ -24,7 +24,7 @@ fn shown(answer: &Message) -> String {
 }
 
 /// Sends a query as `shop-web-0`.
-fn ask(cluster: &TestCluster, name: &str, kind: RecordType, rotation: usize) -> String {
+fn lookup(cluster: &TestCluster, name: &str, kind: RecordType, rotation: usize) -> String {
     let table = cluster.world(&Default::default()).names;
     let request = Request::read(&query(name, kind), Protocol::Udp).unwrap();
     let answer = from_table(&table, table.client(cluster.address("shop-web-0")).unwrap().0, &request, rotation);
@@ -46,7 +46,7 @@ fn shop() -> TestCluster {
 }
 
 #[test]
-fn names_of_the_own_networks_are_answered_and_those_of_others_are_not() {
+fn only_names_in_the_clients_own_networks_resolve() {
     use RecordType::{A, AAAA, PTR, SRV};
     let cluster = shop();
     for (names, kind, expected) in [
@@ -70,9 +70,9 @@ fn names_of_the_own_networks_are_answered_and_those_of_others_are_not() {
         ("3.1.244.10.in-addr.arpa", PTR, "1.web.shop.jaco.internal."),
         ("133.0.244.10.in-addr.arpa", PTR, "NXDomain"),
     ] {
-        names.split(' ').for_each(|name| assert_eq!(ask(&cluster, name, kind, 0), expected, "{name} {kind}"));
+        names.split(' ').for_each(|name| assert_eq!(lookup(&cluster, name, kind, 0), expected, "{name} {kind}"));
     }
-    assert_eq!(ask(&cluster, "web", A, 1), "10.244.0.2 10.244.2.4 10.244.1.3");
+    assert_eq!(lookup(&cluster, "web", A, 1), "10.244.0.2 10.244.2.4 10.244.1.3");
     assert!(
         cluster.world(&Default::default()).names.client(cluster.address("shop-web-1")).is_none(),
         "a container of another node"
@@ -80,7 +80,7 @@ fn names_of_the_own_networks_are_answered_and_those_of_others_are_not() {
 }
 
 #[test]
-fn a_sandbox_gets_the_names_of_the_world_and_none_of_the_cluster() {
+fn sandbox_resolves_external_names_but_no_cluster_names() {
     let sandbox_subnets = ["10.242.0.0/22".parse().unwrap()].into();
     let table = shop().world(&crate::local::Local { sandbox_subnets, ..Default::default() }).names;
     let (sandbox, subnet) = table.client([10, 242, 0, 7].into()).unwrap();
@@ -101,7 +101,7 @@ fn a_sandbox_gets_the_names_of_the_world_and_none_of_the_cluster() {
 }
 
 #[test]
-fn a_replica_on_an_unreachable_node_is_a_last_resort_and_one_on_a_dead_node_none() {
+fn replica_is_a_last_resort_on_an_unreachable_node_and_omitted_on_a_down_node() {
     let cluster = shop();
     for (node, state) in [(2, NodeState::Unreachable), (3, NodeState::Down)] {
         cluster.put(NodeStatus {
@@ -112,20 +112,20 @@ fn a_replica_on_an_unreachable_node_is_a_last_resort_and_one_on_a_dead_node_none
         });
     }
     assert_eq!(
-        ["web", "1.web", "2.web"].map(|name| ask(&cluster, name, RecordType::A, 0)),
+        ["web", "1.web", "2.web"].map(|name| lookup(&cluster, name, RecordType::A, 0)),
         ["10.244.0.2", "10.244.1.3", "NoError"]
     );
 }
 
 #[test]
-fn while_no_replica_is_healthy_a_name_leads_to_those_that_have_started() {
+fn name_resolves_to_started_replicas_while_none_is_healthy() {
     let cluster = TestCluster::new(2, "10.244.0.0/16");
     cluster.run(deployment_spec("shop", [("web", service(1, "{}")), ("db", service(2, "{}"))]));
     for (replica, expected) in [("shop-db-0", "10.244.1.3"), ("shop-db-1", "10.244.0.2 10.244.1.3")] {
         let mut observed = cluster.view().get::<ReplicaObserved>(replica).unwrap().clone();
         observed.starting_endpoints = std::mem::take(&mut observed.endpoints);
         cluster.put(ReplicaObserved { state: ReplicaState::Pending, ..observed });
-        assert_eq!(ask(&cluster, "db", RecordType::A, 0), expected);
+        assert_eq!(lookup(&cluster, "db", RecordType::A, 0), expected);
     }
 }
 
@@ -167,17 +167,17 @@ fn addresses_are_encoded_as_the_library_encodes_them() {
 }
 
 #[test]
-fn a_large_answer_is_truncated_and_a_looping_name_is_refused() {
-    let reply = answer_any_packet(&query("web", RecordType::A)).unwrap();
+fn large_response_is_truncated_and_a_looping_name_is_rejected() {
+    let reply = respond_to_packet(&query("web", RecordType::A)).unwrap();
     let answer = Message::from_vec(&reply).unwrap();
     assert!(reply.len() <= 512 && answer.metadata.truncation && answer.answers.len() > 20, "{answer}");
-    assert_eq!(answer_any_packet(&reply), None);
+    assert_eq!(respond_to_packet(&reply), None);
     let looping = [0, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0xc0, 12, 0, 1, 0, 1];
-    assert_eq!(shown(&Message::from_vec(&answer_any_packet(&looping).unwrap()).unwrap()), "FormErr");
+    assert_eq!(shown(&Message::from_vec(&respond_to_packet(&looping).unwrap()).unwrap()), "FormErr");
 }
 
 #[test]
-fn the_stub_of_the_host_is_asked_and_a_container_gets_the_search_domains() {
+fn host_stub_resolver_is_used_and_containers_inherit_the_search_domains() {
     let behind = "nameserver 192.0.2.1\nnameserver 127.0.0.11\n# nameserver 1.1.1.1\nsearch lan";
     let servers = |own, behind| format!("{:?}", HostResolver::of(own, behind).servers);
     assert_eq!(servers("nameserver 127.0.0.53", behind), "[127.0.0.53]");
@@ -207,12 +207,12 @@ proptest! {
         packet.resize(64, 0);
         changes.into_iter().for_each(|(position, byte)| packet[position] = byte);
         packet.truncate(length);
-        prop_assert!(answer_any_packet(&packet).is_none_or(|reply| reply.len() <= 1232 && Message::from_vec(&reply).is_ok()));
+        prop_assert!(respond_to_packet(&packet).is_none_or(|reply| reply.len() <= 1232 && Message::from_vec(&reply).is_ok()));
     }
 }
 
 #[test]
-fn a_query_from_an_internal_network_is_not_forwarded_in_the_name_of_a_container_with_a_way_out() {
+fn query_from_an_internal_network_is_not_forwarded_for_a_container_with_egress() {
     use super::table::{Client, Zone};
     let [front, back] = ["10.244.0.0/26", "10.244.0.64/26"].map(|subnet| subnet.parse().unwrap());
     let client =
@@ -223,6 +223,6 @@ fn a_query_from_an_internal_network_is_not_forwarded_in_the_name_of_a_container_
 #[test]
 fn fuzz_dns() {
     jaco_fuzz::fuzz([query("web", RecordType::A), query("_80._tcp.web.shop", RecordType::SRV)], |packet| {
-        assert!(answer_any_packet(packet).is_none_or(|reply| reply.len() <= 1232));
+        assert!(respond_to_packet(packet).is_none_or(|reply| reply.len() <= 1232));
     });
 }

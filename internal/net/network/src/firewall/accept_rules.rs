@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::process::Command;
 
 /// The timeout for one `iptables` call, which waits for the legacy backend's lock.
-const LIMIT: Duration = Duration::from_secs(10);
+const IPTABLES_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) struct Rule {
     table: &'static str,
@@ -79,6 +79,6 @@ pub(crate) async fn remove() -> io::Result<()> {
 async fn iptables(arguments: &str) -> io::Result<Output> {
     let mut command = Command::new("iptables");
     command.arg("--wait").args(arguments.split(' ')).stdin(Stdio::null()).kill_on_drop(true);
-    let output = tokio::time::timeout(LIMIT, command.output()).await?;
+    let output = tokio::time::timeout(IPTABLES_TIMEOUT, command.output()).await?;
     output.map_err(|error| io::Error::new(error.kind(), format!("cannot run iptables: {error}")))
 }

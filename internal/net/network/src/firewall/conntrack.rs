@@ -31,8 +31,8 @@ const DESTINATION_PORT: u16 = 3;
 /// A UDP flow that the kernel tracks.
 pub(super) struct Flow {
     /// Its destination before and after NAT.
-    pub(super) asked: SocketAddrV4,
-    pub(super) reached: SocketAddrV4,
+    pub(super) original_dst: SocketAddrV4,
+    pub(super) translated_dst: SocketAddrV4,
 }
 
 impl Flow {
@@ -45,7 +45,10 @@ impl Flow {
         if number != protocol_number(Protocol::Udp) {
             return None;
         }
-        Some(Flow { asked: end(ORIGINAL, DESTINATION, DESTINATION_PORT)?, reached: end(REPLY, SOURCE, SOURCE_PORT)? })
+        Some(Flow {
+            original_dst: end(ORIGINAL, DESTINATION, DESTINATION_PORT)?,
+            translated_dst: end(REPLY, SOURCE, SOURCE_PORT)?,
+        })
     }
 }
 
@@ -55,8 +58,8 @@ fn request(kind: u16, flags: u16, attributes: Vec<Attribute>) -> [Message; 1] {
 
 /// Returns the number of flows in the socket's network namespace, if the kernel reports it.
 pub(super) fn count(socket: &Socket) -> Option<u32> {
-    let answers = socket.call(&request(GET_TOTALS, 0, Vec::new())).ok()?;
-    Received(answers.first()?).after(HEADER).get(TOTAL_FLOWS).array().map(u32::from_be_bytes)
+    let responses = socket.call(&request(GET_TOTALS, 0, Vec::new())).ok()?;
+    Received(responses.first()?).after(HEADER).get(TOTAL_FLOWS).array().map(u32::from_be_bytes)
 }
 
 /// Makes the conntrack entry of an unanswered SYN expire after one second, in the calling thread's namespace. TCP waits
@@ -69,7 +72,7 @@ pub(super) fn expire_unanswered_syns() -> io::Result<()> {
     if is_kernel_default { std::fs::write(timeout, "1") } else { Ok(()) }
 }
 
-pub(super) fn forget(socket: &Socket, is_stale: impl Fn(&Flow) -> bool) -> io::Result<()> {
+pub(super) fn delete_flows(socket: &Socket, is_stale: impl Fn(&Flow) -> bool) -> io::Result<()> {
     // All namespaces share one hash table, and a dump locks each bucket. That takes milliseconds, even for a new
     // container without flows.
     if count(socket) == Some(0) {
@@ -90,21 +93,22 @@ pub(super) fn forget(socket: &Socket, is_stale: impl Fn(&Flow) -> bool) -> io::R
 
 /// Deletes the UDP flows to replicas that no longer serve their published port. `before` is `None` if the previous
 /// policy is unknown.
-pub(super) fn forget_udp_flows(socket: &Socket, before: Option<&Policy>, policy: &Policy) -> io::Result<()> {
+pub(super) fn delete_stale_udp_flows(socket: &Socket, before: Option<&Policy>, policy: &Policy) -> io::Result<()> {
     let had_no_udp_port = before.is_some_and(|before| before.ports.iter().all(|port| port.protocol != Protocol::Udp));
     if had_no_udp_port {
         return Ok(());
     }
-    forget(socket, |flow| is_stale_udp_flow(flow, policy))
+    delete_flows(socket, |flow| is_stale_udp_flow(flow, policy))
 }
 
 fn is_stale_udp_flow(flow: &Flow, policy: &Policy) -> bool {
-    let Flow { asked, reached } = flow;
-    let is_translated = asked.ip() != reached.ip();
-    let leads_to_container = policy.inside.iter().any(|range| range.contains(reached.ip()));
-    let mut ports = policy.ports.iter().filter(|port| (port.protocol, port.port) == (Protocol::Udp, asked.port()));
-    let is_still_served = ports.any(|port| port.targets.contains(reached));
-    is_translated && leads_to_container && !is_still_served
+    let Flow { original_dst, translated_dst } = flow;
+    let is_translated = original_dst.ip() != translated_dst.ip();
+    let is_to_container = policy.inside.iter().any(|range| range.contains(translated_dst.ip()));
+    let mut ports =
+        policy.ports.iter().filter(|port| (port.protocol, port.port) == (Protocol::Udp, original_dst.port()));
+    let is_still_served = ports.any(|port| port.targets.contains(translated_dst));
+    is_translated && is_to_container && !is_still_served
 }
 
 #[cfg(test)]
@@ -113,10 +117,10 @@ mod tests {
     use crate::firewall::KernelPort;
 
     #[test]
-    fn only_a_udp_flow_to_a_replica_that_has_left_its_port_is_forgotten() {
+    fn udp_flow_is_stale_only_if_its_replica_no_longer_serves_the_port() {
         let port = KernelPort { protocol: Protocol::Udp, port: 9000, targets: vec!["10.244.0.2:80".parse().unwrap()] };
         let policy = Policy { inside: vec!["10.244.0.0/16".parse().unwrap()], ports: vec![port], ..Policy::default() };
-        for (asked, reached, is_stale) in [
+        for (original_dst, translated_dst, is_stale) in [
             ("192.0.2.1:9000", "10.244.0.2:80", false),
             ("192.0.2.1:9000", "10.244.0.3:80", true),
             ("192.0.2.1:9001", "10.244.0.2:80", true),
@@ -124,8 +128,9 @@ mod tests {
             ("192.0.2.1:9001", "172.17.0.2:80", false),
             ("10.244.0.1:53", "10.244.0.1:653", false),
         ] {
-            let flow = Flow { asked: asked.parse().unwrap(), reached: reached.parse().unwrap() };
-            assert_eq!(is_stale_udp_flow(&flow, &policy), is_stale, "{asked} {reached}");
+            let flow =
+                Flow { original_dst: original_dst.parse().unwrap(), translated_dst: translated_dst.parse().unwrap() };
+            assert_eq!(is_stale_udp_flow(&flow, &policy), is_stale, "{original_dst} {translated_dst}");
         }
     }
 }

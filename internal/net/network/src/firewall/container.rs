@@ -17,7 +17,7 @@ use super::expressions::Match::{InRange, Tcp, ToPort, Translated, WithoutReset};
 use super::expressions::rule;
 use super::reset;
 use super::table::{Chain, Table};
-use crate::dns::resolv_conf::OF_ENGINE;
+use crate::dns::resolv_conf::DOCKER_DNS;
 use crate::netlink::Socket;
 use crate::redirects::{Redirect, Redirects};
 
@@ -52,7 +52,7 @@ impl ContainerRules {
             tracing::warn!(%error, "cannot reset connections to lost replicas; the kernel module nft_reject_inet is required");
         }
         // A query with the source address 127.0.0.1 could not leave the container.
-        match Socket::routing()?.set_source_towards(OF_ENGINE, self.own) {
+        match Socket::routing()?.set_source_towards(DOCKER_DNS, self.own) {
             // A sandbox such as gVisor has removed the address from the namespace, and none of these rules applies to
             // it.
             Err(error) if error.raw_os_error() == Some(libc::EINVAL) => return Ok(()),
@@ -61,38 +61,38 @@ impl ContainerRules {
         if let Err(error) = conntrack::expire_unanswered_syns() {
             tracing::warn!(%error, "cannot set the conntrack timeout; pending connections will not follow redirects");
         }
-        conntrack::forget(&firewall.socket, |flow| self.is_stale(flow))?;
+        conntrack::delete_flows(&firewall.socket, |flow| self.is_stale(flow))?;
         if self.in_doubt.is_empty() {
             return Ok(());
         }
         // A connection to a redirected address may have been forwarded to a lost replica.
-        reset::provoke(|remote| {
+        reset::trigger_challenge_acks(|remote| {
             self.in_doubt.iter().any(|range| range.contains(remote)) || self.redirects.contains_key(remote)
         })
     }
 
     /// Returns the individual addresses that the rules redirect to or reset.
     pub(crate) fn targets(&self) -> impl Iterator<Item = Ipv4Addr> {
-        let led_to = self.redirects.values().filter_map(|redirect| match redirect {
+        let redirect_targets = self.redirects.values().filter_map(|redirect| match redirect {
             Redirect::To(target) => Some(*target),
             Redirect::Nowhere => None,
         });
-        led_to.chain(self.lost.iter().filter(|range| range.prefix_len() == 32).map(Ipv4Net::addr))
+        redirect_targets.chain(self.lost.iter().filter(|range| range.prefix_len() == 32).map(Ipv4Net::addr))
     }
 
     fn table(&self) -> Table {
         let to_resolver = [Protocol::Udp, Protocol::Tcp].map(|protocol| {
             let query =
-                [InRange(Destination, OF_ENGINE.into()), InRange(Source, self.own.into()), ToPort(protocol, 53)];
+                [InRange(Destination, DOCKER_DNS.into()), InRange(Source, self.own.into()), ToPort(protocol, 53)];
             rule(&query, DnatToAddress(self.gateway), "the engine's resolver knows one node only")
         });
         let mut output = Vec::from(to_resolver);
         let mut postrouting = Vec::new();
-        for (held, redirect) in &self.redirects {
-            let to_held = [InRange(Destination, (*held).into())];
+        for (stale, redirect) in &self.redirects {
+            let to_stale = [InRange(Destination, (*stale).into())];
             match *redirect {
                 Redirect::To(target) => {
-                    output.push(rule(&to_held, DnatToAddress(target), "its name leads elsewhere now"));
+                    output.push(rule(&to_stale, DnatToAddress(target), "its name leads elsewhere now"));
                     // The source was selected for the stale address, whose subnet may no longer belong to the target's
                     // network.
                     if !self.has_one_address {
@@ -100,7 +100,7 @@ impl ContainerRules {
                         postrouting.push(rule(&redirected, Masquerade, "the source in the network of the target"));
                     }
                 }
-                Redirect::Nowhere => output.push(rule(&to_held, Drop, "another replica has this address now")),
+                Redirect::Nowhere => output.push(rule(&to_stale, Drop, "another replica has this address now")),
             }
         }
         let mut chains =
@@ -123,14 +123,14 @@ impl ContainerRules {
 
     /// Whether a UDP flow goes to a different destination than a new flow would.
     fn is_stale(&self, flow: &Flow) -> bool {
-        let asked = *flow.asked.ip();
-        let reached = *flow.reached.ip();
+        let original_dst = *flow.original_dst.ip();
+        let translated_dst = *flow.translated_dst.ip();
         let is_inside = |address: Ipv4Addr| self.inside.iter().any(|range| range.contains(&address));
-        match self.redirects.get(&asked) {
-            Some(redirect) => *redirect != Redirect::To(reached),
+        match self.redirects.get(&original_dst) {
+            Some(redirect) => *redirect != Redirect::To(translated_dst),
             None => {
-                let was_redirected = asked != reached && is_inside(reached);
-                let is_query = asked == OF_ENGINE;
+                let was_redirected = original_dst != translated_dst && is_inside(translated_dst);
+                let is_query = original_dst == DOCKER_DNS;
                 was_redirected && !is_query
             }
         }
@@ -159,21 +159,26 @@ mod tests {
         ));
         servers.shell("ip link set eth0 up; for own in 0.1/26 1.2 2.2; do ip address add 10.244.$own dev eth0; done");
         let listener = servers.inside(|| TcpListener::bind("0.0.0.0:80")).unwrap();
-        let [dead, alive, led_to_dead, led_to_alive] =
+        let [dead, alive, redirected_to_dead, redirected_to_alive] =
             [(1, 2), (2, 2), (3, 2), (1, 3)].map(|(block, host)| Ipv4Addr::new(10, 244, block, host));
         let mut rules = ContainerRules {
             own: Ipv4Addr::new(10, 244, 0, 2),
             gateway: Ipv4Addr::new(10, 244, 0, 1),
             has_one_address: true,
-            redirects: [(led_to_dead, Redirect::To(dead)), (led_to_alive, Redirect::To(alive))].into(),
+            redirects: [(redirected_to_dead, Redirect::To(dead)), (redirected_to_alive, Redirect::To(alive))].into(),
             lost: BTreeSet::new(),
             in_doubt: BTreeSet::new(),
             inside: vec!["10.244.0.0/16".parse().unwrap()],
         };
         caller.inside(|| rules.apply()).unwrap();
         // Applications such as the JVM use IPv6 sockets for IPv4 too.
-        let targets =
-            [dead.into(), alive.into(), led_to_dead.into(), led_to_alive.into(), dead.to_ipv6_mapped().into()];
+        let targets = [
+            dead.into(),
+            alive.into(),
+            redirected_to_dead.into(),
+            redirected_to_alive.into(),
+            dead.to_ipv6_mapped().into(),
+        ];
         let connect = |target: std::net::IpAddr| {
             let target = std::net::SocketAddr::from((target, 80));
             let socket = caller.inside(|| Socket::new(Domain::for_address(target), Type::STREAM, None)).unwrap();
@@ -185,7 +190,7 @@ mod tests {
         rules.lost.insert("10.244.1.0/24".parse().unwrap());
         rules.in_doubt = rules.lost.clone();
         caller.inside(|| rules.apply()).unwrap();
-        servers.inside(|| reset::provoke(|_| true)).unwrap();
+        servers.inside(|| reset::trigger_challenge_acks(|_| true)).unwrap();
         let are_servers_reset = connections.each_ref().map(|(_, server)| server.take_error().unwrap().is_some());
         assert_eq!(
             are_servers_reset,
@@ -200,7 +205,7 @@ mod tests {
         });
         assert_eq!(reads, [(true, 0), (false, 1), (true, 0), (false, 1), (true, 0)]);
         let attempt = |target| caller.inside(|| TcpStream::connect((target, 80))).err().map(|error| error.kind());
-        assert_eq!([dead, led_to_alive].map(attempt), [Some(ErrorKind::ConnectionRefused), None]);
+        assert_eq!([dead, redirected_to_alive].map(attempt), [Some(ErrorKind::ConnectionRefused), None]);
         rules.lost.clear();
         caller.inside(|| rules.apply()).unwrap();
         assert_eq!(attempt(dead), None, "its node is back");
@@ -218,19 +223,24 @@ mod tests {
             in_doubt: BTreeSet::new(),
             inside: vec!["10.244.0.0/16".parse().unwrap()],
         };
-        for (asked, reached, is_stale) in [
+        for (original_dst, translated_dst, is_stale) in [
             (inside(3), inside(4), false),
             (inside(3), inside(3), true),
             (inside(5), inside(5), true),
             (inside(6), inside(6), false),
             // Its redirect was removed.
             (inside(6), inside(4), true),
-            (OF_ENGINE, inside(1), false),
+            (DOCKER_DNS, inside(1), false),
             // A process in the container has translated it.
             (inside(6), Ipv4Addr::LOCALHOST, false),
         ] {
-            let [asked, reached] = [asked, reached].map(|address| SocketAddrV4::new(address, 53));
-            assert_eq!(rules.is_stale(&Flow { asked, reached }), is_stale, "{asked} {reached}");
+            let [original_dst, translated_dst] =
+                [original_dst, translated_dst].map(|address| SocketAddrV4::new(address, 53));
+            assert_eq!(
+                rules.is_stale(&Flow { original_dst, translated_dst }),
+                is_stale,
+                "{original_dst} {translated_dst}"
+            );
         }
     }
 }

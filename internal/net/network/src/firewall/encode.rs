@@ -33,9 +33,9 @@ const ELEMENT_FLAGS: u16 = 3;
 const ELEMENT_USERDATA: u16 = 6;
 
 /// Maximum number of elements per message, whose list must stay below 64 KiB.
-const ELEMENTS_AT_ONCE: usize = 256;
+const MAX_ELEMENTS_PER_MESSAGE: usize = 256;
 /// `nft` cannot read longer comments.
-const COMMENT_BYTES: usize = 127;
+const MAX_COMMENT_BYTES: usize = 127;
 
 /// Returns the netlink message type of an nftables request.
 pub(super) fn kind(request: i32) -> u16 {
@@ -48,7 +48,7 @@ pub(super) fn message(request: i32, flags: u16, attributes: Vec<Attribute>) -> M
 
 /// Wraps messages in a batch, which the kernel applies atomically.
 pub(super) fn transaction(messages: Vec<Message>) -> Vec<Message> {
-    let mark = |kind: i32| {
+    let marker = |kind: i32| {
         [Message {
             kind: kind as u16,
             flags: 0,
@@ -56,7 +56,7 @@ pub(super) fn transaction(messages: Vec<Message>) -> Vec<Message> {
             attributes: Vec::new(),
         }]
     };
-    mark(libc::NFNL_MSG_BATCH_BEGIN).into_iter().chain(messages).chain(mark(libc::NFNL_MSG_BATCH_END)).collect()
+    marker(libc::NFNL_MSG_BATCH_BEGIN).into_iter().chain(messages).chain(marker(libc::NFNL_MSG_BATCH_END)).collect()
 }
 
 pub(super) fn table() -> Vec<Attribute> {
@@ -114,13 +114,13 @@ pub(super) fn set(set: &Set, id: i32) -> Vec<Attribute> {
 
 /// Returns the messages that add or delete all elements of this set.
 pub(super) fn elements(request: i32, set: &Set) -> Vec<Message> {
-    let encode = |(element, remark): (&Element, &String)| {
+    let encode = |(element, annotation): (&Element, &String)| {
         let end = element.ends_range.then(|| big_endian(ELEMENT_FLAGS, libc::NFT_SET_ELEM_INTERVAL_END));
-        let remark = (!remark.is_empty()).then(|| comment(ELEMENT_USERDATA, remark));
-        nested(1, [data(ELEMENT_KEY, &element.key)].into_iter().chain(end).chain(remark))
+        let annotation = (!annotation.is_empty()).then(|| comment(ELEMENT_USERDATA, annotation));
+        nested(1, [data(ELEMENT_KEY, &element.key)].into_iter().chain(end).chain(annotation))
     };
     let all: Vec<Attribute> = set.elements.iter().map(encode).collect();
-    let lists = all.chunks(ELEMENTS_AT_ONCE).map(|list| nested(ELEMENTS, list.to_vec()));
+    let lists = all.chunks(MAX_ELEMENTS_PER_MESSAGE).map(|list| nested(ELEMENTS, list.to_vec()));
     lists.map(|list| message(request, 0, set_name(set).into_iter().chain([list]).collect())).collect()
 }
 
@@ -140,7 +140,7 @@ pub(super) fn read_packets(rule: Received<'_>) -> u64 {
 }
 
 fn comment(kind: u16, comment: &str) -> Attribute {
-    userdata(kind, &comment.bytes().take(COMMENT_BYTES).chain([0]).collect::<Vec<u8>>())
+    userdata(kind, &comment.bytes().take(MAX_COMMENT_BYTES).chain([0]).collect::<Vec<u8>>())
 }
 
 /// Encodes data that the kernel stores for `nft`: one field of type 0, with its length.

@@ -175,9 +175,12 @@ impl Match {
             Match::NoRouteBack => {
                 let interface = 1;
                 let of_source = 1;
-                let by_way_in = 8;
+                let by_input_interface = 8;
                 let whether_present = 32;
-                vec![numbers("fib", [FIRST, interface, of_source | by_way_in | whether_present]), equals([0; 4])]
+                vec![
+                    numbers("fib", [FIRST, interface, of_source | by_input_interface | whether_present]),
+                    equals([0; 4]),
+                ]
             }
             Match::Established => connection_has(libc::NFT_CT_STATE, ESTABLISHED_OR_RELATED),
             Match::FirstPacket => {

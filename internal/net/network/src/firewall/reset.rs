@@ -15,7 +15,7 @@ use crate::tcp_sockets::{self, State};
 
 /// The delay after each attempt. There are two attempts, because a socket sends only one challenge ACK per half second
 /// (`net.ipv4.tcp_invalid_ratelimit`), and a busy socket sends it late.
-const PAUSES: [Duration; 2] = [Duration::from_millis(550), Duration::from_millis(50)];
+const DELAYS: [Duration; 2] = [Duration::from_millis(550), Duration::from_millis(50)];
 /// Conntrack treats this flag combination as invalid, so it neither translates the packet nor updates an entry for it.
 const SYN_AND_FIN: u8 = 2 | 1;
 
@@ -37,19 +37,20 @@ fn connections(is_chosen: impl Fn(&Ipv4Addr) -> bool) -> io::Result<Vec<Connecti
 
 /// Sends a SYN, spoofed from its peer, to each socket that is connected to a selected address. Blocks for less than a
 /// second.
-pub(super) fn provoke(is_chosen: impl Fn(&Ipv4Addr) -> bool) -> io::Result<()> {
+pub(super) fn trigger_challenge_acks(is_chosen: impl Fn(&Ipv4Addr) -> bool) -> io::Result<()> {
     let connections = connections(is_chosen)?;
     if connections.is_empty() {
         return Ok(());
     }
     let socket = Socket::new(Domain::IPV4, Type::RAW, Some(Protocol::from(libc::IPPROTO_RAW)))?;
-    for pause in PAUSES {
+    for delay in DELAYS {
         for connection in &connections {
             // The container's own firewall may reject one packet, but the others must still be sent.
-            let _refused = socket.send_to(&stray_syn(connection), &SocketAddrV4::new(*connection.local.ip(), 0).into());
+            let _rejected =
+                socket.send_to(&stray_syn(connection), &SocketAddrV4::new(*connection.local.ip(), 0).into());
         }
         #[allow(clippy::disallowed_methods)] // This runs on a dedicated thread.
-        std::thread::sleep(pause);
+        std::thread::sleep(delay);
     }
     Ok(())
 }

@@ -23,16 +23,16 @@ pub(super) const CLOSED: &str = "closed_to_sandboxes";
 /// The set of addresses that only an explicit range within them can allow.
 pub(super) const PRIVATE: &str = "private";
 
-const OPEN: &str = "sandbox_connections";
-const OPENED: &str = "sandbox_rates";
+const CONNECTIONS_METER: &str = "sandbox_connections";
+const RATE_METER: &str = "sandbox_rates";
 /// The sets in which the kernel keeps per-sandbox counters.
-pub(super) const METERS: [&str; 2] = [OPEN, OPENED];
+pub(super) const METERS: [&str; 2] = [CONNECTIONS_METER, RATE_METER];
 
 /// The node has one conntrack table, often with 65,536 entries, and accepts no new connections at all while it is full.
-const MOST_CONNECTIONS: i32 = 2000;
+const MAX_CONNECTIONS: i32 = 2000;
 /// A closed connection no longer counts as open, but keeps its conntrack entry for two minutes.
-const NEW_PER_SECOND: u64 = 50;
-const NEW_AT_ONCE: i32 = 2500;
+const MAX_NEW_PER_SECOND: u64 = 50;
+const MAX_NEW_BURST: i32 = 2500;
 
 const fn range(a: u8, b: u8, c: u8, d: u8, prefix: u8) -> Ipv4Net {
     Ipv4Net::new_assert(Ipv4Addr::new(a, b, c, d), prefix)
@@ -83,7 +83,7 @@ impl SandboxPolicy {
 
     /// Returns the bridges that may query the resolver, once per protocol. DNS queries can exfiltrate data, so only
     /// bridges with internet access qualify.
-    fn with_names(&self) -> impl Iterator<Item = (Interface, Protocol)> {
+    fn dns_bridges(&self) -> impl Iterator<Item = (Interface, Protocol)> {
         let bridges = self.egresses.iter().filter(|egress| egress.internet).map(|egress| SandboxesWith(egress.key()));
         bridges.flat_map(|bridge| [(bridge, Protocol::Udp), (bridge, Protocol::Tcp)])
     }
@@ -93,14 +93,14 @@ impl SandboxPolicy {
         let to_resolver = |(bridge, protocol)| {
             rule(&[Is(In, bridge), ToPort(protocol, 53), ToThisHost], DnatToPort(dns_port), "the resolver of sandboxes")
         };
-        self.with_names().map(to_resolver).collect()
+        self.dns_bridges().map(to_resolver).collect()
     }
 
     /// Returns the rules for packets to the node itself, other than responses.
     pub(super) fn input(&self, dns_port: u16) -> Vec<Rule> {
         let to_resolver =
             |(bridge, protocol)| rule(&[Is(In, bridge), ToPort(protocol, dns_port)], Accept, "the resolver");
-        self.with_names()
+        self.dns_bridges()
             .map(to_resolver)
             .chain([rule(&[Is(In, Sandboxes)], Drop, "from a sandbox to the host")])
             .collect()
@@ -134,8 +134,8 @@ impl SandboxPolicy {
 
 /// Returns the rules that prevent a sandbox from filling the node's conntrack table.
 pub(super) fn limits() -> Vec<Rule> {
-    let is_too_fast = SourceIsFasterThan { set: OPENED, per_second: NEW_PER_SECOND, burst: NEW_AT_ONCE };
-    let has_too_many = SourceHasOver { set: OPEN, connections: MOST_CONNECTIONS };
+    let is_too_fast = SourceIsFasterThan { set: RATE_METER, per_second: MAX_NEW_PER_SECOND, burst: MAX_NEW_BURST };
+    let has_too_many = SourceHasOver { set: CONNECTIONS_METER, connections: MAX_CONNECTIONS };
     vec![
         rule(&[Is(In, Sandboxes), FirstPacket, is_too_fast], Drop, "a sandbox opens connections too fast"),
         rule(&[Is(In, Sandboxes), FirstPacket, has_too_many], Drop, "a sandbox has too many connections"),

@@ -152,13 +152,13 @@ impl Policy {
             Chain { name: "ports", hook: None, rules: self.ports.iter().flat_map(port_rules).collect() },
             base("srcnat", "nat", libc::NF_INET_POST_ROUTING, libc::NF_IP_PRI_NAT_SRC, source_nat()),
         ];
-        for ([of_mesh, of_queries], priority) in COUNTING_CHAINS {
+        for ([mesh_chain, query_chain], priority) in COUNTING_CHAINS {
             let count = |matches: &[_]| rule(matches, Count, "shows whether another firewall drops it");
             let chain = |name, hook, rules| Chain { name, hook: Some(("filter", hook, priority)), rules };
             let connections = [In, Out].map(|side| count(&[FirstPacket, Is(side, Mesh)]));
             let queries = count(&[Is(In, AnyBridge), ToPort(Protocol::Udp, self.dns_port)]);
-            chains.push(chain(of_mesh, libc::NF_INET_FORWARD, connections.into()));
-            chains.push(chain(of_queries, libc::NF_INET_LOCAL_IN, vec![queries]));
+            chains.push(chain(mesh_chain, libc::NF_INET_FORWARD, connections.into()));
+            chains.push(chain(query_chain, libc::NF_INET_LOCAL_IN, vec![queries]));
         }
         let mut sets = bridge_sets(&self.bridges);
         sets.push(ranges(INSIDE, &self.inside));
@@ -247,10 +247,10 @@ impl Policy {
             rule(&to_gateway, DnatToPort(self.dns_port), "the resolver at each gateway")
         };
         let ports = rule(&[IsNot(In, AnyOfOurs), ToThisHost], Jump("ports"), "containers use the listener");
-        let of_sandboxes = self.sandboxes.destination_nat(self.dns_port);
+        let sandbox_rules = self.sandboxes.destination_nat(self.dns_port);
         [to_resolver(Protocol::Udp), to_resolver(Protocol::Tcp)]
             .into_iter()
-            .chain(of_sandboxes)
+            .chain(sandbox_rules)
             .chain([ports])
             .collect()
     }

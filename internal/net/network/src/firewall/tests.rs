@@ -29,7 +29,7 @@ fn policy(scopes: u32) -> Policy {
 }
 
 #[test]
-fn scopes_change_elements_and_no_rule() {
+fn networks_change_set_elements_but_no_rules() {
     let Some(namespace) = Namespace::new("scopes_change_elements_and_no_rule") else { return };
     let mut firewall = namespace.inside(Firewall::open).unwrap();
     // The handles of the table and its rules change when it is replaced.
@@ -48,7 +48,7 @@ fn scopes_change_elements_and_no_rule() {
 }
 
 #[test]
-fn every_change_by_another_program_is_found_and_repaired() {
+fn every_external_change_is_detected_and_repaired() {
     let Some(namespace) = Namespace::new("every_change_by_another_program_is_found_and_repaired") else { return };
     let mut firewall = namespace.inside(Firewall::open).unwrap();
     firewall.apply(policy(2)).unwrap();
@@ -87,7 +87,7 @@ fn node_and_peer(test: &str) -> Option<(Namespace, Namespace)> {
 }
 
 #[test]
-fn after_a_boot_a_connection_to_a_container_that_is_gone_is_reset_when_it_is_in_doubt() {
+fn probed_connection_to_a_missing_container_is_reset_after_a_boot() {
     const TEST: &str = "after_a_boot_a_connection_to_a_container_that_is_gone_is_reset_when_it_is_in_doubt";
     let Some((node, peer)) = node_and_peer(TEST) else { return };
     node.shell("ip address add 10.9.0.2/32 dev lo");
@@ -100,12 +100,12 @@ fn after_a_boot_a_connection_to_a_container_that_is_gone_is_reset_when_it_is_in_
     assert!(firewall.is_after_boot());
     firewall.apply(Policy { resets_unknown: true, ..policy(2) }).unwrap();
     assert!(!firewall.is_after_boot());
-    peer.inside(|| reset::provoke(|_| true)).unwrap();
+    peer.inside(|| reset::trigger_challenge_acks(|_| true)).unwrap();
     assert_eq!(idle.take_error().unwrap().map(|error| error.kind()), Some(io::ErrorKind::ConnectionReset));
 }
 
 #[test]
-fn attempts_that_another_firewall_drops_are_told_from_those_that_ours_drops() {
+fn drops_by_another_firewall_are_distinguished_from_our_own() {
     const TEST: &str = "attempts_that_another_firewall_drops_are_told_from_those_that_ours_drops";
     let Some((node, peer)) = node_and_peer(TEST) else { return };
     let mut firewall = node.inside(Firewall::open).unwrap();
@@ -170,7 +170,7 @@ fn the_rules_of_a_container_redirect_new_connections_and_running_flows() {
             own: address("10.0.0.2"),
             gateway: address("10.0.0.1"),
             has_one_address: has_one_address.get(),
-            redirects: redirects.iter().map(|(held, to)| (address(held), Redirect::To(address(to)))).collect(),
+            redirects: redirects.iter().map(|(stale, to)| (address(stale), Redirect::To(address(to)))).collect(),
             lost: BTreeSet::new(),
             in_doubt: BTreeSet::new(),
             inside: vec!["10.0.0.0/16".parse().unwrap()],
@@ -182,7 +182,7 @@ fn the_rules_of_a_container_redirect_new_connections_and_running_flows() {
         socket.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
         socket
     };
-    let echoes = |from: &UdpSocket, to: &UdpSocket| {
+    let round_trip = |from: &UdpSocket, to: &UdpSocket| {
         from.send(b"?").unwrap();
         let (_, source) = to.recv_from(&mut [0]).unwrap();
         to.send_to(b"!", source).unwrap();
@@ -192,7 +192,7 @@ fn the_rules_of_a_container_redirect_new_connections_and_running_flows() {
     apply(&[]);
     let query = udp(&client, "0.0.0.0:0");
     query.connect("127.0.0.11:53").unwrap();
-    assert_eq!(echoes(&query, &udp(&others, "10.0.0.1:53")), "10.0.0.2");
+    assert_eq!(round_trip(&query, &udp(&others, "10.0.0.1:53")), "10.0.0.2");
 
     let listener = others.inside(|| TcpListener::bind("0.0.0.0:80")).unwrap();
     let connect = |to: &str| {
@@ -203,15 +203,15 @@ fn the_rules_of_a_container_redirect_new_connections_and_running_flows() {
     };
     let (old, new, flow) = (udp(&others, "10.0.1.3:9"), udp(&others, "10.0.1.4:9"), udp(&client, "0.0.0.0:0"));
     flow.connect("10.0.1.3:9").unwrap();
-    echoes(&flow, &old);
+    round_trip(&flow, &old);
     apply(&[("10.0.1.3", "10.0.1.4"), ("10.0.9.9", "10.0.1.4")]);
-    let (way, mut stream, mut accepted) = connect("10.0.1.3");
-    assert_eq!([way, connect("10.0.9.9").0], ["10.0.1.2 10.0.1.4"; 2]);
-    echoes(&flow, &new);
+    let (path, mut stream, mut accepted) = connect("10.0.1.3");
+    assert_eq!([path, connect("10.0.9.9").0], ["10.0.1.2 10.0.1.4"; 2]);
+    round_trip(&flow, &new);
 
     apply(&[]);
     assert_eq!(connect("10.0.1.3").0, "10.0.1.2 10.0.1.3");
-    echoes(&flow, &old);
+    round_trip(&flow, &old);
     stream.write_all(b"?").unwrap();
     accepted.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
     assert_eq!(accepted.read(&mut [0]).unwrap(), 1, "an open connection stays with its container");
@@ -280,7 +280,7 @@ fn a_redirect_lets_a_handshake_finish_and_moves_one_that_gets_no_response() {
 }
 
 #[test]
-fn a_change_of_bridges_names_only_the_elements_that_differ_and_any_other_change_none() {
+fn only_bridge_changes_yield_an_element_diff() {
     let counts = |after: &Policy| {
         let changes = after.changed_elements(&policy(2))?;
         Some([changes.removed, changes.added].map(|sets| sets.iter().map(|set| set.elements.len()).sum::<usize>()))
@@ -304,27 +304,27 @@ fn a_change_of_bridges_names_only_the_elements_that_differ_and_any_other_change_
 }
 
 #[test]
-fn flows_are_counted_and_forgotten_within_their_own_namespace() {
+fn flows_are_counted_and_deleted_within_their_own_namespace() {
     let tracking = || {
         let namespace = Namespace::new("flows_are_counted_and_forgotten_within_their_own_namespace")?;
         let mut firewall = namespace.inside(Firewall::open).unwrap();
         firewall.apply(policy(1)).unwrap();
         Some((namespace, firewall.socket))
     };
-    let (Some((busy, of_busy)), Some((_quiet, of_quiet))) = (tracking(), tracking()) else { return };
+    let (Some((busy, busy_socket)), Some((_quiet, quiet_socket))) = (tracking(), tracking()) else { return };
     let sender = busy.inside(|| UdpSocket::bind("127.0.0.1:0")).unwrap();
     sender.send_to(b"x", sender.local_addr().unwrap()).unwrap();
     sender.recv(&mut [0]).unwrap();
-    assert_eq!([&of_busy, &of_quiet].map(conntrack::count), [Some(1), Some(0)]);
+    assert_eq!([&busy_socket, &quiet_socket].map(conntrack::count), [Some(1), Some(0)]);
 
-    let forgotten = |socket| {
-        let asked = std::cell::Cell::new(0);
+    let deleted = |socket| {
+        let checked = std::cell::Cell::new(0);
         let is_stale = |_: &conntrack::Flow| {
-            asked.update(|asked| asked + 1);
+            checked.update(|checked| checked + 1);
             true
         };
-        conntrack::forget(socket, is_stale).unwrap();
-        asked.get()
+        conntrack::delete_flows(socket, is_stale).unwrap();
+        checked.get()
     };
-    assert_eq!([&of_quiet, &of_busy, &of_busy].map(forgotten), [0, 1, 0]);
+    assert_eq!([&quiet_socket, &busy_socket, &busy_socket].map(deleted), [0, 1, 0]);
 }

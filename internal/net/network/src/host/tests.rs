@@ -15,7 +15,7 @@ const TEST: &str = "two_nodes_connect_one_scope_and_no_other";
 struct Container(Namespace, Ipv4Addr);
 
 fn container(cluster: &TestCluster, node: u64, host: &Namespace, network: &str) -> Container {
-    let subnet = cluster.take(node, &scope(network), &Default::default()).unwrap();
+    let subnet = cluster.allocate(node, &scope(network), &Default::default()).unwrap();
     let (bridge, gateway, address) =
         (subnet.scope.bridge_name(), subnet.gateway(), subnet.cidr.hosts().nth(1).unwrap());
     let inner = Namespace::new(TEST).unwrap();
@@ -45,12 +45,12 @@ fn reaches(from: &Container, to: &Container) -> [bool; 3] {
 }
 
 #[test]
-fn two_nodes_connect_one_scope_and_no_other() {
+fn containers_on_two_nodes_connect_only_within_their_network() {
     let Some(left) = Namespace::new(TEST) else { return };
     let right = Namespace::new(TEST).unwrap();
-    let (cluster, folder) = (TestCluster::new(2, "10.244.0.0/16"), tempfile::tempdir().unwrap());
+    let (cluster, dir) = (TestCluster::new(2, "10.244.0.0/16"), tempfile::tempdir().unwrap());
     left.shell(&format!("ip link add eth0 type veth peer name eth0 netns {}", right.path()));
-    let start = |node| Host::new(Arc::new(Shared::new(cluster.options(node, folder.path()))));
+    let start = |node| Host::new(Arc::new(Shared::new(cluster.options(node, dir.path()))));
     let [one, two] = [(1, &left), (2, &right)].map(|(node, host)| {
         host.shell(&format!(
             "ip link set eth0 up; ip address add 192.0.2.{node}/24 dev eth0; echo 1 >/proc/sys/net/ipv4/ip_forward"
@@ -94,12 +94,12 @@ fn two_nodes_connect_one_scope_and_no_other() {
 }
 
 #[test]
-fn a_daemon_that_finds_the_port_of_the_resolver_taken_writes_neither_rules_nor_routes() {
+fn daemon_writes_no_rules_or_routes_if_the_resolver_port_is_in_use() {
     let Some(namespace) = Namespace::new("a_daemon_that_finds_the_port_of_the_resolver_taken") else { return };
     let cluster = TestCluster::new(1, "10.244.0.0/16");
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let dns_sockets = Box::new(|| Err(io::ErrorKind::AddrInUse.into()));
-    let host = Host::new(Arc::new(Shared::new(crate::Options { dns_sockets, ..cluster.options(1, folder.path()) })));
+    let host = Host::new(Arc::new(Shared::new(crate::Options { dns_sockets, ..cluster.options(1, dir.path()) })));
     let error = jaco_types::UserError::from(namespace.inside(|| host.pass(&mut host.drivers())).unwrap_err());
     let text = "the resolver cannot listen on port 653: address in use; \
                 stop the program that has it (`ss -lntup sport = :653`), or set dns.port in jacod.yaml";

@@ -40,7 +40,7 @@ impl Pass {
     }
 
     /// Returns whether the chain has gone missing.
-    fn note_engine_chain(&mut self, exists: bool) -> bool {
+    fn record_engine_chain(&mut self, exists: bool) -> bool {
         self.had_engine_chain |= exists;
         let is_lost = self.had_engine_chain && !exists;
         self.shared.report(NetworkProblem::EngineFirewall, is_lost.then_some(CHAINS_LOST));
@@ -48,7 +48,7 @@ impl Pass {
     }
 
     /// Reports the result of writing the rules.
-    async fn conclude(&self, mut failure: Option<HelperError>) -> Result<(), LoopError> {
+    async fn finish_pass(&self, mut failure: Option<HelperError>) -> Result<(), LoopError> {
         // With its nftables backend, Docker has no iptables chains that need the rules.
         if failure.is_some() && self.shared.options.engine.uses_nftables().await == Ok(true) {
             failure = None;
@@ -74,12 +74,12 @@ impl LoopBody for Pass {
             if !exists && self.had_engine_chain && self.shared.options.engine.uses_nftables().await == Ok(true) {
                 self.had_engine_chain = false;
             }
-            if self.note_engine_chain(exists) {
+            if self.record_engine_chain(exists) {
                 context.run_again_at(Instant::now() + CHAINS_INTERVAL);
             }
         }
         let failure = self.shared.helper.call(Request::EnsureAcceptRules).await.err();
-        self.conclude(failure).await
+        self.finish_pass(failure).await
     }
 }
 
@@ -102,13 +102,13 @@ mod tests {
     use super::*;
     use crate::loops::testing::{TestNode, failure};
 
-    const REFUSED: &str = "the engine's rules may drop the traffic between nodes: no chain";
+    const HELPER_FAILED: &str = "the engine's rules may drop the traffic between nodes: no chain";
 
     fn pass(node: &TestNode) -> Pass {
         Pass::new(Arc::clone(&node.shared), Arc::clone(&node.host))
     }
 
-    fn refusal() -> HelperError {
+    fn helper_error() -> HelperError {
         HelperError::Failed("no chain".to_owned())
     }
 
@@ -127,37 +127,37 @@ mod tests {
     async fn a_failure_is_reported_until_the_rules_are_written() {
         let node = TestNode::isolated();
         let pass = pass(&node);
-        assert_eq!(failure(pass.conclude(Some(refusal())).await).as_deref(), Some(REFUSED));
-        assert_eq!(node.reported(NetworkProblem::HostFirewall).as_deref(), Some(REFUSED));
-        assert_eq!(failure(pass.conclude(None).await), None);
+        assert_eq!(failure(pass.finish_pass(Some(helper_error())).await).as_deref(), Some(HELPER_FAILED));
+        assert_eq!(node.reported(NetworkProblem::HostFirewall).as_deref(), Some(HELPER_FAILED));
+        assert_eq!(failure(pass.finish_pass(None).await), None);
         assert_eq!(node.reported(NetworkProblem::HostFirewall), None);
     }
 
     #[tokio::test]
-    async fn a_failure_does_not_count_when_the_engine_says_that_it_uses_nftables() {
+    async fn failure_is_ignored_when_docker_uses_nftables() {
         let node = TestNode::isolated();
         let pass = pass(&node);
         node.engine.state().uses_nftables = true;
-        assert_eq!(failure(pass.conclude(Some(refusal())).await), None);
+        assert_eq!(failure(pass.finish_pass(Some(helper_error())).await), None);
         assert_eq!(node.reported(NetworkProblem::HostFirewall), None);
         node.engine.go_down(false);
-        assert_eq!(failure(pass.conclude(Some(refusal())).await).as_deref(), Some(REFUSED));
+        assert_eq!(failure(pass.finish_pass(Some(helper_error())).await).as_deref(), Some(HELPER_FAILED));
     }
 
     #[test]
-    fn the_engines_chain_is_missed_only_after_it_has_existed() {
+    fn docker_chain_is_reported_missing_only_after_it_has_existed() {
         let node = TestNode::isolated();
         let mut pass = pass(&node);
         let reported = [false, true, false, true].map(|exists| {
-            pass.note_engine_chain(exists);
+            pass.record_engine_chain(exists);
             node.reported(NetworkProblem::EngineFirewall).is_some()
         });
         assert_eq!(reported, [false, false, true, false]);
     }
 
     #[test]
-    fn firewalld_is_named_only_while_nothing_has_failed() {
+    fn firewalld_is_reported_only_while_nothing_has_failed() {
         assert_eq!(problem(None, true).as_deref(), Some(FIREWALLD));
-        assert_eq!(problem(Some(&LoopError::AcceptRules(refusal())), true).as_deref(), Some(REFUSED));
+        assert_eq!(problem(Some(&LoopError::AcceptRules(helper_error())), true).as_deref(), Some(HELPER_FAILED));
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use ipnet::Ipv4Net;
 use jaco_runtime::NetworkError;
 use jaco_task::{LoopBody, TaskContext};
-use jaco_types::{MeshPeer, NetworkSpec, Scope, Subnet};
+use jaco_types::{MeshPeer, NetworkScope, NetworkSpec, Subnet};
 use tokio::time::Instant;
 use tokio::time::error::Elapsed;
 
@@ -16,15 +16,15 @@ use crate::error::LoopError;
 use crate::shared::Shared;
 
 /// A longer pass would be considered hung. The next pass continues the work.
-const PASS_LIMIT: Duration = Duration::from_secs(20);
+const PASS_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The inputs of a repair. Most cluster state changes do not affect them, in which case Docker is not queried.
 #[derive(PartialEq)]
 struct Inputs {
-    needed: Option<BTreeMap<Scope, NetworkSpec>>,
+    needed: Option<BTreeMap<NetworkScope, NetworkSpec>>,
     subnets: Vec<Subnet>,
     in_use: BTreeSet<String>,
-    detached: Vec<Scope>,
+    detached: Vec<NetworkScope>,
     host_routes: BTreeSet<Ipv4Net>,
     has_mesh: bool,
 }
@@ -71,12 +71,12 @@ impl Pass {
         Ok(())
     }
 
-    fn conclude(&self, ended: Result<Result<(), NetworkError>, Elapsed>) -> Result<(), LoopError> {
+    fn finish_pass(&self, ended: Result<Result<(), NetworkError>, Elapsed>) -> Result<(), LoopError> {
         match ended {
             Ok(repaired) => repaired.map_err(LoopError::Bridges),
             Err(_elapsed) => {
                 // The pass may have timed out between disconnecting and reconnecting a container.
-                self.bridges.announce_reconnection();
+                self.bridges.notify_reconnection();
                 Err(LoopError::BridgesUnfinished)
             }
         }
@@ -87,9 +87,9 @@ impl LoopBody for Pass {
     type Error = LoopError;
 
     async fn run(&mut self, context: &TaskContext) -> Result<(), LoopError> {
-        let ended = context.shutdown.run_until_cancelled(tokio::time::timeout(PASS_LIMIT, self.repair())).await;
+        let ended = context.shutdown.run_until_cancelled(tokio::time::timeout(PASS_TIMEOUT, self.repair())).await;
         let Some(ended) = ended else { return Ok(()) };
-        self.conclude(ended)
+        self.finish_pass(ended)
     }
 }
 
@@ -100,7 +100,7 @@ mod tests {
 
     use super::*;
     use crate::local::LocalContainer;
-    use crate::loops::TICK;
+    use crate::loops::RESYNC_INTERVAL;
     use crate::loops::testing::{TestNode, failure, failure_of, run_of, stopping};
     use crate::testing::{scope, service};
 
@@ -109,7 +109,7 @@ mod tests {
 
     fn pass(node: &TestNode) -> Pass {
         let bridges = Bridges::with_fake_engine(Arc::clone(&node.shared));
-        Pass::new(Arc::clone(&node.shared), Arc::new(bridges), TICK)
+        Pass::new(Arc::clone(&node.shared), Arc::new(bridges), RESYNC_INTERVAL)
     }
 
     fn list(node: &TestNode, containers: Vec<LocalContainer>) {
@@ -126,9 +126,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn no_subnet_is_freed_before_the_engine_has_listed_its_containers() {
+    async fn no_subnet_is_freed_before_docker_has_listed_its_containers() {
         let node = TestNode::isolated();
-        node.cluster.take(1, &scope("shop/default"), &NetworkSpec::default()).unwrap();
+        node.cluster.allocate(1, &scope("shop/default"), &NetworkSpec::default()).unwrap();
         let mut pass = pass(&node);
         assert_eq!(failure_of(&mut pass).await, None);
         assert_eq!(node.cluster.view().count::<Subnet>(), 1);
@@ -149,27 +149,27 @@ mod tests {
                 Some("unreachable: this node is stopping; try again, or another node")
             );
         }
-        tokio::time::advance(TICK).await;
+        tokio::time::advance(RESYNC_INTERVAL).await;
         assert_eq!(failure_of(&mut caught_up).await.as_deref(), Some(NO_ENGINE));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn with_the_same_inputs_the_engine_is_asked_at_the_tick() {
+    async fn unchanged_inputs_query_docker_only_at_the_resync_interval() {
         let node = TestNode::isolated();
         let mut pass = repaired_once(&node).await;
-        node.cluster.take(2, &scope("shop/default"), &NetworkSpec::default()).unwrap();
-        tokio::time::advance(TICK - Duration::from_millis(1)).await;
+        node.cluster.allocate(2, &scope("shop/default"), &NetworkSpec::default()).unwrap();
+        tokio::time::advance(RESYNC_INTERVAL - Duration::from_millis(1)).await;
         assert_eq!(failure_of(&mut pass).await, None);
         tokio::time::advance(Duration::from_millis(1)).await;
         assert_eq!(failure_of(&mut pass).await.as_deref(), Some(NO_ENGINE));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_change_of_any_input_leads_to_a_repair() {
+    async fn any_input_change_triggers_a_repair() {
         // In the order of the fields of `Inputs`.
         let changes: [fn(&TestNode); 6] = [
             |node| node.cluster.write(|transaction| transaction.delete::<ReplicaDesired>(REPLICA)),
-            |node| drop(node.cluster.take(1, &scope("shop/default"), &NetworkSpec::default()).unwrap()),
+            |node| drop(node.cluster.allocate(1, &scope("shop/default"), &NetworkSpec::default()).unwrap()),
             |node| {
                 let addresses = [("jaco_blog__default".to_owned(), None)].into();
                 list(node, vec![LocalContainer { addresses, ..LocalContainer::default() }]);
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_failed_repair_is_repeated_even_when_its_cause_is_gone() {
+    async fn failed_repair_is_retried_even_when_its_cause_is_gone() {
         let node = TestNode::isolated();
         let mut pass = repaired_once(&node).await;
         node.cluster.join_mesh(2, [2; 32], &["10.244.0.0/24"]);
@@ -199,16 +199,16 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_pass_that_runs_out_of_time_has_the_containers_inspected_again() {
+    async fn timed_out_pass_triggers_a_new_container_inspection() {
         let node = TestNode::isolated();
         let pass = pass(&node);
         let reconnections = || node.shared.status.borrow().as_ref().unwrap().reconnections;
-        assert_eq!(failure(pass.conclude(Ok(Ok(())))), None);
+        assert_eq!(failure(pass.finish_pass(Ok(Ok(())))), None);
         assert_eq!(reconnections(), 0);
 
-        let ended = tokio::time::timeout(PASS_LIMIT, std::future::pending::<Result<(), NetworkError>>()).await;
+        let ended = tokio::time::timeout(PASS_TIMEOUT, std::future::pending::<Result<(), NetworkError>>()).await;
         assert_eq!(
-            failure(pass.conclude(ended)).as_deref(),
+            failure(pass.finish_pass(ended)).as_deref(),
             Some("the engine has not finished all changes of networks yet")
         );
         assert_eq!(reconnections(), 1);

@@ -8,7 +8,7 @@ use futures_util::{StreamExt, stream};
 use jaco_runtime::NetworkProblem;
 use jaco_task::{LoopBody, TaskContext};
 
-use super::in_containers::{Failures, limited};
+use super::in_containers::{Failures, run_with_timeout};
 use crate::error::{HelperError, LoopError};
 use crate::helper::{ContainerRoutes, Request, Task};
 use crate::host::Host;
@@ -16,12 +16,12 @@ use crate::local::Run;
 use crate::shared::Shared;
 
 /// Maximum number of containers whose routes are set concurrently.
-const AT_ONCE: usize = 8;
+const MAX_CONCURRENCY: usize = 8;
 
 pub(super) struct Pass {
     shared: Arc<Shared>,
     host: Arc<Host>,
-    in_force: BTreeMap<Run, ContainerRoutes>,
+    applied: BTreeMap<Run, ContainerRoutes>,
     reconnections: u64,
     failures: Failures,
 }
@@ -29,7 +29,7 @@ pub(super) struct Pass {
 impl Pass {
     pub(super) fn new(shared: Arc<Shared>, host: Arc<Host>) -> Self {
         let failures = Failures::new(NetworkProblem::ContainerRoutes);
-        Pass { shared, host, in_force: BTreeMap::new(), reconnections: 0, failures }
+        Pass { shared, host, applied: BTreeMap::new(), reconnections: 0, failures }
     }
 
     async fn set_all(
@@ -39,18 +39,18 @@ impl Pass {
     ) -> Result<(), HelperError> {
         // A container loses its routes when an interface is removed.
         let reconnections = self.shared.status.borrow().as_ref().map_or(0, |status| status.reconnections);
-        self.in_force.retain(|run, routes| reconnections == self.reconnections && wanted.get(run) == Some(routes));
+        self.applied.retain(|run, routes| reconnections == self.reconnections && wanted.get(run) == Some(routes));
         self.reconnections = reconnections;
-        wanted.retain(|run, _| !self.in_force.contains_key(run));
+        wanted.retain(|run, _| !self.applied.contains_key(run));
         let helper = &self.shared.helper;
         let set = |(run, routes): (Run, ContainerRoutes)| async move {
             let request = Request::in_run(cluster_id, &run, Task::SetRoutes(routes.clone()));
             helper.call(request).await.map(|_| (run, routes))
         };
-        let mut answers = stream::iter(wanted).map(set).buffer_unordered(AT_ONCE);
+        let mut responses = stream::iter(wanted).map(set).buffer_unordered(MAX_CONCURRENCY);
         let mut result = Ok(());
-        while let Some(answer) = answers.next().await {
-            result = result.and(answer.map(|done| self.in_force.extend([done])));
+        while let Some(response) = responses.next().await {
+            result = result.and(response.map(|done| self.applied.extend([done])));
         }
         result
     }
@@ -63,11 +63,11 @@ impl LoopBody for Pass {
         let Some(cluster) = self.shared.options.store.view().cluster().cloned() else { return Ok(()) };
         let wanted = self.host.container_routes.borrow().clone();
         let runs = wanted.keys().cloned().collect();
-        let ended = limited(context, self.set_all(&cluster.cluster_id, wanted)).await;
+        let ended = run_with_timeout(context, self.set_all(&cluster.cluster_id, wanted)).await;
         let Some(result) = ended else { return Ok(()) };
         let result = result.map_err(LoopError::ContainerRoutes);
         self.shared.set_local(|local| &mut local.routes_attempted, runs);
-        self.failures.note(&self.shared, &result);
+        self.failures.record(&self.shared, &result);
         result
     }
 }
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_container_that_fails_holds_up_neither_the_others_nor_its_own_names() {
+    async fn failing_container_blocks_neither_other_containers_nor_its_own_dns() {
         let node = TestNode::isolated();
         node.engine.state().images.push(String::new());
         node.engine.create_container("broken", None, Default::default()).await.unwrap();
@@ -130,7 +130,7 @@ mod tests {
         want(&node, &runs, "10.244.1.0/26");
         let mut pass = pass(&node);
         assert!(failure_of(&mut pass).await.is_some());
-        assert_eq!(pass.in_force.into_keys().collect::<Vec<_>>(), [run_of("web", 1)]);
+        assert_eq!(pass.applied.into_keys().collect::<Vec<_>>(), [run_of("web", 1)]);
         assert_eq!(attempted(&node), runs);
     }
 
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_pass_that_a_stop_ends_is_no_attempt() {
+    async fn pass_interrupted_by_shutdown_does_not_count_as_an_attempt() {
         let node = TestNode::isolated();
         want(&node, &[run_of("web", 1)], "10.244.1.0/26");
         assert_eq!(failure(pass(&node).run(&stopping()).await), None);

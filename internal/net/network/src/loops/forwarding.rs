@@ -30,7 +30,7 @@ pub(super) const INTERVAL: Duration = Duration::from_secs(5);
 /// One connection makes this many attempts within 3 s.
 const MIN_DROPPED: u64 = 3;
 /// How long a drop report lasts. Without traffic, there is no way to tell whether the firewall has been fixed.
-const FORGET_AFTER: Duration = Duration::from_secs(600);
+const DROPS_TTL: Duration = Duration::from_secs(600);
 
 /// The connection attempts that other firewalls have dropped since the last successful one.
 #[derive(Default)]
@@ -41,12 +41,12 @@ struct Drops {
 }
 
 impl Drops {
-    fn note(&mut self, now: Attempts) {
+    fn record(&mut self, now: Attempts) {
         let before = std::mem::replace(&mut self.seen, now);
         // The counters restart at 0 when the table is replaced.
         let is_new = now.allowed < before.allowed || now.forwarded < before.forwarded;
         let before = if is_new { Attempts::default() } else { before };
-        if now.forwarded > before.forwarded || self.last_at.is_some_and(|at| at.elapsed() >= FORGET_AFTER) {
+        if now.forwarded > before.forwarded || self.last_at.is_some_and(|at| at.elapsed() >= DROPS_TTL) {
             (self.count, self.last_at) = (0, None);
         } else if now.allowed > before.allowed {
             (self.count, self.last_at) = (self.count + now.allowed - before.allowed, Some(Instant::now()));
@@ -95,7 +95,7 @@ impl LoopBody for Pass {
 
     async fn run(&mut self, _context: &TaskContext) -> Result<(), LoopError> {
         if let Some(attempts) = self.host.attempts() {
-            self.drops.iter_mut().zip(attempts).for_each(|(drops, attempts)| drops.note(attempts));
+            self.drops.iter_mut().zip(attempts).for_each(|(drops, attempts)| drops.record(attempts));
             let blocked =
                 self.drops.iter().zip([DROPPED, DROPPED, QUERIES_DROPPED]).find(|(drops, _)| drops.is_blocked());
             self.shared.report(NetworkProblem::ForwardDrops, blocked.map(|(_, reason)| reason));
@@ -111,16 +111,16 @@ mod tests {
     use crate::testing::Namespace;
 
     #[tokio::test(start_paused = true)]
-    async fn a_firewall_blocks_from_a_few_dropped_attempts_until_one_passes_or_none_is_made_for_long() {
+    async fn firewall_is_reported_after_a_few_drops_until_a_success_or_the_ttl() {
         let mut drops = Drops::default();
-        let mut note = |(allowed, forwarded)| {
-            drops.note(Attempts { allowed, forwarded });
+        let mut record = |(allowed, forwarded)| {
+            drops.record(Attempts { allowed, forwarded });
             drops.is_blocked()
         };
-        let blocked = [(90, 50), (92, 50), (93, 50), (93, 50), (99, 51), (4, 0)].map(&mut note);
+        let blocked = [(90, 50), (92, 50), (93, 50), (93, 50), (99, 51), (4, 0)].map(&mut record);
         assert_eq!(blocked, [false, false, true, true, false, true]);
-        tokio::time::advance(FORGET_AFTER).await;
-        assert!(!note((4, 0)));
+        tokio::time::advance(DROPS_TTL).await;
+        assert!(!record((4, 0)));
     }
 
     #[test]

@@ -9,14 +9,14 @@ use crate::error::{ContainerError, HelperError, LoopError};
 use crate::shared::Shared;
 
 /// A longer pass would be considered hung. The next pass continues the work.
-const PASS_LIMIT: Duration = Duration::from_secs(20);
+const PASS_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Runs one pass with a timeout. Returns `None` if the daemon shuts down first.
-pub(super) async fn limited(
+pub(super) async fn run_with_timeout(
     context: &TaskContext,
     work: impl Future<Output = Result<(), HelperError>>,
 ) -> Option<Result<(), ContainerError>> {
-    let ended = context.shutdown.run_until_cancelled(tokio::time::timeout(PASS_LIMIT, work)).await?;
+    let ended = context.shutdown.run_until_cancelled(tokio::time::timeout(PASS_TIMEOUT, work)).await?;
     Some(match ended {
         Ok(finished) => finished.map_err(ContainerError::Helper),
         Err(elapsed) => Err(ContainerError::TimedOut(elapsed)),
@@ -36,7 +36,7 @@ impl Failures {
     }
 
     /// Records the result of a pass.
-    pub(super) fn note(&mut self, shared: &Shared, result: &Result<(), LoopError>) {
+    pub(super) fn record(&mut self, shared: &Shared, result: &Result<(), LoopError>) {
         let has_failed_before = std::mem::replace(&mut self.has_failed, result.is_err());
         let repeated = if has_failed_before { result.as_ref().err() } else { None };
         shared.report(self.problem, repeated.map(ToString::to_string).as_deref());
@@ -55,10 +55,10 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn work_ends_at_its_time_limit_or_when_the_daemon_stops() {
+    async fn pass_ends_on_timeout_or_shutdown() {
         let began = Instant::now();
-        assert!(limited(&stopping(), endless()).await.is_none());
-        let ended = limited(&TaskContext::standalone("network"), endless()).await.unwrap();
+        assert!(run_with_timeout(&stopping(), endless()).await.is_none());
+        let ended = run_with_timeout(&TaskContext::standalone("network"), endless()).await.unwrap();
         assert_eq!(failure(ended).as_deref(), Some("deadline has elapsed"));
         assert_eq!(began.elapsed().as_secs(), 20);
     }
@@ -70,7 +70,7 @@ mod tests {
         let reported = [true, false, true, true, true, false, true].map(|has_failed| {
             let error = LoopError::Redirects(ContainerError::Helper(HelperError::Failed("refused".to_owned())));
             let result = if has_failed { Err(error) } else { Ok(()) };
-            failures.note(&node.shared, &result);
+            failures.record(&node.shared, &result);
             node.reported(NetworkProblem::Redirects).is_some()
         });
         assert_eq!(reported, [false, false, false, true, true, false, false]);

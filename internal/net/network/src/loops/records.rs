@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_mesh_record_has_the_key_of_the_file_and_is_written_only_with_news() {
+    async fn mesh_record_uses_the_key_file_and_is_written_only_on_change() {
         let node = TestNode::isolated();
         let mut pass = pass(&node);
         assert_eq!(failure_of(&mut pass).await, None);
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_node_makes_no_key_and_no_record_before_its_first_pass_after_its_removal_or_without_the_mesh() {
+    async fn no_key_or_record_before_the_first_pass_after_removal_or_without_a_mesh() {
         let removed = TestNode::isolated();
         removed.cluster.write(|transaction| transaction.delete::<Node>(NodeId(1).to_string()));
         let without_mesh = TestNode::isolated();
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_key_that_cannot_be_kept_is_not_published() {
+    async fn key_that_cannot_be_saved_is_not_published() {
         let node = TestNode::isolated();
         let mut pass = pass(&node);
         let data_dir = &node.shared.options.data_dir;
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn repairs_of_the_table_are_audited_once_as_soon_as_the_store_takes_the_event() {
+    async fn table_repairs_are_audited_once_when_the_store_accepts_the_event() {
         let node = TestNode::isolated();
         let mut pass = pass(&node);
         assert_eq!(failure_of(&mut pass).await, None);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use jaco_runtime::NetworkProblem;
 use jaco_task::{LoopBody, TaskContext};
 
-use super::in_containers::{Failures, limited};
+use super::in_containers::{Failures, run_with_timeout};
 use crate::error::LoopError;
 use crate::redirector::Redirector;
 use crate::shared::Shared;
@@ -26,9 +26,9 @@ impl LoopBody for Pass {
     type Error = LoopError;
 
     async fn run(&mut self, context: &TaskContext) -> Result<(), LoopError> {
-        let Some(result) = limited(context, self.redirector.apply()).await else { return Ok(()) };
+        let Some(result) = run_with_timeout(context, self.redirector.apply()).await else { return Ok(()) };
         let result = result.map_err(LoopError::Redirects);
-        self.failures.note(&self.shared, &result);
+        self.failures.record(&self.shared, &result);
         result
     }
 }
@@ -46,7 +46,7 @@ mod tests {
     fn names() -> NameTable {
         let client = Client {
             container: "web".to_owned(),
-            way_to_resolver: Some((Ipv4Addr::new(10, 244, 0, 2), Ipv4Addr::new(10, 244, 0, 1))),
+            resolver_route: Some((Ipv4Addr::new(10, 244, 0, 2), Ipv4Addr::new(10, 244, 0, 1))),
             ..Client::default()
         };
         NameTable {

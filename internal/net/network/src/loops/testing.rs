@@ -25,18 +25,18 @@ pub(super) struct TestNode {
     pub(super) engine: Arc<FakeEngine>,
     pub(super) shared: Arc<Shared>,
     pub(super) host: Arc<Host>,
-    _folder: tempfile::TempDir,
+    _dir: tempfile::TempDir,
 }
 
 impl TestNode {
     /// Returns a node before the first pass of the main loop.
     pub(super) fn starting() -> Self {
         let cluster = TestCluster::new(7, "10.244.0.0/16");
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let engine = FakeEngine::new(Arc::new(SystemClock::new()));
-        let shared = Arc::new(Shared::new(Options { engine: engine.clone(), ..cluster.options(1, folder.path()) }));
+        let shared = Arc::new(Shared::new(Options { engine: engine.clone(), ..cluster.options(1, dir.path()) }));
         let host = Arc::new(Host::new(Arc::clone(&shared)));
-        TestNode { cluster, engine, shared, host, _folder: folder }
+        TestNode { cluster, engine, shared, host, _dir: dir }
     }
 
     /// Returns a node after the main loop has applied the firewall.

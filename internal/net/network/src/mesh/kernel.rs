@@ -46,14 +46,15 @@ pub(super) struct KernelDevice {
 impl KernelDevice {
     pub(super) fn open(key: PrivateKey, port: u16) -> io::Result<Self> {
         let socket = Socket::generic()?;
-        let answers = socket.call(&[Message {
+        let responses = socket.call(&[Message {
             kind: libc::GENL_ID_CTRL as u16,
             flags: 0,
             header: vec![libc::CTRL_CMD_GETFAMILY as u8, 1, 0, 0],
             attributes: vec![text(libc::CTRL_ATTR_FAMILY_NAME as u16, "wireguard")],
         }])?;
-        let family =
-            answers.first().and_then(|body| Received(body).after(HEADER).get(libc::CTRL_ATTR_FAMILY_ID as u16).array());
+        let family = responses
+            .first()
+            .and_then(|body| Received(body).after(HEADER).get(libc::CTRL_ATTR_FAMILY_ID as u16).array());
         let family = u16::from_ne_bytes(family.ok_or(io::ErrorKind::Unsupported)?);
         Ok(KernelDevice { socket, family, key, port, endpoints: BTreeMap::new() })
     }

@@ -54,9 +54,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_is_private_lasts_and_is_replaced_only_when_it_is_damaged() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("wg/private.key");
+    fn key_is_private_persistent_and_replaced_only_when_corrupt() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("wg/private.key");
         let public = || PrivateKey::load_or_create(&path).unwrap().public();
         let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
         let first = public();

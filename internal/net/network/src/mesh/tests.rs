@@ -33,7 +33,7 @@ fn each_range_of_a_peer_is_routed_with_its_mtu_from_the_own_mesh_address() {
 }
 
 #[test]
-fn an_exit_node_of_tailscale_gets_no_packet_for_the_pool() {
+fn tailscale_exit_node_receives_no_pool_traffic() {
     let Some(host) = Namespace::new("an_exit_node_of_tailscale") else { return };
     host.shell("ip link add tailscale0 up type veth peer name bridge0; ip link set bridge0 up");
     host.shell("ip rule add priority 5270 table 52; ip route add default dev tailscale0 table 52");
@@ -48,19 +48,22 @@ fn an_exit_node_of_tailscale_gets_no_packet_for_the_pool() {
 #[test]
 fn the_pool_stays_unreachable_when_the_device_fails_and_when_it_is_gone() {
     let Some(host) = Namespace::new("the_pool_stays_unreachable_when_the_device_fails") else { return };
-    let folder = tempfile::tempdir().unwrap();
-    let key_file = folder.path().join("key");
+    let dir = tempfile::tempdir().unwrap();
+    let key_file = dir.path().join("key");
     let mut mesh = Mesh::new(key_file.clone(), 51820, false);
     let mut apply = |config: Option<MeshConfig>| {
         let result = host.inside(|| mesh.apply(config.as_ref(), &["10.244.0.0/16".parse().unwrap()]));
         (result.is_ok(), host.shell("ip route show proto 74 | cut -d ' ' -f 1,2 | sort | xargs").trim().to_owned())
     };
-    let refused = "unreachable 10.244.0.0/16";
-    assert_eq!(apply(Some(config(&[2]))), (false, refused.to_owned()), "the key is missing");
+    let unreachable_route = "unreachable 10.244.0.0/16";
+    assert_eq!(apply(Some(config(&[2]))), (false, unreachable_route.to_owned()), "the key is missing");
     PrivateKey::load_or_create(&key_file).unwrap();
-    assert_eq!(apply(Some(config(&[2, 3]))), (true, format!("10.244.2.0/24 dev 10.244.3.0/24 dev {refused}")));
+    assert_eq!(
+        apply(Some(config(&[2, 3]))),
+        (true, format!("10.244.2.0/24 dev 10.244.3.0/24 dev {unreachable_route}"))
+    );
     host.shell("ip link delete jaco0");
-    assert_eq!(apply(Some(config(&[3]))), (true, format!("10.244.3.0/24 dev {refused}")));
-    assert_eq!(apply(None), (true, refused.to_owned()));
+    assert_eq!(apply(Some(config(&[3]))), (true, format!("10.244.3.0/24 dev {unreachable_route}")));
+    assert_eq!(apply(None), (true, unreachable_route.to_owned()));
     assert!(!host.shell("ip link").contains(MESH));
 }

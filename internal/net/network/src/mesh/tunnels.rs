@@ -24,10 +24,11 @@ use super::config::{KEEPALIVE_SECONDS, Peer, PublicKey};
 use super::key::PrivateKey;
 
 /// The handshake rate per source address above which the sender must prove that it owns the address.
-const HANDSHAKES_PER_SECOND: u64 = 100;
+const MAX_HANDSHAKES_PER_SECOND: u64 = 100;
 /// The delay before an unanswered handshake is retried. With WireGuard's usual 5 s, a node would stay unreachable that
 /// much longer after an outage.
-const HANDSHAKE_RETRY: std::ops::RangeInclusive<Duration> = Duration::from_millis(700)..=Duration::from_millis(1000);
+const HANDSHAKE_RETRY_DELAY: std::ops::RangeInclusive<Duration> =
+    Duration::from_millis(700)..=Duration::from_millis(1000);
 /// Offsets in the IPv4 header.
 const LENGTH: usize = 2;
 const SOURCE: usize = 12;
@@ -45,7 +46,7 @@ struct Tunnel {
     /// The source address of the peer's last authenticated packet.
     endpoint: SocketAddr,
     /// When this node last initiated or retried a handshake.
-    greeted: Option<Instant>,
+    handshake_sent_at: Option<Instant>,
 }
 
 pub(super) struct Tunnels {
@@ -66,7 +67,7 @@ impl Tunnels {
         Tunnels {
             key,
             public_key,
-            limiter: Arc::new(RateLimiter::new(&public_key, HANDSHAKES_PER_SECOND)),
+            limiter: Arc::new(RateLimiter::new(&public_key, MAX_HANDSHAKES_PER_SECOND)),
             tunnels: BTreeMap::new(),
             ranges: BTreeMap::new(),
             indexes: IndexTable::from_os_rng(),
@@ -84,7 +85,12 @@ impl Tunnels {
             let tunnel = match known.remove(&peer.key) {
                 Some(tunnel) if tunnel.peer.endpoint == peer.endpoint => Tunnel { peer, ..tunnel },
                 Some(tunnel) => Tunnel { endpoint: peer.endpoint, peer, ..tunnel },
-                None => Tunnel { protocol: self.new_protocol(peer.key), endpoint: peer.endpoint, peer, greeted: None },
+                None => Tunnel {
+                    protocol: self.new_protocol(peer.key),
+                    endpoint: peer.endpoint,
+                    peer,
+                    handshake_sent_at: None,
+                },
             };
             self.tunnels.insert(tunnel.peer.key, tunnel);
         }
@@ -94,7 +100,10 @@ impl Tunnels {
         let indexes = self.indexes.clone();
         let limiter = Arc::clone(&self.limiter);
         let mut protocol = Tunn::new(self.key.0.clone(), peer.into(), None, Some(KEEPALIVE_SECONDS), indexes, limiter);
-        protocol.dangerously_set_timer_params(TimerParams { rekey_timeout: HANDSHAKE_RETRY, ..TimerParams::default() });
+        protocol.dangerously_set_timer_params(TimerParams {
+            rekey_timeout: HANDSHAKE_RETRY_DELAY,
+            ..TimerParams::default()
+        });
         protocol
     }
 
@@ -113,9 +122,9 @@ impl Tunnels {
     }
 
     /// Whether a handshake may need a retry after the tick at this time. All other protocol timers are 10 s or longer.
-    pub(super) fn may_repeat_handshake(&self, ticked: Instant) -> bool {
-        let mut greetings = self.tunnels.values().filter_map(|tunnel| tunnel.greeted);
-        greetings.any(|greeted| ticked <= greeted + *HANDSHAKE_RETRY.end())
+    pub(super) fn may_retry_handshake(&self, ticked: Instant) -> bool {
+        let mut handshakes = self.tunnels.values().filter_map(|tunnel| tunnel.handshake_sent_at);
+        handshakes.any(|handshake_sent_at| ticked <= handshake_sent_at + *HANDSHAKE_RETRY_DELAY.end())
     }
 
     /// Sends an IP packet to the peer that owns its destination address.
@@ -140,11 +149,11 @@ impl Tunnels {
         let tunnel = self.tunnels.get_mut(&key)?;
         match tunnel.protocol.handle_incoming_packet(message) {
             TunnResult::Done | TunnResult::Err(_) => None,
-            TunnResult::WriteToNetwork(answer) => {
+            TunnResult::WriteToNetwork(response) => {
                 tunnel.endpoint = from;
                 let queued: Vec<WgKind> =
                     tunnel.protocol.get_queued_packets(&mut MtuWatcher::new(tunnel.peer.mtu)).collect();
-                tunnel.send([answer].into_iter().chain(queued), &mut self.by_index, wire);
+                tunnel.send([response].into_iter().chain(queued), &mut self.by_index, wire);
                 None
             }
             TunnResult::WriteToTunnel(mut packet) => {
@@ -164,7 +173,7 @@ impl Tunnels {
             WgKind::HandshakeInit(first) => {
                 return Some(parse_handshake_anon(&self.key.0, &self.public_key, first).ok()?.peer_static_public);
             }
-            WgKind::HandshakeResp(answer) => answer.receiver_idx,
+            WgKind::HandshakeResp(response) => response.receiver_idx,
             WgKind::CookieReply(cookie) => cookie.receiver_idx,
             WgKind::Data(data) => data.header.receiver_idx,
         };
@@ -189,11 +198,11 @@ impl Tunnel {
     ) {
         for message in messages {
             if matches!(message, WgKind::HandshakeInit(_)) {
-                self.greeted = Some(Instant::now());
+                self.handshake_sent_at = Some(Instant::now());
             }
             let new_index = match &message {
                 WgKind::HandshakeInit(first) => Some(first.sender_idx),
-                WgKind::HandshakeResp(answer) => Some(answer.sender_idx),
+                WgKind::HandshakeResp(response) => Some(response.sender_idx),
                 WgKind::CookieReply(_) | WgKind::Data(_) => None,
             };
             by_index.extend(new_index.map(|index| (index.get(), self.peer.key)));

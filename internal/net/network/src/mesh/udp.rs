@@ -10,7 +10,7 @@ use rustix::net::sockopt;
 use super::tunnels::Wire;
 
 /// The maximum size of a datagram batch that the kernel accepts or returns.
-pub(super) const BATCH_BYTES: usize = 65_535;
+pub(super) const MAX_BATCH_BYTES: usize = 65_535;
 /// Space reserved for the headers that count toward the batch size.
 const HEADER_BYTES: usize = 100;
 /// The socket buffer size. The default buffers overflow within a millisecond at full speed.
@@ -67,7 +67,7 @@ impl Wire for Udp {
             && datagram.len() <= self.size
             && self.batch.len().is_multiple_of(self.size)
             && self.batch.len() < self.size * self.state.max_gso_segments()
-            && self.batch.len() + datagram.len() <= BATCH_BYTES - HEADER_BYTES;
+            && self.batch.len() + datagram.len() <= MAX_BATCH_BYTES - HEADER_BYTES;
         if !fits || self.batch.is_empty() {
             self.flush();
             (self.receiver, self.size) = (to, datagram.len());

@@ -17,29 +17,29 @@ use tun_rs::{DeviceBuilder, GROTable, IDEAL_BATCH_SIZE, SyncDevice, VIRTIO_NET_H
 use super::config::{MTU, Peer};
 use super::key::PrivateKey;
 use super::tunnels::Tunnels;
-use super::udp::{self, BATCH_BYTES, Udp};
+use super::udp::{self, MAX_BATCH_BYTES, Udp};
 use crate::interfaces::MESH;
 
 /// The interval at which the protocol timers are checked.
-const TICK: Duration = Duration::from_millis(500);
+const TIMER_INTERVAL: Duration = Duration::from_millis(500);
 /// The interval when there is no traffic. A keep-alive may be this late: a peer tolerates 5 s, and so does a NAT with a
 /// 30 s timeout.
-const IDLE_TICK: Duration = Duration::from_secs(3);
+const IDLE_TIMER_INTERVAL: Duration = Duration::from_secs(3);
 /// Maximum number of reads in one direction before the other is served.
-const READS_IN_A_ROW: usize = 16;
+const MAX_CONSECUTIVE_READS: usize = 16;
 /// Maximum number of decrypted packets that are merged and written together.
-const WRITES_AT_ONCE: usize = 64;
+const MAX_WRITE_BATCH: usize = 64;
 
 /// Owns the worker thread. Dropping it stops the traffic; the interface remains.
 pub(super) struct UserspaceDevice {
     pub(super) listen: SocketAddr,
-    orders: Sender<Order>,
+    commands: Sender<Command>,
     /// Wakes the thread after a command is sent.
     wake: OwnedFd,
     thread: Option<JoinHandle<()>>,
 }
 
-enum Order {
+enum Command {
     SetPeers(Vec<Peer>),
     Stop,
 }
@@ -62,22 +62,22 @@ impl UserspaceDevice {
         tun.persist()?;
         tun.set_nonblocking(true)?;
         let wake = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
-        let (woken, (orders, received)) = (wake.try_clone()?, mpsc::channel());
+        let (woken, (commands, received)) = (wake.try_clone()?, mpsc::channel());
         let thread = std::thread::Builder::new().name("mesh".to_owned()).spawn(move || {
             if let Err(error) = Worker::new(tun, udp, Tunnels::new(key)).run(&received, &woken) {
                 tracing::warn!(%error, "the mesh device failed and will be set up again");
             }
         })?;
-        Ok(UserspaceDevice { listen, orders, wake, thread: Some(thread) })
+        Ok(UserspaceDevice { listen, commands, wake, thread: Some(thread) })
     }
 
     /// Fails if the thread has exited.
     pub(super) fn set_peers(&self, peers: &[Peer]) -> io::Result<()> {
-        self.order(Order::SetPeers(peers.to_vec()))
+        self.command(Command::SetPeers(peers.to_vec()))
     }
 
-    fn order(&self, order: Order) -> io::Result<()> {
-        self.orders.send(order).map_err(|_| ErrorKind::BrokenPipe)?;
+    fn command(&self, command: Command) -> io::Result<()> {
+        self.commands.send(command).map_err(|_| ErrorKind::BrokenPipe)?;
         rustix::io::write(&self.wake, &1_u64.to_ne_bytes())?;
         Ok(())
     }
@@ -85,7 +85,7 @@ impl UserspaceDevice {
 
 impl Drop for UserspaceDevice {
     fn drop(&mut self) {
-        let _has_ended = self.order(Order::Stop);
+        let _has_ended = self.command(Command::Stop);
         if self.thread.take().is_some_and(|thread| thread.join().is_err()) {
             tracing::error!("the mesh device thread panicked");
         }
@@ -110,34 +110,34 @@ impl Worker {
                 flows: GROTable::default(),
                 packets: Vec::new(),
                 waiting: 0,
-                at_once: WRITES_AT_ONCE,
+                max_batch: MAX_WRITE_BATCH,
             },
             udp,
             tunnels,
-            buffer: vec![0; VIRTIO_NET_HDR_LEN + BATCH_BYTES],
+            buffer: vec![0; VIRTIO_NET_HDR_LEN + MAX_BATCH_BYTES],
             segments: vec![vec![0; MTU.into()]; IDEAL_BATCH_SIZE],
         }
     }
 
-    fn run(mut self, orders: &Receiver<Order>, wake: &OwnedFd) -> io::Result<()> {
+    fn run(mut self, commands: &Receiver<Command>, wake: &OwnedFd) -> io::Result<()> {
         let mut ticked = Instant::now();
-        let mut pause = TICK;
+        let mut interval = TIMER_INTERVAL;
         self.tunnels.tick(&mut self.udp);
         loop {
             self.udp.flush();
-            let [from_host, from_peers, woken] = self.wait(wake, ticked + pause)?;
+            let [from_host, from_peers, woken] = self.wait(wake, ticked + interval)?;
             if woken {
                 rustix::io::read(wake, &mut [0; 8])?;
                 loop {
-                    match orders.try_recv() {
-                        Ok(Order::SetPeers(peers)) => self.tunnels.set_peers(peers),
-                        Ok(Order::Stop) | Err(TryRecvError::Disconnected) => return Ok(()),
+                    match commands.try_recv() {
+                        Ok(Command::SetPeers(peers)) => self.tunnels.set_peers(peers),
+                        Ok(Command::Stop) | Err(TryRecvError::Disconnected) => return Ok(()),
                         Err(TryRecvError::Empty) => break,
                     }
                 }
             }
             // Tick before handling any packet, because the protocol timestamps packets with its last tick.
-            if woken || ticked.elapsed() >= TICK {
+            if woken || ticked.elapsed() >= TIMER_INTERVAL {
                 ticked = Instant::now();
                 self.tunnels.tick(&mut self.udp);
             }
@@ -148,8 +148,8 @@ impl Worker {
             if from_host || from_peers {
                 self.send()?;
             }
-            let is_busy = from_host || from_peers || self.tunnels.may_repeat_handshake(ticked);
-            pause = if is_busy { TICK } else { IDLE_TICK };
+            let is_busy = from_host || from_peers || self.tunnels.may_retry_handshake(ticked);
+            interval = if is_busy { TIMER_INTERVAL } else { IDLE_TIMER_INTERVAL };
         }
     }
 
@@ -167,7 +167,7 @@ impl Worker {
 
     fn send(&mut self) -> io::Result<()> {
         let mut sizes = [0; IDEAL_BATCH_SIZE];
-        for _ in 0..READS_IN_A_ROW {
+        for _ in 0..MAX_CONSECUTIVE_READS {
             let count = match self.tun.device.recv_multiple(&mut self.buffer, &mut self.segments, &mut sizes, 0) {
                 Ok(count) => count,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => break,
@@ -184,7 +184,7 @@ impl Worker {
     }
 
     fn receive(&mut self) {
-        for _ in 0..READS_IN_A_ROW {
+        for _ in 0..MAX_CONSECUTIVE_READS {
             let Some((from, datagrams)) = self.udp.receive(&mut self.buffer) else { break };
             for packet in datagrams.filter_map(|datagram| self.tunnels.decrypt(from, datagram, &mut self.udp)) {
                 self.tun.push(&packet);
@@ -201,19 +201,19 @@ struct TunWriter {
     /// Buffers, of which the first `waiting` hold a packet. Each has capacity for the packets that are merged into it.
     packets: Vec<Vec<u8>>,
     waiting: usize,
-    at_once: usize,
+    max_batch: usize,
 }
 
 impl TunWriter {
     fn push(&mut self, packet: &[u8]) {
         if self.waiting == self.packets.len() {
-            self.packets.push(Vec::with_capacity(VIRTIO_NET_HDR_LEN + BATCH_BYTES));
+            self.packets.push(Vec::with_capacity(VIRTIO_NET_HDR_LEN + MAX_BATCH_BYTES));
         }
         let buffer = &mut self.packets[self.waiting];
         buffer.resize(VIRTIO_NET_HDR_LEN, 0);
         buffer.extend_from_slice(packet);
         self.waiting += 1;
-        if self.waiting >= self.at_once {
+        if self.waiting >= self.max_batch {
             self.flush();
         }
     }
@@ -223,7 +223,7 @@ impl TunWriter {
         let written = self.device.send_multiple(&mut self.flows, &mut self.packets[..waiting], VIRTIO_NET_HDR_LEN);
         if waiting > 1 && written.is_err_and(|error| error.raw_os_error() == Some(libc::EINVAL)) {
             tracing::warn!("the kernel rejects merged packets; the mesh will write packets individually");
-            self.at_once = 1;
+            self.max_batch = 1;
         }
     }
 }

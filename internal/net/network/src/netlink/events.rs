@@ -5,7 +5,7 @@ use std::io;
 use rustix::net::netlink::SocketAddrNetlink;
 use tokio::net::UdpSocket;
 
-use super::{DATAGRAM_BYTES, Received, Socket};
+use super::{MAX_DATAGRAM_BYTES, Received, Socket};
 
 /// A subscription to netlink notifications.
 pub(crate) struct Events {
@@ -32,17 +32,17 @@ impl Events {
 
     fn subscribe(socket: Socket, groups: i32) -> io::Result<Self> {
         rustix::net::bind(&socket.0, &SocketAddrNetlink::new(0, groups.cast_unsigned()))?;
-        Ok(Events { socket: UdpSocket::from_std(socket.0.into())?, buffer: vec![0; DATAGRAM_BYTES] })
+        Ok(Events { socket: UdpSocket::from_std(socket.0.into())?, buffer: vec![0; MAX_DATAGRAM_BYTES] })
     }
 
     /// Waits for a notification whose type and body match the filter. Also returns if notifications were lost.
-    pub(crate) async fn next(&mut self, matters: impl Fn(u16, Received<'_>) -> bool) -> io::Result<()> {
+    pub(crate) async fn next(&mut self, is_relevant: impl Fn(u16, Received<'_>) -> bool) -> io::Result<()> {
         loop {
             let length = match self.socket.recv(&mut self.buffer).await {
                 Err(error) if error.raw_os_error() == Some(libc::ENOBUFS) => return Ok(()),
                 read => read?,
             };
-            if Received(&self.buffer[..length]).messages().any(|(kind, body)| matters(kind, body)) {
+            if Received(&self.buffer[..length]).messages().any(|(kind, body)| is_relevant(kind, body)) {
                 return Ok(());
             }
         }

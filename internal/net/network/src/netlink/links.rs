@@ -28,8 +28,8 @@ fn link_message(kind: u16, flags: u16, index: u32, set: u32, attributes: Vec<Att
 impl Socket {
     pub(crate) fn link(&self, name: &str) -> io::Result<Option<Link>> {
         let request = link_message(libc::RTM_GETLINK, 0, 0, 0, vec![text(libc::IFLA_IFNAME, name)]);
-        let answers = if_present(self.call(&request))?.unwrap_or_default();
-        Ok(answers.first().and_then(|body| {
+        let responses = if_present(self.call(&request))?.unwrap_or_default();
+        Ok(responses.first().and_then(|body| {
             let header = Received(body);
             let attributes = Received(body).after(LINK_HEADER);
             Some(Link {
@@ -52,7 +52,7 @@ impl Socket {
     /// Brings up the bridges that have this prefix, are down, and have a port. Returns their names.
     pub(crate) fn set_bridges_up(&self, prefix: &str) -> io::Result<Vec<String>> {
         let links = self.call(&link_message(libc::RTM_GETLINK, DUMP, 0, 0, Vec::new()))?;
-        let down = links.iter().filter_map(|body| announced_as_down(libc::RTM_NEWLINK, Received(body)));
+        let down = links.iter().filter_map(|body| down_link_name(libc::RTM_NEWLINK, Received(body)));
         let mut names = Vec::new();
         for name in down.filter(|name| name.starts_with(prefix)) {
             if let Some(link) = self.link(name)?
@@ -112,12 +112,12 @@ impl Socket {
 }
 
 /// Returns the name of the interface that a netlink message reports as down.
-pub(crate) fn announced_as_down(kind: u16, body: Received<'_>) -> Option<&str> {
-    announced_link(kind, body).filter(|_| body.after(8).number().is_some_and(|flags| flags & UP == 0))
+pub(crate) fn down_link_name(kind: u16, body: Received<'_>) -> Option<&str> {
+    changed_link_name(kind, body).filter(|_| body.after(8).number().is_some_and(|flags| flags & UP == 0))
 }
 
 /// Returns the name of the interface that a netlink message refers to, if it is a link message.
-pub(crate) fn announced_link(kind: u16, body: Received<'_>) -> Option<&str> {
+pub(crate) fn changed_link_name(kind: u16, body: Received<'_>) -> Option<&str> {
     matches!(kind, libc::RTM_NEWLINK | libc::RTM_DELLINK).then(|| body.after(LINK_HEADER).get(libc::IFLA_IFNAME).text())
 }
 

@@ -36,7 +36,7 @@ pub(crate) enum NextHop {
     Gateway(Ipv4Addr),
     Unreachable,
     /// A `throw` route in Tailscale's table, which passes the lookup on to the main table.
-    PastTailscale,
+    BypassTailscale,
 }
 
 #[derive(Debug, Default)]
@@ -45,22 +45,22 @@ pub(crate) struct Routes {
     /// The routes in the main table that JACO did not create.
     pub(crate) foreign: Vec<Route>,
     /// The ranges that Tailscale routes.
-    pub(crate) of_tailscale: Vec<Ipv4Net>,
+    pub(crate) tailscale: Vec<Ipv4Net>,
 }
 
 impl Socket {
     pub(crate) fn routes(&self) -> io::Result<Routes> {
         let header = [[IPV4, 0, 0, 0], [0; 4], [0; 4]].concat();
-        let answers =
+        let responses =
             self.call(&[Message { kind: libc::RTM_GETROUTE, flags: DUMP, header, attributes: Vec::new() }])?;
         let mut routes = Routes::default();
-        for Listed { route, protocol, table } in answers.iter().filter_map(|body| read(Received(body))) {
+        for Listed { route, protocol, table } in responses.iter().filter_map(|body| read(Received(body))) {
             if protocol == PROTOCOL {
                 routes.ours.insert(route);
             } else if table == libc::RT_TABLE_MAIN {
                 routes.foreign.push(route);
-            } else if route.next != NextHop::PastTailscale {
-                routes.of_tailscale.push(route.to);
+            } else if route.next != NextHop::BypassTailscale {
+                routes.tailscale.push(route.to);
             }
         }
         Ok(routes)
@@ -97,7 +97,7 @@ impl Socket {
 
 impl Route {
     fn table(&self) -> u8 {
-        if self.next == NextHop::PastTailscale { TAILSCALE_TABLE } else { libc::RT_TABLE_MAIN }
+        if self.next == NextHop::BypassTailscale { TAILSCALE_TABLE } else { libc::RT_TABLE_MAIN }
     }
 }
 
@@ -116,7 +116,7 @@ fn read(body: Received<'_>) -> Option<Listed> {
     }
     let attributes = body.after(HEADER);
     let next = match (attributes.get(libc::RTA_GATEWAY).address(), attributes.get(libc::RTA_OIF).number()) {
-        _ if kind == libc::RTN_THROW && table == TAILSCALE_TABLE => NextHop::PastTailscale,
+        _ if kind == libc::RTN_THROW && table == TAILSCALE_TABLE => NextHop::BypassTailscale,
         (Some(gateway), _) => NextHop::Gateway(gateway),
         (None, Some(index)) => NextHop::Link {
             index,
@@ -145,7 +145,7 @@ fn message(kind: u16, flags: u16, route: &Route) -> Message {
             (libc::RT_SCOPE_UNIVERSE, libc::RTN_UNICAST)
         }
         NextHop::Unreachable => (libc::RT_SCOPE_UNIVERSE, libc::RTN_UNREACHABLE),
-        NextHop::PastTailscale => (libc::RT_SCOPE_UNIVERSE, libc::RTN_THROW),
+        NextHop::BypassTailscale => (libc::RT_SCOPE_UNIVERSE, libc::RTN_THROW),
     };
     let header = [[IPV4, route.to.prefix_len(), 0, 0], [route.table(), PROTOCOL, scope, route_kind], [0; 4]].concat();
     Message { kind, flags, header, attributes }

@@ -10,7 +10,7 @@ use crate::testing::{TestCluster, service};
 /// The container of `shop-front-0`, in a cluster with three replicas of `app` on three nodes and one replica of `db`.
 struct Front {
     cluster: TestCluster,
-    held: HeldAddresses,
+    resolved: ResolvedAddresses,
 }
 
 impl Front {
@@ -18,22 +18,22 @@ impl Front {
         let cluster = TestCluster::new(3, "10.244.0.0/16");
         let services = [("app", service(3, "{}")), ("db", service(1, "{}")), ("front", service(3, "{}"))];
         cluster.run(deployment_spec("shop", services));
-        let front = Front { cluster, held: HeldAddresses::default() };
+        let front = Front { cluster, resolved: ResolvedAddresses::default() };
         front.cluster.put(ReplicaObserved { container_id: Some("c0".to_owned()), ..front.observed("shop-front-0") });
         front
     }
 
-    fn with_client<T>(&mut self, work: impl FnOnce(&mut HeldAddresses, &Client) -> T) -> T {
+    fn with_client<T>(&mut self, work: impl FnOnce(&mut ResolvedAddresses, &Client) -> T) -> T {
         let names = self.cluster.world(&Default::default()).names;
-        work(&mut self.held, names.client(self.cluster.address("shop-front-0")).unwrap().0)
+        work(&mut self.resolved, names.client(self.cluster.address("shop-front-0")).unwrap().0)
     }
 
-    fn ask(&mut self, name: &str) -> bool {
-        self.with_client(|held, client| held.note(client, name, &client.resolve(name).unwrap()))
+    fn lookup(&mut self, name: &str) -> bool {
+        self.with_client(|resolved, client| resolved.record(client, name, &client.resolve(name).unwrap()))
     }
 
     fn redirects(&mut self) -> Redirects {
-        self.with_client(|held, client| held.redirects(client))
+        self.with_client(|resolved, client| resolved.redirects(client))
     }
 
     fn observed(&self, replica: &str) -> ReplicaObserved {
@@ -62,9 +62,9 @@ impl Front {
 }
 
 #[test]
-fn after_any_number_of_rollouts_each_address_leads_to_the_successor_of_its_replica() {
+fn each_address_redirects_to_its_replicas_replacement_after_any_rollout() {
     let mut front = Front::new();
-    assert!(front.ask("app") && !front.ask("app") && !front.ask("app.shop"));
+    assert!(front.lookup("app") && !front.lookup("app") && !front.lookup("app.shop"));
     assert_eq!(front.redirects(), Redirects::new());
     let replicas = ["shop-app-0", "shop-app-1", "shop-app-2"];
     let first = replicas.map(|replica| front.cluster.address(replica));
@@ -78,9 +78,9 @@ fn after_any_number_of_rollouts_each_address_leads_to_the_successor_of_its_repli
 }
 
 #[test]
-fn another_replica_stands_in_after_a_crash_a_scale_down_and_the_death_of_a_node() {
+fn another_replica_substitutes_after_a_crash_scale_down_or_node_failure() {
     let mut front = Front::new();
-    front.ask("app");
+    front.lookup("app");
     let [kept, crashed, removed] = ["shop-app-0", "shop-app-1", "shop-app-2"].map(|id| front.cluster.address(id));
     let running = front.observed("shop-app-1");
     front.fail("shop-app-1");
@@ -95,19 +95,19 @@ fn another_replica_stands_in_after_a_crash_a_scale_down_and_the_death_of_a_node(
 }
 
 #[test]
-fn a_peer_on_a_silent_node_is_still_reached() {
+fn peer_on_an_unresponsive_node_is_not_redirected() {
     let mut front = Front::new();
-    front.ask("front");
+    front.lookup("front");
     let (details, short_silences) = Default::default();
     front.cluster.put(NodeStatus { id: NodeId(2), state: NodeState::Unreachable, details, short_silences });
     assert_eq!(front.redirects(), Redirects::new());
 }
 
 #[test]
-fn no_other_replica_stands_in_for_a_peer_or_for_one_that_was_asked_for() {
+fn no_replica_substitutes_for_a_peer_or_an_individually_resolved_replica() {
     let mut front = Front::new();
     for name in ["front", "app", "1.app", "app"] {
-        front.ask(name);
+        front.lookup(name);
     }
     front.fail("shop-front-1");
     front.fail("shop-app-1");
@@ -117,45 +117,45 @@ fn no_other_replica_stands_in_for_a_peer_or_for_one_that_was_asked_for() {
 }
 
 #[test]
-fn an_address_never_leads_to_another_service_until_the_container_has_got_it_for_that() {
+fn reused_address_reaches_another_service_only_after_it_is_resolved_again() {
     let mut front = Front::new();
-    front.ask("db");
-    let (held, successor) = front.replace("shop-db-0");
-    front.replace_at("shop-app-0", held);
-    assert_eq!(front.redirects(), Redirects::from([(held, Redirect::To(successor))]));
-    assert!(mislead(&front.redirects(), &[held]) && !mislead(&front.redirects(), &[held, successor]));
+    front.lookup("db");
+    let (resolved, successor) = front.replace("shop-db-0");
+    front.replace_at("shop-app-0", resolved);
+    assert_eq!(front.redirects(), Redirects::from([(resolved, Redirect::To(successor))]));
+    assert!(misroutes(&front.redirects(), &[resolved]) && !misroutes(&front.redirects(), &[resolved, successor]));
     front.fail("shop-db-0");
-    assert_eq!(front.redirects(), Redirects::from([(held, Redirect::Nowhere)]));
-    front.ask("app");
+    assert_eq!(front.redirects(), Redirects::from([(resolved, Redirect::Nowhere)]));
+    front.lookup("app");
     assert_eq!(front.redirects(), Redirects::new());
 }
 
 #[test]
-fn held_addresses_outlive_the_daemon_and_without_their_file_all_count_as_held() {
-    let (mut front, folder) = (Front::new(), tempfile::tempdir().unwrap());
-    let path = folder.path().join("network/held.json");
-    assert_eq!(file::read::<HeldAddresses>(&path), None);
-    front.with_client(|held, client| held.suppose_all(client));
-    file::write(&path, &front.held).unwrap();
-    front.held = file::read::<HeldAddresses>(&path).unwrap();
+fn resolved_addresses_survive_a_restart_and_are_assumed_without_their_file() {
+    let (mut front, dir) = (Front::new(), tempfile::tempdir().unwrap());
+    let path = dir.path().join("network/held.json");
+    assert_eq!(file::read::<ResolvedAddresses>(&path), None);
+    front.with_client(|resolved, client| resolved.assume_all_resolved(client));
+    file::write(&path, &front.resolved).unwrap();
+    front.resolved = file::read::<ResolvedAddresses>(&path).unwrap();
     let (before, after) = front.replace("shop-db-0");
     assert_eq!(front.redirects(), Redirects::from([(before, Redirect::To(after))]));
-    assert!(front.held.retain(|_| false) && front.redirects().is_empty());
+    assert!(front.resolved.retain(|_| false) && front.redirects().is_empty());
 }
 
 #[test]
-fn connections_end_when_their_node_is_lost_or_their_replica_has_been_replaced() {
+fn connections_are_reset_when_their_node_is_lost_or_their_replica_is_replaced() {
     let mut front = Front::new();
-    front.ask("app");
+    front.lookup("app");
     let node = front.observed("shop-app-1").node;
     let old = front.cluster.address("shop-app-1");
-    let is_lost = |front: &Front, has_answered| {
-        let names = front.cluster.world(&Local { echoes: [(node, has_answered)].into(), ..Local::default() }).names;
+    let is_lost = |front: &Front, has_responded| {
+        let names = front.cluster.world(&Local { pings: [(node, has_responded)].into(), ..Local::default() }).names;
         let client = names.client(front.cluster.address("shop-front-0")).unwrap().0;
-        let is_named = client.resolve("shop-app-1").unwrap().iter().any(|target| target.address == old);
-        let lost = lost_addresses(&names, client, front.held.redirects(client).into_keys());
+        let is_in_dns = client.resolve("shop-app-1").unwrap().iter().any(|target| target.address == old);
+        let lost = lost_addresses(&names, client, front.resolved.redirects(client).into_keys());
         let is_lost = lost.iter().any(|range| range.contains(&old));
-        assert_ne!(is_lost, is_named, "name and connections go together");
+        assert_ne!(is_lost, is_in_dns, "name and connections go together");
         is_lost
     };
     front.cluster.set_state(node.0, NodeState::Unreachable);
@@ -170,9 +170,9 @@ fn connections_end_when_their_node_is_lost_or_their_replica_has_been_replaced() 
 }
 
 #[test]
-fn connections_to_a_replaced_neighbour_end_if_the_engine_cannot_stop_it() {
+fn connections_to_a_replaced_local_container_are_reset_if_docker_cannot_stop_it() {
     let mut front = Front::new();
-    front.ask("app");
+    front.lookup("app");
     assert_eq!(front.observed("shop-app-0").node, front.observed("shop-front-0").node);
     let (old, _) = front.replace("shop-app-0");
     let lost_with = |details: &[&str]| {
@@ -180,7 +180,7 @@ fn connections_to_a_replaced_neighbour_end_if_the_engine_cannot_stop_it() {
         front.cluster.put(NodeStatus { details, ..ready_node(1, "n").status });
         let names = front.cluster.world(&Local::default()).names;
         let client = names.client(front.cluster.address("shop-front-0")).unwrap().0;
-        Vec::from_iter(lost_addresses(&names, client, front.held.redirects(client).into_keys()))
+        Vec::from_iter(lost_addresses(&names, client, front.resolved.redirects(client).into_keys()))
     };
     assert_eq!(lost_with(&[ENGINE_DETAIL]), [], "a short restart of the engine");
     assert_eq!(lost_with(&[EVICTED_DETAIL]), [], "the engine stops it gracefully");

@@ -13,7 +13,7 @@ use crate::dns::table::{Client, NameTable};
 use crate::local::{LocalContainer, ipv4, spec_of};
 
 /// A daemon that has just started treats a node recovery within this window as not yet handled.
-const RECENT_RETURN_MS: u64 = 300_000;
+const RECENT_RECOVERY_MS: u64 = 300_000;
 
 pub(super) fn render(input: &Input<'_>, inside: &[Ipv4Net], zones: &mut Zones) -> NameTable {
     let view = input.view;
@@ -22,15 +22,15 @@ pub(super) fn render(input: &Input<'_>, inside: &[Ipv4Net], zones: &mut Zones) -
     zones.update(input, &specs);
     let containers = input.local.containers.as_ref().map(|all| all.iter().map(|found| found.id.clone()).collect());
     let mut table = NameTable { inside: inside.to_vec(), containers, ..NameTable::default() };
-    table.own_return = own_return(input);
+    table.recovered_at = recent_recovery(input);
     // A node that has not been probed yet may well be reachable.
-    for status in view.list::<NodeStatus>().filter(|status| input.local.echoes.contains_key(&status.id)) {
+    for status in view.list::<NodeStatus>().filter(|status| input.local.pings.contains_key(&status.id)) {
         let blocks = || view.on_node::<AddressBlock>(status.id).map(|block| block.cidr);
-        let reachability = status.reachability(&input.local.echoes);
+        let reachability = status.reachability(&input.local.pings);
         if reachability != Reachability::Reachable {
-            table.troubled.extend(blocks());
+            table.suspect_or_lost.extend(blocks());
         }
-        if status.is_given_up() {
+        if status.is_down_or_evicted() {
             table.abandoned.extend(blocks());
         }
         if reachability == Reachability::Lost {
@@ -71,12 +71,12 @@ pub(super) fn render(input: &Input<'_>, inside: &[Ipv4Net], zones: &mut Zones) -
     table
 }
 
-fn own_return(input: &Input<'_>) -> Option<u64> {
+fn recent_recovery(input: &Input<'_>) -> Option<u64> {
     let (view, now_ms) = (input.view, input.view.now_ms());
     // This check lets most passes skip the audit log.
-    let silences = view.get::<NodeStatus>(&input.node.to_string())?.short_silences;
-    let hostname = view.hostname(input.node).filter(|_| silences.has_returned_within(RECENT_RETURN_MS, now_ms))?;
-    let mut recent = view.audit().rev().take_while(|record| now_ms.abs_diff(record.time_ms) < RECENT_RETURN_MS);
+    let outages = view.get::<NodeStatus>(&input.node.to_string())?.short_silences;
+    let hostname = view.hostname(input.node).filter(|_| outages.has_recovered_within(RECENT_RECOVERY_MS, now_ms))?;
+    let mut recent = view.audit().rev().take_while(|record| now_ms.abs_diff(record.time_ms) < RECENT_RECOVERY_MS);
     let recovery = recent.find(|record| {
         record.event == "node_recovered" && record.payload.get("hostname").is_some_and(|name| name == hostname.as_str())
     });
@@ -113,7 +113,7 @@ fn container_client(input: &Input<'_>, zones: &Zones, inside: &[Ipv4Net], contai
         service: container.service.to_ascii_lowercase(),
         replica: container.replica.clone(),
         addresses: with_gateway.iter().map(|(address, _)| *address).collect(),
-        way_to_resolver: with_gateway.first().copied(),
+        resolver_route: with_gateway.first().copied(),
         waits_for_routes: container.addresses.len() > 1 && !is_routed,
         ..client(input, zones, inside, spec, service)
     }
@@ -128,13 +128,13 @@ fn client(
 ) -> Client {
     let networks = spec.networks_of(service);
     let scopes = || networks.iter().filter_map(|network| input.scopes.get(&network.scope));
-    let has_way_out = scopes().any(|subnets| !subnets.own.internal);
+    let has_egress = scopes().any(|subnets| !subnets.own.internal);
     // The daemon queries the upstream server from the host, which can reach more than the container is allowed to.
     let may_reach = |address: Ipv4Addr| {
         if inside.iter().any(|range| range.contains(&address)) {
             return scopes().any(|subnets| subnets.contains(address) && subnets.own.gateway() != address);
         }
-        has_way_out && !address.is_loopback() && !address.is_unspecified()
+        has_egress && !address.is_loopback() && !address.is_unspecified()
     };
     let named = service.container.dns.iter().filter_map(|text| text.parse::<IpAddr>().ok()).filter_map(ipv4);
     let links = service.container.links.iter();

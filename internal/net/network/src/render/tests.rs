@@ -12,7 +12,7 @@ fn shop(web: ServiceSpec) -> TestCluster {
 }
 
 #[test]
-fn a_network_of_the_host_inside_the_pool_is_neither_guarded_nor_routed() {
+fn host_network_inside_the_pool_is_neither_filtered_nor_routed() {
     let cluster = shop(service(2, "{}"));
     let ranges = |routes: &[&str]| {
         let world = cluster.world(&Local {
@@ -26,7 +26,7 @@ fn a_network_of_the_host_inside_the_pool_is_neither_guarded_nor_routed() {
 }
 
 #[test]
-fn kernel_ports_lead_to_local_replicas_spare_taken_ports_and_have_a_limit() {
+fn kernel_ports_forward_to_local_replicas_skip_used_ports_and_are_limited() {
     let cluster = shop(ServiceSpec { keep_client_address: true, ..service(2, "{}") });
     for host_port in 2000..4000 {
         let (deployment, service) = (jaco_testkit::deployment_name("shop"), jaco_testkit::service_name("web"));
@@ -41,7 +41,7 @@ fn kernel_ports_lead_to_local_replicas_spare_taken_ports_and_have_a_limit() {
 }
 
 #[test]
-fn a_container_cannot_have_the_daemon_ask_where_it_may_not_go_itself() {
+fn container_cannot_use_an_upstream_that_it_may_not_reach_itself() {
     let cluster = shop(service(
         2,
         r#"{"dns": ["127.0.0.1", "0.0.0.0", "10.245.0.2", "10.244.0.1", "10.244.0.66", "10.244.1.3", "192.0.2.53"]}"#,
@@ -69,7 +69,7 @@ fn set_address(cluster: &TestCluster, node: u64, address: &str) {
 }
 
 #[test]
-fn a_node_has_a_mesh_once_it_and_another_are_recorded_and_refuses_the_ranges_before() {
+fn mesh_needs_two_recorded_nodes_and_its_ranges_are_unreachable_until_then() {
     for order in [[1, 2], [2, 1]] {
         let cluster = TestCluster::new(2, "10.244.0.0/16");
         for node in order {
@@ -88,7 +88,7 @@ fn a_node_has_a_mesh_once_it_and_another_are_recorded_and_refuses_the_ranges_bef
 fn a_peer_has_its_blocks_its_address_and_its_measured_mtu() {
     let cluster = in_mesh(2);
     for network in ["a", "b", "c", "d", "e"] {
-        cluster.take(2, &scope(&format!("shop/{network}")), &Default::default()).unwrap();
+        cluster.allocate(2, &scope(&format!("shop/{network}")), &Default::default()).unwrap();
     }
     let peer = Peer {
         node: NodeId(2),
@@ -107,7 +107,7 @@ fn a_peer_has_its_blocks_its_address_and_its_measured_mtu() {
 }
 
 #[test]
-fn a_removed_node_or_a_useless_record_is_no_peer_and_a_node_that_is_down_stays_one() {
+fn peers_exclude_removed_nodes_and_invalid_records_but_include_down_nodes() {
     let cluster = in_mesh(5);
     cluster.write(|transaction| transaction.delete::<Node>(NodeId(2).to_string()));
     set_address(&cluster, 3, "no address");
@@ -118,14 +118,14 @@ fn a_removed_node_or_a_useless_record_is_no_peer_and_a_node_that_is_down_stays_o
 }
 
 #[test]
-fn a_fixed_subnet_is_routed_to_the_last_node_that_took_it_and_is_heard() {
+fn static_subnet_is_routed_to_the_last_responsive_node_that_allocated_it() {
     let cluster = in_mesh(3);
     let fixed: Ipv4Net = "172.28.0.0/24".parse().unwrap();
     let owners = |local: &Local| -> Vec<u64> {
         peers(&cluster, local).iter().filter(|peer| peer.ranges.contains(&fixed)).map(|peer| peer.node.0).collect()
     };
     for node in [3, 2] {
-        cluster.take(node, &scope("shop/a"), &fixed_network("172.28.0.0/24")).unwrap();
+        cluster.allocate(node, &scope("shop/a"), &fixed_network("172.28.0.0/24")).unwrap();
         assert_eq!(owners(&Local::default()), [node]);
     }
     cluster.set_state(2, NodeState::Unreachable);
@@ -139,10 +139,10 @@ fn a_fixed_subnet_is_routed_to_the_last_node_that_took_it_and_is_heard() {
 }
 
 #[test]
-fn a_bridge_is_opened_to_the_subnets_of_its_own_scope_on_members_only() {
+fn bridge_allows_only_its_own_networks_subnets_on_cluster_members() {
     let cluster = in_mesh(3);
     for (node, name) in [(1, "shop/a"), (2, "blog/a"), (2, "shop/a"), (2, "shop/b"), (3, "shop/a")] {
-        cluster.take(node, &scope(name), &Default::default()).unwrap();
+        cluster.allocate(node, &scope(name), &Default::default()).unwrap();
     }
     let opened = || {
         let bridges = cluster.world(&Local::default()).policy.bridges;
@@ -180,13 +180,13 @@ fn only_a_running_container_with_several_networks_gets_routes_and_waits_for_them
 }
 
 #[test]
-fn the_store_names_the_clients_of_the_resolver_until_the_engine_has_listed_them() {
+fn dns_clients_come_from_the_store_until_docker_has_listed_them() {
     let cluster = shop(service(1, "{}"));
-    let asker = |containers| {
+    let client_replica = |containers| {
         let names = cluster.world(&Local { containers, ..Local::default() }).names;
         names.client(cluster.address("shop-web-0")).unwrap().0.replica.clone()
     };
-    assert_eq!([asker(None), asker(Some(Vec::new()))], ["shop-web-0", ""]);
+    assert_eq!([client_replica(None), client_replica(Some(Vec::new()))], ["shop-web-0", ""]);
 }
 
 #[test]

@@ -13,8 +13,8 @@ use std::sync::Arc;
 use ipnet::Ipv4Net;
 use jaco_state::View;
 use jaco_types::{
-    DeploymentName, DeploymentRevision, DeploymentSpec, JoinedNetwork, NodeId, NodeStatus, Protocol, Reachability,
-    ReplicaDesired, ReplicaObserved, Scope, ServiceName, ServiceSpec, Subnet,
+    DeploymentName, DeploymentRevision, DeploymentSpec, JoinedNetwork, NetworkScope, NodeId, NodeStatus, Protocol,
+    Reachability, ReplicaDesired, ReplicaObserved, ServiceName, ServiceSpec, Subnet,
 };
 
 use super::{Input, ScopeSubnets};
@@ -25,14 +25,14 @@ use crate::local::{ipv4, spec_of};
 const MAX_PORTS: usize = 16;
 
 /// The nodes that are suspect or lost.
-type TroubledNodes = BTreeMap<NodeId, Reachability>;
+type SuspectOrLostNodes = BTreeMap<NodeId, Reachability>;
 
 /// One node's zones, with the inputs from which they were built.
 #[derive(Default)]
 pub(crate) struct Zones {
     view: View,
-    troubled: TroubledNodes,
-    by_scope: BTreeMap<Scope, Rendered>,
+    suspect_or_lost: SuspectOrLostNodes,
+    by_scope: BTreeMap<NetworkScope, Rendered>,
 }
 
 struct Rendered {
@@ -42,11 +42,11 @@ struct Rendered {
 }
 
 impl Zones {
-    pub(super) fn get(&self, scope: &Scope) -> Option<&Arc<Zone>> {
+    pub(super) fn get(&self, scope: &NetworkScope) -> Option<&Arc<Zone>> {
         Some(&self.by_scope.get(scope)?.zone)
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&Scope, &Arc<Zone>)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&NetworkScope, &Arc<Zone>)> {
         self.by_scope.iter().map(|(scope, rendered)| (scope, &rendered.zone))
     }
 
@@ -54,12 +54,12 @@ impl Zones {
     pub(super) fn update(&mut self, input: &Input<'_>, specs: &[&DeploymentSpec]) {
         self.drop_outdated(input);
         let missing = input.scopes.iter().filter(|(scope, _)| !self.by_scope.contains_key(**scope));
-        let mut fresh: BTreeMap<&Scope, (&ScopeSubnets<'_>, Zone)> = missing
+        let mut fresh: BTreeMap<&NetworkScope, (&ScopeSubnets<'_>, Zone)> = missing
             .map(|(scope, subnets)| (*scope, (subnets, Zone::new(subnets.own.cidr, subnets.own.internal))))
             .collect();
         for spec in specs {
             if fresh.keys().any(|scope| may_join(input.view, &spec.name, scope)) {
-                add_services(input, &self.troubled, spec, &mut fresh);
+                add_services(input, &self.suspect_or_lost, spec, &mut fresh);
             }
         }
         for (scope, (subnets, zone)) in fresh {
@@ -69,28 +69,28 @@ impl Zones {
     }
 
     fn drop_outdated(&mut self, input: &Input<'_>) {
-        let all = input.view.list::<NodeStatus>().map(|status| (status.id, status.reachability(&input.local.echoes)));
-        let troubled: TroubledNodes =
+        let all = input.view.list::<NodeStatus>().map(|status| (status.id, status.reachability(&input.local.pings)));
+        let suspect_or_lost: SuspectOrLostNodes =
             all.filter(|(_, reachability)| *reachability != Reachability::Reachable).collect();
-        if troubled != self.troubled {
+        if suspect_or_lost != self.suspect_or_lost {
             self.by_scope.clear();
         }
         let changed = input.view.deployments_changed_since(&self.view);
         self.by_scope.retain(|scope, rendered| {
             let Some(subnets) = input.scopes.get(scope) else { return false };
             let has_same_subnets = *subnets.own == rendered.own && subnets.remote == rendered.remote;
-            let matters =
+            let is_relevant =
                 |deployment| may_join(&self.view, deployment, scope) || may_join(input.view, deployment, scope);
-            has_same_subnets && !changed.iter().any(matters)
+            has_same_subnets && !changed.iter().any(is_relevant)
         });
         self.view = input.view.clone();
-        self.troubled = troubled;
+        self.suspect_or_lost = suspect_or_lost;
     }
 }
 
 /// Whether a deployment may join a network. Every stored revision counts, because replicas of older revisions may still
 /// be running.
-fn may_join(view: &View, deployment: &DeploymentName, scope: &Scope) -> bool {
+fn may_join(view: &View, deployment: &DeploymentName, scope: &NetworkScope) -> bool {
     if let Some(owner) = &scope.deployment {
         return owner == deployment;
     }
@@ -103,9 +103,9 @@ fn may_join(view: &View, deployment: &DeploymentName, scope: &Scope) -> bool {
 /// Adds a deployment's services to the zones of the networks that they use.
 fn add_services(
     input: &Input<'_>,
-    troubled: &TroubledNodes,
+    suspect_or_lost: &SuspectOrLostNodes,
     spec: &DeploymentSpec,
-    zones: &mut BTreeMap<&Scope, (&ScopeSubnets<'_>, Zone)>,
+    zones: &mut BTreeMap<&NetworkScope, (&ScopeSubnets<'_>, Zone)>,
 ) {
     let mut replicas: BTreeMap<&ServiceName, Vec<&ReplicaDesired>> = BTreeMap::new();
     for replica in input.view.replicas_of(&spec.name) {
@@ -119,7 +119,7 @@ fn add_services(
                 name: name.as_str().to_ascii_lowercase(),
                 deployment: spec.name.as_str().to_ascii_lowercase(),
                 ports: ports(spec, name, service),
-                replicas: replicas.iter().map(|desired| replica(input, troubled, subnets, desired)).collect(),
+                replicas: replicas.iter().map(|desired| replica(input, suspect_or_lost, subnets, desired)).collect(),
             };
             let container = &service.container;
             zone.add(
@@ -146,7 +146,7 @@ fn networks_in_use(
 
 fn replica(
     input: &Input<'_>,
-    troubled: &TroubledNodes,
+    suspect_or_lost: &SuspectOrLostNodes,
     subnets: &ScopeSubnets<'_>,
     desired: &ReplicaDesired,
 ) -> Replica {
@@ -156,7 +156,7 @@ fn replica(
             .iter()
             .filter_map(|endpoint| ipv4(endpoint.address))
             .find(|address| subnets.contains(*address))?;
-        let distance = match troubled.get(&observed.node) {
+        let distance = match suspect_or_lost.get(&observed.node) {
             _ if observed.node == input.node => Distance::Local,
             Some(Reachability::Lost) => return None,
             Some(Reachability::Suspect) => Distance::Unreachable,

@@ -12,15 +12,15 @@ use crate::processes::kill;
 
 /// Kills the runtime processes that are starting a command in one of these containers. Those commands fail. Commands
 /// that are already running are not affected.
-pub(super) fn end(containers: &[&str]) {
+pub(super) fn abort(containers: &[&str]) {
     let Ok(entries) = fs::read_dir("/proc") else { return };
     for pid in entries.flatten().filter_map(|entry| Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)) {
-        if !starts_a_command(pid, containers) {
+        if !is_starting_command(pid, containers) {
             continue;
         }
         // The PID may have been reused, so check again after opening the pidfd.
         let opened = pidfd_open(pid, PidfdFlags::empty());
-        if starts_a_command(pid, containers) {
+        if is_starting_command(pid, containers) {
             // This fails if the process has already exited.
             kill(pid, opened).unwrap_or_default();
         }
@@ -28,13 +28,13 @@ pub(super) fn end(containers: &[&str]) {
 }
 
 /// Reads the process name first, because reading the arguments of a process that is blocked on disk I/O may block too.
-fn starts_a_command(pid: Pid, containers: &[&str]) -> bool {
+fn is_starting_command(pid: Pid, containers: &[&str]) -> bool {
     let read = |file: &str| fs::read_to_string(format!("/proc/{}/{file}", pid.as_raw_nonzero())).unwrap_or_default();
     if !matches!(read("comm").trim_end(), "runc" | "crun") {
         return false;
     }
     let line = read("cmdline");
     let arguments = Vec::from_iter(line.split_terminator('\0'));
-    let is_of_container = arguments.last().is_some_and(|last| containers.contains(last));
-    is_of_container && arguments.contains(&"exec") && arguments.contains(&"--detach")
+    let targets_container = arguments.last().is_some_and(|last| containers.contains(last));
+    targets_container && arguments.contains(&"exec") && arguments.contains(&"--detach")
 }

@@ -14,11 +14,11 @@ struct Rig {
     paused: Arc<Mutex<BTreeSet<String>>>,
     daemon: BufReader<UnixStream>,
     freezer: JoinHandle<()>,
-    _folder: tempfile::TempDir,
+    _dir: tempfile::TempDir,
 }
 
 /// The fake daemon fails to pause `broken`, and `ended` is not running.
-fn answer(paused: &mut BTreeSet<String>, request: &str) -> u16 {
+fn response(paused: &mut BTreeSet<String>, request: &str) -> u16 {
     let [_, _, _, container, action] = request.split(' ').nth(1).unwrap().split('/').collect::<Vec<_>>()[..] else {
         panic!("{request}")
     };
@@ -32,24 +32,24 @@ fn answer(paused: &mut BTreeSet<String>, request: &str) -> u16 {
 }
 
 impl Rig {
-    fn start(order: &str, paused_before: &[&str]) -> Rig {
-        let folder = tempfile::tempdir().unwrap();
-        let socket = folder.path().join("engine");
+    fn start(freeze_request: &str, paused_before: &[&str]) -> Rig {
+        let dir = tempfile::tempdir().unwrap();
+        let socket = dir.path().join("engine");
         let paused = Arc::new(Mutex::new(paused_before.iter().map(|name| (*name).to_owned()).collect()));
-        let (listener, of_engine) = (UnixListener::bind(&socket).unwrap(), Arc::clone(&paused));
+        let (listener, engine_paused) = (UnixListener::bind(&socket).unwrap(), Arc::clone(&paused));
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 let head: Vec<String> =
                     BufReader::new(&stream).lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
-                let status = answer(&mut of_engine.lock().unwrap(), &head[0]);
+                let status = response(&mut engine_paused.lock().unwrap(), &head[0]);
                 (&stream).write_all(format!("HTTP/1.1 {status} \r\n\r\n").as_bytes()).unwrap();
             }
         });
         let (mut daemon, own) = UnixStream::pair().unwrap();
         let input = BufReader::new(own.try_clone().unwrap());
         let freezer = std::thread::spawn(move || drop(freeze(&socket, input, own)));
-        writeln!(daemon, "{order}").unwrap();
-        Rig { paused, daemon: BufReader::new(daemon), freezer, _folder: folder }
+        writeln!(daemon, "{freeze_request}").unwrap();
+        Rig { paused, daemon: BufReader::new(daemon), freezer, _dir: dir }
     }
 
     fn line(&mut self) -> String {
@@ -67,7 +67,7 @@ impl Rig {
 }
 
 #[test]
-fn it_lets_only_those_containers_go_on_that_it_has_paused() {
+fn it_unpauses_only_the_containers_that_it_paused() {
     let mut rig = Rig::start("60000 db ended users web", &["users"]);
     assert_eq!(rig.line(), "frozen");
     assert_eq!(rig.paused(), ["db", "users", "web"]);
@@ -85,14 +85,14 @@ fn the_freeze_ends_with_the_daemon() {
 }
 
 #[test]
-fn the_freeze_ends_at_its_limit_while_the_daemon_hangs() {
+fn the_freeze_times_out_while_the_daemon_hangs() {
     let mut rig = Rig::start("100 db", &[]);
     let last = (0..2).map(|_| rig.line()).find(|line| line != "frozen");
     assert_eq!((last.as_deref(), rig.paused().len()), (Some("late"), 0));
 }
 
 #[test]
-fn a_container_that_went_on_meanwhile_spoils_the_freeze() {
+fn unpausing_a_container_fails_the_freeze() {
     let mut rig = Rig::start("60000 db web", &[]);
     assert_eq!(rig.line(), "frozen");
     rig.paused.lock().unwrap().remove("web");
@@ -101,7 +101,7 @@ fn a_container_that_went_on_meanwhile_spoils_the_freeze() {
 }
 
 #[test]
-fn so_does_one_that_a_user_had_paused() {
+fn unpausing_a_container_that_a_user_had_paused_fails_the_freeze() {
     let mut rig = Rig::start("60000 db users", &["users"]);
     assert_eq!(rig.line(), "frozen");
     rig.paused.lock().unwrap().remove("users");
@@ -118,8 +118,8 @@ fn a_container_that_cannot_be_paused_leaves_none_frozen() {
 
 /// Spawns a shell with the container runtime's process name and these trailing arguments. It exits when its input
 /// closes.
-fn runtime_process(folder: &std::path::Path, arguments: &str) -> Child {
-    let runc = folder.join("runc");
+fn runtime_process(dir: &std::path::Path, arguments: &str) -> Child {
+    let runc = dir.join("runc");
     drop(std::os::unix::fs::symlink("/bin/sh", &runc));
     let mut command = Command::new(runc);
     command.args(["-c", "echo; read line"]).args(arguments.split(' '));
@@ -129,18 +129,18 @@ fn runtime_process(folder: &std::path::Path, arguments: &str) -> Child {
 }
 
 #[test]
-fn only_the_start_of_a_command_in_a_container_that_it_has_paused_is_ended() {
-    let (folder, id) = (tempfile::tempdir().unwrap(), std::process::id());
-    for (rest_of_order, answer) in [("", "frozen"), (" broken", "failed: the engine answers 500")] {
+fn only_execs_starting_in_containers_that_it_paused_are_killed() {
+    let (dir, id) = (tempfile::tempdir().unwrap(), std::process::id());
+    for (rest_of_request, response) in [("", "frozen"), (" broken", "failed: the engine answers 500")] {
         let processes = [
             format!("exec --detach --pid-file file db-{id}"),
             format!("exec --detach --pid-file file users-{id}"),
             format!("exec --detach --pid-file db-{id} other-{id}"),
             format!("resume db-{id}"),
         ];
-        let processes = processes.map(|arguments| runtime_process(folder.path(), &arguments));
-        let mut rig = Rig::start(&format!("60000 db-{id} users-{id}{rest_of_order}"), &[&format!("users-{id}")]);
-        assert_eq!(rig.line(), answer);
+        let processes = processes.map(|arguments| runtime_process(dir.path(), &arguments));
+        let mut rig = Rig::start(&format!("60000 db-{id} users-{id}{rest_of_request}"), &[&format!("users-{id}")]);
+        assert_eq!(rig.line(), response);
         assert_eq!(processes.map(|mut child| child.wait().unwrap().signal()), [Some(9), None, None, None]);
         // Without its Docker daemon, the freezer would assume that it paused `users`, and kill the processes of the
         // next iteration.

@@ -14,12 +14,12 @@ use crate::progress::count;
 impl StepRunner {
     pub(super) async fn create(&self, job: &Job, touched: &mut Vec<String>) -> Result<(), StepError> {
         let Some(target) = &job.target else { return Ok(()) };
-        let spec = self.clear_spec(target)?;
+        let spec = self.decrypted_spec(target)?;
         let Some(service) = spec.services.get(&target.desired.service) else { return Ok(()) };
         if target.limited_binds {
             self.check_binds(target, service)?;
         }
-        self.files.make_host_paths(&spec, service).await?;
+        self.files.create_host_paths(&spec, service).await?;
         self.prepare_networks(job).await?;
         let addressing =
             self.networks.assign(&target.desired, &target.spec).map_err(|error| network_error(job, error))?;
@@ -30,13 +30,13 @@ impl StepRunner {
             deployment: &spec,
             service,
             epoch: target.epoch,
-            peers: &target.siblings,
+            peers: &target.peers,
             addressing: &addressing,
             api: job.api,
         })
         .map_err(|error| create_error(&error))?;
-        if !request.left_out.is_empty() {
-            tracing::warn!(replica = %job.id, fields = ?request.left_out, api = %job.api, "ignoring settings that this Docker API version does not support");
+        if !request.omitted.is_empty() {
+            tracing::warn!(replica = %job.id, fields = ?request.omitted, api = %job.api, "ignoring settings that this Docker API version does not support");
         }
         for key in service.container.volumes() {
             self.ensure_volume(&job.cluster.cluster_id, &spec, key)
@@ -58,12 +58,12 @@ impl StepRunner {
         body.stdin_once = target.one_off.is_some();
         if !target.volumes.is_empty() {
             let image = self.image_of(job, &body).await?;
-            let unmounted = anonymous_volumes::take_over(&mut body, &image.volumes, &target.volumes);
+            let unmounted = anonymous_volumes::inherit(&mut body, &image.volumes, &target.volumes);
             for (_, volume) in target.volumes.iter().filter(|(path, _)| !unmounted.contains_key(path)) {
-                self.files.check_taken_over(volume, service).await?;
+                self.files.check_inherited(volume, service).await?;
             }
             if !job.cluster.records_volumes() {
-                anonymous_volumes::remember(&mut body, unmounted);
+                anonymous_volumes::track_unmounted(&mut body, unmounted);
             }
         }
         if self.engine.has_selinux().await.map_err(|error| step_error(job, &error))? {
@@ -92,24 +92,24 @@ impl StepRunner {
     /// may have joined or changed its list since.
     fn check_binds(&self, target: &Target, service: &ServiceSpec) -> Result<(), StepError> {
         let access = HostAccess::of(service, &target.spec, &self.allowed_binds);
-        let Some(refused) = access.host.get("volumes") else { return Ok(()) };
+        let Some(denied) = access.host.get("volumes") else { return Ok(()) };
         let message = format!(
             "this node does not allow bind mounting {} without host access; add it to `allowed_binds` in the node's \
              jacod.yaml, or apply as an admin",
-            refused.join(", ")
+            denied.join(", ")
         );
         Err(StepError::Problem(problem(ErrorCode::PrivilegeDenied, message)))
     }
 
     /// Returns the target's spec with its encrypted parts, such as the environment, decrypted. The replica waits until
     /// this node can decrypt them, because a container must not run without its environment.
-    pub(super) fn clear_spec(&self, target: &Target) -> Result<Arc<DeploymentSpec>, StepError> {
+    pub(super) fn decrypted_spec(&self, target: &Target) -> Result<Arc<DeploymentSpec>, StepError> {
         if target.spec.services.values().all(|service| service.sealed_hash.is_none()) {
             return Ok(Arc::clone(&target.spec));
         }
         let desired = &target.desired;
         self.specs
-            .open(&desired.deployment, desired.revision)
+            .decrypt(&desired.deployment, desired.revision)
             .map(|spec| target.adjusted(spec))
             .map_err(StepError::Denied)
     }
@@ -127,7 +127,7 @@ impl StepRunner {
 
     async fn image_of(&self, job: &Job, body: &NewContainer) -> Result<Image, StepError> {
         let found = self.engine.image(&body.image).await.map_err(|error| step_error(job, &error))?;
-        found.ok_or(StepError::ImageGone)
+        found.ok_or(StepError::ImageRemoved)
     }
 
     /// Classifies a failed creation. The name may be taken by one of our containers that a crash left behind, which the
@@ -140,7 +140,7 @@ impl StepRunner {
                 return permanent_problem(format!("{message}; change or remove `platform`"));
             }
             EngineError::NotFound { .. } if message.to_ascii_lowercase().contains("image") => {
-                return StepError::ImageGone;
+                return StepError::ImageRemoved;
             }
             EngineError::Conflict { .. } => match self.engine.inspect(name).await {
                 Ok(Some(found)) if found.label(label::CLUSTER_ID) == job.cluster.cluster_id => touched.push(found.id),
@@ -154,7 +154,7 @@ impl StepRunner {
                 Ok(None) | Err(_) => {}
             },
             EngineError::NotFound { .. }
-            | EngineError::Refused { .. }
+            | EngineError::Rejected { .. }
             | EngineError::Unreachable { .. }
             | EngineError::Timeout { .. }
             | EngineError::Invalid { .. } => {}

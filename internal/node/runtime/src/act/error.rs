@@ -16,9 +16,9 @@ use crate::plan::Problem;
 pub(crate) enum StepError {
     /// Docker is unavailable, or its state is stale. This is not a replica failure, and the step is retried when Docker
     /// recovers.
-    EngineAway(String),
+    EngineUnavailable(String),
     /// The image was removed between the pull and the container creation.
-    ImageGone,
+    ImageRemoved,
     /// The cluster does not currently allow this node to run the replica, or its spec cannot be decrypted yet. This is
     /// not a failure, and the step is retried.
     Denied(String),
@@ -40,12 +40,14 @@ impl From<StepError> for UserError {
     fn from(error: StepError) -> Self {
         match error {
             StepError::Problem(problem) => UserError::new(problem.code, problem.message),
-            StepError::EngineAway(reason) | StepError::Denied(reason) => UserError::new(ErrorCode::DockerError, reason),
+            StepError::EngineUnavailable(reason) | StepError::Denied(reason) => {
+                UserError::new(ErrorCode::DockerError, reason)
+            }
             StepError::PortClosed(port) => UserError::new(
                 ErrorCode::DockerError,
                 format!("the container does not accept connections on port {port}"),
             ),
-            StepError::ImageGone => UserError::new(
+            StepError::ImageRemoved => UserError::new(
                 ErrorCode::ImagePullFailed,
                 "the image was removed before the container was created; try again",
             ),
@@ -73,8 +75,8 @@ pub(super) fn denied_step(job: &Job, denied: &StartDenied) -> StepError {
 pub(super) fn step_error(job: &Job, error: &EngineError) -> StepError {
     let message = error.to_string();
     match error {
-        EngineError::Unreachable { .. } => StepError::EngineAway(message),
-        EngineError::Refused { .. } | EngineError::NotFound { .. }
+        EngineError::Unreachable { .. } => StepError::EngineUnavailable(message),
+        EngineError::Rejected { .. } | EngineError::NotFound { .. }
             if message.contains("bind source path does not exist") =>
         {
             let source = message.rsplit(": ").next().unwrap_or_default().trim().to_owned();
@@ -86,7 +88,7 @@ pub(super) fn step_error(job: &Job, error: &EngineError) -> StepError {
             problem.details.insert("source".to_owned(), source);
             StepError::Problem(problem)
         }
-        EngineError::Refused { .. }
+        EngineError::Rejected { .. }
         | EngineError::NotFound { .. }
         | EngineError::Conflict { .. }
         | EngineError::Timeout { .. }
@@ -109,12 +111,12 @@ pub(super) fn network_error(job: &Job, error: NetworkError) -> StepError {
 
 pub(super) fn create_error(error: &CreateError) -> StepError {
     match error {
-        CreateError::SiblingMissing { service } => {
+        CreateError::PeerMissing { service } => {
             let mut waiting =
                 Problem { state: ReplicaState::Pending, ..problem(ErrorCode::DependsOnUnmet, error.to_string()) };
             waiting.details.insert("waiting_on".to_owned(), service.to_string());
             StepError::Problem(waiting)
         }
-        CreateError::UnknownWord { .. } | CreateError::EngineTooOld { .. } => permanent_problem(error.to_string()),
+        CreateError::UnsupportedValue { .. } | CreateError::EngineTooOld { .. } => permanent_problem(error.to_string()),
     }
 }

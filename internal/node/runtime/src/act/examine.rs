@@ -21,8 +21,8 @@ impl StepRunner {
         touched.push(container.to_owned());
         match self.engine.has_process(container).await {
             Ok(true) => Ok(()),
-            Ok(false) => Err(StepError::EngineAway("the container's main process has exited".to_owned())),
-            Err(error) => Err(StepError::EngineAway(error.to_string())),
+            Ok(false) => Err(StepError::EngineUnavailable("the container's main process has exited".to_owned())),
+            Err(error) => Err(StepError::EngineUnavailable(error.to_string())),
         }
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use jaco_types::{ClusterMeta, DeploymentSpec, Hook, ReplicaDesired, ReplicaId, ServiceName, ServiceSpec, label};
 
 use crate::engine::{ApiVersion, ExecCommand};
-use crate::files::holding::Holding;
+use crate::files::data_mounts::DataMounts;
 use crate::plan::Step;
 
 /// A step with all its inputs. They are copied, because the cluster state and the containers change while the step
@@ -25,7 +25,7 @@ pub(crate) struct Job {
     /// Anonymous volumes to keep when the step removes the container.
     pub(crate) kept_volumes: BTreeSet<String>,
     /// The anonymous volumes and writable file mounts of the container that the step starts or removes.
-    pub(crate) holding: Option<Holding>,
+    pub(crate) data_mounts: Option<DataMounts>,
     /// The hooks of the container that the step stops.
     pub(crate) pre_stop: Vec<Hook>,
 }
@@ -39,7 +39,7 @@ pub(crate) struct Target {
     pub(crate) epoch: Option<u64>,
     pub(crate) spec: Arc<DeploymentSpec>,
     /// IDs of the containers whose namespaces or volumes the replica shares, by service.
-    pub(crate) siblings: BTreeMap<ServiceName, String>,
+    pub(crate) peers: BTreeMap<ServiceName, String>,
     /// Whether the replica may only bind mount paths in this node's `allowed_binds`.
     pub(crate) limited_binds: bool,
     /// Anonymous volumes that the new container inherits, by mount path.

@@ -6,23 +6,23 @@ use super::StepRunner;
 use crate::engine::{EngineError, NewVolume, Volume};
 use crate::error::UnusableVolume;
 use crate::files::layout::Location;
-use crate::files::ledger::{Ledger, Phase};
+use crate::files::state_file::{Phase, StateFile};
 
 /// Returns why an existing volume cannot be used. A volume outlives its deployment, and another deployment can declare
 /// the same name.
-fn objection(found: &Volume, cluster_id: &str, deployment: &str, spec: &VolumeSpec) -> Option<UnusableVolume> {
+fn unusable_reason(found: &Volume, cluster_id: &str, deployment: &str, spec: &VolumeSpec) -> Option<UnusableVolume> {
     let name = found.name.clone();
     if found.labels.get(label::CLUSTER_ID).is_none_or(|id| id != cluster_id) {
-        return Some(UnusableVolume::Foreign { name });
+        return Some(UnusableVolume::Unmanaged { name });
     }
     if let Some(owner) = found.labels.get(label::DEPLOYMENT)
         && owner != deployment
     {
-        return Some(UnusableVolume::OfOtherDeployment { name, owner: owner.clone() });
+        return Some(UnusableVolume::OwnedByOtherDeployment { name, owner: owner.clone() });
     }
     // The options may bind mount a host path that the author of this spec is not permitted to mount.
     if found.options != spec.driver_opts {
-        return Some(UnusableVolume::OtherOptions { name });
+        return Some(UnusableVolume::OptionsMismatch { name });
     }
     None
 }
@@ -38,21 +38,21 @@ impl StepRunner {
     ) -> Result<Result<(), UserError>, EngineError> {
         let name = deployment.engine_volume(key);
         let spec = deployment.volumes.get(key).cloned().unwrap_or_default();
-        let refused = |reason: UnusableVolume| Err(UserError::from(reason));
+        let reject = |reason: UnusableVolume| Err(UserError::from(reason));
         let _writing = self.files.writing.lock(&name).await;
         match self.engine.volume(&name).await? {
             Some(_) if spec.external => return Ok(Ok(())),
             Some(found) => {
-                return Ok(objection(&found, cluster_id, deployment.name.as_str(), &spec).map_or(Ok(()), refused));
+                return Ok(unusable_reason(&found, cluster_id, deployment.name.as_str(), &spec).map_or(Ok(()), reject));
             }
             None if spec.external => {
-                return Ok(refused(UnusableVolume::ExternalMissing { name }));
+                return Ok(reject(UnusableVolume::ExternalMissing { name }));
             }
             None => {}
         }
         let layout = &self.files.options.layout;
         if layout.files.is_absolute()
-            && let Err(error) = Ledger::in_phase(Phase::New).write(layout, &Location::Volume(name.clone())).await
+            && let Err(error) = StateFile::in_phase(Phase::New).write(layout, &Location::Volume(name.clone())).await
         {
             return Ok(Err(error));
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use jaco_types::{ContainerSpec, Logging, Mount, NetworkMode, ServiceName, VolumeName, volume_name};
 
-use super::{ANNOTATIONS, CreateError, CreateInput, SUBPATH, sibling};
+use super::{ANNOTATIONS, CreateError, CreateInput, SUBPATH, peer_container};
 use crate::engine::{
     CgroupNamespace, FileSystems, HostSettings, LogSettings, MountSource, Namespaces, NetworkSettings, NewMount,
     Privileges, Propagation,
@@ -22,12 +22,12 @@ const MAX_LOG_FILES: (&str, &str) = ("max-file", "3");
 const TIMESTAMPS: (&str, &str) = ("net.ipv4.tcp_timestamps", "2");
 
 /// Only Docker clients understand this option. The Docker daemon expects lists of masked paths instead.
-const OPEN_SYSTEM_PATHS: &str = "systempaths=unconfined";
+const UNCONFINED_SYSTEM_PATHS: &str = "systempaths=unconfined";
 
-pub(super) fn config(input: CreateInput<'_>, left_out: &mut Vec<&'static str>) -> Result<HostSettings, CreateError> {
+pub(super) fn config(input: CreateInput<'_>, omitted: &mut Vec<&'static str>) -> Result<HostSettings, CreateError> {
     let spec = &input.service.container;
     Ok(HostSettings {
-        file_systems: file_systems(input, left_out)?,
+        file_systems: file_systems(input, omitted)?,
         network: name_resolution(input),
         namespaces: namespaces(input)?,
         privileges: privileges(spec),
@@ -44,13 +44,13 @@ pub(super) fn config(input: CreateInput<'_>, left_out: &mut Vec<&'static str>) -
     })
 }
 
-fn file_systems(input: CreateInput<'_>, left_out: &mut Vec<&'static str>) -> Result<FileSystems, CreateError> {
+fn file_systems(input: CreateInput<'_>, omitted: &mut Vec<&'static str>) -> Result<FileSystems, CreateError> {
     let spec = &input.service.container;
-    let (binds, mut mounts) = mounts(input, left_out)?;
+    let (binds, mut mounts) = mounts(input, omitted)?;
     mounts.extend(resolv_conf(input));
     Ok(FileSystems {
-        mounts: some(mounts),
-        binds: some(binds),
+        mounts: non_empty(mounts),
+        binds: non_empty(binds),
         tmpfs: spec.tmpfs.clone(),
         volumes_from: volumes_from(input)?,
         read_only: Some(spec.read_only),
@@ -91,8 +91,8 @@ fn privileges(spec: &ContainerSpec) -> Privileges {
         cap_add: spec.cap_add.clone(),
         cap_drop: spec.cap_drop.clone(),
         group_add: spec.group_add.clone(),
-        security_opt: spec.security_opt.iter().filter(|option| *option != OPEN_SYSTEM_PATHS).cloned().collect(),
-        opens_system_paths: spec.security_opt.iter().any(|option| option == OPEN_SYSTEM_PATHS),
+        security_opt: spec.security_opt.iter().filter(|option| *option != UNCONFINED_SYSTEM_PATHS).cloned().collect(),
+        unmasks_system_paths: spec.security_opt.iter().any(|option| option == UNCONFINED_SYSTEM_PATHS),
         devices: spec.devices.clone(),
         device_cgroup_rules: spec.device_cgroup_rules.clone(),
         device_requests: spec.device_requests.clone(),
@@ -123,23 +123,23 @@ fn resolv_conf(input: CreateInput<'_>) -> Option<NewMount> {
     })
 }
 
-fn some<T>(list: Vec<T>) -> Option<Vec<T>> {
+fn non_empty<T>(list: Vec<T>) -> Option<Vec<T>> {
     (!list.is_empty()).then_some(list)
 }
 
 fn namespace(input: CreateInput<'_>, mode: Option<&str>) -> Result<Option<String>, CreateError> {
     let Some(mode) = mode else { return Ok(None) };
     let Some(name) = mode.strip_prefix("service:") else { return Ok(Some(mode.to_owned())) };
-    let service =
-        ServiceName::new(name).map_err(|_| CreateError::UnknownWord { field: "ipc or pid", value: mode.to_owned() })?;
-    sibling(input, &service).map(|id| Some(format!("container:{id}")))
+    let service = ServiceName::new(name)
+        .map_err(|_| CreateError::UnsupportedValue { field: "ipc or pid", value: mode.to_owned() })?;
+    peer_container(input, &service).map(|id| Some(format!("container:{id}")))
 }
 
 fn cgroup_namespace(mode: &str) -> Result<CgroupNamespace, CreateError> {
     match mode {
         "host" => Ok(CgroupNamespace::Host),
         "private" => Ok(CgroupNamespace::Private),
-        other => Err(CreateError::UnknownWord { field: "cgroup", value: other.to_owned() }),
+        other => Err(CreateError::UnsupportedValue { field: "cgroup", value: other.to_owned() }),
     }
 }
 
@@ -166,7 +166,7 @@ fn volumes_from(input: CreateInput<'_>) -> Result<Vec<String>, CreateError> {
         .iter()
         .map(|from| {
             let access = if from.read_only { "ro" } else { "rw" };
-            sibling(input, &from.service).map(|id| format!("{id}:{access}"))
+            peer_container(input, &from.service).map(|id| format!("{id}:{access}"))
         })
         .collect()
 }
@@ -175,7 +175,7 @@ fn volumes_from(input: CreateInput<'_>) -> Result<Vec<String>, CreateError> {
 /// only one that creates directories in every version.
 fn mounts(
     input: CreateInput<'_>,
-    left_out: &mut Vec<&'static str>,
+    omitted: &mut Vec<&'static str>,
 ) -> Result<(Vec<String>, Vec<NewMount>), CreateError> {
     let mut binds = Vec::new();
     let mut mounts = Vec::new();
@@ -187,7 +187,7 @@ fn mounts(
             Mount::Volume { source, target, read_only, nocopy, subpath } => {
                 if subpath.is_some() && input.api < SUBPATH {
                     // Without the subpath the container would see the whole volume, which is worse than not starting it.
-                    left_out.push("volumes.subpath");
+                    omitted.push("volumes.subpath");
                     return Err(CreateError::EngineTooOld {
                         field: "volumes.subpath",
                         needed: SUBPATH,
@@ -203,7 +203,7 @@ fn mounts(
                 binds.push(format!("{source}:{target}:{}", options.join(",")));
             }
             Mount::Bind { source, target, read_only, create_host_path: false, propagation } => {
-                let propagation = propagation.as_deref().map(propagation_word).transpose()?;
+                let propagation = propagation.as_deref().map(parse_propagation).transpose()?;
                 add(MountSource::Bind { path: source.clone(), propagation }, target, *read_only);
             }
             Mount::Anonymous { target, read_only } => add(MountSource::Anonymous, target, *read_only),
@@ -222,7 +222,7 @@ fn engine_volume(input: CreateInput<'_>, key: &VolumeName) -> String {
     volume_name(&input.desired.deployment, key, &spec)
 }
 
-fn propagation_word(word: &str) -> Result<Propagation, CreateError> {
+fn parse_propagation(word: &str) -> Result<Propagation, CreateError> {
     match word {
         "private" => Ok(Propagation::Private),
         "rprivate" => Ok(Propagation::RecursivePrivate),
@@ -230,7 +230,7 @@ fn propagation_word(word: &str) -> Result<Propagation, CreateError> {
         "rshared" => Ok(Propagation::RecursiveShared),
         "slave" => Ok(Propagation::Slave),
         "rslave" => Ok(Propagation::RecursiveSlave),
-        other => Err(CreateError::UnknownWord { field: "bind propagation", value: other.to_owned() }),
+        other => Err(CreateError::UnsupportedValue { field: "bind propagation", value: other.to_owned() }),
     }
 }
 
@@ -239,7 +239,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_log_that_rotates_keeps_several_files_unless_the_service_says_otherwise() {
+    fn rotated_logs_keep_several_files_unless_the_service_sets_max_file() {
         let max_files = |driver: Option<&str>, options: &[(&str, &str)]| {
             let options = options.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect();
             log(Some(&Logging { driver: driver.map(str::to_owned), options })).options.unwrap().remove("max-file")

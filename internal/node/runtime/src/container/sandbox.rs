@@ -15,10 +15,10 @@ use crate::files::layout::bind;
 
 const HOME: &str = "/home/user";
 /// The tmpfs size for each volume that the image declares, for `/var/tmp`, and for `/dev/shm`.
-const SMALL_BYTES: u64 = 16 << 20;
-const OPEN_FILES: i64 = 8192;
+const SMALL_TMPFS_BYTES: u64 = 16 << 20;
+const MAX_OPEN_FILES: i64 = 8192;
 /// Extra PIDs for gVisor, whose threads and helpers count toward the container's process limit.
-const PROCESSES_OF_RUNTIME: i64 = 128;
+const RUNTIME_PROCESSES: i64 = 128;
 
 /// The inputs of the request, apart from what the image declares.
 #[derive(Debug, Clone)]
@@ -67,10 +67,13 @@ pub(crate) fn body(sandbox: &SandboxContainer<'_>, image_volumes: &[String]) -> 
 fn host_settings(sandbox: &SandboxContainer<'_>, image_volumes: &[String]) -> HostSettings {
     let SandboxContainer { template, user, .. } = sandbox;
     let limit = |name: &str, value| (name.to_owned(), Ulimit { soft: value, hard: value });
-    let of_runtime = if template.runtime.is_some() { PROCESSES_OF_RUNTIME } else { 0 };
+    let runtime_processes = if template.runtime.is_some() { RUNTIME_PROCESSES } else { 0 };
     // Docker would otherwise create a volume without a size limit for each one that the image declares.
-    let small =
-        image_volumes.iter().map(|path| path.trim_end_matches('/')).chain(["/var/tmp"]).map(|path| (path, SMALL_BYTES));
+    let small = image_volumes
+        .iter()
+        .map(|path| path.trim_end_matches('/'))
+        .chain(["/var/tmp"])
+        .map(|path| (path, SMALL_TMPFS_BYTES));
     let sizes = small.chain([("/tmp", template.tmp_bytes), (HOME, template.home_bytes)]);
     let tmpfs =
         |(path, bytes): (&str, u64)| (path.to_owned(), format!("exec,size={bytes},uid={user},gid={user},mode=0755"));
@@ -87,7 +90,7 @@ fn host_settings(sandbox: &SandboxContainer<'_>, image_volumes: &[String]) -> Ho
         file_systems: FileSystems {
             read_only: Some(true),
             tmpfs: sizes.map(tmpfs).collect(),
-            shm_size: Some(SMALL_BYTES),
+            shm_size: Some(SMALL_TMPFS_BYTES),
             mounts: Some(sandbox.files.iter().map(|(source, target)| bind(source, target, true)).collect()),
             ..Default::default()
         },
@@ -101,12 +104,12 @@ fn host_settings(sandbox: &SandboxContainer<'_>, image_volumes: &[String]) -> Ho
             nano_cpus: Some(template.nano_cpus),
             memory: Some(template.memory_bytes),
             memory_swap: Some(i64::try_from(template.memory_bytes).unwrap_or(i64::MAX)),
-            pids: Some(i64::from(template.processes) + of_runtime),
+            pids: Some(i64::from(template.processes) + runtime_processes),
             // When the node runs out of memory, the kernel kills sandboxes before deployments.
             oom_score_adj: Some(500),
             ..Default::default()
         },
-        ulimits: vec![limit("nofile", OPEN_FILES), limit("core", 0), limit("nproc", template.processes.into())],
+        ulimits: vec![limit("nofile", MAX_OPEN_FILES), limit("core", 0), limit("nproc", template.processes.into())],
         log: Some(LogSettings { driver: "json-file".to_owned(), options: Some(log_options.into()) }),
         ..Default::default()
     }
@@ -117,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_of_the_service_or_the_image_reaches_the_host() {
+    fn neither_the_service_nor_the_image_can_grant_host_access() {
         let service = ContainerSpec { privileged: true, cap_add: vec!["SYS_ADMIN".into()], ..Default::default() };
         let sandbox = SandboxContainer {
             name: "box".into(),

@@ -30,14 +30,14 @@ mod tests {
     use crate::files::layout::bind;
 
     #[test]
-    fn the_nodes_own_files_get_a_label_and_paths_of_the_host_do_not() {
-        let of_host = bind(Path::new("/srv"), "/srv", false);
-        let mounts = vec![bind(Path::new("/run/jaco/s"), "/run/secrets", true), of_host.clone()];
+    fn the_nodes_own_files_are_relabeled_and_host_paths_are_not() {
+        let host_path = bind(Path::new("/srv"), "/srv", false);
+        let mounts = vec![bind(Path::new("/run/jaco/s"), "/run/secrets", true), host_path.clone()];
         let mut file_systems = FileSystems { mounts: Some(mounts), ..Default::default() };
         label(&mut file_systems, &["/run/jaco/s".to_owned()]);
         assert_eq!(
             (file_systems.binds.unwrap(), file_systems.mounts.unwrap()),
-            (vec!["/run/jaco/s:/run/secrets:ro,z".to_owned()], vec![of_host])
+            (vec!["/run/jaco/s:/run/secrets:ro,z".to_owned()], vec![host_path])
         );
     }
 }

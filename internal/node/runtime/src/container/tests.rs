@@ -9,7 +9,7 @@ use jaco_types::{NetworkAttachment, NetworkName};
 fn request(service: &ServiceSpec, api: ApiVersion) -> Result<CreateRequest, CreateError> {
     let deployment = testing::deployment("shop", [("web", service.clone())]);
     let desired = testing::desired("shop", "web", service);
-    let siblings = BTreeMap::from([(ServiceName::new("db").unwrap(), "cafe".to_owned())]);
+    let peers = BTreeMap::from([(ServiceName::new("db").unwrap(), "cafe".to_owned())]);
     config(CreateInput {
         addressing: &Addressing::default(),
         cluster_id: "c1",
@@ -18,7 +18,7 @@ fn request(service: &ServiceSpec, api: ApiVersion) -> Result<CreateRequest, Crea
         deployment: &deployment,
         service,
         epoch: None,
-        peers: &siblings,
+        peers: &peers,
         api,
     })
 }
@@ -33,7 +33,7 @@ const OLD: ApiVersion = ApiVersion(1, 41);
 const NEW: ApiVersion = ApiVersion(1, 50);
 
 #[test]
-fn our_labels_win_and_the_users_stay() {
+fn jaco_labels_take_precedence_and_user_labels_are_kept() {
     let service = service(|spec| {
         spec.labels = [("mine", "1"), (label::CLUSTER_ID, "forged"), (label::LEFT_VOLUMES, "forged")]
             .map(|(k, v)| (k.to_owned(), v.to_owned()))
@@ -49,7 +49,7 @@ fn our_labels_win_and_the_users_stay() {
 }
 
 #[test]
-fn several_networks_by_api_version_in_the_order_of_priority() {
+fn networks_are_joined_by_priority_on_every_api_version() {
     let service = service(|spec| {
         for (name, priority) in [("a", 0), ("b", 10), ("c", 0)] {
             let attachment = NetworkAttachment { priority, ..Default::default() };
@@ -69,15 +69,15 @@ fn several_networks_by_api_version_in_the_order_of_priority() {
 }
 
 #[test]
-fn fields_of_newer_engines_are_named_or_refused_on_older_ones() {
+fn newer_fields_are_omitted_or_rejected_on_older_api_versions() {
     let timed = service(|spec| {
         spec.annotations.insert("a".to_owned(), "b".to_owned());
         spec.healthcheck =
             Some(Healthcheck { start_interval: Some(std::time::Duration::from_secs(1)), ..Default::default() });
     });
-    assert_eq!(request(&timed, OLD).unwrap().left_out, ["annotations", "healthcheck.start_interval"]);
+    assert_eq!(request(&timed, OLD).unwrap().omitted, ["annotations", "healthcheck.start_interval"]);
     let new = request(&timed, NEW).unwrap();
-    assert!(new.left_out.is_empty());
+    assert!(new.omitted.is_empty());
     assert_eq!(new.body.healthcheck.unwrap().start_interval, Some(Duration::from_secs(1)));
     assert_eq!(new.body.host.annotations["a"], "b");
 
@@ -103,11 +103,11 @@ fn a_shared_namespace_needs_the_container_that_it_belongs_to() {
     let host = request(&follows("db"), OLD).unwrap().body.host;
     assert_eq!(host.network.mode.as_deref(), Some("container:cafe"));
     let missing = request(&follows("cache"), OLD).unwrap_err();
-    assert_eq!(missing, CreateError::SiblingMissing { service: ServiceName::new("cache").unwrap() });
+    assert_eq!(missing, CreateError::PeerMissing { service: ServiceName::new("cache").unwrap() });
 }
 
 #[test]
-fn a_container_in_networks_has_one_clock_for_its_timestamps_unless_it_says_otherwise() {
+fn tcp_timestamps_default_to_one_clock_in_a_private_network_namespace() {
     let timestamps = |change: &dyn Fn(&mut ContainerSpec)| {
         let sysctls = request(&service(change), OLD).unwrap().body.host.namespaces.sysctls;
         Vec::from_iter(sysctls.into_values()).join(" ")
@@ -125,7 +125,7 @@ fn a_container_in_networks_has_one_clock_for_its_timestamps_unless_it_says_other
 #[test]
 fn unknown_values_are_errors() {
     let odd = service(|spec| spec.cgroup = Some("weird".to_owned()));
-    assert!(matches!(request(&odd, OLD), Err(CreateError::UnknownWord { field: "cgroup", .. })));
+    assert!(matches!(request(&odd, OLD), Err(CreateError::UnsupportedValue { field: "cgroup", .. })));
 }
 
 #[test]
@@ -138,26 +138,26 @@ fn exposed_port_ranges_are_expanded_without_duplicates() {
 #[test]
 fn thousands_of_exposed_ranges_of_a_stored_spec_are_not_expanded() {
     let bomb: Vec<String> = (1..=4_000).map(|first| format!("{first}-65535/tcp")).collect();
-    let begun = std::time::Instant::now();
+    let started = std::time::Instant::now();
     let request = request(&service(|spec| spec.expose = bomb), NEW).unwrap();
     assert!(request.body.exposed_ports.is_empty());
     // Fully expanded, they would be 250 million strings.
-    assert!(begun.elapsed() < std::time::Duration::from_secs(1), "{:?}", begun.elapsed());
-    let most = [format!("1-{MAX_EXPOSED_PORTS}")];
-    assert_eq!(exposed_ports(&most).unwrap().len(), MAX_EXPOSED_PORTS);
+    assert!(started.elapsed() < std::time::Duration::from_secs(1), "{:?}", started.elapsed());
+    let at_limit = [format!("1-{MAX_EXPOSED_PORTS}")];
+    assert_eq!(exposed_ports(&at_limit).unwrap().len(), MAX_EXPOSED_PORTS);
 }
 
 #[test]
 fn full_privileges_reach_the_engine() {
     let privileges = |change: fn(&mut ContainerSpec)| request(&service(change), OLD).unwrap().body.host.privileges;
     let plain = privileges(|_| {});
-    assert_eq!((plain.privileged, plain.security_opt, plain.opens_system_paths), (Some(false), Vec::new(), false));
+    assert_eq!((plain.privileged, plain.security_opt, plain.unmasks_system_paths), (Some(false), Vec::new(), false));
     assert_eq!(privileges(|spec| spec.privileged = true).privileged, Some(true));
     let open = privileges(|spec| {
         spec.security_opt = ["seccomp=unconfined", "systempaths=unconfined", "label=disable"].map(str::to_owned).into();
     });
     assert_eq!(open.security_opt, ["seccomp=unconfined", "label=disable"]);
-    assert!(open.opens_system_paths);
+    assert!(open.unmasks_system_paths);
 }
 
 #[test]

@@ -82,9 +82,9 @@ pub struct Container {
     /// Anonymous volumes, by mount path.
     pub anonymous: BTreeMap<String, String>,
     /// Anonymous volumes of the replica's earlier containers that this one does not mount, by their former mount path.
-    pub left_volumes: BTreeMap<String, String>,
+    pub unmounted_volumes: BTreeMap<String, String>,
     /// Whether the container uses `volumes_from`, so some volumes in `anonymous` may belong to another container.
-    pub borrows_volumes: bool,
+    pub has_volumes_from: bool,
     /// False with the logging driver `none`.
     pub has_log: bool,
     /// Whether the container has a TTY.
@@ -116,11 +116,11 @@ pub struct ContainerFiles {
 impl Container {
     /// Returns the anonymous volumes that the container mounts or tracks, by mount path.
     pub fn kept_volumes(&self) -> BTreeMap<&String, &String> {
-        self.left_volumes.iter().chain(&self.anonymous).collect()
+        self.unmounted_volumes.iter().chain(&self.anonymous).collect()
     }
 
     /// Returns the names of the anonymous volumes and recorded files that the container mounts.
-    pub fn unnamed_data(&self) -> impl Iterator<Item = &String> {
+    pub fn anonymous_data(&self) -> impl Iterator<Item = &String> {
         self.anonymous.values().chain(&self.files.copy_names)
     }
 

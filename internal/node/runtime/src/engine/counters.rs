@@ -6,7 +6,7 @@ use std::time::Duration;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Counters {
     /// CPU time, summed over all CPUs.
-    pub busy: Duration,
+    pub cpu_time: Duration,
     /// Memory in use, excluding caches that the kernel can reclaim immediately.
     pub memory_bytes: u64,
     /// The memory limit, or the host's total memory if there is none.

@@ -12,12 +12,12 @@ mod exec_process;
 mod files;
 mod images;
 mod incomplete_images;
-mod login;
 mod logs;
 mod mounted_volumes;
 mod networks;
 mod paced;
 mod processes;
+mod registry_auth;
 mod requests;
 mod versioned;
 mod volumes;
@@ -33,16 +33,16 @@ use super::{ApiVersion, Call, Engine, EngineError, EngineVersion};
 use processes::Processes;
 
 /// Timeout for calls that only read or record something.
-const SHORT: Duration = Duration::from_secs(20);
+const SHORT_TIMEOUT: Duration = Duration::from_secs(20);
 /// Timeout for calls that create or remove something, which are slow on a busy disk.
-const LONG: Duration = Duration::from_secs(120);
+const LONG_TIMEOUT: Duration = Duration::from_secs(120);
 /// A client for the Docker daemon on a Unix socket.
 pub struct DockerEngine {
     socket: String,
     /// Replaced by every [`Engine::version`] call, because the API version must be renegotiated after a Docker upgrade.
     client: RwLock<Option<Docker>>,
     processes: Processes,
-    known_settings: incomplete_images::KnownSettings,
+    settings_cache: incomplete_images::SettingsCache,
     /// Docker's data directories, and the resource limits that it does not enforce.
     info: tokio::sync::OnceCell<jaco_types::EngineInfo>,
     /// Reset by each negotiation, because a Docker restart may change it.
@@ -56,18 +56,18 @@ impl DockerEngine {
             socket: socket.into(),
             client: RwLock::new(None),
             processes: Processes::default(),
-            known_settings: Default::default(),
+            settings_cache: Default::default(),
             info: Default::default(),
             has_selinux: RwLock::new(None),
         }
     }
 
-    fn known_client(&self) -> Option<Docker> {
+    fn cached_client(&self) -> Option<Docker> {
         self.client.read().unwrap_or_else(std::sync::PoisonError::into_inner).clone()
     }
 
     async fn client(&self) -> Result<Docker, EngineError> {
-        match self.known_client() {
+        match self.cached_client() {
             Some(client) => Ok(client),
             None => self.negotiate().await.map(|(client, _)| client),
         }
@@ -77,37 +77,38 @@ impl DockerEngine {
         // The library's own timeout must exceed all of our per-call timeouts.
         let docker = Docker::connect_with_unix(&self.socket, 24 * 3600, API_DEFAULT_VERSION)
             .map_err(|error| convert::error(&self.socket, "connect", &error))?;
-        let docker = self.bounded("version", SHORT, docker.negotiate_version()).await?;
-        let version = self.bounded("version", SHORT, docker.version()).await?;
+        let docker = self.with_timeout("version", SHORT_TIMEOUT, docker.negotiate_version()).await?;
+        let version = self.with_timeout("version", SHORT_TIMEOUT, docker.version()).await?;
         let client_version = docker.client_version();
         let api = ApiVersion(
             u32::try_from(client_version.major_version).unwrap_or_default(),
             u32::try_from(client_version.minor_version).unwrap_or_default(),
         );
-        let docker = docker
-            .with_request_modifier(move |request| versioned::with_version(login::with_url_alphabet(request), api));
+        let docker = docker.with_request_modifier(move |request| {
+            versioned::with_version(registry_auth::with_url_alphabet(request), api)
+        });
         *self.client.write().unwrap_or_else(std::sync::PoisonError::into_inner) = Some(docker.clone());
         *self.has_selinux.write().unwrap_or_else(std::sync::PoisonError::into_inner) = None;
         Ok((docker, EngineVersion { engine: version.version.unwrap_or_default(), api }))
     }
 
-    async fn bounded<T>(
+    async fn with_timeout<T>(
         &self,
         operation: &str,
-        bound: Duration,
+        timeout: Duration,
         call: impl Future<Output = Result<T, bollard::errors::Error>>,
     ) -> Result<T, EngineError> {
-        match tokio::time::timeout(bound, call).await {
-            Ok(Ok(answer)) => Ok(answer),
+        match tokio::time::timeout(timeout, call).await {
+            Ok(Ok(response)) => Ok(response),
             Ok(Err(error)) => {
                 let failure = convert::error(&self.socket, operation, &error);
                 // A different Docker version may serve the next call, so renegotiate the API version.
-                if versioned::is_refused(&error) || matches!(failure, EngineError::Unreachable { .. }) {
+                if versioned::is_version_rejected(&error) || matches!(failure, EngineError::Unreachable { .. }) {
                     *self.client.write().unwrap_or_else(std::sync::PoisonError::into_inner) = None;
                 }
                 Err(failure)
             }
-            Err(_) => Err(EngineError::Timeout { operation: operation.to_owned(), seconds: bound.as_secs() }),
+            Err(_) => Err(EngineError::Timeout { operation: operation.to_owned(), seconds: timeout.as_secs() }),
         }
     }
 }
@@ -120,7 +121,7 @@ impl Engine for DockerEngine {
     fn ping(&self) -> Call<'_, ()> {
         async move {
             let docker = self.client().await?;
-            self.bounded("ping", SHORT, docker.ping()).await.map(|_| ())
+            self.with_timeout("ping", SHORT_TIMEOUT, docker.ping()).await.map(|_| ())
         }
         .boxed()
     }
@@ -131,7 +132,7 @@ impl Engine for DockerEngine {
             if let Some(known) = *self.has_selinux.read().unwrap_or_else(std::sync::PoisonError::into_inner) {
                 return Ok(known);
             }
-            let options = self.bounded("info", SHORT, docker.info()).await?.security_options;
+            let options = self.with_timeout("info", SHORT_TIMEOUT, docker.info()).await?.security_options;
             let found = options.into_iter().flatten().any(|option| option.starts_with("name=selinux"));
             *self.has_selinux.write().unwrap_or_else(std::sync::PoisonError::into_inner) = Some(found);
             Ok(found)
@@ -142,7 +143,13 @@ impl Engine for DockerEngine {
     fn runtimes(&self) -> Call<'_, BTreeSet<String>> {
         async move {
             let docker = self.client().await?;
-            Ok(self.bounded("info", SHORT, docker.info()).await?.runtimes.unwrap_or_default().into_keys().collect())
+            Ok(self
+                .with_timeout("info", SHORT_TIMEOUT, docker.info())
+                .await?
+                .runtimes
+                .unwrap_or_default()
+                .into_keys()
+                .collect())
         }
         .boxed()
     }
@@ -152,7 +159,7 @@ fn by_label(label: &str, value: &str) -> HashMap<String, Vec<String>> {
     HashMap::from([("label".to_owned(), vec![format!("{label}={value}")])])
 }
 
-fn present<T>(result: Result<T, EngineError>) -> Result<Option<T>, EngineError> {
+fn optional<T>(result: Result<T, EngineError>) -> Result<Option<T>, EngineError> {
     match result {
         Ok(found) => Ok(Some(found)),
         Err(error) if error.is_not_found() => Ok(None),
@@ -160,6 +167,6 @@ fn present<T>(result: Result<T, EngineError>) -> Result<Option<T>, EngineError> 
     }
 }
 
-fn gone_is_fine(result: Result<(), EngineError>) -> Result<(), EngineError> {
-    present(result).map(|_| ())
+fn ignore_not_found(result: Result<(), EngineError>) -> Result<(), EngineError> {
+    optional(result).map(|_| ())
 }

@@ -4,15 +4,16 @@ use jaco_types::{ErrorCode, UserError};
 
 /// Substrings of Docker and registry errors that mean a pull will keep failing. The status codes do not distinguish
 /// this from a registry outage.
-const NO_IMAGE: [&str; 4] = ["manifest unknown", "not found", "does not exist", "invalid reference format"];
+const IMAGE_NOT_FOUND_ERRORS: [&str; 4] =
+    ["manifest unknown", "not found", "does not exist", "invalid reference format"];
 
 /// Substrings that mean a registry requires credentials, or different ones. Docker Hub also reports this for a
 /// repository that does not exist.
-const NO_LOGIN: [&str; 5] =
+const AUTH_ERRORS: [&str; 5] =
     ["no basic auth credentials", "access denied", "access forbidden", "unauthorized", "authorization failed"];
 
 /// Substrings of Docker errors that mean a container will be rejected again.
-const NO_CONTAINER: [&str; 8] = [
+const INVALID_CONTAINER_ERRORS: [&str; 8] = [
     "port is already allocated",
     "address already in use",
     "executable file not found",
@@ -56,7 +57,7 @@ pub enum EngineError {
     },
     /// The engine rejected the call or failed to execute it.
     #[error("{message}")]
-    Refused {
+    Rejected {
         /// The HTTP status, or 0 if the error arrived within a stream.
         status: u16,
         /// The engine's message.
@@ -74,7 +75,7 @@ pub enum EngineError {
 
 impl EngineError {
     /// The status of a pull that JACO aborted to keep Docker's disk from filling up.
-    pub(crate) const NO_ROOM: u16 = 507;
+    pub(crate) const INSUFFICIENT_STORAGE: u16 = 507;
 
     /// Whether the engine itself is unreachable, as opposed to rejecting this call.
     pub fn is_unreachable(&self) -> bool {
@@ -84,7 +85,7 @@ impl EngineError {
     /// Whether the engine rejected a network because its subnet overlaps another network's.
     pub fn is_overlap(&self) -> bool {
         match self {
-            EngineError::Refused { message, .. } | EngineError::Conflict { message } => message.contains("overlap"),
+            EngineError::Rejected { message, .. } | EngineError::Conflict { message } => message.contains("overlap"),
             EngineError::Unreachable { .. }
             | EngineError::Timeout { .. }
             | EngineError::NotFound { .. }
@@ -94,29 +95,30 @@ impl EngineError {
 
     /// Whether a pull failed for a reason that a retry will not fix: the image name, the credentials or disk space.
     pub fn is_image_unavailable(&self) -> bool {
-        self.is_refusal_with(&NO_IMAGE) || self.is_login_refused() || self.lacks_room()
+        self.is_rejection_with(&IMAGE_NOT_FOUND_ERRORS) || self.is_auth_failure() || self.is_out_of_space()
     }
 
     /// Whether a pull was aborted because the image does not fit on Docker's disk.
-    pub fn lacks_room(&self) -> bool {
-        matches!(self, EngineError::Refused { status: EngineError::NO_ROOM, .. })
+    pub fn is_out_of_space(&self) -> bool {
+        matches!(self, EngineError::Rejected { status: EngineError::INSUFFICIENT_STORAGE, .. })
     }
 
     /// Whether a pull failed because the registry credentials are missing or wrong.
-    pub fn is_login_refused(&self) -> bool {
+    pub fn is_auth_failure(&self) -> bool {
         // GHCR only reports `denied`. Elsewhere in a message, that word can also refer to files and sockets.
         let is_bare = |message: &str| message.lines().any(|line| line.rsplit(": ").next() == Some("denied"));
-        self.is_refusal_with(&NO_LOGIN) || matches!(self, EngineError::Refused { message, .. } if is_bare(message))
+        self.is_rejection_with(&AUTH_ERRORS)
+            || matches!(self, EngineError::Rejected { message, .. } if is_bare(message))
     }
 
     /// Whether a create or start call failed because of the container's settings, so a retry will fail too.
     pub fn is_container_invalid(&self) -> bool {
-        self.is_refusal_with(&NO_CONTAINER)
+        self.is_rejection_with(&INVALID_CONTAINER_ERRORS)
     }
 
-    fn is_refusal_with(&self, parts: &[&str]) -> bool {
+    fn is_rejection_with(&self, parts: &[&str]) -> bool {
         match self {
-            EngineError::Refused { message, .. }
+            EngineError::Rejected { message, .. }
             | EngineError::Conflict { message }
             | EngineError::NotFound { message } => {
                 let message = message.to_lowercase();
@@ -143,33 +145,34 @@ mod tests {
     use super::*;
 
     #[test]
-    fn refusals_that_will_be_repeated_are_told_from_those_that_pass() {
-        let refused = |message: &str| EngineError::Refused { status: 500, message: message.to_owned() };
+    fn permanent_errors_are_distinguished_from_transient_ones() {
+        let rejected = |message: &str| EngineError::Rejected { status: 500, message: message.to_owned() };
         for (message, is_permanent) in [
             ("manifest for nginx:1.277 not found: manifest unknown", true),
             ("pull access denied for x/y, repository does not exist", true),
             ("dial tcp: lookup registry-1.docker.io: no such host", false),
             ("toomanyrequests: You have reached your pull rate limit", false),
         ] {
-            assert_eq!(refused(message).is_image_unavailable(), is_permanent, "{message}");
+            assert_eq!(rejected(message).is_image_unavailable(), is_permanent, "{message}");
         }
-        for (message, is_of_login) in [
+        for (message, is_auth_error) in [
             ("Head \"https://ghcr.io/v2/acme/app/manifests/1\": denied: denied", true),
             ("error from registry: denied\n", true),
             ("mkdir /var/lib/docker/tmp: permission denied", false),
         ] {
-            assert_eq!(refused(message).is_login_refused(), is_of_login, "{message}");
+            assert_eq!(rejected(message).is_auth_failure(), is_auth_error, "{message}");
         }
         for of_sysctl in [
             "sysctl \"net.core.somaxconn\" not allowed in host network namespace",
             "sysctl \"vm.max_map_count\" is not in a separate kernel namespace",
             "write /proc/sys/net/core/somaxconn: invalid argument",
         ] {
-            assert!(refused(of_sysctl).is_container_invalid(), "{of_sysctl}");
+            assert!(rejected(of_sysctl).is_container_invalid(), "{of_sysctl}");
         }
-        assert!(refused("Bind for 0.0.0.0:80 failed: port is already allocated").is_container_invalid());
-        assert!(refused("exec: \"strat\": executable file not found in $PATH").is_container_invalid());
-        let away = EngineError::Unreachable { socket: "/run/docker.sock".into(), reason: "permission denied".into() };
-        assert!(!away.is_container_invalid());
+        assert!(rejected("Bind for 0.0.0.0:80 failed: port is already allocated").is_container_invalid());
+        assert!(rejected("exec: \"strat\": executable file not found in $PATH").is_container_invalid());
+        let unreachable =
+            EngineError::Unreachable { socket: "/run/docker.sock".into(), reason: "permission denied".into() };
+        assert!(!unreachable.is_container_invalid());
     }
 }

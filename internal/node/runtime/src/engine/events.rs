@@ -14,7 +14,7 @@ pub struct ContainerEvent {
     /// For a `kill` event, the signal that Docker sent to the container.
     pub signal: Option<SentSignal>,
     /// For an `oom` event, when the kernel killed one of the container's processes.
-    pub memory_kill_ms: Option<u64>,
+    pub oom_kill_ms: Option<u64>,
 }
 
 /// A signal that Docker sent to a container, for `docker stop`, `docker kill` or its own shutdown.
@@ -28,7 +28,7 @@ pub struct SentSignal {
 
 /// What the engine still knows about the time before the runtime connected.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct EnginePast {
+pub struct EngineHistory {
     /// When the engine started, in milliseconds since the Unix epoch, if known.
     pub started_at_ms: Option<u64>,
     /// Recent `kill` events. Docker keeps its last 256 events of all kinds in memory.
@@ -46,5 +46,5 @@ pub trait EngineEvents {
         since: u64,
     ) -> BoxStream<'a, Result<ContainerEvent, EngineError>>;
     /// Returns the history that the engine still has for containers with this label value.
-    fn past<'a>(&'a self, label: &'a str, value: &'a str) -> Call<'a, EnginePast>;
+    fn history<'a>(&'a self, label: &'a str, value: &'a str) -> Call<'a, EngineHistory>;
 }

@@ -21,13 +21,13 @@ use jaco_state::Clock;
 use tokio::sync::broadcast;
 
 use super::{
-    ApiVersion, Call, Container, ContainerEvent, Counters, Engine, EngineError, EnginePast, EngineVersion, Health,
+    ApiVersion, Call, Container, ContainerEvent, Counters, Engine, EngineError, EngineHistory, EngineVersion, Health,
     Network, ProcessState, SentSignal, StartedExec, Volume,
 };
 
 /// How a pull of an image behaves.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum PullBehaviour {
+pub enum PullBehavior {
     /// The pull succeeds.
     Succeeds,
     /// The registry rejects the pull with this message.
@@ -46,7 +46,7 @@ pub struct State {
     /// Whether the engine writes its rules with nftables.
     pub uses_nftables: bool,
     /// Subnets for which network creation fails.
-    pub refused_ranges: Vec<String>,
+    pub rejected_ranges: Vec<String>,
     /// Volumes by name.
     pub volumes: BTreeMap<String, Volume>,
     /// The references that local images were pulled with. Each also serves as the image ID.
@@ -54,13 +54,13 @@ pub struct State {
     /// Image IDs by tag.
     pub tags: BTreeMap<String, String>,
     /// A platform that no image has.
-    pub lacking_platform: Option<String>,
+    pub missing_platform: Option<String>,
     /// When images were built.
     pub images_created_ms: BTreeMap<String, u64>,
     /// Paths at which images declare volumes.
     pub image_volumes: BTreeMap<String, Vec<String>>,
     /// Pull behavior by image. Pulls of other images fail.
-    pub pulls: BTreeMap<String, PullBehaviour>,
+    pub pulls: BTreeMap<String, PullBehavior>,
     /// The images of all pulls so far, including failed ones.
     pub pulled: Vec<String>,
     /// The initial health status of containers that have a health check.
@@ -70,15 +70,15 @@ pub struct State {
     /// Names of containers that cannot be inspected.
     pub unreadable: Vec<String>,
     /// IDs of containers whose process has exited, but that the engine still reports as running.
-    pub ended_unnoticed: Vec<String>,
+    pub exited_unnoticed: Vec<String>,
     /// The delay between a start call and the container running.
-    pub start_waits: Duration,
+    pub start_delay: Duration,
     /// The delay between the container running and the start call returning.
-    pub start_takes: Duration,
+    pub start_response_delay: Duration,
     /// How long a container keeps running after its stop signal.
-    pub stop_takes: Duration,
+    pub stop_delay: Duration,
     /// The response delay when inspecting an exited container.
-    pub ended_inspection_takes: Duration,
+    pub exited_inspection_delay: Duration,
     /// Whether the engine is down.
     pub down: bool,
     /// A log of the calls that changed something.
@@ -88,14 +88,14 @@ pub struct State {
     /// Whether commands never get a process.
     pub execs_hang: bool,
     /// Whether commands never exit.
-    pub execs_go_on: bool,
+    pub execs_never_exit: bool,
     /// Provides the usage counters of containers.
     pub counters: Option<CountersOf>,
     /// Simulates helper containers. Without it, none can start.
     pub helper: Option<HelperOn>,
     /// The input and output of the next helper container that mounts no volume.
     pub freezer: Option<StartedExec>,
-    past: EnginePast,
+    history: EngineHistory,
     next: u64,
 }
 
@@ -149,8 +149,8 @@ impl FakeEngine {
         let signal = Some(SentSignal { number, at_ms: self.clock.now_ms() });
         let mut state = self.state();
         let Ok(container) = state.find(name).map(|found| found.id.clone()) else { return };
-        let event = ContainerEvent { container, action: "kill".to_owned(), signal, memory_kill_ms: None };
-        state.past.signals.push(event.clone());
+        let event = ContainerEvent { container, action: "kill".to_owned(), signal, oom_kill_ms: None };
+        state.history.signals.push(event.clone());
         let _nobody_listens = self.events.send(Some(event));
     }
 
@@ -176,7 +176,7 @@ impl FakeEngine {
     pub fn come_back(&self) {
         let mut state = self.state();
         state.down = false;
-        state.past = EnginePast { started_at_ms: Some(self.clock.now_ms()), signals: Vec::new() };
+        state.history = EngineHistory { started_at_ms: Some(self.clock.now_ms()), signals: Vec::new() };
     }
 
     fn send_event(&self, id: &str, action: &str) {
@@ -184,21 +184,21 @@ impl FakeEngine {
             container: id.to_owned(),
             action: action.to_owned(),
             signal: None,
-            memory_kill_ms: (action == "oom").then(|| self.clock.now_ms()),
+            oom_kill_ms: (action == "oom").then(|| self.clock.now_ms()),
         }));
     }
 
-    fn answer<T>(&self, work: impl FnOnce(&mut State, u64) -> Result<T, EngineError>) -> Result<T, EngineError> {
+    fn respond<T>(&self, work: impl FnOnce(&mut State, u64) -> Result<T, EngineError>) -> Result<T, EngineError> {
         let now = self.clock.now_ms();
         let mut state = self.state();
         if state.down {
-            return Err(away());
+            return Err(unreachable_error());
         }
         work(&mut state, now)
     }
 }
 
-fn away() -> EngineError {
+fn unreachable_error() -> EngineError {
     EngineError::Unreachable { socket: "fake".to_owned(), reason: "it is down".to_owned() }
 }
 
@@ -210,8 +210,8 @@ fn ready<'a, T: Send + 'a>(value: T) -> BoxFuture<'a, T> {
     std::future::ready(value).boxed()
 }
 
-fn refused<'a, T>() -> Call<'a, T> {
-    Box::pin(async { Err(EngineError::Refused { status: 501, message: "the fake engine has no files".to_owned() }) })
+fn unsupported<'a, T>() -> Call<'a, T> {
+    Box::pin(async { Err(EngineError::Rejected { status: 501, message: "the fake engine has no files".to_owned() }) })
 }
 
 fn mounts(container: &Container, volume: &str) -> bool {
@@ -227,10 +227,10 @@ impl State {
 
 impl Engine for FakeEngine {
     fn version(&self) -> Call<'_, EngineVersion> {
-        ready(self.answer(|_, _| Ok(EngineVersion { engine: "fake".to_owned(), api: ApiVersion(1, 41) })))
+        ready(self.respond(|_, _| Ok(EngineVersion { engine: "fake".to_owned(), api: ApiVersion(1, 41) })))
     }
 
     fn ping(&self) -> Call<'_, ()> {
-        ready(self.answer(|_, _| Ok(())))
+        ready(self.respond(|_, _| Ok(())))
     }
 }

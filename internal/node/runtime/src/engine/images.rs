@@ -12,7 +12,7 @@ use super::Call;
 
 /// The registry credentials for one request.
 #[derive(Debug, Clone)]
-pub struct Login {
+pub struct RegistryAuth {
     /// The user name.
     pub username: String,
     /// The password or token.
@@ -86,17 +86,17 @@ pub trait EngineImages {
         &'a self,
         reference: &'a str,
         platform: Option<&'a str>,
-        login: Option<Login>,
+        auth: Option<RegistryAuth>,
         progress: ProgressSink,
     ) -> Call<'a, ()>;
     /// Resolves a tagged reference in the registry without pulling it.
-    fn look_up<'a>(&'a self, reference: &'a str, login: Option<Login>) -> Call<'a, ImageInfo>;
+    fn look_up<'a>(&'a self, reference: &'a str, auth: Option<RegistryAuth>) -> Call<'a, ImageInfo>;
     /// Tags a local image, moving the tag from any other image. `tag` is a repository with an optional tag.
     fn tag<'a>(&'a self, image: &'a str, tag: &'a str) -> Call<'a, ()>;
     /// Inspects the local image with this reference.
     fn image<'a>(&'a self, reference: &'a str) -> Call<'a, Option<Image>>;
     /// Pushes a local image to the registry in its reference, which must include a tag.
-    fn push<'a>(&'a self, reference: &'a str, login: Login) -> Call<'a, ()>;
+    fn push<'a>(&'a self, reference: &'a str, auth: RegistryAuth) -> Call<'a, ()>;
     /// Creates an image that contains no files.
     fn import_empty_image<'a>(&'a self, name: &'a str) -> Call<'a, ()>;
     /// Removes an image reference, and the image itself if that was its last one. Succeeds if the reference does not
@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mirror_stands_in_for_docker_hub_only() {
+    fn a_mirror_applies_only_to_docker_hub() {
         let with_mirror = Registries { has_mirror: true, ..Default::default() };
         assert!(with_mirror.is_mirrored("docker.io"));
         assert!(!with_mirror.is_mirrored("r.test"));

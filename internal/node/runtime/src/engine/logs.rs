@@ -25,7 +25,7 @@ impl OutputStream {
 }
 
 /// Docker splits longer lines into several messages.
-pub(crate) const LOG_MESSAGE_BYTES: usize = 16 << 10;
+pub(crate) const MAX_LOG_MESSAGE_BYTES: usize = 16 << 10;
 
 /// One log message as Docker stored it. It starts with an RFC 3339 timestamp and a space.
 #[derive(Debug, Clone, PartialEq, Eq)]

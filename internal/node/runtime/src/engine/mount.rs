@@ -34,7 +34,7 @@ pub enum MountSource {
     Anonymous,
     /// The anonymous volume of an earlier container. It counts as an anonymous volume of this container, although it is
     /// mounted by name.
-    TakenOver {
+    Inherited {
         /// The name that Docker generated for it.
         name: String,
     },
@@ -57,7 +57,7 @@ impl MountSource {
     pub fn name(&self) -> Option<&str> {
         match self {
             MountSource::Bind { path, .. } => Some(path),
-            MountSource::Volume { name, .. } | MountSource::TakenOver { name } => Some(name),
+            MountSource::Volume { name, .. } | MountSource::Inherited { name } => Some(name),
             MountSource::Anonymous | MountSource::Tmpfs { .. } => None,
         }
     }

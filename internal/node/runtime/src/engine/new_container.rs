@@ -176,7 +176,7 @@ pub struct Privileges {
     /// Options for seccomp, AppArmor and SELinux, and `no-new-privileges`.
     pub security_opt: Vec<String>,
     /// Whether to disable the masked and read-only paths in `/proc` and `/sys`.
-    pub opens_system_paths: bool,
+    pub unmasks_system_paths: bool,
     /// Host devices to add.
     pub devices: Vec<DeviceMapping>,
     /// Device cgroup rules that allow additional devices.

@@ -85,7 +85,7 @@ async fn contract(engine: &dyn Engine, image: &str, run: &str) {
 async fn mount_sources_are_reported(engine: &dyn Engine, image: &str, run: &str) {
     let volume = format!("jaco-contract-{run}");
     let mount = |source, target: &str| NewMount { source, target: target.to_owned(), read_only: None };
-    let make = |name: &str, host| {
+    let create = |name: &str, host| {
         let labels = [("jaco.test".to_owned(), run.to_owned())].into();
         let body = NewContainer { image: image.to_owned(), labels, host, ..Default::default() };
         let name = format!("{volume}-{name}");
@@ -97,9 +97,9 @@ async fn mount_sources_are_reported(engine: &dyn Engine, image: &str, run: &str)
         mount(MountSource::Anonymous, "/anonymous"),
     ];
     let host = |file_systems| HostSettings { file_systems, ..Default::default() };
-    let first = make("first", host(FileSystems { mounts: Some(mounts), ..Default::default() })).await;
+    let first = create("first", host(FileSystems { mounts: Some(mounts), ..Default::default() })).await;
     let taken = FileSystems { volumes_from: vec![format!("{first}:ro")], ..Default::default() };
-    let second = make("second", host(taken)).await;
+    let second = create("second", host(taken)).await;
     for container in [second, first] {
         let found = engine.inspect(&container).await.unwrap().unwrap();
         assert_eq!(found.sources, BTreeSet::from([volume.clone(), "/tmp".to_owned()]));
@@ -131,7 +131,7 @@ async fn an_absent_engine_is_unreachable_and_not_a_panic() {
 }
 
 /// Returns the files below `path` that mention the Docker client library, except those at or below an `allowed` path.
-fn files_naming_the_library(path: &Path, allowed: &[&str]) -> Vec<String> {
+fn files_using_the_library(path: &Path, allowed: &[&str]) -> Vec<String> {
     // Split in two, so that this file does not match.
     const LIBRARY: &str = concat!("bol", "lard");
     if allowed.iter().any(|allowed| path.ends_with(allowed)) {
@@ -139,18 +139,18 @@ fn files_naming_the_library(path: &Path, allowed: &[&str]) -> Vec<String> {
     }
     if path.is_dir() {
         let children = std::fs::read_dir(path).unwrap();
-        return children.flat_map(|child| files_naming_the_library(&child.unwrap().path(), allowed)).collect();
+        return children.flat_map(|child| files_using_the_library(&child.unwrap().path(), allowed)).collect();
     }
     let names_it = std::fs::read_to_string(path).unwrap().contains(LIBRARY);
     Vec::from_iter(names_it.then(|| path.display().to_string()))
 }
 
 #[test]
-fn only_the_driver_names_the_engines_library() {
+fn only_the_driver_uses_the_docker_client_library() {
     let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
     let driver = ["src/engine/docker.rs", "src/engine/docker"];
     // These bypass the driver to inspect and clean up a real Docker daemon.
-    let of_real_engine = ["src/testing/lab.rs", "src/runtime/tests/docker.rs"];
-    assert_eq!(files_naming_the_library(&sources, &[driver, of_real_engine].concat()), [""; 0]);
-    assert!(!files_naming_the_library(&sources, &of_real_engine).is_empty(), "the search must find the driver");
+    let test_helpers = ["src/testing/lab.rs", "src/runtime/tests/docker.rs"];
+    assert_eq!(files_using_the_library(&sources, &[driver, test_helpers].concat()), [""; 0]);
+    assert!(!files_using_the_library(&sources, &test_helpers).is_empty(), "the search must find the driver");
 }

@@ -16,11 +16,11 @@ pub(crate) enum HookError {
     #[error("cannot run {kind} command {number}: {error}")]
     NotRun { kind: &'static str, number: usize, error: EngineError },
     #[error("{kind} command {number} timed out after {} s", limit.as_secs())]
-    Late { kind: &'static str, number: usize, limit: Duration },
+    TimedOut { kind: &'static str, number: usize, limit: Duration },
     #[error("cannot check whether the pre_backup command of an earlier backup has exited: {0}")]
     EarlierUnknown(EngineError),
     #[error("the pre_backup command of an earlier backup is still running")]
-    EarlierRuns,
+    EarlierStillRunning,
 }
 
 impl From<HookError> for UserError {
@@ -38,13 +38,13 @@ pub(crate) enum OneOffError {
     #[error(transparent)]
     Name(InvalidName),
     #[error("a volume of the service is being copied; try again when the copy has finished")]
-    VolumeHeld,
+    VolumeLocked,
 }
 
 impl From<OneOffError> for UserError {
     fn from(error: OneOffError) -> Self {
         let code = match error {
-            OneOffError::DeploymentChanged | OneOffError::VolumeHeld => ErrorCode::Conflict,
+            OneOffError::DeploymentChanged | OneOffError::VolumeLocked => ErrorCode::Conflict,
             OneOffError::Name(_) => ErrorCode::ValidationFailed,
         };
         UserError::new(code, error.to_string())
@@ -55,9 +55,9 @@ impl From<OneOffError> for UserError {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SandboxError {
     #[error("the sandbox image was removed before the container was created")]
-    ImageGone,
+    ImageRemoved,
     #[error("the sandbox container was removed while it was starting")]
-    ContainerGone,
+    ContainerRemoved,
 }
 
 impl From<SandboxError> for UserError {

@@ -15,19 +15,19 @@ pub(crate) enum FileError {
     Task(tokio::task::JoinError),
     /// A state file that is sent to or received from another node cannot be encoded or decoded.
     #[error(transparent)]
-    Ledger(serde_json::Error),
-    /// The encrypted parts of a revision cannot be decrypted. Contains the reason from the [`crate::SpecOpener`].
+    StateFile(serde_json::Error),
+    /// The encrypted parts of a revision cannot be decrypted. Contains the reason from the [`crate::SpecDecryptor`].
     #[error("{0}")]
-    Sealed(String),
+    Decryption(String),
     #[error("project files are unavailable: this runtime has no blob store")]
     NoBlobs,
     #[error("{path} is not a regular file on this node")]
-    NoRegularFile { path: String },
+    NotRegularFile { path: String },
     #[error(
         "the volume for {path} already contains data, which --copy-data does not replace; apply with `--empty-data \
          {path}` to keep using that data, or run `jaco delete` and `jaco volume remove` first"
     )]
-    EarlierData { path: String },
+    ExistingData { path: String },
     #[error("volume {volume} has not been fully copied to this node yet")]
     NotArrived { volume: String },
     #[error("volume {volume} was moved, and the service has no replica on this node")]
@@ -36,9 +36,9 @@ pub(crate) enum FileError {
 
 impl From<FileError> for UserError {
     fn from(error: FileError) -> Self {
-        let shown = UserError::new(ErrorCode::CopyFailed, error.to_string());
-        let is_permanent = matches!(error, FileError::EarlierData { .. });
-        if is_permanent { shown.with(PERMANENT_DETAIL, true) } else { shown }
+        let user_error = UserError::new(ErrorCode::CopyFailed, error.to_string());
+        let is_permanent = matches!(error, FileError::ExistingData { .. });
+        if is_permanent { user_error.with(PERMANENT_DETAIL, true) } else { user_error }
     }
 }
 
@@ -48,18 +48,18 @@ pub(crate) enum SecretError {
     #[error("the replica's secrets and configs exceed the total limit of 2 MiB; mount fewer of them")]
     TooLarge,
     #[error("cannot write secrets: less than a quarter of /run would be free; free up space in /run")]
-    NoRoom,
+    NoSpace,
     #[error("secret {name} was removed; recreate it with `jaco secret set {name}`")]
     Removed { name: String },
     #[error("cannot decrypt {name} on this node")]
-    Sealed { name: String },
+    Decryption { name: String },
 }
 
 impl From<SecretError> for UserError {
     fn from(error: SecretError) -> Self {
         let code = match error {
-            SecretError::TooLarge | SecretError::Sealed { .. } => ErrorCode::CopyFailed,
-            SecretError::NoRoom => ErrorCode::DiskFull,
+            SecretError::TooLarge | SecretError::Decryption { .. } => ErrorCode::CopyFailed,
+            SecretError::NoSpace => ErrorCode::DiskFull,
             SecretError::Removed { .. } => ErrorCode::SecretNotFound,
         };
         UserError::new(code, error.to_string())
@@ -73,7 +73,7 @@ pub(crate) enum HelperError {
     InputClosed(io::Error),
     /// The helper wrote to standard error.
     #[error("the helper container exited: {:.300}", String::from_utf8_lossy(.0).trim())]
-    Complained(bytes::Bytes),
+    Stderr(bytes::Bytes),
     #[error("the helper container exited: it was killed or ran out of memory")]
     Killed,
     /// A request cannot be encoded, or a reply cannot be decoded.
@@ -100,17 +100,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_earlier_data_needs_an_operator() {
+    fn only_existing_data_is_a_permanent_error() {
         let is_permanent = |error: FileError| UserError::from(error).details.contains_key(PERMANENT_DETAIL);
-        assert!(is_permanent(FileError::EarlierData { path: "./db".to_owned() }));
+        assert!(is_permanent(FileError::ExistingData { path: "./db".to_owned() }));
         assert!(!is_permanent(FileError::NotArrived { volume: "db".to_owned() }));
     }
 
     #[test]
-    fn the_texts_of_a_helper_are_cut_short_and_a_full_disk_has_its_own_code() {
+    fn helper_messages_are_truncated_and_a_full_disk_has_its_own_code() {
         let long = "x".repeat(1000);
-        let complaint = UserError::from(HelperError::Complained(format!("\n{long}").into()));
-        assert_eq!(complaint.message, format!("the helper container has ended: {}", &long[..300]));
+        let stderr_error = UserError::from(HelperError::Stderr(format!("\n{long}").into()));
+        assert_eq!(stderr_error.message, format!("the helper container has ended: {}", &long[..300]));
         for (is_disk_full, code) in [(true, ErrorCode::DiskFull), (false, ErrorCode::CopyFailed)] {
             let failure = UserError::from(HelperError::Failed { message: long.clone(), is_disk_full });
             assert_eq!((failure.code, failure.message.len()), (code, 500));

@@ -20,12 +20,12 @@ pub(crate) enum VolumeError {
         "volume {volume} on the destination node already contains data that may exist nowhere else; move to another \
          node, or save the data with `jaco volume backup` and run `jaco volume remove {volume} --node {host}`"
     )]
-    EarlierData { volume: String, host: String },
+    ExistingData { volume: String, host: String },
     #[error(
         "{task} did not finish within {} hours, so nothing was stopped or copied; try again \
          when that job or `jaco run` has finished", limit.as_secs() / 3600
     )]
-    TaskGoesOn { task: String, limit: Duration },
+    TaskStillRunning { task: String, limit: Duration },
     #[error(
         "a container that mounts the volume is still starting or stopping after {} s; check its state with `jaco \
          status`",
@@ -35,44 +35,44 @@ pub(crate) enum VolumeError {
     #[error("a container that mounts the volume did not stop within {} s; check its state with `jaco status`", limit.as_secs())]
     NotStopped { limit: Duration },
     #[error("the backup needs the name {name} for its staging copy, but another volume uses it; rename that volume")]
-    StagedNameTaken { name: String },
+    StagingNameTaken { name: String },
     #[error("not enough disk space for the copy: the node has {} MiB free, but {} MiB are required", free_bytes >> 20, needed_bytes.div_ceil(1 << 20))]
-    NoRoom { needed_bytes: u64, free_bytes: u64 },
+    NoSpace { needed_bytes: u64, free_bytes: u64 },
     #[error("compose project {project} has no volume {volume} on this node")]
-    NotOfComposeProject { project: String, volume: String },
+    NotInComposeProject { project: String, volume: String },
     #[error(
         "volume {volume} is in use by the running container {container}, so a copy would be inconsistent; run \
          `docker compose stop` first"
     )]
-    ComposeRuns { volume: String, container: String },
+    ComposeRunning { volume: String, container: String },
     #[error("a container used volume {volume} during the copy; try again")]
-    ComposeHasRun { volume: String },
+    UsedDuringCopy { volume: String },
     /// The destination of an import from Compose has already been used.
     #[error("volume {volume} already contains data; to delete it, run `jaco volume remove {volume}`")]
-    OwnData { volume: String },
+    AlreadyWritten { volume: String },
 }
 
 impl From<VolumeError> for UserError {
     fn from(error: VolumeError) -> Self {
         let with_code = |code| UserError::new(code, error.to_string());
         match error {
-            VolumeError::NotFound { .. } | VolumeError::NotOfComposeProject { .. } => {
+            VolumeError::NotFound { .. } | VolumeError::NotInComposeProject { .. } => {
                 with_code(ErrorCode::VolumeNotFound)
             }
-            VolumeError::NoRoom { needed_bytes, free_bytes } => {
+            VolumeError::NoSpace { needed_bytes, free_bytes } => {
                 with_code(ErrorCode::DiskFull).with("needed_bytes", needed_bytes).with("free_bytes", free_bytes)
             }
             VolumeError::Busy { .. }
             | VolumeError::NotInSpec { .. }
             | VolumeError::Mounted { .. }
-            | VolumeError::EarlierData { .. }
-            | VolumeError::TaskGoesOn { .. }
+            | VolumeError::ExistingData { .. }
+            | VolumeError::TaskStillRunning { .. }
             | VolumeError::NotSettled { .. }
             | VolumeError::NotStopped { .. }
-            | VolumeError::StagedNameTaken { .. }
-            | VolumeError::ComposeRuns { .. }
-            | VolumeError::ComposeHasRun { .. }
-            | VolumeError::OwnData { .. } => with_code(ErrorCode::Conflict),
+            | VolumeError::StagingNameTaken { .. }
+            | VolumeError::ComposeRunning { .. }
+            | VolumeError::UsedDuringCopy { .. }
+            | VolumeError::AlreadyWritten { .. } => with_code(ErrorCode::Conflict),
         }
     }
 }
@@ -85,7 +85,7 @@ pub(crate) enum FreezeError {
          `--freeze-limit`, choose a time with fewer writes, or omit `--freeze` and dump the data with `pre_backup`",
         humantime::format_duration(*limit)
     )]
-    Late { limit: Duration },
+    TimedOut { limit: Duration },
     /// Contains the reason that the freezer reported.
     #[error("the copy was aborted because the containers that mount the volume could not be frozen: {0}")]
     NotFrozen(String),
@@ -95,10 +95,10 @@ pub(crate) enum FreezeError {
 
 impl From<FreezeError> for UserError {
     fn from(error: FreezeError) -> Self {
-        let shown = UserError::new(ErrorCode::CopyFailed, error.to_string());
+        let user_error = UserError::new(ErrorCode::CopyFailed, error.to_string());
         match error {
-            FreezeError::Late { limit } => shown.with("freeze_limit_ms", limit.as_millis()),
-            FreezeError::NotFrozen(_) | FreezeError::FreezerLost => shown,
+            FreezeError::TimedOut { limit } => user_error.with("freeze_limit_ms", limit.as_millis()),
+            FreezeError::NotFrozen(_) | FreezeError::FreezerLost => user_error,
         }
     }
 }
@@ -110,11 +110,11 @@ pub(crate) enum UnusableVolume {
         "volume {name:?} already exists and is not managed by this cluster; declare it as external to use its data, \
          or rename your volume"
     )]
-    Foreign { name: String },
+    Unmanaged { name: String },
     #[error("volume {name:?} belongs to deployment {owner:?}; declare it as external to use it here")]
-    OfOtherDeployment { name: String, owner: String },
+    OwnedByOtherDeployment { name: String, owner: String },
     #[error("volume {name:?} was created with different driver_opts; rename it, or run `jaco volume remove`")]
-    OtherOptions { name: String },
+    OptionsMismatch { name: String },
     #[error("external volume {name:?} does not exist on this node")]
     ExternalMissing { name: String },
 }
@@ -134,8 +134,8 @@ pub(crate) enum MissingData {
     #[error("volume {volume} is on another node; {ways_out}")]
     Elsewhere { volume: String, ways_out: String },
     /// The node was restored from a snapshot, and no operator has accepted its data yet.
-    #[error("{}", NodeMark::why_data_waits(hostname))]
-    PutBack { hostname: String },
+    #[error("{}", NodeMark::data_waits_message(hostname))]
+    RestoredFromSnapshot { hostname: String },
 }
 
 impl From<MissingData> for UserError {

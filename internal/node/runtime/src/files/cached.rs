@@ -15,7 +15,7 @@ use jaco_types::{BackupSettings, CLUSTER_KEY, NodeId};
 /// Copies stay cached while the free disk space is at least this multiple of their total size.
 const FREE_PER_CACHED: u64 = 4;
 /// Long enough to survive one failed nightly backup.
-const LIFE: Duration = Duration::from_hours(50);
+const CACHE_TTL: Duration = Duration::from_hours(50);
 
 /// A staging copy that is kept for the next backup.
 #[derive(Debug, Clone)]
@@ -41,11 +41,11 @@ impl CachedCopies {
     /// Caches a copy if there is enough disk space, and returns whether it did. `free` is the disk's free bytes.
     pub(crate) fn add(&self, name: String, copy: CachedCopy, free: u64) -> bool {
         let mut all = self.lock();
-        let has_room = is_ample(free, all.values().chain([&copy]));
-        if has_room {
+        let has_space = has_enough_space(free, all.values().chain([&copy]));
+        if has_space {
             all.insert(name, copy);
         }
-        has_room
+        has_space
     }
 
     pub(super) fn has(&self, name: &str) -> bool {
@@ -58,13 +58,13 @@ impl CachedCopies {
     }
 
     /// Empties the cache, and returns whether it held any copies.
-    pub(super) fn forget_all(&self) -> bool {
+    pub(super) fn evict_all(&self) -> bool {
         !std::mem::take(&mut *self.lock()).is_empty()
     }
 
-    /// Evicts the copies that no backup will use, or all of them if the disk is filling up. `free_at` returns the free
+    /// Evicts the copies that no backup will use, or all of them if the disk is filling up. `free_bytes_at` returns the free
     /// bytes at a path.
-    pub(super) fn forget_spent(&self, view: &View, node: NodeId, now: Duration, free_at: impl Fn(&str) -> u64) {
+    pub(super) fn evict_stale(&self, view: &View, node: NodeId, now: Duration, free_bytes_at: impl Fn(&str) -> u64) {
         let is_backed_up = |volume: &str| {
             let settings = view.get::<BackupSettings>(CLUSTER_KEY);
             let record = view.copy_on(volume, node);
@@ -73,21 +73,21 @@ impl CachedCopies {
             })
         };
         let mut all = self.lock();
-        all.retain(|_, copy| now.saturating_sub(copy.since) < LIFE && is_backed_up(&copy.volume));
-        if all.values().next().is_some_and(|any| !is_ample(free_at(&any.mountpoint), all.values())) {
+        all.retain(|_, copy| now.saturating_sub(copy.since) < CACHE_TTL && is_backed_up(&copy.volume));
+        if all.values().next().is_some_and(|any| !has_enough_space(free_bytes_at(&any.mountpoint), all.values())) {
             all.clear();
         }
     }
 }
 
-fn is_ample<'a>(free: u64, copies: impl Iterator<Item = &'a CachedCopy>) -> bool {
+fn has_enough_space<'a>(free: u64, copies: impl Iterator<Item = &'a CachedCopy>) -> bool {
     free / FREE_PER_CACHED >= copies.map(|copy| copy.bytes).sum()
 }
 
 /// Returns the free bytes on the disk that holds a volume. The daemon may not enter Docker's data directory, so it
 /// measures the nearest accessible ancestor.
-pub(super) fn free_at(mountpoint: &str) -> u64 {
-    Path::new(mountpoint).ancestors().find_map(|folder| jaco_fs::disk_space(folder).ok()).map_or(0, |(free, _)| free)
+pub(super) fn free_bytes_at(mountpoint: &str) -> u64 {
+    Path::new(mountpoint).ancestors().find_map(|dir| jaco_fs::disk_space(dir).ok()).map_or(0, |(free, _)| free)
 }
 
 #[cfg(test)]
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn together_they_take_at_most_a_quarter_of_what_is_free() {
+    fn cached_copies_use_at_most_a_quarter_of_the_free_space() {
         let copies = CachedCopies::default();
         assert_eq!(
             [("a", 400), ("b", 799), ("c", 800)].map(|(name, free)| copies.add(name.into(), cached(name), free)),
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_goes_with_its_volume_with_time_and_with_the_room() {
+    fn a_copy_is_evicted_when_unneeded_expired_or_short_of_disk_space() {
         let cluster = cluster_store(&["a"]);
         let record = |name: &str| VolumeCopy::new(name.to_owned(), NODE, deployment_name("shop"), name.to_owned());
         let settings = BackupSettings {
@@ -130,10 +130,10 @@ mod tests {
             for name in ["db", "left-out", "moved", "removed"] {
                 assert!(copies.add(name.to_owned(), cached(name), u64::MAX));
             }
-            copies.forget_spent(&cluster.store.view(), NODE, now, |_| free);
+            copies.evict_stale(&cluster.store.view(), NODE, now, |_| free);
             Vec::from_iter(copies.lock().keys().cloned())
         };
-        assert_eq!(left(LIFE / 2, 400), ["db"]);
-        assert!(left(LIFE, 400).is_empty() && left(LIFE / 2, 399).is_empty());
+        assert_eq!(left(CACHE_TTL / 2, 400), ["db"]);
+        assert!(left(CACHE_TTL, 400).is_empty() && left(CACHE_TTL / 2, 399).is_empty());
     }
 }

@@ -10,25 +10,26 @@ use jaco_state::View;
 use jaco_types::{DataOwner, DeploymentSpec, OwnedData, ProjectMount, ReplicaDesired, UserError, VolumeCopy};
 
 use super::Files;
-use super::holding::Holding;
+use super::data_mounts::DataMounts;
 use super::layout::{Location, is_copied};
-use super::ledger::Ledger;
+use super::state_file::StateFile;
 use crate::error::FileError;
 
 impl Files {
-    async fn ledger_of(&self, directory: &Path) -> Result<Option<Ledger>, UserError> {
-        let ledger = Ledger::read(&self.options.layout, &Location::Directory(directory.to_owned())).await?;
-        Ok(if directory.is_dir() { ledger } else { None })
+    async fn state_file_of(&self, directory: &Path) -> Result<Option<StateFile>, UserError> {
+        let state_file = StateFile::read(&self.options.layout, &Location::Directory(directory.to_owned())).await?;
+        Ok(if directory.is_dir() { state_file } else { None })
     }
 
     /// Returns the directory of the file with this name, if this node has it.
     pub(super) async fn find_file(&self, view: &View, name: &str) -> Result<Option<PathBuf>, UserError> {
         let layout = &self.options.layout;
-        let of_owners =
+        let owner_dirs =
             view.copies_of(name).filter_map(|copy| Some(layout.owned_file(&copy.deployment, copy.owner()?)));
-        let directories = Vec::from_iter(of_owners.chain([layout.parked_file(name)]));
+        let directories = Vec::from_iter(owner_dirs.chain([layout.parked_file(name)]));
         for directory in directories {
-            if self.ledger_of(&directory).await?.is_some_and(|ledger| ledger.name.as_deref() == Some(name)) {
+            if self.state_file_of(&directory).await?.is_some_and(|state_file| state_file.name.as_deref() == Some(name))
+            {
                 return Ok(Some(directory));
             }
         }
@@ -39,26 +40,26 @@ impl Files {
     /// when the modification is first detected.
     pub(super) async fn name_changed_file(
         &self,
-        holding: &Holding,
+        data_mounts: &DataMounts,
         directory: &Path,
     ) -> Result<Option<(String, String)>, UserError> {
         let location = Location::Directory(directory.to_owned());
         let _writing = self.writing.lock(&location.source()).await;
-        let changed = self.ledger_of(directory).await?.filter(|ledger| ledger.is_changed_copy(directory));
-        let Some(ledger) = changed else { return Ok(None) };
-        let path = ledger.path.clone();
-        if let Some(name) = ledger.name {
+        let changed = self.state_file_of(directory).await?.filter(|state_file| state_file.is_changed_copy(directory));
+        let Some(state_file) = changed else { return Ok(None) };
+        let path = state_file.path.clone();
+        if let Some(name) = state_file.name {
             return Ok(Some((name, path)));
         }
         // After `volume start-empty`, the replica has a record that is reserved for its next file.
         let view = self.store.view();
-        let owner = holding.owner(OwnedData::File(path.clone()));
+        let owner = data_mounts.owner(OwnedData::File(path.clone()));
         let is_waiting = |copy: &&VolumeCopy| {
-            copy.deployment == holding.deployment && copy.owner() == Some(&owner) && !copy.is_superseded()
+            copy.deployment == data_mounts.deployment && copy.owner() == Some(&owner) && !copy.is_superseded()
         };
         let waiting = view.on_node::<VolumeCopy>(self.node).find(is_waiting).map(|copy| copy.volume.clone());
         let name = waiting.unwrap_or_else(|| format!("{:032x}{:032x}", rand::random::<u128>(), rand::random::<u128>()));
-        Ledger { name: Some(name.clone()), ..ledger }.write(&self.options.layout, &location).await?;
+        StateFile { name: Some(name.clone()), ..state_file }.write(&self.options.layout, &location).await?;
         Ok(Some((name, path)))
     }
 
@@ -82,15 +83,16 @@ impl Files {
         let layout = &self.options.layout;
         let own = layout.project_directory(replica, mount);
         let _writing = self.writing.lock(&Location::Directory(own.clone()).source()).await;
-        match self.ledger_of(&own).await? {
-            Some(Ledger { name: Some(name), .. }) if view.is_superseded(&name, self.node) => {
+        match self.state_file_of(&own).await? {
+            Some(StateFile { name: Some(name), .. }) if view.is_superseded(&name, self.node) => {
                 self.move_file(&own, &layout.parked_file(&name)).await?;
             }
-            Some(ledger) if ledger.is_changed_copy(&own) => return Ok(()),
+            Some(state_file) if state_file.is_changed_copy(&own) => return Ok(()),
             Some(_) | None => {}
         }
         let is_own = |owner: &DataOwner| owner.service == replica.service;
-        let owned = self.unnamed_of(&view, spec, replica).into_iter().filter_map(|copy| Some((copy, copy.owner()?)));
+        let owned =
+            self.anonymous_data_of(&view, spec, replica).into_iter().filter_map(|copy| Some((copy, copy.owner()?)));
         let valid = owned
             .filter(|(_, owner)| matches!(&owner.data, OwnedData::File(path) if *path == mount.source))
             .max_by_key(|(_, owner)| is_own(owner));
@@ -105,9 +107,9 @@ impl Files {
             self.move_file(&found, &parked).await?;
         }
         if !is_own(owner) {
-            let heir = DataOwner { service: replica.service.clone(), ..owner.clone() };
+            let new_owner = DataOwner { service: replica.service.clone(), ..owner.clone() };
             let record =
-                VolumeCopy::unnamed(valid.volume.clone(), self.node, valid.deployment.clone(), heir).attached();
+                VolumeCopy::unnamed(valid.volume.clone(), self.node, valid.deployment.clone(), new_owner).attached();
             let record = VolumeCopy { is_written: true, generation: valid.generation, ..record };
             self.commit_record(&view, &valid.volume, Some(record)).await?;
         }
@@ -120,9 +122,9 @@ impl Files {
     /// Moves a file's directory. The state file is written first, so that a crash never leaves data without one.
     pub(super) async fn move_file(&self, from: &Path, to: &Path) -> Result<(), UserError> {
         let layout = &self.options.layout;
-        let ledger = self.ledger_of(from).await?.unwrap_or_default();
-        ledger.write(layout, &Location::Directory(to.to_owned())).await?;
+        let state_file = self.state_file_of(from).await?.unwrap_or_default();
+        state_file.write(layout, &Location::Directory(to.to_owned())).await?;
         tokio::fs::rename(from, to).await.map_err(jaco_file_copy::at_path(from)).map_err(FileError::Io)?;
-        Ledger::remove(layout, &Location::Directory(from.to_owned()))
+        StateFile::remove(layout, &Location::Directory(from.to_owned()))
     }
 }

@@ -12,13 +12,13 @@ use jaco_types::{
 
 use super::Files;
 use super::layout::Location;
-use super::ledger::{Ledger, Phase};
+use super::state_file::{Phase, StateFile};
 use crate::engine::Volume;
 use crate::error::MissingData;
 
 impl Volume {
     /// Returns the deployment and the volume's name within it, as used by commands in `DEPLOYMENT/NAME`.
-    pub fn origin(&self) -> (&str, &str) {
+    pub fn qualified_name(&self) -> (&str, &str) {
         let deployment = self.labels.get(label::DEPLOYMENT).map_or("", String::as_str);
         let key = self.name.strip_prefix(&format!("jaco_{deployment}_")).unwrap_or(given_volume_name(&self.name));
         (deployment, self.labels.get(label::PROJECT_PATH).map_or(key, String::as_str))
@@ -29,14 +29,14 @@ impl Volume {
 pub(crate) struct Found {
     pub(crate) location: Location,
     pub(crate) volume: Volume,
-    pub(crate) ledger: Ledger,
+    pub(crate) state_file: StateFile,
 }
 
 impl Files {
     /// Finds a volume or recorded file by name. Returns `None` if this node does not have it.
     pub(crate) async fn find(&self, name: &str) -> Result<Option<Found>, UserError> {
         let view = self.store.view();
-        let found = if view.unnamed_copy(name).is_some_and(VolumeCopy::is_file) {
+        let found = if view.anonymous_copy(name).is_some_and(VolumeCopy::is_file) {
             self.find_file(&view, name).await?.map(|directory| {
                 let mountpoint = directory.display().to_string();
                 let labels = Default::default();
@@ -47,13 +47,13 @@ impl Files {
             self.engine.volume(name).await?.map(|volume| (Location::Volume(name.to_owned()), volume))
         };
         let Some((location, volume)) = found else { return Ok(None) };
-        let ledger = Ledger::read(&self.options.layout, &location).await?.unwrap_or_default();
-        Ok(Some(Found { location, volume, ledger }))
+        let state_file = StateFile::read(&self.options.layout, &location).await?.unwrap_or_default();
+        Ok(Some(Found { location, volume, state_file }))
     }
 
     /// Whether the volume exists on this node and is not still waiting for its content to arrive.
     pub(crate) async fn has_content(&self, name: &str) -> Result<bool, UserError> {
-        Ok(self.find(name).await?.is_some_and(|found| found.ledger.phase.has_content()))
+        Ok(self.find(name).await?.is_some_and(|found| found.state_file.phase.has_content()))
     }
 
     /// Fails with `data_missing` if one of the replica's volumes is outdated, is on another node, or had data and no
@@ -65,16 +65,15 @@ impl Files {
         replica: &ReplicaDesired,
     ) -> Result<(), UserError> {
         let Some(service) = spec.services.get(&replica.service) else { return Ok(()) };
-        let here = self.unnamed_of(view, spec, replica);
-        crate::put_back::check_data(view, self.node, service, !here.is_empty())?;
-        let named = service
-            .container
-            .volumes()
-            .filter_map(|key| Some((view.copy_on(&spec.engine_volume(key), self.node)?, spec.holds_its_data(key))));
+        let here = self.anonymous_data_of(view, spec, replica);
+        crate::restored_node::check_data(view, self.node, service, !here.is_empty())?;
+        let named = service.container.volumes().filter_map(|key| {
+            Some((view.copy_on(&spec.engine_volume(key), self.node)?, spec.is_self_contained_volume(key)))
+        });
         let copies = Vec::from_iter(named.chain(here.iter().map(|copy| (*copy, true))));
         for (copy, holds_its_data) in copies {
             let may_be_new = service.reschedule == Reschedule::Always || !holds_its_data;
-            if let Some(objection) = copy.objection(may_be_new || self.has_content(&copy.volume).await?) {
+            if let Some(objection) = copy.unusable_reason(may_be_new || self.has_content(&copy.volume).await?) {
                 return Err(MissingData::InvalidCopy { objection }.into());
             }
         }
@@ -84,40 +83,36 @@ impl Files {
         // The replica may have been scheduled while a move was committing. No outdated copy would then prevent it from
         // creating an empty volume here.
         let path = |copy: &VolumeCopy| copy.owner().map(|owner| owner.data.path().to_owned());
-        let is_missed = |copy: &&VolumeCopy| {
+        let is_missing_here = |copy: &&VolumeCopy| {
             copy.is_written
                 && !copy.writers.is_empty()
-                && copy.is_taken_by(spec, replica)
+                && copy.is_mounted_by(spec, replica)
                 && here.iter().all(|own| path(own) != path(copy))
         };
-        match view.list::<VolumeCopy>().find(is_missed) {
-            Some(copy) => Err(MissingData::Elsewhere { volume: copy.name(), ways_out: copy.ways_out() }.into()),
+        match view.list::<VolumeCopy>().find(is_missing_here) {
+            Some(copy) => Err(MissingData::Elsewhere { volume: copy.name(), ways_out: copy.recovery_options() }.into()),
             None => Ok(()),
         }
     }
 
     /// Runs the same check for an anonymous volume that a container is about to inherit. If the previous container did
     /// not mount it, only the image reveals that it is needed.
-    pub(crate) async fn check_taken_over(
-        &self,
-        name: &str,
-        service: &jaco_types::ServiceSpec,
-    ) -> Result<(), UserError> {
+    pub(crate) async fn check_inherited(&self, name: &str, service: &jaco_types::ServiceSpec) -> Result<(), UserError> {
         let view = self.store.view();
         let Some(copy) = view.copy_on(name, self.node) else { return Ok(()) };
-        let objection = copy.objection(service.reschedule == Reschedule::Always || self.has_content(name).await?);
+        let objection = copy.unusable_reason(service.reschedule == Reschedule::Always || self.has_content(name).await?);
         objection.map_or(Ok(()), |objection| Err(MissingData::InvalidCopy { objection }.into()))
     }
 
     /// Returns the anonymous volumes and writable files on this node that a replica mounts.
-    pub(super) fn unnamed_of<'v>(
+    pub(super) fn anonymous_data_of<'v>(
         &self,
         view: &'v View,
         spec: &DeploymentSpec,
         replica: &ReplicaDesired,
     ) -> Vec<&'v VolumeCopy> {
         let copies = view.on_node::<VolumeCopy>(self.node);
-        copies.filter(|copy| !copy.writers.is_empty() && copy.is_taken_by(spec, replica)).collect()
+        copies.filter(|copy| !copy.writers.is_empty() && copy.is_mounted_by(spec, replica)).collect()
     }
 
     /// Updates the records of all volumes. This also creates records for volumes that predate the feature level that
@@ -128,7 +123,7 @@ impl Files {
             .on_node::<VolumeCopy>(self.node)
             .filter(|copy| !copy.is_host_path())
             .map(|copy| copy.volume.clone())
-            .chain(self.volumes_with_ledger())
+            .chain(self.volumes_with_state_file())
             .collect();
         // A node that rejoined has volumes without state files. No more can appear while the daemon runs.
         let unlisted =
@@ -169,15 +164,15 @@ impl Files {
         let view = self.store.view();
         let found = self.find(name).await?;
         let before = view.copy_on(name, self.node);
-        let after = match (before, found.map(|found| (found.volume, found.ledger))) {
-            (Some(before), None | Some((_, Ledger { phase: Phase::New, .. }))) if before.is_superseded() => None,
-            (Some(before), Some((_, ledger))) if ledger.phase.has_content() => {
-                let is_written = ledger.look.is_none_or(|look| !look.is_empty);
+        let after = match (before, found.map(|found| (found.volume, found.state_file))) {
+            (Some(before), None | Some((_, StateFile { phase: Phase::New, .. }))) if before.is_superseded() => None,
+            (Some(before), Some((_, state_file))) if state_file.phase.has_content() => {
+                let is_written = state_file.look.is_none_or(|measurement| !measurement.is_empty);
                 let is_named = before.owner().is_none();
-                let seed = if is_named { ledger.blob } else { None };
+                let seed = if is_named { state_file.blob } else { None };
                 Some(VolumeCopy { is_written, seed, ..before.clone() })
             }
-            (None, Some((volume, ledger))) => self.first_record(&view, &volume, ledger),
+            (None, Some((volume, state_file))) => self.first_record(&view, &volume, state_file),
             (before, _) => before.cloned(),
         };
         if after.as_ref() == before {
@@ -204,25 +199,25 @@ impl Files {
     }
 
     /// Returns the initial record for a cluster-managed volume that has none, if it may contain data.
-    fn first_record(&self, view: &View, volume: &Volume, ledger: Ledger) -> Option<VolumeCopy> {
-        let is_of_cluster =
+    fn first_record(&self, view: &View, volume: &Volume, state_file: StateFile) -> Option<VolumeCopy> {
+        let is_managed =
             view.cluster().is_some_and(|cluster| volume.labels.get(label::CLUSTER_ID) == Some(&cluster.cluster_id));
-        if !is_of_cluster {
+        if !is_managed {
             return None;
         }
-        let state = match ledger.phase {
+        let state = match state_file.phase {
             // Content that was saved before a restore is not a copy of any volume.
-            Phase::InUse if ledger.look.is_some() => return None,
+            Phase::InUse if state_file.look.is_some() => return None,
             Phase::InUse => CopyState::Valid,
             // The source and destination of a move look alike. This is the source if the scheduler has found the data
             // elsewhere.
-            Phase::Moved if view.copies_of(&volume.name).any(|copy| !copy.writers.is_empty()) => CopyState::Older,
+            Phase::Moved if view.copies_of(&volume.name).any(|copy| !copy.writers.is_empty()) => CopyState::Outdated,
             Phase::Moved | Phase::New | Phase::Receiving => return None,
         };
-        let (deployment, source) = volume.origin();
+        let (deployment, source) = volume.qualified_name();
         let copy =
             VolumeCopy::new(volume.name.clone(), self.node, DeploymentName::new(deployment).ok()?, source.to_owned());
-        let generation = if ledger.is_from_compose { VolumeCopy::FROM_COMPOSE } else { 0 };
-        Some(VolumeCopy { state, is_written: true, generation, seed: ledger.blob, ..copy })
+        let generation = if state_file.is_from_compose { VolumeCopy::FROM_COMPOSE } else { 0 };
+        Some(VolumeCopy { state, is_written: true, generation, seed: state_file.blob, ..copy })
     }
 }

@@ -16,10 +16,10 @@ const SOCKET: &str = "/engine.sock";
 
 /// A status line from the freezer.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Said {
+pub(crate) enum FreezerStatus {
     Frozen,
     Thawed,
-    Late,
+    TimedOut,
     Failed(String),
 }
 
@@ -34,7 +34,7 @@ impl Files {
     /// Starts a freezer, which waits for its command.
     pub(crate) async fn start_freezer(&self) -> Result<Freezer, UserError> {
         let socket = bind(&self.options.engine_socket, SOCKET, false);
-        let mut body = self.own_container(&["freezer", SOCKET], vec![socket], Vec::new());
+        let mut body = self.helper_container(&["freezer", SOCKET], vec![socket], Vec::new());
         // The freezer must be able to kill an OCI runtime process that was caught in a pause, or Docker cannot unpause
         // the container.
         body.host.namespaces.pid_mode = Some("host".to_owned());
@@ -63,19 +63,19 @@ impl Freezer {
     }
 
     /// Returns the next status, or `None` if the freezer exited without one. Cancel safe.
-    pub(crate) async fn next(&mut self) -> Option<Said> {
+    pub(crate) async fn next(&mut self) -> Option<FreezerStatus> {
         loop {
             if let Some(end) = self.unread.iter().position(|byte| *byte == b'\n') {
                 let line = Vec::from_iter(self.unread.drain(..=end));
                 return match String::from_utf8_lossy(&line).trim_end() {
-                    "frozen" => Some(Said::Frozen),
-                    "thawed" => Some(Said::Thawed),
-                    "late" => Some(Said::Late),
-                    other => other.strip_prefix("failed: ").map(|reason| Said::Failed(reason.to_owned())),
+                    "frozen" => Some(FreezerStatus::Frozen),
+                    "thawed" => Some(FreezerStatus::Thawed),
+                    "late" => Some(FreezerStatus::TimedOut),
+                    other => other.strip_prefix("failed: ").map(|reason| FreezerStatus::Failed(reason.to_owned())),
                 };
             }
-            if let (OutputStream::Stdout, piece) = self.output.try_next().await.ok()?? {
-                self.unread.extend_from_slice(&piece);
+            if let (OutputStream::Stdout, chunk) = self.output.try_next().await.ok()?? {
+                self.unread.extend_from_slice(&chunk);
             }
         }
     }

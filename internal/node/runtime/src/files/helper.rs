@@ -9,7 +9,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
 use jaco_file_copy::helper::{MAX_FRAME_BYTES, Operation, Reply, Request};
-use jaco_file_copy::{Room, Seeded};
+use jaco_file_copy::{DiskUsage, Seeded};
 use jaco_types::{Resources, UserError, label};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -22,24 +22,24 @@ use crate::engine::{
 use crate::error::{FileError, HelperError};
 
 const IMAGE: &str = "jaco.invalid/empty";
-const PROGRAM: &str = "/jacod";
+const EXECUTABLE: &str = "/jacod";
 const LIBRARIES: [&str; 4] = ["/lib", "/lib64", "/usr/lib", "/usr/lib64"];
 /// Enough to read and write the files of any user, with their setuid bits and capabilities.
 const CAPABILITIES: [&str; 5] = ["CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "SETFCAP"];
-const MEMORY_BYTES: u64 = 2 << 30;
-const PIECE: usize = 256 * 1024;
+const MAX_MEMORY_BYTES: u64 = 2 << 30;
+const CHUNK_BYTES: usize = 256 * 1024;
 
 /// A stream of data chunks. An error means that the data is incomplete.
-pub type Pieces<'a> = BoxStream<'a, Result<Bytes, UserError>>;
+pub type Chunks<'a> = BoxStream<'a, Result<Bytes, UserError>>;
 
-pub(crate) fn nothing() -> Pieces<'static> {
+pub(crate) fn empty_body() -> Chunks<'static> {
     stream::empty().boxed()
 }
 
-pub(super) fn pieces_of(file: std::fs::File) -> Pieces<'static> {
+pub(super) fn file_chunks(file: std::fs::File) -> Chunks<'static> {
     let next = |mut file: tokio::fs::File| async move {
-        let mut piece = BytesMut::with_capacity(PIECE);
-        Ok((file.read_buf(&mut piece).await.map_err(FileError::Io)? > 0).then(|| (piece.freeze(), file)))
+        let mut chunk = BytesMut::with_capacity(CHUNK_BYTES);
+        Ok((file.read_buf(&mut chunk).await.map_err(FileError::Io)? > 0).then(|| (chunk.freeze(), file)))
     };
     stream::try_unfold(file.into(), next).boxed()
 }
@@ -53,7 +53,7 @@ pub(crate) struct Helper {
 }
 
 struct Frames {
-    pieces: BoxStream<'static, Result<(OutputStream, Bytes), EngineError>>,
+    chunks: BoxStream<'static, Result<(OutputStream, Bytes), EngineError>>,
     buffer: BytesMut,
 }
 
@@ -64,7 +64,7 @@ pub(super) fn root(index: usize) -> String {
 impl Files {
     /// Creates a helper container without starting it. Docker creates the missing sources of `binds` when it starts.
     pub(super) async fn create_helper(&self, mounts: Vec<NewMount>, binds: Vec<String>) -> Result<String, EngineError> {
-        self.create_from(self.own_container(&["files-helper"], mounts, binds)).await
+        self.create_from(self.helper_container(&["files-helper"], mounts, binds)).await
     }
 
     pub(super) async fn create_from(&self, mut body: NewContainer) -> Result<String, EngineError> {
@@ -81,17 +81,17 @@ impl Files {
     }
 
     /// Returns the request for a container that runs the daemon binary with these arguments.
-    pub(super) fn own_container(
+    pub(super) fn helper_container(
         &self,
         arguments: &[&str],
         mut mounts: Vec<NewMount>,
         binds: Vec<String>,
     ) -> NewContainer {
-        mounts.push(bind(&self.options.program, PROGRAM, true));
+        mounts.push(bind(&self.options.executable, EXECUTABLE, true));
         mounts.extend(
             LIBRARIES.into_iter().filter(|path| Path::new(path).exists()).map(|path| bind(Path::new(path), path, true)),
         );
-        let texts = |texts: &[&str]| texts.iter().map(|&text| text.to_owned()).collect();
+        let strings = |strings: &[&str]| strings.iter().map(|&text| text.to_owned()).collect();
         let host = HostSettings {
             file_systems: FileSystems {
                 mounts: Some(mounts),
@@ -101,12 +101,12 @@ impl Files {
             },
             network: NetworkSettings { mode: Some("none".to_owned()), ..Default::default() },
             privileges: Privileges {
-                cap_drop: texts(&["ALL"]),
-                cap_add: texts(&CAPABILITIES),
-                security_opt: texts(&["no-new-privileges", "label=disable"]),
+                cap_drop: strings(&["ALL"]),
+                cap_add: strings(&CAPABILITIES),
+                security_opt: strings(&["no-new-privileges", "label=disable"]),
                 ..Default::default()
             },
-            resources: Resources { memory: Some(MEMORY_BYTES), ..Default::default() },
+            resources: Resources { memory: Some(MAX_MEMORY_BYTES), ..Default::default() },
             auto_remove: true,
             // Disable logging, because the output is volume content.
             log: Some(LogSettings { driver: "none".to_owned(), options: None }),
@@ -114,7 +114,7 @@ impl Files {
         };
         NewContainer {
             image: IMAGE.to_owned(),
-            command: Some(texts(&[&[PROGRAM], arguments].concat())),
+            command: Some(strings(&[&[EXECUTABLE], arguments].concat())),
             labels: [(label::HELPER.to_owned(), self.node.to_string())].into(),
             open_stdin: Some(true),
             stdin_once: true,
@@ -139,7 +139,7 @@ impl Files {
     pub(super) async fn run_helper(&self, container: &str) -> Result<Helper, UserError> {
         let attached = self.engine.attach(container, false).await?;
         self.engine.start(container).await?;
-        let output = Frames { pieces: attached.output, buffer: BytesMut::new() };
+        let output = Frames { chunks: attached.output, buffer: BytesMut::new() };
         Ok(Helper { container: container.to_owned(), input: attached.input, output })
     }
 }
@@ -150,7 +150,7 @@ impl Helper {
         &mut self,
         index: usize,
         operation: Operation,
-        body: Pieces<'_>,
+        body: Chunks<'_>,
     ) -> Result<Seeded, UserError> {
         // The helper reports a failure immediately, while the body is still being sent.
         let reply = async {
@@ -160,17 +160,17 @@ impl Helper {
         tokio::try_join!(reply, send(&mut self.input, index, operation, body)).map(|(seeded, ())| seeded)
     }
 
-    pub(crate) async fn measure(&mut self, index: usize) -> Result<Room, UserError> {
-        let pieces: Vec<_> = self.read(index, Operation::Measure).await?.try_collect().await?;
-        Ok(serde_json::from_slice(&pieces.concat()).map_err(HelperError::Encoding)?)
+    pub(crate) async fn measure(&mut self, index: usize) -> Result<DiskUsage, UserError> {
+        let chunks: Vec<_> = self.read(index, Operation::Measure).await?.try_collect().await?;
+        Ok(serde_json::from_slice(&chunks.concat()).map_err(HelperError::Encoding)?)
     }
 
     /// Runs an operation that produces data.
-    pub(crate) async fn read(&mut self, index: usize, operation: Operation) -> Result<Pieces<'_>, UserError> {
-        send(&mut self.input, index, operation, nothing()).await?;
+    pub(crate) async fn read(&mut self, index: usize, operation: Operation) -> Result<Chunks<'_>, UserError> {
+        send(&mut self.input, index, operation, empty_body()).await?;
         Ok(stream::try_unfold(&mut self.output, |output| async move {
-            let piece = output.next().await?;
-            if piece.is_empty() { output.reply().await.map(|_| None) } else { Ok(Some((piece, output))) }
+            let chunk = output.next().await?;
+            if chunk.is_empty() { output.reply().await.map(|_| None) } else { Ok(Some((chunk, output))) }
         })
         .boxed())
     }
@@ -180,14 +180,14 @@ async fn send(
     input: &mut ExecInput,
     index: usize,
     operation: Operation,
-    mut body: Pieces<'_>,
+    mut body: Chunks<'_>,
 ) -> Result<(), UserError> {
     let request =
         serde_json::to_vec(&Request { root: root(index).into(), operation }).map_err(HelperError::Encoding)?;
     send_frame(input, &request).await?;
-    while let Some(piece) = body.try_next().await? {
-        if !piece.is_empty() {
-            send_frame(input, &piece).await?;
+    while let Some(chunk) = body.try_next().await? {
+        if !chunk.is_empty() {
+            send_frame(input, &chunk).await?;
         }
     }
     Ok(send_frame(input, &[]).await?)
@@ -202,9 +202,9 @@ async fn send_frame(input: &mut ExecInput, content: &[u8]) -> Result<(), HelperE
 impl Frames {
     async fn take(&mut self, length: usize) -> Result<Bytes, UserError> {
         while self.buffer.len() < length {
-            match self.pieces.try_next().await? {
-                Some((OutputStream::Stdout, piece)) => self.buffer.extend_from_slice(&piece),
-                Some((OutputStream::Stderr, text)) => return Err(HelperError::Complained(text).into()),
+            match self.chunks.try_next().await? {
+                Some((OutputStream::Stdout, chunk)) => self.buffer.extend_from_slice(&chunk),
+                Some((OutputStream::Stderr, text)) => return Err(HelperError::Stderr(text).into()),
                 None => return Err(HelperError::Killed.into()),
             }
         }

@@ -20,7 +20,7 @@ use crate::plan::Records;
 /// The label in which Docker Compose stores the project of a container or volume.
 pub(crate) const COMPOSE_PROJECT: &str = "com.docker.compose.project";
 /// The interval between polls for Compose projects. The runtime does not subscribe to the events of their containers.
-const COMPOSE_LOOK: Duration = Duration::from_secs(30);
+const COMPOSE_POLL_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The Compose projects that Docker had at one point in time.
 pub(crate) struct ComposeProjects {
@@ -79,7 +79,7 @@ impl Files {
     /// Returns the keys of the Compose projects on this node, or `None` until Docker has responded.
     async fn compose_projects(&self) -> Option<BTreeSet<String>> {
         let mut last = self.compose_projects.lock().await;
-        if last.as_ref().is_none_or(|last| last.seen_at.elapsed() >= COMPOSE_LOOK)
+        if last.as_ref().is_none_or(|last| last.seen_at.elapsed() >= COMPOSE_POLL_INTERVAL)
             && let Ok(names) = self.engine.label_values(COMPOSE_PROJECT).await
         {
             let keys = names.iter().take(HostPaths::MAX_PATHS).map(|name| store_key(name)).collect();
@@ -89,7 +89,11 @@ impl Files {
     }
 
     /// Creates a service's missing host directories, unless a container has already used them on this node.
-    pub(crate) async fn make_host_paths(&self, spec: &DeploymentSpec, service: &ServiceSpec) -> Result<(), UserError> {
+    pub(crate) async fn create_host_paths(
+        &self,
+        spec: &DeploymentSpec,
+        service: &ServiceSpec,
+    ) -> Result<(), UserError> {
         let view = self.store.view();
         let is_new = |path: &&str| spec.paths_to_make.contains(*path) && view.is_first_use(path, service, self.node);
         let paths = Vec::from_iter(service.data_paths().map(|(path, _)| path).filter(is_new));

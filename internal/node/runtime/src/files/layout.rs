@@ -12,7 +12,7 @@ use jaco_types::{
 use crate::engine::{MountSource, NewMount};
 
 /// The subdirectory of a replica's secrets directory that is mounted as `/run/secrets`.
-const SECRETS_FOLDER: &str = "secrets";
+const SECRETS_SUBDIR: &str = "secrets";
 
 /// The two root directories in which a node stores files for containers. Only the daemon's user can access them.
 #[derive(Debug, Clone, Default)]
@@ -50,7 +50,7 @@ pub(crate) fn bind(source: &Path, target: &str, read_only: bool) -> NewMount {
 }
 
 /// Returns the name of a directory that belongs to one replica and its outgoing container.
-fn own_name(replica: &ReplicaDesired, subject: &str) -> String {
+fn replica_dir_name(replica: &ReplicaDesired, subject: &str) -> String {
     directory_name(&replica.deployment, &replica.service, &replica.index, subject)
 }
 
@@ -62,7 +62,7 @@ fn directory_name(deployment: &DeploymentName, service: &ServiceName, index: &dy
 pub(super) fn secret_file(mount: &SecretMount) -> PathBuf {
     Path::new(&mount.target)
         .strip_prefix(SECRETS_DIRECTORY)
-        .map_or_else(|_| store_key(&mount.target).into(), |name| Path::new(SECRETS_FOLDER).join(name))
+        .map_or_else(|_| store_key(&mount.target).into(), |name| Path::new(SECRETS_SUBDIR).join(name))
 }
 
 /// Whether each replica has a private copy of this mount.
@@ -74,7 +74,7 @@ impl Layout {
     pub(super) fn project_directory(&self, replica: &ReplicaDesired, mount: &ProjectMount) -> PathBuf {
         self.files.join(match &mount.content {
             Some(shared) if !is_copied(mount) => format!("{}@{}", replica.deployment, shared.blob()),
-            Some(_) | None => own_name(replica, &mount.source),
+            Some(_) | None => replica_dir_name(replica, &mount.source),
         })
     }
 
@@ -89,10 +89,10 @@ impl Layout {
     }
 
     pub(super) fn secrets_directory(&self, replica: &ReplicaDesired) -> PathBuf {
-        self.secrets.join(own_name(replica, replica.spec_hash.as_str()))
+        self.secrets.join(replica_dir_name(replica, replica.spec_hash.as_str()))
     }
 
-    pub(super) fn ledger(&self, location: &Location) -> PathBuf {
+    pub(super) fn state_file(&self, location: &Location) -> PathBuf {
         match location {
             Location::Directory(path) => path.with_added_extension("json"),
             Location::Volume(name) => self.files.join(format!("{name}.volume")),
@@ -118,10 +118,10 @@ impl Layout {
             (directory, Some(ProjectContent::Directory(_)) | None) => bind(&directory, &mount.target, true),
         };
         let directory = self.secrets_directory(replica);
-        let (together, apart): (Vec<_>, Vec<_>) =
-            spec.secrets.iter().partition(|mount| secret_file(mount).starts_with(SECRETS_FOLDER));
-        let together = together.first().map(|_| bind(&directory.join(SECRETS_FOLDER), SECRETS_DIRECTORY, true));
-        let apart = apart.into_iter().map(|mount| bind(&directory.join(secret_file(mount)), &mount.target, true));
-        spec.project_mounts().map(project).chain(together).chain(apart).collect()
+        let (grouped, separate): (Vec<_>, Vec<_>) =
+            spec.secrets.iter().partition(|mount| secret_file(mount).starts_with(SECRETS_SUBDIR));
+        let grouped = grouped.first().map(|_| bind(&directory.join(SECRETS_SUBDIR), SECRETS_DIRECTORY, true));
+        let separate = separate.into_iter().map(|mount| bind(&directory.join(secret_file(mount)), &mount.target, true));
+        spec.project_mounts().map(project).chain(grouped).chain(separate).collect()
     }
 }

@@ -6,14 +6,14 @@ use jaco_file_copy::helper::Operation;
 use jaco_types::{BlobId, ContainerSpec, DeploymentSpec, ProjectContent, ReplicaDesired, SeedChoice, UserError};
 
 use super::Files;
-use super::helper::{nothing, pieces_of};
+use super::helper::{empty_body, file_chunks};
 use super::layout::{Location, is_copied};
-use super::ledger::{Ledger, Phase, make_private, stamp};
+use super::state_file::{Phase, StateFile, create_private_dir, stamp};
 use crate::error::FileError;
 
 /// The point in a container's lifecycle at which files are provided.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Moment {
+pub(crate) enum LifecycleStage {
     /// Before the container is created. Its predecessor may still run, so nothing in use is changed.
     Create,
     /// Before each start.
@@ -35,29 +35,31 @@ enum Content<'a> {
 struct PendingWrite {
     location: Location,
     /// The location's new state, which already refers to the archive.
-    ledger: Ledger,
+    state_file: StateFile,
     operation: Operation,
     archive: std::fs::File,
 }
 
 /// Returns the operation that a location needs, with its archive. Pure.
 fn next_write<'a>(
-    ledger: &Ledger,
+    state_file: &StateFile,
     content: Content<'a>,
-    moment: Moment,
+    stage: LifecycleStage,
 ) -> Result<Option<(Operation, &'a BlobId)>, FileError> {
-    let is_new = ledger.phase == Phase::New;
+    let is_new = state_file.phase == Phase::New;
     Ok(match content {
         Content::Any => None,
-        Content::Once(blob) | Content::Seed(blob, _) if ledger.blob.as_ref() == Some(blob) => None,
+        Content::Once(blob) | Content::Seed(blob, _) if state_file.blob.as_ref() == Some(blob) => None,
         Content::Once(blob) if is_new => Some((Operation::Fill, blob)),
-        Content::Once(_) => return Err(FileError::EarlierData { path: ledger.path.clone() }),
+        Content::Once(_) => return Err(FileError::ExistingData { path: state_file.path.clone() }),
         Content::Seed(blob, _) if is_new => Some((Operation::Seed(None), blob)),
         Content::Seed(blob, choice) => {
             // Without a choice, the volume may be a restored or outdated copy whose seed was never compared with this
             // one.
-            let may_merge = choice.map_or(ledger.earlier_blobs.contains(blob), |choice| choice == SeedChoice::Merge);
-            (may_merge && moment == Moment::Start).then(|| (Operation::Seed(Some(ledger.seeded.clone())), blob))
+            let may_merge =
+                choice.map_or(state_file.earlier_blobs.contains(blob), |choice| choice == SeedChoice::Merge);
+            (may_merge && stage == LifecycleStage::Start)
+                .then(|| (Operation::Seed(Some(state_file.seeded.clone())), blob))
         }
     })
 }
@@ -68,7 +70,7 @@ impl Files {
         &self,
         replica: &ReplicaDesired,
         spec: &DeploymentSpec,
-        moment: Moment,
+        stage: LifecycleStage,
     ) -> Result<(), UserError> {
         let Some(service) = spec.services.get(&replica.service) else { return Ok(()) };
         self.check_copies(&self.store.view(), spec, replica).await?;
@@ -77,25 +79,26 @@ impl Files {
         let mut locks = Vec::new();
         // Locks are taken in map order, so two replicas cannot deadlock.
         for (location, (path, content)) in self.contents(replica, spec, &service.container) {
-            if let (Content::Once(blob) | Content::Seed(blob, _), Location::Volume(_), Moment::Create) =
-                (content, &location, moment)
+            if let (Content::Once(blob) | Content::Seed(blob, _), Location::Volume(_), LifecycleStage::Create) =
+                (content, &location, stage)
             {
                 // Fetch the archive to this node before the previous container is stopped.
                 self.open_blob(blob).await?;
             }
-            if moment == Moment::Create && matches!(location, Location::Volume(_)) {
+            if stage == LifecycleStage::Create && matches!(location, Location::Volume(_)) {
                 continue;
             }
             locks.push(self.writing.lock(&location.source()).await);
-            let ledger = Ledger { path: path.to_owned(), ..self.settled_ledger(replica, spec, &location).await? };
-            match next_write(&ledger, content, moment)? {
+            let state_file =
+                StateFile { path: path.to_owned(), ..self.recover_state_file(replica, spec, &location).await? };
+            match next_write(&state_file, content, stage)? {
                 Some((operation, blob)) => {
                     let archive = self.open_blob(blob).await?;
-                    writes.push(PendingWrite { location, ledger: ledger.with_blob(blob), operation, archive });
+                    writes.push(PendingWrite { location, state_file: state_file.with_blob(blob), operation, archive });
                 }
-                None if ledger.phase == Phase::InUse && !ledger.is_from_compose => {}
+                None if state_file.phase == Phase::InUse && !state_file.is_from_compose => {}
                 None => {
-                    Ledger { phase: Phase::InUse, is_from_compose: false, ..ledger }
+                    StateFile { phase: Phase::InUse, is_from_compose: false, ..state_file }
                         .write(&self.options.layout, &location)
                         .await?
                 }
@@ -108,10 +111,10 @@ impl Files {
         if let Some(mount) =
             single_files.find(|mount| stamp(&self.options.layout.project_directory(replica, mount)).is_none())
         {
-            return Err(FileError::NoRegularFile { path: mount.source.clone() }.into());
+            return Err(FileError::NotRegularFile { path: mount.source.clone() }.into());
         }
         drop(locks);
-        if moment == Moment::Start {
+        if stage == LifecycleStage::Start {
             for key in service.container.volumes() {
                 // A node without a leader must still start its containers. It reports the volume once there is a
                 // leader.
@@ -149,7 +152,7 @@ impl Files {
             let content = copied.or(seed).unwrap_or(Content::Any);
             (Location::Volume(spec.engine_volume(key)), (project.map_or("", |project| project.path.as_str()), content))
         });
-        let anonymous = self.unnamed_of(&view, spec, replica).into_iter().filter(|copy| !copy.is_file());
+        let anonymous = self.anonymous_data_of(&view, spec, replica).into_iter().filter(|copy| !copy.is_file());
         let anonymous = anonymous.map(|copy| (Location::Volume(copy.volume.clone()), ("", Content::Any)));
         files.chain(volumes).chain(anonymous).collect()
     }
@@ -159,26 +162,26 @@ impl Files {
     }
 
     /// Returns a location's state after recovering from any interrupted restore or move.
-    async fn settled_ledger(
+    async fn recover_state_file(
         &self,
         replica: &ReplicaDesired,
         spec: &DeploymentSpec,
         location: &Location,
-    ) -> Result<Ledger, UserError> {
-        let mut ledger = match (Ledger::read(&self.options.layout, location).await?, location) {
-            (ledger, Location::Volume(_)) => ledger.unwrap_or_default(),
-            (Some(ledger), Location::Directory(path)) if path.try_exists().map_err(FileError::Io)? => ledger,
+    ) -> Result<StateFile, UserError> {
+        let mut state_file = match (StateFile::read(&self.options.layout, location).await?, location) {
+            (state_file, Location::Volume(_)) => state_file.unwrap_or_default(),
+            (Some(state_file), Location::Directory(path)) if path.try_exists().map_err(FileError::Io)? => state_file,
             (_, Location::Directory(path)) => {
-                Ledger::remove(&self.options.layout, location)?;
-                make_private(path).map_err(FileError::Io)?;
-                Ledger::in_phase(Phase::New)
+                StateFile::remove(&self.options.layout, location)?;
+                create_private_dir(path).map_err(FileError::Io)?;
+                StateFile::in_phase(Phase::New)
             }
         };
-        if std::mem::take(&mut ledger.restore_pending) {
-            self.start_helper(vec![location.clone()]).await?.write(0, Operation::FinishRestore, nothing()).await?;
-            ledger.clone().write(&self.options.layout, location).await?;
+        if std::mem::take(&mut state_file.restore_pending) {
+            self.start_helper(vec![location.clone()]).await?.write(0, Operation::FinishRestore, empty_body()).await?;
+            state_file.clone().write(&self.options.layout, location).await?;
         }
-        match ledger.phase {
+        match state_file.phase {
             Phase::New | Phase::InUse => {}
             Phase::Receiving => {
                 return Err(FileError::NotArrived { volume: location.source() }.into());
@@ -194,7 +197,7 @@ impl Files {
                 }
             }
         }
-        Ok(ledger)
+        Ok(state_file)
     }
 
     async fn write_all(&self, writes: Vec<PendingWrite>) -> Result<(), UserError> {
@@ -202,16 +205,18 @@ impl Files {
             return Ok(());
         }
         let mut helper = self.start_helper(writes.iter().map(|write| write.location.clone()).collect()).await?;
-        for (index, PendingWrite { location, ledger, operation, archive }) in writes.into_iter().enumerate() {
+        for (index, PendingWrite { location, state_file, operation, archive }) in writes.into_iter().enumerate() {
             let is_seed = matches!(operation, Operation::Seed(_));
-            let written = helper.write(index, operation, pieces_of(archive)).await;
+            let written = helper.write(index, operation, file_chunks(archive)).await;
             let seeded = written.map_err(|error| UserError {
-                message: format!("cannot write {}: {}", ledger.path, error.message),
+                message: format!("cannot write {}: {}", state_file.path, error.message),
                 ..error
             })?;
             let copy_stamp =
                 if let (Location::Directory(path), true) = (&location, is_seed) { stamp(path) } else { None };
-            Ledger { phase: Phase::InUse, seeded, copy_stamp, ..ledger }.write(&self.options.layout, &location).await?;
+            StateFile { phase: Phase::InUse, seeded, copy_stamp, ..state_file }
+                .write(&self.options.layout, &location)
+                .await?;
         }
         Ok(())
     }
@@ -222,17 +227,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_reaches_a_volume_in_use_only_by_a_choice_or_on_the_way_back_from_one() {
+    fn a_seed_is_merged_into_a_used_volume_only_by_choice_or_on_rollback() {
         let [first, second, other] = [1, 2, 3].map(|number| BlobId::of([number; 32], 1));
-        let merges = |ledger: &Ledger, seed| {
-            [None, Some(SeedChoice::Merge), Some(SeedChoice::Keep)]
-                .map(|choice| next_write(ledger, Content::Seed(seed, choice), Moment::Start).unwrap().is_some())
+        let merges = |state_file: &StateFile, seed| {
+            [None, Some(SeedChoice::Merge), Some(SeedChoice::Keep)].map(|choice| {
+                next_write(state_file, Content::Seed(seed, choice), LifecycleStage::Start).unwrap().is_some()
+            })
         };
-        let merged = Ledger::default().with_blob(&first).with_blob(&second);
+        let merged = StateFile::default().with_blob(&first).with_blob(&second);
         assert_eq!(merges(&merged, &second), [false; 3]);
         assert_eq!(merges(&merged, &first), [true, true, false]);
         assert_eq!(merges(&merged, &other), [false, true, false]);
-        assert_eq!(merges(&Ledger::default(), &first), [false, true, false], "a volume without a ledger");
-        assert_eq!(merges(&Ledger::in_phase(Phase::New), &first), [true; 3]);
+        assert_eq!(merges(&StateFile::default(), &first), [false, true, false], "a volume without a ledger");
+        assert_eq!(merges(&StateFile::in_phase(Phase::New), &first), [true; 3]);
     }
 }

@@ -13,7 +13,7 @@ use jaco_types::{DeploymentSpec, OnSecretChange, ReplicaDesired, Secret, SecretM
 
 use super::Files;
 use super::layout::{Layout, Location, secret_file};
-use super::ledger::{Ledger, make_private};
+use super::state_file::{StateFile, create_private_dir};
 use crate::error::{FileError, SecretError};
 
 const TMPFS: rustix::fs::FsWord = 0x0102_1994;
@@ -26,8 +26,8 @@ impl Layout {
     }
 
     /// Creates the directories for secrets. The daemon owns them, so that it can delete secrets without Docker.
-    fn make_secret_folders(&self, directory: &Path, mounts: &[SecretMount]) -> io::Result<()> {
-        make_private(&self.secrets)?;
+    fn create_secret_dirs(&self, directory: &Path, mounts: &[SecretMount]) -> io::Result<()> {
+        create_private_dir(&self.secrets)?;
         if self.secrets.symlink_metadata()?.uid() != rustix::process::geteuid().as_raw()
             || !Layout::is_in_memory(&self.secrets)
         {
@@ -41,9 +41,9 @@ impl Layout {
             .map(secret_file)
             .filter(|file| file.components().all(|part| matches!(part, Component::Normal(_))))
         {
-            for folder in file.ancestors().skip(1).map(|folder| directory.join(folder)) {
-                fs::create_dir_all(&folder)?;
-                fs::set_permissions(folder, Permissions::from_mode(0o755))?;
+            for dir in file.ancestors().skip(1).map(|dir| directory.join(dir)) {
+                fs::create_dir_all(&dir)?;
+                fs::set_permissions(dir, Permissions::from_mode(0o755))?;
             }
         }
         Ok(())
@@ -51,13 +51,13 @@ impl Layout {
 }
 
 /// Checks that the secrets do not fill `/run`, which the entire host depends on.
-fn check_room(needed: u64, free: u64, size: u64) -> Result<(), SecretError> {
+fn check_space(needed: u64, free: u64, size: u64) -> Result<(), SecretError> {
     if needed > MAX_REPLICA_BYTES {
         return Err(SecretError::TooLarge);
     }
     // A tmpfs without a limit reports size 0.
     if free.saturating_sub(needed) < size / 4 {
-        return Err(SecretError::NoRoom);
+        return Err(SecretError::NoSpace);
     }
     Ok(())
 }
@@ -88,28 +88,28 @@ impl Files {
         let directory = layout.secrets_directory(replica);
         let location = Location::Directory(directory.clone());
         let _writing = self.writing.lock(&location.source()).await;
-        layout.make_secret_folders(&directory, mounts).map_err(FileError::Io)?;
+        layout.create_secret_dirs(&directory, mounts).map_err(FileError::Io)?;
         let view = self.store.view();
         let own_version = |mount: &SecretMount| spec.secrets.get(&mount.source).map_or(0, |secret| secret.version);
         let versions = mounts
             .iter()
             .map(|mount| Ok(external(&view, spec, mount)?.map_or(own_version(mount), |secret| secret.version)))
             .collect::<Result<_, UserError>>()?;
-        let mut ledger = Ledger::read(layout, &location).await?.unwrap_or_default();
-        if ledger.versions != versions {
+        let mut state_file = StateFile::read(layout, &location).await?.unwrap_or_default();
+        if state_file.versions != versions {
             let archive = self.pack_secrets(&view, replica, mounts)?;
             let memory = rustix::fs::statvfs(&directory).map_err(|errno| FileError::Io(errno.into()))?;
-            check_room(archive.len() as u64, memory.f_bavail * memory.f_frsize, memory.f_blocks * memory.f_frsize)?;
+            check_space(archive.len() as u64, memory.f_bavail * memory.f_frsize, memory.f_blocks * memory.f_frsize)?;
             let archive = stream::iter([Ok(archive.into())]).boxed();
             self.start_helper(vec![location.clone()]).await?.write(0, Operation::WriteSecrets, archive).await?;
-            ledger = Ledger { signal_pending: !ledger.versions.is_empty(), versions, ..ledger };
-            ledger.clone().write(layout, &location).await?;
+            state_file = StateFile { signal_pending: !state_file.versions.is_empty(), versions, ..state_file };
+            state_file.clone().write(layout, &location).await?;
         }
-        if ledger.signal_pending {
+        if state_file.signal_pending {
             if let (Some(container), OnSecretChange::Signal(signal)) = (running, &service.on_secret_change) {
                 self.engine.kill(container, signal).await?;
             }
-            Ledger { signal_pending: false, ..ledger }.write(layout, &location).await?;
+            StateFile { signal_pending: false, ..state_file }.write(layout, &location).await?;
         }
         Ok(())
     }
@@ -120,7 +120,7 @@ impl Files {
         replica: &ReplicaDesired,
         mounts: &[SecretMount],
     ) -> Result<Vec<u8>, UserError> {
-        let spec = self.specs.open(&replica.deployment, replica.revision).map_err(FileError::Sealed)?;
+        let spec = self.specs.decrypt(&replica.deployment, replica.revision).map_err(FileError::Decryption)?;
         let mut packer = Packer::new(Vec::new());
         for mount in mounts {
             let value = match external(view, &spec, mount)? {
@@ -129,7 +129,7 @@ impl Files {
             };
             let value = value
                 .and_then(|value| value.decode())
-                .ok_or_else(|| SecretError::Sealed { name: mount.source.to_string() })?;
+                .ok_or_else(|| SecretError::Decryption { name: mount.source.to_string() })?;
             let entry = Entry {
                 path: secret_file(mount).into(),
                 size: value.len() as u64,
@@ -147,8 +147,8 @@ impl Files {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn secrets_leave_room_in_run() {
-        let fits = |(needed, free): (u64, u64)| super::check_room(needed << 20, free << 20, 100 << 20).is_ok();
+    fn secrets_leave_free_space_in_run() {
+        let fits = |(needed, free): (u64, u64)| super::check_space(needed << 20, free << 20, 100 << 20).is_ok();
         assert_eq!([(2, 27), (2, 26), (3, 100)].map(fits), [true, false, false]);
     }
 }

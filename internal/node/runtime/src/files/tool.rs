@@ -7,7 +7,7 @@ use futures_util::StreamExt;
 use jaco_types::{Resources, UserError};
 
 use super::Files;
-use super::helper::Pieces;
+use super::helper::Chunks;
 use super::layout::bind;
 use crate::engine::{ExecInput, MountSource, NewMount, OutputStream};
 use crate::error::HelperError;
@@ -34,7 +34,7 @@ pub struct Tool {
 
 impl Files {
     /// Starts a tool and returns its standard input and output. It exits when its input closes.
-    pub(crate) async fn start_tool(&self, tool: Tool) -> Result<(ExecInput, Pieces<'static>), UserError> {
+    pub(crate) async fn start_tool(&self, tool: Tool) -> Result<(ExecInput, Chunks<'static>), UserError> {
         let volume = |(name, target, is_written): (String, String, bool)| NewMount {
             source: MountSource::volume(name),
             target,
@@ -43,7 +43,7 @@ impl Files {
         let paths = tool.paths.iter().map(|(source, target, is_written)| bind(source, target, !is_written));
         let mounts = tool.volumes.into_iter().map(volume).chain(paths).collect();
         let binds = tool.new_directories.iter().map(|path| format!("{path}:{path}")).collect();
-        let mut body = self.own_container(&Vec::from_iter(tool.arguments.iter().map(String::as_str)), mounts, binds);
+        let mut body = self.helper_container(&Vec::from_iter(tool.arguments.iter().map(String::as_str)), mounts, binds);
         body.network_disabled = Some(!tool.has_network);
         body.host.network.mode = Some(if tool.has_network { "host" } else { "none" }.to_owned());
         body.host.file_systems.tmpfs = [("/tmp".to_owned(), String::new())].into();
@@ -57,9 +57,9 @@ impl Files {
         let container = self.create_from(body).await?;
         let attached = self.engine.attach(&container, false).await?;
         self.engine.start(&container).await?;
-        let output = attached.output.map(|piece| match piece? {
-            (OutputStream::Stdout, piece) => Ok(piece),
-            (OutputStream::Stderr, text) => Err(HelperError::Complained(text).into()),
+        let output = attached.output.map(|chunk| match chunk? {
+            (OutputStream::Stdout, chunk) => Ok(chunk),
+            (OutputStream::Stderr, text) => Err(HelperError::Stderr(text).into()),
         });
         Ok((attached.input, output.boxed()))
     }

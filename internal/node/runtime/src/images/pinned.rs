@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
-use jaco_image_store::{Digest, Form, Image, ImageError, Images, Registry};
-use jaco_types::{ImageInfo, ImageSource, OWN_IMAGES, PullPolicy, ServiceSpec};
+use jaco_image_store::{Digest, Image, ImageError, Images, ManifestSource, Registry};
+use jaco_types::{INTERNAL_REGISTRY, ImageInfo, ImageSource, PullPolicy, ServiceSpec};
 
 use super::NodeImages;
-use super::ledger::Entry;
-use crate::engine::{EngineError, Login, ProgressSink};
+use super::inventory::Entry;
+use crate::engine::{EngineError, ProgressSink, RegistryAuth};
 
 /// An image that a service pins by digest.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(crate) struct Pinned {
+pub(crate) struct PinnedImage {
     pub(crate) digest: String,
     /// The image name in Docker.
     pub(crate) name: String,
@@ -24,12 +24,12 @@ pub(crate) struct Pinned {
     pub(crate) may_be_pulled: bool,
 }
 
-impl Pinned {
-    pub(crate) fn of(service: &ServiceSpec) -> Option<Pinned> {
+impl PinnedImage {
+    pub(crate) fn of(service: &ServiceSpec) -> Option<PinnedImage> {
         let container = &service.container;
         let has_registry = service.image_source == ImageSource::Registry;
-        Some(Pinned {
-            digest: container.pin()?.to_owned(),
+        Some(PinnedImage {
+            digest: container.pinned_digest()?.to_owned(),
             name: container.engine_image(),
             at_registry: has_registry.then(|| container.registry_image()),
             tag: (has_registry && container.digest.is_some()).then(|| container.image.clone()),
@@ -58,23 +58,23 @@ impl From<ImageError> for PinnedError {
     }
 }
 
-fn login_of(registry: &Registry) -> Login {
-    let login = registry.login();
-    Login { username: login.username.clone(), password: login.password.clone().into() }
+fn auth_of(registry: &Registry) -> RegistryAuth {
+    let auth = registry.login();
+    RegistryAuth { username: auth.username.clone(), password: auth.password.clone().into() }
 }
 
 /// Returns the most specific error. Docker only knows that a request to the loopback registry failed, but the image
 /// store knows why.
 fn cause(registry: &Registry, error: EngineError) -> PinnedError {
     match registry.failure() {
-        Some(failure) if !error.is_unreachable() && !error.lacks_room() => failure.into(),
+        Some(failure) if !error.is_unreachable() && !error.is_out_of_space() => failure.into(),
         Some(_) | None => PinnedError::Engine(error),
     }
 }
 
 impl NodeImages {
     /// Whether Docker has the image. If someone else pulled it, it is tagged with JACO's name.
-    pub(crate) async fn has(&self, pinned: &Pinned) -> Result<bool, EngineError> {
+    pub(crate) async fn has(&self, pinned: &PinnedImage) -> Result<bool, EngineError> {
         if self.engine.image(&pinned.name).await?.is_some() {
             return Ok(true);
         }
@@ -86,37 +86,37 @@ impl NodeImages {
     }
 
     /// Tags an image that did not come through the image store, and queues it for a push to the store.
-    async fn adopt(&self, pinned: &Pinned, reference: &str) -> Result<(), EngineError> {
-        self.ledger.insert(&pinned.name, pinned.entry()).await;
+    async fn adopt(&self, pinned: &PinnedImage, reference: &str) -> Result<(), EngineError> {
+        self.inventory.insert(&pinned.name, pinned.entry()).await;
         self.engine.tag(reference, &pinned.name).await?;
-        self.ledger.insert(&pinned.name, Entry { waits_for_store: true, ..pinned.entry() }).await;
+        self.inventory.insert(&pinned.name, Entry { waits_for_store: true, ..pinned.entry() }).await;
         self.pulled.notify_one();
         Ok(())
     }
 
     /// Pulls a pinned image into Docker.
-    pub(crate) async fn bring(
+    pub(crate) async fn fetch(
         &self,
-        pinned: &Pinned,
+        pinned: &PinnedImage,
         platform: Option<&str>,
-        login: Option<Login>,
+        auth: Option<RegistryAuth>,
         progress: ProgressSink,
     ) -> Result<(), PinnedError> {
-        self.ledger.insert(&pinned.name, pinned.entry()).await;
+        self.inventory.insert(&pinned.name, pinned.entry()).await;
         let mut result = Err(PinnedError::from(ImageError::Missing));
         let mut is_rate_limited = false;
         if let (Some(images), Some(image)) = (&self.images, &pinned.stored) {
-            for form in [Form::Original, Form::StandIn] {
-                let (pulled, failure) = match images.offer(image, form).await {
+            for form in [ManifestSource::Original, ManifestSource::Substitute] {
+                let (pulled, failure) = match images.serve_pull(image, form).await {
                     Ok(registry) => (self.pull_offer(&registry, pinned, platform, &progress).await, registry.failure()),
                     Err(error) => (Err(error.clone().into()), Some(error)),
                 };
-                if matches!(&pulled, Err(PinnedError::Engine(error)) if error.lacks_room()) {
+                if matches!(&pulled, Err(PinnedError::Engine(error)) if error.is_out_of_space()) {
                     return pulled;
                 }
                 is_rate_limited |= failure.is_some_and(|failure| failure.is_rate_limited());
                 // Keep the first error, which is more informative than a missing stand-in image.
-                if pulled.is_ok() || form == Form::Original {
+                if pulled.is_ok() || form == ManifestSource::Original {
                     result = pulled;
                 }
                 if result.is_ok() {
@@ -126,12 +126,12 @@ impl NodeImages {
         }
         if let (Err(error), Some(reference), false) = (&result, &pinned.at_registry, is_rate_limited) {
             tracing::debug!(image = %reference, %error, "cannot pull the image through the image store; pulling from its registry");
-            self.pull(reference, Some(&pinned.digest), platform, login, progress).await?;
+            self.pull(reference, Some(&pinned.digest), platform, auth, progress).await?;
             result = Ok(self.adopt(pinned, reference).await?);
         }
         result?;
         // A cleanup during the pull would not have found the name, and may have dropped its entry.
-        self.ledger.change(|entries| _ = entries.entry(pinned.name.clone()).or_insert_with(|| pinned.entry())).await;
+        self.inventory.change(|entries| _ = entries.entry(pinned.name.clone()).or_insert_with(|| pinned.entry())).await;
         if let Err(error) = self.move_tag(pinned).await {
             tracing::warn!(image = %pinned.name, %error, "pulled the image, but cannot tag it");
         }
@@ -141,25 +141,25 @@ impl NodeImages {
     async fn pull_offer(
         &self,
         registry: &Registry,
-        pinned: &Pinned,
+        pinned: &PinnedImage,
         platform: Option<&str>,
         progress: &ProgressSink,
     ) -> Result<(), PinnedError> {
-        let passing = registry.reference();
-        self.ledger.insert(passing, pinned.entry()).await;
-        let pull = self.engine.pull(passing, platform, Some(login_of(registry)), Arc::clone(progress));
+        let temporary = registry.reference();
+        self.inventory.insert(temporary, pinned.entry()).await;
+        let pull = self.engine.pull(temporary, platform, Some(auth_of(registry)), Arc::clone(progress));
         let result = match pull.await {
-            Ok(()) => self.engine.tag(passing, &pinned.name).await.map_err(PinnedError::from),
+            Ok(()) => self.engine.tag(temporary, &pinned.name).await.map_err(PinnedError::from),
             Err(error) => Err(cause(registry, error)),
         };
-        self.drop_name(passing).await;
+        self.remove_temporary_name(temporary).await;
         result
     }
 
     /// Removes a temporary name that refers to the loopback registry. If this fails, the cleanup removes it later.
-    async fn drop_name(&self, name: &str) {
+    async fn remove_temporary_name(&self, name: &str) {
         if self.engine.remove_image(name).await.is_ok() {
-            self.ledger.remove(name).await;
+            self.inventory.remove(name).await;
         }
     }
 
@@ -169,26 +169,26 @@ impl NodeImages {
         reference: &str,
         pin: Option<&str>,
         platform: Option<&str>,
-        login: Option<Login>,
+        auth: Option<RegistryAuth>,
         progress: ProgressSink,
     ) -> Result<(), EngineError> {
-        self.give_name(reference, pin, self.engine.pull(reference, platform, login, progress)).await
+        self.track_name(reference, pin, self.engine.pull(reference, platform, auth, progress)).await
     }
 
     /// Tags the image as a pull of the tag would have, because an unpinned revision finds its local image by that tag.
     /// The tag never moves back to an older image, since other containers on the host may use it.
-    async fn move_tag(&self, pinned: &Pinned) -> Result<(), EngineError> {
+    async fn move_tag(&self, pinned: &PinnedImage) -> Result<(), EngineError> {
         let Some(tag) = &pinned.tag else { return Ok(()) };
         let created = async |reference| self.engine.image(reference).await.map(|found| found?.created_at_ms);
         if created(tag).await? > created(&pinned.name).await? {
             return Ok(());
         }
-        self.give_name(tag, Some(&pinned.digest), self.engine.tag(&pinned.name, tag)).await
+        self.track_name(tag, Some(&pinned.digest), self.engine.tag(&pinned.name, tag)).await
     }
 
     /// Runs a call that gives an image a name that others may also use. JACO takes ownership of the name unless someone
     /// else already owned it.
-    async fn give_name(
+    async fn track_name(
         &self,
         name: &str,
         pin: Option<&str>,
@@ -196,7 +196,7 @@ impl NodeImages {
     ) -> Result<(), EngineError> {
         let id = async || self.engine.image(name).await.map(|image| image.map(|image| image.id));
         let before = id().await;
-        let entry = self.ledger.get(name).await;
+        let entry = self.inventory.get(name).await;
         call.await?;
         let (Ok(before), Ok(Some(after))) = (before, id().await) else { return Ok(()) };
         let was_ours = entry.as_ref().is_some_and(|entry| entry.id == before);
@@ -205,9 +205,9 @@ impl NodeImages {
         }
         // The image that had the name may now be untagged, so track it by ID.
         if let (Some(before), Some(entry)) = (before.filter(|before| *before != after), entry) {
-            self.ledger.insert(&before, entry).await;
+            self.inventory.insert(&before, entry).await;
         }
-        self.ledger.insert(name, Entry { id: Some(after), pin: pin.map(str::to_owned), ..Entry::default() }).await;
+        self.inventory.insert(name, Entry { id: Some(after), pin: pin.map(str::to_owned), ..Entry::default() }).await;
         Ok(())
     }
 
@@ -217,8 +217,8 @@ impl NodeImages {
             self.images.as_ref().ok_or_else(|| PinnedError::Store("this node has no image store".to_owned()))?;
         let image = self.push(images, reference).await?.into_image().await?;
         // This name retains the layers, so that a replica's pull on this node reuses them.
-        let name = format!("{OWN_IMAGES}/built:{}", image.digest.replace(':', "-"));
-        self.ledger.insert(&name, Entry { pin: Some(image.digest.clone()), ..Entry::default() }).await;
+        let name = format!("{INTERNAL_REGISTRY}/built:{}", image.digest.replace(':', "-"));
+        self.inventory.insert(&name, Entry { pin: Some(image.digest.clone()), ..Entry::default() }).await;
         self.engine.tag(reference, &name).await?;
         Ok(image)
     }
@@ -230,16 +230,16 @@ impl NodeImages {
         name: &str,
         pin: Digest,
     ) -> Result<(), PinnedError> {
-        Ok(self.push(images, name).await?.into_stand_in(pin).await?)
+        Ok(self.push(images, name).await?.into_substitute(pin).await?)
     }
 
     async fn push(&self, images: &Arc<Images>, reference: &str) -> Result<Registry, PinnedError> {
-        let registry = images.accept().await?;
-        let passing = registry.reference();
-        self.ledger.insert(passing, Entry::default()).await;
-        self.engine.tag(reference, passing).await?;
-        let pushed = self.engine.push(passing, login_of(&registry)).await;
-        self.drop_name(passing).await;
+        let registry = images.accept_push().await?;
+        let temporary = registry.reference();
+        self.inventory.insert(temporary, Entry::default()).await;
+        self.engine.tag(reference, temporary).await?;
+        let pushed = self.engine.push(temporary, auth_of(&registry)).await;
+        self.remove_temporary_name(temporary).await;
         pushed.map_err(|error| cause(&registry, error))?;
         Ok(registry)
     }

@@ -17,8 +17,8 @@ use super::{Event, Events, Input, Inputs};
 use crate::engine::{Engine, ExecCommand, OutputStream, StartedExec};
 use crate::runtime::Runtime;
 
-const PIECE: usize = 64 * 1024;
-const CONNECT_LIMIT: Duration = Duration::from_secs(5);
+const CHUNK_BYTES: usize = 64 * 1024;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// An interactive operation on a container, other than `exec`.
 #[derive(Debug)]
@@ -80,8 +80,8 @@ pub fn start_action(runtime: Arc<Runtime>, action: Action, inputs: Inputs) -> Ev
     let mut task = tokio::task::JoinSet::new();
     task.spawn(async move {
         let output = Output(sender);
-        let ended = Box::pin(serve(&runtime, action, inputs, &output)).await;
-        drop(output.0.send(ended.map(Event::ExitCode)).await);
+        let result = Box::pin(serve(&runtime, action, inputs, &output)).await;
+        drop(output.0.send(result.map(Event::ExitCode)).await);
     });
     Box::pin(stream::poll_fn(move |context| {
         let _owned_by_the_events = &task;
@@ -102,8 +102,8 @@ async fn serve(runtime: &Runtime, action: Action, inputs: Inputs, output: &Outpu
         }
         Action::CopyFrom { container, path } => {
             let mut archive = engine.download(&container, &path).await?;
-            while let Some(piece) = archive.try_next().await? {
-                output.send(Event::Stdout(piece.into())).await;
+            while let Some(chunk) = archive.try_next().await? {
+                output.send(Event::Stdout(chunk.into())).await;
             }
         }
         Action::CopyTo { container, path } => {
@@ -156,7 +156,7 @@ async fn relay(
         Ok(i32::try_from(engine.wait(&id).await?).unwrap_or(-1))
     };
     tokio::select! {
-        ended = print => ended,
+        result = print => result,
         never = feed => never,
     }
 }
@@ -189,25 +189,25 @@ fn socket_address(replica: &str, address: Option<IpAddr>, port: u32) -> Result<S
 /// Forwards one TCP connection until the container closes it.
 async fn forward(address: SocketAddr, mut input: BoxStream<'static, Bytes>, output: &Output) -> Result<(), UserError> {
     let failed = |error: std::io::Error| UserError::from(InteractiveError::Connection { port: address.port(), error });
-    let connected = tokio::time::timeout(CONNECT_LIMIT, tokio::net::TcpStream::connect(address)).await;
+    let connected = tokio::time::timeout(CONNECT_TIMEOUT, tokio::net::TcpStream::connect(address)).await;
     let (mut reader, mut writer) = connected.map_err(std::io::Error::from).flatten().map_err(failed)?.into_split();
     let send = async {
-        while let Some(piece) = input.next().await
-            && writer.write_all(&piece).await.is_ok()
+        while let Some(chunk) = input.next().await
+            && writer.write_all(&chunk).await.is_ok()
         {}
         drop(writer);
         std::future::pending().await
     };
     let receive = async {
-        let mut piece = BytesMut::with_capacity(PIECE);
-        while reader.read_buf(&mut piece).await.map_err(failed)? > 0 {
-            output.send(Event::Stdout(piece.to_vec())).await;
-            piece.clear();
+        let mut chunk = BytesMut::with_capacity(CHUNK_BYTES);
+        while reader.read_buf(&mut chunk).await.map_err(failed)? > 0 {
+            output.send(Event::Stdout(chunk.to_vec())).await;
+            chunk.clear();
         }
         Ok(())
     };
     tokio::select! {
-        ended = receive => ended,
+        result = receive => result,
         never = send => never,
     }
 }
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_forwarded_connection_is_answered_after_the_end_of_its_input() {
+    async fn a_forwarded_connection_receives_the_response_after_input_eof() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let container = async {
             let (mut connection, _) = listener.accept().await.unwrap();
@@ -248,12 +248,12 @@ mod tests {
         let (sender, mut events) = mpsc::channel(16);
         let output = Output(sender);
         let input = stream::iter(["pi", "ng"].map(Bytes::from)).boxed();
-        let (ended, ()) = tokio::join!(forward(listener.local_addr().unwrap(), input, &output), container);
-        ended.unwrap();
-        let mut answer = Vec::new();
-        while let Ok(Ok(Event::Stdout(piece))) = events.try_recv() {
-            answer.extend(piece);
+        let (result, ()) = tokio::join!(forward(listener.local_addr().unwrap(), input, &output), container);
+        result.unwrap();
+        let mut response = Vec::new();
+        while let Ok(Ok(Event::Stdout(chunk))) = events.try_recv() {
+            response.extend(chunk);
         }
-        assert_eq!(answer, b"PING");
+        assert_eq!(response, b"PING");
     }
 }

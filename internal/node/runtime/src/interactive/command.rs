@@ -62,7 +62,7 @@ struct RunningCommand {
 impl RunningCommand {
     /// Returns the next event, and the command if more events follow.
     async fn next(mut self) -> (Result<Event, UserError>, Option<RunningCommand>) {
-        match self.next_piece().await {
+        match self.next_chunk().await {
             Some(Ok((OutputStream::Stdout, bytes))) => (Ok(Event::Stdout(bytes.into())), Some(self)),
             Some(Ok((OutputStream::Stderr, bytes))) => (Ok(Event::Stderr(bytes.into())), Some(self)),
             Some(Err(error)) => (Err(error.into()), None),
@@ -76,10 +76,10 @@ impl RunningCommand {
         }
     }
 
-    async fn next_piece(&mut self) -> Option<Result<(OutputStream, bytes::Bytes), EngineError>> {
+    async fn next_chunk(&mut self) -> Option<Result<(OutputStream, bytes::Bytes), EngineError>> {
         if let Some(feeding) = &mut self.feeding {
             tokio::select! {
-                piece = self.output.next() => return piece,
+                chunk = self.output.next() => return chunk,
                 () = feeding => self.feeding = None,
             }
         }

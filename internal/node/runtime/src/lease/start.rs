@@ -15,10 +15,10 @@ use jaco_types::{ExclusiveSlot, NodeId, ReplicaId};
 use super::Exclusive;
 
 /// The timeout for the linearizable read, which uses up lease time.
-const READ_LIMIT: Duration = Duration::from_secs(3);
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Checks whether an exclusive container may start on this node.
-pub(crate) struct StartRight {
+pub(crate) struct StartGate {
     store: Arc<dyn Store>,
     node: NodeId,
     exclusive: Option<Exclusive>,
@@ -32,22 +32,22 @@ pub(crate) enum StartDenied {
     NoLease,
     /// The linearizable read failed.
     #[error("cannot read the exclusive slot from the cluster")]
-    Unread(#[source] ProposeError),
+    ReadFailed(#[source] ProposeError),
     /// The cluster did not respond in time.
-    #[error("reading the exclusive slot from the cluster timed out after {} s", READ_LIMIT.as_secs())]
+    #[error("reading the exclusive slot from the cluster timed out after {} s", READ_TIMEOUT.as_secs())]
     TimedOut,
     /// No node owns the slot, and only the leader may assign it.
     #[error("the exclusive slot is not assigned to any node")]
-    Free,
+    Unassigned,
     /// Another node owns the slot.
     #[error("the exclusive slot is assigned to node {owner}")]
-    Elsewhere {
+    OwnedByOtherNode {
         /// The owning node.
         owner: NodeId,
     },
     /// The container was created for an earlier epoch of the slot.
     #[error("the exclusive slot is in epoch {held}, but the container was created for epoch {made:?}")]
-    OtherEpoch {
+    EpochMismatch {
         /// The slot's epoch.
         held: u64,
         /// The container's epoch, if it has one.
@@ -55,7 +55,7 @@ pub(crate) enum StartDenied {
     },
     /// The container may take longer to stop than the cluster waits before it reassigns the slot.
     #[error("the container may take {wanted:?} to stop, but the exclusive slot allows only {allowed:?}")]
-    TakesTooLong {
+    StopTooSlow {
         /// The container's stop timeout.
         wanted: Duration,
         /// The time that the slot allows.
@@ -63,10 +63,10 @@ pub(crate) enum StartDenied {
     },
 }
 
-impl StartRight {
+impl StartGate {
     /// Creates the gate. Without `exclusive`, every start is denied.
     pub(crate) fn new(store: Arc<dyn Store>, node: NodeId, exclusive: Option<Exclusive>) -> Self {
-        StartRight { store, node, exclusive }
+        StartGate { store, node, exclusive }
     }
 
     /// Checks that a container that was created in this epoch, with this stop grace period, may start now.
@@ -77,8 +77,8 @@ impl StartRight {
         grace: Option<Duration>,
     ) -> Result<(), StartDenied> {
         self.check_lease()?;
-        let read = tokio::time::timeout(READ_LIMIT, self.store.linearizable_view()).await;
-        let view = read.map_err(|_elapsed| StartDenied::TimedOut)?.map_err(StartDenied::Unread)?;
+        let read = tokio::time::timeout(READ_TIMEOUT, self.store.linearizable_view()).await;
+        let view = read.map_err(|_elapsed| StartDenied::TimedOut)?.map_err(StartDenied::ReadFailed)?;
         self.check_slot(&view, replica, made, ExclusiveSlot::time_to_stop(grace))?;
         self.check_lease()
     }
@@ -98,15 +98,15 @@ impl StartRight {
         wanted: Duration,
     ) -> Result<(), StartDenied> {
         let slot =
-            view.get::<ExclusiveSlot>(replica.as_str()).filter(|slot| !slot.released).ok_or(StartDenied::Free)?;
+            view.get::<ExclusiveSlot>(replica.as_str()).filter(|slot| !slot.released).ok_or(StartDenied::Unassigned)?;
         if slot.owner != self.node {
-            return Err(StartDenied::Elsewhere { owner: slot.owner });
+            return Err(StartDenied::OwnedByOtherNode { owner: slot.owner });
         }
         if made != Some(slot.epoch) {
-            return Err(StartDenied::OtherEpoch { held: slot.epoch, made });
+            return Err(StartDenied::EpochMismatch { held: slot.epoch, made });
         }
         match slot.stop_within {
-            Some(allowed) if allowed < wanted => Err(StartDenied::TakesTooLong { wanted, allowed }),
+            Some(allowed) if allowed < wanted => Err(StartDenied::StopTooSlow { wanted, allowed }),
             Some(_) | None => Ok(()),
         }
     }

@@ -27,17 +27,17 @@ async fn a_lease_is_translated_from_the_boot_time_clock_to_the_monotonic_clock()
     let lease = |until| Some(Lease { until, stop_within: 10 * SECOND });
     let held = permits(lease(1_004 * SECOND));
     assert_eq!((held.lease_until, held.stop_within), (Some(54_000), 10 * SECOND));
-    assert!(held.holds(NOW));
-    let ended = permits(lease(997 * SECOND));
-    assert_eq!((ended.lease_until, ended.stop_within), (Some(47_000), 10 * SECOND));
-    assert!(!ended.holds(NOW));
+    assert!(held.has_lease(NOW));
+    let expired = permits(lease(997 * SECOND));
+    assert_eq!((expired.lease_until, expired.stop_within), (Some(47_000), 10 * SECOND));
+    assert!(!expired.has_lease(NOW));
     for (wanted, left) in [(Some(30), 6), (None, 6), (Some(8), 4), (Some(5), 1), (Some(4), 0), (Some(0), 0)] {
-        assert_eq!(ended.grace(wanted.map(|wanted| wanted * SECOND), NOW), left * SECOND, "{wanted:?}");
+        assert_eq!(expired.grace(wanted.map(|wanted| wanted * SECOND), NOW), left * SECOND, "{wanted:?}");
     }
     assert_eq!(held.grace(Some(2 * SECOND), NOW), 2 * SECOND, "all of it while the lease holds");
     let long_ago = permits(lease(900 * SECOND));
-    assert!(!long_ago.holds(NOW) && long_ago.grace(Some(30 * SECOND), NOW).is_zero());
-    assert!(!permits(None).holds(NOW));
+    assert!(!long_ago.has_lease(NOW) && long_ago.grace(Some(30 * SECOND), NOW).is_zero());
+    assert!(!permits(None).has_lease(NOW));
 }
 
 #[tokio::test]
@@ -47,7 +47,7 @@ async fn only_slots_of_this_node_count() {
     assert!(may("a-b-0"));
     assert!(!may("a-b-1") && !may("a-b-2") && !may("a-b-3"));
     let short = permits(Some(Lease { until: 1_001 * SECOND, stop_within: SECOND }));
-    assert!(short.holds(NOW) && !short.may_start(&ReplicaId::new("a-b-0").unwrap(), NOW));
+    assert!(short.has_lease(NOW) && !short.may_start(&ReplicaId::new("a-b-0").unwrap(), NOW));
 }
 
 #[test]
@@ -62,7 +62,7 @@ fn a_lease_is_never_replaced_by_a_shorter_one() {
 }
 
 #[test]
-fn a_slot_is_stored_in_this_form_and_one_without_a_time_to_stop_is_read() {
+fn slot_format_is_stable_and_stop_within_is_optional() {
     let replica = ReplicaId::new("a-b-0").unwrap();
     let slot = ExclusiveSlot { replica, owner: NODE, epoch: 4, stop_within: Some(3 * SECOND), released: false };
     let text = r#"{"replica":"a-b-0","owner":"0000000000000007","epoch":4,"stop_within":3000000000}"#;

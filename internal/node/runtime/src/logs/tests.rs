@@ -16,7 +16,7 @@ async fn read(chunks: Vec<Result<OutputChunk, EngineError>>) -> Vec<Result<LogLi
 
 #[tokio::test]
 async fn parts_of_a_line_are_joined_per_stream_up_to_a_short_one() {
-    let part = "a".repeat(LOG_MESSAGE_BYTES);
+    let part = "a".repeat(MAX_LOG_MESSAGE_BYTES);
     for newline in ["\n", ""] {
         let lines = read(vec![
             chunk(OutputStream::Stdout, format!("{T1} {part}")),
@@ -38,25 +38,25 @@ async fn parts_of_a_line_are_joined_per_stream_up_to_a_short_one() {
 }
 
 #[tokio::test]
-async fn a_line_that_is_too_long_becomes_several_of_one_time() {
-    let part = chunk(OutputStream::Stdout, format!("{T1} {}", "a".repeat(LOG_MESSAGE_BYTES)));
+async fn an_overlong_line_is_split_into_lines_with_the_same_timestamp() {
+    let part = chunk(OutputStream::Stdout, format!("{T1} {}", "a".repeat(MAX_LOG_MESSAGE_BYTES)));
     let lines = read([vec![part; 128], vec![chunk(OutputStream::Stdout, "end\n".to_owned())]].concat()).await;
     let lines = lines.into_iter().map(Result::unwrap).map(|line| (line.time_ns, line.text.len()));
-    assert_eq!(Vec::from_iter(lines), [(T1_NS, MAX_LINE), (T1_NS, MAX_LINE), (T1_NS, 3)]);
+    assert_eq!(Vec::from_iter(lines), [(T1_NS, MAX_LINE_BYTES), (T1_NS, MAX_LINE_BYTES), (T1_NS, 3)]);
 }
 
 #[tokio::test]
 async fn an_error_comes_last_and_nothing_is_lost_before_it() {
-    let away = EngineError::Unreachable { socket: "s".to_owned(), reason: "gone".to_owned() };
-    let half = "a".repeat(LOG_MESSAGE_BYTES);
-    let lines = read(vec![chunk(OutputStream::Stdout, format!("{T1} {half}")), Err(away.clone())]).await;
+    let unreachable = EngineError::Unreachable { socket: "s".to_owned(), reason: "gone".to_owned() };
+    let half = "a".repeat(MAX_LOG_MESSAGE_BYTES);
+    let lines = read(vec![chunk(OutputStream::Stdout, format!("{T1} {half}")), Err(unreachable.clone())]).await;
     assert_eq!(lines.len(), 2);
     assert_eq!(lines[0].as_ref().unwrap().text, half);
-    assert_eq!(lines[1], Err(away));
+    assert_eq!(lines[1], Err(unreachable));
 }
 
 #[tokio::test]
-async fn text_without_a_time_and_broken_bytes_are_kept() {
+async fn text_without_a_timestamp_and_invalid_utf8_are_kept() {
     let odd = Ok(OutputChunk { stream: OutputStream::Stdout, bytes: Bytes::from_static(b"\xff x\n") });
     let lines = read(vec![odd]).await;
     let line = lines.into_iter().next().unwrap().unwrap();
@@ -64,6 +64,6 @@ async fn text_without_a_time_and_broken_bytes_are_kept() {
 }
 
 #[test]
-fn a_time_may_be_in_the_zone_of_the_host() {
-    assert_eq!(stamp(b"2026-01-02T04:04:05.000000001+01:00 text"), (Some(T1_NS), &b"text"[..]));
+fn a_timestamp_may_be_in_the_host_time_zone() {
+    assert_eq!(split_timestamp(b"2026-01-02T04:04:05.000000001+01:00 text"), (Some(T1_NS), &b"text"[..]));
 }

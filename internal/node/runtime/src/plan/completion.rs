@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use jaco_types::{ReplicaObserved, ReplicaState, RestartLimits, RestartMode, ServiceSpec};
 
-use super::{Facts, SUSTAINED_MS, Wanted, restart_pause};
+use super::{Facts, SUSTAINED_MS, Wanted, restart_delay};
 use crate::engine::Container;
 
 /// Exit codes from this value up mean a signal, or that Docker lost track of the process.
-const KILLED: i64 = 128;
+const MIN_SIGNAL_EXIT_CODE: i64 = 128;
 /// Prevents a `delay` of 0 from causing a busy restart loop.
-const LEAST_DELAY_MS: u64 = 100;
+const MIN_DELAY_MS: u64 = 100;
 
 /// Why a replica is not restarted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,26 +30,26 @@ impl FinalState {
 
 /// Why a container's process exited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum EndCause {
+pub enum ExitCause {
     /// The process exited on its own, so its exit code counts.
-    Program,
+    Process,
     /// A shutdown or power failure may have stopped it, so the exit code is meaningless.
     Shutdown,
     /// A signal from Docker stopped a task. Either a user requested that, or Docker is about to shut down.
     Signal,
 }
 
-impl EndCause {
+impl ExitCause {
     /// Returns the cause, assuming that the container has exited.
     pub(super) fn of(wanted: &Wanted<'_>, container: &Container, facts: &Facts<'_>) -> Self {
         let has_own_stop_signal = wanted.service.container.stop_signal.is_some();
-        if facts.signals.has_cut_off(container, has_own_stop_signal) && wanted.is_task() {
-            return if facts.watched { EndCause::Signal } else { EndCause::Shutdown };
+        if facts.signals.was_signaled_to_stop(container, has_own_stop_signal) && wanted.is_task() {
+            return if facts.watched { ExitCause::Signal } else { ExitCause::Shutdown };
         }
         let has_exited_meanwhile = wanted.service.restart != RestartMode::Always
-            && container.exit_code < KILLED
+            && container.exit_code < MIN_SIGNAL_EXIT_CODE
             && container.finished_at_ms >= Some(facts.engine_since_ms);
-        if facts.watched || has_exited_meanwhile { EndCause::Program } else { EndCause::Shutdown }
+        if facts.watched || has_exited_meanwhile { ExitCause::Process } else { ExitCause::Shutdown }
     }
 }
 
@@ -74,12 +74,12 @@ impl RestartPolicy {
     }
 
     /// Whether restarts stop after this many consecutive failures.
-    pub(super) fn gives_up(self, failures: u32) -> bool {
+    pub(super) fn is_exhausted_after(self, failures: u32) -> bool {
         self.mode == RestartMode::No || self.limits.max_attempts.is_some_and(|restarts| failures > restarts)
     }
 
-    pub(super) fn pause_ms(self, failures: u32) -> u64 {
-        self.limits.delay.map_or(restart_pause(failures), |delay| milliseconds(delay).max(LEAST_DELAY_MS))
+    pub(super) fn delay_ms(self, failures: u32) -> u64 {
+        self.limits.delay.map_or(restart_delay(failures), |delay| milliseconds(delay).max(MIN_DELAY_MS))
     }
 
     /// Returns the run length that resets the failure count. With `max_attempts` and no `window`, the count is never

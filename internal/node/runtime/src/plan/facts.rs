@@ -32,7 +32,7 @@ pub struct Facts<'a> {
     /// IDs of containers that are being stopped and removed, and so cannot be reused for a replica.
     pub retiring: &'a BTreeSet<String>,
     /// Volumes that are being copied. No container may run on them.
-    pub held_volumes: &'a BTreeSet<String>,
+    pub locked_volumes: &'a BTreeSet<String>,
     /// Replicas whose volumes a backup has frozen or is about to freeze. Their steps are deferred.
     pub settled: &'a BTreeSet<ReplicaId>,
     /// The wall clock time at which the host booted or Docker came back up. A container that exited earlier may have
@@ -45,7 +45,7 @@ pub struct Facts<'a> {
 }
 
 impl Facts<'_> {
-    pub(super) fn is_on_held_volume(&self, container: &Container) -> bool {
-        container.mounts_any(self.held_volumes)
+    pub(super) fn is_on_locked_volume(&self, container: &Container) -> bool {
+        container.mounts_any(self.locked_volumes)
     }
 }

@@ -13,7 +13,7 @@ pub(super) struct Interruption {
 
 impl Interruption {
     /// Returns the interruption of a replica with this container, given its value in the previous plan.
-    pub(super) fn follow(before: Option<Self>, container: Option<&Container>, facts: &Facts<'_>) -> Option<Self> {
+    pub(super) fn advance(before: Option<Self>, container: Option<&Container>, facts: &Facts<'_>) -> Option<Self> {
         container.filter(|container| !container.is_up() && container.started_at_ms.is_some())?;
         let now = facts.now.mono_ms;
         let found = if facts.watched { before? } else { Interruption { found_at: now, caught_up_at: None } };

@@ -3,29 +3,29 @@
 //! After a daemon restart, this state is initialized from the committed observation, so that no failure is lost or
 //! invented.
 
-mod ending;
+mod failed_run;
 mod steps;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_types::{
-    ErrorCode, LastEnding, Mishaps, PERMANENT_DETAIL, ReplicaDesired, ReplicaObserved, ReplicaState, ServiceName,
-    StateChange,
+    ErrorCode, FailureHistory, LastEnding, PERMANENT_DETAIL, ReplicaDesired, ReplicaObserved, ReplicaState,
+    ServiceName, StateChange,
 };
 
 use super::interruption::Interruption;
-use super::{EndCause, FinalState, MAX_FAILURES, RestartPolicy, SUSTAINED_MS, is_serving};
+use super::{ExitCause, FinalState, MAX_FAILURES, RestartPolicy, SUSTAINED_MS, is_serving};
 use crate::engine::{Container, Health, ProcessState};
 use crate::now::{Now, Stopwatch};
-pub use ending::Ending;
+pub use failed_run::FailedRun;
 
 /// The window in which restarts count toward flapping, in milliseconds.
 const FLAP_WINDOW_MS: u64 = 60_000;
 /// The number of failures within the window at which a replica is flapping.
-const FLAPS: usize = 3;
+const FLAP_THRESHOLD: usize = 3;
 /// A failure within this time before Docker became unavailable does not count. When Docker shuts down, it first stops
 /// its containers and allows each up to 15 s.
-const ENGINE_STOP_MS: u64 = 20_000;
+const ENGINE_SHUTDOWN_WINDOW_MS: u64 = 20_000;
 /// One run of one container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Run {
@@ -113,13 +113,13 @@ pub struct Memory {
     /// The number of restarts in this generation, excluding starts after a volume lock.
     pub restart_count: u32,
     /// Whether a volume lock is the only reason that the container was stopped.
-    pub(super) is_stopped_for_hold: bool,
+    pub(super) is_stopped_for_lock: bool,
     /// The last run whose exit or failed health check was counted, so that each counts only once.
-    pub judged: Option<Run>,
+    pub counted_run: Option<Run>,
     /// How the last failed run ended.
-    pub ending: Option<Ending>,
+    pub failed_run: Option<FailedRun>,
     /// The recent exit and OOM kills that are reported to users.
-    pub mishaps: Mishaps,
+    pub mishaps: FailureHistory,
     /// The earliest monotonic time of the next attempt.
     pub retry_at: Option<u64>,
     /// The same time on the wall clock. Set only after a container failure, not after a failed step.
@@ -149,12 +149,12 @@ pub struct Memory {
     /// Containers that the runtime or the guard is stopping. Their next exit is not a failure.
     pub halted: BTreeSet<String>,
     /// Monotonic times of recent failures.
-    pub recent: Vec<u64>,
+    pub recent_failures: Vec<u64>,
     /// Set after a reboot or a Docker restart, until the container is running again.
     pub(super) interruption: Option<Interruption>,
     /// The monotonic time since which a task that was stopped by a signal has been waiting to see whether Docker shuts
     /// down.
-    pub(super) cut_off_at: Option<u64>,
+    pub(super) signaled_at: Option<u64>,
     /// The last ten states.
     pub history: Vec<StateChange>,
     /// The last failure, which is undone if a Docker shutdown turns out to have caused it.
@@ -168,7 +168,7 @@ fn end_ms(container: &Container, now: Now) -> u64 {
 
 impl Memory {
     /// Restores the state from the committed observation after a daemon restart.
-    pub fn seed(observed: &ReplicaObserved) -> Self {
+    pub fn from_observed(observed: &ReplicaObserved) -> Self {
         let run =
             observed.container_id.clone().map(|container| Run { container, started_at_ms: observed.started_at_ms });
         let failed = observed.failures > 0 || observed.code.is_some();
@@ -179,8 +179,8 @@ impl Memory {
             failures: observed.failures,
             restart_count: observed.restart_count,
             passed: if is_running && observed.trial.is_none() { run.clone() } else { None },
-            judged: if failed && !is_running { run } else { None },
-            ending: failed.then(|| Ending::read(&observed.details)),
+            counted_run: if failed && !is_running { run } else { None },
+            failed_run: failed.then(|| FailedRun::read(&observed.details)),
             history: observed.history.clone(),
             mishaps: observed.mishaps.clone(),
             final_state: FinalState::of(observed),
@@ -189,7 +189,7 @@ impl Memory {
     }
 
     /// Resets failures and backoff when the desired generation or attempt has changed.
-    pub fn follow(&mut self, desired: &ReplicaDesired) {
+    pub fn sync_generation(&mut self, desired: &ReplicaDesired) {
         if (self.generation, self.attempt) == (desired.generation, desired.attempt) {
             return;
         }
@@ -208,20 +208,20 @@ impl Memory {
         self.generation = desired.generation;
         self.attempt = desired.attempt;
         self.failures = fresh.failures;
-        self.ending = None;
+        self.failed_run = None;
         self.attempt_now();
         self.problem = None;
         self.failed_steps = 0;
         self.failed_pulls = 0;
-        self.recent.clear();
+        self.recent_failures.clear();
         self.undo = None;
     }
 
     /// Updates the state from the replica's container. A container that a shutdown stopped is restarted without
     /// counting as a failure.
-    pub fn note(&mut self, container: &Container, now: Now, cause: EndCause) {
-        let cut_off_at = self.cut_off_at.take();
-        self.note_missed_kill(container, now);
+    pub fn update(&mut self, container: &Container, now: Now, cause: ExitCause) {
+        let signaled_at = self.signaled_at.take();
+        self.record_missed_oom_kill(container, now);
         if self.final_state.is_some() {
             return;
         }
@@ -230,29 +230,30 @@ impl Memory {
             self.up_for = container.started_at_ms.map(|started_ms| (run.clone(), Stopwatch::since(started_ms, now)));
         }
         if is_serving(container, now) {
-            self.note_serving(container, run, now);
+            self.record_serving(container, run, now);
             return;
         }
         let unhealthy = container.state == ProcessState::Running && container.health == Some(Health::Unhealthy);
-        let ended = container.state == ProcessState::Exited && container.started_at_ms.is_some();
-        if !(unhealthy || ended) || self.judged.as_ref() == Some(&run) {
+        let has_exited = container.state == ProcessState::Exited && container.started_at_ms.is_some();
+        if !(unhealthy || has_exited) || self.counted_run.as_ref() == Some(&run) {
             return;
         }
         // Wait before reporting a result, because it cannot be undone once the leader has acted on it.
-        let shutdown_by = cut_off_at.unwrap_or(now.mono_ms) + ENGINE_STOP_MS;
-        if ended && cause == EndCause::Signal && !self.halted.contains(&container.id) && now.mono_ms < shutdown_by {
-            self.cut_off_at = cut_off_at.or(Some(now.mono_ms));
+        let shutdown_by = signaled_at.unwrap_or(now.mono_ms) + ENGINE_SHUTDOWN_WINDOW_MS;
+        if has_exited && cause == ExitCause::Signal && !self.halted.contains(&container.id) && now.mono_ms < shutdown_by
+        {
+            self.signaled_at = signaled_at.or(Some(now.mono_ms));
             self.retry_at = Some(shutdown_by);
             return;
         }
         let ran = self.served_ms(container, &run, now);
-        self.judged = Some(run);
+        self.counted_run = Some(run);
         self.running_since = None;
         self.passed = None;
-        if ended && self.halted.remove(&container.id) {
+        if has_exited && self.halted.remove(&container.id) {
             return;
         }
-        if ended && cause == EndCause::Shutdown {
+        if has_exited && cause == ExitCause::Shutdown {
             self.attempt_now();
             return;
         }
@@ -260,7 +261,7 @@ impl Memory {
             self.failures = 0;
         }
         self.undo = Some(CountedFailure { at_ms: now.mono_ms, failures_before: self.failures });
-        if ended && cause == EndCause::Program && self.policy.is_success(container.exit_code) {
+        if has_exited && cause == ExitCause::Process && self.policy.is_success(container.exit_code) {
             self.final_state = Some(FinalState::Completed);
             self.failures = 0;
             // An earlier failure is no longer the most recent exit.
@@ -268,34 +269,34 @@ impl Memory {
             return;
         }
         self.failures += 1;
-        self.final_state = (ended && self.policy.gives_up(self.failures)).then_some(FinalState::Failed);
-        self.recent.retain(|at| at + FLAP_WINDOW_MS > now.mono_ms);
-        self.recent.push(now.mono_ms);
-        let ending = Ending::of(container, cause);
+        self.final_state = (has_exited && self.policy.is_exhausted_after(self.failures)).then_some(FinalState::Failed);
+        self.recent_failures.retain(|at| at + FLAP_WINDOW_MS > now.mono_ms);
+        self.recent_failures.push(now.mono_ms);
+        let failed_run = FailedRun::of(container, cause);
         let at_ms = end_ms(container, now);
         self.mishaps.last_ending =
-            Some(LastEnding { at_ms, exit_code: ending.exit_code, out_of_memory: ending.oom_killed });
-        self.ending = Some(ending);
-        let pause = self.policy.pause_ms(self.failures);
-        self.retry_at = Some(now.mono_ms + pause);
-        self.next_attempt_ms = Some(now.wall_ms + pause);
+            Some(LastEnding { at_ms, exit_code: failed_run.exit_code, out_of_memory: failed_run.oom_killed });
+        self.failed_run = Some(failed_run);
+        let delay = self.policy.delay_ms(self.failures);
+        self.retry_at = Some(now.mono_ms + delay);
+        self.next_attempt_ms = Some(now.wall_ms + delay);
     }
 
     /// Records that the container is on a locked volume. Must be called before [`Memory::update`], which forgets who
     /// stopped a run.
-    pub(super) fn note_hold(&mut self, container: &Container) {
-        let has_failed = self.judged == Some(Run::of(container));
+    pub(super) fn record_volume_lock(&mut self, container: &Container) {
+        let has_failed = self.counted_run == Some(Run::of(container));
         if self.halted.contains(&container.id) && !has_failed {
-            self.is_stopped_for_hold = true;
+            self.is_stopped_for_lock = true;
         }
     }
 
     /// Records an OOM kill whose event was lost while the daemon was down. Docker still reports that the run had one.
-    fn note_missed_kill(&mut self, container: &Container, now: Now) {
+    fn record_missed_oom_kill(&mut self, container: &Container, now: Now) {
         let is_known = self.mishaps.memory_kills_ms.last().copied() >= container.started_at_ms;
         if container.oom_killed && !is_known {
             let at_ms = end_ms(container, now);
-            self.mishaps.note_memory_kill(at_ms.max(container.started_at_ms.unwrap_or(0)));
+            self.mishaps.record_oom_kill(at_ms.max(container.started_at_ms.unwrap_or(0)));
         }
     }
 
@@ -306,7 +307,7 @@ impl Memory {
 
     /// Records the dependencies that have no running replica. When one of them starts, a failed container is restarted
     /// immediately.
-    pub fn note_dependencies(&mut self, missing: BTreeSet<ServiceName>) {
+    pub fn record_dependencies(&mut self, missing: BTreeSet<ServiceName>) {
         let came_up = self.missing_dependencies.iter().any(|service| !missing.contains(service));
         self.missing_dependencies = missing;
         if came_up && self.failures > 0 && self.problem.is_none() {
@@ -319,11 +320,11 @@ impl Memory {
         self.next_attempt_ms = None;
     }
 
-    fn note_serving(&mut self, container: &Container, run: Run, now: Now) {
+    fn record_serving(&mut self, container: &Container, run: Run, now: Now) {
         // The container is healthy again. If its health check fails again in this run, or the run ends, that counts as
         // a new failure.
-        if self.judged.as_ref() == Some(&run) {
-            self.judged = None;
+        if self.counted_run.as_ref() == Some(&run) {
+            self.counted_run = None;
         }
         let since = match (&self.running_since, container.health) {
             (Some((known, since)), _) if *known == run => *since,
@@ -338,7 +339,7 @@ impl Memory {
             self.failures = 0;
         }
         if now.wall_ms.saturating_sub(since) >= SUSTAINED_MS {
-            self.recent.clear();
+            self.recent_failures.clear();
             self.failed_steps = 0;
         }
     }
@@ -357,17 +358,17 @@ impl Memory {
     /// caused it.
     pub fn engine_lost(&mut self, now: Now) {
         if let Some(counted) = self.undo.take()
-            && counted.at_ms + ENGINE_STOP_MS > now.mono_ms
+            && counted.at_ms + ENGINE_SHUTDOWN_WINDOW_MS > now.mono_ms
         {
             self.failures = counted.failures_before;
             self.final_state = None;
             self.attempt_now();
-            self.recent.pop();
+            self.recent_failures.pop();
         }
     }
 
     /// Whether the replica fails so often that a short run should not change its state to running.
-    pub fn flapping(&self, now: Now) -> bool {
-        self.recent.iter().filter(|&&at| at + FLAP_WINDOW_MS > now.mono_ms).count() >= FLAPS
+    pub fn is_flapping(&self, now: Now) -> bool {
+        self.recent_failures.iter().filter(|&&at| at + FLAP_WINDOW_MS > now.mono_ms).count() >= FLAP_THRESHOLD
     }
 }

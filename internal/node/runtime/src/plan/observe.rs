@@ -6,12 +6,13 @@ use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
 
 use jaco_types::{
-    AWAITS_HEALTH_DETAIL, ClusterMeta, Endpoint, ErrorCode, JoinedNetwork, Mishaps, Outgoing, ReplicaId,
+    AWAITS_HEALTH_DETAIL, ClusterMeta, Endpoint, ErrorCode, FailureHistory, JoinedNetwork, Outgoing, ReplicaId,
     ReplicaObserved, ReplicaRole, ReplicaState, ServiceName,
 };
 
 use super::{
-    Ending, FinalState, ImageState, Memory, SUSTAINED_MS, Wanted, World, is_serving, split, start_order, trial,
+    FailedRun, FinalState, ImageState, Memory, SUSTAINED_MS, Wanted, World, is_serving, split, start_order,
+    verification,
 };
 use crate::engine::{Container, Health, ProcessState};
 use crate::lease::ExclusivePermits;
@@ -69,7 +70,7 @@ pub fn observe(world: &World<'_>, id: &ReplicaId) -> Option<ReplicaObserved> {
             Some(_) | None => Default::default(),
         },
         outgoing,
-        trial: trial::judge(world, wanted, memory, split.current).map(|progress| progress.state),
+        trial: verification::evaluate(world, wanted, memory, split.current).map(|progress| progress.state),
         starting_endpoints: split
             .current
             .filter(|current| current.is_up() && !serves)
@@ -87,9 +88,9 @@ pub fn observe(world: &World<'_>, id: &ReplicaId) -> Option<ReplicaObserved> {
     })
 }
 
-fn mishaps(world: &World<'_>, memory: &Memory) -> Mishaps {
+fn mishaps(world: &World<'_>, memory: &Memory) -> FailureHistory {
     let is_stored = world.records.view.cluster().is_some_and(ClusterMeta::has_probes);
-    if is_stored { memory.mishaps.clone() } else { Mishaps::default() }
+    if is_stored { memory.mishaps.clone() } else { FailureHistory::default() }
 }
 
 /// Returns the observation of a replica that is no longer desired: `stopped` without endpoints until its containers are
@@ -153,7 +154,7 @@ impl Status {
         Status { state, code: None, message: None, details: BTreeMap::new() }
     }
 
-    fn because(state: ReplicaState, message: impl Into<String>) -> Self {
+    fn with_message(state: ReplicaState, message: impl Into<String>) -> Self {
         Status { message: Some(message.into()), ..Status::plain(state) }
     }
 }
@@ -165,12 +166,12 @@ fn status(
     current: Option<&Container>,
     being_replaced: bool,
 ) -> Status {
-    let on_its_way = if being_replaced { ReplicaState::Updating } else { ReplicaState::Pending };
+    let transitional = if being_replaced { ReplicaState::Updating } else { ReplicaState::Pending };
     let serves =
         current.is_some_and(|now| is_serving(now, world.facts.now) && !memory.withdrawing.contains_key(&now.id));
     match memory.final_state {
         Some(FinalState::Completed) => return Status::plain(ReplicaState::Completed),
-        Some(FinalState::Failed) => return given_up(memory),
+        Some(FinalState::Failed) => return permanently_failed(memory),
         None => {}
     }
     // The leader starts the job's next run after this report, so any start in progress must have finished.
@@ -179,42 +180,45 @@ fn status(
     if wanted.desired.role == ReplicaRole::EndedRun && !may_run {
         return Status::plain(ReplicaState::Stopped);
     }
-    if let Some(status) = waiting_for(&start_order::awaited(world, wanted, memory)) {
+    if let Some(status) = waiting_for(&start_order::unmet_dependencies(world, wanted, memory)) {
         return status;
     }
-    if current.is_some_and(|current| !serves && world.facts.is_on_held_volume(current)) {
-        return Status::because(ReplicaState::Pending, "the container is stopped while its volume is being copied");
+    if current.is_some_and(|current| !serves && world.facts.is_on_locked_volume(current)) {
+        return Status::with_message(
+            ReplicaState::Pending,
+            "the container is stopped while its volume is being copied",
+        );
     }
     if memory.is_exhausted() && memory.problem.is_none() && !serves {
         return exhausted(memory);
     }
     match current {
-        Some(current) if current.is_up() => up(world, memory, current, on_its_way),
+        Some(current) if current.is_up() => up(world, memory, current, transitional),
         Some(_) | None if wanted.service.exclusive && world.facts.permits.unguarded.is_some() => {
             unguarded(world.facts.permits)
         }
-        Some(current) if memory.problem.is_none() && current.state == ProcessState::Exited => ended(memory),
-        Some(_) | None => waiting(wanted, memory, on_its_way),
+        Some(current) if memory.problem.is_none() && current.state == ProcessState::Exited => exited(memory),
+        Some(_) | None => waiting(wanted, memory, transitional),
     }
 }
 
-fn up(world: &World<'_>, memory: &Memory, current: &Container, on_its_way: ReplicaState) -> Status {
+fn up(world: &World<'_>, memory: &Memory, current: &Container, transitional: ReplicaState) -> Status {
     if current.state == ProcessState::Paused {
-        return Status::because(ReplicaState::Degraded, "the container is paused");
+        return Status::with_message(ReplicaState::Degraded, "the container is paused");
     }
     if current.health == Some(Health::Unhealthy) {
         return Status {
-            details: ending_details(memory),
-            ..Status::because(ReplicaState::Degraded, "the health check is failing")
+            details: failure_details(memory),
+            ..Status::with_message(ReplicaState::Degraded, "the health check is failing")
         };
     }
     if memory.withdrawing.contains_key(&current.id) {
         let is_shutdown = world.facts.shutdown_since_ms.is_some();
         let why = if is_shutdown { "the node is shutting down" } else { "the container is being restarted" };
-        return Status::because(ReplicaState::Degraded, why);
+        return Status::with_message(ReplicaState::Degraded, why);
     }
     if current.health == Some(Health::Unready) {
-        return Status::because(
+        return Status::with_message(
             ReplicaState::Degraded,
             format!("the container is not ready: {}", current.health_output),
         );
@@ -226,14 +230,17 @@ fn up(world: &World<'_>, memory: &Memory, current: &Container, on_its_way: Repli
         if current.last_health_at_ms.is_none() && !current.health_output.is_empty() {
             details.insert("health_output".to_owned(), current.health_output.clone());
         }
-        return Status { details, ..Status::because(on_its_way, "the container has started, but is not healthy yet") };
+        return Status {
+            details,
+            ..Status::with_message(transitional, "the container has started, but is not healthy yet")
+        };
     }
     if !is_serving(current, world.facts.now) {
-        return Status::plain(on_its_way);
+        return Status::plain(transitional);
     }
     let since = memory.running_since.as_ref().map_or(world.facts.now.wall_ms, |(_, since)| *since);
-    if memory.flapping(world.facts.now) && world.facts.now.wall_ms.saturating_sub(since) < SUSTAINED_MS {
-        return Status::because(
+    if memory.is_flapping(world.facts.now) && world.facts.now.wall_ms.saturating_sub(since) < SUSTAINED_MS {
+        return Status::with_message(
             ReplicaState::Degraded,
             "the container failed several times within a minute, and receives no traffic until it has run for 10 s",
         );
@@ -243,7 +250,7 @@ fn up(world: &World<'_>, memory: &Memory, current: &Container, on_its_way: Repli
             "the container does not accept connections on route port {port}; it must listen on that port on all \
              addresses"
         );
-        return Status::because(ReplicaState::Running, text);
+        return Status::with_message(ReplicaState::Running, text);
     }
     Status::plain(ReplicaState::Running)
 }
@@ -251,26 +258,26 @@ fn up(world: &World<'_>, memory: &Memory, current: &Container, on_its_way: Repli
 /// Returns the status of an exclusive replica on a node that has no guard and therefore never starts it.
 fn unguarded(permits: &ExclusivePermits) -> Status {
     let reason = permits.unguarded.as_deref().unwrap_or_default();
-    Status::because(
+    Status::with_message(
         ReplicaState::Pending,
         format!("the guard for exclusive containers is unavailable on the node: {reason}"),
     )
 }
 
-fn ending_details(memory: &Memory) -> BTreeMap<String, String> {
-    memory.ending.as_ref().map(Ending::details).unwrap_or_default()
+fn failure_details(memory: &Memory) -> BTreeMap<String, String> {
+    memory.failed_run.as_ref().map(FailedRun::details).unwrap_or_default()
 }
 
-fn given_up(memory: &Memory) -> Status {
-    let mut details = ending_details(memory);
+fn permanently_failed(memory: &Memory) -> Status {
+    let mut details = failure_details(memory);
     details.insert(jaco_types::FINAL_DETAIL.to_owned(), "true".to_owned());
-    let is_cut_off = memory.ending.as_ref().is_some_and(|ending| ending.is_cut_off);
-    let how = if is_cut_off { "the container was stopped by a signal" } else { "the container failed" };
+    let was_signaled = memory.failed_run.as_ref().is_some_and(|failed_run| failed_run.was_signaled);
+    let how = if was_signaled { "the container was stopped by a signal" } else { "the container failed" };
     let how = memory.problem.as_ref().map_or(how, |problem| &problem.message);
     Status {
         code: Some(ErrorCode::RestartExhausted),
         details,
-        ..Status::because(
+        ..Status::with_message(
             ReplicaState::Failed,
             format!("{how}, and the restart policy allows no more attempts until the next apply"),
         )
@@ -278,16 +285,16 @@ fn given_up(memory: &Memory) -> Status {
 }
 
 fn exhausted(memory: &Memory) -> Status {
-    let how = match &memory.ending {
-        Some(ending) if ending.oom_killed => "the last run ran out of memory",
-        Some(ending) if ending.exit_code == Some(0) => {
+    let how = match &memory.failed_run {
+        Some(failed_run) if failed_run.oom_killed => "the last run ran out of memory",
+        Some(failed_run) if failed_run.exit_code == Some(0) => {
             "it exited with code 0; if it should run only once, set `restart: \"no\"`"
         }
-        Some(ending) if ending.exit_code.is_some() => "the last run exited",
+        Some(failed_run) if failed_run.exit_code.is_some() => "the last run exited",
         Some(_) => "the last run failed its health check",
         None => "see the logs",
     };
-    let mut details = ending_details(memory);
+    let mut details = failure_details(memory);
     let next = match memory.next_attempt_ms {
         Some(at_ms) => {
             let at = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(at_ms)).to_string();
@@ -305,31 +312,38 @@ fn exhausted(memory: &Memory) -> Status {
     }
 }
 
-fn ended(memory: &Memory) -> Status {
-    if memory.cut_off_at.is_some() {
+fn exited(memory: &Memory) -> Status {
+    if memory.signaled_at.is_some() {
         let text = "the container was stopped by a signal; it is restarted if Docker is shutting down, and marked \
                     as failed otherwise";
-        return Status::because(ReplicaState::Pending, text);
+        return Status::with_message(ReplicaState::Pending, text);
     }
-    match &memory.ending {
-        Some(ending) if memory.failures > 0 && ending.exit_code.is_some() => Status {
+    match &memory.failed_run {
+        Some(failed_run) if memory.failures > 0 && failed_run.exit_code.is_some() => Status {
             state: ReplicaState::Failed,
             code: Some(ErrorCode::ContainerExited),
             message: Some(
-                if ending.oom_killed { "the container ran out of memory and exited" } else { "the container exited" }
-                    .to_owned(),
+                if failed_run.oom_killed {
+                    "the container ran out of memory and exited"
+                } else {
+                    "the container exited"
+                }
+                .to_owned(),
             ),
-            details: ending_details(memory),
+            details: failure_details(memory),
         },
         Some(_) if memory.failures > 0 => Status {
-            details: ending_details(memory),
-            ..Status::because(ReplicaState::Degraded, "the health check failed, and the container is being restarted")
+            details: failure_details(memory),
+            ..Status::with_message(
+                ReplicaState::Degraded,
+                "the health check failed, and the container is being restarted",
+            )
         },
         Some(_) | None => Status::plain(ReplicaState::Pending),
     }
 }
 
-fn waiting(wanted: &Wanted<'_>, memory: &Memory, on_its_way: ReplicaState) -> Status {
+fn waiting(wanted: &Wanted<'_>, memory: &Memory, transitional: ReplicaState) -> Status {
     if let Some(status) = waiting_for(&wanted.desired.waiting_on) {
         return status;
     }
@@ -343,7 +357,9 @@ fn waiting(wanted: &Wanted<'_>, memory: &Memory, on_its_way: ReplicaState) -> St
     }
     match memory.image {
         ImageState::Pulling if memory.failed_pulls == 0 => Status::plain(ReplicaState::Pulling),
-        ImageState::Unknown | ImageState::Pulling | ImageState::Ready | ImageState::Failed => Status::plain(on_its_way),
+        ImageState::Unknown | ImageState::Pulling | ImageState::Ready | ImageState::Failed => {
+            Status::plain(transitional)
+        }
     }
 }
 

@@ -27,7 +27,7 @@ pub struct Wanted<'a> {
 impl Wanted<'_> {
     /// Whether something depends on the replica's result: it is a job run, or another service waits for it to complete.
     pub fn is_task(&self) -> bool {
-        self.desired.is_run() || self.deployment.awaits_end_of(&self.desired.service)
+        self.desired.is_run() || self.deployment.awaits_completion_of(&self.desired.service)
     }
 
     /// Whether the replica's container mounts the volume with this Docker name.
@@ -89,7 +89,8 @@ impl<'a> Records<'a> {
     pub fn mounting(&self, volume: &str) -> Vec<Wanted<'a>> {
         let copy = self.view.copy_on(volume, self.node).filter(|copy| !copy.writers.is_empty());
         let mounts_it = |wanted: &Wanted<'_>| {
-            wanted.mounts_volume(volume) || copy.is_some_and(|copy| copy.is_taken_by(wanted.deployment, wanted.desired))
+            wanted.mounts_volume(volume)
+                || copy.is_some_and(|copy| copy.is_mounted_by(wanted.deployment, wanted.desired))
         };
         self.wanted.values().copied().filter(mounts_it).collect()
     }
@@ -105,10 +106,10 @@ impl<'a> Records<'a> {
         if !missing.is_empty() {
             let runs =
                 |observed: &&ReplicaObserved| matches!(observed.state, ReplicaState::Running | ReplicaState::Completed);
-            let is_of_deployment = |observed: &&ReplicaObserved| observed.deployment == wanted.desired.deployment;
+            let is_in_deployment = |observed: &&ReplicaObserved| observed.deployment == wanted.desired.deployment;
             // A replica ID starts with the name of its deployment.
             let candidates = self.view.list_prefix::<ReplicaObserved>(wanted.desired.deployment.as_str());
-            for running in candidates.filter(runs).filter(is_of_deployment) {
+            for running in candidates.filter(runs).filter(is_in_deployment) {
                 missing.remove(&running.service);
             }
         }

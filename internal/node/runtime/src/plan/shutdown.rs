@@ -9,7 +9,7 @@ use crate::engine::Container;
 
 /// The timeout for waiting on dependents. A hosting provider may cut the power soon, and a database must have stopped
 /// by then.
-const ORDER_LIMIT_MS: u64 = 30_000;
+const DEPENDENTS_TIMEOUT_MS: u64 = 30_000;
 
 /// Returns a running container of the replica.
 pub(super) fn to_stop<'a>(world: &World<'a>, id: &ReplicaId) -> Option<&'a Container> {
@@ -24,12 +24,12 @@ pub(super) fn waits_until(world: &World<'_>, id: &ReplicaId, since_ms: u64) -> O
             && wanted.service.depends_on.contains_key(&own.service)
             && to_stop(world, other).is_some()
     });
-    let until = since_ms + ORDER_LIMIT_MS;
+    let until = since_ms + DEPENDENTS_TIMEOUT_MS;
     (is_needed && until > world.facts.now.mono_ms).then_some(until)
 }
 
 /// Whether nothing is left to stop.
-pub(crate) fn is_over(world: &World<'_>) -> bool {
+pub(crate) fn is_complete(world: &World<'_>) -> bool {
     let mut replicas = world.by_replica.keys().filter(|id| !world.records.blocked.contains(*id));
     replicas.all(|id| to_stop(world, id).is_none() && !world.facts.busy.contains(id))
 }

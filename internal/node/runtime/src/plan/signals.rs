@@ -24,7 +24,7 @@ struct LastSignals {
 
 impl Signals {
     /// Records an event. Events may arrive twice, and in any order.
-    pub fn note(&mut self, event: &ContainerEvent) {
+    pub fn record(&mut self, event: &ContainerEvent) {
         let Some(signal) = event.signal else { return };
         let last = self.0.entry(event.container.clone()).or_default();
         last.any_at_ms = last.any_at_ms.max(Some(signal.at_ms));
@@ -40,7 +40,7 @@ impl Signals {
 
     /// Whether a container's last run was signaled to stop. With a custom `stop_signal`, any signal may have been that
     /// one.
-    pub(super) fn has_cut_off(&self, container: &Container, has_own_stop_signal: bool) -> bool {
+    pub(super) fn was_signaled_to_stop(&self, container: &Container, has_own_stop_signal: bool) -> bool {
         let last = self.0.get(&container.id).copied().unwrap_or_default();
         let at_ms = if has_own_stop_signal { last.any_at_ms } else { last.harmful_at_ms };
         at_ms.zip(container.started_at_ms).is_some_and(|(at_ms, started_at_ms)| at_ms >= started_at_ms)

@@ -9,28 +9,28 @@ use super::{FinalState, Memory, Wanted, World, is_serving, split};
 use crate::engine::{Container, Health};
 
 /// The timeout for waiting on any dependency.
-const LIMIT_MS: u64 = 120_000;
+const DEPENDENCY_TIMEOUT_MS: u64 = 120_000;
 /// The timeout for waiting on a leader, without which nothing is known about other nodes.
-const LEADER_LIMIT_MS: u64 = 20_000;
+const LEADER_TIMEOUT_MS: u64 = 20_000;
 /// After a power failure on all nodes, the cluster state still shows containers as running. Within this time, their
 /// nodes either report or count as unresponsive.
 const STALE_REPORTS_MS: u64 = 6_000;
 /// How often a waiting replica checks these timeouts.
-pub(super) const CHECK_MS: u64 = 500;
+pub(super) const CHECK_INTERVAL_MS: u64 = 500;
 
 /// Returns the dependencies that an interrupted replica is still waiting for.
-pub(super) fn awaited(world: &World<'_>, wanted: &Wanted<'_>, memory: &Memory) -> Vec<ServiceName> {
+pub(super) fn unmet_dependencies(world: &World<'_>, wanted: &Wanted<'_>, memory: &Memory) -> Vec<ServiceName> {
     let now = world.facts.now.mono_ms;
-    let Some(interruption) = memory.interruption.filter(|found| now < found.found_at + LIMIT_MS) else {
+    let Some(interruption) = memory.interruption.filter(|found| now < found.found_at + DEPENDENCY_TIMEOUT_MS) else {
         return Vec::new();
     };
     let view = world.records.view;
     let meets = |replica: &ReplicaDesired, condition: DependencyCondition| match interruption.caught_up_at {
         _ if replica.node == world.records.node => is_ready_here(world, replica, condition),
-        None => now >= interruption.found_at + LEADER_LIMIT_MS,
+        None => now >= interruption.found_at + LEADER_TIMEOUT_MS,
         Some(caught_up_at) => {
             now >= caught_up_at + STALE_REPORTS_MS
-                && view.get::<NodeStatus>(&replica.node.to_string()).is_some_and(|status| !status.is_silent())
+                && view.get::<NodeStatus>(&replica.node.to_string()).is_some_and(|status| !status.is_unresponsive())
                 && view.get::<ReplicaObserved>(replica.id.as_str()).is_some_and(|observed| {
                     condition.is_met_by(observed.state)
                         || (condition.is_met_before_health() && observed.awaits_health())

@@ -44,7 +44,7 @@ struct Sim {
     /// Containers that are being removed.
     retiring: BTreeSet<String>,
     /// Volumes that are being copied.
-    held_volumes: BTreeSet<String>,
+    locked_volumes: BTreeSet<String>,
 }
 
 fn id() -> ReplicaId {
@@ -73,7 +73,7 @@ impl Sim {
             db_runs: false,
             volumes: BTreeMap::new(),
             retiring: BTreeSet::new(),
-            held_volumes: BTreeSet::new(),
+            locked_volumes: BTreeSet::new(),
         }
     }
 
@@ -145,7 +145,7 @@ impl Sim {
             signals: &Signals::default(),
             busy: &BTreeSet::new(),
             retiring: &self.retiring,
-            held_volumes: &self.held_volumes,
+            locked_volumes: &self.locked_volumes,
             settled: &BTreeSet::new(),
             engine_since_ms: self.engine_since_ms,
             shutdown_since_ms: None,
@@ -183,7 +183,7 @@ impl Sim {
     fn apply(&mut self, step: &Step) {
         self.log.push(format!("{step:?}"));
         let now = self.now;
-        self.memory().step_begins(step, now);
+        self.memory().step_started(step, now);
         match step {
             Step::Withdraw { .. } => return,
             Step::Pull if self.pulls_fail => {
@@ -255,9 +255,9 @@ impl Sim {
             shares: Vec::new(),
             sources: Default::default(),
             anonymous: self.volumes.clone(),
-            borrows_volumes: false,
+            has_volumes_from: false,
             has_log: true,
-            left_volumes: Default::default(),
+            unmounted_volumes: Default::default(),
             tty: false,
             health_output: String::new(),
             last_log: "no database".to_owned(),

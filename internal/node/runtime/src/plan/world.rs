@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jaco_types::{ReplicaId, SpecHash, label};
 
 use super::interruption::Interruption;
-use super::{EndCause, Facts, Memory, OLD_SUFFIX, Records, RestartPolicy, Wanted, is_serving};
+use super::{ExitCause, Facts, Memory, OLD_SUFFIX, Records, RestartPolicy, Wanted, is_serving};
 use crate::engine::{Container, Health, ProcessState};
 use crate::labels::{epoch_of, replica_of};
 
@@ -39,7 +39,7 @@ impl<'a> World<'a> {
     }
 
     /// Whether the replica must be skipped, because a step is in progress or its spec is missing.
-    pub fn is_held(&self, id: &ReplicaId) -> bool {
+    pub fn is_busy_or_blocked(&self, id: &ReplicaId) -> bool {
         self.facts.busy.contains(id) || self.records.blocked.contains(id)
     }
 
@@ -56,7 +56,7 @@ impl<'a> World<'a> {
         }
         let (Facts { now, permits, .. }, records) = (self.facts, self.records);
         for (id, committed) in &records.committed {
-            self.memory.entry(id.clone()).or_insert_with(|| Memory::seed(committed));
+            self.memory.entry(id.clone()).or_insert_with(|| Memory::from_observed(committed));
         }
         for (id, wanted) in &records.wanted {
             let current = split(self, id).current;
@@ -65,17 +65,17 @@ impl<'a> World<'a> {
                 || current.is_some_and(|current| must_restart(self, current));
             let memory = self.memory.entry(id.clone()).or_default();
             memory.policy = RestartPolicy::of(wanted.service);
-            memory.follow(wanted.desired);
+            memory.sync_generation(wanted.desired);
             if let Some(current) = current {
                 // The guard may have stopped the container before this loop does. An exit without permission to run is
                 // not a failure.
                 if !permits.allow(current, now) {
                     memory.halted.insert(current.id.clone());
                 }
-                if self.facts.is_on_held_volume(current) {
-                    memory.note_hold(current);
+                if self.facts.is_on_locked_volume(current) {
+                    memory.record_volume_lock(current);
                 }
-                memory.note(current, now, EndCause::of(wanted, current, &self.facts));
+                memory.update(current, now, ExitCause::of(wanted, current, &self.facts));
                 // A container that no longer needs a restart returns to routing. That is too late once it has received
                 // its stop signal, because Docker kills it when its grace period ends.
                 let is_being_stopped = self.facts.busy.contains(id) && memory.halted.contains(&current.id);
@@ -83,9 +83,9 @@ impl<'a> World<'a> {
                     memory.withdrawing.remove(&current.id);
                 }
             }
-            memory.interruption = Interruption::follow(memory.interruption, current, &self.facts);
+            memory.interruption = Interruption::advance(memory.interruption, current, &self.facts);
             let fails = memory.failures > 0;
-            memory.note_dependencies(if fails { records.missing_dependencies(wanted) } else { BTreeSet::new() });
+            memory.record_dependencies(if fails { records.missing_dependencies(wanted) } else { BTreeSet::new() });
         }
     }
 }
@@ -143,24 +143,24 @@ pub(crate) fn split<'a>(world: &World<'a>, id: &ReplicaId) -> Split<'a> {
 fn matches_spec(world: &World<'_>, wanted: &Wanted<'_>, container: &Container) -> bool {
     let hash: &SpecHash = &wanted.desired.spec_hash;
     // A shared namespace is lost permanently when the container that owns it is removed.
-    let has_its_namespaces = container.shares.iter().all(|sibling| world.facts.containers.contains_key(sibling));
+    let has_its_namespaces = container.shares.iter().all(|peer| world.facts.containers.contains_key(peer));
     container.label(label::SPEC_HASH) == hash.as_str()
         && container.state != ProcessState::Dead
         && !world.facts.retiring.contains(&container.id)
-        && is_of_epoch(world, wanted, container)
+        && matches_epoch(world, wanted, container)
         && (container.is_up() || is_connected(wanted, container))
         && has_its_namespaces
-        && (wanted.desired.is_old_copy() || !has_older_data(world, container))
+        && (wanted.desired.is_old_copy() || !has_outdated_data(world, container))
 }
 
 /// Whether an operator has replaced an anonymous volume or file that the container mounts with another copy.
-fn has_older_data(world: &World<'_>, container: &Container) -> bool {
-    container.unnamed_data().any(|volume| world.records.view.is_superseded(volume, world.records.node))
+fn has_outdated_data(world: &World<'_>, container: &Container) -> bool {
+    container.anonymous_data().any(|volume| world.records.view.is_superseded(volume, world.records.node))
 }
 
 /// Whether the container was created in the epoch of the slot that this node owns. Without a slot, any epoch is
 /// accepted.
-fn is_of_epoch(world: &World<'_>, wanted: &Wanted<'_>, container: &Container) -> bool {
+fn matches_epoch(world: &World<'_>, wanted: &Wanted<'_>, container: &Container) -> bool {
     let held = if wanted.service.exclusive { world.facts.permits.epochs.get(&wanted.desired.id) } else { None };
     held.is_none_or(|held| epoch_of(container) == Some(held.to_string().as_str()))
 }
@@ -176,15 +176,15 @@ fn is_connected(wanted: &Wanted<'_>, container: &Container) -> bool {
 /// shares was replaced.
 pub(crate) fn must_restart(world: &World<'_>, container: &Container) -> bool {
     let unhealthy = container.health == Some(Health::Unhealthy) && container.state == ProcessState::Running;
-    unhealthy || shares_stale(world, container) || world.facts.is_on_held_volume(container)
+    unhealthy || has_stale_namespace(world, container) || world.facts.is_on_locked_volume(container)
 }
 
 /// Whether a container whose namespace this one shares was started after it. That start created a new namespace, and
 /// this container is still in the old one.
-fn shares_stale(world: &World<'_>, container: &Container) -> bool {
+fn has_stale_namespace(world: &World<'_>, container: &Container) -> bool {
     container
         .shares
         .iter()
-        .filter_map(|sibling| world.facts.containers.get(sibling))
-        .any(|sibling| sibling.is_up() && sibling.started_at_ms > container.started_at_ms)
+        .filter_map(|peer| world.facts.containers.get(peer))
+        .any(|peer| peer.is_up() && peer.started_at_ms > container.started_at_ms)
 }

@@ -14,8 +14,8 @@ use tokio::time::timeout;
 /// The length of `HTTP/1.1 200`.
 const STATUS_BYTES: usize = 12;
 /// The rest of a response is drained up to these limits, because servers log an error when a client disconnects early.
-const REST_BYTES: u64 = 256 * 1024;
-const REST_TIME: Duration = Duration::from_millis(200);
+const MAX_DRAIN_BYTES: u64 = 256 * 1024;
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Runs a check against a container's address. The error explains the failure, and contains nothing that the container
 /// sent.
@@ -27,12 +27,14 @@ pub(crate) fn over_network() -> Attempt {
 
 async fn attempt(address: IpAddr, check: &Check) -> Result<(), String> {
     let limit = Duration::from_millis(check.timeout_ms);
-    let problem = match timeout(limit, ask(SocketAddr::new(address, check.port), check)).await {
+    let problem = match timeout(limit, send_request(SocketAddr::new(address, check.port), check)).await {
         Err(_elapsed) => format!("no response within {limit:?}"),
         Ok(Err(error)) => error.kind().to_string(),
         Ok(Ok(None)) => return Ok(()),
         Ok(Ok(Some((stream, status)))) => {
-            let _rest = timeout(REST_TIME, tokio::io::copy(&mut stream.take(REST_BYTES), &mut tokio::io::sink())).await;
+            let _rest =
+                timeout(DRAIN_TIMEOUT, tokio::io::copy(&mut stream.take(MAX_DRAIN_BYTES), &mut tokio::io::sink()))
+                    .await;
             match status {
                 Some(200..400) => return Ok(()),
                 Some(status) => format!("HTTP status {status}"),
@@ -46,7 +48,7 @@ async fn attempt(address: IpAddr, check: &Check) -> Result<(), String> {
 
 /// Connects and sends the request. Returns `None` for a TCP check, and otherwise the connection and the response
 /// status.
-async fn ask(address: SocketAddr, check: &Check) -> io::Result<Option<(TcpStream, Option<u16>)>> {
+async fn send_request(address: SocketAddr, check: &Check) -> io::Result<Option<(TcpStream, Option<u16>)>> {
     let mut stream = TcpStream::connect(address).await?;
     let Some(path) = &check.path else { return Ok(None) };
     let host = check.host.clone().unwrap_or_else(|| format!("localhost:{}", check.port));
@@ -72,7 +74,7 @@ mod tests {
         let (address, port) = (listener.local_addr().unwrap().ip(), listener.local_addr().unwrap().port());
         let check =
             Check { port, path: Some("/up".to_owned()), host: None, interval_ms: 1, timeout_ms: 20_000, retries: 1 };
-        for (answer, problem) in [
+        for (response, problem) in [
             ("HTTP/1.1 204 No Content\r\n\r\n", None),
             ("HTTP/1.0 302 Found\r\n\r\n", None),
             ("HTTP/1.1 503 secret\r\n\r\n", Some("status 503")),
@@ -85,13 +87,13 @@ mod tests {
                     stream.read_buf(&mut request).await.unwrap();
                 }
                 assert!(request.starts_with(format!("GET /up HTTP/1.1\r\nHost: localhost:{port}\r\n").as_bytes()));
-                stream.write_all(answer.as_bytes()).await.unwrap();
+                stream.write_all(response.as_bytes()).await.unwrap();
             };
             let (result, ()) = tokio::join!(attempt(address, &check), serve);
             assert_eq!(result.err(), problem.map(|problem| format!("GET /up on port {port}: {problem}")));
         }
-        let silent = attempt(address, &Check { timeout_ms: 50, ..check.clone() }).await;
-        assert!(silent.unwrap_err().ends_with("no answer within 50ms"));
+        let unresponsive = attempt(address, &Check { timeout_ms: 50, ..check.clone() }).await;
+        assert!(unresponsive.unwrap_err().ends_with("no answer within 50ms"));
         let by_tcp = Check { path: None, ..check };
         assert_eq!(attempt(address, &by_tcp).await, Ok(()));
         let port = jaco_testkit::dead_address().port();

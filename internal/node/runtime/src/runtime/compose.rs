@@ -12,14 +12,14 @@ use crate::engine::{Container, NewVolume, Volume};
 use crate::error::VolumeError;
 use crate::files::host_paths::COMPOSE_PROJECT;
 use crate::files::layout::Location;
-use crate::files::ledger::{Ledger, Phase};
+use crate::files::state_file::{Phase, StateFile};
 
 const VOLUME: &str = "com.docker.compose.volume";
 const SERVICE: &str = "com.docker.compose.service";
 /// Only containers have this label. Symlinks in its path are not resolved.
-const FOLDER: &str = "com.docker.compose.project.working_dir";
+const WORKING_DIR: &str = "com.docker.compose.project.working_dir";
 /// Numbering starts at 1.
-const NUMBER: &str = "com.docker.compose.container-number";
+const CONTAINER_NUMBER: &str = "com.docker.compose.container-number";
 /// `True` on the containers of `docker compose run`.
 const ONE_OFF: &str = "com.docker.compose.oneoff";
 
@@ -52,9 +52,9 @@ pub enum ComposeUse {
 
 /// Whether a path resolves to this directory. This is best effort: the daemon's sandbox hides some symlinks, such as
 /// those in `/home`, and another user's directory may be on a mount that hangs.
-async fn leads_to(path: &str, folder: &str) -> bool {
+async fn resolves_to(path: &str, dir: &str) -> bool {
     let real = tokio::time::timeout(Duration::from_millis(500), tokio::fs::canonicalize(path)).await;
-    real.is_ok_and(|real| real.is_ok_and(|real| real == Path::new(folder)))
+    real.is_ok_and(|real| real.is_ok_and(|real| real == Path::new(dir)))
 }
 
 impl Runtime {
@@ -76,11 +76,11 @@ impl Runtime {
 
     /// Returns the projects that have a container that Compose created from the files in this directory, directly or
     /// through a symlink.
-    pub async fn compose_projects_from(&self, folder: &str) -> Result<BTreeSet<String>, UserError> {
+    pub async fn compose_projects_from(&self, dir: &str) -> Result<BTreeSet<String>, UserError> {
         let mut projects = BTreeSet::new();
-        for noted in self.engine().label_values(FOLDER).await? {
-            if noted == folder || leads_to(&noted, folder).await {
-                let containers = self.compose_containers(FOLDER, &noted).await?;
+        for working_dir in self.engine().label_values(WORKING_DIR).await? {
+            if working_dir == dir || resolves_to(&working_dir, dir).await {
+                let containers = self.compose_containers(WORKING_DIR, &working_dir).await?;
                 projects.extend(containers.iter().map(|container| container.label(COMPOSE_PROJECT).to_owned()));
             }
         }
@@ -111,9 +111,9 @@ impl Runtime {
         for tag in tags.iter().filter(|_| has_volumes || !containers.is_empty()) {
             let user = containers.iter().find(|found| found.image == *tag && found.label(ONE_OFF) != "True");
             let Some(image) = self.engine().image(user.map_or(tag, |user| &user.image_id)).await? else { continue };
-            let is_of_tag =
+            let is_same_repository =
                 |name: &&String| RegistryCredential::repository_of(name) == RegistryCredential::repository_of(tag);
-            let digest = image.digests.iter().filter(is_of_tag).find_map(|name| name.split_once('@'));
+            let digest = image.digests.iter().filter(is_same_repository).find_map(|name| name.split_once('@'));
             digests.extend(digest.map(|(_, digest)| (tag.clone(), digest.to_owned())));
         }
         Ok(digests)
@@ -124,17 +124,18 @@ impl Runtime {
         let mut containers = self.compose_containers(COMPOSE_PROJECT, project).await?;
         let mut uses = BTreeMap::new();
         for volume in self.engine().volumes(COMPOSE_PROJECT, project).await? {
-            let is_of_cluster = volume.labels.contains_key(label::CLUSTER_ID);
+            let is_managed = volume.labels.contains_key(label::CLUSTER_ID);
             if let Some(key) = volume.labels.get(VOLUME)
-                && !is_of_cluster
+                && !is_managed
             {
                 uses.insert(volume.name.clone(), ComposeUse::Named(key.clone()));
             }
         }
         // A volume belongs to the container that declares it, not to those that mount it through `volumes_from`.
-        containers.sort_by_key(|container| container.borrows_volumes);
+        containers.sort_by_key(|container| container.has_volumes_from);
         for container in containers.iter().filter(|container| container.label(ONE_OFF) != "True") {
-            let Some(number) = container.label(NUMBER).parse::<u32>().ok().and_then(|number| number.checked_sub(1))
+            let Some(number) =
+                container.label(CONTAINER_NUMBER).parse::<u32>().ok().and_then(|number| number.checked_sub(1))
             else {
                 continue;
             };
@@ -157,7 +158,7 @@ impl Runtime {
         let containers = self.shared.runner.files.users_of(volume).await?;
         match containers.iter().find(|container| container.is_up()) {
             Some(running) => {
-                Err(VolumeError::ComposeRuns { volume: volume.to_owned(), container: running.name.clone() }.into())
+                Err(VolumeError::ComposeRunning { volume: volume.to_owned(), container: running.name.clone() }.into())
             }
             None => Ok(containers.iter().filter_map(|container| container.started_at_ms).max()),
         }
@@ -179,32 +180,33 @@ impl Runtime {
         let _command = self.lock_volume(name)?;
         if self.compose_volumes(project).await?.iter().all(|volume| volume.name != source) {
             return Err(
-                VolumeError::NotOfComposeProject { project: project.to_owned(), volume: source.to_owned() }.into()
+                VolumeError::NotInComposeProject { project: project.to_owned(), volume: source.to_owned() }.into()
             );
         }
         let started_at_ms = self.last_start(source).await?;
         let writing = files.writing.lock(name).await;
-        let earlier = files.find(name).await?.map(|found| found.ledger);
-        let has_own_data = earlier.is_some_and(|ledger| ledger.phase.has_content() && !ledger.is_from_compose);
+        let earlier = files.find(name).await?.map(|found| found.state_file);
+        let has_own_data =
+            earlier.is_some_and(|state_file| state_file.phase.has_content() && !state_file.is_from_compose);
         if has_own_data {
             let view = self.shared.store.view();
             let name = view.copy_on(name, self.shared.node).map_or_else(|| name.to_owned(), VolumeCopy::name);
-            return Err(VolumeError::OwnData { volume: name }.into());
+            return Err(VolumeError::AlreadyWritten { volume: name }.into());
         }
-        Ledger::in_phase(Phase::Receiving).write(&files.options.layout, &location).await?;
+        StateFile::in_phase(Phase::Receiving).write(&files.options.layout, &location).await?;
         let labels =
             [(label::CLUSTER_ID.to_owned(), self.cluster_id()), (label::DEPLOYMENT.to_owned(), deployment.to_string())];
         let labels = if owner.is_none() { labels.into() } else { BTreeMap::new() };
         self.engine().create_volume(NewVolume { name: name.to_owned(), labels, options: None }).await?;
         drop(writing);
         let mut reader = files.start_helper(vec![Location::Volume(source.to_owned())]).await?;
-        let room = reader.measure(0).await?;
-        files.copy_into(&location, &mut reader, room).await?;
+        let usage = reader.measure(0).await?;
+        files.copy_into(&location, &mut reader, usage).await?;
         if self.last_start(source).await? > started_at_ms {
-            return Err(VolumeError::ComposeHasRun { volume: source.to_owned() }.into());
+            return Err(VolumeError::UsedDuringCopy { volume: source.to_owned() }.into());
         }
         let _writing = files.writing.lock(name).await;
-        Ledger { is_from_compose: true, ..Ledger::default() }.write(&files.options.layout, &location).await?;
+        StateFile { is_from_compose: true, ..StateFile::default() }.write(&files.options.layout, &location).await?;
         let Some(owner) = owner else { return files.report_locked(name).await };
         let record = VolumeCopy::unnamed(name.to_owned(), self.shared.node, deployment.clone(), owner).attached();
         files.commit_record(&self.shared.store.view(), name, Some(VolumeCopy { is_written: true, ..record })).await

@@ -10,13 +10,13 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 
 use super::Shared;
-use crate::engine::{ContainerEvent, EnginePast, EngineVersion};
+use crate::engine::{ContainerEvent, EngineHistory, EngineVersion};
 
 /// The backoff between attempts to reconnect to Docker.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(10));
 
 /// An event stream that lasts this long counts as healthy even without events, because an idle node has none for days.
-const STEADY: Duration = Duration::from_secs(60);
+const STABLE_PERIOD: Duration = Duration::from_secs(60);
 
 /// Docker is pinged after this long without an event, because a hung daemon keeps its event stream open.
 const PING_INTERVAL: Duration = Duration::from_secs(5);
@@ -25,7 +25,7 @@ const PING_INTERVAL: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub(super) enum EngineUpdate {
     /// Docker responds, and its events are streamed from this point. Only a full listing finds earlier changes.
-    Up(EngineVersion, EnginePast),
+    Up(EngineVersion, EngineHistory),
     /// An event of one of this cluster's containers.
     Event(ContainerEvent),
     /// Docker does not respond, for this reason.
@@ -43,9 +43,10 @@ pub(super) async fn follow(shared: Arc<Shared>, cluster_id: String, updates: mps
                 let since = (shared.clock.now_ms() / 1000).saturating_sub(1);
                 let mut events = engine.events(label::CLUSTER_ID, &cluster_id, since);
                 // Containers must run even if Docker cannot return its event history.
-                let past = engine.past(label::CLUSTER_ID, &cluster_id).await;
-                let past = past.inspect_err(|error| tracing::debug!(%error, "cannot read Docker's event history"));
-                if updates.send(EngineUpdate::Up(version, past.unwrap_or_default())).await.is_err() {
+                let history = engine.history(label::CLUSTER_ID, &cluster_id).await;
+                let history =
+                    history.inspect_err(|error| tracing::debug!(%error, "cannot read Docker's event history"));
+                if updates.send(EngineUpdate::Up(version, history.unwrap_or_default())).await.is_err() {
                     return;
                 }
                 let followed_since = Instant::now();
@@ -66,7 +67,7 @@ pub(super) async fn follow(shared: Arc<Shared>, cluster_id: String, updates: mps
                         }
                     }
                 };
-                if followed_since.elapsed() >= STEADY {
+                if followed_since.elapsed() >= STABLE_PERIOD {
                     failures = 0;
                 }
                 // A single broken event stream is not an outage if Docker still responds: the next attempt reconnects,

@@ -45,7 +45,7 @@ impl Runtime {
     /// found. The command receives SIGHUP when the [`Execution`] is dropped. That requires its PID, so a start that
     /// hangs fails with [`EngineError::Timeout`].
     pub async fn exec(&self, container: &str, command: ExecCommand) -> Result<Execution, EngineError> {
-        if !self.shared.is_of_cluster(container).await? {
+        if !self.shared.belongs_to_cluster(container).await? {
             let message = format!("container {container} of this cluster does not exist on this node");
             return Err(EngineError::NotFound { message });
         }

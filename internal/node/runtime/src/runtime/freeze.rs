@@ -13,25 +13,25 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use jaco_file_copy::{Room, Round};
+use jaco_file_copy::{DiskUsage, SyncPass};
 use jaco_types::UserError;
 use tokio::time::timeout;
 
-use super::interventions::{Intervention, Way};
+use super::interventions::{Intervention, LockMode};
 use super::open_volume::OpenVolume;
 use super::{Runtime, Shared};
 use crate::engine::{Engine, ProcessState};
 use crate::error::{FileError, FreezeError};
-use crate::files::freezer::{Freezer, Said};
-use crate::files::helper::Pieces;
-use crate::files::ledger::make_private;
-use crate::files::staged::Staged;
+use crate::files::freezer::{Freezer, FreezerStatus};
+use crate::files::helper::Chunks;
+use crate::files::staging::StagingCopy;
+use crate::files::state_file::create_private_dir;
 
 /// A freezer that has not finished this long after the freeze limit is considered lost.
-const FREEZER_PATIENCE: Duration = Duration::from_secs(10);
+const FREEZER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long and how often the daemon tries to unpause containers that the freezer left paused.
-const ENGINE_PATIENCE: Duration = Duration::from_secs(60);
-const ENGINE_POLL: Duration = Duration::from_millis(200);
+const UNPAUSE_TIMEOUT: Duration = Duration::from_secs(60);
+const UNPAUSE_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The containers that a backup has frozen, each with the sequence number of the first inspection after it was
 /// unpaused. The result of an earlier inspection may still be in flight at that point.
@@ -40,7 +40,7 @@ pub(crate) struct FrozenContainers {
     thawed_at: Mutex<BTreeMap<String, u64>>,
     /// Held during a freeze. Two backups may share a container, and the first to finish would unpause it while the
     /// other is still copying.
-    turn: tokio::sync::Mutex<()>,
+    freeze_lock: tokio::sync::Mutex<()>,
 }
 
 impl FrozenContainers {
@@ -61,7 +61,7 @@ impl FrozenContainers {
 /// A volume with its staging copy. Only one command can use it at a time.
 pub struct StagedVolume {
     shared: Arc<Shared>,
-    staged: Staged,
+    staging: StagingCopy,
     _volume: Option<OpenVolume>,
 }
 
@@ -76,15 +76,15 @@ impl Runtime {
     /// Opens a volume and starts a staging copy of it.
     pub async fn stage_volume(&self, name: &str) -> Result<StagedVolume, UserError> {
         let mut volume = self.open_volume(name).await?;
-        let staged = volume.begin_staged().await?;
-        Ok(StagedVolume { shared: Arc::clone(&self.shared), staged, _volume: Some(volume) })
+        let staging = volume.begin_staging().await?;
+        Ok(StagedVolume { shared: Arc::clone(&self.shared), staging, _volume: Some(volume) })
     }
 
     /// Creates an empty volume that is discarded like a staging copy. Waits while one with the same key is in use.
     pub async fn scratch_volume(&self, key: &str) -> Result<StagedVolume, UserError> {
         self.remove_cached_copies().await;
-        let staged = self.shared.runner.files.begin_staged(key, None).await?;
-        Ok(StagedVolume { shared: Arc::clone(&self.shared), staged, _volume: None })
+        let staging = self.shared.runner.files.begin_staging(key, None).await?;
+        Ok(StagedVolume { shared: Arc::clone(&self.shared), staging, _volume: None })
     }
 
     /// Deletes the staging copies that are cached for the next backup. Returns whether there were any.
@@ -95,7 +95,7 @@ impl Runtime {
     /// Waits for the jobs, migrations and one-off containers on these open volumes, and for any steps in progress.
     /// `report` receives progress messages.
     pub async fn settle(&self, names: &[String], report: impl Fn(&str)) -> Result<Settled, UserError> {
-        let (_intervention, containers) = self.hold_by(Way::Freeze, names, report).await?;
+        let (_intervention, containers) = self.acquire_write_lock(LockMode::Freeze, names, report).await?;
         Ok(Settled { shared: Arc::clone(&self.shared), containers, _intervention })
     }
 }
@@ -103,32 +103,32 @@ impl Runtime {
 impl StagedVolume {
     /// Returns the Docker volume name of the copy.
     pub fn name(&self) -> String {
-        self.staged.name()
+        self.staging.name()
     }
 
     /// Returns the volume's disk usage, and the free space on the copy's disk.
-    pub async fn measure(&mut self) -> Result<Room, UserError> {
-        self.staged.measure().await
+    pub async fn measure(&mut self) -> Result<DiskUsage, UserError> {
+        self.staging.measure().await
     }
 
     /// Copies the changes since the last call. The first call copies everything.
-    pub async fn refresh(&mut self, round: Round) -> Result<(), UserError> {
-        self.staged.refresh(round).await
+    pub async fn refresh(&mut self, pass: SyncPass) -> Result<(), UserError> {
+        self.staging.refresh(pass).await
     }
 
     /// Streams the copy as a tar archive.
-    pub async fn pack(&mut self) -> Result<Pieces<'_>, UserError> {
-        self.staged.pack().await
+    pub async fn pack(&mut self) -> Result<Chunks<'_>, UserError> {
+        self.staging.pack().await
     }
 
     /// Caches the copy for the next backup if there is plenty of disk space, and deletes it otherwise.
     pub async fn cache(self) -> Result<(), UserError> {
-        self.staged.cache(&self.shared.runner.files, self.shared.clock.monotonic()).await
+        self.staging.cache(&self.shared.runner.files, self.shared.clock.monotonic()).await
     }
 
     /// Deletes the copy.
     pub async fn discard(self) -> Result<(), UserError> {
-        self.staged.discard(&self.shared.runner.files).await
+        self.staging.discard(&self.shared.runner.files).await
     }
 }
 
@@ -144,7 +144,7 @@ impl Settled {
         }
         let shared = &self.shared;
         let engine = &*self.shared.runner.engine;
-        let _turn = shared.frozen.turn.lock().await;
+        let _freeze_lock = shared.frozen.freeze_lock.lock().await;
         shared.thaw_listed().await?;
         let mut freezer = shared.runner.files.start_freezer().await?;
         // A container that a user paused stays paused, and is reported as such.
@@ -157,13 +157,16 @@ impl Settled {
         shared.list_frozen(&running).map_err(FileError::Io)?;
         let frozen = Frozen::begin(shared, running);
         freezer.freeze(&self.containers, limit).await;
-        let ended = timeout(limit + FREEZER_PATIENCE, work_while_frozen(&mut freezer, work)).await.ok().flatten();
+        let outcome = timeout(limit + FREEZER_TIMEOUT, work_while_frozen(&mut freezer, work)).await.ok().flatten();
         drop(freezer);
-        if timeout(ENGINE_PATIENCE, join_all(frozen.containers.iter().map(|id| see_thawed(engine, id)))).await.is_ok() {
+        if timeout(UNPAUSE_TIMEOUT, join_all(frozen.containers.iter().map(|id| ensure_unpaused(engine, id))))
+            .await
+            .is_ok()
+        {
             // If this fails, the next file maintenance pass retries it.
             drop(shared.thaw_listed().await);
         }
-        ended.unwrap_or(Err(Failure::FreezerLost)).map_err(|failure| failure.into_error(limit))
+        outcome.unwrap_or(Err(Failure::FreezerLost)).map_err(|failure| failure.into_error(limit))
     }
 }
 
@@ -176,14 +179,14 @@ impl Shared {
     /// Writes the list. No fsync is needed, because no pause survives a power failure.
     fn list_frozen(&self, containers: &[String]) -> std::io::Result<()> {
         let Some(path) = self.frozen_list() else { return Ok(()) };
-        make_private(&self.runner.files.options.layout.files)?;
+        create_private_dir(&self.runner.files.options.layout.files)?;
         std::fs::write(path, containers.join("\n"))
     }
 
     /// Ends a freeze that neither its daemon nor its freezer ended, because they exited or Docker did not respond in
     /// time.
-    pub(super) async fn end_left_freeze(&self) -> Result<(), UserError> {
-        let Ok(_turn) = self.frozen.turn.try_lock() else { return Ok(()) };
+    pub(super) async fn end_leftover_freeze(&self) -> Result<(), UserError> {
+        let Ok(_freeze_lock) = self.frozen.freeze_lock.try_lock() else { return Ok(()) };
         self.thaw_listed().await
     }
 
@@ -210,25 +213,25 @@ struct Frozen<'a> {
 impl<'a> Frozen<'a> {
     fn begin(shared: &'a Shared, containers: Vec<String>) -> Self {
         let frozen = Frozen { shared, containers };
-        frozen.note_thaw_at(u64::MAX);
+        frozen.record_thaw_at(u64::MAX);
         frozen
     }
 
-    fn note_thaw_at(&self, sequence: u64) {
+    fn record_thaw_at(&self, sequence: u64) {
         self.shared.frozen.lock().extend(self.containers.iter().map(|container| (container.clone(), sequence)));
     }
 }
 
 impl Drop for Frozen<'_> {
     fn drop(&mut self) {
-        self.note_thaw_at(self.shared.runner.sequence.load(Ordering::Relaxed));
+        self.record_thaw_at(self.shared.runner.sequence.load(Ordering::Relaxed));
     }
 }
 
 /// Unpauses a container until Docker reports that it is not paused. The freezer may have crashed, or lost its socket in
 /// a Docker restart.
-async fn see_thawed(engine: &dyn Engine, container: &str) {
-    let mut attempts = tokio::time::interval(ENGINE_POLL);
+async fn ensure_unpaused(engine: &dyn Engine, container: &str) {
+    let mut attempts = tokio::time::interval(UNPAUSE_POLL_INTERVAL);
     loop {
         attempts.tick().await;
         match engine.inspect(container).await {
@@ -240,19 +243,19 @@ async fn see_thawed(engine: &dyn Engine, container: &str) {
 }
 
 enum Failure {
-    Late,
+    TimedOut,
     FreezerLost,
     NotFrozen(String),
-    OfWork(UserError),
+    Work(UserError),
 }
 
 impl Failure {
     fn into_error(self, limit: Duration) -> UserError {
         match self {
-            Failure::Late => FreezeError::Late { limit }.into(),
+            Failure::TimedOut => FreezeError::TimedOut { limit }.into(),
             Failure::NotFrozen(reason) => FreezeError::NotFrozen(reason).into(),
             Failure::FreezerLost => FreezeError::FreezerLost.into(),
-            Failure::OfWork(error) => error,
+            Failure::Work(error) => error,
         }
     }
 }
@@ -263,22 +266,22 @@ async fn work_while_frozen(
     freezer: &mut Freezer,
     work: impl Future<Output = Result<(), UserError>>,
 ) -> Option<Result<(), Failure>> {
-    let mut said = freezer.next().await?;
-    let mut worked = None;
-    if said == Said::Frozen {
-        said = tokio::select! {
+    let mut status = freezer.next().await?;
+    let mut work_result = None;
+    if status == FreezerStatus::Frozen {
+        status = tokio::select! {
             early = freezer.next() => early?,
             result = work => {
-                worked = Some(result);
+                work_result = Some(result);
                 freezer.thaw().await;
                 freezer.next().await?
             }
         };
     }
-    match (said, worked) {
-        (Said::Thawed, Some(result)) => Some(result.map_err(Failure::OfWork)),
-        (Said::Late, _) => Some(Err(Failure::Late)),
-        (Said::Failed(reason), _) => Some(Err(Failure::NotFrozen(reason))),
-        (Said::Thawed | Said::Frozen, _) => None,
+    match (status, work_result) {
+        (FreezerStatus::Thawed, Some(result)) => Some(result.map_err(Failure::Work)),
+        (FreezerStatus::TimedOut, _) => Some(Err(Failure::TimedOut)),
+        (FreezerStatus::Failed(reason), _) => Some(Err(Failure::NotFrozen(reason))),
+        (FreezerStatus::Thawed | FreezerStatus::Frozen, _) => None,
     }
 }

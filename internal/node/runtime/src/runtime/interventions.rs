@@ -16,20 +16,20 @@ use crate::plan::{Records, owner_of};
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Interventions {
     /// The write locks that commands have requested. The volumes of one command are locked together.
-    pub(super) holds: BTreeMap<BTreeSet<String>, Held>,
+    pub(super) write_locks: BTreeMap<BTreeSet<String>, WriteLock>,
     /// The containers of `jaco run`, which the reconciler ignores.
     pub(super) one_offs: BTreeSet<ReplicaId>,
 }
 
 #[derive(Debug, Clone)]
-pub(super) struct Held {
-    pub(super) way: Way,
-    pub(super) state: Hold,
+pub(super) struct WriteLock {
+    pub(super) mode: LockMode,
+    pub(super) state: LockState,
 }
 
 /// How the containers on the volumes are prevented from writing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Way {
+pub(super) enum LockMode {
     /// The reconciler stops them: `Stopping`, `Idle`.
     Stop,
     /// The reconciler leaves them untouched, so that the command can freeze them: `Settling`, `Settled`.
@@ -38,7 +38,7 @@ pub(super) enum Way {
 
 /// The reconciler's progress in granting a write lock.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Hold {
+pub(super) enum LockState {
     /// The reconciler has not seen it yet.
     Requested,
     /// Nothing is stopped until this job, migration or `jaco run` has finished. It would otherwise lose its work, or
@@ -55,7 +55,7 @@ pub(super) enum Hold {
 }
 
 /// This node's containers, and the replicas that have a step in progress.
-pub(super) struct Users<'a> {
+pub(super) struct VolumeUsers<'a> {
     pub(super) records: &'a Records<'a>,
     pub(super) containers: &'a BTreeMap<String, Container>,
     pub(super) busy: &'a BTreeSet<ReplicaId>,
@@ -63,9 +63,10 @@ pub(super) struct Users<'a> {
 
 impl Interventions {
     /// Returns the volumes on which no container may run.
-    pub(super) fn held_volumes(&self) -> BTreeSet<String> {
-        let in_force = self.holds.iter().filter(|(_, held)| matches!(held.state, Hold::Stopping | Hold::Idle));
-        in_force.flat_map(|(volumes, _)| volumes.iter().cloned()).collect()
+    pub(super) fn locked_volumes(&self) -> BTreeSet<String> {
+        let active_locks =
+            self.write_locks.iter().filter(|(_, lock)| matches!(lock.state, LockState::Stopping | LockState::Idle));
+        active_locks.flat_map(|(volumes, _)| volumes.iter().cloned()).collect()
     }
 
     /// Returns the replicas for which no step may start, because their volumes are about to be frozen.
@@ -74,21 +75,24 @@ impl Interventions {
         records: &Records<'_>,
         containers: &BTreeMap<String, Container>,
     ) -> BTreeSet<ReplicaId> {
-        let in_force = self.holds.iter().filter(|(_, held)| matches!(held.state, Hold::Settling | Hold::Settled(_)));
-        in_force.flat_map(|(volumes, _)| replicas_on(volumes, records, containers)).collect()
+        let active_locks = self
+            .write_locks
+            .iter()
+            .filter(|(_, lock)| matches!(lock.state, LockState::Settling | LockState::Settled(_)));
+        active_locks.flat_map(|(volumes, _)| replicas_on(volumes, records, containers)).collect()
     }
 
     /// Advances each lock as far as possible. Returns whether any changed.
-    pub(super) fn advance_holds(&mut self, users: &Users<'_>) -> bool {
+    pub(super) fn advance_locks(&mut self, users: &VolumeUsers<'_>) -> bool {
         let mut has_changed = false;
-        for (volumes, Held { way, state: hold }) in &mut self.holds {
-            if matches!(hold, Hold::Idle | Hold::Settled(_)) {
+        for (volumes, WriteLock { mode, state: lock_state }) in &mut self.write_locks {
+            if matches!(lock_state, LockState::Idle | LockState::Settled(_)) {
                 continue;
             }
             let is_starting = |id: &ReplicaId| users.busy.contains(id) || self.one_offs.contains(id);
             let mounting = users.containers.values().filter(|container| container.mounts_any(volumes));
             let active: Vec<Option<ReplicaId>> = mounting
-                .filter(|container| !is_preview_that_reads(container, volumes, users.records.view))
+                .filter(|container| !is_read_only_preview(container, volumes, users.records.view))
                 .map(|container| (container.is_up(), replica_of(container)))
                 .filter_map(|(is_up, id)| (is_up || id.as_ref().is_some_and(is_starting)).then_some(id))
                 .collect();
@@ -98,12 +102,12 @@ impl Interventions {
                 self.one_offs.contains(*id) || wanted.is_some_and(|wanted| wanted.is_task())
             };
             let next = match active.iter().flatten().find(is_task) {
-                Some(task) if *hold != Hold::Stopping => Hold::Awaiting(task.clone()),
-                _ if *way == Way::Freeze => settle(volumes, users),
-                _ if active.is_empty() => Hold::Idle,
-                _ => Hold::Stopping,
+                Some(task) if *lock_state != LockState::Stopping => LockState::Awaiting(task.clone()),
+                _ if *mode == LockMode::Freeze => settle(volumes, users),
+                _ if active.is_empty() => LockState::Idle,
+                _ => LockState::Stopping,
             };
-            has_changed |= std::mem::replace(hold, next.clone()) != next;
+            has_changed |= std::mem::replace(lock_state, next.clone()) != next;
         }
         has_changed
     }
@@ -111,12 +115,12 @@ impl Interventions {
 
 /// Whether the container belongs to a preview that only reads the volumes. A lock does not wait for it, because a
 /// branch's job must not delay a production backup or restore.
-fn is_preview_that_reads(container: &Container, volumes: &BTreeSet<String>, view: &View) -> bool {
+fn is_read_only_preview(container: &Container, volumes: &BTreeSet<String>, view: &View) -> bool {
     let Ok(deployment) = container.label(label::DEPLOYMENT).parse() else { return false };
     // A job from an earlier revision may still be running.
     let specs = view.of_deployment::<DeploymentRevision>(&deployment).map(|revision| &revision.spec);
-    let of_preview = specs.filter(|spec| spec.preview.is_some()).flat_map(|spec| spec.volumes.values());
-    let shared = of_preview.filter(|volume| volume.external);
+    let preview_volumes = specs.filter(|spec| spec.preview.is_some()).flat_map(|spec| spec.volumes.values());
+    let shared = preview_volumes.filter(|volume| volume.external);
     shared.flat_map(|volume| &volume.literal_name).any(|name| volumes.contains(name))
 }
 
@@ -132,12 +136,12 @@ fn replicas_on(
 }
 
 /// Returns the next state of a freeze that is not waiting for a task.
-fn settle(volumes: &BTreeSet<String>, users: &Users<'_>) -> Hold {
+fn settle(volumes: &BTreeSet<String>, users: &VolumeUsers<'_>) -> LockState {
     if !replicas_on(volumes, users.records, users.containers).is_disjoint(users.busy) {
-        return Hold::Settling;
+        return LockState::Settling;
     }
     let running = users.containers.values().filter(|container| container.is_up() && container.mounts_any(volumes));
-    Hold::Settled(running.map(|container| container.id.clone()).collect())
+    LockState::Settled(running.map(|container| container.id.clone()).collect())
 }
 
 /// Ends an intervention when dropped.
@@ -150,7 +154,7 @@ pub struct Intervention {
 impl Intervention {
     pub(super) fn begin(all: &watch::Sender<Interventions>, own: Interventions) -> Self {
         all.send_modify(|all| {
-            all.holds.extend(own.holds.clone());
+            all.write_locks.extend(own.write_locks.clone());
             all.one_offs.extend(own.one_offs.clone());
         });
         Intervention { all: all.clone(), own }
@@ -160,7 +164,7 @@ impl Intervention {
 impl Drop for Intervention {
     fn drop(&mut self) {
         self.all.send_modify(|all| {
-            all.holds.retain(|volumes, _| !self.own.holds.contains_key(volumes));
+            all.write_locks.retain(|volumes, _| !self.own.write_locks.contains_key(volumes));
             all.one_offs.retain(|id| !self.own.one_offs.contains(id));
         });
     }

@@ -10,9 +10,9 @@ use jaco_types::{
 };
 
 use crate::act::{Job, Target};
-use crate::container::sibling_services;
+use crate::container::peer_services;
 use crate::engine::{ApiVersion, Container};
-use crate::files::holding::Holding;
+use crate::files::data_mounts::DataMounts;
 use crate::labels::replica_of;
 use crate::plan::{OLD_SUFFIX, Step, Wanted, World, split};
 
@@ -29,11 +29,11 @@ pub(super) fn job(world: &World<'_>, cluster: &ClusterMeta, api: ApiVersion, id:
         spec: Arc::clone(wanted.deployment),
         limited_binds: wanted.limited_binds,
         one_off: None,
-        volumes: if step == Step::Create { volumes_to_take_over(world, wanted) } else { BTreeMap::new() },
-        siblings: sibling_services(&wanted.service.container)
+        volumes: if step == Step::Create { inherited_volumes(world, wanted) } else { BTreeMap::new() },
+        peers: peer_services(&wanted.service.container)
             .into_iter()
             .filter_map(|service| {
-                let found = sibling(world, wanted, &service)?.id.clone();
+                let found = peer(world, wanted, &service)?.id.clone();
                 Some((service, found))
             })
             .collect(),
@@ -56,18 +56,22 @@ pub(super) fn job(world: &World<'_>, cluster: &ClusterMeta, api: ApiVersion, id:
         None
     };
     let pre_stop = stopped.map(crate::hooks::pre_stop).unwrap_or_default();
-    let holding = if let Step::Start { container, .. } = &step {
-        world.facts.containers.get(container).and_then(|own| Holding::of(world.records.view, world.records.node, own))
+    let data_mounts = if let Step::Start { container, .. } = &step {
+        world
+            .facts
+            .containers
+            .get(container)
+            .and_then(|own| DataMounts::of(world.records.view, world.records.node, own))
     } else if let Step::Retire { container, .. } = &step {
-        left_by(world, container)
+        mounts_at_removal(world, container)
     } else {
         None
     };
-    Job { id, step, cluster: cluster.clone(), api, target, addresses, kept_volumes, holding, pre_stop }
+    Job { id, step, cluster: cluster.clone(), api, target, addresses, kept_volumes, data_mounts, pre_stop }
 }
 
-fn left_by(world: &World<'_>, container: &str) -> Option<Holding> {
-    Holding::at_removal(world.records.view, world.records.node, world.facts.containers.get(container)?)
+fn mounts_at_removal(world: &World<'_>, container: &str) -> Option<DataMounts> {
+    DataMounts::at_removal(world.records.view, world.records.node, world.facts.containers.get(container)?)
 }
 
 /// Returns the IP addresses of a container, if it is running.
@@ -78,14 +82,15 @@ fn addresses(world: &World<'_>, container: &str) -> Vec<IpAddr> {
 
 /// Returns the anonymous volumes that a replica's next container inherits, by mount path. They come from the records,
 /// and from the previous container for volumes that have no record yet.
-fn volumes_to_take_over(world: &World<'_>, wanted: &Wanted<'_>) -> BTreeMap<String, String> {
+fn inherited_volumes(world: &World<'_>, wanted: &Wanted<'_>) -> BTreeMap<String, String> {
     let view = world.records.view;
     let node = world.records.node;
     let mut volumes = volumes_of_previous(world, &wanted.desired.id);
     volumes.retain(|_, volume| view.copy_on(volume, node).is_none());
     let mut recorded = Vec::from_iter(view.on_node::<VolumeCopy>(node));
-    recorded
-        .retain(|copy| !copy.is_superseded() && !copy.is_file() && copy.is_taken_by(wanted.deployment, wanted.desired));
+    recorded.retain(|copy| {
+        !copy.is_superseded() && !copy.is_file() && copy.is_mounted_by(wanted.deployment, wanted.desired)
+    });
     recorded.sort_by_key(|copy| !copy.writers.is_empty());
     volumes.extend(
         recorded.into_iter().filter_map(|copy| Some((copy.owner()?.data.path().to_owned(), copy.volume.clone()))),
@@ -97,8 +102,9 @@ fn volumes_to_take_over(world: &World<'_>, wanted: &Wanted<'_>) -> BTreeMap<Stri
 /// replica.
 fn volumes_of_previous(world: &World<'_>, id: &ReplicaId) -> BTreeMap<String, String> {
     let Some(previous) = split(world, id).outgoing.into_iter().next() else { return BTreeMap::new() };
-    let of_others = world.facts.containers.values().filter(|container| replica_of(container) != replica_of(previous));
-    let shared: BTreeSet<&String> = of_others.flat_map(|container| container.anonymous.values()).collect();
+    let other_containers =
+        world.facts.containers.values().filter(|container| replica_of(container) != replica_of(previous));
+    let shared: BTreeSet<&String> = other_containers.flat_map(|container| container.anonymous.values()).collect();
     let own = previous.kept_volumes().into_iter().filter(|(_, volume)| !shared.contains(volume));
     own.map(|(target, volume)| (target.clone(), volume.clone())).collect()
 }
@@ -110,7 +116,7 @@ fn kept_volumes(world: &World<'_>, id: &ReplicaId, removed: &str) -> BTreeSet<St
     let operation = world.records.view.get::<NodeOperation>(&world.records.node.to_string());
     let is_forced_drain =
         operation.is_some_and(|operation| operation.force && operation.kind == NodeOperationKind::Drain);
-    let gets_records = left_by(world, removed).is_some();
+    let gets_records = mounts_at_removal(world, removed).is_some();
     let keeps_all = gets_records || is_forced_drain;
     let mounted = world.facts.containers.get(removed).into_iter().flat_map(|container| container.anonymous.values());
     let recorded = mounted.filter(|volume| world.records.view.copy_on(volume, world.records.node).is_some());
@@ -122,13 +128,13 @@ fn kept_volumes(world: &World<'_>, id: &ReplicaId, removed: &str) -> BTreeSet<St
 /// Returns the container of a service on this node whose namespaces or volumes the desired replica shares. It is
 /// running and not outgoing, and belongs to the replica that the scheduler pairs with this one: index `i` is paired
 /// with index `i mod count` of the other service. A global service has only one replica on the node.
-fn sibling<'a>(world: &World<'a>, wanted: &Wanted<'_>, service: &ServiceName) -> Option<&'a Container> {
+fn peer<'a>(world: &World<'a>, wanted: &Wanted<'_>, service: &ServiceName) -> Option<&'a Container> {
     let count = wanted.deployment.services.get(service).filter(|spec| spec.placement != Placement::Global);
-    let number = match wanted.desired.index {
-        ReplicaIndex::Index(number) => count.and_then(|spec| number.checked_rem(spec.replicas)),
+    let index = match wanted.desired.index {
+        ReplicaIndex::Index(index) => count.and_then(|spec| index.checked_rem(spec.replicas)),
         ReplicaIndex::Host(_) => None,
     };
-    let number = number.map(|number| number.to_string());
+    let index = index.map(|index| index.to_string());
     // A completed container still provides its volumes.
     let is_completed = |container| {
         replica_of(container).and_then(|id| world.memory.get(&id)?.final_state)
@@ -138,13 +144,13 @@ fn sibling<'a>(world: &World<'a>, wanted: &Wanted<'_>, service: &ServiceName) ->
         .facts
         .containers
         .values()
-        .filter(|container| number.as_deref().is_none_or(|number| container.label(label::REPLICA_INDEX) == number))
+        .filter(|container| index.as_deref().is_none_or(|index| container.label(label::REPLICA_INDEX) == index))
         .filter(|container| {
             (container.is_up() || is_completed(container))
                 && !container.name.ends_with(OLD_SUFFIX)
                 && container.label(label::DEPLOYMENT) == wanted.desired.deployment.as_str()
                 && container.label(label::SERVICE) == service.as_str()
-                && are_of_one_revision(world, wanted, container)
+                && share_revision(world, wanted, container)
         })
         .min_by(|a, b| a.name.cmp(&b.name))
 }
@@ -152,21 +158,21 @@ fn sibling<'a>(world: &World<'a>, wanted: &Wanted<'_>, service: &ServiceName) ->
 /// Whether a single revision matches both the replica and the container. A replica that shares with a container gains
 /// that container's host access, and a container from an earlier revision may have more than the current revision may
 /// grant.
-fn are_of_one_revision(world: &World<'_>, wanted: &Wanted<'_>, container: &Container) -> bool {
-    let sibling = replica_of(container).and_then(|replica| world.records.wanted.get(&replica));
-    [Some(wanted.deployment), sibling.map(|sibling| sibling.deployment)].into_iter().flatten().any(|revision| {
+fn share_revision(world: &World<'_>, wanted: &Wanted<'_>, container: &Container) -> bool {
+    let peer = replica_of(container).and_then(|replica| world.records.wanted.get(&replica));
+    [Some(wanted.deployment), peer.map(|peer| peer.deployment)].into_iter().flatten().any(|revision| {
         let own = revision.services.get(&wanted.desired.service);
-        own.is_some_and(|own| own.hash() == wanted.desired.spec_hash) && is_as_given(world, revision, container)
+        own.is_some_and(|own| own.hash() == wanted.desired.spec_hash) && matches_revision(world, revision, container)
     })
 }
 
 /// Whether a container, and every container whose namespaces it shares, has its service's spec in this revision and
 /// mounts nothing from the host that the revision does not grant.
-fn is_as_given(world: &World<'_>, revision: &DeploymentSpec, container: &Container) -> bool {
-    let mut open = vec![container];
+fn matches_revision(world: &World<'_>, revision: &DeploymentSpec, container: &Container) -> bool {
+    let mut pending = vec![container];
     let mut seen = BTreeSet::new();
     let mut services = Vec::new();
-    while let Some(container) = open.pop() {
+    while let Some(container) = pending.pop() {
         if !seen.insert(container.id.as_str()) {
             continue;
         }
@@ -177,7 +183,7 @@ fn is_as_given(world: &World<'_>, revision: &DeploymentSpec, container: &Contain
         services.push(name);
         for shared in &container.shares {
             let Some(shared) = world.facts.containers.get(shared) else { return false };
-            open.push(shared);
+            pending.push(shared);
         }
     }
     let allowed = sources(revision, services);
@@ -198,10 +204,10 @@ fn is_as_given(world: &World<'_>, revision: &DeploymentSpec, container: &Contain
 
 /// Returns the host paths and named volumes that these services mount, including through `volumes_from`.
 fn sources<'a>(revision: &'a DeploymentSpec, services: Vec<&'a ServiceName>) -> BTreeSet<String> {
-    let mut open = services;
+    let mut pending = services;
     let mut seen = BTreeSet::new();
     let mut sources = BTreeSet::new();
-    while let Some(name) = open.pop() {
+    while let Some(name) = pending.pop() {
         let Some(service) = revision.services.get(name) else { continue };
         if !seen.insert(name) {
             continue;
@@ -218,7 +224,7 @@ fn sources<'a>(revision: &'a DeploymentSpec, services: Vec<&'a ServiceName>) -> 
                 Mount::Anonymous { .. } | Mount::Tmpfs(_) | Mount::Project(_) => {}
             }
         }
-        open.extend(service.container.volumes_from.iter().map(|from| &from.service));
+        pending.extend(service.container.volumes_from.iter().map(|from| &from.service));
     }
     sources
 }

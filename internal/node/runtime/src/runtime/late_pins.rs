@@ -10,7 +10,7 @@ use crate::pull::{PullError, PullRequest};
 impl Shared {
     /// Ensures that the image is on this node. `service` must come from the stored revision, because a [`LatePin`] is
     /// looked up by its hash. The callbacks are passed to [`crate::pull::Pulls::ensure`].
-    pub(super) async fn bring_image(
+    pub(super) async fn ensure_image(
         &self,
         names: (&DeploymentName, &ServiceName),
         service: &ServiceSpec,
@@ -18,8 +18,8 @@ impl Shared {
         on_begin: impl FnOnce(),
     ) -> Result<(), PullError> {
         let request = || PullRequest::of(&self.store.view().with_late_pin(names, service));
-        let login = || self.runner.specs.login(&service.container.image);
-        let pulled = self.pulls.ensure(request(), login(), &on_progress, on_begin).await?;
+        let auth = || self.runner.specs.registry_auth(&service.container.image);
+        let pulled = self.pulls.ensure(request(), auth(), &on_progress, on_begin).await?;
         let Some(digest) = pulled else { return Ok(()) };
         if !self.store.view().is_pinned_by_pull(service) {
             return Ok(());
@@ -33,6 +33,6 @@ impl Shared {
             return Ok(());
         }
         // Another node may have pinned a different digest first.
-        self.pulls.ensure(request(), login(), on_progress, || ()).await.map(drop)
+        self.pulls.ensure(request(), auth(), on_progress, || ()).await.map(drop)
     }
 }

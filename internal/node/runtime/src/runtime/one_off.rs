@@ -56,7 +56,7 @@ impl Runtime {
             raft_index: view.index(),
             epoch: None,
             spec: Arc::clone(&stored.spec),
-            siblings: BTreeMap::new(),
+            peers: BTreeMap::new(),
             limited_binds: stored.limited_binds,
             volumes: BTreeMap::new(),
             one_off: Some(command),
@@ -71,7 +71,7 @@ impl Runtime {
             target: Some(target),
             addresses: Vec::new(),
             kept_volumes: BTreeSet::new(),
-            holding: None,
+            data_mounts: None,
             pre_stop: Vec::new(),
         };
         self.pull((deployment, service), spec).await?;
@@ -80,8 +80,15 @@ impl Runtime {
         let mut created = shared.runner.perform(job.clone()).await;
         created.result?;
         let container = created.inspections.pop().ok_or_else(changed)?.id;
-        if shared.interventions.borrow().holds.keys().flatten().any(|volume| stored.spec.mounts_volume(spec, volume)) {
-            return Err(OneOffError::VolumeHeld.into());
+        if shared
+            .interventions
+            .borrow()
+            .write_locks
+            .keys()
+            .flatten()
+            .any(|volume| stored.spec.mounts_volume(spec, volume))
+        {
+            return Err(OneOffError::VolumeLocked.into());
         }
         let attached = shared.runner.engine.attach(&container, terminal.is_some()).await?;
         shared.runner.perform(Job { step: Step::Start { container, again: false }, ..job }).await.result?;

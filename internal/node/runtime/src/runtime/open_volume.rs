@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::{StreamExt, stream};
-use jaco_file_copy::Room;
+use jaco_file_copy::DiskUsage;
 use jaco_file_copy::helper::Operation;
 use jaco_types::{DeploymentSpec, Node, UserError, VolumeCopy};
 use tokio::sync::OwnedMutexGuard;
@@ -11,11 +11,11 @@ use tokio::sync::OwnedMutexGuard;
 use super::{Runtime, Shared};
 use crate::engine::NewVolume;
 use crate::error::{FileError, VolumeError};
-use crate::files::helper::{Helper, Pieces, nothing};
+use crate::files::helper::{Chunks, Helper, empty_body};
 use crate::files::layout::Location;
-use crate::files::ledger::{Ledger, Phase, make_private};
-use crate::files::replaced::Aside;
-use crate::files::staged::Staged;
+use crate::files::replaced::SavedCopy;
+use crate::files::staging::StagingCopy;
+use crate::files::state_file::{Phase, StateFile, create_private_dir};
 
 /// A volume that a helper container has mounted. Only one command can have a volume open at a time.
 pub struct OpenVolume {
@@ -23,16 +23,16 @@ pub struct OpenVolume {
     name: String,
     location: Location,
     helper: Helper,
-    aside: Option<Aside>,
+    saved_copy: Option<SavedCopy>,
     _command: OwnedMutexGuard<()>,
 }
 
 impl Runtime {
     /// Creates an empty volume, or the directory for a file, unless it exists on this node. No container starts on it.
-    async fn make(&self, spec: &DeploymentSpec, name: &str) -> Result<(), UserError> {
+    async fn create_if_missing(&self, spec: &DeploymentSpec, name: &str) -> Result<(), UserError> {
         let files = &self.shared.runner.files;
         let view = self.shared.store.view();
-        let Some(copy) = view.unnamed_copy(name) else {
+        let Some(copy) = view.anonymous_copy(name) else {
             let key = spec.volumes.keys().find(|key| spec.engine_volume(key) == name);
             let key = key.ok_or_else(|| VolumeError::NotInSpec { volume: name.to_owned() })?;
             return self.shared.runner.ensure_volume(&self.cluster_id(), spec, key).await?;
@@ -43,11 +43,11 @@ impl Runtime {
             return Ok(());
         }
         if copy.is_file() {
-            let ledger = Ledger { name: Some(name.to_owned()), ..Ledger::in_phase(Phase::Receiving) };
-            ledger.write(layout, &Location::Directory(layout.parked_file(name))).await?;
-            Ok(make_private(&layout.parked_file(name)).map_err(FileError::Io)?)
+            let state_file = StateFile { name: Some(name.to_owned()), ..StateFile::in_phase(Phase::Receiving) };
+            state_file.write(layout, &Location::Directory(layout.parked_file(name))).await?;
+            Ok(create_private_dir(&layout.parked_file(name)).map_err(FileError::Io)?)
         } else {
-            Ledger::in_phase(Phase::New).write(layout, &Location::Volume(name.to_owned())).await?;
+            StateFile::in_phase(Phase::New).write(layout, &Location::Volume(name.to_owned())).await?;
             Ok(self.engine().create_volume(NewVolume { name: name.to_owned(), ..Default::default() }).await?)
         }
     }
@@ -60,15 +60,15 @@ impl Runtime {
     async fn open_locked(&self, name: &str, _command: OwnedMutexGuard<()>) -> Result<OpenVolume, UserError> {
         let location = self.locate(name).await?;
         let mut helper = self.shared.runner.files.start_helper(vec![location.clone()]).await?;
-        if self.shared.ledger(&location).await?.restore_pending {
-            helper.write(0, Operation::FinishRestore, nothing()).await?;
+        if self.shared.state_file(&location).await?.restore_pending {
+            helper.write(0, Operation::FinishRestore, empty_body()).await?;
         }
         Ok(OpenVolume {
             shared: Arc::clone(&self.shared),
             name: name.to_owned(),
             location,
             helper,
-            aside: None,
+            saved_copy: None,
             _command,
         })
     }
@@ -76,7 +76,7 @@ impl Runtime {
     /// Creates an empty destination volume for a move. Only the leftovers of an earlier move are replaced.
     pub async fn open_for_move(&self, spec: &DeploymentSpec, name: &str) -> Result<OpenVolume, UserError> {
         self.remove_cached_copies().await;
-        self.refuse_mounted(name)?;
+        self.check_not_mounted(name)?;
         let view = self.shared.store.view();
         let command = self.lock_volume(name)?;
         // Detect a missing image before the services are stopped.
@@ -85,23 +85,25 @@ impl Runtime {
                 self.pull((&spec.name, service_name), service).await?;
             }
         }
-        self.make(spec, name).await?;
+        self.create_if_missing(spec, name).await?;
         let mut volume = self.open_locked(name, command).await?;
         let writing = self.shared.runner.files.writing.lock(name).await;
-        let ledger = self.shared.ledger(&volume.location).await?;
-        match ledger.phase {
+        let state_file = self.shared.state_file(&volume.location).await?;
+        match state_file.phase {
             Phase::New | Phase::Receiving | Phase::Moved => {
-                volume.record(Ledger { name: ledger.name, ..Ledger::in_phase(Phase::Receiving) }).await?;
+                volume
+                    .write_state(StateFile { name: state_file.name, ..StateFile::in_phase(Phase::Receiving) })
+                    .await?;
             }
             Phase::InUse => {
-                let shown = view.copies_of(name).next().map_or_else(|| name.to_owned(), VolumeCopy::name);
+                let display_name = view.copies_of(name).next().map_or_else(|| name.to_owned(), VolumeCopy::name);
                 let node = view.get::<Node>(&self.shared.node.to_string());
                 let host = node.map_or("NODE", |node| node.hostname.as_str());
-                return Err(VolumeError::EarlierData { volume: shown, host: host.to_owned() }.into());
+                return Err(VolumeError::ExistingData { volume: display_name, host: host.to_owned() }.into());
             }
         }
         drop(writing);
-        volume.helper.write(0, Operation::Clear, nothing()).await.map(|_| volume)
+        volume.helper.write(0, Operation::Clear, empty_body()).await.map(|_| volume)
     }
 
     /// Opens a volume, and creates it if necessary. A newly created volume counts as missing until a restore has filled
@@ -110,21 +112,23 @@ impl Runtime {
         self.remove_cached_copies().await;
         let files = &self.shared.runner.files;
         let command = self.lock_volume(name)?;
-        let key = spec.volumes.keys().find(|key| spec.engine_volume(key) == name && spec.holds_its_data(key));
-        let can_be_made = key.is_some() || self.shared.store.view().unnamed_copy(name).is_some();
-        if !can_be_made || files.has_content(name).await? {
+        let key = spec.volumes.keys().find(|key| spec.engine_volume(key) == name && spec.is_self_contained_volume(key));
+        let can_be_created = key.is_some() || self.shared.store.view().anonymous_copy(name).is_some();
+        if !can_be_created || files.has_content(name).await? {
             return self.open_locked(name, command).await;
         }
-        self.make(spec, name).await?;
+        self.create_if_missing(spec, name).await?;
         let mut volume = self.open_locked(name, command).await?;
         let writing = files.writing.lock(name).await;
-        let ledger = self.shared.ledger(&volume.location).await?;
-        if !ledger.phase.has_content() {
+        let state_file = self.shared.state_file(&volume.location).await?;
+        if !state_file.phase.has_content() {
             // The restored archive replaces what `--copy-data` or the seed would write to a new volume.
             let copied = key.and_then(|key| spec.volumes.get(key)?.project.as_ref()?.copied_data.as_ref());
             let seed = spec.services.values().find_map(|service| service.container.seeds.get(key?));
             let blob = copied.or(seed).cloned();
-            volume.record(Ledger { blob, name: ledger.name, ..Ledger::in_phase(Phase::Receiving) }).await?;
+            volume
+                .write_state(StateFile { blob, name: state_file.name, ..StateFile::in_phase(Phase::Receiving) })
+                .await?;
         }
         drop(writing);
         Ok(volume)
@@ -132,8 +136,8 @@ impl Runtime {
 }
 
 impl OpenVolume {
-    async fn record(&mut self, ledger: Ledger) -> Result<(), UserError> {
-        ledger.write(&self.shared.runner.files.options.layout, &self.location).await
+    async fn write_state(&mut self, state_file: StateFile) -> Result<(), UserError> {
+        state_file.write(&self.shared.runner.files.options.layout, &self.location).await
     }
 
     fn is_file(&self) -> bool {
@@ -141,47 +145,48 @@ impl OpenVolume {
     }
 
     /// Returns the volume's disk usage, and the free space on its disk.
-    pub async fn measure(&mut self) -> Result<Room, UserError> {
+    pub async fn measure(&mut self) -> Result<DiskUsage, UserError> {
         self.helper.measure(0).await
     }
 
     /// Starts a staging copy of the volume on the node's disk.
-    pub(super) async fn begin_staged(&mut self) -> Result<Staged, UserError> {
-        self.shared.runner.files.begin_staged(&self.name, Some(self.location.clone())).await
+    pub(super) async fn begin_staging(&mut self) -> Result<StagingCopy, UserError> {
+        self.shared.runner.files.begin_staging(&self.name, Some(self.location.clone())).await
     }
 
     /// Streams the content as a tar archive.
-    pub async fn pack(&mut self) -> Result<Pieces<'_>, UserError> {
+    pub async fn pack(&mut self) -> Result<Chunks<'_>, UserError> {
         self.helper.read(0, Operation::Pack).await
     }
 
     /// Saves the content in a separate volume, which is kept for a week. The volume must be write-locked.
-    pub async fn keep_aside(&mut self) -> Result<(), UserError> {
-        self.aside =
-            self.shared.runner.files.keep_aside(&self.name, &mut self.helper, self.shared.clock.now_ms()).await?;
+    pub async fn save_content(&mut self) -> Result<(), UserError> {
+        self.saved_copy =
+            self.shared.runner.files.save_content(&self.name, &mut self.helper, self.shared.clock.now_ms()).await?;
         Ok(())
     }
 
     /// Replaces the content atomically. The volume must be write-locked.
-    pub async fn restore(&mut self, archive: Pieces<'_>) -> Result<(), UserError> {
-        let ledger = Ledger { look: None, is_from_compose: false, ..self.shared.ledger(&self.location).await? };
+    pub async fn restore(&mut self, archive: Chunks<'_>) -> Result<(), UserError> {
+        let state_file =
+            StateFile { look: None, is_from_compose: false, ..self.shared.state_file(&self.location).await? };
         // An interrupted restore may still be completed, so a new volume must no longer be cleared. The phases that
         // protect a move are kept.
-        let phase = if ledger.phase == Phase::New { Phase::InUse } else { ledger.phase };
-        self.record(Ledger { phase, restore_pending: true, ..ledger.clone() }).await?;
+        let phase = if state_file.phase == Phase::New { Phase::InUse } else { state_file.phase };
+        self.write_state(StateFile { phase, restore_pending: true, ..state_file.clone() }).await?;
         let operation = if self.is_file() { Operation::RestoreFile } else { Operation::Restore };
         // The helper replaces nothing before EOF on its input. Confirming the saved copy last means that an earlier
         // failure leaves none for `--undo` to find.
-        let aside = self.aside.take();
+        let saved_copy = self.saved_copy.take();
         let files = &self.shared.runner.files;
         let confirm = async move {
-            if let Some(aside) = aside {
-                aside.confirm(files).await?;
+            if let Some(saved_copy) = saved_copy {
+                saved_copy.confirm(files).await?;
             }
             Ok(bytes::Bytes::new())
         };
         self.helper.write(0, operation, archive.chain(stream::once(confirm)).boxed()).await?;
-        self.record(Ledger { phase: Phase::InUse, restore_pending: false, ..ledger }).await?;
+        self.write_state(StateFile { phase: Phase::InUse, restore_pending: false, ..state_file }).await?;
         // Without a record, the new volume's replicas would not be scheduled on this node.
         self.shared.runner.files.report_volume(&self.name).await
     }
@@ -189,27 +194,27 @@ impl OpenVolume {
     /// If the volume was created for a restore, empties it and returns true, so that another process may write to it.
     /// Returns false for a file, which cannot be mounted by name.
     pub async fn begin_fill(&mut self) -> Result<bool, UserError> {
-        if self.is_file() || self.shared.ledger(&self.location).await?.phase != Phase::Receiving {
+        if self.is_file() || self.shared.state_file(&self.location).await?.phase != Phase::Receiving {
             return Ok(false);
         }
-        self.helper.write(0, Operation::Clear, nothing()).await.map(|_| true)
+        self.helper.write(0, Operation::Clear, empty_body()).await.map(|_| true)
     }
 
     /// Syncs what that process wrote to disk, and then allows containers to start on the volume.
     pub async fn end_fill(&mut self) -> Result<(), UserError> {
-        self.helper.write(0, Operation::Sync, nothing()).await?;
-        let ledger = self.shared.ledger(&self.location).await?;
-        self.record(Ledger { phase: Phase::InUse, ..ledger }).await?;
+        self.helper.write(0, Operation::Sync, empty_body()).await?;
+        let state_file = self.shared.state_file(&self.location).await?;
+        self.write_state(StateFile { phase: Phase::InUse, ..state_file }).await?;
         self.shared.runner.files.report_volume(&self.name).await
     }
 
     /// Streams the changes since the last call. The first call streams everything.
-    pub async fn changes(&mut self) -> Result<Pieces<'_>, UserError> {
+    pub async fn changes(&mut self) -> Result<Chunks<'_>, UserError> {
         self.helper.read(0, Operation::SendChanges).await
     }
 
     /// Writes the [`OpenVolume::changes`] of another node's volume, and returns once they are on disk.
-    pub async fn receive(&mut self, changes: Pieces<'_>) -> Result<(), UserError> {
+    pub async fn receive(&mut self, changes: Chunks<'_>) -> Result<(), UserError> {
         let operation = if self.is_file() { Operation::ReceiveFileChanges } else { Operation::ReceiveChanges };
         self.helper.write(0, operation, changes).await.map(drop)
     }
@@ -217,16 +222,16 @@ impl OpenVolume {
     /// Prepares the source node for the commit of a move. If the volume has data, a container then starts on it only
     /// after a leader has confirmed that it should. Returns the state file for [`OpenVolume::take_over`].
     pub async fn hand_over(&mut self) -> Result<Vec<u8>, UserError> {
-        let mut ledger = self.shared.ledger(&self.location).await?;
-        if ledger.phase != Phase::New {
-            ledger.phase = Phase::Moved;
+        let mut state_file = self.shared.state_file(&self.location).await?;
+        if state_file.phase != Phase::New {
+            state_file.phase = Phase::Moved;
         }
-        self.record(ledger.clone()).await?;
-        Ok(serde_json::to_vec(&ledger).map_err(FileError::Ledger)?)
+        self.write_state(state_file.clone()).await?;
+        Ok(serde_json::to_vec(&state_file).map_err(FileError::StateFile)?)
     }
 
     /// Prepares the destination node for the commit of a move.
-    pub async fn take_over(&mut self, ledger: &[u8]) -> Result<(), UserError> {
-        self.record(serde_json::from_slice(ledger).map_err(FileError::Ledger)?).await
+    pub async fn take_over(&mut self, state_file: &[u8]) -> Result<(), UserError> {
+        self.write_state(serde_json::from_slice(state_file).map_err(FileError::StateFile)?).await
     }
 }

@@ -10,7 +10,7 @@ use crate::error::FileError;
 use crate::plan::Records;
 
 /// Dumping a large database takes a long time.
-const PRE_BACKUP_LIMIT: Duration = Duration::from_hours(6);
+const PRE_BACKUP_TIMEOUT: Duration = Duration::from_hours(6);
 
 impl Runtime {
     /// Runs the `pre_backup` commands of each running replica on these volumes once. Returns whether there were any.
@@ -30,8 +30,8 @@ impl Runtime {
                 .shared
                 .runner
                 .specs
-                .open(&wanted.desired.deployment, wanted.desired.revision)
-                .map_err(FileError::Sealed)?;
+                .decrypt(&wanted.desired.deployment, wanted.desired.revision)
+                .map_err(FileError::Decryption)?;
             let commands = spec
                 .services
                 .get(&wanted.desired.service)
@@ -49,7 +49,7 @@ impl Runtime {
                 .runner
                 .files
                 .pre_backups
-                .run(self.engine(), container, commands, PRE_BACKUP_LIMIT)
+                .run(self.engine(), container, commands, PRE_BACKUP_TIMEOUT)
                 .await
                 .map_err(|error| with_replica(error.into()))?;
             has_run |= !commands.is_empty();

@@ -8,7 +8,7 @@ mod activity;
 mod containers;
 mod fencing;
 mod probes;
-mod report_pace;
+mod report_limiter;
 mod reports;
 mod steps;
 
@@ -17,32 +17,32 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jaco_state::{ProposeError, WatchFrom};
-use jaco_task::{CancellationToken, FailureLog, Pulse};
+use jaco_task::{CancellationToken, FailureLog, TaskHeartbeat};
 use jaco_types::{ClusterMeta, DeploymentName, ReplicaId};
 use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinSet};
 
 use super::engine_events::{self, EngineUpdate};
-use super::interventions::Users;
+use super::interventions::VolumeUsers;
 use super::job::job;
 use super::shutdown::Shutdown;
 use super::{RuntimeError, Shared, relevance, report};
 use crate::act::{Inspection, Job, Outcome};
 use crate::engine::{Container, EngineError};
-use crate::files::holding::Holding;
+use crate::files::data_mounts::DataMounts;
 use crate::network::NetworkStatus;
 use crate::now::Now;
-use crate::plan::{Facts, Homecoming, Memory, Records, Run, Signals, Step, World, plan, shutdown};
+use crate::plan::{Facts, Memory, NodeRecovery, Records, Run, Signals, Step, World, plan, shutdown};
 use crate::probe::Prober;
 use crate::pull::PullError;
 use crate::stored_logs;
 use activity::{Activity, NEVER};
 use containers::{EngineState, Listing};
 use fencing::GuardState;
-use report_pace::ReportPace;
+use report_limiter::ReportLimiter;
 
 /// The delay before retrying a cluster state or Docker call that is not specific to a replica, in milliseconds.
-const RETRY_MS: u64 = 1_000;
+const RETRY_DELAY_MS: u64 = 1_000;
 
 /// The result of a background task.
 enum Done {
@@ -92,17 +92,17 @@ pub(super) struct Reconciler {
     /// IDs of containers that are being stopped and removed.
     retiring: BTreeSet<String>,
     caught_up: bool,
-    homecoming: Homecoming,
+    recovery: NodeRecovery,
     /// See [`Facts::engine_since_ms`].
     engine_since_ms: u64,
     /// The versions of the registry credentials at the last pass.
-    login_versions: Vec<u64>,
+    credential_versions: Vec<u64>,
     /// Whether stateful replicas were waiting for `accept-data` at the last pass.
     data_waited: bool,
     catching_up: Activity,
     listing: Activity,
     reporting: Activity,
-    report_pace: ReportPace,
+    report_limiter: ReportLimiter,
     node_reporting: Activity,
     guard: GuardState,
     report_failures: FailureLog,
@@ -113,7 +113,7 @@ pub(super) struct Reconciler {
 impl Reconciler {
     pub(super) fn new(shared: Arc<Shared>) -> Self {
         let (sender, engine_updates) = mpsc::channel(256);
-        let guard = GuardState::take_over(&shared);
+        let guard = GuardState::adopt(&shared);
         let uptime_s = rustix::time::clock_gettime(rustix::time::ClockId::Boottime).tv_sec.unsigned_abs();
         let booted_ms = shared.clock.now_ms().saturating_sub(uptime_s * 1000);
         Reconciler {
@@ -134,14 +134,14 @@ impl Reconciler {
             busy: BTreeSet::new(),
             retiring: BTreeSet::new(),
             caught_up: false,
-            homecoming: Homecoming::default(),
+            recovery: NodeRecovery::default(),
             engine_since_ms: booted_ms,
-            login_versions: Vec::new(),
+            credential_versions: Vec::new(),
             data_waited: false,
             catching_up: Activity::default(),
             listing: Activity::default(),
             reporting: Activity::default(),
-            report_pace: ReportPace::default(),
+            report_limiter: ReportLimiter::default(),
             node_reporting: Activity::default(),
             guard,
             report_failures: FailureLog::default(),
@@ -150,7 +150,7 @@ impl Reconciler {
         }
     }
 
-    pub(super) async fn run(mut self, stop: CancellationToken, pulse: Pulse) -> Result<(), RuntimeError> {
+    pub(super) async fn run(mut self, stop: CancellationToken, pulse: TaskHeartbeat) -> Result<(), RuntimeError> {
         let mut watcher = self.shared.store.watch(WatchFrom::Now);
         let mut lease = self.shared.exclusive.as_ref().map(|exclusive| exclusive.lease.subscribe());
         let mut network = self.shared.runner.networks.status();
@@ -202,14 +202,14 @@ impl Reconciler {
             Done::CaughtUp(caught_up) => {
                 self.catching_up.end();
                 self.caught_up = caught_up;
-                self.catching_up.not_before = if caught_up { NEVER } else { now.mono_ms + RETRY_MS };
+                self.catching_up.not_before = if caught_up { NEVER } else { now.mono_ms + RETRY_DELAY_MS };
             }
-            Done::Listed(result) => self.listing_ended(result, now),
-            Done::Inspected { id, result } => self.inspection_ended(id, *result, now),
-            Done::Step(outcome) => self.step_ended(*outcome, now),
-            Done::Pulled { id, generation, result } => self.pull_ended(&id, generation, result, now),
-            Done::Reported(result) => self.report_ended(result, now),
-            Done::NodeReported(result) => self.node_report_ended(result, now),
+            Done::Listed(result) => self.listing_finished(result, now),
+            Done::Inspected { id, result } => self.inspection_finished(id, *result, now),
+            Done::Step(outcome) => self.step_finished(*outcome, now),
+            Done::Pulled { id, generation, result } => self.pull_finished(&id, generation, result, now),
+            Done::Reported(result) => self.report_finished(result, now),
+            Done::NodeReported(result) => self.node_report_finished(result, now),
         }
         Ok(())
     }
@@ -218,19 +218,20 @@ impl Reconciler {
     fn pass(&mut self) -> u64 {
         let view = self.shared.store.view();
         let now = self.now();
-        let safety_tick = now.after(self.shared.safety_tick);
-        let Some(cluster) = view.cluster() else { return safety_tick };
+        let next_resync = now.after(self.shared.resync_interval);
+        let Some(cluster) = view.cluster() else { return next_resync };
         let mut records = Records::read(&view, self.shared.node);
         records.blocked.extend(self.shared.interventions.borrow().one_offs.iter().cloned());
-        let homecoming_check = self.keep_expected(&mut records, now);
-        self.follow_logins(&view);
-        self.follow_acceptance(&view);
+        let recovery_check = self.keep_expected(&mut records, now);
+        self.watch_credentials(&view);
+        self.watch_data_acceptance(&view);
         let mounted = self.containers.values().flat_map(|container| container.files.directories.iter().cloned());
-        let holdings = self.containers.values().filter_map(|container| Holding::of(&view, self.shared.node, container));
+        let all_mounts =
+            self.containers.values().filter_map(|container| DataMounts::of(&view, self.shared.node, container));
         let knows_all = self.engine.is_listed() && self.knows_all_containers();
         self.shared.mounted.send_replace(knows_all.then(|| mounted.collect()));
-        self.shared.holdings.send_replace(knows_all.then(|| holdings.collect()));
-        self.follow_engine(cluster);
+        self.shared.all_mounts.send_replace(knows_all.then(|| all_mounts.collect()));
+        self.watch_engine(cluster);
         self.catch_up(now);
         self.list_all(cluster, now);
         self.report_node(&records, now);
@@ -241,26 +242,26 @@ impl Reconciler {
             planned = self.reconcile(&records, cluster, now);
         } else if self.follows_lease() {
             // Docker is unavailable, but its containers may still be running, so the guard needs the renewed lease.
-            self.order_guard(self.guard.orders.containers.clone());
+            self.update_guard(self.guard.orders.containers.clone());
         }
         let listing = self.engine.up().map(|_| &self.listing);
         let activities = [&self.catching_up, &self.reporting, &self.node_reporting, &self.guard.retry];
         let deadlines = activities.into_iter().chain(listing).filter_map(|activity| activity.wake_at(now));
-        deadlines.chain(planned).chain(homecoming_check).fold(safety_tick, u64::min)
+        deadlines.chain(planned).chain(recovery_check).fold(next_resync, u64::min)
     }
 
     /// Leaves untouched the containers whose replicas a recovering node expects. Returns when to check them again.
     fn keep_expected(&mut self, records: &mut Records<'_>, now: Now) -> Option<u64> {
-        self.homecoming = self.homecoming.follow(records, now);
-        let expected = self.homecoming.expected(records, &self.containers, now);
+        self.recovery = self.recovery.advance(records, now);
+        let expected = self.recovery.expected(records, &self.containers, now);
         if expected.is_empty() || *self.shared.shutdown.borrow() != Shutdown::None {
             return None;
         }
         records.blocked.extend(expected);
-        self.homecoming.next_check(now)
+        self.recovery.next_check(now)
     }
 
-    fn follow_engine(&mut self, cluster: &ClusterMeta) {
+    fn watch_engine(&mut self, cluster: &ClusterMeta) {
         if let Some(sender) = self.update_sender.take() {
             let (shared, cluster_id) = (Arc::clone(&self.shared), cluster.cluster_id.clone());
             self.tasks.spawn(async move {
@@ -291,9 +292,9 @@ impl Reconciler {
         let api = engine.api;
         let watched = std::mem::replace(&mut engine.watched, true);
         self.deployments.clone_from(&records.deployments);
-        let users = Users { records, containers: &self.containers, busy: &self.busy };
-        self.shared.interventions.send_if_modified(|all| all.advance_holds(&users));
-        let held_volumes = self.shared.interventions.borrow().held_volumes();
+        let users = VolumeUsers { records, containers: &self.containers, busy: &self.busy };
+        self.shared.interventions.send_if_modified(|all| all.advance_locks(&users));
+        let locked_volumes = self.shared.interventions.borrow().locked_volumes();
         let settled = self.shared.interventions.borrow().settled_replicas(records, &self.containers);
         self.shared.shutdown.send_if_modified(|shutdown| shutdown.begin(now.mono_ms, self.containers.values()));
         let shutdown_since_ms = self.shared.shutdown.borrow().since_ms();
@@ -301,13 +302,13 @@ impl Reconciler {
             now,
             caught_up: self.caught_up,
             watched,
-            reporting: self.reporting.is_under_way(),
+            reporting: self.reporting.is_in_progress(),
             permits: &permits,
             containers: &self.containers,
             signals: &self.signals,
             busy: &self.busy,
             retiring: &self.retiring,
-            held_volumes: &held_volumes,
+            locked_volumes: &locked_volumes,
             settled: &settled,
             engine_since_ms: self.engine_since_ms,
             shutdown_since_ms,
@@ -317,9 +318,9 @@ impl Reconciler {
         self.shared.runner.progress.retain(|id| world.knows(id));
         let plan = plan(&world);
         if let Some(since_ms) = shutdown_since_ms
-            && shutdown::is_over(&world)
+            && shutdown::is_complete(&world)
         {
-            let over = Shutdown::Over { since_ms };
+            let over = Shutdown::Complete { since_ms };
             self.shared.shutdown.send_if_modified(|state| std::mem::replace(state, over) != over);
         }
         let guarded = fencing::guarded(&world, &plan);
@@ -327,8 +328,8 @@ impl Reconciler {
         let observed = report::observe_all(&mut world);
         let present = world.present;
         self.report(records, &observed, &present, now);
-        let may_start = self.order_guard(guarded);
-        let mut wake_at = fencing::next_end(&permits, now).into_iter().chain(plan.wake_at).min();
+        let may_start = self.update_guard(guarded);
+        let mut wake_at = fencing::lease_expiry(&permits, now).into_iter().chain(plan.wake_at).min();
         for job in jobs {
             if !may_start && fencing::is_exclusive_start(&job) {
                 continue;

@@ -77,8 +77,8 @@ fn change_concerns(change: &Change, node: NodeId, deployments: &BTreeSet<Deploym
 }
 
 /// Whether the record matches the predicate before or after the change.
-fn is_either<T: Stored>(change: &Change, is_such: impl Fn(&T) -> bool) -> bool {
-    [change.before::<T>(), change.after::<T>()].into_iter().flatten().any(is_such)
+fn is_either<T: Stored>(change: &Change, predicate: impl Fn(&T) -> bool) -> bool {
+    [change.before::<T>(), change.after::<T>()].into_iter().flatten().any(predicate)
 }
 
 #[cfg(test)]
@@ -92,13 +92,13 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn replicas_of_other_nodes_count_only_when_their_deployment_runs_here_as_well() {
+    async fn replicas_on_other_nodes_matter_only_if_their_deployment_also_runs_here() {
         let store = cluster_store(&["a", "b"]);
         let nodes: Vec<Node> = store.view().list::<Node>().cloned().collect();
         let mut watcher = store.watch(WatchFrom::Now);
         assert!(matches!(watcher.try_next(), Some(Event::Snapshot(_))));
         let here = BTreeSet::from([deployment_name("shop")]);
-        let mut heard = async |transaction: Transaction, deployments: &BTreeSet<DeploymentName>| {
+        let mut affected_nodes = async |transaction: Transaction, deployments: &BTreeSet<DeploymentName>| {
             store.commit(transaction).unwrap();
             let mut events = Vec::new();
             while let Some(event) = watcher.try_next() {
@@ -112,19 +112,19 @@ mod tests {
         let shop = deployed(deployment_spec("shop", [("web", service("web:1", 1))]));
         let mut applied = Transaction::new("test");
         shop.put_into(&mut applied);
-        assert_eq!(heard(applied, &BTreeSet::new()).await, [false, false], "nothing runs yet");
+        assert_eq!(affected_nodes(applied, &BTreeSet::new()).await, [false, false], "nothing runs yet");
         let desired = replica_desired(&shop.revision, "web", 0, &nodes[0]);
         let mut placed = Transaction::new("test");
         placed.put(desired.clone());
-        assert_eq!(heard(placed, &BTreeSet::new()).await, [true, false]);
+        assert_eq!(affected_nodes(placed, &BTreeSet::new()).await, [true, false]);
         let observed = || {
             let mut transaction = Transaction::new("test");
             transaction.put(replica_observed(&desired, ReplicaState::Running));
             transaction
         };
-        assert_eq!(heard(observed(), &BTreeSet::new()).await, [true, false]);
+        assert_eq!(affected_nodes(observed(), &BTreeSet::new()).await, [true, false]);
         let mut gone = Transaction::new("test");
         gone.delete::<ReplicaObserved>(desired.id.as_str());
-        assert_eq!(heard(gone, &here).await, [true, true], "a dependency of a replica may have ended");
+        assert_eq!(affected_nodes(gone, &here).await, [true, true], "a dependency of a replica may have ended");
     }
 }

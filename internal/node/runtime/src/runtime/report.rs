@@ -15,10 +15,10 @@ use crate::network::{NetworkProblem, NetworkStatus};
 use crate::plan::{OLD_SUFFIX, World, observe};
 
 /// The number of states kept in a replica's history.
-const HISTORY: usize = 10;
+const MAX_HISTORY: usize = 10;
 /// The maximum number of observations and events per transaction. This stays below the size limit even if each contains
 /// the last output of a failed container.
-const AT_ONCE: usize = 150;
+const MAX_BATCH_SIZE: usize = 150;
 
 /// Returns the observations of all replicas that are or were on this node, with `None` where the cluster state should
 /// have none.
@@ -29,7 +29,7 @@ pub(super) fn observe_all(world: &mut World<'_>) -> BTreeMap<ReplicaId, Option<R
     ids.map(|id| {
         let mut observed = observe(world, id);
         if let (Some(observed), Some(memory)) = (observed.as_mut(), world.memory.get_mut(id)) {
-            keep_history(&mut memory.history, observed, world.facts.now.wall_ms);
+            update_history(&mut memory.history, observed, world.facts.now.wall_ms);
         }
         (id.clone(), observed)
     })
@@ -38,10 +38,10 @@ pub(super) fn observe_all(world: &mut World<'_>) -> BTreeMap<ReplicaId, Option<R
 
 /// Appends the observation's state to the history if it changed, and copies the history into the observation. This also
 /// records states that began and ended between two reports.
-fn keep_history(history: &mut Vec<StateChange>, observed: &mut ReplicaObserved, wall_ms: u64) {
+fn update_history(history: &mut Vec<StateChange>, observed: &mut ReplicaObserved, wall_ms: u64) {
     if history.last().is_none_or(|last| (last.state, last.code) != (observed.state, observed.code)) {
         history.push(StateChange { state: observed.state, code: observed.code, at_ms: wall_ms });
-        let surplus = history.len().saturating_sub(HISTORY);
+        let surplus = history.len().saturating_sub(MAX_HISTORY);
         history.drain(..surplus);
     }
     observed.history.clone_from(history);
@@ -51,14 +51,14 @@ fn keep_history(history: &mut Vec<StateChange>, observed: &mut ReplicaObserved, 
 pub(super) fn difference(view: &View, observed: &BTreeMap<ReplicaId, Option<ReplicaObserved>>) -> Transaction {
     let mut transaction = Transaction::new(Actor::Runtime);
     for (id, now) in observed {
-        if transaction.writes.len() + transaction.audit.len() >= AT_ONCE {
+        if transaction.writes.len() + transaction.audit.len() >= MAX_BATCH_SIZE {
             break;
         }
         match (now, view.get::<ReplicaObserved>(id.as_str())) {
             (Some(now), before) if before != Some(now) => {
                 check(&mut transaction, view, id);
                 transaction.put(now.clone());
-                audit_memory_kills(&mut transaction, view, before, now);
+                audit_oom_kills(&mut transaction, view, before, now);
             }
             (None, Some(_)) => {
                 check(&mut transaction, view, id);
@@ -72,7 +72,7 @@ pub(super) fn difference(view: &View, observed: &BTreeMap<ReplicaId, Option<Repl
 
 /// Adds an audit event for each OOM kill that is not recorded yet, because the observation is lost when the replica
 /// leaves this node.
-fn audit_memory_kills(
+fn audit_oom_kills(
     transaction: &mut Transaction,
     view: &View,
     before: Option<&ReplicaObserved>,
@@ -108,14 +108,14 @@ fn check(transaction: &mut Transaction, view: &View, id: &ReplicaId) {
 
 /// Releases this node's exclusive slots whose replicas no longer run here. `runs` must cover every container on this
 /// node, including those being created.
-pub(super) fn give_back_slots(
+pub(super) fn release_slots(
     transaction: &mut Transaction,
     view: &View,
     node: NodeId,
     runs: impl Fn(&ReplicaId) -> bool,
 ) {
     let slots = view.on_node::<ExclusiveSlot>(node).filter(|slot| !slot.released);
-    for slot in slots.filter(|slot| !runs(&slot.replica)).take(AT_ONCE) {
+    for slot in slots.filter(|slot| !runs(&slot.replica)).take(MAX_BATCH_SIZE) {
         let key = slot.replica.as_str();
         transaction.check_unchanged::<ExclusiveSlot>(key, view.version::<ExclusiveSlot>(key));
         transaction.put(ExclusiveSlot { released: true, ..slot.clone() });
@@ -149,11 +149,11 @@ pub(super) fn node_status(
         NodeState::DrainTimeout | NodeState::Draining | NodeState::Unreachable | NodeState::Down => false,
     };
     let has_conditions = view.cluster().is_some_and(|cluster| cluster.has_conditions());
-    let of_network = NetworkProblem::KEYS.map(|(problem, key)| {
+    let network_details = NetworkProblem::KEYS.map(|(problem, key)| {
         let reason = network.problems.get(&problem).filter(|_| has_conditions || !problem.needs_conditions());
         (key, reason.map(String::as_str))
     });
-    for (key, reason) in of_network.into_iter().chain([(ENGINE_DETAIL, engine.err())]) {
+    for (key, reason) in network_details.into_iter().chain([(ENGINE_DETAIL, engine.err())]) {
         match reason {
             Some(reason) => status.details.insert(key.to_owned(), reason.to_owned()),
             None => status.details.remove(key),

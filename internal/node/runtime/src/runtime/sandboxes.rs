@@ -16,7 +16,7 @@ impl Runtime {
     pub async fn start_sandbox(&self, sandbox: &SandboxContainer<'_>) -> Result<Container, UserError> {
         let engine = self.engine();
 
-        let image = engine.image(&sandbox.service.engine_image()).await?.ok_or(SandboxError::ImageGone)?;
+        let image = engine.image(&sandbox.service.engine_image()).await?.ok_or(SandboxError::ImageRemoved)?;
         let mut body = sandbox::body(sandbox, &image.volumes);
         if engine.has_selinux().await? {
             let own = Vec::from_iter(sandbox.files.iter().map(|(source, _)| source.display().to_string()));
@@ -27,6 +27,6 @@ impl Runtime {
             drop(engine.remove(&id, &BTreeSet::new()).await);
             return Err(error.into());
         }
-        Ok(engine.inspect(&id).await?.ok_or(SandboxError::ContainerGone)?)
+        Ok(engine.inspect(&id).await?.ok_or(SandboxError::ContainerRemoved)?)
     }
 }

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use super::Runtime;
-use crate::container::DEFAULT_GRACE;
+use crate::container::DEFAULT_GRACE_PERIOD;
 use crate::engine::Container;
 
 /// The control loop acknowledges a request within this time, unless it is not running or Docker is unavailable. In that
 /// case there is nothing to stop.
-const ANSWER_LIMIT: Duration = Duration::from_secs(2);
+const ACK_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time allowed for stop ordering, in-flight requests and hooks, in addition to the longest stop grace period.
-const BESIDE_GRACE: Duration = Duration::from_secs(90);
+const EXTRA_STOP_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The control loop's progress with a shutdown.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -23,7 +23,7 @@ pub(super) enum Shutdown {
         since_ms: u64,
         grace: Duration,
     },
-    Over {
+    Complete {
         since_ms: u64,
     },
 }
@@ -33,7 +33,7 @@ impl Shutdown {
     pub(super) fn begin<'a>(&mut self, now_ms: u64, containers: impl Iterator<Item = &'a Container>) -> bool {
         let is_requested = *self == Shutdown::Requested;
         if is_requested {
-            let grace = containers.map(|container| container.stop_grace.unwrap_or(DEFAULT_GRACE)).max();
+            let grace = containers.map(|container| container.stop_grace.unwrap_or(DEFAULT_GRACE_PERIOD)).max();
             *self = Shutdown::Stopping { since_ms: now_ms, grace: grace.unwrap_or_default() };
         }
         is_requested
@@ -42,7 +42,7 @@ impl Shutdown {
     pub(super) fn since_ms(self) -> Option<u64> {
         match self {
             Shutdown::None | Shutdown::Requested => None,
-            Shutdown::Stopping { since_ms, .. } | Shutdown::Over { since_ms } => Some(since_ms),
+            Shutdown::Stopping { since_ms, .. } | Shutdown::Complete { since_ms } => Some(since_ms),
         }
     }
 }
@@ -52,10 +52,10 @@ impl Runtime {
     pub async fn shut_down(&self) {
         let mut state = self.shared.shutdown.subscribe();
         self.shared.shutdown.send_replace(Shutdown::Requested);
-        let answer = tokio::time::timeout(ANSWER_LIMIT, state.wait_for(|state| *state != Shutdown::Requested)).await;
-        let Ok(Ok(Shutdown::Stopping { grace, .. })) = answer.map(|found| found.map(|state| *state)) else { return };
-        let over = state.wait_for(|state| matches!(state, Shutdown::Over { .. }));
-        if tokio::time::timeout(grace.saturating_add(BESIDE_GRACE), over).await.is_err() {
+        let ack = tokio::time::timeout(ACK_TIMEOUT, state.wait_for(|state| *state != Shutdown::Requested)).await;
+        let Ok(Ok(Shutdown::Stopping { grace, .. })) = ack.map(|found| found.map(|state| *state)) else { return };
+        let complete = state.wait_for(|state| matches!(state, Shutdown::Complete { .. }));
+        if tokio::time::timeout(grace.saturating_add(EXTRA_STOP_TIMEOUT), complete).await.is_err() {
             tracing::warn!("some containers did not stop in time; Docker will stop them");
         }
     }

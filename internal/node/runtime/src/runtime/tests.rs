@@ -1,37 +1,37 @@
 //! Tests the runtime against the fake engine with paused time, and against a real Docker daemon. This file defines the
 //! fixture.
 
+mod anonymous_data;
 mod cleanup;
 mod commands;
 mod copies;
-mod cut_off;
 mod data;
 mod docker;
 mod exclusive;
+mod failure_history;
 mod foreign;
 mod freezes;
 mod helpers;
 mod histories;
-mod holds;
-mod homecoming;
 mod host_access;
-mod left_by_runs;
-mod mishaps;
+mod interrupted_tasks;
+mod node_recovery;
 mod node_state;
 mod pins;
 mod probes;
 mod pulls;
-mod put_back;
 mod replaced;
 mod replicas;
 mod reports;
 mod requests;
+mod restored_node;
 mod routing;
+mod run_data;
 mod shared_networks;
 mod shutdown;
 mod stored_logs;
-mod trials;
-mod unnamed;
+mod verification;
+mod write_locks;
 
 use std::time::Duration;
 
@@ -41,11 +41,11 @@ use jaco_state::MemoryStore;
 use jaco_types::{ErrorCode, ExclusiveSlot, NodeState, NodeStatus, ReplicaState, label};
 
 use super::*;
-use crate::engine::fake::{FakeEngine, PullBehaviour};
+use crate::engine::fake::{FakeEngine, PullBehavior};
 use crate::engine::{EngineContainers, EngineVolumes, Health, NewContainer};
 use crate::testing::{self, Bench, NODE, TokioClock};
 
-const SOON: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 struct Fixture {
     bench: Bench,
@@ -90,7 +90,7 @@ impl Fixture {
     }
 
     async fn until(&self, condition: impl Fn(&jaco_types::ReplicaObserved) -> bool) {
-        self.bench.until("shop-web-0", SOON, |observed| observed.is_some_and(&condition)).await;
+        self.bench.until("shop-web-0", WAIT_TIMEOUT, |observed| observed.is_some_and(&condition)).await;
     }
 
     async fn running(&self) {

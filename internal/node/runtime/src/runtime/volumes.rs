@@ -10,8 +10,8 @@ use super::{Runtime, Shared};
 use crate::engine::Volume;
 use crate::error::VolumeError;
 use crate::files::layout::Location;
-use crate::files::ledger::Ledger;
-use crate::files::staged::is_staged;
+use crate::files::staging::is_staging_copy;
+use crate::files::state_file::StateFile;
 use crate::plan::Records;
 
 /// How long a restore waits for the backup of a large volume. The restore may have other volumes open in the meantime.
@@ -34,38 +34,38 @@ impl Runtime {
 
     /// Lists the cluster's volumes and recorded files on this node.
     pub async fn volumes(&self) -> Result<Vec<ListedVolume>, UserError> {
-        const NAMED_FILES: usize = 100;
+        const MAX_LISTED_FILES: usize = 100;
         let view = self.shared.store.view();
         let files = &self.shared.runner.files;
         let mut listed = Vec::new();
         let mut found = Vec::new();
         for volume in self.engine().volumes(label::CLUSTER_ID, &self.cluster_id()).await? {
-            let ledger = self.shared.ledger(&Location::Volume(volume.name.clone())).await?;
-            if !is_staged(&volume) {
-                found.push((volume, ledger));
+            let state_file = self.shared.state_file(&Location::Volume(volume.name.clone())).await?;
+            if !is_staging_copy(&volume) {
+                found.push((volume, state_file));
             }
         }
-        let with_ledger: BTreeSet<String> = files.volumes_with_ledger().collect();
+        let with_state_file: BTreeSet<String> = files.volumes_with_state_file().collect();
         // A copy that was moved here has no record of its own until it becomes valid. A removed node's copy may also be
         // on this host.
         let may_be_here = |copy: &&VolumeCopy| {
             copy.node == self.shared.node
                 || copy.is_file()
-                || with_ledger.contains(&copy.volume)
+                || with_state_file.contains(&copy.volume)
                 || view.version::<Node>(&copy.node.to_string()).is_none()
         };
-        let unnamed = view.list::<VolumeCopy>().filter(|copy| copy.owner().is_some()).filter(may_be_here);
-        let names = BTreeSet::from_iter(unnamed.map(|copy| &copy.volume));
+        let anonymous = view.list::<VolumeCopy>().filter(|copy| copy.owner().is_some()).filter(may_be_here);
+        let names = BTreeSet::from_iter(anonymous.map(|copy| &copy.volume));
         for name in names {
-            let own = files.find(name).await?.filter(|own| own.ledger.phase.has_content());
-            found.extend(own.map(|own| (own.volume, own.ledger)));
+            let own = files.find(name).await?.filter(|own| own.state_file.phase.has_content());
+            found.extend(own.map(|own| (own.volume, own.state_file)));
         }
-        for (volume, ledger) in found {
+        for (volume, state_file) in found {
             let had_data = view.copy_on(&volume.name, self.shared.node).is_some_and(|copy| copy.is_written);
             // An empty volume in place of one that had data must be reported as missing.
-            if ledger.phase.has_content() || !(had_data || volume.replaced_at_ms().is_some()) {
-                let kept_files = ledger.kept_paths().take(NAMED_FILES).collect();
-                let bytes = ledger.look.and_then(|look| look.bytes);
+            if state_file.phase.has_content() || !(had_data || volume.replaced_at_ms().is_some()) {
+                let kept_files = state_file.kept_paths().take(MAX_LISTED_FILES).collect();
+                let bytes = state_file.look.and_then(|measurement| measurement.bytes);
                 listed.push(ListedVolume { volume, kept_files, bytes });
             }
         }
@@ -97,14 +97,14 @@ impl Runtime {
     /// Returns a volume's location. Fails with `volume_not_found` unless it exists on this node and belongs to the
     /// cluster.
     pub(super) async fn locate(&self, name: &str) -> Result<Location, UserError> {
-        let is_recorded = self.shared.store.view().unnamed_copy(name).is_some();
+        let is_recorded = self.shared.store.view().anonymous_copy(name).is_some();
         let found = self.shared.runner.files.find(name).await?;
         let has_our_label = |volume: &Volume| volume.labels.get(label::CLUSTER_ID) == Some(&self.cluster_id());
         let found = found.filter(|found| is_recorded || has_our_label(&found.volume));
         found.map(|found| found.location).ok_or_else(|| VolumeError::NotFound { volume: name.to_owned() }.into())
     }
 
-    pub(super) fn refuse_mounted(&self, volume: &str) -> Result<(), VolumeError> {
+    pub(super) fn check_not_mounted(&self, volume: &str) -> Result<(), VolumeError> {
         let view = self.shared.store.view();
         let Some(wanted) = Records::read(&view, self.shared.node).mounting(volume).pop() else { return Ok(()) };
         Err(VolumeError::Mounted { volume: volume.to_owned(), replica: wanted.desired.id.clone() })
@@ -114,7 +114,7 @@ impl Runtime {
     pub async fn remove_volume(&self, name: &str) -> Result<(), UserError> {
         let _command = self.lock_volume(name)?;
         let location = self.locate(name).await?;
-        self.refuse_mounted(name)?;
+        self.check_not_mounted(name)?;
         self.shared.runner.files.remove_cached_of(name).await;
         let _writing = self.shared.runner.files.writing.lock(&location.source()).await;
         self.shared.runner.files.delete_data(&location).await
@@ -122,7 +122,7 @@ impl Runtime {
 }
 
 impl Shared {
-    pub(super) async fn ledger(&self, location: &Location) -> Result<Ledger, UserError> {
-        Ok(Ledger::read(&self.runner.files.options.layout, location).await?.unwrap_or_default())
+    pub(super) async fn state_file(&self, location: &Location) -> Result<StateFile, UserError> {
+        Ok(StateFile::read(&self.runner.files.options.layout, location).await?.unwrap_or_default())
     }
 }

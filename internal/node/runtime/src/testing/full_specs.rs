@@ -8,7 +8,7 @@ use jaco_types::{
     NetworkMode, NetworkName, Resources, ServiceName, TmpfsMount, Ulimit, VolumeName, VolumesFrom,
 };
 
-fn texts(list: &[&str]) -> Vec<String> {
+fn strings(list: &[&str]) -> Vec<String> {
     list.iter().map(|&text| text.to_owned()).collect()
 }
 
@@ -17,7 +17,7 @@ fn pairs(list: &[(&str, &str)]) -> BTreeMap<String, String> {
 }
 
 /// The service whose namespaces and volumes the specs share.
-pub(crate) fn sibling() -> ServiceName {
+pub(crate) fn peer_service() -> ServiceName {
     ServiceName::new("sibling").unwrap()
 }
 
@@ -29,7 +29,7 @@ fn network(name: &str) -> NetworkName {
 /// a row in the table in `fields.rs` for the test to pass.
 pub(crate) fn everything(image: &str, deployment: &str) -> ContainerSpec {
     let attachment = |aliases: &[&str], priority| NetworkAttachment {
-        aliases: texts(aliases),
+        aliases: strings(aliases),
         ipv4_address: None,
         ipv6_address: None,
         priority,
@@ -40,8 +40,8 @@ pub(crate) fn everything(image: &str, deployment: &str) -> ContainerSpec {
         image: image.to_owned(),
         digest: None,
         container_name: Some(format!("{deployment}-named")),
-        command: Some(texts(&["1000"])),
-        entrypoint: Some(texts(&["sleep"])),
+        command: Some(strings(&["1000"])),
+        entrypoint: Some(strings(&["sleep"])),
         environment: pairs(&[("A", "1"), ("B", "x=y $Z")]),
         user: Some("0:0".to_owned()),
         working_dir: Some("/tmp".to_owned()),
@@ -50,7 +50,7 @@ pub(crate) fn everything(image: &str, deployment: &str) -> ContainerSpec {
         labels: pairs(&[("mine", "yes")]),
         annotations: pairs(&[("note", "1")]),
         healthcheck: Some(Healthcheck {
-            test: HealthTest::Command(texts(&["true"])),
+            test: HealthTest::Command(strings(&["true"])),
             interval: Some(Duration::from_secs(7)),
             timeout: Some(Duration::from_secs(2)),
             start_period: Some(Duration::from_secs(3)),
@@ -88,34 +88,34 @@ pub(crate) fn everything(image: &str, deployment: &str) -> ContainerSpec {
             }),
         ],
         tmpfs: pairs(&[("/run", "size=64k")]),
-        volumes_from: vec![VolumesFrom { service: sibling(), read_only: true }],
+        volumes_from: vec![VolumesFrom { service: peer_service(), read_only: true }],
         network_mode: NetworkMode::Networks,
         networks: BTreeMap::from([
             (network("back"), attachment(&["other"], 0)),
             (network("front"), attachment(&["www"], 5)),
         ]),
-        links: vec![(sibling(), "friend".to_owned())],
-        expose: texts(&["80", "90-91/udp"]),
-        cap_add: texts(&["NET_ADMIN"]),
-        cap_drop: texts(&["MKNOD"]),
+        links: vec![(peer_service(), "friend".to_owned())],
+        expose: strings(&["80", "90-91/udp"]),
+        cap_add: strings(&["NET_ADMIN"]),
+        cap_drop: strings(&["MKNOD"]),
         devices: vec![DeviceMapping {
             host: "/dev/zero".to_owned(),
             container: "/dev/nought".to_owned(),
             permissions: "r".to_owned(),
         }],
-        device_cgroup_rules: texts(&["c 1:3 mr"]),
+        device_cgroup_rules: strings(&["c 1:3 mr"]),
         device_requests: vec![DeviceRequest {
             driver: "nvidia".to_owned(),
             count: -1,
             device_ids: Vec::new(),
-            capabilities: vec![texts(&["gpu"])],
+            capabilities: vec![strings(&["gpu"])],
             options: pairs(&[("o", "1")]),
         }],
-        dns: texts(&["192.0.2.1"]),
-        dns_search: texts(&["example.org"]),
-        dns_options: texts(&["ndots:2"]),
-        extra_hosts: texts(&["gate:192.0.2.2"]),
-        group_add: texts(&["4"]),
+        dns: strings(&["192.0.2.1"]),
+        dns_search: strings(&["example.org"]),
+        dns_options: strings(&["ndots:2"]),
+        extra_hosts: strings(&["gate:192.0.2.2"]),
+        group_add: strings(&["4"]),
         init: Some(true),
         ipc: Some("private".to_owned()),
         pid: Some("host".to_owned()),
@@ -125,7 +125,7 @@ pub(crate) fn everything(image: &str, deployment: &str) -> ContainerSpec {
         cgroup: Some("private".to_owned()),
         cgroup_parent: Some("/jaco-test".to_owned()),
         privileged: false,
-        security_opt: texts(&["no-new-privileges:true"]),
+        security_opt: strings(&["no-new-privileges:true"]),
         read_only: true,
         runtime: Some("runc".to_owned()),
         shm_size: Some(1 << 20),
@@ -164,8 +164,8 @@ pub(crate) fn everything(image: &str, deployment: &str) -> ContainerSpec {
 pub(crate) fn the_rest(image: &str) -> ContainerSpec {
     ContainerSpec {
         image: image.to_owned(),
-        command: Some(texts(&["sleep", "1000"])),
-        network_mode: NetworkMode::Service(sibling()),
+        command: Some(strings(&["sleep", "1000"])),
+        network_mode: NetworkMode::Service(peer_service()),
         pid: Some("service:sibling".to_owned()),
         ipc: Some("service:sibling".to_owned()),
         uts: Some("host".to_owned()),

@@ -153,8 +153,8 @@ fn root() -> Vec<u8> {
     {
         entry(&mut tar, &format!("bin/{applet}"), b'2', "busybox", &[]);
     }
-    for folder in ["tmp/", "data/", "etc/", "dev/", "proc/", "sys/"] {
-        entry(&mut tar, folder, b'5', "", &[]);
+    for dir in ["tmp/", "data/", "etc/", "dev/", "proc/", "sys/"] {
+        entry(&mut tar, dir, b'5', "", &[]);
     }
     tar.resize(tar.len() + 1024, 0);
     tar

@@ -34,14 +34,14 @@ impl Networks for PlainNetworks {
         spec: &'a DeploymentSpec,
     ) -> BoxFuture<'a, Result<(), NetworkError>> {
         Box::pin(async move {
-            let _turn = self.one_at_a_time.lock().await;
+            let _lock = self.one_at_a_time.lock().await;
             let cluster = self.store.view().cluster().unwrap().clone();
             for name in
                 spec.networks_of(&spec.services[&replica.service]).iter().map(|network| network.scope.engine_name())
             {
-                let made = self.engine.networks(label::CLUSTER_ID, &cluster.cluster_id).await?;
-                if made.iter().all(|network| network.name != name) {
-                    let subnet = cluster.ipam_pool.subnets(26).unwrap().nth(made.len()).unwrap();
+                let existing = self.engine.networks(label::CLUSTER_ID, &cluster.cluster_id).await?;
+                if existing.iter().all(|network| network.name != name) {
+                    let subnet = cluster.ipam_pool.subnets(26).unwrap().nth(existing.len()).unwrap();
                     let labels = [(label::CLUSTER_ID.to_owned(), cluster.cluster_id.clone())].into();
                     self.engine
                         .create_network(NewNetwork {

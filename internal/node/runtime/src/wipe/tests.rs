@@ -61,7 +61,7 @@ async fn only_the_clusters_own_containers_are_stopped_and_they_stay() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_container_that_cannot_be_described_stays_and_the_rest_is_removed() {
+async fn a_container_that_cannot_be_inspected_is_kept_and_the_rest_is_removed() {
     let engine = FakeEngine::new(crate::testing::TokioClock::start());
     engine.state().images.push("img".to_owned());
     fill(&engine, "ours").await;

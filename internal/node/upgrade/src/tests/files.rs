@@ -42,7 +42,7 @@ async fn a_good_release_replaces_the_files_and_keeps_the_previous_ones() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stopped_daemon_gets_the_files_and_is_neither_asked_nor_started() {
+async fn a_stopped_daemon_is_upgraded_but_neither_queried_nor_started() {
     let node = Node::stopped();
     assert_eq!(node.install(&PLAIN, &Server::good()).await, not_restarted(OLD, NEW));
     assert_eq!(node.read("bin/jacod"), "0.2.1 works");
@@ -50,11 +50,11 @@ async fn a_stopped_daemon_gets_the_files_and_is_neither_asked_nor_started() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_second_upgrade_of_the_node_is_refused_while_the_first_runs() {
+async fn a_second_upgrade_of_the_node_is_rejected_while_the_first_runs() {
     let node = Node::new();
     let _first = Installation::lock(&node.layout).unwrap();
     assert_eq!(fs::metadata(&node.layout.lock).unwrap().mode() & 0o777, 0o600);
-    let error = node.refuses(&PLAIN, &Server::good()).await;
+    let error = node.expect_rejection(&PLAIN, &Server::good()).await;
     assert_error(&error, ErrorCode::Conflict, "another program is upgrading this node");
     assert!(node.calls.borrow().is_empty());
 }
@@ -73,7 +73,7 @@ async fn a_file_that_cannot_be_written_changes_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_release_that_refuses_the_configuration_changes_nothing() {
+async fn a_release_that_rejects_the_configuration_changes_nothing() {
     let node = Node::new();
     let before = node.files();
     let error = node.install(&PLAIN, &Server::with_daemon("misconfigured")).await.unwrap_err();
@@ -96,7 +96,7 @@ async fn a_signed_tarball_that_is_damaged_or_lacks_the_daemon_changes_nothing() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn links_and_paths_that_leave_their_folder_are_not_unpacked() {
+async fn links_and_paths_that_escape_their_directory_are_not_extracted() {
     let node = Node::new();
     let tarball = pack(&[
         (EntryType::Regular, "top/bin/jacod", "0.2.1 works"),
@@ -110,7 +110,7 @@ async fn links_and_paths_that_leave_their_folder_are_not_unpacked() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_rename_that_fails_after_others_brings_the_previous_files_back() {
+async fn a_rename_that_fails_after_others_restores_the_previous_files() {
     let mut node = Node::new();
     node.vanishes = Some("units/jaco.service.new");
     let before = node.files();
@@ -136,7 +136,7 @@ async fn the_daemon_is_renamed_last() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_upgrade_that_was_cut_off_before_its_restart_keeps_its_way_back() {
+async fn an_upgrade_interrupted_before_its_restart_keeps_its_rollback_files() {
     let node = Node::new();
     node.unpack("0.2.1 fails");
     let error = node.install(&PLAIN, &Server::with_daemon("fails")).await.unwrap_err();
@@ -145,7 +145,7 @@ async fn an_upgrade_that_was_cut_off_before_its_restart_keeps_its_way_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_upgrade_that_was_cut_off_between_two_renames_keeps_its_way_back() {
+async fn an_upgrade_interrupted_between_two_renames_keeps_its_rollback_files() {
     let node = Node::new();
     for file in ["bin/jacod", "bin/jaco", "units/jaco.service"] {
         fs::hard_link(node.path(file), node.path(&format!("{file}.prev"))).unwrap();
@@ -160,7 +160,7 @@ async fn an_upgrade_that_was_cut_off_between_two_renames_keeps_its_way_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn programs_whose_unit_has_failed_do_not_replace_the_way_back() {
+async fn binaries_whose_unit_has_failed_do_not_replace_the_rollback_files() {
     let node = Node::with_daemon("exits");
     tokio::time::advance(std::time::Duration::from_secs(10)).await;
     node.write("bin/jacod.prev", "0.1.0 works");
@@ -169,7 +169,7 @@ async fn programs_whose_unit_has_failed_do_not_replace_the_way_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn programs_whose_daemon_is_silent_become_the_way_back_only_if_there_is_no_other() {
+async fn an_unresponsive_daemon_becomes_the_rollback_target_only_if_there_is_none() {
     let node = Node::with_daemon("mute");
     assert_eq!(node.install(&PLAIN, &Server::good()).await, restarted(OLD, NEW));
     assert_eq!(node.read("bin/jacod.prev"), "0.2.0 mute");
@@ -181,7 +181,7 @@ async fn programs_whose_daemon_is_silent_become_the_way_back_only_if_there_is_no
 }
 
 #[tokio::test(start_paused = true)]
-async fn programs_that_run_replace_an_older_way_back() {
+async fn running_binaries_replace_older_rollback_files() {
     let node = Node::new();
     node.write("bin/jacod.prev", "0.1.0 works");
     assert_eq!(node.install(&PLAIN, &Server::good()).await, restarted(OLD, NEW));

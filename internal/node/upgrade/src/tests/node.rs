@@ -31,7 +31,7 @@ use tokio::time::Instant;
 use super::server::{Key, Server};
 use super::{LEVEL, OLD};
 use crate::package::PackageManager;
-use crate::{Console, Daemon, Layout, Outcome, Programs, Request, Systemd};
+use crate::{CommandRunner, Console, Daemon, Layout, Outcome, Request, Systemd};
 
 pub(super) struct Node {
     root: TempDir,
@@ -45,7 +45,7 @@ pub(super) struct Node {
     /// `None` if the node is not in a cluster.
     pub(super) feature_level: Option<u32>,
     /// The errors for the next upgrade lock requests. Later requests succeed.
-    pub(super) turn_refusals: RefCell<VecDeque<ErrorCode>>,
+    pub(super) lock_errors: RefCell<VecDeque<ErrorCode>>,
     pub(super) loses_report: bool,
     pub(super) owner: Option<PackageManager>,
     pub(super) package_fault: Option<PackageFault>,
@@ -53,7 +53,7 @@ pub(super) struct Node {
     pub(super) vanishes: Option<&'static str>,
     /// The calls with side effects, in order.
     pub(super) calls: RefCell<Vec<&'static str>>,
-    pub(super) turn_ids: RefCell<Vec<u64>>,
+    pub(super) lock_ids: RefCell<Vec<u64>>,
     pub(super) reports: RefCell<Vec<UpgradeOutcome>>,
     pub(super) notes: RefCell<Vec<String>>,
     pub(super) warnings: RefCell<Vec<String>>,
@@ -71,14 +71,14 @@ pub(super) enum PackageFault {
 #[derive(Clone)]
 struct Process {
     version: String,
-    behaviour: String,
+    behavior: String,
     started: Instant,
 }
 
 impl Process {
     fn start(program: &str) -> Option<Process> {
-        let (version, behaviour) = program.split_once(' ')?;
-        Some(Process { version: version.into(), behaviour: behaviour.into(), started: Instant::now() })
+        let (version, behavior) = program.split_once(' ')?;
+        Some(Process { version: version.into(), behavior: behavior.into(), started: Instant::now() })
     }
 }
 
@@ -88,17 +88,17 @@ impl Node {
         Node::with_daemon("works")
     }
 
-    pub(super) fn with_daemon(behaviour: &str) -> Node {
+    pub(super) fn with_daemon(behavior: &str) -> Node {
         let root = tempfile::tempdir().unwrap();
         let layout = Layout {
-            programs: root.path().join("usr/bin"),
-            units: root.path().join("usr/units"),
+            bin_dir: root.path().join("usr/bin"),
+            unit_dir: root.path().join("usr/units"),
             lock: root.path().join("lock"),
             key_file: root.path().join("release.pub"),
-            temporary: root.path().join("usr"),
+            temp_dir: root.path().join("usr"),
         };
         fs::write(&layout.key_file, Key::RELEASE.file()).unwrap();
-        let daemon = format!("{OLD} {behaviour}");
+        let daemon = format!("{OLD} {behavior}");
         let node = Node {
             root,
             layout,
@@ -106,13 +106,13 @@ impl Node {
             unit_starts: None,
             failing_restarts: Vec::new(),
             feature_level: Some(LEVEL),
-            turn_refusals: RefCell::default(),
+            lock_errors: RefCell::default(),
             loses_report: false,
             owner: None,
             package_fault: None,
             vanishes: None,
             calls: RefCell::default(),
-            turn_ids: RefCell::default(),
+            lock_ids: RefCell::default(),
             reports: RefCell::default(),
             notes: RefCell::default(),
             warnings: RefCell::default(),
@@ -137,7 +137,7 @@ impl Node {
     }
 
     /// Expects an error that leaves the files, the daemon and signal handling unchanged.
-    pub(super) async fn refuses(&self, request: &Request<'_>, server: &Server) -> UserError {
+    pub(super) async fn expect_rejection(&self, request: &Request<'_>, server: &Server) -> UserError {
         let before = self.files();
         let error = self.install(request, server).await.unwrap_err();
         assert_eq!(self.files(), before, "{error}");
@@ -170,11 +170,11 @@ impl Node {
     /// Returns all installed files with their contents.
     pub(super) fn files(&self) -> BTreeMap<String, String> {
         let mut files = BTreeMap::new();
-        let mut folders = vec![self.path("")];
-        while let Some(folder) = folders.pop() {
-            for path in fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
+        let mut dirs = vec![self.path("")];
+        while let Some(dir) = dirs.pop() {
+            for path in fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()) {
                 if path.is_dir() {
-                    folders.push(path);
+                    dirs.push(path);
                 } else {
                     let name = path.strip_prefix(self.path("")).unwrap().display().to_string();
                     files.insert(name, fs::read_to_string(path).unwrap());
@@ -201,7 +201,7 @@ impl Node {
         self.calls.borrow_mut().push(call);
     }
 
-    fn ask_daemon(&self, program: &Path, argument: &str) -> io::Result<String> {
+    fn run_daemon(&self, program: &Path, argument: &str) -> io::Result<String> {
         let process = Process::start(&fs::read_to_string(program)?).ok_or(io::Error::other("bad format"))?;
         if argument == "--version" {
             return Ok(process.version);
@@ -211,15 +211,15 @@ impl Node {
         if let Some(file) = self.vanishes {
             fs::remove_file(self.path(file)).unwrap();
         }
-        if process.behaviour == "misconfigured" { Err(io::Error::other("unknown key")) } else { Ok(String::new()) }
+        if process.behavior == "misconfigured" { Err(io::Error::other("unknown key")) } else { Ok(String::new()) }
     }
 }
 
 impl Systemd for Node {
     async fn unit_property(&self, name: &str) -> String {
-        let Some(Process { behaviour, started, .. }) = self.process.borrow().clone() else { return String::new() };
+        let Some(Process { behavior, started, .. }) = self.process.borrow().clone() else { return String::new() };
         let crashes = started.elapsed().as_secs() / 3;
-        match (name, behaviour.as_str()) {
+        match (name, behavior.as_str()) {
             ("ActiveState", "fails" | "hangs") => "activating".into(),
             ("ActiveState", "exits") if crashes > 0 => "failed".into(),
             ("ActiveState", _) => "active".into(),
@@ -236,7 +236,7 @@ impl Systemd for Node {
         Ok(())
     }
 
-    async fn restart_unit(&self, limit: Duration) -> io::Result<()> {
+    async fn restart_unit(&self, timeout: Duration) -> io::Result<()> {
         assert!(self.ignores_signals.get(), "Ctrl-C would leave untried programs");
         self.called("restart");
         if self.failing_restarts.contains(&self.count("restart")) {
@@ -244,11 +244,11 @@ impl Systemd for Node {
         }
         let process = Process::start(&self.unit_starts.clone().unwrap_or_else(|| self.read("bin/jacod"))).unwrap();
         self.process.replace(Some(process.clone()));
-        match process.behaviour.as_str() {
+        match process.behavior.as_str() {
             "fails" => Err(io::Error::other("job failed")),
             "hangs" => {
                 // The real call also needs a moment to start `systemctl`.
-                tokio::time::sleep(limit + Duration::from_millis(10)).await;
+                tokio::time::sleep(timeout + Duration::from_millis(10)).await;
                 Err(io::ErrorKind::TimedOut.into())
             }
             _ => Ok(()),
@@ -262,9 +262,9 @@ impl Systemd for Node {
 }
 
 impl Daemon for Node {
-    async fn status(&self, _limit: Duration) -> Result<(NodeStatusResponse, ClusterStatusResponse), UserError> {
+    async fn status(&self, _timeout: Duration) -> Result<(NodeStatusResponse, ClusterStatusResponse), UserError> {
         let process = self.process.borrow().clone().expect("a question would start the stopped daemon");
-        let quorum = match process.behaviour.as_str() {
+        let quorum = match process.behavior.as_str() {
             "mute" | "fails" | "hangs" => return Err(UserError::new(ErrorCode::Unreachable, "no answer")),
             "unready" => false,
             "slow" => process.started.elapsed() >= Duration::from_secs(20),
@@ -281,15 +281,20 @@ impl Daemon for Node {
         Ok((own, cluster))
     }
 
-    async fn take_turn(&self, id: u64, _limit: Duration) -> Result<(), UserError> {
+    async fn acquire_upgrade_lock(&self, id: u64, _timeout: Duration) -> Result<(), UserError> {
         self.called("take turn");
-        self.turn_ids.borrow_mut().push(id);
-        self.turn_refusals.borrow_mut().pop_front().map_or(Ok(()), |code| Err(UserError::new(code, "not yet")))
+        self.lock_ids.borrow_mut().push(id);
+        self.lock_errors.borrow_mut().pop_front().map_or(Ok(()), |code| Err(UserError::new(code, "not yet")))
     }
 
-    async fn end_turn(&self, id: u64, outcome: UpgradeOutcome, _limit: Duration) -> Result<(), UserError> {
+    async fn release_upgrade_lock(
+        &self,
+        id: u64,
+        outcome: UpgradeOutcome,
+        _timeout: Duration,
+    ) -> Result<(), UserError> {
         self.called("end turn");
-        assert_eq!(self.turn_ids.borrow().last(), Some(&id));
+        assert_eq!(self.lock_ids.borrow().last(), Some(&id));
         if self.loses_report {
             return Err(UserError::new(ErrorCode::NoLeader, "no leader"));
         }
@@ -302,19 +307,19 @@ fn words(command: &Command) -> Vec<&str> {
     [command.get_program()].into_iter().chain(command.get_args()).map(|word| word.to_str().unwrap()).collect()
 }
 
-impl Programs for Node {
-    async fn output(&self, command: Command, _limit: Duration) -> io::Result<String> {
-        let (asked, file) = match words(&command)[..] {
+impl CommandRunner for Node {
+    async fn output(&self, command: Command, _timeout: Duration) -> io::Result<String> {
+        let (queried, file) = match words(&command)[..] {
             ["dpkg-query", "-S", file] => (PackageManager::Dpkg, file),
             ["rpm", "-qf", file] => (PackageManager::Rpm, file),
-            [program, argument] => return self.ask_daemon(Path::new(program), argument),
+            [program, argument] => return self.run_daemon(Path::new(program), argument),
             _ => panic!("{command:?} is not expected"),
         };
-        let is_owner = self.owner == Some(asked) && Path::new(file) == self.path("bin/jacod");
+        let is_owner = self.owner == Some(queried) && Path::new(file) == self.path("bin/jacod");
         if is_owner { Ok("jaco".into()) } else { Err(io::Error::other("no package has it")) }
     }
 
-    async fn run_package_manager(&self, command: Command, _limit: Duration) -> io::Result<()> {
+    async fn run_package_manager(&self, command: Command, _timeout: Duration) -> io::Result<()> {
         assert!(self.ignores_signals.get(), "Ctrl-C would leave untried programs");
         self.called("install package");
         let mut words = words(&command);

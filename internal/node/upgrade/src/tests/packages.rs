@@ -16,10 +16,10 @@ fn owned_by(manager: PackageManager) -> Node {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_programs_of_a_package_are_left_to_its_manager() {
+async fn packaged_binaries_are_left_to_the_package_manager() {
     for (manager, name) in [(Dpkg, "dpkg"), (Rpm, "rpm")] {
         let server = Server::good();
-        let error = owned_by(manager).refuses(&PLAIN, &server).await;
+        let error = owned_by(manager).expect_rejection(&PLAIN, &server).await;
         assert_eq!((error.code, error.details["package_manager"].as_str()), (ErrorCode::Conflict, name));
         assert!(server.fetched.borrow().is_empty());
     }
@@ -33,7 +33,7 @@ async fn force_replaces_the_files_of_a_package_from_the_tarball() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_requested_upgrade_has_the_manager_install_the_package() {
+async fn a_requested_upgrade_installs_through_the_package_manager() {
     let apt = "apt-get install -qq --reinstall --no-remove --allow-downgrades -oDPkg::Lock::Timeout=60 \
                -oDpkg::Use-Pty=0 -oDpkg::Options::=--force-confold -oAPT::Sandbox::User=root";
     for (manager, command) in [(Dpkg, apt), (Rpm, "rpm --upgrade --oldpackage --replacepkgs")] {
@@ -54,12 +54,12 @@ async fn a_requested_upgrade_has_the_manager_install_the_package() {
 async fn a_package_with_another_digest_does_not_reach_the_manager() {
     let mut server = Server::good();
     server.files.insert(Dpkg.package(NEW), b"0.2.1 fails".to_vec());
-    let error = owned_by(Dpkg).refuses(&REQUESTED, &server).await;
+    let error = owned_by(Dpkg).expect_rejection(&REQUESTED, &server).await;
     assert_eq!(error.code, ErrorCode::UpgradeVerificationFailed);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_manager_that_fails_leaves_the_programs_that_run() {
+async fn a_package_manager_failure_keeps_the_running_binaries() {
     for fault in [PackageFault::BeforeUnpacking, PackageFault::AfterUnpacking] {
         let mut node = owned_by(Dpkg);
         node.package_fault = Some(fault);
@@ -73,7 +73,7 @@ async fn a_manager_that_fails_leaves_the_programs_that_run() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_package_that_does_not_start_goes_back() {
+async fn a_package_that_does_not_start_is_rolled_back() {
     let node = owned_by(Rpm);
     let error = node.install(&REQUESTED, &Server::with_daemon("fails")).await.unwrap_err();
     assert_eq!(error.details["rolled_back"], "true");
@@ -81,7 +81,7 @@ async fn a_package_that_does_not_start_goes_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_package_whose_daemon_cannot_be_run_goes_back_without_a_probation() {
+async fn a_package_whose_daemon_cannot_run_is_rolled_back_without_a_health_check() {
     let node = owned_by(Dpkg);
     node.unpack("damaged");
     let error = crate::restart_after_package(Duration::ZERO, &node.layout, &node).await.unwrap_err();
@@ -91,7 +91,7 @@ async fn a_package_whose_daemon_cannot_be_run_goes_back_without_a_probation() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_package_reports_both_versions_if_no_daemon_has_answered() {
+async fn a_package_reports_both_versions_if_no_daemon_responded() {
     for (node, expected) in
         [(Node::stopped(), not_restarted(OLD, NEW)), (Node::with_daemon("mute"), restarted(OLD, NEW))]
     {
@@ -101,7 +101,7 @@ async fn a_package_reports_both_versions_if_no_daemon_has_answered() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_package_whose_daemon_cannot_be_run_is_named_by_the_version_of_this_program() {
+async fn a_package_whose_daemon_cannot_run_reports_the_cli_version() {
     let node = Node::new();
     node.unpack("damaged");
     let error = crate::restart_after_package(Duration::ZERO, &node.layout, &node).await.unwrap_err();

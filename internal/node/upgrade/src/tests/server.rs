@@ -18,7 +18,7 @@ use super::{LEVEL, NEW};
 use crate::package::PackageManager;
 use crate::{Download, DownloadError};
 
-pub(super) const FOLDER: &str = "https://releases.invalid/jaco";
+pub(super) const RELEASE_URL: &str = "https://releases.invalid/jaco";
 
 /// A minisign key pair derived from one byte. All pairs share one key ID, so that only the signature distinguishes
 /// them.
@@ -26,7 +26,7 @@ pub(crate) struct Key(u8);
 
 impl Key {
     pub(crate) const RELEASE: Key = Key(1);
-    pub(crate) const STRANGER: Key = Key(2);
+    pub(crate) const UNTRUSTED: Key = Key(2);
     const ID: &[u8] = b"some id.";
 
     fn pair(&self) -> Ed25519KeyPair {
@@ -64,13 +64,13 @@ impl Server {
     }
 
     /// Serves the next version, whose daemon has this behavior on a [`super::node::Node`].
-    pub(super) fn with_daemon(behaviour: &str) -> Server {
-        Server::of(NEW, LEVEL, behaviour)
+    pub(super) fn with_daemon(behavior: &str) -> Server {
+        Server::of(NEW, LEVEL, behavior)
     }
 
     /// The release's packages contain only the text of its `jacod`.
-    pub(super) fn of(version: &str, feature_level: u32, behaviour: &str) -> Server {
-        let daemon = format!("{version} {behaviour}");
+    pub(super) fn of(version: &str, feature_level: u32, behavior: &str) -> Server {
+        let daemon = format!("{version} {behavior}");
         let tarball = pack(&[
             (EntryType::Regular, "top/bin/jacod", &daemon),
             (EntryType::Regular, "top/bin/jaco", version),
@@ -107,11 +107,11 @@ impl Server {
 }
 
 impl Download for Server {
-    async fn fetch(&self, url: &str, largest: u64, _deadline: Deadline) -> Result<Vec<u8>, DownloadError> {
-        let name = url.strip_prefix(&format!("{FOLDER}/")).unwrap();
+    async fn fetch(&self, url: &str, max_bytes: u64, _deadline: Deadline) -> Result<Vec<u8>, DownloadError> {
+        let name = url.strip_prefix(&format!("{RELEASE_URL}/")).unwrap();
         self.fetched.borrow_mut().push(name.to_owned());
         match self.files.get(name) {
-            Some(file) if file.len() as u64 > largest => Err(DownloadError::TooLarge(largest)),
+            Some(file) if file.len() as u64 > max_bytes => Err(DownloadError::TooLarge(max_bytes)),
             Some(file) => Ok(file.clone()),
             None => Err(DownloadError::Transfer("404".into())),
         }

@@ -24,16 +24,16 @@ async fn the_installed_release_is_not_installed_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_installed_release_is_installed_again_if_its_daemon_is_silent() {
+async fn the_installed_release_is_reinstalled_if_its_daemon_is_unresponsive() {
     let node = Node::with_daemon("fails");
     assert_eq!(node.install(&PLAIN, &Server::of(OLD, LEVEL, "works")).await, restarted(OLD, OLD));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_downgrade_must_be_asked_for() {
+async fn a_downgrade_must_be_explicitly_allowed() {
     let node = Node::new();
     let server = Server::of(OLDER, LEVEL, "works");
-    let error = node.refuses(&FORCED, &server).await;
+    let error = node.expect_rejection(&FORCED, &server).await;
     let message = "0.1.9 is older than 0.2.0; pass --allow-downgrade if that is meant; nothing was changed";
     assert_error(&error, ErrorCode::VersionIncompatible, message);
     assert_eq!(node.install(&DOWNGRADE, &server).await, restarted(OLD, OLDER));
@@ -41,7 +41,7 @@ async fn a_downgrade_must_be_asked_for() {
 
 #[tokio::test(start_paused = true)]
 async fn no_flag_allows_a_downgrade_below_the_feature_level() {
-    let error = Node::new().refuses(&FORCED_DOWNGRADE, &Server::of(OLDER, LEVEL - 1, "works")).await;
+    let error = Node::new().expect_rejection(&FORCED_DOWNGRADE, &Server::of(OLDER, LEVEL - 1, "works")).await;
     let message =
         "0.1.9 supports feature level 6, and cannot read this cluster's state of level 7; nothing was changed";
     assert_error(&error, ErrorCode::VersionIncompatible, message);
@@ -50,21 +50,25 @@ async fn no_flag_allows_a_downgrade_below_the_feature_level() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn with_an_unknown_feature_level_a_downgrade_needs_force_and_a_probation() {
+async fn with_an_unknown_feature_level_a_downgrade_needs_force_and_a_health_check() {
     let server = Server::of(OLDER, 1, "works");
     let message = "only a running node of a cluster can tell whether 0.1.9 reads its state; start jacod first; \
                    nothing was changed";
-    let silent = Node::with_daemon("mute");
-    assert_error(&silent.refuses(&DOWNGRADE, &server).await, ErrorCode::VersionIncompatible, message);
-    assert_error(&Node::stopped().refuses(&FORCED_DOWNGRADE, &server).await, ErrorCode::VersionIncompatible, message);
-    assert_eq!(silent.install(&FORCED_DOWNGRADE, &server).await, restarted(OLD, OLDER));
+    let unresponsive = Node::with_daemon("mute");
+    assert_error(&unresponsive.expect_rejection(&DOWNGRADE, &server).await, ErrorCode::VersionIncompatible, message);
+    assert_error(
+        &Node::stopped().expect_rejection(&FORCED_DOWNGRADE, &server).await,
+        ErrorCode::VersionIncompatible,
+        message,
+    );
+    assert_eq!(unresponsive.install(&FORCED_DOWNGRADE, &server).await, restarted(OLD, OLDER));
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_version_that_runs_counts_and_not_the_installed_one() {
+async fn the_running_version_is_checked_rather_than_the_installed_one() {
     let node = Node::new();
     node.unpack("0.3.0 works");
-    let error = node.refuses(&PLAIN, &Server::of("0.4.0", LEVEL, "works")).await;
+    let error = node.expect_rejection(&PLAIN, &Server::of("0.4.0", LEVEL, "works")).await;
     let message = "0.2.0 and 0.4.0 do not work together; bring all nodes to 0.3 first; nothing was changed";
     assert_error(&error, ErrorCode::VersionIncompatible, message);
 }

@@ -7,15 +7,15 @@ use jaco_state::{Clock, Store};
 use jaco_types::{AlertSilence, ClusterMeta, ErrorCode};
 
 use super::rig::Rig;
-use super::{addition, mail_target, target};
-use crate::{Command, Undelivered, list};
+use super::{add_request, mail_target, target};
+use crate::{Command, DeliveryError, list};
 
 fn silence(subject: &str, seconds: u64) -> Command {
     Command::Silence { subject: subject.into(), length: Duration::from_secs(seconds) }
 }
 
 #[test]
-fn a_bad_target_is_refused_with_advice_and_without_its_secret() {
+fn invalid_target_is_rejected_with_advice_and_without_its_secret() {
     let chat = |chat: &'static str| move |request: &mut AddAlertTargetRequest| request.chat = chat.into();
     let recipient = |request: &mut AddAlertTargetRequest| {
         (request.from, request.to) = ("a@a.test".into(), vec!["b@a.test\r\nBcc: c@a.test".into()]);
@@ -43,7 +43,7 @@ fn a_bad_target_is_refused_with_advice_and_without_its_secret() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_target_is_sealed_named_once_and_tested() {
+async fn target_is_encrypted_has_a_unique_name_and_can_be_tested() {
     let rig = Rig::new(&["chat", "pager"]).await;
     let view = rig.cluster.store.view();
     assert!(view.records().all(|record| !String::from_utf8_lossy(&record.body).contains("hunter2")));
@@ -51,14 +51,14 @@ async fn a_target_is_sealed_named_once_and_tested() {
     assert_eq!([true, false].map(|is_admin| list(&view, is_admin, 0).targets[0].host.clone()), ["chat", ""]);
 
     let add = async |name: &str| {
-        let request = AddAlertTargetRequest { name: name.into(), ..addition("slack", "https://a/") };
+        let request = AddAlertTargetRequest { name: name.into(), ..add_request("slack", "https://a/") };
         rig.command(Command::Add(request)).await.map_err(|error| error.code)
     };
     assert_eq!([add("chat").await, add("A b").await], [Err(ErrorCode::NameConflict), Err(ErrorCode::ValidationFailed)]);
     let error = rig.command(Command::Remove("https://a/hunter2".into())).await.unwrap_err();
     assert!(error.code == ErrorCode::AlertTargetNotFound && !error.message.contains("hunter2"));
 
-    rig.answer("pager", [Some(Undelivered::Refused("it answers 403".into()))]);
+    rig.respond("pager", [Some(DeliveryError::Rejected("it answers 403".into()))]);
     let tested = rig.alerts.test(&view, "", "ops").await.unwrap().failures;
     assert_eq!(tested, [("chat".into(), String::new()), ("pager".into(), "it answers 403".into())].into());
     assert_eq!(rig.alerts.test(&view, "cha", "ops").await.unwrap_err().code, ErrorCode::AlertTargetNotFound);
@@ -72,8 +72,8 @@ async fn a_target_is_sealed_named_once_and_tested() {
 #[tokio::test(start_paused = true)]
 async fn a_silence_needs_a_known_subject_and_an_end() {
     let rig = Rig::new(&[]).await;
-    for refused in [silence("shpo", 60), silence("shop/db", 60), silence("shop", 31 * 86_400), silence("shop", 0)] {
-        assert_eq!(rig.command(refused).await.unwrap_err().code, ErrorCode::ValidationFailed);
+    for rejected in [silence("shpo", 60), silence("shop/db", 60), silence("shop", 31 * 86_400), silence("shop", 0)] {
+        assert_eq!(rig.command(rejected).await.unwrap_err().code, ErrorCode::ValidationFailed);
     }
     for subject in ["*", "b", "shop", "shop/web", "node_down"] {
         rig.command(silence(subject, 60)).await.unwrap();
@@ -92,7 +92,7 @@ async fn no_record_is_written_while_a_node_could_not_read_it() {
     let meta = ClusterMeta { feature_level: ClusterMeta::ALERTS_LEVEL - 1, ..jaco_testkit::cluster_meta() };
     let index = rig.cluster.write(|transaction| _ = transaction.put(meta)).unwrap().index;
     rig.set_state("c", jaco_types::NodeState::Down);
-    for command in [Command::Add(addition("slack", "https://a/")), silence("*", 60)] {
+    for command in [Command::Add(add_request("slack", "https://a/")), silence("*", 60)] {
         assert_eq!(rig.command(command).await.unwrap_err().code, ErrorCode::VersionIncompatible);
     }
     rig.pass(600).await;

@@ -4,31 +4,31 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use jaco_controlplane::{Sealing, first_data_key};
-use jaco_identity::{Authority, RecoveryKey, SealSecretKey};
-use jaco_problems::{Lookout, Sources};
+use jaco_controlplane::{Encryption, first_data_key};
+use jaco_identity::{Authority, EncryptionSecretKey, RecoveryKey};
+use jaco_problems::{ProblemDetector, Sources};
 use jaco_proto::v1;
 use jaco_state::{BoxFuture, Clock, Leadership, Store, Transaction};
 use jaco_testkit::{
-    DisturbedStore, TestStore, cluster_meta, cluster_store, deployed, deployment_spec, replica_desired,
-    replica_observed, service,
+    FaultyStore, TestStore, cluster_meta, cluster_store, deployed, deployment_spec, replica_desired, replica_observed,
+    service,
 };
 use jaco_types::{ClusterMeta, Node, NodeState, NodeStatus, ReplicaState, UserError};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::addition;
-use crate::{Alerts, Command, Courier, Message, Parts, Target, Undelivered};
+use super::add_request;
+use crate::{Alerts, Command, DeliveryError, Message, Notifier, Parts, Target};
 
 const NEW_YEAR_2027_MS: u64 = 1_798_761_600_000;
-const CUT_OFF: Leadership = Leadership::Follower { leader: None };
+const PARTITIONED: Leadership = Leadership::Follower { leader: None };
 
 /// The fake environment: store, clock, health data and notifier.
 pub(super) struct World {
-    pub(super) store: Arc<DisturbedStore>,
+    pub(super) store: Arc<FaultyStore>,
     began: Instant,
     /// The queued responses by host; `None` hangs for 50 s. If the queue is empty, the delivery succeeds.
-    pub(super) answers: Mutex<BTreeMap<String, VecDeque<Option<Undelivered>>>>,
+    pub(super) responses: Mutex<BTreeMap<String, VecDeque<Option<DeliveryError>>>>,
     /// The second, host and message of each attempt, and whether it succeeded.
     attempts: Mutex<Vec<(u64, String, Message, bool)>>,
 }
@@ -44,29 +44,29 @@ impl Clock for World {
 }
 
 impl Sources for World {
-    fn own_vitals(&self) -> v1::Vitals {
+    fn own_health(&self) -> v1::Vitals {
         v1::Vitals { disks: vec![Default::default()], ..Default::default() }
     }
 
-    fn vitals_of<'a>(&'a self, _: &'a Node) -> BoxFuture<'a, Result<v1::Vitals, UserError>> {
-        Box::pin(std::future::ready(Ok(self.own_vitals())))
+    fn health_of<'a>(&'a self, _: &'a Node) -> BoxFuture<'a, Result<v1::Vitals, UserError>> {
+        Box::pin(std::future::ready(Ok(self.own_health())))
     }
 
-    fn cut_off_for(&self) -> Option<Duration> {
-        (self.store.leadership() == CUT_OFF).then_some(Duration::from_secs(6))
+    fn no_quorum_for(&self) -> Option<Duration> {
+        (self.store.leadership() == PARTITIONED).then_some(Duration::from_secs(6))
     }
 }
 
-impl Courier for World {
-    fn deliver(&self, target: Target, message: Message) -> BoxFuture<'static, Result<(), Undelivered>> {
-        let answer = self.answers.lock().unwrap().get_mut(&target.host()).and_then(VecDeque::pop_front);
-        self.attempts.lock().unwrap().push((self.monotonic().as_secs(), target.host(), message, answer.is_none()));
+impl Notifier for World {
+    fn deliver(&self, target: Target, message: Message) -> BoxFuture<'static, Result<(), DeliveryError>> {
+        let respond = self.responses.lock().unwrap().get_mut(&target.host()).and_then(VecDeque::pop_front);
+        self.attempts.lock().unwrap().push((self.monotonic().as_secs(), target.host(), message, respond.is_none()));
         Box::pin(async move {
-            let Some(answer) = answer else { return Ok(()) };
-            if answer.is_none() {
+            let Some(respond) = respond else { return Ok(()) };
+            if respond.is_none() {
                 tokio::time::sleep(Duration::from_secs(50)).await;
             }
-            Err(answer.unwrap_or(Undelivered::Later("no answer".into(), None)))
+            Err(respond.unwrap_or(DeliveryError::Retryable("no answer".into(), None)))
         })
     }
 }
@@ -81,7 +81,7 @@ pub(super) struct Rig {
 impl Rig {
     /// All 30 replicas of `shop/web` are on `c`. Each name in `targets` becomes a webhook at the host with that name.
     pub(super) async fn new(targets: &[&str]) -> Rig {
-        let (cluster, secret) = (cluster_store(&["a", "b", "c"]), SealSecretKey::generate().unwrap());
+        let (cluster, secret) = (cluster_store(&["a", "b", "c"]), EncryptionSecretKey::generate().unwrap());
         let view = cluster.store.view();
         let node = |host: &str| view.list::<Node>().find(|node| node.hostname.as_str() == host).unwrap();
         let meta = ClusterMeta { name: "prod".into(), feature_level: ClusterMeta::ALERTS_LEVEL, ..cluster_meta() };
@@ -98,25 +98,25 @@ impl Rig {
         cluster.write(fill).unwrap();
         cluster.clock.set_wall(NEW_YEAR_2027_MS);
         let world = Arc::new(World {
-            store: DisturbedStore::new(cluster.store.clone()),
+            store: FaultyStore::new(cluster.store.clone()),
             began: Instant::now(),
-            answers: Mutex::default(),
+            responses: Mutex::default(),
             attempts: Mutex::default(),
         });
         let Node { id, hostname, .. } = node("a").clone();
         let alerts = Alerts::new(Parts {
-            lookout: Arc::new(Lookout::new(id, hostname.clone(), world.clone(), world.clone())),
+            detector: Arc::new(ProblemDetector::new(id, hostname.clone(), world.clone(), world.clone())),
             hostname,
             store: world.store.clone(),
-            sealing: Sealing::new(id, secret),
+            encryption: Encryption::new(id, secret),
             clock: world.clone(),
-            courier: world.clone(),
+            notifier: world.clone(),
         });
         let mut rig = Rig { cluster, world, alerts, running: JoinSet::new() };
         for name in targets {
             let request = v1::AddAlertTargetRequest {
                 name: (*name).into(),
-                ..addition("webhook", &format!("https://{name}/hunter2"))
+                ..add_request("webhook", &format!("https://{name}/hunter2"))
             };
             rig.command(Command::Add(request)).await.unwrap();
         }
@@ -143,13 +143,13 @@ impl Rig {
     }
 
     /// Makes `a` lose its quorum, or makes it the leader again.
-    pub(super) fn set_cut_off(&self, is_cut_off: bool) {
+    pub(super) fn set_partitioned(&self, is_partitioned: bool) {
         let leading = Leadership::Leader { term: self.cluster.store.view().term() };
-        self.cluster.store.set_leadership(if is_cut_off { CUT_OFF } else { leading });
+        self.cluster.store.set_leadership(if is_partitioned { PARTITIONED } else { leading });
     }
 
-    pub(super) fn answer(&self, host: &str, answers: impl IntoIterator<Item = Option<Undelivered>>) {
-        self.world.answers.lock().unwrap().entry(host.into()).or_default().extend(answers);
+    pub(super) fn respond(&self, host: &str, responses: impl IntoIterator<Item = Option<DeliveryError>>) {
+        self.world.responses.lock().unwrap().entry(host.into()).or_default().extend(responses);
     }
 
     /// Advances time. Returns the attempts in that period as `<second> <host> <title>`, with a `?` for a failed one.
@@ -157,10 +157,10 @@ impl Rig {
         // Ensures that no change by a test coincides exactly with a check.
         tokio::time::sleep(Duration::from_secs(seconds) + Duration::from_millis(1)).await;
         let attempts = std::mem::take(&mut *self.world.attempts.lock().unwrap());
-        let line = |(second, host, message, is_taken): (u64, String, Message, bool)| {
+        let line = |(second, host, message, is_delivered): (u64, String, Message, bool)| {
             format!(
                 "{second} {host}{} {}",
-                if is_taken { "" } else { "?" },
+                if is_delivered { "" } else { "?" },
                 message.title().trim_start_matches("[prod] ")
             )
         };

@@ -7,15 +7,15 @@ use jaco_state::{ProposeError, Store};
 use jaco_types::NodeState::{Down, Ready};
 use jaco_types::{AlertState, BackupSettings};
 
-use super::addition;
+use super::add_request;
 use super::rig::Rig;
-use crate::{Command, Undelivered, list};
+use crate::{Command, DeliveryError, list};
 
 const HOUR: u64 = 3600;
 const NONE: [&str; 0] = [];
 
 #[tokio::test(start_paused = true)]
-async fn a_dead_node_with_30_replicas_gives_one_message_a_repeat_and_one_all_clear() {
+async fn dead_node_with_30_replicas_sends_one_alert_one_repeat_and_one_resolution() {
     let rig = Rig::new(&["chat"]).await;
     let idle = rig.cluster.store.view().index();
     assert_eq!(rig.pass(HOUR).await, NONE);
@@ -32,7 +32,7 @@ async fn a_dead_node_with_30_replicas_gives_one_message_a_repeat_and_one_all_cle
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_broken_preview_is_a_problem_that_is_not_critical_and_wakes_nobody() {
+async fn broken_preview_is_a_non_critical_problem_and_fires_no_alert() {
     use jaco_testkit::{deployed, deployment_name, deployment_spec, replica_desired, replica_observed, service};
     for is_preview in [false, true] {
         let (rig, name) = (Rig::new(&["chat"]).await, deployment_name("shop--pr-1"));
@@ -62,10 +62,10 @@ async fn a_broken_preview_is_a_problem_that_is_not_critical_and_wakes_nobody() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_leader_at_any_moment_loses_no_message_and_doubles_none_that_was_answered() {
+async fn leader_change_loses_no_message_and_repeats_no_delivered_one() {
     for change_at in (1..150).step_by(7) {
-        let (mut rig, mut taken) = (Rig::new(&["chat"]).await, Vec::new());
-        rig.answer("chat", [None]);
+        let (mut rig, mut delivered) = (Rig::new(&["chat"]).await, Vec::new());
+        rig.respond("chat", [None]);
         rig.set_state("c", Down);
         for second in 0..400 {
             if second == change_at {
@@ -74,17 +74,17 @@ async fn a_new_leader_at_any_moment_loses_no_message_and_doubles_none_that_was_a
             if second == 120 {
                 rig.set_state("c", Ready);
             }
-            taken.extend(rig.pass(1).await.iter().filter_map(|line| Some(line.split_once("chat ")?.1.to_owned())));
+            delivered.extend(rig.pass(1).await.iter().filter_map(|line| Some(line.split_once("chat ")?.1.to_owned())));
         }
-        assert_eq!(taken, ["c is down", "Resolved: c is down"], "at {change_at}");
+        assert_eq!(delivered, ["c is down", "Resolved: c is down"], "at {change_at}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_target_that_hangs_or_asks_for_a_pause_holds_up_no_other_and_learns_all_later() {
+async fn hanging_or_rate_limited_target_blocks_no_other_and_catches_up_later() {
     let rig = Rig::new(&["busy", "good", "slow"]).await;
-    rig.answer("busy", [Some(Undelivered::Later("it answers 429".into(), Some(Duration::from_secs(300))))]);
-    rig.answer("slow", [None]);
+    rig.respond("busy", [Some(DeliveryError::Retryable("it answers 429".into(), Some(Duration::from_secs(300))))]);
+    rig.respond("slow", [None]);
     rig.set_state("c", Down);
     assert_eq!(
         rig.pass(100).await,
@@ -101,9 +101,9 @@ async fn a_target_that_hangs_or_asks_for_a_pause_holds_up_no_other_and_learns_al
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_deleted_webhook_is_never_called_again_and_the_other_targets_hear_of_it() {
+async fn deleted_webhook_is_never_retried_and_other_targets_are_alerted() {
     let mut rig = Rig::new(&["gone", "good"]).await;
-    rig.answer("gone", [Some(Undelivered::Gone("it answers 404".into()))]);
+    rig.respond("gone", [Some(DeliveryError::Gone("it answers 404".into()))]);
     rig.set_state("c", Down);
     rig.pass(60).await;
     rig.restart().await;
@@ -118,9 +118,9 @@ async fn a_deleted_webhook_is_never_called_again_and_the_other_targets_hear_of_i
 }
 
 #[tokio::test(start_paused = true)]
-async fn alerts_are_sent_once_although_the_store_refuses_writes() {
+async fn alerts_are_sent_once_even_if_the_store_rejects_writes() {
     let mut rig = Rig::new(&["chat"]).await;
-    rig.world.store.refuse_proposals(ProposeError::DiskFull);
+    rig.world.store.reject_proposals(ProposeError::DiskFull);
     rig.set_state("c", Down);
     assert_eq!(rig.pass(HOUR).await, ["30 chat c is down"]);
     rig.world.store.accept_proposals();
@@ -130,15 +130,15 @@ async fn alerts_are_sent_once_although_the_store_refuses_writes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_without_a_majority_says_so_itself_and_sends_no_heartbeat() {
+async fn node_without_quorum_sends_its_own_alert_and_no_heartbeat() {
     let rig = Rig::new(&["away", "chat"]).await;
-    rig.command(Command::Add(addition("heartbeat", "https://beat/"))).await.unwrap();
+    rig.command(Command::Add(add_request("heartbeat", "https://beat/"))).await.unwrap();
     assert_eq!(rig.pass(130).await, ["0 beat Test of alerts", "60 beat Test of alerts", "120 beat Test of alerts"]);
-    rig.answer("away", vec![Some(Undelivered::Refused("no route".into())); 2]);
-    rig.set_cut_off(true);
+    rig.respond("away", vec![Some(DeliveryError::Rejected("no route".into())); 2]);
+    rig.set_partitioned(true);
     let what = "a reaches no majority of the nodes, so nothing can change or fail over there";
     assert_eq!(rig.pass(600).await, [format!("165 away? {what}"), format!("165 chat {what}")]);
-    rig.set_cut_off(false);
+    rig.set_partitioned(false);
     let mut later = rig.pass(HOUR).await;
     later.retain(|line| !line.contains(" beat "));
     assert_eq!(later, [format!("750 chat Resolved: {what}")]);
@@ -153,7 +153,7 @@ async fn a_restored_cluster_names_itself_and_sends_no_heartbeat_until_backups_re
         rig.cluster.write(|transaction| _ = transaction.put(settings)).unwrap();
     };
     mark(true);
-    rig.command(Command::Add(addition("heartbeat", "https://beat/"))).await.unwrap();
+    rig.command(Command::Add(add_request("heartbeat", "https://beat/"))).await.unwrap();
     rig.set_state("c", Down);
     assert_eq!(rig.pass(50).await, ["30 chat [prod, restored on a] c is down"]);
     mark(false);
@@ -161,7 +161,7 @@ async fn a_restored_cluster_names_itself_and_sends_no_heartbeat_until_backups_re
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_silence_holds_an_alert_back_until_its_end_and_lets_an_all_clear_through() {
+async fn silence_delays_an_alert_until_it_expires_but_not_a_resolution() {
     let rig = Rig::new(&["chat"]).await;
     let silence = |seconds| Command::Silence { subject: "c".into(), length: Duration::from_secs(seconds) };
     rig.command(silence(600)).await.unwrap();
@@ -178,21 +178,21 @@ async fn a_silence_holds_an_alert_back_until_its_end_and_lets_an_all_clear_throu
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_failure_makes_a_heartbeat_pause_for_more_than_a_minute() {
+async fn heartbeat_backoff_never_exceeds_a_minute() {
     let rig = Rig::new(&[]).await;
-    rig.answer("beat", vec![Some(Undelivered::Later("it answers 502".into(), None)); 6]);
-    rig.answer("beat", [Some(Undelivered::Refused("it answers 403".into()))]);
-    rig.command(Command::Add(addition("heartbeat", "https://beat/"))).await.unwrap();
+    rig.respond("beat", vec![Some(DeliveryError::Retryable("it answers 502".into(), None)); 6]);
+    rig.respond("beat", [Some(DeliveryError::Rejected("it answers 403".into()))]);
+    rig.command(Command::Add(add_request("heartbeat", "https://beat/"))).await.unwrap();
     let seconds = Vec::from_iter(rig.pass(300).await.iter().map(|line| line.split(' ').next().unwrap().to_owned()));
     assert_eq!(seconds, ["0", "5", "15", "35", "75", "135", "195", "255"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_test_shows_a_failure_at_once_and_one_that_is_taken_lets_the_waiting_alerts_go() {
+async fn failed_test_shows_immediately_and_successful_test_ends_the_backoff() {
     let mut rig = Rig::new(&["chat"]).await;
     let test = async |rig: &Rig| drop(rig.alerts.test(&rig.cluster.store.view(), "", "ops").await.unwrap());
     let failure = |rig: &Rig| list(&rig.cluster.store.view(), false, 0).targets[0].failure.clone();
-    rig.answer("chat", vec![Some(Undelivered::Refused("it answers 403".into())); 2]);
+    rig.respond("chat", vec![Some(DeliveryError::Rejected("it answers 403".into())); 2]);
     test(&rig).await;
     assert_eq!(failure(&rig), "it answers 403");
     rig.set_state("c", Down);

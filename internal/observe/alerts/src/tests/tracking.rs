@@ -31,9 +31,9 @@ impl Run {
                 wall_ms: self.wall_ahead_ms + 1 + self.second * 1000,
                 monotonic: Duration::from_secs(self.second),
             };
-            self.tracker.see(&self.findings, &self.silences, &["chat".to_owned()].into(), now);
+            self.tracker.update(&self.findings, &self.silences, &["chat".to_owned()].into(), now);
             let notices = self.tracker.due("chat", &self.silences, now.wall_ms);
-            self.tracker.told("chat", &notices, now.wall_ms);
+            self.tracker.mark_notified("chat", &notices, now.wall_ms);
             if !notices.is_empty() {
                 let message = Message { cluster: String::new(), is_restored: false, sender: String::new(), notices };
                 let title = message.title();
@@ -49,8 +49,8 @@ fn problem(kind: Kind, subject: &str) -> Problem {
     Problem::new(kind, subject, &format!("{} {subject}", kind.as_str()), "act")
 }
 
-fn effect_of(cause: &Problem, effect: &Problem) -> Problem {
-    Problem { cause: Some(cause.id()), ..effect.clone() }
+fn symptom_of(cause: &Problem, symptom: &Problem) -> Problem {
+    Problem { cause: Some(cause.id()), ..symptom.clone() }
 }
 
 fn expected(problem: &Problem) -> Problem {
@@ -58,7 +58,7 @@ fn expected(problem: &Problem) -> Problem {
 }
 
 #[test]
-fn what_is_expected_or_passes_within_its_wait_sends_nothing() {
+fn expected_or_short_lived_problems_send_nothing() {
     let (mut run, missing) = (Run::default(), problem(Kind::ReplicasMissing, "web"));
     for _ in 0..20 {
         assert_eq!(run.with(600, &[expected(&missing)]), NONE);
@@ -67,10 +67,10 @@ fn what_is_expected_or_passes_within_its_wait_sends_nothing() {
 }
 
 #[test]
-fn the_all_clear_waits_for_the_effects_and_one_that_stays_gets_its_own_alert() {
+fn resolution_waits_for_symptoms_and_a_persistent_one_fires_its_own_alert() {
     let (node, db, web) =
         (problem(Kind::NodeDown, "c"), problem(Kind::ReplicasMissing, "db"), problem(Kind::RouteErrors, "web"));
-    let during = [node.clone(), effect_of(&node, &db), effect_of(&node, &web)];
+    let during = [node.clone(), symptom_of(&node, &db), symptom_of(&node, &web)];
     let mut run = Run::default();
     assert_eq!(run.with(100, &during), ["30 node_down c"]);
     assert_eq!(run.with(200, &[expected(&db), web]), NONE);
@@ -82,7 +82,7 @@ fn the_all_clear_waits_for_the_effects_and_one_that_stays_gets_its_own_alert() {
 }
 
 #[test]
-fn a_service_that_lacks_replicas_and_then_loops_is_one_alert() {
+fn missing_replicas_followed_by_a_crash_loop_are_one_alert() {
     let mut run = Run::default();
     assert_eq!(run.with(100, &[problem(Kind::ReplicasMissing, "web")]), ["60 replicas_missing web"]);
     assert_eq!(run.with(600, &[problem(Kind::ReplicasLoop, "web")]), NONE);
@@ -90,7 +90,7 @@ fn a_service_that_lacks_replicas_and_then_loops_is_one_alert() {
 }
 
 #[test]
-fn a_node_that_comes_and_goes_for_hours_gives_four_messages() {
+fn node_that_flaps_for_hours_sends_four_messages() {
     let (mut run, mut messages) = (Run::default(), Vec::new());
     for _ in 0..50 {
         messages.extend(run.with(120, &[problem(Kind::NodeDown, "c")]));
@@ -104,7 +104,7 @@ fn a_node_that_comes_and_goes_for_hours_gives_four_messages() {
 }
 
 #[test]
-fn a_warning_that_becomes_critical_is_sent_at_once_and_does_not_end_while_its_node_is_silent() {
+fn escalation_is_sent_at_once_and_alert_stays_firing_while_its_node_is_unresponsive() {
     let (mut run, disk) = (Run::default(), Problem { reporter: Some(hostname("c")), ..problem(Kind::DiskFull, "c") });
     assert_eq!(run.with(100, std::slice::from_ref(&disk)), ["30 disk_full c"]);
     assert_eq!(run.with(100, &[Problem { is_critical: true, ..disk.clone() }]), ["100 Now critical: disk_full c"]);
@@ -116,7 +116,7 @@ fn a_warning_that_becomes_critical_is_sent_at_once_and_does_not_end_while_its_no
 }
 
 #[test]
-fn the_wait_of_a_problem_pauses_while_its_node_is_silent() {
+fn pending_period_pauses_while_the_node_is_unresponsive() {
     let (mut run, loss) =
         (Run::default(), [Problem { reporter: Some(hostname("c")), ..problem(Kind::NodeImpaired, "c") }]);
     for silence in [400, 5, 100] {
@@ -130,7 +130,7 @@ fn the_wait_of_a_problem_pauses_while_its_node_is_silent() {
 }
 
 #[test]
-fn repeats_go_together_and_a_clock_that_jumps_costs_one() {
+fn repeats_are_batched_and_a_clock_jump_causes_one_repeat() {
     let (mut run, both) = (Run::default(), [problem(Kind::JobFailed, "a"), problem(Kind::JobFailed, "b")]);
     run.with(3600, &both[..1]);
     assert_eq!(run.with(5 * 3600, &both), ["3630 job_failed b", "14430 Still: job_failed a (and 1 more)"]);
@@ -154,9 +154,9 @@ fn a_silence_covers_a_subject_a_deployment_a_kind_or_all() {
 fn the_largest_state_fits_into_a_transaction() {
     let long = |kind, number| Problem::new(kind, format!("{number:0>250}"), &"🙂".repeat(999), &"a".repeat(999));
     let causes = Vec::from_iter((0..150).map(|number| long(Kind::NodeDown, number)));
-    let effects = (0..1500).map(|number| effect_of(&causes[number % 150], &long(Kind::ReplicasLoop, number)));
+    let symptoms = (0..1500).map(|number| symptom_of(&causes[number % 150], &long(Kind::ReplicasLoop, number)));
     let mut run = Run::default();
-    assert_eq!(run.with(35, &Vec::from_iter(causes.iter().cloned().chain(effects))).len(), 1);
+    assert_eq!(run.with(35, &Vec::from_iter(causes.iter().cloned().chain(symptoms))).len(), 1);
     assert_eq!(run.tracker.alerts.len(), MAX_ALERTS);
     for alert in run.tracker.alerts.values_mut() {
         alert.told = (0..16).map(|target| (format!("{target:0>77}"), u64::MAX)).collect();
@@ -166,17 +166,17 @@ fn the_largest_state_fits_into_a_transaction() {
 }
 
 #[test]
-fn the_all_clear_waits_also_for_effects_that_no_message_names() {
+fn resolution_also_waits_for_symptoms_that_no_message_lists() {
     let (mut run, node) = (Run::default(), problem(Kind::NodeDown, "c"));
     let services = Vec::from_iter((10..40).map(|number| problem(Kind::ReplicasMissing, &format!("s{number}"))));
-    let during = Vec::from_iter(services.iter().map(|service| effect_of(&node, service)).chain([node.clone()]));
+    let during = Vec::from_iter(services.iter().map(|service| symptom_of(&node, service)).chain([node.clone()]));
     assert_eq!(run.with(100, &during), ["30 node_down c"]);
     assert_eq!(run.with(200, &services[29..]), NONE);
     assert_eq!(run.with(100, &[]), ["315 Resolved: node_down c"]);
 }
 
 #[test]
-fn neither_warnings_nor_unheard_ends_keep_a_dead_node_from_being_told() {
+fn warnings_and_undelivered_resolutions_do_not_crowd_out_a_node_down_alert() {
     let (mut run, mut problems) = (Run::default(), Vec::new());
     let ended = jaco_types::Alert { ended_at_ms: Some(1), owed: ["chat".to_owned()].into(), ..Default::default() };
     problems.extend((0..200).map(|number| problem(Kind::JobFailed, &number.to_string())));

@@ -7,27 +7,27 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use jaco_types::{LogLine, LogStream, LoggedContainer, UserError};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::Followed;
-use super::replay::{LastLines, Sign, may_follow_a_skip};
-use super::resume::{Resume, Step, advanced, behind_time};
-use super::stall::{self, Broken, Lines};
+use super::ReaderHandle;
+use super::replay::{LastLines, LineOrder, may_follow_a_skip};
+use super::resume::{Resume, Step, advanced, position_after_time};
+use super::stall::{self, Lines, ReadError};
 use super::window::Window;
 use crate::block::{Position, Source};
-use crate::disk::{Disk, Printed, SeriesName};
+use crate::disk::{Disk, LineBatch, LogStreamId};
 use crate::error::LogError;
-use crate::{Logs, Reading};
+use crate::{Logs, ReadOptions};
 
 /// Lines that arrive within this time are stored in a single write.
 const LINGER: Duration = Duration::from_millis(10);
 const BATCH_BYTES: usize = 128 << 10;
 /// The delay after a read ends while the container is still running. It doubles while reads keep failing.
-const FIRST_PAUSE: Duration = Duration::from_secs(1);
-const LONGEST_PAUSE: Duration = Duration::from_secs(30);
+const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
+const MAX_BACKOFF: Duration = Duration::from_secs(30);
 /// A read that stays open and idle for this long after its container has exited is abandoned and restarted.
-const SILENCE_AT_END: Duration = Duration::from_secs(1);
+const FINAL_READ_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long to skip possibly replayed lines while searching for the last stored line.
-const LONGEST_REPLAY: Duration = Duration::from_secs(1);
+const REPLAY_TIMEOUT: Duration = Duration::from_secs(1);
 
 const NOT_IN_ENGINE: &str = "they were no longer in Docker's log";
 const ROTATED: &str = "Docker rotated its log while the node was catching up";
@@ -35,7 +35,7 @@ const POSITION_LOST: &str = "the node lost its read position, for example in a p
 const CLOCK_SET_BACK: &str = "the clock was set back, and the last stored line was no longer in Docker's log";
 
 /// How a read ended.
-enum Ended {
+enum ReadOutcome {
     /// The container exited, or Docker stopped.
     Closed,
     /// The read started after the last stored line.
@@ -43,7 +43,7 @@ enum Ended {
     /// The read returned neither the last stored line nor a later one.
     NotFound,
     /// Docker cannot read past a corrupt spot in its log file, for example after a power failure.
-    Damaged,
+    Corrupt,
     /// Only a read without follow mode can determine which lines come next.
     InDoubt,
     /// Docker sends no tail, for example after its log file was truncated.
@@ -52,7 +52,7 @@ enum Ended {
 
 /// Why it is unknown which lines of the Docker log are stored.
 #[derive(Clone, Copy)]
-enum Doubt {
+enum Uncertainty {
     /// The journal lost its positions. No line after this time had been stored by then.
     PositionLost { at_ns: u64 },
     /// The last stored line is gone, and the timestamps do not show which lines followed it.
@@ -61,7 +61,7 @@ enum Doubt {
 
 pub(super) struct Reader {
     logs: Logs,
-    followed: Arc<Followed>,
+    followed: Arc<ReaderHandle>,
     /// The position after the stored lines.
     position: Option<Position>,
     /// The position at which a read last stalled.
@@ -69,68 +69,68 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    pub(super) fn new(logs: Logs, followed: Arc<Followed>) -> Reader {
+    pub(super) fn new(logs: Logs, followed: Arc<ReaderHandle>) -> Reader {
         Reader { logs, followed, position: None, stalled_at: None }
     }
 
     /// Returns a gap if the container was removed before its log was read to the end.
-    pub(super) async fn run(mut self) -> Option<Printed> {
-        let mut orders = self.followed.orders.subscribe();
-        let mut pause = FIRST_PAUSE;
+    pub(super) async fn run(mut self) -> Option<LineBatch> {
+        let mut requests = self.followed.requests.subscribe();
+        let mut delay = INITIAL_BACKOFF;
         let mut failure = None;
         let mut read_through_start = None;
         loop {
-            let order = orders.borrow_and_update().clone();
-            if order.is_gone {
+            let request = requests.borrow_and_update().clone();
+            if request.is_gone {
                 break;
             }
             let before = self.position;
             failure = self.read().await.err();
             if failure.is_none() {
-                read_through_start = Some(order.container.started_at_ms);
-            } else if order.container.is_up || order.is_being_removed {
+                read_through_start = Some(request.container.started_at_ms);
+            } else if request.container.is_up || request.is_being_removed {
                 // The previous read may have ended because Docker stopped, not because the container exited.
                 read_through_start = None;
             }
             self.followed.progress.send_modify(|progress| {
-                progress.read_for = Some(order.clone());
+                progress.read_for = Some(request.clone());
                 progress.failure.clone_from(&failure);
             });
-            if failure.is_none() && order.is_being_removed {
+            if failure.is_none() && request.is_being_removed {
                 // Another read would only race with the removal.
-                drop(orders.wait_for(|new| new.is_gone || !new.is_being_removed).await);
+                drop(requests.wait_for(|new| new.is_gone || !new.is_being_removed).await);
                 continue;
             }
             let is_stuck = failure.is_some() && self.position == before;
-            pause = if is_stuck { (pause * 2).min(LONGEST_PAUSE) } else { FIRST_PAUSE };
+            delay = if is_stuck { (delay * 2).min(MAX_BACKOFF) } else { INITIAL_BACKOFF };
             tokio::select! {
-                () = sleep(pause), if failure.is_some() || order.container.is_up => {}
-                _ = orders.changed() => {}
+                () = sleep(delay), if failure.is_some() || request.container.is_up => {}
+                _ = requests.changed() => {}
             }
         }
-        if read_through_start == Some(orders.borrow().container.started_at_ms) {
+        if read_through_start == Some(requests.borrow().container.started_at_ms) {
             return None;
         }
         let cause = failure.map(|error| format!(": {}", error.message)).unwrap_or_default();
         let text = format!("the container was removed before its log was read to the end{cause}");
-        Some(self.printed(vec![LogLine { time_ns: self.now_ns(), stream: LogStream::Lost, text }], None))
+        Some(self.line_batch(vec![LogLine { time_ns: self.now_ns(), stream: LogStream::Lost, text }], None))
     }
 
     /// Stores all existing and new lines from Docker until the container exits.
     async fn read(&mut self) -> Result<(), UserError> {
         let id = self.followed.id();
-        let series = self.series();
-        let stored = move |disk: &mut Disk| Ok((disk.position(&id), disk.positions_lost_at_ns(&series)));
+        let log_stream = self.log_stream();
+        let stored = move |disk: &mut Disk| Ok((disk.position(&id), disk.positions_lost_at_ns(&log_stream)));
         let (position, lost_at_ns) = self.logs.disk().with(stored).await?;
         self.set_position(position);
-        self.logs.disk().with(Disk::check_room).await?;
+        self.logs.disk().with(Disk::ensure_space).await?;
         // A timestamp in the future says nothing about the lines of a new container.
         if position.is_none() && (1..=self.now_ns()).contains(&lost_at_ns) {
-            self.pass_over(Doubt::PositionLost { at_ns: lost_at_ns }).await?;
+            self.skip_uncertain(Uncertainty::PositionLost { at_ns: lost_at_ns }).await?;
         }
         let is_running = {
-            let order = self.followed.orders.borrow();
-            order.container.is_up && !order.is_being_removed
+            let request = self.followed.requests.borrow();
+            request.container.is_up && !request.is_being_removed
         };
         // In follow mode, the read would wait for a later line until the clock has caught up.
         let mut window = Window::at(self.position, is_running && !self.is_ahead_of_clock());
@@ -139,22 +139,24 @@ impl Reader {
         loop {
             has_followed |= window.follows;
             window = match self.read_window(window, &mut abandoned).await? {
-                Ended::NotFound if window.can_widen => Window::WHOLE,
-                Ended::NotFound if self.is_ahead_of_clock() => {
-                    self.pass_over(Doubt::ClockSetBack).await?;
+                ReadOutcome::NotFound if window.can_widen => Window::ALL,
+                ReadOutcome::NotFound if self.is_ahead_of_clock() => {
+                    self.skip_uncertain(Uncertainty::ClockSetBack).await?;
                     Window::at(self.position, is_running)
                 }
                 // The read in follow mode ended, possibly because the container exited.
-                Ended::NotFound if has_followed => return Ok(()),
-                Ended::Closed | Ended::NotFound if is_running && !window.follows => Window::at(self.position, true),
-                Ended::Closed | Ended::NotFound => return Ok(()),
-                Ended::InDoubt => Window::at(self.position, false),
-                Ended::NoTail => Window::WHOLE,
-                Ended::TooLate => window.widened(),
-                Ended::Damaged if window.tail == Some(0) => {
-                    return Err(LogError::DamagedEngineLog.into());
+                ReadOutcome::NotFound if has_followed => return Ok(()),
+                ReadOutcome::Closed | ReadOutcome::NotFound if is_running && !window.follows => {
+                    Window::at(self.position, true)
                 }
-                Ended::Damaged => window.narrowed(),
+                ReadOutcome::Closed | ReadOutcome::NotFound => return Ok(()),
+                ReadOutcome::InDoubt => Window::at(self.position, false),
+                ReadOutcome::NoTail => Window::ALL,
+                ReadOutcome::TooLate => window.widened(),
+                ReadOutcome::Corrupt if window.tail == Some(0) => {
+                    return Err(LogError::CorruptEngineLog.into());
+                }
+                ReadOutcome::Corrupt => window.narrowed(),
             };
         }
     }
@@ -168,30 +170,30 @@ impl Reader {
     }
 
     /// Skips the lines that may or may not be stored, and records a gap for them.
-    async fn pass_over(&mut self, doubt: Doubt) -> Result<(), UserError> {
-        let (mut since_ns, until_ns, reason) = match doubt {
-            Doubt::PositionLost { at_ns } => (at_ns, at_ns, POSITION_LOST),
+    async fn skip_uncertain(&mut self, uncertainty: Uncertainty) -> Result<(), UserError> {
+        let (mut since_ns, until_ns, reason) = match uncertainty {
+            Uncertainty::PositionLost { at_ns } => (at_ns, at_ns, POSITION_LOST),
             // Lines that were rotated away may have had any timestamp.
-            Doubt::ClockSetBack => (0, u64::MAX, CLOCK_SET_BACK),
+            Uncertainty::ClockSetBack => (0, u64::MAX, CLOCK_SET_BACK),
         };
-        let whole = Reading { follow: false, since_ms: None, tail: None };
-        let mut lines = self.logs.parts().engine.read(&self.followed.id(), whole);
-        let mut passed = None;
+        let entire_log = ReadOptions { follow: false, since_ms: None, tail: None };
+        let mut lines = self.logs.parts().engine.read(&self.followed.id(), entire_log);
+        let mut skipped = None;
         while let Some(line) = lines.try_next().await?.filter(|line| line.time_ns <= until_ns) {
             if line.time_ns == 0 {
                 // Docker cannot read past a torn line, and the lines after it may also be stored already.
-                passed = Some(behind_time(until_ns.min(self.now_ns())));
+                skipped = Some(position_after_time(until_ns.min(self.now_ns())));
                 break;
             }
-            (passed, since_ns) = (Some(advanced(passed, line.time_ns)), since_ns.min(line.time_ns));
+            (skipped, since_ns) = (Some(advanced(skipped, line.time_ns)), since_ns.min(line.time_ns));
         }
-        let gap = passed.map(|passed| LogLine {
-            time_ns: passed.latest_ns,
+        let gap = skipped.map(|skipped| LogLine {
+            time_ns: skipped.latest_ns,
             stream: LogStream::Lost,
             text: reason.to_owned(),
         });
-        let printed = self.printed(Vec::from_iter(gap), Some(passed.unwrap_or_default()));
-        self.append(Printed { gap_since_ns: since_ns, ..printed }).await
+        let line_batch = self.line_batch(Vec::from_iter(gap), Some(skipped.unwrap_or_default()));
+        self.append(LineBatch { gap_since_ns: since_ns, ..line_batch }).await
     }
 
     /// Stores the lines before `until_ns` that an abandoned read still yields. Returns whether the read reached that
@@ -200,8 +202,8 @@ impl Reader {
         let (mut batch, mut bytes, mut position) = (Vec::new(), 0, self.position);
         let mut last_lines = LastLines::default();
         let is_reached = loop {
-            let Ok(Some(Ok(line))) = timeout(SILENCE_AT_END, lines.next()).await else { break false };
-            if line.time_ns >= until_ns || line.time_ns == 0 || last_lines.compare(&line) != Sign::New {
+            let Ok(Some(Ok(line))) = timeout(FINAL_READ_TIMEOUT, lines.next()).await else { break false };
+            if line.time_ns >= until_ns || line.time_ns == 0 || last_lines.compare(&line) != LineOrder::New {
                 break line.time_ns >= until_ns;
             }
             position = Some(advanced(position, line.time_ns));
@@ -217,13 +219,13 @@ impl Reader {
 
     /// `abandoned` is the last read that was in doubt. It stays open until another read finds the position, because
     /// only it can still read a file that a log rotation has deleted.
-    async fn read_window(&mut self, window: Window, abandoned: &mut Option<Lines>) -> Result<Ended, UserError> {
-        let reading = Reading { follow: window.follows, since_ms: None, tail: window.tail };
-        let asked = self.followed.orders.borrow().asked;
+    async fn read_window(&mut self, window: Window, abandoned: &mut Option<Lines>) -> Result<ReadOutcome, UserError> {
+        let read_options = ReadOptions { follow: window.follows, since_ms: None, tail: window.tail };
+        let generation = self.followed.requests.borrow().generation;
         // If a new read found nothing, the previous one had not stalled, and watching it would only raise the same
         // false alarm.
         let is_watched = self.stalled_at.is_none() || self.stalled_at != self.position;
-        let mut lines = stall::read(&self.logs, self.followed.id(), reading, is_watched);
+        let mut lines = stall::read(&self.logs, self.followed.id(), read_options, is_watched);
         let mut resume = Resume::new(self.position, window.tail);
         let mut batch = Vec::new();
         let mut bytes = 0;
@@ -231,10 +233,10 @@ impl Reader {
         let mut lacks_beginning = self.position.is_none() && window.tail.is_some();
         let mut last_lines = LastLines::default();
         let mut store_at = Instant::now();
-        let ended = loop {
+        let outcome = loop {
             let awaited_since_ms = self.logs.parts().clock.now_ms();
             let next = if batch.is_empty() {
-                let first = self.next_line(&mut lines, asked).await;
+                let first = self.next_line(&mut lines, generation).await;
                 store_at = Instant::now() + LINGER;
                 Ok(first)
             } else {
@@ -242,19 +244,19 @@ impl Reader {
             };
             let is_due = next.is_err();
             match next {
-                Ok(None) if resume.is_seeking() => break Ok(Ended::NotFound),
-                Ok(None) => break Ok(Ended::Closed),
-                Ok(Some(Err(Broken::Failed(error)))) => break Err(error),
-                Ok(Some(Err(Broken::NoTail))) => break Ok(Ended::NoTail),
-                Ok(Some(Err(Broken::Stalled))) => {
+                Ok(None) if resume.is_seeking() => break Ok(ReadOutcome::NotFound),
+                Ok(None) => break Ok(ReadOutcome::Closed),
+                Ok(Some(Err(ReadError::Failed(error)))) => break Err(error),
+                Ok(Some(Err(ReadError::NoTail))) => break Ok(ReadOutcome::NoTail),
+                Ok(Some(Err(ReadError::Stalled))) => {
                     self.stalled_at = position;
-                    break Ok(Ended::InDoubt);
+                    break Ok(ReadOutcome::InDoubt);
                 }
-                Ok(Some(Ok(line))) if line.time_ns == 0 => break Ok(Ended::Damaged),
+                Ok(Some(Ok(line))) if line.time_ns == 0 => break Ok(ReadOutcome::Corrupt),
                 Ok(Some(Ok(line))) => {
-                    match resume.judge(line.time_ns) {
+                    match resume.classify(line.time_ns) {
                         Step::Skip => continue,
-                        Step::Missed if window.can_widen => break Ok(Ended::TooLate),
+                        Step::Missed if window.can_widen => break Ok(ReadOutcome::TooLate),
                         Step::Missed => lacks_beginning = true,
                         Step::Take => {}
                     }
@@ -271,12 +273,12 @@ impl Reader {
                         && position.is_some_and(|before| may_follow_a_skip(before.time_ns, &line, awaited_since_ms))
                     {
                         *abandoned = Some(stream::iter([Ok(line)]).chain(lines).boxed());
-                        break Ok(Ended::InDoubt);
+                        break Ok(ReadOutcome::InDoubt);
                     }
                     match last_lines.compare(&line) {
-                        Sign::New => {}
-                        Sign::Earlier if skip_replay(&mut lines, position).await => continue,
-                        Sign::Earlier | Sign::Same => break Ok(Ended::InDoubt),
+                        LineOrder::New => {}
+                        LineOrder::Earlier if skip_replay(&mut lines, position).await => continue,
+                        LineOrder::Earlier | LineOrder::Same => break Ok(ReadOutcome::InDoubt),
                     }
                     if std::mem::take(&mut lacks_beginning) {
                         batch.push(LogLine { time_ns: line.time_ns, stream: LogStream::Lost, text: reason.to_owned() });
@@ -293,31 +295,31 @@ impl Reader {
             }
         };
         self.store(batch, position).await?;
-        ended
+        outcome
     }
 
     /// Waits for a line. Returns `None` at the end of the read, or if the read hangs although a newer one was requested
     /// after `generation`.
-    async fn next_line(&self, lines: &mut Lines, asked: u64) -> Option<Result<LogLine, Broken>> {
-        let mut orders = self.followed.orders.subscribe();
+    async fn next_line(&self, lines: &mut Lines, generation: u64) -> Option<Result<LogLine, ReadError>> {
+        let mut requests = self.followed.requests.subscribe();
         tokio::select! {
             biased;
             line = lines.next() => return line,
-            _ = orders.wait_for(|order| order.asked > asked || order.is_gone) => {}
+            _ = requests.wait_for(|request| request.generation > generation || request.is_gone) => {}
         }
-        timeout(SILENCE_AT_END, lines.next()).await.ok().flatten()
+        timeout(FINAL_READ_TIMEOUT, lines.next()).await.ok().flatten()
     }
 
     async fn store(&mut self, lines: Vec<LogLine>, position: Option<Position>) -> Result<(), UserError> {
         if lines.is_empty() {
             return Ok(());
         }
-        self.append(self.printed(lines, position)).await
+        self.append(self.line_batch(lines, position)).await
     }
 
-    async fn append(&mut self, printed: Printed) -> Result<(), UserError> {
-        let position = printed.position.as_ref().map(|(_, position)| *position);
-        self.logs.disk().append(printed).await?;
+    async fn append(&mut self, line_batch: LineBatch) -> Result<(), UserError> {
+        let position = line_batch.position.as_ref().map(|(_, position)| *position);
+        self.logs.disk().append(line_batch).await?;
         self.set_position(position);
         Ok(())
     }
@@ -329,18 +331,18 @@ impl Reader {
         self.followed.progress.send_modify(|progress| progress.latest_ns = latest_ns);
     }
 
-    fn series(&self) -> SeriesName {
-        let LoggedContainer { deployment, service, .. } = self.followed.orders.borrow().container.clone();
-        SeriesName { deployment, service, origin: self.logs.parts().node }
+    fn log_stream(&self) -> LogStreamId {
+        let LoggedContainer { deployment, service, .. } = self.followed.requests.borrow().container.clone();
+        LogStreamId { deployment, service, origin: self.logs.parts().node }
     }
 
-    fn printed(&self, lines: Vec<LogLine>, position: Option<Position>) -> Printed {
+    fn line_batch(&self, lines: Vec<LogLine>, position: Option<Position>) -> LineBatch {
         let parts = self.logs.parts();
-        let container = self.followed.orders.borrow().container.clone();
+        let container = self.followed.requests.borrow().container.clone();
         let revision = container.revision.or(self.position.map(|position| position.revision)).unwrap_or(0);
         let source = Source { replica: container.replica.to_string(), revision, host: parts.hostname.to_string() };
-        Printed {
-            series: self.series(),
+        LineBatch {
+            log_stream: self.log_stream(),
             source: Arc::new(source),
             lines,
             gap_since_ns: self
@@ -358,11 +360,11 @@ async fn skip_replay(lines: &mut Lines, position: Option<Position>) -> bool {
     let found = async {
         while resume.is_seeking() {
             let Some(Ok(line)) = lines.next().await else { return false };
-            if resume.judge(line.time_ns) == Step::Missed {
+            if resume.classify(line.time_ns) == Step::Missed {
                 return false;
             }
         }
         true
     };
-    timeout(LONGEST_REPLAY, found).await.unwrap_or(false)
+    timeout(REPLAY_TIMEOUT, found).await.unwrap_or(false)
 }

@@ -10,17 +10,17 @@ use jaco_types::{LogLine, LogStream};
 pub(super) const LONG_LINE_BYTES: usize = 16 << 10;
 
 /// Docker never fills a one-megabyte log file faster than this.
-pub(super) const SHORTEST_FILE_NS: u64 = 20_000_000;
+pub(super) const MIN_ROTATION_INTERVAL_NS: u64 = 20_000_000;
 
 /// Returns whether the reader is behind, and enough time has passed since the previous line to fill a whole file.
 pub(super) fn may_follow_a_skip(before_ns: u64, line: &LogLine, awaited_since_ms: u64) -> bool {
     let is_behind = line.time_ns / 1_000_000 <= awaited_since_ms;
-    is_behind && line.time_ns.saturating_sub(before_ns) >= SHORTEST_FILE_NS
+    is_behind && line.time_ns.saturating_sub(before_ns) >= MIN_ROTATION_INTERVAL_NS
 }
 
 /// How a line's timestamp compares with that of the previous line in its output stream.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Sign {
+pub(super) enum LineOrder {
     New,
     /// A replay is starting, or the clock was set back.
     Earlier,
@@ -34,13 +34,17 @@ pub(super) struct LastLines([Option<(u64, u32)>; 2]);
 
 impl LastLines {
     /// Compares a line with the last one of its output stream, and records it if it is new.
-    pub(super) fn compare(&mut self, line: &LogLine) -> Sign {
+    pub(super) fn compare(&mut self, line: &LogLine) -> LineOrder {
         let [stdout, stderr] = &mut self.0;
         let last = if line.stream == LogStream::Stderr { stderr } else { stdout };
         let own = (line.time_ns, crc32fast::hash(line.text.as_bytes()));
         if last.is_some_and(|(time_ns, _)| line.time_ns < time_ns) {
-            return Sign::Earlier;
+            return LineOrder::Earlier;
         }
-        if last.replace(own) == Some(own) && line.text.len() < LONG_LINE_BYTES { Sign::Same } else { Sign::New }
+        if last.replace(own) == Some(own) && line.text.len() < LONG_LINE_BYTES {
+            LineOrder::Same
+        } else {
+            LineOrder::New
+        }
     }
 }

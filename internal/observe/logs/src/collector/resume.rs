@@ -34,10 +34,10 @@ impl Resume {
     }
 
     /// Decides what to do with a line. All lines after a [`Step::Missed`] are taken.
-    pub(super) fn judge(&mut self, time_ns: u64) -> Step {
+    pub(super) fn classify(&mut self, time_ns: u64) -> Step {
         let Some(sought) = self.sought else { return Step::Take };
         self.seen += 1;
-        // Otherwise the position comes from `behind_time`. An earlier line then proves that the read skipped nothing.
+        // Otherwise the position comes from `position_after_time`. An earlier line then proves that the read skipped nothing.
         let is_line = sought.repeats > 0;
         if !is_line && time_ns > sought.time_ns && self.seen > 1 {
             self.sought = None;
@@ -60,7 +60,7 @@ impl Resume {
 }
 
 /// Returns the position after all lines up to `time_ns`, even if no line has that timestamp.
-pub(super) fn behind_time(time_ns: u64) -> Position {
+pub(super) fn position_after_time(time_ns: u64) -> Position {
     Position { time_ns, repeats: 0, latest_ns: time_ns, ..Position::default() }
 }
 
@@ -79,16 +79,16 @@ mod tests {
     fn steps(stored: &[u64], sent: &[u64], tail: Option<u32>) -> String {
         let position = stored.iter().fold(None, |before, time_ns| Some(advanced(before, *time_ns)));
         let mut resume = Resume::new(position, tail);
-        let sign = |time_ns: &u64| match resume.judge(*time_ns) {
+        let symbol = |time_ns: &u64| match resume.classify(*time_ns) {
             Step::Skip => '.',
             Step::Take => '+',
             Step::Missed => '!',
         };
-        sent.iter().map(sign).collect()
+        sent.iter().map(symbol).collect()
     }
 
     #[test]
-    fn a_reading_goes_on_after_the_last_stored_line_whatever_the_clock_has_done() {
+    fn a_read_resumes_after_the_last_stored_line_despite_clock_changes() {
         assert_eq!(steps(&[], &[1, 2], None), "++");
         assert_eq!(steps(&[1, 2], &[1, 2, 3], None), "..+");
         assert_eq!(steps(&[1, 2, 2], &[1, 2, 2, 2, 3], None), "...++", "lines of one time");
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reading_that_lacks_the_last_stored_line_says_so() {
+    fn a_read_without_the_last_stored_line_reports_a_miss() {
         assert_eq!(steps(&[1, 2], &[5, 6], Some(2)), "!+");
         assert_eq!(steps(&[2, 2, 2], &[2, 2, 3], Some(3)), "..!", "it begins among lines of one time");
         assert_eq!(steps(&[8, 9], &[2, 3, 4], Some(2)), "..!", "the clock was set back");

@@ -15,124 +15,124 @@ use futures_util::{StreamExt, TryStreamExt};
 use jaco_types::{LogLine, LogStream, UserError};
 use tokio::time::timeout;
 
-use super::replay::{LONG_LINE_BYTES, SHORTEST_FILE_NS};
-use crate::{Answers, Logs, Reading};
+use super::replay::{LONG_LINE_BYTES, MIN_ROTATION_INTERVAL_NS};
+use crate::{Logs, ReadOptions, ResponseStream};
 
-const SILENCE: Duration = Duration::from_nanos(SHORTEST_FILE_NS);
+const IDLE_TIMEOUT: Duration = Duration::from_nanos(MIN_ROTATION_INTERVAL_NS);
 /// How long Docker may take to send a line that it is known to have.
-const PATIENCE: Duration = Duration::from_secs(1);
+const LINE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The initial and the maximum idle time after which a live read is checked.
-const MIN_LIVE_SILENCE: Duration = Duration::from_secs(10);
-const MAX_LIVE_SILENCE: Duration = Duration::from_secs(60);
+const MIN_LIVE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+const MAX_LIVE_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Why a read cannot continue.
-pub(super) enum Broken {
+pub(super) enum ReadError {
     Failed(UserError),
     Stalled,
     /// Docker has not started sending the tail.
     NoTail,
 }
 
-pub(super) type Lines = BoxStream<'static, Result<LogLine, Broken>>;
+pub(super) type Lines = BoxStream<'static, Result<LogLine, ReadError>>;
 
-pub(super) fn read(logs: &Logs, container: String, reading: Reading, is_watched: bool) -> Lines {
-    let lines = read_watched(logs, container, reading, is_watched);
-    if reading.tail.is_none_or(|tail| tail == 0) {
+pub(super) fn read(logs: &Logs, container: String, read_options: ReadOptions, is_watched: bool) -> Lines {
+    let lines = read_watched(logs, container, read_options, is_watched);
+    if read_options.tail.is_none_or(|tail| tail == 0) {
         return lines;
     }
     // A tail is requested only if the log has had lines, so the first line is due immediately.
     let begun = async move {
-        match timeout(MIN_LIVE_SILENCE, StreamExt::into_future(lines)).await {
+        match timeout(MIN_LIVE_CHECK_INTERVAL, StreamExt::into_future(lines)).await {
             Ok((Some(first), rest)) => stream::iter([first]).chain(rest).boxed(),
             Ok((None, _)) => stream::empty().boxed(),
-            Err(_) => stream::iter([Err(Broken::NoTail)]).boxed(),
+            Err(_) => stream::iter([Err(ReadError::NoTail)]).boxed(),
         }
     };
     stream::once(begun).flatten().boxed()
 }
 
-fn read_watched(logs: &Logs, container: String, reading: Reading, is_watched: bool) -> Lines {
-    let lines = logs.parts().engine.read(&container, reading);
-    if !reading.follow || !is_watched {
-        return lines.map_err(Broken::Failed).boxed();
+fn read_watched(logs: &Logs, container: String, read_options: ReadOptions, is_watched: bool) -> Lines {
+    let lines = logs.parts().engine.read(&container, read_options);
+    if !read_options.follow || !is_watched {
+        return lines.map_err(ReadError::Failed).boxed();
     }
-    let watched = Watched {
+    let watched = WatchedRead {
         logs: logs.clone(),
         container,
         lines,
         last_ns: None,
-        owed_ns: None,
+        pending_ns: None,
         unfinished_on: None,
-        patience: SILENCE,
+        line_timeout: IDLE_TIMEOUT,
         is_live: false,
     };
     stream::unfold(watched, async |mut watched| Some((watched.next().await?, watched))).boxed()
 }
 
 /// Returns the last line in Docker's log, or its last chunk.
-pub(super) async fn engines_last(logs: &Logs, container: &str) -> Result<Option<LogLine>, UserError> {
-    let last = logs.parts().engine.read(container, Reading { follow: false, since_ms: None, tail: Some(1) });
+pub(super) async fn last_engine_line(logs: &Logs, container: &str) -> Result<Option<LogLine>, UserError> {
+    let last = logs.parts().engine.read(container, ReadOptions { follow: false, since_ms: None, tail: Some(1) });
     last.try_fold(None, async |_, line| Ok(Some(line))).await
 }
 
-struct Watched {
+struct WatchedRead {
     logs: Logs,
     container: String,
-    lines: Answers<LogLine>,
+    lines: ResponseStream<LogLine>,
     /// The timestamp of the last received line.
     last_ns: Option<u64>,
     /// The timestamp of a line that Docker has but has not sent yet.
-    owed_ns: Option<u64>,
+    pending_ns: Option<u64>,
     /// The output stream of that line, if the line may be incomplete. A read withholds a long line until it is
     /// complete, while the other output stream continues.
     unfinished_on: Option<LogStream>,
     /// How long to wait for the next line.
-    patience: Duration,
+    line_timeout: Duration,
     /// Whether the read was seen to include Docker's last line.
     is_live: bool,
 }
 
-impl Watched {
-    async fn next(&mut self) -> Option<Result<LogLine, Broken>> {
-        let mut live_silence = MIN_LIVE_SILENCE;
-        let mut was_unanswered = false;
+impl WatchedRead {
+    async fn next(&mut self) -> Option<Result<LogLine, ReadError>> {
+        let mut check_interval = MIN_LIVE_CHECK_INTERVAL;
+        let mut last_query_failed = false;
         let line = loop {
             if self.last_ns.is_none() {
                 break self.lines.next().await;
             }
-            match timeout(if self.is_live { live_silence } else { self.patience }, self.lines.next()).await {
+            match timeout(if self.is_live { check_interval } else { self.line_timeout }, self.lines.next()).await {
                 Ok(line) => break line,
-                Err(_) if self.owed_ns.is_some() => return Some(Err(Broken::Stalled)),
-                Err(_) if self.is_live => live_silence = MAX_LIVE_SILENCE,
+                Err(_) if self.pending_ns.is_some() => return Some(Err(ReadError::Stalled)),
+                Err(_) if self.is_live => check_interval = MAX_LIVE_CHECK_INTERVAL,
                 Err(_) => {}
             }
-            let Ok(Ok(last)) = timeout(PATIENCE, engines_last(&self.logs, &self.container)).await else {
+            let Ok(Ok(last)) = timeout(LINE_TIMEOUT, last_engine_line(&self.logs, &self.container)).await else {
                 // A busy Docker daemon is no reason to abandon a working read, so retry once.
-                if self.is_live && !was_unanswered {
-                    (was_unanswered, live_silence) = (true, MIN_LIVE_SILENCE);
+                if self.is_live && !last_query_failed {
+                    (last_query_failed, check_interval) = (true, MIN_LIVE_CHECK_INTERVAL);
                     continue;
                 }
-                return Some(Err(Broken::Stalled));
+                return Some(Err(ReadError::Stalled));
             };
-            was_unanswered = false;
-            let owed = last.filter(|last| Some(last.time_ns) > self.last_ns);
+            last_query_failed = false;
+            let pending = last.filter(|last| Some(last.time_ns) > self.last_ns);
             self.unfinished_on =
-                owed.as_ref().filter(|last| last.text.len() >= LONG_LINE_BYTES - 1).map(|last| last.stream);
-            self.patience = if self.unfinished_on.is_some() { Duration::MAX } else { PATIENCE };
-            (self.is_live, self.owed_ns) = (owed.is_none(), owed.map(|last| last.time_ns));
+                pending.as_ref().filter(|last| last.text.len() >= LONG_LINE_BYTES - 1).map(|last| last.stream);
+            self.line_timeout = if self.unfinished_on.is_some() { Duration::MAX } else { LINE_TIMEOUT };
+            (self.is_live, self.pending_ns) = (pending.is_none(), pending.map(|last| last.time_ns));
         };
         let line = match line? {
             Ok(line) => line,
-            Err(error) => return Some(Err(Broken::Failed(error))),
+            Err(error) => return Some(Err(ReadError::Failed(error))),
         };
         if self.unfinished_on.is_some_and(|stream| stream != line.stream) {
             return Some(Ok(line));
         }
         self.last_ns = Some(line.time_ns);
-        match self.owed_ns.take_if(|owed_ns| line.time_ns >= *owed_ns) {
-            Some(owed_ns) if line.time_ns > owed_ns => Some(Err(Broken::Stalled)),
+        match self.pending_ns.take_if(|pending_ns| line.time_ns >= *pending_ns) {
+            Some(pending_ns) if line.time_ns > pending_ns => Some(Err(ReadError::Stalled)),
             Some(_) => {
-                (self.patience, self.unfinished_on) = (SILENCE, None);
+                (self.line_timeout, self.unfinished_on) = (IDLE_TIMEOUT, None);
                 Some(Ok(line))
             }
             None => Some(Ok(line)),

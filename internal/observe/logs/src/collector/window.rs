@@ -5,10 +5,10 @@ use crate::block::Position;
 /// A read first searches this many trailing lines for the last stored line. Docker finds them without reading the rest,
 /// and the first of them shows whether they are enough. The tail then only doubles, because reading lines before the
 /// stored one is wasted work.
-const FIRST_TAIL: u32 = 1000;
-const LONGEST_TAIL: u32 = 5_000_000;
+const INITIAL_TAIL: u32 = 1000;
+const MAX_TAIL: u32 = 5_000_000;
 /// A read that is further behind does not use follow mode, because it would soon be in doubt and have to restart.
-const LONGEST_FOLLOWED_TAIL: u32 = 16_000;
+const MAX_FOLLOWED_TAIL: u32 = 16_000;
 
 #[derive(Clone, Copy)]
 pub(super) struct Window {
@@ -21,20 +21,20 @@ pub(super) struct Window {
 }
 
 impl Window {
-    pub(super) const WHOLE: Window = Window { tail: None, can_widen: false, follows: false };
+    pub(super) const ALL: Window = Window { tail: None, can_widen: false, follows: false };
 
     pub(super) fn at(stored: Option<Position>, follows: bool) -> Window {
-        Window { tail: stored.map(|_| FIRST_TAIL), can_widen: stored.is_some(), follows }
+        Window { tail: stored.map(|_| INITIAL_TAIL), can_widen: stored.is_some(), follows }
     }
 
     pub(super) fn widened(self) -> Window {
-        let tail = self.tail.map(|tail| tail * 2).filter(|tail| *tail <= LONGEST_TAIL);
-        let follows = self.follows && tail.is_some_and(|tail| tail <= LONGEST_FOLLOWED_TAIL);
+        let tail = self.tail.map(|tail| tail * 2).filter(|tail| *tail <= MAX_TAIL);
+        let follows = self.follows && tail.is_some_and(|tail| tail <= MAX_FOLLOWED_TAIL);
         Window { tail, can_widen: tail.is_some(), follows }
     }
 
     /// Shrinks the window, so that the read starts after a corrupt spot.
     pub(super) fn narrowed(self) -> Window {
-        Window { tail: Some(self.tail.map_or(FIRST_TAIL, |tail| tail / 2)), can_widen: false, ..self }
+        Window { tail: Some(self.tail.map_or(INITIAL_TAIL, |tail| tail / 2)), can_widen: false, ..self }
     }
 }

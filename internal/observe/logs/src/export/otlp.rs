@@ -13,7 +13,7 @@ use opentelemetry_proto::tonic::resource::v1::Resource;
 use prost::Message;
 
 use crate::block::Entry;
-use crate::disk::SeriesName;
+use crate::disk::LogStreamId;
 use crate::shared_disk::Cursor;
 
 /// The approximate size of a record, excluding its text.
@@ -33,19 +33,19 @@ pub(super) struct Batch {
 impl Batch {
     /// Takes the first lines, up to `max_bytes` but at least one. Each log stream gets an equal share, so that a noisy
     /// one does not delay the others.
-    pub(super) fn of(read: Vec<(SeriesName, Vec<Entry>)>, most_bytes: usize) -> io::Result<Batch> {
+    pub(super) fn of(read: Vec<(LogStreamId, Vec<Entry>)>, max_bytes: usize) -> io::Result<Batch> {
         let mut request = ExportLogsServiceRequest::default();
         let mut next = Cursor::new();
         let mut lines = 0;
         let mut bytes = 0;
-        let share = most_bytes / read.len().max(1);
+        let share = max_bytes / read.len().max(1);
         for (name, entries) in read {
             let (mut by_source, bytes_before) = (BTreeMap::<_, Vec<LogRecord>>::new(), bytes);
             let mut last_number = None;
             for entry in entries {
                 let after = bytes + entry.line.text.len() + RECORD_BYTES;
                 let is_beyond_share = last_number.is_some() && after - bytes_before > share;
-                if is_beyond_share || (lines > 0 && after > most_bytes) {
+                if is_beyond_share || (lines > 0 && after > max_bytes) {
                     break;
                 }
                 (lines, bytes, last_number) = (lines + 1, after, Some(entry.number));
@@ -54,19 +54,19 @@ impl Batch {
             }
             next.extend(last_number.map(|number| (name.to_string(), number + 1)));
             let resources =
-                by_source.into_iter().map(|((replica, host), records)| of_source(&name, replica, host, records));
+                by_source.into_iter().map(|((replica, host), records)| resource_logs_of(&name, replica, host, records));
             request.resource_logs.extend(resources);
         }
-        let mut packer = GzEncoder::new(Vec::new(), Compression::fast());
-        packer.write_all(&request.encode_to_vec())?;
-        Ok(Batch { body: packer.finish()?, next, lines, bytes })
+        let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+        encoder.write_all(&request.encode_to_vec())?;
+        Ok(Batch { body: encoder.finish()?, next, lines, bytes })
     }
 }
 
 /// Uses OpenTelemetry's attribute names. Loki turns all of them except `host.name` into labels, and rejects a line that
 /// is an hour older than the newest line with the same labels. `container.name` therefore includes the node; otherwise
 /// the lines of a returning node would be rejected because the replica's successor has sent newer ones.
-fn of_source(name: &SeriesName, replica: String, host: String, log_records: Vec<LogRecord>) -> ResourceLogs {
+fn resource_logs_of(name: &LogStreamId, replica: String, host: String, log_records: Vec<LogRecord>) -> ResourceLogs {
     let attributes = attributes([
         ("service.namespace", name.deployment.to_string()),
         ("service.name", name.service.to_string()),

@@ -11,18 +11,18 @@ use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceResponse;
 use prost::Message;
 
 /// The retry delay after a response that requires operator action.
-const PAUSE_FOR_OPERATOR: Duration = Duration::from_secs(60);
+const CONFIG_ERROR_RETRY_DELAY: Duration = Duration::from_secs(60);
 
 pub(super) enum Outcome {
-    Taken,
+    Accepted,
     /// Some or all of the lines will never be accepted. Loki has stored the others, so the batch must not be resent.
-    Refused(String),
+    Rejected(String),
     /// The batch must be split into smaller ones.
     TooLarge,
     /// The batch must be retried, but not before `retry_after` has passed.
-    Later {
+    Retry {
         reason: String,
-        pause: Option<Duration>,
+        retry_after: Option<Duration>,
     },
 }
 
@@ -30,21 +30,21 @@ impl Outcome {
     pub(super) fn of(reply: Result<Reply, String>, lines: usize) -> Outcome {
         let reply = match reply {
             Ok(reply) => reply,
-            Err(reason) => return Outcome::Later { reason, pause: None },
+            Err(reason) => return Outcome::Retry { reason, retry_after: None },
         };
         let reason = reply.status_text();
         match reply.status.as_u16() {
-            200..=299 if has_rejections(&reply) => Outcome::Refused("the server rejected some lines".to_owned()),
-            200..=299 => Outcome::Taken,
+            200..=299 if has_rejections(&reply) => Outcome::Rejected("the server rejected some lines".to_owned()),
+            200..=299 => Outcome::Accepted,
             413 if lines > 1 => Outcome::TooLarge,
-            400 | 413 | 422 => Outcome::Refused(format!("{reason}; the rejected lines are not retried")),
-            429 | 502..=504 => Outcome::Later { reason, pause: reply.pause },
-            _ => Outcome::Later { reason, pause: Some(PAUSE_FOR_OPERATOR) },
+            400 | 413 | 422 => Outcome::Rejected(format!("{reason}; the rejected lines are not retried")),
+            429 | 502..=504 => Outcome::Retry { reason, retry_after: reply.retry_after },
+            _ => Outcome::Retry { reason, retry_after: Some(CONFIG_ERROR_RETRY_DELAY) },
         }
     }
 }
 
 fn has_rejections(reply: &Reply) -> bool {
-    let partial = ExportLogsServiceResponse::decode(&reply.body[..]).ok().and_then(|answer| answer.partial_success);
+    let partial = ExportLogsServiceResponse::decode(&reply.body[..]).ok().and_then(|response| response.partial_success);
     partial.is_some_and(|partial| partial.rejected_log_records > 0)
 }

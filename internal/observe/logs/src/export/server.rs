@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use http::header::CONTENT_ENCODING;
 use http::{HeaderMap, HeaderName, HeaderValue};
-use jaco_http_client::{Client, Proxies, Reply, Request, host_and_port, login, parse_url};
+use jaco_http_client::{Client, Proxies, Reply, Request, host_and_port, parse_url, url_credentials};
 use tokio::io::AsyncReadExt;
 use url::Url;
 
@@ -27,7 +27,7 @@ impl ExportSettings {
     pub fn parse_url(text: &str) -> Result<Url, String> {
         let url = parse_url(text, ["https", "http"])?;
         // The configuration is included in every debug bundle.
-        if login(&url).is_some() || url.query().is_some() {
+        if url_credentials(&url).is_some() || url.query().is_some() {
             return Err(
                 "the URL must not contain credentials or a query string; put them in `headers_file` as headers"
                     .to_owned(),
@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn headers_are_read_as_editors_write_them_and_an_error_names_only_the_line() {
+    fn header_parsing_is_lenient_and_errors_report_only_the_line_number() {
         let headers = parse_headers("\u{feff}# Loki\r\nAuthorization: Basic a:b \r\n\r\n X-Scope-OrgID :7").unwrap();
         assert_eq!([&headers["authorization"], &headers["x-scope-orgid"]], ["Basic a:b", "7"]);
         for bad in ["A: b\nhunter2", "A: b\nBearer hunter2: x", "A: b\nB: hunter2\0"] {

@@ -60,9 +60,9 @@ impl Tail {
     }
 
     /// Processes the latest unread file or block. Returns whether there was one.
-    pub(super) fn look_further_back(&mut self, query: &Query) -> io::Result<bool> {
+    pub(super) fn step_back(&mut self, query: &Query) -> io::Result<bool> {
         let Some((_, unread)) = self.unread.pop_last() else { return Ok(false) };
-        let service = unread.series.service.as_str();
+        let service = unread.log_stream.service.as_str();
         let group_of = |replica| query.tail_group(service, replica);
         let present = match &unread.content {
             Content::Block(block) => {
@@ -74,21 +74,23 @@ impl Tail {
             },
             Content::Line(_) => query.tail_groups(service),
         };
-        let lacking = present.into_iter().filter(|group| !self.is_full(group, unread.span.latest_ns));
-        let lacking = BTreeSet::from_iter(lacking.map(str::to_owned));
-        if lacking.is_empty() {
+        let incomplete = present.into_iter().filter(|group| !self.is_full(group, unread.span.latest_ns));
+        let incomplete = BTreeSet::from_iter(incomplete.map(str::to_owned));
+        if incomplete.is_empty() {
             return Ok(true);
         }
         let entries = match &unread.content {
             Content::Part(part) => {
-                return pieces(&unread.series, part, query).map(|pieces| self.add(pieces)).map(|()| true);
+                return pieces(&unread.log_stream, part, query).map(|pieces| self.add(pieces)).map(|()| true);
             }
             Content::Block(block) => wanted_entries(block, query)?,
             Content::Line(line) => vec![line.clone()],
         };
         let mut found: BTreeMap<&String, (u64, u64)> = BTreeMap::new();
         for entry in entries.iter().filter(|entry| entry.line.stream != LogStream::Lost) {
-            if let Some(group) = query.tail_group(service, &entry.source.replica).and_then(|group| lacking.get(group)) {
+            if let Some(group) =
+                query.tail_group(service, &entry.source.replica).and_then(|group| incomplete.get(group))
+            {
                 let (earliest_ns, lines) = found.entry(group).or_insert((u64::MAX, 0));
                 (*earliest_ns, *lines) = ((*earliest_ns).min(entry.line.time_ns), *lines + 1);
             }
@@ -99,7 +101,7 @@ impl Tail {
             count.uncertain.push((earliest_ns, lines));
         }
         if !entries.is_empty() {
-            self.chosen.push(Unread { groups: Some(lacking), ..unread });
+            self.chosen.push(Unread { groups: Some(incomplete), ..unread });
         }
         Ok(true)
     }

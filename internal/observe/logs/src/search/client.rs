@@ -5,13 +5,13 @@ use std::time::{Duration, UNIX_EPOCH};
 use jaco_proto::v1;
 use jaco_proto::v1::logs_response::Event;
 
-use crate::answers::{Outbox, is_gap};
+use crate::responses::{Outbox, is_gap};
 use crate::shared_disk::Cursor;
 
 pub(super) struct Client {
     pub(super) outbox: Outbox,
     /// Whether the client supports batches. Otherwise it receives one line per message, and no cursor.
-    pub(super) takes_batches: bool,
+    pub(super) supports_batches: bool,
     pub(super) deployment: String,
 }
 
@@ -23,7 +23,7 @@ impl Client {
             if is_gap(&line) {
                 self.send_batch(std::mem::take(&mut batch), None).await;
                 self.outbox.warn(&line.host, self.warning(&line)).await;
-            } else if self.takes_batches {
+            } else if self.supports_batches {
                 batch.push(line);
             } else {
                 self.outbox.send(Event::Line(line)).await;
@@ -33,7 +33,7 @@ impl Client {
     }
 
     async fn send_batch(&self, lines: Vec<v1::LogLine>, cursor: Option<Cursor>) {
-        if self.takes_batches && (!lines.is_empty() || cursor.is_some()) {
+        if self.supports_batches && (!lines.is_empty() || cursor.is_some()) {
             self.outbox.send_lines(lines, cursor).await;
         }
     }

@@ -8,37 +8,37 @@ use jaco_proto::v1::logs_response::Event;
 use jaco_state::View;
 use jaco_types::{LogStream, Node, ReplicaDesired, ReplicaObserved, UserError};
 
-use super::Asked;
+use super::SearchContext;
 use crate::block::{Candidate, Source};
-use crate::{Answers, Reading};
+use crate::{ReadOptions, ResponseStream};
 
 /// Returns the same messages as a node search, but without cursors, or `None` if the replica has no container.
 pub(super) fn open(
-    asked: &Asked,
+    context: &SearchContext,
     view: &View,
     (node, replica): (&Node, &ReplicaObserved),
-    reading: Reading,
-) -> Option<Answers<v1::LogsResponse>> {
+    read_options: ReadOptions,
+) -> Option<ResponseStream<v1::LogsResponse>> {
     let request = v1::NodeLogsRequest {
         container_id: replica.container_id.clone()?,
         replica_id: replica.id.to_string(),
-        follow: reading.follow,
-        since_ms: reading.since_ms,
-        tail: reading.tail,
+        follow: read_options.follow,
+        since_ms: read_options.since_ms,
+        tail: read_options.tail,
     };
-    let parts = asked.logs.parts();
+    let parts = context.logs.parts();
     let lines =
-        if node.id == parts.node { asked.logs.read_engine(&request) } else { parts.peers.read_engine(node, request) };
+        if node.id == parts.node { context.logs.read_engine(&request) } else { parts.peers.read_engine(node, request) };
     let revision = view.get::<ReplicaDesired>(replica.id.as_str()).map_or(0, |desired| desired.revision);
     let source = Source { replica: replica.id.to_string(), revision, host: node.hostname.to_string() };
-    let query = Arc::clone(&asked.query);
+    let query = Arc::clone(&context.query);
     let service = replica.service.to_string();
     let id = replica.id.clone();
-    let searched = move |message: v1::LogsResponse| {
+    let apply_query = move |message: v1::LogsResponse| {
         let mut lines = Vec::new();
         // Docker rounds `since` to whole seconds.
         if let Some(Event::Line(line)) = message.event
-            && reading.since_ms.is_none_or(|since_ms| line.ts_ms >= since_ms)
+            && read_options.since_ms.is_none_or(|since_ms| line.ts_ms >= since_ms)
         {
             let ts_ns = line.ts_ns.max(line.ts_ms.saturating_mul(1_000_000));
             if query.wants(&Candidate {
@@ -54,9 +54,9 @@ pub(super) fn open(
         }
         v1::LogsResponse { event: Some(Event::Lines(v1::LogLines { lines, cursor: None })) }
     };
-    let named = move |error: UserError| UserError {
+    let add_replica_id = move |error: UserError| UserError {
         message: format!("cannot read the logs of {id}: {}", error.message),
         ..error
     };
-    Some(lines.map_ok(searched).map_err(named).boxed())
+    Some(lines.map_ok(apply_query).map_err(add_replica_id).boxed())
 }

@@ -13,11 +13,11 @@ use jaco_types::{Deployment, ErrorCode, Node, NodeId, ReplicaObserved, ReplicaSt
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::client::Client;
-use super::{Asked, engine_feed, has_no_stored_logs};
-use crate::{Answers, Reading, is_down};
+use super::{SearchContext, engine_feed, has_no_stored_logs};
+use crate::{ReadOptions, ResponseStream, is_down};
 
 /// How often streams are opened to new nodes and containers, and reopened after they end.
-const TICK: Duration = Duration::from_secs(1);
+const RECONNECT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Where a stream comes from.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,38 +30,38 @@ struct Origin {
 /// A message, or the end of its stream.
 type Arrival = (Origin, Option<Result<v1::LogsResponse, UserError>>);
 
-struct Following {
-    asked: Asked,
+struct Follower {
+    context: SearchContext,
     streams: SelectAll<BoxStream<'static, Arrival>>,
     open: BTreeSet<Origin>,
     /// The nodes without stored logs.
-    by_engine: BTreeSet<NodeId>,
+    engine_nodes: BTreeSet<NodeId>,
     /// The time just after each node's latest line. Reading from that node's Docker daemon resumes there.
-    heard_until_ms: BTreeMap<NodeId, u64>,
+    received_until_ms: BTreeMap<NodeId, u64>,
     /// For each container that was read from Docker, the time from which its lines are new.
     containers: BTreeMap<String, Option<u64>>,
     /// The failed nodes that have sent nothing since the client was warned.
-    warned_of: BTreeSet<NodeId>,
+    warned_nodes: BTreeSet<NodeId>,
 }
 
 /// Returns when the deployment is deleted and its containers are gone.
-pub(super) async fn send_new(asked: Asked, warned_of: BTreeSet<NodeId>, client: &Client) {
-    let (streams, open, by_engine, heard_until_ms, containers) = Default::default();
-    let mut following = Following { asked, streams, open, by_engine, heard_until_ms, containers, warned_of };
-    let mut tick = interval(TICK);
+pub(super) async fn send_new(context: SearchContext, warned_nodes: BTreeSet<NodeId>, client: &Client) {
+    let (streams, open, engine_nodes, received_until_ms, containers) = Default::default();
+    let mut follower = Follower { context, streams, open, engine_nodes, received_until_ms, containers, warned_nodes };
+    let mut tick = interval(RECONNECT_INTERVAL);
     let mut was_deleted = false;
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
-            Some(arrival) = following.streams.next() => following.take(arrival, client).await,
+            Some(arrival) = follower.streams.next() => follower.handle(arrival, client).await,
             _ = tick.tick() => {
                 // The last lines have had one interval to arrive.
                 if was_deleted {
                     return;
                 }
-                let view = following.asked.logs.parts().store.view();
+                let view = follower.context.logs.parts().store.view();
                 was_deleted = is_deleted(&view, &client.deployment);
-                following.open_missing(&view);
+                follower.open_missing(&view);
             }
         }
     }
@@ -72,24 +72,24 @@ fn is_deleted(view: &View, deployment: &str) -> bool {
         && view.list::<ReplicaObserved>().all(|replica| replica.deployment.as_str() != deployment)
 }
 
-impl Following {
+impl Follower {
     fn open_missing(&mut self, view: &View) {
-        let own = self.asked.logs.parts().node;
+        let own = self.context.logs.parts().node;
         for node in view.list::<Node>().filter(|node| node.id == own || !is_down(view, node.id)) {
             let origin = Origin { node: node.id, container: None };
-            if self.by_engine.contains(&node.id) {
+            if self.engine_nodes.contains(&node.id) {
                 self.open_containers(view, node);
             } else if !self.open.contains(&origin) {
-                let request = v1::NodeLogSearch { follow: true, ..self.asked.request.clone() };
-                self.add(origin, self.asked.ask(node, request));
+                let request = v1::NodeLogSearch { follow: true, ..self.context.request.clone() };
+                self.add(origin, self.context.query_node(node, request));
             }
         }
     }
 
     fn open_containers(&mut self, view: &View, node: &Node) {
-        let from_ms = self.asked.request.search.as_ref().and_then(|search| search.from_ms);
-        let from_ms = from_ms.max(self.heard_until_ms.get(&node.id).copied());
-        for replica in self.asked.replicas_on(view, node) {
+        let from_ms = self.context.request.search.as_ref().and_then(|search| search.from_ms);
+        let from_ms = from_ms.max(self.received_until_ms.get(&node.id).copied());
+        for replica in self.context.replicas_on(view, node) {
             let Some(container) = &replica.container_id else { continue };
             let origin = Origin { node: node.id, container: Some(container.clone()) };
             let may_print = matches!(replica.state, ReplicaState::Running | ReplicaState::Degraded);
@@ -97,47 +97,47 @@ impl Following {
                 continue;
             }
             let since_ms = *self.containers.entry(container.clone()).or_insert(from_ms);
-            let reading = Reading { follow: true, since_ms, tail: None };
-            if let Some(answers) = engine_feed::open(&self.asked, view, (node, replica), reading) {
-                self.add(origin, answers);
+            let read_options = ReadOptions { follow: true, since_ms, tail: None };
+            if let Some(responses) = engine_feed::open(&self.context, view, (node, replica), read_options) {
+                self.add(origin, responses);
             }
         }
     }
 
-    fn add(&mut self, origin: Origin, answers: Answers<v1::LogsResponse>) {
+    fn add(&mut self, origin: Origin, responses: ResponseStream<v1::LogsResponse>) {
         self.open.insert(origin.clone());
-        let arrivals = answers.map(Some).chain(stream::iter([None]));
+        let arrivals = responses.map(Some).chain(stream::iter([None]));
         self.streams.push(arrivals.map(move |arrival| (origin.clone(), arrival)).boxed());
     }
 
-    async fn take(&mut self, (origin, arrival): Arrival, client: &Client) {
+    async fn handle(&mut self, (origin, arrival): Arrival, client: &Client) {
         match arrival.map(|result| result.map(|message| message.event)) {
             None => drop(self.open.remove(&origin)),
             Some(Ok(Some(Event::Lines(batch)))) => {
-                self.warned_of.remove(&origin.node);
+                self.warned_nodes.remove(&origin.node);
                 let until_ms = batch.lines.last().map(|last| last.ts_ms.saturating_add(1));
                 match (origin.container, until_ms) {
                     (Some(container), Some(_)) => drop(self.containers.insert(container, until_ms)),
-                    (None, Some(until_ms)) => drop(self.heard_until_ms.insert(origin.node, until_ms)),
+                    (None, Some(until_ms)) => drop(self.received_until_ms.insert(origin.node, until_ms)),
                     (_, None) => {}
                 }
                 let moved = batch.cursor.map(|cursor| cursor.next);
-                let after = self.asked.request.search.get_or_insert_default().after.get_or_insert_default();
-                after.next.extend(moved.iter().flatten().map(|(series, next)| (series.clone(), *next)));
+                let after = self.context.request.search.get_or_insert_default().after.get_or_insert_default();
+                after.next.extend(moved.iter().flatten().map(|(log_stream, next)| (log_stream.clone(), *next)));
                 client.send(batch.lines, moved).await;
             }
             Some(Ok(Some(Event::Line(_) | Event::Warning(_)) | None)) => {}
             Some(Err(error)) if origin.container.is_none() && has_no_stored_logs(&error) => {
-                self.by_engine.insert(origin.node);
+                self.engine_nodes.insert(origin.node);
             }
             Some(Err(error)) => self.warn_once(origin.node, error, client).await,
         }
     }
 
     async fn warn_once(&mut self, node: NodeId, error: UserError, client: &Client) {
-        let view = self.asked.logs.parts().store.view();
+        let view = self.context.logs.parts().store.view();
         let Some(node) = view.get::<Node>(&node.to_string()) else { return };
-        if self.asked.replicas_on(&view, node).is_empty() || !self.warned_of.insert(node.id) {
+        if self.context.replicas_on(&view, node).is_empty() || !self.warned_nodes.insert(node.id) {
             return;
         }
         let warning = if error.code == ErrorCode::Unreachable {

@@ -10,33 +10,33 @@ use jaco_types::Node;
 use tokio::time::timeout;
 
 use super::client::Client;
-use crate::Answers;
-use crate::answers::is_gap;
+use crate::ResponseStream;
 use crate::query::Query;
+use crate::responses::is_gap;
 
 /// A node that is still searching sends messages far more often than this.
-const LONGEST_SILENCE: Duration = Duration::from_secs(30);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 const BATCH_BYTES: usize = 256 << 10;
 /// If a tail is larger than this, its oldest lines are sent without waiting for the end. Each node has already trimmed
 /// its own lines to the tail.
-const MOST_HELD_BYTES: usize = 8 << 20;
+const MAX_BUFFERED_BYTES: usize = 8 << 20;
 
 /// A stream of lines in chronological order.
 pub(super) struct Feed {
     host: String,
-    answers: Answers<v1::LogsResponse>,
+    responses: ResponseStream<v1::LogsResponse>,
     lines: VecDeque<v1::LogLine>,
 }
 
 impl Feed {
-    pub(super) fn new(node: &Node, answers: Answers<v1::LogsResponse>) -> Feed {
-        Feed { host: node.hostname.to_string(), answers, lines: VecDeque::new() }
+    pub(super) fn new(node: &Node, responses: ResponseStream<v1::LogsResponse>) -> Feed {
+        Feed { host: node.hostname.to_string(), responses, lines: VecDeque::new() }
     }
 
     /// Waits until the feed has lines or has ended. A failure ends the feed with a warning.
     async fn fill(&mut self, client: &Client) {
         while self.lines.is_empty() {
-            let problem = match timeout(LONGEST_SILENCE, self.answers.next()).await {
+            let problem = match timeout(IDLE_TIMEOUT, self.responses.next()).await {
                 Ok(None) => return,
                 Ok(Some(Ok(message))) => {
                     match message.event {
@@ -58,35 +58,35 @@ impl Feed {
 pub(super) async fn send_in_order(feeds: Vec<Feed>, query: &Query, client: &Client) -> u64 {
     let mut by_first_line: BTreeMap<(u64, u64, usize), Feed> = BTreeMap::new();
     let mut unsorted = Vec::from_iter(feeds.into_iter().enumerate());
-    let mut held = Held::default();
+    let mut buffer = LineBuffer::default();
     let mut last = None;
     let mut uncounted_ms = 0;
     loop {
-        for (place, mut feed) in unsorted.drain(..) {
+        for (feed_index, mut feed) in unsorted.drain(..) {
             if feed.lines.is_empty() {
-                held.send_unless_tail(query, client).await;
+                buffer.send_unless_tail(query, client).await;
                 feed.fill(client).await;
             }
             if let Some(first) = feed.lines.front() {
-                by_first_line.insert((first.ts_ns, first.number, place), feed);
+                by_first_line.insert((first.ts_ns, first.number, feed_index), feed);
             }
         }
-        let Some(((ts_ns, number, place), mut feed)) = by_first_line.pop_first() else { break };
+        let Some(((ts_ns, number, feed_index), mut feed)) = by_first_line.pop_first() else { break };
         let Some(line) = feed.lines.pop_front() else { continue };
-        unsorted.push((place, feed));
+        unsorted.push((feed_index, feed));
         if number == 0 {
             uncounted_ms = uncounted_ms.max(line.ts_ms);
-        } else if is_copy_of_last(&mut last, (ts_ns, number, place), &line) {
+        } else if is_copy_of_last(&mut last, (ts_ns, number, feed_index), &line) {
             continue;
         }
-        held.push(line);
-        if held.bytes >= if query.tail.is_some() { MOST_HELD_BYTES } else { BATCH_BYTES } {
-            client.send(held.take_batch(), None).await;
+        buffer.push(line);
+        if buffer.bytes >= if query.tail.is_some() { MAX_BUFFERED_BYTES } else { BATCH_BYTES } {
+            client.send(buffer.take_batch(), None).await;
         }
     }
-    held.cut_to_tail(query);
-    while !held.lines.is_empty() {
-        client.send(held.take_batch(), None).await;
+    buffer.trim_to_tail(query);
+    while !buffer.lines.is_empty() {
+        client.send(buffer.take_batch(), None).await;
     }
     uncounted_ms
 }
@@ -94,16 +94,16 @@ pub(super) async fn send_in_order(feeds: Vec<Feed>, query: &Query, client: &Clie
 /// Two nodes may have a copy of the same line. `last` holds the previous line's timestamp, sequence number, feed index
 /// and replica.
 fn is_copy_of_last(last: &mut Option<((u64, u64, usize), String)>, key: (u64, u64, usize), line: &v1::LogLine) -> bool {
-    let ((ts_ns, number, place), replica) = last.get_or_insert_with(|| ((0, 0, usize::MAX), String::new()));
-    let is_copy = (*ts_ns, *number) == (key.0, key.1) && *place != key.2 && *replica == line.replica_id;
-    (*ts_ns, *number, *place) = key;
+    let ((ts_ns, number, feed_index), replica) = last.get_or_insert_with(|| ((0, 0, usize::MAX), String::new()));
+    let is_copy = (*ts_ns, *number) == (key.0, key.1) && *feed_index != key.2 && *replica == line.replica_id;
+    (*ts_ns, *number, *feed_index) = key;
     replica.clone_from(&line.replica_id);
     is_copy
 }
 
 /// The lines waiting to be sent.
 #[derive(Default)]
-struct Held {
+struct LineBuffer {
     lines: VecDeque<v1::LogLine>,
     bytes: usize,
 }
@@ -112,7 +112,7 @@ fn size(line: &v1::LogLine) -> usize {
     size_of::<v1::LogLine>() + line.line.len()
 }
 
-impl Held {
+impl LineBuffer {
     fn push(&mut self, line: v1::LogLine) {
         self.bytes += size(&line);
         self.lines.push_back(line);
@@ -138,7 +138,7 @@ impl Held {
     }
 
     /// A rescheduled replica has a tail on each node that it ran on.
-    fn cut_to_tail(&mut self, query: &Query) {
+    fn trim_to_tail(&mut self, query: &Query) {
         let Some(tail) = query.tail else { return };
         let (mut counts, mut kept) = (BTreeMap::<String, u32>::new(), VecDeque::new());
         for line in std::mem::take(&mut self.lines).into_iter().rev() {

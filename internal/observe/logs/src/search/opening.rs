@@ -11,11 +11,11 @@ use jaco_types::{ErrorCode, Node, NodeId, UserError};
 use tokio::time::timeout;
 
 use super::merge::Feed;
-use super::{Asked, FIRST_ANSWER_LIMIT, engine_feed, has_no_stored_logs};
-use crate::disk::SeriesName;
+use super::{FIRST_RESPONSE_TIMEOUT, SearchContext, engine_feed, has_no_stored_logs};
+use crate::disk::LogStreamId;
 use crate::error::LogError;
 use crate::shared_disk::Cursor;
-use crate::{Answers, Reading, is_down};
+use crate::{ReadOptions, ResponseStream, is_down};
 
 #[derive(Default)]
 pub(super) struct Opened {
@@ -25,106 +25,114 @@ pub(super) struct Opened {
     /// The warnings, each with its hostname.
     pub(super) warnings: Vec<(String, String)>,
     /// The missing nodes that the warnings mention.
-    pub(super) warned_of: BTreeSet<NodeId>,
+    pub(super) warned_nodes: BTreeSet<NodeId>,
 }
 
 impl Opened {
-    pub(super) fn has_series(&self) -> bool {
+    pub(super) fn has_stored_logs(&self) -> bool {
         self.origins().next().is_some()
     }
 
     fn origins(&self) -> impl Iterator<Item = NodeId> {
-        self.cursor.keys().filter_map(|series| SeriesName::parse(series)).map(|series| series.origin)
+        self.cursor.keys().filter_map(|log_stream| LogStreamId::parse(log_stream)).map(|log_stream| log_stream.origin)
     }
 }
 
-type FirstAnswer = Result<(Cursor, Answers<v1::LogsResponse>), UserError>;
+type FirstResponse = Result<(Cursor, ResponseStream<v1::LogsResponse>), UserError>;
 
-pub(super) async fn open(asked: &Asked) -> Opened {
-    let view = asked.logs.parts().store.view();
-    let own = asked.logs.parts().node;
+pub(super) async fn open(context: &SearchContext) -> Opened {
+    let view = context.logs.parts().store.view();
+    let own = context.logs.parts().node;
     let down = view.list::<Node>().filter(|node| node.id != own && is_down(&view, node.id));
     let mut missing = BTreeMap::from_iter(down.map(|node| (node.id, "the node is down".to_owned())));
     // The nodes must know whose copies to return, so all of them are queried again when one turns out to be missing.
-    let answers = loop {
+    let responses = loop {
         let mut nodes = Vec::from_iter(view.list::<Node>().filter(|node| !missing.contains_key(&node.id)));
         let request =
-            v1::NodeLogSearch { answering: nodes.iter().map(|node| node.id.0).collect(), ..asked.request.clone() };
-        if let Some(only) = asked.only_node.filter(|only| nodes.iter().any(|node| node.id == *only)) {
+            v1::NodeLogSearch { answering: nodes.iter().map(|node| node.id.0).collect(), ..context.request.clone() };
+        if let Some(only) = context.only_node.filter(|only| nodes.iter().any(|node| node.id == *only)) {
             nodes.retain(|node| node.id == only);
         }
         let mut firsts = Vec::new();
         for node in &nodes {
-            firsts.push(first_answer(asked.ask(node, request.clone())));
+            firsts.push(first_response(context.query_node(node, request.clone())));
         }
-        let answers = Vec::from_iter(nodes.into_iter().zip(join_all(firsts).await));
+        let responses = Vec::from_iter(nodes.into_iter().zip(join_all(firsts).await));
         let known = missing.len();
-        for (node, answer) in &answers {
-            if let Some(error) = answer.as_ref().err().filter(|error| !has_no_stored_logs(error)) {
+        for (node, response) in &responses {
+            if let Some(error) = response.as_ref().err().filter(|error| !has_no_stored_logs(error)) {
                 let reason =
                     if error.code == ErrorCode::Unreachable { "the node is not responding" } else { &error.message };
                 missing.insert(node.id, reason.to_owned());
             }
         }
         if missing.len() == known {
-            break answers;
+            break responses;
         }
     };
     let mut opened = Opened::default();
-    for (node, answer) in answers {
-        match answer {
-            Ok((cursor, answers)) => {
-                for (series, next) in cursor {
-                    let known = opened.cursor.entry(series).or_default();
+    for (node, response) in responses {
+        match response {
+            Ok((cursor, responses)) => {
+                for (log_stream, next) in cursor {
+                    let known = opened.cursor.entry(log_stream).or_default();
                     *known = next.max(*known);
                 }
-                opened.feeds.push(Feed::new(node, answers));
+                opened.feeds.push(Feed::new(node, responses));
             }
-            Err(error) => read_engine(asked, &view, node, &error, &mut opened),
+            Err(error) => read_engine(context, &view, node, &error, &mut opened),
         }
     }
     for node in view.list::<Node>() {
         if let Some(reason) = missing.get(&node.id) {
-            warn_of_missing(asked, &view, node, reason, missing.len() > 1, &mut opened);
+            warn_about_missing(context, &view, node, reason, missing.len() > 1, &mut opened);
         }
     }
     opened
 }
 
-async fn first_answer(mut answers: Answers<v1::LogsResponse>) -> FirstAnswer {
-    let first = timeout(FIRST_ANSWER_LIMIT, answers.next()).await.ok().flatten().transpose()?;
+async fn first_response(mut responses: ResponseStream<v1::LogsResponse>) -> FirstResponse {
+    let first = timeout(FIRST_RESPONSE_TIMEOUT, responses.next()).await.ok().flatten().transpose()?;
     match first.and_then(|message| message.event) {
-        Some(Event::Lines(v1::LogLines { cursor: Some(cursor), .. })) => Ok((cursor.next, answers)),
-        Some(_) | None => Err(LogError::SilentNode.into()),
+        Some(Event::Lines(v1::LogLines { cursor: Some(cursor), .. })) => Ok((cursor.next, responses)),
+        Some(_) | None => Err(LogError::NodeUnresponsive.into()),
     }
 }
 
-fn is_thorough(asked: &Asked) -> bool {
-    asked.request.search.as_ref().is_some_and(|search| search.includes_removed)
+fn includes_removed(context: &SearchContext) -> bool {
+    context.request.search.as_ref().is_some_and(|search| search.includes_removed)
 }
 
-fn read_engine(asked: &Asked, view: &View, node: &Node, error: &UserError, opened: &mut Opened) {
+fn read_engine(context: &SearchContext, view: &View, node: &Node, error: &UserError, opened: &mut Opened) {
     let is_older = error.code == ErrorCode::VersionIncompatible;
-    if !is_older || is_thorough(asked) {
+    if !is_older || includes_removed(context) {
         let reason = if is_older { "the node runs a release that does not store logs" } else { &error.message };
         opened.warnings.push((node.hostname.to_string(), format!("only existing containers are searched: {reason}")));
     }
-    let since_ms = asked.request.search.as_ref().and_then(|search| search.from_ms);
+    let since_ms = context.request.search.as_ref().and_then(|search| search.from_ms);
     // Docker would apply the tail before the search has filtered the lines.
-    let tail = if asked.query.looks_at_text() { None } else { asked.query.tail };
-    for replica in asked.replicas_on(view, node) {
-        let answers = engine_feed::open(asked, view, (node, replica), Reading { follow: false, since_ms, tail });
-        opened.feeds.extend(answers.map(|answers| Feed::new(node, answers)));
+    let tail = if context.query.filters_by_text() { None } else { context.query.tail };
+    for replica in context.replicas_on(view, node) {
+        let responses =
+            engine_feed::open(context, view, (node, replica), ReadOptions { follow: false, since_ms, tail });
+        opened.feeds.extend(responses.map(|responses| Feed::new(node, responses)));
     }
 }
 
 /// A long-dead node is of no interest to someone reading the newest lines of other nodes. But while a second node is
 /// missing, that node may hold the copy of the first node's lines.
-fn warn_of_missing(asked: &Asked, view: &View, node: &Node, reason: &str, lacks_other: bool, opened: &mut Opened) {
+fn warn_about_missing(
+    context: &SearchContext,
+    view: &View,
+    node: &Node,
+    reason: &str,
+    is_another_missing: bool,
+    opened: &mut Opened,
+) {
     let has_copy = opened.origins().any(|origin| origin == node.id);
-    let is_of_many = asked.request.replica_id.is_empty();
-    let may_have_lines = is_of_many && (has_copy || lacks_other);
-    if !(is_thorough(asked) || may_have_lines || !asked.replicas_on(view, node).is_empty()) {
+    let spans_replicas = context.request.replica_id.is_empty();
+    let may_have_lines = spans_replicas && (has_copy || is_another_missing);
+    if !(includes_removed(context) || may_have_lines || !context.replicas_on(view, node).is_empty()) {
         return;
     }
     let warning = if has_copy {
@@ -133,5 +141,5 @@ fn warn_of_missing(asked: &Asked, view: &View, node: &Node, reason: &str, lacks_
         format!("{reason}; any lines stored on it are missing")
     };
     opened.warnings.push((node.hostname.to_string(), warning));
-    opened.warned_of.insert(node.id);
+    opened.warned_nodes.insert(node.id);
 }

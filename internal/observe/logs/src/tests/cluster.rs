@@ -11,7 +11,7 @@ const FROM_COPIES: &str = "its lines come from copies on other nodes, which may 
 const MOMENT: Duration = Duration::from_secs(3);
 
 #[tokio::test(start_paused = true)]
-async fn the_lines_of_a_dead_node_are_there_up_to_its_last_second_and_in_order_with_the_others() {
+async fn a_dead_nodes_lines_are_available_up_to_its_last_second_and_merged_in_order() {
     let mut rig = Rig::new(&["a", "b", "c"]);
     let containers = [rig.run("a", "web-0", 1), rig.run("b", "web-1", 1), rig.run("c", "db-0", 1)];
     for (line, container) in numbered(0..30).into_iter().zip(containers.iter().cycle()) {
@@ -80,7 +80,7 @@ async fn a_tail_counts_a_replica_over_all_its_nodes_and_former_replicas_only_in_
 }
 
 #[tokio::test(start_paused = true)]
-async fn following_gives_each_line_once_over_restarts_and_from_a_cursor_and_ends_with_the_deployment() {
+async fn follow_mode_resumes_without_duplicates_and_ends_with_the_deployment() {
     let mut rig = Rig::new(&["a", "b"]);
     let container = rig.run("b", "web-0", 1);
     rig.print(&container, numbered(0..2));
@@ -114,7 +114,7 @@ async fn following_gives_each_line_once_over_restarts_and_from_a_cursor_and_ends
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_of_an_older_release_gives_the_lines_of_its_engine_and_gets_no_copy() {
+async fn a_node_on_an_older_release_serves_docker_logs_and_receives_no_copies() {
     let mut rig = Rig::new(&["a", "b", "c"]);
     rig.downgrade("c").await;
     let (new, old) = (rig.run("b", "web-0", 1), rig.run("c", "web-1", 1));
@@ -138,7 +138,7 @@ async fn a_node_of_an_older_release_gives_the_lines_of_its_engine_and_gets_no_co
 }
 
 #[tokio::test(start_paused = true)]
-async fn clients_that_do_not_read_hold_up_no_other() {
+async fn stalled_clients_do_not_block_others() {
     let rig = Rig::new(&["a"]);
     rig.print(&rig.run("a", "web-0", 1), noise(3000));
     let mut stalled = Vec::new();
@@ -151,7 +151,7 @@ async fn clients_that_do_not_read_hold_up_no_other() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_purged_text_is_in_no_file_of_any_node_and_does_not_come_back_from_the_engine() {
+async fn a_purged_text_is_removed_from_all_nodes_and_not_read_from_docker_again() {
     let mut rig = Rig::new(&["a", "b"]);
     let (web, db) = (rig.run("b", "web-0", 1), rig.run("b", "db-0", 1));
     let lines = [vec!["key hunter2-long, hunter2".into()], noise(600), vec!["again hunter2".into()]].concat();
@@ -171,25 +171,30 @@ async fn a_purged_text_is_in_no_file_of_any_node_and_does_not_come_back_from_the
     rig.start("b");
     settle().await;
     assert!(rig.all().await.lines == expected);
-    for series in ["a", "b"].into_iter().flat_map(|host| rig.folder(host).read_dir().unwrap()) {
-        for file in series.unwrap().path().read_dir().unwrap() {
+    for stream_dir in ["a", "b"].into_iter().flat_map(|host| rig.dir(host).read_dir().unwrap()) {
+        for file in stream_dir.unwrap().path().read_dir().unwrap() {
             let bytes = std::fs::read(file.unwrap().path()).unwrap();
-            let unpacked =
+            let decompressed =
                 crate::block::locate(&bytes).map(|block| block.header.texts(&bytes[block.body]).unwrap().into_owned());
-            assert!(unpacked.chain([bytes.clone()]).all(|text| !String::from_utf8_lossy(&text).contains("hunter2")));
+            assert!(
+                decompressed.chain([bytes.clone()]).all(|text| !String::from_utf8_lossy(&text).contains("hunter2"))
+            );
         }
     }
 }
 
 #[tokio::test]
-async fn a_copy_that_is_no_block_or_names_no_series_of_another_node_is_refused() {
+async fn a_copy_with_an_invalid_block_or_log_stream_is_rejected() {
     let rig = Rig::new(&["a", "b"]);
-    let block =
-        crate::block::encode(&[crate::block::Entry::lost(Default::default(), "why")], crate::block::Form::Plain, None)
-            .unwrap();
-    let take = async |series: &str, bytes: &[u8]| {
+    let block = crate::block::encode(
+        &[crate::block::Entry::gap(Default::default(), "why")],
+        crate::block::Encoding::Plain,
+        None,
+    )
+    .unwrap();
+    let take = async |stream_dir: &str, bytes: &[u8]| {
         rig.logs("a")
-            .take_copy(v1::CopyLogsRequest { blocks: [(series.to_owned(), bytes.to_vec())].into() })
+            .store_copy(v1::CopyLogsRequest { blocks: [(stream_dir.to_owned(), bytes.to_vec())].into() })
             .await
             .is_ok()
     };
@@ -202,7 +207,7 @@ async fn a_copy_that_is_no_block_or_names_no_series_of_another_node_is_refused()
 }
 
 #[tokio::test(start_paused = true)]
-async fn builds_and_failed_requests_are_found_only_by_their_source_and_in_order_with_the_containers() {
+async fn builds_and_failed_requests_are_selected_by_source_and_merged_in_order() {
     use jaco_state::Clock;
     use jaco_types::{LogLine, LogStream};
     use v1::LogSource::{Builds, Containers, Ingress};
@@ -230,7 +235,7 @@ async fn builds_and_failed_requests_are_found_only_by_their_source_and_in_order_
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_log_of_a_run_has_neither_the_lines_of_an_earlier_one_of_its_name_nor_the_gaps_of_others() {
+async fn a_job_runs_log_excludes_earlier_runs_and_unrelated_gaps() {
     use jaco_state::{Clock, Store};
     use jaco_types::{ReplicaDesired, ReplicaRole};
 
@@ -252,7 +257,7 @@ async fn the_log_of_a_run_has_neither_the_lines_of_an_earlier_one_of_its_name_no
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_service_that_prints_again_after_all_its_lines_have_expired_gets_its_copy() {
+async fn new_lines_are_copied_after_all_of_a_services_lines_have_expired() {
     let mut rig = Rig::new(&["a", "b"]);
     let first = rig.run("b", "web-0", 1);
     rig.print(&first, numbered(0..5));
@@ -260,9 +265,9 @@ async fn a_service_that_prints_again_after_all_its_lines_have_expired_gets_its_c
     settle().await;
     rig.cluster.clock.advance(Duration::from_hours(24 * 15));
     let limits =
-        async |host| tokio::time::timeout(Duration::from_mins(61), rig.logs(host).keep_limits()).await.unwrap_err();
+        async |host| tokio::time::timeout(Duration::from_mins(61), rig.logs(host).enforce_limits()).await.unwrap_err();
     tokio::join!(limits("a"), limits("b"));
-    assert!(!rig.series_folder("b", "web").exists());
+    assert!(!rig.stream_dir("b", "web").exists());
     rig.print(&rig.run("b", "web-0", 2), ["again"]);
     settle().await;
     rig.kill("b").await;

@@ -8,7 +8,7 @@ use jaco_types::{LogLine, LogStream};
 use super::rig::{NEW_YEAR_2027_MS, Rig, noise, numbered, settle};
 
 #[tokio::test(start_paused = true)]
-async fn a_search_has_what_was_printed_just_before_it_and_by_containers_that_are_gone() {
+async fn a_search_includes_the_newest_lines_and_those_of_removed_containers() {
     let rig = Rig::new(&["a"]);
     for revision in 1..=3 {
         let container = rig.run("a", "web-0", revision);
@@ -34,7 +34,7 @@ async fn the_wait_for_the_last_lines_ends_when_the_container_is_gone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_daemon_that_is_killed_loses_and_doubles_nothing() {
+async fn killing_the_daemon_neither_loses_nor_duplicates_lines() {
     let (mut rig, mut printed) = (Rig::new(&["a"]), 0);
     let container = rig.run("a", "web-0", 1);
     for (before, lived_ms, meanwhile) in
@@ -53,7 +53,7 @@ async fn a_daemon_that_is_killed_loses_and_doubles_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_clock_that_is_set_back_loses_and_doubles_nothing() {
+async fn setting_the_clock_back_neither_loses_nor_duplicates_lines() {
     let mut rig = Rig::new(&["a"]);
     let container = rig.run("a", "web-0", 1);
     rig.print(&container, ["ahead"]);
@@ -71,7 +71,7 @@ async fn a_clock_that_is_set_back_loses_and_doubles_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_journal_that_is_cut_anywhere_is_filled_up_from_the_engine() {
+async fn a_journal_truncated_anywhere_is_refilled_from_docker() {
     let mut rig = Rig::new(&["a"]);
     let container = rig.run("a", "web-0", 1);
     for line in numbered(0..3) {
@@ -79,10 +79,10 @@ async fn a_journal_that_is_cut_anywhere_is_filled_up_from_the_engine() {
         settle().await;
     }
     rig.kill("a").await;
-    let journal = rig.series_folder("a", "web").join("journal");
-    let whole = std::fs::read(&journal).unwrap();
-    for length in (0..whole.len()).step_by(7) {
-        std::fs::write(&journal, &whole[..length]).unwrap();
+    let journal = rig.stream_dir("a", "web").join("journal");
+    let intact = std::fs::read(&journal).unwrap();
+    for length in (0..intact.len()).step_by(7) {
+        std::fs::write(&journal, &intact[..length]).unwrap();
         rig.start("a");
         assert_eq!(rig.all().await.lines, numbered(0..3), "{length}");
         rig.kill("a").await;
@@ -90,24 +90,24 @@ async fn a_journal_that_is_cut_anywhere_is_filled_up_from_the_engine() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_crash_between_a_block_and_the_end_of_its_journal_doubles_nothing() {
+async fn a_crash_between_writing_a_block_and_replacing_the_journal_duplicates_nothing() {
     let mut rig = Rig::new(&["a"]);
     let (container, lines) = (rig.run("a", "web-0", 1), noise(300));
     rig.print(&container, &lines[..256]);
     settle().await;
-    let journal = rig.series_folder("a", "web").join("journal");
+    let journal = rig.stream_dir("a", "web").join("journal");
     let full = std::fs::read(&journal).unwrap();
     rig.print(&container, &lines[256..]);
     settle().await;
     rig.kill("a").await;
-    assert!(rig.series_folder("a", "web").read_dir().unwrap().count() > 1, "no block was written");
+    assert!(rig.stream_dir("a", "web").read_dir().unwrap().count() > 1, "no block was written");
     std::fs::write(&journal, full).unwrap();
     rig.start("a");
     assert!(rig.all().await.lines == lines);
 }
 
 #[tokio::test(start_paused = true)]
-async fn lines_that_the_engine_has_rotated_away_leave_a_gap_also_for_a_search_of_a_text_inside_it() {
+async fn rotated_lines_leave_a_gap_that_a_text_search_also_reports() {
     let mut rig = Rig::new(&["a"]);
     let container = rig.run("a", "web-0", 1);
     rig.print(&container, numbered(0..2));
@@ -146,7 +146,7 @@ fn torn_line() -> LogLine {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_torn_line_in_the_engines_log_does_not_end_the_reading() {
+async fn a_torn_line_in_the_docker_log_does_not_stop_collection() {
     let mut rig = Rig::new(&["a"]);
     let container = rig.run("a", "web-0", 1);
     rig.print(&container, ["before"]);
@@ -164,7 +164,7 @@ async fn a_torn_line_in_the_engines_log_does_not_end_the_reading() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn on_a_full_disk_the_engine_gives_the_new_lines_and_they_are_stored_when_there_is_room() {
+async fn on_a_full_disk_new_lines_come_from_docker_and_are_stored_later() {
     let rig = Rig::new(&["a"]);
     let stays = rig.run("a", "web-0", 1);
     let mut followed = rig.open(|request, _| (request.service, request.follow) = ("web".into(), true)).await;
@@ -190,7 +190,7 @@ async fn on_a_full_disk_the_engine_gives_the_new_lines_and_they_are_stored_when_
 }
 
 #[tokio::test(start_paused = true)]
-async fn with_the_driver_none_nothing_is_stored_and_a_search_says_why() {
+async fn with_the_none_driver_nothing_is_stored_and_a_search_reports_why() {
     let mut rig = Rig::new(&["a"]);
     rig.kill("a").await;
     let container = rig.run("a", "web-0", 1);
@@ -199,7 +199,7 @@ async fn with_the_driver_none_nothing_is_stored_and_a_search_says_why() {
     rig.start("a");
     rig.all().await.assert_warns(&[("a: the logs of shop-web-0 cannot be read", "`none`")]);
     rig.retire(&container).await;
-    assert_eq!(rig.folder("a").read_dir().unwrap().count(), 0);
+    assert_eq!(rig.dir("a").read_dir().unwrap().count(), 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -220,7 +220,7 @@ async fn lines_that_the_engine_sends_twice_are_stored_once_and_equal_lines_twice
 }
 
 #[tokio::test(start_paused = true)]
-async fn damage_inside_a_journal_costs_no_later_line() {
+async fn corruption_inside_a_journal_loses_no_later_lines() {
     let mut rig = Rig::new(&["a"]);
     let container = rig.run("a", "web-0", 1);
     for line in numbered(0..3) {
@@ -229,7 +229,7 @@ async fn damage_inside_a_journal_costs_no_later_line() {
     }
     rig.retire(&container).await;
     rig.kill("a").await;
-    let journal = rig.series_folder("a", "web").join("journal");
+    let journal = rig.stream_dir("a", "web").join("journal");
     let mut bytes = std::fs::read(&journal).unwrap();
     let at = memchr::memmem::find(&bytes, b"line 1").unwrap();
     bytes[at] ^= 1;
@@ -241,7 +241,7 @@ async fn damage_inside_a_journal_costs_no_later_line() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_file_that_the_engine_skips_for_a_reading_that_is_behind_is_not_lost() {
+async fn a_file_that_docker_skips_for_a_lagging_read_is_not_lost() {
     let rig = Rig::new(&["a"]);
     let container = rig.run("a", "web-0", 1);
     settle().await;
@@ -254,7 +254,7 @@ async fn a_file_that_the_engine_skips_for_a_reading_that_is_behind_is_not_lost()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_reading_that_is_behind_finishes_the_file_that_a_rotation_has_deleted() {
+async fn a_lagging_read_finishes_a_file_that_a_rotation_deleted() {
     let rig = Rig::new(&["a"]);
     let container = rig.run("a", "web-0", 1);
     rig.print(&container, numbered(0..1));
@@ -273,7 +273,7 @@ async fn a_reading_that_is_behind_finishes_the_file_that_a_rotation_has_deleted(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_reading_that_stays_with_a_rotated_file_begins_again_whether_or_not_the_next_file_fills() {
+async fn a_read_stuck_on_a_rotated_file_restarts_whether_or_not_the_next_file_fills() {
     for printed in [7, 11] {
         let rig = Rig::new(&["a"]);
         let container = rig.run("a", "web-0", 1);
@@ -290,7 +290,7 @@ async fn a_reading_that_stays_with_a_rotated_file_begins_again_whether_or_not_th
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_reading_that_is_far_behind_reads_at_most_twice_the_lines_that_it_lacks() {
+async fn a_lagging_read_fetches_at_most_twice_the_missing_lines() {
     let mut rig = Rig::new(&["a"]);
     let container = rig.run("a", "web-0", 1);
     rig.print(&container, std::iter::repeat_n("old", 100_000));
@@ -305,7 +305,7 @@ async fn a_reading_that_is_far_behind_reads_at_most_twice_the_lines_that_it_lack
 }
 
 #[tokio::test(start_paused = true)]
-async fn new_lines_are_stored_although_the_clock_was_ahead_and_the_engine_lacks_the_last_stored_line() {
+async fn new_lines_are_stored_after_a_clock_reset_without_the_last_stored_line() {
     let set_back = [("a: lines of shop-web-0", "did not have the last stored line")];
     for (kept, meanwhile, warnings) in [(0, 0, &[][..]), (0, 3, &set_back), (1, 3, &set_back)] {
         let mut rig = Rig::new(&["a"]);
@@ -331,7 +331,7 @@ async fn new_lines_are_stored_although_the_clock_was_ahead_and_the_engine_lacks_
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_reading_of_a_log_that_has_lost_its_end_ends_with_the_container() {
+async fn reading_a_log_that_lost_its_end_stops_when_the_container_exits() {
     let mut rig = Rig::new(&["a"]);
     let container = rig.run("a", "web-0", 1);
     rig.print(&container, numbered(0..10));
@@ -347,7 +347,7 @@ async fn the_reading_of_a_log_that_has_lost_its_end_ends_with_the_container() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_last_reading_that_fails_leaves_a_gap_also_after_one_that_has_ended_well() {
+async fn a_failed_final_read_leaves_a_gap_even_after_a_successful_read() {
     let rig = Rig::new(&["a"]);
     let container = rig.run("a", "web-0", 1);
     rig.print(&container, ["stored"]);
@@ -388,7 +388,7 @@ async fn failed_requests_on_a_full_disk_leave_one_gap() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_journal_that_a_power_cut_has_emptied_doubles_no_line_and_names_those_in_doubt() {
+async fn a_journal_emptied_by_a_power_failure_duplicates_nothing_and_leaves_gaps() {
     let mut rig = Rig::new(&["a"]);
     let (quiet, noisy, lines) = (rig.run("a", "web-0", 1), rig.run("a", "web-1", 1), noise(600));
     rig.print(&quiet, ["quiet"]);
@@ -396,7 +396,7 @@ async fn a_journal_that_a_power_cut_has_emptied_doubles_no_line_and_names_those_
     rig.print(&noisy, &lines);
     settle().await;
     rig.kill("a").await;
-    std::fs::write(rig.series_folder("a", "web").join("journal"), "").unwrap();
+    std::fs::write(rig.stream_dir("a", "web").join("journal"), "").unwrap();
     for _ in 0..2 {
         rig.start("a");
         let seen = rig.all().await;
@@ -418,14 +418,14 @@ async fn emptied_journal_of_a_torn_log(lines_behind: usize) -> (Rig, String) {
     rig.retire(&noisy).await;
     rig.kill("a").await;
     rig.change(&container, |log| log.lines.insert(0, torn_line()));
-    std::fs::write(rig.series_folder("a", "web").join("journal"), "").unwrap();
+    std::fs::write(rig.stream_dir("a", "web").join("journal"), "").unwrap();
     rig.start("a");
     settle().await;
     (rig, container)
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_emptied_journal_doubles_no_line_behind_a_torn_one_of_the_engine() {
+async fn an_emptied_journal_duplicates_nothing_after_a_torn_docker_log_line() {
     let (rig, container) = emptied_journal_of_a_torn_log(250).await;
     rig.print(&container, ["after"]);
     rig.retire(&container).await;
@@ -435,7 +435,7 @@ async fn an_emptied_journal_doubles_no_line_behind_a_torn_one_of_the_engine() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_reading_of_a_torn_log_without_the_last_stored_line_ends_with_the_container() {
+async fn reading_a_torn_log_without_the_last_stored_line_stops_at_container_exit() {
     let (rig, container) = emptied_journal_of_a_torn_log(1500).await;
     rig.retire(&container).await;
     let seen = rig.search(|request, _| request.replica_id = "shop-web-0".into()).await;
@@ -444,7 +444,7 @@ async fn the_reading_of_a_torn_log_without_the_last_stored_line_ends_with_the_co
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_loss_of_the_positions_is_remembered_for_a_container_that_is_read_after_a_further_start() {
+async fn lost_positions_are_remembered_across_another_restart() {
     let mut rig = Rig::new(&["a"]);
     let (late, noisy) = (rig.run("a", "web-0", 1), rig.run("a", "web-1", 1));
     rig.print(&late, ["once"]);
@@ -452,7 +452,7 @@ async fn the_loss_of_the_positions_is_remembered_for_a_container_that_is_read_af
     rig.print(&noisy, noise(600));
     settle().await;
     rig.kill("a").await;
-    std::fs::write(rig.series_folder("a", "web").join("journal"), "").unwrap();
+    std::fs::write(rig.stream_dir("a", "web").join("journal"), "").unwrap();
     let mut hidden = None;
     rig.hosts["a"].engine.0.send_modify(|logs| hidden = logs.remove_entry(&late));
     rig.start("a");
@@ -482,18 +482,18 @@ async fn the_gap_after_a_clock_was_set_back_covers_the_lines_that_are_rotated_aw
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_line_of_the_other_stream_does_not_cut_off_a_long_one_that_is_unfinished() {
+async fn a_line_on_the_other_stream_does_not_truncate_an_incomplete_long_line() {
     let rig = Rig::new(&["a"]);
-    let (container, piece) = (rig.run("a", "web-0", 1), "x".repeat(16 << 10));
-    rig.print(&container, ["first", &piece]);
+    let (container, chunk) = (rig.run("a", "web-0", 1), "x".repeat(16 << 10));
+    rig.print(&container, ["first", &chunk]);
     // A read in follow mode withholds the chunk.
     rig.change(&container, |log| log.skipped = 1..2);
     tokio::time::sleep(Duration::from_millis(100)).await;
     rig.print(&container, ["error"]);
     rig.change(&container, |log| log.lines[2].stream = LogStream::Stderr);
     settle().await;
-    rig.change(&container, |log| log.lines.push(LogLine { text: format!("{piece}end"), ..log.lines[1].clone() }));
+    rig.change(&container, |log| log.lines.push(LogLine { text: format!("{chunk}end"), ..log.lines[1].clone() }));
     settle().await;
     let lengths = Vec::from_iter(rig.all().await.lines.iter().map(String::len));
-    assert_eq!(lengths, [5, piece.len() + 3, 5]);
+    assert_eq!(lengths, [5, chunk.len() + 3, 5]);
 }

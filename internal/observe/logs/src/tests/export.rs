@@ -22,21 +22,21 @@ use crate::Receiver;
 const MINUTE: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
-struct Taken {
+struct ServerState {
     /// The next responses. If there are none, the lines are accepted.
-    answers: VecDeque<Result<Reply, String>>,
-    is_away: bool,
-    most_bytes: Option<usize>,
+    responses: VecDeque<Result<Reply, String>>,
+    is_down: bool,
+    max_bytes: Option<usize>,
     lines: Vec<String>,
     attributes: BTreeMap<String, String>,
-    asked_at: Vec<Instant>,
+    requested_at: Vec<Instant>,
 }
 
 #[derive(Clone, Default)]
-struct Server(Arc<Mutex<Taken>>);
+struct Server(Arc<Mutex<ServerState>>);
 
 fn reply(status: u16) -> Reply {
-    Reply { status: status.try_into().unwrap(), pause: None, body: Default::default() }
+    Reply { status: status.try_into().unwrap(), retry_after: None, body: Default::default() }
 }
 
 fn text(value: Option<AnyValue>) -> String {
@@ -45,7 +45,7 @@ fn text(value: Option<AnyValue>) -> String {
 }
 
 impl Server {
-    fn taken(&self) -> MutexGuard<'_, Taken> {
+    fn state(&self) -> MutexGuard<'_, ServerState> {
         self.0.lock().unwrap()
     }
 
@@ -56,27 +56,27 @@ impl Server {
         tasks
     }
 
-    fn answer(&self, body: &[u8]) -> Result<Reply, String> {
-        let (mut taken, mut request) = (self.taken(), Vec::new());
-        taken.asked_at.push(Instant::now());
-        if taken.is_away {
+    fn response(&self, body: &[u8]) -> Result<Reply, String> {
+        let (mut state, mut request) = (self.state(), Vec::new());
+        state.requested_at.push(Instant::now());
+        if state.is_down {
             return Err("connection refused".to_owned());
         }
-        if let Some(answer) = taken.answers.pop_front() {
-            return answer;
+        if let Some(response) = state.responses.pop_front() {
+            return response;
         }
         flate2::read::GzDecoder::new(body).read_to_end(&mut request).unwrap();
-        if taken.most_bytes.is_some_and(|most| request.len() > most) {
+        if state.max_bytes.is_some_and(|max| request.len() > max) {
             return Ok(reply(413));
         }
         for logs in ExportLogsServiceRequest::decode(&request[..]).unwrap().resource_logs {
             let mut attributes = logs.resource.unwrap().attributes;
             for record in logs.scope_logs.into_iter().flat_map(|scope| scope.log_records) {
                 assert_ne!(record.time_unix_nano, 0);
-                taken.lines.push(text(record.body));
+                state.lines.push(text(record.body));
                 attributes.extend(record.attributes);
             }
-            taken.attributes = attributes.into_iter().map(|pair| (pair.key, text(pair.value))).collect();
+            state.attributes = attributes.into_iter().map(|pair| (pair.key, text(pair.value))).collect();
         }
         Ok(reply(204))
     }
@@ -84,7 +84,7 @@ impl Server {
 
 impl Receiver for Server {
     fn send(&mut self, body: Vec<u8>) -> BoxFuture<'_, Result<Reply, String>> {
-        Box::pin(std::future::ready(self.answer(&body)))
+        Box::pin(std::future::ready(self.response(&body)))
     }
 }
 
@@ -105,8 +105,8 @@ async fn each_new_line_of_this_node_arrives_once_also_across_a_restart() {
     settle().await;
     let mut export = server.serve(&rig).await;
     sleep(MINUTE).await;
-    assert_eq!(server.taken().lines, numbered(0..10));
-    let attributes = Vec::from_iter(server.taken().attributes.iter().map(|(key, value)| format!("{key}={value}")));
+    assert_eq!(server.state().lines, numbered(0..10));
+    let attributes = Vec::from_iter(server.state().attributes.iter().map(|(key, value)| format!("{key}={value}")));
     assert_eq!(
         attributes.join(" "),
         "container.name=a/shop-web-0 host.name=a jaco.revision=1 log.iostream=stdout service.instance.id=shop-web-0 \
@@ -114,42 +114,43 @@ async fn each_new_line_of_this_node_arrives_once_also_across_a_restart() {
     );
 
     export.shutdown().await;
-    rig.logs("a").forget_export().await.unwrap();
+    rig.logs("a").reset_export().await.unwrap();
     rig.print(&own, ["while there was none"]);
     settle().await;
     let _export = server.serve(&rig).await;
     sleep(MINUTE).await;
-    assert_eq!(server.taken().lines.len(), 10);
+    assert_eq!(server.state().lines.len(), 10);
 }
 
 #[tokio::test(start_paused = true)]
-async fn lines_wait_as_long_as_the_server_asks_and_through_a_wrong_password() {
+async fn the_export_honors_retry_after_and_survives_a_wrong_password() {
     let (rig, server) = (Rig::new(&["a"]), Server::default());
-    let busy = Reply { pause: Some(2 * MINUTE), ..reply(429) };
-    server.taken().answers.extend([Ok(busy), Ok(reply(401)), Ok(reply(302)), Err("no answer".to_owned())]);
+    let busy = Reply { retry_after: Some(2 * MINUTE), ..reply(429) };
+    server.state().responses.extend([Ok(busy), Ok(reply(401)), Ok(reply(302)), Err("no answer".to_owned())]);
     let _export = server.serve(&rig).await;
     rig.print(&rig.run("a", "web-0", 1), numbered(0..3));
     sleep(MINUTE).await;
     assert_eq!(rig.logs("a").export_failure().unwrap().reason, "it answers 429 Too Many Requests");
     sleep(5 * MINUTE).await;
-    let pauses = Vec::from_iter(server.taken().asked_at.windows(2).map(|pair| (pair[1] - pair[0]).as_secs()));
-    assert!(matches!(pauses[..], [120, 60, 60, 4..=8]), "{pauses:?}");
-    assert_eq!((server.taken().lines.clone(), rig.logs("a").export_failure()), (numbered(0..3), None));
+    let delays = Vec::from_iter(server.state().requested_at.windows(2).map(|pair| (pair[1] - pair[0]).as_secs()));
+    assert!(matches!(delays[..], [120, 60, 60, 4..=8]), "{delays:?}");
+    assert_eq!((server.state().lines.clone(), rig.logs("a").export_failure()), (numbered(0..3), None));
 }
 
 #[tokio::test(start_paused = true)]
-async fn refused_lines_hold_up_no_others_and_are_reported_for_a_while() {
+async fn rejected_lines_block_no_others_and_are_reported_for_a_while() {
     let partial_success = Some(ExportLogsPartialSuccess { rejected_log_records: 1, error_message: "inner".into() });
     let partial = Reply { body: ExportLogsServiceResponse { partial_success }.encode_to_vec().into(), ..reply(200) };
-    for (refusal, reason) in [(reply(400), "not sent again"), (reply(413), "not sent again"), (partial, "some lines")] {
+    for (rejection, reason) in [(reply(400), "not sent again"), (reply(413), "not sent again"), (partial, "some lines")]
+    {
         let (rig, server) = (Rig::new(&["a"]), Server::default());
-        server.taken().answers.push_back(Ok(refusal));
+        server.state().responses.push_back(Ok(rejection));
         let (_export, web) = (server.serve(&rig).await, rig.run("a", "web-0", 1));
         for line in ["refused", "taken"] {
             rig.print(&web, [line]);
             sleep(MINUTE).await;
         }
-        assert_eq!(server.taken().lines, ["taken"]);
+        assert_eq!(server.state().lines, ["taken"]);
         assert!(rig.logs("a").export_failure().unwrap().reason.ends_with(reason));
         rig.cluster.clock.advance(15 * MINUTE);
         assert_eq!(rig.logs("a").export_failure(), None);
@@ -159,17 +160,17 @@ async fn refused_lines_hold_up_no_others_and_are_reported_for_a_while() {
 #[tokio::test(start_paused = true)]
 async fn a_proxy_that_limits_bodies_gets_smaller_batches() {
     let (rig, server, lines) = (Rig::new(&["a"]), Server::default(), noise(500));
-    server.taken().most_bytes = Some(50_000);
+    server.state().max_bytes = Some(50_000);
     let _export = server.serve(&rig).await;
     rig.print(&rig.run("a", "web-0", 1), &lines);
     sleep(MINUTE).await;
-    assert!(server.taken().lines == lines && rig.logs("a").export_failure().is_none());
+    assert!(server.state().lines == lines && rig.logs("a").export_failure().is_none());
 }
 
 #[tokio::test(start_paused = true)]
 async fn after_an_outage_the_server_gets_the_gap_of_a_flood_and_no_purged_secret() {
     let (rig, server, flood) = (Rig::new(&["a"]), Server::default(), noise(40_000));
-    server.taken().is_away = true;
+    server.state().is_down = true;
     let _export = server.serve(&rig).await;
     rig.print(&rig.run("a", "db-0", 1), ["the password is hunter2"]);
     rig.print(&rig.run("a", "web-0", 1), &flood);
@@ -181,21 +182,21 @@ async fn after_an_outage_the_server_gets_the_gap_of_a_flood_and_no_purged_secret
         ..Default::default()
     };
     rig.logs("a").purge(purge).await.unwrap();
-    server.taken().is_away = false;
+    server.state().is_down = false;
     sleep(2 * MINUTE).await;
-    let taken = server.taken();
-    let [quiet, gap, rest @ ..] = &taken.lines[..] else { panic!("too few lines") };
+    let state = server.state();
+    let [quiet, gap, rest @ ..] = &state.lines[..] else { panic!("too few lines") };
     assert_eq!(quiet, "the password is (purged)");
     assert!(gap.starts_with("lines are missing: they were deleted"), "{gap}");
     assert!(rest.len() > 10_000 && flood.ends_with(rest));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_damaged_cursor_costs_no_line() {
+async fn a_corrupt_cursor_loses_no_lines() {
     let (rig, server) = (Rig::new(&["a"]), Server::default());
     rig.print(&rig.run("a", "web-0", 1), numbered(0..3));
     settle().await;
-    std::fs::write(rig.folder("a").join("export.json"), "").unwrap();
+    std::fs::write(rig.dir("a").join("export.json"), "").unwrap();
     let _export = server.serve(&rig).await;
-    assert_eq!(server.taken().lines, numbered(0..3));
+    assert_eq!(server.state().lines, numbered(0..3));
 }

@@ -10,7 +10,7 @@ use super::rig::{QUOTA, Rig, noise, settle};
 const HOUR: Duration = Duration::from_hours(1);
 
 fn bytes_on_disk(rig: &Rig) -> u64 {
-    let files = rig.folder("a").read_dir().unwrap().flat_map(|series| series.unwrap().path().read_dir().unwrap());
+    let files = rig.dir("a").read_dir().unwrap().flat_map(|stream_dir| stream_dir.unwrap().path().read_dir().unwrap());
     files.map(|file| file.unwrap().metadata().unwrap().len()).sum()
 }
 
@@ -23,14 +23,14 @@ async fn pass_hours(rig: &Rig, hours: u32) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_flood_pushes_out_only_its_own_lines_and_gives_way_to_the_store() {
+async fn a_flood_evicts_only_its_own_lines_and_leaves_space_for_the_store() {
     let mut rig = Rig::new(&["a"]);
     let (quiet, noisy, flood) = (rig.run("a", "db-0", 1), rig.run("a", "web-0", 1), noise(40_000));
     rig.print(&quiet, &flood[..2000]);
     rig.print(&noisy, &flood);
     settle().await;
-    let assert_kept = async |rig: &Rig, most_bytes: u64| {
-        assert!(bytes_on_disk(rig).abs_diff(most_bytes) < 1 << 20, "{}", bytes_on_disk(rig));
+    let assert_kept = async |rig: &Rig, max_bytes: u64| {
+        assert!(bytes_on_disk(rig).abs_diff(max_bytes) < 1 << 20, "{}", bytes_on_disk(rig));
         let seen = rig.search(|request, _| request.service = "db".into()).await;
         assert!(seen.lines == flood[..2000] && seen.warnings.is_empty());
         let seen = rig.search(|request, _| request.service = "web".into()).await;
@@ -47,7 +47,7 @@ async fn a_flood_pushes_out_only_its_own_lines_and_gives_way_to_the_store() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn lines_go_after_their_time_and_are_not_read_from_the_engine_again() {
+async fn lines_expire_and_are_not_read_from_docker_again() {
     let mut rig = Rig::new(&["a"]);
     let (stays, gone) = (rig.run("a", "web-0", 1), rig.run("a", "db-0", 1));
     rig.print(&stays, ["old"]);
@@ -56,7 +56,7 @@ async fn lines_go_after_their_time_and_are_not_read_from_the_engine_again() {
     rig.logs("a")
         .disk()
         .with(|disk| {
-            disk.keep_positions(&["web-0.1".to_owned()].into());
+            disk.retain_positions(&["web-0.1".to_owned()].into());
             Ok(())
         })
         .await
@@ -69,7 +69,7 @@ async fn lines_go_after_their_time_and_are_not_read_from_the_engine_again() {
     assert_eq!(rig.all().await.lines, ["old", "last", "newer"]);
     pass_hours(&rig, 2).await;
     assert_eq!(rig.all().await.lines, ["newer"]);
-    assert!(!rig.series_folder("a", "db").exists());
+    assert!(!rig.stream_dir("a", "db").exists());
     pass_hours(&rig, 5 * 24).await;
     rig.kill("a").await;
     rig.start("a");
@@ -78,7 +78,7 @@ async fn lines_go_after_their_time_and_are_not_read_from_the_engine_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_clock_that_is_years_ahead_does_not_take_all_lines_at_once() {
+async fn a_clock_that_is_years_ahead_does_not_expire_all_lines_at_once() {
     let rig = Rig::new(&["a"]);
     let container = rig.run("a", "web-0", 1);
     for day in 0..3 {
@@ -92,7 +92,7 @@ async fn a_clock_that_is_years_ahead_does_not_take_all_lines_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn damage_costs_the_lines_of_its_block_and_is_named() {
+async fn corruption_loses_only_its_block_and_is_reported() {
     type Damage = fn(&std::path::Path);
     fn flip(path: &std::path::Path, at: usize) {
         let mut bytes = std::fs::read(path).unwrap();
@@ -109,8 +109,7 @@ async fn damage_costs_the_lines_of_its_block_and_is_named() {
         let (rig, lines) = (Rig::new(&["a"]), noise(1000));
         rig.print(&rig.run("a", "web-0", 1), &lines);
         settle().await;
-        let mut files =
-            Vec::from_iter(rig.series_folder("a", "web").read_dir().unwrap().map(|file| file.unwrap().path()));
+        let mut files = Vec::from_iter(rig.stream_dir("a", "web").read_dir().unwrap().map(|file| file.unwrap().path()));
         files.sort();
         damage(&files[0]);
         let seen = rig.all().await;
@@ -120,12 +119,12 @@ async fn damage_costs_the_lines_of_its_block_and_is_named() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn lines_are_stored_again_after_an_operator_has_deleted_the_folder() {
+async fn lines_are_stored_again_after_an_operator_deletes_the_directory() {
     let rig = Rig::new(&["a"]);
     let (container, lines) = (rig.run("a", "web-0", 1), noise(1500));
     rig.print(&container, &lines[..600]);
     settle().await;
-    std::fs::remove_dir_all(rig.folder("a")).unwrap();
+    std::fs::remove_dir_all(rig.dir("a")).unwrap();
     rig.print(&container, &lines[600..]);
     assert!(rig.all().await.lines == lines[600..]);
 }

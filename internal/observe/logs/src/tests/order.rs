@@ -8,17 +8,17 @@ use jaco_types::{LogLine, LogStream};
 use proptest::prelude::*;
 
 use crate::block::{Entry, Source, State};
-use crate::disk::SeriesName;
+use crate::disk::LogStreamId;
+use crate::log_stream::LogStreamFiles;
 use crate::query::Query;
 use crate::scan::{Scan, Unread};
-use crate::series::Series;
 
 /// The replica, the timestamp, and whether the line contains the search text.
 type Line = (u8, u64, bool);
 
 fn scan(writes: &[(Vec<Line>, bool)], request: &v1::NodeLogSearch) -> Vec<u64> {
-    let folder = tempfile::tempdir().unwrap();
-    let (mut series, mut numbers) = (Series::open(folder.path().to_owned(), 1 << 20).unwrap(), 1..);
+    let dir = tempfile::tempdir().unwrap();
+    let (mut log_stream, mut numbers) = (LogStreamFiles::open(dir.path().to_owned(), 1 << 20).unwrap(), 1..);
     for (lines, closes) in writes {
         let entry = |(&(replica, time_ms, has_text), number): (&Line, u64)| {
             let source = Arc::new(Source { replica: format!("r{replica}"), revision: 1, host: "a".into() });
@@ -28,13 +28,13 @@ fn scan(writes: &[(Vec<Line>, bool)], request: &v1::NodeLogSearch) -> Vec<u64> {
                 LogLine { time_ns: time_ms * 1_000_000, stream: LogStream::Stdout, text: has_text.to_string() },
             )
         };
-        series.append(&Vec::from_iter(lines.iter().zip(&mut numbers).map(entry)), State::default()).unwrap();
-        series.close_before(if *closes { u64::MAX } else { 0 }).unwrap();
+        log_stream.append(&Vec::from_iter(lines.iter().zip(&mut numbers).map(entry)), State::default()).unwrap();
+        log_stream.close_before(if *closes { u64::MAX } else { 0 }).unwrap();
     }
-    let name = Arc::new(SeriesName::parse("shop@web@1").unwrap());
+    let name = Arc::new(LogStreamId::parse("shop@web@1").unwrap());
     // The second scan knows which replicas each segment has.
     let [first, second] = [(); 2].map(|()| {
-        let unread = series.parts().unwrap().into_iter().map(|part| Unread::part(&name, part)).collect();
+        let unread = log_stream.parts().unwrap().into_iter().map(|part| Unread::part(&name, part)).collect();
         let (mut scan, mut found) = (Scan::new(Arc::new(Query::new(request).unwrap()), unread), Vec::new());
         while !scan.is_done() {
             found.extend(scan.step().unwrap().into_iter().map(|(_, entry)| entry.number));
@@ -50,7 +50,7 @@ proptest! {
 
     /// Replicas 0 and 1 are current, and replicas 2 and 3 are former ones.
     #[test]
-    fn a_scan_gives_the_wanted_lines_in_the_order_of_their_time(
+    fn a_scan_returns_the_matching_lines_in_chronological_order(
         writes in prop::collection::vec((prop::collection::vec((0..4u8, 1..40u64, any::<bool>()), 1..8), any::<bool>()), 0..12),
         (from_ms, until_ms, tail) in (0..20u64, 20..50u64, prop::option::of(0..6u32)),
         (needs_text, includes_removed) in any::<(bool, bool)>(),

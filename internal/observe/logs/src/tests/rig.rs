@@ -21,7 +21,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::{Answers, Engine, Logs, Options, Parts, Peers, Reading, Space};
+use crate::{DiskSpace, Engine, Logs, Options, Parts, Peers, ReadOptions, ResponseStream};
 
 pub(super) const NEW_YEAR_2027_MS: u64 = 1_798_761_600_000;
 pub(super) const QUOTA: u64 = 16 << 20;
@@ -45,31 +45,30 @@ pub(super) struct EngineLog {
 pub(super) struct MemoryEngine(pub(super) watch::Sender<BTreeMap<String, EngineLog>>, pub(super) Arc<AtomicUsize>);
 
 impl Engine for MemoryEngine {
-    fn read(&self, container: &str, reading: Reading) -> Answers<LogLine> {
+    fn read(&self, container: &str, read_options: ReadOptions) -> ResponseStream<LogLine> {
         let (logs, id) = (self.0.subscribe(), container.to_owned());
-        let first = logs
-            .borrow()
-            .get(&id)
-            .map(|log| reading.tail.map_or(0, |tail| log.lines.len().saturating_sub(tail as usize)).max(log.rotated));
+        let first = logs.borrow().get(&id).map(|log| {
+            read_options.tail.map_or(0, |tail| log.lines.len().saturating_sub(tail as usize)).max(log.rotated)
+        });
         let Some(first) = first else {
             return stream::iter([Err(UserError::new(ErrorCode::DockerError, "no such container"))]).boxed();
         };
         let truncations = logs.borrow()[&id].truncations;
         // Docker looks for the tail beyond the end of the file.
-        if truncations > 0 && reading.tail.is_some() {
+        if truncations > 0 && read_options.tail.is_some() {
             return stream::pending().boxed();
         }
         let next = move |(mut logs, id, at): (watch::Receiver<BTreeMap<String, EngineLog>>, String, Option<usize>)| async move {
             let at = at?;
             let waits = |log: &EngineLog| {
-                reading.follow && log.container.is_up && (log.lines.len() <= at || log.truncations > truncations)
+                read_options.follow && log.container.is_up && (log.lines.len() <= at || log.truncations > truncations)
             };
             let line =
                 logs.wait_for(|logs| !logs.get(&id).is_some_and(waits)).await.ok()?.get(&id)?.lines.get(at)?.clone();
-            let is_at_end = |log: &&EngineLog| reading.follow && log.lines.len() == at + 1;
+            let is_at_end = |log: &&EngineLog| read_options.follow && log.lines.len() == at + 1;
             let back = logs.borrow().get(&id).filter(is_at_end).map_or(0, |log| log.replays.swap(0, Ordering::Relaxed));
             let skipped = logs.borrow().get(&id)?.skipped.clone();
-            let next = if reading.follow && skipped.start == at + 1 { skipped.end } else { at + 1 - back };
+            let next = if read_options.follow && skipped.start == at + 1 { skipped.end } else { at + 1 - back };
             let at = (line.time_ns != 0).then_some(next);
             Some((Ok(line), (logs, id, at)))
         };
@@ -80,14 +79,14 @@ impl Engine for MemoryEngine {
 
 /// How a node responds to other nodes.
 #[derive(Clone)]
-enum Reach {
+enum Peer {
     /// The node's streams end when the sender is dropped.
     Running(Logs, watch::Receiver<()>),
     Older(Logs),
 }
 
 #[derive(Default)]
-struct Network(Mutex<BTreeMap<NodeId, Reach>>);
+struct Network(Mutex<BTreeMap<NodeId, Peer>>);
 
 fn unreachable() -> UserError {
     UserError::new(ErrorCode::Unreachable, "no answer")
@@ -96,27 +95,27 @@ fn unreachable() -> UserError {
 impl Network {
     fn reach(&self, node: &Node) -> Result<(Logs, watch::Receiver<()>), UserError> {
         match self.0.lock().unwrap().get(&node.id).cloned() {
-            Some(Reach::Running(logs, life)) => Ok((logs, life)),
-            Some(Reach::Older(_)) => Err(UserError::new(ErrorCode::VersionIncompatible, "too old")),
+            Some(Peer::Running(logs, life)) => Ok((logs, life)),
+            Some(Peer::Older(_)) => Err(UserError::new(ErrorCode::VersionIncompatible, "too old")),
             None => Err(unreachable()),
         }
     }
 }
 
 impl Peers for Network {
-    fn search(&self, node: &Node, request: v1::NodeLogSearch) -> Answers<v1::LogsResponse> {
+    fn search(&self, node: &Node, request: v1::NodeLogSearch) -> ResponseStream<v1::LogsResponse> {
         let (logs, mut life) = match self.reach(node) {
             Ok(reached) => reached,
             Err(error) => return stream::iter([Err(error)]).boxed(),
         };
         let was_alive = life.clone();
         let end = stream::once(async move { was_alive.has_changed().err().map(|_| Err(unreachable())) });
-        let answers = logs.search_node(request).take_until(async move { life.changed().await });
-        answers.chain(end.filter_map(std::future::ready)).boxed()
+        let responses = logs.search_node(request).take_until(async move { life.changed().await });
+        responses.chain(end.filter_map(std::future::ready)).boxed()
     }
 
-    fn read_engine(&self, node: &Node, request: v1::NodeLogsRequest) -> Answers<v1::LogsResponse> {
-        let (Reach::Running(logs, _) | Reach::Older(logs)) = self.0.lock().unwrap()[&node.id].clone();
+    fn read_engine(&self, node: &Node, request: v1::NodeLogsRequest) -> ResponseStream<v1::LogsResponse> {
+        let (Peer::Running(logs, _) | Peer::Older(logs)) = self.0.lock().unwrap()[&node.id].clone();
         logs.read_engine(&request)
     }
 
@@ -125,7 +124,7 @@ impl Peers for Network {
         node: &'a Node,
         request: v1::CopyLogsRequest,
     ) -> BoxFuture<'a, Result<v1::LogCursor, UserError>> {
-        Box::pin(async move { self.reach(node)?.0.take_copy(request).await })
+        Box::pin(async move { self.reach(node)?.0.store_copy(request).await })
     }
 }
 
@@ -145,7 +144,7 @@ pub(super) struct Rig {
     pub(super) cluster: TestStore,
     pub(super) hosts: BTreeMap<&'static str, Host>,
     network: Arc<Network>,
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
 }
 
 impl Rig {
@@ -157,7 +156,7 @@ impl Rig {
         let host =
             || Host { engine: MemoryEngine::default(), free_bytes: Arc::new(AtomicU64::new(1 << 40)), daemon: None };
         let hosts = names.iter().map(|name| (*name, host())).collect();
-        let mut rig = Rig { cluster, hosts, network: Arc::default(), folder: tempfile::tempdir().unwrap() };
+        let mut rig = Rig { cluster, hosts, network: Arc::default(), dir: tempfile::tempdir().unwrap() };
         names.iter().for_each(|name| rig.start(name));
         rig
     }
@@ -166,12 +165,12 @@ impl Rig {
         self.cluster.store.view().list::<Node>().find(|node| node.hostname.as_str() == host).unwrap().clone()
     }
 
-    pub(super) fn folder(&self, host: &str) -> PathBuf {
-        self.folder.path().join(host)
+    pub(super) fn dir(&self, host: &str) -> PathBuf {
+        self.dir.path().join(host)
     }
 
-    pub(super) fn series_folder(&self, host: &str, service: &str) -> PathBuf {
-        self.folder(host).join(format!("shop@{service}@{}", self.node(host).id))
+    pub(super) fn stream_dir(&self, host: &str, service: &str) -> PathBuf {
+        self.dir(host).join(format!("shop@{service}@{}", self.node(host).id))
     }
 
     pub(super) fn logs(&self, host: &str) -> &Logs {
@@ -181,10 +180,10 @@ impl Rig {
     fn build(&self, host: &str) -> Logs {
         let free = Arc::clone(&self.hosts[host].free_bytes);
         let options = Options {
-            folder: self.folder(host),
+            dir: self.dir(host),
             quota_bytes: QUOTA,
             retention: Duration::from_hours(14 * 24),
-            space: Arc::new(move || Space { free: free.load(Ordering::Relaxed), reserve: 1 << 30 }),
+            space: Arc::new(move || DiskSpace { free: free.load(Ordering::Relaxed), reserve: 1 << 30 }),
         };
         Logs::new(Parts {
             node: self.node(host).id,
@@ -204,9 +203,9 @@ impl Rig {
             let ended = tokio::join!(running.collect(), running.send_copies());
             panic!("{ended:?}");
         });
-        self.network.0.lock().unwrap().insert(self.node(host).id, Reach::Running(logs.clone(), life.subscribe()));
+        self.network.0.lock().unwrap().insert(self.node(host).id, Peer::Running(logs.clone(), life.subscribe()));
         self.hosts.get_mut(host).unwrap().daemon = Some(Daemon { logs, tasks, _life: life });
-        self.tell_containers(host);
+        self.sync_containers(host);
     }
 
     pub(super) async fn kill(&mut self, host: &str) {
@@ -218,7 +217,7 @@ impl Rig {
 
     pub(super) async fn downgrade(&mut self, host: &str) {
         self.kill(host).await;
-        self.network.0.lock().unwrap().insert(self.node(host).id, Reach::Older(self.build(host)));
+        self.network.0.lock().unwrap().insert(self.node(host).id, Peer::Older(self.build(host)));
     }
 
     pub(super) fn set_state(&self, host: &str, state: NodeState) {
@@ -226,7 +225,7 @@ impl Rig {
         self.cluster.write(|transaction| _ = transaction.put(NodeStatus { state, ..status })).unwrap();
     }
 
-    fn tell_containers(&self, host: &str) {
+    fn sync_containers(&self, host: &str) {
         let containers = self.hosts[host].engine.0.borrow().values().map(|log| log.container.clone()).collect();
         if let Some(daemon) = &self.hosts[host].daemon {
             daemon.logs.follow(containers);
@@ -265,14 +264,14 @@ impl Rig {
                 },
             )
         });
-        self.tell_containers(host);
+        self.sync_containers(host);
         id
     }
 
     pub(super) fn change(&self, container: &str, change: impl FnOnce(&mut EngineLog)) {
         let host = self.host_of(container);
         self.hosts[host].engine.0.send_modify(|logs| change(logs.get_mut(container).unwrap()));
-        self.tell_containers(host);
+        self.sync_containers(host);
     }
 
     fn host_of(&self, container: &str) -> &'static str {
@@ -299,50 +298,50 @@ impl Rig {
     pub(super) fn remove(&self, container: &str) {
         let host = self.host_of(container);
         self.hosts[host].engine.0.send_modify(|logs| _ = logs.remove(container));
-        self.tell_containers(host);
+        self.sync_containers(host);
     }
 
     /// Requests all lines of `shop` from the first host. `change` can modify the request.
-    pub(super) async fn open(&self, change: impl FnOnce(&mut v1::LogsRequest, &mut v1::LogSearch)) -> Seen {
+    pub(super) async fn open(&self, change: impl FnOnce(&mut v1::LogsRequest, &mut v1::LogSearch)) -> Received {
         let mut request = v1::LogsRequest { deployment: "shop".into(), since_ms: Some(u64::MAX), ..Default::default() };
         let mut search = v1::LogSearch::default();
         change(&mut request, &mut search);
         let search =
             self.logs(self.hosts.keys().next().unwrap()).search(v1::LogsRequest { search: Some(search), ..request });
-        Seen {
-            answers: search.await.unwrap().answers(),
+        Received {
+            responses: search.await.unwrap().responses(),
             lines: Vec::new(),
             warnings: Vec::new(),
             cursor: Default::default(),
         }
     }
 
-    pub(super) async fn search(&self, change: impl FnOnce(&mut v1::LogsRequest, &mut v1::LogSearch)) -> Seen {
+    pub(super) async fn search(&self, change: impl FnOnce(&mut v1::LogsRequest, &mut v1::LogSearch)) -> Received {
         let mut seen = self.open(change).await;
         assert!(seen.read_for(Duration::from_secs(60)).await, "the search has not ended");
         seen
     }
 
-    pub(super) async fn all(&self) -> Seen {
+    pub(super) async fn all(&self) -> Received {
         self.search(|_, _| {}).await
     }
 }
 
 /// What a client has received.
-pub(super) struct Seen {
-    answers: Answers<v1::LogsResponse>,
+pub(super) struct Received {
+    responses: ResponseStream<v1::LogsResponse>,
     pub(super) lines: Vec<String>,
     /// Each warning starts with its hostname.
     pub(super) warnings: Vec<String>,
     pub(super) cursor: v1::LogCursor,
 }
 
-impl Seen {
+impl Received {
     /// Returns whether the stream ended.
     pub(super) async fn read_for(&mut self, time: Duration) -> bool {
         let read = async {
-            while let Some(answer) = self.answers.next().await {
-                match answer.unwrap().event.unwrap() {
+            while let Some(response) = self.responses.next().await {
+                match response.unwrap().event.unwrap() {
                     Event::Lines(batch) => {
                         self.lines.extend(batch.lines.into_iter().map(|line| line.line));
                         self.cursor.next.append(&mut batch.cursor.unwrap_or_default().next);

@@ -3,9 +3,9 @@
 use jaco_state::Store;
 use jaco_testkit::backup_settings;
 use jaco_types::{
-    BackupFailure, BackupResult, BackupSettings, BackupSubject, CLUSTER_KEY, CustomCertificate, ErrorCode,
-    IssuedCertificate, NodeOperation, NodeOperationKind, NodeState, ReplicaDesired, ReplicaState, Route, RouteTls,
-    SealedValue,
+    BackupFailure, BackupResult, BackupSettings, BackupSubject, CLUSTER_KEY, CustomCertificate, EncryptedValue,
+    ErrorCode, IssuedCertificate, NodeOperation, NodeOperationKind, NodeState, ReplicaDesired, ReplicaState, Route,
+    RouteTls,
 };
 
 use super::scene::{MINUTE, Scene, summary};
@@ -27,7 +27,7 @@ fn drain(scene: &Scene, host: &str) {
 }
 
 #[test]
-fn a_dead_node_is_the_cause_of_all_that_follows_and_a_short_silence_is_nothing() {
+fn dead_node_is_the_root_cause_of_its_symptoms_and_a_short_outage_is_expected() {
     let scene = Scene::new();
     scene.set_state("c", NodeState::Unreachable);
     assert_eq!(scene.summary(), "(node_down:c), (replicas_missing:shop/db)");
@@ -66,7 +66,7 @@ fn a_drained_node_may_be_off_unless_a_replica_has_stayed_on_it() {
 }
 
 #[test]
-fn a_node_without_its_engine_or_disk_explains_its_replicas_in_one_short_line() {
+fn docker_or_disk_failure_is_a_root_cause_with_a_short_one_line_text() {
     let scene = Scene::new();
     scene.set_detail("b", "clock_skew", "9 s ahead");
     scene.report("shop-web-1", ReplicaState::Failed, Some(ErrorCode::DockerError));
@@ -81,7 +81,7 @@ fn a_node_without_its_engine_or_disk_explains_its_replicas_in_one_short_line() {
 }
 
 #[test]
-fn a_deployment_gets_its_own_problems_with_their_causes_and_a_limited_reader_no_details() {
+fn selection_includes_root_causes_and_scoped_callers_see_no_node_details() {
     let scene = Scene::new();
     scene.set_state("c", NodeState::Down);
     scene.set_detail("a", "ports", "80 of blog is taken");
@@ -94,7 +94,7 @@ fn a_deployment_gets_its_own_problems_with_their_causes_and_a_limited_reader_no_
 }
 
 #[test]
-fn a_certificate_is_a_problem_when_it_is_lacking_or_near_its_end() {
+fn missing_or_expiring_certificate_is_a_problem() {
     const DAY: u64 = 24 * 60 * MINUTE;
     let mut scene = Scene::new();
     scene.change::<Route>("shop.test", |route| route.tls = RouteTls::Internal);
@@ -103,7 +103,7 @@ fn a_certificate_is_a_problem_when_it_is_lacking_or_near_its_end() {
     let (name, now_ms) = (jaco_types::Domain::new("shop.test").unwrap(), scene.facts.now_ms);
     let issued = IssuedCertificate {
         chain: String::new(),
-        key: SealedValue { epoch: 1, bytes: String::new() },
+        key: EncryptedValue { epoch: 1, bytes: String::new() },
         issuer: String::new(),
         serial: String::new(),
         not_before_ms: now_ms,
@@ -138,7 +138,7 @@ fn backups_that_fail_together_have_one_cause() {
 }
 
 #[test]
-fn a_problem_is_as_old_as_its_open_alert() {
+fn problem_takes_its_start_time_from_its_firing_alert() {
     let scene = Scene::new();
     scene.set_detail("b", "clock_skew", "9 s ahead");
     assert_eq!(scene.all()[0].since_ms, None);
@@ -201,7 +201,7 @@ fn a_disk_without_inodes_is_full() {
 }
 
 #[test]
-fn a_node_that_goes_down_again_and_again_has_one_problem_that_lasts_between_its_outages() {
+fn flapping_node_has_one_problem_that_spans_its_outages() {
     let mut scene = Scene::new();
     let after_each_outage = [(); 4].map(|()| {
         scene.set_state("a", NodeState::Down);

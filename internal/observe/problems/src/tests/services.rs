@@ -54,7 +54,7 @@ fn a_replica_may_take_ten_minutes_to_start_but_not_fail() {
 }
 
 #[test]
-fn a_replica_that_fails_each_minute_loops_also_while_it_runs() {
+fn replica_that_fails_every_minute_is_in_a_crash_loop_even_while_running() {
     let mut scene = Scene::new();
     for expected in ["", "", "replicas_loop:shop/web"] {
         scene.pass(MINUTE);
@@ -71,9 +71,9 @@ fn a_replica_that_fails_each_minute_loops_also_while_it_runs() {
 }
 
 #[test]
-fn a_kill_for_memory_explains_a_loop_and_what_waits_for_it_and_ends_after_an_hour() {
+fn oom_kill_is_the_root_cause_of_a_crash_loop_and_clears_after_an_hour() {
     let mut scene = Scene::new();
-    scene.change::<ReplicaObserved>("shop-db-0", |seen| seen.mishaps.note_memory_kill(scene.facts.now_ms));
+    scene.change::<ReplicaObserved>("shop-db-0", |seen| seen.mishaps.record_oom_kill(scene.facts.now_ms));
     scene.report("shop-db-0", Failed, Some(ErrorCode::RestartExhausted));
     scene.report("shop-web-0", Pending, Some(ErrorCode::DependsOnUnmet));
     scene.pass(11 * MINUTE);
@@ -88,7 +88,7 @@ fn a_kill_for_memory_explains_a_loop_and_what_waits_for_it_and_ends_after_an_hou
 }
 
 #[test]
-fn a_rollout_is_silent_until_it_fails_or_hangs() {
+fn rollout_is_not_a_problem_until_it_fails_or_hangs() {
     let mut scene = Scene::new();
     scene.write(|transaction| _ = transaction.put(rollout(&scene, RolloutState::InProgress)));
     scene.report("shop-web-0", Failed, Some(ErrorCode::ContainerExited));
@@ -115,7 +115,7 @@ fn a_rollout_is_silent_until_it_fails_or_hangs() {
 }
 
 #[test]
-fn a_replica_that_moves_is_not_missed_while_its_old_copy_serves() {
+fn rescheduled_replica_is_not_missing_while_its_old_copy_serves() {
     let mut scene = Scene::new();
     let old_copy = scene.cluster.store.view().get::<ReplicaDesired>("shop-db-0").unwrap().to_old_copy().unwrap();
     scene.write(|transaction| _ = transaction.put(old_copy));
@@ -167,7 +167,7 @@ fn a_job_has_failed_since_its_first_failure_in_a_row_until_a_run_succeeds() {
 }
 
 #[test]
-fn restarts_for_a_failed_health_check_are_a_loop_and_times_of_not_being_ready_are_not() {
+fn health_check_restarts_are_a_crash_loop_but_unready_periods_are_not() {
     for (restarts, expected) in [(3, "replicas_loop:shop/web"), (0, "")] {
         let mut scene = Scene::new();
         for _ in 0..3 {
@@ -180,7 +180,7 @@ fn restarts_for_a_failed_health_check_are_a_loop_and_times_of_not_being_ready_ar
 }
 
 #[test]
-fn a_service_that_the_scheduler_holds_back_or_leaves_out_is_not_missed() {
+fn service_that_the_scheduler_delays_or_skips_is_not_missing() {
     let scene = Scene::new();
     let hash = scene.cluster.store.view().get::<ReplicaDesired>("shop-db-0").unwrap().spec_hash.clone();
     scene.write(|transaction| _ = transaction.delete::<ReplicaDesired>("shop-db-0"));
@@ -194,7 +194,7 @@ fn a_service_that_the_scheduler_holds_back_or_leaves_out_is_not_missed() {
 }
 
 #[test]
-fn a_global_service_is_missed_where_it_finds_no_room_and_not_on_a_dead_node() {
+fn global_replica_is_missing_if_unschedulable_but_not_on_a_dead_node() {
     let scene = Scene::new();
     scene.change::<DeploymentRevision>(&DeploymentRevision::key_of(&"shop".parse().unwrap(), 1), |revision| {
         std::sync::Arc::make_mut(&mut revision.spec).services.get_mut("db").unwrap().placement = Placement::Global;
@@ -209,9 +209,9 @@ fn a_global_service_is_missed_where_it_finds_no_room_and_not_on_a_dead_node() {
 }
 
 #[test]
-fn a_kill_for_memory_is_not_the_effect_of_another_service() {
+fn oom_kill_is_not_a_symptom_of_another_service() {
     let scene = Scene::new();
     scene.report("shop-db-0", Failed, Some(ErrorCode::RestartExhausted));
-    scene.change::<ReplicaObserved>("shop-web-0", |seen| seen.mishaps.note_memory_kill(scene.facts.now_ms));
+    scene.change::<ReplicaObserved>("shop-web-0", |seen| seen.mishaps.record_oom_kill(scene.facts.now_ms));
     assert_eq!(scene.summary(), "!replicas_loop:shop/db, memory_kill:shop/web");
 }

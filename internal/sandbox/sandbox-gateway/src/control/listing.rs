@@ -6,24 +6,24 @@ use jaco_proto::v1;
 use percent_encoding::percent_decode_str;
 
 use super::options::unknown;
-use crate::answer::Refusal;
+use crate::response::HttpError;
 
-const MOST_IN_PAGE: usize = 100;
+const MAX_PAGE_SIZE: usize = 100;
 
 /// Returns the page and the token for the next page. `sandboxes` must be sorted newest first.
 pub(super) fn page(
     mut sandboxes: Vec<v1::Sandbox>,
     query: &BTreeMap<String, String>,
-) -> Result<(Vec<v1::Sandbox>, Option<String>), Refusal> {
+) -> Result<(Vec<v1::Sandbox>, Option<String>), HttpError> {
     // The token sorts in list order, and stays valid after its sandbox is gone.
     let token = |sandbox: &v1::Sandbox| format!("{:020}{}", sandbox.created_at_ms, sandbox.id);
     let is_ascending = query.get("order").is_some_and(|order| order == "asc");
-    let mut limit = MOST_IN_PAGE;
+    let mut limit = MAX_PAGE_SIZE;
     sandboxes.retain(|sandbox| sandbox.state() != v1::sandbox::State::Stopped);
     for (name, value) in query {
-        let wrong = || Refusal::invalid(format!("invalid value for `{name}`"));
+        let invalid_value = || HttpError::invalid(format!("invalid value for `{name}`"));
         match name.as_str() {
-            "limit" => limit = value.parse::<usize>().map_err(|_| wrong())?.clamp(1, MOST_IN_PAGE),
+            "limit" => limit = value.parse::<usize>().map_err(|_| invalid_value())?.clamp(1, MAX_PAGE_SIZE),
             "order" if is_ascending => sandboxes.reverse(),
             "order" => {}
             "nextToken" if is_ascending => sandboxes.retain(|sandbox| token(sandbox) >= *value),
@@ -31,7 +31,7 @@ pub(super) fn page(
             "template" => sandboxes.retain(|sandbox| sandbox.template == *value),
             "state" => sandboxes.retain(|_| value.split(',').any(|state| state == "running")),
             "startedAfter" => {
-                let after_ms = value.parse::<jiff::Timestamp>().map_err(|_| wrong())?.as_millisecond();
+                let after_ms = value.parse::<jiff::Timestamp>().map_err(|_| invalid_value())?.as_millisecond();
                 sandboxes.retain(|sandbox| sandbox.created_at_ms.cast_signed() >= after_ms);
             }
             "metadata" => {

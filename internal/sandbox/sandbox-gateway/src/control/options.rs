@@ -4,11 +4,11 @@ use jaco_proto::v1;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
-use crate::answer::Refusal;
+use crate::response::HttpError;
 
 const NO_PAUSE: &str = "sandboxes cannot be paused";
 
-pub(super) fn create(fields: Map<String, Value>) -> Result<v1::CreateSandboxRequest, Refusal> {
+pub(super) fn create(fields: Map<String, Value>) -> Result<v1::CreateSandboxRequest, HttpError> {
     let mut request = v1::CreateSandboxRequest::default();
     for (name, value) in fields.into_iter().filter(|(_, value)| !value.is_null()) {
         match name.as_str() {
@@ -21,16 +21,16 @@ pub(super) fn create(fields: Map<String, Value>) -> Result<v1::CreateSandboxRequ
             "network" => network(read(&name, value)?, &mut request)?,
             // Commands and files always require the token, and `autoPauseMemory` has no effect without `autoPause`.
             "secure" | "autoPauseMemory" => {}
-            "autoPause" | "autoResume" | "pausedRetentionSeconds" => check_off(&name, &value, NO_PAUSE)?,
-            "cpuCount" | "memoryMB" => check_off(&name, &value, "set `cpus` and `memory` in the template")?,
-            "mcp" | "iam" | "volumeMounts" => check_off(&name, &value, "omit it")?,
+            "autoPause" | "autoResume" | "pausedRetentionSeconds" => require_disabled(&name, &value, NO_PAUSE)?,
+            "cpuCount" | "memoryMB" => require_disabled(&name, &value, "set `cpus` and `memory` in the template")?,
+            "mcp" | "iam" | "volumeMounts" => require_disabled(&name, &value, "omit it")?,
             _ => return Err(unknown(&name)),
         }
     }
     Ok(request)
 }
 
-fn network(fields: Map<String, Value>, request: &mut v1::CreateSandboxRequest) -> Result<(), Refusal> {
+fn network(fields: Map<String, Value>, request: &mut v1::CreateSandboxRequest) -> Result<(), HttpError> {
     for (name, value) in fields.into_iter().filter(|(_, value)| !value.is_null()) {
         let name = format!("network.{name}");
         match name.as_str() {
@@ -38,7 +38,7 @@ fn network(fields: Map<String, Value>, request: &mut v1::CreateSandboxRequest) -
             "network.denyOut" if value == json!(["0.0.0.0/0"]) => request.is_offline = true,
             "network.exposeLocalhostPorts" if value == true => {}
             "network.allowOut" | "network.denyOut" | "network.rules" => {
-                check_off(&name, &value, "set `egress` in the template, or deny all of 0.0.0.0/0")?;
+                require_disabled(&name, &value, "set `egress` in the template, or deny all of 0.0.0.0/0")?;
             }
             _ => return Err(unknown(&name)),
         }
@@ -47,7 +47,7 @@ fn network(fields: Map<String, Value>, request: &mut v1::CreateSandboxRequest) -
 }
 
 /// Returns the timeout of a `timeout` or `connect` call, in milliseconds.
-pub(super) fn timeout(mut fields: Map<String, Value>) -> Result<Option<u64>, Refusal> {
+pub(super) fn timeout(mut fields: Map<String, Value>) -> Result<Option<u64>, HttpError> {
     let seconds: Option<u64> = read("timeout", fields.remove("timeout").unwrap_or_default())?;
     // `true` requests the memory of a paused sandbox, which a running sandbox already has.
     fields.retain(|name, value| !value.is_null() && (name != "memory" || *value != true));
@@ -58,19 +58,19 @@ pub(super) fn timeout(mut fields: Map<String, Value>) -> Result<Option<u64>, Ref
 }
 
 /// The library's error would include the value, which may be a secret.
-fn read<T: DeserializeOwned>(name: &str, value: Value) -> Result<T, Refusal> {
-    serde_json::from_value(value).map_err(|_| Refusal::invalid(format!("`{name}` has a value of the wrong type")))
+fn read<T: DeserializeOwned>(name: &str, value: Value) -> Result<T, HttpError> {
+    serde_json::from_value(value).map_err(|_| HttpError::invalid(format!("`{name}` has a value of the wrong type")))
 }
 
-fn check_off(name: &str, value: &Value, advice: &str) -> Result<(), Refusal> {
+fn require_disabled(name: &str, value: &Value, advice: &str) -> Result<(), HttpError> {
     if [json!(false), json!([]), json!({}), json!({ "enabled": false })].contains(value) {
         return Ok(());
     }
-    Err(Refusal::invalid(format!("JACO does not support `{name}`: {advice}")))
+    Err(HttpError::invalid(format!("JACO does not support `{name}`: {advice}")))
 }
 
-pub(super) fn unknown(name: &str) -> Refusal {
-    Refusal::invalid(format!("JACO does not support the unknown option `{name:.80}`; omit it"))
+pub(super) fn unknown(name: &str) -> HttpError {
+    HttpError::invalid(format!("JACO does not support the unknown option `{name:.80}`; omit it"))
 }
 
 #[cfg(test)]
@@ -78,11 +78,11 @@ mod tests {
     use super::*;
 
     fn create_with(fields: &Value) -> Result<v1::CreateSandboxRequest, String> {
-        create(fields.as_object().unwrap().clone()).map_err(|refusal| refusal.message)
+        create(fields.as_object().unwrap().clone()).map_err(|error| error.message)
     }
 
     #[test]
-    fn the_defaults_of_the_sdks_pass_and_a_closed_network_is_honoured() {
+    fn sdk_defaults_are_accepted_and_network_restrictions_are_honored() {
         let usual = json!({ "templateID": "base", "timeout": 300, "autoPause": false, "autoResume": { "enabled": false },
             "secure": true, "allow_internet_access": true, "mcp": null, "envVars": {}, "metadata": {} });
         let request = create_with(&usual).unwrap();
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn an_option_that_would_be_ignored_is_refused_by_its_name() {
+    fn an_unsupported_option_is_rejected_by_name() {
         for (fields, name) in [
             (json!({ "autoPause": true }), "autoPause"),
             (json!({ "memoryMB": 4096 }), "memoryMB"),

@@ -6,48 +6,50 @@ use super::*;
 
 const GZIP: (&str, &str) = ("content-encoding", "gzip");
 
-fn packed(content: &[u8]) -> Vec<u8> {
-    let mut packer = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
-    packer.write_all(content).unwrap();
-    packer.finish().unwrap()
+fn compressed(content: &[u8]) -> Vec<u8> {
+    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    encoder.write_all(content).unwrap();
+    encoder.finish().unwrap()
 }
 
 #[tokio::test]
-async fn a_packed_upload_comes_back_as_a_download_that_no_browser_shows() {
-    let scene = Scene::start().await;
-    let (sandbox, content) = (scene.create(false).await, "<script>".repeat(100_000));
-    let written = scene.ask(&sandbox, "POST /files?path=deep/page.html", &[GZIP], packed(content.as_bytes())).await;
+async fn a_compressed_upload_is_downloaded_as_an_attachment() {
+    let fixture = Fixture::start().await;
+    let (sandbox, content) = (fixture.create(false).await, "<script>".repeat(100_000));
+    let written = fixture
+        .request_agent(&sandbox, "POST /files?path=deep/page.html", &[GZIP], compressed(content.as_bytes()))
+        .await;
     assert_eq!(written.json()[0]["name"], "page.html");
-    let read = scene.ask(&sandbox, "GET /files?path=~/deep/page.html", &[], "").await;
+    let read = fixture.request_agent(&sandbox, "GET /files?path=~/deep/page.html", &[], "").await;
     assert!(read.body == content.as_bytes());
     let fields = ["content-type", "content-disposition"].map(|name| read.headers[name].to_str().unwrap());
     assert_eq!(fields, ["application/octet-stream", "attachment"]);
 }
 
 #[tokio::test]
-async fn a_damaged_upload_leaves_the_file_as_it_was() {
-    let scene = Scene::start().await;
-    let sandbox = scene.create(false).await;
-    let file = scene.home(&sandbox).join("file");
+async fn a_corrupt_upload_leaves_the_file_unchanged() {
+    let fixture = Fixture::start().await;
+    let sandbox = fixture.create(false).await;
+    let file = fixture.home(&sandbox).join("file");
     std::fs::write(&file, "before").unwrap();
-    let whole = packed(&Vec::from_iter((0..100_000_u32).flat_map(u32::to_be_bytes)));
-    for damaged in [whole[..whole.len() / 2].to_vec(), b"no gzip at all, but long enough".to_vec()] {
-        assert_eq!(scene.ask(&sandbox, "POST /files?path=file", &[GZIP], damaged).await.status, 400);
+    let complete = compressed(&Vec::from_iter((0..100_000_u32).flat_map(u32::to_be_bytes)));
+    for damaged in [complete[..complete.len() / 2].to_vec(), b"no gzip at all, but long enough".to_vec()] {
+        assert_eq!(fixture.request_agent(&sandbox, "POST /files?path=file", &[GZIP], damaged).await.status, 400);
         jaco_testkit::eventually("it is as before", async || std::fs::read(&file).unwrap() == b"before").await;
     }
 }
 
 #[tokio::test]
-async fn a_streamed_upload_counts_only_if_its_client_stays_after_the_last_chunk() {
+async fn a_streamed_upload_is_committed_only_if_its_client_stays_connected() {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    let scene = Scene::start().await;
-    let sandbox = scene.create(false).await;
-    let home = scene.home(&sandbox);
+    let fixture = Fixture::start().await;
+    let sandbox = fixture.create(false).await;
+    let home = fixture.home(&sandbox);
     std::fs::write(home.join("file"), "before").unwrap();
     let entries = || std::fs::read_dir(&home).unwrap().count();
     let (before, (field, token)) = (entries(), access(&sandbox));
     for (stays, expected) in [(false, "before"), (true, "part")] {
-        let mut stream = TcpStream::connect(scene.address).await.unwrap();
+        let mut stream = TcpStream::connect(fixture.address).await.unwrap();
         let start = format!(
             "POST /files?path=file HTTP/1.1\r\nhost: 49983-{}.boxes.test\r\n{field}: {token}\r\nconnection: close\r\n\
              transfer-encoding: chunked\r\n\r\n4\r\npart\r\n",
@@ -66,26 +68,26 @@ async fn a_streamed_upload_counts_only_if_its_client_stays_after_the_last_chunk(
 }
 
 #[tokio::test]
-async fn a_form_has_several_files_unless_the_address_names_one() {
-    let scene = Scene::start().await;
-    let sandbox = scene.create(false).await;
+async fn a_form_may_have_several_files_unless_the_url_has_a_path() {
+    let fixture = Fixture::start().await;
+    let sandbox = fixture.create(false).await;
     let part = |name| {
         format!("--b\r\nContent-Disposition: form-data; name=\"file\"; filename=\"{name}\"\r\n\r\nof {name}\r\n")
     };
     let (form, kind) =
         (part("one") + &part("two") + "--b--\r\n", [("content-type", "multipart/form-data; boundary=b")]);
-    assert_eq!(scene.ask(&sandbox, "POST /files?path=only", &kind, form.clone()).await.status, 400);
-    assert!(!scene.home(&sandbox).join("two").exists());
-    assert_eq!(scene.ask(&sandbox, "POST /files", &kind, form).await.json()[1]["name"], "two");
-    assert_eq!(std::fs::read(scene.home(&sandbox).join("two")).unwrap(), b"of two");
+    assert_eq!(fixture.request_agent(&sandbox, "POST /files?path=only", &kind, form.clone()).await.status, 400);
+    assert!(!fixture.home(&sandbox).join("two").exists());
+    assert_eq!(fixture.request_agent(&sandbox, "POST /files", &kind, form).await.json()[1]["name"], "two");
+    assert_eq!(std::fs::read(fixture.home(&sandbox).join("two")).unwrap(), b"of two");
 }
 
 #[tokio::test]
-async fn each_mistake_with_a_file_has_its_own_code() {
-    let scene = Scene::start().await;
-    let sandbox = scene.create(false).await;
+async fn each_file_error_has_its_own_code() {
+    let fixture = Fixture::start().await;
+    let sandbox = fixture.create(false).await;
     let call = async |name: &str, message| {
-        scene.call(&sandbox, &format!("filesystem.Filesystem/{name}"), message).await.json()
+        fixture.call(&sandbox, &format!("filesystem.Filesystem/{name}"), message).await.json()
     };
     assert_eq!(call("MakeDir", json!({ "path": "a/b" })).await["entry"]["name"], "b");
     for (name, message, code) in [
@@ -100,6 +102,6 @@ async fn each_mistake_with_a_file_has_its_own_code() {
     }
     assert_eq!(call("ListDir", json!({ "path": "a", "depth": 1 })).await["entries"][0]["name"], "b");
     for (line, status) in [("GET /files?path=missing", 404), ("GET /files?path=a", 400), ("GET /files", 400)] {
-        assert_eq!(scene.ask(&sandbox, line, &[], "").await.status, status, "{line}");
+        assert_eq!(fixture.request_agent(&sandbox, line, &[], "").await.status, status, "{line}");
     }
 }

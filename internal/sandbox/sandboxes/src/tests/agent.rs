@@ -44,7 +44,7 @@ fn failure(result: Result<Reply, AgentError>) -> Failure {
 }
 
 #[tokio::test]
-async fn a_command_ends_with_all_its_output_while_its_child_goes_on() {
+async fn a_command_exits_with_all_its_output_while_its_child_keeps_running() {
     let (rig, id) = sandbox().await;
     let script =
         "(until [ -e go ] || [ ! -d $HOME ]; do sleep 0.05; done; echo unread; touch lived) & seq 100000; exit 3";
@@ -57,7 +57,7 @@ async fn a_command_ends_with_all_its_output_while_its_child_goes_on() {
 }
 
 #[tokio::test]
-async fn a_start_that_fails_is_an_error_and_leaves_the_agent_whole() {
+async fn a_failed_start_is_an_error_and_the_agent_keeps_working() {
     let (rig, id) = sandbox().await;
     let mut agent = rig.agent(&id).await.unwrap();
     for _ in 0..50 {
@@ -72,7 +72,7 @@ async fn a_start_that_fails_is_an_error_and_leaves_the_agent_whole() {
 }
 
 #[tokio::test]
-async fn a_session_passes_input_on_and_its_end_hangs_the_command_up() {
+async fn a_session_forwards_input_and_sends_sighup_when_it_closes() {
     let (rig, id) = sandbox().await;
     let start = |script: &str| v1::ExecStart {
         target: id.clone(),
@@ -81,14 +81,14 @@ async fn a_session_passes_input_on_and_its_end_hangs_the_command_up() {
         ..Default::default()
     };
     let input = v1::ExecRequest { message: Some(v1::exec_request::Message::Input(vec![b'x'; 1 << 20])) };
-    let answers = rig.sandboxes.exec(start("wc -c"), stream::iter([input]).boxed(), &owner("ann")).await.unwrap();
-    let events: Vec<_> = answers.map_ok(|answer| answer.event.unwrap()).try_collect().await.unwrap();
+    let responses = rig.sandboxes.exec(start("wc -c"), stream::iter([input]).boxed(), &owner("ann")).await.unwrap();
+    let events: Vec<_> = responses.map_ok(|response| response.event.unwrap()).try_collect().await.unwrap();
     assert_eq!(events, [Event::Stdout(b"1048576\n".into()), Event::ExitCode(0)]);
 
-    let mut answers =
+    let mut responses =
         rig.sandboxes.exec(start("echo up; sleep 60"), stream::pending().boxed(), &owner("ann")).await.unwrap();
-    answers.next().await.unwrap().unwrap();
-    drop(answers);
+    responses.next().await.unwrap().unwrap();
+    drop(responses);
     eventually("no command runs", async || {
         rig.agent(&id).await.unwrap().call(&Request::ListProcesses).await.unwrap() == Reply::Done
     })
@@ -96,7 +96,7 @@ async fn a_session_passes_input_on_and_its_end_hangs_the_command_up() {
 }
 
 #[tokio::test]
-async fn half_a_file_does_not_stay_and_a_watch_sees_all_before_the_question() {
+async fn a_partial_file_is_removed_and_a_watch_reports_all_earlier_changes() {
     let (rig, id) = sandbox().await;
     let (mut watcher, mut writer) = (rig.agent(&id).await.unwrap(), rig.agent(&id).await.unwrap());
     let Ok(Reply::Watching(watch)) =
@@ -118,14 +118,14 @@ async fn half_a_file_does_not_stay_and_a_watch_sees_all_before_the_question() {
 }
 
 #[tokio::test]
-async fn an_upload_replaces_a_file_only_when_it_is_whole() {
+async fn an_upload_replaces_a_file_only_when_it_is_complete() {
     let (rig, id) = sandbox().await;
     let path = rig.machine.containers()[&id].home.path().join("file");
     let begin = async |content: &[u8]| {
         let mut writer = rig.agent(&id).await.unwrap();
         writer.call(&Request::Write("file".into(), [].into())).await.unwrap();
-        for piece in content.chunks(wire::PIECE_BYTES) {
-            writer.send(&Request::Data(piece.into())).await.unwrap();
+        for chunk in content.chunks(wire::CHUNK_BYTES) {
+            writer.send(&Request::Data(chunk.into())).await.unwrap();
         }
         writer
     };
@@ -158,7 +158,7 @@ async fn an_upload_replaces_a_file_only_when_it_is_whole() {
 }
 
 #[tokio::test]
-async fn a_copy_into_a_sandbox_replaces_files_only_when_it_is_whole() {
+async fn a_copy_into_a_sandbox_replaces_files_only_when_it_is_complete() {
     let (rig, id) = sandbox().await;
     let home = rig.machine.containers()[&id].home.path().to_owned();
     let make =
@@ -170,8 +170,8 @@ async fn a_copy_into_a_sandbox_replaces_files_only_when_it_is_whole() {
         let action = Some(v1::exec_start::Action::CopyTo("work".into()));
         let start = v1::ExecStart { target: id.clone(), action, ..Default::default() };
         let input = v1::ExecRequest { message: Some(v1::exec_request::Message::Input(bytes.to_vec())) };
-        let answers = rig.sandboxes.exec(start, stream::iter([input]).boxed(), &owner("ann")).await.unwrap();
-        let result = answers.try_collect::<Vec<_>>().await;
+        let responses = rig.sandboxes.exec(start, stream::iter([input]).boxed(), &owner("ann")).await.unwrap();
+        let result = responses.try_collect::<Vec<_>>().await;
         eventually("the draft is gone", async || std::fs::read_dir(home.join("work")).unwrap().count() == 1).await;
         result.map(drop).map_err(|error| error.code)
     };
@@ -183,21 +183,21 @@ async fn a_copy_into_a_sandbox_replaces_files_only_when_it_is_whole() {
 }
 
 #[tokio::test]
-async fn visitors_leave_the_owner_connections() {
+async fn port_clients_cannot_exhaust_the_owners_connections() {
     let (rig, id) = sandbox().await;
-    let program = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let visit = async || {
+    let application = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let connect_client = async || {
         let mut agent = rig.agent(&id).await.unwrap();
-        agent.call(&Request::Connect(program.local_addr().unwrap().port())).await.map(|_| agent)
+        agent.call(&Request::Connect(application.local_addr().unwrap().port())).await.map(|_| agent)
     };
-    let mut visitors = Vec::new();
+    let mut clients = Vec::new();
     for _ in 0..64 {
-        visitors.push((visit().await.unwrap(), program.accept().await.unwrap()));
+        clients.push((connect_client().await.unwrap(), application.accept().await.unwrap()));
     }
-    assert!(matches!(visit().await, Err(AgentError::Failed(Failure::Busy(_)))));
+    assert!(matches!(connect_client().await, Err(AgentError::Failed(Failure::Busy(_)))));
     assert_eq!(run(&rig, &id, shell("echo mine")).await.0, "mine\n");
-    visitors.pop();
-    eventually("a visitor is let in", async || visit().await.is_ok()).await;
+    clients.pop();
+    eventually("a visitor is let in", async || connect_client().await.is_ok()).await;
 }
 
 #[tokio::test]
@@ -210,12 +210,12 @@ async fn a_sandbox_has_a_limited_number_of_connections() {
 }
 
 #[tokio::test]
-async fn an_agent_that_lies_gets_no_memory_and_no_terminal() {
+async fn a_malicious_agent_cannot_exhaust_memory_or_inject_terminal_escapes() {
     let reply_to = async |bytes: &[u8]| {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut agent = Agent::new(TcpStream::connect(listener.local_addr().unwrap()).await.unwrap(), None);
-        let (mut liar, _) = listener.accept().await.unwrap();
-        liar.write_all(bytes).await.unwrap();
+        let (mut malicious_agent, _) = listener.accept().await.unwrap();
+        malicious_agent.write_all(bytes).await.unwrap();
         tokio::time::timeout(Duration::from_secs(20), agent.reply()).await.unwrap()
     };
     // A 4 GiB frame, a frame whose list claims as many items, an unknown message, and an empty frame.

@@ -2,36 +2,36 @@
 
 use std::sync::Arc;
 
-use jaco_controlplane::Sealing;
+use jaco_controlplane::Encryption;
 use jaco_proto::v1;
 use jaco_state::Store;
 use jaco_testkit::{TestStore, cluster_meta, cluster_store, deployed, deployment_spec, eventually, service};
-use jaco_types::{Requester, Rights, Role, SandboxTemplate, ServiceSpec, UserError};
+use jaco_types::{Permissions, Requester, Role, SandboxTemplate, ServiceSpec, UserError};
 use tokio::task::JoinSet;
 
-use crate::fake::{FakeMachine, daemon, sealing_of_first_node};
+use crate::fake::{FakeMachine, daemon, encryption_of_first_node};
 use crate::{Agent, Sandboxes};
 
 pub(super) struct Rig {
     pub(super) store: TestStore,
     pub(super) machine: Arc<FakeMachine>,
     pub(super) sandboxes: Sandboxes,
-    sealing: Sealing,
+    encryption: Encryption,
     running: JoinSet<()>,
 }
 
 pub(super) fn owner(name: &str) -> Requester {
-    Requester::unlimited(name, Rights { role: Role::Sandbox, allows_privileged: false })
+    Requester::unscoped(name, Permissions { role: Role::Sandbox, allows_privileged: false })
 }
 
 impl Rig {
     /// The deployment `boxes` has the template `base`.
     pub(super) fn new(template: SandboxTemplate) -> Rig {
         let (store, machine) = (cluster_store(&["a"]), FakeMachine::new());
-        let (sealing, data_key) = sealing_of_first_node(&cluster_meta());
+        let (encryption, data_key) = encryption_of_first_node(&cluster_meta());
         store.write(|transaction| _ = transaction.put(data_key)).unwrap();
-        let sandboxes = daemon(store.store.clone(), store.clock.clone(), &machine, &sealing);
-        let mut rig = Rig { store, machine, sandboxes, sealing, running: JoinSet::new() };
+        let sandboxes = daemon(store.store.clone(), store.clock.clone(), &machine, &encryption);
+        let mut rig = Rig { store, machine, sandboxes, encryption, running: JoinSet::new() };
         rig.apply(template);
         rig.restart();
         rig
@@ -47,7 +47,7 @@ impl Rig {
     /// Starts a new daemon, which knows only the cluster state and the containers.
     pub(super) fn restart(&mut self) {
         self.running = JoinSet::new();
-        self.sandboxes = daemon(self.store.store.clone(), self.store.clock.clone(), &self.machine, &self.sealing);
+        self.sandboxes = daemon(self.store.store.clone(), self.store.clock.clone(), &self.machine, &self.encryption);
         let sandboxes = self.sandboxes.clone();
         self.running.spawn(async move { sandboxes.run().await });
     }
@@ -64,14 +64,15 @@ impl Rig {
         crate::records::by_id(&self.store.view(), id).is_some()
     }
 
-    pub(super) async fn until_gone(&self, id: &str) {
+    pub(super) async fn wait_until_removed(&self, id: &str) {
         eventually("the container is removed", async || !self.machine.containers().contains_key(id)).await;
     }
 
     /// Waits until the manager tracks this many containers, and returns their IDs.
-    pub(super) async fn until_held(&self, count: usize) -> Vec<String> {
-        let is_held = || self.sandboxes.keeper.container_count() == count && self.machine.containers().len() == count;
-        eventually("the containers are held", async || is_held()).await;
+    pub(super) async fn wait_for_containers(&self, count: usize) -> Vec<String> {
+        let is_tracked =
+            || self.sandboxes.manager.container_count() == count && self.machine.containers().len() == count;
+        eventually("the containers are held", async || is_tracked()).await;
         self.machine.containers().keys().cloned().collect()
     }
 }

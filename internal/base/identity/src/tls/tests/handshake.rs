@@ -9,7 +9,7 @@ use super::{Rig, TIMEOUT, connected, echo, handshake};
 use crate::fixture::{self, DAY_MS, INCARNATION, START_MS};
 use crate::tls::{
     AcceptError, Acceptor, ClientOptions, ConfigError, ConnectError, Connector, CredentialError, ExpectedNode,
-    LiveAuthorities, LiveCredential, Refusal, RemoteIdentity, Trust,
+    LiveAuthorities, LiveCredential, RemoteIdentity, Trust, VerifyError,
 };
 use crate::{Authority, Credential, Fingerprint, ServerOptions};
 
@@ -18,11 +18,11 @@ async fn each_side_knows_the_other_on_each_port() {
     let rig = Rig::new();
     for acceptor in [rig.api(), rig.members()] {
         let credential = rig.node(2, 30);
-        let facts = credential.certificate().facts().clone();
+        let info = credential.certificate().info().clone();
         let (mut server, mut client) = connected(&acceptor, &rig.client(Some(credential))).await;
         let expected = RemoteIdentity::Node {
             node_id: NodeId(2),
-            public_key: facts.public_key,
+            public_key: info.public_key,
             incarnation: INCARNATION,
             not_after_ms: START_MS + 30 * DAY_MS,
             expired: false,
@@ -38,14 +38,14 @@ async fn each_side_knows_the_other_on_each_port() {
 async fn the_api_port_accepts_operators_and_clients_without_a_certificate() {
     let rig = Rig::new();
     let operator = rig.operator();
-    let facts = operator.certificate().facts().clone();
+    let info = operator.certificate().info().clone();
     let (server, _client) = connected(&rig.api(), &rig.client(Some(operator))).await;
     let expected = RemoteIdentity::Operator {
         identity: OperatorName::new("ci").unwrap(),
         role: Role::Deployer,
-        public_key: facts.public_key,
-        serial: facts.serial,
-        not_after_ms: facts.not_after_ms,
+        public_key: info.public_key,
+        serial: info.serial,
+        not_after_ms: info.not_after_ms,
     };
     assert_eq!(server.remote(), &expected);
     let (mut server, mut client) = connected(&rig.api(), &rig.client(None)).await;
@@ -54,7 +54,7 @@ async fn the_api_port_accepts_operators_and_clients_without_a_certificate() {
 }
 
 /// Returns why the server rejects a client. With TLS 1.3, the client finds out on its first read.
-async fn refused_by(acceptor: &Acceptor, connector: &Connector) -> Refusal {
+async fn rejected_by(acceptor: &Acceptor, connector: &Connector) -> VerifyError {
     let (server, client) = handshake(acceptor, connector, ExpectedNode::Any).await;
     let read = match client {
         Ok(mut client) => client.read_u8().await.map_err(|error| error.to_string()),
@@ -62,7 +62,7 @@ async fn refused_by(acceptor: &Acceptor, connector: &Connector) -> Refusal {
     };
     assert!(read.is_err(), "the client goes on: {read:?}");
     match server {
-        Err(AcceptError::Refused(refusal)) => refusal,
+        Err(AcceptError::Rejected(rejection)) => rejection,
         other => panic!("{other:?}"),
     }
 }
@@ -70,15 +70,15 @@ async fn refused_by(acceptor: &Acceptor, connector: &Connector) -> Refusal {
 #[tokio::test]
 async fn the_cluster_port_is_for_nodes() {
     let rig = Rig::new();
-    assert_eq!(refused_by(&rig.members(), &rig.client(None)).await, Refusal::Missing);
-    let operator = refused_by(&rig.members(), &rig.client(Some(rig.operator()))).await;
-    assert!(matches!(operator, Refusal::NotANode { .. }), "{operator:?}");
+    assert_eq!(rejected_by(&rig.members(), &rig.client(None)).await, VerifyError::Missing);
+    let operator = rejected_by(&rig.members(), &rig.client(Some(rig.operator()))).await;
+    assert!(matches!(operator, VerifyError::NotANode { .. }), "{operator:?}");
 }
 
 /// The foreign CA has the same names but a different key, like one that an attacker creates from the cluster's public
 /// data.
 #[tokio::test]
-async fn a_foreign_authority_is_refused_on_both_sides() {
+async fn a_foreign_ca_is_rejected_on_both_sides() {
     let rig = Rig::new();
     let foreign = Authority::generate(fixture::CLUSTER, START_MS).unwrap();
     let node = || fixture::credential(&foreign, &fixture::node(&foreign, 2, 30));
@@ -86,37 +86,37 @@ async fn a_foreign_authority_is_refused_on_both_sides() {
     let (certificate, key) = fixture::node(&foreign, 2, 30);
     let disguised = Credential::new(&certificate, &key, rig.authority.certificate()).unwrap();
     for acceptor in [rig.api(), rig.members()] {
-        assert_eq!(refused_by(&acceptor, &rig.client(Some(node()))).await, Refusal::OtherAuthority);
+        assert_eq!(rejected_by(&acceptor, &rig.client(Some(node()))).await, VerifyError::UnknownCa);
     }
-    assert_eq!(refused_by(&rig.api(), &rig.client(Some(disguised))).await, Refusal::OtherAuthority);
+    assert_eq!(rejected_by(&rig.api(), &rig.client(Some(disguised))).await, VerifyError::UnknownCa);
     let operator = fixture::credential(&foreign, &fixture::operator(&foreign, "ci"));
-    assert_eq!(refused_by(&rig.api(), &rig.client(Some(operator))).await, Refusal::OtherAuthority);
+    assert_eq!(rejected_by(&rig.api(), &rig.client(Some(operator))).await, VerifyError::UnknownCa);
 
     rig.server.replace(node());
     let (_, client) = handshake(&rig.api(), &rig.client(None), ExpectedNode::Any).await;
     let error = client.unwrap_err();
-    assert!(matches!(error, ConnectError::Refused(Refusal::OtherAuthority)), "{error:?}");
+    assert!(matches!(error, ConnectError::Rejected(VerifyError::UnknownCa)), "{error:?}");
     assert_eq!(error.code(), ErrorCode::CaFingerprintMismatch);
 }
 
 #[tokio::test]
-async fn only_the_expected_node_will_do() {
+async fn only_the_expected_node_is_accepted() {
     let rig = Rig::new();
     let client = rig.client(Some(rig.node(2, 30)));
     let (_, right) = handshake(&rig.members(), &client, ExpectedNode::Only(NodeId(1))).await;
     assert_eq!(right.unwrap().remote().node_id(), Some(NodeId(1)));
     let (server, wrong) = handshake(&rig.members(), &client, ExpectedNode::Only(NodeId(3))).await;
-    let expected = Refusal::OtherNode { expected: NodeId(3), found: NodeId(1) };
-    assert!(matches!(wrong, Err(ConnectError::Refused(found)) if found == expected));
+    let expected = VerifyError::NodeMismatch { expected: NodeId(3), found: NodeId(1) };
+    assert!(matches!(wrong, Err(ConnectError::Rejected(found)) if found == expected));
     assert!(server.is_err());
 }
 
 #[tokio::test]
-async fn an_operator_is_no_server() {
+async fn an_operator_certificate_is_rejected_for_a_server() {
     let rig = Rig::new();
     rig.server.replace(rig.operator());
     let (_, client) = handshake(&rig.api(), &rig.client(None), ExpectedNode::Any).await;
-    assert!(matches!(client, Err(ConnectError::Refused(_))), "{client:?}");
+    assert!(matches!(client, Err(ConnectError::Rejected(_))), "{client:?}");
 }
 
 #[tokio::test]
@@ -134,17 +134,17 @@ async fn an_expired_node_is_accepted_on_the_api_port_only() {
         assert_eq!(expired(server.remote()), is_expired, "{now}");
         assert_eq!(server.remote().node_id().is_none(), is_expired);
         if is_expired {
-            assert_eq!(refused_by(&rig.members(), &rig.client(node())).await, Refusal::Expired);
+            assert_eq!(rejected_by(&rig.members(), &rig.client(node())).await, VerifyError::Expired);
         }
     }
     rig.clock.set(end + 90 * DAY_MS + 1000);
-    assert_eq!(refused_by(&rig.api(), &rig.client(node())).await, Refusal::Expired);
+    assert_eq!(rejected_by(&rig.api(), &rig.client(node())).await, VerifyError::Expired);
     rig.clock.set(end + 1000);
-    assert_eq!(refused_by(&rig.api(), &rig.client(Some(rig.operator()))).await, Refusal::Expired);
+    assert_eq!(rejected_by(&rig.api(), &rig.client(Some(rig.operator()))).await, VerifyError::Expired);
     // The grace period applies only to this cluster's nodes.
     let foreign = fixture::authority();
     let foreign_node = fixture::credential(&foreign, &fixture::node(&foreign, 2, 30));
-    assert_eq!(refused_by(&rig.api(), &rig.client(Some(foreign_node))).await, Refusal::OtherAuthority);
+    assert_eq!(rejected_by(&rig.api(), &rig.client(Some(foreign_node))).await, VerifyError::UnknownCa);
 }
 
 /// The handshake checks validity in whole seconds. The peer's identity applies to the entire connection, so it must do
@@ -160,23 +160,23 @@ async fn a_certificate_is_valid_throughout_its_last_second() {
 }
 
 #[tokio::test]
-async fn a_server_is_refused_while_its_certificate_is_not_valid() {
+async fn a_server_is_rejected_outside_its_certificates_validity() {
     let rig = Rig::new();
     for (now, expected) in [
-        (START_MS - DAY_MS, Refusal::NotYetValid),
-        (START_MS + 366 * DAY_MS, Refusal::Expired),
-        (START_MS + 30 * 365 * DAY_MS, Refusal::Expired),
+        (START_MS - DAY_MS, VerifyError::NotYetValid),
+        (START_MS + 366 * DAY_MS, VerifyError::Expired),
+        (START_MS + 30 * 365 * DAY_MS, VerifyError::Expired),
     ] {
         rig.clock.set(now);
         let (_, client) = handshake(&rig.api(), &rig.client(None), ExpectedNode::Any).await;
-        assert!(matches!(&client, Err(ConnectError::Refused(found)) if *found == expected), "{now}: {client:?}");
+        assert!(matches!(&client, Err(ConnectError::Rejected(found)) if *found == expected), "{now}: {client:?}");
     }
     rig.clock.set(START_MS - 59 * 60 * 1000);
     connected(&rig.api(), &rig.client(None)).await;
 }
 
 #[tokio::test]
-async fn a_pinned_client_takes_the_authority_from_the_server() {
+async fn a_pinned_client_takes_the_ca_from_the_server() {
     let rig = Rig::new();
     let client = rig.trusting(Trust::Pinned(rig.authority.fingerprint()), None);
     let (mut server, mut stream) = connected(&rig.api(), &client).await;
@@ -204,20 +204,20 @@ async fn a_pinned_client_reports_both_fingerprints() {
 
 /// The CA certificate is public, so presenting it with a certificate that it did not sign must not help.
 #[tokio::test]
-async fn a_pinned_client_is_not_fooled_by_a_copied_authority() {
+async fn a_pinned_client_is_not_fooled_by_a_copied_ca_certificate() {
     let rig = Rig::new();
     let foreign = fixture::authority();
     let (certificate, key) = fixture::node(&foreign, 1, 30);
     rig.server.replace(Credential::new(&certificate, &key, rig.authority.certificate()).unwrap());
     let client = rig.trusting(Trust::Pinned(rig.authority.fingerprint()), None);
     let (_, client) = handshake(&rig.api(), &client, ExpectedNode::Any).await;
-    assert!(matches!(client, Err(ConnectError::Refused(Refusal::OtherAuthority))), "{client:?}");
+    assert!(matches!(client, Err(ConnectError::Rejected(VerifyError::UnknownCa))), "{client:?}");
     // A pinned certificate must be a CA certificate.
     let (leaf, key) = fixture::node(&rig.authority, 1, 30);
     rig.server.replace(Credential::new(&leaf, &key, &leaf).unwrap());
     let client = rig.trusting(Trust::Pinned(leaf.fingerprint()), None);
     let (_, client) = handshake(&rig.api(), &client, ExpectedNode::Any).await;
-    assert!(matches!(client, Err(ConnectError::Refused(_))), "{client:?}");
+    assert!(matches!(client, Err(ConnectError::Rejected(_))), "{client:?}");
 }
 
 #[tokio::test]
@@ -245,28 +245,28 @@ async fn a_renewal_is_seen_by_the_next_handshake_and_by_no_open_connection() {
 
     let (mut new_server, mut new_client) = connected(&acceptor, &connector).await;
     let after = (key(new_server.remote()), key(new_client.remote()));
-    assert_eq!(after.0, live.current().certificate().facts().public_key);
-    assert_eq!(after.1, rig.server.current().certificate().facts().public_key);
+    assert_eq!(after.0, live.current().certificate().info().public_key);
+    assert_eq!(after.1, rig.server.current().certificate().info().public_key);
     assert!(after.0 != before.0 && after.1 != before.1);
     echo(&mut new_server, &mut new_client).await;
     echo(&mut server, &mut client).await;
 }
 
 #[tokio::test]
-async fn certificates_and_keys_that_do_not_belong_together_are_refused() {
+async fn mismatched_certificates_and_keys_are_rejected() {
     let rig = Rig::new();
     let ((certificate, _), (_, other_key)) =
         (fixture::node(&rig.authority, 1, 30), fixture::node(&rig.authority, 1, 30));
     let mixed = Credential::new(&certificate, &other_key, rig.authority.certificate());
     assert!(matches!(mixed, Err(CredentialError::Mismatch { .. })));
-    assert!(matches!(LiveAuthorities::new(&[certificate]), Err(ConfigError::NotAnAuthority { .. })));
+    assert!(matches!(LiveAuthorities::new(&[certificate]), Err(ConfigError::NotACa { .. })));
     let shown = format!("{:?} {:?}", rig.server, rig.api());
     assert!(!shown.to_lowercase().contains("private"), "{shown}");
 }
 
 /// Both CAs are trusted during a rotation. Connections verified against the old one close when it is dropped.
 #[tokio::test]
-async fn connections_end_when_the_authority_of_their_remote_end_is_replaced() {
+async fn connections_close_when_their_peers_ca_is_dropped() {
     let rig = Rig::new();
     let next = fixture::authority();
     let (old, new) = (rig.authority.certificate().clone(), next.certificate().clone());
@@ -284,7 +284,7 @@ async fn connections_end_when_the_authority_of_their_remote_end_is_replaced() {
     old_client.write_all(b"x").await.unwrap();
     old_client.flush().await.unwrap();
     assert_eq!(old_server.read_u8().await.unwrap_err().kind(), std::io::ErrorKind::ConnectionAborted);
-    let (refused, _) = handshake(&acceptor, &with_old, ExpectedNode::Any).await;
-    assert!(matches!(refused, Err(AcceptError::Refused(Refusal::OtherAuthority))), "{refused:?}");
+    let (rejected, _) = handshake(&acceptor, &with_old, ExpectedNode::Any).await;
+    assert!(matches!(rejected, Err(AcceptError::Rejected(VerifyError::UnknownCa))), "{rejected:?}");
     assert_eq!(trusted.issuer(&fixture::node(&next, 4, 30).0), Some(new));
 }

@@ -11,7 +11,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream
 
 use super::{Rig, TIMEOUT};
 use crate::Fingerprint;
-use crate::tls::{AcceptError, Acceptor, ConnectError, ExpectedNode, Refusal, Trust};
+use crate::tls::{AcceptError, Acceptor, ConnectError, ExpectedNode, Trust, VerifyError};
 
 /// A stream that records the bytes that are written to it.
 struct Recorder {
@@ -56,7 +56,7 @@ fn records(bytes: &[u8]) -> Vec<(u8, usize)> {
 }
 
 /// Connects a client that must reject the server. It may send its hello and an alert, but no certificate or data.
-async fn refuses_and_sends_nothing(rig: &Rig, trust: Trust, expected: ExpectedNode) -> ConnectError {
+async fn rejects_and_sends_nothing(rig: &Rig, trust: Trust, expected: ExpectedNode) -> ConnectError {
     let connector = rig.trusting(trust, Some(rig.operator()));
     let (near, far) = tokio::io::duplex(64 * 1024);
     let written = Arc::new(Mutex::new(Vec::new()));
@@ -76,9 +76,9 @@ async fn refuses_and_sends_nothing(rig: &Rig, trust: Trust, expected: ExpectedNo
 }
 
 #[tokio::test]
-async fn another_authority_is_sent_nothing() {
+async fn a_server_with_another_ca_is_sent_nothing() {
     let trust = Trust::Pinned(Fingerprint::of_der(b"another"));
-    let error = refuses_and_sends_nothing(&Rig::new(), trust, ExpectedNode::Any).await;
+    let error = rejects_and_sends_nothing(&Rig::new(), trust, ExpectedNode::Any).await;
     assert!(matches!(error, ConnectError::FingerprintMismatch { .. }), "{error:?}");
 }
 
@@ -88,8 +88,8 @@ async fn a_node_of_another_name_is_sent_nothing() {
     let authority = rig.authority.certificate().clone();
     for trust in [Trust::Pinned(authority.fingerprint()), Trust::Authority(authority)] {
         let expected = ExpectedNode::Named("beta".parse().unwrap());
-        let error = refuses_and_sends_nothing(&rig, trust, expected).await;
-        assert!(matches!(error, ConnectError::Refused(Refusal::OtherName { .. })), "{error:?}");
+        let error = rejects_and_sends_nothing(&rig, trust, expected).await;
+        assert!(matches!(error, ConnectError::Rejected(VerifyError::NameMismatch { .. })), "{error:?}");
     }
 }
 
@@ -115,29 +115,29 @@ fn tls12_hello() -> Vec<u8> {
 }
 
 /// Sends these bytes to a server, and returns its response and its error.
-async fn answer(acceptor: &Acceptor, bytes: &[u8]) -> (Vec<u8>, AcceptError) {
+async fn response(acceptor: &Acceptor, bytes: &[u8]) -> (Vec<u8>, AcceptError) {
     let (mut near, far) = tokio::io::duplex(1024 * 1024);
     near.write_all(bytes).await.unwrap();
     near.shutdown().await.unwrap();
     let error = acceptor.accept(far).await.err().unwrap();
-    let mut answer = Vec::new();
-    near.read_to_end(&mut answer).await.unwrap();
-    (answer, error)
+    let mut response = Vec::new();
+    near.read_to_end(&mut response).await.unwrap();
+    (response, error)
 }
 
 #[tokio::test]
-async fn tls_1_2_is_refused_on_both_ports() {
+async fn tls_1_2_is_rejected_on_both_ports() {
     let rig = Rig::new();
     for acceptor in [rig.api(), rig.members()] {
-        let (answer, error) = answer(&acceptor, &tls12_hello()).await;
+        let (response, error) = response(&acceptor, &tls12_hello()).await;
         assert!(matches!(error, AcceptError::Protocol { .. }), "{error:?}");
         // A fatal alert, `protocol_version`.
-        assert_eq!((answer[0], &answer[5..]), (21, &[2, 70][..]), "{error}");
+        assert_eq!((response[0], &response[5..]), (21, &[2, 70][..]), "{error}");
     }
 }
 
 #[tokio::test]
-async fn a_server_of_tls_1_2_is_refused() {
+async fn a_tls_1_2_server_is_rejected() {
     let rig = Rig::new();
     let (near, mut far) = tokio::io::duplex(64 * 1024);
     let server = async {
@@ -146,10 +146,10 @@ async fn a_server_of_tls_1_2_is_refused() {
         let mut body = vec![0; usize::from(u16::from_be_bytes([hello[3], hello[4]]))];
         far.read_exact(&mut body).await.unwrap();
         // TLS 1.2 ServerHello: version, random, no session, ECDHE-ECDSA with AES-128-GCM, no compression.
-        let mut answer = vec![22, 3, 3, 0, 42, 2, 0, 0, 38, 3, 3];
-        answer.extend_from_slice(&[0x5a; 32]);
-        answer.extend_from_slice(&[0, 0xc0, 0x2b, 0]);
-        far.write_all(&answer).await.unwrap();
+        let mut response = vec![22, 3, 3, 0, 42, 2, 0, 0, 38, 3, 3];
+        response.extend_from_slice(&[0x5a; 32]);
+        response.extend_from_slice(&[0, 0xc0, 0x2b, 0]);
+        far.write_all(&response).await.unwrap();
         far
     };
     let connector = rig.client(None);
@@ -158,16 +158,16 @@ async fn a_server_of_tls_1_2_is_refused() {
 }
 
 #[tokio::test]
-async fn another_protocol_is_refused() {
+async fn another_protocol_is_rejected() {
     let rig = Rig::new();
-    let (_, error) = answer(&rig.api(), b"GET / HTTP/1.1\r\nhost: alpha\r\n\r\n").await;
+    let (_, error) = response(&rig.api(), b"GET / HTTP/1.1\r\nhost: alpha\r\n\r\n").await;
     assert!(matches!(error, AcceptError::Protocol { .. }), "{error:?}");
-    let (_, error) = answer(&rig.api(), b"").await;
+    let (_, error) = response(&rig.api(), b"").await;
     assert!(matches!(error, AcceptError::Io(_)), "{error:?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_silent_client_is_given_up() {
+async fn an_unresponsive_peer_times_out() {
     let rig = Rig::new();
     let (near, far) = tokio::io::duplex(1024);
     let accepted = rig.members().accept(far).await;
@@ -180,7 +180,7 @@ async fn a_silent_client_is_given_up() {
 
 /// The client sends one byte per second. The timeout covers the whole handshake, so incoming bytes do not extend it.
 #[tokio::test(start_paused = true)]
-async fn a_slow_loris_is_given_up() {
+async fn a_slowloris_client_times_out() {
     let rig = Rig::new();
     let (mut near, far) = tokio::io::duplex(1024);
     let acceptor = rig.api();
@@ -211,7 +211,7 @@ proptest! {
         let length = hello.len();
         hello[at % length] = to;
         for bytes in [noise, hello] {
-            let (_, error) = runtime.block_on(answer(&acceptor, &bytes));
+            let (_, error) = runtime.block_on(response(&acceptor, &bytes));
             prop_assert!(matches!(error, AcceptError::Protocol { .. } | AcceptError::Io(_)), "{error:?}");
         }
     }

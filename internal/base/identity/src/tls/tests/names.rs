@@ -4,7 +4,7 @@ use jaco_types::{ErrorCode, Hostname};
 
 use super::{Rig, handshake};
 use crate::fixture::{self, START_MS};
-use crate::tls::{ConnectError, ExpectedNode, NodeName, Refusal};
+use crate::tls::{ConnectError, ExpectedNode, NodeName, VerifyError};
 use crate::{CertificateRequest, NodeGrant, PrivateKey, RequestNames};
 
 /// Returns a server whose certificate has every kind of name and address.
@@ -55,19 +55,19 @@ async fn a_node_is_accepted_by_the_names_and_addresses_in_its_certificate_only()
 }
 
 #[tokio::test]
-async fn a_refusal_has_both_sides_names() {
+async fn a_name_mismatch_reports_the_expected_and_presented_names() {
     let rig = rig();
     let expected = ExpectedNode::Named("127.0.0.1".parse().unwrap());
     let (_, client) = handshake(&rig.api(), &rig.client(None), expected).await;
     let error = client.unwrap_err();
     assert_eq!(error.code(), ErrorCode::CaFingerprintMismatch);
-    let ConnectError::Refused(Refusal::OtherName { expected, found }) = error else { panic!("{error:?}") };
+    let ConnectError::Rejected(VerifyError::NameMismatch { expected, found }) = error else { panic!("{error:?}") };
     assert_eq!(expected, "127.0.0.1");
     assert_eq!(found, ["alpha", "jaco.example.org", "node_1", "10.1.2.3", "203.0.113.7", "fd00::1"]);
 }
 
 #[test]
-fn an_invalid_name_is_refused_before_a_connection_is_made() {
+fn an_invalid_name_is_rejected_before_connecting() {
     for text in ["", "a b", "127.1", "-a", "fd00::1%eth0", "*.example.org", &"a".repeat(300)] {
         let error = text.parse::<NodeName>().unwrap_err();
         assert!(error.given.len() <= 80, "{text:?}");

@@ -16,7 +16,7 @@ fn indexes(log: &VolatileLog) -> Vec<u64> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn acknowledged_writes_survive_a_power_cut_and_others_may_not() {
+async fn acknowledged_writes_survive_a_power_failure_and_others_may_not() {
     let log = Arc::new(VolatileLog::new(1, Duration::from_millis(5)..Duration::from_millis(6)));
     let acknowledged = Arc::new(AtomicU64::new(0));
     let count = || {
@@ -47,14 +47,14 @@ async fn acknowledged_writes_survive_a_power_cut_and_others_may_not() {
         () = using => {}
     }
     assert_eq!(indexes(&log), [1, 2, 3, 4, 5, 6]);
-    log.cut_power(500);
+    log.power_off(500);
     log.submit(entries(7..8), count());
     log.power_on().unwrap();
     assert_eq!(indexes(&log), [1, 2, 3, 4, 5], "half of what waited");
     assert_eq!(log.state().vote.map(|vote| vote.term), Some(1));
     assert_eq!(acknowledged.load(Ordering::Relaxed), 2);
     log.submit(entries(6..8), count());
-    log.cut_power(0);
+    log.power_off(0);
     log.power_on().unwrap();
     assert_eq!(indexes(&log), [1, 2, 3, 4, 5]);
 }

@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn an_earlier_version_reads_an_unlimited_token_and_no_limited_one() {
+    fn earlier_version_reads_unscoped_tokens_but_not_scoped_ones() {
         for (text, is_limited) in [(UNLIMITED, false), (LIMITED, true)] {
             let token: Token = serde_json::from_str(text).unwrap();
             assert_eq!((token.role, token.deployments.is_limited()), (Role::Deployer, is_limited));
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_that_is_not_understood_is_no_token() {
+    fn token_with_unrecognized_scope_is_rejected() {
         for wrong in ["[]", r#"["shop"],"services":["web"]"#] {
             assert!(serde_json::from_str::<Token>(&LIMITED.replace(r#"["shop"]"#, wrong)).is_err(), "{wrong}");
         }

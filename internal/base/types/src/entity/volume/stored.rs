@@ -73,7 +73,7 @@ impl From<StoredCopy> for VolumeCopy {
             None => CopyKind::Named,
         };
         let state = match (stored.is_older, stored.awaits_restore) {
-            (true, _) => stored.divergence.map_or(CopyState::Older, CopyState::Diverged),
+            (true, _) => stored.divergence.map_or(CopyState::Outdated, CopyState::Diverged),
             (false, true) => CopyState::AwaitsRestore,
             (false, false) => CopyState::Valid,
         };
@@ -143,7 +143,11 @@ mod tests {
     fn each_kind_and_state_keeps_its_stored_form() {
         let rows = [
             (r#""source":"data""#, CopyKind::Named, CopyState::Valid),
-            (r#""source":"data","generation":2,"is_older":true,"is_written":true"#, CopyKind::Named, CopyState::Older),
+            (
+                r#""source":"data","generation":2,"is_older":true,"is_written":true"#,
+                CopyKind::Named,
+                CopyState::Outdated,
+            ),
             (r#""source":"data","is_written":true,"awaits_restore":true"#, CopyKind::Named, CopyState::AwaitsRestore),
             (
                 r#""source":"data","is_older":true,"divergence":{"from_ms":1,"until_ms":2}"#,

@@ -42,7 +42,7 @@ fn writes() -> Vec<LogWrite> {
 }
 
 #[test]
-fn a_segment_of_format_1_is_refused_with_the_way_out_and_stays_as_it_is() {
+fn a_format_1_segment_is_rejected_with_advice_and_left_unchanged() {
     let old = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden/segment-v1.bin");
     let directory = tempfile::tempdir().unwrap();
     let path = segment_path(directory.path(), 0);
@@ -88,7 +88,7 @@ fn a_segment_of_this_format_opens() {
 }
 
 #[test]
-fn todays_records_have_the_bytes_of_the_fixture() {
+fn current_records_match_the_fixture_bytes() {
     use super::super::frame::read_frame;
     use super::super::record::{Record, RecordKind};
     use super::super::segment::SEGMENT_HEADER;

@@ -9,7 +9,7 @@ use std::path::Path;
 use super::super::frame::{encode_frame, read_frame};
 use super::super::record::RecordKind;
 use super::super::recovery::{Recovered, recover};
-use super::super::rewrite::{Disk, clear, write_again};
+use super::super::rewrite::{Disk, clear, rewrite_range};
 use super::super::segment::{SEGMENT_HEADER, segment_path};
 use super::super::{FileLog, LogStorage};
 use super::{SEGMENT, append, entry, id, options};
@@ -99,13 +99,13 @@ fn the_unproven_tail_is_on_disk_after_it_was_written_again() {
     // Another sync alone writes nothing.
     cached.sync().unwrap();
     assert_ne!(*cached.disk.borrow(), cache);
-    write_again(&cached, unproven.from.into(), unproven.to.into()).unwrap();
+    rewrite_range(&cached, unproven.from.into(), unproven.to.into()).unwrap();
     assert_eq!(*cached.disk.borrow(), cache);
     assert!(u64::from(unproven.to - unproven.from) < SEGMENT / 2, "{unproven:?}: what is proven is left alone");
 }
 
 #[test]
-fn a_crash_between_the_rewrite_and_its_sync_loses_nothing_that_was_acknowledged() {
+fn a_crash_between_the_rewrite_and_its_sync_loses_no_acknowledged_data() {
     let directory = tempfile::tempdir().unwrap();
     let (cache, disk) = unsynced(directory.path());
     let unproven = read(directory.path(), &cache).unproven;
@@ -113,9 +113,9 @@ fn a_crash_between_the_rewrite_and_its_sync_loses_nothing_that_was_acknowledged(
         let cached = Cached::new(cache.clone(), disk.clone());
         cached.fails.set(true);
         // The power fails while the rewritten sectors are in flight, so any of them may have reached the disk.
-        let mut piece = vec![0; (unproven.to - unproven.from) as usize];
-        cached.read(&mut piece, unproven.from.into()).unwrap();
-        cached.write(&piece, unproven.from.into()).unwrap();
+        let mut chunk = vec![0; (unproven.to - unproven.from) as usize];
+        cached.read(&mut chunk, unproven.from.into()).unwrap();
+        cached.write(&chunk, unproven.from.into()).unwrap();
         cached.flush(|sector| chosen >> (sector % 6) & 1 == 1);
         fs::write(segment_path(directory.path(), 0), &*cached.disk.borrow()).unwrap();
         let log = FileLog::open(options(directory.path())).unwrap();

@@ -21,23 +21,23 @@ use crate::transport::RaftTarget;
 pub(super) struct HeartbeatStream<R: Runtime> {
     target: RaftTarget,
     requests: mpsc::Sender<AppendEntriesRequest<Types<R>>>,
-    answers: BoxStream<'static, AppendResult<R>>,
+    replies: BoxStream<'static, AppendResult<R>>,
 }
 
 impl<R: Runtime> HeartbeatStream<R> {
     /// Reuses the existing stream if it is still connected to the target. Otherwise creates a new one, which connects
     /// on its first request.
-    pub(super) fn to(target: RaftTarget, kept: Option<Self>, network: &PeerNetwork) -> Self {
-        if let Some(mut kept) = kept
-            && kept.target == target
-            && kept.answers.next().now_or_never().is_none()
+    pub(super) fn to(target: RaftTarget, existing: Option<Self>, network: &PeerNetwork) -> Self {
+        if let Some(mut existing) = existing
+            && existing.target == target
+            && existing.replies.next().now_or_never().is_none()
         {
-            return kept;
+            return existing;
         }
         let (requests, mut queued) = mpsc::channel(1);
         let queued = stream::poll_fn(move |context| queued.poll_recv(context));
-        let answers = Box::pin(stream::once(append_stream(network.clone(), target.clone(), queued)).flatten());
-        HeartbeatStream { target, requests, answers }
+        let replies = Box::pin(stream::once(append_stream(network.clone(), target.clone(), queued)).flatten());
+        HeartbeatStream { target, requests, replies }
     }
 
     /// Sends a heartbeat and returns the response, unless the stream ends first. Also returns the stream if it can be
@@ -49,8 +49,8 @@ impl<R: Runtime> HeartbeatStream<R> {
         // The queue is empty, because the last request has received its response. If the queue is closed, the response
         // stream ends with the reason.
         let _closed = self.requests.try_send(request);
-        let answer = self.answers.next().await;
-        let goes_on = matches!(answer, Some(Ok(Ok(_))));
-        (answer, goes_on.then_some(self))
+        let reply = self.replies.next().await;
+        let is_open = matches!(reply, Some(Ok(Ok(_))));
+        (reply, is_open.then_some(self))
     }
 }

@@ -18,17 +18,17 @@ use crate::raft::convert::vote_to_raft;
 use crate::raft::types::Types;
 use crate::runtime::{Runtime, blocking};
 use crate::snapshot::StoredSnapshot;
-use crate::transport::{ChunkAnswer, PeerAnswer, PeerCall, SnapshotChunk, SnapshotId};
+use crate::transport::{ChunkReply, PeerCall, PeerReply, SnapshotChunk, SnapshotId};
 
 /// The number of snapshot bytes per message.
 const CHUNK_BYTES: usize = 512 << 10;
 /// The maximum number of unacknowledged chunks. Further chunks are sent while the receiver writes, but only a few,
 /// because entries and heartbeats share the connection.
-const CHUNKS_UNDER_WAY: usize = 4;
+const MAX_CHUNKS_IN_FLIGHT: usize = 4;
 /// The timeout for one chunk to reach the receiver's disk.
-const CHUNK_DEADLINE: Duration = Duration::from_secs(10);
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for the last chunk, after which the receiver reads and installs the whole state.
-const INSTALL_DEADLINE: Duration = Duration::from_secs(120);
+const INSTALL_TIMEOUT: Duration = Duration::from_secs(120);
 
 impl<R: Runtime> Link<R> {
     /// Sends a snapshot in chunks, starting after the bytes that the receiver already has.
@@ -39,14 +39,14 @@ impl<R: Runtime> Link<R> {
     ) -> Result<SnapshotResponse<Types<R>>, StreamingError<Types<R>>> {
         let id = self.read(&snapshot, StoredSnapshot::identify).await?;
         // An empty chunk queries how much the receiver has from an earlier attempt.
-        let answer = self.send_chunk(vote, &snapshot, id, 0, Vec::new()).await?;
-        if let Some(vote) = answer.installed {
+        let reply = self.send_chunk(vote, &snapshot, id, 0, Vec::new()).await?;
+        if let Some(vote) = reply.installed {
             return Ok(SnapshotResponse::new(vote_to_raft(vote)));
         }
-        let mut next = answer.have;
-        let mut under_way = FuturesOrdered::new();
+        let mut next = reply.have;
+        let mut in_flight = FuturesOrdered::new();
         loop {
-            while under_way.len() < CHUNKS_UNDER_WAY && next < id.total {
+            while in_flight.len() < MAX_CHUNKS_IN_FLIGHT && next < id.total {
                 let offset = next;
                 let bytes = self.read(&snapshot, move |snapshot| snapshot.read_at(offset, CHUNK_BYTES)).await?;
                 if bytes.is_empty() {
@@ -55,18 +55,18 @@ impl<R: Runtime> Link<R> {
                 next += bytes.len() as u64;
                 let end = next;
                 let sent = self.send_chunk(vote, &snapshot, id, offset, bytes);
-                under_way.push_back(async move { sent.await.map(|answer| (end, answer)) });
+                in_flight.push_back(async move { sent.await.map(|reply| (end, reply)) });
             }
             // The receiver has all bytes but did not install the snapshot, so there is nothing left to send.
-            let Some(answered) = under_way.next().await else { return Err(NetworkError::new(&unexpected()).into()) };
-            let (end, answer) = answered?;
-            if let Some(vote) = answer.installed {
+            let Some(result) = in_flight.next().await else { return Err(NetworkError::new(&unexpected()).into()) };
+            let (end, reply) = result?;
+            if let Some(vote) = reply.installed {
                 return Ok(SnapshotResponse::new(vote_to_raft(vote)));
             }
-            if answer.have != end {
+            if reply.have != end {
                 // The receiver did not accept this chunk, or has more bytes from elsewhere. Continue from its offset.
-                next = answer.have;
-                under_way = FuturesOrdered::new();
+                next = reply.have;
+                in_flight = FuturesOrdered::new();
             }
         }
     }
@@ -91,9 +91,9 @@ impl<R: Runtime> Link<R> {
         id: SnapshotId,
         offset: u64,
         bytes: Vec<u8>,
-    ) -> Result<ChunkAnswer, StreamingError<Types<R>>> {
+    ) -> Result<ChunkReply, StreamingError<Types<R>>> {
         let last = offset + bytes.len() as u64 >= id.total;
-        let deadline = if last { INSTALL_DEADLINE } else { CHUNK_DEADLINE };
+        let deadline = if last { INSTALL_TIMEOUT } else { CHUNK_TIMEOUT };
         let chunk = SnapshotChunk {
             vote,
             id,
@@ -105,7 +105,7 @@ impl<R: Runtime> Link<R> {
             bytes: bytes.into(),
         };
         match self.call(PeerCall::Snapshot(chunk), deadline).await {
-            Ok(PeerAnswer::Snapshot(answer)) => Ok(answer),
+            Ok(PeerReply::Snapshot(reply)) => Ok(reply),
             Ok(_other_kind) => Err(NetworkError::new(&unexpected()).into()),
             Err(error) => Err(self.error(RPCTypes::InstallSnapshot, deadline, &error).into()),
         }

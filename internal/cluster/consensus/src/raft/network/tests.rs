@@ -10,11 +10,11 @@ use crate::runtime::TokioRuntime;
 use crate::transport::BoxStream;
 
 type Request = AppendEntriesRequest<Types<TokioRuntime>>;
-type Answers = BoxStream<Result<PeerResponse, TransportError>>;
+type Responses = BoxStream<Result<PeerResponse, TransportError>>;
 
 /// A transport that supports only streams. Each stream opens immediately, and every unary call times out.
 trait StreamTransport: Send + Sync + 'static {
-    fn open(&self, target: RaftTarget, requests: BoxStream<PeerRequest>) -> Answers;
+    fn open(&self, target: RaftTarget, requests: BoxStream<PeerRequest>) -> Responses;
 }
 
 impl<T: StreamTransport> Transport for T {
@@ -31,7 +31,7 @@ impl<T: StreamTransport> Transport for T {
         &self,
         target: RaftTarget,
         requests: BoxStream<PeerRequest>,
-    ) -> BoxFuture<'static, Result<Answers, TransportError>> {
+    ) -> BoxFuture<'static, Result<Responses, TransportError>> {
         Box::pin(std::future::ready(Ok(self.open(target, requests))))
     }
 }
@@ -44,7 +44,7 @@ struct KeepingTransport {
 }
 
 impl StreamTransport for KeepingTransport {
-    fn open(&self, _target: RaftTarget, mut requests: BoxStream<PeerRequest>) -> Answers {
+    fn open(&self, _target: RaftTarget, mut requests: BoxStream<PeerRequest>) -> Responses {
         assert!(requests.next().now_or_never().flatten().is_some(), "there is something to send");
         assert!(requests.next().now_or_never().is_none(), "and then nothing for now");
         self.kept.lock().unwrap().push(requests);
@@ -72,14 +72,14 @@ fn requests(lock: Arc<tokio::sync::Mutex<()>>) -> BoxStream<Request> {
 
 fn open_gate() -> Arc<Gate> {
     let gate = Gate::new("", &Default::default(), jaco_state::View::empty);
-    gate.conclude(crate::SelfCheck::Passed);
+    gate.set_result(crate::SelfCheck::Passed);
     gate
 }
 
 /// Found by the simulation (seed 65): after a voter lost power at the wrong moment, the leader sent it no more entries.
 /// If that voter was needed for the quorum, nothing could be committed.
 #[tokio::test]
-async fn the_requests_are_dropped_when_the_answers_end_even_if_the_transport_keeps_them() {
+async fn requests_are_dropped_when_responses_end_even_if_the_transport_keeps_them() {
     let transport = Arc::new(KeepingTransport::default());
     let network = PeerNetwork::new(transport.clone(), NodeId(1), 7, Duration::from_secs(1), open_gate());
     let target = RaftTarget { node_id: NodeId(2), address: String::new() };
@@ -109,38 +109,39 @@ async fn a_node_is_reached_at_its_newest_address() {
 
 /// A node that responds to each request after a delay, and records the address of each stream.
 #[derive(Default)]
-struct AnsweringTransport {
+struct RespondingTransport {
     opened: Mutex<Vec<String>>,
-    answers_after: Arc<Mutex<Duration>>,
+    response_delay: Arc<Mutex<Duration>>,
     restarted: Arc<tokio::sync::Notify>,
 }
 
-impl StreamTransport for AnsweringTransport {
-    fn open(&self, target: RaftTarget, requests: BoxStream<PeerRequest>) -> Answers {
+impl StreamTransport for RespondingTransport {
+    fn open(&self, target: RaftTarget, requests: BoxStream<PeerRequest>) -> Responses {
         self.opened.lock().unwrap().push(target.address);
-        let answers_after = self.answers_after.clone();
-        let answers = requests.then(move |request| {
-            let pause = *answers_after.lock().unwrap();
+        let response_delay = self.response_delay.clone();
+        let responses = requests.then(move |request| {
+            let delay = *response_delay.lock().unwrap();
             async move {
-                tokio::time::sleep(pause).await;
-                let answer = AppendAnswer { outcome: Some(Outcome::Flushed(Flushed { upto: None })) };
-                Ok(PeerResponse { incarnation: 7, from: request.to, now_ms: 0, answer: PeerAnswer::Append(answer) })
+                tokio::time::sleep(delay).await;
+                let reply = AppendReply { outcome: Some(Outcome::Flushed(Flushed { upto: None })) };
+                Ok(PeerResponse { incarnation: 7, from: request.to, now_ms: 0, answer: PeerReply::Append(reply) })
             }
         });
-        Box::pin(answers.take_until(self.restarted.clone().notified_owned()))
+        Box::pin(responses.take_until(self.restarted.clone().notified_owned()))
     }
 }
 
 /// Returns whether a heartbeat, sent the way Raft sends it, receives a response within 150 ms.
-async fn is_answered(link: &mut Link<TokioRuntime>) -> bool {
+async fn gets_response(link: &mut Link<TokioRuntime>) -> bool {
     let limit = Duration::from_millis(150);
     let request = Box::pin(stream::once(async { heartbeat() }));
-    let answers = async { link.stream_append(request, RPCOption::new(limit)).await.unwrap().collect::<Vec<_>>().await };
-    matches!(tokio::time::timeout(limit, answers).await.as_deref(), Ok([Ok(Ok(None))]))
+    let responses =
+        async { link.stream_append(request, RPCOption::new(limit)).await.unwrap().collect::<Vec<_>>().await };
+    matches!(tokio::time::timeout(limit, responses).await.as_deref(), Ok([Ok(Ok(None))]))
 }
 
-async fn answering_link() -> (Arc<AnsweringTransport>, Link<TokioRuntime>) {
-    let transport = Arc::new(AnsweringTransport::default());
+async fn responding_link() -> (Arc<RespondingTransport>, Link<TokioRuntime>) {
+    let transport = Arc::new(RespondingTransport::default());
     let mut network = PeerNetwork::new(transport.clone(), NodeId(1), 7, Duration::from_secs(2), open_gate());
     let link = network.new_client(2, &RaftNode { address: "192.0.2.2:7001".to_owned() }).await;
     (transport, link)
@@ -148,25 +149,25 @@ async fn answering_link() -> (Arc<AnsweringTransport>, Link<TokioRuntime>) {
 
 #[tokio::test(start_paused = true)]
 async fn heartbeats_share_a_stream_until_the_node_restarts_or_moves() {
-    let (transport, mut link) = answering_link().await;
+    let (transport, mut link) = responding_link().await;
     for _ in 0..3 {
-        assert!(is_answered(&mut link).await);
+        assert!(gets_response(&mut link).await);
         tokio::time::sleep(Duration::from_secs(5)).await;
     }
     transport.restarted.notify_waiters();
-    assert!(is_answered(&mut link).await);
+    assert!(gets_response(&mut link).await);
     link.network.address_from_request(NodeId(2), "192.0.2.9:7001");
-    assert!(is_answered(&mut link).await);
+    assert!(gets_response(&mut link).await);
     assert_eq!(*transport.opened.lock().unwrap(), ["192.0.2.2:7001", "192.0.2.2:7001", "192.0.2.9:7001"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_late_answer_is_not_taken_for_that_of_the_next_heartbeat() {
-    let (transport, mut link) = answering_link().await;
-    assert!(is_answered(&mut link).await);
-    *transport.answers_after.lock().unwrap() = Duration::from_millis(200);
-    assert!(!is_answered(&mut link).await);
-    assert!(!is_answered(&mut link).await, "the first answer would have come after 50 ms");
-    *transport.answers_after.lock().unwrap() = Duration::ZERO;
-    assert!(is_answered(&mut link).await);
+async fn a_late_response_is_not_attributed_to_the_next_heartbeat() {
+    let (transport, mut link) = responding_link().await;
+    assert!(gets_response(&mut link).await);
+    *transport.response_delay.lock().unwrap() = Duration::from_millis(200);
+    assert!(!gets_response(&mut link).await);
+    assert!(!gets_response(&mut link).await, "the first answer would have come after 50 ms");
+    *transport.response_delay.lock().unwrap() = Duration::ZERO;
+    assert!(gets_response(&mut link).await);
 }

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use super::super::Inner;
 use crate::runtime::Runtime;
 use crate::transport::{
-    PeerAnswer, PeerCall, ProposalAnswer, ProposalRequest, ProposalsRequest, RaftTarget, TransportError,
+    PeerCall, PeerReply, ProposalReply, ProposalRequest, ProposalsRequest, RaftTarget, TransportError,
 };
 
 /// The maximum number of proposals in a message, and in the queue.
@@ -28,13 +28,13 @@ const MAX_PROPOSALS: usize = 1024;
 const MAX_BYTES: usize = 512 * 1024;
 /// How long the leader may be unresponsive while a response is pending, as a multiple of `election_max`. Its heartbeats
 /// count as activity.
-const MAX_SILENCE: u32 = 4;
+const UNRESPONSIVE_TIMEOUT_FACTOR: u32 = 4;
 
-type Answered = Result<ProposalAnswer, TransportError>;
+type ForwardResult = Result<ProposalReply, TransportError>;
 
 struct Queued {
     proposal: ProposalRequest,
-    answer: oneshot::Sender<Answered>,
+    response: oneshot::Sender<ForwardResult>,
 }
 
 /// Forwards this node's proposals to the leader, on one stream at a time.
@@ -64,9 +64,9 @@ impl Forwarder {
     }
 
     /// Sends a proposal to `target` and waits for the response. The caller sets the deadline.
-    pub(super) async fn send(&self, target: &RaftTarget, proposal: ProposalRequest) -> Answered {
-        let (answer, receiver) = oneshot::channel();
-        if self.queue(target).send(Queued { proposal, answer }).await.is_err() {
+    pub(super) async fn send(&self, target: &RaftTarget, proposal: ProposalRequest) -> ForwardResult {
+        let (response, receiver) = oneshot::channel();
+        if self.queue(target).send(Queued { proposal, response }).await.is_err() {
             return Err(not_sent());
         }
         // No response means that the store has stopped.
@@ -120,29 +120,29 @@ async fn serve<R: Runtime>(inner: Arc<Inner<R>>, NewStream { target, queue }: Ne
         .map(move |message| network.request(leader, PeerCall::Proposals(message)));
     // Only a failure to open the stream proves that the leader has received nothing.
     let after_opening = |error| match error {
-        TransportError::Refused(_) => error,
+        TransportError::Rejected(_) => error,
         TransportError::Unreachable { .. } | TransportError::TimedOut => TransportError::TimedOut,
     };
     let opening = inner.network.stream(target, Box::pin(requests));
-    let answers = opening.map_ok(|answers| answers.map_err(after_opening)).try_flatten_stream().boxed();
-    exchange(queue, messages, answers, || overdue(&inner, leader)).await;
+    let responses = opening.map_ok(|responses| responses.map_err(after_opening)).try_flatten_stream().boxed();
+    exchange(queue, messages, responses, || overdue(&inner, leader)).await;
 }
 
 /// Sends queued proposals and distributes their results, until a message fails or another stream replaces this one.
 async fn exchange<F: Future<Output = ()>>(
     mut queue: mpsc::Receiver<Queued>,
     messages: mpsc::Sender<ProposalsRequest>,
-    answers: impl Stream<Item = Result<PeerAnswer, TransportError>>,
+    responses: impl Stream<Item = Result<PeerReply, TransportError>>,
     overdue: impl Fn() -> F,
 ) {
-    let mut answers = std::pin::pin!(answers);
+    let mut responses = std::pin::pin!(responses);
     let unsent = loop {
         let first = tokio::select! {
             biased;
             // A stream that breaks while it is idle must not take the next proposal, whose outcome would then be
             // unknown.
-            ended = answers.next() => break match ended {
-                Some(Err(refused @ TransportError::Refused(_))) => refused,
+            ended = responses.next() => break match ended {
+                Some(Err(rejected @ TransportError::Rejected(_))) => rejected,
                 Some(_) | None => not_sent(),
             },
             first = queue.recv() => first,
@@ -155,31 +155,34 @@ async fn exchange<F: Future<Output = ()>>(
         // The channel is empty, because the last message has received its response. If the channel is closed, the
         // response stream ends with the reason.
         let _ = messages.try_send(ProposalsRequest { proposals });
-        let answer = tokio::select! {
+        let response = tokio::select! {
             biased;
-            answer = answers.next() => answer.unwrap_or(Err(TransportError::TimedOut)),
+            response = responses.next() => response.unwrap_or(Err(TransportError::TimedOut)),
             () = overdue() => Err(TransportError::TimedOut),
         };
-        if hand_out(answer, callers).is_err() {
+        if deliver_results(response, callers).is_err() {
             break not_sent();
         }
     };
     queue.close();
     while let Some(queued) = queue.recv().await {
-        let _ = queued.answer.send(Err(unsent.clone()));
+        let _ = queued.response.send(Err(unsent.clone()));
     }
 }
 
 /// Takes the proposals for one message from the queue, skipping those whose caller has stopped waiting.
-fn gather(first: Queued, queue: &mut mpsc::Receiver<Queued>) -> (Vec<ProposalRequest>, Vec<oneshot::Sender<Answered>>) {
+fn gather(
+    first: Queued,
+    queue: &mut mpsc::Receiver<Queued>,
+) -> (Vec<ProposalRequest>, Vec<oneshot::Sender<ForwardResult>>) {
     let mut proposals = Vec::new();
     let mut callers = Vec::new();
     let mut bytes = 0;
     let queued = std::iter::once(first).chain(std::iter::from_fn(|| queue.try_recv().ok()));
-    for Queued { proposal, answer } in queued.filter(|queued| !queued.answer.is_closed()).take(MAX_PROPOSALS) {
+    for Queued { proposal, response } in queued.filter(|queued| !queued.response.is_closed()).take(MAX_PROPOSALS) {
         bytes += proposal.entry.len();
         proposals.push(proposal);
-        callers.push(answer);
+        callers.push(response);
         if bytes >= MAX_BYTES {
             break;
         }
@@ -189,18 +192,18 @@ fn gather(first: Queued, queue: &mut mpsc::Receiver<Queued>) -> (Vec<ProposalReq
 
 /// Delivers each result to its caller, if that is still waiting. An error for the whole message goes to all callers,
 /// and is returned.
-fn hand_out(
-    answer: Result<PeerAnswer, TransportError>,
-    callers: Vec<oneshot::Sender<Answered>>,
+fn deliver_results(
+    response: Result<PeerReply, TransportError>,
+    callers: Vec<oneshot::Sender<ForwardResult>>,
 ) -> Result<(), TransportError> {
-    let error = match answer {
-        Ok(PeerAnswer::Proposals(answer)) if answer.results.len() == callers.len() => {
-            for (caller, result) in callers.into_iter().zip(answer.results) {
-                let _ = caller.send(result.into_result().map_err(TransportError::Refused));
+    let error = match response {
+        Ok(PeerReply::Proposals(response)) if response.results.len() == callers.len() => {
+            for (caller, result) in callers.into_iter().zip(response.results) {
+                let _ = caller.send(result.into_result().map_err(TransportError::Rejected));
             }
             return Ok(());
         }
-        Ok(_unfitting) => TransportError::TimedOut,
+        Ok(_mismatched) => TransportError::TimedOut,
         Err(error) => error,
     };
     for caller in callers {
@@ -218,8 +221,11 @@ async fn overdue<R: Runtime>(inner: &Inner<R>, leader: NodeId) {
         let has_successor = inner.has_successor(leader);
         tokio::time::sleep(inner.timing.retry).await;
         let waited = since.elapsed();
-        let silence = inner.last_leader.silence(leader).map_or(waited, |silence| silence.min(waited));
-        if has_successor || silence > MAX_SILENCE * inner.timing.election_max || waited > inner.limits.deadline {
+        let idle_time = inner.last_leader.since_contact(leader).map_or(waited, |idle_time| idle_time.min(waited));
+        if has_successor
+            || idle_time > UNRESPONSIVE_TIMEOUT_FACTOR * inner.timing.election_max
+            || waited > inner.limits.request_timeout
+        {
             return;
         }
     }

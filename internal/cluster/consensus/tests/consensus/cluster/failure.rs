@@ -7,7 +7,7 @@ use jaco_testkit::MemoryCluster;
 use jaco_types::NodeId;
 use tokio::time::Instant;
 
-use super::{SEED, agree, keys, node, shutdown, write, write_again};
+use super::{SEED, agree, keys, node, shutdown, write, write_with_retry};
 
 fn all() -> impl Iterator<Item = NodeId> {
     (1..=5).map(node)
@@ -21,7 +21,7 @@ async fn a_lost_leader_is_replaced_and_nothing_acknowledged_is_lost() {
         let begun = Instant::now();
         cluster.crash(node(1)).await;
         let second = cluster.store(node(2)).unwrap().clone();
-        write_again(&second, "b").await;
+        write_with_retry(&second, "b").await;
         assert!(begun.elapsed() < Duration::from_secs(2), "{:?}", begun.elapsed());
         cluster.open(node(1)).await.unwrap();
         agree(&cluster, &["a", "b"]).await;
@@ -30,14 +30,14 @@ async fn a_lost_leader_is_replaced_and_nothing_acknowledged_is_lost() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn writes_go_on_about_a_second_after_the_loss_of_the_leader_and_always_within_two() {
+async fn writes_resume_about_a_second_after_leader_loss_and_always_within_two() {
     let mut outages = Vec::new();
     for seed in 1..=41 {
         let mut cluster = MemoryCluster::start(seed, 3).await.unwrap();
         tokio::time::sleep(Duration::from_millis(500 + 7 * seed)).await;
         let begun = Instant::now();
         cluster.crash(node(1)).await;
-        write_again(cluster.store(node(2)).unwrap(), "a").await;
+        write_with_retry(cluster.store(node(2)).unwrap(), "a").await;
         outages.push(begun.elapsed());
         shutdown(&mut cluster).await;
     }
@@ -46,7 +46,7 @@ async fn writes_go_on_about_a_second_after_the_loss_of_the_leader_and_always_wit
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_without_its_majority_neither_acts_nor_acknowledges() {
+async fn a_leader_without_a_quorum_neither_acts_nor_acknowledges() {
     let mut cluster = MemoryCluster::start(SEED, 3).await.unwrap();
     let old = cluster.store(node(1)).unwrap().clone();
     write(&old, "a").await.unwrap();
@@ -58,7 +58,7 @@ async fn a_leader_without_its_majority_neither_acts_nor_acknowledges() {
     assert!(begun.elapsed() < Duration::from_secs(4), "{:?}", begun.elapsed());
 
     let second = cluster.store(node(2)).unwrap().clone();
-    write_again(&second, "b").await;
+    write_with_retry(&second, "b").await;
     cluster.network.heal();
     agree(&cluster, &["a", "b"]).await;
     cluster.until("it follows", |_| old.status().leader.is_some_and(|leader| leader != node(1))).await.unwrap();
@@ -66,7 +66,7 @@ async fn a_leader_without_its_majority_neither_acts_nor_acknowledges() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_write_under_way_when_the_majority_is_lost_has_an_unknown_outcome() {
+async fn a_write_in_flight_when_the_quorum_is_lost_has_an_unknown_outcome() {
     let mut cluster = MemoryCluster::start(SEED, 3).await.unwrap();
     let old = cluster.store(node(1)).unwrap().clone();
     cluster.network.isolate(node(1), all());
@@ -74,29 +74,29 @@ async fn a_write_under_way_when_the_majority_is_lost_has_an_unknown_outcome() {
     assert_eq!(write(&old, "lost").await, Err(ProposeError::OutcomeUnknown));
     cluster.network.heal();
     let second = cluster.store(node(2)).unwrap().clone();
-    write_again(&second, "b").await;
+    write_with_retry(&second, "b").await;
     agree(&cluster, &["b"]).await;
     shutdown(&mut cluster).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_minority_reports_that_the_majority_is_lost() {
+async fn a_minority_reports_quorum_loss() {
     let mut cluster = MemoryCluster::start(SEED, 3).await.unwrap();
-    let cut_off = cluster.store(node(3)).unwrap().clone();
+    let partitioned = cluster.store(node(3)).unwrap().clone();
     cluster.crash(node(1)).await;
     cluster.crash(node(2)).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
     let begun = Instant::now();
-    assert_eq!(write(&cut_off, "lost").await, Err(ProposeError::QuorumLost));
+    assert_eq!(write(&partitioned, "lost").await, Err(ProposeError::QuorumLost));
     assert!(begun.elapsed() < Duration::from_secs(4), "{:?}", begun.elapsed());
     let begun = Instant::now();
-    assert_eq!(cut_off.linearizable_view().await.err(), Some(ProposeError::QuorumLost));
+    assert_eq!(partitioned.linearizable_view().await.err(), Some(ProposeError::QuorumLost));
     assert!(begun.elapsed() < Duration::from_secs(4), "{:?}", begun.elapsed());
     shutdown(&mut cluster).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_follower_cut_off_and_back_does_not_depose_a_healthy_leader() {
+async fn a_follower_returning_from_a_partition_does_not_depose_a_healthy_leader() {
     let mut cluster = MemoryCluster::start(SEED, 3).await.unwrap();
     let leader = cluster.store(node(1)).unwrap().clone();
     let term = leader.status().term;
@@ -121,7 +121,7 @@ async fn a_follower_cut_off_and_back_does_not_depose_a_healthy_leader() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_receives_no_answers_is_replaced() {
+async fn a_leader_that_receives_no_responses_is_replaced() {
     let mut cluster = MemoryCluster::start(SEED, 3).await.unwrap();
     let old = cluster.store(node(1)).unwrap().clone();
     write(&old, "a").await.unwrap();
@@ -131,7 +131,7 @@ async fn a_leader_that_receives_no_answers_is_replaced() {
     cluster.until("another leads", |cluster| cluster.leader().is_some_and(|leader| leader != node(1))).await.unwrap();
     let leader = cluster.leader().unwrap();
     let leader = cluster.store(leader).unwrap().clone();
-    write_again(&leader, "b").await;
+    write_with_retry(&leader, "b").await;
     assert_eq!(keys(&old.view()), ["a"]);
     cluster.network.heal();
     agree(&cluster, &["a", "b"]).await;
@@ -139,7 +139,7 @@ async fn a_leader_that_receives_no_answers_is_replaced() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_read_under_way_when_its_node_stops_ends_with_it() {
+async fn a_read_in_flight_fails_when_its_node_stops() {
     let mut cluster = MemoryCluster::start(SEED, 3).await.unwrap();
     let follower = cluster.store(node(2)).unwrap().clone();
     cluster.until("it follows", |_| follower.status().leader == Some(node(1))).await.unwrap();

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use jaco_consensus::{PeerService, RefusalCode};
+use jaco_consensus::{PeerService, RejectionCode};
 use jaco_state::{Check, Leadership, ProposeError, Store};
-use jaco_testkit::{Fate, INCARNATION, MemoryCluster, target};
+use jaco_testkit::{Delivery, INCARNATION, MemoryCluster, target};
 use jaco_types::{Claim, Stored};
 
 use super::{SEED, agree, claim, keys, node, request_of, shutdown, write, write_of};
@@ -26,7 +26,7 @@ async fn a_follower_writes_through_the_leader_and_shows_it_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn refusals_and_repeated_requests_are_the_same_on_every_node() {
+async fn rejections_and_retries_behave_the_same_on_every_node() {
     let mut cluster = MemoryCluster::start(SEED, 3).await.unwrap();
     let (second, third) = (cluster.store(node(2)).unwrap().clone(), cluster.store(node(3)).unwrap().clone());
     let mut request = request_of("a", &second);
@@ -37,13 +37,13 @@ async fn refusals_and_repeated_requests_are_the_same_on_every_node() {
     assert_eq!((again.index, again.reply, again.repeated), (first.index, first.reply, true));
     let mut conflicting = write_of("a");
     conflicting.check_absent::<Claim>(claim("a").key());
-    let refused = third.propose(conflicting).await.unwrap_err();
-    assert!(matches!(refused, ProposeError::Refused { failed: Check::Absent { .. }, .. }), "{refused}");
+    let error = third.propose(conflicting).await.unwrap_err();
+    assert!(matches!(error, ProposeError::CheckFailed { failed: Check::Absent { .. }, .. }), "{error}");
     shutdown(&mut cluster).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_plan_of_a_leader_is_never_forwarded() {
+async fn a_leader_only_transaction_is_never_forwarded() {
     let mut cluster = MemoryCluster::start(SEED, 3).await.unwrap();
     let Leadership::Leader { term } = cluster.store(node(1)).unwrap().leadership() else { panic!("node 1 leads") };
     let mut plan = write_of("a");
@@ -54,7 +54,7 @@ async fn the_plan_of_a_leader_is_never_forwarded() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_election_passes_unnoticed_by_a_write() {
+async fn a_write_succeeds_during_an_election() {
     let mut cluster = MemoryCluster::start(SEED, 3).await.unwrap();
     cluster.crash(node(1)).await;
     write(cluster.store(node(2)).unwrap(), "a").await.unwrap();
@@ -63,7 +63,7 @@ async fn an_election_passes_unnoticed_by_a_write() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lost_answer_is_an_unknown_outcome_and_the_same_request_resolves_it() {
+async fn a_lost_response_is_an_unknown_outcome_that_a_retry_resolves() {
     let mut cluster = MemoryCluster::start(SEED, 3).await.unwrap();
     let follower = cluster.store(node(2)).unwrap().clone();
     let request = request_of("a", &follower);
@@ -76,13 +76,13 @@ async fn a_lost_answer_is_an_unknown_outcome_and_the_same_request_resolves_it() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lost_request_for_a_read_is_sent_again() {
+async fn a_lost_read_request_is_retried() {
     let mut cluster = MemoryCluster::start(SEED, 3).await.unwrap();
     write(cluster.store(node(1)).unwrap(), "a").await.unwrap();
     let lost = std::sync::atomic::AtomicU64::new(0);
-    cluster.network.judge(move |_, _, request| {
+    cluster.network.filter(move |_, _, request| {
         let first = request.kind() == "read_index" && lost.fetch_add(1, std::sync::atomic::Ordering::Relaxed) == 0;
-        if first { Fate::Lost } else { Fate::Delivered }
+        if first { Delivery::Lost } else { Delivery::Delivered }
     });
     let view = cluster.store(node(2)).unwrap().linearizable_view().await.unwrap();
     assert_eq!(keys(&view), ["a"]);
@@ -119,7 +119,7 @@ async fn each_of_many_proposals_in_a_message_has_its_own_outcome() {
     for (number, outcome) in outcomes {
         match outcome {
             Ok(commit) if number % 5 != 0 => assert!(indexes.insert(commit.index), "{number}"),
-            Err(ProposeError::Refused { failed: Check::Absent { .. }, .. }) if number % 5 == 0 => {}
+            Err(ProposeError::CheckFailed { failed: Check::Absent { .. }, .. }) if number % 5 == 0 => {}
             other => panic!("{number}: {other:?}"),
         }
     }
@@ -130,7 +130,7 @@ async fn each_of_many_proposals_in_a_message_has_its_own_outcome() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_write_sent_to_a_leader_that_dies_has_an_unknown_outcome_and_the_next_one_finds_the_new_leader() {
+async fn a_write_to_a_dying_leader_is_unknown_and_its_retry_finds_the_new_leader() {
     let mut cluster = MemoryCluster::start(SEED, 3).await.unwrap();
     let follower = cluster.store(node(2)).unwrap().clone();
     // Opens the stream to the leader.
@@ -151,30 +151,31 @@ async fn a_write_sent_to_a_leader_that_dies_has_an_unknown_outcome_and_the_next_
 }
 
 #[tokio::test(start_paused = true)]
-async fn requests_with_a_wrong_sender_receiver_or_incarnation_are_refused() {
+async fn requests_with_a_wrong_sender_receiver_or_incarnation_are_rejected() {
     let mut cluster = MemoryCluster::start(SEED, 3).await.unwrap();
     let request = forwarded("a", 2);
     let leader = cluster.store(node(1)).unwrap().clone();
-    let code = |response: jaco_consensus::PeerResponse| response.refusal().map(jaco_consensus::Refusal::code);
+    let code = |response: jaco_consensus::PeerResponse| response.rejection().map(jaco_consensus::Rejection::code);
 
     assert_eq!(code(leader.receive(node(2), request.clone()).await), None);
-    assert_eq!(code(leader.receive(node(3), request.clone()).await), Some(RefusalCode::OtherSender));
+    assert_eq!(code(leader.receive(node(3), request.clone()).await), Some(RejectionCode::OtherSender));
     let mut other_incarnation = request.clone();
     other_incarnation.incarnation += 1;
-    assert_eq!(code(leader.receive(node(2), other_incarnation.clone()).await), Some(RefusalCode::OtherIncarnation));
+    assert_eq!(code(leader.receive(node(2), other_incarnation.clone()).await), Some(RejectionCode::OtherIncarnation));
     let mut other_node = request.clone();
     other_node.to = node(3);
-    assert_eq!(code(leader.receive(node(2), other_node).await), Some(RefusalCode::OtherNode));
-    let answer = leader.receive_encoded(node(2), b"nonsense".as_slice().into()).await;
-    let answer = jaco_consensus::PeerResponse::decode(answer).unwrap();
-    assert_eq!(code(answer), Some(RefusalCode::Malformed));
+    assert_eq!(code(leader.receive(node(2), other_node).await), Some(RejectionCode::OtherNode));
+    let reply = leader.receive_encoded(node(2), b"nonsense".as_slice().into()).await;
+    let reply = jaco_consensus::PeerResponse::decode(reply).unwrap();
+    assert_eq!(code(reply), Some(RejectionCode::Malformed));
 
     // The same applies on a stream, which accepts either only entries or only batched proposals.
-    for (wrong, expected) in [(other_incarnation, RefusalCode::OtherIncarnation), (request, RefusalCode::Malformed)] {
+    for (wrong, expected) in [(other_incarnation, RejectionCode::OtherIncarnation), (request, RejectionCode::Malformed)]
+    {
         use futures_util::StreamExt;
         let stream = leader.receive_stream(node(2), Box::pin(futures_util::stream::iter([wrong])));
-        let answers: Vec<_> = stream.collect().await;
-        assert_eq!(answers.into_iter().map(code).collect::<Vec<_>>(), [Some(expected)]);
+        let responses: Vec<_> = stream.collect().await;
+        assert_eq!(responses.into_iter().map(code).collect::<Vec<_>>(), [Some(expected)]);
     }
     shutdown(&mut cluster).await;
 }
@@ -201,7 +202,7 @@ fn name(text: &str) -> jaco_types::OperatorName {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_forwarded_write_is_judged_again_by_the_leader() {
+async fn a_forwarded_write_is_authorized_again_by_the_leader() {
     let mut cluster = MemoryCluster::start(SEED, 3).await.unwrap();
     let (leader, follower) = (cluster.store(node(1)).unwrap().clone(), cluster.store(node(2)).unwrap().clone());
     let token = |revoked_at_ms| jaco_types::Token {
@@ -230,11 +231,11 @@ async fn a_forwarded_write_is_judged_again_by_the_leader() {
     cluster.network.cut(node(1), node(2));
     leader.propose(put(token(Some(2)))).await.unwrap();
     cluster.network.heal();
-    let refused = follower.propose(write_as("ops", "b")).await.unwrap_err();
-    assert!(matches!(refused, ProposeError::NotPermitted { .. }), "{refused}");
-    assert_eq!(refused.user_error().code, jaco_types::ErrorCode::PermissionDenied);
-    let refused = follower.propose(write_as("runtime", "b")).await.unwrap_err();
-    assert!(matches!(refused, ProposeError::NotPermitted { .. }), "{refused}");
+    let error = follower.propose(write_as("ops", "b")).await.unwrap_err();
+    assert!(matches!(error, ProposeError::NotPermitted { .. }), "{error}");
+    assert_eq!(error.user_error().code, jaco_types::ErrorCode::PermissionDenied);
+    let error = follower.propose(write_as("runtime", "b")).await.unwrap_err();
+    assert!(matches!(error, ProposeError::NotPermitted { .. }), "{error}");
     agree(&cluster, &["a"]).await;
     shutdown(&mut cluster).await;
 }
@@ -253,8 +254,8 @@ async fn a_removed_node_learns_only_that_it_was_removed() {
         removed_at_ms: 1,
     });
     leader.propose(tombstone).await.unwrap();
-    let answer = leader.receive(node(3), request).await;
-    assert_eq!(answer.refusal().map(jaco_consensus::Refusal::code), Some(RefusalCode::NodeRemoved));
+    let reply = leader.receive(node(3), request).await;
+    assert_eq!(reply.rejection().map(jaco_consensus::Rejection::code), Some(RejectionCode::NodeRemoved));
     assert_eq!(write(&third, "b").await, Err(ProposeError::NodeRemoved));
     shutdown(&mut cluster).await;
 }

@@ -21,14 +21,14 @@ async fn heartbeats_for(cluster: &MemoryCluster, receiver: NodeId, between_reads
     let begun = Instant::now();
     let mut sent = BTreeSet::new();
     let mut next_read = begun;
-    let mut looks = tokio::time::interval(SECOND / 50);
-    while looks.tick().await < begun + 10 * SECOND {
+    let mut polls = tokio::time::interval(SECOND / 50);
+    while polls.tick().await < begun + 10 * SECOND {
         if Instant::now() >= next_read {
             next_read += between_reads;
             leader.linearizable_view().await.unwrap();
         }
         let member = leader.status().members.into_iter().find(|member| member.node_id == receiver).unwrap();
-        sent.insert(Instant::now() - member.heard.unwrap());
+        sent.insert(Instant::now() - member.since_response.unwrap());
     }
     let sent = Vec::from_iter(sent.split_off(&begun));
     (sent.len(), sent.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap())
@@ -53,10 +53,10 @@ async fn a_learner_gets_its_heartbeats_however_often_the_leader_reads() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_election_is_dated_although_nobody_asks_for_the_last_majority() {
+async fn an_election_counts_as_quorum_contact_when_it_happens_not_when_queried() {
     let cluster = MemoryCluster::start(SEED, 3).await.unwrap();
     cluster.store(node(1)).unwrap().transfer_leadership(node(2)).await.unwrap();
     sleep(4 * SECOND).await;
-    let since = cluster.store(node(3)).unwrap().since_majority();
+    let since = cluster.store(node(3)).unwrap().since_quorum_contact();
     assert!(since > 3 * SECOND, "{since:?}");
 }

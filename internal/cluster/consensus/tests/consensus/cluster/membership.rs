@@ -9,7 +9,7 @@ use jaco_testkit::{MemoryCluster, target};
 use jaco_types::NodeId;
 use tokio::time::Instant;
 
-use super::{SEED, agree, keys, node, shutdown, write, write_again};
+use super::{SEED, agree, keys, node, shutdown, write, write_with_retry};
 
 fn set(ids: impl IntoIterator<Item = u64>) -> BTreeSet<NodeId> {
     ids.into_iter().map(node).collect()
@@ -42,7 +42,7 @@ async fn a_node_joins_catches_up_votes_and_leaves() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_step_that_is_wrong_changes_nothing_and_says_why() {
+async fn an_invalid_change_has_no_effect_and_reports_why() {
     let mut cluster = MemoryCluster::start(SEED, 3).await.unwrap();
     let (leader, follower) = (cluster.store(node(1)).unwrap().clone(), cluster.store(node(2)).unwrap().clone());
     let not_leader = Err(MembershipError::NotLeader { leader: Some(node(1)) });
@@ -63,8 +63,8 @@ async fn a_leader_that_has_removed_itself_changes_the_group_no_further() {
     let leader = cluster.store(node(1)).unwrap().clone();
     leader.change_voters(set([2, 3])).await.unwrap();
     leader.remove_member(node(1)).await.unwrap();
-    let refused = leader.add_learner(target(node(4))).await;
-    assert!(matches!(refused, Err(MembershipError::NotLeader { .. })), "{refused:?}");
+    let result = leader.add_learner(target(node(4))).await;
+    assert!(matches!(result, Err(MembershipError::NotLeader { .. })), "{result:?}");
     shutdown(&mut cluster).await;
 }
 
@@ -82,7 +82,7 @@ async fn leadership_goes_to_the_chosen_voter() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_stops_hands_over_first() {
+async fn a_stopping_leader_transfers_leadership_first() {
     let mut cluster = MemoryCluster::start(SEED, 3).await.unwrap();
     let second = cluster.store(node(2)).unwrap().clone();
     let begun = Instant::now();
@@ -106,7 +106,7 @@ async fn a_cluster_grows_from_three_to_five_and_survives_the_loss_of_two() {
     cluster.crash(node(1)).await;
     cluster.crash(node(2)).await;
     let fifth = cluster.store(node(5)).unwrap().clone();
-    write_again(&fifth, "a").await;
+    write_with_retry(&fifth, "a").await;
     agree(&cluster, &["a"]).await;
     shutdown(&mut cluster).await;
 }

@@ -25,10 +25,10 @@ async fn with_quota(bytes: u64) -> (MemoryCluster, SeededStore, Deployments) {
 }
 
 async fn apply(deployments: &Deployments, name: &str, replicas: u32, filler: usize) -> Result<Applied, UserError> {
-    apply_again(deployments, name, replicas, filler, None).await
+    apply_with_id(deployments, name, replicas, filler, None).await
 }
 
-async fn apply_again(
+async fn apply_with_id(
     deployments: &Deployments,
     name: &str,
     replicas: u32,
@@ -46,8 +46,8 @@ async fn apply_again(
     deployments.apply(command).await
 }
 
-fn is_refused<T>(answer: Result<T, UserError>) -> bool {
-    answer.is_err_and(|error| {
+fn is_rejected<T>(result: Result<T, UserError>) -> bool {
+    result.is_err_and(|error| {
         assert_eq!(error.code, ErrorCode::RequestTooLarge, "{error}");
         error.details["reason"] == "store_quota" && error.details["limit"] == QUOTA.to_string()
     })
@@ -63,10 +63,10 @@ async fn a_full_store_accepts_changes_that_free_space_or_that_the_cluster_needs(
     let mut last = None;
     for number in 0..100u8 {
         let id = RequestId { base_index: store.view().index(), token: [number; 16] };
-        match apply_again(&deployments, &format!("fill-{number}"), 0, 20_000, Some(id)).await {
+        match apply_with_id(&deployments, &format!("fill-{number}"), 0, 20_000, Some(id)).await {
             Ok(_) => last = Some((number, id)),
-            Err(refused) => {
-                assert!(is_refused::<()>(Err(refused)));
+            Err(error) => {
+                assert!(is_rejected::<()>(Err(error)));
                 break;
             }
         }
@@ -82,7 +82,7 @@ async fn a_full_store_accepts_changes_that_free_space_or_that_the_cluster_needs(
     store.propose(observed).await.unwrap();
     assert!(store.status().store.percent() >= 100);
 
-    assert!(is_refused(apply(&deployments, "shop", 1, 10).await));
+    assert!(is_rejected(apply(&deployments, "shop", 1, 10).await));
     let token = NewToken {
         identity: OperatorName::new("ci").unwrap(),
         hash: "ab".repeat(32),
@@ -98,12 +98,12 @@ async fn a_full_store_accepts_changes_that_free_space_or_that_the_cluster_needs(
         assert!(matches!(store.propose(issued).await, Err(ProposeError::QuotaExceeded { .. })));
     }
 
-    let again = apply_again(&deployments, &format!("fill-{number}"), 0, 20_000, Some(id)).await.unwrap();
+    let again = apply_with_id(&deployments, &format!("fill-{number}"), 0, 20_000, Some(id)).await.unwrap();
     assert_eq!(again.revision, 1, "a repeated request gets the answer of its first try");
     let rolled_back = deployments.rollback("shop", None, &Requester::local(), None).await.unwrap();
     assert_eq!(rolled_back.revision, 1);
     assert!(
-        is_refused(deployments.rollback("shop", Some(2), &Requester::local(), None).await),
+        is_rejected(deployments.rollback("shop", Some(2), &Requester::local(), None).await),
         "back to more replicas"
     );
 
@@ -116,10 +116,10 @@ async fn a_full_store_accepts_changes_that_free_space_or_that_the_cluster_needs(
 
 /// No scheduler runs here, so replicas stay unscheduled, as they do while it is busy.
 #[tokio::test(start_paused = true)]
-async fn replicas_count_before_they_are_placed() {
+async fn replicas_count_before_they_are_scheduled() {
     let (mut cluster, store, deployments) = with_quota(QUOTA).await;
     apply(&deployments, "a", 50, 10).await.unwrap();
-    assert!(is_refused(apply(&deployments, "b", 50, 10).await));
+    assert!(is_rejected(apply(&deployments, "b", 50, 10).await));
     assert!(store.view().record_bytes() < QUOTA / 10);
     assert_eq!(store.view().count::<Deployment>(), 1);
     apply(&deployments, "a", 10, 10).await.unwrap();

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use jaco_consensus::Limits;
 use jaco_state::{Store, Transaction};
-use jaco_testkit::{Fate, MemoryCluster, SeededStore, target};
+use jaco_testkit::{Delivery, MemoryCluster, SeededStore, target};
 use jaco_types::Claim;
 
 use super::{SEED, claim, keys, node, shutdown, write};
@@ -14,13 +14,13 @@ use super::{SEED, claim, keys, node, shutdown, write};
 /// Starts a cluster with this many megabytes of state, all of it in a snapshot and no longer in the log.
 async fn filled(megabytes: u32) -> (MemoryCluster, SeededStore) {
     let mut cluster = MemoryCluster::new(SEED);
-    cluster.limits = Limits { kept_entries: 0, ..Limits::default() };
+    cluster.limits = Limits { retained_entries: 0, ..Limits::default() };
     cluster.grow(1).await.unwrap();
     let leader = cluster.store(node(1)).unwrap().clone();
-    for piece in 0..megabytes {
+    for batch in 0..megabytes {
         let mut transaction = Transaction::new("local");
         for record in 0..300 {
-            let key = format!("{piece}-{record:03}");
+            let key = format!("{batch}-{record:03}");
             transaction.put(Claim { detail: "d".repeat(3_000), ..claim(&key) });
         }
         leader.propose(transaction).await.unwrap();
@@ -33,21 +33,21 @@ async fn filled(megabytes: u32) -> (MemoryCluster, SeededStore) {
     (cluster, leader)
 }
 
-/// Counts the snapshot bytes on the network. The first `most` chunks arrive, and all later ones are lost.
-fn count(cluster: &MemoryCluster, most: u64) -> Arc<AtomicU64> {
+/// Counts the snapshot bytes on the network. The first `max_chunks` chunks arrive, and all later ones are lost.
+fn count(cluster: &MemoryCluster, max_chunks: u64) -> Arc<AtomicU64> {
     let bytes = Arc::new(AtomicU64::new(0));
     let (counted, chunks) = (bytes.clone(), AtomicU64::new(0));
-    cluster.network.judge(move |_, _, request| {
+    cluster.network.filter(move |_, _, request| {
         if request.kind() != "snapshot" {
-            return Fate::Delivered;
+            return Delivery::Delivered;
         }
-        if chunks.fetch_add(1, Ordering::Relaxed) >= most {
-            return Fate::Lost;
+        if chunks.fetch_add(1, Ordering::Relaxed) >= max_chunks {
+            return Delivery::Lost;
         }
         let size = request.encode().len() as u64;
         assert!(size <= (1 << 20) + 1_000, "a piece of {size} bytes");
         counted.fetch_add(size, Ordering::Relaxed);
-        Fate::Delivered
+        Delivery::Delivered
     });
     bytes
 }
@@ -61,7 +61,7 @@ async fn caught_up(cluster: &MemoryCluster, leader: &SeededStore, id: u64) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_fresh_learner_gets_a_snapshot_in_pieces() {
+async fn a_new_learner_receives_a_snapshot_in_chunks() {
     let (mut cluster, leader) = filled(6).await;
     let sent = count(&cluster, u64::MAX);
     cluster.open(node(2)).await.unwrap();
@@ -80,9 +80,9 @@ async fn a_fresh_learner_gets_a_snapshot_in_pieces() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_broken_transfer_goes_on_where_it_broke_also_after_a_crash() {
+async fn an_interrupted_transfer_resumes_even_after_a_crash() {
     let (mut cluster, leader) = filled(14).await;
-    let whole = {
+    let total = {
         let snapshots = cluster.disk(node(1)).unwrap().snapshots.clone();
         let name = jaco_consensus::SnapshotStorage::list(&*snapshots).unwrap().pop().unwrap();
         jaco_consensus::SnapshotStorage::size(&*snapshots, &name).unwrap().unwrap()
@@ -98,7 +98,7 @@ async fn a_broken_transfer_goes_on_where_it_broke_also_after_a_crash() {
     cluster.open(node(2)).await.unwrap();
     caught_up(&cluster, &leader, 2).await;
     // Eight of the ten mebibytes had been synced.
-    let (rest, left) = (rest.load(Ordering::Relaxed), whole - (8 << 20));
-    assert!(rest >= left && rest < left + 10_000, "{rest} bytes were sent where {left} of {whole} were left");
+    let (rest, left) = (rest.load(Ordering::Relaxed), total - (8 << 20));
+    assert!(rest >= left && rest < left + 10_000, "{rest} bytes were sent where {left} of {total} were left");
     shutdown(&mut cluster).await;
 }

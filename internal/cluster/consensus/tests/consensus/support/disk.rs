@@ -16,7 +16,7 @@ pub(crate) fn can_mount(test: &str) -> bool {
     if !is_permitted {
         println!("SKIPPED {test}: it mounts a file system, which needs CAP_SYS_ADMIN");
     }
-    is_permitted && jaco_testkit::has_programs(&["mkfs.ext4"])
+    is_permitted && jaco_testkit::has_executables(&["mkfs.ext4"])
 }
 
 fn run(program: &str, arguments: &[&str]) {
@@ -41,17 +41,17 @@ impl LoopDisk {
     pub(crate) fn new(megabytes: u64) -> LoopDisk {
         let scratch = tempfile::Builder::new().prefix("jaco-controlplane-test-").tempdir().unwrap();
         let image = scratch.path().join("image");
-        LoopDisk::make(scratch, image, megabytes, true)
+        LoopDisk::create(scratch, image, megabytes, true)
     }
 
     /// Creates and mounts a disk whose image is in this directory. It has no journal, so that only file writes can
     /// fail.
     pub(crate) fn within(directory: &Path, megabytes: u64) -> LoopDisk {
         let scratch = tempfile::Builder::new().prefix("jaco-controlplane-test-").tempdir().unwrap();
-        LoopDisk::make(scratch, directory.join("image"), megabytes, false)
+        LoopDisk::create(scratch, directory.join("image"), megabytes, false)
     }
 
-    fn make(scratch: TempDir, image: PathBuf, megabytes: u64, journal: bool) -> LoopDisk {
+    fn create(scratch: TempDir, image: PathBuf, megabytes: u64, journal: bool) -> LoopDisk {
         File::create(&image).unwrap().set_len(megabytes << 20).unwrap();
         let features = if journal { "has_journal" } else { "^has_journal" };
         run("mkfs.ext4", &["-q", "-F", "-O", features, "-E", "nodiscard,lazy_itable_init=0", text(&image)]);
@@ -95,7 +95,7 @@ impl LoopDisk {
     /// Simulates a power failure: nothing more reaches the disk, the in-memory part of the journal is lost, and every
     /// call fails.
     #[allow(unsafe_code)] // There is no safe wrapper for this ext4 ioctl.
-    pub(crate) fn cut_power(&self) {
+    pub(crate) fn power_off(&self) {
         /// `EXT4_IOC_SHUTDOWN`, `_IOR('X', 125, __u32)`.
         const SHUTDOWN: libc::c_ulong = 0x8004_587d;
         /// `EXT4_GOING_FLAGS_NOLOGFLUSH`: do not write out the journal first.

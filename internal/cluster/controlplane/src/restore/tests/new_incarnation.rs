@@ -1,15 +1,15 @@
-use jaco_identity::SealSecretKey;
+use jaco_identity::EncryptionSecretKey;
 use jaco_state::{Command, EntryMeta, Outcome, RequestId, Transaction, View};
 use jaco_testkit::{INCARNATION, deployed, deployment_spec, replica_desired, replica_observed, service};
 use jaco_types::{
-    Claim, ClaimKind, ClusterMeta, DataKey, ErrorCode, ExclusiveSlot, JoinToken, Mark, Node, NodeId, NodeMark,
-    NodeStatus, ReplicaDesired, ReplicaObserved, ReplicaState, Subnet, Tombstone,
+    Claim, ClaimKind, ClusterMeta, DataKey, ErrorCode, ExclusiveSlot, JoinToken, Node, NodeId, NodeMark, NodeStatus,
+    ReplicaDesired, ReplicaObserved, ReplicaState, SequenceNumber, Subnet, Tombstone,
 };
 
+use crate::encryption::Encryption;
 use crate::restore::new_incarnation::{
-    FoundRepository, INDEX_GAP, NewIncarnation, Origin, begin_incarnation, open_with_recovery_key,
+    FoundRepository, INDEX_GAP, NewIncarnation, Origin, begin_incarnation, decrypt_data_keys,
 };
-use crate::sealing::Sealing;
 use crate::testing::{Founded, NOW_MS, join_token, node_ids, node_with_keys, tokens};
 
 const NEW: u64 = 50;
@@ -37,7 +37,7 @@ fn old_cluster() -> Founded {
             detail: String::new(),
         };
         let subnet = Subnet {
-            scope: jaco_types::Scope::of(
+            scope: jaco_types::NetworkScope::of(
                 &deployed.deployment.name.clone(),
                 &jaco_types::NetworkName::new("default").unwrap(),
             ),
@@ -64,7 +64,7 @@ fn old_cluster() -> Founded {
 
 struct Restored {
     view: View,
-    sealing: Sealing,
+    encryption: Encryption,
     machine: jaco_state::StateMachine,
 }
 
@@ -73,20 +73,20 @@ fn restored(old: &Founded, old_nodes_are_off: bool) -> Restored {
 }
 
 fn restored_from(old: &Founded, old_nodes_are_off: bool, repository: Option<FoundRepository>) -> Restored {
-    let seal = SealSecretKey::generate().unwrap();
+    let encryption_key = EncryptionSecretKey::generate().unwrap();
     let new = NewIncarnation {
         feature_level: jaco_consensus::FEATURE_LEVEL,
         origin: Origin::Backup,
-        node: node_with_keys(NEW, "fresh", &seal),
+        node: node_with_keys(NEW, "fresh", &encryption_key),
         incarnation: 0xbeef,
         now_ms: NOW_MS + 5_000_000,
         old_nodes_are_off,
         repository,
     };
-    let sealing = Sealing::new(NodeId(NEW), seal);
-    let keys = open_with_recovery_key(&old.view(), &old.recovery).unwrap();
-    let machine = begin_incarnation(old.machine.clone(), &new, &keys, &sealing).unwrap();
-    Restored { view: machine.view(), sealing, machine }
+    let encryption = Encryption::new(NodeId(NEW), encryption_key);
+    let keys = decrypt_data_keys(&old.view(), &old.recovery).unwrap();
+    let machine = begin_incarnation(old.machine.clone(), &new, &keys, &encryption).unwrap();
+    Restored { view: machine.view(), encryption, machine }
 }
 
 fn recovered(old: &Founded, old_nodes_are_off: bool) -> View {
@@ -99,7 +99,7 @@ fn recovered(old: &Founded, old_nodes_are_off: bool) -> View {
         old_nodes_are_off,
         repository: None,
     };
-    begin_incarnation(old.machine.clone(), &new, &old.keyring(), &old.sealing()).unwrap().view()
+    begin_incarnation(old.machine.clone(), &new, &old.keyring(), &old.encryption()).unwrap().view()
 }
 
 fn slots(view: &View) -> Vec<(String, NodeId, bool)> {
@@ -111,8 +111,8 @@ fn a_restored_cluster_has_one_node_and_every_record_that_belongs_to_no_node() {
     let old = old_cluster();
     let new = restored(&old, false).view;
     assert_eq!(node_ids(&new), [NodeId(NEW)]);
-    let buried: Vec<NodeId> = new.list::<Tombstone>().map(|tombstone| tombstone.node).collect();
-    assert_eq!(buried, [NodeId(1), NodeId(2), NodeId(3)]);
+    let tombstones: Vec<NodeId> = new.list::<Tombstone>().map(|tombstone| tombstone.node).collect();
+    assert_eq!(tombstones, [NodeId(1), NodeId(2), NodeId(3)]);
     let statuses: Vec<NodeId> = new.list::<NodeStatus>().map(|status| status.id).collect();
     assert_eq!(statuses, [NodeId(NEW)]);
     assert_eq!((new.count::<Subnet>(), new.count::<ReplicaObserved>(), new.count::<JoinToken>()), (0, 0, 0));
@@ -130,7 +130,7 @@ fn a_restored_cluster_has_one_node_and_every_record_that_belongs_to_no_node() {
 }
 
 #[test]
-fn the_log_continues_far_beyond_the_old_one_and_old_requests_are_refused() {
+fn the_log_continues_far_beyond_the_old_one_and_old_requests_are_rejected() {
     let old = old_cluster();
     let mut new = restored(&old, false);
     assert!(new.view.index() >= old.view().index() + INDEX_GAP);
@@ -144,30 +144,30 @@ fn the_log_continues_far_beyond_the_old_one_and_old_requests_are_refused() {
 }
 
 #[test]
-fn only_the_remaining_node_and_the_recovery_key_open_sealed_values() {
+fn only_the_remaining_node_and_the_recovery_key_can_decrypt_values() {
     let old = old_cluster();
     let new = restored(&old, false);
-    assert_eq!(new.sealing.authority(&new.view).unwrap().key_pem().as_str(), old.authority_key);
-    let keys = open_with_recovery_key(&new.view, &old.recovery).unwrap();
+    assert_eq!(new.encryption.authority(&new.view).unwrap().key_pem().as_str(), old.authority_key);
+    let keys = decrypt_data_keys(&new.view, &old.recovery).unwrap();
     assert_eq!(keys.newest_epoch(), Some(2), "the old members have held the first one");
     let records: Vec<&DataKey> = new.view.list::<DataKey>().collect();
     assert_eq!(records.len(), 1);
     let holders: Vec<&String> = records[0].copies.keys().collect();
     assert_eq!(holders, [&NodeId(NEW).to_string()]);
-    assert!(old.sealing().authority(&new.view).is_err());
+    assert!(old.encryption().authority(&new.view).is_err());
 }
 
 #[test]
-fn the_recovery_key_of_another_cluster_is_refused() {
+fn the_recovery_key_of_another_cluster_is_rejected() {
     let old = old_cluster();
     let other = jaco_identity::RecoveryKey::generate().unwrap();
-    let error = open_with_recovery_key(&old.view(), &other).unwrap_err();
+    let error = decrypt_data_keys(&old.view(), &other).unwrap_err();
     assert_eq!(error.code, ErrorCode::ValidationFailed);
     assert!(error.message.contains("not the recovery key"), "{}", error.message);
 }
 
 #[test]
-fn exclusive_replicas_wait_until_an_operator_says_that_the_old_nodes_are_off() {
+fn exclusive_replicas_wait_until_the_old_nodes_are_confirmed_off() {
     let old = old_cluster();
     let held = ExclusiveSlot::OLD_INCARNATION;
     let expected = |owner: NodeId| vec![("shop-db-0".to_owned(), owner, false), ("shop-db-1".to_owned(), owner, false)];
@@ -188,15 +188,15 @@ fn a_recovered_cluster_keeps_what_its_node_runs() {
     let old = old_cluster();
     let view = recovered(&old, false);
     assert_eq!(node_ids(&view), [NodeId(1)]);
-    let buried: Vec<NodeId> = view.list::<Tombstone>().map(|tombstone| tombstone.node).collect();
-    assert_eq!(buried, [NodeId(2), NodeId(3)]);
+    let tombstones: Vec<NodeId> = view.list::<Tombstone>().map(|tombstone| tombstone.node).collect();
+    assert_eq!(tombstones, [NodeId(2), NodeId(3)]);
     let observed: Vec<NodeId> = view.list::<ReplicaObserved>().map(|replica| replica.node).collect();
     assert_eq!(observed, [NodeId(1), NodeId(1)]);
     let subnets: Vec<NodeId> = view.list::<Subnet>().map(|subnet| subnet.node).collect();
     assert_eq!(subnets, [NodeId(1)]);
     assert_eq!(view.list::<Claim>().filter(|claim| claim.kind == ClaimKind::Subnet).count(), 1);
     assert_eq!(view.audit().filter(|event| event.event == "cluster_recovered").count(), 1);
-    assert_eq!(old.sealing().authority(&view).unwrap().key_pem().as_str(), old.authority_key);
+    assert_eq!(old.encryption().authority(&view).unwrap().key_pem().as_str(), old.authority_key);
     let holders: Vec<String> = view.list::<DataKey>().flat_map(|key| key.copies.keys().cloned()).collect();
     assert_eq!(holders, [NodeId(1).to_string()]);
 }
@@ -219,13 +219,20 @@ fn a_state_of_any_size_becomes_a_new_incarnation() {
 }
 
 #[test]
-fn a_new_incarnation_knows_no_mark_that_its_disk_lacks_and_keeps_data_waiting() {
+fn a_new_incarnation_resets_sequence_numbers_and_keeps_data_waiting() {
     let mut old = old_cluster();
     let mut transaction = Transaction::new("test");
-    transaction.put(ClusterMeta { feature_level: ClusterMeta::MARKS_LEVEL, ..old.view().cluster().unwrap().clone() });
+    transaction.put(ClusterMeta {
+        feature_level: ClusterMeta::SEQUENCE_NUMBERS_LEVEL,
+        ..old.view().cluster().unwrap().clone()
+    });
     let waiting = |id| NodeMark { data_waits: true, ..NodeMark::unmarked(NodeId(id)) };
     for id in 1..=3 {
-        transaction.put(NodeMark { mark: Mark { count: 9, id }, address: "old:7001".to_owned(), ..waiting(id) });
+        transaction.put(NodeMark {
+            mark: SequenceNumber { count: 9, id },
+            address: "old:7001".to_owned(),
+            ..waiting(id)
+        });
     }
     old.commit(transaction);
     assert_eq!(recovered(&old, true).list::<NodeMark>().collect::<Vec<_>>(), [&waiting(1)]);
@@ -233,21 +240,27 @@ fn a_new_incarnation_knows_no_mark_that_its_disk_lacks_and_keeps_data_waiting() 
 }
 
 #[test]
-fn a_recovery_on_a_node_that_was_put_back_keeps_its_data_waiting() {
-    let (mut old, folder) = (old_cluster(), tempfile::tempdir().unwrap());
+fn a_recovery_on_a_node_restored_from_a_snapshot_keeps_its_data_waiting() {
+    let (mut old, dir) = (old_cluster(), tempfile::tempdir().unwrap());
     let own = old.node.id;
-    let has_gone_back = |old: &Founded| jaco_consensus::has_data_gone_back(folder.path(), own, &old.view()).unwrap();
+    let is_restored_from_snapshot =
+        |old: &Founded| jaco_consensus::has_reverted_data(dir.path(), own, &old.view()).unwrap();
     let shop = jaco_types::DeploymentName::new("shop").unwrap();
     let copy = jaco_types::VolumeCopy::new("data".to_owned(), own, shop, "data".to_owned());
     let mut transaction = Transaction::new("test");
-    transaction.put(ClusterMeta { feature_level: ClusterMeta::MARKS_LEVEL, ..old.view().cluster().unwrap().clone() });
+    transaction.put(ClusterMeta {
+        feature_level: ClusterMeta::SEQUENCE_NUMBERS_LEVEL,
+        ..old.view().cluster().unwrap().clone()
+    });
     transaction.put(jaco_types::VolumeCopy { is_written: true, ..copy });
     old.commit(transaction);
-    assert!(!has_gone_back(&old));
+    assert!(!is_restored_from_snapshot(&old));
     old.commit(
-        Transaction::new("test").put(NodeMark { mark: Mark { count: 9, id: 1 }, ..NodeMark::unmarked(own) }).clone(),
+        Transaction::new("test")
+            .put(NodeMark { mark: SequenceNumber { count: 9, id: 1 }, ..NodeMark::unmarked(own) })
+            .clone(),
     );
-    assert!(has_gone_back(&old));
+    assert!(is_restored_from_snapshot(&old));
 
     let (origin, node) = (Origin::NodeWithOldData, old.node.clone());
     let new = NewIncarnation {
@@ -259,24 +272,24 @@ fn a_recovery_on_a_node_that_was_put_back_keeps_its_data_waiting() {
         old_nodes_are_off: true,
         repository: None,
     };
-    let view = begin_incarnation(old.machine.clone(), &new, &old.keyring(), &old.sealing()).unwrap().view();
+    let view = begin_incarnation(old.machine.clone(), &new, &old.keyring(), &old.encryption()).unwrap().view();
     assert_eq!(view.get::<NodeMark>(&own.to_string()), Some(&NodeMark { data_waits: true, ..NodeMark::unmarked(own) }));
 }
 
 #[test]
-fn a_replica_of_which_an_old_backup_knows_only_that_it_had_anonymous_volumes_waits_for_a_choice() {
+fn a_replica_with_unrecorded_anonymous_volumes_waits_for_the_operator() {
     let mut old = old_cluster();
     let seen = old.view().get::<ReplicaObserved>("shop-web-1").unwrap().clone();
     old.commit(Transaction::new("test").put(ReplicaObserved { has_anonymous_volumes: true, ..seen }).clone());
     assert!(!old.view().records_volumes());
     let view = restored(&old, true).view;
-    let waits = &jaco_scheduler::rehearse(&view, &jaco_testkit::deployment_name("shop")).unwrap().unplaced["web"];
+    let waits = &jaco_scheduler::plan_dry_run(&view, &jaco_testkit::deployment_name("shop")).unwrap().unplaced["web"];
     assert!(waits.contains("was on b") && waits.contains("`jaco volume start-empty shop/web-1:unknown`"), "{waits}");
     assert_eq!((view.records_volumes(), view.count::<jaco_types::VolumeCopy>()), (true, 1));
 }
 
 #[test]
-fn an_anonymous_volume_that_only_the_spec_of_an_old_backup_names_waits_too() {
+fn an_anonymous_volume_known_only_from_an_old_spec_waits_too() {
     let mut old = old_cluster();
     let mut revision = old.view().list::<jaco_types::DeploymentRevision>().last().unwrap().clone();
     let mounts = &mut std::sync::Arc::make_mut(&mut revision.spec).services.get_mut("web").unwrap().container.mounts;
@@ -318,8 +331,8 @@ fn a_restored_cluster_is_marked_and_has_no_alert_to_resolve() {
     use jaco_types::{AlertState, BackupSettings, CLUSTER_KEY};
     let mut old = old_cluster();
     let open = AlertState { alerts: [("node_down:h1".to_owned(), Default::default())].into(), ..Default::default() };
-    let keys = open_with_recovery_key(&old.view(), &old.recovery).unwrap();
-    let secrets = keys.seal_text::<BackupSettings>(CLUSTER_KEY, &"{}".to_owned().into()).unwrap();
+    let keys = decrypt_data_keys(&old.view(), &old.recovery).unwrap();
+    let secrets = keys.encrypt_text::<BackupSettings>(CLUSTER_KEY, &"{}".to_owned().into()).unwrap();
     let settings = BackupSettings { secrets, ..jaco_testkit::backup_settings("/backups") };
     old.commit(Transaction::new("test").put(open).put(settings).clone());
     let view = restored(&old, false).view;

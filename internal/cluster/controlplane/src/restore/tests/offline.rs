@@ -29,17 +29,17 @@ pub(super) async fn open(data_dir: &Path, node: NodeId, incarnation: Option<u64>
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_data_directory_is_read_as_its_store_had_it() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let founded = Founded::new(1, "a");
     let id = founded.node.id;
-    assert!(read_state(folder.path(), id).unwrap().is_none());
-    let store = open(folder.path(), id, None).await;
+    assert!(read_state(dir.path(), id).unwrap().is_none());
+    let store = open(dir.path(), id, None).await;
     let meta = founded.view().cluster().unwrap().clone();
     let mut first = founded.first.clone();
     // The store adds the cluster record itself.
     first.writes.retain(|write| !matches!(write, jaco_state::Write::Put(jaco_types::Entity::ClusterMeta(_))));
     first.checks.clear();
-    store.initialise(meta, first).await.unwrap();
+    store.initialize(meta, first).await.unwrap();
     for number in 0..50 {
         store.propose(port(number)).await.unwrap();
         if number == 30 {
@@ -49,16 +49,16 @@ async fn a_data_directory_is_read_as_its_store_had_it() {
     let view = store.view();
     store.shutdown().await;
     drop(store);
-    let state = read_state(folder.path(), id).unwrap().unwrap();
+    let state = read_state(dir.path(), id).unwrap().unwrap();
     assert_eq!(state.incarnation, view.incarnation());
     assert_eq!(bytes(&state.machine.view()), bytes(&view));
     // Another node's directory is rejected.
-    assert!(read_state(folder.path(), NodeId(99)).is_err());
+    assert!(read_state(dir.path(), NodeId(99)).is_err());
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_incarnation_elects_its_only_voter_and_survives_restarts() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let old = Founded::new(1, "a");
     let new = NewIncarnation {
         feature_level: jaco_consensus::FEATURE_LEVEL,
@@ -69,14 +69,14 @@ async fn a_new_incarnation_elects_its_only_voter_and_survives_restarts() {
         old_nodes_are_off: false,
         repository: None,
     };
-    let machine = begin_incarnation(old.machine.clone(), &new, &old.keyring(), &old.sealing()).unwrap();
-    write_state(folder.path(), &machine, old.node.id, "127.0.0.1:7001").unwrap();
-    let read = read_state(folder.path(), old.node.id).unwrap().unwrap();
+    let machine = begin_incarnation(old.machine.clone(), &new, &old.keyring(), &old.encryption()).unwrap();
+    write_state(dir.path(), &machine, old.node.id, "127.0.0.1:7001").unwrap();
+    let read = read_state(dir.path(), old.node.id).unwrap().unwrap();
     assert_eq!(bytes(&read.machine.view()), bytes(&machine.view()));
 
     let mut committed = machine.view().index();
     for start in 0..3u32 {
-        let store = open(folder.path(), old.node.id, Some(0xbeef)).await;
+        let store = open(dir.path(), old.node.id, Some(0xbeef)).await;
         let view = store.ready().await.unwrap();
         assert_eq!(store.phase(), Phase::InCluster);
         assert!(view.index() >= committed);
@@ -93,7 +93,6 @@ async fn a_new_incarnation_elects_its_only_voter_and_survives_restarts() {
         store.shutdown().await;
     }
     // The new state cannot be opened with a certificate from the old incarnation.
-    let opened =
-        ReplicatedStore::open(Options { incarnation: Some(1), ..Options::new(folder.path(), old.node.id) }).await;
+    let opened = ReplicatedStore::open(Options { incarnation: Some(1), ..Options::new(dir.path(), old.node.id) }).await;
     assert!(opened.is_err());
 }

@@ -1,9 +1,9 @@
 use super::*;
 
 #[test]
-fn the_processors_share_is_between_two_samples() {
+fn cpu_utilization_is_computed_between_two_samples() {
     let before = busy("cpu  100 0 100 700 100 0 0 0 50 0\ncpu0 1 2 3\n").unwrap();
-    assert_eq!(before, Busy { busy: 200, all: 1_000 });
+    assert_eq!(before, CpuTicks { busy: 200, all: 1_000 });
     let after = busy("cpu  150 0 100 740 110 0 0 0 50 0\n").unwrap();
     assert_eq!(share(before, after), 0.5);
     assert_eq!(share(after, before), 0.0, "a counter that goes back is no load");
@@ -13,7 +13,7 @@ fn the_processors_share_is_between_two_samples() {
 }
 
 #[test]
-fn the_memorys_share_is_what_is_not_available() {
+fn memory_utilization_is_total_minus_available() {
     let text = "MemTotal:       1000 kB\nMemFree:         10 kB\nMemAvailable:    250 kB\n";
     assert_eq!(memory(text), Some((1_024_000, 0.75)));
     for text in [
@@ -44,7 +44,7 @@ fn one_slow_sync_is_reported_once() {
 }
 
 #[test]
-fn a_sync_that_does_not_end_is_reported_each_time() {
+fn a_hanging_sync_is_reported_each_time() {
     let meter = SyncMeter::default();
     let usage = |seconds| LogUsage { pending_io: Duration::from_secs(seconds), ..LogUsage::default() };
     assert_eq!([1, 2, 0].map(|seconds| meter.sample(&usage(seconds)).as_secs()), [1, 2, 0]);

@@ -16,7 +16,7 @@ fn slot(owner: NodeId) -> ExclusiveSlot {
 }
 
 /// Returns a table with an open session of the other node, which owns a slot.
-async fn setting() -> (SessionTable, Arc<MemoryStore>, Wire) {
+async fn setup() -> (SessionTable, Arc<MemoryStore>, Wire) {
     let (table, store, _clock) = table();
     let mut transaction = Transaction::new("test");
     transaction.put(slot(OTHER));
@@ -32,9 +32,9 @@ async fn lease(table: &SessionTable, wire: &mut Wire, sequence: u64) -> u64 {
     wire.send_heartbeat(sequence, sequence - 1).await;
     assert_eq!(wire.received(), None, "it waits to be confirmed");
     let waiting = std::mem::take(&mut table.state().waiting);
-    table.answer(waiting, Some(TERM));
+    table.reply(waiting, Some(TERM));
     match wire.received() {
-        Some(Response::Answer(answer)) => answer.lease_ms,
+        Some(Response::Answer(reply)) => reply.lease_ms,
         other => panic!("{other:?}"),
     }
 }
@@ -51,7 +51,7 @@ fn handover_to_own(view: &View) -> Vec<Handover> {
 
 #[tokio::test]
 async fn a_node_gets_no_lease_while_a_slot_is_being_taken_from_it() {
-    let (table, store, mut wire) = setting().await;
+    let (table, store, mut wire) = setup().await;
     let taken = handover_to_own(&store.view());
     assert_eq!(taken.len(), 1);
     assert!(table.withhold(&taken, &leases(&table)));
@@ -65,7 +65,7 @@ async fn a_node_gets_no_lease_while_a_slot_is_being_taken_from_it() {
 
 #[tokio::test]
 async fn a_node_gets_leases_again_after_the_handover_has_certainly_failed() {
-    let (table, store, mut wire) = setting().await;
+    let (table, store, mut wire) = setup().await;
     let taken = handover_to_own(&store.view());
     assert!(table.withhold(&taken, &leases(&table)));
     assert_eq!(lease(&table, &mut wire, 1).await, 0);
@@ -75,7 +75,7 @@ async fn a_node_gets_leases_again_after_the_handover_has_certainly_failed() {
 
 #[tokio::test]
 async fn a_decision_is_void_when_the_owner_has_got_a_lease_since() {
-    let (table, store, mut wire) = setting().await;
+    let (table, store, mut wire) = setup().await;
     let decided_by = leases(&table);
     assert_ne!(lease(&table, &mut wire, 1).await, 0);
     assert!(!table.withhold(&handover_to_own(&store.view()), &decided_by));
@@ -84,7 +84,7 @@ async fn a_decision_is_void_when_the_owner_has_got_a_lease_since() {
 }
 
 #[test]
-fn only_a_slot_that_its_owner_has_not_given_back_needs_a_handover() {
+fn only_an_unreleased_slot_needs_a_handover() {
     let (_table, store, _clock) = table();
     let view = |slot: ExclusiveSlot| {
         let mut transaction = Transaction::new("test");

@@ -34,7 +34,7 @@ pub(crate) fn nodes_after(
     let entries_of = |key: &String| before.get(key).into_iter().flatten();
     let mut entries: BTreeMap<(String, u32), NodeId> = BTreeMap::new();
     let mut abandoned = BTreeSet::new();
-    let mut room = MAX_ENTRIES;
+    let mut capacity = MAX_ENTRIES;
     for (name, service) in &spec.services {
         let Some(plan) = plans.get(name) else { continue };
         for mount in data_mounts(spec, service).filter(|mount| mount.is_written) {
@@ -46,8 +46,8 @@ pub(crate) fn nodes_after(
                 let left = entries_of(key).filter(|(number, node)| plan.abandoned_data.get(number) == Some(node));
                 abandoned.extend(left.map(|(number, _)| (key.clone(), *number)));
             }
-            let most = if is_stored { room.saturating_sub(known) / 2 } else { usize::MAX };
-            for (number, node) in current_replicas(plan).take(most) {
+            let max_replicas = if is_stored { capacity.saturating_sub(known) / 2 } else { usize::MAX };
+            for (number, node) in current_replicas(plan).take(max_replicas) {
                 entries.insert((own.clone(), number), node);
                 // The common entry keeps its node as long as any replica writes there.
                 let entry = entries.entry((common.clone(), number)).or_insert(node);
@@ -57,7 +57,7 @@ pub(crate) fn nodes_after(
             }
             // Entries that become records in this pass do not count toward the limit.
             if !is_stored {
-                room += entries.len() - known;
+                capacity += entries.len() - known;
             }
         }
     }
@@ -65,7 +65,7 @@ pub(crate) fn nodes_after(
     for (key, nodes) in before {
         for (number, node) in nodes {
             let pair = (key.clone(), *number);
-            if entries.len() < room && !abandoned.contains(&pair) {
+            if entries.len() < capacity && !abandoned.contains(&pair) {
                 entries.entry(pair).or_insert(*node);
             }
         }

@@ -13,7 +13,12 @@ use crate::data::data_nodes::{is_recorded, own_key};
 use crate::tests::{hosts, property_config, service, with_volume};
 
 /// The implementation from release 0.0.3.
-fn reference(view: &View, spec: &DeploymentSpec, service: &ServiceName, mount: &DataMount<'_>) -> BTreeMap<u32, Home> {
+fn reference(
+    view: &View,
+    spec: &DeploymentSpec,
+    service: &ServiceName,
+    mount: &DataMount<'_>,
+) -> BTreeMap<u32, DataLocation> {
     let copies = mount.copies(view, spec);
     let mut found = Vec::new();
     for (copy, writer) in copies.iter().flat_map(|copy| copy.writers.iter().map(move |writer| (copy, writer))) {
@@ -60,7 +65,7 @@ fn reference(view: &View, spec: &DeploymentSpec, service: &ServiceName, mount: &
     }
     let is_listed = |node| service.is_none_or(|service| is_listed(view, service, node));
     found.sort_unstable_by_key(|(whose, generation, _, node)| (*whose, is_listed(*node), *generation, *node));
-    found.into_iter().map(|(whose, _, number, node)| (number, Home { node, ownership: whose })).collect()
+    found.into_iter().map(|(whose, _, number, node)| (number, DataLocation { node, ownership: whose })).collect()
 }
 
 /// A source that starts with a slash is a host path. Any other source is the `name:` of a volume.
@@ -129,7 +134,7 @@ fn record() -> impl Strategy<Value = Record> {
         service: service_name(service),
         number,
     });
-    let state = select(vec![CopyState::Valid, CopyState::Valid, CopyState::Older, CopyState::AwaitsRestore]);
+    let state = select(vec![CopyState::Valid, CopyState::Valid, CopyState::Outdated, CopyState::AwaitsRestore]);
     (node(), 0..2_u32, state, 0..3_u64, prop::bool::weighted(0.8), prop::collection::btree_set(writer, 0..3)).prop_map(
         |(node, number, state, generation, is_written, writers)| Record {
             node,
@@ -169,6 +174,6 @@ proptest! {
             cluster.write(|transaction| _ = transaction.put(copy)).unwrap();
         }
         let view = cluster.view();
-        prop_assert_eq!(stored_homes(&view, &shop, &name, &mount), reference(&view, &shop, &name, &mount));
+        prop_assert_eq!(stored_locations(&view, &shop, &name, &mount), reference(&view, &shop, &name, &mount));
     }
 }

@@ -31,7 +31,7 @@ fn a_stopped_service_starts_again_as_it_was() {
 }
 
 #[test]
-fn a_restart_needs_new_containers_and_nothing_else() {
+fn a_restart_replaces_containers_without_changing_their_settings() {
     let before = spec();
     let after = ServiceChange::Restart([name("web")].into()).apply_to(&before, &BTreeMap::new(), 10).unwrap();
     assert_ne!(after.services[&name("web")].hash(), before.services[&name("web")].hash());
@@ -40,7 +40,7 @@ fn a_restart_needs_new_containers_and_nothing_else() {
 }
 
 #[test]
-fn numbers_that_a_service_cannot_have_are_refused() {
+fn invalid_replica_counts_are_rejected() {
     assert_eq!(scaled("web", 8).unwrap().services[&name("web")].replicas, 8);
     assert_eq!(scaled("web", 9), Err(ErrorCode::RequestTooLarge));
     assert_eq!(scaled("agent", 2), Err(ErrorCode::ValidationFailed));

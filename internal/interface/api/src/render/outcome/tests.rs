@@ -72,10 +72,10 @@ impl Shop {
     /// Stores a replica of `web`, which is running unless `change` modifies that.
     fn replica(&self, index: u32, change: impl FnOnce(&mut ReplicaObserved)) {
         let desired = self.desired(index);
-        let mut seen = replica_observed(&desired, ReplicaState::Running);
-        change(&mut seen);
+        let mut observed = replica_observed(&desired, ReplicaState::Running);
+        change(&mut observed);
         self.put(desired);
-        self.put(seen);
+        self.put(observed);
     }
 
     fn rollout(&self, state: RolloutState, has_failure: bool) -> Rollout {
@@ -114,25 +114,25 @@ impl Shop {
     }
 }
 
-fn exhausted(seen: &mut ReplicaObserved) {
-    (seen.state, seen.code) = (ReplicaState::Failed, Some(ErrorCode::RestartExhausted));
-    seen.message = Some("it failed 3 times".to_owned());
-    seen.details.insert("exit_code".to_owned(), "1".to_owned());
-    seen.history = vec![StateChange { state: seen.state, code: seen.code, at_ms: APPLIED_AT_MS + 5_000 }];
+fn exhausted(observed: &mut ReplicaObserved) {
+    (observed.state, observed.code) = (ReplicaState::Failed, Some(ErrorCode::RestartExhausted));
+    observed.message = Some("it failed 3 times".to_owned());
+    observed.details.insert("exit_code".to_owned(), "1".to_owned());
+    observed.history = vec![StateChange { state: observed.state, code: observed.code, at_ms: APPLIED_AT_MS + 5_000 }];
 }
 
-fn without_image(seen: &mut ReplicaObserved) {
-    (seen.state, seen.code) = (ReplicaState::Pending, Some(ErrorCode::ImagePullFailed));
-    seen.message = Some("manifest unknown".to_owned());
+fn without_image(observed: &mut ReplicaObserved) {
+    (observed.state, observed.code) = (ReplicaState::Pending, Some(ErrorCode::ImagePullFailed));
+    observed.message = Some("manifest unknown".to_owned());
 }
 
 #[test]
-fn a_change_is_reached_when_every_node_has_looked_at_its_replicas_again() {
+fn a_change_completes_when_every_node_has_inspected_its_replicas_again() {
     let mut shop = Shop::plain();
     assert_eq!(shop.state(), State::Reached, "without replicas");
-    shop.replica(0, |seen| seen.attempt = 6);
+    shop.replica(0, |observed| observed.attempt = 6);
     assert_eq!(shop.state(), State::Waiting);
-    shop.replica(0, |seen| seen.generation += 1);
+    shop.replica(0, |observed| observed.generation += 1);
     assert_eq!(shop.state(), State::Waiting);
     shop.replica(0, |_| {});
     assert_eq!((shop.state(), shop.after(0).revision), (State::Reached, 4));
@@ -141,10 +141,10 @@ fn a_change_is_reached_when_every_node_has_looked_at_its_replicas_again() {
 }
 
 #[test]
-fn a_spare_or_completed_work_on_a_dead_node_is_not_waited_for() {
+fn standby_and_completed_replicas_on_a_dead_node_are_not_waited_for() {
     let shop = Shop::plain();
-    shop.put(ReplicaDesired { id: shop.desired(0).id.spare().unwrap(), role: ReplicaRole::Spare, ..shop.desired(0) });
-    shop.replica(0, |seen| (seen.state, seen.attempt) = (ReplicaState::Completed, 6));
+    shop.put(ReplicaDesired { id: shop.desired(0).id.standby().unwrap(), role: ReplicaRole::Spare, ..shop.desired(0) });
+    shop.replica(0, |observed| (observed.state, observed.attempt) = (ReplicaState::Completed, 6));
     shop.set_node(NodeState::Down);
     assert_eq!(shop.state(), State::Reached);
     shop.replica(0, |_| {});
@@ -154,7 +154,7 @@ fn a_spare_or_completed_work_on_a_dead_node_is_not_waited_for() {
 #[test]
 fn the_container_that_a_replica_has_replaced_is_waited_for() {
     let shop = Shop::plain();
-    shop.replica(0, |seen| seen.details = [(OLD_CONTAINER_DETAIL.to_owned(), "cafe".to_owned())].into());
+    shop.replica(0, |observed| observed.details = [(OLD_CONTAINER_DETAIL.to_owned(), "cafe".to_owned())].into());
     assert_eq!(shop.state(), State::Waiting);
     shop.replica(0, |_| ());
     assert_eq!(shop.state(), State::Reached);
@@ -171,14 +171,14 @@ fn an_old_container_is_waited_for_until_its_node_is_down() {
 }
 
 #[test]
-fn a_change_fails_when_the_node_calls_the_problem_permanent_whatever_its_words() {
+fn a_change_fails_on_a_permanent_problem_regardless_of_its_message() {
     let shop = Shop::plain();
     shop.replica(0, without_image);
     assert_eq!(shop.state(), State::Waiting);
-    shop.replica(0, |seen| {
-        without_image(seen);
-        seen.message = Some("kein Abbild".to_owned());
-        seen.details.insert(PERMANENT_DETAIL.to_owned(), "true".to_owned());
+    shop.replica(0, |observed| {
+        without_image(observed);
+        observed.message = Some("kein Abbild".to_owned());
+        observed.details.insert(PERMANENT_DETAIL.to_owned(), "true".to_owned());
     });
     let error = shop.after(0).error.unwrap();
     assert!(error.message.ends_with("shop-web-0 failed: image_pull_failed: kein Abbild"), "{error:?}");
@@ -186,17 +186,19 @@ fn a_change_fails_when_the_node_calls_the_problem_permanent_whatever_its_words()
 }
 
 #[test]
-fn a_failure_counts_when_it_is_of_this_attempt_and_no_other_replica_is_on_its_way() {
+fn a_failure_counts_only_for_this_attempt_and_with_no_replica_in_progress() {
     let shop = Shop::plain();
-    shop.replica(0, |seen| {
-        exhausted(seen);
-        seen.attempt = 6;
+    shop.replica(0, |observed| {
+        exhausted(observed);
+        observed.attempt = 6;
     });
     assert_eq!(shop.state(), State::Waiting);
     shop.replica(0, exhausted);
-    shop.replica(1, |seen| seen.state = ReplicaState::Pulling);
+    shop.replica(1, |observed| observed.state = ReplicaState::Pulling);
     assert_eq!(shop.state(), State::Waiting);
-    shop.replica(1, |seen| (seen.state, seen.code) = (ReplicaState::Pending, Some(ErrorCode::DependsOnUnmet)));
+    shop.replica(1, |observed| {
+        (observed.state, observed.code) = (ReplicaState::Pending, Some(ErrorCode::DependsOnUnmet))
+    });
     assert!(shop.after(0).error.unwrap().message.ends_with("restart_exhausted: it failed 3 times (exit 1)"));
     shop.put(shop.rollout(RolloutState::InProgress, false));
     assert_eq!(shop.state(), State::Waiting, "the rollout may still go back");
@@ -205,16 +207,16 @@ fn a_failure_counts_when_it_is_of_this_attempt_and_no_other_replica_is_on_its_wa
 }
 
 #[test]
-fn a_failing_replica_that_depends_on_others_has_a_second_chance() {
+fn a_failing_replica_with_dependencies_gets_a_grace_period() {
     let mut web = service("web:1", 1);
     web.depends_on.insert(service_name("db"), Dependency::on(DependencyCondition::Started));
     let shop = Shop::new(web);
     shop.replica(0, exhausted);
     assert_eq!(shop.after(34_999).review_at_ms, Some(APPLIED_AT_MS + 35_000));
     assert_eq!(shop.after(35_000).state(), State::Failed);
-    shop.replica(0, |seen| {
-        exhausted(seen);
-        seen.details.insert(FINAL_DETAIL.to_owned(), "true".to_owned());
+    shop.replica(0, |observed| {
+        exhausted(observed);
+        observed.details.insert(FINAL_DETAIL.to_owned(), "true".to_owned());
     });
     assert_eq!(shop.after(5_000).state(), State::Failed, "it has no attempt left");
 }
@@ -235,7 +237,7 @@ fn an_aborted_or_paused_rollout_fails_its_revision() {
 }
 
 #[test]
-fn the_nodes_get_time_to_try_ports_and_paths_but_not_from_a_wrong_clock() {
+fn nodes_get_time_to_check_ports_and_paths_but_clock_skew_does_not_extend_it() {
     let ports = vec![PublishedPort { protocol: Protocol::Tcp, host_port: 8080, target: 80 }];
     let mut shop = Shop::new(ServiceSpec { ports, ..service("web:1", 1) });
     shop.replica(0, |_| {});
@@ -251,17 +253,18 @@ fn the_nodes_get_time_to_try_ports_and_paths_but_not_from_a_wrong_clock() {
 }
 
 #[test]
-fn a_port_that_stays_closed_fails_a_change_that_has_no_way_back() {
+fn a_port_that_stays_closed_fails_a_change_that_cannot_roll_back() {
     let mut shop = Shop::plain();
     shop.deployment.status = DeploymentStatus::Pending;
     shop.put(shop.rollout(RolloutState::InProgress, true));
     for (trial, failures, state) in [
-        (TrialState::Open, 0, State::Waiting),
-        (TrialState::Failed, 1, State::Waiting),
-        (TrialState::Failed, 0, State::Failed),
+        (VerificationState::Open, 0, State::Waiting),
+        (VerificationState::Failed, 1, State::Waiting),
+        (VerificationState::Failed, 0, State::Failed),
     ] {
-        shop.replica(0, |seen| {
-            (seen.trial, seen.failures, seen.message) = (Some(trial), failures, Some("port 80 is closed".to_owned()))
+        shop.replica(0, |observed| {
+            (observed.trial, observed.failures, observed.message) =
+                (Some(trial), failures, Some("port 80 is closed".to_owned()))
         });
         assert_eq!(shop.state(), state, "{trial:?} {failures}");
     }
@@ -281,12 +284,12 @@ fn a_command_for_other_services_waits_for_no_template() {
 }
 
 #[test]
-fn a_rise_of_errors_names_the_node_that_went_down_at_that_time() {
+fn an_error_rate_warning_names_the_node_that_went_down_at_that_time() {
     let shop = Shop::plain();
     shop.store.commit(Transaction::new("test").audit("node_down", [("hostname", "a")]).clone()).unwrap();
     let view = shop.store.view();
     let down_at_ms = view.last_down_ms("a").unwrap();
-    let rise = jaco_types::MoreErrors {
+    let rise = jaco_types::ErrorRateIncrease {
         route: "shop.test".into(),
         attempt: 7,
         before_permille: 0,

@@ -6,19 +6,19 @@ use super::*;
 use crate::caller::Caller;
 
 #[test]
-fn each_fault_of_a_token_has_its_error_code() {
+fn each_kind_of_invalid_token_has_its_error_code() {
     let (store, tokens) = cluster();
     let authorizer = authorizer(&store);
     let path = "/jaco.v1.Deploy/Status";
     let unknown = OperatorToken::generate().unwrap();
     assert_eq!(
-        refusal(&authorizer, &over_tls(path, RemoteIdentity::None, Some(&unknown))),
+        rejection(&authorizer, &over_tls(path, RemoteIdentity::None, Some(&unknown))),
         Some(ErrorCode::TokenInvalid)
     );
     for text in ["", "Bearer", "Bearer ", "Bearer xyz", "Basic YTpi", "bearer  00"] {
         let mut request = over_tls(path, operator("admin", KEY, u64::MAX), None);
         request.headers_mut().insert("authorization", text.parse().unwrap());
-        assert_eq!(refusal(&authorizer, &request), Some(ErrorCode::TokenInvalid), "{text:?}");
+        assert_eq!(rejection(&authorizer, &request), Some(ErrorCode::TokenInvalid), "{text:?}");
     }
     let mut record = store.view().get::<Token>("viewer").unwrap().clone();
     record.revoked_at_ms = Some(5);
@@ -28,22 +28,22 @@ fn each_fault_of_a_token_has_its_error_code() {
         })
         .unwrap();
     let by_token = over_tls(path, RemoteIdentity::None, Some(&tokens[&Role::Viewer]));
-    assert_eq!(refusal(&authorizer, &by_token), Some(ErrorCode::TokenRevoked));
+    assert_eq!(rejection(&authorizer, &by_token), Some(ErrorCode::TokenRevoked));
     let by_certificate = over_tls(path, operator("viewer", KEY, u64::MAX), None);
-    assert_eq!(refusal(&authorizer, &by_certificate), Some(ErrorCode::TokenRevoked));
+    assert_eq!(rejection(&authorizer, &by_certificate), Some(ErrorCode::TokenRevoked));
 }
 
 #[test]
-fn each_fault_of_a_certificate_has_its_error_code() {
+fn each_kind_of_invalid_certificate_has_its_error_code() {
     let (store, _) = cluster();
     let authorizer = authorizer(&store);
     let path = "/jaco.v1.Deploy/Status";
-    let refused = |identity| refusal(&authorizer, &over_tls(path, identity, None));
+    let rejected = |identity| rejection(&authorizer, &over_tls(path, identity, None));
     let now_ms = jaco_state::Clock::now_ms(&*store.clock);
-    assert_eq!(refused(operator("admin", KEY, now_ms)), None);
-    assert_eq!(refused(operator("admin", KEY, now_ms - 1)), Some(ErrorCode::TokenInvalid), "expired");
-    assert_eq!(refused(operator("nobody", KEY, u64::MAX)), Some(ErrorCode::TokenInvalid));
-    assert_eq!(refused(operator("admin", "bb", u64::MAX)), Some(ErrorCode::TokenRevoked), "of an issue before");
+    assert_eq!(rejected(operator("admin", KEY, now_ms)), None);
+    assert_eq!(rejected(operator("admin", KEY, now_ms - 1)), Some(ErrorCode::TokenInvalid), "expired");
+    assert_eq!(rejected(operator("nobody", KEY, u64::MAX)), Some(ErrorCode::TokenInvalid));
+    assert_eq!(rejected(operator("admin", "bb", u64::MAX)), Some(ErrorCode::TokenRevoked), "of an issue before");
 }
 
 #[test]
@@ -51,9 +51,9 @@ fn an_expired_node_may_renew_its_certificate_and_a_removed_one_may_only_join_aga
     let (store, _) = cluster();
     let authorizer = authorizer(&store);
     let renew = "/jaco.v1.Internal/SignNodeCert";
-    let refused = |path, identity| refusal(&authorizer, &over_tls(path, identity, None));
-    assert_eq!(refused(renew, node(7, KEY, true)), None);
-    assert_eq!(refused("/jaco.v1.Deploy/Status", node(7, KEY, true)), Some(ErrorCode::PermissionDenied));
+    let rejected = |path, identity| rejection(&authorizer, &over_tls(path, identity, None));
+    assert_eq!(rejected(renew, node(7, KEY, true)), None);
+    assert_eq!(rejected("/jaco.v1.Deploy/Status", node(7, KEY, true)), Some(ErrorCode::PermissionDenied));
     store
         .write(|transaction| {
             let mut member: Node = jaco_testkit::ready_node(8, "node-b").node;
@@ -67,12 +67,12 @@ fn an_expired_node_may_renew_its_certificate_and_a_removed_one_may_only_join_aga
             transaction.put(member).put(tombstone);
         })
         .unwrap();
-    assert_eq!(refused(renew, node(7, KEY, false)), Some(ErrorCode::NodeRemoved));
-    assert_eq!(refused("/jaco.v1.Deploy/Status", node(7, KEY, false)), Some(ErrorCode::NodeRemoved));
-    assert_eq!(refused("/jaco.v1.Cluster/Join", node(7, KEY, false)), None, "it may join again");
-    assert_eq!(refused(renew, node(8, KEY, false)), None);
-    assert_eq!(refused(renew, node(8, "bb", false)), Some(ErrorCode::NodeUnknown), "another key removes nobody");
-    assert_eq!(refused(renew, node(9, KEY, false)), Some(ErrorCode::NodeUnknown), "a certificate alone is not enough");
+    assert_eq!(rejected(renew, node(7, KEY, false)), Some(ErrorCode::NodeRemoved));
+    assert_eq!(rejected("/jaco.v1.Deploy/Status", node(7, KEY, false)), Some(ErrorCode::NodeRemoved));
+    assert_eq!(rejected("/jaco.v1.Cluster/Join", node(7, KEY, false)), None, "it may join again");
+    assert_eq!(rejected(renew, node(8, KEY, false)), None);
+    assert_eq!(rejected(renew, node(8, "bb", false)), Some(ErrorCode::NodeUnknown), "another key removes nobody");
+    assert_eq!(rejected(renew, node(9, KEY, false)), Some(ErrorCode::NodeUnknown), "a certificate alone is not enough");
 }
 
 #[test]

@@ -27,11 +27,11 @@ fn each_caller_may_make_only_the_calls_of_its_column() {
     let mut wrong = Vec::new();
     for (path, columns) in table() {
         let mut check = |column: &str, how: &str, request: http::Request<()>| {
-            let refused = refusal(&authorizer, &request);
-            if refused.is_none() != columns[column] {
-                wrong.push(format!("{path} by {column} ({how}): {refused:?}"));
+            let rejected = rejection(&authorizer, &request);
+            if rejected.is_none() != columns[column] {
+                wrong.push(format!("{path} by {column} ({how}): {rejected:?}"));
             }
-            refused
+            rejected
         };
         check("socket", "socket", over_socket(&path));
         for role in Role::ALL {
@@ -42,9 +42,9 @@ fn each_caller_may_make_only_the_calls_of_its_column() {
             check(column, "bearer over a node's connection", over_tls(&path, node(1, KEY, false), Some(&tokens[role])));
         }
         check("node", "certificate", over_tls(&path, node(7, KEY, false), None));
-        let refused = check("stranger", "nothing", over_tls(&path, RemoteIdentity::None, None));
+        let rejected = check("stranger", "nothing", over_tls(&path, RemoteIdentity::None, None));
         let denied = [ErrorCode::TokenInvalid, ErrorCode::PermissionDenied];
-        assert!(refused.is_none_or(|code| denied.contains(&code)), "{path}: {refused:?}");
+        assert!(rejected.is_none_or(|code| denied.contains(&code)), "{path}: {rejected:?}");
     }
     assert!(wrong.is_empty(), "{wrong:#?}");
 }
@@ -56,17 +56,17 @@ fn without_a_cluster_operators_are_served_on_the_socket_only() {
     let path = "/jaco.v1.Deploy/Status";
     let token = OperatorToken::generate().unwrap();
     let uninitialized = Some(ErrorCode::ClusterUninitialized);
-    assert_eq!(refusal(&authorizer, &over_tls(path, RemoteIdentity::None, Some(&token))), uninitialized);
-    assert_eq!(refusal(&authorizer, &over_tls(path, operator("admin", KEY, u64::MAX), None)), uninitialized);
-    assert_eq!(refusal(&authorizer, &over_socket("/jaco.v1.Cluster/Init")), None);
-    assert_eq!(refusal(&authorizer, &over_tls("/jaco.v1.Cluster/Status", RemoteIdentity::None, None)), None);
+    assert_eq!(rejection(&authorizer, &over_tls(path, RemoteIdentity::None, Some(&token))), uninitialized);
+    assert_eq!(rejection(&authorizer, &over_tls(path, operator("admin", KEY, u64::MAX), None)), uninitialized);
+    assert_eq!(rejection(&authorizer, &over_socket("/jaco.v1.Cluster/Init")), None);
+    assert_eq!(rejection(&authorizer, &over_tls("/jaco.v1.Cluster/Status", RemoteIdentity::None, None)), None);
 }
 
 #[test]
-fn an_unknown_call_is_reported_as_a_difference_of_versions() {
+fn an_unknown_call_is_reported_as_a_version_mismatch() {
     let (store, _) = cluster();
     let authorizer = authorizer(&store);
     for path in ["/jaco.v1.Deploy/Nothing", "/", "/jaco.v2.Deploy/Status", "/jaco.v1.Deploy/Status/"] {
-        assert_eq!(refusal(&authorizer, &over_socket(path)), Some(ErrorCode::VersionIncompatible), "{path}");
+        assert_eq!(rejection(&authorizer, &over_socket(path)), Some(ErrorCode::VersionIncompatible), "{path}");
     }
 }

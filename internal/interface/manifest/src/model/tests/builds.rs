@@ -2,9 +2,9 @@
 
 use jaco_types::{AdditionalContext, BuildContext, BuildNetwork, BuildSpec, Dockerfile, SecretSource, ServiceName};
 
-use super::{build_with, compose, lines, verdicts, web};
+use super::{build_with, compose, lines, tags, web};
 use crate::model::Options;
-use crate::reading::keys::{BUILD, Verdict};
+use crate::reading::keys::{BUILD, SupportStatus};
 
 const SECRETS: &str = "secrets: {npm: {file: ./npmrc}, pip: {environment: PIP}, vault: {external: true}}";
 
@@ -56,7 +56,7 @@ fn every_supported_key_is_read() {
             BuildSpec { secrets: sources.map(|(id, source)| (id.to_owned(), source)).into(), ..plain() },
         ),
     ];
-    assert_eq!(table.len(), BUILD.keys.iter().filter(|key| key.verdict == Verdict::Supported).count());
+    assert_eq!(table.len(), BUILD.keys.iter().filter(|key| key.status == SupportStatus::Supported).count());
     for (key, value, expected) in table {
         assert_eq!(read(&format!("{{{key}: {value}}}")), expected, "{key}");
     }
@@ -66,8 +66,8 @@ fn every_supported_key_is_read() {
 }
 
 #[test]
-fn what_cannot_be_built_is_refused_by_name() {
-    for (build, verdict) in [
+fn unsupported_build_settings_are_rejected_by_name() {
+    for (build, tag) in [
         ("{ssh: [default]}", "refused:build.ssh"),
         ("{privileged: true}", "refused:build.privileged"),
         ("{entitlements: [network.host]}", "refused:build.entitlements"),
@@ -89,21 +89,21 @@ fn what_cannot_be_built_is_refused_by_name() {
         ("{secrets: [npm, missing]}", "validation_failed"),
         ("{secrets: [{source: npm, target: 'a,src=/etc/passwd'}]}", "validation_failed"),
     ] {
-        assert_eq!(verdicts(&compose(&text(build)).1), [verdict.to_owned()].into(), "{build}");
+        assert_eq!(tags(&compose(&text(build)).1), [tag.to_owned()].into(), "{build}");
     }
 }
 
 #[test]
-fn beside_an_image_a_build_is_optional_and_its_problems_wait() {
+fn a_build_with_an_image_is_optional_and_defers_its_errors() {
     let optional = web("build: {ssh: [default]}");
     let build = optional.build.unwrap();
-    assert!(build.is_optional && build.obstacle.as_ref().unwrap().contains("build.ssh"), "{build:?}");
-    let asked_for = web("build: .\npull_policy: build");
-    assert_eq!((asked_for.container.image.as_str(), *asked_for.build.unwrap()), ("nginx", BuildSpec::default()));
+    assert!(build.is_optional && build.deferred_error.as_ref().unwrap().contains("build.ssh"), "{build:?}");
+    let requested = web("build: .\npull_policy: build");
+    assert_eq!((requested.container.image.as_str(), *requested.build.unwrap()), ("nginx", BuildSpec::default()));
 }
 
 #[test]
-fn a_built_service_and_its_job_have_the_name_that_compose_gives() {
+fn a_built_service_and_its_job_use_the_compose_image_name() {
     let jaco = "deployment: shop\njobs: [{name: migrate, service: My_Web, command: m, pre_deploy: true}]";
     let (spec, diagnostics) = build_with(jaco, "services: {My_Web: {build: .}}", &Options::default());
     for service in spec.unwrap_or_else(|| panic!("{}", lines(&diagnostics))).services.values() {

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use jaco_types::{DependencyCondition, Placement};
 
-use super::{Options, build_with, check, compose, verdicts, web, with_web};
+use super::{Options, build_with, check, compose, tags, web, with_web};
 
 const TWO: &str = "services: {web: {image: a}, db: {image: b}}\nnetworks: {front: , back: {internal: true}}";
 
 /// Returns the diagnostic tags for a `jaco.yaml` with two simple services.
 fn jaco(text: &str) -> BTreeSet<String> {
-    verdicts(&build_with(&format!("deployment: shop\n{text}"), TWO, &Options::default()).1)
+    tags(&build_with(&format!("deployment: shop\n{text}"), TWO, &Options::default()).1)
 }
 
 #[test]
@@ -34,7 +34,7 @@ fn dependencies() {
 }
 
 #[test]
-fn a_cycle_is_named() {
+fn a_dependency_cycle_is_listed_in_the_error() {
     let (_, diagnostics) = compose(
         "services: {a: {image: i, depends_on: [b]}, b: {image: i, links: [c]}, c: {image: i, depends_on: [a, d]}, d: {image: i}}",
     );
@@ -53,7 +53,7 @@ fn an_optional_dependency_must_exist_too() {
 
 #[test]
 fn container_names() {
-    let names = |text: &str| verdicts(&compose(text).1);
+    let names = |text: &str| tags(&compose(text).1);
     assert!(names("services: {a: {image: i, container_name: x, deploy: {replicas: 1}}}").is_empty());
     assert_eq!(
         names("services: {a: {image: i, container_name: x, deploy: {replicas: 2}}}"),
@@ -74,14 +74,14 @@ fn container_names() {
 }
 
 #[test]
-fn ports_are_unique_in_the_file_and_not_the_daemons() {
+fn host_ports_must_be_unique_and_not_used_by_the_daemon() {
     let conflict = compose("services: {a: {image: i, ports: ['8080:80']}, b: {image: i, ports: ['8080:81']}}").1;
-    assert_eq!(verdicts(&conflict), ["port_conflict".to_owned()].into());
+    assert_eq!(tags(&conflict), ["port_conflict".to_owned()].into());
     let apart = compose("services: {a: {image: i, ports: ['53:53']}, b: {image: i, ports: ['53:53/udp']}}").1;
     assert!(apart.is_empty());
     let options = Options { daemon_ports: [7000].into() };
     let (_, daemon) = build_with("deployment: shop", &with_web("ports: ['7000:80']"), &options);
-    assert_eq!(verdicts(&daemon), ["reserved_port".to_owned()].into());
+    assert_eq!(tags(&daemon), ["reserved_port".to_owned()].into());
 }
 
 #[test]
@@ -119,7 +119,7 @@ fn routes_need_services_with_a_network() {
         (", forward_auth: {service: other, port: 1}", TWO, "unknown_service"),
     ] {
         let jaco = format!("deployment: shop\nroutes: [{{domain: a.example, service: web, port: 80{keys}}}]");
-        assert_eq!(verdicts(&build_with(&jaco, compose, &Options::default()).1), [expected.to_owned()].into());
+        assert_eq!(tags(&build_with(&jaco, compose, &Options::default()).1), [expected.to_owned()].into());
     }
 }
 
@@ -127,12 +127,12 @@ fn routes_need_services_with_a_network() {
 fn limits_on_counts_have_their_own_code() {
     let many: String = (0..1001).map(|i| format!("  s{i}: {{image: i}}\n")).collect();
     let (_, diagnostics) = compose(&format!("services:\n{many}"));
-    assert!(verdicts(&diagnostics).contains("request_too_large"), "{}", super::lines(&diagnostics[..1]));
+    assert!(tags(&diagnostics).contains("request_too_large"), "{}", super::lines(&diagnostics[..1]));
     assert_eq!(diagnostics[0].details["limit"], "1000");
     let (_, diagnostics) = compose(&with_web("deploy: {replicas: 10001}"));
-    assert_eq!(verdicts(&diagnostics), ["request_too_large".to_owned()].into());
+    assert_eq!(tags(&diagnostics), ["request_too_large".to_owned()].into());
     let (_, diagnostics) = compose(&with_web("ports: ['20000-29999:20000-29999']"));
-    assert_eq!(verdicts(&diagnostics), ["request_too_large".to_owned()].into());
+    assert_eq!(tags(&diagnostics), ["request_too_large".to_owned()].into());
 }
 
 #[test]
@@ -148,5 +148,5 @@ fn all_problems_are_reported_at_once() {
         "unknown_network",
         "validation_failed",
     ];
-    assert_eq!(verdicts(&diagnostics), expected.map(str::to_owned).into());
+    assert_eq!(tags(&diagnostics), expected.map(str::to_owned).into());
 }

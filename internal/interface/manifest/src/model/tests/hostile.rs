@@ -151,7 +151,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 2_000, ..ProptestConfig::default() })]
 
     #[test]
-    fn any_tree_is_answered(compose in prop_oneof![any_document(), any_node()], jaco in any_node()) {
+    fn any_tree_yields_a_spec_or_an_error(compose in prop_oneof![any_document(), any_node()], jaco in any_node()) {
         let mut diagnostics = Diagnostics::default();
         let file = jaco_yaml::read(&jaco, &mut diagnostics).unwrap_or_default();
         build(&file, &compose, &Options::default(), &mut diagnostics);
@@ -163,7 +163,7 @@ proptest! {
 }
 
 #[test]
-fn large_files_of_mistakes_are_answered_quickly_and_briefly() {
+fn large_invalid_files_have_bounded_time_and_diagnostics() {
     let many = |line: fn(usize) -> String| (0..20_000).map(line).collect::<String>();
     for text in [
         format!("services: {{a: {{image: i}}}}\n{}", many(|i| format!("key{i}: 1\n"))),
@@ -182,9 +182,9 @@ fn large_files_of_mistakes_are_answered_quickly_and_briefly() {
                 .collect::<String>()
         ),
     ] {
-        let start = crate::test_cpu_time::Effort::begin();
+        let start = crate::test_cpu_time::CpuTimer::start();
         let (_, diagnostics) = compose(&text);
-        assert!(start.spent() < Duration::from_secs(10), "{} took {:?}", &text[..60], start.spent());
+        assert!(start.elapsed() < Duration::from_secs(10), "{} took {:?}", &text[..60], start.elapsed());
         assert!(diagnostics.len() <= 2_100, "{} remarks about {}", diagnostics.len(), &text[..60]);
         assert!(lines(&diagnostics).len() < 1 << 20);
     }

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use super::{check, compose, web_verdicts, with_web};
-use crate::reading::keys::{self, Verdict};
+use super::{check, compose, web_tags, with_web};
+use crate::reading::keys::{self, SupportStatus};
 
 /// The service keys in the JSON schema of the Compose specification.
 const SPECIFICATION: &str = "annotations attach blkio_config build cap_add cap_drop cgroup cgroup_parent command configs \
@@ -104,10 +104,10 @@ const SUPPORTED: &[(&str, &str, &str)] = &[
 ];
 
 #[test]
-fn every_supported_key_has_a_reader_that_acts() {
+fn every_supported_key_affects_the_spec() {
     let tested: BTreeSet<&str> = SUPPORTED.iter().map(|(key, _, _)| *key).collect();
     let supported: BTreeSet<&str> =
-        keys::SERVICE.keys.iter().filter(|key| key.verdict == Verdict::Supported).map(|key| key.name).collect();
+        keys::SERVICE.keys.iter().filter(|key| key.status == SupportStatus::Supported).map(|key| key.name).collect();
     assert_eq!(tested, supported);
     for (key, value, expected) in SUPPORTED {
         let text =
@@ -122,7 +122,7 @@ fn every_supported_key_has_a_reader_that_acts() {
 }
 
 #[test]
-fn every_other_key_has_its_remark() {
+fn every_unsupported_key_produces_a_diagnostic() {
     check(&[
         ("attach: false", &[]),
         ("attach: true", &["note:attach"]),
@@ -184,12 +184,12 @@ fn every_other_key_has_its_remark() {
         "dockerfile",
     ];
     let rest: BTreeSet<&str> =
-        keys::SERVICE.keys.iter().filter(|key| key.verdict != Verdict::Supported).map(|key| key.name).collect();
+        keys::SERVICE.keys.iter().filter(|key| key.status != SupportStatus::Supported).map(|key| key.name).collect();
     assert_eq!(BTreeSet::from(tested), rest, "the table above has a line for each key that is not supported");
 }
 
 #[test]
-fn an_unknown_key_is_an_error_with_the_nearest_spelling_and_its_place() {
+fn an_unknown_key_is_an_error_with_a_suggestion_and_a_position() {
     let (spec, diagnostics) = compose(&with_web("enviroment: {A: b}"));
     assert!(spec.is_none());
     let [only] = diagnostics.as_slice() else { panic!("{}", super::lines(&diagnostics)) };
@@ -237,6 +237,6 @@ fn unknown_keys_are_found_at_every_level() {
         "volumes: [{type: tmpfs, target: /a, tmpfs: {sise: 1}}]",
         "ulimits: {nofile: {sof: 1, hard: 2}}",
     ] {
-        assert!(web_verdicts(keys).contains("validation_failed"), "{keys}: {:?}", web_verdicts(keys));
+        assert!(web_tags(keys).contains("validation_failed"), "{keys}: {:?}", web_tags(keys));
     }
 }

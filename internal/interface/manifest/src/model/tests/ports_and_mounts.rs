@@ -32,8 +32,8 @@ fn ports_in_every_form() {
 }
 
 #[test]
-fn ports_that_open_nothing_are_exposed_with_a_remark() {
-    for (keys, exposed, verdict) in [
+fn unpublished_ports_are_exposed_with_a_note_or_warning() {
+    for (keys, exposed, tag) in [
         ("ports: [80]", "80/tcp", "note:ports.container_only"),
         ("ports: ['3000-3005/udp']", "3000-3005/udp", "note:ports.container_only"),
         ("ports: ['127.0.0.1::80']", "80/tcp", "note:ports.container_only"),
@@ -45,7 +45,7 @@ fn ports_that_open_nothing_are_exposed_with_a_remark() {
     ] {
         assert_eq!(published(keys), [], "{keys}");
         assert_eq!(web(keys).container.expose, [exposed], "{keys}");
-        check(&[(keys, &[verdict])]);
+        check(&[(keys, &[tag])]);
     }
     assert_eq!(web("expose: [80, '81', 90-92/udp, '80']").container.expose, ["80/tcp", "81/tcp", "90-92/udp"]);
 }
@@ -59,7 +59,7 @@ fn exposed_ranges_that_overlap_become_one() {
 }
 
 #[test]
-fn thousands_of_exposed_ranges_are_one() {
+fn thousands_of_overlapping_exposed_ranges_are_merged() {
     let ranges = |protocol: &str| (1..=2_000).map(|n| format!("'{n}-65535{protocol}', ")).collect::<String>();
     let keys = format!("expose: [{}]\nports: [{}]", ranges(""), ranges("/udp"));
     assert_eq!(web(&keys).container.expose.len(), 2);
@@ -67,7 +67,7 @@ fn thousands_of_exposed_ranges_are_one() {
 }
 
 #[test]
-fn bad_ports_are_refused_by_name() {
+fn invalid_ports_are_rejected() {
     check(&[
         ("ports: ['[::]8080:80']", &["validation_failed"]),
         ("ports: ['80:80']", &["note:ports.ingress"]),
@@ -94,13 +94,13 @@ fn bad_ports_are_refused_by_name() {
 }
 
 #[test]
-fn the_time_zone_of_the_node_is_never_written_to() {
-    for (line, verdicts) in [
+fn host_time_zone_files_are_mounted_read_only() {
+    for (line, expected_tags) in [
         ("volumes: ['/etc/localtime:/etc/localtime']", &["note:bind.time_zone"][..]),
         ("volumes: [{type: bind, source: /etc/timezone, target: /etc/timezone}]", &["note:bind.time_zone"]),
         ("volumes: ['/usr/share/zoneinfo:/usr/share/zoneinfo:ro']", &[]),
     ] {
-        check(&[(line, verdicts)]);
+        check(&[(line, expected_tags)]);
         let service = web(line);
         assert!(
             matches!(service.container.mounts[..], [Mount::Bind { read_only: true, .. }]) && !service.is_stateful()
@@ -109,18 +109,18 @@ fn the_time_zone_of_the_node_is_never_written_to() {
 }
 
 #[test]
-fn a_path_of_the_short_form_may_be_made_whatever_its_name_unless_it_is_a_socket_or_of_the_system() {
-    let may_be_made = |mount: &str| {
+fn short_syntax_host_paths_may_be_created_except_sockets_and_system_paths() {
+    let may_be_created = |mount: &str| {
         let (spec, _) = compose(&with_web(&format!("volumes: [{mount}]")));
         !spec.expect(mount).paths_to_make.is_empty()
     };
     for path in ["/srv/db", "/srv/example.com", "/srv/conf.d", "/srv/pg-15.4", "/srv/app.conf"] {
-        assert!(may_be_made(&format!("'{path}:/data'")), "{path}");
+        assert!(may_be_created(&format!("'{path}:/data'")), "{path}");
     }
     for path in ["/srv/app.sock", "/srv/app.socket", "/run/app", "/etc/localtime"] {
-        assert!(!may_be_made(&format!("'{path}:/data'")), "{path}");
+        assert!(!may_be_created(&format!("'{path}:/data'")), "{path}");
     }
-    assert!(!may_be_made("{type: bind, source: /srv/db, target: /data}"));
+    assert!(!may_be_created("{type: bind, source: /srv/db, target: /data}"));
 }
 
 #[test]
@@ -171,7 +171,7 @@ fn volumes_in_every_form() {
 }
 
 #[test]
-fn volumes_that_are_noted_warned_about_or_refused() {
+fn mounts_that_produce_notes_warnings_or_errors() {
     check(&[
         ("volumes: ['data:/data:z']", &["note:volumes.options"]),
         ("volumes: ['data:/data:rwz']", &["note:volumes.options"]),
@@ -227,7 +227,7 @@ fn options_of_another_type_of_mount_are_reported() {
 }
 
 #[test]
-fn a_word_of_a_command_is_a_text() {
+fn command_arguments_must_be_strings() {
     check(&[
         ("command: [echo, ~]", &["validation_failed"]),
         ("healthcheck: {test: [CMD, ~]}", &["validation_failed"]),

@@ -18,7 +18,7 @@ fn probe(text: &str, keys: &str) -> String {
 }
 
 #[test]
-fn both_checks_take_the_common_keys_and_each_may_have_its_own() {
+fn both_checks_inherit_the_common_keys_and_can_override_them() {
     for (text, expected) in [
         ("{http: /health}", "80/health 2000ms x3, 80/health 10000ms x6"),
         ("tcp", "80 2000ms x3, 80 10000ms x6"),
@@ -31,7 +31,7 @@ fn both_checks_take_the_common_keys_and_each_may_have_its_own() {
 }
 
 #[test]
-fn a_probe_that_cannot_work_is_refused_with_the_way_out() {
+fn an_invalid_probe_is_rejected_with_a_suggested_fix() {
     for (text, keys, expected) in [
         ("{http: /health}", "", "needs a `port`"),
         ("tcp", "ports: ['81:80', '82:443']", "needs a `port`"),

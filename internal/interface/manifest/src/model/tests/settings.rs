@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use jaco_types::{HealthTest, PullPolicy, Ulimit};
 
-use super::{check, web, web_verdicts};
+use super::{check, web, web_tags};
 
 fn map(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
     pairs.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect()
@@ -34,7 +34,7 @@ fn environment_and_labels_take_lists_and_maps() {
 }
 
 #[test]
-fn commands_are_words_or_a_line_and_may_clear_the_images_own() {
+fn commands_are_lists_or_strings_and_can_clear_the_image_default() {
     for (keys, expected) in [
         ("command: sh -c 'a b'", Some(vec!["sh", "-c", "a b"])),
         ("command: [sh, -c, a b, 1, true]", Some(vec!["sh", "-c", "a b", "1", "true"])),
@@ -183,7 +183,7 @@ fn logging_runtime_and_platform() {
 }
 
 #[test]
-fn resources_in_both_spellings() {
+fn resources_from_deploy_and_from_legacy_keys() {
     let spec = web(
         "deploy: {resources: {limits: {cpus: '0.50', memory: 50M, pids: 5}, reservations: {memory: 20M, cpus: 0.25}}}",
     );
@@ -236,7 +236,7 @@ fn devices_and_gpus() {
 }
 
 #[test]
-fn deploy_has_modes_and_counts_and_refuses_other_keys() {
+fn deploy_parses_modes_and_replicas_and_rejects_unsupported_keys() {
     assert_eq!(web("deploy: {mode: global}").placement, jaco_types::Placement::Global);
     assert_eq!(web("deploy: {replicas: 0}").replicas, 0);
     assert_eq!(web("scale: 4\ndeploy: {replicas: 4}").replicas, 4);
@@ -259,12 +259,12 @@ fn deploy_has_modes_and_counts_and_refuses_other_keys() {
 #[test]
 fn a_service_needs_an_image_or_a_build_and_a_valid_container_name() {
     let (_, diagnostics) = super::compose("services: {web: {command: a}}");
-    assert_eq!(super::verdicts(&diagnostics), ["validation_failed".to_owned()].into());
-    assert_eq!(web_verdicts("container_name: 'a b'"), ["validation_failed".to_owned()].into());
+    assert_eq!(super::tags(&diagnostics), ["validation_failed".to_owned()].into());
+    assert_eq!(web_tags("container_name: 'a b'"), ["validation_failed".to_owned()].into());
 }
 
 #[test]
-fn full_privileges_need_a_label_and_security_options_are_known_words() {
+fn privileged_requires_a_label_and_security_options_are_validated() {
     let label = "labels: {jaco.io/allow-privileged: 'true'}";
     assert!(web(&format!("privileged: true\n{label}")).container.privileged);
     let options = "security_opt: ['seccomp:unconfined', 'label=disable', 'apparmor:unconfined', 'label:disable']";

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use super::{check, compose, verdicts, web};
+use super::{check, compose, tags, web};
 
 /// Returns the diagnostic tags for top-level keys in a file with a service that uses `net` and `vol`.
 fn top(text: &str) -> BTreeSet<String> {
-    verdicts(&compose(&format!("services: {{a: {{image: i, networks: [net], volumes: ['vol:/v']}}}}\n{text}")).1)
+    tags(&compose(&format!("services: {{a: {{image: i, networks: [net], volumes: ['vol:/v']}}}}\n{text}")).1)
 }
 
 fn expect(text: &str, expected: &[&str]) {
@@ -101,13 +101,13 @@ fn volumes() {
     assert_eq!(spec("{external: {name: x}}").literal_name.as_deref(), Some("x"));
     assert_eq!(spec("{external: true, name: y}").literal_name.as_deref(), Some("y"));
     let unused = compose("services: {a: {image: i}}\nvolumes: {v: {driver: rexray}}").1;
-    assert_eq!(verdicts(&unused), ["note:unused.volume.driver".to_owned()].into());
+    assert_eq!(tags(&unused), ["note:unused.volume.driver".to_owned()].into());
 }
 
 #[test]
-fn a_secret_in_use_has_no_remark() {
+fn a_used_secret_produces_no_diagnostic() {
     let diagnostics = compose("services: {a: {image: i, secrets: [s]}}\nsecrets: {s: {file: a}}").1;
-    assert_eq!(verdicts(&diagnostics), [].into());
+    assert_eq!(tags(&diagnostics), [].into());
 }
 
 #[test]
@@ -132,6 +132,6 @@ fn other_top_level_keys() {
         ("[a]".to_owned(), &["validation_failed"]),
     ] {
         let expected: BTreeSet<String> = expected.iter().map(|tag| (*tag).to_owned()).collect();
-        assert_eq!(verdicts(&compose(&text).1), expected, "{text}");
+        assert_eq!(tags(&compose(&text).1), expected, "{text}");
     }
 }

@@ -16,7 +16,7 @@ fn becomes(given: &str, expected: &str) {
 }
 
 #[test]
-fn files_are_folded_into_environment_and_labels() {
+fn files_are_merged_into_environment_and_labels() {
     becomes("{env_file: a.env}", "{environment: {A: '1', B: '1', REF: v-1, BARE: }}");
     becomes("{env_file: [a.env, b.env]}", "{environment: {A: '1', B: '2 # x', REF: v-1, BARE: }}");
     becomes("{env_file: [b.env, a.env]}", "{environment: {B: '1', A: '1', REF: v-1, BARE: }}");
@@ -34,7 +34,7 @@ fn files_are_folded_into_environment_and_labels() {
 }
 
 #[test]
-fn refusals_name_file_and_position() {
+fn errors_include_the_file_and_position() {
     let table = [
         (
             "{env_file: no.env}",
@@ -79,7 +79,7 @@ fn keys_without_a_value_get_the_projects_variable() {
 }
 
 #[test]
-fn values_of_files_are_marked() {
+fn env_file_values_are_marked_as_interpolated() {
     let project = service("{env_file: b.env, environment: {FROM: , C: c}}").ok();
     let tree = received(&project.compose_yaml);
     let environment = tree.get("services").unwrap().get("s").unwrap().get("environment").unwrap();

@@ -41,13 +41,13 @@ fn a_service_extends_one_of_another_file() {
 }
 
 #[test]
-fn a_file_may_name_itself() {
+fn extends_may_refer_to_its_own_file() {
     one_file("services: {b: {extends: {file: ./compose.yml, service: a}}, a: {image: a}}")
         .becomes("services: {b: {image: a}, a: {image: a}}");
 }
 
 #[test]
-fn a_reset_over_a_base_also_holds_over_earlier_files() {
+fn a_reset_over_a_base_service_also_applies_to_earlier_files() {
     Case::new(&[
         ("a.yml", "services: {web: {image: a, ports: ['1']}}"),
         ("b.yml", "services: {base: {ports: ['2']}, web: {extends: base, ports: !reset }}"),
@@ -57,9 +57,9 @@ fn a_reset_over_a_base_also_holds_over_earlier_files() {
 }
 
 #[test]
-fn refusals() {
-    let circle = "services: {a: {extends: b}, b: {extends: c}, c: {extends: a}}";
-    let errors = one_file(circle).errors();
+fn invalid_extends_is_rejected() {
+    let cycle = "services: {a: {extends: b}, b: {extends: c}, c: {extends: a}}";
+    let errors = one_file(cycle).errors();
     assert!(
         errors[0].contains("compose.yml:1:61: services.a.extends")
             || errors[0].contains("extend each other in a circle: a -> b -> c -> a"),
@@ -91,14 +91,14 @@ fn the_length_of_a_chain_and_the_number_of_values_are_limited() {
     let errors = one_file(&format!("services:\n{chain}  s100: {{image: a}}\n")).errors();
     assert!(errors[0].contains("more than 32 services extend each other"), "{}", errors[0]);
     let base: String = (0..20_000).map(|i| format!("k{i}: 1, ")).collect();
-    let refusal_takes = |users: u32| {
+    let time_to_reject = |users: u32| {
         let users: String = (0..users).map(|i| format!("  s{i}: {{extends: base}}\n")).collect();
-        let begin = crate::test_cpu_time::Effort::begin();
+        let timer = crate::test_cpu_time::CpuTimer::start();
         let errors = one_file(&format!("services:\n  base: {{environment: {{{base}}}}}\n{users}")).errors();
         assert!(errors[0].contains("the project has more than 200000 values"), "{}", errors[0]);
-        begin.spent()
+        timer.elapsed()
     };
     // Both exceed the limit. If work continued after that point, the second would take many times longer.
-    let (few, many) = (refusal_takes(20), refusal_takes(2000));
+    let (few, many) = (time_to_reject(20), time_to_reject(2000));
     assert!(many < few * 3, "{few:?} and {many:?}");
 }

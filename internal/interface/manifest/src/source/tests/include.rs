@@ -64,7 +64,7 @@ fn an_override_file_may_change_included_services() {
 }
 
 #[test]
-fn equal_resources_are_no_conflict_and_different_ones_are() {
+fn included_resources_conflict_only_if_they_differ() {
     let with = |own: &str| {
         Case::new(&[
             ("compose.yml", &format!("include: [b.yml]\nservices: {{db: {{image: {own}}}}}\nvolumes: {{v: }}")),
@@ -78,7 +78,7 @@ fn equal_resources_are_no_conflict_and_different_ones_are() {
 }
 
 #[test]
-fn refusals() {
+fn invalid_includes_are_rejected() {
     let including = |include: &str| {
         Case::new(&[
             ("compose.yml", &format!("include: {include}\nservices: {{}}")),
@@ -106,7 +106,7 @@ fn repeated_includes_are_limited() {
     }
     files.push(("l15.yml".to_owned(), "services: {a: {image: a}}".to_owned()));
     let files: Vec<(&str, &str)> = files.iter().map(|(name, text)| (name.as_str(), text.as_str())).collect();
-    let begin = crate::test_cpu_time::Effort::begin();
+    let timer = crate::test_cpu_time::CpuTimer::start();
     assert!(!Case::new(&files).errors().is_empty());
-    assert!(begin.spent() < std::time::Duration::from_secs(10), "{:?}", begin.spent());
+    assert!(timer.elapsed() < std::time::Duration::from_secs(10), "{:?}", timer.elapsed());
 }

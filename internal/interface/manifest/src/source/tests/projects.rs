@@ -5,7 +5,7 @@ use super::*;
 const WEB: &str = "services: {web: {image: a}}";
 
 #[test]
-fn the_first_default_name_counts_with_its_override() {
+fn the_first_default_file_is_used_with_its_override() {
     for name in ["compose.yml", "compose.yaml", "docker-compose.yml", "docker-compose.yaml"] {
         Case::new(&[(name, WEB)]).becomes(WEB);
     }
@@ -23,7 +23,7 @@ fn the_first_default_name_counts_with_its_override() {
 }
 
 #[test]
-fn compose_files_beside_a_jaco_file_elsewhere() {
+fn compose_files_are_found_next_to_a_jaco_yaml_in_another_directory() {
     let mut case = Case::new(&[("app/jaco.yaml", "deployment: d\nenvironment: ../vars/x.env"), ("vars/x.env", "A=1")]);
     case.files.push(("app/compose.yml".to_owned(), "services: {web: {image: 'x:$A'}}".to_owned()));
     case.request.jaco_path = Some("app/jaco.yaml".to_owned());
@@ -40,7 +40,7 @@ fn named_files_have_no_automatic_override() {
 }
 
 #[test]
-fn paths_of_later_files_start_where_the_first_one_stands() {
+fn paths_in_later_files_are_relative_to_the_first_file() {
     Case::new(&[
         ("app/a.yml", "services: {web: {image: a, volumes: ['./x:/x']}}"),
         ("over/b.yml", "services: {web: {env_file: b.env, volumes: ['./y:/y']}}"),
@@ -51,7 +51,7 @@ fn paths_of_later_files_start_where_the_first_one_stands() {
 }
 
 #[test]
-fn untouched_text_is_sent_byte_for_byte() {
+fn an_unchanged_file_is_sent_byte_for_byte() {
     let texts = [
         "# a comment\nservices:\n    web: {image: a, environment: [A=1, A=2], command: 'x'}\n",
         "x-a: &a {image: b}\nservices:\n  web:\n    <<: *a\n",
@@ -65,7 +65,7 @@ fn untouched_text_is_sent_byte_for_byte() {
 }
 
 #[test]
-fn touched_text_is_sent_resolved() {
+fn a_changed_file_is_sent_resolved() {
     let changed = [
         "services: {web: {image: $A}}",
         "services: {web: {image: a$$b}}",
@@ -110,7 +110,7 @@ fn variables_come_from_files_and_never_from_the_process_environment() {
 }
 
 #[test]
-fn warnings_of_variables_come_once_for_the_project() {
+fn each_unset_variable_produces_one_warning_per_project() {
     let project = Case::new(&[
         ("compose.yml", "services: {web: {image: \"a$X\", command: $X}}"),
         ("compose.override.yml", "services: {web: {hostname: $X, user: $Y}}"),
@@ -145,10 +145,10 @@ fn the_error_for_a_required_variable_names_the_file_that_is_read_or_looked_for()
     let text = "services: {web: {image: 'a:${TAG:?}'}}";
     Case::new(&[("compose.yml", text), ("vars.env", "")]).fails("the variable `TAG` is required; set it in `vars.env`");
     Case::new(&[("compose.yml", text)]).fails("is required; set it in `.env`");
-    let mut in_folder = Case::new(&[("shop/compose.yml", text)]).compose(&["shop/compose.yml"]);
-    in_folder.fails("is required; set it in `shop/.env`");
-    in_folder.request.is_preview = true;
-    in_folder.fails("is required; set it in `shop/.env.preview`");
+    let mut in_directory = Case::new(&[("shop/compose.yml", text)]).compose(&["shop/compose.yml"]);
+    in_directory.fails("is required; set it in `shop/.env`");
+    in_directory.request.is_preview = true;
+    in_directory.fails("is required; set it in `shop/.env.preview`");
 }
 
 #[test]
@@ -200,10 +200,10 @@ fn profiles_choose_services() {
 }
 
 #[test]
-fn a_service_that_needs_an_inactive_one_is_refused() {
+fn a_dependency_on_an_inactive_service_is_rejected() {
     let with =
         |a: &str| Case::new(&[("compose.yml", &format!("services: {{a: {a}, b: {{image: b, profiles: [x, y]}}}}"))]);
-    let refused = [
+    let rejected = [
         "{depends_on: [b]}",
         "{depends_on: {b: {condition: service_healthy}}}",
         "{network_mode: 'service:b'}",
@@ -212,7 +212,7 @@ fn a_service_that_needs_an_inactive_one_is_refused() {
         "{links: ['b:alias']}",
         "{volumes_from: ['b:ro']}",
     ];
-    for a in refused {
+    for a in rejected {
         with(a).fails("needs the service `b`, which is off: it has the profiles x, y; turn one on with --profile");
         with(a).profiles(&["y"]).ok();
     }
@@ -237,7 +237,7 @@ fn values_with_variables_are_marked_for_the_daemon_too() {
 }
 
 #[test]
-fn a_text_that_grows_too_large_is_refused() {
+fn an_oversized_resolved_document_is_rejected() {
     let value = "x".repeat(1000);
     let services: String = (0..300).map(|i| format!("  s{i}: {{image: $A}}\n")).collect();
     let case = Case::new(&[("compose.yml", &format!("services:\n{services}")), ("vars.env", &format!("A={value}"))]);
@@ -249,7 +249,7 @@ fn a_text_that_grows_too_large_is_refused() {
 }
 
 #[test]
-fn the_disk_refuses_devices_and_directories() {
+fn the_disk_reader_rejects_devices_and_directories() {
     let directory = std::env::temp_dir().join(format!("jaco-manifest-{}", std::process::id()));
     std::fs::create_dir_all(directory.join("sub")).unwrap();
     std::fs::write(directory.join("sub/a"), "x").unwrap();
@@ -265,7 +265,7 @@ fn the_disk_refuses_devices_and_directories() {
 }
 
 #[test]
-fn variables_given_by_name_win_over_files_and_given_files_replace_the_projects_own() {
+fn explicit_variables_and_env_files_override_the_project_defaults() {
     let mut case = Case::new(&[
         ("compose.yml", "services: {web: {image: \"$A-$B-$C-${D:-none}\"}}"),
         ("vars.env", "A=own\nD=own\n"),

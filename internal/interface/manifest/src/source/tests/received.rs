@@ -16,7 +16,7 @@ fn nothing_is_interpolated() {
 }
 
 #[test]
-fn references_that_only_the_client_can_resolve_are_refused() {
+fn references_that_only_the_client_can_resolve_are_rejected() {
     let found = problems("include: [a]\nservices: {a: {extends: b}, b: {image: x}}");
     assert_eq!(
         found,
@@ -35,9 +35,9 @@ fn profiles_tags_and_repeated_entries_are_resolved() {
 }
 
 #[test]
-fn malformed_marks_are_ignored() {
-    for marks in ["x", "[1, [2], {a: b}, /services/a/image]", "{a: b}", ""] {
-        received(&format!("x-jaco-interpolated: {marks}\nservices: {{a: {{image: a}}}}"));
+fn a_malformed_list_of_interpolated_values_is_ignored() {
+    for pointers in ["x", "[1, [2], {a: b}, /services/a/image]", "{a: b}", ""] {
+        received(&format!("x-jaco-interpolated: {pointers}\nservices: {{a: {{image: a}}}}"));
     }
 }
 

@@ -19,7 +19,7 @@ fn reports(case: &Case, expected: &[&str]) {
 }
 
 #[test]
-fn a_file_of_variables_that_cannot_be_read_is_the_only_error() {
+fn an_unreadable_env_file_is_the_only_error() {
     let missing = "`staging.env`: there is no such file";
     reports(&Case::new(&[NEEDS_VARIABLES, ("jaco.yaml", "deployment: d\nenvironment: staging.env")]), &[missing]);
     let mut by_flag = Case::new(&[NEEDS_VARIABLES, ("later.env", "C=${TAG:?}")]);
@@ -39,7 +39,7 @@ fn jaco_yaml_is_still_checked_without_its_variables() {
 }
 
 #[test]
-fn a_value_that_reading_has_refused_is_not_refused_again_for_its_key() {
+fn a_value_rejected_while_loading_is_not_reported_again_for_its_key() {
     let jaco = ("jaco.yaml", "deployment: d\nenvironment: [a]");
     reports(&Case::new(&[NEEDS_VARIABLES, jaco]), &["environment: must be the path of a file, not a list"]);
     let compose = ("compose.yml", "services: {web: {image: a, mem_limit: '${MEMORY:?}', init: maybe}}");
@@ -56,7 +56,7 @@ fn a_jaco_yaml_that_cannot_be_read_is_the_only_error() {
 }
 
 #[test]
-fn the_services_of_a_compose_file_that_cannot_be_read_are_not_missed() {
+fn services_of_an_unreadable_compose_file_are_not_reported_as_missing() {
     let over = ("compose.override.yml", "services: {web: {init: true}}");
     reports(&Case::new(&[ROUTE_TO_API, ("compose.yml", "services: ["), over]), &["not valid YAML"]);
     for compose in [

@@ -1,6 +1,6 @@
 use std::net::IpAddr;
 
-use super::{FlowKey, FlowTable, STEP_MS};
+use super::{FlowKey, FlowTable, RERANK_INTERVAL_MS};
 
 const NONE: [u16; 0] = [];
 
@@ -17,27 +17,27 @@ impl Flows {
         ports.filter_map(|port| self.0.add(key(client, port), u64::from(port), port)).collect()
     }
 
-    fn used(&mut self, client: &str, port: u16, now_ms: u64, answered: bool) {
-        assert_eq!(self.0.used(&key(client, port), now_ms, |_| answered), Some(&port));
+    fn touch(&mut self, client: &str, port: u16, now_ms: u64, responded: bool) {
+        assert_eq!(self.0.touch(&key(client, port), now_ms, |_| responded), Some(&port));
     }
 }
 
 #[test]
-fn the_oldest_flow_makes_room_unless_it_is_proven_or_in_use() {
+fn oldest_flow_is_evicted_unless_it_is_proven_or_in_use() {
     let mut flows = Flows(FlowTable::new(4, 4));
     assert_eq!(flows.add("10.0.0.1", 1..5), NONE);
-    flows.used("10.0.0.1", 1, 5, true);
-    flows.used("10.0.0.1", 2, STEP_MS * 2, false);
+    flows.touch("10.0.0.1", 1, 5, true);
+    flows.touch("10.0.0.1", 2, RERANK_INTERVAL_MS * 2, false);
     assert_eq!(flows.add("10.0.0.2", 5..8), [3, 4, 5]);
     // Once all flows are proven, the flow that has been idle the longest is evicted.
-    flows.used("10.0.0.1", 2, STEP_MS * 2, true);
-    flows.used("10.0.0.2", 6, 10, true);
-    flows.used("10.0.0.2", 7, 11, true);
+    flows.touch("10.0.0.1", 2, RERANK_INTERVAL_MS * 2, true);
+    flows.touch("10.0.0.2", 6, 10, true);
+    flows.touch("10.0.0.2", 7, 11, true);
     assert_eq!(flows.add("10.0.0.3", 8..10), [1, 8]);
 }
 
 #[test]
-fn a_client_over_its_share_ends_flows_of_its_own() {
+fn client_over_its_limit_evicts_its_own_flows() {
     let mut flows = Flows(FlowTable::new(100, 3));
     assert_eq!(flows.add("10.0.0.1", 1..4), NONE);
     assert_eq!(flows.add("10.0.0.2", 4..6), NONE);
@@ -60,5 +60,5 @@ fn a_removed_flow_leaves_nothing_behind() {
         flows.0.remove(&key("10.0.0.1", port), |_| true);
     }
     assert!(flows.0.flows.is_empty() && flows.0.ranked.is_empty() && flows.0.ranked_by_client.is_empty());
-    assert_eq!(flows.0.used(&key("10.0.0.1", 2), 9, |_| true), None);
+    assert_eq!(flows.0.touch(&key("10.0.0.1", 2), 9, |_| true), None);
 }

@@ -51,7 +51,7 @@ fn te_keeps_only_trailers() {
 }
 
 #[test]
-fn a_switch_passes_only_when_asked_for_in_full_and_never_to_h2c() {
+fn upgrade_is_forwarded_only_if_fully_requested_and_never_to_h2c() {
     for (fields, upgradable, passes) in [
         (&[("connection", "Upgrade"), ("upgrade", "websocket")][..], true, true),
         (&[("connection", "keep-alive, upgrade"), ("upgrade", "websocket")], true, true),
@@ -71,7 +71,7 @@ fn a_switch_passes_only_when_asked_for_in_full_and_never_to_h2c() {
 }
 
 #[test]
-fn fields_in_which_a_client_describes_itself_are_replaced() {
+fn client_supplied_forwarding_headers_are_replaced() {
     let passed = |fields: &[(&'static str, &'static str)]| {
         let mut headers = map(fields);
         clean_request(&mut headers, true);
@@ -142,7 +142,7 @@ fn split_cookies_are_joined() {
 }
 
 #[test]
-fn answers_lose_the_fields_of_the_upstreams_connection() {
+fn hop_by_hop_headers_are_removed_from_responses() {
     let mut headers = map(&[
         ("connection", "close, x-mine"),
         ("x-mine", "1"),
@@ -156,7 +156,7 @@ fn answers_lose_the_fields_of_the_upstreams_connection() {
 }
 
 #[test]
-fn an_answer_has_no_length_beside_a_transfer_coding() {
+fn content_length_is_removed_from_a_response_with_transfer_encoding() {
     let mut headers = map(&[("transfer-encoding", "chunked"), ("content-length", "3"), ("x-kept", "1")]);
     clean_response(&mut headers);
     assert_eq!(names(&headers), ["x-kept"]);

@@ -18,8 +18,8 @@ fn table() -> Table {
 
 #[test]
 fn what_was_stored_is_loaded_and_only_the_owner_can_read_it() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("ingress/cache/routes.json");
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("ingress/cache/routes.json");
     assert!(load(&path, None).unwrap().is_none());
     store(&path, None, &Table::default()).unwrap();
     store(&path, None, &table()).unwrap();
@@ -29,9 +29,9 @@ fn what_was_stored_is_loaded_and_only_the_owner_can_read_it() {
 }
 
 #[test]
-fn another_version_and_damage_are_told_apart() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("routes.json");
+fn version_mismatch_is_distinguished_from_corruption() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("routes.json");
     std::fs::write(&path, r#"{"version":2,"table":{"new":"shape"}}"#).unwrap();
     assert!(matches!(load(&path, None), Err(CacheError::Version(2))));
     std::fs::write(&path, r#"{"version":1,"tab"#).unwrap();
@@ -47,8 +47,8 @@ fn the_first_format_stays_readable() {
         "ports":[{"protocol":"udp","host_port":53,"backend":0}],
         "backends":[{"deployment":"d","service":"s","port":80,"protocol":"h2c",
             "endpoints":[{"address":"10.0.0.1:80","container":"c"}]}]}}"#;
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("routes.json");
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("routes.json");
     std::fs::write(&path, text).unwrap();
     let read = load(&path, None).unwrap().unwrap();
     assert_eq!(read.routes, table().routes);

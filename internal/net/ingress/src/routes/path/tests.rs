@@ -4,7 +4,7 @@ use proptest::prelude::*;
 use super::{BadPath, Target, normalize};
 
 #[test]
-fn paths_have_one_form() {
+fn paths_are_normalized() {
     for (sent, normal) in [
         // Unchanged.
         ("/", Ok("/")),
@@ -51,7 +51,7 @@ fn paths_have_one_form() {
 }
 
 #[test]
-fn a_target_keeps_its_query_and_knows_both_readings_of_an_escaped_slash() {
+fn target_keeps_its_query_and_both_interpretations_of_an_escaped_slash() {
     for (sent, normal, slashes_decoded) in [
         ("/a/b?x=//..%61", "/a/b?x=//..%61", None),
         ("//a?x=//..%61", "/a?x=//..%61", None),

@@ -1,6 +1,6 @@
 use jaco_state::{Store, Transaction};
 use jaco_testkit::{
-    TestStore, cluster_store, deployed, deployment_name, deployment_spec, each_record_gone_and_back, ready_node,
+    TestStore, cluster_store, delete_and_restore_each_record, deployed, deployment_name, deployment_spec, ready_node,
     replica_desired, replica_observed, route, service, service_name,
 };
 use jaco_types::{Domain, Endpoint, ForwardAuth, MeshPeer, NetworkName, NodeState, Protocol, ReplicaState, RouteTls};
@@ -51,7 +51,7 @@ fn two_deployments() -> TestStore {
 }
 
 #[test]
-fn each_rule_leads_to_a_backend_of_its_own_deployment() {
+fn each_rule_points_to_a_backend_of_its_own_deployment() {
     let table = render(&two_deployments().store.view(), NodeId(1));
     let name = |at: usize| format!("{}:{}", table.backends[at].deployment, table.backends[at].port);
     let of_route =
@@ -80,7 +80,7 @@ fn a_change_keeps_the_sections_of_other_deployments() {
 }
 
 #[test]
-fn a_table_of_kept_sections_equals_a_new_one_whichever_record_changes() {
+fn cached_sections_match_a_full_render_whichever_record_changes() {
     let cluster = two_deployments();
     let mut renderer = Renderer::default();
     for state in [NodeState::Ready, NodeState::Down] {
@@ -88,7 +88,7 @@ fn a_table_of_kept_sections_equals_a_new_one_whichever_record_changes() {
             transaction.put(NodeStatus { state, ..ready_node(2, "two").status });
         });
         written.unwrap();
-        each_record_gone_and_back(&cluster.store, |view, step| {
+        delete_and_restore_each_record(&cluster.store, |view, step| {
             assert_eq!(renderer.render(view, NodeId(1)), render(view, NodeId(1)), "{state:?}, {step}");
         });
     }

@@ -74,7 +74,7 @@ fn an_escaped_slash_cannot_bypass_a_rule() {
         ("a.example", "/caf\u{e9}", false),
         ("a.example", "/x%2fy", false),
     ]);
-    for (sent, rule, strip, passed_on) in [
+    for (sent, rule, strip, forwarded) in [
         ("/a%2fb?q=%2f", 0, 0, "/a%2Fb?q=%2f"),
         ("/admin%2fx", 1, 0, "/admin/x"),
         ("/%2Fadmin", 1, 0, "/admin"),
@@ -88,7 +88,7 @@ fn an_escaped_slash_cannot_bypass_a_rule() {
     ] {
         let target = Target::of(&sent.parse().unwrap()).unwrap();
         let (found, path) = router.find_target("a.example", &target).unwrap();
-        assert_eq!((*found.value, found.strip, path.as_str()), (rule, strip, passed_on), "{sent}");
+        assert_eq!((*found.value, found.strip, path.as_str()), (rule, strip, forwarded), "{sent}");
     }
 }
 

@@ -7,7 +7,7 @@ use jaco_testkit::{
 };
 use jaco_types::{
     Endpoint, NetworkName, NodeId, NodeState, Outgoing, PortRoute, Protocol, ReplicaDesired, ReplicaObserved,
-    ReplicaState, Route, RouteSpec, TrialState,
+    ReplicaState, Route, RouteSpec, VerificationState,
 };
 
 use super::{MeshPeer, NodeStatus};
@@ -102,7 +102,11 @@ fn the_outgoing_container_serves_until_its_replacement_runs() {
 }
 
 /// Returns the table while revision 2 hands the route over from `web`, which listens on port 80, to `app`.
-fn renamed(state: ReplicaState, trial: Option<TrialState>, change: impl FnOnce(&mut Transaction)) -> Table {
+fn renamed(
+    state: ReplicaState,
+    verification: Option<VerificationState>,
+    change: impl FnOnce(&mut Transaction),
+) -> Table {
     let Route { domain, path, service: web, tls, strip_path, options, .. } = route("");
     let mut before = shop();
     let routes = &mut Arc::make_mut(&mut before.revision.spec).routes;
@@ -115,7 +119,7 @@ fn renamed(state: ReplicaState, trial: Option<TrialState>, change: impl FnOnce(&
     let seen = ReplicaObserved {
         container_id: Some("app".to_owned()),
         endpoints: vec![endpoint("back", "10.1.0.7")],
-        trial,
+        trial: verification,
         ..replica_observed(&app, state)
     };
     table_of(|transaction| {
@@ -127,16 +131,16 @@ fn renamed(state: ReplicaState, trial: Option<TrialState>, change: impl FnOnce(&
 }
 
 #[test]
-fn a_service_that_hands_over_its_route_serves_until_its_successor_has_passed_its_trial() {
-    let addresses = |state, trial| {
-        let table = renamed(state, trial, |_| {});
+fn previous_service_serves_a_route_until_its_successor_is_verified() {
+    let addresses = |state, verification| {
+        let table = renamed(state, verification, |_| {});
         Vec::from_iter(table.backends[0].endpoints.iter().map(|endpoint| endpoint.address.to_string()))
     };
     let [old, new] = ["10.1.0.0:80", "10.1.0.7:8080"];
-    assert_eq!(addresses(ReplicaState::Pending, Some(TrialState::Open)), [old]);
+    assert_eq!(addresses(ReplicaState::Pending, Some(VerificationState::Open)), [old]);
     // A container is running before its application listens, and just before it crashes.
-    assert_eq!(addresses(ReplicaState::Running, Some(TrialState::Open)), [new, old]);
-    assert_eq!(addresses(ReplicaState::Running, Some(TrialState::Failed)), [new, old]);
+    assert_eq!(addresses(ReplicaState::Running, Some(VerificationState::Open)), [new, old]);
+    assert_eq!(addresses(ReplicaState::Running, Some(VerificationState::Failed)), [new, old]);
     assert_eq!(addresses(ReplicaState::Running, None), [new]);
 }
 
@@ -144,7 +148,7 @@ fn a_service_that_hands_over_its_route_serves_until_its_successor_has_passed_its
 fn a_predecessor_on_an_unreachable_node_shares_no_requests() {
     let far = NodeId(2);
     for (state, expected) in [(NodeState::Ready, &["app", "c1g1"][..]), (NodeState::Unreachable, &["app"])] {
-        let table = renamed(ReplicaState::Running, Some(TrialState::Open), |transaction| {
+        let table = renamed(ReplicaState::Running, Some(VerificationState::Open), |transaction| {
             transaction.put(observed(0, 1, ReplicaState::Stopped));
             transaction.put(ReplicaDesired { node: far, ..desired(1, 1) });
             transaction.put(ReplicaObserved { node: far, ..observed(1, 1, ReplicaState::Running) });
@@ -171,7 +175,7 @@ fn a_predecessor_on_an_unreachable_node_shares_no_requests() {
 }
 
 #[test]
-fn until_the_node_has_seen_the_new_generation_the_old_container_serves_unless_the_replica_moved() {
+fn old_container_serves_until_node_sees_new_generation_unless_rescheduled() {
     let kept = table_of(|transaction| {
         transaction.put(desired(0, 2)).put(observed(0, 1, ReplicaState::Running));
     });
@@ -204,7 +208,7 @@ fn ports_and_routes_to_one_container_port_share_a_backend() {
 }
 
 #[test]
-fn labels_ask_for_a_protocol_on_all_ports_or_on_some() {
+fn labels_select_a_protocol_for_all_or_some_ports() {
     let own_port = format!("1, {}", route("").port);
     for (label, value, expected) in [
         ("jaco.io/h2c", "true", UpstreamProtocol::H2c),
@@ -262,16 +266,21 @@ fn containers_of_other_nodes_are_upstreams_while_the_mesh_reaches_them() {
 }
 
 /// Returns the table of node 1, with one replica on node 2 and optionally a local one.
-fn table_with_echo(status: NodeStatus, has_answered: bool, with_near_replica: bool) -> Table {
-    table_after(Transaction::new("test"), status, has_answered, with_near_replica)
+fn table_with_ping(status: NodeStatus, has_responded: bool, with_local_replica: bool) -> Table {
+    table_after(Transaction::new("test"), status, has_responded, with_local_replica)
 }
 
-fn table_after(mut transaction: Transaction, status: NodeStatus, has_answered: bool, with_near_replica: bool) -> Table {
+fn table_after(
+    mut transaction: Transaction,
+    status: NodeStatus,
+    has_responded: bool,
+    with_local_replica: bool,
+) -> Table {
     let far = NodeId(2);
     transaction.put(route("")).put(status);
     transaction.put(ReplicaDesired { node: far, ..desired(1, 1) });
     transaction.put(ReplicaObserved { node: far, ..observed(1, 1, ReplicaState::Running) });
-    if with_near_replica {
+    if with_local_replica {
         transaction.put(desired(0, 1)).put(observed(0, 1, ReplicaState::Running));
     }
     for number in [1, 2] {
@@ -281,7 +290,7 @@ fn table_after(mut transaction: Transaction, status: NodeStatus, has_answered: b
     let store = MemoryStore::new(Arc::new(SystemClock::new()));
     store.commit(transaction).unwrap();
     let mut renderer = Renderer::default();
-    renderer.echoes.insert(far, has_answered);
+    renderer.pings.insert(far, has_responded);
     renderer.render(&store.view(), NodeId(1))
 }
 
@@ -291,40 +300,43 @@ fn status_of(node: u64, state: NodeState, details: &[&str]) -> NodeStatus {
 }
 
 #[test]
-fn a_node_is_cut_off_if_it_reaches_no_replica_or_is_evicted_for_its_mesh() {
+fn node_is_partitioned_if_it_reaches_no_replica_or_is_evicted_for_its_mesh() {
     use jaco_types::{ENGINE_DETAIL, EVICTED_DETAIL, MESH_ISOLATED_DETAIL};
-    let is_cut_off = |details: &[&str], has_answered, with_near_replica| {
-        table_with_echo(status_of(1, NodeState::Ready, details), has_answered, with_near_replica).is_cut_off
+    let is_partitioned = |details: &[&str], has_responded, with_local_replica| {
+        table_with_ping(status_of(1, NodeState::Ready, details), has_responded, with_local_replica).is_cut_off
     };
-    assert!(is_cut_off(&[], false, false));
-    assert!(is_cut_off(&[jaco_types::MESH_DETAIL, EVICTED_DETAIL], true, false));
-    assert!(is_cut_off(&[MESH_ISOLATED_DETAIL, EVICTED_DETAIL], false, true));
-    assert!(is_cut_off(&[jaco_types::PACKET_LOSS_DETAIL, EVICTED_DETAIL], true, false));
-    let without_replicas = table_with_echo(status_of(2, NodeState::Down, &[]), false, false);
+    assert!(is_partitioned(&[], false, false));
+    assert!(is_partitioned(&[jaco_types::MESH_DETAIL, EVICTED_DETAIL], true, false));
+    assert!(is_partitioned(&[MESH_ISOLATED_DETAIL, EVICTED_DETAIL], false, true));
+    assert!(is_partitioned(&[jaco_types::PACKET_LOSS_DETAIL, EVICTED_DETAIL], true, false));
+    let without_replicas = table_with_ping(status_of(2, NodeState::Down, &[]), false, false);
     assert!(!without_replicas.is_cut_off, "the only replica has died with its node");
-    assert!(!is_cut_off(&[], false, true), "the others are dead, and the quorum is lost");
-    assert!(!is_cut_off(&[MESH_ISOLATED_DETAIL], false, true), "all nodes may share the fault");
-    assert!(!is_cut_off(&[MESH_ISOLATED_DETAIL, EVICTED_DETAIL], true, true), "without a quorum its status is stale");
-    assert!(!is_cut_off(&[ENGINE_DETAIL, EVICTED_DETAIL], true, false), "the ingress needs no engine");
+    assert!(!is_partitioned(&[], false, true), "the others are dead, and the quorum is lost");
+    assert!(!is_partitioned(&[MESH_ISOLATED_DETAIL], false, true), "all nodes may share the fault");
+    assert!(
+        !is_partitioned(&[MESH_ISOLATED_DETAIL, EVICTED_DETAIL], true, true),
+        "without a quorum its status is stale"
+    );
+    assert!(!is_partitioned(&[ENGINE_DETAIL, EVICTED_DETAIL], true, false), "the ingress needs no engine");
 }
 
 #[test]
-fn an_evicted_node_is_not_cut_off_while_it_has_data_and_a_replica_for_every_route() {
-    let is_cut_off = [true, false].map(|with_near_replica| {
+fn evicted_node_with_data_and_a_replica_for_every_route_is_not_partitioned() {
+    let is_partitioned = [true, false].map(|with_local_replica| {
         let copy =
             jaco_types::VolumeCopy::new("data".into(), NodeId(1), desired(0, 1).deployment, "data".parse().unwrap());
         let mut data = Transaction::new("test");
         data.put(jaco_types::VolumeCopy { is_written: true, ..copy });
         let status = status_of(1, NodeState::Ready, &[jaco_types::MESH_ISOLATED_DETAIL, jaco_types::EVICTED_DETAIL]);
-        table_after(data, status, false, with_near_replica).is_cut_off
+        table_after(data, status, false, with_local_replica).is_cut_off
     });
-    assert_eq!(is_cut_off, [false, true]);
+    assert_eq!(is_partitioned, [false, true]);
 }
 
 #[test]
-fn the_echo_of_a_node_decides_with_its_state_whether_it_gets_requests_and_keeps_its_connections() {
-    let table = |state, has_answered, with_near_replica| {
-        let table = table_with_echo(status_of(2, state, &[]), has_answered, with_near_replica);
+fn ping_result_and_node_state_decide_routing_and_connection_closing() {
+    let table = |state, has_responded, with_local_replica| {
+        let table = table_with_ping(status_of(2, state, &[]), has_responded, with_local_replica);
         (containers(&table).join(" "), table.down_nodes.contains(&NodeId(2)))
     };
     assert_eq!(table(NodeState::Ready, false, true), ("c0g1".to_owned(), false), "its mesh is blocked");

@@ -69,8 +69,8 @@ fn take_over(keeper: &Arc<Keeper>, cache_file: Option<PathBuf>) -> Ingress {
 }
 
 /// Writes the route cache, so that the next process starts with the previous table, as in a real restart.
-fn cached(folder: &Path, table: &Table) -> PathBuf {
-    let file = folder.join("routes.json");
+fn cached(dir: &Path, table: &Table) -> PathBuf {
+    let file = dir.join("routes.json");
     std::fs::write(&file, serde_json::json!({ "version": 1, "table": table }).to_string()).unwrap();
     file
 }
@@ -85,8 +85,8 @@ async fn a_restart_refuses_no_connection_to_a_port() {
     let replica = counting(&mut replicas).await;
     let port = free_port();
     let table = port_table(Protocol::Tcp, port, &[replica]);
-    let folder = tempfile::tempdir().unwrap();
-    let cache_file = cached(folder.path(), &table);
+    let dir = tempfile::tempdir().unwrap();
+    let cache_file = cached(dir.path(), &table);
     let keeper = Arc::new(Keeper::default());
     let mut current = take_over(&keeper, None);
     current.apply(&table);
@@ -102,9 +102,9 @@ async fn a_restart_refuses_no_connection_to_a_port() {
                 greeting(&mut stream).await;
                 stream.write_all(b"abc").await.unwrap();
                 stream.shutdown().await.unwrap();
-                let mut answer = String::new();
-                stream.read_to_string(&mut answer).await.unwrap();
-                assert_eq!(answer, "3");
+                let mut response = String::new();
+                stream.read_to_string(&mut response).await.unwrap();
+                assert_eq!(response, "3");
                 served.fetch_add(1, Ordering::SeqCst);
             }
         });
@@ -117,7 +117,7 @@ async fn a_restart_refuses_no_connection_to_a_port() {
         })
         .await;
         // No process accepts connections between the stop and the next start, so they wait.
-        current.stop(PATIENCE).await;
+        current.stop(TEST_TIMEOUT).await;
         let waiting = TcpStream::connect(("127.0.0.1", port)).await;
         current = take_over(&keeper, Some(cache_file.clone()));
         greeting(&mut waiting.unwrap()).await;
@@ -133,31 +133,31 @@ async fn a_restart_refuses_no_connection_to_a_port() {
 #[tokio::test]
 async fn datagrams_wait_for_the_next_process() {
     let mut replicas = JoinSet::new();
-    let (replica, _) = answering(&mut replicas).await;
+    let (replica, _) = udp_responder(&mut replicas).await;
     let port = free_port();
     let table = port_table(Protocol::Udp, port, &[replica]);
-    let folder = tempfile::tempdir().unwrap();
-    let cache_file = cached(folder.path(), &table);
+    let dir = tempfile::tempdir().unwrap();
+    let cache_file = cached(dir.path(), &table);
     let keeper = Arc::new(Keeper::default());
     let ingress = take_over(&keeper, None);
     ingress.apply(&table);
     let client = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-    ask(&client, port, b"x").await;
-    // Use a new socket. `ask` may send a datagram twice, and its late responses must not be mistaken for the responses
+    query(&client, port, b"x").await;
+    // Use a new socket. `query` may send a datagram twice, and its late responses must not be mistaken for the responses
     // below.
     let client = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-    ingress.stop(PATIENCE).await;
+    ingress.stop(TEST_TIMEOUT).await;
     for length in 1..=3 {
         client.send_to(&vec![1; length], ("127.0.0.1", port)).await.unwrap();
     }
     let _ingress = take_over(&keeper, Some(cache_file));
     let mut lengths = Vec::new();
     for _ in 0..3 {
-        let mut answer = [0; 100];
-        let received = tokio::time::timeout(PATIENCE, client.recv_from(&mut answer)).await.expect("no answer");
+        let mut response = [0; 100];
+        let received = tokio::time::timeout(TEST_TIMEOUT, client.recv_from(&mut response)).await.expect("no answer");
         let (length, from) = received.unwrap();
         assert_eq!(from.port(), port);
-        lengths.push(String::from_utf8_lossy(&answer[..length]).into_owned());
+        lengths.push(String::from_utf8_lossy(&response[..length]).into_owned());
     }
     lengths.sort();
     assert_eq!(lengths, [1, 2, 3].map(|length| format!("{} {length}", replica.port())));
@@ -188,7 +188,7 @@ async fn the_keeper_forgets_a_port_that_leaves_the_table_but_not_at_a_stop() {
     drop(slow);
     jaco_testkit::eventually("all are kept again", async || keeper.inherited().len() == 3).await;
 
-    ingress.stop(PATIENCE).await;
+    ingress.stop(TEST_TIMEOUT).await;
     assert_eq!(keeper.forgotten().len(), 2);
     for port in [leaving, staying] {
         assert!(!is_refused(port).await, "{port} does not wait for the next process");
@@ -196,37 +196,37 @@ async fn the_keeper_forgets_a_port_that_leaves_the_table_but_not_at_a_stop() {
 }
 
 #[tokio::test]
-async fn an_inherited_port_that_the_store_does_not_name_is_closed() {
+async fn inherited_port_missing_from_the_cluster_state_is_closed() {
     let mut replicas = JoinSet::new();
     let replica = counting(&mut replicas).await;
-    let (named, unnamed) = (free_port(), free_port());
+    let (listed, unlisted) = (free_port(), free_port());
     let keeper = Arc::new(Keeper::default());
     let ingress = take_over(&keeper, None);
-    let mut table = port_table(Protocol::Tcp, named, &[replica]);
-    table.ports.push(PortRule { protocol: Protocol::Tcp, host_port: unnamed, backend: 0 });
-    table.ports.push(PortRule { protocol: Protocol::Udp, host_port: unnamed, backend: 0 });
+    let mut table = port_table(Protocol::Tcp, listed, &[replica]);
+    table.ports.push(PortRule { protocol: Protocol::Tcp, host_port: unlisted, backend: 0 });
+    table.ports.push(PortRule { protocol: Protocol::Udp, host_port: unlisted, backend: 0 });
     ingress.apply(&table);
     jaco_testkit::eventually("all are kept", async || keeper.inherited().len() == 3).await;
-    ingress.stop(PATIENCE).await;
+    ingress.stop(TEST_TIMEOUT).await;
 
-    let table = port_table(Protocol::Tcp, named, &[replica]);
-    let folder = tempfile::tempdir().unwrap();
-    let ingress = take_over(&keeper, Some(cached(folder.path(), &table)));
-    greeting(&mut connect(named).await).await;
+    let table = port_table(Protocol::Tcp, listed, &[replica]);
+    let dir = tempfile::tempdir().unwrap();
+    let ingress = take_over(&keeper, Some(cached(dir.path(), &table)));
+    greeting(&mut connect(listed).await).await;
     // The cached table closes no port, because the cluster state may still list it.
-    assert!(!is_refused(unnamed).await);
+    assert!(!is_refused(unlisted).await);
     assert_eq!(keeper.forgotten(), []);
     assert!(!ingress.apply(&table), "the store has the cached table");
     jaco_testkit::eventually("both are forgotten", async || keeper.forgotten().len() == 2).await;
-    assert_eq!(keeper.forgotten(), [(Protocol::Tcp, unnamed), (Protocol::Udp, unnamed)]);
-    assert!(is_refused(unnamed).await);
-    jaco_testkit::eventually("the UDP port is free", async || UdpSocket::bind(("127.0.0.1", unnamed)).await.is_ok())
+    assert_eq!(keeper.forgotten(), [(Protocol::Tcp, unlisted), (Protocol::Udp, unlisted)]);
+    assert!(is_refused(unlisted).await);
+    jaco_testkit::eventually("the UDP port is free", async || UdpSocket::bind(("127.0.0.1", unlisted)).await.is_ok())
         .await;
-    greeting(&mut connect(named).await).await;
+    greeting(&mut connect(listed).await).await;
 }
 
 #[tokio::test]
-async fn an_inherited_port_is_served_once_the_store_names_it() {
+async fn inherited_port_is_served_once_the_cluster_state_lists_it() {
     let mut replicas = JoinSet::new();
     let replica = counting(&mut replicas).await;
     let keeper = Arc::new(Keeper::default());

@@ -8,10 +8,10 @@ use crate::dns::answer::{self, Content, Request};
 use crate::dns::table::{Client, Distance, NameTable, Replica, Service, Zone};
 
 /// Returns the UDP response for a client whose network has the service `web` with 100 replicas.
-pub(super) fn answer_any_packet(packet: &[u8]) -> Option<Vec<u8>> {
+pub(super) fn respond_to_packet(packet: &[u8]) -> Option<Vec<u8>> {
     let request = match Request::read(packet, Protocol::Udp) {
         Ok(request) => request,
-        Err(refusal) => return refusal,
+        Err(error_response) => return error_response,
     };
     let subnet = "10.244.0.0/24".parse().ok()?;
     let replica = |index: u8| Replica {
@@ -28,5 +28,5 @@ pub(super) fn answer_any_packet(packet: &[u8]) -> Option<Vec<u8>> {
     let client = Client { zones: vec![Arc::new(zone)], ..Client::default() };
     let table = NameTable { inside: vec![subnet], ..NameTable::default() };
     let answer = answer::from_table(&table, &client, &request, packet.len());
-    request.reply(answer.map_or_else(|| Content::Other(answer::failure()), |answer| answer.content))
+    request.reply(answer.map_or_else(|| Content::Other(answer::servfail()), |answer| answer.content))
 }

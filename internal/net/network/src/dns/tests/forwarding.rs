@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use super::*;
 use crate::dns::cache::Cache;
 use crate::dns::forward::Forwarder;
-use crate::dns::quotas::PER_NETWORK;
+use crate::dns::quotas::MAX_PER_NETWORK;
 use crate::dns::server::{DnsSockets, Resolver};
 use crate::dns::table::{Client, NameTable, Zone};
 
@@ -75,10 +75,10 @@ fn read(stream: &mut TcpStream) -> Message {
 }
 
 #[test]
-fn upstreams_are_asked_in_order_until_one_gives_a_final_answer() {
-    let ([client, failing, silent], (good, good_address)) = (["127.0.0.1"; 3].map(socket), free_sockets());
+fn upstreams_are_queried_in_order_until_one_gives_a_final_response() {
+    let ([client, failing, unresponsive], (good, good_address)) = (["127.0.0.1"; 3].map(socket), free_sockets());
     let (_resolver, address) = resolver(
-        vec![failing.local_addr().unwrap(), silent.local_addr().unwrap(), good_address],
+        vec![failing.local_addr().unwrap(), unresponsive.local_addr().unwrap(), good_address],
         Duration::from_secs(1),
     );
     client.send_to(&query("Www.Example", RecordType::A), address).unwrap();
@@ -86,13 +86,13 @@ fn upstreams_are_asked_in_order_until_one_gives_a_final_answer() {
         &failing,
         &[|forged| forged.metadata.id ^= 1, |answer| answer.metadata.response_code = ResponseCode::Refused],
     );
-    receive(&silent);
+    receive(&unresponsive);
     answer(&good.udp, &[|answer| answer.metadata.truncation = true]);
     let (mut stream, _) = good.tcp.accept().unwrap();
-    let whole = with_alias(read(&mut stream));
-    write(&mut stream, &whole.to_vec().unwrap());
+    let complete = with_alias(read(&mut stream));
+    write(&mut stream, &complete.to_vec().unwrap());
     let (reply, _) = receive(&client);
-    assert_eq!((reply.answers, reply.queries[0].name.to_ascii()), (whole.answers, "Www.Example.".to_owned()));
+    assert_eq!((reply.answers, reply.queries[0].name.to_ascii()), (complete.answers, "Www.Example.".to_owned()));
 
     let mut stream = TcpStream::connect(address).unwrap();
     write(&mut stream, &query("www.example", RecordType::A));
@@ -103,7 +103,7 @@ fn upstreams_are_asked_in_order_until_one_gives_a_final_answer() {
 }
 
 #[test]
-fn one_word_gets_the_upstreams_answer_or_does_not_exist() {
+fn single_label_name_gets_the_upstream_response_or_nxdomain() {
     let [upstream, client] = ["127.0.0.1", "127.0.0.2"].map(socket);
     let (_resolver, address) = resolver(vec![upstream.local_addr().unwrap()], Duration::from_secs(60));
     let refuse: fn(&mut Message) = |answer| answer.metadata.response_code = ResponseCode::ServFail;
@@ -118,12 +118,12 @@ fn one_word_gets_the_upstreams_answer_or_does_not_exist() {
 }
 
 #[test]
-fn a_flood_uses_up_only_the_share_of_its_network_and_a_stranger_gets_nothing() {
-    let [upstream, flooder, other, stranger] = ["127.0.0.1", "127.0.0.2", "127.0.1.2", "127.0.2.2"].map(socket);
+fn flood_exhausts_only_its_networks_quota_and_unknown_sources_are_ignored() {
+    let [upstream, flooder, other, unknown_client] = ["127.0.0.1", "127.0.0.2", "127.0.1.2", "127.0.2.2"].map(socket);
     let (_resolver, address) = resolver(vec![upstream.local_addr().unwrap()], Duration::from_secs(60));
     let ask = |client: &UdpSocket, name| client.send_to(&query(name, RecordType::A), address).unwrap();
-    ask(&stranger, "web");
-    for _ in 0..PER_NETWORK {
+    ask(&unknown_client, "web");
+    for _ in 0..MAX_PER_NETWORK {
         ask(&flooder, "slow.example");
         receive(&upstream);
     }
@@ -134,8 +134,8 @@ fn a_flood_uses_up_only_the_share_of_its_network_and_a_stranger_gets_nothing() {
     ask(&other, "fast.example");
     answer(&upstream, &[|_| {}]);
     assert_eq!(shown(&receive(&other).0), "NoError");
-    stranger.set_nonblocking(true).unwrap();
-    stranger.recv(&mut [0]).unwrap_err();
+    unknown_client.set_nonblocking(true).unwrap();
+    unknown_client.recv(&mut [0]).unwrap_err();
 }
 
 #[test]

@@ -10,7 +10,7 @@ use crate::interfaces::sandbox_bridge;
 use crate::testing::Namespace;
 
 const OWN: &str = "10.242.0.2";
-const NEIGHBOUR: &str = "10.242.0.3";
+const NEIGHBOR: &str = "10.242.0.3";
 const GATEWAY: &str = "10.242.0.1";
 const PUBLIC: &str = "203.0.113.9";
 const OTHER_NODE: &str = "203.0.113.2";
@@ -36,7 +36,7 @@ impl Scene {
             world.path()
         ));
         sandbox.shell(&format!(
-            "ip link set eth0 up; for own in {OWN} {NEIGHBOUR}; do ip address add $own/22 dev eth0; done
+            "ip link set eth0 up; for own in {OWN} {NEIGHBOR}; do ip address add $own/22 dev eth0; done
             ip route add default via {GATEWAY}"
         ));
         world.shell("ip link set eth0 up; ip address add 192.0.2.2/24 dev eth0; ip route add default via 192.0.2.1");
@@ -134,7 +134,7 @@ fn a_sandbox_reaches_its_egress_and_nothing_that_is_closed() {
 }
 
 #[test]
-fn a_sandbox_cannot_fill_the_table_of_connections() {
+fn sandbox_cannot_fill_the_conntrack_table() {
     let open = egress(true, &[]);
     let Some(mut scene) = Scene::new("a_sandbox_cannot_fill_the_table_of_connections", &open, &[&open]) else { return };
     // In an emulator, a flood takes about as long as the default conntrack timeout.
@@ -144,7 +144,7 @@ fn a_sandbox_cannot_fill_the_table_of_connections() {
     let entries = scene.entries_after_flood(OWN, 1..=10_000);
     assert!((1900..=2000).contains(&entries), "{entries}");
     let one_busy_flow = std::iter::repeat_n(1, 10_000);
-    assert_eq!(scene.entries_after_flood(NEIGHBOUR, one_busy_flow.chain(2..=1000)), 1000);
+    assert_eq!(scene.entries_after_flood(NEIGHBOR, one_busy_flow.chain(2..=1000)), 1000);
 
     let rules = scene.node.shell("nft list chain inet jaco sandbox_limits");
     assert!(

@@ -46,23 +46,23 @@ fn encrypt(sender: &mut Tunnels, packet: &[u8]) -> Sent {
 
 /// Returns the accepted packets and the responses.
 fn deliver(receiver: &mut Tunnels, from: u8, sent: &Sent) -> (Vec<Vec<u8>>, Sent) {
-    let mut answers = Sent::new();
-    let passed = sent.iter().filter_map(|(_, datagram)| receiver.decrypt(endpoint(from), datagram, &mut answers));
-    (passed.map(|packet| packet.to_vec()).collect(), answers)
+    let mut responses = Sent::new();
+    let passed = sent.iter().filter_map(|(_, datagram)| receiver.decrypt(endpoint(from), datagram, &mut responses));
+    (passed.map(|packet| packet.to_vec()).collect(), responses)
 }
 
 /// Returns nodes 1 and 2 after their handshake, and the handshake initiation message.
 fn connected() -> (Tunnels, Tunnels, Sent) {
     let (mut one, mut two) = (node(1, &[2]), node(2, &[1, 3]));
-    let greeting = encrypt(&mut one, &packet(1, 2));
-    let (_, queued) = deliver(&mut one, 2, &deliver(&mut two, 1, &greeting).1);
+    let initiation = encrypt(&mut one, &packet(1, 2));
+    let (_, queued) = deliver(&mut one, 2, &deliver(&mut two, 1, &initiation).1);
     assert_eq!(deliver(&mut two, 1, &queued).0, [packet(1, 2)]);
-    (one, two, greeting)
+    (one, two, initiation)
 }
 
 #[test]
-fn replayed_damaged_and_forged_packets_get_nothing_and_move_no_peer() {
-    let (mut one, mut two, greeting) = connected();
+fn replayed_corrupt_and_forged_packets_are_ignored_and_change_no_endpoint() {
+    let (mut one, mut two, initiation) = connected();
     let data = encrypt(&mut one, &packet(1, 2));
     assert_eq!(deliver(&mut two, 1, &data).0.len(), 1);
     assert_eq!(
@@ -73,7 +73,7 @@ fn replayed_damaged_and_forged_packets_get_nothing_and_move_no_peer() {
     let fresh = encrypt(&mut one, &packet(1, 2)).remove(0).1;
     let truncated = (0..fresh.len()).map(|length| (endpoint(2), fresh[..length].to_vec())).collect();
     let wrong_key = encrypt(&mut node(9, &[2]), &packet(1, 2));
-    for attack in [data, greeting, truncated, wrong_key] {
+    for attack in [data, initiation, truncated, wrong_key] {
         assert_eq!(deliver(&mut two, 66, &attack), Default::default());
     }
     assert_eq!(encrypt(&mut two, &packet(2, 1))[0].0, endpoint(1));
@@ -93,10 +93,10 @@ fn a_peer_is_followed_through_a_nat_until_its_record_changes() {
 }
 
 #[test]
-fn a_greeting_needs_ticks_until_its_repetition_is_due_and_an_answer_needs_none() {
+fn only_the_handshake_initiator_needs_ticks_until_the_retry_is_due() {
     let before = Instant::now();
     let (one, two, _) = connected();
-    assert!(one.may_repeat_handshake(before + *HANDSHAKE_RETRY.end()));
-    assert!(!one.may_repeat_handshake(Instant::now() + *HANDSHAKE_RETRY.end()));
-    assert!(!two.may_repeat_handshake(before));
+    assert!(one.may_retry_handshake(before + *HANDSHAKE_RETRY_DELAY.end()));
+    assert!(!one.may_retry_handshake(Instant::now() + *HANDSHAKE_RETRY_DELAY.end()));
+    assert!(!two.may_retry_handshake(before));
 }

@@ -1,4 +1,4 @@
-use jaco_testkit::{deployment_spec, each_record_gone_and_back};
+use jaco_testkit::{delete_and_restore_each_record, deployment_spec};
 use jaco_types::NodeState;
 
 use super::*;
@@ -16,7 +16,7 @@ fn two_deployments() -> TestCluster {
     cluster
 }
 
-fn update(zones: &mut Zones, view: &View) -> BTreeMap<Scope, Arc<Zone>> {
+fn update(zones: &mut Zones, view: &View) -> BTreeMap<NetworkScope, Arc<Zone>> {
     let cluster =
         jaco_types::ClusterMeta { ipam_pool: "10.244.0.0/16".parse().unwrap(), ..jaco_testkit::cluster_meta() };
     render(view, &cluster, NodeId(1), 653, &Local::default(), zones);
@@ -39,12 +39,12 @@ fn a_change_keeps_the_zones_that_its_deployment_cannot_join() {
 }
 
 #[test]
-fn kept_zones_equal_new_ones_whichever_record_changes() {
+fn cached_zones_equal_fresh_ones_after_any_record_change() {
     let cluster = two_deployments();
     let mut zones = Zones::default();
     for state in [NodeState::Ready, NodeState::Unreachable, NodeState::Down] {
         cluster.set_state(2, state);
-        each_record_gone_and_back(&cluster.0, |view, step| {
+        delete_and_restore_each_record(&cluster.0, |view, step| {
             assert_eq!(update(&mut zones, view), update(&mut Zones::default(), view), "{state:?}, {step}");
         });
     }

@@ -3,7 +3,7 @@
 use bollard::query_parameters::ResizeContainerTTYOptionsBuilder;
 use futures_util::FutureExt;
 
-use super::{DockerEngine, SHORT};
+use super::{DockerEngine, SHORT_TIMEOUT};
 use crate::engine::{Call, EngineCommands, ExecCommand, StartedExec, TerminalSize};
 
 impl EngineCommands for DockerEngine {
@@ -33,7 +33,8 @@ impl EngineCommands for DockerEngine {
     fn resize_container<'a>(&'a self, container: &'a str, size: TerminalSize) -> Call<'a, ()> {
         let options = ResizeContainerTTYOptionsBuilder::new().w(size.columns.into()).h(size.rows.into()).build();
         Box::pin(async move {
-            self.bounded("resize", SHORT, self.client().await?.resize_container_tty(container, options)).await
+            self.with_timeout("resize", SHORT_TIMEOUT, self.client().await?.resize_container_tty(container, options))
+                .await
         })
     }
 }

@@ -11,15 +11,17 @@ use bollard::query_parameters::{
 };
 use futures_util::{FutureExt, StreamExt, TryStreamExt};
 
-use super::{DockerEngine, LONG, SHORT, by_label, convert, gone_is_fine, mounted_volumes, present, requests};
+use super::{
+    DockerEngine, LONG_TIMEOUT, SHORT_TIMEOUT, by_label, convert, ignore_not_found, mounted_volumes, optional, requests,
+};
 use crate::engine::{Call, Container, Counters, EngineContainers, EngineError, NewContainer};
 
 impl DockerEngine {
     async fn describe(&self, container: &str) -> Result<Option<ContainerInspectResponse>, EngineError> {
         let docker = self.client().await?;
         let call = docker.inspect_container(container, None::<InspectContainerOptions>);
-        let answer = present(self.bounded("inspect", SHORT, call).await)?;
-        Ok(answer.inspect(|answer| self.processes.learn(answer)))
+        let response = optional(self.with_timeout("inspect", SHORT_TIMEOUT, call).await)?;
+        Ok(response.inspect(|response| self.processes.detect_visibility(response)))
     }
 }
 
@@ -37,7 +39,7 @@ impl EngineContainers for DockerEngine {
                 options = options.platform(platform);
             }
             let call = docker.create_container(Some(options.build()), requests::container(body));
-            let created = self.bounded("create container", LONG, call).await?;
+            let created = self.with_timeout("create container", LONG_TIMEOUT, call).await?;
             // These warnings are the only sign that Docker dropped a limit that the kernel does not support.
             for warning in created.warnings {
                 tracing::warn!(container = name, warning, "Docker created the container with a warning");
@@ -50,7 +52,8 @@ impl EngineContainers for DockerEngine {
     fn start<'a>(&'a self, container: &'a str) -> Call<'a, ()> {
         async move {
             let docker = self.client().await?;
-            self.bounded("start", LONG, docker.start_container(container, None::<StartContainerOptions>)).await
+            self.with_timeout("start", LONG_TIMEOUT, docker.start_container(container, None::<StartContainerOptions>))
+                .await
         }
         .boxed()
     }
@@ -59,8 +62,8 @@ impl EngineContainers for DockerEngine {
         async move {
             let docker = self.client().await?;
             let options = StopContainerOptionsBuilder::new().t(convert::whole_seconds(grace)).build();
-            let bound = grace.saturating_add(LONG);
-            gone_is_fine(self.bounded("stop", bound, docker.stop_container(container, Some(options))).await)
+            let timeout = grace.saturating_add(LONG_TIMEOUT);
+            ignore_not_found(self.with_timeout("stop", timeout, docker.stop_container(container, Some(options))).await)
         }
         .boxed()
     }
@@ -69,19 +72,19 @@ impl EngineContainers for DockerEngine {
         async move {
             let docker = self.client().await?;
             let options = KillContainerOptionsBuilder::new().signal(signal).build();
-            self.bounded("kill", LONG, docker.kill_container(container, Some(options))).await
+            self.with_timeout("kill", LONG_TIMEOUT, docker.kill_container(container, Some(options))).await
         }
         .boxed()
     }
 
     fn unpause<'a>(&'a self, container: &'a str) -> Call<'a, ()> {
-        async move { self.bounded("unpause", LONG, self.client().await?.unpause_container(container)).await }.boxed()
+        async move { self.with_timeout("unpause", LONG_TIMEOUT, self.client().await?.unpause_container(container)).await }.boxed()
     }
 
     fn wait<'a>(&'a self, container: &'a str) -> Call<'a, i64> {
         Box::pin(async move {
             match self.client().await?.wait_container(container, None).boxed().try_next().await {
-                Ok(ended) => Ok(ended.map_or(-1, |ended| ended.status_code)),
+                Ok(exited) => Ok(exited.map_or(-1, |exited| exited.status_code)),
                 Err(bollard::errors::Error::DockerContainerWaitError { code, .. }) => Ok(code),
                 Err(error) => Err(convert::error(&self.socket, "wait", &error)),
             }
@@ -92,7 +95,7 @@ impl EngineContainers for DockerEngine {
         async move {
             let docker = self.client().await?;
             let call = docker.inspect_container(container, None::<InspectContainerOptions>);
-            let found = match self.bounded("inspect", SHORT, call).await {
+            let found = match self.with_timeout("inspect", SHORT_TIMEOUT, call).await {
                 Ok(found) => Some(found),
                 Err(error) if error.is_not_found() => return Ok(()),
                 // Remove the container even if Docker cannot inspect it.
@@ -101,12 +104,14 @@ impl EngineContainers for DockerEngine {
             // Docker removes either all anonymous volumes or none. To keep some, remove the others individually below.
             let keeps_some = !kept_volumes.is_empty();
             let options = RemoveContainerOptionsBuilder::new().v(!keeps_some).force(true).build();
-            gone_is_fine(self.bounded("remove", LONG, docker.remove_container(container, Some(options))).await)?;
+            ignore_not_found(
+                self.with_timeout("remove", LONG_TIMEOUT, docker.remove_container(container, Some(options))).await,
+            )?;
             // If the inspection failed, the volumes are unknown and none is removed.
             let volumes = found.map(|found| mounted_volumes::of_container(&found, keeps_some)).unwrap_or_default();
             for volume in volumes.difference(kept_volumes) {
                 let call = docker.remove_volume(volume, None::<RemoveVolumeOptions>);
-                match gone_is_fine(self.bounded("remove volume", LONG, call).await) {
+                match ignore_not_found(self.with_timeout("remove volume", LONG_TIMEOUT, call).await) {
                     // A conflict means that the replica's next container uses the volume.
                     Ok(()) | Err(EngineError::Conflict { .. }) => {}
                     // Do not fail: a retry could not find the volume, because its container is gone.
@@ -124,7 +129,7 @@ impl EngineContainers for DockerEngine {
         async move {
             let docker = self.client().await?;
             let options = RenameContainerOptionsBuilder::new().name(name).build();
-            self.bounded("rename", SHORT, docker.rename_container(container, options)).await
+            self.with_timeout("rename", SHORT_TIMEOUT, docker.rename_container(container, options)).await
         }
         .boxed()
     }
@@ -134,14 +139,16 @@ impl EngineContainers for DockerEngine {
     }
 
     fn has_process<'a>(&'a self, container: &'a str) -> Call<'a, bool> {
-        async move { Ok(self.describe(container).await?.is_some_and(|answer| self.processes.lives(&answer))) }.boxed()
+        async move { Ok(self.describe(container).await?.is_some_and(|response| self.processes.is_alive(&response))) }
+            .boxed()
     }
 
     fn list<'a>(&'a self, label: &'a str, value: &'a str) -> Call<'a, Vec<String>> {
         async move {
             let docker = self.client().await?;
             let options = ListContainersOptionsBuilder::new().all(true).filters(&by_label(label, value)).build();
-            let found = self.bounded("list containers", SHORT, docker.list_containers(Some(options))).await?;
+            let found =
+                self.with_timeout("list containers", SHORT_TIMEOUT, docker.list_containers(Some(options))).await?;
             Ok(found.into_iter().filter_map(|container| container.id).collect())
         }
         .boxed()
@@ -151,10 +158,10 @@ impl EngineContainers for DockerEngine {
         async move {
             let docker = self.client().await?;
             let options = StatsOptionsBuilder::new().stream(false).one_shot(true).build();
-            let mut answers = std::pin::pin!(docker.stats(container, Some(options)));
-            let answer = async { answers.next().await.transpose() };
-            let answer = self.bounded("stats", SHORT, answer).await?;
-            Ok(answer.and_then(convert::counters))
+            let mut responses = std::pin::pin!(docker.stats(container, Some(options)));
+            let response = async { responses.next().await.transpose() };
+            let response = self.with_timeout("stats", SHORT_TIMEOUT, response).await?;
+            Ok(response.and_then(convert::counters))
         }
         .boxed()
     }

@@ -31,16 +31,16 @@ pub(super) fn whole_seconds(grace: Duration) -> i32 {
 pub(super) fn error(socket: &str, operation: &str, error: &Error) -> EngineError {
     match error {
         Error::DockerResponseServerError { status_code: 404, message } => {
-            EngineError::NotFound { message: shown(message) }
+            EngineError::NotFound { message: redacted(message) }
         }
         Error::DockerResponseServerError { status_code: 409, message } => {
-            EngineError::Conflict { message: shown(message) }
+            EngineError::Conflict { message: redacted(message) }
         }
         Error::DockerResponseServerError { status_code, message } => {
-            EngineError::Refused { status: *status_code, message: shown(message) }
+            EngineError::Rejected { status: *status_code, message: redacted(message) }
         }
-        Error::DockerStreamError { error } => EngineError::Refused { status: 0, message: shown(error) },
-        Error::DockerContainerWaitError { error, .. } => EngineError::Refused { status: 0, message: shown(error) },
+        Error::DockerStreamError { error } => EngineError::Rejected { status: 0, message: redacted(error) },
+        Error::DockerContainerWaitError { error, .. } => EngineError::Rejected { status: 0, message: redacted(error) },
         Error::JsonDataError { message, .. } => {
             EngineError::Invalid { operation: operation.to_owned(), reason: message.clone() }
         }
@@ -50,27 +50,27 @@ pub(super) fn error(socket: &str, operation: &str, error: &Error) -> EngineError
         Error::JsonSerdeError { err } => {
             EngineError::Invalid { operation: operation.to_owned(), reason: err.to_string() }
         }
-        other => EngineError::Unreachable { socket: socket.to_owned(), reason: deepest(other) },
+        other => EngineError::Unreachable { socket: socket.to_owned(), reason: root_cause(other) },
     }
 }
 
 /// Returns the error for a response with an unsuccessful HTTP status.
-pub(super) fn refusal(status: u16, text: &str) -> EngineError {
-    let message = shown(text);
+pub(super) fn status_error(status: u16, text: &str) -> EngineError {
+    let message = redacted(text);
     match status {
         404 => EngineError::NotFound { message },
         409 => EngineError::Conflict { message },
-        _ => EngineError::Refused { status, message },
+        _ => EngineError::Rejected { status, message },
     }
 }
 
 /// Redacts secrets from a Docker error message, which may quote a container's command.
-fn shown(message: &str) -> String {
+fn redacted(message: &str) -> String {
     hide_secrets(message, None)
 }
 
 /// Returns the innermost cause. The outer errors only report "error trying to connect".
-fn deepest(error: &dyn std::error::Error) -> String {
+fn root_cause(error: &dyn std::error::Error) -> String {
     let mut cause = error;
     while let Some(inner) = cause.source() {
         cause = inner;
@@ -87,30 +87,30 @@ pub(super) fn time_ms(text: Option<&str>) -> Option<u64> {
 }
 
 /// Accepts only well-formed values, because the response comes from a registry and is stored and displayed.
-pub(super) fn image_info(answer: bollard::models::DistributionInspect) -> Result<jaco_types::ImageInfo, EngineError> {
+pub(super) fn image_info(response: bollard::models::DistributionInspect) -> Result<jaco_types::ImageInfo, EngineError> {
     const MAX_ARCHITECTURES: usize = 32;
     let is_word = |text: &str| (1..=128).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_alphanumeric());
     let is_digest = |digest: &String| digest.split_once(':').is_some_and(|(kind, hex)| is_word(kind) && is_word(hex));
-    let digest = answer.descriptor.digest.filter(is_digest).ok_or_else(|| EngineError::Invalid {
+    let digest = response.descriptor.digest.filter(is_digest).ok_or_else(|| EngineError::Invalid {
         operation: "look up image".to_owned(),
         reason: "missing digest".to_owned(),
     })?;
     // Attestations in an image index have the OS `unknown`.
-    let for_linux = answer.platforms.into_iter().filter(|platform| platform.os.as_deref() == Some("linux"));
+    let for_linux = response.platforms.into_iter().filter(|platform| platform.os.as_deref() == Some("linux"));
     let architectures = for_linux.filter_map(|platform| platform.architecture).filter(|name| is_word(name));
     Ok(jaco_types::ImageInfo { digest, architectures: architectures.take(MAX_ARCHITECTURES).collect() })
 }
 
-pub(super) fn container(answer: ContainerInspectResponse) -> Result<Container, EngineError> {
-    let state = answer.state.unwrap_or_default();
-    let config = answer.config.unwrap_or_default();
-    let id = answer.id.filter(|id| !id.is_empty()).ok_or_else(|| EngineError::Invalid {
+pub(super) fn container(response: ContainerInspectResponse) -> Result<Container, EngineError> {
+    let state = response.state.unwrap_or_default();
+    let config = response.config.unwrap_or_default();
+    let id = response.id.filter(|id| !id.is_empty()).ok_or_else(|| EngineError::Invalid {
         operation: "inspect".to_owned(),
         reason: "missing container ID".to_owned(),
     })?;
     let health = state.health.unwrap_or_default();
     let is_up = matches!(process_state(state.status), ProcessState::Running | ProcessState::Paused);
-    let present_health = match reported_health(health.status) {
+    let current_health = match reported_health(health.status) {
         Some(Health::Unhealthy) if is_up => {
             let started_at_ms = time_ms(state.started_at.as_deref()).unwrap_or(0);
             Some(health_by_checks(&health, &config.healthcheck.clone().unwrap_or_default(), started_at_ms))
@@ -118,16 +118,17 @@ pub(super) fn container(answer: ContainerInspectResponse) -> Result<Container, E
         other => other,
     };
     let last_check = health.log.unwrap_or_default().pop().unwrap_or_default();
-    let (mut resolv_conf, mounts): (Vec<_>, Vec<_>) = answer.mounts.into_iter().flatten().partition(is_our_resolv_conf);
+    let (mut resolv_conf, mounts): (Vec<_>, Vec<_>) =
+        response.mounts.into_iter().flatten().partition(is_our_resolv_conf);
     let labels = config.labels.unwrap_or_default().into_iter().collect();
     Ok(Container {
         id,
-        name: answer.name.unwrap_or_default().trim_start_matches('/').to_owned(),
+        name: response.name.unwrap_or_default().trim_start_matches('/').to_owned(),
         image: config.image.unwrap_or_default(),
-        image_id: answer.image.unwrap_or_default(),
-        created_at_ms: time_ms(answer.created.as_deref()).unwrap_or_default(),
+        image_id: response.image.unwrap_or_default(),
+        created_at_ms: time_ms(response.created.as_deref()).unwrap_or_default(),
         state: process_state(state.status),
-        health: present_health,
+        health: current_health,
         last_health_at_ms: time_ms(last_check.end.as_deref()),
         exit_code: state.exit_code.unwrap_or_default(),
         oom_killed: state.oom_killed.unwrap_or_default(),
@@ -135,22 +136,23 @@ pub(super) fn container(answer: ContainerInspectResponse) -> Result<Container, E
         started_at_ms: time_ms(state.started_at.as_deref()),
         finished_at_ms: time_ms(state.finished_at.as_deref()),
         stop_grace: config.stop_timeout.and_then(|seconds| u64::try_from(seconds).ok()).map(Duration::from_secs),
-        network_namespace: answer
+        network_namespace: response
             .network_settings
             .as_ref()
             .and_then(|settings| settings.sandbox_key.clone())
             .unwrap_or_default(),
         resolv_conf: resolv_conf.pop().and_then(|mount| mount.source),
-        networks: addresses(answer.network_settings),
-        shares: shares(answer.host_config.as_ref()),
-        anonymous: mounted_volumes::anonymous(&mounts, answer.host_config.as_ref()),
-        has_log: answer.host_config.as_ref().and_then(|host| host.log_config.as_ref()?.typ.as_deref()) != Some("none"),
-        borrows_volumes: answer
+        networks: addresses(response.network_settings),
+        shares: shares(response.host_config.as_ref()),
+        anonymous: mounted_volumes::anonymous(&mounts, response.host_config.as_ref()),
+        has_log: response.host_config.as_ref().and_then(|host| host.log_config.as_ref()?.typ.as_deref())
+            != Some("none"),
+        has_volumes_from: response
             .host_config
             .as_ref()
             .and_then(|host| host.volumes_from.as_ref())
             .is_some_and(|from| !from.is_empty()),
-        left_volumes: anonymous_volumes::left_volumes(&labels),
+        unmounted_volumes: anonymous_volumes::unmounted_volumes(&labels),
         labels,
         sources: mounts.into_iter().filter_map(source).collect(),
         tty: config.tty.unwrap_or_default(),
@@ -282,33 +284,33 @@ pub(super) fn event(event: EventMessage) -> Result<ContainerEvent, EngineError> 
         number: actor.attributes.unwrap_or_default().get("signal").and_then(|text| text.parse().ok()).unwrap_or(0),
         at_ms: at_ms.unwrap_or(u64::MAX),
     });
-    Ok(ContainerEvent { container, action, signal, memory_kill_ms })
+    Ok(ContainerEvent { container, action, signal, oom_kill_ms: memory_kill_ms })
 }
 
 /// Returns a container's usage counters, or `None` if it is not running. As in `docker stats`, memory excludes the
 /// reclaimable page cache.
-pub(super) fn counters(answer: ContainerStatsResponse) -> Option<Counters> {
+pub(super) fn counters(response: ContainerStatsResponse) -> Option<Counters> {
     // For a stopped container, Docker sends a response without statistics.
-    let busy = answer.cpu_stats.and_then(|cpu| cpu.cpu_usage?.total_usage).filter(|busy| *busy > 0)?;
-    let memory = answer.memory_stats.unwrap_or_default();
+    let cpu_nanos = response.cpu_stats.and_then(|cpu| cpu.cpu_usage?.total_usage).filter(|cpu_nanos| *cpu_nanos > 0)?;
+    let memory = response.memory_stats.unwrap_or_default();
     let files = memory.stats.unwrap_or_default();
     // The first name is used by cgroup v1, the second by cgroup v2.
     let files = files.get("total_inactive_file").or_else(|| files.get("inactive_file")).copied().unwrap_or_default();
-    let networks = answer.networks.unwrap_or_default();
+    let networks = response.networks.unwrap_or_default();
     let sum = |bytes: fn(&ContainerNetworkStats) -> Option<u64>| {
         networks.values().filter_map(bytes).fold(0_u64, u64::saturating_add)
     };
-    let disks = answer.blkio_stats.and_then(|disks| disks.io_service_bytes_recursive).unwrap_or_default();
+    let disks = response.blkio_stats.and_then(|disks| disks.io_service_bytes_recursive).unwrap_or_default();
     // cgroup v1 capitalizes the operation names.
-    let moved = |operation: &str| {
+    let disk_bytes = |operation: &str| {
         let entries =
             disks.iter().filter(|entry| entry.op.as_ref().is_some_and(|op| op.eq_ignore_ascii_case(operation)));
         entries.filter_map(|entry| entry.value).fold(0_u64, u64::saturating_add)
     };
     Some(Counters {
-        read_bytes: moved("read"),
-        written_bytes: moved("write"),
-        busy: Duration::from_nanos(busy),
+        read_bytes: disk_bytes("read"),
+        written_bytes: disk_bytes("write"),
+        cpu_time: Duration::from_nanos(cpu_nanos),
         memory_bytes: memory.usage.unwrap_or_default().saturating_sub(files),
         memory_limit_bytes: memory.limit.unwrap_or_default(),
         received_bytes: sum(|network| network.rx_bytes),
@@ -330,7 +332,7 @@ struct Layer {
 }
 
 impl Layers {
-    pub(super) fn note(&mut self, message: &CreateImageInfo) -> PullProgress {
+    pub(super) fn update(&mut self, message: &CreateImageInfo) -> PullProgress {
         let status = message.status.as_deref().unwrap_or_default();
         // In a "Pulling from …" message the id is the image's tag, not a layer.
         if let Some(id) = message.id.as_deref()
@@ -376,16 +378,16 @@ mod tests {
             let health = json!({"Status": "unhealthy", "FailingStreak": streak, "Log": Vec::from_iter(log)});
             let state = json!({"Status": "running", "StartedAt": "2026-01-01T10:00:00Z", "Health": health});
             let config = json!({"Healthcheck": {"StartPeriod": 600_000_000_000_u64}});
-            let answer = serde_json::from_value(json!({"Id": "a", "State": state, "Config": config})).unwrap();
-            assert_eq!(container(answer).unwrap().health, Some(expected), "{checks:?}");
+            let response = serde_json::from_value(json!({"Id": "a", "State": state, "Config": config})).unwrap();
+            assert_eq!(container(response).unwrap().health, Some(expected), "{checks:?}");
         }
     }
 
     #[test]
-    fn an_error_of_the_engine_does_not_repeat_a_secret_of_the_command() {
+    fn docker_errors_redact_secrets_in_the_command() {
         let message = "exec: \"server --password=hunter2\": executable file not found in $PATH".to_owned();
-        let shown =
+        let redacted =
             error("socket", "start", &Error::DockerResponseServerError { status_code: 400, message }).to_string();
-        assert!(shown.contains("executable file not found") && !shown.contains("hunter2"), "{shown}");
+        assert!(redacted.contains("executable file not found") && !redacted.contains("hunter2"), "{redacted}");
     }
 }

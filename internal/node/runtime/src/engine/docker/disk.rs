@@ -8,12 +8,12 @@ use serde::Deserialize;
 use tokio::io::AsyncReadExt;
 
 use super::exec::send;
-use super::{DockerEngine, SHORT};
+use super::{DockerEngine, SHORT_TIMEOUT};
 use crate::engine::EngineError;
 
 /// The timeout is long because Docker visits every file.
-const MEASURING_LIMIT: Duration = Duration::from_mins(10);
-const MAX_ANSWER_BYTES: u64 = 32 << 20;
+const MEASURE_TIMEOUT: Duration = Duration::from_mins(10);
+const MAX_RESPONSE_BYTES: u64 = 32 << 20;
 /// The last API version that lists volumes under `Volumes`. The client library only parses the newer format.
 const LAST_API_WITH_LIST: usize = 51;
 
@@ -41,12 +41,12 @@ impl DockerEngine {
     /// Returns Docker's data directories and the limits that it does not enforce, or `None` while Docker does not
     /// respond.
     pub async fn info(&self) -> Option<&EngineInfo> {
-        let ask = async || {
-            let info = self.bounded("info", SHORT, self.client().await?.info()).await?;
+        let query = async || {
+            let info = self.with_timeout("info", SHORT_TIMEOUT, self.client().await?.info()).await?;
             let config = tokio::fs::read_to_string(EngineInfo::CONTAINERD_CONFIG).await.unwrap_or_default();
             Ok::<_, EngineError>(EngineInfo::read(&serde_json::to_value(info).unwrap_or_default(), &config))
         };
-        self.info.get_or_try_init(ask).await.ok()
+        self.info.get_or_try_init(query).await.ok()
     }
 
     /// Returns the size in bytes of each volume on Docker's local disk, by name. This needs no container or lock, so it
@@ -56,19 +56,19 @@ impl DockerEngine {
         let minor = self.client().await?.client_version().minor_version.min(LAST_API_WITH_LIST);
         let request = format!("GET /v1.{minor}/system/df?type=volume HTTP/1.0\r\nHost: docker\r\n\r\n");
         let read = async {
-            let (connection, begun) = send(&self.socket, &request).await?;
-            let mut body = begun.to_vec();
-            let read = connection.take(MAX_ANSWER_BYTES).read_to_end(&mut body).await;
+            let (connection, received) = send(&self.socket, &request).await?;
+            let mut body = received.to_vec();
+            let read = connection.take(MAX_RESPONSE_BYTES).read_to_end(&mut body).await;
             read.map_err(|error| EngineError::Unreachable { socket: self.socket.clone(), reason: error.to_string() })?;
             sizes(&body).map_err(|error| EngineError::Invalid { operation: operation(), reason: error.to_string() })
         };
-        let late = |_| Err(EngineError::Timeout { operation: operation(), seconds: MEASURING_LIMIT.as_secs() });
-        tokio::time::timeout(MEASURING_LIMIT, read).await.unwrap_or_else(late)
+        let timed_out = |_| Err(EngineError::Timeout { operation: operation(), seconds: MEASURE_TIMEOUT.as_secs() });
+        tokio::time::timeout(MEASURE_TIMEOUT, read).await.unwrap_or_else(timed_out)
     }
 }
 
-fn sizes(answer: &[u8]) -> Result<BTreeMap<String, u64>, serde_json::Error> {
-    let volumes = serde_json::from_slice::<DiskUsage>(answer)?.volumes.unwrap_or_default();
+fn sizes(response: &[u8]) -> Result<BTreeMap<String, u64>, serde_json::Error> {
+    let volumes = serde_json::from_slice::<DiskUsage>(response)?.volumes.unwrap_or_default();
     Ok(volumes.into_iter().filter_map(|volume| Some((volume.name, volume.usage_data?.size.try_into().ok()?))).collect())
 }
 
@@ -76,8 +76,8 @@ fn sizes(answer: &[u8]) -> Result<BTreeMap<String, u64>, serde_json::Error> {
 mod tests {
     #[test]
     fn a_volume_of_unknown_size_is_left_out() {
-        let answer = br#"{"Volumes": [{"Name": "a", "UsageData": {"Size": 7}}, {"Name": "b", "UsageData": {"Size": -1}}, {"Name": "c"}]}"#;
-        assert_eq!(super::sizes(answer).unwrap(), [("a".to_owned(), 7)].into());
+        let response = br#"{"Volumes": [{"Name": "a", "UsageData": {"Size": 7}}, {"Name": "b", "UsageData": {"Size": -1}}, {"Name": "c"}]}"#;
+        assert_eq!(super::sizes(response).unwrap(), [("a".to_owned(), 7)].into());
         assert!(super::sizes(br#"{"Volumes": null}"#).unwrap().is_empty());
     }
 }

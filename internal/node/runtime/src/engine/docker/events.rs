@@ -6,8 +6,8 @@ use bollard::query_parameters::{EventsOptionsBuilder, InspectNetworkOptions};
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 
-use super::{DockerEngine, SHORT, by_label, convert, present};
-use crate::engine::{Call, ContainerEvent, EngineError, EngineEvents, EnginePast};
+use super::{DockerEngine, SHORT_TIMEOUT, by_label, convert, optional};
+use crate::engine::{Call, ContainerEvent, EngineError, EngineEvents, EngineHistory};
 
 /// The events that the reconciler needs. `exec_*` events are excluded, because they would wake it on every health
 /// check.
@@ -54,9 +54,12 @@ impl EngineEvents for DockerEngine {
         stream::once(connected).flatten().boxed()
     }
 
-    fn past<'a>(&'a self, label: &'a str, value: &'a str) -> Call<'a, EnginePast> {
+    fn history<'a>(&'a self, label: &'a str, value: &'a str) -> Call<'a, EngineHistory> {
         async move {
-            Ok(EnginePast { started_at_ms: self.start_time().await?, signals: self.past_signals(label, value).await? })
+            Ok(EngineHistory {
+                started_at_ms: self.start_time().await?,
+                signals: self.past_signals(label, value).await?,
+            })
         }
         .boxed()
     }
@@ -68,7 +71,8 @@ impl DockerEngine {
     async fn start_time(&self) -> Result<Option<u64>, EngineError> {
         let docker = self.client().await?;
         let call = docker.inspect_network("bridge", None::<InspectNetworkOptions>);
-        let created = present(self.bounded("inspect network", SHORT, call).await)?.and_then(|network| network.created);
+        let created = optional(self.with_timeout("inspect network", SHORT_TIMEOUT, call).await)?
+            .and_then(|network| network.created);
         // Unlike container timestamps, this one is in the host's time zone.
         let time = created.and_then(|text| chrono::DateTime::parse_from_rfc3339(&text).ok());
         Ok(time.and_then(|time| u64::try_from(time.timestamp_millis()).ok()))
@@ -82,7 +86,9 @@ impl DockerEngine {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let until = format!("{}.{:09}", now.as_secs(), now.subsec_nanos());
         let options = EventsOptionsBuilder::new().since("1").until(&until).filters(&filters).build();
-        let events = self.bounded("past events", SHORT, docker.events(Some(options)).try_collect::<Vec<_>>()).await?;
+        let events = self
+            .with_timeout("past events", SHORT_TIMEOUT, docker.events(Some(options)).try_collect::<Vec<_>>())
+            .await?;
         events.into_iter().map(convert::event).collect()
     }
 }

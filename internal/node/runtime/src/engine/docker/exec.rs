@@ -14,19 +14,19 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 use tokio::net::unix::OwnedReadHalf;
 
-use super::{DockerEngine, SHORT, convert};
+use super::{DockerEngine, SHORT_TIMEOUT, convert};
 use crate::engine::{EngineError, ExecCommand, OutputStream, StartedExec};
 
 /// The number of bytes to read at a time.
-const PIECE: usize = 32 * 1024;
+const CHUNK_BYTES: usize = 32 * 1024;
 /// The maximum size in bytes of a response head, including the error text.
-const LONGEST_HEAD: usize = 64 * 1024;
+const MAX_HEAD_BYTES: usize = 64 * 1024;
 /// The size of the header before each output chunk when there is no TTY. The first byte is the stream number, and the
 /// last four are the length.
-pub(super) const FRAME_HEAD: usize = 8;
+pub(super) const FRAME_HEADER_BYTES: usize = 8;
 /// The initial and maximum delay between polls for a command's exit.
-const FIRST_PAUSE: Duration = Duration::from_millis(10);
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+const MIN_POLL_DELAY: Duration = Duration::from_millis(10);
+const MAX_POLL_DELAY: Duration = Duration::from_secs(1);
 
 impl DockerEngine {
     pub(super) async fn start_exec(&self, container: &str, command: ExecCommand) -> Result<StartedExec, EngineError> {
@@ -44,7 +44,7 @@ impl DockerEngine {
             working_dir: non_empty(command.working_dir),
             ..Default::default()
         };
-        let created = self.bounded("create exec", SHORT, docker.create_exec(container, options)).await?;
+        let created = self.with_timeout("create exec", SHORT_TIMEOUT, docker.create_exec(container, options)).await?;
         // Before API 1.42, Docker ignores this size, so the runtime sets it again after the start.
         let size =
             terminal.map(|size| format!(r#","ConsoleSize":[{},{}]"#, size.rows, size.columns)).unwrap_or_default();
@@ -60,25 +60,28 @@ impl DockerEngine {
         body: &str,
         has_terminal: bool,
     ) -> Result<StartedExec, EngineError> {
-        let started = tokio::time::timeout(SHORT, attach(&self.socket, &self.client().await?, path, body)).await;
-        let (connection, rest) = started
-            .map_err(|_| EngineError::Timeout { operation: "start exec".to_owned(), seconds: SHORT.as_secs() })??;
+        let started =
+            tokio::time::timeout(SHORT_TIMEOUT, attach(&self.socket, &self.client().await?, path, body)).await;
+        let (connection, rest) = started.map_err(|_| EngineError::Timeout {
+            operation: "start exec".to_owned(),
+            seconds: SHORT_TIMEOUT.as_secs(),
+        })??;
         let (read, write) = connection.into_split();
         let output = Output { read, buffer: rest, framed: !has_terminal, frame: None, socket: self.socket.clone() };
-        Ok(StartedExec { id, input: Box::pin(write), output: output.pieces() })
+        Ok(StartedExec { id, input: Box::pin(write), output: output.chunks() })
     }
 
     /// Waits for a command to exit. Polls Docker, because the runtime does not subscribe to `exec_*` events.
     pub(super) async fn exit_code(&self, exec: &str) -> Result<i64, EngineError> {
         let docker = self.client().await?;
-        let mut pause = FIRST_PAUSE;
+        let mut delay = MIN_POLL_DELAY;
         loop {
-            let found = self.bounded("inspect exec", SHORT, docker.inspect_exec(exec)).await?;
+            let found = self.with_timeout("inspect exec", SHORT_TIMEOUT, docker.inspect_exec(exec)).await?;
             if let (Some(false), Some(code)) = (found.running, found.exit_code) {
                 return Ok(code);
             }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(LONGEST_PAUSE);
+            tokio::time::sleep(delay).await;
+            delay = (delay * 2).min(MAX_POLL_DELAY);
         }
     }
 }
@@ -104,30 +107,30 @@ pub(super) async fn send(socket: &str, request: &str) -> Result<(UnixStream, Byt
     let mut read = BytesMut::new();
     loop {
         let count = connection.read_buf(&mut read).await.map_err(lost)?;
-        match parse_answer(&read, count == 0 || read.len() > LONGEST_HEAD) {
-            Answer::Partial => {}
-            Answer::Attached { head } => {
+        match parse_response(&read, count == 0 || read.len() > MAX_HEAD_BYTES) {
+            Response::Partial => {}
+            Response::Attached { head } => {
                 read.advance(head);
                 return Ok((connection, read));
             }
-            Answer::Refused { status, text } => return Err(convert::refusal(status, &text)),
+            Response::Rejected { status, text } => return Err(convert::status_error(status, &text)),
         }
     }
 }
 
 /// Docker's response to the start of a command.
 #[derive(Debug, PartialEq, Eq)]
-enum Answer {
+enum Response {
     /// The response is still incomplete.
     Partial,
     /// The command has started. Its output begins after `head` bytes.
     Attached { head: usize },
     /// The command did not start.
-    Refused { status: u16, text: String },
+    Rejected { status: u16, text: String },
 }
 
 /// Parses the bytes of a response that were read so far. `ended` means that no more will arrive. Pure.
-fn parse_answer(read: &[u8], ended: bool) -> Answer {
+fn parse_response(read: &[u8], ended: bool) -> Response {
     let head = read.windows(4).position(|four| four == b"\r\n\r\n").map(|at| at + 4);
     let (head, body) = read.split_at(head.unwrap_or(read.len()));
     let head_text = String::from_utf8_lossy(head);
@@ -136,14 +139,14 @@ fn parse_answer(read: &[u8], ended: bool) -> Answer {
         let (name, value) = line.split_once(':')?;
         name.eq_ignore_ascii_case("content-length").then(|| value.trim().parse::<usize>().ok())?
     });
-    let is_whole = head.ends_with(b"\r\n\r\n");
+    let is_complete = head.ends_with(b"\r\n\r\n");
     match status {
         // Some Docker versions respond with 200 instead of 101 when they switch protocols.
-        101 | 200 if is_whole => Answer::Attached { head: head.len() },
-        _ if ended || (is_whole && length.is_some_and(|length| body.len() >= length)) => {
-            Answer::Refused { status, text: String::from_utf8_lossy(body).trim().to_owned() }
+        101 | 200 if is_complete => Response::Attached { head: head.len() },
+        _ if ended || (is_complete && length.is_some_and(|length| body.len() >= length)) => {
+            Response::Rejected { status, text: String::from_utf8_lossy(body).trim().to_owned() }
         }
-        _ => Answer::Partial,
+        _ => Response::Partial,
     }
 }
 
@@ -159,11 +162,11 @@ struct Output {
 }
 
 impl Output {
-    fn pieces(self) -> BoxStream<'static, Result<(OutputStream, Bytes), EngineError>> {
+    fn chunks(self) -> BoxStream<'static, Result<(OutputStream, Bytes), EngineError>> {
         stream::unfold(Some(self), |output| async move {
             let mut output = output?;
             match output.next().await {
-                Ok(piece) => piece.map(|piece| (Ok(piece), Some(output))),
+                Ok(chunk) => chunk.map(|chunk| (Ok(chunk), Some(output))),
                 Err(error) => {
                     let error = EngineError::Unreachable { socket: output.socket, reason: error.to_string() };
                     Some((Err(error), None))
@@ -175,11 +178,11 @@ impl Output {
 
     async fn next(&mut self) -> std::io::Result<Option<(OutputStream, Bytes)>> {
         loop {
-            if let Some(piece) = take(&mut self.buffer, self.framed, &mut self.frame) {
-                return Ok(Some(piece));
+            if let Some(chunk) = take(&mut self.buffer, self.framed, &mut self.frame) {
+                return Ok(Some(chunk));
             }
-            self.buffer.reserve(PIECE);
-            let read = (&mut self.read).take(PIECE as u64).read_buf(&mut self.buffer).await?;
+            self.buffer.reserve(CHUNK_BYTES);
+            let read = (&mut self.read).take(CHUNK_BYTES as u64).read_buf(&mut self.buffer).await?;
             if read == 0 {
                 return Ok(None);
             }
@@ -195,22 +198,22 @@ fn take(
 ) -> Option<(OutputStream, Bytes)> {
     while framed && frame.is_none() {
         let kind = *buffer.first()?;
-        let mut length = buffer.get(FRAME_HEAD - 4..FRAME_HEAD)?;
+        let mut length = buffer.get(FRAME_HEADER_BYTES - 4..FRAME_HEADER_BYTES)?;
         let length = length.get_u32();
         let stream = if kind == 2 { OutputStream::Stderr } else { OutputStream::Stdout };
-        buffer.advance(FRAME_HEAD);
+        buffer.advance(FRAME_HEADER_BYTES);
         *frame = (length > 0).then_some((stream, length as usize));
     }
     let (stream, left) = frame.unwrap_or((OutputStream::Stdout, usize::MAX));
-    let piece = buffer.split_to(buffer.len().min(left).min(PIECE)).freeze();
-    if piece.is_empty() {
+    let chunk = buffer.split_to(buffer.len().min(left).min(CHUNK_BYTES)).freeze();
+    if chunk.is_empty() {
         return None;
     }
     if framed {
-        let left = left - piece.len();
+        let left = left - chunk.len();
         *frame = (left > 0).then_some((stream, left));
     }
-    Some((stream, piece))
+    Some((stream, chunk))
 }
 
 #[cfg(test)]
@@ -223,12 +226,12 @@ mod tests {
     }
 
     #[test]
-    fn output_in_frames_is_separated_by_stream_however_it_is_cut() {
+    fn framed_output_is_demultiplexed_regardless_of_read_boundaries() {
         let sent = [frame(1, b"out"), frame(2, b""), frame(2, b"err"), frame(1, &[0; 100])].concat();
         for size in [1, 5, 8, 1000] {
             let (mut buffer, mut frame, mut read) = (BytesMut::new(), None, [Vec::new(), Vec::new()]);
-            for piece in sent.chunks(size) {
-                buffer.extend_from_slice(piece);
+            for chunk in sent.chunks(size) {
+                buffer.extend_from_slice(chunk);
                 while let Some((stream, bytes)) = take(&mut buffer, true, &mut frame) {
                     read[usize::from(stream == OutputStream::Stderr)].extend_from_slice(&bytes);
                 }
@@ -247,22 +250,25 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_is_read_up_to_the_beginning_of_the_output() {
+    fn a_response_is_parsed_up_to_the_start_of_the_output() {
         let attached = b"HTTP/1.1 101 UPGRADED\r\nConnection: Upgrade\r\n\r\nout";
-        assert_eq!(parse_answer(attached, false), Answer::Attached { head: attached.len() - 3 });
-        assert_eq!(parse_answer(&attached[..30], false), Answer::Partial);
-        let refused = b"HTTP/1.1 409 Conflict\r\nContent-Length: 6\r\n\r\npaused";
-        let expected = Answer::Refused { status: 409, text: "paused".to_owned() };
-        assert_eq!([parse_answer(refused, false), parse_answer(&refused[..46], false)], [expected, Answer::Partial]);
-        assert_eq!(parse_answer(b"nonsense", true), Answer::Refused { status: 0, text: String::new() });
+        assert_eq!(parse_response(attached, false), Response::Attached { head: attached.len() - 3 });
+        assert_eq!(parse_response(&attached[..30], false), Response::Partial);
+        let rejected = b"HTTP/1.1 409 Conflict\r\nContent-Length: 6\r\n\r\npaused";
+        let expected = Response::Rejected { status: 409, text: "paused".to_owned() };
+        assert_eq!(
+            [parse_response(rejected, false), parse_response(&rejected[..46], false)],
+            [expected, Response::Partial]
+        );
+        assert_eq!(parse_response(b"nonsense", true), Response::Rejected { status: 0, text: String::new() });
     }
 
     #[test]
     fn fuzz_engine_response() {
         jaco_fuzz::fuzz(["HTTP/1.1 101 OK\r\n\r\nout", "HTTP/1.1 409 No\r\nContent-Length: 2\r\n\r\nno"], |data| {
-            assert_ne!(parse_answer(data, true), Answer::Partial);
-            if let Answer::Attached { head } = parse_answer(data, false) {
-                assert_eq!(parse_answer(&data[..head - 1], false), Answer::Partial);
+            assert_ne!(parse_response(data, true), Response::Partial);
+            if let Response::Attached { head } = parse_response(data, false) {
+                assert_eq!(parse_response(&data[..head - 1], false), Response::Partial);
             }
         });
     }

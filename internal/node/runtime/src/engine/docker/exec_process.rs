@@ -8,20 +8,20 @@ use std::time::Duration;
 use bollard::exec::ResizeExecOptions;
 use tokio::time::Instant;
 
-use super::{DockerEngine, SHORT};
+use super::{DockerEngine, SHORT_TIMEOUT};
 use crate::engine::{EngineError, TerminalSize};
 
 /// The interval between polls for the process. There is no backoff, because the command's output is held back in the
 /// meantime.
-const PAUSE: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 impl DockerEngine {
     /// Waits until the command has a process or has exited, with the same timeout as the start request.
     pub(super) async fn process_of(&self, exec: &str) -> Result<Option<i32>, EngineError> {
         let docker = self.client().await?;
-        let deadline = Instant::now() + SHORT;
+        let deadline = Instant::now() + SHORT_TIMEOUT;
         loop {
-            let found = self.bounded("inspect exec", SHORT, docker.inspect_exec(exec)).await?;
+            let found = self.with_timeout("inspect exec", SHORT_TIMEOUT, docker.inspect_exec(exec)).await?;
             if found.running == Some(false) && found.exit_code.is_some() {
                 return Ok(None);
             }
@@ -30,9 +30,12 @@ impl DockerEngine {
                 return Ok(found.pid.and_then(|process| i32::try_from(process).ok()));
             }
             if Instant::now() >= deadline {
-                return Err(EngineError::Timeout { operation: "start exec".to_owned(), seconds: SHORT.as_secs() });
+                return Err(EngineError::Timeout {
+                    operation: "start exec".to_owned(),
+                    seconds: SHORT_TIMEOUT.as_secs(),
+                });
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -40,17 +43,17 @@ impl DockerEngine {
         let docker = self.client().await?;
         let resize = || {
             let options = ResizeExecOptions { height: size.rows, width: size.columns };
-            self.bounded("resize", SHORT, docker.resize_exec(exec, options))
+            self.with_timeout("resize", SHORT_TIMEOUT, docker.resize_exec(exec, options))
         };
         // Try before the process is known, because Docker holds the request for a while until the terminal exists. The
         // size then arrives as early as possible, for commands that read it immediately.
-        let refusal = match resize().await {
+        let first_error = match resize().await {
             Err(error) if !error.is_unreachable() => error,
             result => return result,
         };
         match self.process_of(exec).await? {
             Some(_process) => resize().await,
-            None => Err(refusal),
+            None => Err(first_error),
         }
     }
 }

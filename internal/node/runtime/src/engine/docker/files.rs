@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt};
 
-use super::{DockerEngine, SHORT, convert, present};
+use super::{DockerEngine, SHORT_TIMEOUT, convert, optional};
 use crate::engine::{Call, EngineError, EngineFiles};
 
 /// The directory bit in Go's file mode.
@@ -19,18 +19,18 @@ impl EngineFiles for DockerEngine {
     fn is_directory<'a>(&'a self, container: &'a str, path: &'a str) -> Call<'a, bool> {
         Box::pin(async move {
             let docker = self.client().await?;
-            let look = |path: &str| {
-                self.bounded(
+            let stat = |path: &str| {
+                self.with_timeout(
                     "stat",
-                    SHORT,
+                    SHORT_TIMEOUT,
                     docker.get_container_archive_info(
                         container,
                         Some(ContainerArchiveInfoOptionsBuilder::new().path(path).build()),
                     ),
                 )
             };
-            let found = match present(look(path).await)? {
-                Some(link) if !link.link_target.is_empty() => present(look(&link.link_target).await)?,
+            let found = match optional(stat(path).await)? {
+                Some(link) if !link.link_target.is_empty() => optional(stat(&link.link_target).await)?,
                 found => found,
             };
             Ok(found.is_some_and(|found| found.file_mode & DIRECTORY != 0))
@@ -43,11 +43,11 @@ impl EngineFiles for DockerEngine {
         path: &'a str,
     ) -> Call<'a, BoxStream<'a, Result<Bytes, EngineError>>> {
         Box::pin(async move {
-            let pieces = self.client().await?.download_from_container(
+            let chunks = self.client().await?.download_from_container(
                 container,
                 Some(DownloadFromContainerOptionsBuilder::new().path(path).build()),
             );
-            Ok(pieces.map_err(|error| convert::error(&self.socket, "copy", &error)).boxed())
+            Ok(chunks.map_err(|error| convert::error(&self.socket, "copy", &error)).boxed())
         })
     }
 
@@ -59,7 +59,7 @@ impl EngineFiles for DockerEngine {
     ) -> Call<'a, ()> {
         let options = UploadToContainerOptionsBuilder::new().path(directory).no_overwrite_dir_non_dir("true").build();
         Box::pin(async move {
-            self.bounded(
+            self.with_timeout(
                 "copy",
                 Duration::MAX,
                 self.client().await?.upload_to_container(container, Some(options), bollard::body_stream(archive)),

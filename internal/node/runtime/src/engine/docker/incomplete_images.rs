@@ -13,11 +13,11 @@ use bollard::query_parameters::{
 use serde::Deserialize;
 use tokio::sync::Mutex;
 
-use super::{DockerEngine, LONG, SHORT, gone_is_fine};
+use super::{DockerEngine, LONG_TIMEOUT, SHORT_TIMEOUT, ignore_not_found};
 use crate::engine::{EngineError, Image};
 
 /// The cache capacity, which exceeds the number of images that a node runs.
-const REMEMBERED: usize = 1024;
+const MAX_CACHED_IMAGES: usize = 1024;
 
 /// The fields that the inspection does return.
 #[derive(Deserialize)]
@@ -35,20 +35,20 @@ pub(super) struct Settings {
 }
 
 /// Settings read from temporary containers, by image ID. The lock is held while such a container exists.
-pub(super) type KnownSettings = Mutex<BTreeMap<String, Settings>>;
+pub(super) type SettingsCache = Mutex<BTreeMap<String, Settings>>;
 
 impl DockerEngine {
     pub(super) async fn describe_incomplete(&self, names: Names) -> Result<Image, EngineError> {
         let Names { id, repo_tags, repo_digests } = names;
-        let mut known = self.known_settings.lock().await;
-        let settings = match known.get(&id) {
+        let mut cache = self.settings_cache.lock().await;
+        let settings = match cache.get(&id) {
             Some(settings) => settings.clone(),
             None => self.settings_of(&id).await?,
         };
-        if known.len() >= REMEMBERED {
-            known.clear();
+        if cache.len() >= MAX_CACHED_IMAGES {
+            cache.clear();
         }
-        known.insert(id.clone(), settings.clone());
+        cache.insert(id.clone(), settings.clone());
         let Settings { entrypoint, volumes } = settings;
         let tags = repo_tags.unwrap_or_default();
         Ok(Image { id, tags, digests: repo_digests.unwrap_or_default(), created_at_ms: None, entrypoint, volumes })
@@ -59,7 +59,7 @@ impl DockerEngine {
         let name = format!("jaco-look-{:.12}", id.trim_start_matches("sha256:"));
         let remove = async || {
             let call = docker.remove_container(&name, Some(RemoveContainerOptionsBuilder::new().v(true).build()));
-            gone_is_fine(self.bounded("remove", LONG, call).await)
+            ignore_not_found(self.with_timeout("remove", LONG_TIMEOUT, call).await)
         };
         // A crash may have left a container with this name.
         remove().await?;
@@ -71,8 +71,12 @@ impl DockerEngine {
             ..Default::default()
         };
         let options = CreateContainerOptionsBuilder::new().name(&name).build();
-        self.bounded("create", LONG, docker.create_container(Some(options), body)).await?;
-        let found = self.bounded("inspect", SHORT, docker.inspect_container(&name, None::<InspectContainerOptions>));
+        self.with_timeout("create", LONG_TIMEOUT, docker.create_container(Some(options), body)).await?;
+        let found = self.with_timeout(
+            "inspect",
+            SHORT_TIMEOUT,
+            docker.inspect_container(&name, None::<InspectContainerOptions>),
+        );
         let found = found.await;
         remove().await?;
         let config = found?.config.unwrap_or_default();

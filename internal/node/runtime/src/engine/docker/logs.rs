@@ -7,14 +7,14 @@ use bytes::{Buf, BytesMut};
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
 
-use super::exec::{FRAME_HEAD, send};
+use super::exec::{FRAME_HEADER_BYTES, send};
 use super::paced::PacedSocket;
-use super::{DockerEngine, SHORT};
-use crate::engine::{EngineError, EngineLogs, LOG_MESSAGE_BYTES, LogOptions, OutputChunk, OutputStream};
+use super::{DockerEngine, SHORT_TIMEOUT};
+use crate::engine::{EngineError, EngineLogs, LogOptions, MAX_LOG_MESSAGE_BYTES, OutputChunk, OutputStream};
 
 /// Far larger than any message that a logging driver stores.
-const LONGEST_FRAME: usize = 1 << 20;
-const LONGEST_TIME: usize = 40;
+const MAX_FRAME_BYTES: usize = 1 << 20;
+const MAX_TIMESTAMP_BYTES: usize = 40;
 
 impl EngineLogs for DockerEngine {
     fn logs<'a>(
@@ -22,7 +22,7 @@ impl EngineLogs for DockerEngine {
         container: &'a str,
         options: LogOptions,
     ) -> BoxStream<'static, Result<OutputChunk, EngineError>> {
-        let Some(docker) = self.known_client() else {
+        let Some(docker) = self.cached_client() else {
             let error =
                 EngineError::Unreachable { socket: self.socket.clone(), reason: "not connected yet".to_owned() };
             return stream::iter([Err(error)]).boxed();
@@ -40,17 +40,16 @@ fn read(
     let LogOptions { follow, since, tail } = options;
     let since = since.unwrap_or(0);
     let tail = tail.map_or_else(|| "all".to_owned(), |tail| tail.to_string());
-    let container =
-        String::from_iter(container.chars().filter(|letter| letter.is_ascii_alphanumeric() || "_.-".contains(*letter)));
+    let container = String::from_iter(container.chars().filter(|c| c.is_ascii_alphanumeric() || "_.-".contains(*c)));
     // With HTTP/1.0, the body is not chunked and ends when the connection closes.
     let request = format!(
         "GET /v{api}/containers/{container}/logs?stdout=1&stderr=1&timestamps=1&follow={follow}&since={since}&tail={tail} HTTP/1.0\r\n\
          Host: docker\r\n\r\n"
     );
     let opened = async move {
-        let sent = tokio::time::timeout(SHORT, send(&socket, &request)).await;
+        let sent = tokio::time::timeout(SHORT_TIMEOUT, send(&socket, &request)).await;
         let (connection, buffer) =
-            sent.map_err(|_| EngineError::Timeout { operation: "logs".to_owned(), seconds: SHORT.as_secs() })??;
+            sent.map_err(|_| EngineError::Timeout { operation: "logs".to_owned(), seconds: SHORT_TIMEOUT.as_secs() })??;
         let connection = PacedSocket::new(connection);
         let next = async |mut log: Log| Ok(log.next().await?.map(|chunk| (chunk, log)));
         Ok::<_, EngineError>(stream::try_unfold(Log { connection, buffer, has_frames: None, socket }, next))
@@ -93,18 +92,18 @@ impl Log {
 /// Takes the next complete frame from the buffer. Docker's own errors arrive on a third stream, without a timestamp.
 /// Pure.
 fn take_frame(buffer: &mut BytesMut) -> Result<Option<OutputChunk>, EngineError> {
-    let Some(&[kind, _, _, _, a, b, c, d]) = buffer.first_chunk::<FRAME_HEAD>() else { return Ok(None) };
+    let Some(&[kind, _, _, _, a, b, c, d]) = buffer.first_chunk::<FRAME_HEADER_BYTES>() else { return Ok(None) };
     let length = u32::from_be_bytes([a, b, c, d]) as usize;
-    if length > LONGEST_FRAME {
+    if length > MAX_FRAME_BYTES {
         return Err(EngineError::Invalid {
             operation: "logs".to_owned(),
             reason: format!("log message too large ({length} bytes)"),
         });
     }
-    if buffer.len() < FRAME_HEAD + length {
+    if buffer.len() < FRAME_HEADER_BYTES + length {
         return Ok(None);
     }
-    buffer.advance(FRAME_HEAD);
+    buffer.advance(FRAME_HEADER_BYTES);
     let stream = if kind == 1 { OutputStream::Stdout } else { OutputStream::Stderr };
     Ok(Some(OutputChunk { stream, bytes: buffer.split_to(length).freeze() }))
 }
@@ -112,12 +111,13 @@ fn take_frame(buffer: &mut BytesMut) -> Result<Option<OutputChunk>, EngineError>
 /// Takes the next message of a TTY log, which is not framed. A message ends with a newline, or at the length at which
 /// Docker splits lines. Pure.
 fn take_message(buffer: &mut BytesMut) -> Option<OutputChunk> {
-    let time_bytes = buffer.iter().take(LONGEST_TIME).position(|byte| *byte == b' ').map_or(0, |space| space + 1);
-    let longest = time_bytes + LOG_MESSAGE_BYTES;
-    let newline = buffer.iter().take(longest).position(|byte| *byte == b'\n');
+    let time_bytes =
+        buffer.iter().take(MAX_TIMESTAMP_BYTES).position(|byte| *byte == b' ').map_or(0, |space| space + 1);
+    let max_length = time_bytes + MAX_LOG_MESSAGE_BYTES;
+    let newline = buffer.iter().take(max_length).position(|byte| *byte == b'\n');
     let length = match newline {
         Some(at) => at + 1,
-        None if buffer.len() >= longest => longest,
+        None if buffer.len() >= max_length => max_length,
         None => return None,
     };
     Some(OutputChunk { stream: OutputStream::Stdout, bytes: buffer.split_to(length).freeze() })
@@ -130,8 +130,8 @@ mod tests {
     const TIME: &str = "2026-01-02T03:04:05.000000001Z ";
 
     #[test]
-    fn the_output_of_a_terminal_is_cut_into_its_messages_also_without_a_newline() {
-        let messages = [format!("{TIME}{}", "\r".repeat(LOG_MESSAGE_BYTES)), format!("{TIME}done\r\n")];
+    fn tty_output_is_split_into_messages_even_without_newlines() {
+        let messages = [format!("{TIME}{}", "\r".repeat(MAX_LOG_MESSAGE_BYTES)), format!("{TIME}done\r\n")];
         let (mut buffer, mut taken) = (BytesMut::new(), Vec::new());
         for piece in messages.concat().as_bytes().chunks(1000) {
             buffer.extend_from_slice(piece);
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_is_taken_when_it_is_whole_unless_it_is_too_long() {
+    fn a_frame_is_taken_once_complete_unless_it_is_too_long() {
         let mut buffer = BytesMut::from(&b"\x02\0\0\0\0\0\0\x03ab"[..]);
         assert_eq!(take_frame(&mut buffer), Ok(None));
         buffer.extend_from_slice(b"c\x01\0\0\0\xff\0\0\0");
@@ -161,8 +161,8 @@ mod tests {
                 for take in [take_message, |buffer: &mut BytesMut| take_frame(buffer).ok()?] {
                     let [whole, split] = [usize::MAX, 7].map(|size| {
                         let (mut buffer, mut taken) = (BytesMut::new(), Vec::new());
-                        for piece in data.chunks(size) {
-                            buffer.extend_from_slice(piece);
+                        for chunk in data.chunks(size) {
+                            buffer.extend_from_slice(chunk);
                             taken.extend(std::iter::from_fn(|| take(&mut buffer)));
                         }
                         taken

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bollard::models::{ContainerInspectResponse, HostConfig, Mount, MountPoint};
 use jaco_types::{is_random_name, label};
 
-use crate::anonymous_volumes::left_volumes;
+use crate::anonymous_volumes::unmounted_volumes;
 
 fn is_marked(mount: &Mount) -> bool {
     let labels = mount.volume_options.as_ref().and_then(|options| options.labels.as_ref());
@@ -19,8 +19,8 @@ fn is_marked(mount: &Mount) -> bool {
 pub(super) fn of_container(found: &ContainerInspectResponse, all: bool) -> BTreeSet<String> {
     let host = found.host_config.as_ref();
     let labels = found.config.as_ref().and_then(|config| config.labels.clone()).unwrap_or_default();
-    let mut volumes: BTreeSet<String> = taken_over(host).into_iter().collect();
-    volumes.extend(left_volumes(&labels.into_iter().collect()).into_values());
+    let mut volumes: BTreeSet<String> = inherited(host).into_iter().collect();
+    volumes.extend(unmounted_volumes(&labels.into_iter().collect()).into_values());
     if all {
         volumes.extend(anonymous(found.mounts.as_deref().unwrap_or_default(), host).into_values());
     }
@@ -28,7 +28,7 @@ pub(super) fn of_container(found: &ContainerInspectResponse, all: bool) -> BTree
 }
 
 /// Returns the volumes that a container inherited from its predecessor.
-fn taken_over(host: Option<&HostConfig>) -> Vec<String> {
+fn inherited(host: Option<&HostConfig>) -> Vec<String> {
     let mounts = host.and_then(|host| host.mounts.as_deref()).unwrap_or_default();
     mounts.iter().filter(|mount| is_marked(mount)).filter_map(|mount| mount.source.clone()).collect()
 }
@@ -55,15 +55,15 @@ mod tests {
     #[test]
     fn a_volume_that_a_manifest_names_is_never_deleted() {
         let (rescued, own) = ("a".repeat(64), "b".repeat(64));
-        let found = [("/rescued", &rescued), ("/own", &own)].map(|(place, name)| MountPoint {
+        let found = [("/rescued", &rescued), ("/own", &own)].map(|(path, name)| MountPoint {
             typ: Some("volume".to_owned()),
             name: Some(name.clone()),
-            destination: Some(place.to_owned()),
+            destination: Some(path.to_owned()),
             ..Default::default()
         });
         let named = Mount { source: Some(rescued), target: Some("/rescued".to_owned()), ..Default::default() };
         let host = HostConfig { mounts: Some(vec![named]), ..Default::default() };
         assert_eq!(anonymous(&found, Some(&host)), BTreeMap::from([("/own".to_owned(), own)]));
-        assert!(taken_over(Some(&host)).is_empty());
+        assert!(inherited(Some(&host)).is_empty());
     }
 }

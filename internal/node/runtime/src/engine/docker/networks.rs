@@ -4,7 +4,7 @@ use bollard::models::{NetworkConnectRequest, NetworkDisconnectRequest};
 use bollard::query_parameters::{InspectNetworkOptions, ListNetworksOptions, ListNetworksOptionsBuilder};
 use futures_util::FutureExt;
 
-use super::{DockerEngine, LONG, SHORT, by_label, convert, gone_is_fine, present, requests};
+use super::{DockerEngine, LONG_TIMEOUT, SHORT_TIMEOUT, by_label, convert, ignore_not_found, optional, requests};
 use crate::engine::{Call, Endpoint, EngineNetworks, Network, NewNetwork};
 
 /// The minor API version of Docker 29.
@@ -14,7 +14,9 @@ impl EngineNetworks for DockerEngine {
     fn create_network(&self, network: NewNetwork) -> Call<'_, ()> {
         async move {
             let docker = self.client().await?;
-            self.bounded("create network", LONG, docker.create_network(requests::network(network))).await.map(|_| ())
+            self.with_timeout("create network", LONG_TIMEOUT, docker.create_network(requests::network(network)))
+                .await
+                .map(|_| ())
         }
         .boxed()
     }
@@ -22,7 +24,7 @@ impl EngineNetworks for DockerEngine {
     fn remove_network<'a>(&'a self, network: &'a str) -> Call<'a, ()> {
         async move {
             let docker = self.client().await?;
-            gone_is_fine(self.bounded("remove network", LONG, docker.remove_network(network)).await)
+            ignore_not_found(self.with_timeout("remove network", LONG_TIMEOUT, docker.remove_network(network)).await)
         }
         .boxed()
     }
@@ -31,7 +33,7 @@ impl EngineNetworks for DockerEngine {
         async move {
             let docker = self.client().await?;
             let call = docker.inspect_network(name, None::<InspectNetworkOptions>);
-            let found = present(self.bounded("inspect network", SHORT, call).await)?;
+            let found = optional(self.with_timeout("inspect network", SHORT_TIMEOUT, call).await)?;
             // Docker also matches networks by ID prefix.
             Ok(found.map(convert::inspected_network).filter(|network| network.name == name))
         }
@@ -42,7 +44,7 @@ impl EngineNetworks for DockerEngine {
         async move {
             let docker = self.client().await?;
             let options = ListNetworksOptionsBuilder::new().filters(&by_label(label, value)).build();
-            let found = self.bounded("list networks", SHORT, docker.list_networks(Some(options))).await?;
+            let found = self.with_timeout("list networks", SHORT_TIMEOUT, docker.list_networks(Some(options))).await?;
             Ok(found.into_iter().map(convert::network).collect())
         }
         .boxed()
@@ -51,7 +53,9 @@ impl EngineNetworks for DockerEngine {
     fn all_networks(&self) -> Call<'_, Vec<Network>> {
         async move {
             let docker = self.client().await?;
-            let found = self.bounded("list networks", SHORT, docker.list_networks(None::<ListNetworksOptions>)).await?;
+            let found = self
+                .with_timeout("list networks", SHORT_TIMEOUT, docker.list_networks(None::<ListNetworksOptions>))
+                .await?;
             Ok(found.into_iter().map(convert::network).collect())
         }
         .boxed()
@@ -64,7 +68,7 @@ impl EngineNetworks for DockerEngine {
                 container: container.to_owned(),
                 endpoint_config: Some(requests::endpoint(endpoint)),
             };
-            self.bounded("connect", LONG, docker.connect_network(network, request)).await
+            self.with_timeout("connect", LONG_TIMEOUT, docker.connect_network(network, request)).await
         }
         .boxed()
     }
@@ -73,7 +77,7 @@ impl EngineNetworks for DockerEngine {
         async move {
             let docker = self.client().await?;
             let request = NetworkDisconnectRequest { container: container.to_owned(), force: Some(true) };
-            self.bounded("disconnect", LONG, docker.disconnect_network(network, request)).await
+            self.with_timeout("disconnect", LONG_TIMEOUT, docker.disconnect_network(network, request)).await
         }
         .boxed()
     }
@@ -85,7 +89,7 @@ impl EngineNetworks for DockerEngine {
             if docker.client_version().minor_version < FIRST_API_WITH_NFTABLES {
                 return Ok(false);
             }
-            let backend = self.bounded("info", SHORT, docker.info()).await?.firewall_backend;
+            let backend = self.with_timeout("info", SHORT_TIMEOUT, docker.info()).await?.firewall_backend;
             Ok(backend.and_then(|backend| backend.driver).is_some_and(|driver| driver.starts_with("nftables")))
         }
         .boxed()

@@ -14,16 +14,16 @@ use tokio::time::{Instant, sleep};
 /// Each followed container has a buffer of this size.
 const READ_BYTES: usize = 8 << 10;
 /// The timer rounds this up to the next millisecond.
-const PAUSE: Duration = Duration::from_micros(1);
+const BATCH_DELAY: Duration = Duration::from_micros(1);
 
 /// The message rate in one period determines the read mode for the next.
-const PERIOD: Duration = Duration::from_millis(10);
+const SAMPLE_PERIOD: Duration = Duration::from_millis(10);
 /// The approximate kernel overhead per message in the socket buffer, in bytes.
 const MESSAGE_COST: usize = 600;
 /// Below this rate, a delay batches only a few short lines.
-const LEAST_COST_PER_MS: usize = 4 << 10;
+const MIN_COST_PER_MS: usize = 4 << 10;
 /// Half of the socket buffer. Above this rate, a delay could block Docker, which would hide its actual rate.
-const MOST_COST_PER_MS: usize = 104 << 10;
+const MAX_COST_PER_MS: usize = 104 << 10;
 
 pub(super) struct PacedSocket {
     /// `None` if switching between the two modes failed.
@@ -57,7 +57,7 @@ impl PacedSocket {
                     // Yield, because a socket that is never empty would starve other tasks.
                     tokio::task::coop::consume_budget().await;
                     match read_into(buffer, socket) {
-                        Err(error) if error.kind() == ErrorKind::WouldBlock => sleep(PAUSE).await,
+                        Err(error) if error.kind() == ErrorKind::WouldBlock => sleep(BATCH_DELAY).await,
                         read => return read,
                     }
                 }
@@ -66,7 +66,7 @@ impl PacedSocket {
     }
 
     fn socket_for_pace(&mut self) -> io::Result<&mut Socket> {
-        let pauses = self.pace.is_pause_worthwhile(Instant::now());
+        let pauses = self.pace.should_batch(Instant::now());
         let socket = match self.socket.take().ok_or(ErrorKind::NotConnected)? {
             Socket::Watched(socket) if pauses => Socket::Unwatched(socket.into_std()?),
             Socket::Unwatched(socket) if !pauses => Socket::Watched(UnixStream::from_std(socket)?),
@@ -85,7 +85,7 @@ fn read_into(buffer: &mut BytesMut, socket: &mut impl Read) -> io::Result<usize>
 
 /// Measures how fast the socket fills. Pure.
 struct Pace {
-    period_began: Instant,
+    period_start: Instant,
     cost: usize,
     /// The rate in the last complete period.
     cost_per_ms: usize,
@@ -93,19 +93,19 @@ struct Pace {
 
 impl Pace {
     fn new(now: Instant) -> Pace {
-        Pace { period_began: now, cost: 0, cost_per_ms: 0 }
+        Pace { period_start: now, cost: 0, cost_per_ms: 0 }
     }
 
     fn count_message(&mut self, bytes: usize) {
         self.cost = self.cost.saturating_add(bytes + MESSAGE_COST);
     }
 
-    fn is_pause_worthwhile(&mut self, now: Instant) -> bool {
-        let passed = now.duration_since(self.period_began);
-        if passed >= PERIOD {
-            *self = Pace { period_began: now, cost: 0, cost_per_ms: self.cost / passed.as_millis() as usize };
+    fn should_batch(&mut self, now: Instant) -> bool {
+        let elapsed = now.duration_since(self.period_start);
+        if elapsed >= SAMPLE_PERIOD {
+            *self = Pace { period_start: now, cost: 0, cost_per_ms: self.cost / elapsed.as_millis() as usize };
         }
-        (LEAST_COST_PER_MS..=MOST_COST_PER_MS).contains(&self.cost_per_ms)
+        (MIN_COST_PER_MS..=MAX_COST_PER_MS).contains(&self.cost_per_ms)
     }
 }
 
@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_flood_that_fits_into_the_socket_is_paused_for() {
+    fn only_a_flood_that_fits_the_socket_buffer_is_batched() {
         let mut now = Instant::now();
         let mut pace = Pace::new(now);
         let periods = [
@@ -129,18 +129,18 @@ mod tests {
         ];
         for (messages, bytes, pauses) in periods {
             (0..messages).for_each(|_| pace.count_message(bytes));
-            now += PERIOD;
-            assert_eq!(pace.is_pause_worthwhile(now), pauses, "{messages} of {bytes} bytes");
+            now += SAMPLE_PERIOD;
+            assert_eq!(pace.should_batch(now), pauses, "{messages} of {bytes} bytes");
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_socket_is_watched_again_after_a_flood_and_gives_all_bytes_and_its_end() {
+    async fn the_socket_is_watched_again_after_a_flood_and_returns_all_bytes_and_eof() {
         let (mut engine, own) = UnixStream::pair().unwrap();
         let (mut socket, mut buffer) = (PacedSocket::new(own), BytesMut::from("a"));
         (0..1000).for_each(|_| socket.count_message(100));
-        sleep(PERIOD).await;
-        for (silence, is_watched) in [(PERIOD / 2, false), (PERIOD * 2, true)] {
+        sleep(SAMPLE_PERIOD).await;
+        for (silence, is_watched) in [(SAMPLE_PERIOD / 2, false), (SAMPLE_PERIOD * 2, true)] {
             assert!(tokio::time::timeout(silence, socket.read(&mut buffer)).await.is_err());
             assert_eq!(matches!(socket.socket, Some(Socket::Watched(_))), is_watched);
             let (read, written) = tokio::join!(socket.read(&mut buffer), engine.write_all(b"bc"));

@@ -23,7 +23,7 @@ fn main_process(container: &ContainerInspectResponse) -> Option<Pid> {
 
 impl Processes {
     /// Marks PIDs as valid once a process that Docker reports is found in its container's cgroup.
-    pub(super) fn learn(&self, container: &ContainerInspectResponse) {
+    pub(super) fn detect_visibility(&self, container: &ContainerInspectResponse) {
         if self.are_visible.load(Ordering::Relaxed) {
             return;
         }
@@ -35,7 +35,7 @@ impl Processes {
     }
 
     /// Whether Docker reports the container as running, and the kernel does not contradict it.
-    pub(super) fn lives(&self, container: &ContainerInspectResponse) -> bool {
+    pub(super) fn is_alive(&self, container: &ContainerInspectResponse) -> bool {
         let is_running = container.state.as_ref().is_some_and(|state| state.running == Some(true));
         let is_gone = self.are_visible.load(Ordering::Relaxed)
             && main_process(container).is_some_and(|process| test_kill_process(process) == Err(Errno::SRCH));
@@ -57,12 +57,12 @@ mod tests {
     #[test]
     fn the_kernel_overrules_the_engine_only_where_their_process_ids_agree() {
         // This PID exceeds the kernel's maximum.
-        let (processes, ended) = (Processes::default(), running("c0ffee", 5_000_000));
-        processes.learn(&running("of-another-namespace", std::process::id()));
-        assert!(processes.lives(&ended));
+        let (processes, exited) = (Processes::default(), running("c0ffee", 5_000_000));
+        processes.detect_visibility(&running("of-another-namespace", std::process::id()));
+        assert!(processes.is_alive(&exited));
         // Every cgroup path contains a slash.
         let own = running("/", std::process::id());
-        processes.learn(&own);
-        assert_eq!((processes.lives(&own), processes.lives(&ended)), (true, false));
+        processes.detect_visibility(&own);
+        assert_eq!((processes.is_alive(&own), processes.is_alive(&exited)), (true, false));
     }
 }

@@ -84,7 +84,7 @@ fn health_check(check: HealthCheck) -> HealthConfig {
 }
 
 fn networking(networks: BTreeMap<String, Endpoint>) -> NetworkingConfig {
-    let endpoints = networks.into_iter().map(|(network, place)| (network, endpoint(place)));
+    let endpoints = networks.into_iter().map(|(network, settings)| (network, endpoint(settings)));
     NetworkingConfig { endpoints_config: Some(endpoints.collect()) }
 }
 
@@ -173,7 +173,7 @@ fn with_privileges(config: HostConfig, privileges: Privileges) -> HostConfig {
         cap_drop,
         group_add,
         security_opt,
-        opens_system_paths,
+        unmasks_system_paths: opens_system_paths,
         devices,
         device_cgroup_rules,
         device_requests,
@@ -277,10 +277,10 @@ fn mount(NewMount { source, target, read_only }: NewMount) -> models::Mount {
             }
         }
         MountSource::Anonymous => of_type(MountType::VOLUME),
-        MountSource::TakenOver { name } => {
+        MountSource::Inherited { name } => {
             // Docker returns this label on inspection, which distinguishes the volume from a named one.
-            let mark = [(label::ANONYMOUS.to_owned(), "true".to_owned())];
-            let options = MountVolumeOptions { labels: Some(mark.into()), ..Default::default() };
+            let marker = [(label::ANONYMOUS.to_owned(), "true".to_owned())];
+            let options = MountVolumeOptions { labels: Some(marker.into()), ..Default::default() };
             models::Mount { source: Some(name), volume_options: Some(options), ..of_type(MountType::VOLUME) }
         }
         MountSource::Tmpfs { size, mode } => {

@@ -22,7 +22,7 @@ pub(super) fn with_version(mut request: BollardRequest, ApiVersion(major, minor)
 }
 
 /// Whether Docker rejected the API version, as can happen after it was upgraded or downgraded.
-pub(super) fn is_refused(error: &Error) -> bool {
+pub(super) fn is_version_rejected(error: &Error) -> bool {
     matches!(error, Error::DockerResponseServerError { status_code: 400, message } if message.contains("client version"))
 }
 
@@ -42,22 +42,22 @@ mod tests {
         let socket = directory.path().join("engine.sock");
         let (listener, mut tasks) = (UnixListener::bind(&socket).unwrap(), JoinSet::new());
         let (api, pinged) = (Arc::new(Mutex::new("1.41")), Arc::new(Mutex::new(Vec::new())));
-        let (spoken, paths) = (Arc::clone(&api), Arc::clone(&pinged));
+        let (server_api, paths) = (Arc::clone(&api), Arc::clone(&pinged));
         tasks.spawn(async move {
             loop {
                 let mut lines = BufReader::new(listener.accept().await.unwrap().0).lines();
                 let path = lines.next_line().await.unwrap().unwrap().split(' ').nth(1).unwrap().to_owned();
                 while lines.next_line().await.unwrap().is_some_and(|line| !line.is_empty()) {}
-                let api = *spoken.lock().unwrap();
+                let api = *server_api.lock().unwrap();
                 let (status, body) = if path.starts_with("/v1.") && !path.starts_with(&format!("/v{api}")) {
                     (400, r#"{"message":"client version 1.41 is too old"}"#.to_owned())
                 } else {
                     (200, format!(r#"{{"ApiVersion":"{api}"}}"#))
                 };
                 paths.lock().unwrap().extend(path.ends_with("_ping").then_some(path));
-                let answer =
+                let response =
                     format!("HTTP/1.1 {status} -\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{body}", body.len());
-                lines.get_mut().write_all(answer.as_bytes()).await.unwrap();
+                lines.get_mut().write_all(response.as_bytes()).await.unwrap();
             }
         });
         let engine = DockerEngine::new(socket.display().to_string());

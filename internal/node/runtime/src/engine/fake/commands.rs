@@ -5,14 +5,14 @@ use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, stream};
 use tokio::io::AsyncReadExt;
 
-use super::{FakeEngine, missing, mounts, ready, refused};
+use super::{FakeEngine, missing, mounts, ready, unsupported};
 use crate::engine::{Call, EngineCommands, EngineError, ExecCommand, OutputStream, StartedExec, TerminalSize};
 
 impl EngineCommands for FakeEngine {
     /// Supports two commands: `cat` echoes its input, and `exit` exits with its argument as the code. Any other command
     /// prints "not found" to standard error and exits with code 127.
     fn exec<'a>(&'a self, container: &'a str, command: ExecCommand) -> Call<'a, StartedExec> {
-        ready(self.answer(|state, _| {
+        ready(self.respond(|state, _| {
             let found = state.find(container)?;
             if !found.is_up() {
                 return Err(EngineError::Conflict { message: format!("Container {container} is not running") });
@@ -38,7 +38,7 @@ impl EngineCommands for FakeEngine {
     }
 
     fn resize_exec<'a>(&'a self, exec: &'a str, size: TerminalSize) -> Call<'a, ()> {
-        ready(self.answer(|state, _| {
+        ready(self.respond(|state, _| {
             state.calls.push(format!("resize {exec} {}x{}", size.columns, size.rows));
             Ok(())
         }))
@@ -50,10 +50,10 @@ impl EngineCommands for FakeEngine {
     }
 
     fn exec_exit_code<'a>(&'a self, exec: &'a str) -> Call<'a, i64> {
-        if self.state().execs_go_on {
+        if self.state().execs_never_exit {
             return Box::pin(std::future::pending());
         }
-        ready(self.answer(|state, _| state.execs.get(exec).copied().ok_or_else(|| missing("exec", exec))))
+        ready(self.respond(|state, _| state.execs.get(exec).copied().ok_or_else(|| missing("exec", exec))))
     }
 
     fn attach(&self, container: &str, _: bool) -> Call<'_, StartedExec> {
@@ -63,13 +63,13 @@ impl EngineCommands for FakeEngine {
         if let Some(freezer) = state.freezer.take_if(|_| volume.is_none()) {
             return Box::pin(async { Ok(freezer) });
         }
-        let Some((helper, volume)) = state.helper.as_ref().zip(volume) else { return refused() };
+        let Some((helper, volume)) = state.helper.as_ref().zip(volume) else { return unsupported() };
         let attached = helper(volume);
         Box::pin(async { Ok(attached) })
     }
 
     fn resize_container(&self, _: &str, _: TerminalSize) -> Call<'_, ()> {
-        refused()
+        unsupported()
     }
 }
 
@@ -78,11 +78,11 @@ const ECHO_BYTES: usize = 1024;
 
 fn echo(input: tokio::io::DuplexStream) -> BoxStream<'static, Result<(OutputStream, Bytes), EngineError>> {
     stream::unfold(input, |mut input| async move {
-        let mut piece = vec![0; ECHO_BYTES];
+        let mut chunk = vec![0; ECHO_BYTES];
         // A read error ends the input.
-        let count = input.read(&mut piece).await.unwrap_or_default();
-        piece.truncate(count);
-        (count > 0).then(|| (Ok((OutputStream::Stdout, piece.into())), input))
+        let count = input.read(&mut chunk).await.unwrap_or_default();
+        chunk.truncate(count);
+        (count > 0).then(|| (Ok((OutputStream::Stdout, chunk.into())), input))
     })
     .boxed()
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 
-use super::{FakeEngine, State, missing, ready, refused};
+use super::{FakeEngine, State, missing, ready, unsupported};
 use crate::anonymous_volumes;
 use crate::engine::{
     Call, Container, Counters, EngineContainers, EngineError, Health, MountSource, NewContainer, ProcessState, Volume,
@@ -40,12 +40,12 @@ impl State {
                 MountSource::Bind { path, .. } if path.contains("missing") => {
                     let message =
                         format!("invalid mount config for type \"bind\": bind source path does not exist: {path}");
-                    return Err(EngineError::Refused { status: 400, message });
+                    return Err(EngineError::Rejected { status: 400, message });
                 }
                 MountSource::Bind { path: source, .. } | MountSource::Volume { name: source, .. } => {
                     sources.insert(source);
                 }
-                MountSource::TakenOver { name } => {
+                MountSource::Inherited { name } => {
                     anonymous.insert(mount.target, name);
                 }
                 MountSource::Anonymous | MountSource::Tmpfs { .. } => {}
@@ -59,7 +59,7 @@ impl State {
         let id = format!("{:064x}", self.next);
         let joined = body.networks.unwrap_or_default();
         let labels = body.labels;
-        let left_volumes = anonymous_volumes::left_volumes(&labels);
+        let left_volumes = anonymous_volumes::unmounted_volumes(&labels);
         let container = Container {
             id: id.clone(),
             name: name.to_owned(),
@@ -88,8 +88,8 @@ impl State {
                 .collect(),
             sources,
             anonymous,
-            left_volumes,
-            borrows_volumes: !volumes_from.is_empty(),
+            unmounted_volumes: left_volumes,
+            has_volumes_from: !volumes_from.is_empty(),
             has_log: true,
             tty: body.tty.unwrap_or_default(),
             health_output: String::new(),
@@ -109,11 +109,11 @@ impl EngineContainers for FakeEngine {
         platform: Option<&'a str>,
         body: NewContainer,
     ) -> Call<'a, String> {
-        if self.state().lacking_platform.as_deref().is_some_and(|lacking| platform == Some(lacking)) {
+        if self.state().missing_platform.as_deref().is_some_and(|lacking| platform == Some(lacking)) {
             let message = "image was found but does not match the specified platform".to_owned();
             return ready(Err(EngineError::NotFound { message }));
         }
-        let created = self.answer(|state, now| state.create(name, body, now));
+        let created = self.respond(|state, now| state.create(name, body, now));
         if let Ok(id) = &created {
             self.send_event(id, "create");
         }
@@ -124,12 +124,12 @@ impl EngineContainers for FakeEngine {
         async move {
             let (waits, takes) = {
                 let state = self.state();
-                (state.start_waits, state.start_takes)
+                (state.start_delay, state.start_response_delay)
             };
             if !waits.is_zero() {
                 tokio::time::sleep(waits).await;
             }
-            let started = self.answer(|state, now| {
+            let started = self.respond(|state, now| {
                 let health = state.health_at_start;
                 let address = state.next;
                 let found = state.find(container)?;
@@ -158,11 +158,11 @@ impl EngineContainers for FakeEngine {
 
     fn stop<'a>(&'a self, container: &'a str, grace: Duration) -> Call<'a, ()> {
         async move {
-            let takes = self.state().stop_takes;
+            let takes = self.state().stop_delay;
             if !takes.is_zero() {
                 tokio::time::sleep(takes).await;
             }
-            let stopped = self.answer(|state, now| {
+            let stopped = self.respond(|state, now| {
                 let Ok(found) = state.find(container) else { return Ok(()) };
                 if found.is_up() {
                     found.state = ProcessState::Exited;
@@ -180,7 +180,7 @@ impl EngineContainers for FakeEngine {
     }
 
     fn kill<'a>(&'a self, container: &'a str, signal: &'a str) -> Call<'a, ()> {
-        let killed = self.answer(|state, now| {
+        let killed = self.respond(|state, now| {
             let found = state.find(container)?;
             if !found.is_up() {
                 return Err(EngineError::Conflict { message: format!("{container} is not running") });
@@ -197,7 +197,7 @@ impl EngineContainers for FakeEngine {
     }
 
     fn unpause<'a>(&'a self, container: &'a str) -> Call<'a, ()> {
-        let answer = self.answer(|state, _| {
+        let response = self.respond(|state, _| {
             let found = state.find(container)?;
             if found.state != ProcessState::Paused {
                 return Err(EngineError::Conflict { message: format!("{container} is not paused") });
@@ -206,22 +206,23 @@ impl EngineContainers for FakeEngine {
             Ok(())
         });
         self.send_event(container, "unpause");
-        ready(answer)
+        ready(response)
     }
 
     fn wait(&self, _: &str) -> Call<'_, i64> {
-        refused()
+        unsupported()
     }
 
     fn remove<'a>(&'a self, container: &'a str, kept_volumes: &'a BTreeSet<String>) -> Call<'a, ()> {
-        let removed = self.answer(|state, _| {
+        let removed = self.respond(|state, _| {
             let Ok(found) = state.find(container) else { return Ok(()) };
             let id = found.id.clone();
             let name = found.name.clone();
             let mut ended: BTreeSet<String> = found.kept_volumes().into_values().cloned().collect();
             state.containers.remove(&id);
-            let is_in_use =
-                |volume: &String| state.containers.values().any(|other| other.unnamed_data().any(|own| own == volume));
+            let is_in_use = |volume: &String| {
+                state.containers.values().any(|other| other.anonymous_data().any(|own| own == volume))
+            };
             ended.retain(|volume| !kept_volumes.contains(volume) && !is_in_use(volume));
             state.volumes.retain(|volume, _| !ended.contains(volume));
             state.calls.push(format!("remove {name}"));
@@ -232,7 +233,7 @@ impl EngineContainers for FakeEngine {
     }
 
     fn rename<'a>(&'a self, container: &'a str, name: &'a str) -> Call<'a, ()> {
-        ready(self.answer(|state, _| {
+        ready(self.respond(|state, _| {
             if state.containers.values().any(|other| other.name == name) {
                 return Err(EngineError::Conflict { message: format!("the name {name:?} is in use") });
             }
@@ -244,32 +245,32 @@ impl EngineContainers for FakeEngine {
     }
 
     fn inspect<'a>(&'a self, container: &'a str) -> Call<'a, Option<Container>> {
-        let answer = self.answer(|state, _| match state.find(container).ok().cloned() {
+        let response = self.respond(|state, _| match state.find(container).ok().cloned() {
             Some(found) if state.unreadable.contains(&found.name) => {
                 Err(EngineError::Invalid { operation: "inspect".to_owned(), reason: "nonsense".to_owned() })
             }
             found => Ok(found),
         });
-        let takes = self.state().ended_inspection_takes;
-        let has_ended = matches!(&answer, Ok(Some(found)) if found.state == ProcessState::Exited);
+        let takes = self.state().exited_inspection_delay;
+        let has_exited = matches!(&response, Ok(Some(found)) if found.state == ProcessState::Exited);
         async move {
-            if has_ended && !takes.is_zero() {
+            if has_exited && !takes.is_zero() {
                 tokio::time::sleep(takes).await;
             }
-            answer
+            response
         }
         .boxed()
     }
 
     fn has_process<'a>(&'a self, container: &'a str) -> Call<'a, bool> {
-        ready(self.answer(|state, _| {
-            let has_ended = state.ended_unnoticed.iter().any(|ended| ended == container);
-            Ok(!has_ended && state.find(container).is_ok_and(|found| found.is_up()))
+        ready(self.respond(|state, _| {
+            let has_exited = state.exited_unnoticed.iter().any(|ended| ended == container);
+            Ok(!has_exited && state.find(container).is_ok_and(|found| found.is_up()))
         }))
     }
 
     fn list<'a>(&'a self, label: &'a str, value: &'a str) -> Call<'a, Vec<String>> {
-        ready(self.answer(|state, _| {
+        ready(self.respond(|state, _| {
             let all = state.ignores_filters;
             let found = state.containers.values().filter(|container| all || container.label(label) == value);
             Ok(found.map(|container| container.id.clone()).collect())
@@ -277,6 +278,6 @@ impl EngineContainers for FakeEngine {
     }
 
     fn counters<'a>(&'a self, container: &'a str) -> Call<'a, Option<Counters>> {
-        ready(self.answer(|state, _| Ok(state.counters.as_ref().and_then(|counters| counters(container)))))
+        ready(self.respond(|state, _| Ok(state.counters.as_ref().and_then(|counters| counters(container)))))
     }
 }

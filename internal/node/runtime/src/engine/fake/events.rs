@@ -4,8 +4,8 @@ use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, stream};
 use tokio::sync::broadcast;
 
-use super::{FakeEngine, away, ready};
-use crate::engine::{Call, ContainerEvent, EngineError, EngineEvents, EnginePast};
+use super::{FakeEngine, ready, unreachable_error};
+use crate::engine::{Call, ContainerEvent, EngineError, EngineEvents, EngineHistory};
 
 impl EngineEvents for FakeEngine {
     fn events<'a>(
@@ -24,14 +24,14 @@ impl EngineEvents for FakeEngine {
                     (true, _) | (_, Err(broadcast::error::RecvError::Closed)) => return None,
                     (false, Ok(Some(event))) if ours(&event) => return Some((Ok(event), (receiver, false))),
                     (false, Ok(Some(_)) | Err(broadcast::error::RecvError::Lagged(_))) => {}
-                    (false, Ok(None)) => return Some((Err(away()), (receiver, true))),
+                    (false, Ok(None)) => return Some((Err(unreachable_error()), (receiver, true))),
                 }
             }
         })
         .boxed()
     }
 
-    fn past<'a>(&'a self, _label: &'a str, _value: &'a str) -> Call<'a, EnginePast> {
-        ready(self.answer(|state, _| Ok(state.past.clone())))
+    fn history<'a>(&'a self, _label: &'a str, _value: &'a str) -> Call<'a, EngineHistory> {
+        ready(self.respond(|state, _| Ok(state.history.clone())))
     }
 }

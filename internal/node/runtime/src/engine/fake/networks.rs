@@ -7,10 +7,10 @@ use crate::engine::{Call, Endpoint, EngineError, EngineNetworks, Network, NewNet
 
 impl EngineNetworks for FakeEngine {
     fn create_network(&self, request: NewNetwork) -> Call<'_, ()> {
-        ready(self.answer(|state, _| {
-            if state.refused_ranges.contains(&request.subnet.to_string()) {
+        ready(self.respond(|state, _| {
+            if state.rejected_ranges.contains(&request.subnet.to_string()) {
                 let message = "Pool overlaps with other one on this address space".to_owned();
-                return Err(EngineError::Refused { status: 403, message });
+                return Err(EngineError::Rejected { status: 403, message });
             }
             state.calls.push(format!("network {}", request.name));
             let network = Network {
@@ -28,10 +28,10 @@ impl EngineNetworks for FakeEngine {
     }
 
     fn remove_network<'a>(&'a self, network: &'a str) -> Call<'a, ()> {
-        ready(self.answer(|state, _| {
+        ready(self.respond(|state, _| {
             if state.containers.values().any(|container| container.is_up() && container.networks.contains_key(network))
             {
-                return Err(EngineError::Refused { status: 403, message: "it has active endpoints".to_owned() });
+                return Err(EngineError::Rejected { status: 403, message: "it has active endpoints".to_owned() });
             }
             state.networks.remove(network);
             Ok(())
@@ -39,22 +39,22 @@ impl EngineNetworks for FakeEngine {
     }
 
     fn network<'a>(&'a self, name: &'a str) -> Call<'a, Option<Network>> {
-        ready(self.answer(|state, _| Ok(state.networks.get(name).cloned())))
+        ready(self.respond(|state, _| Ok(state.networks.get(name).cloned())))
     }
 
     fn networks<'a>(&'a self, label: &'a str, value: &'a str) -> Call<'a, Vec<Network>> {
-        ready(self.answer(|state, _| {
+        ready(self.respond(|state, _| {
             let ours = |network: &&Network| network.labels.get(label).is_some_and(|found| found == value);
             Ok(state.networks.values().filter(ours).cloned().collect())
         }))
     }
 
     fn all_networks(&self) -> Call<'_, Vec<Network>> {
-        ready(self.answer(|state, _| Ok(state.networks.values().cloned().collect())))
+        ready(self.respond(|state, _| Ok(state.networks.values().cloned().collect())))
     }
 
     fn connect<'a>(&'a self, network: &'a str, container: &'a str, endpoint: Endpoint) -> Call<'a, ()> {
-        ready(self.answer(|state, _| {
+        ready(self.respond(|state, _| {
             if !state.networks.contains_key(network) {
                 return Err(missing("network", network));
             }
@@ -64,12 +64,12 @@ impl EngineNetworks for FakeEngine {
     }
 
     fn disconnect<'a>(&'a self, network: &'a str, container: &'a str) -> Call<'a, ()> {
-        ready(self.answer(|state, _| {
+        ready(self.respond(|state, _| {
             state.find(container)?.networks.remove(network).map(drop).ok_or_else(|| missing("network", network))
         }))
     }
 
     fn uses_nftables(&self) -> Call<'_, bool> {
-        ready(self.answer(|state, _| Ok(state.uses_nftables)))
+        ready(self.respond(|state, _| Ok(state.uses_nftables)))
     }
 }

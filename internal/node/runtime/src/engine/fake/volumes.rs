@@ -7,7 +7,7 @@ use crate::engine::{Call, EngineError, EngineVolumes, NewVolume, Volume};
 
 impl EngineVolumes for FakeEngine {
     fn volume<'a>(&'a self, name: &'a str) -> Call<'a, Option<Volume>> {
-        ready(self.answer(|state, _| Ok(state.volumes.get(name).cloned())))
+        ready(self.respond(|state, _| Ok(state.volumes.get(name).cloned())))
     }
 
     fn volumes(&self, label: &str, value: &str) -> Call<'_, Vec<Volume>> {
@@ -17,7 +17,7 @@ impl EngineVolumes for FakeEngine {
     }
 
     fn create_volume(&self, volume: NewVolume) -> Call<'_, ()> {
-        ready(self.answer(|state, _| {
+        ready(self.respond(|state, _| {
             let NewVolume { name, labels, .. } = volume;
             state.volumes.entry(name.clone()).or_insert(Volume {
                 name,

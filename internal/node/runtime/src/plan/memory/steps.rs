@@ -8,14 +8,14 @@ use crate::now::Now;
 use crate::plan::{Step, backoff};
 
 /// The delay between connection attempts to a closed port.
-const PORT_PAUSE_MS: u64 = 500;
+const PORT_RETRY_DELAY_MS: u64 = 500;
 /// The number of consecutive failed pulls, creations or starts that fails health verification or reschedules a replica.
 /// A single failure may be a transient registry error.
 const MAX_FAILED_STEPS: u32 = 3;
 
 impl Memory {
     /// Records that a step has started.
-    pub fn step_begins(&mut self, step: &Step, now: Now) {
+    pub fn step_started(&mut self, step: &Step, now: Now) {
         match step {
             Step::Pull => self.image = ImageState::Pulling,
             Step::Withdraw { container } => {
@@ -61,7 +61,7 @@ impl Memory {
             let earlier = self.closed.take().filter(|closed| closed.run == *run);
             let since_ms = earlier.map_or(now.mono_ms, |closed| closed.since_ms);
             self.closed = Some(ClosedPort { run: run.clone(), port, since_ms });
-            self.retry_at = Some(now.mono_ms + PORT_PAUSE_MS);
+            self.retry_at = Some(now.mono_ms + PORT_RETRY_DELAY_MS);
         }
     }
 
@@ -92,8 +92,8 @@ impl Memory {
             Step::Start { container, again } => {
                 self.withdrawing.remove(container);
                 // Users read restarts as a sign of trouble, so a volume backup, restore or move does not count.
-                let is_restart = *again && !self.is_stopped_for_hold;
-                self.is_stopped_for_hold = false;
+                let is_restart = *again && !self.is_stopped_for_lock;
+                self.is_stopped_for_lock = false;
                 self.restart_count = self.restart_count.saturating_add(u32::from(is_restart));
             }
             Step::Examine { run, .. } => {

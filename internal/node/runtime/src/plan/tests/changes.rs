@@ -5,7 +5,7 @@ use jaco_types::ServiceName;
 use super::*;
 
 #[test]
-fn a_new_replica_is_pulled_made_and_started() {
+fn a_new_replica_is_pulled_created_and_started() {
     let mut sim = Sim::new();
     sim.settle();
     assert_eq!(sim.steps(), ["Pull", "Create", "Start"]);
@@ -91,7 +91,7 @@ fn a_container_keeps_serving_while_the_image_of_its_replacement_is_missing() {
 }
 
 #[test]
-fn going_back_to_the_old_spec_in_the_middle_keeps_the_old_container() {
+fn a_rollback_during_an_update_keeps_the_old_container() {
     let mut sim = Sim::new();
     sim.settle();
     let first = sim.running()[0].id.clone();
@@ -107,7 +107,7 @@ fn going_back_to_the_old_spec_in_the_middle_keeps_the_old_container() {
 
 /// After an apply and a quick rollback, the first container has the desired spec again while it is being removed.
 #[test]
-fn a_container_that_is_being_removed_is_not_the_wanted_one_again() {
+fn a_container_that_is_being_removed_is_not_reused() {
     let mut sim = Sim::new();
     sim.settle();
     let state = |sim: &mut Sim| sim.with_world(|world| observe(world, &id())).map(|observed| observed.state);
@@ -217,24 +217,24 @@ fn a_clock_that_is_set_back_takes_nothing_out_of_routing() {
 }
 
 #[test]
-fn the_container_of_a_replica_that_moved_away_keeps_serving_and_is_never_made_again() {
+fn a_rescheduled_replicas_old_container_keeps_serving_and_is_not_recreated() {
     let mut sim = Sim::new();
     sim.settle();
     sim.committed = None;
     let leaving = ReplicaId::new("shop-web-0.old").unwrap();
     let desired = &mut sim.wanted.as_mut().unwrap().0;
     *desired = desired.to_old_copy().unwrap();
-    let look = |sim: &mut Sim| {
+    let plan_and_observe = |sim: &mut Sim| {
         let (steps, observed) = sim.with_world(|world| (plan(world).steps, observe(world, &leaving)));
         (steps, observed.map(|observed| (observed.state, observed.endpoints.len())))
     };
     let container = sim.containers.keys().next().unwrap().clone();
     let rename = Step::Rename { container: container.clone(), name: leaving.to_string() };
-    assert_eq!(look(&mut sim), (vec![(leaving.clone(), rename)], Some((ReplicaState::Running, 1))));
+    assert_eq!(plan_and_observe(&mut sim), (vec![(leaving.clone(), rename)], Some((ReplicaState::Running, 1))));
     let containers = std::mem::take(&mut sim.containers);
-    assert!(look(&mut sim).0.is_empty(), "nothing is made for it");
+    assert!(plan_and_observe(&mut sim).0.is_empty(), "nothing is made for it");
     sim.containers = containers;
     sim.wanted = None;
     let withdraw = Step::Withdraw { container };
-    assert_eq!(look(&mut sim).0, [(id(), withdraw)], "and it goes when nobody wants it any more");
+    assert_eq!(plan_and_observe(&mut sim).0, [(id(), withdraw)], "and it goes when nobody wants it any more");
 }

@@ -35,7 +35,7 @@ fn a_completed_replica_runs_again_only_for_a_new_spec() {
 }
 
 #[test]
-fn attempts_end_however_long_each_run_is_and_begin_again_with_an_apply() {
+fn attempts_are_exhausted_regardless_of_run_length_and_reset_by_an_apply() {
     for (mode, limit, runs) in
         [(RestartMode::No, None, 1), (RestartMode::OnFailure, Some(2), 3), (RestartMode::Always, Some(4), 5)]
     {
@@ -57,7 +57,7 @@ fn attempts_end_however_long_each_run_is_and_begin_again_with_an_apply() {
 }
 
 #[test]
-fn an_end_counts_while_the_daemon_is_away_but_not_at_a_shutdown() {
+fn an_exit_counts_while_the_daemon_is_down_but_not_at_a_shutdown() {
     for (exit_code, has_rebooted, runs) in [(0, false, 0), (0, true, 1), (255, false, 1)] {
         let mut sim = started(RestartMode::No, None);
         sim.exit(exit_code);
@@ -71,9 +71,9 @@ fn an_end_counts_while_the_daemon_is_away_but_not_at_a_shutdown() {
 #[test]
 fn a_replica_that_has_completed_does_not_show_an_earlier_run_as_its_last() {
     let mut sim = started(RestartMode::OnFailure, None);
-    for (exit_code, shows_ending) in [(3, true), (0, false)] {
+    for (exit_code, shows_failure) in [(3, true), (0, false)] {
         sim.exit(exit_code);
         sim.settle();
-        assert_eq!(sim.memory().mishaps.last_ending.is_some(), shows_ending);
+        assert_eq!(sim.memory().mishaps.last_ending.is_some(), shows_failure);
     }
 }

@@ -20,7 +20,7 @@ fn renew_lease(sim: &mut Sim, lease_ms: u64) {
 }
 
 /// Advances the clock to this many milliseconds after the lease expires.
-fn outlive_lease(sim: &mut Sim, ms: u64) {
+fn expire_lease(sim: &mut Sim, ms: u64) {
     let end = u64::try_from(sim.lease.unwrap().until.as_millis()).unwrap();
     sim.advance(end + ms - sim.now.mono_ms);
 }
@@ -42,13 +42,13 @@ fn an_exclusive_replica_starts_only_with_lease_slot_and_guard() {
 }
 
 #[test]
-fn the_end_of_a_lease_stops_the_container_at_once_also_without_a_leader_and_a_new_lease_starts_it_again() {
+fn lease_expiry_stops_the_container_without_a_leader_and_renewal_restarts_it() {
     let mut sim = exclusive(3_600_000);
     sim.settle();
     let container = sim.running()[0].id.clone();
     sim.containers.get_mut(&container).unwrap().stop_grace = Some(Duration::from_secs(30));
     sim.caught_up = false;
-    outlive_lease(&mut sim, 1_500);
+    expire_lease(&mut sim, 1_500);
     sim.log.clear();
     sim.settle();
     assert_eq!(sim.log, [format!("Fence {{ container: {container:?}, grace: 7s }}")], "its grace cut to what is left");
@@ -61,17 +61,17 @@ fn the_end_of_a_lease_stops_the_container_at_once_also_without_a_leader_and_a_ne
 }
 
 #[test]
-fn a_container_that_is_up_after_its_time_to_stop_is_killed_without_grace() {
+fn a_container_running_past_its_stop_deadline_is_killed_without_grace() {
     let mut sim = exclusive(3_600_000);
     sim.settle();
-    outlive_lease(&mut sim, 10_000);
+    expire_lease(&mut sim, 10_000);
     sim.log.clear();
     sim.settle();
     assert!(sim.log[0].ends_with("grace: 0ns }"), "{:?}", sim.log);
 }
 
 #[test]
-fn a_slot_that_went_to_another_node_or_to_a_new_epoch_ends_the_old_container() {
+fn a_reassigned_slot_or_a_new_epoch_stops_the_old_container() {
     let mut sim = exclusive(3_600_000);
     sim.settle();
     let old = sim.running()[0].id.clone();

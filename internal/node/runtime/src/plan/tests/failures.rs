@@ -6,10 +6,10 @@ use super::*;
 
 /// Makes the container fail this many times, each 1.5 s after its start. It is stopped afterward.
 fn fail(sim: &mut Sim, times: u32) {
-    end_with(sim, 3, times);
+    exit_with(sim, 3, times);
 }
 
-fn end_with(sim: &mut Sim, exit_code: i64, times: u32) {
+fn exit_with(sim: &mut Sim, exit_code: i64, times: u32) {
     for _ in 0..times {
         while sim.running().is_empty() {
             let at = sim.pass().unwrap();
@@ -23,20 +23,20 @@ fn end_with(sim: &mut Sim, exit_code: i64, times: u32) {
 }
 
 #[test]
-fn a_container_that_ends_again_and_again_is_started_after_growing_pauses_for_ever() {
+fn a_crash_looping_container_is_restarted_forever_with_exponential_backoff() {
     let mut sim = Sim::new();
     sim.settle();
-    for (failures, pause) in (1..).zip([1, 2, 4, 8, 16, 32, 64, 128, 256, 300, 300, 300]) {
+    for (failures, delay) in (1..).zip([1, 2, 4, 8, 16, 32, 64, 128, 256, 300, 300, 300]) {
         fail(&mut sim, 1);
         let code = if failures < MAX_FAILURES { ErrorCode::ContainerExited } else { ErrorCode::RestartExhausted };
         assert_eq!(sim.state(), (ReplicaState::Failed, Some(code)));
         let observed = sim.committed.clone().unwrap();
         assert_eq!((observed.failures, observed.details["exit_code"].as_str()), (failures, "3"));
         let next_attempt = observed.details.get("next_attempt").map(|at| humantime::parse_rfc3339(at).unwrap());
-        let expected = std::time::UNIX_EPOCH + Duration::from_secs(sim.now.wall_ms / 1_000 + pause);
+        let expected = std::time::UNIX_EPOCH + Duration::from_secs(sim.now.wall_ms / 1_000 + delay);
         assert_eq!(next_attempt, (failures >= MAX_FAILURES).then_some(expected));
         // Another pass does not count the same failure again.
-        assert_eq!(sim.pass(), Some(sim.now.mono_ms + pause * 1_000));
+        assert_eq!(sim.pass(), Some(sim.now.mono_ms + delay * 1_000));
         assert_eq!(sim.memory[&id()].failures, failures);
     }
     sim.settle();
@@ -45,7 +45,7 @@ fn a_container_that_ends_again_and_again_is_started_after_growing_pauses_for_eve
 }
 
 #[test]
-fn a_new_attempt_and_a_dependency_that_comes_up_end_the_pause() {
+fn a_new_attempt_or_a_started_dependency_resets_the_backoff() {
     let mut sim = Sim::new();
     sim.settle();
     fail(&mut sim, 9);
@@ -70,7 +70,7 @@ fn a_new_attempt_and_a_dependency_that_comes_up_end_the_pause() {
 }
 
 #[test]
-fn a_replica_that_is_deleted_in_a_pause_is_removed_at_once() {
+fn a_replica_deleted_during_backoff_is_removed_immediately() {
     let mut sim = Sim::new();
     sim.settle();
     fail(&mut sim, 9);
@@ -112,12 +112,12 @@ fn an_unhealthy_container_leaves_routing_before_it_is_restarted() {
 }
 
 #[test]
-fn the_start_after_a_hold_counts_as_a_restart_only_if_the_container_had_failed() {
-    let restarts_after_hold = |sim: &mut Sim| {
-        sim.held_volumes.insert("data".to_owned());
+fn a_start_after_a_volume_lock_is_a_restart_only_if_the_container_had_failed() {
+    let restarts_after_lock = |sim: &mut Sim| {
+        sim.locked_volumes.insert("data".to_owned());
         sim.settle();
         assert!(sim.running().is_empty());
-        sim.held_volumes.clear();
+        sim.locked_volumes.clear();
         sim.settle();
         sim.assert_done();
         sim.committed.as_ref().unwrap().restart_count
@@ -126,11 +126,11 @@ fn the_start_after_a_hold_counts_as_a_restart_only_if_the_container_had_failed()
     sim.health = true;
     sim.settle();
     sim.containers.get_mut("c1").unwrap().sources.insert("data".to_owned());
-    assert_eq!(restarts_after_hold(&mut sim), 0);
+    assert_eq!(restarts_after_lock(&mut sim), 0);
     sim.exit(1);
-    assert_eq!(restarts_after_hold(&mut sim), 1);
+    assert_eq!(restarts_after_lock(&mut sim), 1);
     sim.containers.get_mut("c1").unwrap().health = Some(Health::Unhealthy);
-    assert_eq!(restarts_after_hold(&mut sim), 2);
+    assert_eq!(restarts_after_lock(&mut sim), 2);
 }
 
 #[test]
@@ -149,7 +149,7 @@ fn a_restarted_daemon_tries_at_once_and_remembers_the_failures() {
 }
 
 #[test]
-fn a_failure_just_before_the_engine_went_away_is_taken_back() {
+fn a_failure_just_before_docker_shuts_down_is_undone() {
     let mut sim = Sim::new();
     sim.settle();
     sim.exit(0);
@@ -163,14 +163,14 @@ fn a_failure_just_before_the_engine_went_away_is_taken_back() {
 }
 
 #[test]
-fn waits_double_up_to_a_minute_for_steps_and_five_minutes_for_containers() {
+fn backoff_doubles_up_to_a_minute_for_steps_and_five_minutes_for_containers() {
     let waits: Vec<u64> = (1..=8).map(backoff).collect();
     assert_eq!(waits, [1_000, 2_000, 4_000, 8_000, 16_000, 32_000, 60_000, 60_000]);
-    assert_eq!((backoff(u32::MAX), restart_pause(u32::MAX)), (60_000, 300_000));
+    assert_eq!((backoff(u32::MAX), restart_delay(u32::MAX)), (60_000, 300_000));
 }
 
 #[test]
-fn an_unhealthy_container_that_recovers_in_a_pause_keeps_running_and_its_failures_are_cleared() {
+fn a_container_that_recovers_during_backoff_keeps_running_and_resets_failures() {
     let mut sim = Sim::new();
     sim.health = true;
     sim.settle();
@@ -202,11 +202,11 @@ fn a_run_fails_each_time_that_it_becomes_unhealthy() {
 }
 
 #[test]
-fn a_program_that_keeps_ending_with_0_is_told_how_to_run_once() {
+fn repeated_exits_with_code_0_suggest_restart_no() {
     for (exit_code, names_the_key) in [(0, true), (3, false)] {
         let mut sim = Sim::new();
         sim.settle();
-        end_with(&mut sim, exit_code, MAX_FAILURES);
+        exit_with(&mut sim, exit_code, MAX_FAILURES);
         assert_eq!(sim.state(), (ReplicaState::Failed, Some(ErrorCode::RestartExhausted)));
         let message = sim.committed.unwrap().message.unwrap();
         assert_eq!(message.contains("write `restart: \"no\"`"), names_the_key, "{message}");
@@ -214,10 +214,10 @@ fn a_program_that_keeps_ending_with_0_is_told_how_to_run_once() {
 }
 
 #[test]
-fn a_replica_that_is_being_removed_keeps_its_mishaps_when_the_daemon_restarts() {
+fn a_replica_being_removed_keeps_its_oom_kills_across_a_daemon_restart() {
     let mut sim = Sim::new();
     sim.settle();
-    sim.committed.as_mut().unwrap().mishaps.note_memory_kill(5_000);
+    sim.committed.as_mut().unwrap().mishaps.record_oom_kill(5_000);
     sim.wanted = None;
     sim.memory.clear();
     sim.with_world(|_| ());

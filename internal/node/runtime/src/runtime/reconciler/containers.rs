@@ -7,7 +7,7 @@ use futures_util::StreamExt;
 use jaco_types::{ClusterMeta, label};
 use tokio::time::Instant;
 
-use super::{Done, EngineUpdate, RETRY_MS, Reconciler};
+use super::{Done, EngineUpdate, RETRY_DELAY_MS, Reconciler};
 use crate::act::Inspection;
 use crate::engine::{ApiVersion, EngineError, ProcessState};
 use crate::labels::replica_of;
@@ -17,7 +17,7 @@ use crate::progress::count;
 use crate::runtime::Shared;
 
 /// The number of concurrent inspections during a full listing.
-const INSPECTIONS_AT_ONCE: usize = 8;
+const MAX_CONCURRENT_INSPECTIONS: usize = 8;
 
 /// Whether Docker responds.
 pub(super) enum EngineState {
@@ -73,32 +73,32 @@ pub(super) struct Listing {
 impl Reconciler {
     pub(super) fn engine_updated(&mut self, update: EngineUpdate) {
         match update {
-            EngineUpdate::Up(version, past) => {
+            EngineUpdate::Up(version, history) => {
                 if let Some(report) = self.engine_failures.recovered(Instant::now()) {
-                    tracing::info!(away = ?report.lasting, "the Docker daemon is available again");
+                    tracing::info!(away = ?report.duration, "the Docker daemon is available again");
                 }
                 if matches!(self.engine, EngineState::Down(_)) {
                     self.engine_since_ms = self.now().wall_ms;
                 }
                 // A start time in the future means that the clock was set back, and would make every later exit look
                 // like a shutdown.
-                let started_at_ms = past.started_at_ms.filter(|started| *started <= self.now().wall_ms);
+                let started_at_ms = history.started_at_ms.filter(|started| *started <= self.now().wall_ms);
                 self.engine_since_ms = self.engine_since_ms.max(started_at_ms.unwrap_or(0));
-                past.signals.iter().for_each(|event| self.signals.note(event));
+                history.signals.iter().for_each(|event| self.signals.record(event));
                 self.engine = EngineState::Up(EngineUp::new(version.api));
                 self.listing.not_before = 0;
                 self.node_reporting.not_before = 0;
             }
             EngineUpdate::Event(event) => {
-                self.signals.note(&event);
+                self.signals.record(&event);
                 let replica = self.containers.get(&event.container).and_then(replica_of);
-                if let Some(at_ms) = event.memory_kill_ms {
-                    self.note_memory_kill(&event.container, at_ms);
+                if let Some(at_ms) = event.oom_kill_ms {
+                    self.record_oom_kill(&event.container, at_ms);
                 }
                 let busy = replica.is_some_and(|id| self.busy.contains(&id));
                 // The step in progress probably caused the event, and inspects the container when it finishes.
-                let is_of_step = matches!(event.action.as_str(), "create" | "start" | "rename");
-                if !(busy && is_of_step) {
+                let is_caused_by_step = matches!(event.action.as_str(), "create" | "start" | "rename");
+                if !(busy && is_caused_by_step) {
                     self.inspect(event.container);
                 }
             }
@@ -109,7 +109,7 @@ impl Reconciler {
                     self.memory.values_mut().for_each(|memory| memory.engine_lost(now));
                 }
                 if let Some(report) = self.engine_failures.failed(&reason, Instant::now()) {
-                    tracing::warn!(%reason, away = ?report.lasting, "the Docker daemon is unavailable");
+                    tracing::warn!(%reason, away = ?report.duration, "the Docker daemon is unavailable");
                 }
                 self.engine = EngineState::Down(reason);
                 self.node_reporting.not_before = 0;
@@ -145,7 +145,7 @@ impl Reconciler {
         self.tasks.spawn(async move { Done::Listed(list(&shared, &cluster_id).await) });
     }
 
-    pub(super) fn listing_ended(&mut self, result: Result<Listing, EngineError>, now: Now) {
+    pub(super) fn listing_finished(&mut self, result: Result<Listing, EngineError>, now: Now) {
         self.listing.end();
         let listing = match result {
             Ok(listing) => {
@@ -160,7 +160,7 @@ impl Reconciler {
                 if let EngineState::Up(engine) = &mut self.engine {
                     engine.list_failure = Some(reason);
                 }
-                self.listing.not_before = now.mono_ms + RETRY_MS;
+                self.listing.not_before = now.mono_ms + RETRY_DELAY_MS;
                 return;
             }
         };
@@ -186,15 +186,15 @@ impl Reconciler {
         self.signals.retain(|id| self.containers.contains_key(id));
         self.shared.frozen.retain(|id| self.containers.contains_key(id));
         self.probes.retain(|id, _| self.containers.contains_key(id));
-        self.listing.not_before = now.after(self.shared.safety_tick);
+        self.listing.not_before = now.after(self.shared.resync_interval);
     }
 
-    pub(super) fn inspection_ended(&mut self, id: String, result: Result<Inspection, EngineError>, now: Now) {
+    pub(super) fn inspection_finished(&mut self, id: String, result: Result<Inspection, EngineError>, now: Now) {
         match result {
             Ok(inspection) => self.apply_inspection(inspection, now),
             Err(error) => {
                 tracing::debug!(container = %id, %error, "cannot inspect the container");
-                self.listing.not_before = self.listing.not_before.min(now.mono_ms + RETRY_MS);
+                self.listing.not_before = self.listing.not_before.min(now.mono_ms + RETRY_DELAY_MS);
             }
         }
         if self.inspecting.remove(&id) == Some(true) {
@@ -226,7 +226,7 @@ impl Reconciler {
             return;
         }
         if let Some(id) = replica_of(&container) {
-            self.follow_probe(&view, &mut container, now);
+            self.sync_probe(&view, &mut container, now);
             // Treat a frozen container as running. Its requests are only delayed briefly, but would fail if it were
             // removed from routing.
             if container.state == ProcessState::Paused && self.shared.frozen.has(&container.id, inspection.sequence) {
@@ -245,13 +245,13 @@ impl Reconciler {
         }
     }
 
-    fn note_memory_kill(&mut self, container: &str, at_ms: u64) {
+    fn record_oom_kill(&mut self, container: &str, at_ms: u64) {
         let view = self.shared.store.view();
         let records = Records::read(&view, self.shared.node);
         let Some(container) = self.containers.get(container) else { return };
         // A replica may take back the container of its old copy, and must then know about the OOM kill.
         for id in owner_of(&records.wanted, container).into_iter().chain(replica_of(container)) {
-            self.memory.entry(id).and_modify(|memory| memory.mishaps.note_memory_kill(at_ms));
+            self.memory.entry(id).and_modify(|memory| memory.mishaps.record_oom_kill(at_ms));
         }
     }
 }
@@ -265,7 +265,7 @@ async fn list(shared: &Shared, cluster_id: &str) -> Result<Listing, EngineError>
             let result = runner.inspect(&id).await;
             (id, result)
         })
-        .buffer_unordered(INSPECTIONS_AT_ONCE)
+        .buffer_unordered(MAX_CONCURRENT_INSPECTIONS)
         .collect()
         .await;
     let mut listing = Listing { sequence, inspections: Vec::new(), unreadable: Vec::new() };

@@ -9,7 +9,7 @@ use jaco_types::ExclusiveSlot;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::{Activity, NEVER, RETRY_MS, Reconciler};
+use super::{Activity, NEVER, RETRY_DELAY_MS, Reconciler};
 use crate::act::Job;
 use crate::engine::{Container, ProcessState};
 use crate::labels::{epoch_of, replica_of};
@@ -20,7 +20,7 @@ use crate::runtime::Shared;
 
 /// How long a guard may take to start before it counts as missing. This is longer than the daemon waits for the service
 /// manager to start one.
-const GUARD_START_MS: u64 = 5_000;
+const GUARD_START_TIMEOUT_MS: u64 = 5_000;
 
 /// The control loop's view of the guard.
 pub(super) struct GuardState {
@@ -40,7 +40,7 @@ pub(super) struct GuardState {
 impl GuardState {
     /// Adopts the orders that the guard received from an earlier daemon process. Their lease remains valid, and their
     /// containers stay guarded until the first full listing.
-    pub(super) fn take_over(shared: &Shared) -> Self {
+    pub(super) fn adopt(shared: &Shared) -> Self {
         let orders = shared.exclusive.as_ref().map(|exclusive| exclusive.guard.orders()).unwrap_or_default();
         if let (Some(exclusive), Some(lease)) = (&shared.exclusive, orders.lease) {
             exclusive.lease.renew(lease);
@@ -68,9 +68,9 @@ impl GuardState {
                 self.failures.recovered(Instant::now());
             }
             Err(reason) => {
-                self.retry.not_before = now.mono_ms.saturating_add(RETRY_MS);
+                self.retry.not_before = now.mono_ms.saturating_add(RETRY_DELAY_MS);
                 let since = *self.missing_since.get_or_insert(now.mono_ms);
-                if now.mono_ms.saturating_sub(since) >= GUARD_START_MS {
+                if now.mono_ms.saturating_sub(since) >= GUARD_START_TIMEOUT_MS {
                     if self.failures.failed(&reason, Instant::now()).is_some() {
                         tracing::error!(%reason, "the guard is unavailable; this node cannot start exclusive replicas");
                     }
@@ -98,7 +98,7 @@ pub(super) fn guarded(world: &World<'_>, plan: &Plan) -> BTreeMap<String, Durati
     let is_started = |container: &Container| {
         plan.steps.iter().any(|(_, step)| matches!(step, Step::Start { container: id, .. } if *id == container.id))
     };
-    let is_busy = |container: &Container| replica_of(container).is_some_and(|id| world.is_held(&id));
+    let is_busy = |container: &Container| replica_of(container).is_some_and(|id| world.is_busy_or_blocked(&id));
     let exclusive = world.facts.containers.values().filter(|container| epoch_of(container).is_some());
     exclusive
         // A container that is changing state, or whose replica has a step in progress, may be running at any moment.
@@ -112,7 +112,7 @@ fn is_changing(container: &Container) -> bool {
 }
 
 /// Returns the lease expiry as a deadline for the loop, or `None` if it has passed or this node owns no exclusive slot.
-pub(super) fn next_end(permits: &ExclusivePermits, now: Now) -> Option<u64> {
+pub(super) fn lease_expiry(permits: &ExclusivePermits, now: Now) -> Option<u64> {
     permits.lease_until.filter(|until| *until > now.mono_ms && !permits.epochs.is_empty())
 }
 
@@ -147,7 +147,7 @@ impl Reconciler {
 
     /// Ensures that the guard knows these containers. Returns false if it does not, in which case no exclusive
     /// container may start.
-    pub(super) fn order_guard(&mut self, containers: BTreeMap<String, Duration>) -> bool {
+    pub(super) fn update_guard(&mut self, containers: BTreeMap<String, Duration>) -> bool {
         let Some(exclusive) = &self.shared.exclusive else { return false };
         let orders = GuardOrders { lease: exclusive.lease.get(), containers };
         let known = &self.guard.orders;

@@ -47,7 +47,7 @@ fn was_ready(view: &View, container: &Container) -> bool {
 impl Reconciler {
     /// Starts or updates the probe of a container that was just inspected, and applies the probe's result to its
     /// health.
-    pub(super) fn follow_probe(&mut self, view: &View, container: &mut Container, now: Now) {
+    pub(super) fn sync_probe(&mut self, view: &View, container: &mut Container, now: Now) {
         let Some((probe, address)) = ProbeLabel::read(container) else { return };
         let run = Run::of(container);
         let known = self.probes.remove(&container.id).filter(|known| known.run == run);
@@ -55,7 +55,7 @@ impl Reconciler {
             Some(known) => known.prober.clone(),
             None => Prober::new(probe, now.mono_ms, was_ready(view, container)),
         };
-        prober.judge(container);
+        prober.apply_to(container);
         if !container.is_up() {
             return;
         }
@@ -93,7 +93,7 @@ async fn until_change(shared: &Shared, address: IpAddr, mut prober: Prober) -> P
         let Some((kind, check, due_ms)) = prober.next() else { return std::future::pending().await };
         tokio::time::sleep(Duration::from_millis(due_ms.saturating_sub(now_ms()))).await;
         let result = (shared.attempt)(address, check.clone()).await;
-        prober.note(kind, result, now_ms());
+        prober.record(kind, result, now_ms());
     }
     prober
 }

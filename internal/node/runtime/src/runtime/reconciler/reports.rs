@@ -9,7 +9,7 @@ use jaco_types::{ReplicaId, ReplicaObserved};
 use tokio::time::Instant;
 
 use super::containers::{EngineState, EngineUp};
-use super::{Done, RETRY_MS, Reconciler};
+use super::{Done, RETRY_DELAY_MS, Reconciler};
 use crate::now::Now;
 use crate::plan::{Records, by_replica};
 use crate::progress::count;
@@ -37,10 +37,10 @@ impl Reconciler {
         }
     }
 
-    pub(super) fn node_report_ended(&mut self, result: Result<(), ProposeError>, now: Now) {
+    pub(super) fn node_report_finished(&mut self, result: Result<(), ProposeError>, now: Now) {
         self.node_reporting.end();
         if !self.is_committed(result) {
-            self.node_reporting.not_before = now.mono_ms + RETRY_MS;
+            self.node_reporting.not_before = now.mono_ms + RETRY_DELAY_MS;
         }
     }
 
@@ -75,24 +75,24 @@ impl Reconciler {
         let mut transaction = report::difference(records.view, observed);
         if self.knows_all_containers() {
             let runs = |id: &ReplicaId| records.is_desired(id) || present.contains(id) || self.busy.contains(id);
-            report::give_back_slots(&mut transaction, records.view, records.node, runs);
+            report::release_slots(&mut transaction, records.view, records.node, runs);
         }
         if !transaction.is_empty() {
             self.reporting.begin();
-            self.reporting.not_before = self.report_pace.count(now, self.shared.report_interval);
+            self.reporting.not_before = self.report_limiter.count(now, self.shared.report_interval);
             self.propose(transaction, Done::Reported);
         }
     }
 
-    pub(super) fn report_ended(&mut self, result: Result<(), ProposeError>, now: Now) {
+    pub(super) fn report_finished(&mut self, result: Result<(), ProposeError>, now: Now) {
         self.reporting.end();
         // A rejection means that a record changed concurrently. The next pass sees the change and may report
         // immediately.
-        let overtaken = matches!(result, Err(ProposeError::Refused { .. }));
+        let is_conflict = matches!(result, Err(ProposeError::CheckFailed { .. }));
         if self.is_committed(result) {
             count(&self.shared.runner.stats.reports);
-        } else if !overtaken {
-            self.reporting.not_before = now.mono_ms + RETRY_MS;
+        } else if !is_conflict {
+            self.reporting.not_before = now.mono_ms + RETRY_DELAY_MS;
         }
     }
 
@@ -109,7 +109,7 @@ impl Reconciler {
                 true
             }
             // The record changed concurrently. The next report is built from the newer view.
-            Err(error @ ProposeError::Refused { .. }) => {
+            Err(error @ ProposeError::CheckFailed { .. }) => {
                 tracing::debug!(%error, "a status report conflicted with a newer change");
                 false
             }

@@ -14,7 +14,7 @@ use crate::pull::PullError;
 
 impl Reconciler {
     pub(super) fn act(&mut self, job: Job, now: Now) {
-        self.memory.entry(job.id.clone()).or_default().step_begins(&job.step, now);
+        self.memory.entry(job.id.clone()).or_default().step_started(&job.step, now);
         if matches!(job.step, Step::Pull | Step::Start { .. }) {
             self.shared.runner.progress.update(&job.id, |progress| progress.last_attempt_at_ms = Some(now.wall_ms));
         }
@@ -37,12 +37,12 @@ impl Reconciler {
     }
 
     /// Resets the backoff after failed pulls when registry credentials change.
-    pub(super) fn follow_logins(&mut self, view: &jaco_state::View) {
-        let logins = view
+    pub(super) fn watch_credentials(&mut self, view: &jaco_state::View) {
+        let versions = view
             .list::<RegistryCredential>()
-            .filter_map(|login| view.version::<RegistryCredential>(&login.registry))
+            .filter_map(|credential| view.version::<RegistryCredential>(&credential.registry))
             .collect();
-        if std::mem::replace(&mut self.login_versions, logins) != self.login_versions {
+        if std::mem::replace(&mut self.credential_versions, versions) != self.credential_versions {
             for memory in self
                 .memory
                 .values_mut()
@@ -54,8 +54,8 @@ impl Reconciler {
     }
 
     /// Resets the backoff when an operator accepts this node's data, because it grew while the replicas were waiting.
-    pub(super) fn follow_acceptance(&mut self, view: &jaco_state::View) {
-        let waits = view.data_waits(self.shared.node);
+    pub(super) fn watch_data_acceptance(&mut self, view: &jaco_state::View) {
+        let waits = view.awaits_data_acceptance(self.shared.node);
         if std::mem::replace(&mut self.data_waited, waits) && !waits {
             for memory in self.memory.values_mut().filter(|memory| memory.failed_steps > 0) {
                 (memory.retry_at, memory.failed_steps) = (None, 0);
@@ -73,13 +73,13 @@ impl Reconciler {
             let progress = &shared.runner.progress;
             let show = |pull| progress.update(&id, |entry| entry.pull = Some(pull));
             let names = (&target.desired.deployment, &target.desired.service);
-            let result = shared.bring_image(names, &service, show, || count(&shared.runner.stats.pulls)).await;
+            let result = shared.ensure_image(names, &service, show, || count(&shared.runner.stats.pulls)).await;
             progress.update(&id, |entry| entry.pull = None);
             Done::Pulled { id, generation, result }
         });
     }
 
-    pub(super) fn step_ended(&mut self, outcome: Outcome, now: Now) {
+    pub(super) fn step_finished(&mut self, outcome: Outcome, now: Now) {
         self.busy.remove(&outcome.id);
         if let Step::Retire { container, .. } = &outcome.step {
             self.retiring.remove(container);
@@ -94,7 +94,7 @@ impl Reconciler {
         }
         match outcome.result {
             Ok(()) => memory.step_done(&outcome.step),
-            Err(StepError::EngineAway(reason)) => {
+            Err(StepError::EngineUnavailable(reason)) => {
                 tracing::debug!(replica = %outcome.id, %reason, "Docker is unavailable; retrying the container operation");
                 memory.step_postponed(now);
             }
@@ -103,7 +103,7 @@ impl Reconciler {
                 memory.step_postponed(now);
             }
             Err(StepError::PortClosed(port)) => memory.port_refused(&outcome.step, port, now),
-            Err(StepError::ImageGone) => {
+            Err(StepError::ImageRemoved) => {
                 memory.image = ImageState::Unknown;
                 memory.step_postponed(now);
             }
@@ -116,7 +116,7 @@ impl Reconciler {
         }
     }
 
-    pub(super) fn pull_ended(&mut self, id: &ReplicaId, generation: u64, result: Result<(), PullError>, now: Now) {
+    pub(super) fn pull_finished(&mut self, id: &ReplicaId, generation: u64, result: Result<(), PullError>, now: Now) {
         let Some(memory) = self.memory.get_mut(id) else { return };
         if memory.generation != generation || memory.image != ImageState::Pulling {
             return;

@@ -6,9 +6,9 @@ use super::*;
 use crate::Layout;
 
 #[tokio::test(start_paused = true)]
-async fn a_directory_that_cannot_be_judged_stays_and_the_cleanup_goes_on_with_the_others() {
-    let folder = tempfile::tempdir().unwrap();
-    let layout = Layout { files: folder.path().join("files"), secrets: folder.path().join("secrets") };
+async fn a_directory_with_a_corrupt_state_file_is_kept_and_cleanup_continues() {
+    let dir = tempfile::tempdir().unwrap();
+    let layout = Layout { files: dir.path().join("files"), secrets: dir.path().join("secrets") };
     // Secrets are checked first, so the error occurs before the other directories are reached.
     let directories = [layout.secrets.join("broken"), layout.files.join("unused"), layout.files.join("mounted")];
     for directory in &directories {

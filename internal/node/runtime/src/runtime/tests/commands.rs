@@ -17,13 +17,13 @@ async fn commands_run_only_in_containers_of_this_cluster() {
     fixture.engine.start(&other).await.unwrap();
     let command = |program: &str| ExecCommand { command: vec![program.to_owned()], ..Default::default() };
     for container in [other.as_str(), "nowhere"] {
-        let refused = fixture.runtime.exec(container, command("cat")).await.map(|_| ()).unwrap_err();
-        assert!(refused.is_not_found(), "{container}: {refused}");
+        let rejected = fixture.runtime.exec(container, command("cat")).await.map(|_| ()).unwrap_err();
+        assert!(rejected.is_not_found(), "{container}: {rejected}");
     }
     let mut running = fixture.runtime.exec(&own, command("cat")).await.unwrap();
     running.input.write_all(b"hello").await.unwrap();
     running.input.shutdown().await.unwrap();
-    let output: Vec<_> = running.output.map(|piece| piece.unwrap().1).collect().await;
+    let output: Vec<_> = running.output.map(|chunk| chunk.unwrap().1).collect().await;
     assert_eq!((output.concat(), running.handle.exit_code().await), (b"hello".to_vec(), Ok(0)));
     let missing = fixture.runtime.exec(&own, command("nope")).await.unwrap();
     assert_eq!(missing.handle.exit_code().await, Ok(127));
@@ -73,12 +73,12 @@ async fn a_command_gets_the_callers_input_and_sizes_and_ends_with_its_exit_code(
 async fn only_a_start_that_hangs_warns_that_the_command_may_still_run() {
     let fixture = Fixture::new();
     let own = own_container(&fixture).await;
-    let refused = start(&fixture, "nowhere", "cat", Vec::new()).await.map(drop).unwrap_err();
-    assert_eq!(refused.message, "this node has no container nowhere of this cluster");
+    let rejected = start(&fixture, "nowhere", "cat", Vec::new()).await.map(drop).unwrap_err();
+    assert_eq!(rejected.message, "this node has no container nowhere of this cluster");
     fixture.engine.state().execs_hang = true;
     let hung = start(&fixture, &own, "cat", Vec::new()).await.map(drop).unwrap_err();
     assert!(hung.message.ends_with("within 20 s; it may still run the command"), "{}", hung.message);
-    assert_eq!([refused.code, hung.code], [ErrorCode::DockerError; 2]);
+    assert_eq!([rejected.code, hung.code], [ErrorCode::DockerError; 2]);
 }
 
 #[tokio::test(start_paused = true)]

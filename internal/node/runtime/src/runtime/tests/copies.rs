@@ -32,7 +32,7 @@ async fn stopped(feature_level: u32) -> Fixture {
     want(&fixture, 1, Reschedule::Auto);
     fixture.running().await;
     fixture.bench.drop_replica("shop-web-0");
-    fixture.bench.until("shop-web-0", SOON, |observed| observed.is_none()).await;
+    fixture.bench.until("shop-web-0", WAIT_TIMEOUT, |observed| observed.is_none()).await;
     fixture
 }
 
@@ -46,7 +46,7 @@ async fn assert_waits(fixture: &Fixture, why: &str) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_written_volume_that_is_gone_is_made_anew_only_when_its_record_says_so() {
+async fn a_missing_written_volume_is_recreated_only_when_its_record_allows_it() {
     let fixture = stopped(ClusterMeta::VOLUME_COPIES_LEVEL).await;
     fixture.engine.state().volumes.clear();
     assert_waits(&fixture, "`jaco volume start-empty shop/data`").await;
@@ -58,7 +58,7 @@ async fn a_written_volume_that_is_gone_is_made_anew_only_when_its_record_says_so
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_service_that_may_leave_its_data_does_not_wait_for_it() {
+async fn a_service_with_reschedule_always_does_not_wait_for_its_data() {
     let fixture = stopped(ClusterMeta::VOLUME_COPIES_LEVEL).await;
     fixture.engine.state().volumes.clear();
     want(&fixture, 2, Reschedule::Always);
@@ -66,25 +66,25 @@ async fn a_service_that_may_leave_its_data_does_not_wait_for_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_older_copy_gets_no_container_and_its_record_goes_with_it() {
+async fn no_container_starts_on_an_outdated_copy_and_its_record_is_deleted_with_it() {
     let fixture = stopped(ClusterMeta::VOLUME_COPIES_LEVEL).await;
     put(&fixture, record(&fixture).unwrap().superseded());
     assert_waits(&fixture, "is an older copy").await;
-    fixture.runtime.tend_files().await.unwrap();
+    fixture.runtime.maintain_files().await.unwrap();
     assert!(record(&fixture).is_some());
     fixture.engine.state().volumes.clear();
-    fixture.runtime.tend_files().await.unwrap();
+    fixture.runtime.maintain_files().await.unwrap();
     assert_eq!(record(&fixture), None);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_volume_gets_its_record_when_the_last_node_is_upgraded() {
     let fixture = stopped(ClusterMeta::ROLLOUTS_LEVEL).await;
-    fixture.runtime.tend_files().await.unwrap();
+    fixture.runtime.maintain_files().await.unwrap();
     assert_eq!(record(&fixture), None);
     let meta = fixture.bench.store.view().cluster().unwrap().clone();
     put(&fixture, ClusterMeta { feature_level: ClusterMeta::VOLUME_COPIES_LEVEL, ..meta });
-    fixture.runtime.tend_files().await.unwrap();
+    fixture.runtime.maintain_files().await.unwrap();
     assert!(record(&fixture).is_some_and(|copy| copy.is_written && copy.name() == "shop/data"));
 }
 
@@ -93,7 +93,7 @@ async fn a_record_that_names_another_seed_than_the_volume_has_is_corrected() {
     let fixture = stopped(ClusterMeta::VOLUME_COPIES_LEVEL).await;
     let right = record(&fixture).unwrap();
     put(&fixture, VolumeCopy { seed: Some(jaco_types::BlobId::of([1; 32], 1)), ..right.clone() });
-    fixture.runtime.tend_files().await.unwrap();
+    fixture.runtime.maintain_files().await.unwrap();
     assert_eq!(record(&fixture), Some(right));
 }
 

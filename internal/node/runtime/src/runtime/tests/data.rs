@@ -65,8 +65,8 @@ async fn many_failures_at_once_fit_into_the_store() {
         let mut now = observation(&desired, NODE, ReplicaState::Failed);
         now.id = jaco_types::ReplicaId::new(format!("shop-web-{number}")).unwrap();
         // Each of these characters takes two bytes when stored.
-        now.details.insert("last_log".to_owned(), "\"".repeat(crate::last_output::LOG_BYTES));
-        now.details.insert("health_output".to_owned(), "\"".repeat(crate::last_output::HEALTH_BYTES));
+        now.details.insert("last_log".to_owned(), "\"".repeat(crate::last_output::MAX_LOG_BYTES));
+        now.details.insert("health_output".to_owned(), "\"".repeat(crate::last_output::MAX_HEALTH_BYTES));
         (now.id.clone(), Some(now))
     });
     let observed = observed.collect();

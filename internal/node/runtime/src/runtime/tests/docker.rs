@@ -18,7 +18,7 @@ use crate::engine::EngineImages;
 use crate::engine::{DockerEngine, LogOptions};
 use crate::testing::lab::Lab;
 
-const LIMIT: Duration = Duration::from_secs(40);
+const TIMEOUT: Duration = Duration::from_secs(40);
 
 struct Running {
     stop: CancellationToken,
@@ -61,7 +61,7 @@ fn want(lab: &Lab, bench: &Bench, service: &ServiceSpec, generation: u64, order:
 
 async fn settled(bench: &Bench, id: &str, generation: u64) -> jaco_types::ReplicaObserved {
     bench
-        .until(id, LIMIT, |observed| {
+        .until(id, TIMEOUT, |observed| {
             observed.is_some_and(|now| {
                 now.state == ReplicaState::Running && now.generation == generation && now.outgoing.is_none()
             })
@@ -101,7 +101,7 @@ async fn killed_adopted_replaced_and_deleted() {
     // A killed process is restarted once, in the same container.
     lab.engine.kill(&container, "SIGKILL").await.unwrap();
     bench
-        .until(&id, LIMIT, |now| now.is_some_and(|now| now.restart_count == 1 && now.state == ReplicaState::Running))
+        .until(&id, TIMEOUT, |now| now.is_some_and(|now| now.restart_count == 1 && now.state == ReplicaState::Running))
         .await;
     assert_eq!(bench.observed(&id).unwrap().container_id.as_ref(), Some(&container));
     let started = lab.inspect(&id).await["State"]["StartedAt"].clone();
@@ -120,14 +120,14 @@ async fn killed_adopted_replaced_and_deleted() {
             stop_grace: Some(Duration::ZERO),
             ..Default::default()
         };
-        let made = lab.engine.create_container(name, None, body).await.unwrap();
-        lab.engine.start(&made).await.unwrap();
+        let created = lab.engine.create_container(name, None, body).await.unwrap();
+        lab.engine.start(&created).await.unwrap();
     }
 
     // A new daemon adopts its container, removes the orphan and ignores the other cluster's container.
     let runtime = lab.runtime(&bench);
     let running = Running::start(&runtime);
-    let end = std::time::Instant::now() + LIMIT;
+    let end = std::time::Instant::now() + TIMEOUT;
     while !lab.inspect(&format!("{stranger}-orphan")).await.is_null() {
         assert!(std::time::Instant::now() < end, "the orphan is still there");
         tokio::time::sleep(Duration::from_millis(50)).await;
@@ -141,7 +141,7 @@ async fn killed_adopted_replaced_and_deleted() {
     want(&lab, &bench, &service, 2, ReplaceOrder::StartFirst);
     let second = settled(&bench, &id, 2).await;
     assert_ne!(second.container_id.as_ref(), Some(&container));
-    let end = std::time::Instant::now() + LIMIT;
+    let end = std::time::Instant::now() + TIMEOUT;
     while !lab.inspect(&container).await.is_null() {
         assert!(std::time::Instant::now() < end, "the outgoing container is still there");
         tokio::time::sleep(Duration::from_millis(50)).await;
@@ -149,7 +149,7 @@ async fn killed_adopted_replaced_and_deleted() {
     assert!(lab.inspect(&id).await["Config"]["Env"].as_array().unwrap().contains(&"A=2".into()));
 
     bench.drop_replica(&id);
-    bench.until(&id, LIMIT, |observed| observed.is_none()).await;
+    bench.until(&id, TIMEOUT, |observed| observed.is_none()).await;
     assert!(lab.inspect(&id).await.is_null());
     running.stop().await;
 }
@@ -181,7 +181,7 @@ async fn stop_first_honors_signal_and_grace_and_keeps_the_volume() {
     assert!(lines.contains(&(LogStream::Stdout, "finished".to_owned())), "{lines:?}");
 
     bench.drop_replica(&id);
-    bench.until(&id, LIMIT, |observed| observed.is_none()).await;
+    bench.until(&id, TIMEOUT, |observed| observed.is_none()).await;
     let volume = lab.engine.volume(&format!("jaco_{}_data", lab.deployment)).await.unwrap().unwrap();
     assert_eq!(volume.labels[jaco_types::label::CLUSTER_ID], lab.cluster);
     running.stop().await;
@@ -202,13 +202,15 @@ async fn an_unhealthy_container_is_degraded_and_restarted() {
         ..Default::default()
     });
     let id = want(&lab, &bench, &service, 1, ReplaceOrder::StartFirst);
-    bench.until(&id, LIMIT, |now| now.is_some_and(|now| now.state == ReplicaState::Running)).await;
+    bench.until(&id, TIMEOUT, |now| now.is_some_and(|now| now.state == ReplicaState::Running)).await;
     bench
-        .until(&id, LIMIT, |now| now.is_some_and(|now| now.state == ReplicaState::Degraded && now.endpoints.is_empty()))
+        .until(&id, TIMEOUT, |now| {
+            now.is_some_and(|now| now.state == ReplicaState::Degraded && now.endpoints.is_empty())
+        })
         .await;
     assert_eq!(bench.observed(&id).unwrap().details["health_output"], "it is gone");
     bench
-        .until(&id, LIMIT, |now| now.is_some_and(|now| now.restart_count == 1 && now.state == ReplicaState::Running))
+        .until(&id, TIMEOUT, |now| now.is_some_and(|now| now.restart_count == 1 && now.state == ReplicaState::Running))
         .await;
     assert!(runtime.progress().get(&bench.observed(&id).unwrap().id).last_health_at_ms.is_some());
     running.stop().await;
@@ -237,8 +239,8 @@ async fn anonymous_volumes_are_inherited_and_removed_with_the_replica() {
     let volumes: Vec<&str> = mounts.iter().map(|mount| mount["Name"].as_str().unwrap()).collect();
     assert_eq!(volumes.len(), 2);
     bench.drop_replica(&id);
-    bench.until(&id, LIMIT, |observed| observed.is_none()).await;
-    let end = std::time::Instant::now() + LIMIT;
+    bench.until(&id, TIMEOUT, |observed| observed.is_none()).await;
+    let end = std::time::Instant::now() + TIMEOUT;
     for volume in volumes {
         while lab.engine.volume(volume).await.unwrap().is_some() {
             assert!(std::time::Instant::now() < end, "{volume} is left behind");
@@ -271,8 +273,8 @@ async fn a_rollback_finds_the_volume_that_the_image_between_declared_elsewhere()
     }
     assert_eq!(volumes.len(), 2);
     bench.drop_replica(&id);
-    bench.until(&id, LIMIT, |observed| observed.is_none()).await;
-    let end = std::time::Instant::now() + LIMIT;
+    bench.until(&id, TIMEOUT, |observed| observed.is_none()).await;
+    let end = std::time::Instant::now() + TIMEOUT;
     for volume in volumes {
         while lab.engine.volume(&volume).await.unwrap().is_some() {
             assert!(std::time::Instant::now() < end, "{volume} is left behind");
@@ -294,7 +296,7 @@ async fn the_last_lines_of_the_last_run_are_reported() {
     let id = want(&lab, &bench, &shell(&lab, script), 1, ReplaceOrder::StartFirst);
     for expected in ["3\n4\n5\n6\n7", "again"] {
         let has = |seen: &jaco_types::ReplicaObserved| seen.details.get("last_log").is_some_and(|log| log == expected);
-        bench.until(&id, LIMIT, |seen| seen.is_some_and(has)).await;
+        bench.until(&id, TIMEOUT, |seen| seen.is_some_and(has)).await;
     }
     running.stop().await;
 }
@@ -320,8 +322,8 @@ async fn a_lost_docker_connection_is_reported_and_restored_without_restarts() {
     let test = "a_lost_docker_connection_is_reported_and_restored_without_restarts";
     let Some(lab) = Lab::new(test).await else { return };
     let bench = lab.bench();
-    let folder = tempfile::tempdir().unwrap();
-    let socket = folder.path().join("engine.sock");
+    let dir = tempfile::tempdir().unwrap();
+    let socket = dir.path().join("engine.sock");
     let store: Arc<dyn Store> = bench.store.clone();
     let engine = Arc::new(DockerEngine::new(socket.to_str().unwrap()));
     let runtime = Arc::new(Runtime::new(Options::for_test(engine, store, NODE)));
@@ -329,7 +331,7 @@ async fn a_lost_docker_connection_is_reported_and_restored_without_restarts() {
     let service = shell(&lab, "sleep 1000");
     let id = want(&lab, &bench, &service, 1, ReplaceOrder::StartFirst);
     let status = async |wanted: NodeState| {
-        let end = std::time::Instant::now() + LIMIT;
+        let end = std::time::Instant::now() + TIMEOUT;
         loop {
             let now = bench.store.view().get::<NodeStatus>(&NODE.to_string()).cloned();
             if now.as_ref().is_some_and(|now| {
@@ -369,7 +371,7 @@ async fn a_cleared_command_is_not_the_images_own() {
     let id = want(&lab, &bench, &service, 1, ReplaceOrder::StartFirst);
     // The image has no entrypoint, so there is nothing to run, and Docker reports that.
     bench
-        .until(&id, LIMIT, |seen| {
+        .until(&id, TIMEOUT, |seen| {
             let message = seen.and_then(|seen| seen.message.as_deref()).unwrap_or_default().to_lowercase();
             message.contains("no command specified")
         })

@@ -36,13 +36,13 @@ impl Guard for FakeGuard {
 
 /// The cluster's response to a linearizable read. It does not affect this node's local view.
 #[derive(Clone)]
-enum Answer {
+enum Response {
     /// This node's local view.
     Same,
     /// A different, newer view.
     View(View),
     /// An error.
-    Refused(ProposeError),
+    Rejected(ProposeError),
     /// No response.
     Never,
 }
@@ -50,7 +50,7 @@ enum Answer {
 /// The store of a node that may lag behind its cluster.
 struct LaggingStore {
     local: Arc<MemoryStore>,
-    answer: Mutex<Answer>,
+    response: Mutex<Response>,
     reads: AtomicU64,
 }
 
@@ -61,11 +61,11 @@ impl StoreWrapper for LaggingStore {
 
     fn linearizable_view(&self) -> jaco_state::BoxFuture<'_, Result<View, ProposeError>> {
         self.reads.fetch_add(1, Ordering::Relaxed);
-        match self.answer.lock().unwrap().clone() {
-            Answer::Same => self.local.linearizable_view(),
-            Answer::View(view) => std::future::ready(Ok(view)).boxed(),
-            Answer::Refused(error) => std::future::ready(Err(error)).boxed(),
-            Answer::Never => std::future::pending().boxed(),
+        match self.response.lock().unwrap().clone() {
+            Response::Same => self.local.linearizable_view(),
+            Response::View(view) => std::future::ready(Ok(view)).boxed(),
+            Response::Rejected(error) => std::future::ready(Err(error)).boxed(),
+            Response::Never => std::future::pending().boxed(),
         }
     }
 }
@@ -89,8 +89,8 @@ impl ExclusiveFixture {
         let bench = Bench::new(clock.clone(), "c1", "10.244.0.0/16");
         let engine = FakeEngine::new(clock.clone());
         engine.state().images.push("image".to_owned());
-        let answer = Mutex::new(Answer::Same);
-        let store = Arc::new(AsStore(LaggingStore { local: bench.store.clone(), answer, reads: AtomicU64::new(0) }));
+        let response = Mutex::new(Response::Same);
+        let store = Arc::new(AsStore(LaggingStore { local: bench.store.clone(), response, reads: AtomicU64::new(0) }));
         let lease = LeaseHandle::default();
         let exclusive = Exclusive { lease: lease.clone(), clock: clock.clone(), guard: guard.clone() };
         let options = Options {
@@ -128,7 +128,7 @@ impl ExclusiveFixture {
     }
 
     async fn until_up(&self, count: usize) {
-        let end = tokio::time::Instant::now() + SOON;
+        let end = tokio::time::Instant::now() + WAIT_TIMEOUT;
         while self.up().len() != count {
             assert!(tokio::time::Instant::now() < end, "not {count} up: {:?}", self.fixture.engine.state().calls);
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -167,7 +167,7 @@ async fn an_exclusive_replica_runs_while_its_lease_is_renewed_and_its_guard_know
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_a_guard_nothing_exclusive_starts_and_the_replica_says_why() {
+async fn without_a_guard_no_exclusive_replica_starts_and_the_status_reports_why() {
     let setup = ExclusiveFixture::new();
     setup.guard.absent.store(true, Ordering::Relaxed);
     setup.want();
@@ -216,27 +216,27 @@ fn cluster_with(slot: Option<ExclusiveSlot>) -> View {
 
 /// The local view shows that this node owns the slot, but the cluster has since changed it.
 #[tokio::test(start_paused = true)]
-async fn no_exclusive_replica_starts_by_a_view_that_is_behind_the_cluster() {
+async fn no_exclusive_replica_starts_based_on_a_stale_view() {
     let replica = ReplicaId::new("shop-web-0").unwrap();
     let held = ExclusiveSlot { replica, owner: NODE, epoch: 3, stop_within: None, released: false };
     let short = Some(Duration::from_secs(2));
-    let answers = [
-        ("another owner", Answer::View(cluster_with(Some(ExclusiveSlot { owner: NodeId(99), ..held.clone() })))),
-        ("another epoch", Answer::View(cluster_with(Some(ExclusiveSlot { epoch: 4, ..held.clone() })))),
-        ("released", Answer::View(cluster_with(Some(ExclusiveSlot { released: true, ..held.clone() })))),
-        ("less time to stop", Answer::View(cluster_with(Some(ExclusiveSlot { stop_within: short, ..held })))),
-        ("no slot", Answer::View(cluster_with(None))),
-        ("no leader", Answer::Refused(ProposeError::NoLeader)),
-        ("no answer", Answer::Never),
+    let responses = [
+        ("another owner", Response::View(cluster_with(Some(ExclusiveSlot { owner: NodeId(99), ..held.clone() })))),
+        ("another epoch", Response::View(cluster_with(Some(ExclusiveSlot { epoch: 4, ..held.clone() })))),
+        ("released", Response::View(cluster_with(Some(ExclusiveSlot { released: true, ..held.clone() })))),
+        ("less time to stop", Response::View(cluster_with(Some(ExclusiveSlot { stop_within: short, ..held })))),
+        ("no slot", Response::View(cluster_with(None))),
+        ("no leader", Response::Rejected(ProposeError::NoLeader)),
+        ("no answer", Response::Never),
     ];
-    for (what, answer) in answers {
+    for (what, response) in responses {
         let setup = ExclusiveFixture::new();
         setup.want();
         setup.renew_lease(3_600);
         // Exclude the read that the control loop makes at startup.
         tokio::time::sleep(Duration::from_secs(1)).await;
         let before = setup.store.reads.load(Ordering::Relaxed);
-        *setup.store.answer.lock().unwrap() = answer;
+        *setup.store.response.lock().unwrap() = response;
         setup.give_slot(3);
         tokio::time::sleep(Duration::from_secs(20)).await;
         assert_eq!(setup.fixture.engine.state().containers.len(), 1, "{what}: it is made");
@@ -246,39 +246,39 @@ async fn no_exclusive_replica_starts_by_a_view_that_is_behind_the_cluster() {
         assert!((2..=20).contains(&reads), "{what}: it is asked again, and not too often: {reads}");
         let observed = setup.fixture.bench.observed("shop-web-0").unwrap();
         assert_eq!((observed.failures, observed.code), (0, None), "{what}: that is no failure of the replica");
-        *setup.store.answer.lock().unwrap() = Answer::Same;
+        *setup.store.response.lock().unwrap() = Response::Same;
         setup.until_up(1).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_exclusive_replica_starts_when_the_lease_ends_during_the_read() {
+async fn no_exclusive_replica_starts_when_the_lease_expires_during_the_read() {
     let setup = ExclusiveFixture::new();
     setup.want();
     tokio::time::sleep(Duration::from_secs(1)).await;
-    *setup.store.answer.lock().unwrap() = Answer::Never;
+    *setup.store.response.lock().unwrap() = Response::Never;
     setup.renew_lease(3);
     setup.give_slot(3);
     tokio::time::sleep(Duration::from_millis(2_500)).await;
-    *setup.store.answer.lock().unwrap() = Answer::Same;
+    *setup.store.response.lock().unwrap() = Response::Same;
     tokio::time::sleep(Duration::from_secs(20)).await;
     assert!(setup.up().is_empty());
     assert!(!setup.fixture.engine.state().calls.iter().any(|call| call.starts_with("start")));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_restart_also_needs_an_answer_of_the_cluster() {
+async fn a_restart_also_needs_confirmation_from_the_cluster() {
     let setup = ExclusiveFixture::new();
     setup.want();
     setup.give_slot(3);
     setup.renew_lease(3_600);
     setup.until_up(1).await;
     tokio::time::sleep(Duration::from_secs(20)).await;
-    *setup.store.answer.lock().unwrap() = Answer::Refused(ProposeError::QuorumLost);
+    *setup.store.response.lock().unwrap() = Response::Rejected(ProposeError::QuorumLost);
     setup.fixture.engine.exit("shop-web-0", 1);
     tokio::time::sleep(Duration::from_secs(30)).await;
     assert!(setup.up().is_empty());
-    *setup.store.answer.lock().unwrap() = Answer::Same;
+    *setup.store.response.lock().unwrap() = Response::Same;
     setup.until_up(1).await;
 }
 

@@ -3,7 +3,7 @@
 use super::*;
 
 #[tokio::test(start_paused = true)]
-async fn only_the_label_makes_a_container_ours_whatever_the_engine_answers() {
+async fn ownership_is_checked_by_label_even_if_docker_ignores_the_filter() {
     let fixture = Fixture::new();
     fixture.engine.state().ignores_filters = true;
     let labels = [("jaco.cluster_id", "c2"), ("jaco.replica_id", "shop-other-0")];

@@ -4,15 +4,15 @@ use tokio::io::{AsyncBufReadExt, BufReader, DuplexStream, Lines};
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
-use super::holds::{VOLUME, add_job, with_job};
+use super::write_locks::{VOLUME, add_job, with_job};
 use super::*;
 use crate::engine::{OutputStream, ProcessState, StartedExec, Volume};
 use crate::files::cached::CachedCopy;
 use crate::files::layout::Location;
-use crate::files::ledger::{Ledger, Phase};
-use crate::files::staged::staged_name;
+use crate::files::staging::staging_name;
+use crate::files::state_file::{Phase, StateFile};
 
-const LIMIT: Duration = Duration::from_secs(10);
+const FREEZE_LIMIT: Duration = Duration::from_secs(10);
 
 struct Freezer<'a> {
     fixture: &'a Fixture,
@@ -22,8 +22,8 @@ struct Freezer<'a> {
 
 impl<'a> Freezer<'a> {
     fn of(fixture: &'a Fixture) -> Self {
-        let ((input, orders), (lines, mut said)) = (tokio::io::duplex(1024), mpsc::unbounded_channel::<String>());
-        let output = stream::poll_fn(move |context| said.poll_recv(context));
+        let ((input, orders), (lines, mut messages)) = (tokio::io::duplex(1024), mpsc::unbounded_channel::<String>());
+        let output = stream::poll_fn(move |context| messages.poll_recv(context));
         let output = output.map(|line| Ok((OutputStream::Stdout, line.into()))).boxed();
         fixture.engine.state().helper = Some(Box::new(|_| unreachable!("no volume is read")));
         fixture.engine.state().freezer = Some(StartedExec { id: String::new(), input: Box::pin(input), output });
@@ -70,7 +70,7 @@ async fn a_frozen_replica_stays_in_routing_and_a_users_pause_still_shows() {
         sleep(Duration::from_secs(1)).await;
         assert_eq!(fixture.bench.observed("shop-web-0"), before);
     };
-    tokio::join!(settled.freeze_for(LIMIT, work), freezing).0.unwrap();
+    tokio::join!(settled.freeze_for(FREEZE_LIMIT, work), freezing).0.unwrap();
     fixture.engine.change("shop-web-0", "pause", |container, _| container.state = ProcessState::Paused);
     fixture.until(|observed| observed.state == ReplicaState::Degraded).await;
 }
@@ -92,32 +92,32 @@ async fn nothing_is_frozen_before_the_job_has_ended_and_nothing_starts_until_the
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_freeze_says_that_it_waits_for_a_container_that_starts() {
-    let (fixture, said, volumes) = (with_job().await, std::sync::Mutex::new(Vec::new()), [VOLUME.to_owned()]);
+async fn a_freeze_reports_that_it_waits_for_a_starting_container() {
+    let (fixture, messages, volumes) = (with_job().await, std::sync::Mutex::new(Vec::new()), [VOLUME.to_owned()]);
     fixture.engine.exit("shop-job-0", 0);
-    fixture.engine.state().start_takes = Duration::from_secs(8);
+    fixture.engine.state().start_response_delay = Duration::from_secs(8);
     fixture.engine.exit("shop-web-0", 1);
     sleep(Duration::from_secs(4)).await;
-    let settled = fixture.runtime.settle(&volumes, |doing| said.lock().unwrap().push(doing.to_owned())).await;
+    let settled = fixture.runtime.settle(&volumes, |doing| messages.lock().unwrap().push(doing.to_owned())).await;
     assert!(settled.is_ok());
-    assert_eq!(*said.lock().unwrap(), ["waiting for a container that starts or stops"]);
+    assert_eq!(*messages.lock().unwrap(), ["waiting for a container that starts or stops"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_freeze_that_passes_its_limit_fails_also_if_the_work_was_just_done() {
+async fn a_freeze_that_exceeds_its_limit_fails_even_if_the_work_just_finished() {
     for work_takes in [Duration::from_secs(9), Duration::from_hours(1)] {
         let fixture = with_job().await;
         let (mut freezer, settled) = (Freezer::of(&fixture), settled(&fixture).await);
         let freezing = async {
             freezer.freeze().await;
-            sleep(LIMIT).await;
+            sleep(FREEZE_LIMIT).await;
             freezer.end("late");
         };
         let work = async {
             sleep(work_takes).await;
             Ok(())
         };
-        let error = tokio::join!(settled.freeze_for(LIMIT, work), freezing).0.unwrap_err();
+        let error = tokio::join!(settled.freeze_for(FREEZE_LIMIT, work), freezing).0.unwrap_err();
         assert!(error.message.contains("within the freeze of 10s") && error.message.contains("pre_backup"), "{error}");
     }
 }
@@ -131,32 +131,32 @@ async fn the_daemon_ends_the_freeze_of_a_freezer_that_dies_or_hangs() {
             freezer.freeze().await;
             (!dies).then_some(freezer)
         };
-        let (result, _hanging) = tokio::join!(settled.freeze_for(LIMIT, async { Ok(()) }), freezing);
+        let (result, _hanging) = tokio::join!(settled.freeze_for(FREEZE_LIMIT, async { Ok(()) }), freezing);
         assert!(result.unwrap_err().message.contains("the copy was given up"));
         assert!(!is_paused(&fixture));
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_next_daemon_ends_a_freeze_whose_daemon_and_freezer_have_died_but_not_a_users_pause() {
-    let folder = tempfile::tempdir().unwrap();
-    let in_folder = |options: &mut Options| options.files.layout.files = folder.path().to_owned();
-    let fixture = add_job(Fixture::with(in_folder)).await;
+async fn a_restarted_daemon_ends_an_orphaned_freeze_but_not_a_users_pause() {
+    let dir = tempfile::tempdir().unwrap();
+    let in_dir = |options: &mut Options| options.files.layout.files = dir.path().to_owned();
+    let fixture = add_job(Fixture::with(in_dir)).await;
     let (mut freezer, settled) = (Freezer::of(&fixture), settled(&fixture).await);
     tokio::select! {
-        _ = settled.freeze_for(LIMIT, std::future::pending()) => unreachable!(),
+        _ = settled.freeze_for(FREEZE_LIMIT, std::future::pending()) => unreachable!(),
         () = async {
             freezer.freeze().await;
-            fixture.runtime.shared.end_left_freeze().await.unwrap();
+            fixture.runtime.shared.end_leftover_freeze().await.unwrap();
         } => assert!(is_paused(&fixture), "a freeze that goes on is left alone"),
     }
     let mut options = Options::for_test(fixture.engine.clone(), fixture.bench.store.clone(), NODE);
-    in_folder(&mut options);
+    in_dir(&mut options);
     let next = Runtime::new(options);
-    drop(next.tend_files().await);
+    drop(next.maintain_files().await);
     assert!(!is_paused(&fixture));
     fixture.engine.change("shop-web-0", "pause", |container, _| container.state = ProcessState::Paused);
-    drop(next.tend_files().await);
+    drop(next.maintain_files().await);
     assert!(is_paused(&fixture));
 }
 
@@ -171,7 +171,7 @@ async fn the_daemon_ends_a_freeze_once_the_engine_is_back() {
         sleep(Duration::from_secs(20)).await;
         fixture.engine.state().down = false;
     };
-    tokio::join!(settled.freeze_for(LIMIT, std::future::pending()), restarting).0.unwrap_err();
+    tokio::join!(settled.freeze_for(FREEZE_LIMIT, std::future::pending()), restarting).0.unwrap_err();
     assert!(!is_paused(&fixture));
 }
 
@@ -193,31 +193,33 @@ async fn a_second_freeze_begins_after_the_first() {
         sleep(Duration::from_secs(3)).await;
         Ok(())
     };
-    let (one, other, ()) = tokio::join!(one.freeze_for(LIMIT, work()), other.freeze_for(LIMIT, work()), freezing);
+    let (one, other, ()) =
+        tokio::join!(one.freeze_for(FREEZE_LIMIT, work()), other.freeze_for(FREEZE_LIMIT, work()), freezing);
     assert_eq!((one, other), (Ok(()), Ok(())));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_staged_copy_that_was_left_is_deleted_and_a_users_volume_of_such_a_name_is_not() {
-    const LEFT: &str = "jaco-staged-3f9a1c3f9a1c";
+async fn a_leftover_staging_copy_is_deleted_but_a_similarly_named_user_volume_is_not() {
+    const LEFTOVER: &str = "jaco-staged-3f9a1c3f9a1c";
     for is_staged in [true, false] {
-        let folder = tempfile::tempdir().unwrap();
-        let layout = crate::files::Layout { files: folder.path().to_owned(), ..Default::default() };
-        Ledger::in_phase(Phase::New).write(&layout, &Location::Volume(LEFT.to_owned())).await.unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let layout = crate::files::Layout { files: dir.path().to_owned(), ..Default::default() };
+        StateFile::in_phase(Phase::New).write(&layout, &Location::Volume(LEFTOVER.to_owned())).await.unwrap();
         let fixture = Fixture::with(|options| options.files.layout = layout);
         let labels = [(label::CLUSTER_ID, "c1")].into_iter().chain(is_staged.then_some(("jaco.staged", "true")));
         let labels = labels.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
-        let volume = Volume { name: LEFT.to_owned(), mountpoint: String::new(), options: Default::default(), labels };
-        fixture.engine.state().volumes.insert(LEFT.to_owned(), volume);
+        let volume =
+            Volume { name: LEFTOVER.to_owned(), mountpoint: String::new(), options: Default::default(), labels };
+        fixture.engine.state().volumes.insert(LEFTOVER.to_owned(), volume);
         fixture.want("image", 1);
         fixture.running().await;
         assert_eq!(fixture.runtime.volumes().await.unwrap().is_empty(), is_staged);
         let mut never_started = fixture.engine.state().containers.values().next().unwrap().clone();
         never_started.id = "helper".to_owned();
         never_started.labels = [(label::HELPER.to_owned(), "1".to_owned())].into();
-        (never_started.name, never_started.sources) = ("helper".to_owned(), [LEFT.to_owned()].into());
+        (never_started.name, never_started.sources) = ("helper".to_owned(), [LEFTOVER.to_owned()].into());
         fixture.engine.state().containers.insert("helper".to_owned(), never_started);
-        fixture.runtime.tend_idle_volumes().await.unwrap();
+        fixture.runtime.maintain_idle_volumes().await.unwrap();
         assert_eq!(fixture.engine.state().volumes.is_empty(), is_staged);
         assert_eq!(fixture.engine.state().containers.contains_key("helper"), !is_staged);
     }
@@ -225,12 +227,12 @@ async fn a_staged_copy_that_was_left_is_deleted_and_a_users_volume_of_such_a_nam
 
 #[tokio::test(start_paused = true)]
 async fn a_volume_is_removed_although_its_cached_copy_must_wait() {
-    let (folder, staged) = (tempfile::tempdir().unwrap(), staged_name(VOLUME));
-    let layout = crate::files::Layout { files: folder.path().to_owned(), ..Default::default() };
-    Ledger::in_phase(Phase::New).write(&layout, &Location::Volume(staged.clone())).await.unwrap();
+    let (dir, staged) = (tempfile::tempdir().unwrap(), staging_name(VOLUME));
+    let layout = crate::files::Layout { files: dir.path().to_owned(), ..Default::default() };
+    StateFile::in_phase(Phase::New).write(&layout, &Location::Volume(staged.clone())).await.unwrap();
     let fixture = Fixture::with(|options| options.files.layout = layout);
-    for (name, mark) in [(VOLUME, None), (&staged, Some(("jaco.staged", "true")))] {
-        let labels = [(label::CLUSTER_ID, "c1")].into_iter().chain(mark);
+    for (name, marker) in [(VOLUME, None), (&staged, Some(("jaco.staged", "true")))] {
+        let labels = [(label::CLUSTER_ID, "c1")].into_iter().chain(marker);
         let labels = labels.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
         let volume = Volume { name: name.to_owned(), mountpoint: String::new(), options: Default::default(), labels };
         fixture.engine.state().volumes.insert(name.to_owned(), volume);
@@ -246,12 +248,12 @@ async fn a_volume_is_removed_although_its_cached_copy_must_wait() {
     fixture.runtime.remove_volume(VOLUME).await.unwrap();
     assert_eq!(Vec::from_iter(fixture.engine.state().volumes.keys()), [&staged]);
     fixture.engine.state().containers.remove("foreign");
-    fixture.runtime.tend_idle_volumes().await.unwrap();
+    fixture.runtime.maintain_idle_volumes().await.unwrap();
     assert!(fixture.engine.state().volumes.is_empty());
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_wait_for_a_volume_ends_with_the_command_that_has_it_or_after_an_hour() {
+async fn waiting_for_a_volume_ends_when_it_is_unlocked_or_after_an_hour() {
     let (fixture, reports) = (Fixture::with(|_| ()), std::sync::Mutex::new(0));
     let wait = || fixture.runtime.until_volume_is_free(VOLUME, |_| *reports.lock().unwrap() += 1);
     wait().await.unwrap();

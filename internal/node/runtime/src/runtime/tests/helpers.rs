@@ -23,15 +23,15 @@ pub(super) fn below(root: PathBuf) -> HelperOn {
     Box::new(move |volume| {
         let (input, requests) = tokio::io::duplex(1 << 16);
         let output = stream::unfold((requests, directory(&root, volume)), |(mut requests, directory)| async move {
-            let answer = answer(&mut requests, &directory).await.ok()?;
-            Some((Ok((OutputStream::Stdout, answer.into())), (requests, directory)))
+            let response = response(&mut requests, &directory).await.ok()?;
+            Some((Ok((OutputStream::Stdout, response.into())), (requests, directory)))
         });
         StartedExec { id: String::new(), input: Box::pin(input), output: output.boxed() }
     })
 }
 
 /// Serves one request, once its body is complete.
-async fn answer(requests: &mut DuplexStream, directory: &Path) -> io::Result<Vec<u8>> {
+async fn response(requests: &mut DuplexStream, directory: &Path) -> io::Result<Vec<u8>> {
     let request: Request = serde_json::from_slice(&read_frame(requests).await?)?;
     let mut frame = serde_json::to_vec(&Request { root: directory.to_owned(), ..request })?;
     let (mut input, mut output) = (Vec::new(), Vec::new());

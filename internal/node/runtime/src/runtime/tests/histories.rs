@@ -30,20 +30,20 @@ enum Event {
         has_named_volume: bool,
     },
     /// Removes all replicas, as scaling to 0, `stop` and `delete` do.
-    EndReplicas,
+    RemoveReplicas,
     /// Each running container writes a row to each of its volumes.
     Write,
     Crash,
     RestartDaemon,
     /// Runs one pass of the daemon's maintenance loops for files and idle volumes.
-    Tend,
+    Maintain,
     Hour,
     Backup(Index),
     /// Restores the last backup.
     Restore {
         volume: Index,
         discards: bool,
-        is_cut_off: bool,
+        is_interrupted: bool,
     },
     Remove(Index),
     Prune,
@@ -55,14 +55,14 @@ fn events() -> impl Strategy<Value = Vec<(Event, u64)>> {
     let restore = (any::<Index>(), prop::bool::weighted(0.2), prop::bool::weighted(0.2));
     let event = prop_oneof![
         6 => apply.prop_map(|(service, image, has_named_volume)| Event::Apply { service, image, has_named_volume }),
-        2 => Just(Event::EndReplicas),
+        2 => Just(Event::RemoveReplicas),
         5 => Just(Event::Write),
         1 => Just(Event::Crash),
         1 => Just(Event::RestartDaemon),
-        5 => Just(Event::Tend),
+        5 => Just(Event::Maintain),
         1 => Just(Event::Hour),
         2 => any::<Index>().prop_map(Event::Backup),
-        3 => restore.prop_map(|(volume, discards, is_cut_off)| Event::Restore { volume, discards, is_cut_off }),
+        3 => restore.prop_map(|(volume, discards, is_interrupted)| Event::Restore { volume, discards, is_interrupted }),
         1 => any::<Index>().prop_map(Event::Remove),
         1 => Just(Event::Prune),
     ];
@@ -71,31 +71,31 @@ fn events() -> impl Strategy<Value = Vec<(Event, u64)>> {
 
 struct History {
     fixture: Fixture,
-    folder: tempfile::TempDir,
-    begun: Instant,
+    dir: tempfile::TempDir,
+    started: Instant,
     /// The rows that each volume must contain. Only a command that names the volume removes any.
     written: BTreeMap<String, Rows>,
     backup: Option<(Bytes, Rows)>,
     /// The volumes of interrupted restores. The node may still complete those, so it keeps the volumes even if they are
     /// empty.
-    cut_off: BTreeSet<String>,
+    interrupted: BTreeSet<String>,
 }
 
 impl History {
     fn new() -> Self {
-        let (folder, begun) = (tempfile::tempdir().unwrap(), Instant::now());
-        let fixture = Fixture::with(|options| options.files.layout.files = folder.path().join("files"));
+        let (dir, started) = (tempfile::tempdir().unwrap(), Instant::now());
+        let fixture = Fixture::with(|options| options.files.layout.files = dir.path().join("files"));
         let cluster = fixture.bench.store.view().cluster().unwrap().clone();
         let cluster = ClusterMeta { feature_level: ClusterMeta::VOLUME_COPIES_LEVEL, ..cluster };
         fixture.bench.store.commit(Transaction::new("test").put(cluster).clone()).unwrap();
         let mut state = fixture.engine.state();
-        state.helper = Some(helpers::below(folder.path().to_owned()));
+        state.helper = Some(helpers::below(dir.path().to_owned()));
         for image in IMAGES {
             state.images.push(image.to_owned());
             state.image_volumes.insert(image.to_owned(), vec![format!("/{image}")]);
         }
         drop(state);
-        History { fixture, folder, begun, written: BTreeMap::new(), backup: None, cut_off: BTreeSet::new() }
+        History { fixture, dir, started, written: BTreeMap::new(), backup: None, interrupted: BTreeSet::new() }
     }
 
     /// Returns the rows in each Docker volume.
@@ -119,7 +119,7 @@ impl History {
         (!listed.is_empty()).then(|| index.get(&listed).clone())
     }
 
-    fn end_replicas(&self, except: &str) {
+    fn remove_replicas(&self, except: &str) {
         let view = self.fixture.bench.store.view();
         for replica in view.list::<ReplicaDesired>().filter(|replica| replica.service.as_str() != except) {
             self.fixture.bench.drop_replica(replica.id.as_str());
@@ -132,7 +132,7 @@ impl History {
         service.container.mounts.extend(has_named_volume.then_some(mount));
         let desired =
             ReplicaDesired { generation: revision, attempt: revision, ..testing::desired("shop", name, &service) };
-        self.end_replicas(name);
+        self.remove_replicas(name);
         self.fixture.bench.want(testing::deployment("shop", [(name, service)]), revision, vec![desired]);
     }
 
@@ -141,7 +141,7 @@ impl History {
         for container in state.containers.values().filter(|container| container.is_up()) {
             for name in container.anonymous.values().chain(&container.sources) {
                 let Some(volume) = state.volumes.get_mut(name) else { continue };
-                std::fs::write(helpers::directory(self.folder.path(), volume).join(row), row).unwrap();
+                std::fs::write(helpers::directory(self.dir.path(), volume).join(row), row).unwrap();
                 self.written.entry(name.clone()).or_default().insert(row.to_owned());
             }
         }
@@ -151,42 +151,42 @@ impl History {
         let fixture = &mut self.fixture;
         fixture.tasks.shutdown().await;
         let fresh = Options::for_test(fixture.engine.clone(), fixture.bench.store.clone(), NODE);
-        let mut options = Options { clock: Arc::new(TokioClock(self.begun)), ..fresh };
-        options.files.layout.files = self.folder.path().join("files");
+        let mut options = Options { clock: Arc::new(TokioClock(self.started)), ..fresh };
+        options.files.layout.files = self.dir.path().join("files");
         fixture.runtime = Arc::new(Runtime::new(options));
         fixture.run();
     }
 
-    async fn tend(&self) {
-        self.fixture.runtime.tend_files().await.unwrap();
-        self.fixture.runtime.tend_idle_volumes().await.unwrap();
+    async fn maintain(&self) {
+        self.fixture.runtime.maintain_files().await.unwrap();
+        self.fixture.runtime.maintain_idle_volumes().await.unwrap();
     }
 
     async fn back_up(&mut self, name: &str) {
         let mut volume = self.fixture.runtime.open_volume(name).await.unwrap();
-        let pieces: Vec<_> = volume.pack().await.unwrap().try_collect().await.unwrap();
-        self.backup = Some((pieces.concat().into(), self.disk()[name].clone()));
+        let chunks: Vec<_> = volume.pack().await.unwrap().try_collect().await.unwrap();
+        self.backup = Some((chunks.concat().into(), self.disk()[name].clone()));
     }
 
-    async fn restore(&mut self, name: String, discards: bool, is_cut_off: bool) {
+    async fn restore(&mut self, name: String, discards: bool, is_interrupted: bool) {
         let Some((archive, rows)) = self.backup.clone() else { return };
         let (runtime, earlier) = (&self.fixture.runtime, self.listed(true).await);
         let mut volume = runtime.open_volume(&name).await.unwrap();
-        let _hold = runtime.hold(std::slice::from_ref(&name), |_| {}).await.unwrap();
+        let _lock = runtime.write_lock(std::slice::from_ref(&name), |_| {}).await.unwrap();
         if !discards {
-            volume.keep_aside().await.unwrap();
+            volume.save_content().await.unwrap();
         }
-        let cut = is_cut_off.then(|| Err(UserError::new(ErrorCode::Unreachable, "the client is gone")));
+        let cut = is_interrupted.then(|| Err(UserError::new(ErrorCode::Unreachable, "the client is gone")));
         let restored = volume.restore(stream::iter([Ok(archive)].into_iter().chain(cut)).boxed()).await;
-        assert_eq!(restored.is_err(), is_cut_off, "{restored:?}");
-        if is_cut_off {
-            self.cut_off.insert(name);
+        assert_eq!(restored.is_err(), is_interrupted, "{restored:?}");
+        if is_interrupted {
+            self.interrupted.insert(name);
             return;
         }
         let replaced = self.written.insert(name, rows).unwrap_or_default();
         if !discards && !replaced.is_empty() {
-            let aside = self.listed(true).await.into_iter().find(|aside| !earlier.contains(aside));
-            self.written.insert(aside.expect("the replaced content is listed"), replaced);
+            let saved = self.listed(true).await.into_iter().find(|saved| !earlier.contains(saved));
+            self.written.insert(saved.expect("the replaced content is listed"), replaced);
         }
     }
 
@@ -207,22 +207,22 @@ impl History {
         }
     }
 
-    async fn happen(&mut self, event: Event, step: u64) {
+    async fn handle(&mut self, event: Event, step: u64) {
         match event {
             Event::Apply { service, image, has_named_volume } => self.apply(service, image, has_named_volume, step),
-            Event::EndReplicas => self.end_replicas(""),
+            Event::RemoveReplicas => self.remove_replicas(""),
             Event::Write => self.write(&step.to_string()),
             Event::Crash => ["shop-db-0", "shop-postgres-0"].into_iter().for_each(|id| self.fixture.engine.exit(id, 1)),
             Event::RestartDaemon => self.restart_daemon().await,
-            Event::Tend => self.tend().await,
+            Event::Maintain => self.maintain().await,
             Event::Hour => tokio::time::advance(Duration::from_hours(1)).await,
             Event::Backup(volume) => {
                 let Some(name) = self.pick(volume).await else { return };
                 self.back_up(&name).await;
             }
-            Event::Restore { volume, discards, is_cut_off } => {
+            Event::Restore { volume, discards, is_interrupted } => {
                 let Some(name) = self.pick(volume).await else { return };
-                self.restore(name, discards, is_cut_off).await;
+                self.restore(name, discards, is_interrupted).await;
             }
             Event::Remove(volume) => {
                 let Some(name) = self.pick(volume).await else { return };
@@ -245,18 +245,21 @@ impl History {
     }
 
     async fn run(mut self, events: Vec<(Event, u64)>) {
-        let end = [(Event::EndReplicas, 60_000), (Event::Tend, 1), (Event::Tend, 1)];
-        for (step, (event, pause_ms)) in (1..).zip(events.into_iter().chain(end)) {
-            self.happen(event, step).await;
+        let end = [(Event::RemoveReplicas, 60_000), (Event::Maintain, 1), (Event::Maintain, 1)];
+        for (step, (event, delay_ms)) in (1..).zip(events.into_iter().chain(end)) {
+            self.handle(event, step).await;
             // Docker removes a helper container when it exits.
             self.fixture.engine.state().containers.retain(|_, container| container.label(label::HELPER).is_empty());
-            sleep(Duration::from_millis(pause_ms)).await;
+            sleep(Duration::from_millis(delay_ms)).await;
             self.assert_nothing_is_lost(step);
         }
         let listed = [self.listed(false).await, self.listed(true).await].concat();
         for (name, rows) in self.disk() {
             if rows.is_empty() {
-                assert!(!is_random_name(&name) || self.cut_off.contains(&name), "the empty volume {name} has stayed");
+                assert!(
+                    !is_random_name(&name) || self.interrupted.contains(&name),
+                    "the empty volume {name} has stayed"
+                );
             } else {
                 assert!(listed.contains(&name) || !self.written.contains_key(&name), "{name} is in no list");
             }

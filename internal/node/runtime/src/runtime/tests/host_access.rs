@@ -26,7 +26,7 @@ async fn nothing_is_shared_with_a_container_that_an_earlier_revision_left_behind
     let waits = |observed: Option<&jaco_types::ReplicaObserved>| {
         observed.is_some_and(|observed| observed.code == Some(ErrorCode::DependsOnUnmet))
     };
-    fixture.bench.until("shop-side-0", SOON, waits).await;
+    fixture.bench.until("shop-side-0", WAIT_TIMEOUT, waits).await;
 
     let replaced = jaco_types::ReplicaDesired { generation: 2, attempt: 2, ..testing::desired("shop", "web", &web) };
     fixture.bench.want(spec, 2, vec![replaced]);
@@ -65,18 +65,18 @@ async fn another_deployment_cannot_mount_the_volume_of_a_deleted_one_by_its_name
     want("shop", 1, false);
     fixture.running().await;
     fixture.bench.drop_replica("shop-web-0");
-    fixture.bench.until("shop-web-0", SOON, |observed| observed.is_none()).await;
+    fixture.bench.until("shop-web-0", WAIT_TIMEOUT, |observed| observed.is_none()).await;
 
     want("thief", 1, false);
-    let refused = |observed: Option<&jaco_types::ReplicaObserved>| {
+    let is_rejected = |observed: Option<&jaco_types::ReplicaObserved>| {
         observed.is_some_and(|observed| observed.message.as_ref().is_some_and(|text| text.contains("belongs to")))
     };
-    fixture.bench.until("thief-web-0", SOON, refused).await;
+    fixture.bench.until("thief-web-0", WAIT_TIMEOUT, is_rejected).await;
     want("thief", 2, true);
     let running = |observed: Option<&jaco_types::ReplicaObserved>| {
         observed.is_some_and(|observed| observed.state == ReplicaState::Running)
     };
-    fixture.bench.until("thief-web-0", SOON, running).await;
+    fixture.bench.until("thief-web-0", WAIT_TIMEOUT, running).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -110,7 +110,7 @@ fn want_with_volume(fixture: &Fixture, deployment: &str, name: &str) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn placeholders_never_lead_two_deployments_to_one_volume() {
+async fn placeholders_never_let_two_deployments_share_a_volume() {
     for (of_shop, of_blog, volume) in [
         ("db-0", "db-{{ .Replica.Index }}", "db-0"),
         ("db-{{ .Node.Hostname }}", "db-n1", "db-n1"),
@@ -120,22 +120,22 @@ async fn placeholders_never_lead_two_deployments_to_one_volume() {
         let fixture = Fixture::new();
         want_with_volume(&fixture, "shop", of_shop);
         want_with_volume(&fixture, "blog", of_blog);
-        tokio::time::sleep(SOON).await;
+        tokio::time::sleep(WAIT_TIMEOUT).await;
 
         let owner = fixture.engine.state().volumes[volume].labels[label::DEPLOYMENT].clone();
         let other = if owner == "shop" { "blog" } else { "shop" };
         let refusal = format!("the volume {volume:?} belongs to deployment {owner:?}");
-        let is_refused = |observed: Option<&jaco_types::ReplicaObserved>| {
+        let is_rejected = |observed: Option<&jaco_types::ReplicaObserved>| {
             observed.is_some_and(|observed| observed.message.as_ref().is_some_and(|text| text.contains(&refusal)))
         };
-        fixture.bench.until(&format!("{other}-web-0"), SOON, is_refused).await;
+        fixture.bench.until(&format!("{other}-web-0"), WAIT_TIMEOUT, is_rejected).await;
         assert_eq!(fixture.bench.observed(&format!("{owner}-web-0")).unwrap().state, ReplicaState::Running);
         assert_eq!(fixture.engine.state().containers.len(), 1, "{of_shop} and {of_blog}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_binds_a_path_for_a_limited_deployment_only_if_its_own_list_allows_it() {
+async fn a_bind_mount_without_host_access_requires_the_nodes_allowed_binds() {
     let clock = TokioClock::start();
     let mut fixture = Fixture::new();
     let mut service = testing::service("image");

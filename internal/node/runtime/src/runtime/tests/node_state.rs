@@ -34,12 +34,12 @@ async fn an_engine_that_fails_with_its_event_stream_open_is_reported_before_the_
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_was_away_is_not_ready_while_it_starts_a_replica_that_has_moved() {
+async fn a_recovering_node_is_not_ready_while_it_starts_a_rescheduled_replica() {
     let fixture = Fixture::new();
     fixture.want("image", 1);
     fixture.running().await;
     let status = || fixture.bench.store.view().get::<NodeStatus>(&NODE.to_string()).cloned().unwrap();
-    fixture.engine.state().start_waits = Duration::from_secs(20);
+    fixture.engine.state().start_delay = Duration::from_secs(20);
     fixture.engine.go_down(true);
     tokio::time::sleep(Duration::from_secs(3)).await;
     fixture.engine.come_back();
@@ -53,12 +53,12 @@ async fn a_node_that_was_away_is_not_ready_while_it_starts_a_replica_that_has_mo
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!(status().state, NodeState::Joining);
 
-    tokio::time::sleep(SOON).await;
+    tokio::time::sleep(WAIT_TIMEOUT).await;
     assert_eq!((status().state, fixture.engine.state().containers.len()), (NodeState::Ready, 0));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_container_that_the_engine_cannot_describe_does_not_keep_others_from_being_started() {
+async fn a_failed_inspection_does_not_prevent_other_containers_from_starting() {
     let fixture = Fixture::new();
     let (web, other) = (testing::service("image"), testing::service("image"));
     let replicas = vec![testing::desired("shop", "web", &web), testing::desired("shop", "other", &other)];
@@ -66,7 +66,7 @@ async fn a_container_that_the_engine_cannot_describe_does_not_keep_others_from_b
     fixture.running().await;
     fixture
         .bench
-        .until("shop-other-0", SOON, |seen| seen.is_some_and(|seen| seen.state == ReplicaState::Running))
+        .until("shop-other-0", WAIT_TIMEOUT, |seen| seen.is_some_and(|seen| seen.state == ReplicaState::Running))
         .await;
     fixture.engine.state().unreadable.push("shop-other-0".to_owned());
     fixture.engine.go_down(true);
@@ -88,7 +88,7 @@ fn status_after(state: NodeState, engine: Result<(), &str>, clean: bool) -> Opti
 }
 
 #[tokio::test]
-async fn a_node_makes_itself_ready_only_when_the_leader_has_made_it_joining_and_nothing_unwanted_runs() {
+async fn a_node_becomes_ready_only_from_joining_and_without_undesired_containers() {
     use NodeState::{Down, Draining, IsolationUnavailable, Joining, Ready, Unreachable};
     for state in [Down, Unreachable, Draining] {
         assert!(status_after(state, Ok(()), true).is_none_or(|now| now == state), "{state}");

@@ -2,7 +2,7 @@
 
 use std::sync::Mutex;
 
-use jaco_types::{Check, Probe, ReplicaDesired, Trial, TrialState};
+use jaco_types::{Check, HealthVerification, Probe, ReplicaDesired, VerificationState};
 use tokio::time::sleep;
 
 use super::*;
@@ -10,7 +10,7 @@ use super::*;
 /// The paths that fail.
 type Failing = Arc<Mutex<Vec<&'static str>>>;
 
-fn probed(failing: &Failing, trial: Option<Trial>) -> Fixture {
+fn probed(failing: &Failing, trial: Option<HealthVerification>) -> Fixture {
     let failing = Arc::clone(failing);
     let fixture = Fixture::with(|options| {
         options.attempt = Arc::new(move |_, check| {
@@ -44,7 +44,7 @@ async fn after(
 }
 
 #[tokio::test(start_paused = true)]
-async fn ready_decides_the_routing_and_only_alive_a_restart() {
+async fn ready_controls_routing_and_only_alive_triggers_a_restart() {
     use ReplicaState::{Degraded, Pending, Running};
     let failing = Failing::default();
     let fixture = probed(&failing, None);
@@ -61,10 +61,10 @@ async fn ready_decides_the_routing_and_only_alive_a_restart() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_trial_fails_at_the_end_of_the_start_period() {
+async fn verification_fails_at_the_end_of_the_start_period() {
     let failing = Failing::default();
-    let fixture = probed(&failing, Some(Trial::default()));
-    for (seconds, expected) in [(110, TrialState::Open), (20, TrialState::Failed)] {
+    let fixture = probed(&failing, Some(HealthVerification::default()));
+    for (seconds, expected) in [(110, VerificationState::Open), (20, VerificationState::Failed)] {
         after(&fixture, &failing, &["/ready"], seconds).await;
         assert_eq!(fixture.bench.observed("shop-web-0").unwrap().trial, Some(expected));
     }

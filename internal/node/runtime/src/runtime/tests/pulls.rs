@@ -5,7 +5,7 @@ use super::*;
 #[tokio::test(start_paused = true)]
 async fn a_stuck_pull_does_not_delay_a_new_spec() {
     let fixture = Fixture::new();
-    fixture.engine.state().pulls.insert("stuck".to_owned(), PullBehaviour::Hangs);
+    fixture.engine.state().pulls.insert("stuck".to_owned(), PullBehavior::Hangs);
     fixture.want("stuck", 1);
     fixture.until(|observed| observed.state == ReplicaState::Pulling).await;
     fixture.want("image", 2);
@@ -13,9 +13,9 @@ async fn a_stuck_pull_does_not_delay_a_new_spec() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn replicas_share_a_pull_and_a_failed_pull_is_tried_again() {
+async fn replicas_share_a_pull_and_a_failed_pull_is_retried() {
     let fixture = Fixture::new();
-    fixture.engine.state().pulls.insert("other".to_owned(), PullBehaviour::Fails("no such host".to_owned()));
+    fixture.engine.state().pulls.insert("other".to_owned(), PullBehavior::Fails("no such host".to_owned()));
     let service = testing::service("other");
     let replicas = (0..5)
         .map(|index| jaco_types::ReplicaDesired {
@@ -30,16 +30,16 @@ async fn replicas_share_a_pull_and_a_failed_pull_is_tried_again() {
     assert!(!observed.has_permanent_problem());
     let pulls = fixture.engine.state().pulled.len();
     assert_eq!(pulls, 1, "pulls for one image");
-    fixture.engine.state().pulls.insert("other".to_owned(), PullBehaviour::Fails("manifest unknown".to_owned()));
+    fixture.engine.state().pulls.insert("other".to_owned(), PullBehavior::Fails("manifest unknown".to_owned()));
     fixture.until(jaco_types::ReplicaObserved::has_permanent_problem).await;
-    fixture.engine.state().pulls.insert("other".to_owned(), PullBehaviour::Succeeds);
+    fixture.engine.state().pulls.insert("other".to_owned(), PullBehavior::Succeeds);
     fixture.running().await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_third_failed_pull_in_a_row_is_reported_as_repeated() {
     let fixture = Fixture::new();
-    fixture.engine.state().pulls.insert("other".to_owned(), PullBehaviour::Fails("no such host".to_owned()));
+    fixture.engine.state().pulls.insert("other".to_owned(), PullBehavior::Fails("no such host".to_owned()));
     fixture.want("other", 1);
     fixture.until(|observed| observed.details.contains_key(jaco_types::REPEATED_DETAIL)).await;
     let observed = fixture.bench.observed("shop-web-0").unwrap();

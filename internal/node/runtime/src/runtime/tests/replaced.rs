@@ -3,16 +3,16 @@
 use super::*;
 use crate::engine::Volume;
 use crate::files::layout::Location;
-use crate::files::ledger::{Ledger, Phase};
+use crate::files::state_file::{Phase, StateFile};
 
 /// According to its name, this content was replaced in 1970.
 const REPLACED: &str = "jaco-replaced-5000-3f9a1c3f9a1c";
-const CUT_OFF: &str = "jaco-replaced-6000-3f9a1c3f9a1c";
+const INTERRUPTED: &str = "jaco-replaced-6000-3f9a1c3f9a1c";
 const SIMILAR: &str = "jaco-replaced-5000-data";
 
 /// Returns a daemon that has just started on this directory.
-async fn started(folder: &tempfile::TempDir, volumes: &[&str]) -> Fixture {
-    let fixture = Fixture::with(|options| options.files.layout.files = folder.path().to_owned());
+async fn started(dir: &tempfile::TempDir, volumes: &[&str]) -> Fixture {
+    let fixture = Fixture::with(|options| options.files.layout.files = dir.path().to_owned());
     for name in volumes.iter().map(|name| (*name).to_owned()) {
         let (options, labels) = Default::default();
         let volume = Volume { name: name.clone(), mountpoint: String::new(), options, labels };
@@ -20,7 +20,7 @@ async fn started(folder: &tempfile::TempDir, volumes: &[&str]) -> Fixture {
     }
     fixture.want("image", 1);
     fixture.running().await;
-    fixture.runtime.tend_idle_volumes().await.unwrap();
+    fixture.runtime.maintain_idle_volumes().await.unwrap();
     fixture
 }
 
@@ -28,23 +28,23 @@ async fn started(folder: &tempfile::TempDir, volumes: &[&str]) -> Fixture {
 async fn run_for(fixture: &Fixture, hours: u64) -> Vec<String> {
     for _ in 0..hours {
         tokio::time::advance(Duration::from_hours(1)).await;
-        fixture.runtime.tend_idle_volumes().await.unwrap();
+        fixture.runtime.maintain_idle_volumes().await.unwrap();
     }
     fixture.engine.state().volumes.keys().cloned().collect()
 }
 
 #[tokio::test(start_paused = true)]
-async fn replaced_content_stays_for_a_week_whatever_the_wall_clock_says() {
-    let folder = tempfile::tempdir().unwrap();
-    let layout = crate::files::Layout { files: folder.path().to_owned(), ..Default::default() };
-    for (name, phase) in [(REPLACED, Phase::InUse), (SIMILAR, Phase::InUse), (CUT_OFF, Phase::Receiving)] {
-        Ledger::in_phase(phase).write(&layout, &Location::Volume(name.to_owned())).await.unwrap();
+async fn replaced_content_is_kept_for_a_week_regardless_of_the_wall_clock() {
+    let dir = tempfile::tempdir().unwrap();
+    let layout = crate::files::Layout { files: dir.path().to_owned(), ..Default::default() };
+    for (name, phase) in [(REPLACED, Phase::InUse), (SIMILAR, Phase::InUse), (INTERRUPTED, Phase::Receiving)] {
+        StateFile::in_phase(phase).write(&layout, &Location::Volume(name.to_owned())).await.unwrap();
     }
-    let before = started(&folder, &[REPLACED, SIMILAR, CUT_OFF]).await;
+    let before = started(&dir, &[REPLACED, SIMILAR, INTERRUPTED]).await;
     assert_eq!(run_for(&before, 24).await, [REPLACED, SIMILAR]);
     drop(before);
 
-    let restarted = started(&folder, &[REPLACED, SIMILAR]).await;
+    let restarted = started(&dir, &[REPLACED, SIMILAR]).await;
     assert_eq!(run_for(&restarted, 6 * 24).await, [REPLACED, SIMILAR]);
     assert_eq!(run_for(&restarted, 1).await, [SIMILAR]);
 }

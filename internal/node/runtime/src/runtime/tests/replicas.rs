@@ -11,7 +11,7 @@ async fn a_replica_gets_a_container_which_is_removed_with_it() {
     assert_eq!(observed.endpoints.len(), 1);
 
     fixture.bench.drop_replica("shop-web-0");
-    fixture.bench.until("shop-web-0", SOON, |observed| observed.is_none()).await;
+    fixture.bench.until("shop-web-0", WAIT_TIMEOUT, |observed| observed.is_none()).await;
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert!(fixture.engine.state().containers.is_empty());
 }
@@ -58,9 +58,9 @@ async fn a_second_run_adopts_the_containers_and_changes_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn waiting_for_a_turn_is_no_failure() {
+async fn waiting_for_a_start_permit_is_not_a_failure() {
     let fixture = Fixture::new();
-    fixture.engine.state().start_takes = Duration::from_secs(100);
+    fixture.engine.state().start_response_delay = Duration::from_secs(100);
     let service = testing::service("image");
     let replicas = (0..32)
         .map(|index| jaco_types::ReplicaDesired {
@@ -76,11 +76,11 @@ async fn waiting_for_a_turn_is_no_failure() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_container_that_ends_before_its_start_has_returned_keeps_its_backoff() {
+async fn a_container_that_exits_before_its_start_returns_keeps_its_backoff() {
     let fixture = Fixture::new();
     fixture.want("image", 1);
     fixture.running().await;
-    fixture.engine.state().start_takes = Duration::from_secs(1);
+    fixture.engine.state().start_response_delay = Duration::from_secs(1);
     fixture.engine.state().calls.clear();
     // The backoffs are 1 s and 2 s.
     for _ in 0..2 {
@@ -126,29 +126,29 @@ async fn a_failing_replica_starts_as_soon_as_its_dependency_runs_on_any_node() {
 #[derive(Default)]
 struct LateKey(std::sync::Mutex<Option<Arc<jaco_types::DeploymentSpec>>>);
 
-impl SpecOpener for LateKey {
-    fn open(&self, _: &jaco_types::DeploymentName, _: u64) -> Result<Arc<jaco_types::DeploymentSpec>, String> {
+impl SpecDecryptor for LateKey {
+    fn decrypt(&self, _: &jaco_types::DeploymentName, _: u64) -> Result<Arc<jaco_types::DeploymentSpec>, String> {
         self.0.lock().unwrap().clone().ok_or_else(|| "no copy of the data key".to_owned())
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_cannot_open_a_spec_yet_waits_and_then_makes_the_whole_container() {
+async fn a_node_waits_until_it_can_decrypt_a_spec_and_then_creates_the_container() {
     let key = Arc::new(LateKey::default());
     let fixture = Fixture::with(|options| options.specs = key.clone());
-    let mut clear = testing::service("image");
-    clear.container.labels.insert("note".to_owned(), "written by a user".to_owned());
-    let desired = testing::desired("shop", "web", &clear);
-    let mut sealed = clear.clone();
-    sealed.sealed_hash = Some(clear.hash());
-    sealed.container.take_texts();
-    fixture.bench.want(testing::deployment("shop", [("web", sealed)]), 1, vec![desired]);
+    let mut plaintext = testing::service("image");
+    plaintext.container.labels.insert("note".to_owned(), "written by a user".to_owned());
+    let desired = testing::desired("shop", "web", &plaintext);
+    let mut encrypted = plaintext.clone();
+    encrypted.sealed_hash = Some(plaintext.hash());
+    encrypted.container.take_texts();
+    fixture.bench.want(testing::deployment("shop", [("web", encrypted)]), 1, vec![desired]);
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert!(fixture.engine.state().containers.is_empty());
     let observed = fixture.bench.observed("shop-web-0");
     assert!(observed.is_none_or(|observed| observed.failures == 0 && observed.state == ReplicaState::Pending));
 
-    *key.0.lock().unwrap() = Some(Arc::new(testing::deployment("shop", [("web", clear)])));
+    *key.0.lock().unwrap() = Some(Arc::new(testing::deployment("shop", [("web", plaintext)])));
     fixture.running().await;
     let labels: Vec<_> = fixture.engine.state().containers.values().map(|c| c.labels["note"].clone()).collect();
     assert_eq!(labels, ["written by a user"]);

@@ -14,7 +14,7 @@ async fn an_idle_node_writes_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_slot_of_an_exclusive_replica_is_given_back_when_its_container_is_gone() {
+async fn an_exclusive_slot_is_released_when_its_container_is_gone() {
     let fixture = Fixture::new();
     fixture.want("image", 1);
     fixture.running().await;
@@ -26,7 +26,7 @@ async fn the_slot_of_an_exclusive_replica_is_given_back_when_its_container_is_go
     let slot = || fixture.bench.store.view().get::<ExclusiveSlot>("shop-web-0").cloned().unwrap();
     assert!(!slot().released);
     fixture.bench.drop_replica("shop-web-0");
-    let end = tokio::time::Instant::now() + SOON;
+    let end = tokio::time::Instant::now() + WAIT_TIMEOUT;
     while !slot().released {
         assert!(tokio::time::Instant::now() < end, "not given back");
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -35,7 +35,7 @@ async fn the_slot_of_an_exclusive_replica_is_given_back_when_its_container_is_go
 }
 
 #[tokio::test]
-async fn a_report_from_an_older_view_undoes_nothing() {
+async fn a_report_from_a_stale_view_overwrites_nothing() {
     let bench = Bench::new(TokioClock::start(), "c1", "10.244.0.0/16");
     let desired = testing::desired("shop", "web", &testing::service("image"));
     let observation = |node, state| observation(&desired, node, state);

@@ -19,7 +19,7 @@ use super::*;
 use crate::container::{CreateInput, config};
 use crate::engine::{ApiVersion, DockerEngine};
 use crate::files::layout::Location;
-use crate::testing::full_specs::{everything, sibling, the_rest};
+use crate::testing::full_specs::{everything, peer_service, the_rest};
 use crate::{Addressing, Layout, SandboxContainer, Tool, anonymous_volumes};
 
 const OLD: ApiVersion = ApiVersion(1, 41);
@@ -30,32 +30,32 @@ struct Recorder {
     runtime: Runtime,
     bodies: Arc<Mutex<Vec<Value>>>,
     _server: JoinSet<()>,
-    _folder: tempfile::TempDir,
+    _dir: tempfile::TempDir,
 }
 
 impl Recorder {
     fn new() -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let socket = folder.path().join("engine.sock");
+        let dir = tempfile::tempdir().unwrap();
+        let socket = dir.path().join("engine.sock");
         let listener = UnixListener::bind(&socket).unwrap();
         let bodies = Arc::new(Mutex::new(Vec::new()));
         let recorded = Arc::clone(&bodies);
         let mut server = JoinSet::new();
         server.spawn(async move {
             loop {
-                answer(listener.accept().await.unwrap().0, &recorded).await;
+                respond(listener.accept().await.unwrap().0, &recorded).await;
             }
         });
         let engine = Arc::new(DockerEngine::new(socket.to_str().unwrap()));
         let bench = Bench::new(TokioClock::start(), "c1", "10.244.0.0/16");
         let files = FileOptions {
-            layout: Layout { files: folder.path().join("files"), secrets: folder.path().join("secrets") },
-            program: "/usr/bin/jacod".into(),
+            layout: Layout { files: dir.path().join("files"), secrets: dir.path().join("secrets") },
+            executable: "/usr/bin/jacod".into(),
             engine_socket: "/run/engine.sock".into(),
             blobs: None,
         };
         let runtime = Runtime::new(Options { files, ..Options::for_test(engine, bench.store, NODE) });
-        Recorder { runtime, bodies, _server: server, _folder: folder }
+        Recorder { runtime, bodies, _server: server, _dir: dir }
     }
 
     /// Asserts that the requests since the last call match those stored in the file under this name.
@@ -77,14 +77,14 @@ impl Recorder {
             deployment: &testing::deployment("shop", [("web", service.clone())]),
             service: &service,
             epoch: None,
-            peers: &BTreeMap::from([(sibling(), "cafe".to_owned())]),
+            peers: &BTreeMap::from([(peer_service(), "cafe".to_owned())]),
             addressing,
             api,
         })
         .unwrap();
         let earlier = earlier_paths.iter().map(|&path| (path.to_owned(), format!("{:064}", path.len()))).collect();
-        let unmounted = anonymous_volumes::take_over(&mut request.body, &["/declared".to_owned()], &earlier);
-        anonymous_volumes::remember(&mut request.body, unmounted);
+        let unmounted = anonymous_volumes::inherit(&mut request.body, &["/declared".to_owned()], &earlier);
+        anonymous_volumes::track_unmounted(&mut request.body, unmounted);
         let engine = self.runtime.engine();
         let id = engine.create_container(&request.name, None, request.body).await.unwrap();
         for (network, endpoint) in request.connect {
@@ -93,7 +93,7 @@ impl Recorder {
     }
 }
 
-async fn answer(connection: UnixStream, recorded: &Mutex<Vec<Value>>) {
+async fn respond(connection: UnixStream, recorded: &Mutex<Vec<Value>>) {
     let mut connection = BufReader::new(connection);
     let mut head = String::new();
     while !head.ends_with("\r\n\r\n") {
@@ -103,7 +103,7 @@ async fn answer(connection: UnixStream, recorded: &Mutex<Vec<Value>>) {
     let mut body = vec![0; length.map_or(0, |length| length.parse().unwrap())];
     connection.read_exact(&mut body).await.unwrap();
     if !body.is_empty() {
-        recorded.lock().unwrap().push(without_chance(serde_json::from_slice(&body).unwrap()));
+        recorded.lock().unwrap().push(normalize(serde_json::from_slice(&body).unwrap()));
     }
     let path = head.split([' ', '?']).nth(1).unwrap();
     let volume = json!({"Name": "", "Driver": "", "Mountpoint": "", "Labels": {}, "Options": {}, "Scope": "local"});
@@ -122,7 +122,7 @@ async fn answer(connection: UnixStream, recorded: &Mutex<Vec<Value>>) {
 }
 
 /// Removes what differs between runs and hosts: a helper's random name, and the libraries that only some hosts have.
-fn without_chance(mut body: Value) -> Value {
+fn normalize(mut body: Value) -> Value {
     if body["Hostname"].as_str().is_some_and(|name| name.starts_with("jaco-helper-")) {
         body["Hostname"] = json!("jaco-helper");
         let mounts = body["HostConfig"]["Mounts"].as_array_mut().unwrap();
@@ -241,6 +241,6 @@ async fn volumes_are_requested_as_recorded() {
         runner.ensure_volume("c1", &deployment, &key).await.unwrap().unwrap();
     }
     recorder.assert_sent("named volumes");
-    assert!(runner.files.begin_staged("data", None).await.is_err());
+    assert!(runner.files.begin_staging("data", None).await.is_err());
     recorder.assert_sent("staged copy and its helper");
 }

@@ -26,7 +26,7 @@ async fn a_container_that_recovers_after_its_stop_signal_does_not_count_as_runni
     let mut service = testing::service("image");
     service.container.healthcheck = Some(Default::default());
     fixture.engine.state().health_at_start = Some(Health::Healthy);
-    fixture.engine.state().stop_takes = Duration::from_secs(8);
+    fixture.engine.state().stop_delay = Duration::from_secs(8);
     let desired = testing::desired("shop", "web", &service);
     fixture.bench.want(testing::deployment("shop", [("web", service)]), 1, vec![desired]);
     fixture.running().await;
@@ -86,7 +86,7 @@ async fn a_container_is_out_of_routing_before_it_is_stopped() {
     assert_eq!(fixture.engine.state().containers.values().filter(|container| container.is_up()).count(), 2);
     tokio::time::sleep(Duration::from_secs(5)).await;
     fixture.bench.drop_replica("shop-web-0");
-    fixture.bench.until("shop-web-0", SOON, |observed| observed.is_none()).await;
+    fixture.bench.until("shop-web-0", WAIT_TIMEOUT, |observed| observed.is_none()).await;
     let withdrawals = traffic.1.lock().unwrap().clone();
     assert_eq!(withdrawals.len(), 2);
     assert!(withdrawals.iter().all(|(_, routed)| *routed == 0), "{withdrawals:?}");

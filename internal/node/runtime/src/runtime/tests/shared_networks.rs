@@ -13,7 +13,7 @@ async fn a_container_that_shares_a_network_follows_its_target() {
     let running = |observed: Option<&jaco_types::ReplicaObserved>| {
         observed.is_some_and(|observed| observed.state == ReplicaState::Running)
     };
-    fixture.bench.until("shop-side-0", SOON, running).await;
+    fixture.bench.until("shop-side-0", WAIT_TIMEOUT, running).await;
     let side = || {
         let state = fixture.engine.state();
         state.containers.values().find(|container| container.name == "shop-side-0").cloned()
@@ -41,7 +41,7 @@ async fn a_container_that_shares_a_network_follows_its_target() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn replicas_that_share_a_network_are_paired_by_number() {
+async fn replicas_that_share_a_network_are_paired_by_index() {
     let fixture = Fixture::new();
     let (mut web, mut side) = (testing::service("image"), testing::service("image"));
     (web.replicas, side.replicas) = (2, 2);

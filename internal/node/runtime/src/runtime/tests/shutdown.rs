@@ -5,7 +5,7 @@ use jaco_types::{Dependency, DependencyCondition, ReplicaDesired, ReplicaRole, R
 use super::*;
 
 #[tokio::test(start_paused = true)]
-async fn dependents_stop_first_and_nothing_starts_again_or_counts_as_ended() {
+async fn dependents_stop_first_and_nothing_restarts_or_counts_as_finished() {
     let (fixture, db) = (Fixture::new(), testing::service("image"));
     let needs = |name| [(ServiceName::new(name).unwrap(), Dependency::on(DependencyCondition::Started))].into();
     let web = ServiceSpec { depends_on: needs("db"), ..db.clone() };
@@ -28,10 +28,10 @@ async fn dependents_stop_first_and_nothing_starts_again_or_counts_as_ended() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_loop_that_does_not_run_holds_up_no_shutdown() {
-    let (fixture, begun) = (Fixture::new(), tokio::time::Instant::now());
+async fn a_stopped_control_loop_does_not_delay_shutdown() {
+    let (fixture, started) = (Fixture::new(), tokio::time::Instant::now());
     fixture.stop.cancel();
     tokio::time::sleep(Duration::from_secs(1)).await;
     fixture.runtime.shut_down().await;
-    assert!(begun.elapsed() < Duration::from_secs(5));
+    assert!(started.elapsed() < Duration::from_secs(5));
 }

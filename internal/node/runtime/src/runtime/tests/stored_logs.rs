@@ -22,7 +22,7 @@ impl crate::StoredLogs for SlowLogs {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_container_serves_the_revisions_that_keep_it_and_is_removed_after_its_last_line() {
+async fn a_container_follows_its_revisions_and_is_removed_after_its_log_is_stored() {
     let logs = Arc::new(SlowLogs { followed: Default::default(), ends: Semaphore::new(0) });
     let fixture = Fixture::with(|options| options.logs = logs.clone());
     let followed = async || {
@@ -43,9 +43,9 @@ async fn a_container_serves_the_revisions_that_keep_it_and_is_removed_after_its_
 
 /// Counts the calls to `read_to_end`, each of which takes a moment.
 #[derive(Default)]
-struct CountedEnds(std::sync::Mutex<u32>);
+struct CountingLogs(std::sync::Mutex<u32>);
 
-impl crate::StoredLogs for CountedEnds {
+impl crate::StoredLogs for CountingLogs {
     fn follow(&self, _: Vec<LoggedContainer>) {}
 
     fn read_to_end<'a>(&'a self, _: &'a str) -> BoxFuture<'a, ()> {
@@ -56,11 +56,11 @@ impl crate::StoredLogs for CountedEnds {
 
 #[tokio::test(start_paused = true)]
 async fn an_inspection_that_arrives_after_the_removal_does_not_bring_the_container_back() {
-    let logs = Arc::new(CountedEnds::default());
+    let logs = Arc::new(CountingLogs::default());
     let fixture = Fixture::with(|options| options.logs = logs.clone());
     fixture.want("image", 1);
     fixture.running().await;
-    fixture.engine.state().ended_inspection_takes = Duration::from_secs(1);
+    fixture.engine.state().exited_inspection_delay = Duration::from_secs(1);
     fixture.engine.state().images.push("other".to_owned());
     fixture.want("other", 2);
     tokio::time::sleep(Duration::from_secs(30)).await;

@@ -2,15 +2,15 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Fuse};
 
 use super::*;
-use crate::transport::{ProposalOutcome, Refusal, RefusalCode};
+use crate::transport::{ProposalOutcome, Rejection, RejectionCode};
 
-type Waiting = oneshot::Receiver<Answered>;
+type Waiting = oneshot::Receiver<ForwardResult>;
 
 /// Both ends of a stream, without a transport.
 struct Wire {
     queue: mpsc::Sender<Queued>,
     messages: mpsc::Receiver<ProposalsRequest>,
-    answers: mpsc::Sender<Result<PeerAnswer, TransportError>>,
+    responses: mpsc::Sender<Result<PeerReply, TransportError>>,
     task: Fuse<BoxFuture<'static, ()>>,
 }
 
@@ -18,20 +18,20 @@ impl Wire {
     fn new() -> Wire {
         let (queue, queued) = mpsc::channel(MAX_PROPOSALS);
         let (outgoing, messages) = mpsc::channel(1);
-        let (answers, mut incoming) = mpsc::channel(1);
+        let (responses, mut incoming) = mpsc::channel(1);
         let incoming = stream::poll_fn(move |context| incoming.poll_recv(context));
         Wire {
             queue,
             messages,
-            answers,
+            responses,
             task: exchange(queued, outgoing, incoming, std::future::pending).boxed().fuse(),
         }
     }
 
     fn propose(&self, entry: &[u8]) -> Waiting {
-        let (answer, waiting) = oneshot::channel();
+        let (respond, waiting) = oneshot::channel();
         let proposal = ProposalRequest { entry: bytes::Bytes::copy_from_slice(entry), hops: 1 };
-        assert!(self.queue.try_send(Queued { proposal, answer }).is_ok());
+        assert!(self.queue.try_send(Queued { proposal, response: respond }).is_ok());
         waiting
     }
 
@@ -42,39 +42,39 @@ impl Wire {
     }
 
     /// Delivers a response, and returns whether the stream stays open.
-    fn answer(&mut self, results: Vec<Result<ProposalAnswer, Refusal>>) -> bool {
-        self.answers.try_send(Ok(PeerAnswer::Proposals(results.into_iter().collect()))).unwrap();
+    fn respond(&mut self, results: Vec<Result<ProposalReply, Rejection>>) -> bool {
+        self.responses.try_send(Ok(PeerReply::Proposals(results.into_iter().collect()))).unwrap();
         (&mut self.task).now_or_never().is_none()
     }
 
-    fn break_off(&mut self) {
-        self.answers.try_send(Err(TransportError::TimedOut)).unwrap();
+    fn disconnect(&mut self) {
+        self.responses.try_send(Err(TransportError::TimedOut)).unwrap();
         assert_eq!((&mut self.task).now_or_never(), Some(()));
     }
 }
 
-fn done(mark: bool) -> ProposalAnswer {
-    ProposalAnswer { outcome: Some(ProposalOutcome::RequestTooOld(mark)) }
+fn done(flag: bool) -> ProposalReply {
+    ProposalReply { outcome: Some(ProposalOutcome::RequestTooOld(flag)) }
 }
 
-fn got(waiting: Waiting) -> Option<Answered> {
+fn try_result(waiting: Waiting) -> Option<ForwardResult> {
     waiting.now_or_never()?.ok()
 }
 
 #[test]
-fn the_first_proposal_leaves_at_once_and_later_ones_leave_together_after_its_answer() {
+fn the_first_proposal_is_sent_at_once_and_later_ones_are_batched_after_its_response() {
     let mut wire = Wire::new();
     let first = wire.propose(b"a");
     assert_eq!(wire.sent(), [1]);
     let others: Vec<Waiting> = (0..4).map(|_| wire.propose(b"c")).collect();
     assert_eq!(wire.sent(), Vec::<usize>::new());
-    assert!(wire.answer(vec![Ok(done(true))]));
+    assert!(wire.respond(vec![Ok(done(true))]));
     assert_eq!(wire.sent(), [4]);
-    assert_eq!(got(first), Some(Ok(done(true))));
-    let refusal = Refusal::new(RefusalCode::PermissionDenied, "no");
-    assert!(wire.answer(vec![Ok(done(true)), Err(refusal.clone()), Ok(done(false)), Ok(done(true))]));
-    let others: Vec<_> = others.into_iter().map(got).collect();
-    assert_eq!(others[1..3], [Some(Err(TransportError::Refused(refusal))), Some(Ok(done(false)))]);
+    assert_eq!(try_result(first), Some(Ok(done(true))));
+    let rejection = Rejection::new(RejectionCode::PermissionDenied, "no");
+    assert!(wire.respond(vec![Ok(done(true)), Err(rejection.clone()), Ok(done(false)), Ok(done(true))]));
+    let others: Vec<_> = others.into_iter().map(try_result).collect();
+    assert_eq!(others[1..3], [Some(Err(TransportError::Rejected(rejection))), Some(Ok(done(false)))]);
 }
 
 #[test]
@@ -83,7 +83,7 @@ fn a_full_message_leaves_the_other_proposals_for_the_next_one() {
     let large = vec![0; MAX_BYTES / 2];
     let _waiting: Vec<Waiting> = (0..3).map(|_| wire.propose(&large)).collect();
     assert_eq!(wire.sent(), [2]);
-    assert!(wire.answer(vec![Ok(done(true)), Ok(done(true))]));
+    assert!(wire.respond(vec![Ok(done(true)), Ok(done(true))]));
     assert_eq!(wire.sent(), [1]);
 }
 
@@ -96,35 +96,35 @@ fn a_proposal_whose_caller_has_given_up_is_not_sent() {
 }
 
 #[test]
-fn when_the_stream_breaks_the_outcome_of_sent_proposals_is_unknown_and_queued_ones_were_not_sent() {
+fn a_broken_stream_leaves_sent_proposals_unknown_and_queued_ones_unsent() {
     let mut wire = Wire::new();
     let sent: Vec<Waiting> = (0..2).map(|_| wire.propose(b"a")).collect();
     assert_eq!(wire.sent(), [2]);
     let queued = wire.propose(b"c");
     assert_eq!(wire.sent(), Vec::<usize>::new());
-    wire.break_off();
+    wire.disconnect();
     for waiting in sent {
-        assert_eq!(got(waiting), Some(Err(TransportError::TimedOut)));
+        assert_eq!(try_result(waiting), Some(Err(TransportError::TimedOut)));
     }
-    assert_eq!(got(queued), Some(Err(not_sent())));
+    assert_eq!(try_result(queued), Some(Err(not_sent())));
     assert!(wire.queue.is_closed());
     assert!(wire.messages.is_closed());
 }
 
 #[test]
-fn an_answer_with_the_wrong_number_of_results_counts_for_no_proposal() {
+fn a_response_with_the_wrong_number_of_results_applies_to_no_proposal() {
     let mut wire = Wire::new();
     let (first, second) = (wire.propose(b"a"), wire.propose(b"b"));
     assert_eq!(wire.sent(), [2]);
-    assert!(!wire.answer(vec![Ok(done(true))]));
-    assert_eq!(got(first), Some(Err(TransportError::TimedOut)));
-    assert_eq!(got(second), Some(Err(TransportError::TimedOut)));
+    assert!(!wire.respond(vec![Ok(done(true))]));
+    assert_eq!(try_result(first), Some(Err(TransportError::TimedOut)));
+    assert_eq!(try_result(second), Some(Err(TransportError::TimedOut)));
 }
 
 #[test]
 fn a_stream_that_broke_while_it_was_idle_sends_nothing_more() {
     let mut wire = Wire::new();
     let queued = wire.propose(b"a");
-    wire.break_off();
-    assert_eq!((wire.sent(), got(queued)), (vec![], Some(Err(not_sent()))));
+    wire.disconnect();
+    assert_eq!((wire.sent(), try_result(queued)), (vec![], Some(Err(not_sent()))));
 }

@@ -19,29 +19,29 @@ const DELAYS: [Duration; 3] = [Duration::ZERO, Duration::from_secs(1), Duration:
 enum State {
     Starting,
     Running,
-    Ended,
+    Exited,
 }
 
 /// A simulated Docker daemon with one command, whose start it has just confirmed.
 struct SlowEngine {
     engine: DockerEngine,
-    begun: Instant,
+    started: Instant,
     _tasks: JoinSet<()>,
-    _folder: tempfile::TempDir,
+    _dir: tempfile::TempDir,
 }
 
 impl SlowEngine {
     /// Creates the daemon. The command is starting for `delay`, and is in the state `then` afterward.
     fn new(delay: Duration, then: State) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let socket = folder.path().join("engine.sock");
+        let dir = tempfile::tempdir().unwrap();
+        let socket = dir.path().join("engine.sock");
         let listener = UnixListener::bind(&socket).unwrap();
-        let begun = Instant::now();
+        let started = Instant::now();
         let mut tasks = JoinSet::new();
         tasks.spawn(async move {
             loop {
                 let (connection, _) = listener.accept().await.unwrap();
-                answer(connection, if begun.elapsed() < delay { State::Starting } else { then }).await;
+                response(connection, if started.elapsed() < delay { State::Starting } else { then }).await;
             }
         });
         // The paused clock jumps to the next timer whenever all tasks wait, even on a socket. Without a near timer, it
@@ -51,16 +51,16 @@ impl SlowEngine {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         });
-        SlowEngine { engine: DockerEngine::new(socket.to_str().unwrap()), begun, _tasks: tasks, _folder: folder }
+        SlowEngine { engine: DockerEngine::new(socket.to_str().unwrap()), started, _tasks: tasks, _dir: dir }
     }
 
     fn assert_waited_for(&self, delay: Duration) {
-        let waited = self.begun.elapsed();
+        let waited = self.started.elapsed();
         assert!((delay..delay + Duration::from_millis(100)).contains(&waited), "{waited:?} instead of {delay:?}");
     }
 }
 
-async fn answer(connection: UnixStream, state: State) {
+async fn response(connection: UnixStream, state: State) {
     let mut connection = BufReader::new(connection);
     let mut head = String::new();
     while !head.ends_with("\r\n\r\n") {
@@ -71,18 +71,18 @@ async fn answer(connection: UnixStream, state: State) {
     } else if head.contains("/resize") {
         match state {
             State::Running => (200, json!({})),
-            State::Starting | State::Ended => (500, json!({"message": "the command has no terminal"})),
+            State::Starting | State::Exited => (500, json!({"message": "the command has no terminal"})),
         }
     } else {
         match state {
             State::Starting => (200, json!({"Running": true, "Pid": 0})),
             State::Running => (200, json!({"Running": true, "Pid": PROCESS})),
-            State::Ended => (200, json!({"Running": false, "Pid": 0, "ExitCode": 126})),
+            State::Exited => (200, json!({"Running": false, "Pid": 0, "ExitCode": 126})),
         }
     };
     let body = body.to_string();
-    let answer = format!("HTTP/1.1 {status} -\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{body}", body.len());
-    connection.write_all(answer.as_bytes()).await.unwrap();
+    let response = format!("HTTP/1.1 {status} -\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+    connection.write_all(response.as_bytes()).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -106,17 +106,17 @@ async fn the_terminal_is_resized_as_soon_as_it_exists() {
 #[tokio::test(start_paused = true)]
 async fn the_wait_ends_with_the_command() {
     let delay = Duration::from_secs(1);
-    let slow = SlowEngine::new(delay, State::Ended);
+    let slow = SlowEngine::new(delay, State::Exited);
     let (process, resized) = tokio::join!(slow.engine.process_of("exec"), slow.engine.resize("exec", SIZE));
     assert_eq!(process, Ok(None));
-    assert!(matches!(resized, Err(EngineError::Refused { .. })), "{resized:?}");
+    assert!(matches!(resized, Err(EngineError::Rejected { .. })), "{resized:?}");
     slow.assert_waited_for(delay);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_start_that_hangs_is_not_taken_for_an_ended_command() {
+async fn a_start_that_hangs_is_not_mistaken_for_an_exited_command() {
     let slow = SlowEngine::new(Duration::ZERO, State::Starting);
     let process = slow.engine.process_of("exec").await;
     assert!(matches!(process, Err(EngineError::Timeout { .. })), "{process:?}");
-    slow.assert_waited_for(SHORT);
+    slow.assert_waited_for(SHORT_TIMEOUT);
 }

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::*;
 use crate::container::{CreateInput, config};
 use crate::engine::{ApiVersion, EngineNetworks, HostSettings, Namespaces, NewVolume};
-use crate::testing::full_specs::{everything, sibling, the_rest};
+use crate::testing::full_specs::{everything, peer_service, the_rest};
 
 type Row = (&'static str, &'static str, Value);
 
@@ -143,12 +143,12 @@ async fn every_field_reaches_the_engine() {
     let other = lab.engine.create_container(&format!("{}-sibling", lab.deployment), None, body).await.unwrap();
     lab.engine.start(&other).await.unwrap();
 
-    let make = async |spec: ContainerSpec, start: bool| {
+    let create = async |spec: ContainerSpec, start: bool| {
         let service = ServiceSpec { container: spec, ..testing::service(&lab.image) };
         let mut deployment = testing::deployment(&lab.deployment, [("web", service.clone())]);
         deployment.volumes.insert(VolumeName::new("data").unwrap(), Default::default());
         let desired = testing::desired(&lab.deployment, "web", &service);
-        let siblings = BTreeMap::from([(sibling(), other.clone())]);
+        let peers = BTreeMap::from([(peer_service(), other.clone())]);
         let api = ApiVersion(1, 41);
         let request = config(CreateInput {
             addressing: &Default::default(),
@@ -158,7 +158,7 @@ async fn every_field_reaches_the_engine() {
             raft_index: 5,
             deployment: &deployment,
             service: &service,
-            peers: &siblings,
+            peers: &peers,
             api,
         })
         .unwrap();
@@ -171,7 +171,7 @@ async fn every_field_reaches_the_engine() {
         if start {
             lab.engine.start(&id).await.unwrap();
         }
-        (lab.inspect(&id).await, request.left_out, id)
+        (lab.inspect(&id).await, request.omitted, id)
     };
 
     let data = format!("jaco_{}_data", lab.deployment);
@@ -183,8 +183,8 @@ async fn every_field_reaches_the_engine() {
     lab.engine.create_volume(request).await.unwrap();
 
     let spec = everything(&lab.image, &lab.deployment);
-    let (found, left_out, first) = make(spec.clone(), false).await;
-    assert_eq!(left_out, ["annotations", "healthcheck.start_interval"]);
+    let (found, omitted, first) = create(spec.clone(), false).await;
+    assert_eq!(omitted, ["annotations", "healthcheck.start_interval"]);
     let mut wrong = Vec::new();
     // JACO's DNS resolves `links`, so they are not sent to Docker.
     let mut seen: Vec<&str> = vec!["annotations", "links", "platform", "mounts"];
@@ -214,7 +214,7 @@ async fn every_field_reaches_the_engine() {
     lab.engine.remove(&first, &Default::default()).await.unwrap();
     assert!(lab.engine.volume(anonymous).await.unwrap().is_none(), "an anonymous volume goes with its container");
     assert!(lab.engine.volume(&data).await.unwrap().is_some(), "a named one stays");
-    let (found, _, first) = make(ContainerSpec { device_requests: Vec::new(), ..spec }, true).await;
+    let (found, _, first) = create(ContainerSpec { device_requests: Vec::new(), ..spec }, true).await;
     assert_eq!(found["State"]["Running"], true);
     let net =
         |key: &str| found["NetworkSettings"]["Networks"][format!("jaco_{}_{key}", lab.deployment)]["IPAddress"].clone();
@@ -223,7 +223,7 @@ async fn every_field_reaches_the_engine() {
     );
     lab.engine.remove(&first, &Default::default()).await.unwrap();
 
-    let (found, _, last) = make(the_rest(&lab.image), false).await;
+    let (found, _, last) = create(the_rest(&lab.image), false).await;
     for (field, place, wanted) in [
         ("network_mode", "/HostConfig/NetworkMode", json!(format!("container:{other}"))),
         ("pid service", "/HostConfig/PidMode", json!(format!("container:{other}"))),
@@ -241,6 +241,6 @@ async fn every_field_reaches_the_engine() {
     }
     // Start it unprivileged, because a host that lacks a capability itself cannot start a privileged container.
     lab.engine.remove(&last, &Default::default()).await.unwrap();
-    let (found, _, _) = make(ContainerSpec { privileged: false, ..the_rest(&lab.image) }, true).await;
+    let (found, _, _) = create(ContainerSpec { privileged: false, ..the_rest(&lab.image) }, true).await;
     assert_eq!(found["State"]["Running"], true);
 }

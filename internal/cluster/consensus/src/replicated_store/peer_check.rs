@@ -1,0 +1,161 @@
+//! Queries the other nodes for what they know about this node, and responds to the same query from them.
+
+pub(super) mod rotation;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use jaco_state::Leadership;
+use jaco_types::{Node, NodeId};
+use openraft::async_runtime::WatchReceiver;
+
+use super::Inner;
+use crate::log::LogId;
+use crate::raft::membership_from_raft;
+use crate::runtime::{Runtime, blocking};
+use crate::self_check::{SelfCheck, rules};
+use crate::transport::{CheckReply, CheckRequest, MachineInfo, PeerCall, PeerReply, RaftTarget};
+use rotation::PeerSelection;
+
+/// A machine that does not respond at a node's known address within this time is considered gone.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(1200);
+/// The timeout for a query, which may include a probe. An unresponsive node delays another node's startup by this much,
+/// so a lease must last longer.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The results of querying each node once.
+#[derive(Default)]
+pub(super) struct PeerCheckResults {
+    pub replies: BTreeMap<NodeId, CheckReply>,
+    /// The nodes that have applied an entry that this node should have but lacks.
+    pub nodes_ahead: BTreeSet<NodeId>,
+    /// The address of another machine that responds as this node.
+    pub original: Option<String>,
+}
+
+impl<R: Runtime> Inner<R> {
+    /// Returns this node's state, and what it knows about the node `of`.
+    pub(super) fn check_reply(&self, of: NodeId) -> CheckReply {
+        let view = self.machine.hub.view();
+        let log = self.log.state();
+        let membership = membership_from_raft(self.raft.metrics().borrow_watched().membership_config.membership());
+        let is_useful = view.index() > 0 && rules::is_only_voter(&membership, of);
+        CheckReply {
+            applied: is_useful.then(|| LogId { term: view.term(), index: view.index() }),
+            machine: self.gate.machine(),
+            evidence: self.gate.evidence(&view, of),
+            original: String::new(),
+            leads: matches!(self.leadership(), Leadership::Leader { .. }),
+            term: log.vote.map_or(0, |vote| vote.term),
+            last: rules::log_end(&log, &view),
+            membership,
+        }
+    }
+
+    /// Responds to a query from the machine `requester`, which has the identity of `node`.
+    pub(super) async fn handle_check(
+        &self,
+        node: NodeId,
+        requester: Option<&MachineInfo>,
+        request: CheckRequest,
+    ) -> CheckReply {
+        let original = match requester {
+            Some(requester) if !request.is_probe && !requester.is_copy => self.find_original(node, requester).await,
+            Some(_) | None => None,
+        };
+        CheckReply { original: original.unwrap_or_default(), ..self.check_reply(node) }
+    }
+
+    /// Returns a node's known address, if `requester` is at another address and is a clone of the machine there.
+    async fn find_original(&self, node: NodeId, requester: &MachineInfo) -> Option<String> {
+        let view = self.machine.hub.view();
+        let address = rules::known_address(&view, node).filter(|address| *address != requester.address)?;
+        self.is_clone_of(address, node, requester).await.then(|| address.to_owned())
+    }
+
+    /// Returns whether `requester` is a clone of a machine that responds as `node` at this address.
+    pub(super) async fn is_clone_of(&self, address: &str, node: NodeId, requester: &MachineInfo) -> bool {
+        let reply = self.query(node, address.to_owned(), CheckRequest { is_probe: true }).await;
+        let known = rules::known_sequence_number(&self.machine.hub.view(), node);
+        reply.is_some_and(|reply| rules::is_clone(requester, &reply.machine, known))
+    }
+
+    async fn query(&self, node_id: NodeId, address: String, request: CheckRequest) -> Option<CheckReply> {
+        let deadline = if request.is_probe { PROBE_TIMEOUT } else { QUERY_TIMEOUT };
+        match self.network.call(RaftTarget { node_id, address }, PeerCall::Check(request), deadline).await {
+            Ok(PeerReply::Check(reply)) => Some(reply),
+            Ok(_) | Err(_) => None,
+        }
+    }
+
+    /// Returns the other nodes, each with every address that it may currently have. `earlier` may contain some that
+    /// this disk does not know.
+    fn peer_addresses(&self, earlier: &PeerCheckResults) -> BTreeSet<(NodeId, String)> {
+        let view = self.machine.hub.view();
+        let own = self.check_reply(self.node_id);
+        let newest = earlier.replies.values().chain([&own]).max_by_key(|reply| rules::rank(reply.last));
+        let members = newest.into_iter().flat_map(|reply| &reply.membership.members);
+        let members = members.map(|member| (NodeId(member.node_id), member.address.clone()));
+        let records = view.list::<Node>().map(|node| (node.id, node.cluster_address.clone()));
+        let all = members.chain(records).chain(self.gate.callers());
+        let mut all: BTreeSet<_> = all.filter(|(node, address)| *node != self.node_id && !address.is_empty()).collect();
+        // Include the original, so that it shows its clone in the status like the other nodes do.
+        if let SelfCheck::Cloned { original } = self.gate.check() {
+            all.insert((self.node_id, original));
+        }
+        all
+    }
+
+    /// Returns whether the log ends before this entry, or has a different entry at its index. A compacted or unreadable
+    /// entry proves nothing.
+    async fn lacks_entry(&self, entry: Option<LogId>) -> bool {
+        let Some(entry) = entry else { return false };
+        let end = self.log.state().last.map_or(0, |last| last.index).max(self.machine.hub.view().index());
+        if entry.index > end {
+            return true;
+        }
+        let log = self.log.clone();
+        let found = blocking(log.blocks(), move || log.read(entry.index..entry.index.saturating_add(1), 0)).await;
+        found.is_ok_and(|found| found.first().is_some_and(|own| own.id != entry))
+    }
+
+    /// Concurrently queries the selected nodes and probes this node's known address. The gate examines each response.
+    pub(super) async fn query_peers(&self, earlier: &PeerCheckResults, selection: PeerSelection) -> PeerCheckResults {
+        let own = self.gate.machine();
+        let query =
+            |(node, address)| self.query(node, address, CheckRequest::default()).map(move |reply| (node, reply));
+        let mut queries: FuturesUnordered<_> =
+            selection.choose(self.peer_addresses(earlier)).into_iter().map(query).collect();
+        let mut probe = std::pin::pin!(self.find_original(self.node_id, &own));
+        let mut results = PeerCheckResults::default();
+        let mut is_probing = !own.is_copy;
+        while results.original.is_none() {
+            tokio::select! {
+                biased;
+                original = &mut probe, if is_probing => (results.original, is_probing) = (original, false),
+                Some((node, reply)) = queries.next() => {
+                    let Some(reply) = reply.filter(|reply| !reply.machine.is_copy) else { continue };
+                    if !self.gate.is_ahead(&self.machine.hub.view(), node) {
+                        self.gate.examine(reply.evidence, &self.log.state());
+                        if self.lacks_entry(reply.applied).await {
+                            self.gate.record_restored();
+                            results.nodes_ahead.insert(node);
+                        }
+                    }
+                    results.original = Some(reply.original.clone()).filter(|original| !original.is_empty());
+                    let own = self.gate.machine();
+                    // A restart must not wait for an offline node. However, a floor needs all responses, and all nodes
+                    // should learn of a clone.
+                    if reply.leads && !own.is_put_back && !own.is_copy {
+                        queries.clear();
+                    }
+                    results.replies.insert(node, reply);
+                }
+                else => break,
+            }
+        }
+        results
+    }
+}

@@ -1,0 +1,141 @@
+//! Decides whether a node is a clone or was restored from a snapshot, and what it may do in that case. Pure functions.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jaco_state::View;
+use jaco_types::{Node, NodeId, NodeMark, ReplicaDesired, SequenceNumber, ServiceSpec, VolumeCopy};
+
+use crate::log::{LogId, LogState, Membership};
+use crate::transport::{CheckReply, Evidence, MachineInfo, PeerCall};
+
+/// Returns the key by which Raft orders logs, given their last entries.
+pub(crate) fn rank(id: LogId) -> (u64, u64) {
+    (id.term, id.index)
+}
+
+/// Returns the end of a node's log. A snapshot from the leader is applied before the log learns of it, so the view
+/// counts too.
+pub(crate) fn log_end(log: &LogState, view: &View) -> LogId {
+    let applied = LogId { term: view.term(), index: view.index() };
+    std::cmp::max_by_key(log.last.unwrap_or_default(), applied, |id| rank(*id))
+}
+
+/// Returns a node's committed sequence number.
+pub(crate) fn known_sequence_number(view: &View, node: NodeId) -> SequenceNumber {
+    view.get::<NodeMark>(&node.to_string()).map(|record| record.mark).unwrap_or_default()
+}
+
+/// Returns the address of the machine that holds a node's identity.
+pub(crate) fn known_address(view: &View, node: NodeId) -> Option<&str> {
+    let key = node.to_string();
+    let recorded = view.get::<NodeMark>(&key).map(|record| record.address.as_str());
+    let announced = view.get::<Node>(&key).map(|node| node.cluster_address.as_str());
+    recorded.into_iter().chain(announced).find(|address| !address.is_empty())
+}
+
+/// Returns whether containers store data on the node. That data changes even while the cluster state does not.
+pub(crate) fn has_data(view: &View, node: NodeId) -> bool {
+    let keeps_data = |replica: &ReplicaDesired| {
+        let service =
+            view.spec(&replica.deployment, replica.revision).and_then(|spec| spec.services.get(&replica.service));
+        service.is_some_and(ServiceSpec::keeps_data)
+    };
+    view.on_node::<VolumeCopy>(node).any(|copy| copy.is_written && !copy.is_superseded())
+        || view.on_node::<ReplicaDesired>(node).any(keeps_data)
+}
+
+pub(crate) fn is_only_voter(membership: &Membership, node: NodeId) -> bool {
+    matches!(membership.voter_sets.as_slice(), [set] if set.node_ids == [node.0])
+}
+
+/// Returns whether the evidence proves that a disk was restored from a snapshot. The disk has this sequence number, a
+/// vote in this term, and a log that ends at `last`.
+pub(crate) fn is_restored(evidence: Evidence, sequence_number: SequenceNumber, term: u64, last: LogId) -> bool {
+    // The leader of a later term may legitimately have replaced the entry, if it was never committed.
+    let lost_entry = evidence.acknowledged.is_some_and(|entry| term <= entry.term && rank(last) < rank(entry));
+    lost_entry || sequence_number.lacks(evidence.mark.into())
+}
+
+/// Returns whether `requester` is a clone, given that `other` responds at the node's known address and `known` is the
+/// node's committed sequence number.
+pub(crate) fn is_clone(requester: &MachineInfo, other: &MachineInfo, known: SequenceNumber) -> bool {
+    // A machine whose sequence number is higher than both has taken over, and the evaluating node has missed that.
+    let has_taken_over = requester.mark.count > known.count.max(other.mark.count);
+    // If the addresses are equal, it is the same machine, still reachable at its old address.
+    other.address != requester.address && !other.is_copy && !has_taken_over
+}
+
+/// Returns whether the only voter has lost one of its own sequence numbers that a learner knows.
+fn has_lost_sequence_number(voter: &CheckReply, learner: Evidence) -> bool {
+    let on_disk = SequenceNumber::from(voter.machine.mark);
+    let has_lost_only_file = on_disk.count == 0 && voter.evidence.mark.count > 0;
+    !has_lost_only_file && on_disk.lacks(learner.mark.into())
+}
+
+/// The minimum term and log position at which a restored node takes part in Raft. It covers every relevant vote and
+/// entry that the node has lost.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Floor {
+    pub term: u64,
+    pub last: LogId,
+    /// The learners that have applied entries which no voter has anymore.
+    pub ahead: BTreeSet<NodeId>,
+}
+
+impl Floor {
+    /// Computes the floor of the node `own` from its own state and the other nodes' responses. Returns `None` until
+    /// enough voters have responded.
+    ///
+    /// Every quorum that the node was part of must contain another voter that has responded and has lost nothing. Once
+    /// all voters have responded, nothing more can be learned, whatever they have lost. This lets a cluster continue
+    /// after all its servers were restored from snapshots. `nodes_ahead` are the nodes that have applied an entry that
+    /// this node lacks.
+    pub(crate) fn of(
+        own: NodeId,
+        state: &CheckReply,
+        replies: &BTreeMap<NodeId, CheckReply>,
+        nodes_ahead: &BTreeSet<NodeId>,
+    ) -> Option<Floor> {
+        // The node's own membership is as old as its disk.
+        let newest = replies.values().max_by_key(|reply| rank(reply.last))?;
+        let sets = &std::cmp::max_by_key(newest, state, |reply| rank(reply.last)).membership.voter_sets;
+        let mut voters = Vec::new();
+        for set in sets {
+            let others = set.node_ids.iter().map(|id| NodeId(*id)).filter(|node| *node != own);
+            let responded: Vec<&CheckReply> = others.clone().filter_map(|node| replies.get(&node)).collect();
+            let reliable = responded.iter().filter(|reply| !reply.machine.is_put_back).count();
+            if responded.len() < others.count() && reliable < set.node_ids.len().div_ceil(2) {
+                return None;
+            }
+            voters.extend(responded);
+        }
+        let is_ahead = |node: &NodeId, reply: &CheckReply| {
+            voters.is_empty() && (nodes_ahead.contains(node) || has_lost_sequence_number(state, reply.evidence))
+        };
+        let ahead = replies.iter().filter(|(node, reply)| is_ahead(node, reply)).map(|(node, _)| *node).collect();
+        let all = voters.iter().copied().chain([state]);
+        let term = all.clone().map(|reply| reply.term).max()?;
+        let last = all.map(|reply| reply.last).max_by_key(|id| rank(*id))?;
+        if sets.is_empty() {
+            return None;
+        }
+        Some(Floor { term, last, ahead })
+    }
+
+    /// Returns whether the node may send or serve this request.
+    pub(crate) fn allows(&self, call: &PeerCall) -> bool {
+        let has_log = |last: Option<LogId>| rank(last.unwrap_or_default()) >= rank(self.last);
+        match call {
+            // A pre-vote commits no node to anything, and a candidate's term increases only afterward.
+            PeerCall::PreVote(request) => has_log(request.last),
+            PeerCall::Vote(request) => has_log(request.last) && request.vote.term > self.term,
+            PeerCall::Append(request) => request.vote.term >= self.term,
+            PeerCall::Snapshot(chunk) => chunk.vote.term >= self.term,
+            PeerCall::Transfer(_) => false,
+            PeerCall::Propose(_) | PeerCall::Proposals(_) | PeerCall::ReadIndex(_) | PeerCall::Check(_) => true,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,179 @@
+//! Rotates the cluster's data key, and re-encrypts all values with the new key.
+//!
+//! The first step generates a key with copies for the current nodes. Later steps re-encrypt the values, and the last
+//! deletes the old keys. Each step is a transaction, so a new leader resumes where the previous one stopped.
+//! [`plan_rotation`] computes the next step. A rotation starts automatically when a removed node has a copy of the
+//! newest key.
+//!
+//! Invariants:
+//! - A data key is deleted only when no value is encrypted with it.
+//! - A join and the creation of a key conflict with each other: both write the newest data key's record and check that
+//!   it is unchanged.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use jaco_identity::{DataKey, DataKeyCopy, EncryptionPublicKey};
+use jaco_state::{Leadership, RequestId, Transaction, View, commit};
+use jaco_task::{LoopSpec, Supervisor};
+use jaco_types::{Actor, Authority, Component, Node, RecoveryRecipient, UserError};
+use tokio::time::Instant;
+
+use crate::encrypted_records::{oldest_in_use, reencrypt};
+use crate::encrypted_revisions::encrypt_plaintext_revisions;
+use crate::encryption::Encryption;
+use crate::enrollment::Enrollment;
+use crate::error::{ClusterError, InternalError, Step};
+use crate::wake::wake_on_changes;
+
+type Record = jaco_types::DataKey;
+
+/// Name of the data key rotation loop.
+pub const DATA_KEY_LOOP: &str = "data-key";
+/// Maximum delay before a new leader resumes a rotation.
+const LOOP_INTERVAL: Duration = Duration::from_secs(5);
+/// How long an operator's request waits for the rotation to finish: slightly less than the client's timeout.
+const ROTATION_TIMEOUT: Duration = Duration::from_secs(55);
+/// Maximum number of steps per pass. Their commits wake the loop for the next pass.
+const MAX_STEPS: usize = 16;
+
+fn failed(reason: impl std::fmt::Display) -> InternalError {
+    Step::RotateDataKey.failed(reason)
+}
+
+fn newest(view: &View) -> Option<&Record> {
+    view.list::<Record>().last()
+}
+
+/// Returns whether the newest data key must be rotated because a removed node has a copy of it.
+pub fn rotation_due(view: &View) -> bool {
+    newest(view).is_some_and(|record| record.copies.keys().any(|node| view.get::<Node>(node).is_none()))
+}
+
+/// Returns the next step of a rotation that is due or in progress. After that, returns steps that encrypt revisions
+/// that an older version stored in plaintext. Returns `None` when nothing is left to do. The leader's loop adds the
+/// term check.
+///
+/// Pure, except for generating random keys and nonces.
+///
+/// # Errors
+/// `internal` if this node has no copy of a key, or a value cannot be decrypted.
+pub fn plan_rotation(view: &View, encryption: &Encryption) -> Result<Option<Transaction>, UserError> {
+    if rotation_due(view) {
+        return rotate(view, encryption, Actor::System).map(Some);
+    }
+    let Some(newest) = newest(view) else { return Ok(None) };
+    let step = reencrypt(view, encryption, newest.epoch)?.or_else(|| drop_unused(view, newest.epoch));
+    step.map_or_else(|| encrypt_plaintext_revisions(view, encryption), |step| Ok(Some(step)))
+}
+
+/// Generates the next data key, with a copy for each node and for the recovery key. Once it is committed, new values
+/// are encrypted with it; [`plan_rotation`] returns the remaining steps.
+///
+/// # Errors
+/// `cluster_uninitialized` if there is no key yet; `internal` if the system random number generator fails.
+pub fn rotate(view: &View, encryption: &Encryption, actor: impl Into<Actor>) -> Result<Transaction, UserError> {
+    let none = || ClusterError::Uninitialized;
+    let cluster = view.cluster().ok_or_else(none)?;
+    let current = newest(view).ok_or_else(none)?;
+    let recovery = view.list::<RecoveryRecipient>().next().ok_or_else(none)?;
+    // A node that cannot decrypt the current values cannot re-encrypt them either, so fail before creating another key.
+    if encryption.keyring(view)?.get(current.epoch).is_none() {
+        return Err(failed(format!("this node has no copy of data key {}", current.epoch)).into());
+    }
+    let key = DataKey::generate(current.epoch.saturating_add(1)).map_err(failed)?;
+    let copy = |recipient: &str| {
+        let recipient: EncryptionPublicKey = recipient.parse().map_err(failed)?;
+        DataKeyCopy::encrypt(&key, &recipient, &cluster.cluster_id).map(|copy| copy.to_text()).map_err(failed)
+    };
+    let nodes = view.list::<Node>().filter(|node| !node.seal_key.is_empty());
+    let copies = nodes.map(|node| Ok((node.id.to_string(), copy(&node.seal_key)?)));
+    let record = Record {
+        epoch: key.epoch(),
+        copies: copies.collect::<Result<_, InternalError>>()?,
+        recovery: copy(&recovery.public_key)?,
+    };
+    let old = Record::key_of(current.epoch);
+    let new = Record::key_of(record.epoch);
+    let mut transaction = Transaction::new(actor);
+    transaction.check_unchanged::<Record>(old.clone(), view.version::<Record>(&old)).check_absent::<Record>(new);
+    transaction.audit("key_rotated", [("epoch", record.epoch.to_string())]);
+    // Rewrite the current key unchanged, so that a concurrent join conflicts and retries.
+    transaction.put(current.clone()).put(record);
+    Ok(transaction)
+}
+
+fn drop_unused(view: &View, newest: u64) -> Option<Transaction> {
+    let needed = oldest_in_use(view).unwrap_or(newest).min(newest);
+    let unused: Vec<u64> = view.list::<Record>().map(|record| record.epoch).filter(|epoch| *epoch < needed).collect();
+    if unused.is_empty() {
+        return None;
+    }
+    let mut transaction = Transaction::new(Actor::System);
+    check_authority(&mut transaction, view);
+    for epoch in unused {
+        let key = Record::key_of(epoch);
+        transaction.check_unchanged::<Record>(key.clone(), view.version::<Record>(&key)).delete::<Record>(key);
+    }
+    Some(transaction)
+}
+
+fn check_authority(transaction: &mut Transaction, view: &View) {
+    // The key of the singleton CA record.
+    transaction.check_unchanged::<Authority>("authority", view.version::<Authority>("authority"));
+}
+
+impl Enrollment {
+    /// Returns this node's access to encrypted values.
+    pub fn encryption(&self) -> &Encryption {
+        &self.encryption
+    }
+
+    /// Runs one pass of the leader's key rotation loop: commits the steps of [`plan_rotation`], each fenced by the
+    /// term. Does nothing on a follower.
+    ///
+    /// # Errors
+    /// Those of [`plan_rotation`], and write errors.
+    pub(crate) async fn advance_key_rotation(&self) -> Result<(), UserError> {
+        for _ in 0..MAX_STEPS {
+            let Leadership::Leader { term } = self.store.leadership() else { return Ok(()) };
+            let Some(mut step) = plan_rotation(&self.store.view(), &self.encryption)? else { return Ok(()) };
+            step.check_term(term);
+            commit(&self.store, step).await.map_err(|error| error.user_error())?;
+        }
+        Ok(())
+    }
+
+    /// Starts the leader's key rotation loop. Must be called inside a tokio runtime.
+    pub fn spawn_rotation(&self, supervisor: &Supervisor) {
+        let (enrollment, store) = (self.clone(), Arc::clone(&self.store));
+        let pass = move |_context| {
+            let enrollment = enrollment.clone();
+            async move { enrollment.advance_key_rotation().await }
+        };
+        supervisor.spawn_woken_loop(LoopSpec::new(DATA_KEY_LOOP, LOOP_INTERVAL), pass, move |wake| {
+            wake_on_changes(Arc::clone(&store), wake, Component::Rotation)
+        });
+    }
+
+    /// Generates a new data key, and waits until the leader has re-encrypted all values and deleted the old keys.
+    /// Returns the new key's epoch. A retried request does not create another key.
+    ///
+    /// # Errors
+    /// Those of [`rotate`], and write errors; `outcome_unknown` if the leader does not finish in time.
+    pub async fn rotate_key(&self, actor: &str, request_id: Option<RequestId>) -> Result<u64, UserError> {
+        self.commit(request_id, |view| rotate(view, &self.encryption, actor).map(Some)).await?;
+        let mut view = self.store.view();
+        let epoch = newest(&view).ok_or_else(|| failed("the new key was not stored"))?.epoch;
+        let deadline = Instant::now() + ROTATION_TIMEOUT;
+        while view.list::<Record>().any(|key| key.epoch < epoch) {
+            let next = tokio::time::timeout_at(deadline, self.store.reached(view.index() + 1)).await;
+            let unfinished = ClusterError::RotationUnfinished { epoch, loop_name: DATA_KEY_LOOP };
+            view = next.map_err(|_elapsed| unfinished)?.map_err(|error| error.user_error())?;
+        }
+        Ok(epoch)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,114 @@
+//! Collects the placement constraints of each service in a deployment: everything that binds its replicas to nodes or
+//! excludes them from nodes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jaco_state::View;
+use jaco_types::{DeploymentSpec, NodeId, ReplaceOrder, ReplicaDesired, Reschedule, ServiceName, ServiceSpec};
+
+use crate::admission::{self, Excluded, Exclusion};
+use crate::affinity::SharedNodes;
+use crate::cluster::Cluster;
+use crate::data::{self, ReplicaData};
+use crate::dependencies::colocated_services;
+use crate::rejection::BoundBy;
+
+/// The placement constraints of one service.
+#[derive(Debug, Default)]
+pub(crate) struct PlacementConstraints<'a> {
+    /// Whether another service shares this service's namespaces or volumes.
+    pub(crate) has_followers: bool,
+    /// Whether another service waits for this one to complete. Like a migration, it must not run twice concurrently.
+    pub(crate) is_awaited: bool,
+    /// The node for new replicas, if the service must be co-located with other services.
+    pub(crate) shared_node: Option<NodeId>,
+    /// The nodes that new replicas are excluded from.
+    pub(crate) excluded: Excluded<'a>,
+    /// The data of the service's replicas, by replica index.
+    pub(crate) data: BTreeMap<u32, ReplicaData>,
+    /// The nodes on which the service waits for a lost host's data, each with the reason.
+    pub(crate) waiting_nodes: BTreeMap<NodeId, String>,
+}
+
+impl<'a> PlacementConstraints<'a> {
+    /// Returns the constraints of each service. `existing` lists the deployment's replicas and their old copies.
+    pub(crate) fn of_services(
+        view: &View,
+        cluster: &Cluster<'_>,
+        spec: &'a DeploymentSpec,
+        existing: &[&ReplicaDesired],
+    ) -> BTreeMap<&'a ServiceName, Self> {
+        let by_service = by_service(existing);
+        let mut data = BTreeMap::new();
+        let mut excluded = BTreeMap::new();
+        for (name, service) in &spec.services {
+            let existing = by_service.get(name).map_or(&[][..], Vec::as_slice);
+            let own = data::nodes_of(view, (spec, name, service), cluster, existing);
+            let mut unfit = admission::excluded(view, cluster, spec, service);
+            if service.keeps_data() && service.placement.is_free() {
+                let is_there = |node: NodeId| {
+                    existing.iter().any(|record| record.node == node)
+                        || own.values().any(|data| data.node() == Some(node))
+                };
+                for node in cluster.nodes().filter(|node| view.awaits_data_acceptance(node.id) && !is_there(node.id)) {
+                    unfit.entry(node.id).or_insert(Exclusion::DataNotAccepted);
+                }
+            }
+            data.insert(name, own);
+            excluded.insert(name, unfit);
+        }
+        data::bind_colocated(spec, &mut data);
+        SharedNodes::share_exclusions(spec, cluster, &mut excluded);
+        let shared =
+            SharedNodes::choose(spec, cluster, existing, &data::without_replica(spec, &data, existing), &excluded);
+        let followed: BTreeSet<ServiceName> = spec.services.values().flat_map(colocated_services).collect();
+        let of_service = |(name, excluded)| {
+            let data = data.remove(name).unwrap_or_default();
+            let has_followers = followed.contains(name);
+            let is_awaited = spec.awaits_completion_of(name);
+            let waiting_nodes = data::awaited::waiting_nodes(view, spec, name);
+            (
+                name,
+                PlacementConstraints {
+                    has_followers,
+                    is_awaited,
+                    shared_node: shared.of(name),
+                    excluded,
+                    data,
+                    waiting_nodes,
+                },
+            )
+        };
+        excluded.into_iter().map(of_service).collect()
+    }
+
+    /// Whether a replica can start on another node while it is still running, without being separated from data or a
+    /// co-located service.
+    pub(crate) fn is_free(&self, service: &ServiceSpec) -> bool {
+        service.placement.is_free()
+            && service.move_order() == ReplaceOrder::StartFirst
+            && service.reschedule != Reschedule::Never
+            && colocated_services(service).is_empty()
+            && !self.has_followers
+            && !self.is_awaited
+            && self.data.is_empty()
+            && self.shared_node.is_none()
+    }
+
+    /// Returns the reason why the replica with this index gets no new container, if its data is unavailable.
+    pub(crate) fn missing_data(&self, number: u32) -> Option<&String> {
+        self.data.get(&number)?.missing.as_ref()
+    }
+
+    /// Returns the only node allowed for the replica with this index, if any, and the reason.
+    pub(crate) fn bound(&self, number: u32) -> Option<(NodeId, BoundBy)> {
+        let data_node = self.data.get(&number).and_then(ReplicaData::node);
+        data_node.map(|node| (node, BoundBy::Data)).or(self.shared_node.map(|node| (node, BoundBy::Services)))
+    }
+}
+
+pub(crate) fn by_service<'r>(replicas: &[&'r ReplicaDesired]) -> BTreeMap<&'r ServiceName, Vec<&'r ReplicaDesired>> {
+    let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    replicas.iter().for_each(|record| groups.entry(&record.service).or_default().push(*record));
+    groups
+}

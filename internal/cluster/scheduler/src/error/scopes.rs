@@ -1,0 +1,81 @@
+//! Defines the errors for a spec that exceeds the scope of a scoped token. The messages reveal nothing about other
+//! deployments.
+
+use jaco_types::{DeploymentName, Domain, NetworkName, Requester, SecretName, ServiceName, UserError};
+
+/// Something that a scoped identity may not add or do. The text is a fragment that the scope inserts into a full
+/// message.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ScopeViolation {
+    #[error("the cluster secret {0}")]
+    Secret(SecretName),
+    #[error("a secret, path, volume, network or domain for previews")]
+    PreviewRules,
+    #[error("{name} to the external network {network}")]
+    NameInNetwork { network: NetworkName, name: String },
+    #[error("the volume {volume}, whose `name` does not start with `{deployment}_` or `{deployment}-`")]
+    ForeignVolumeName { volume: String, deployment: DeploymentName },
+    #[error("the volume {0}, because that name is already in use")]
+    TakenVolume(String),
+    #[error("this bind mount of the host path {0}")]
+    Bind(String),
+    #[error("the container name {0}, because that name is already in use")]
+    ContainerName(String),
+    #[error("the route {domain}{path}, which overlaps a domain of another deployment")]
+    Route { domain: Domain, path: String },
+    #[error("the image {image:.200}, {objection}")]
+    Image { service: ServiceName, image: String, objection: ImageViolation },
+    #[error(
+        "may not run a node's local copy of {image:.200}; set `pull_policy: always` on service {service}, or have \
+         an unscoped identity apply it once"
+    )]
+    LocalCopy { service: ServiceName, image: String },
+    #[error("may not create previews of {0}")]
+    PreviewOf(DeploymentName),
+    #[error("may apply {0} only with --preview")]
+    NotAsPreview(DeploymentName),
+}
+
+/// Why a scoped identity may not reference an image.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ImageViolation {
+    #[error("which Docker may interpret as an image ID unless it has a tag")]
+    MayBeId,
+    #[error("which does not name a repository")]
+    NoRepository,
+    #[error("because such names are reserved for the cluster")]
+    ReservedName,
+    #[error("which belongs to another deployment")]
+    ForeignDigest,
+    #[error("which was pushed for all deployments")]
+    PushedForAll,
+    #[error("whose registry runs on the node itself or in a container")]
+    LocalRegistry,
+    #[error("whose repository belongs to another deployment and is accessed with the cluster's registry credentials")]
+    ForeignRepository,
+}
+
+impl ScopeViolation {
+    /// Returns the `permission_denied` error for this requester. This is not a `From` implementation because the
+    /// message names the requester's scope.
+    pub(crate) fn to_user_error(&self, by: &Requester) -> UserError {
+        let text = self.to_string();
+        let adds = |field| by.deployments.denied_to_add(&by.identity, field, &text);
+        let does = || by.deployments.denied(&by.identity, &text);
+        match self {
+            ScopeViolation::Secret(_) => adds("secrets"),
+            ScopeViolation::PreviewRules => adds("previews"),
+            ScopeViolation::NameInNetwork { .. } => adds("networks"),
+            ScopeViolation::ForeignVolumeName { .. } | ScopeViolation::TakenVolume(_) | ScopeViolation::Bind(_) => {
+                adds("volumes")
+            }
+            ScopeViolation::ContainerName(_) => adds("container_name"),
+            ScopeViolation::Route { .. } => adds("routes"),
+            ScopeViolation::Image { service, .. } => adds("image").with("service", service),
+            ScopeViolation::LocalCopy { service, image } => {
+                does().with("field", "pull_policy").with("service", service).with("image", image)
+            }
+            ScopeViolation::PreviewOf(_) | ScopeViolation::NotAsPreview(_) => does(),
+        }
+    }
+}

@@ -1,0 +1,52 @@
+//! Formats the messages about nodes that were cloned or restored from a snapshot.
+
+use jaco_consensus::SelfCheckFinding;
+use jaco_state::View;
+use jaco_types::{DATA_WAITS_DETAIL, ErrorCode, Node, NodeId, NodeMark, SNAPSHOT_RESTORED_DETAIL, UserError};
+
+const RESTORED_MESSAGE: &str = "the node was restored from a snapshot, and does not count toward the quorum until the other \
+                        voters have responded and it has caught up";
+const EXCLUDED_HINT: &str = "and is excluded from the cluster; run `sudo jaco node reset` on it, or shut it down";
+
+/// Describes a node that cannot reach any other node from its new address. Completes "this node has …".
+pub const UNCONFIRMED: &str = "a new address, and no other node responds; it may be a clone, so it starts nothing \
+                               until another node responds. If the other nodes are permanently lost, run `sudo jaco \
+                               cluster recover`";
+
+/// Returns the error that a clone of the node at `original` responds with.
+pub fn clone_error(original: &str) -> UserError {
+    let text = format!(
+        "this host is a clone of the node at {original}, so it starts nothing; to use it as a new node, run `sudo \
+         jaco node reset` here, then join it to the cluster"
+    );
+    UserError::new(ErrorCode::NodeIsCopy, text).with("original", original)
+}
+
+/// Returns the problem that `doctor` shows on a node that is waiting at a new address, which would otherwise look like
+/// a mesh failure. Only that node has this sighting.
+pub(crate) fn unconfirmed(sightings: &[(NodeId, SelfCheckFinding)]) -> Option<(String, String)> {
+    let (key, text) = unconfirmed_detail();
+    sightings.iter().any(|(_, sighting)| *sighting == SelfCheckFinding::Unconfirmed).then(|| (key.to_owned(), text))
+}
+
+fn unconfirmed_detail() -> (&'static str, String) {
+    ("unconfirmed", format!("the node has {UNCONFIRMED}"))
+}
+
+/// Returns the node status details that follow from the node's sequence number record and from what other hosts
+/// reported to this node.
+pub(crate) fn details(view: &View, sightings: &[(NodeId, SelfCheckFinding)], node: &Node) -> Vec<(String, String)> {
+    let record = view.get::<NodeMark>(&node.id.to_string());
+    let hostname = node.hostname.as_str();
+    let waits =
+        record.filter(|record| record.data_waits).map(|_| (DATA_WAITS_DETAIL, NodeMark::data_waits_message(hostname)));
+    let ahead = record.filter(|record| record.is_ahead).map(|_| ("left_out", NodeMark::excluded_message(hostname)));
+    let seen = sightings.iter().filter(|(seen, _)| *seen == node.id).map(|(_, sighting)| match sighting {
+        SelfCheckFinding::Restored => (SNAPSHOT_RESTORED_DETAIL, RESTORED_MESSAGE.to_owned()),
+        SelfCheckFinding::Unconfirmed => unconfirmed_detail(),
+        SelfCheckFinding::Cloned(address) => {
+            ("copy", format!("a clone of this node is running at {address} {EXCLUDED_HINT}"))
+        }
+    });
+    seen.chain(waits).chain(ahead).map(|(key, text)| (key.to_owned(), text)).collect()
+}

@@ -1,0 +1,78 @@
+//! Defines the two parsing modes for a project, and the marker that records the mode in the compose YAML sent to the
+//! daemon.
+//!
+//! Deployments that predate the `compose` mode must not change unexpectedly, so `jaco apply` keeps the `earlier` mode
+//! for a deployment whose YAML has no marker.
+
+use crate::yaml::{Budget, Node, emit, load};
+
+/// The top-level key that marks a document parsed in `compose` mode. Only its presence matters, because its value may
+/// be redacted for some callers.
+pub(super) const MARKER: &str = "x-jaco-reading";
+
+/// A parsing mode for a project. `docs/reference/environment.md` lists the differences.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum ParsingMode {
+    /// Parse the project as Docker Compose does.
+    #[default]
+    Compose,
+    /// Parse the project as earlier versions of JACO did.
+    Earlier,
+}
+
+impl ParsingMode {
+    /// All parsing modes.
+    pub const ALL: [ParsingMode; 2] = [ParsingMode::Compose, ParsingMode::Earlier];
+
+    /// Returns the name of the mode in `jaco.yaml`.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            ParsingMode::Compose => "compose",
+            ParsingMode::Earlier => "earlier",
+        }
+    }
+
+    /// Returns the mode with the given name.
+    pub fn parse(word: &str) -> Option<ParsingMode> {
+        ParsingMode::ALL.into_iter().find(|reading| reading.as_str() == word)
+    }
+
+    /// Returns the mode recorded in a submitted compose document.
+    pub fn of_text(compose_yaml: &str) -> ParsingMode {
+        if compose_yaml.lines().any(|line| line.trim_start_matches("# ").starts_with(MARKER)) {
+            ParsingMode::Compose
+        } else {
+            ParsingMode::Earlier
+        }
+    }
+}
+
+/// Returns the comment lines in which `jaco` records state for the next apply. They contain no secrets.
+pub fn client_comments(compose_yaml: &str) -> impl Iterator<Item = &str> {
+    compose_yaml
+        .lines()
+        .filter(|line| *line == format!("# {MARKER}: compose") || line.starts_with(EMPTY_COMMENT_PREFIX))
+}
+
+/// The prefix of the comment that records a missing directory, which is mounted empty.
+const EMPTY_COMMENT_PREFIX: &str = "# x-jaco-empty: ";
+
+/// Returns the comment that records that the directory at `path` is missing and mounted empty.
+pub fn empty_comment(path: &str) -> String {
+    format!("{EMPTY_COMMENT_PREFIX}{}", path.escape_default())
+}
+
+/// Adds the [`ParsingMode::Compose`] marker to a compose document. A comment leaves the document otherwise unchanged, but
+/// daemons that predate this mode strip comments from the documents that they return. The marker is therefore a key if
+/// the mode `matters`.
+pub fn with_mode_marker(compose_yaml: &str, matters: bool) -> String {
+    if !matters && compose_yaml.ends_with('\n') {
+        return format!("{compose_yaml}# {MARKER}: compose\n");
+    }
+    let Ok(mut tree) = load("compose.yaml", compose_yaml.as_bytes(), Budget::default()) else {
+        return compose_yaml.to_owned();
+    };
+    let at = tree.at.clone();
+    tree.set(MARKER, &at, Node::string(ParsingMode::Compose.as_str(), &at));
+    emit(&tree)
+}

@@ -1,0 +1,302 @@
+//! Pings the other nodes over the mesh to detect unresponsive ones within seconds, as long as the cluster has replicas.
+//!
+//! A node probes one peer per second, so the cost does not grow with the cluster. After a missed probe, it probes all
+//! peers. A partitioned node thus detects and reports its state immediately, and the other nodes avoid it before they
+//! are due to probe it.
+//!
+//! Hardened hosts ignore ICMP echo requests, so a probe counts as missed only if the peer also ignores a TCP connection
+//! attempt.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use jaco_runtime::NetworkProblem;
+use jaco_state::View;
+use jaco_task::{LoopBody, TaskContext};
+use jaco_types::{NodeId, NodeState, NodeStatus, PingResults, ReplicaDesired};
+use tokio::time::Instant;
+
+use crate::error::LoopError;
+use crate::host::Host;
+use crate::mesh::config::Peer;
+use crate::packet_loss::{self, LinkQuality};
+use crate::probe::{self, responds_to_connect};
+use crate::shared::{Shared, replace};
+
+pub(super) const INTERVAL: Duration = Duration::from_secs(1);
+/// The interval while there is nothing to probe.
+const IDLE_INTERVAL: Duration = Duration::from_secs(3);
+/// A node that is down and has not responded for this long is probed only at this interval, because each miss delays
+/// the other probes by a second.
+const DOWN_INTERVAL: Duration = Duration::from_secs(25);
+/// The timeout for a new peer's first response. The peer must learn this node's key first.
+const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The timeout for a node that is already suspect. A miss resets its connections, which a single lost packet must not
+/// cause.
+const SUSPECT_TIMEOUT: Duration = Duration::from_secs(3);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
+/// How long a node must be unresponsive to count toward the report. By then, the leader has detected a node that is
+/// completely down.
+const REPORT_DELAY: Duration = Duration::from_secs(5);
+const ISOLATED: &str = "most nodes are not responding over the mesh; open the mesh UDP port in both directions";
+const LOSSY: &str =
+    "high packet loss to most nodes; check the interface for errors with `ip -s link`, and check the network";
+
+struct Probed {
+    at: Instant,
+    has_ever_responded: bool,
+    /// The time of the first miss since its last response.
+    missed_since: Option<Instant>,
+}
+
+/// The last probe of each peer. Pure except for the clock.
+#[derive(Default)]
+struct Probes {
+    peers: BTreeMap<NodeId, Probed>,
+    has_new_miss: bool,
+}
+
+fn status(view: &View, node: NodeId) -> Option<&NodeStatus> {
+    view.get(&node.to_string())
+}
+
+impl Probes {
+    /// Drops all nodes except `peers`, and returns those that are due for a probe.
+    fn due(&mut self, view: &View, peers: &[NodeId]) -> Vec<NodeId> {
+        self.peers.retain(|node, _| peers.contains(node));
+        let at = Instant::now();
+        for node in peers {
+            self.peers.entry(*node).or_insert(Probed { at, has_ever_responded: false, missed_since: Some(at) });
+        }
+        let responding = self.peers.iter().filter(|(_, probed)| probed.missed_since.is_none());
+        let next = responding.min_by_key(|(_, probed)| probed.at).map(|(node, _)| *node);
+        let is_due = |node: &NodeId| {
+            let (Some(probed), Some(status)) = (self.peers.get(node), status(view, *node)) else { return true };
+            match probed.missed_since {
+                Some(since) if status.state == NodeState::Down && since.elapsed() >= DOWN_INTERVAL => {
+                    probed.at.elapsed() >= DOWN_INTERVAL
+                }
+                Some(_) => true,
+                None => self.has_new_miss || status.is_unresponsive() || next == Some(*node),
+            }
+        };
+        peers.iter().copied().filter(is_due).collect()
+    }
+
+    fn record(&mut self, results: impl IntoIterator<Item = (NodeId, bool)>) {
+        let at = Instant::now();
+        self.has_new_miss = false;
+        for (node, has_responded) in results {
+            let Some(probed) = self.peers.get_mut(&node) else { continue };
+            self.has_new_miss |= !has_responded && probed.missed_since.is_none();
+            probed.at = at;
+            probed.has_ever_responded |= has_responded;
+            probed.missed_since = if has_responded { None } else { probed.missed_since.or(Some(at)) };
+        }
+    }
+
+    /// A new peer counts as responding.
+    fn is_responding(&self, node: NodeId) -> bool {
+        self.peers.get(&node).is_some_and(|probed| probed.missed_since.is_none() || !probed.has_ever_responded)
+    }
+
+    fn pings(&self, view: &View) -> PingResults {
+        let responds = |node: NodeId, probed: &Probed| {
+            let is_suspect =
+                status(view, node).is_some_and(|status| status.is_unresponsive() || !status.conditions().can_serve());
+            let timeout = match (probed.has_ever_responded, is_suspect) {
+                (false, _) => FIRST_RESPONSE_TIMEOUT,
+                (true, true) => SUSPECT_TIMEOUT,
+                (true, false) => Duration::ZERO,
+            };
+            probed.missed_since.is_none_or(|since| since.elapsed() < timeout)
+        };
+        self.peers.iter().map(|(node, probed)| (*node, responds(*node, probed))).collect()
+    }
+
+    /// Whether most of the nodes that are in contact with the leader do not respond to this node.
+    fn is_isolated(&self, view: &View) -> bool {
+        let pings = self.pings(view);
+        let in_contact =
+            self.peers.iter().filter(|(node, _)| status(view, **node).is_some_and(|status| !status.is_unresponsive()));
+        let is_overdue = |(node, probed): &(&NodeId, &Probed)| {
+            pings.get(node) == Some(&false) && probed.missed_since.is_some_and(|since| since.elapsed() >= REPORT_DELAY)
+        };
+        2 * in_contact.clone().filter(is_overdue).count() > in_contact.count()
+    }
+}
+
+pub(super) struct Pass {
+    shared: Arc<Shared>,
+    host: Arc<Host>,
+    probes: Probes,
+    link: LinkQuality,
+}
+
+impl Pass {
+    pub(super) fn new(shared: Arc<Shared>, host: Arc<Host>) -> Self {
+        Pass { shared, host, probes: Probes::default(), link: LinkQuality::default() }
+    }
+
+    /// Probes these peers. Returns whether any peer responded after a lost ping or a missed probe.
+    async fn probe(&mut self, peers: Vec<Peer>) -> std::io::Result<bool> {
+        if peers.is_empty() {
+            return Ok(false);
+        }
+        let all = peers.clone();
+        let responding = &tokio::task::spawn_blocking(move || probe::responding(&all)).await??;
+        let results = peers.iter().map(|peer| async move {
+            (
+                peer.node,
+                responding.contains_key(&peer.address) || responds_to_connect(peer.address, CONNECT_TIMEOUT).await,
+            )
+        });
+        let results = join_all(results).await;
+        // This is the only sign of packet loss among hosts that ignore ICMP.
+        let is_back = results.iter().any(|(node, has_responded)| *has_responded && !self.probes.is_responding(*node));
+        self.probes.record(results);
+        self.publish();
+        Ok(is_back || responding.values().any(|has_lost_first| *has_lost_first))
+    }
+
+    fn publish(&self) {
+        let pings = self.probes.pings(&self.shared.options.store.view());
+        self.shared.options.pings.send_if_modified(|known| replace(known, pings.clone()));
+        self.shared.set_local(|local| &mut local.pings, pings);
+    }
+}
+
+impl LoopBody for Pass {
+    type Error = LoopError;
+
+    fn period(&self) -> Option<Duration> {
+        self.probes.peers.is_empty().then_some(IDLE_INTERVAL)
+    }
+
+    async fn run(&mut self, context: &TaskContext) -> Result<(), LoopError> {
+        let store = Arc::clone(&self.shared.options.store);
+        let mut peers = self.host.peers.borrow().clone();
+        if store.view().count::<ReplicaDesired>() == 0 {
+            peers.clear();
+        }
+        let due = self.probes.due(&store.view(), &Vec::from_iter(peers.iter().map(|peer| peer.node)));
+        let due = Vec::from_iter(peers.iter().filter(|peer| due.contains(&peer.node)).cloned());
+        // Without an entry, a node that is down counts as lost.
+        self.publish();
+        let probing = async {
+            if self.probe(due).await? || self.link.needs_recheck() {
+                peers.retain(|peer| self.probes.is_responding(peer.node));
+                self.link.record(&packet_loss::measure(peers.iter().map(|peer| peer.address).collect()).await);
+            }
+            Ok(())
+        };
+        let Some(result) = context.shutdown.run_until_cancelled(probing).await else { return Ok(()) };
+        result.map_err(LoopError::Probe)?;
+        self.shared.report(NetworkProblem::PacketLoss, self.link.is_lossy.then_some(LOSSY));
+        self.shared.report(NetworkProblem::MeshIsolated, self.probes.is_isolated(&store.view()).then_some(ISOLATED));
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{Namespace, TestCluster};
+
+    /// Node 1 of four.
+    struct Prober {
+        cluster: TestCluster,
+        probes: Probes,
+    }
+
+    impl Prober {
+        fn new() -> Prober {
+            let cluster = TestCluster::new(4, "10.244.0.0/16");
+            (2..=4).for_each(|node| cluster.set_state(node, NodeState::Ready));
+            Prober { cluster, probes: Probes::default() }
+        }
+
+        /// Runs one pass per second for `seconds`, and returns the nodes that the last pass probed.
+        async fn passes(&mut self, seconds: u64, unresponsive: &[u64]) -> Vec<u64> {
+            let mut due = Vec::new();
+            for _ in 0..seconds {
+                tokio::time::advance(INTERVAL).await;
+                due = self.probes.due(&self.cluster.view(), &[2, 3, 4].map(NodeId));
+                self.probes.record(due.iter().map(|node| (*node, !unresponsive.contains(&node.0))));
+            }
+            due.iter().map(|node| node.0).collect()
+        }
+
+        fn pings(&self) -> PingResults {
+            self.probes.pings(&self.cluster.view())
+        }
+
+        fn is_isolated(&self) -> bool {
+            self.probes.is_isolated(&self.cluster.view())
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn peers_are_probed_round_robin_until_one_misses_a_ping() {
+        let mut prober = Prober::new();
+        for (unresponsive, probed) in
+            [(&[][..], &[2, 3, 4][..]), (&[], &[2]), (&[3], &[3]), (&[3], &[2, 3, 4]), (&[3], &[2, 3])]
+        {
+            assert_eq!(prober.passes(1, unresponsive).await, probed);
+        }
+        assert_eq!(prober.pings(), PingResults::from([(NodeId(2), true), (NodeId(3), false), (NodeId(4), true)]));
+        prober.cluster.set_state(3, NodeState::Down);
+        prober.cluster.set_state(2, NodeState::Unreachable);
+        assert_eq!(prober.passes(1, &[3]).await, [2, 3, 4]);
+        assert!(!prober.passes(30, &[3]).await.contains(&3), "a node that stays down is probed rarely");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn one_lost_probe_does_not_reset_connections_to_a_node_with_an_unresponsive_daemon() {
+        let mut prober = Prober::new();
+        prober.cluster.set_state(2, NodeState::Down);
+        for (seconds, unresponsive, responds) in [(1, &[][..], true), (3, &[2], true), (1, &[2], false), (1, &[], true)]
+        {
+            prober.passes(seconds, unresponsive).await;
+            assert_eq!(prober.pings()[&NodeId(2)], responds);
+        }
+    }
+
+    #[test]
+    fn host_that_ignores_icmp_responds_to_a_connection_attempt() {
+        let Some(namespace) = Namespace::new("a_host_that_ignores_icmp_answers_an_attempt_to_connect") else { return };
+        let responds = || {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+            runtime.block_on(responds_to_connect(std::net::Ipv4Addr::LOCALHOST, CONNECT_TIMEOUT))
+        };
+        namespace.shell("ip link set lo up; echo 1 >/proc/sys/net/ipv4/icmp_echo_ignore_all");
+        assert!(namespace.inside(responds));
+        namespace.shell("nft 'table inet other { chain input { type filter hook input priority 0; policy drop; }; }'");
+        assert!(!namespace.inside(responds));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn node_is_isolated_when_most_live_nodes_keep_missing_pings() {
+        let mut prober = Prober::new();
+        prober.passes(1, &[]).await;
+        prober.passes(60, &[2]).await;
+        assert!(!prober.is_isolated(), "one of three");
+        prober.passes(3, &[2, 3]).await;
+        assert!(!prober.is_isolated());
+        prober.passes(5, &[2, 3]).await;
+        assert!(prober.is_isolated());
+        prober.cluster.set_state(2, NodeState::Down);
+        assert!(!prober.is_isolated(), "one of two");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn new_peer_has_a_grace_period_for_its_first_response() {
+        let mut prober = Prober::new();
+        prober.passes(9, &[2, 3, 4]).await;
+        assert!(prober.pings().values().all(|responds| *responds) && !prober.is_isolated());
+        prober.passes(2, &[2, 3, 4]).await;
+        assert!(prober.is_isolated());
+    }
+}

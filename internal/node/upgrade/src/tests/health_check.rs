@@ -1,0 +1,128 @@
+//! Tests which new daemons pass the post-upgrade health check, and that all others are rolled back.
+
+use std::time::Duration;
+
+use jaco_types::{ErrorCode, UserError};
+use tokio::time::Instant;
+
+use super::node::Node;
+use super::server::Server;
+use super::{NEW, OLD, PLAIN, assert_error, restarted};
+
+#[track_caller]
+fn assert_health_check_failed(error: &UserError, reason: &str, state: &str) {
+    let message = format!("0.2.1 does not work: {reason}. {state}; `journalctl -u jaco` on that node shows more");
+    assert_error(error, ErrorCode::UpgradeFailed, &message);
+}
+
+/// Installs a release whose daemon has this behavior, and expects a rollback after this many seconds.
+async fn assert_rolls_back(behavior: &str, reason: &str, seconds: u64) -> Node {
+    let node = Node::new();
+    let before = node.files();
+    let begun = Instant::now();
+    let error = node.install(&PLAIN, &Server::with_daemon(behavior)).await.unwrap_err();
+    assert_health_check_failed(&error, reason, "0.2.0 runs again");
+    assert_eq!(begun.elapsed(), Duration::from_secs(seconds));
+    assert_eq!([&error.details["restarted"], &error.details["rolled_back"]], ["true", "true"]);
+    assert_eq!(node.files_in_use(), before);
+    assert_eq!(node.read("bin/jacod.prev"), "0.2.0 works", "the scripts of a package know an upgrade by it");
+    assert_eq!(node.running_version().unwrap(), OLD);
+    assert_eq!(node.notes.borrow().last().unwrap(), "The new daemon does not work; going back");
+    node
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_that_does_not_start_is_rolled_back_immediately() {
+    let node = assert_rolls_back("fails", "the store cannot be read", 0).await;
+    assert_eq!(*node.calls.borrow(), ["take turn", "reload", "restart", "reload", "restart", "end turn"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_that_hangs_is_killed_and_rolled_back_after_a_minute() {
+    let node = assert_rolls_back("hangs", "after 60 s it does not answer", 60).await;
+    assert_eq!(*node.calls.borrow(), ["take turn", "reload", "restart", "kill", "reload", "restart", "end turn"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_that_never_responds_is_rolled_back() {
+    assert_rolls_back("mute", "after 60 s no answer", 60).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_whose_node_does_not_become_ready_is_rolled_back() {
+    assert_rolls_back("unready", "after 60 s its node is not ready", 60).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_that_exits_early_is_rolled_back_even_if_systemd_restarts_it() {
+    assert_rolls_back("exits", "its process has ended", 3).await;
+    assert_rolls_back("crashes", "its process has ended", 3).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_stable_period_counts_from_the_last_failure() {
+    for (behavior, milliseconds) in [("works", 5_000), ("slow", 24_750)] {
+        let begun = Instant::now();
+        assert_eq!(Node::new().install(&PLAIN, &Server::with_daemon(behavior)).await, restarted(OLD, NEW));
+        assert_eq!(begun.elapsed(), Duration::from_millis(milliseconds));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_is_not_blamed_for_a_node_that_was_not_ready_before() {
+    for before in ["unready", "mute"] {
+        let node = Node::with_daemon(before);
+        assert_eq!(node.install(&PLAIN, &Server::with_daemon("unready")).await, restarted(OLD, NEW));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_unit_that_starts_another_binary_fails_the_health_check() {
+    let mut node = Node::new();
+    node.unit_starts = Some("0.2.0 works".into());
+    let error = node.install(&PLAIN, &Server::good()).await.unwrap_err();
+    assert_health_check_failed(&error, "jaco.service runs another jacod, 0.2.0", "0.2.0 runs again");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rollback_leaves_the_units_of_other_software_alone() {
+    let node = Node::new();
+    node.write("units/other.service", "current");
+    node.write("units/other.service.prev", "previous");
+    node.install(&PLAIN, &Server::with_daemon("fails")).await.unwrap_err();
+    assert_eq!([node.read("units/other.service"), node.read("units/jaco.service")], ["current", OLD]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_previous_daemon_gets_two_tries() {
+    let reason = "the store cannot be read";
+    let mut node = Node::new();
+    node.failing_restarts = vec![2];
+    let error = node.install(&PLAIN, &Server::with_daemon("fails")).await.unwrap_err();
+    assert_health_check_failed(&error, reason, "0.2.0 runs again");
+
+    let mut node = Node::new();
+    node.failing_restarts = vec![2, 3];
+    let error = node.install(&PLAIN, &Server::with_daemon("fails")).await.unwrap_err();
+    assert_health_check_failed(&error, reason, &format!("Going back failed too: {reason}"));
+    assert_eq!(error.details["rolled_back"], "false");
+    assert_eq!(node.read("bin/jacod"), "0.2.0 works", "the next boot starts it");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rollback_fails_if_the_previous_daemon_does_not_respond() {
+    let error = Node::with_daemon("mute").install(&PLAIN, &Server::with_daemon("fails")).await.unwrap_err();
+    assert_health_check_failed(&error, "the store cannot be read", "Going back failed too: no answer");
+    assert_eq!(error.details["rolled_back"], "false");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rollback_fails_without_previous_files() {
+    let node = Node::new();
+    node.write("bin/jacod", "0.2.1 fails");
+    let error = crate::restart_after_package(Duration::ZERO, &node.layout, &node).await.unwrap_err();
+    let missing = format!("{}: No such file or directory (os error 2)", node.path("bin/jacod.prev").display());
+    assert_health_check_failed(&error, "the store cannot be read", &format!("Going back failed too: {missing}"));
+    assert_eq!(error.details["rolled_back"], "false");
+    assert_eq!(*node.calls.borrow(), ["take turn", "reload", "restart", "end turn"]);
+}

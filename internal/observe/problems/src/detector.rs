@@ -1,0 +1,110 @@
+//! Collects health data from all nodes, and uses it to detect problems.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use jaco_proto::v1;
+use jaco_state::{BoxFuture, Clock, View};
+use jaco_types::{Hostname, Node, NodeId, NodeStatus, UserError};
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+
+use crate::nodes::no_quorum;
+use crate::problem::Problem;
+use crate::{Facts, Selection, find};
+
+/// Other nodes are queried at most this often, regardless of the number of clients.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// A node's last response is reused for this long, so that one late response does not clear its problems.
+const RESPONSE_TTL: Duration = Duration::from_secs(60);
+
+/// Provides the data that only the daemon has.
+pub trait Sources: Send + Sync + 'static {
+    /// Returns this node's health data.
+    fn own_health(&self) -> v1::Vitals;
+
+    /// Fetches another node's health data. It must finish quickly, because `jaco status` waits for it.
+    fn health_of<'a>(&'a self, node: &'a Node) -> BoxFuture<'a, Result<v1::Vitals, UserError>>;
+
+    /// Returns how long this node has had no quorum, or `None` if that is no longer than an election takes.
+    fn no_quorum_for(&self) -> Option<Duration>;
+}
+
+/// The problems at one point in time.
+#[derive(Debug, Clone, Default)]
+pub struct Findings {
+    /// All problems, including expected ones.
+    pub problems: Vec<Problem>,
+    /// The nodes whose own problems cannot currently be observed.
+    pub unseen: BTreeSet<Hostname>,
+}
+
+impl Findings {
+    /// Returns the problems that are shown to operators.
+    pub fn shown(self) -> impl Iterator<Item = Problem> {
+        self.problems.into_iter().filter(|problem| !problem.is_expected)
+    }
+}
+
+/// Detects problems from one node's point of view. It queries other nodes only on demand.
+pub struct ProblemDetector {
+    node: NodeId,
+    hostname: Hostname,
+    clock: Arc<dyn Clock>,
+    sources: Arc<dyn Sources>,
+    cache: Mutex<HealthCache>,
+}
+
+#[derive(Default)]
+struct HealthCache {
+    queried_at: Option<Instant>,
+    responses: BTreeMap<NodeId, (Instant, v1::Vitals)>,
+}
+
+impl ProblemDetector {
+    /// Creates the detector for this node.
+    pub fn new(node: NodeId, hostname: Hostname, clock: Arc<dyn Clock>, sources: Arc<dyn Sources>) -> ProblemDetector {
+        ProblemDetector { node, hostname, clock, sources, cache: Mutex::default() }
+    }
+
+    /// Returns this node's health data, for responding to another node's query.
+    pub fn own_health(&self) -> v1::Vitals {
+        self.sources.own_health()
+    }
+
+    /// Returns the problem for this node if it has no quorum.
+    pub fn no_quorum_problem(&self) -> Option<Problem> {
+        let outage_ms = u64::try_from(self.sources.no_quorum_for()?.as_millis()).unwrap_or(u64::MAX);
+        Some(no_quorum(&self.hostname, self.clock.now_ms().saturating_sub(outage_ms)))
+    }
+
+    /// Detects the problems in a view.
+    pub async fn detect(&self, view: &View, selection: Selection<'_>) -> Findings {
+        let facts = Facts { vitals: self.vitals(view).await, now_ms: self.clock.now_ms() };
+        let is_unseen = |node: &&Node| facts.vitals.get(&node.id).is_none_or(|vitals| vitals.disks.is_empty());
+        Findings {
+            unseen: view.list::<Node>().filter(is_unseen).map(|node| node.hostname.clone()).collect(),
+            problems: self.no_quorum_problem().into_iter().chain(find(view, &facts, selection)).collect(),
+        }
+    }
+
+    async fn vitals(&self, view: &View) -> BTreeMap<NodeId, v1::Vitals> {
+        let is_responsive =
+            |node: NodeId| view.get::<NodeStatus>(&node.to_string()).is_some_and(|status| !status.is_unresponsive());
+        let mut cache = self.cache.lock().await;
+        if cache.queried_at.is_none_or(|at| at.elapsed() >= POLL_INTERVAL) {
+            let others = view.list::<Node>().filter(|node| node.id != self.node && is_responsive(node.id));
+            let responses = join_all(others.map(|node| async { (node.id, self.sources.health_of(node).await) })).await;
+            let now = Instant::now();
+            cache
+                .responses
+                .extend(responses.into_iter().filter_map(|(node, response)| Some((node, (now, response.ok()?)))));
+            cache.queried_at = Some(now);
+        }
+        cache.responses.retain(|node, (at, _)| at.elapsed() < RESPONSE_TTL && is_responsive(*node));
+        let others = cache.responses.iter().map(|(node, (_, vitals))| (*node, vitals.clone()));
+        others.chain([(self.node, self.own_health())]).collect()
+    }
+}

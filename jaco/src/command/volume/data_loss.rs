@@ -1,0 +1,81 @@
+//! Builds the warnings about which data a volume command discards and how to keep it, without side effects.
+
+use jaco_proto::v1::{ListVolumesResponse, Volume};
+
+use crate::view::volume::{diverged_note, name};
+
+pub(super) fn removal_warning(volume: &Volume, listed: &ListVolumesResponse) -> String {
+    let (name, host) = (name(volume), &volume.host);
+    if let Some(note) = diverged_note(volume) {
+        return format!("this deletes a diverged copy: {note}");
+    }
+    if volume.replaced_at_ms > 0 {
+        return format!("this deletes {name}, the content on {host} that a restore replaced");
+    }
+    let is_other_in_use = |other: &&Volume| {
+        other.host != *host
+            && (&other.deployment, &other.source) == (&volume.deployment, &volume.source)
+            && !other.services.is_empty()
+            && !other.is_scaled_down
+    };
+    let what = match listed.volumes.iter().find(is_other_in_use) {
+        _ if volume.is_scaled_down => {
+            "including everything that a replica wrote to it before the service was scaled down".to_owned()
+        }
+        _ if !volume.services.is_empty() => {
+            format!("the valid copy; without it, {} will start with an empty volume", volume.services.join(", "))
+        }
+        Some(used) if volume.is_older => format!(
+            "an outdated copy; unless a move left it behind, it may contain writes that the copy on {} lacks",
+            used.host
+        ),
+        Some(used) => format!("which may contain data that the copy on {} lacks", used.host),
+        None => "and no other copy of it is in use".to_owned(),
+    };
+    format!(
+        "this deletes {name} on {host}, {what}. To back it up first, run `jaco volume backup {name} FILE --node \
+         {host}`"
+    )
+}
+
+pub(super) fn start_empty_warning(volume: &Volume) -> String {
+    let name = name(volume);
+    let users = if volume.services.is_empty() { "its services".to_owned() } else { volume.services.join(", ") };
+    format!(
+        "{users} will start without the data in {name}. To keep the data, wait for its node to return, restore a \
+         backup, or select another copy with `jaco volume use`"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn removal_warning_names_the_kind_of_copy() {
+        let on = |host: &str| Volume {
+            deployment: "shop".into(),
+            source: "db".into(),
+            host: host.into(),
+            ..Default::default()
+        };
+        let used = Volume { services: vec!["db".into()], ..on("a") };
+        let listed = ListVolumesResponse { volumes: vec![used.clone()], ..Default::default() };
+        let older = Volume { is_older: true, ..on("b") };
+        for (volume, expected) in [
+            (Volume { is_scaled_down: true, ..used.clone() }, "that a replica has written to it before a scale down"),
+            (used, "on a, the valid copy; without it db starts empty"),
+            (
+                Volume { divergence: Some(Default::default()), ..older.clone() },
+                "that no other copy has; `jaco volume open",
+            ),
+            (older, "on b, an older copy; unless a move left it behind, it may have writes that the copy on a lacks"),
+            (on("b"), "may have data that the copy on a lacks"),
+            (Volume { source: "files".into(), ..on("b") }, "no other copy of it is in use"),
+            (Volume { replaced_at_ms: 1, ..on("a") }, "that a restore has replaced"),
+        ] {
+            let warning = removal_warning(&volume, &listed);
+            assert!(warning.contains(expected), "{warning}");
+        }
+    }
+}

@@ -1,0 +1,161 @@
+//! Saves the address that a node selected for itself, and detects when the host loses it.
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::time::Duration;
+
+use jaco_network::InterfaceWatch;
+
+use crate::config::{Config, Interface, PreviousAddress, candidates, choose_address, interfaces, is_fallback};
+
+/// The interval between interface checks. An address must be missing in two checks, because a DHCP lease renewal may
+/// drop it briefly.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// Maximum wait for a change while the node has its address. A check without a change only retries saving the address
+/// if that failed.
+const IDLE_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Saves the address for the next start.
+pub(crate) fn save(config: &Config) {
+    if let IpAddr::V4(address) = config.cluster_addr.ip()
+        && let Err(error) = PreviousAddress::save(&config.data_dir, address, &interfaces().unwrap_or_default())
+    {
+        tracing::debug!(%error, "cannot save the node's address; the node may use a different one after a restart");
+    }
+}
+
+/// Returns a note that tells the operator which address was selected, if there were several candidates.
+pub(crate) fn selection_note(config: &Config) -> String {
+    note(config, &interfaces().unwrap_or_default()).unwrap_or_default()
+}
+
+fn note(config: &Config, interfaces: &[Interface]) -> Option<String> {
+    let own = config.cluster_addr.ip();
+    let others = candidates(interfaces).into_iter().filter(|other| other.address != own);
+    let others: Vec<String> = others.map(|Interface { name, address }| format!("{address} ({name})")).collect();
+    (config.is_address_auto_selected && config.advertise_ip.is_none() && !others.is_empty()).then(|| {
+        format!(
+            "this node uses the address {own}, and also has {}; if other nodes cannot reach the selected address, \
+             set listen_addr and cluster_addr in jacod.yaml and restart jacod",
+            others.join(", ")
+        )
+    })
+}
+
+/// Returns the address that the next start would select, if that warrants a restart: the node's own address is back, or
+/// a new one has replaced it.
+fn replacement(config: &Config, present: &[Interface]) -> Option<Ipv4Addr> {
+    if !config.is_address_auto_selected {
+        return None;
+    }
+    let own = config.cluster_addr.ip();
+    let previous = PreviousAddress::read(&config.data_dir);
+    let next = choose_address(present, previous)?;
+    if next == own {
+        return None;
+    }
+    let has_own = present.iter().any(|interface| interface.address == own);
+    let is_new = present.iter().any(|interface| interface.address == next && !is_fallback(&config.data_dir, interface));
+    let is_back = previous == PreviousAddress::Address(next);
+    let is_replaced = !has_own && is_new;
+    (is_back || is_replaced).then_some(next)
+}
+
+/// Completes with the new address when the daemon must restart to use it.
+pub(crate) async fn until_replaced(config: &Config) -> Ipv4Addr {
+    let own = config.cluster_addr.ip();
+    if !own.is_ipv4() || own.is_loopback() {
+        return std::future::pending().await;
+    }
+    let mut before = None;
+    let mut had_own = true;
+    let mut awaited: Option<InterfaceWatch> = None;
+    loop {
+        until_next_check(awaited.take().map(InterfaceWatch::changed)).await;
+        // Start watching before the check, so that no change is missed in between.
+        let watch = InterfaceWatch::begin();
+        let Ok(present) = interfaces() else { continue };
+        let next = replacement(config, &present);
+        if next == before
+            && let Some(address) = next
+        {
+            return address;
+        }
+        let has_own = present.iter().any(|interface| interface.address == own);
+        if has_own && PreviousAddress::read(&config.data_dir) != PreviousAddress::Nothing {
+            save(config);
+        } else if !has_own && had_own {
+            tracing::warn!(address = %own, "this host no longer has the node's address; see cluster_addr in jacod.yaml");
+        }
+        if has_own && next.is_none() {
+            awaited = watch.ok();
+        }
+        before = next;
+        had_own = has_own;
+    }
+}
+
+/// Waits for the next check, which never directly follows a change: a new address may appear just before the old one is
+/// removed, and would be saved as a secondary address.
+async fn until_next_check(change: Option<impl Future<Output = ()>>) {
+    if let Some(change) = change {
+        let _unchanged = tokio::time::timeout(IDLE_INTERVAL, change).await;
+    }
+    tokio::time::sleep(CHECK_INTERVAL).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::HostEnvironment;
+
+    #[tokio::test(start_paused = true)]
+    async fn check_waits_for_a_change_to_settle() {
+        for (change_after, check_after) in [(None, 5), (Some(20), 25), (Some(3600), 65)] {
+            let begun = tokio::time::Instant::now();
+            until_next_check(change_after.map(Duration::from_secs).map(tokio::time::sleep)).await;
+            assert_eq!(begun.elapsed().as_secs(), check_after);
+        }
+    }
+
+    #[test]
+    fn node_switches_to_a_new_address_but_never_permanently_to_a_fallback() {
+        let [lan, vpn, new] = [("eth0", [10, 0, 0, 1]), ("tailscale0", [100, 64, 0, 1]), ("eth0", [10, 0, 0, 2])]
+            .map(|(name, address)| Interface { name: name.into(), address: address.into() });
+        let directory = tempfile::tempdir().unwrap();
+        std::fs::create_dir(directory.path().join("node")).unwrap();
+        let start = |interfaces: &[Interface]| {
+            let environment =
+                HostEnvironment { system_hostname: "a".into(), interfaces: interfaces.to_vec(), log_override: None };
+            let config = Config::parse(&format!("data_dir: {}", directory.path().display()), &environment).unwrap();
+            PreviousAddress::save(directory.path(), config.cluster_addr.ip().to_string().parse().unwrap(), interfaces)
+                .unwrap();
+            config
+        };
+        let both = [lan.clone(), vpn.clone()];
+        let only_vpn = [vpn.clone()];
+        let usual = start(&both);
+        assert_eq!([replacement(&usual, &both), replacement(&usual, &only_vpn)], [None, None]);
+        assert_eq!(replacement(&usual, &[new.clone(), vpn]), Some(new.address));
+        let before_the_lease = start(&only_vpn);
+        assert_eq!(
+            [replacement(&before_the_lease, &only_vpn), replacement(&before_the_lease, &both)],
+            [None, Some(lan.address)]
+        );
+    }
+
+    #[test]
+    fn other_candidates_are_listed_unless_the_file_sets_the_address() {
+        let interfaces = [("eth0", [10, 0, 0, 1]), ("eth1", [10, 1, 0, 1])]
+            .map(|(name, address)| Interface { name: name.into(), address: address.into() });
+        let environment =
+            HostEnvironment { system_hostname: "a".into(), interfaces: interfaces.to_vec(), log_override: None };
+        let note_with = |text, interfaces| note(&Config::parse(text, &environment).unwrap(), interfaces);
+        assert!(
+            note_with("", &interfaces).unwrap().contains("uses the address 10.0.0.1, and also has 10.1.0.1 (eth1)")
+        );
+        assert_eq!(
+            [note_with("", &interfaces[..1]), note_with("cluster_addr: 10.0.0.1:7001", &interfaces)],
+            [None, None]
+        );
+    }
+}
