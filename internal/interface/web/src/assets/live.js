@@ -1,10 +1,11 @@
-// Keeps the page live through its event stream (see live.rs), and says when that is lost. The page is whole without this script.
+// Updates the page from its event stream (see live.rs), and shows a notice when the connection is lost. The page is
+// complete without this script.
 "use strict";
 
-// The stream sends something every 2 s.
-const LONGEST_SILENCE_MS = 8000;
-const RETRY_MS = 2000;
-const MOST_LINES = 2000;
+// The server sends an event every 2 s.
+const IDLE_TIMEOUT_MS = 8000;
+const RETRY_DELAY_MS = 2000;
+const MAX_LINES = 2000;
 
 /** @type {EventSource | undefined} */
 let stream;
@@ -23,7 +24,7 @@ function parse(html) {
 }
 
 /**
- * Changes only what differs, so that the focus, a selection and what is being typed stay.
+ * Patches only the DOM nodes that differ, to preserve focus, text selection and typed input.
  * @param {Element} shown
  * @param {ParentNode} wanted
  */
@@ -35,7 +36,7 @@ function morph(shown, wanted) {
       shown.append(node);
     } else if (old.isEqualNode(node)) {
       return;
-    } else if (!(old instanceof Element && node instanceof Element) || isOtherThing(old, node)) {
+    } else if (!(old instanceof Element && node instanceof Element) || isDifferentElement(old, node)) {
       old.replaceWith(node);
     } else {
       for (const { name } of [...old.attributes]) if (!node.hasAttribute(name)) old.removeAttribute(name);
@@ -47,19 +48,19 @@ function morph(shown, wanted) {
 }
 
 /**
- * The focus and a typed number must not pass to the button or field of another service.
+ * Focus and typed input must not carry over to another service's button or field.
  * @param {Element} old
  * @param {Element} node
  */
-function isOtherThing(old, node) {
+function isDifferentElement(old, node) {
   return old.nodeName !== node.nodeName || old.getAttribute("aria-label") !== node.getAttribute("aria-label");
 }
 
 /** @param {boolean} isLost */
-function showLoss(isLost) {
+function showConnectionLost(isLost) {
   const notice = element("connection");
   if (isLost === notice.hasChildNodes()) return;
-  const text = "<strong>The connection is lost.</strong> This page is no longer live; it keeps trying to connect.";
+  const text = "<strong>The connection is lost.</strong> Live updates are paused. Trying to reconnect.";
   notice.replaceChildren(parse(isLost ? `<p class="notice bad">${text}</p>` : ""));
 }
 
@@ -68,38 +69,38 @@ function disconnect() {
   stream?.close();
 }
 
-function lose() {
+function reconnectLater() {
   disconnect();
-  showLoss(true);
-  timer = setTimeout(connect, RETRY_MS);
+  showConnectionLost(true);
+  timer = setTimeout(connect, RETRY_DELAY_MS);
 }
 
-// A stream does not tell why it was refused. The page says so if the login has ended.
-async function loseOrLeave() {
-  const wasRefused = stream?.readyState === EventSource.CLOSED;
-  lose();
-  if (!wasRefused) return;
-  const answer = await fetch("/alive", { cache: "no-store" }).catch(() => undefined);
-  if (answer?.status === 401) location.reload();
+// EventSource does not expose why a request was rejected. If the session has ended, reload so that the page says so.
+async function handleStreamError() {
+  const wasRejected = stream?.readyState === EventSource.CLOSED;
+  reconnectLater();
+  if (!wasRejected) return;
+  const response = await fetch("/alive", { cache: "no-store" }).catch(() => undefined);
+  if (response?.status === 401) location.reload();
 }
 
-function awaitEvent() {
+function resetIdleTimer() {
   clearTimeout(timer);
-  timer = setTimeout(lose, LONGEST_SILENCE_MS);
+  timer = setTimeout(reconnectLater, IDLE_TIMEOUT_MS);
 }
 
 function connect() {
   disconnect();
-  // A browser has six connections for all tabs of a site.
+  // Browsers allow only six connections per site across all tabs, so hidden tabs do not connect.
   if (document.hidden) return;
   stream = new EventSource(location.href);
-  stream.onerror = loseOrLeave;
-  awaitEvent();
+  stream.onerror = handleStreamError;
+  resetIdleTimer();
   /** @type {(name: string, handle: (data: string) => void) => void} */
   const on = (name, handle) =>
     stream?.addEventListener(name, ({ data }) => {
-      showLoss(false);
-      awaitEvent();
+      showConnectionLost(false);
+      resetIdleTimer();
       handle(data);
     });
   on("alive", () => {});
@@ -107,7 +108,7 @@ function connect() {
   on("lines", (html) => {
     const lines = element("lines");
     lines.append(parse(html));
-    while (lines.childElementCount > MOST_LINES) lines.firstElementChild?.remove();
+    while (lines.childElementCount > MAX_LINES) lines.firstElementChild?.remove();
   });
   on("end", () => {
     disconnect();
@@ -115,13 +116,14 @@ function connect() {
   });
 }
 
-// The second of a double click would find the code used, or the rollout aborted, and show that as an error.
+// Prevent double submits: the second request would fail because the code is already used or the rollout already
+// aborted.
 document.querySelector("main form[method=post]")?.addEventListener("submit", () => {
   document.querySelector("button.primary")?.setAttribute("disabled", "");
 });
 
-// The code of a link is in its fragment, which reaches no log, and no program that only fetches a preview.
-function useLink() {
+// A login link carries its code in the URL fragment, so the code reaches neither logs nor link preview bots.
+function submitLoginLink() {
   const form = document.getElementById("login");
   if (!(form instanceof HTMLFormElement) || location.pathname !== "/login" || !location.hash) return;
   /** @type {HTMLInputElement} */ (element("code")).value = location.hash.slice(1);
@@ -129,8 +131,8 @@ function useLink() {
   form.requestSubmit();
 }
 
-addEventListener("hashchange", useLink);
-useLink();
+addEventListener("hashchange", submitLoginLink);
+submitLoginLink();
 
 if (document.querySelector("[data-live]")) {
   document.addEventListener("visibilitychange", connect);
