@@ -1,6 +1,6 @@
-//! Implements the processes that a lab consists of: keeper, launcher, init, enter and serve (see the crate's page).
+//! Implements the lab's internal processes: keeper, launcher, init, enter and serve (see the crate documentation).
 //!
-//! Each of them begins with one thread, as namespaces belong to threads.
+//! Each process starts single-threaded, because namespace membership is per thread.
 
 mod enter;
 mod init;
@@ -32,13 +32,14 @@ pub(crate) enum Answer {
     Host,
     /// Another lab of this name is running.
     Taken(LockError),
-    /// The start failed, for this reason.
+    /// The start failed for the given reason.
     Failed(String),
 }
 
-/// Sends the answer. An error is ignored: then the process that waited for the answer has ended.
-pub(crate) fn answer(answer: &Answer) {
-    if let Ok(mut text) = serde_json::to_vec(answer) {
+/// Writes the result to standard output. A write error is ignored, because it means that the waiting process has
+/// exited.
+pub(crate) fn answer(result: &Answer) {
+    if let Ok(mut text) = serde_json::to_vec(result) {
         text.push(b'\n');
         let mut stdout = std::io::stdout().lock();
         let _ = stdout.write_all(&text).and_then(|()| stdout.flush());

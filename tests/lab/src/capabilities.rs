@@ -1,4 +1,4 @@
-//! Finds out by trying which features of a lab this machine supports.
+//! Probes which lab features this machine supports.
 
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
@@ -6,24 +6,24 @@ use std::process::{Command, Stdio};
 use crate::cgroup::{Kind, hierarchies};
 use crate::skip;
 
-/// A feature of the machine that a lab, or one of its faults, needs.
+/// A machine feature that a lab or one of its faults requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Capability {
-    /// To be root.
+    /// Root privileges.
     Root,
-    /// Namespaces of all kinds.
+    /// All namespace types.
     Namespaces,
-    /// The overlay file system on the temporary directory.
+    /// OverlayFS support in the temporary directory.
     Overlay,
-    /// `ip`, and `nft` with rules on bridges.
+    /// `ip`, and `nft` with bridge rules.
     Nftables,
-    /// A Docker engine to start.
+    /// A `dockerd` binary.
     Docker,
     /// A static busybox to build images from.
     Busybox,
     /// ext4 on loop devices: [`crate::DataDisk::Ext4`].
     Ext4,
-    /// The kernel's delays: [`crate::Network::delay`].
+    /// The netem qdisc: [`crate::Network::delay`].
     Netem,
     /// libfaketime: [`crate::Host::shift_clock`].
     Faketime,
@@ -43,11 +43,11 @@ impl Capability {
         Capability::Faketime,
     ];
 
-    /// The capabilities that every lab needs.
+    /// The capabilities that every lab requires.
     const BASIC: [Capability; 4] =
         [Capability::Root, Capability::Namespaces, Capability::Overlay, Capability::Nftables];
 
-    /// The name in reports.
+    /// Returns the name used in reports.
     pub fn name(self) -> &'static str {
         match self {
             Capability::Root => "root",
@@ -63,21 +63,21 @@ impl Capability {
     }
 }
 
-/// Layout of the machine's control groups.
+/// The machine's cgroup layout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cgroups {
     /// v1 only.
     V1,
     /// v2 only.
     V2,
-    /// v1 with a v2 tree beside it.
+    /// v1 with a v2 hierarchy next to it.
     Hybrid,
-    /// None are mounted.
+    /// No cgroups are mounted.
     None,
 }
 
 impl Cgroups {
-    /// The layout of this machine.
+    /// Detects the layout of this machine.
     pub fn detect() -> Cgroups {
         let all = hierarchies();
         let v1 = all.iter().any(|hierarchy| matches!(hierarchy.kind, Kind::V1(_)));
@@ -90,7 +90,8 @@ impl Cgroups {
         }
     }
 
-    /// Describes how hosts are frozen, and which branch of the code does not run here. Killing a host works the same in every layout.
+    /// Describes how hosts are frozen, and which code path is not exercised on this machine. Killing a host works the
+    /// same in every layout.
     pub fn note(self) -> &'static str {
         match self {
             Cgroups::V1 => "v1: frozen by its freezer; the v2 branch (cgroup.freeze) does not run here",
@@ -109,13 +110,13 @@ pub struct Capabilities {
 }
 
 impl Capabilities {
-    /// Tries every capability.
+    /// Probes every capability.
     pub fn detect() -> Capabilities {
         let found = Capability::ALL.iter().map(|capability| (*capability, check(*capability))).collect();
         Capabilities { found, cgroups: Cgroups::detect() }
     }
 
-    /// Why this capability is missing here, if it is.
+    /// Returns why this capability is missing, or `None` if it is available.
     pub fn missing(&self, capability: Capability) -> Option<&str> {
         self.found
             .iter()
@@ -123,7 +124,7 @@ impl Capabilities {
             .and_then(|(_, found)| found.as_ref().err().map(String::as_str))
     }
 
-    /// Layout of the control groups.
+    /// Returns the cgroup layout.
     pub fn cgroups(&self) -> Cgroups {
         self.cgroups
     }
@@ -142,21 +143,21 @@ impl std::fmt::Display for Capabilities {
     }
 }
 
-/// Ends with an error unless this machine can run a lab with these capabilities. The error skips the case.
+/// Returns an error that skips the case, unless this machine can run a lab with these capabilities.
 pub fn need(capabilities: &[Capability]) -> anyhow::Result<()> {
     for capability in Capability::BASIC.iter().chain(capabilities) {
         if let Err(reason) = check(*capability) {
-            return Err(skip(format!("it needs {}: {reason}", capability.name())));
+            return Err(skip(format!("requires {}: {reason}", capability.name())));
         }
     }
     Ok(())
 }
 
-/// Tries one capability. Returns what was found, or why it is missing.
+/// Probes one capability. Returns what was found, or why it is missing.
 pub(crate) fn check(capability: Capability) -> Result<String, String> {
     match capability {
-        Capability::Root if nix::unistd::Uid::effective().is_root() => Ok("this is root".to_owned()),
-        Capability::Root => Err("this is not root".to_owned()),
+        Capability::Root if nix::unistd::Uid::effective().is_root() => Ok("running as root".to_owned()),
+        Capability::Root => Err("not running as root".to_owned()),
         Capability::Namespaces => {
             attempt("unshare", &["--mount", "--net", "--uts", "--ipc", "--pid", "--cgroup", "--fork", "true"])
                 .map(|_| "all kinds".to_owned())
@@ -182,7 +183,7 @@ pub(crate) fn check(capability: Capability) -> Result<String, String> {
         .map(|_| "mkfs.ext4 and loop devices".to_owned()),
         Capability::Netem => {
             attempt("unshare", &["--net", "tc", "qdisc", "add", "dev", "lo", "root", "netem", "delay", "1ms"])
-                .map(|_| "the kernel has it".to_owned())
+                .map(|_| "supported by the kernel".to_owned())
                 .map_err(|text| format!("the kernel has no netem queue ({text})"))
         }
         Capability::Faketime => match faketime() {
@@ -199,7 +200,7 @@ fn check_overlay() -> Result<String, String> {
     attempt("unshare", &["--mount", "sh", "-ec", &script]).map(|_| "over the temporary directory".to_owned())
 }
 
-/// The library of libfaketime for programs with threads: `JACO_FAKETIME`, or the path that Debian uses.
+/// Returns the path of the thread-safe libfaketime library: `JACO_FAKETIME`, or the path that Debian uses.
 pub(crate) fn faketime() -> Option<PathBuf> {
     if let Some(path) = std::env::var_os("JACO_FAKETIME").map(PathBuf::from) {
         return path.exists().then_some(path);
@@ -218,5 +219,5 @@ fn attempt(program: &str, arguments: &[&str]) -> Result<String, String> {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
     let errors = String::from_utf8_lossy(&output.stderr);
-    Err(errors.lines().next().map_or_else(|| format!("{program} ended with {}", output.status), str::to_owned))
+    Err(errors.lines().next().map_or_else(|| format!("{program} failed with {}", output.status), str::to_owned))
 }

@@ -1,7 +1,8 @@
-//! Manages the hosts' control groups, in the layouts v1, v2 and hybrid (v1 with an empty v2 tree beside it).
+//! Manages the hosts' cgroups in the v1, v2 and hybrid (v1 next to an empty v2 hierarchy) layouts.
 //!
-//! Every host has the group `jaco-lab-<lab>/<host>` in each hierarchy. It is the root of the host's cgroup namespace, so that an engine in
-//! the host makes its groups below. In v2 only leaves may hold processes, so the host's own processes are in the leaf `init`.
+//! Every host has the cgroup `jaco-lab-<lab>/<host>` in each hierarchy. It is the root of the host's cgroup namespace,
+//! so the host's Docker daemon creates its cgroups below it. In v2, only leaves may contain processes, so the host's
+//! own processes run in the leaf `init`.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -11,7 +12,7 @@ use anyhow::Context;
 use crate::eventually;
 use crate::process::PidRecord;
 
-/// The group of one host, in every hierarchy.
+/// Identifies one host's cgroup in every hierarchy.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Group {
     lab: String,
@@ -19,7 +20,7 @@ pub(crate) struct Group {
 }
 
 impl Group {
-    /// The group of a host, by the names of its lab and of itself.
+    /// Returns the cgroup of the named host in the named lab.
     pub(crate) fn new(lab: &str, host: &str) -> Group {
         Group { lab: lab.to_owned(), host: host.to_owned() }
     }
@@ -32,9 +33,9 @@ impl Group {
 /// One mounted hierarchy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Hierarchy {
-    /// Where it is mounted.
+    /// The mount point.
     pub(crate) mount: PathBuf,
-    /// Which kind it is.
+    /// The cgroup version.
     pub(crate) kind: Kind,
 }
 
@@ -53,12 +54,12 @@ pub(crate) enum Kind {
     V2,
 }
 
-/// The hierarchies of this machine.
+/// Returns the hierarchies that are mounted on this machine.
 pub(crate) fn hierarchies() -> Vec<Hierarchy> {
     parse(&std::fs::read_to_string("/proc/self/mounts").unwrap_or_default())
 }
 
-/// The hierarchies in a text of the form of `/proc/mounts`, see fstab(5).
+/// Parses the hierarchies from text in `/proc/mounts` format, see fstab(5).
 fn parse(mounts: &str) -> Vec<Hierarchy> {
     let mut found: Vec<Hierarchy> = Vec::new();
     for line in mounts.lines() {
@@ -77,7 +78,7 @@ fn parse(mounts: &str) -> Vec<Hierarchy> {
     found
 }
 
-/// The options of a v1 mount that say what it controls.
+/// Returns the options of a v1 mount that name its controllers.
 fn controllers(options: &str) -> String {
     let general = ["rw", "ro", "relatime", "noatime", "nosuid", "nodev", "noexec", "xattr", "clone_children"];
     let own: Vec<&str> = options
@@ -88,8 +89,8 @@ fn controllers(options: &str) -> String {
     if named_only { format!("none,{}", own.join(",")) } else { own.join(",") }
 }
 
-/// Puts the calling process, which has one thread, into the host's group of every hierarchy. Before the host's namespaces exist this is
-/// the group that becomes the root of its cgroup namespace.
+/// Moves the calling process, which must be single-threaded, into the host's cgroup in every hierarchy. If the host's
+/// namespaces do not exist yet, this cgroup becomes the root of its cgroup namespace.
 pub(crate) fn join_root(host: &Group) -> anyhow::Result<()> {
     for hierarchy in hierarchies() {
         let group = make(&hierarchy, host)?;
@@ -98,7 +99,7 @@ pub(crate) fn join_root(host: &Group) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Puts the calling process into the groups of the host's own processes.
+/// Moves the calling process into the cgroups for the host's own processes.
 pub(crate) fn join(host: &Group) -> anyhow::Result<()> {
     for hierarchy in hierarchies() {
         let group = make(&hierarchy, host)?;
@@ -115,7 +116,7 @@ pub(crate) fn join(host: &Group) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Makes the host's group and returns its path.
+/// Creates the host's cgroup and returns its path.
 fn make(hierarchy: &Hierarchy, host: &Group) -> anyhow::Result<PathBuf> {
     let all = hierarchy.lab_path(&host.lab);
     let group = host.path(hierarchy);
@@ -125,7 +126,7 @@ fn make(hierarchy: &Hierarchy, host: &Group) -> anyhow::Result<PathBuf> {
             enable_controllers(&hierarchy.mount);
             enable_controllers(&all);
         }
-        // A new cpuset group is empty, and nothing can join an empty one.
+        // A new cpuset cgroup has no CPUs or memory nodes, and no process can join it until it has.
         Kind::V1(controllers) if controllers.split(',').any(|name| name == "cpuset") => {
             for file in ["cpuset.cpus", "cpuset.mems"] {
                 let text = std::fs::read_to_string(hierarchy.mount.join(file))?;
@@ -138,7 +139,8 @@ fn make(hierarchy: &Hierarchy, host: &Group) -> anyhow::Result<PathBuf> {
     Ok(group)
 }
 
-/// Enables every controller of a v2 group for its children. A controller that cannot be enabled is only missing in the hosts.
+/// Enables every controller of a v2 cgroup for its children. A controller that cannot be enabled is merely unavailable
+/// on the hosts.
 fn enable_controllers(group: &Path) {
     let available = std::fs::read_to_string(group.join("cgroup.controllers")).unwrap_or_default();
     for controller in available.split_whitespace() {
@@ -146,7 +148,7 @@ fn enable_controllers(group: &Path) {
     }
 }
 
-/// Freezes or thaws every process of a host, with the v1 freezer if there is one and with `cgroup.freeze` otherwise.
+/// Freezes or thaws every process of a host. Uses the v1 freezer if it is mounted, and `cgroup.freeze` otherwise.
 pub(crate) fn set_frozen(host: &Group, frozen: bool) -> anyhow::Result<()> {
     let (file, value, done) = freezer(&hierarchies(), host, frozen).context("this machine has no freezer")?;
     write(&file, value)?;
@@ -156,19 +158,20 @@ pub(crate) fn set_frozen(host: &Group, frozen: bool) -> anyhow::Result<()> {
         if text.contains(wanted) {
             return Ok(());
         }
-        // The v1 freezer can miss a process that is starting a program, and stays at FREEZING until it is asked again.
+        // The v1 freezer can miss a process that is starting a command, and then stays in FREEZING until the state is
+        // written again.
         write(&file, value).map_err(|error| format!("{error:#}"))?;
         Err(text)
     })
 }
 
-/// Whether every process of a host is stopped.
+/// Returns whether every process of a host is frozen.
 pub(crate) fn is_frozen(host: &Group) -> bool {
     freezer(&hierarchies(), host, true)
         .is_some_and(|(_, _, (status, wanted))| std::fs::read_to_string(status).is_ok_and(|text| text.contains(wanted)))
 }
 
-/// The file to write, what to write, and the file and text that confirm it.
+/// The file to write, the value to write, and the file and text that confirm the new state.
 type Freezer = (PathBuf, &'static str, (PathBuf, &'static str));
 
 fn freezer(hierarchies: &[Hierarchy], host: &Group, frozen: bool) -> Option<Freezer> {
@@ -187,7 +190,7 @@ fn freezer(hierarchies: &[Hierarchy], host: &Group, frozen: bool) -> Option<Free
     Some((group.join("cgroup.freeze"), value, (group.join("cgroup.events"), wanted)))
 }
 
-/// Limits a host's memory to what it cannot give back, and `spare` bytes more. `None` lifts the limit.
+/// Limits a host's memory to its unreclaimable usage plus `headroom` bytes. `None` removes the limit.
 pub(crate) fn squeeze_memory(host: &Group, spare: Option<u64>) -> anyhow::Result<()> {
     let layouts = [
         ("memory.limit_in_bytes", "-1", "memory.usage_in_bytes", ["total_active_file", "total_inactive_file"]),
@@ -207,8 +210,8 @@ pub(crate) fn squeeze_memory(host: &Group, spare: Option<u64>) -> anyhow::Result
     write(&group.join(limit), &(used.saturating_sub(cached) + spare).to_string())
 }
 
-/// Kills the remaining processes in a host's groups and removes the groups. Waits for processes that were killed before and have not ended
-/// yet.
+/// Kills the remaining processes in a host's cgroups and removes the cgroups. Waits for processes that were killed
+/// earlier and have not exited yet.
 pub(crate) fn remove(host: &Group) -> anyhow::Result<()> {
     for hierarchy in hierarchies() {
         let group = host.path(&hierarchy);
@@ -219,13 +222,13 @@ pub(crate) fn remove(host: &Group) -> anyhow::Result<()> {
             kill_all(&group);
             remove_tree(&group).map_err(|error| error.to_string())
         })?;
-        // Fails while other hosts have groups in it.
+        // Fails while it still contains the cgroups of other hosts.
         let _ = std::fs::remove_dir(hierarchy.lab_path(&host.lab));
     }
     Ok(())
 }
 
-/// The groups that exist for hosts of this lab.
+/// Returns the existing cgroups of this lab's hosts.
 pub(crate) fn hosts(lab: &str) -> Vec<Group> {
     let mut groups: Vec<Group> = hierarchies()
         .iter()

@@ -1,4 +1,4 @@
-//! Parses and runs the commands of `jaco-lab`.
+//! Parses and runs the `jaco-lab` commands.
 
 use std::ffi::OsString;
 use std::io::Write;
@@ -9,9 +9,9 @@ use anyhow::Context;
 use clap::{Parser, Subcommand};
 use jaco_lab::{Capabilities, DataDisk, Host, JacodOptions, Lab, LabOptions, agent};
 
-/// Several hosts on this machine, each with its own network, engine and jacod
+/// Run test hosts, each with its own network, Docker and jacod
 ///
-/// JACO_LAB names the lab that a command is about. Labs with different names run side by side.
+/// JACO_LAB selects the lab. Labs with different names can run side by side.
 #[derive(Debug, Parser)]
 #[command(name = "jaco-lab")]
 pub(crate) struct Arguments {
@@ -21,22 +21,22 @@ pub(crate) struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Task {
-    /// Boot a lab with a jacod on each host; it stays until `down`
+    /// Start a lab with jacod on each host; it runs until `down`
     Up {
         /// Number of hosts
         #[arg(default_value_t = 3)]
         hosts: usize,
-        /// No Docker engines
+        /// Do not start Docker
         #[arg(long)]
         no_docker: bool,
-        /// No jacod
+        /// Do not start jacod
         #[arg(long)]
         no_jacod: bool,
-        /// Put /var/lib/jaco on an ext4 of so many MiB
+        /// Put /var/lib/jaco on an ext4 file system of this size
         #[arg(long, value_name = "MIB")]
         data_disk: Option<u32>,
     },
-    /// Run a command in a host, or in the network of the `switch`
+    /// Run a command on a host, or in the network of the `switch`
     Exec {
         /// host1, host2, … or switch
         host: String,
@@ -44,62 +44,62 @@ enum Task {
         #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
         command: Vec<OsString>,
     },
-    /// Kill a whole host at once; its disks stay
+    /// Kill a host immediately, keeping its disks
     Kill {
-        /// The host
+        /// Host name
         host: String,
     },
-    /// Boot a host that was killed, with its jacod
+    /// Boot a killed host and start its jacod
     Boot {
-        /// The host
+        /// Host name
         host: String,
     },
-    /// Stop every process of a host without killing it
+    /// Suspend all processes of a host
     Freeze {
-        /// The host
+        /// Host name
         host: String,
     },
-    /// Undo freeze
+    /// Resume a frozen host
     Thaw {
-        /// The host
+        /// Host name
         host: String,
     },
     /// Cut the link between two hosts
     Cut {
-        /// A host
+        /// First host
         from: String,
-        /// Another
+        /// Second host
         to: String,
-        /// Only what the first sends to the second
+        /// Drop only traffic from the first host to the second
         #[arg(long)]
         one_way: bool,
     },
-    /// Cut a host off from everybody
+    /// Disconnect a host from the network
     Isolate {
-        /// The host
+        /// Host name
         host: String,
     },
-    /// Lose frames of a host at random, in each direction
+    /// Drop a host's frames at random, in each direction
     Loss {
-        /// The host
+        /// Host name
         host: String,
-        /// So many of a hundred; 0 ends it
+        /// Loss in percent; 0 removes the fault
         percent: u8,
     },
-    /// Hold frames of a host back, in each direction
+    /// Delay a host's frames, in each direction
     Delay {
-        /// The host
+        /// Host name
         host: String,
-        /// Milliseconds; 0 ends it
+        /// Delay in milliseconds; 0 removes the fault
         milliseconds: u64,
     },
-    /// Undo every fault of the network
+    /// Remove all network faults
     Heal,
-    /// What is up
+    /// Show the state of the lab and its hosts
     Status,
-    /// What this machine can do for a lab, and what it cannot
+    /// Show which lab features this machine supports
     Capabilities,
-    /// End the lab and remove everything
+    /// Stop the lab and remove everything it created
     Down,
     #[command(hide = true)]
     Keep { request: String },
@@ -176,19 +176,19 @@ fn up(options: &LabOptions, with_jacod: bool) -> anyhow::Result<()> {
     let lab = Lab::start(options.clone())?;
     if options.docker {
         lab.each(|host| host.wait_for_docker(Duration::from_secs(60)))?;
-        say(&format!("engines after {:.1} s\n", begin.elapsed().as_secs_f64()))?;
+        say(&format!("Docker is ready after {:.1} s\n", begin.elapsed().as_secs_f64()))?;
         if std::path::Path::new("/bin/busybox").exists() {
             lab.build_web_image()?;
-            say(&format!("image {} on every engine: busybox's web server on port 8080\n", jaco_lab::WEB_IMAGE))?;
+            say(&format!("image {} is on every host: a busybox web server on port 8080\n", jaco_lab::WEB_IMAGE))?;
         }
     }
     if with_jacod {
         lab.each(|host| host.start_jacod(&JacodOptions::default()).map(|_| ()))?;
-        say(&format!("jacod on every host after {:.1} s\n", begin.elapsed().as_secs_f64()))?;
+        say(&format!("jacod is ready on every host after {:.1} s\n", begin.elapsed().as_secs_f64()))?;
     }
     let program = std::env::current_exe()?.display().to_string();
     say(&format!(
-        "\nWhat to try next (as root):\n  {program} exec host1 bash                      # a shell in a host; jaco and docker speak to its daemons\n  \
+        "\nWhat to try next (as root):\n  {program} exec host1 bash                      # a shell on a host; jaco and docker use its daemons\n  \
          {program} exec host1 jaco cluster init --no-systemd-enable\n  {program} kill host2; {program} boot host2\n  \
          {program} cut host1 host3; {program} heal\n  {program} down\n"
     ))?;
@@ -198,7 +198,7 @@ fn up(options: &LabOptions, with_jacod: bool) -> anyhow::Result<()> {
 
 fn boot(host: &Host) -> anyhow::Result<()> {
     host.boot()?;
-    // Only if one ran before, as `up --no-jacod` starts none.
+    // Start jacod only if it ran before, because `up --no-jacod` starts none.
     if host.log_folder().join("jacod.log").exists() {
         host.start_jacod(&JacodOptions::default())?;
     }

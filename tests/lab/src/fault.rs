@@ -1,6 +1,6 @@
-//! Injects the faults that an application must survive into one host, and repairs them as an operator would.
+//! Injects faults that an application must survive into one host, and repairs them as an operator would.
 //!
-//! The faults of disks need a [`crate::DataDisk::WithEngine`].
+//! Disk faults require a [`crate::DataDisk::WithEngine`].
 
 use std::time::{Duration, Instant};
 
@@ -9,52 +9,52 @@ use anyhow::Context;
 use crate::state::DATA_DISK;
 use crate::{Host, JacodOptions, Lab};
 
-/// The time for which a host is off during a reboot.
+/// How long a host stays off during a reboot.
 const REBOOT: Duration = Duration::from_secs(20);
-/// A flapping link is down for longer than the default `node_down_after`, and then up.
+/// How long a flapping link is down and then up. The downtime exceeds the default `node_down_after`.
 const FLAP: [Duration; 2] = [Duration::from_secs(15), Duration::from_secs(10)];
 const SPARE_MEMORY: u64 = 16 << 20;
-/// `RestartSec` of the unit.
+/// The unit's `RestartSec`.
 const RESTART_DELAY: Duration = Duration::from_millis(500);
 
-/// What happens to a host.
+/// A fault that can be injected into a host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
-    /// It stops at once, and closes no connection.
+    /// The host stops immediately, without closing any connection.
     PowerCut,
-    /// Its daemons stop in order, and it boots again after 20 s.
+    /// The daemons shut down cleanly, and the host boots again after 20 s.
     Reboot,
-    /// `jacod` gets SIGKILL, and is restarted.
+    /// `jacod` receives SIGKILL and is restarted.
     DaemonKilled,
-    /// `jacod` gets SIGSTOP.
+    /// `jacod` receives SIGSTOP.
     DaemonFrozen,
-    /// The engine stops, and with it the containers.
+    /// Docker stops, and so do its containers.
     EngineStopped,
-    /// The engine gets SIGSTOP. Its containers keep running.
+    /// Docker receives SIGSTOP. Its containers keep running.
     EngineFrozen,
-    /// The engine is replaced by a newer one, which restarts the containers.
+    /// Docker is replaced with a newer version, which restarts the containers.
     EngineUpgraded,
-    /// The disk has no free block.
+    /// The disk has no free blocks.
     DiskFull,
     /// The file system has become read-only, as after an I/O error.
     DiskReadOnly,
     /// Every write to the disk blocks.
     DiskStalled,
-    /// The disk has no free inode.
+    /// The disk has no free inodes.
     NoInodes,
-    /// Almost no memory is left for the page cache or for growth.
+    /// Almost no memory is left for the page cache or for new allocations.
     OutOfMemory,
-    /// The host receives no packet of the mesh.
+    /// The host receives no mesh packets.
     MeshOneWay,
-    /// It neither receives nor sends one.
+    /// The host neither receives nor sends mesh packets.
     MeshBlocked,
-    /// Its link is down for 15 s of every 25 s.
+    /// The host's link is down for 15 s out of every 25 s.
     Flapping,
-    /// Its link loses 20 % of the packets, in each direction.
+    /// The host's link loses 20 % of the packets in each direction.
     PacketLoss,
-    /// `net.ipv4.ip_forward` becomes 0.
+    /// `net.ipv4.ip_forward` is set to 0.
     ForwardingOff,
-    /// All rules of nftables are deleted, as by a restart of `nftables.service`.
+    /// All nftables rules are flushed, as on a restart of `nftables.service`.
     FirewallReloaded,
 }
 
@@ -82,32 +82,34 @@ impl Fault {
     ];
 }
 
-/// A host that gets a fault.
+/// The target host of a fault.
 #[derive(Debug, Clone, Copy)]
 pub struct Victim<'a> {
-    /// Its lab.
+    /// The lab that the host belongs to.
     pub lab: &'a Lab,
     /// The host.
     pub host: &'a Host,
-    /// The options of its `jacod`; `None` under another orchestrator.
+    /// The options of the host's `jacod`, or `None` if the host runs another orchestrator.
     pub daemon: Option<&'a JacodOptions>,
-    /// The UDP port of the network between the containers.
+    /// The UDP port of the container overlay network.
     pub mesh_port: u16,
 }
 
 impl Victim<'_> {
-    /// Injects a fault, and repairs it at `end`. Returns when the repair is done, which for a fault that ends by itself is at `end`.
+    /// Injects a fault and repairs it at `end`. Returns when the repair is complete, or at `end` for a fault that
+    /// clears by itself.
     pub fn suffer(&self, fault: Fault, end: Instant) -> anyhow::Result<()> {
         self.inject(fault, end).with_context(|| format!("injecting {fault:?}"))?;
         while Instant::now() < end {
             pause(RESTART_DELAY, end);
-            // Under a fault of the disk or the memory a start may fail, and systemd would try again.
+            // A start may fail during a disk or memory fault, and systemd would retry it.
             let _ = self.restart_daemons(fault);
         }
         self.repair(fault).with_context(|| format!("repairing {fault:?}"))
     }
 
-    /// Injects a fault without its repair. One with several steps, such as a flapping link, returns at `end` at the latest.
+    /// Injects a fault without repairing it. For a multi-step fault, such as a flapping link, returns no later than
+    /// `end`.
     pub fn inject(&self, fault: Fault, end: Instant) -> anyhow::Result<()> {
         let Victim { lab, host, .. } = *self;
         match fault {
@@ -155,7 +157,7 @@ impl Victim<'_> {
         }
     }
 
-    /// Undoes a fault as an operator would.
+    /// Repairs a fault as an operator would.
     pub fn repair(&self, fault: Fault) -> anyhow::Result<()> {
         let Victim { lab, host, .. } = *self;
         match fault {
@@ -177,7 +179,7 @@ impl Victim<'_> {
         self.restart_daemons(fault)
     }
 
-    /// Does what `Restart=` of the units does on a server.
+    /// Emulates the units' `Restart=` setting.
     fn restart_daemons(&self, fault: Fault) -> anyhow::Result<()> {
         let host = self.host;
         if fault == Fault::OutOfMemory && !host.has_engine_process() {
@@ -200,7 +202,7 @@ impl Victim<'_> {
     }
 }
 
-#[allow(clippy::disallowed_methods)] // A fault has a fixed length.
+#[allow(clippy::disallowed_methods)] // A fault has a fixed duration.
 fn pause(length: Duration, end: Instant) {
     std::thread::sleep(length.min(end.saturating_duration_since(Instant::now())));
 }

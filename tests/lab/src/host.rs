@@ -1,4 +1,4 @@
-//! Boots, kills and freezes one host of a lab, and runs programs in it.
+//! Boots, kills and freezes a lab host, and runs commands on it.
 
 mod clock;
 mod disk;
@@ -27,12 +27,12 @@ use crate::state::{HostFolder, HostSpec, host_address, read_json};
 pub use engine::NEWEST_PROGRAMS;
 pub use jacod::Jacod;
 
-/// Deadline of commands without one of their own.
+/// Default command timeout.
 const COMMAND: Duration = Duration::from_secs(120);
 
-/// A host, running or off. Its disks are kept while it is off.
+/// A host, which may be running or off. Its disks persist while it is off.
 ///
-/// All methods take `&self`, so that threads of a test can use a host at the same time.
+/// All methods take `&self`, so that several test threads can use a host concurrently.
 #[derive(Debug)]
 pub struct Host {
     name: String,
@@ -40,14 +40,14 @@ pub struct Host {
     folder: HostFolder,
     /// The launcher, if it is a child of this process.
     launcher: Mutex<Option<Child>>,
-    /// Helper processes of programs that end with the host. They are kept so that they can be reaped.
+    /// Helpers of the processes that run until the host stops. They are kept so that they can be reaped.
     helpers: Mutex<Vec<Process>>,
-    /// Numbers the log files of spawned programs.
+    /// Sequence number for the log files of spawned processes.
     spawned: AtomicUsize,
 }
 
 impl Host {
-    /// The host with these files, running or not.
+    /// Opens the host with this directory, whether or not it is running.
     pub(crate) fn open(folder: HostFolder) -> anyhow::Result<Host> {
         let spec: HostSpec = read_json(&folder.spec())?;
         Ok(Host {
@@ -60,56 +60,57 @@ impl Host {
         })
     }
 
-    /// Its name, which is its host name as well.
+    /// Returns the host's name, which is also its hostname.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Its number, from 1 on.
+    /// Returns the host's number, starting at 1.
     pub fn number(&self) -> usize {
         self.spec.number
     }
 
-    /// Its address.
+    /// Returns the host's IP address.
     pub fn address(&self) -> Ipv4Addr {
         host_address(self.spec.subnet, self.spec.number)
     }
 
-    /// Process 1 of the running host.
+    /// Returns the init process (PID 1) of the running host.
     fn init(&self) -> anyhow::Result<PidRecord> {
         let init = read_json::<PidRecord>(&self.folder.init()).ok().filter(|init| init.is_alive());
         init.with_context(|| format!("{} is not running", self.name))
     }
 
-    /// Whether it runs.
+    /// Returns whether the host is running.
     pub fn is_running(&self) -> bool {
         self.init().is_ok()
     }
 
-    /// The path of a file of the running host, as the machine sees it. Links with absolute targets lead out of the host.
+    /// Translates a path on the running host to a path on the machine. Absolute symlinks resolve to paths outside the
+    /// host.
     pub fn path(&self, inside: &str) -> anyhow::Result<PathBuf> {
         Ok(PathBuf::from(format!("/proc/{}/root", self.init()?.pid)).join(inside.trim_start_matches('/')))
     }
 
-    /// Folder of the host's files.
+    /// Returns the directory that contains the host's files.
     pub fn folder(&self) -> &Path {
         self.folder.path()
     }
 
-    /// Folder of the logs: `jacod.log`, `dockerd.log`, `init.log`, and those of spawned programs.
+    /// Returns the directory that contains `jacod.log`, `dockerd.log`, `init.log`, and the logs of spawned processes.
     pub fn log_folder(&self) -> PathBuf {
         self.folder.path().join("log")
     }
 
-    /// Boots the host with its present disks, and returns when its network and file systems are ready. Its engine, if
-    /// it has one, may still be starting.
+    /// Boots the host from its current disks, and returns when its network and file systems are ready. Its Docker
+    /// daemon, if any, may still be starting.
     pub fn boot(&self) -> anyhow::Result<()> {
         ensure!(!self.is_running(), "{} is running", self.name);
         self.start_launcher().with_context(|| format!("{} did not boot", self.name))
     }
 
     fn start_launcher(&self) -> anyhow::Result<()> {
-        // Removes what is left of a host that was not killed by this process. Usually that is nothing.
+        // Clean up after a host that this process did not kill. Usually nothing is left.
         end_host(&self.folder, &self.spec.group())?;
         let path = self.folder.log("init.log");
         let log = std::fs::File::options().create(true).append(true).open(&path)?;
@@ -120,18 +121,18 @@ impl Host {
             .stdout(Stdio::piped())
             .stderr(log)
             .spawn()
-            .context("jaco-lab could not be started")?;
+            .context("cannot start jaco-lab")?;
         let stdout = launcher.stdout.take().context("no standard output")?;
         hold(&self.launcher).replace(launcher);
         match read_answer(stdout).with_context(|| read_lossy(&path))? {
             Answer::Host => Ok(()),
             Answer::Failed(reason) => bail!(reason),
-            Answer::Switch(_) | Answer::Taken(_) => bail!("jaco-lab launch gave the answer of another program"),
+            Answer::Switch(_) | Answer::Taken(_) => bail!("jaco-lab launch sent an unexpected response"),
         }
     }
 
-    /// Kills the whole host at once, like a power cut. Its network is cut first, so that no closing socket sends
-    /// anything. Disks are kept, and so is the machine's page cache: data that was not synced is not lost.
+    /// Kills the whole host immediately, like a power failure. The network is disconnected first, so that closing
+    /// sockets send nothing. The disks and the machine's page cache are kept, so unsynced data is not lost.
     pub fn kill(&self) -> anyhow::Result<()> {
         self.init()?;
         Network::unplug(self.spec.keeper, &self.name)?;
@@ -146,46 +147,47 @@ impl Host {
         Network::remove_port(self.spec.keeper, &self.name)
     }
 
-    /// Stops every process of the host without killing it, like a machine that hangs. Its kernel still answers pings
-    /// and accepts connections.
+    /// Suspends every process of the host, like a machine that hangs. The kernel still responds to pings and accepts
+    /// connections.
     pub fn freeze(&self) -> anyhow::Result<()> {
         self.init()?;
         cgroup::set_frozen(&self.spec.group(), true)
     }
 
-    /// Undoes [`Host::freeze`].
+    /// Reverts [`Host::freeze`].
     pub fn thaw(&self) -> anyhow::Result<()> {
         self.init()?;
         cgroup::set_frozen(&self.spec.group(), false)
     }
 
-    /// Leaves the host this many bytes for its page cache and for growth. `None` lifts the limit.
+    /// Leaves the host only this many bytes for its page cache and new allocations. `None` removes the limit.
     pub fn squeeze_memory(&self, spare: Option<u64>) -> anyhow::Result<()> {
         cgroup::squeeze_memory(&self.spec.group(), spare)
     }
 
-    /// Fails when the host is frozen: a program that is started in it would be frozen, too, and could not even be killed.
+    /// Fails if the host is frozen. A process started there would be frozen too, and could not even be killed.
     fn ensure_awake(&self) -> anyhow::Result<()> {
         self.init()?;
-        ensure!(!cgroup::is_frozen(&self.spec.group()), "{} is frozen: nothing can be started in it", self.name);
+        ensure!(!cgroup::is_frozen(&self.spec.group()), "{} is frozen and cannot start processes", self.name);
         Ok(())
     }
 
-    /// Runs a command in the host and returns its result, also after a failure. After two minutes it is killed, which gives status 137.
+    /// Runs a command on the host and returns its output, even if the command fails. After two minutes, the command is
+    /// killed and the status is 137.
     ///
     /// # Errors
-    /// When the host does not run, or is frozen.
+    /// Fails if the host is not running, or is frozen.
     pub fn run(&self, command: &[&str]) -> anyhow::Result<Output> {
         self.run_within(COMMAND, command)
     }
 
-    /// The same with another deadline.
+    /// Like [`Host::run`], but with a custom timeout.
     pub fn run_within(&self, deadline: Duration, command: &[&str]) -> anyhow::Result<Output> {
         self.ensure_awake()?;
         run(self.enter(command), &command.join(" "), deadline)
     }
 
-    /// Starts a program in the host. It ends when the returned process is dropped, or when the host ends.
+    /// Starts a process on the host. It is killed when the returned value is dropped, or when the host stops.
     pub fn spawn(&self, command: &[&str]) -> anyhow::Result<Process> {
         self.ensure_awake()?;
         let number = self.spawned.fetch_add(1, Ordering::Relaxed);
@@ -194,17 +196,17 @@ impl Host {
         Process::start(self.enter(command), &command.join(" "), log)
     }
 
-    /// Runs `work` on a thread whose sockets are in the host's network, for a server or client without a program of its own.
+    /// Runs `work` on a thread in the host's network namespace, for an in-process server or client.
     pub fn inside<T: Send>(&self, work: impl FnOnce() -> T + Send) -> anyhow::Result<T> {
         inside_network(self.init()?, work)
     }
 
-    /// The helper that runs a command in the host as root, not started yet.
+    /// Builds the helper invocation that runs a command on the host as root.
     fn enter(&self, command: &[&str]) -> Command {
         self.helper("enter", command)
     }
 
-    /// The helper that does this task with a command in the host, not started yet.
+    /// Builds the helper invocation that runs a command on the host through the `jaco-lab` subcommand `task`.
     fn helper(&self, task: &str, command: &[&str]) -> Command {
         let mut enter = Command::new(program("jaco-lab"));
         enter.arg(task).arg(self.folder.path()).arg("--").args(command);
@@ -214,16 +216,16 @@ impl Host {
         enter
     }
 
-    /// Runs the real `jaco` on the default socket and returns its result, also after a failure. After two minutes it is killed, which gives
-    /// status 137.
+    /// Runs the real `jaco` against the default socket and returns its output, even if it fails. After two minutes, it
+    /// is killed and the status is 137.
     ///
     /// # Errors
-    /// When the host does not run.
+    /// Fails if the host is not running.
     pub fn jaco(&self, arguments: &[&str]) -> anyhow::Result<Output> {
         self.jaco_within(COMMAND, arguments)
     }
 
-    /// The same with another deadline.
+    /// Like [`Host::jaco`], but with a custom timeout.
     pub fn jaco_within(&self, deadline: Duration, arguments: &[&str]) -> anyhow::Result<Output> {
         let client = program("jaco").display().to_string();
         let mut command = vec![client.as_str()];
@@ -231,8 +233,8 @@ impl Host {
         self.run_within(deadline, &command)
     }
 
-    /// A `jaco` command for this host's daemon. The client runs outside the host as a direct child process, so the caller can kill it,
-    /// or attach pipes or a terminal.
+    /// Builds a `jaco` command for this host's daemon. The client runs outside the host as a direct child process, so
+    /// the caller can kill it, or attach pipes or a terminal.
     pub fn jaco_command(&self, arguments: &[&str]) -> anyhow::Result<Command> {
         let mut command = Command::new(program("jaco"));
         command.arg("--socket").arg(self.path("/run/jaco/jaco.sock")?).args(arguments).stdin(Stdio::null());
@@ -242,10 +244,10 @@ impl Host {
         Ok(command)
     }
 
-    /// Runs `jaco -o json` and parses the answer.
+    /// Runs `jaco -o json` and parses the output.
     ///
     /// # Errors
-    /// When it ends with anything but exit code 0, or prints no JSON.
+    /// Fails if the command exits with a nonzero code, or does not print JSON.
     pub fn jaco_json(&self, arguments: &[&str]) -> anyhow::Result<Value> {
         let mut all = vec!["-o", "json"];
         all.extend(arguments);
@@ -255,14 +257,14 @@ impl Host {
     }
 }
 
-/// Reads the answer of a process that was started. It is an error when the process ends without one.
+/// Reads the start result from a child process. Fails if the process exits without sending one.
 pub(crate) fn read_answer(stdout: impl std::io::Read) -> anyhow::Result<Answer> {
     let mut line = String::new();
-    BufReader::new(stdout).read_line(&mut line).context("no answer")?;
-    serde_json::from_str(&line).with_context(|| format!("it ended without an answer ({line:?})"))
+    BufReader::new(stdout).read_line(&mut line).context("no response")?;
+    serde_json::from_str(&line).with_context(|| format!("the process exited without a response ({line:?})"))
 }
 
-/// Takes a lock, also after a panic of another holder, as no change under these locks can be half done.
+/// Locks a mutex and ignores poisoning, because no update under these locks can be left half done.
 fn hold<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }

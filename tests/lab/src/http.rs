@@ -1,4 +1,4 @@
-//! Sends HTTP requests, each on a connection of its own, and reads the whole answer.
+//! Sends HTTP requests, each on a new connection, and reads the complete response.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 
-/// An answer.
+/// An HTTP response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reply {
     /// Status code.
@@ -17,7 +17,7 @@ pub struct Reply {
     pub body: String,
 }
 
-/// Requests a path of a domain.
+/// Sends a GET request for a path, with `domain` as the `Host` header.
 pub fn get(address: SocketAddr, domain: &str, path: &str) -> anyhow::Result<Reply> {
     let mut stream = TcpStream::connect_timeout(&address, Duration::from_secs(5)).context("connect")?;
     stream.set_read_timeout(Some(Duration::from_secs(20)))?;
@@ -32,7 +32,7 @@ pub fn get(address: SocketAddr, domain: &str, path: &str) -> anyhow::Result<Repl
     Ok(Reply { status, head: head.to_owned(), body })
 }
 
-/// Joins the pieces of a chunked body. Fails when the last one is missing.
+/// Decodes a chunked body. Fails if the final chunk is missing.
 fn unchunk(mut rest: &str) -> anyhow::Result<String> {
     let mut body = String::new();
     loop {
@@ -41,12 +41,13 @@ fn unchunk(mut rest: &str) -> anyhow::Result<String> {
         if size == 0 {
             return Ok(body);
         }
-        body += after.get(..size).context("the body was cut off")?;
-        rest = after.get(size + 2..).context("the body was cut off")?;
+        body += after.get(..size).context("the body is truncated")?;
+        rest = after.get(size + 2..).context("the body is truncated")?;
     }
 }
 
-/// The same for [`crate::eventually`]: an answer with this status, or a text that describes the other result.
+/// Like [`get`], but for use with [`crate::eventually`]: returns the response if it has this status, and a description
+/// of the outcome otherwise.
 pub fn try_get(address: SocketAddr, domain: &str, path: &str, status: u16) -> Result<Reply, String> {
     match get(address, domain, path) {
         Ok(reply) if reply.status == status => Ok(reply),

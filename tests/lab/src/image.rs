@@ -1,4 +1,4 @@
-//! Builds a small web image from the machine's static busybox, without a registry.
+//! Builds a small web server image from the machine's static busybox, without a registry.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -6,20 +6,20 @@ use std::process::Command;
 
 use anyhow::ensure;
 
-/// The image's reference.
+/// The image reference.
 pub const WEB_IMAGE: &str = "jaco.test/web:1";
 
-/// Runs busybox's web server and ends at once on SIGTERM, which the server itself ignores as process 1.
+/// Runs the busybox web server and exits immediately on SIGTERM, which the server itself would ignore as PID 1.
 const START: &str = "#!/bin/sh\ntrap 'kill $child; exit 0' TERM\nhttpd -f -p 8080 -h /www &\nchild=$!\nwait $child\n";
-/// Answers with the container's host name and the variable VALUE.
+/// Responds with the container's hostname and the environment variable VALUE.
 const SHOW: &str = "#!/bin/sh\nprintf 'Content-Type: text/plain\\r\\n\\r\\n%s %s\\n' \"$(hostname)\" \"$VALUE\"\n";
-/// Answers after two seconds.
+/// Responds after two seconds.
 const SLOW: &str = "#!/bin/sh\nsleep 2\nprintf 'Content-Type: text/plain\\r\\n\\r\\nslow %s\\n' \"$VALUE\"\n";
 
-/// Lines of a Dockerfile that turn the web server's root file system into an image.
+/// Dockerfile instructions that turn the web server's root file system into an image.
 pub const WEB_IMAGE_CHANGES: &[&str] = &["CMD [\"/bin/start\"]", "ENV PATH=/bin"];
 
-/// Packs the root file system of [`WEB_IMAGE`] into a tar in this folder, for `docker import`.
+/// Packs the root file system of [`WEB_IMAGE`] into a tar archive in this directory, for `docker import`.
 pub fn pack_web_image(folder: &Path) -> anyhow::Result<PathBuf> {
     let root = folder.join("root");
     for name in ["bin", "tmp", "etc", "www/cgi-bin", "data"] {

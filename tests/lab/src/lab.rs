@@ -1,4 +1,4 @@
-//! Starts a lab, finds the running one, and removes it.
+//! Starts a lab, attaches to a running one, and removes it.
 
 use std::io::Write;
 use std::process::{Child, ChildStdin, Command, Stdio};
@@ -16,36 +16,38 @@ use crate::program::program;
 use crate::state::{HostFolder, Record, current};
 use crate::{WEB_IMAGE, WEB_IMAGE_CHANGES, announce, pack_web_image};
 
-/// How long the keeper may take to remove everything.
+/// How long to wait for the keeper to clean up.
 const CLEARING: Duration = Duration::from_secs(90);
 
-/// How long the parts of a start took.
+/// The duration of each startup phase.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Timings {
-    /// Taking the lock, removing what an earlier lab left behind, and making the switch.
+    /// Acquiring the lock, cleaning up after an earlier lab, and creating the switch.
     pub switch: Duration,
-    /// All hosts, booted at the same time.
+    /// Booting all hosts in parallel.
     pub hosts: Duration,
 }
 
-/// Hosts and the network between them; at most one of each name on a machine.
+/// A set of hosts and the network between them. Only one lab with a given name can run on a machine.
 ///
-/// Dropping it removes everything. The keeper does the same when this process ends in any other way.
+/// Dropping the lab removes everything that it created. If this process exits in any other way, the keeper does the
+/// same.
 #[derive(Debug)]
 pub struct Lab {
     record: Record,
     hosts: Vec<Host>,
     network: Network,
     timings: Timings,
-    /// `None` for a lab that was attached to or detached.
+    /// `None` if the lab was attached to, or has been detached.
     keeper: Option<(Child, ChildStdin)>,
 }
 
 impl Lab {
-    /// Boots a lab, and returns when its hosts are ready. Engines may still be starting; the first use of one waits for it.
+    /// Boots a lab and returns when its hosts are ready. Docker may still be starting; its first use on a host waits
+    /// for it.
     ///
     /// # Errors
-    /// [`crate::LockError`] when another lab of its name is running. After any error nothing is left behind.
+    /// Returns [`crate::LockError`] if another lab with this name is running. Nothing is left behind after any error.
     pub fn start(options: LabOptions) -> anyhow::Result<Lab> {
         ensure!((1..=64).contains(&options.hosts), "a lab has 1 to 64 hosts, not {}", options.hosts);
         let begin = Instant::now();
@@ -60,9 +62,9 @@ impl Lab {
             }
             Answer::Failed(reason) => {
                 keeper.wait()?;
-                bail!("the lab could not be made: {reason}");
+                bail!("cannot create the lab: {reason}");
             }
-            Answer::Host => bail!("jaco-lab keep gave the answer of another program"),
+            Answer::Host => bail!("jaco-lab keep sent an unexpected response"),
         };
         let mut lab = Lab::open(record)?;
         lab.keeper = Some((keeper, stdin));
@@ -86,12 +88,13 @@ impl Lab {
         Ok(Lab { record, hosts, network, timings: Timings::default(), keeper: None })
     }
 
-    /// The lab of [`lab_name`], if it runs. It goes on running when this value is dropped.
+    /// Attaches to the lab named by [`lab_name`], if it is running. The lab keeps running when the returned value is
+    /// dropped.
     pub fn attach() -> anyhow::Result<Option<Lab>> {
         current(&lab_name())?.map(Lab::open).transpose()
     }
 
-    /// Keeps the lab running after the end of this process, until [`Lab::down`].
+    /// Keeps the lab running after this process exits, until [`Lab::down`].
     pub fn detach(mut self) -> anyhow::Result<()> {
         match self.keeper.take() {
             Some((_, mut stdin)) => stdin.write_all(b"detach\n").context("the keeper"),
@@ -99,7 +102,7 @@ impl Lab {
         }
     }
 
-    /// Ends the lab and removes everything, also if another process has started it. Returns when nothing is left.
+    /// Stops the lab, even if another process started it, and returns when the cleanup is complete.
     pub fn down(mut self) -> anyhow::Result<()> {
         match self.keeper.take() {
             Some(keeper) => end_keeper(keeper),
@@ -112,19 +115,19 @@ impl Lab {
         }
     }
 
-    /// Removes what an ended lab of [`lab_name`] left behind, as every start does first.
+    /// Removes the leftovers of a stopped lab named by [`lab_name`]. Every start does this first.
     ///
     /// # Errors
-    /// [`crate::LockError`] when that lab is running.
+    /// Returns [`crate::LockError`] if that lab is running.
     pub fn sweep() -> anyhow::Result<()> {
         sweep(&lab_name()).map(|_| ())
     }
 
-    /// A host by its number, from 1 on.
+    /// Returns the host with this number, starting at 1.
     ///
     /// # Panics
-    /// When there is no such host: a mistake in the test.
-    #[allow(clippy::panic)] // A test that asks for a host it did not order is wrong.
+    /// Panics if there is no such host, which is a bug in the test.
+    #[allow(clippy::panic)] // Using a host that the lab does not have is a bug in the test.
     pub fn host(&self, number: usize) -> &Host {
         match number.checked_sub(1).and_then(|index| self.hosts.get(index)) {
             Some(host) => host,
@@ -132,38 +135,38 @@ impl Lab {
         }
     }
 
-    /// A host by its name, `host1` and so on.
+    /// Returns the host with this name, such as `host1`.
     pub fn host_named(&self, name: &str) -> anyhow::Result<&Host> {
         let found = self.hosts.iter().find(|host| host.name() == name);
         found.with_context(|| format!("there is no {name}: the lab has host1 to host{}", self.hosts.len()))
     }
 
-    /// All hosts, running or not.
+    /// Returns all hosts, including stopped ones.
     pub fn hosts(&self) -> &[Host] {
         &self.hosts
     }
 
-    /// The network between the hosts.
+    /// Returns the network between the hosts.
     pub fn network(&self) -> &Network {
         &self.network
     }
 
-    /// How long the start took; zero for a lab attached to.
+    /// Returns the startup timings, which are zero for an attached lab.
     pub fn timings(&self) -> Timings {
         self.timings
     }
 
-    /// The lab's folder.
+    /// Returns the lab's directory.
     pub fn folder(&self) -> &std::path::Path {
         &self.record.folder
     }
 
-    /// Process ids, as the machine sees them, of the keeper and of the process that started the lab.
+    /// Returns the PIDs of the keeper and of the process that started the lab, in the machine's PID namespace.
     pub fn processes(&self) -> (i32, i32) {
         (self.record.keeper.pid, self.record.owner.pid)
     }
 
-    /// Runs `work` on all hosts at the same time. Returns the first error, with the host's name.
+    /// Runs `work` on all hosts in parallel. Returns the first error, with the host name as context.
     pub fn each(&self, work: impl Fn(&Host) -> anyhow::Result<()> + Sync) -> anyhow::Result<()> {
         let work = &work;
         std::thread::scope(|scope| {
@@ -177,21 +180,21 @@ impl Lab {
         })
     }
 
-    /// Builds the small web image of the end-to-end tests, [`WEB_IMAGE`], on every engine.
+    /// Builds [`WEB_IMAGE`], the small web server image of the end-to-end tests, on every host.
     pub fn build_web_image(&self) -> anyhow::Result<()> {
         let folder = tempfile::tempdir()?;
         let tar = pack_web_image(folder.path())?;
         self.each(|host| host.import_image(&tar, WEB_IMAGE, WEB_IMAGE_CHANGES))
     }
 
-    /// Loads the images of Postgres, Redis, nginx and Python on every engine; `tests/images/README.md` describes them. The first call on a
-    /// machine makes them from Debian's packages, which takes a minute or two.
+    /// Loads the Postgres, Redis, nginx and Python images on every host (see `tests/images/README.md`). The first call
+    /// on a machine builds them from Debian packages, which takes a minute or two.
     pub fn load_real_images(&self) -> anyhow::Result<()> {
         let archive = call(concat!(env!("CARGO_MANIFEST_DIR"), "/../images/make"), &[])?;
         self.each(|host| host.docker(&["load", "--quiet", "--input", archive.trim()]).map(drop))
     }
 
-    /// Text that helps to understand a failure: which hosts run, the end of each daemon's log, the rules of the switch.
+    /// Returns diagnostics for a failure: which hosts are running, the tail of each daemon log, and the switch rules.
     pub fn evidence(&self) -> String {
         let rules = self.network.rules().unwrap_or_else(|error| format!("{error:#}"));
         let hosts: String = self
@@ -217,13 +220,13 @@ fn start_keeper(options: LabOptions) -> anyhow::Result<Child> {
         .stdout(Stdio::piped())
         .stderr(Stdio::null())
         .spawn()
-        .with_context(|| format!("{} could not be started: build it with `cargo build -p jaco-lab`", path.display()))
+        .with_context(|| format!("cannot start {}; build it with `cargo build -p jaco-lab`", path.display()))
 }
 
 fn end_keeper((mut keeper, stdin): (Child, ChildStdin)) -> anyhow::Result<()> {
     drop(stdin);
     let status = wait_child(&mut keeper, CLEARING)?.with_context(|| format!("not removed within {CLEARING:?}"))?;
-    ensure!(status.success(), "not removed whole: the keeper ended with {status}");
+    ensure!(status.success(), "cleanup is incomplete: the keeper failed with {status}");
     Ok(())
 }
 

@@ -1,23 +1,30 @@
-//! Runs several hosts on one machine, to test clusters of real programs under faults.
+//! Runs several hosts on one machine, to test clusters of the real binaries under injected faults.
 //!
-//! A host has its own network, mount, process, name, IPC and cgroup namespaces, its own `/etc`, `/run`, `/var/lib` and Docker engine, so
-//! that default paths and ports work in each. All hosts are connected to a bridge, the switch, in a network namespace of its own. The
-//! machine's firewall and engine are not touched, and the switch can drop frames between hosts without a signal to them.
+//! Each host has its own network, mount, PID, UTS, IPC and cgroup namespaces, its own `/etc`, `/run` and `/var/lib`,
+//! and its own Docker daemon, so default paths and ports work on every host. All hosts are attached to a bridge (the
+//! *switch*) in a separate network namespace. The machine's firewall and Docker daemon are not touched, and the switch
+//! can silently drop frames between hosts.
 //!
-//! - [`Lab::start`] boots hosts, and dropping the lab ends them. [`Lab::attach`] finds the lab that `jaco-lab up` started.
-//!   Labs with different names ([`lab_name`]) run side by side.
-//! - [`Host`] runs programs. It can be killed, booted and frozen, and its disk can be filled; [`Host::jacod`] is its daemon.
-//! - [`Network`] cuts links in one or both directions, isolates hosts, drops and delays frames, and undoes all of it.
-//! - A [`Victim`] suffers a [`Fault`] for some time, while the client of [`pooled`] records what an application's users see.
-//! - [`Capabilities`] reports what this machine supports, and what it lacks.
-//! - [`Run`] runs the suites in `tests/lab/tests`. Their cases deploy a [`Project`], and send requests with [`get`] or [`Traffic`].
+//! - [`Lab::start`] boots the hosts, and dropping the lab stops them. [`Lab::attach`] finds the lab that `jaco-lab up`
+//!   started. Labs with different names ([`lab_name`]) can run side by side.
+//! - [`Host`] runs commands. It can be killed, booted and frozen, and its disk can be filled. [`Host::jacod`] returns
+//!   its daemon.
+//! - [`Network`] cuts links in one or both directions, isolates hosts, drops and delays frames, and reverts these
+//!   faults.
+//! - [`Victim`] injects a [`Fault`] into a host for some time, while the [`pooled`] client records what an
+//!   application's users see.
+//! - [`Capabilities`] reports which lab features this machine supports.
+//! - [`Run`] runs the suites in `tests/lab/tests`. Their cases deploy a [`Project`], and send requests with [`get`] or
+//!   [`Traffic`].
 //!
-//! A lab consists of these processes, all of them this crate's program:
+//! A lab consists of the following processes, which all run this crate's binary:
 //!
-//! - The *keeper* runs in the switch's namespace, holds the lock of the lab's name, and removes everything when its owner ends.
-//! - A *launcher* per host makes the host's namespaces and waits for its init.
-//! - The *init* is process 1 of a host. Killing it ends the whole host at once.
-//! - *enter* runs one command in a host as root, and *serve* runs the host's daemon as the systemd unit does ([`Unit`]).
+//! - The *keeper* runs in the switch's namespace, holds the lock on the lab name, and cleans up when the lab's owner
+//!   exits.
+//! - One *launcher* per host creates the host's namespaces and waits for its init.
+//! - The *init* is PID 1 of a host. Killing it terminates the whole host immediately.
+//! - *enter* runs one command on a host as root, and *serve* runs the host's daemon as the systemd unit does
+//!   ([`Unit`]).
 
 pub mod agent;
 mod capabilities;
@@ -61,8 +68,8 @@ pub use traffic::Traffic;
 pub use unit::Unit;
 pub use wait::{eventually, pause};
 
-/// Prints a line for the user who runs the tests.
-#[allow(clippy::print_stderr)] // A test harness reports on the terminal.
+/// Prints a progress line to standard error.
+#[allow(clippy::print_stderr)] // A test harness reports to the terminal.
 pub fn announce(text: &str) {
     eprintln!("{text}");
 }

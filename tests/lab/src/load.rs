@@ -1,4 +1,4 @@
-//! Changes a deployment again and again while clients of every kind use each node's ingress.
+//! Changes a deployment repeatedly while all kinds of clients send requests to each node's ingress.
 
 mod clients;
 
@@ -12,14 +12,14 @@ use crate::{JacodOptions, Lab};
 use clients::PUBLISHED_PORT;
 pub use clients::Requests;
 
-/// The time without changes, for comparison.
+/// Duration of the baseline measurement, during which nothing changes.
 const CALM: Duration = Duration::from_secs(3);
-/// The longest connection of a client has ended after this time.
+/// Even the longest-lived client connection closes within this time.
 const CONNECTIONS_END: Duration = Duration::from_secs(2);
 
 const JACO: &str = "deployment: load\nroutes: [{domain: load.test, service: web, port: 8080, tls: off}]\n";
 
-/// The settings of the deployment that the changes vary.
+/// The deployment settings that the changes vary.
 struct Release<'a> {
     lab: &'a Lab,
     folder: &'a Path,
@@ -42,7 +42,7 @@ impl Release<'_> {
             .map(drop)
     }
 
-    /// Makes one of six kinds of change.
+    /// Applies one of six kinds of change.
     fn change(&mut self, number: usize, daemon: &JacodOptions, resting: &AtomicUsize) -> anyhow::Result<()> {
         match number % 6 {
             0 => self.tag = if self.tag == "1" { "2" } else { "1" },
@@ -64,7 +64,7 @@ impl Release<'_> {
         (self.value, self.replicas) = (self.value + 1, 3);
         self.apply()?;
         leader.jaco_json(&["node", "drain", leader.name()])?;
-        // The lab has no systemd that keeps port 80 open, so the clients of this one node rest.
+        // The lab has no systemd to keep port 80 open, so pause the clients of this node.
         resting.store(leader.number(), SeqCst);
         std::thread::sleep(CONNECTIONS_END);
         leader.jacod().stop()?;
@@ -74,8 +74,9 @@ impl Release<'_> {
     }
 }
 
-/// Makes this many changes to a cluster of all hosts. Returns the requests of a calm time before, and those during the changes.
-#[allow(clippy::disallowed_methods)] // The calm time is a measurement of fixed length.
+/// Applies this many changes to a cluster of all hosts. Returns the request statistics of a baseline period before the
+/// changes, and of the changes themselves.
+#[allow(clippy::disallowed_methods)] // The baseline is measured for a fixed time.
 pub fn change_under_load(lab: &Lab, daemon: &JacodOptions, changes: usize) -> anyhow::Result<[Requests; 2]> {
     let folder = tempfile::tempdir()?;
     std::fs::write(folder.path().join("jaco.yaml"), JACO)?;

@@ -1,4 +1,4 @@
-//! Runs `jaco-lab`: commands for a lab to try things out, and the processes that a lab consists of.
+//! Runs `jaco-lab`, which provides the commands for managing a lab by hand and the lab's internal processes.
 
 mod cli;
 

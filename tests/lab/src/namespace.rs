@@ -1,4 +1,4 @@
-//! Runs code in another network namespace, and the commands that set one up.
+//! Runs code in another network namespace, and runs the commands that configure one.
 
 use std::fs::File;
 use std::io::Write;
@@ -11,14 +11,14 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use crate::process::PidRecord;
 
-/// Runs `work` on a thread in the network namespace of a process. Sockets that it opens stay in that namespace, and child processes inherit
-/// it.
+/// Runs `work` on a thread in the network namespace of a process. Sockets opened by `work` stay in that namespace, and
+/// child processes inherit it.
 pub(crate) fn inside_network<T: Send>(process: PidRecord, work: impl FnOnce() -> T + Send) -> anyhow::Result<T> {
     ensure!(process.is_alive(), "process {} of the namespace is gone", process.pid);
     inside_namespace(Path::new(&format!("/proc/{}/ns/net", process.pid)), work)
 }
 
-/// The same for the namespace with this file.
+/// Like [`inside_network`], but takes the path of a namespace file.
 pub(crate) fn inside_namespace<T: Send>(path: &Path, work: impl FnOnce() -> T + Send) -> anyhow::Result<T> {
     let namespace = File::open(path).with_context(|| path.display().to_string())?;
     std::thread::scope(|scope| {
@@ -31,17 +31,17 @@ pub(crate) fn inside_namespace<T: Send>(path: &Path, work: impl FnOnce() -> T + 
     })
 }
 
-/// Runs lines of `ip` commands in this thread's namespace; ends at the first that fails.
+/// Runs a batch of `ip` commands in this thread's namespace, and stops at the first failure.
 pub(crate) fn ip(lines: &str) -> anyhow::Result<()> {
     feed(Command::new("ip").args(["-batch", "-"]), lines)
 }
 
-/// Runs a script of `nft` in this thread's namespace, completely or not at all.
+/// Runs an `nft` script atomically in this thread's namespace.
 pub(crate) fn nft(script: &str) -> anyhow::Result<()> {
     feed(Command::new("nft").args(["-f", "-"]), script)
 }
 
-/// Runs a command and returns its output. The error has the text of standard error.
+/// Runs a command and returns its standard output. On failure, the error contains its standard error.
 pub(crate) fn call(program: &str, arguments: &[&str]) -> anyhow::Result<String> {
     let output = Command::new(program).args(arguments).stdin(Stdio::null()).output().context(program.to_owned())?;
     let errors = String::from_utf8_lossy(&output.stderr);
@@ -49,10 +49,10 @@ pub(crate) fn call(program: &str, arguments: &[&str]) -> anyhow::Result<String> 
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// Changes settings of this thread's namespace, by paths below `/proc/sys/net`.
+/// Sets sysctls in this thread's namespace. The names are paths relative to `/proc/sys/net`.
 pub(crate) fn set_network(settings: &[(&str, &str)]) {
     for (name, value) in settings {
-        // Not every kernel has all of them, and a lab works without any.
+        // Not every kernel has all of these, and a lab works without them.
         let _ = std::fs::write(format!("/proc/sys/net/{name}"), value);
     }
 }
@@ -66,7 +66,7 @@ fn feed(command: &mut Command, text: &str) -> anyhow::Result<()> {
         .spawn()
         .with_context(|| name.clone())?;
     if let Some(mut stdin) = child.stdin.take() {
-        // A program that ends early reports the reason on standard error.
+        // A command that exits early reports the reason on standard error.
         let _ = stdin.write_all(text.as_bytes());
     }
     let output = child.wait_with_output()?;

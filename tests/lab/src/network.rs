@@ -1,7 +1,8 @@
-//! Cuts, slows down and repairs the network between the hosts.
+//! Injects and repairs faults in the network between the hosts.
 //!
-//! Frames are dropped in the switch, so established connections stall as they do when a cable is cut: no reset, no carrier change. The
-//! same is true of a dead host: hosts know each other's hardware addresses beforehand, so no connection fails with "no route to host".
+//! The switch drops the frames, so established connections stall as if a cable were cut, with no reset and no carrier
+//! change. The same applies to a killed host: the hosts have static ARP entries, so no connection fails with "no route
+//! to host".
 
 mod rules;
 
@@ -19,13 +20,13 @@ use crate::state::{host_name, switch_address};
 
 pub(crate) use rules::table;
 
-/// The switch that connects all hosts of a lab. Faults add up; [`Network::heal`] undoes all of them.
+/// The switch that connects all hosts of a lab. Faults accumulate until [`Network::heal`] removes them all.
 #[derive(Debug)]
 pub struct Network {
     keeper: PidRecord,
     subnet: u8,
     hosts: usize,
-    /// Why the kernel has no netem, if it has none. Determined on first use, as the check starts a process.
+    /// Why netem is unavailable, if it is. Determined on first use, because the probe starts a process.
     no_netem: OnceLock<Option<String>>,
 }
 
@@ -34,17 +35,17 @@ impl Network {
         Network { keeper, subnet, hosts, no_netem: OnceLock::new() }
     }
 
-    /// The switch's own address, from which clients outside the cluster connect to the hosts.
+    /// Returns the switch's address, from which clients outside the cluster connect to the hosts.
     pub fn address(&self) -> Ipv4Addr {
         switch_address(self.subnet)
     }
 
-    /// Runs `work` on a thread whose sockets are in the switch's namespace, like those of a client outside the cluster.
+    /// Runs `work` on a thread in the switch's network namespace, where it acts as a client outside the cluster.
     pub fn inside<T: Send>(&self, work: impl FnOnce() -> T + Send) -> anyhow::Result<T> {
         inside_network(self.keeper, work)
     }
 
-    /// Cuts the link between two hosts, both ways. They still reach the others.
+    /// Cuts the link between two hosts in both directions. Both can still reach the other hosts.
     pub fn cut(&self, a: &Host, b: &Host) -> anyhow::Result<()> {
         self.apply(&(rules::cut(a.name(), b.name()) + &rules::cut(b.name(), a.name())))
     }
@@ -54,17 +55,18 @@ impl Network {
         self.apply(&rules::cut(from.name(), to.name()))
     }
 
-    /// Undoes the cuts between two hosts, and nothing else.
+    /// Restores the link between two hosts, and leaves other faults in place.
     pub fn mend(&self, a: &Host, b: &Host) -> anyhow::Result<()> {
         self.apply(&(rules::mend(a.name(), b.name()) + &rules::mend(b.name(), a.name())))
     }
 
-    /// Cuts a host off from all other hosts, and from the switch's own address.
+    /// Disconnects a host from all other hosts and from the switch's address.
     pub fn isolate(&self, host: &Host) -> anyhow::Result<()> {
         self.apply(&rules::isolate(host.name()))
     }
 
-    /// Undoes [`Network::isolate`], and nothing else. It returns as soon as frames pass, while [`Network::heal`] has more to do then.
+    /// Reverts only [`Network::isolate`]. Returns as soon as frames pass again, whereas [`Network::heal`] still has
+    /// work to do at that point.
     pub fn plug_in(&self, host: &Host) -> anyhow::Result<()> {
         self.apply(&rules::plug_in(host.name()))
     }
@@ -75,16 +77,16 @@ impl Network {
         self.apply(&pairs.map(|(a, b)| rules::cut(a, b) + &rules::cut(b, a)).collect::<String>())
     }
 
-    /// Drops this percentage of a host's frames at random, in each direction; 0 ends it.
+    /// Drops this percentage of a host's frames at random, in each direction. 0 removes the fault.
     pub fn loss(&self, host: &Host, percent: u8) -> anyhow::Result<()> {
-        ensure!(percent <= 100, "a loss of {percent} percent");
+        ensure!(percent <= 100, "a loss of {percent} percent exceeds 100");
         self.apply(&rules::loss(host.name(), percent))
     }
 
-    /// Delays every frame of a host by this time, in each direction; zero ends it.
+    /// Delays every frame of a host by this duration, in each direction. Zero removes the fault.
     ///
     /// # Errors
-    /// "not available here" where the kernel has no netem: ask [`crate::Capabilities`] first.
+    /// Fails with "not available here" if the kernel has no netem. Check [`crate::Capabilities`] first.
     pub fn delay(&self, host: &Host, delay: Duration) -> anyhow::Result<()> {
         if let Some(reason) = self.no_netem() {
             bail!("delay is not available here: {reason}");
@@ -93,7 +95,7 @@ impl Network {
         host.inside(|| set_delay("eth0", delay))?
     }
 
-    /// Undoes every fault.
+    /// Removes all network faults.
     pub fn heal(&self) -> anyhow::Result<()> {
         self.apply(&table(self.hosts))?;
         if self.no_netem().is_none() {
@@ -110,7 +112,7 @@ impl Network {
         self.no_netem.get_or_init(|| check(Capability::Netem).err()).as_deref()
     }
 
-    /// The rules in force, as `nft` lists them.
+    /// Returns the active rules, as listed by `nft`.
     pub fn rules(&self) -> anyhow::Result<String> {
         self.inside(|| call("nft", &["list", "table", "bridge", rules::TABLE]))?
     }
@@ -119,7 +121,7 @@ impl Network {
         self.inside(|| nft(script))?
     }
 
-    /// Shuts a host's port down, without a signal to the other hosts. A host that is off has no port.
+    /// Sets a host's port down without notifying the other hosts. A host that is off has no port.
     pub(crate) fn unplug(keeper: PidRecord, port: &str) -> anyhow::Result<()> {
         inside_network(keeper, || {
             if std::path::Path::new("/proc/sys/net/ipv4/conf").join(port).exists() {
@@ -132,7 +134,7 @@ impl Network {
     /// Removes a host's port.
     pub(crate) fn remove_port(keeper: PidRecord, port: &str) -> anyhow::Result<()> {
         inside_network(keeper, || {
-            // Fails when the kernel has removed the dead host's network before.
+            // Fails if the kernel has already removed the killed host's network namespace.
             let _ = call("ip", &["link", "delete", port]);
         })
     }
@@ -140,7 +142,7 @@ impl Network {
 
 fn set_delay(device: &str, delay: Duration) -> anyhow::Result<()> {
     if delay.is_zero() {
-        // Fails when there is none.
+        // Fails if the device has no qdisc to delete.
         let _ = call("tc", &["qdisc", "delete", "dev", device, "root"]);
         return Ok(());
     }

@@ -1,6 +1,7 @@
-//! Runs the application of `tests/programs/pooled`, and a client of it outside the cluster.
+//! Runs the application in `tests/programs/pooled`, and a client for it outside the cluster.
 //!
-//! The client sends at a fixed rate, whatever has become of its earlier requests. So an outage shows as a span of failed requests.
+//! The client sends at a fixed rate, regardless of the outcome of earlier requests, so an outage appears as a run of
+//! failed requests.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -15,14 +16,14 @@ use tokio::net::TcpStream;
 
 use crate::{Host, Lab, eventually};
 
-/// The folder of the application.
+/// The application's directory.
 pub const PROJECT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../programs/pooled");
-/// A request without a response after this time has failed.
+/// A request fails if it gets no response within this time.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const INTERVAL: Duration = Duration::from_millis(100);
 const START_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// What a request needs.
+/// The services that a request depends on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Path {
     /// nginx and the application, which have a replica on each host.
@@ -31,22 +32,23 @@ pub enum Path {
     Order,
 }
 
-/// A request that has ended.
+/// A completed request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Request {
-    /// Unique for its client; an order is stored under it.
+    /// Unique per client. An order is stored under this number.
     pub number: u64,
-    /// What it needs.
+    /// The services that the request depends on.
     pub path: Path,
-    /// When it was sent.
+    /// When the request was sent.
     pub sent: Instant,
-    /// When it ended.
+    /// When the request completed.
     pub ended: Instant,
-    /// `None` if it got the status 200.
+    /// The error, or `None` if the response had status 200.
     pub failure: Option<String>,
 }
 
-/// Runs the application under JACO: the database and the worker on one host, Redis on `single`, and the rest on all.
+/// Deploys the application on JACO: the database and the worker on one host, Redis on `single`, and the rest on every
+/// host.
 pub fn deploy(lab: &Lab, database: &Host, single: &Host) -> anyhow::Result<()> {
     let jaco = |arguments: &[&str]| lab.host(1).jaco_within(START_TIMEOUT, arguments)?.ok().map(drop);
     let others = || lab.hosts().iter().filter(|host| host.name() != single.name());
@@ -59,16 +61,17 @@ pub fn deploy(lab: &Lab, database: &Host, single: &Host) -> anyhow::Result<()> {
     ["app", "proxy"].iter().try_for_each(|service| jaco(&["scale", &format!("pooled/{service}={replicas}"), "--wait"]))
 }
 
-/// The numbers of the orders in the database, once that takes connections. It is asked directly, as the application may hang.
+/// Waits until the database accepts connections, and returns the stored order numbers. Queries the database directly,
+/// because the application may hang.
 pub fn stored_orders(database: &Host) -> anyhow::Result<BTreeSet<u64>> {
     let script = "docker exec $(docker ps --quiet --filter 'name=pooled.db') \
                   psql --host localhost --username pooled --tuples-only --no-align --command 'SELECT number FROM orders'";
     let ask = || database.run(&["sh", "-ec", script])?.ok();
-    let rows = eventually(START_TIMEOUT, "the database answers", || ask().map_err(|error| format!("{error:#}")))?;
+    let rows = eventually(START_TIMEOUT, "the database responds", || ask().map_err(|error| format!("{error:#}")))?;
     rows.lines().map(|row| row.parse().with_context(|| format!("no order: {row}"))).collect()
 }
 
-/// Sends ten requests a second, which alternate between the paths and between its hosts.
+/// A client that sends ten requests per second, alternating between the paths and between its hosts.
 #[derive(Debug, Default)]
 pub struct Client {
     hosts: Mutex<Vec<Ipv4Addr>>,
@@ -77,24 +80,24 @@ pub struct Client {
 }
 
 impl Client {
-    /// Sends further requests to these hosts, as a load balancer with a perfect health check would.
+    /// Directs subsequent requests to these hosts, as a load balancer with a perfect health check would.
     pub fn use_hosts<'a>(&self, hosts: impl IntoIterator<Item = &'a Host>) {
         *self.hosts.lock().unwrap_or_else(PoisonError::into_inner) = hosts.into_iter().map(Host::address).collect();
     }
 
-    /// The requests that have ended, in the order in which they were sent.
+    /// Returns the completed requests, in the order in which they were sent.
     pub fn requests(&self) -> Vec<Request> {
         let mut requests = self.ended.lock().unwrap_or_else(PoisonError::into_inner).clone();
         requests.sort_by_key(|request| request.number);
         requests
     }
 
-    /// Waits until the requests of `length` in a row have succeeded, all of them sent from now on.
+    /// Waits until requests sent after this call have succeeded without interruption for `length`.
     pub fn wait_until_served(&self, length: Duration, timeout: Duration) -> anyhow::Result<()> {
         let first = self.next_number.load(SeqCst);
         eventually(timeout, "the client is served", || {
             let requests = self.requests();
-            // A request that is still under way may fail.
+            // A request that is still in flight may yet fail.
             let without_gap = requests.iter().skip_while(|request| request.number < first).zip(first..);
             let settled = Vec::from_iter(without_gap.take_while(|(request, number)| request.number == *number));
             let served = settled.iter().rev().take_while(|(request, _)| request.failure.is_none()).count();
@@ -103,7 +106,7 @@ impl Client {
         })
     }
 
-    /// Sends requests while `work` runs, and waits for the last of them.
+    /// Sends requests while `work` runs, and then waits for those still in flight.
     pub fn during<T>(&self, lab: &Lab, work: impl FnOnce() -> anyhow::Result<T>) -> anyhow::Result<T> {
         let is_over = AtomicBool::new(false);
         let send_all = async || {
@@ -155,7 +158,7 @@ impl Client {
     }
 }
 
-/// The orders that the client got a confirmation for, and the database lacks.
+/// Returns the orders that were confirmed to the client but are missing from the database.
 pub fn lost_orders(requests: &[Request], stored: &BTreeSet<u64>) -> Vec<u64> {
     let confirmed = requests.iter().filter(|request| request.path == Path::Order && request.failure.is_none());
     confirmed.map(|request| request.number).filter(|number| !stored.contains(number)).collect()

@@ -1,4 +1,4 @@
-//! Identifies, awaits and ends processes, and collects the output of commands.
+//! Identifies, waits for and kills processes, and collects command output.
 
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
@@ -14,32 +14,32 @@ use serde::{Deserialize, Serialize};
 
 use crate::eventually;
 
-/// How long a killed process may take to be gone.
+/// How long to wait for a killed process to exit.
 const DYING: Duration = Duration::from_secs(20);
 
-/// A process id with the process's start, in clock ticks since boot: together they are never reused.
+/// A PID and the process's start time in clock ticks since boot. Unlike a PID alone, the pair is never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PidRecord {
-    /// Id as the machine sees it.
+    /// The PID in the machine's PID namespace.
     pub(crate) pid: i32,
     /// Field 22 of `/proc/<pid>/stat`, see proc(5).
     pub(crate) started: u64,
 }
 
 impl PidRecord {
-    /// The record of a process that exists.
+    /// Returns the record of an existing process.
     pub(crate) fn of(pid: u32) -> anyhow::Result<PidRecord> {
         let pid = i32::try_from(pid)?;
         let (_, started) = stat(pid).with_context(|| format!("process {pid} is gone"))?;
         Ok(PidRecord { pid, started })
     }
 
-    /// Whether it runs: zombies do not.
+    /// Returns whether the process is running. Zombies do not count.
     pub(crate) fn is_alive(self) -> bool {
         stat(self.pid).is_some_and(|(state, started)| started == self.started && state != 'Z' && state != 'X')
     }
 
-    /// Sends a signal; false when the process is gone.
+    /// Sends a signal. Returns `false` if the process no longer exists.
     pub(crate) fn signal(self, signal: Signal) -> anyhow::Result<bool> {
         let Some(descriptor) = self.open()? else { return Ok(false) };
         match pidfd_send_signal(&descriptor, signal) {
@@ -49,13 +49,13 @@ impl PidRecord {
         }
     }
 
-    /// Waits for its end; false when the deadline passes first.
+    /// Waits for the process to exit. Returns `false` on timeout.
     pub(crate) fn wait(self, deadline: Duration) -> anyhow::Result<bool> {
         let Some(descriptor) = self.open()? else { return Ok(true) };
         until_readable(&descriptor, deadline)
     }
 
-    /// Kills it and waits for its end.
+    /// Kills the process and waits for it to exit.
     pub(crate) fn kill(self) -> anyhow::Result<()> {
         if self.signal(Signal::KILL)? {
             ensure!(self.wait(DYING)?, "process {} did not die within {DYING:?}", self.pid);
@@ -63,26 +63,28 @@ impl PidRecord {
         Ok(())
     }
 
-    /// A descriptor of the process, if it is still the same one.
+    /// Opens a pidfd, or returns `None` if the PID no longer refers to this process.
     pub(crate) fn open(self) -> anyhow::Result<Option<OwnedFd>> {
         let pid = Pid::from_raw(self.pid).context("no process id")?;
         let descriptor = match pidfd_open(pid, PidfdFlags::empty()) {
             Ok(descriptor) => descriptor,
-            // For an id that is no process's but still in use, as by a thread, Linux answers EINVAL, and newer versions ENOENT.
+            // For an ID that is in use but is not a process, such as a thread ID, Linux returns EINVAL, and newer
+            // versions ENOENT.
             Err(rustix::io::Errno::SRCH | rustix::io::Errno::INVAL | rustix::io::Errno::NOENT) => return Ok(None),
             Err(error) => return Err(error).with_context(|| format!("process {pid}")),
         };
-        // Checked after opening, as from here on the descriptor cannot refer to another process.
+        // Check after opening, because from then on the pidfd cannot refer to a different process.
         Ok(self.is_alive().then_some(descriptor))
     }
 }
 
-/// State and start of a process.
+/// Returns the state and start time of a process.
 fn stat(pid: i32) -> Option<(char, u64)> {
     parse_stat(&std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
 }
 
-/// The name in parentheses may hold anything, so the fields are counted from the last closing one.
+/// Parses `/proc/<pid>/stat`. The name in parentheses may contain any character, so fields are counted from the last
+/// closing parenthesis.
 fn parse_stat(text: &str) -> Option<(char, u64)> {
     let (_, rest) = text.rsplit_once(") ")?;
     let mut fields = rest.split(' ');
@@ -107,7 +109,7 @@ fn until_readable(descriptor: &OwnedFd, deadline: Duration) -> anyhow::Result<bo
 /// The result of a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Output {
-    /// Exit code; 128 plus the signal's number when a signal ended it, 137 also when the deadline did.
+    /// The exit code. 128 plus the signal number if a signal killed the command, and 137 after a timeout.
     pub status: i32,
     /// Standard output.
     pub stdout: String,
@@ -116,22 +118,28 @@ pub struct Output {
 }
 
 impl Output {
-    /// Whether it ended with exit code 0.
+    /// Returns whether the command exited with code 0.
     #[must_use]
     pub fn is_success(&self) -> bool {
         self.status == 0
     }
 
-    /// Standard output. Any exit code but 0 is an error with the whole output.
+    /// Returns standard output, or an error that contains all output if the exit code is nonzero.
     pub fn ok(self) -> anyhow::Result<String> {
-        ensure!(self.is_success(), "it ended with {}\nstdout: {}\nstderr: {}", self.status, self.stdout, self.stderr);
+        ensure!(
+            self.is_success(),
+            "exited with code {}\nstdout: {}\nstderr: {}",
+            self.status,
+            self.stdout,
+            self.stderr
+        );
         Ok(self.stdout)
     }
 }
 
-/// A program that runs in a host. It ends when this value is dropped, and when the host ends.
+/// A process running on a host. It is killed when this value is dropped, or when the host stops.
 ///
-/// This value holds the helper process outside the host, whose only child is the program.
+/// This value owns the helper process outside the host, whose only child is the actual process.
 #[derive(Debug)]
 pub struct Process {
     helper: Child,
@@ -141,7 +149,7 @@ pub struct Process {
 }
 
 impl Process {
-    /// Starts a helper whose output goes to a log file, which is appended to.
+    /// Starts a helper and appends its output to a log file.
     pub(crate) fn start(mut enter: Command, command: &str, log: PathBuf) -> anyhow::Result<Process> {
         let file = File::options().create(true).append(true).open(&log).with_context(|| log.display().to_string())?;
         let helper = enter
@@ -149,32 +157,33 @@ impl Process {
             .stdout(file.try_clone()?)
             .stderr(file)
             .spawn()
-            .with_context(|| format!("{command} could not be started"))?;
+            .with_context(|| format!("cannot start {command}"))?;
         Ok(Process { helper, command: command.to_owned(), log, ends_with_this: true })
     }
 
-    /// The output so far, of both streams.
+    /// Returns the combined standard output and standard error so far.
     pub fn output(&self) -> String {
         read_lossy(&self.log)
     }
 
-    /// Process id as the machine sees it.
+    /// Returns the PID in the machine's PID namespace.
     ///
     /// # Errors
-    /// When it has ended, or did not begin within ten seconds.
+    /// Fails if the process has exited, or has not started within ten seconds.
     pub fn pid(&mut self) -> anyhow::Result<u32> {
         let helper = self.helper.id();
         let what = format!("{} runs", self.command);
 
         eventually(Duration::from_secs(10), &what, || {
             if let Ok(Some(status)) = self.helper.try_wait() {
-                return Ok(Err(anyhow::anyhow!("{} has ended with {status}: {}", self.command, self.output())));
+                return Ok(Err(anyhow::anyhow!("{} exited with {status}: {}", self.command, self.output())));
             }
             child_of(helper).map(Ok).ok_or_else(|| "not yet".to_owned())
         })?
     }
 
-    /// Like [`Process::pid`], but polls every millisecond at first, so that the caller can kill the program early in its startup.
+    /// Like [`Process::pid`], but polls every millisecond at first, so that the caller can kill the process early in
+    /// its startup.
     #[allow(clippy::disallowed_methods)] // The poll interval of `eventually` is too long for this.
     pub(crate) fn pid_promptly(&mut self) -> anyhow::Result<u32> {
         let end = Instant::now() + Duration::from_millis(100);
@@ -184,28 +193,28 @@ impl Process {
         self.pid()
     }
 
-    /// Sends a signal by number, as in signal(7), to the program.
+    /// Sends the process a signal by number, see signal(7).
     pub fn signal(&mut self, number: i32) -> anyhow::Result<()> {
         let signal = Signal::from_named_raw(number).with_context(|| format!("no signal {number}"))?;
         PidRecord::of(self.pid()?)?.signal(signal).map(|_| ())
     }
 
-    /// Whether it has not ended.
+    /// Returns whether the process is still running.
     pub fn is_running(&mut self) -> bool {
         matches!(self.helper.try_wait(), Ok(None))
     }
 
-    /// Waits for its end; its exit code as in [`Output::status`], or nothing when the deadline passes first.
+    /// Waits for the process to exit. Returns its exit code as in [`Output::status`], or `None` on timeout.
     pub fn wait(&mut self, deadline: Duration) -> anyhow::Result<Option<i32>> {
         wait_child(&mut self.helper, deadline).map(|status| status.map(exit_code))
     }
 
-    /// Kills it, with its process group, and waits for its end.
+    /// Kills the process and its process group, and waits for it to exit.
     pub fn kill(&mut self) -> anyhow::Result<()> {
         kill_helper(&mut self.helper).map(|_| ())
     }
 
-    /// Keeps the program running when this value is dropped.
+    /// Keeps the process running when this value is dropped.
     pub(crate) fn detach(&mut self) {
         self.ends_with_this = false;
     }
@@ -221,7 +230,8 @@ impl Drop for Process {
     }
 }
 
-/// Runs a helper to its end or the deadline. The output goes to files, as processes that the program leaves behind could keep a pipe open.
+/// Runs a helper until it exits or times out. Output goes to files, because leftover background processes could keep a
+/// pipe open.
 pub fn run(mut enter: Command, command: &str, deadline: Duration) -> anyhow::Result<Output> {
     let mut stdout = tempfile::tempfile()?;
     let mut stderr = tempfile::tempfile()?;
@@ -230,14 +240,14 @@ pub fn run(mut enter: Command, command: &str, deadline: Duration) -> anyhow::Res
         .stdout(stdout.try_clone()?)
         .stderr(stderr.try_clone()?)
         .spawn()
-        .with_context(|| format!("{command} could not be started"))?;
+        .with_context(|| format!("cannot start {command}"))?;
     let ended = wait_child(&mut helper, deadline)?;
     let mut remark = String::new();
     let status = match ended {
         Some(status) => exit_code(status),
         None => {
             kill_helper(&mut helper)?;
-            remark = format!("\nkilled: it had not ended within {deadline:?}");
+            remark = format!("\nkilled: timed out after {deadline:?}");
             137
         }
     };
@@ -256,13 +266,13 @@ pub(crate) fn wait_child(child: &mut Child, deadline: Duration) -> anyhow::Resul
     if let Some(status) = child.try_wait()? {
         return Ok(Some(status));
     }
-    // The child is not reaped yet, so its id cannot belong to another process.
+    // The child has not been reaped yet, so its PID cannot have been reused.
     let pid = Pid::from_raw(i32::try_from(child.id())?).context("no process id")?;
     let descriptor = pidfd_open(pid, PidfdFlags::empty()).context("the child's descriptor")?;
     if until_readable(&descriptor, deadline)? { Ok(Some(child.wait()?)) } else { Ok(None) }
 }
 
-/// Kills the program of a helper, which also ends the helper. If it does not, kills the helper itself.
+/// Kills a helper's child, which makes the helper exit too. Falls back to killing the helper itself.
 fn kill_helper(helper: &mut Child) -> anyhow::Result<ExitStatus> {
     let child = child_of(helper.id()).and_then(|pid| Pid::from_raw(i32::try_from(pid).ok()?));
     if let Some(group) = child.filter(|child| rustix::process::getpgid(Some(*child)) == Ok(*child)) {
@@ -272,23 +282,23 @@ fn kill_helper(helper: &mut Child) -> anyhow::Result<ExitStatus> {
         }
     }
     let _ = helper.kill();
-    // With a deadline, as a process in a frozen v1 group does not even end by SIGKILL.
-    wait_child(helper, Duration::from_secs(5))?.context("the helper does not die: is its host frozen?")
+    // Use a timeout, because even SIGKILL does not terminate a process in a frozen v1 cgroup.
+    wait_child(helper, Duration::from_secs(5))?.context("the helper did not exit; its host may be frozen")
 }
 
-/// The first child of a process that has one thread.
+/// Returns the first child of a single-threaded process.
 fn child_of(pid: u32) -> Option<u32> {
     let text = std::fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).ok()?;
     text.split_whitespace().next()?.parse().ok()
 }
 
-/// The exit code as a shell reports it.
+/// Returns the exit code as a shell reports it.
 pub(crate) fn exit_code(status: ExitStatus) -> i32 {
     use std::os::unix::process::ExitStatusExt;
     status.code().or_else(|| status.signal().map(|signal| 128 + signal)).unwrap_or(-1)
 }
 
-/// A file's text; empty when it cannot be read.
+/// Returns the contents of a file, or an empty string if it cannot be read.
 pub(crate) fn read_lossy(path: &Path) -> String {
     std::fs::read(path).map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).unwrap_or_default()
 }

@@ -1,9 +1,9 @@
-//! Finds the programs under test.
+//! Locates the binaries under test.
 
 use std::path::{Path, PathBuf};
 
-/// Path of a program of the workspace: in `JACO_BIN_DIR`, else beside the running program, else in the folder above, where cargo puts
-/// programs relative to a test. The path need not exist.
+/// Returns the path of a workspace binary: in `JACO_BIN_DIR` if set, else next to the current executable, else in the
+/// directory above, where cargo puts binaries relative to a test. The path may not exist.
 pub fn program(name: &str) -> PathBuf {
     if let Some(folder) = std::env::var_os("JACO_BIN_DIR") {
         return PathBuf::from(folder).join(name);

@@ -1,16 +1,16 @@
-//! Writes the manifests of tests into folders of their own.
+//! Writes test manifests into temporary directories.
 
 use std::path::{Path, PathBuf};
 
 use crate::WEB_IMAGE;
 
-/// A folder with a `jaco.yaml` and a `compose.yml`.
+/// A temporary directory with a `jaco.yaml` and a `compose.yml`.
 pub struct Project {
     folder: tempfile::TempDir,
 }
 
 impl Project {
-    /// A folder with these two files.
+    /// Creates a project from the contents of the two files.
     pub fn new(jaco: &str, compose: &str) -> anyhow::Result<Project> {
         let project = Project { folder: tempfile::Builder::new().prefix("jaco-project-").tempdir()? };
         project.write("jaco.yaml", jaco)?;
@@ -18,28 +18,28 @@ impl Project {
         Ok(project)
     }
 
-    /// Writes or replaces a file of the folder.
+    /// Writes or replaces a file in the project directory.
     pub fn write(&self, name: &str, text: &str) -> anyhow::Result<()> {
         Ok(std::fs::write(self.folder.path().join(name), text)?)
     }
 
-    /// Path of the `jaco.yaml`.
+    /// Returns the path of `jaco.yaml`.
     pub fn jaco(&self) -> String {
         self.folder.path().join("jaco.yaml").display().to_string()
     }
 
-    /// Path of any file in the folder.
+    /// Returns the path of a file in the project directory.
     pub fn path(&self, name: &str) -> PathBuf {
         self.folder.path().join(name)
     }
 
-    /// The folder.
+    /// Returns the project directory.
     pub fn folder(&self) -> &Path {
         self.folder.path()
     }
 }
 
-/// A `jaco.yaml` with one service `web` and a route to it.
+/// Returns a `jaco.yaml` with one service, `web`, and a route to it.
 pub fn web_jaco(deployment: &str, replicas: u32) -> String {
     format!(
         "deployment: {deployment}\nservices:\n  - name: web\n    replicas: {replicas}\nroutes:\n  - domain: {deployment}.test\n    service: web\n    \
@@ -47,7 +47,8 @@ pub fn web_jaco(deployment: &str, replicas: u32) -> String {
     )
 }
 
-/// A compose file with one service `web` that answers with VALUE under `/cgi-bin/show`; it is healthy while `/tmp/sick` is not there.
+/// Returns a compose file with one service, `web`, which serves VALUE at `/cgi-bin/show`. The service is healthy unless
+/// `/tmp/sick` exists.
 pub fn web_compose(value: &str) -> String {
     format!(
         "services:\n  web:\n    image: {WEB_IMAGE}\n    pull_policy: never\n    tmpfs: [/tmp]\n    environment:\n      VALUE: {value}\n    \

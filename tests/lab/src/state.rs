@@ -1,7 +1,7 @@
-//! Stores the state of a lab on the machine: a temporary folder, and a lock file that names the folder.
+//! Stores a lab's state on the machine, in a temporary directory and a lock file that points to it.
 //!
-//! The keeper holds the lock while the lab runs. When the keeper ends, the kernel releases the lock and the record in
-//! the file stays. So the next lab finds what an ended one left behind.
+//! The keeper holds the lock while the lab runs. When the keeper exits, the kernel releases the lock but the record
+//! stays in the file, so the next lab can find the leftovers.
 
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom, Write};
@@ -19,19 +19,19 @@ use crate::process::PidRecord;
 /// Where a host mounts its [`DataDisk`].
 pub(crate) const DATA_DISK: &str = "/run/lab/disk";
 
-/// How long a keeper may take to remove its lab after the owner has ended.
+/// How long to wait for a keeper to remove its lab after the owner has exited.
 const CLEARING: Duration = Duration::from_secs(30);
 
-/// Why the lock could not be taken.
+/// Why the lock could not be acquired.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LockError {
     /// Another lab of this name is running.
     Taken {
-        /// Command line that started it.
+        /// The command line that started the lab.
         owner: String,
-        /// Process id of its owner.
+        /// The PID of the lab's owner.
         pid: i32,
-        /// Its folder.
+        /// The lab's directory.
         folder: PathBuf,
     },
 }
@@ -41,8 +41,8 @@ impl std::fmt::Display for LockError {
         let LockError::Taken { owner, pid, folder } = self;
         write!(
             formatter,
-            "a lab of this name is already up: `{owner}` (process {pid}) started it, its folder is {}; \
-             wait for its end, end it with `jaco-lab down`, or set JACO_LAB to another name",
+            "a lab of this name is already up: `{owner}` (process {pid}) started it in {}; \
+             wait for it to finish, stop it with `jaco-lab down`, or set JACO_LAB to another name",
             folder.display()
         )
     }
@@ -50,40 +50,40 @@ impl std::fmt::Display for LockError {
 
 impl std::error::Error for LockError {}
 
-/// The record in the lock's file, about the lab that holds the lock or held it last.
+/// The contents of the lock file, which describe the lab that holds the lock or held it last.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Record {
-    /// The lab's folder.
+    /// The lab's directory.
     pub(crate) folder: PathBuf,
-    /// The process that started it.
+    /// The process that started the lab.
     pub(crate) owner: PidRecord,
-    /// Command line of the owner.
+    /// The owner's command line.
     pub(crate) command: String,
     /// The keeper.
     pub(crate) keeper: PidRecord,
-    /// The third byte of the hosts' addresses.
+    /// The third octet of the host addresses.
     pub(crate) subnet: u8,
-    /// The options of the lab.
+    /// The lab options.
     pub(crate) options: LabOptions,
-    /// Whether it outlives its owner, until `jaco-lab down`.
+    /// Whether the lab outlives its owner, until `jaco-lab down`.
     pub(crate) detached: bool,
 }
 
-/// The lock, while this process holds it.
+/// A lab lock held by this process.
 pub(crate) struct Lock {
     file: File,
 }
 
 impl Lock {
-    /// Takes the lock, and returns the record of an earlier lab that was not removed. When the owner of the present lab has ended, its
-    /// keeper is removing the lab; this waits for it, up to half a minute.
+    /// Acquires the lock, and returns the record of an earlier lab that was not cleaned up. If the current lab's owner
+    /// has exited, waits up to 30 s for its keeper to finish removing it.
     ///
     /// # Errors
-    /// [`LockError::Taken`] when another lab of this name is up.
+    /// Returns [`LockError::Taken`] if another lab with this name is running.
     pub(crate) fn take(lab: &str) -> anyhow::Result<(Lock, Option<Record>)> {
         let mut file = open_lock(lab)?;
         if file.try_lock().is_err() {
-            eventually(CLEARING, "the lock is free, or says who has it", || match read_record(&mut file) {
+            eventually(CLEARING, "the lock is free or names its holder", || match read_record(&mut file) {
                 Some(record) if record.detached || record.owner.is_alive() => Ok(Err(taken(record))),
                 Some(_) | None => file.try_lock().map(Ok).map_err(|error| error.to_string()),
             })??;
@@ -108,9 +108,12 @@ impl Lock {
 }
 
 fn open_lock(lab: &str) -> anyhow::Result<File> {
-    // The name becomes a part of paths.
+    // The name is used in paths.
     let is_plain = lab.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '-');
-    ensure!(is_plain && (1..=64).contains(&lab.len()), "a lab's name has 1 to 64 letters, digits or `-`, not {lab:?}");
+    ensure!(
+        is_plain && (1..=64).contains(&lab.len()),
+        "a lab name must have 1 to 64 letters, digits or `-`, not {lab:?}"
+    );
     let path = format!("/run/jaco-lab-{lab}.lock");
     let mut options = File::options();
     options.read(true).write(true).create(true).truncate(false).open(&path).with_context(|| format!("the lock {path}"))
@@ -127,7 +130,7 @@ fn taken(record: Record) -> LockError {
     LockError::Taken { owner: record.command, pid: record.owner.pid, folder: record.folder }
 }
 
-/// The running lab of this name, if there is one.
+/// Returns the running lab with this name, if any.
 pub(crate) fn current(lab: &str) -> anyhow::Result<Option<Record>> {
     let mut file = open_lock(lab)?;
     if file.try_lock().is_ok() {
@@ -136,132 +139,133 @@ pub(crate) fn current(lab: &str) -> anyhow::Result<Option<Record>> {
     Ok(read_record(&mut file).filter(|record| record.keeper.is_alive()))
 }
 
-/// The description of a host. The keeper writes it; launcher, init and enter read it.
+/// A host's configuration. The keeper writes it, and launcher, init and enter read it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct HostSpec {
-    /// Number from 1 on.
+    /// The host number, starting at 1.
     pub(crate) number: usize,
     /// Number of hosts in the lab.
     pub(crate) hosts: usize,
-    /// The third byte of the addresses.
+    /// The third octet of the host addresses.
     pub(crate) subnet: u8,
     /// The lab's name.
     pub(crate) lab_name: String,
-    /// The lab's folder.
+    /// The lab's directory.
     pub(crate) lab: PathBuf,
     /// The process in the switch's network namespace.
     pub(crate) keeper: PidRecord,
-    /// Whether an engine is started at boot.
+    /// Whether Docker is started at boot.
     pub(crate) docker: bool,
-    /// More arguments for the engine.
+    /// Extra arguments for `dockerd`.
     pub(crate) docker_args: Vec<String>,
-    /// The disk of `/var/lib/jaco`.
+    /// The storage behind `/var/lib/jaco`.
     pub(crate) data_disk: DataDisk,
 }
 
 impl HostSpec {
-    /// The host's name, and that of its port on the switch.
+    /// Returns the host's name, which is also the name of its switch port.
     pub(crate) fn name(&self) -> String {
         host_name(self.number)
     }
 
-    /// The host's control group.
+    /// Returns the host's cgroup.
     pub(crate) fn group(&self) -> Group {
         Group::new(&self.lab_name, &self.name())
     }
 
-    /// The host's folder.
+    /// Returns the host's directory.
     pub(crate) fn folder(&self) -> HostFolder {
         HostFolder::new(&self.lab, self.number)
     }
 }
 
-/// Name of a host.
+/// Returns the name of the host with this number.
 pub(crate) fn host_name(number: usize) -> String {
     format!("host{number}")
 }
 
-/// Address of a host.
+/// Returns the IP address of the host with this number.
 pub(crate) fn host_address(subnet: u8, number: usize) -> std::net::Ipv4Addr {
     std::net::Ipv4Addr::new(10, 99, subnet, u8::try_from(number).unwrap_or(0))
 }
 
-/// Address of the switch, which is every host's default gateway and name server; nothing listens there.
+/// Returns the switch's address, which is every host's default gateway and DNS server. Nothing listens on it.
 pub(crate) fn switch_address(subnet: u8) -> std::net::Ipv4Addr {
     host_address(subnet, SWITCH)
 }
 
-/// The switch's number among the hosts' addresses.
+/// The last octet of the switch's address.
 pub(crate) const SWITCH: usize = 254;
 
-/// Hardware address of a host or the switch: locally administered, and the last four bytes of its address.
+/// Returns the MAC address of a host or the switch. It is locally administered, and ends with the four bytes of the IP
+/// address.
 pub(crate) fn hardware_address(subnet: u8, number: usize) -> String {
     format!("02:00:0a:63:{subnet:02x}:{number:02x}")
 }
 
-/// The files of one host.
+/// The directory that contains one host's files.
 #[derive(Debug, Clone)]
 pub(crate) struct HostFolder {
     path: PathBuf,
 }
 
 impl HostFolder {
-    /// The files of a host of the lab in this folder.
+    /// Returns the directory of a host, given the lab's directory.
     pub(crate) fn new(lab: &Path, number: usize) -> Self {
         HostFolder { path: lab.join("hosts").join(host_name(number)) }
     }
 
-    /// The files in this folder.
+    /// Wraps the path of a host directory.
     pub(crate) fn at(path: &Path) -> Self {
         HostFolder { path: path.to_owned() }
     }
 
-    /// The folder.
+    /// Returns the directory's path.
     pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 
-    /// [`HostSpec`].
+    /// Returns the path of the [`HostSpec`].
     pub(crate) fn spec(&self) -> PathBuf {
         self.path.join("spec.json")
     }
 
-    /// [`PidRecord`] of process 1 while the host runs.
+    /// Returns the path of the init's [`PidRecord`], which exists while the host runs.
     pub(crate) fn init(&self) -> PathBuf {
         self.path.join("init.json")
     }
 
-    /// [`PidRecord`] of the launcher while the host runs.
+    /// Returns the path of the launcher's [`PidRecord`], which exists while the host runs.
     pub(crate) fn launcher(&self) -> PathBuf {
         self.path.join("launcher.json")
     }
 
-    /// [`PidRecord`] of the last `jacod`.
+    /// Returns the path of the latest `jacod`'s [`PidRecord`].
     pub(crate) fn jacod(&self) -> PathBuf {
         self.path.join("jacod.json")
     }
 
-    /// [`PidRecord`] of the last network helper.
+    /// Returns the path of the latest network helper's [`PidRecord`].
     pub(crate) fn network_helper(&self) -> PathBuf {
         self.path.join("network-helper.json")
     }
 
-    /// A part of the host's disk, which is kept when the host is killed.
+    /// Returns a path on the host's disk, which persists when the host is killed.
     pub(crate) fn disk(&self, name: &str) -> PathBuf {
         self.path.join("disk").join(name)
     }
 
-    /// The image of a [`DataDisk::Ext4`].
+    /// Returns the path of the [`DataDisk::Ext4`] image.
     pub(crate) fn image(&self) -> PathBuf {
         self.disk("data.img")
     }
 
-    /// A log file by name.
+    /// Returns the path of the named log file.
     pub(crate) fn log(&self, name: &str) -> PathBuf {
         self.path.join("log").join(name)
     }
 
-    /// Makes the folders of a new disk.
+    /// Creates the directories of a new disk.
     pub(crate) fn make(&self) -> anyhow::Result<()> {
         for name in ["etc", "etc.work", "lib", "lib.work", "docker", "jaco", "etc-jaco", "etc-docker"] {
             make_folder(&self.disk(name))?;
@@ -280,7 +284,7 @@ pub(crate) fn read_json<T: DeserializeOwned>(path: &Path) -> anyhow::Result<T> {
     serde_json::from_slice(&text).with_context(|| path.display().to_string())
 }
 
-/// Replaces a JSON file in one step: a reader sees the old text or the new one.
+/// Replaces a JSON file atomically, so a reader sees either the old or the new contents.
 pub(crate) fn write_json<T: Serialize>(path: &Path, value: &T) -> anyhow::Result<()> {
     let fresh = path.with_extension("new");
     std::fs::write(&fresh, serde_json::to_vec(value)?).with_context(|| fresh.display().to_string())?;

@@ -1,9 +1,9 @@
-//! Runs suites, whose cases share an environment such as an engine.
+//! Runs test suites whose cases share an environment, such as a Docker daemon.
 //!
-//! The environment takes seconds to start and must be removed at the end, so the usual harness does not fit. Suites and their cases run one
-//! after the other in the given order. A case passes, fails or is skipped, and each is counted as that.
+//! The environment takes seconds to start and must be torn down at the end, so the standard test harness does not fit.
+//! Suites and their cases run sequentially in the given order. Passed, failed and skipped cases are counted separately.
 //!
-//! Only the cases that `JACO_CASES` names are run. `tests/run` sets it, so a plain `cargo test` starts no host.
+//! Only the cases listed in `JACO_CASES` run. `tests/run` sets that variable, so a plain `cargo test` starts no hosts.
 
 #[cfg(test)]
 mod tests;
@@ -17,25 +17,26 @@ use crate::settings::variables;
 
 /// The environment that the cases of a suite share.
 pub trait Shared: Sized {
-    /// Starts the environment. Called once, before the first case. With an error of [`skip`] all cases are skipped.
+    /// Starts the environment. Called once, before the first case. A [`skip`] error skips all cases.
     fn start() -> anyhow::Result<Self>;
 
-    /// Text that helps to understand a failure, such as the end of the daemon's log.
+    /// Returns text that helps to diagnose a failure, such as the tail of the daemon log.
     fn evidence(&self) -> String;
 
-    /// Removes everything that a case has left behind. Called after failed cases, too.
+    /// Removes everything that a case left behind. Also called after a failed case.
     fn clear(&mut self) -> anyhow::Result<()>;
 }
 
-/// One test of a suite. [`cases!`](crate::cases) makes a list of them.
+/// One test case of a suite. [`cases!`](crate::cases) builds a list of them.
 pub struct Case<S> {
-    /// Its name in the suite.
+    /// The case name, without the suite prefix.
     pub name: &'static str,
-    /// The test.
+    /// The test function.
     pub body: fn(&mut S) -> anyhow::Result<()>,
 }
 
-/// Lists functions as cases with the same names: `cases![module::function,]`. Each also needs a row in `tests/catalogue`.
+/// Builds a list of cases, each named after its function: `cases![module::function,]`. Each case also needs a row in
+/// `tests/catalogue`.
 #[macro_export]
 macro_rules! cases {
     ($($module:ident::$name:ident,)*) => {
@@ -43,7 +44,7 @@ macro_rules! cases {
     };
 }
 
-/// The reason why a case cannot run here.
+/// The reason why a case cannot run on this machine.
 #[derive(Debug)]
 struct Skip(String);
 
@@ -55,12 +56,12 @@ impl std::fmt::Display for Skip {
 
 impl std::error::Error for Skip {}
 
-/// The error with which a case ends as skipped.
+/// Returns an error that marks a case as skipped.
 pub fn skip(reason: impl Into<String>) -> anyhow::Error {
     Skip(reason.into()).into()
 }
 
-/// How a case has ended.
+/// The result of a case.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Outcome {
     Passed,
@@ -77,11 +78,11 @@ impl Outcome {
     }
 }
 
-/// One run of a test program.
+/// One run of the test binary.
 pub struct Run {
-    /// Full names, separated by spaces.
+    /// The full names of the selected cases, separated by spaces.
     selection: String,
-    /// Prints a line. `tests/run` counts by these lines, so the tests of this module must not print any.
+    /// Prints a line. `tests/run` counts results from these lines, so this module's own tests must not print any.
     report: fn(&str),
     passed: usize,
     skipped: usize,
@@ -89,7 +90,8 @@ pub struct Run {
 }
 
 impl Run {
-    /// Calls `suites`, which passes each suite to [`Run::suite`], and prints the counts. Fails when a case has failed.
+    /// Calls `suites`, which passes each suite to [`Run::suite`], and prints the totals. Returns a failure code if any
+    /// case failed.
     pub fn main(suites: impl FnOnce(&mut Run)) -> ExitCode {
         let Ok(selection) = std::env::var("JACO_CASES") else {
             announce("No host case was run. Use `make case CASE=name`.");
@@ -119,7 +121,7 @@ impl Run {
         let mut shared = match S::start() {
             Ok(shared) => shared,
             Err(error) => {
-                let outcome = Outcome::of_error(&error.context("its suite could not begin"));
+                let outcome = Outcome::of_error(&error.context("suite setup failed"));
                 for (name, _) in selected {
                     self.record(name, outcome.clone(), begin);
                 }
@@ -156,18 +158,18 @@ impl Run {
     }
 }
 
-/// Runs a case, and clears the environment for the next one.
+/// Runs a case, and then resets the environment for the next one.
 fn run_case<S: Shared>(case: &Case<S>, shared: &mut S) -> Outcome {
     let mut outcome = match catch_unwind(AssertUnwindSafe(|| (case.body)(shared))) {
         Ok(Ok(())) => Outcome::Passed,
         Ok(Err(error)) => Outcome::of_error(&error),
-        Err(_) => Outcome::Failed("it panicked, see above".to_owned()),
+        Err(_) => Outcome::Failed("the case panicked, see above".to_owned()),
     };
     if let Outcome::Failed(failure) = &mut outcome {
         *failure += &format!("\n{}", shared.evidence());
     }
     let Err(error) = shared.clear() else { return outcome };
-    let left = format!("it left something behind: {error:#}");
+    let left = format!("cleanup after the case failed: {error:#}");
     match outcome {
         Outcome::Failed(failure) => Outcome::Failed(format!("{failure}\n{left}")),
         Outcome::Passed | Outcome::Skipped(_) => Outcome::Failed(left),

@@ -1,4 +1,4 @@
-//! Sends requests in the background, to find out whether clients notice a change.
+//! Sends requests in the background, to detect whether a change affects clients.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -10,12 +10,12 @@ use anyhow::ensure;
 
 use crate::http::get;
 
-/// The answers that a client received.
+/// The results of one client's requests.
 #[derive(Debug, Default)]
 struct Answers {
-    /// Requests with a good answer.
+    /// The number of responses with status 200.
     good: usize,
-    /// A description of every other answer and error.
+    /// A description of every other response, and of every error.
     bad: Vec<String>,
 }
 
@@ -26,7 +26,7 @@ pub struct Traffic {
 }
 
 impl Traffic {
-    /// Starts this number of clients, which open a new connection for each request.
+    /// Starts this many clients, each of which opens a new connection per request.
     pub fn start(clients: usize, address: SocketAddr, domain: &str, path: &str) -> Traffic {
         let stop = Arc::new(AtomicBool::new(false));
         let clients = (0..clients)
@@ -38,7 +38,7 @@ impl Traffic {
         Traffic { stop, clients }
     }
 
-    /// Ends the clients and returns the number of requests. Fails when one of them failed, or when there were none.
+    /// Stops the clients and returns the number of requests. Fails if any request failed, or if none was sent.
     pub fn end_without_failure(self) -> anyhow::Result<usize> {
         self.stop.store(true, Ordering::Release);
         let mut all = Answers::default();
@@ -54,12 +54,12 @@ impl Traffic {
             all.bad.len(),
             all.bad.len() + all.good
         );
-        ensure!(all.good > 0, "not one request was made");
+        ensure!(all.good > 0, "no request was sent");
         Ok(all.good)
     }
 }
 
-#[allow(clippy::disallowed_methods)] // The pace of a client, no waiting for anything.
+#[allow(clippy::disallowed_methods)] // The sleep paces the client and does not wait for a condition.
 fn send_requests(stop: &AtomicBool, address: SocketAddr, domain: &str, path: &str) -> Answers {
     let mut answers = Answers::default();
     while !stop.load(Ordering::Acquire) {

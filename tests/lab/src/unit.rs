@@ -1,4 +1,4 @@
-//! Reads the daemon's systemd unit, so that the lab can start `jacod` with the same rights but without systemd.
+//! Parses the daemon's systemd unit, so that the lab can start `jacod` with the same privileges but without systemd.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use anyhow::{Context, bail, ensure};
 const UNIT: &str = include_str!("../../../systemd/jaco.service");
 const USERS: &str = include_str!("../../../systemd/sysusers.conf");
 
-/// Settings that the lab applies itself.
+/// Settings that the lab emulates.
 const OWN: &[&str] = &[
     "AmbientCapabilities",
     "CapabilityBoundingSet",
@@ -29,7 +29,7 @@ const OWN: &[&str] = &[
     "User",
 ];
 
-/// Settings that need systemd. They have no effect in the lab.
+/// Settings that require systemd. They have no effect in the lab.
 const LEFT_OUT: &[&str] = &[
     "LogsDirectory",
     "LogsDirectoryMode",
@@ -67,27 +67,27 @@ const LEFT_OUT: &[&str] = &[
 /// How the unit runs the daemon.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Unit {
-    /// Path of the installed program.
+    /// Path of the installed binary.
     pub(crate) program: String,
-    /// User and group.
+    /// The user and group name.
     pub(crate) user: String,
-    /// All capabilities that the daemon has or can get, in the form `net_admin`.
+    /// All capabilities that the daemon has or can acquire, in the form `net_admin`.
     pub(crate) capabilities: Vec<String>,
-    /// The file mode bits that new files do not get.
+    /// The umask for new files.
     pub(crate) umask: u32,
     /// Maximum number of open files.
     pub(crate) files: u64,
     /// The directories that the daemon may write to, with their modes. Everything else is read-only.
     pub(crate) directories: Vec<(String, u32)>,
-    /// Time between the daemon's end and its next start.
+    /// The delay between the daemon's exit and its restart.
     pub restart_pause: Duration,
 }
 
 impl Unit {
-    /// The unit of the repository.
+    /// Parses the `jaco.service` in this repository.
     ///
     /// # Errors
-    /// The unit has a setting that this module does not know, or lacks one that the lab needs.
+    /// Fails if the unit has a setting that this module does not know, or lacks one that the lab requires.
     pub fn jacod() -> anyhow::Result<Unit> {
         Unit::parse(UNIT)
     }
@@ -100,7 +100,7 @@ impl Unit {
             lines.map(|line| line.split_once('=').context(line.to_owned())).collect::<Result<Vec<_>, _>>()?;
         let strange = settings.iter().map(|(key, _)| *key).find(|key| !OWN.contains(key) && !LEFT_OUT.contains(key));
         if let Some(key) = strange {
-            bail!("the lab does not know {key}= of jaco.service: do the same here, or name it in LEFT_OUT");
+            bail!("the lab does not support {key}= in jaco.service; emulate it here, or add it to IGNORED_KEYS");
         }
         let get = |key: &str| {
             settings
@@ -117,12 +117,12 @@ impl Unit {
             ("LimitCORE", "0"),
             ("Restart", "on-failure"),
         ] {
-            ensure!(get(key)? == value, "the lab can do {key}={value} only, not {key}={}", get(key)?);
+            ensure!(get(key)? == value, "the lab supports only {key}={value}, not {key}={}", get(key)?);
         }
         let user = get("User")?.to_owned();
         ensure!(get("Group")? == user, "user and group have different names");
         let capabilities = get("AmbientCapabilities")?;
-        ensure!(capabilities == get("CapabilityBoundingSet")?, "capabilities that it has, and others that it can get");
+        ensure!(capabilities == get("CapabilityBoundingSet")?, "the ambient and bounding capability sets differ");
         let directory = |key: &str, parent: &str| {
             let mode = u32::from_str_radix(get(&format!("{key}Mode"))?, 8)?;
             anyhow::Ok((format!("{parent}/{}", get(key)?), mode))
@@ -146,8 +146,8 @@ fn seconds(text: &str) -> anyhow::Result<Duration> {
     Ok(Duration::from_secs(text.trim_end_matches('s').parse()?))
 }
 
-/// Adds the users and memberships of the project's sysusers.d(5) file to the texts of `/etc/passwd` and `/etc/group`. The ids are the same
-/// on all hosts.
+/// Adds the users and group memberships from the project's sysusers.d(5) file to the contents of `/etc/passwd` and
+/// `/etc/group`. The IDs are the same on all hosts.
 pub(crate) fn add_users(passwd: &mut String, group: &mut String) {
     let mut next = 970;
     for line in USERS.lines().filter(|line| !line.starts_with('#')) {

@@ -1,6 +1,8 @@
-//! Tests the main job as a client sees it: nginx, Python, Redis and Postgres are applied to three nodes, updated, and lose a node.
+//! Tests the main use case from a client's perspective: nginx, Python, Redis and Postgres are deployed to three nodes,
+//! are updated, and survive a node failure.
 //!
-//! The daemons have their default configuration. Host 4 is the client. The steps are in `tests/programs/shop/under-load.sh`.
+//! The daemons use their default configuration. Host 4 is the client. The steps are in
+//! `tests/programs/shop/under-load.sh`.
 
 use std::time::Duration;
 
@@ -16,7 +18,7 @@ pub(crate) const CASES: &[Case<Fixture>] = cases![self::a_shop_is_updated_under_
 
 pub(crate) struct Fixture {
     lab: Lab,
-    /// All hosts see it.
+    /// A directory that is visible to all hosts.
     tree: tempfile::TempDir,
 }
 
@@ -50,7 +52,7 @@ impl Fixture {
     }
 }
 
-/// The leader is killed. The volumes are on another node, because they have only one copy.
+/// Kills the leader. The volumes are on another node, because they are not replicated.
 fn a_shop_is_updated_under_load_and_survives_a_dead_node(fixture: &mut Fixture) -> anyhow::Result<()> {
     let victim = Cluster::form_of(&fixture.lab, 3, &JacodOptions::default())?.leader(&[1, 2, 3])?;
     let survivors = [victim % 3 + 1, (victim + 1) % 3 + 1];

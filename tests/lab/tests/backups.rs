@@ -1,6 +1,7 @@
-//! Backs up real databases with restic, and restores them after each kind of loss.
+//! Tests restic backups of real databases, and restores after each kind of data loss.
 //!
-//! Hosts 1 to 3 are the cluster, and host 1 has the oldest engine and restic. Host 4 serves S3 and SFTP, and is the fresh host at the end.
+//! Hosts 1 to 3 form the cluster, and host 1 has the oldest Docker and restic versions. Host 4 serves S3 and SFTP, and
+//! is the fresh host at the end.
 
 use std::path::Path;
 use std::time::Duration;
@@ -15,17 +16,17 @@ const TESTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 /// See `.ci/install`.
 const CONDA: &str = "/var/cache/jaco-lab/conda/bin";
 
-/// They are serial, as a freeze has a limit, and a backup ends with the term of its leader.
+/// These cases run serially, because a freeze has a timeout, and a backup is aborted when the leader's term ends.
 pub(crate) const CASES: &[Case<Fixture>] = cases![
     self::dumps_reach_a_directory_and_sftp,
     self::the_recipe_for_mariadb_gives_a_dump_that_loads,
-    // It ends the cluster, so it comes last.
+    // This case destroys the cluster, so it comes last.
     self::postgres_has_every_row_after_a_dropped_table_a_dead_server_and_a_lost_cluster,
 ];
 
 pub(crate) struct Fixture {
     lab: Lab,
-    /// All hosts see it. It has the recovery key, and a folder for each project.
+    /// A directory that is visible to all hosts. It contains the recovery key and a subdirectory for each project.
     tree: tempfile::TempDir,
 }
 
@@ -63,7 +64,7 @@ impl Shared for Fixture {
 }
 
 impl Fixture {
-    /// Calls functions of a project's `steps.sh` on a host.
+    /// Calls functions from a project's `steps.sh` on a host.
     fn steps(&self, host: usize, project: &str, steps: &str) -> anyhow::Result<()> {
         let (folder, server) = (self.tree.path().join(project), self.lab.host(4).address());
         let script = format!(
@@ -85,7 +86,7 @@ impl Fixture {
 }
 
 fn dumps_reach_a_directory_and_sftp(fixture: &mut Fixture) -> anyhow::Result<()> {
-    // A disk of its own, which can be filled and taken away.
+    // Use a separate disk, which can be filled and unmounted.
     shell(fixture.lab.host(2), "mkdir -p /var/lib/disk; mount -t tmpfs -o size=64m disk /var/lib/disk")?;
     fixture.steps(1, "dumps", "back_up_to_a_directory")?;
     fixture.steps(2, "dumps", "plain_restic_restores; a_missing_or_full_directory_is_named")?;

@@ -1,6 +1,6 @@
-//! Tests that faults of users, clients, engines and disks end in a typed error and leave the daemon running.
+//! Tests that faulty input from users, clients, Docker and disks produces a typed error and leaves the daemon running.
 //!
-//! The error names the place and the way out. Nothing is applied, and nothing is lost.
+//! The error says where the problem is and how to fix it. Nothing is applied, and nothing is lost.
 
 mod clients;
 mod disk;

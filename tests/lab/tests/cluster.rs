@@ -1,6 +1,6 @@
-//! Tests clusters of real nodes under faults. Each case forms a cluster of its own on the hosts of one lab.
+//! Tests clusters of real nodes under faults. Each case forms its own cluster on the hosts of a shared lab.
 //!
-//! Times that have a limit are printed, so that a run shows how close they were.
+//! Durations that have a limit are printed, so that a run shows how close they came to it.
 
 mod affinity;
 mod backups;
@@ -26,31 +26,32 @@ use jaco_lab::{Capabilities, Capability, Case, DataDisk, Host, Lab, LabOptions, 
 
 use crate::support::cluster::{Cluster, erase};
 
-/// As many hosts as the largest case needs.
+/// The number of hosts that the largest case needs.
 const HOSTS: usize = 5;
 
-/// Size of the hosts' data disks, if they can have a limit. It is several times what a case writes.
+/// Size of each host's data disk, if the machine supports size-limited disks. It is several times what a case writes.
 const DATA_DISK_MIB: u32 = 512;
 
-/// Hosts with engines and the web image. Every case begins without a cluster on them.
+/// Hosts with Docker and the web image. Every case starts without a cluster.
 pub(crate) struct Rig {
     lab: Lab,
-    /// The length of each host's daemon log after the last case, in the order of the hosts.
+    /// The length of each host's daemon log after the previous case, in host order.
     logged: Vec<usize>,
 }
 
 impl Rig {
-    /// The hosts and their network.
+    /// Returns the lab.
     pub(crate) fn lab(&self) -> &Lab {
         &self.lab
     }
 
-    /// A new cluster of hosts 1 to `nodes`, all ready.
+    /// Forms a new cluster of hosts 1 to `nodes`, and waits until all are ready.
     pub(crate) fn cluster(&self, nodes: usize) -> anyhow::Result<Cluster<'_>> {
         Cluster::form(&self.lab, nodes)
     }
 
-    /// Whether a daemon has run on the host since the last case, or a command has written its data directory.
+    /// Returns whether a daemon has run on the host since the previous case, or a command has written to its data
+    /// directory.
     fn was_used(&self, host: &Host) -> anyhow::Result<bool> {
         let has_logged = host.jacod().logs().len() != self.logged[host.number() - 1];
         let has_data = std::fs::read_dir(host.path("/var/lib/jaco")?)?.next().is_some();
@@ -72,7 +73,7 @@ impl Shared for Rig {
         self.lab.evidence()
     }
 
-    /// A case may leave faults, dead hosts and half a cluster behind.
+    /// A case may leave behind faults, killed hosts and a partial cluster.
     fn clear(&mut self) -> anyhow::Result<()> {
         self.lab.network().heal()?;
         self.lab.each(|host| {

@@ -1,4 +1,5 @@
-//! Tests commands, rights and bad clients. None of these cases breaks anything, so they share one cluster of three hosts.
+//! Tests commands, permissions and misbehaving clients. None of these cases damages the cluster, so they share one with
+//! three hosts.
 
 mod abuse;
 mod fixture;

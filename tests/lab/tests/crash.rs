@@ -1,6 +1,6 @@
-//! Tests that a `jacod` that is killed at random moments keeps all acknowledged changes, and no half ones.
+//! Tests that a `jacod` that is killed at random times keeps all acknowledged changes, and no partial ones.
 //!
-//! `JACO_CRASH_ROUNDS` sets the number of kills (40, and 300 in `make soak`), `JACO_SEED` their moments.
+//! `JACO_CRASH_ROUNDS` sets the number of kills (40 by default, 300 in `make soak`), and `JACO_SEED` their timing.
 
 mod book;
 mod rollout;
@@ -10,16 +10,16 @@ use jaco_lab::{Case, cases, seed};
 
 use crate::support::node::NodeWithoutDocker;
 
-/// Random moments: xorshift64 (Marsaglia 2003), enough to spread kills and small enough to have no dependency.
+/// Generates random kill times with xorshift64 (Marsaglia 2003), which is good enough for that and needs no dependency.
 pub(crate) struct Moments(u64);
 
 impl Moments {
     pub(crate) fn new() -> Self {
-        // From 0 the generator would never get away.
+        // The generator would be stuck at 0.
         Moments(seed().max(1))
     }
 
-    /// A number below `bound`.
+    /// Returns a random number below `bound`.
     pub(crate) fn below(&mut self, bound: u64) -> u64 {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;

@@ -1,4 +1,4 @@
-//! Tests that an application with connection pools and no timeouts recovers from a node that is half alive.
+//! Tests that an application with connection pools and no timeouts recovers from a partial node failure.
 //!
 //! `tests/bench/run k` measures the same for every fault.
 
@@ -27,14 +27,14 @@ pub(crate) const CASES: &[Case<Fixture>] = cases![
 ];
 
 const STEADY: Duration = Duration::from_secs(3);
-/// Far below the 15 minutes after which Linux gives up a connection.
+/// Far less than the 15 minutes after which Linux times out a connection.
 const TIMEOUT: Duration = Duration::from_secs(120);
-/// These describe up to ten minutes of the past. The application exits if it starts without its database.
+/// These problems reflect up to the last ten minutes. The application exits if it starts without its database.
 const PAST_PROBLEMS: &[&str] = &["node_flapping", "replicas_loop", "route_errors"];
 const PAST_TIMEOUT: Duration = Duration::from_secs(11 * 60);
 const MESH_PORT: u16 = 51820;
 
-/// The lab of the present case.
+/// The lab of the current case.
 pub(crate) struct Fixture(Option<Lab>);
 
 impl Fixture {
@@ -60,8 +60,8 @@ impl Shared for Fixture {
     }
 }
 
-/// The node keeps sending heartbeats. It has Redis, on which a worker of another node blocks without sending anything. Afterwards its
-/// link loses packets, which only that node must report.
+/// The node keeps sending heartbeats. It runs Redis, on which a worker on another node blocks without sending anything.
+/// Afterward, its link loses packets, which must be reported for that node only.
 fn pooled_and_idle_connections_leave_a_node_whose_mesh_is_blocked(fixture: &mut Fixture) -> anyhow::Result<()> {
     let lab = fixture.start_lab(LabOptions::default())?;
     Cluster::form(lab, 3)?;
@@ -88,7 +88,8 @@ fn pooled_and_idle_connections_leave_a_node_whose_mesh_is_blocked(fixture: &mut 
     Ok(())
 }
 
-/// The worker is on the node with the fault, and Redis on another. Each fault lasts until the others have given the node up.
+/// The worker runs on the faulty node, and Redis on another. Each fault lasts until the other nodes have marked the
+/// node as down.
 fn an_idle_client_on_a_node_that_was_down_learns_that_its_server_has_reset_it(
     fixture: &mut Fixture,
 ) -> anyhow::Result<()> {
@@ -108,7 +109,8 @@ fn an_idle_client_on_a_node_that_was_down_learns_that_its_server_has_reset_it(
     has_every_order(host, &client)
 }
 
-/// The worker stays with the database, and the Redis beside it runs on, as the engine cannot stop it. The application uses the new one.
+/// The worker stays with the database, and the old Redis next to it keeps running, because Docker cannot stop it. The
+/// application uses the new Redis.
 fn a_client_on_a_node_whose_engine_hangs_follows_its_evicted_server(fixture: &mut Fixture) -> anyhow::Result<()> {
     let lab = fixture.start_lab(LabOptions::default())?;
     Cluster::form(lab, 3)?;
@@ -136,7 +138,7 @@ fn random_faults_lose_no_row_and_need_no_operator(fixture: &mut Fixture) -> anyh
     suffer_random_faults(fixture, seed())
 }
 
-/// The hour would not fit into one shard.
+/// The random faults are split into three cases, because the full hour would not fit into one shard.
 fn more_random_faults_lose_no_row_and_need_no_operator(fixture: &mut Fixture) -> anyhow::Result<()> {
     suffer_random_faults(fixture, !seed())
 }
@@ -145,8 +147,8 @@ fn yet_more_random_faults_lose_no_row_and_need_no_operator(fixture: &mut Fixture
     suffer_random_faults(fixture, seed().wrapping_add(1))
 }
 
-/// Injects one fault after the other for a third of `JACO_SOAK_MINUTES`, each into a random host and for a random time. The host is
-/// repaired, and the cluster gets no command.
+/// Injects faults one at a time for a third of `JACO_SOAK_MINUTES`, each into a random host for a random duration. Only
+/// the host is repaired; no command is sent to the cluster.
 fn suffer_random_faults(fixture: &mut Fixture, seed: u64) -> anyhow::Result<()> {
     need(&[Capability::Ext4])?;
     let lab =
@@ -168,7 +170,7 @@ fn suffer_random_faults(fixture: &mut Fixture, seed: u64) -> anyhow::Result<()> 
             announce(&format!("{what}: served {:.0?} after the repair", repair.elapsed().saturating_sub(STEADY)));
         }
         has_every_order(database, &client)?;
-        // The client goes on, as a route is judged by its last requests.
+        // Keep the client running, because a route's health is evaluated from its most recent requests.
         problems_end(database, TIMEOUT, PAST_PROBLEMS)?;
         problems_end(database, PAST_TIMEOUT, &[])
     })

@@ -1,6 +1,7 @@
-//! Follows the README and the guides, with the commands and files that stand in them. The steps are in `tests/guides`.
+//! Follows the README and the guides, using the commands and files that they contain. The steps are in `tests/guides`.
 //!
-//! Hosts 1 to 3 are the cluster. Host 2 has the newest engine and docker compose. Host 4 is the load balancer, and serves S3.
+//! Hosts 1 to 3 form the cluster. Host 2 has the newest Docker and Docker Compose. Host 4 is the load balancer, and
+//! serves S3.
 
 use std::path::Path;
 use std::time::Duration;
@@ -25,17 +26,17 @@ pub(crate) const CASES: &[Case<Fixture>] = cases![
     self::deploying_from_ci_previews_and_sandboxes,
     self::traffic_through_a_balancer_outlives_a_daemon,
     self::watching_and_certificates,
-    // It removes a node, so it comes last.
+    // This case removes a node, so it comes last.
     self::backups_and_the_ways_back,
 ];
 
 pub(crate) struct Fixture {
     lab: Lab,
-    /// All hosts see it. It has the recovery key.
+    /// A directory that is visible to all hosts. It contains the recovery key.
     tree: tempfile::TempDir,
 }
 
-/// The domains of the guides are not ours, so no node may ask a CA for them.
+/// We do not own the domains in the guides, so no node may request certificates for them from a CA.
 fn node_options(lab: &Lab) -> JacodOptions {
     options().set("acme_enabled", "false").set("trusted_proxies", &format!("[{}]", lab.host(OUTSIDE).address()))
 }
@@ -44,7 +45,7 @@ impl Shared for Fixture {
     fn start() -> anyhow::Result<Self> {
         need(&[Capability::Docker, Capability::Busybox])?;
         let lab = Lab::start(LabOptions { hosts: 4, ..LabOptions::default() })?;
-        // The guides write to these folders, which the hosts would otherwise share with the machine.
+        // The guides write to these directories, which the hosts would otherwise share with the machine.
         let hide = "for path in /root/.docker /srv/notes /var/backups; do mount --mkdir -t tmpfs -o mode=755 tmpfs $path; done";
         lab.each(|host| shell(host, hide).map(drop))?;
         upgrade_engine(lab.host(2))?;
@@ -69,7 +70,7 @@ impl Shared for Fixture {
 }
 
 impl Fixture {
-    /// Calls functions of a script of `tests/guides` on a host, and returns what they print.
+    /// Calls functions from a script in `tests/guides` on a host, and returns their output.
     fn steps(&self, host: usize, script: &str, steps: &str) -> anyhow::Result<String> {
         let address = |number: usize| self.lab.host(number).address();
         let addresses =

@@ -1,4 +1,4 @@
-//! Tests the lab itself: its hosts, its faults, and that nothing is left behind.
+//! Tests the lab itself: its hosts, its faults and its cleanup.
 
 mod clear;
 mod disks;
@@ -11,16 +11,16 @@ use jaco_lab::{Capabilities, Capability, Case, Lab, LabOptions, Shared, cases, n
 
 pub(crate) use clear::own;
 
-/// The argument that makes this program the owner of a lab. A case then kills it.
+/// The argument that makes this binary the owner of a lab, which a case then kills.
 pub(crate) const OWNER: &str = "--own-a-lab";
 
-/// A lab of two hosts with engines, which most cases use. Some replace it by a lab of another kind.
+/// A lab of two hosts with Docker, used by most cases. Some cases replace it with a different lab.
 pub(crate) struct Rig {
     lab: Option<Lab>,
 }
 
 impl Rig {
-    /// The lab. It is started again if a case has ended it.
+    /// Returns the lab, and restarts it if a case has stopped it.
     pub(crate) fn lab(&mut self) -> anyhow::Result<&Lab> {
         let lab = match self.lab.take() {
             Some(lab) => lab,
@@ -29,7 +29,7 @@ impl Rig {
         Ok(self.lab.insert(lab))
     }
 
-    /// Ends the lab, so that a case can start another one.
+    /// Stops the lab, so that a case can start another one.
     pub(crate) fn down(&mut self) -> anyhow::Result<()> {
         self.lab.take().map_or(Ok(()), Lab::down)
     }
@@ -48,7 +48,7 @@ impl Shared for Rig {
         self.lab.as_ref().map(Lab::evidence).unwrap_or_default()
     }
 
-    /// A case may leave faults and dead hosts behind.
+    /// A case may leave behind faults and killed hosts.
     fn clear(&mut self) -> anyhow::Result<()> {
         let Some(lab) = &self.lab else { return Ok(()) };
         lab.network().heal()?;

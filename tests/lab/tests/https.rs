@@ -1,4 +1,4 @@
-//! Tests HTTPS on a cluster of three hosts. Host 4 runs the CA and the clients, and joins late.
+//! Tests HTTPS on a cluster of three hosts. Host 4 runs the CA and the clients, and joins the cluster later.
 
 mod edge;
 mod fixture;

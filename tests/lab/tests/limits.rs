@@ -1,5 +1,7 @@
-//! Lets builds and pulls meet the end of a real disk and of real memory, with the scripts of `tests/builds`. The hosts are those of the
-//! suite `projects`, but each engine has a small disk of its own, and a mirror of Docker Hub on host 1.
+//! Tests builds and pulls that exhaust a real disk and real memory, using the scripts in `tests/builds`.
+//!
+//! The hosts are set up as in the `projects` suite, but each Docker daemon has its own small disk, and uses a Docker
+//! Hub mirror on host 1.
 
 use std::time::Duration;
 
@@ -23,7 +25,8 @@ pub(crate) struct Fixture(projects::Fixture);
 impl Shared for Fixture {
     fn start() -> anyhow::Result<Self> {
         let cluster = projects::Fixture::start()?;
-        // The reserves are shares of a disk's size, so it has a usual size. The ballast is never written.
+        // The reserves are a fraction of the disk size, so the disk has a realistic size. The ballast file is allocated
+        // but never written.
         let script = format!(
             r#"cd /var/lib/docker; truncate --size 10G disk; mkfs.ext4 -q -m 0 -E lazy_journal_init=1 disk
             mount -o loop,noinit_itable disk /var/lib/docker; cd /var/lib/docker
@@ -36,7 +39,7 @@ impl Shared for Fixture {
             host.stop_docker()?;
             shell(host, &script)?;
             host.start_docker()?;
-            // Its sandbox does not get later mounts of the host.
+            // Restart the daemon, because its sandbox does not see mounts that the host adds later.
             host.jacod().stop()?;
             host.start_jacod(&options())?;
             host.wait_for_docker(Duration::from_secs(60))
@@ -56,7 +59,7 @@ impl Shared for Fixture {
 }
 
 impl Fixture {
-    /// Starts the mirror, and returns it with its address.
+    /// Starts the mirror, and returns its process and address.
     fn registry(&self) -> anyhow::Result<(impl Sized + use<>, String)> {
         let config = format!("{{version: 0.1, storage: {{inmemory: {{}}}}, http: {{addr: ':{MIRROR_PORT}'}}}}");
         self.0.script(1, "mirror", &format!("echo \"{config}\" >registry.yml"))?;
@@ -66,7 +69,7 @@ impl Fixture {
     }
 }
 
-/// The lab has no way to Docker Hub.
+/// The lab cannot reach Docker Hub.
 fn an_image_from_a_mirror_outlives_the_mirror(fixture: &mut Fixture) -> anyhow::Result<()> {
     let (server, registry) = fixture.registry()?;
     let script = format!(
@@ -98,7 +101,7 @@ fn a_build_that_writes_without_end_fills_no_disk(fixture: &mut Fixture) -> anyho
     (1..=3).try_for_each(|host| run(&fixture.0, host, &format!("disk{host}"), ". ./greedy.sh; endless_file"))
 }
 
-/// The hosts share the memory of the machine, so this case runs alone.
+/// The hosts share the machine's memory, so this case runs alone.
 fn a_build_that_eats_all_memory_is_stopped(fixture: &mut Fixture) -> anyhow::Result<()> {
     (1..=3).try_for_each(|host| run(&fixture.0, host, &format!("memory{host}"), ". ./greedy.sh; all_memory"))
 }

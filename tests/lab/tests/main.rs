@@ -1,4 +1,4 @@
-//! Runs the suites that test the real programs on one or several hosts. Each suite starts a lab of its own.
+//! Runs the suites that test the real binaries on one or more hosts. Each suite starts its own lab.
 
 mod application;
 mod backups;

@@ -1,6 +1,7 @@
-//! Tests the network of one cluster of three hosts: who reaches whom and by which names, before and after every kind of fault.
+//! Tests connectivity and DNS in a cluster of three hosts, before and after every kind of fault.
 //!
-//! Host 1 has the machine's engine, host 2 the newest, and host 3 the machine's with iptables-legacy until it is upgraded.
+//! Host 1 runs the machine's Docker version, and host 2 the newest. Host 3 runs the machine's version with
+//! iptables-legacy until it is upgraded.
 
 mod compose;
 mod faults;

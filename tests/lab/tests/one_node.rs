@@ -1,4 +1,4 @@
-//! Tests the main features on one node, with the real programs on a real engine.
+//! Tests the main features on a single node, with the real binaries and a real Docker daemon.
 
 mod cluster;
 mod exec;

@@ -1,4 +1,5 @@
-//! Runs the projects of `tests/programs`, which have real programs, on a cluster of three hosts. Host 2 has the newest engine.
+//! Runs the projects in `tests/programs`, which use real applications, on a cluster of three hosts. Host 2 has the
+//! newest Docker version.
 
 use std::time::Duration;
 
@@ -13,7 +14,8 @@ const WATCHERS: &str = "/var/cache/jaco-lab/watchers/bin";
 const NODE_MODULES: &str = "/var/cache/jaco-lab/node/node_modules";
 
 pub(crate) const CASES: &[Case<Fixture>] = cases![
-    // It needs a cluster that has never had a deployment, and is serial because a browser would starve other suites of CPU.
+    // This case needs a cluster that has never had a deployment. It is serial because a browser would starve other
+    // suites of CPU.
     self::a_browser_uses_each_page_and_action_of_the_dashboard,
     self::a_shop_keeps_its_orders,
     self::a_preview_has_data_of_its_own_and_leaves_nothing,
@@ -23,11 +25,11 @@ pub(crate) const CASES: &[Case<Fixture>] = cases![
     self::a_backup_stops_no_service_and_its_freeze_ends_without_the_daemon,
     self::a_traceback_of_the_first_revision_is_found_after_five_deploys_and_the_death_of_its_node,
     self::ntfy_and_a_mail_server_hear_once_of_a_dead_node_and_victorialogs_gets_the_lines,
-    // It removes a node, so it comes last.
+    // This case removes a node, so it comes last.
     self::a_database_never_starts_empty_by_surprise,
 ];
 
-/// The cluster of the suite `projects`, with the images of `tests/images`.
+/// The cluster of the `projects` suite, with the images from `tests/images`.
 pub(crate) struct Fixture(projects::Fixture);
 
 impl Shared for Fixture {
@@ -92,7 +94,7 @@ fn a_preview_has_data_of_its_own_and_leaves_nothing(fixture: &mut Fixture) -> an
     };
     steps(1, "apply_the_original; a_pull_request_gets_a_copy; it_sleeps_and_wakes_with_its_data")?;
     steps(1, "delete_and_begin_again; a_preview_reads_an_opened_volume_and_leaves_it; let_it_expire")?;
-    // No leader keeps anything of an expiry in its memory.
+    // Expiry must not depend on anything in a leader's memory.
     for host in fixture.0.lab.hosts() {
         host.jacod().kill9()?;
         host.start_jacod(&options())?;
@@ -211,7 +213,8 @@ fn ntfy_and_a_mail_server_hear_once_of_a_dead_node_and_victorialogs_gets_the_lin
     restart(1, &exporting)?;
     let watched = || {
         steps("add_targets; deploy")?;
-        // A daemon that has measured the volumes of earlier cases pauses 500 times as long as that took. A new one has no pause.
+        // A daemon that has measured the volumes of earlier cases waits 500 times as long as that took before it
+        // measures again. A restarted daemon does not wait.
         restart(3, &options())?;
         restart(1, &exporting)?;
         steps("serve_a_request; logs_wait_for_the_right_password; the_history_has_everything")?;

@@ -1,5 +1,5 @@
-//! Runs the projects of `tests/projects` on a cluster of three hosts. Hosts 2 and 3 have the newest engine, host 3 with the
-//! containerd image store.
+//! Runs the projects in `tests/projects` on a cluster of three hosts. Hosts 2 and 3 have the newest Docker version, and
+//! host 3 uses the containerd image store.
 
 pub(crate) mod builds;
 mod faults;
@@ -11,7 +11,7 @@ use jaco_lab::{Case, cases};
 
 pub(crate) use fixture::Fixture;
 
-/// The projects stay deployed, so that the faults meet all of them. The last case destroys the cluster.
+/// The projects stay deployed, so that the faults affect all of them. The last case destroys the cluster.
 pub(crate) const CASES: &[Case<Fixture>] = cases![
     folders::blog,
     folders::database,

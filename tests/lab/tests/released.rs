@@ -1,4 +1,5 @@
-//! Tests today's programs with what each release has stored. `tests/released/README.md` describes the fixtures.
+//! Tests the current binaries against the data that each release stored. `tests/released/README.md` describes the
+//! fixtures.
 
 mod fixtures;
 mod stage;

@@ -1,4 +1,4 @@
-//! Tests restarts of the daemon and the engine while replicas run, and that foreign containers are left alone.
+//! Tests restarts of the daemon and of Docker while replicas are running, and that foreign containers are left alone.
 
 mod daemon;
 mod engine;

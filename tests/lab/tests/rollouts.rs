@@ -1,4 +1,5 @@
-//! Tests rollouts, jobs, drains and autoscaling on a cluster of three hosts with the daemon's default times. Host 2 has the newest engine.
+//! Tests rollouts, jobs, drains and autoscaling on a cluster of three hosts with the daemon's default timings. Host 2
+//! has the newest Docker version.
 
 mod changes;
 mod engines;

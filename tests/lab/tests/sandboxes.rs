@@ -1,6 +1,6 @@
-//! Runs the project of `tests/sandboxes` on a cluster of three hosts. A fourth stands for the rest of the world.
+//! Runs the project in `tests/sandboxes` on a cluster of three hosts. A fourth host stands in for the outside world.
 //!
-//! Host 1 has the oldest engine and gVisor, and host 2 the newest engine.
+//! Host 1 has the oldest Docker version and gVisor, and host 2 has the newest Docker version.
 
 use std::path::Path;
 use std::time::Duration;
@@ -22,7 +22,7 @@ pub(crate) const CASES: &[Case<Fixture>] = cases![
     self::a_sandbox_reaches_only_its_egress,
     self::a_template_with_gvisor_runs_only_where_that_is,
     self::a_sandbox_that_takes_all_it_can_harms_no_other,
-    // It stops nodes and deletes the deployment, so it comes last.
+    // This case stops nodes and deletes the deployment, so it comes last.
     self::sandboxes_end_on_time_without_a_leader_and_leave_nothing,
 ];
 

@@ -1,7 +1,7 @@
-//! Tests over hours that exclusive services never run twice, and that load causes no election.
+//! Runs long tests that check that exclusive services never run twice, and that load causes no leader election.
 //!
-//! `JACO_SOAK_CUTS` is the number of cuts (2, and 50 in `make soak`), `JACO_SEED` their order, `JACO_SOAK_MINUTES` the time under load
-//! (60). Every figure is printed.
+//! `JACO_SOAK_CUTS` sets the number of faults (2 by default, 50 in `make soak`), `JACO_SEED` their order, and
+//! `JACO_SOAK_MINUTES` the time under load (60). All measurements are printed.
 
 mod beats;
 mod exclusive;
@@ -12,16 +12,16 @@ use jaco_lab::{Capability, Case, Lab, LabOptions, Shared, cases, need};
 
 use crate::support::cluster::erase;
 
-/// Nodes of the cluster, all of them voters.
+/// The cluster's nodes, all of which are voters.
 pub(crate) const MEMBERS: [usize; 3] = [1, 2, 3];
 
-/// Hosts with engines and the web image. Every case begins without a cluster on them.
+/// Hosts with Docker and the web image. Every case starts without a cluster.
 pub(crate) struct Rig {
     lab: Lab,
 }
 
 impl Rig {
-    /// The hosts and their network.
+    /// Returns the lab.
     pub(crate) fn lab(&self) -> &Lab {
         &self.lab
     }

@@ -1,4 +1,4 @@
-//! Holds what several suites need.
+//! Provides helpers that several suites share.
 
 pub(crate) mod cluster;
 pub(crate) mod hosts;

@@ -1,4 +1,4 @@
-//! Runs a command in a host, or in the network of the switch.
+//! Runs a command on a host, or in the switch's network namespace.
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
@@ -14,8 +14,8 @@ use crate::process::{PidRecord, exit_code};
 use crate::program::program;
 use crate::state::{HostFolder, HostSpec, current, read_json};
 
-/// Variables of the machine's environment that would mislead programs in a host. The process that starts this helper removes them, as it
-/// may then set one of them for the program.
+/// Environment variables of the machine that would misdirect commands on a host. The process that starts this helper
+/// removes them, because it may then set one of them for the command.
 pub(crate) const FOREIGN: [&str; 16] = [
     "DOCKER_HOST",
     "DOCKER_CONTEXT",
@@ -35,17 +35,18 @@ pub(crate) const FOREIGN: [&str; 16] = [
     "no_proxy",
 ];
 
-/// Runs a command in the host of this folder, and returns its exit code as a shell would. With `apart` the command has a process group of
-/// its own, no terminal, and the unchanged environment of this process.
+/// Runs a command on the host with this directory, and returns its exit code as a shell would. If `detached` is set,
+/// the command runs in its own process group, without a terminal, and with the unchanged environment of this process.
 ///
 /// # Errors
-/// When the host does not run, or the command cannot be started.
+/// Fails if the host is not running, or the command cannot be started.
 pub fn enter(folder: &Path, apart: bool, command: &[OsString]) -> anyhow::Result<u8> {
     let path = move_into(folder, apart)?;
     run(command, apart, &path)
 }
 
-/// Moves this process into the host of this folder, and returns the search path for programs there.
+/// Moves this process into the namespaces and cgroups of the host with this directory, and returns the `PATH` to use
+/// there.
 pub(super) fn move_into(folder: &Path, apart: bool) -> anyhow::Result<OsString> {
     let folder = HostFolder::at(folder);
     let spec: HostSpec = read_json(&folder.spec())?;
@@ -53,7 +54,7 @@ pub(super) fn move_into(folder: &Path, apart: bool) -> anyhow::Result<OsString> 
     let init = read_json::<PidRecord>(&folder.init()).ok().map(PidRecord::open).transpose()?.flatten();
     let init = init.with_context(|| format!("{name} is not running"))?;
     if apart {
-        nix::unistd::setsid().context("a session of its own")?;
+        nix::unistd::setsid().context("cannot create a session")?;
     }
     cgroup::join(&spec.group())?;
     let kinds = CloneFlags::CLONE_NEWNS
@@ -63,22 +64,22 @@ pub(super) fn move_into(folder: &Path, apart: bool) -> anyhow::Result<OsString> 
         | CloneFlags::CLONE_NEWPID
         | CloneFlags::CLONE_NEWCGROUP;
     let path = search_path();
-    setns(&init, kinds).with_context(|| format!("the namespaces of {name}"))?;
+    setns(&init, kinds).with_context(|| format!("cannot enter the namespaces of {name}"))?;
     Ok(path)
 }
 
-/// Runs a command in the network namespace of the switch.
+/// Runs a command in the switch's network namespace.
 ///
 /// # Errors
-/// When no lab is up, or the command cannot be started.
+/// Fails if no lab is running, or the command cannot be started.
 pub fn enter_switch(command: &[OsString]) -> anyhow::Result<u8> {
-    let keeper = current(&lab_name())?.context("no lab is up")?.keeper.open()?.context("the lab ended")?;
+    let keeper = current(&lab_name())?.context("no lab is up")?.keeper.open()?.context("the lab has stopped")?;
     let path = search_path();
-    setns(&keeper, CloneFlags::CLONE_NEWNET).context("the switch's namespace")?;
+    setns(&keeper, CloneFlags::CLONE_NEWNET).context("cannot enter the switch's namespace")?;
     run(command, false, &path)
 }
 
-/// The search path. The programs under test come before those that the machine has installed.
+/// Returns a `PATH` in which the binaries under test come before those installed on the machine.
 fn search_path() -> OsString {
     let mut path = program("jaco").parent().unwrap_or(Path::new("/")).as_os_str().to_owned();
     path.push(":");

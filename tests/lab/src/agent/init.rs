@@ -1,4 +1,4 @@
-//! Runs as process 1 of a host: mounts its file systems, starts its engine, and reaps its processes.
+//! Runs as PID 1 of a host: mounts its file systems, starts its Docker daemon, and reaps its processes.
 
 use std::fs::File;
 use std::os::unix::process::CommandExt;
@@ -19,17 +19,17 @@ use crate::options::DataDisk;
 use crate::state::{DATA_DISK, HostFolder, HostSpec, host_address, host_name, read_json, switch_address};
 use crate::unit::add_users;
 
-/// A link to the programs of a host's engine, if that is not the machine's.
+/// Symlink to the directory of a host's Docker binaries, if the host does not use the machine's.
 pub(crate) const OWN_ENGINE: &str = "/etc/docker/programs";
 
-/// Mounts below these folders belong to other programs of the machine. A host that kept them would keep them busy after the machine has
-/// unmounted them.
+/// Mounts under these directories belong to other processes on the machine. A host that inherited them would keep them
+/// busy after the machine unmounts them.
 const FOREIGN: [&str; 6] = ["/run/", "/tmp/", "/var/tmp/", "/var/lib/docker/", "/var/lib/containerd/", "/mnt/"];
 
-/// Makes the host of this folder. The calling process must be process 1 of its namespace. Returns only after an error.
+/// Sets up the host with this directory, and returns only on error. The calling process must be PID 1 of its namespace.
 ///
 /// # Errors
-/// The host could not be made. The reason is sent on standard output as well.
+/// Fails if the host cannot be set up. The reason is also written to standard output.
 pub fn init(folder: &Path) -> anyhow::Result<()> {
     let prepared = read_json(&HostFolder::at(folder).spec()).and_then(|spec: HostSpec| prepare(&spec));
     match prepared {
@@ -44,12 +44,12 @@ pub fn init(folder: &Path) -> anyhow::Result<()> {
 
 fn prepare(spec: &HostSpec) -> anyhow::Result<()> {
     let hierarchies = cgroup::hierarchies();
-    unshare(CloneFlags::CLONE_NEWNS).context("the mount namespace")?;
-    // The host still sees when the machine unmounts something, but the machine sees no mounts of the host.
+    unshare(CloneFlags::CLONE_NEWNS).context("cannot create the mount namespace")?;
+    // Unmounts on the machine still propagate to the host, but the host's mounts do not propagate to the machine.
     let nothing: Option<&str> = None;
     mount(nothing, "/", nothing, MsFlags::MS_REC | MsFlags::MS_SLAVE, nothing).context("/")?;
     detach_foreign(&spec.lab)?;
-    nix::unistd::sethostname(spec.name()).context("the host name")?;
+    nix::unistd::sethostname(spec.name()).context("cannot set the hostname")?;
     mount_fs("proc", Path::new("/proc"), "proc", "")?;
     mount_fs("sysfs", Path::new("/sys"), "sysfs", "")?;
     mount_cgroups(&hierarchies)?;
@@ -57,7 +57,7 @@ fn prepare(spec: &HostSpec) -> anyhow::Result<()> {
     for name in ["lock", "lab", "lab/disk"] {
         make_folder(&Path::new("/run").join(name))?;
     }
-    // Every user may open this device on a server, but not on every machine that runs tests.
+    // This device is world-accessible on a server, but not on every test machine.
     make_folder(Path::new("/dev/net"))?;
     mount_fs("tmpfs", Path::new("/dev/net"), "tmpfs", "mode=755")?;
     call("mknod", &["-m", "666", "/dev/net/tun", "c", "10", "200"])?;
@@ -69,18 +69,19 @@ fn prepare(spec: &HostSpec) -> anyhow::Result<()> {
     if spec.docker { start_engine(spec, &folder) } else { Ok(()) }
 }
 
-/// Unmounts in the host what belongs to other programs of the machine, the innermost mount first.
+/// Unmounts, inside the host, the mounts that belong to other processes on the machine, innermost first.
 fn detach_foreign(lab: &Path) -> anyhow::Result<()> {
     let mounts = std::fs::read_to_string("/proc/self/mountinfo")?;
     let program = std::env::current_exe()?;
     for target in foreign(&mounts, &[lab, &program]).iter().rev() {
-        // Fails when the machine has unmounted it before.
+        // Fails if the machine has already unmounted it.
         let _ = umount2(target, MntFlags::MNT_DETACH);
     }
     Ok(())
 }
 
-/// The mount points of other programs, in a text of the form of proc_pid_mountinfo(5). Mounts that hold a `needed` path are left out.
+/// Returns the mount points of other processes from text in proc_pid_mountinfo(5) format. Omits mounts that contain a
+/// `needed` path.
 fn foreign(mounts: &str, needed: &[&Path]) -> Vec<PathBuf> {
     let is_foreign = |line: &&str| {
         let target = line.split(' ').nth(4).unwrap_or_default();
@@ -109,7 +110,8 @@ fn mount_cgroups(hierarchies: &[Hierarchy]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Makes a link for each controller of a shared hierarchy (`cpu,cpuacct`), as programs look for each by its own name.
+/// Creates a symlink for each controller of a co-mounted hierarchy (`cpu,cpuacct`), because tools look up each
+/// controller by its own name.
 fn link_controllers(mount: &Path, controllers: &str) -> anyhow::Result<()> {
     let (Some(folder), Some(name)) = (mount.parent(), mount.file_name()) else { return Ok(()) };
     for controller in
@@ -123,7 +125,8 @@ fn link_controllers(mount: &Path, controllers: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Mounts a folder of the host's disk over a folder of the machine: reads see the machine's files, writes stay with the host.
+/// Overlays a directory of the machine with one on the host's disk: reads see the machine's files, and writes go to the
+/// host's disk.
 fn overlay(folder: &HostFolder, name: &str, target: &str) -> anyhow::Result<()> {
     let (upper, work) = (folder.disk(name), folder.disk(&format!("{name}.work")));
     let options = format!("lowerdir={target},upperdir={},workdir={}", upper.display(), work.display());
@@ -154,7 +157,7 @@ fn mount_disks(spec: &HostSpec, folder: &HostFolder) -> anyhow::Result<()> {
     bind(&folder.disk("etc-docker"), "/etc/docker")
 }
 
-/// Writes the files of `/etc` in which a host differs from the machine.
+/// Writes the host-specific files in `/etc`.
 fn write_etc(spec: &HostSpec) -> anyhow::Result<()> {
     let mut hosts = "127.0.0.1 localhost\n".to_owned();
     for number in 1..=spec.hosts {
@@ -163,7 +166,8 @@ fn write_etc(spec: &HostSpec) -> anyhow::Result<()> {
     let files = [
         ("hosts", hosts),
         ("hostname", format!("{}\n", spec.name())),
-        // Nothing listens there, so look-ups are refused at once. An engine would replace an address in 127.0.0.0/8 by a public one.
+        // Nothing listens there, so DNS lookups fail immediately. Docker would replace an address in 127.0.0.0/8 with a
+        // public resolver.
         ("resolv.conf", format!("nameserver {}\n", switch_address(spec.subnet))),
         ("machine-id", format!("{:032x}\n", spec.number)),
     ];
@@ -173,7 +177,7 @@ fn write_etc(spec: &HostSpec) -> anyhow::Result<()> {
     let users = [("passwd", passwd), ("group", group)];
     for (name, text) in files.into_iter().chain(users) {
         let path = Path::new("/etc").join(name);
-        // May be a link to a file of the machine's /run.
+        // The file may be a symlink into the machine's /run.
         let _ = std::fs::remove_file(&path);
         std::fs::write(&path, text).with_context(|| path.display().to_string())?;
     }
@@ -183,7 +187,7 @@ fn write_etc(spec: &HostSpec) -> anyhow::Result<()> {
 fn start_engine(spec: &HostSpec, folder: &HostFolder) -> anyhow::Result<()> {
     let path = folder.log("dockerd.log");
     let log = File::options().create(true).append(true).open(&path).with_context(|| path.display().to_string())?;
-    // Reaped with everything else below.
+    // `reap` collects this process along with all others.
     Command::new("env")
         .args(engine_arguments(spec))
         .env_remove("DOCKER_HOST")
@@ -192,16 +196,17 @@ fn start_engine(spec: &HostSpec, folder: &HostFolder) -> anyhow::Result<()> {
         .stderr(log)
         .process_group(0)
         .spawn()
-        .context("dockerd could not be started")?;
+        .context("cannot start dockerd")?;
     Ok(())
 }
 
-/// The arguments with which `env` starts a host's engine. All other settings are its defaults.
+/// Returns the `env` arguments that start a host's Docker daemon. All other settings keep their defaults.
 pub(crate) fn engine_arguments(spec: &HostSpec) -> Vec<String> {
     let path = format!("PATH={OWN_ENGINE}:{}", std::env::var("PATH").unwrap_or_default());
     let mut arguments = vec![
         path,
-        // The engine and its helpers are Go programs. With fewer collections they leave more of the processors to the other labs.
+        // Docker and its helpers are written in Go. Less frequent garbage collection leaves more CPU for the other
+        // labs.
         "GOGC=400".to_owned(),
         "dockerd".to_owned(),
         "--log-level=warn".to_owned(),
@@ -211,7 +216,7 @@ pub(crate) fn engine_arguments(spec: &HostSpec) -> Vec<String> {
     arguments
 }
 
-/// Reaps children for ever. All programs were started before, so none of them inherits the blocked signal.
+/// Reaps children forever. All children have been started by now, so none of them inherits the blocked signal.
 fn reap() -> anyhow::Result<()> {
     let mut set = SigSet::empty();
     set.add(Signal::SIGCHLD);

@@ -1,7 +1,7 @@
-//! Runs the keeper, which holds the switch's network namespace while a lab runs, and removes the lab at its end.
+//! Runs the keeper, which holds the switch's network namespace while a lab runs, and cleans up when the lab stops.
 //!
-//! A lab ends when the keeper's standard input is closed. Its owner holds the other end, so this happens however the owner ends. After the
-//! word `detach` the lab ends by a signal instead.
+//! The lab stops when the keeper's standard input is closed. The lab's owner holds the other end of the pipe, so this
+//! happens no matter how the owner exits. Once the keeper has read `detach`, only a signal stops the lab.
 
 use std::io::Read;
 use std::os::fd::AsFd;
@@ -27,10 +27,10 @@ use crate::state::{
     switch_address, write_json,
 };
 
-/// The request that a keeper is started with.
+/// The keeper's startup parameters.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Request {
-    /// The options of the lab.
+    /// The lab options.
     pub(crate) options: LabOptions,
     /// The process that starts the lab.
     pub(crate) owner: PidRecord,
@@ -38,13 +38,13 @@ pub(crate) struct Request {
     pub(crate) command: String,
 }
 
-/// Starts a lab, and removes it at its end. `request` is JSON.
+/// Starts a lab, and removes it when it stops. `request` is JSON.
 ///
 /// # Errors
-/// The lab could not be removed completely. The next lab tries again.
+/// Fails if the lab cannot be removed completely. The next lab retries the cleanup.
 pub fn keep(request: &str) -> anyhow::Result<()> {
-    // Ctrl-C must reach the owner only; the keeper then notices the owner's end.
-    nix::unistd::setsid().context("a session of its own")?;
+    // Ctrl-C must reach only the owner. The keeper then notices that the owner has exited.
+    nix::unistd::setsid().context("cannot create a session")?;
     let request: Request = serde_json::from_str(request).context("the keeper's request")?;
     let signals = block_signals()?;
     match prepare(&request) {
@@ -71,7 +71,7 @@ fn block_signals() -> anyhow::Result<SignalFd> {
         set.add(signal);
     }
     set.thread_block().context("blocking signals")?;
-    SignalFd::new(&set).context("a descriptor for signals")
+    SignalFd::new(&set).context("cannot create a signalfd")
 }
 
 fn prepare(request: &Request) -> anyhow::Result<(Lock, Record)> {
@@ -97,17 +97,17 @@ fn prepare(request: &Request) -> anyhow::Result<(Lock, Record)> {
     }
 }
 
-/// Takes the lock and removes what an earlier lab of this name left behind: the lab that the lock's file names, and all processes in
-/// its control groups.
+/// Acquires the lock and removes the leftovers of an earlier lab with this name: the lab recorded in the lock file, and
+/// all processes in its cgroups.
 pub(crate) fn sweep(lab: &str) -> anyhow::Result<Lock> {
     let (mut lock, left) = Lock::take(lab)?;
     if let Some(left) = left {
-        clear(&left).context("what an earlier lab left behind")?;
+        clear(&left).context("cannot remove the leftovers of an earlier lab")?;
         lock.clear()?;
     }
     for host in cgroup::hosts(lab) {
         let _ = cgroup::set_frozen(&host, false);
-        cgroup::remove(&host).context("what an earlier lab left behind")?;
+        cgroup::remove(&host).context("cannot remove the leftovers of an earlier lab")?;
     }
     Ok(lock)
 }
@@ -132,28 +132,29 @@ fn write_specs(record: &Record) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The first of 10.99.0.0/24, 10.99.1.0/24, … in which the machine has neither an address nor a route.
+/// Returns the first of 10.99.0.0/24, 10.99.1.0/24, … in which the machine has neither an address nor a route.
 fn free_subnet() -> anyhow::Result<u8> {
     let used = call("ip", &["-4", "-oneline", "address", "show"])?
         + &call("ip", &["-4", "-oneline", "route", "show", "table", "all"])?;
     let is_free = |number: &u8| !used.contains(&format!(" 10.99.{number}."));
-    (0..=255).find(is_free).context("no free network below 10.99.0.0/16")
+    (0..=255).find(is_free).context("no free subnet in 10.99.0.0/16")
 }
 
 fn make_switch(record: &Record) -> anyhow::Result<()> {
-    unshare(CloneFlags::CLONE_NEWNET).context("a network namespace for the switch")?;
+    unshare(CloneFlags::CLONE_NEWNET).context("cannot create the switch's network namespace")?;
     let (address, hardware) = (switch_address(record.subnet), hardware_address(record.subnet, SWITCH));
     ip(&format!(
         "link set lo up\nlink add br0 address {hardware} type bridge\naddress add {address}/24 dev br0\nlink set br0 up\n"
     ))?;
     set_network(&[
-        // The packet filter for routed packets must not see frames between ports.
+        // Bridged frames must not pass through the packet filter for routed traffic.
         ("bridge/bridge-nf-call-iptables", "0"),
         ("bridge/bridge-nf-call-ip6tables", "0"),
         ("bridge/bridge-nf-call-arptables", "0"),
         ("ipv6/conf/br0/disable_ipv6", "1"),
         ("ipv6/conf/default/disable_ipv6", "1"),
-        // The hosts' name server is this address, where nothing listens: every look-up must be refused at once.
+        // The hosts use this address as their DNS server, and nothing listens on it. Every lookup must be refused
+        // immediately.
         ("ipv4/icmp_ratelimit", "0"),
         ("ipv4/tcp_tw_reuse", "1"),
         ("ipv4/ip_local_port_range", "32768 65535"),
@@ -188,7 +189,8 @@ fn wait_for_end(signals: &SignalFd, lock: &mut Lock, record: &mut Record) -> any
     }
 }
 
-/// Ends every host of a lab and removes everything that the lab made. Goes on after an error, and returns the first one.
+/// Kills all hosts of a lab and removes everything that the lab created. Continues after an error, and returns the
+/// first one.
 fn clear(record: &Record) -> anyhow::Result<()> {
     let mut first = Ok(());
     for number in 1..=record.options.hosts {
@@ -199,11 +201,11 @@ fn clear(record: &Record) -> anyhow::Result<()> {
     first.and(remove_folder(&record.folder))
 }
 
-/// Ends a host. Its folder names the processes.
+/// Kills a host, using the PID records in its directory.
 pub(crate) fn end_host(folder: &HostFolder, group: &Group) -> anyhow::Result<()> {
-    // A frozen process cannot be killed (v1). This fails when the host has no groups yet.
+    // With cgroup v1, a frozen process cannot be killed. This fails if the host has no cgroups yet.
     let _ = cgroup::set_frozen(group, false);
-    // Neither can one that waits for a stalled disk.
+    // A process that is blocked on a stalled disk cannot be killed either.
     if let Ok(init) = read_json::<PidRecord>(&folder.init())
         && init.is_alive()
         && folder.image().exists()
@@ -219,7 +221,7 @@ pub(crate) fn end_host(folder: &HostFolder, group: &Group) -> anyhow::Result<()>
 }
 
 fn remove_folder(folder: &Path) -> anyhow::Result<()> {
-    // The kernel may still be removing the mounts of a dead host.
+    // The kernel may still be removing the mounts of a killed host.
     eventually(Duration::from_secs(20), &format!("{} is removed", folder.display()), || {
         match std::fs::remove_dir_all(folder) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error.to_string()),

@@ -1,4 +1,4 @@
-//! Runs the launcher, which makes a host's namespaces and its link to the switch, and runs its init.
+//! Runs the launcher, which creates a host's namespaces, connects the host to the switch, and runs its init.
 
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
@@ -17,10 +17,10 @@ use crate::state::{
 };
 use crate::{cgroup, eventually};
 
-/// Boots the host of this folder, and returns when it is dead.
+/// Boots the host with this directory, and returns when its init has exited.
 ///
 /// # Errors
-/// The host could not be booted. The reason is sent on standard output as well.
+/// Fails if the host cannot be booted. The reason is also written to standard output.
 pub fn launch(folder: &Path) -> anyhow::Result<()> {
     let folder = HostFolder::at(folder);
     let result = boot(&folder);
@@ -31,35 +31,35 @@ pub fn launch(folder: &Path) -> anyhow::Result<()> {
 }
 
 fn boot(folder: &HostFolder) -> anyhow::Result<()> {
-    nix::unistd::setsid().context("a session of its own")?;
+    nix::unistd::setsid().context("cannot create a session")?;
     let spec: HostSpec = read_json(&folder.spec())?;
     let group = spec.group();
-    // First of all, so that a clean-up finds this process in the host's groups.
+    // Join first, so that a cleanup finds this process in the host's cgroups.
     cgroup::join_root(&group)?;
     let own = PidRecord::of(std::process::id())?;
     write_json(&folder.launcher(), &own)?;
     prepare_disk(&spec, folder)?;
-    // The init makes the mount namespace, as this process still needs the machine's /proc.
+    // The init creates the mount namespace, because this process still needs the machine's /proc.
     let kinds =
         CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWUTS | CloneFlags::CLONE_NEWIPC | CloneFlags::CLONE_NEWCGROUP;
-    unshare(kinds).context("the host's namespaces")?;
+    unshare(kinds).context("cannot create the host's namespaces")?;
     cgroup::join(&group)?;
     plug(&spec, own)?;
-    // This one comes last: the next process becomes process 1 in it, and from here on the kernel refuses new threads.
-    unshare(CloneFlags::CLONE_NEWPID).context("the host's process namespace")?;
+    // The PID namespace comes last: the next child becomes its PID 1, and from here on the kernel rejects new threads.
+    unshare(CloneFlags::CLONE_NEWPID).context("cannot create the host's PID namespace")?;
     let mut init = Command::new(std::env::current_exe()?)
         .arg("init")
         .arg(folder.path())
         .stdin(Stdio::null())
         .spawn()
-        .context("the host's init")?;
+        .context("cannot start the host's init")?;
     write_json(&folder.init(), &PidRecord::of(init.id())?)?;
     init.wait()?;
     Ok(())
 }
 
-/// Makes the image of a new data disk. For an existing image, waits until the kernel has released it after the host's death, as two mounts
-/// of one image would corrupt it.
+/// Creates the image of a new data disk. If the image exists, waits until the kernel has released it from the killed
+/// host, because mounting one image twice would corrupt it.
 fn prepare_disk(spec: &HostSpec, folder: &HostFolder) -> anyhow::Result<()> {
     let (DataDisk::Ext4 { mib } | DataDisk::WithEngine { mib }) = spec.data_disk else { return Ok(()) };
     let image = folder.image();
@@ -67,14 +67,14 @@ fn prepare_disk(spec: &HostSpec, folder: &HostFolder) -> anyhow::Result<()> {
     if image.exists() {
         return eventually(Duration::from_secs(20), &format!("{path} is free"), || match loop_device_of(&image) {
             None => Ok(()),
-            Some(device) => Err(format!("{} has it", device.display())),
+            Some(device) => Err(format!("in use by {}", device.display())),
         });
     }
     std::fs::File::create(&image).and_then(|file| file.set_len(u64::from(mib) << 20)).with_context(|| path.clone())?;
     call("mkfs.ext4", &["-q", "-F", "-m", "0", &path]).map(|_| ())
 }
 
-/// The loop device that this file belongs to.
+/// Returns the loop device that is backed by this file.
 fn loop_device_of(image: &Path) -> Option<PathBuf> {
     let devices = std::fs::read_dir("/sys/block").ok()?;
     devices.flatten().map(|entry| entry.path()).find(|device| {
@@ -83,8 +83,8 @@ fn loop_device_of(image: &Path) -> Option<PathBuf> {
     })
 }
 
-/// Connects the host to the switch. Every host knows the fixed hardware addresses of all others, so no host has to ask for one. Otherwise a
-/// link that is cut in one direction would soon fail in both, as the answers would be lost.
+/// Connects the host to the switch. Every host has static ARP entries for all others. Without them, a link that is cut
+/// in one direction would soon fail in both, because the ARP replies would be lost.
 fn plug(spec: &HostSpec, own: PidRecord) -> anyhow::Result<()> {
     let (name, number, subnet) = (spec.name(), spec.number, spec.subnet);
     inside_network(spec.keeper, || {
@@ -102,16 +102,17 @@ fn plug(spec: &HostSpec, own: PidRecord) -> anyhow::Result<()> {
     let others = (1..=spec.hosts).filter(|other| *other != number).chain([SWITCH]);
     for other in others {
         let hardware = hardware_address(subnet, other);
-        // The link is up already. If the other host has sent a packet since, the kernel has made an entry for its answer.
+        // The link is already up. If the other host has sent a packet since then, the kernel has created an entry in
+        // order to reply.
         let address = host_address(subnet, other);
         lines += &format!("neighbour replace {address} lladdr {hardware} nud permanent dev eth0\n");
     }
     ip(&lines)?;
     set_network(&[
         ("ipv4/ip_forward", "1"),
-        // Clients that open a connection for each request would use up the ports otherwise.
+        // Otherwise, clients that open a connection per request would exhaust the ephemeral ports.
         ("ipv4/tcp_tw_reuse", "1"),
-        // Not lower: a client's port may be one that a server binds later.
+        // A lower range could give a client a port that a server binds later.
         ("ipv4/ip_local_port_range", "32768 65535"),
     ]);
     Ok(())

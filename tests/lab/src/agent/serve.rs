@@ -1,4 +1,4 @@
-//! Runs the daemon in a host as its systemd unit does: with the same user, rights and view of the file system.
+//! Runs the daemon on a host as its systemd unit does, with the same user, privileges and view of the file system.
 
 use std::ffi::OsString;
 use std::fs::{File, Permissions};
@@ -15,19 +15,21 @@ use super::enter::{move_into, run};
 use super::init::{bind, mount_fs};
 use crate::unit::Unit;
 
-/// Mounts that stay writable in a read-only system.
+/// Mounts that stay writable when the rest of the file system is read-only.
 const DEVICES: [&str; 3] = ["/dev", "/proc", "/sys"];
 
-/// Runs a program in the host of this folder, in place of the unit's program. Returns its exit code as a shell would.
+/// Runs a binary on the host with this directory, in place of the unit's binary. Returns its exit code as a shell
+/// would.
 ///
 /// # Errors
-/// When the host does not run, or the program cannot be started.
+/// Fails if the host is not running, or the binary cannot be started.
 pub fn serve(folder: &Path, command: &[OsString]) -> anyhow::Result<u8> {
     let unit = Unit::jacod()?;
     let path = move_into(folder, true)?;
-    let user =
-        User::from_name(&unit.user).context("the users")?.with_context(|| format!("there is no user {}", unit.user))?;
-    let (program, arguments) = command.split_first().context("no program")?;
+    let user = User::from_name(&unit.user)
+        .context("cannot read the user database")?
+        .with_context(|| format!("there is no user {}", unit.user))?;
+    let (program, arguments) = command.split_first().context("no command")?;
     install(Path::new(program), Path::new(&unit.program))?;
     sandbox(&unit, (user.uid, user.gid))?;
     std::env::set_current_dir("/").context("/")?;
@@ -35,7 +37,8 @@ pub fn serve(folder: &Path, command: &[OsString]) -> anyhow::Result<u8> {
     // The unit's limit may be higher than this machine allows.
     let files = getrlimit(Resource::Nofile).maximum.map_or(unit.files, |most| most.min(unit.files));
     for (resource, limit) in [(Resource::Nofile, files), (Resource::Core, 0)] {
-        setrlimit(resource, Rlimit { current: Some(limit), maximum: Some(limit) }).context("a limit of the unit")?;
+        setrlimit(resource, Rlimit { current: Some(limit), maximum: Some(limit) })
+            .context("cannot set a resource limit of the unit")?;
     }
     let capabilities: String = unit.capabilities.iter().map(|name| format!(",+{name}")).collect();
     let mut words: Vec<OsString> = vec![
@@ -54,17 +57,17 @@ pub fn serve(folder: &Path, command: &[OsString]) -> anyhow::Result<u8> {
     }
     words.push(unit.program.into());
     words.extend(arguments.iter().cloned());
-    // A host with the newest engine builds with the newest `docker`.
+    // A host with the newest Docker daemon builds with the newest `docker` CLI.
     run(&words, true, &OsString::from_iter([super::OWN_ENGINE.as_ref(), ":".as_ref(), path.as_os_str()]))
 }
 
-/// Puts the program under test in the place of the installed one. The whole host sees it there, because the engine mounts it into the
-/// daemon's helper containers.
+/// Mounts the binary under test at the installed path. The mount is visible to the whole host, because Docker mounts
+/// the binary into the daemon's helper containers.
 fn install(program: &Path, installed: &Path) -> anyhow::Result<()> {
     const LAYER: &str = "/run/lab-programs";
-    let (folder, name) = installed.parent().zip(installed.file_name()).context("the program's folder")?;
+    let (folder, name) = installed.parent().zip(installed.file_name()).context("the binary has no parent directory")?;
     if installed.exists() {
-        // An earlier start may have mounted another program here.
+        // An earlier start may have mounted a different binary here.
         umount2(installed, MntFlags::MNT_DETACH).ok();
     } else {
         std::fs::create_dir_all(LAYER).and_then(|()| File::create(Path::new(LAYER).join(name))).context(LAYER)?;
@@ -74,9 +77,9 @@ fn install(program: &Path, installed: &Path) -> anyhow::Result<()> {
     mount(Some(program), installed, nothing, MsFlags::MS_BIND, nothing).with_context(|| program.display().to_string())
 }
 
-/// Does what ProtectSystem=strict, ProtectHome=, PrivateTmp=, StateDirectory= and RuntimeDirectory= do.
+/// Emulates ProtectSystem=strict, ProtectHome=, PrivateTmp=, StateDirectory= and RuntimeDirectory=.
 fn sandbox(unit: &Unit, owner: (Uid, Gid)) -> anyhow::Result<()> {
-    unshare(CloneFlags::CLONE_NEWNS).context("a mount namespace")?;
+    unshare(CloneFlags::CLONE_NEWNS).context("cannot create a mount namespace")?;
     let nothing: Option<&str> = None;
     mount(nothing, "/", nothing, MsFlags::MS_REC | MsFlags::MS_SLAVE, nothing).context("/")?;
     for (directory, mode) in &unit.directories {
@@ -93,7 +96,8 @@ fn sandbox(unit: &Unit, owner: (Uid, Gid)) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Gives a directory to the service's user. Like systemd, it changes the files in it only when the directory itself has another owner.
+/// Makes the service user the owner of a directory. Like systemd, changes the contents only if the directory itself has
+/// a different owner.
 fn hand_over(directory: &Path, mode: u32, (user, group): (Uid, Gid)) -> anyhow::Result<()> {
     let metadata = std::fs::metadata(directory).with_context(|| directory.display().to_string())?;
     if (metadata.uid(), metadata.gid()) != (user.as_raw(), group.as_raw()) {
@@ -111,9 +115,10 @@ fn give(path: &Path, owner: (u32, u32)) -> std::io::Result<()> {
     lchown(path, Some(owner.0), Some(owner.1))
 }
 
-/// Makes every mount read-only, except those of devices and of the unit's directories.
+/// Remounts everything read-only, except for device mounts and the unit's directories.
 fn protect(unit: &Unit) -> anyhow::Result<()> {
-    // Read from process 1, which has the same mounts except those made here. This process itself has no id in the host's /proc.
+    // Read the mounts of PID 1, which are the same except for those created here. This process has no entry in the
+    // host's /proc.
     let mounts = std::fs::read_to_string("/proc/1/mountinfo").context("the host's mounts")?;
     let is_open = |target: &str| {
         DEVICES.iter().any(|device| Path::new(target).starts_with(device))
@@ -124,7 +129,7 @@ fn protect(unit: &Unit) -> anyhow::Result<()> {
         let nothing: Option<&str> = None;
         let flags = MsFlags::MS_REMOUNT | MsFlags::MS_BIND | MsFlags::MS_RDONLY;
         match mount(nothing, target, nothing, flags, nothing) {
-            // Another mount hides this one, so no program can reach it.
+            // Another mount hides this one, so it is unreachable.
             Ok(()) | Err(nix::errno::Errno::ENOENT | nix::errno::Errno::EINVAL) => {}
             Err(error) => return Err(error).with_context(|| format!("{target} read-only")),
         }

@@ -1,6 +1,6 @@
-//! Gives one daemon a wall clock of its own, with libfaketime.
+//! Gives a daemon its own wall clock, using libfaketime.
 //!
-//! The kernel has only one wall clock for all hosts. Monotonic clocks are not changed.
+//! All hosts share the kernel's single wall clock. Monotonic clocks are not affected.
 
 use std::process::Command;
 
@@ -9,19 +9,19 @@ use anyhow::Context;
 use super::Host;
 use crate::capabilities::{Capability, check, faketime};
 
-/// The file in the host from which libfaketime reads the shift.
+/// The file on the host from which libfaketime reads the offset.
 const FILE: &str = "/run/lab/clock";
 
 impl Host {
     /// Sets the wall clock of a daemon that was started with [`crate::JacodOptions::with_own_clock`] this many seconds
-    /// ahead of the machine's, or behind it when negative.
+    /// ahead of the machine's clock, or behind it if negative.
     ///
     /// # Errors
-    /// "not available here" where libfaketime is missing: ask [`crate::Capabilities`] first.
+    /// Fails with "not available here" if libfaketime is missing. Check [`crate::Capabilities`] first.
     pub fn shift_clock(&self, seconds: i64) -> anyhow::Result<()> {
         available()?;
         let path = self.path(FILE)?;
-        // Renamed into place, as the daemon must never see an empty file.
+        // Replace the file atomically, because the daemon must never read an empty file.
         let fresh = path.with_extension("new");
         std::fs::write(&fresh, format!("{seconds:+}\n")).context(FILE)?;
         std::fs::rename(&fresh, &path).context(FILE)
@@ -30,7 +30,8 @@ impl Host {
     pub(super) fn prepare_clock(&self, daemon: &mut Command, shift: i64) -> anyhow::Result<()> {
         let library = available()?;
         self.shift_clock(shift)?;
-        // Only the daemon loads it. It leaves files named by process id in /dev/shm, and fails on those that exist already.
+        // Only the daemon loads the library, because it leaves files named by PID in /dev/shm and fails if they already
+        // exist.
         daemon
             .env("JACO_LAB_PRELOAD", library)
             .env("FAKETIME_TIMESTAMP_FILE", FILE)

@@ -12,18 +12,20 @@ use crate::namespace::call;
 use crate::options::DataDisk;
 use crate::state::DATA_DISK;
 
-/// The file that fills the data disk. It lies beside the data.
+/// The file that fills the data disk. It is stored next to the data directory.
 const BALLAST: &str = "/run/lab/disk/ballast";
 
 impl Host {
-    /// Fills the disk of `/var/lib/jaco` until `leave` bytes are free. Replaces an earlier filling. Needs a data disk with a limit.
+    /// Fills the disk of `/var/lib/jaco` until `leave` bytes are free, replacing any earlier fill. Requires a
+    /// size-limited data disk.
     pub fn fill_disk(&self, leave: u64) -> anyhow::Result<()> {
         let path = self.ballast()?;
         let mut file = File::create(&path).context("the ballast")?;
         let status = fstatvfs(&file)?;
         let mut wanted = (status.f_bavail * status.f_frsize).saturating_sub(leave);
         let mut length = 0;
-        // The file system needs an unknown part of the space for itself, such as for the file's extents, so this takes several steps.
+        // This takes several steps, because the file system needs an unknown amount of space for metadata such as
+        // extents.
         while wanted >= status.f_frsize {
             match fallocate(&file, FallocateFlags::empty(), length, wanted) {
                 Ok(()) => {
@@ -36,7 +38,7 @@ impl Host {
             }
         }
         if leave == 0 {
-            // A file system may still accept a little more from a writer.
+            // The file system may still accept a few more plain writes.
             use std::io::Seek;
             file.seek(std::io::SeekFrom::End(0))?;
             while file.write(&[0; 4096]).is_ok_and(|written| written > 0) {}
@@ -44,7 +46,7 @@ impl Host {
         Ok(())
     }
 
-    /// Undoes [`Host::fill_disk`].
+    /// Reverts [`Host::fill_disk`].
     pub fn free_disk(&self) -> anyhow::Result<()> {
         match std::fs::remove_file(self.ballast()?) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error).context("the ballast"),
@@ -55,18 +57,19 @@ impl Host {
     fn ballast(&self) -> anyhow::Result<PathBuf> {
         match self.spec.data_disk {
             DataDisk::Ext4 { .. } | DataDisk::WithEngine { .. } | DataDisk::Tmpfs { .. } => self.path(BALLAST),
-            DataDisk::Folder => bail!("{} has no data disk that could be full: see LabOptions::data_disk", self.name()),
+            DataDisk::Folder => bail!("{} has no size-limited data disk; see LabOptions::data_disk", self.name()),
         }
     }
 
-    /// Copies the image of the data disk, for [`Host::boot_from`].
+    /// Copies the data disk image, for use with [`Host::boot_from`].
     pub fn save_disk(&self, to: &Path) -> anyhow::Result<()> {
         self.run(&["fsfreeze", "--freeze", DATA_DISK])?.ok()?;
         let copied = copy_image(&self.folder.image(), to);
         self.run(&["fsfreeze", "--unfreeze", DATA_DISK])?.ok().and(copied)
     }
 
-    /// Kills the host, and boots it with a copy of a saved data disk. That takes a tenth of the time in which an engine loads its images.
+    /// Kills the host and boots it from a copy of a saved data disk. This takes a tenth of the time that Docker needs
+    /// to load its images.
     pub fn boot_from(&self, saved: &Path) -> anyhow::Result<()> {
         self.kill()?;
         std::fs::remove_file(self.folder.image())?;
@@ -74,7 +77,7 @@ impl Host {
         self.boot()
     }
 
-    /// Erases all disks of a host that is off. The next boot is that of a new machine with the same name and address.
+    /// Erases all disks of a stopped host. It next boots as a fresh machine with the same name and address.
     pub fn wipe_disk(&self) -> anyhow::Result<()> {
         ensure!(!self.is_running(), "{} is running", self.name());
         let disks = self.folder.path().join("disk");

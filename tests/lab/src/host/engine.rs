@@ -1,4 +1,4 @@
-//! Controls a host's Docker engine, which runs on the default paths.
+//! Controls a host's Docker daemon, which uses the default paths.
 
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
@@ -14,17 +14,17 @@ use crate::eventually;
 use crate::namespace::inside_namespace;
 use crate::process::{Process, read_lossy};
 
-/// The folder into which `.ci/install` unpacks programs of Debian sid.
+/// The directory into which `.ci/install` unpacks the binaries from Debian sid.
 pub const NEWEST_PROGRAMS: &str = "/var/cache/jaco-lab/sid";
 
-/// How long an engine may take to answer.
+/// How long to wait for Docker to respond.
 const STARTING: Duration = Duration::from_secs(60);
 
 impl Host {
-    /// Runs the `docker` client in the host once the engine answers, and returns its output.
+    /// Waits until Docker responds, runs the `docker` CLI on the host, and returns its output.
     ///
     /// # Errors
-    /// When it ends with anything but exit code 0.
+    /// Fails if the command exits with a nonzero code.
     pub fn docker(&self, arguments: &[&str]) -> anyhow::Result<String> {
         self.wait_for_docker(STARTING)?;
         let mut command = vec!["docker"];
@@ -35,16 +35,16 @@ impl Host {
             .with_context(|| format!("docker {} on {}", arguments.join(" "), self.name()))
     }
 
-    /// Waits until the engine answers.
+    /// Waits until the Docker daemon responds.
     pub fn wait_for_docker(&self, deadline: Duration) -> anyhow::Result<()> {
-        ensure!(self.spec.docker, "{} has no engine: see LabOptions::docker", self.name());
-        eventually(deadline, &format!("the engine of {} answers", self.name()), || {
+        ensure!(self.spec.docker, "{} has no Docker daemon; see LabOptions::docker", self.name());
+        eventually(deadline, &format!("Docker on {} responds", self.name()), || {
             self.ping().map_err(|error| format!("{error:#}"))
         })
         .with_context(|| read_lossy(&self.log_folder().join("dockerd.log")))
     }
 
-    /// Sends a request to the engine from outside the host, so that no client has to be started.
+    /// Pings the Docker daemon from outside the host, which avoids starting a client process.
     fn ping(&self) -> anyhow::Result<()> {
         let mut stream = UnixStream::connect(self.path("/run/docker.sock")?)?;
         stream.set_read_timeout(Some(Duration::from_secs(5)))?;
@@ -55,13 +55,13 @@ impl Host {
         Ok(())
     }
 
-    /// Whether the host has a process `dockerd`. It starts nothing in the host, which may have no memory for that.
+    /// Returns whether the host has a `dockerd` process. Starts nothing on the host, which may be out of memory.
     pub fn has_engine_process(&self) -> bool {
         let processes = self.path("/proc").ok().and_then(|folder| std::fs::read_dir(folder).ok());
         processes.into_iter().flatten().flatten().any(|process| read_lossy(&process.path().join("comm")) == "dockerd\n")
     }
 
-    /// Starts the engine again after it was stopped or killed; does not wait for it.
+    /// Starts Docker again after it was stopped or killed, without waiting for it.
     pub fn start_docker(&self) -> anyhow::Result<()> {
         self.ensure_awake()?;
         let arguments = engine_arguments(&self.spec);
@@ -73,7 +73,7 @@ impl Host {
         Ok(())
     }
 
-    /// Replaces the engine by the one in [`NEWEST_PROGRAMS`], with the same data. Its containers end.
+    /// Replaces Docker with the version in [`NEWEST_PROGRAMS`], keeping its data. Running containers stop.
     pub fn upgrade_docker(&self) -> anyhow::Result<()> {
         self.wait_for_docker(STARTING)?;
         self.stop_docker()?;
@@ -82,38 +82,38 @@ impl Host {
         self.wait_for_docker(STARTING)
     }
 
-    /// Runs `work` on a thread in the network of a container. `namespace` is the container's `SandboxKey`.
+    /// Runs `work` on a thread in a container's network namespace. `namespace` is the container's `SandboxKey`.
     pub fn inside_container<T: Send>(&self, namespace: &str, work: impl FnOnce() -> T + Send) -> anyhow::Result<T> {
-        // `/var/run` is a link that would lead out of the host.
+        // `/var/run` is a symlink that would resolve outside the host.
         inside_namespace(&self.path(namespace.trim_start_matches("/var"))?, work)
     }
 
-    /// Stops the engine as an operator does and waits for its end.
+    /// Stops Docker gracefully and waits for it to exit.
     pub fn stop_docker(&self) -> anyhow::Result<()> {
         self.end_docker(Signal::TERM)
     }
 
-    /// Kills the engine without warning. The shims of its containers go on; its containerd ends with it.
+    /// Kills Docker with SIGKILL. The container shims keep running, but its containerd exits.
     pub fn kill_docker(&self) -> anyhow::Result<()> {
         self.end_docker(Signal::KILL)
     }
 
     fn end_docker(&self, signal: Signal) -> anyhow::Result<()> {
         let number = if signal == Signal::KILL { "-KILL" } else { "-TERM" };
-        // Its containerd ends a moment later, and a new engine must not connect to that one.
+        // Its containerd exits a moment later, and a new Docker daemon must not connect to the old one.
         let script = "engine=$(cat /run/docker.pid); containerd=$(cat /run/docker/containerd/containerd.pid || true)\n\
                       kill $0 $engine\n\
                       while [ -d /proc/$engine ] || [ -n \"$containerd\" -a -d /proc/$containerd ]; do sleep 0.05; done\n\
                       rm -f /run/docker.pid";
-        self.run(&["sh", "-c", script, number])?.ok().map(|_| ()).context("ending the engine")
+        self.run(&["sh", "-c", script, number])?.ok().map(|_| ()).context("cannot stop Docker")
     }
 
-    /// Loads images from a file of `docker save`.
+    /// Loads images from a `docker save` archive.
     pub fn load_image(&self, tar: &Path) -> anyhow::Result<()> {
         self.with_file(tar, |inside| self.docker(&["load", "--quiet", "--input", inside]).map(|_| ()))
     }
 
-    /// Makes an image of a root file system; `changes` are lines of a Dockerfile.
+    /// Imports a root file system as an image. `changes` are Dockerfile instructions.
     pub fn import_image(&self, tar: &Path, tag: &str, changes: &[&str]) -> anyhow::Result<()> {
         self.with_file(tar, |inside| {
             let mut arguments = vec!["import"];
@@ -125,7 +125,8 @@ impl Host {
         })
     }
 
-    /// Runs `work` with a copy of a file that the host can read, as not every folder of the machine is visible in a host.
+    /// Runs `work` with a copy of the file that the host can read, because some of the machine's directories are not
+    /// visible on a host.
     fn with_file(&self, file: &Path, work: impl FnOnce(&str) -> anyhow::Result<()>) -> anyhow::Result<()> {
         let copy = self.folder.path().join("image.tar");
         std::fs::copy(file, &copy).with_context(|| file.display().to_string())?;

@@ -1,4 +1,4 @@
-//! Starts, stops, pauses and kills the real `jacod` of a host.
+//! Starts, stops, pauses and kills the real `jacod` on a host.
 
 use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
@@ -12,31 +12,31 @@ use crate::options::JacodOptions;
 use crate::process::{PidRecord, Process, read_lossy};
 use crate::state::{read_json, write_json};
 
-/// How long a daemon may take to answer.
+/// How long to wait for a daemon to respond.
 const STARTING: Duration = Duration::from_secs(40);
 
-/// How long a daemon may take to stop.
+/// How long to wait for a daemon to exit.
 const STOPPING: Duration = Duration::from_secs(90);
 
-/// The daemon of a host, running or not.
+/// A handle to a host's daemon, which may or may not be running.
 #[derive(Debug, Clone, Copy)]
 pub struct Jacod<'a> {
     host: &'a Host,
 }
 
 impl Host {
-    /// Writes `/etc/jaco/jacod.yaml` and starts the real `jacod` on the default paths, with the user and the rights of its systemd unit;
-    /// returns when it answers on its socket.
+    /// Writes `/etc/jaco/jacod.yaml` and starts the real `jacod` with the default paths, and with the user and
+    /// privileges of its systemd unit. Returns when the daemon responds on its socket.
     pub fn start_jacod(&self, options: &JacodOptions) -> anyhow::Result<Jacod<'_>> {
         let daemon = self.spawn_jacod(options)?;
         daemon.wait_until_up(STARTING)?;
         Ok(daemon)
     }
 
-    /// The same without waiting for an answer.
+    /// Like [`Host::start_jacod`], but does not wait for the daemon to respond.
     pub fn spawn_jacod(&self, options: &JacodOptions) -> anyhow::Result<Jacod<'_>> {
         self.ensure_awake()?;
-        ensure!(!self.jacod().is_running(), "{} has a jacod already", self.name());
+        ensure!(!self.jacod().is_running(), "jacod is already running on {}", self.name());
         std::fs::write(self.path("/etc/jaco/jacod.yaml")?, options.to_yaml())?;
         self.start_network_helper()?;
         let line = options.command();
@@ -48,14 +48,14 @@ impl Host {
             self.prepare_clock(&mut command, seconds)?;
         }
         let mut process = Process::start(command, "jacod", self.log_folder().join("jacod.log"))?;
-        // The daemon runs as long as the host, even if this process ends before.
+        // The daemon runs as long as the host does, even if this process exits first.
         process.detach();
         write_json(&self.folder.jacod(), &PidRecord::of(process.pid_promptly()?)?)?;
         hold(&self.helpers).push(process);
         Ok(self.jacod())
     }
 
-    /// Starts the network helper anew, as root. On a server its units do that.
+    /// Restarts the network helper as root. On a server, its systemd units do this.
     fn start_network_helper(&self) -> anyhow::Result<()> {
         if let Ok(earlier) = read_json::<PidRecord>(&self.folder.network_helper()) {
             earlier.kill()?;
@@ -68,7 +68,7 @@ impl Host {
         Ok(())
     }
 
-    /// Its `jacod`, running or not.
+    /// Returns a handle to the host's `jacod`, whether or not it is running.
     pub fn jacod(&self) -> Jacod<'_> {
         Jacod { host: self }
     }
@@ -77,31 +77,31 @@ impl Host {
 impl Jacod<'_> {
     fn record(&self) -> anyhow::Result<PidRecord> {
         let record = read_json::<PidRecord>(&self.host.folder.jacod()).ok().filter(|record| record.is_alive());
-        record.with_context(|| format!("{} has no jacod", self.host.name()))
+        record.with_context(|| format!("jacod is not running on {}", self.host.name()))
     }
 
-    /// Process id as the machine sees it.
+    /// Returns the PID in the machine's PID namespace.
     pub fn pid(&self) -> anyhow::Result<u32> {
         Ok(u32::try_from(self.record()?.pid)?)
     }
 
-    /// Whether it runs. A paused daemon counts as running.
+    /// Returns whether the daemon is running. A paused daemon counts as running.
     pub fn is_running(&self) -> bool {
         self.record().is_ok()
     }
 
-    /// Kills it without warning and waits for its end.
+    /// Kills the daemon with SIGKILL and waits for it to exit.
     pub fn kill9(&self) -> anyhow::Result<()> {
         self.record()?.kill()?;
         self.reap();
         Ok(())
     }
 
-    /// Stops it as the service manager does and waits for its end, a minute and a half at most. Returns the time that it took.
+    /// Stops the daemon as systemd does, and waits up to 90 s for it to exit. Returns the elapsed time.
     pub fn stop(&self) -> anyhow::Result<Duration> {
         let (record, begin) = (self.record()?, Instant::now());
         record.signal(Signal::TERM)?;
-        ensure!(record.wait(STOPPING)?, "jacod of {} did not stop\n{}", self.host.name(), self.log_tail(30));
+        ensure!(record.wait(STOPPING)?, "jacod on {} did not stop\n{}", self.host.name(), self.log_tail(30));
         self.reap();
         Ok(begin.elapsed())
     }
@@ -110,24 +110,24 @@ impl Jacod<'_> {
         hold(&self.host.helpers).retain_mut(Process::is_running);
     }
 
-    /// Stops its execution: SIGSTOP.
+    /// Suspends the daemon with SIGSTOP.
     pub fn pause(&self) -> anyhow::Result<()> {
         self.record()?.signal(Signal::STOP).map(|_| ())
     }
 
-    /// Continues its execution: SIGCONT.
+    /// Resumes the daemon with SIGCONT.
     pub fn resume(&self) -> anyhow::Result<()> {
         self.record()?.signal(Signal::CONT).map(|_| ())
     }
 
-    /// Waits until it answers on its socket.
+    /// Waits until the daemon responds on its socket.
     pub fn wait_until_up(&self, deadline: Duration) -> anyhow::Result<()> {
         let name = self.host.name();
-        eventually(deadline, &format!("jacod of {name} answers"), || {
+        eventually(deadline, &format!("jacod on {name} responds"), || {
             if !self.is_running() {
-                return Ok(Err(anyhow::anyhow!("jacod of {name} ended")));
+                return Ok(Err(anyhow::anyhow!("jacod on {name} exited")));
             }
-            // First try to connect, as starting a client costs more.
+            // Try a plain connection first, because starting a client is more expensive.
             let socket = self.host.path("/run/jaco/jaco.sock").map_err(|error| error.to_string())?;
             UnixStream::connect(socket).map_err(|error| error.to_string())?;
             let answer = self.host.jaco(&["cluster", "status"]).map_err(|error| error.to_string())?;
@@ -137,12 +137,12 @@ impl Jacod<'_> {
         .with_context(|| self.log_tail(30))
     }
 
-    /// The logs of all daemons that ran on this host, one after the other.
+    /// Returns the concatenated logs of all daemons that ran on this host.
     pub fn logs(&self) -> String {
         read_lossy(&self.host.log_folder().join("jacod.log"))
     }
 
-    /// The last lines of [`Jacod::logs`], with the host's name above.
+    /// Returns the last lines of [`Jacod::logs`], under a heading with the host name.
     pub fn log_tail(&self, lines: usize) -> String {
         let text = self.logs();
         let all: Vec<&str> = text.lines().collect();

@@ -1,4 +1,6 @@
-//! Sends requests to the ingress and to a published port of each host. All are POSTs or upgrades, so no repetition by the ingress can hide a failure.
+//! Sends requests to the ingress and to a published port of each host.
+//!
+//! All requests are POSTs or upgrades, so no ingress retry can hide a failure.
 
 use std::cell::RefCell;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
@@ -20,14 +22,14 @@ const PAUSE: Duration = Duration::from_millis(40);
 const PATIENCE: Duration = Duration::from_secs(15);
 const UPLOAD_BYTES: usize = 128 << 10;
 
-/// The outcome of all requests of a time.
+/// The results of all requests in one measurement period.
 #[derive(Debug, Default)]
 pub struct Requests {
     /// The number of requests and WebSocket sessions.
     pub sent: usize,
-    /// Milliseconds of each request, without the sessions.
+    /// The latency of each request in milliseconds, excluding WebSocket sessions.
     pub latencies: Vec<f64>,
-    /// A text for each one that failed.
+    /// A description of each failure.
     pub failures: Vec<String>,
 }
 
@@ -41,7 +43,7 @@ enum Kind {
     PublishedPort,
 }
 
-/// Connects every URL to one host.
+/// A connector that resolves every URL to the same host.
 type Connector = HttpConnector<
     tower::util::BoxCloneSyncService<
         hyper_util::client::legacy::connect::dns::Name,
@@ -84,7 +86,7 @@ async fn send(client: &Client<Connector, Full<Bytes>>, kind: Kind) -> anyhow::Re
     Ok(())
 }
 
-/// Runs the clients while `work` runs. It can store the number of a host whose clients must rest.
+/// Runs the clients while `work` runs. `work` can pause the clients of one host by storing that host's number.
 pub(super) fn during(lab: &Lab, work: impl FnOnce(&AtomicUsize) -> anyhow::Result<()>) -> anyhow::Result<Requests> {
     let (is_over, resting, start) = (AtomicBool::new(false), AtomicUsize::new(0), Instant::now());
     let keep_sending = async |host: &Host, kind, requests: &RefCell<Requests>| {

@@ -1,15 +1,15 @@
-//! Writes the switch's rules, as scripts for `nft`. A port of the bridge has the name of its host.
+//! Generates the switch's rules as `nft` scripts. Each bridge port is named after its host.
 //!
-//! Rules match ports and not addresses, so address resolution and everything else that a host sends are cut as well.
+//! Rules match ports rather than addresses, so they also drop ARP and everything else that a host sends.
 
 use std::fmt::Write;
 
 use crate::state::host_name;
 
-/// The table in the bridge family that holds everything.
+/// The bridge-family table that contains all rules.
 pub(crate) const TABLE: &str = "lab";
 
-/// Replaces the whole table by one without any fault.
+/// Replaces the whole table with one that has no faults.
 pub(crate) fn table(hosts: usize) -> String {
     let mut text = format!(
         "table bridge {TABLE}\ndelete table bridge {TABLE}\ntable bridge {TABLE} {{\n\
@@ -33,7 +33,8 @@ pub(crate) fn cut(from: &str, to: &str) -> String {
     format!("add element bridge {TABLE} cut {{ \"{from}\" . \"{to}\" }}\n")
 }
 
-/// Undoes [`cut`], also when there was none. The element is added first, as `nft` refuses to delete a missing one.
+/// Reverts [`cut`], and succeeds even if the link is not cut. Adds the element first, because `nft` cannot delete a
+/// missing one.
 pub(crate) fn mend(from: &str, to: &str) -> String {
     cut(from, to) + &format!("delete element bridge {TABLE} cut {{ \"{from}\" . \"{to}\" }}\n")
 }
@@ -43,12 +44,12 @@ pub(crate) fn isolate(host: &str) -> String {
     format!("add element bridge {TABLE} isolated {{ \"{host}\" }}\n")
 }
 
-/// Undoes [`isolate`], also when there was none.
+/// Reverts [`isolate`], and succeeds even if the host is not isolated.
 pub(crate) fn plug_in(host: &str) -> String {
     isolate(host) + &format!("delete element bridge {TABLE} isolated {{ \"{host}\" }}\n")
 }
 
-/// Drops frames at random. Replaces an earlier loss of the same host.
+/// Drops frames at random. Replaces any earlier loss rate of the same host.
 pub(crate) fn loss(host: &str, percent: u8) -> String {
     let mut text = format!("flush chain bridge {TABLE} from_{host}\nflush chain bridge {TABLE} to_{host}\n");
     if percent > 0 {

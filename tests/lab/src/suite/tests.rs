@@ -2,7 +2,7 @@ use anyhow::Context;
 
 use super::*;
 
-/// An environment that starts as `START` says: 0 well, 1 with a skip, 2 with an error.
+/// An environment whose startup depends on `START`: 0 succeeds, 1 skips, and 2 fails.
 struct Fake<const START: u8> {
     is_dirty: bool,
 }
@@ -26,7 +26,7 @@ impl<const START: u8> Shared for Fake<START> {
     }
 }
 
-/// The numbers of passed and skipped cases, and the names of the failed ones.
+/// Returns the numbers of passed and skipped cases, and the names of the failed ones.
 fn counts<const START: u8>(selection: &str) -> (usize, usize, String) {
     let cases: [Case<Fake<START>>; 4] = [
         Case { name: "passes", body: |_| Ok(()) },

@@ -1,6 +1,6 @@
 use super::*;
 
-/// The lease of exclusive containers. The pause before a restart and the start itself must fit into it.
+/// The lease of exclusive containers. The restart delay and the startup itself must fit within it.
 const LEASE: Duration = Duration::from_secs(6);
 
 #[test]

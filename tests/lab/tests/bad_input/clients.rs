@@ -1,4 +1,4 @@
-//! Tests clients that send nonsense, or disconnect in the middle of a call.
+//! Tests clients that send garbage, or disconnect in the middle of a call.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -11,7 +11,7 @@ use jaco_lab::{Project, eventually, get, web_compose, web_jaco};
 
 use crate::support::node::{INGRESS, METRICS_ADDRESS, NodeWithoutDocker};
 
-/// Pseudo-random bytes, the same in every run.
+/// Returns pseudo-random bytes that are the same in every run.
 fn noise(length: usize) -> Vec<u8> {
     let mut state = 0x9e37_79b9_u32;
     let mut next = || {
@@ -21,7 +21,7 @@ fn noise(length: usize) -> Vec<u8> {
     (0..length).map(|_| next()).collect()
 }
 
-/// First bytes of connections that no real client would send.
+/// Returns initial payloads that no real client would send.
 fn openings() -> Vec<Vec<u8>> {
     let preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
     let mut half_way = preface.to_vec();
@@ -48,11 +48,11 @@ fn descriptors(node: &NodeWithoutDocker) -> anyhow::Result<usize> {
     Ok(std::fs::read_dir(format!("/proc/{}/fd", node.host().jacod().pid()?))?.count())
 }
 
-/// Waits until the daemon has closed the descriptors of disconnected clients.
+/// Waits until the daemon has closed the file descriptors of disconnected clients.
 fn until_descriptors_are_closed(node: &NodeWithoutDocker, before: usize) -> anyhow::Result<()> {
     eventually(Duration::from_secs(20), "descriptors are given back", || {
         let now = descriptors(node).map_err(|error| error.to_string())?;
-        // The daemon's own work may have opened a few.
+        // The daemon may have opened a few for its own work.
         if now <= before + 5 { Ok(()) } else { Err(format!("{now} are open, {before} were")) }
     })
 }

@@ -1,4 +1,4 @@
-//! Tests the daemon with a fake engine that answers nonsense.
+//! Tests the daemon against a fake Docker daemon that sends invalid responses.
 
 use std::io::{Read, Write};
 use std::os::unix::net::{UnixListener, UnixStream};
@@ -21,10 +21,10 @@ fn reply(status: &str, body: &str) -> Vec<u8> {
         .into_bytes()
 }
 
-/// The answer to a request for this path, and whether the connection then stays open in silence.
+/// Returns the response for a request path, and whether the connection then stays open without further data.
 type Behaviour = fn(path: &str) -> (Vec<u8>, bool);
 
-/// Gives the right answer to requests for the version, and `rest` to all others.
+/// Responds correctly to version and ping requests, and with `rest` to all others.
 fn with_version(path: &str, rest: Vec<u8>) -> (Vec<u8>, bool) {
     if path.contains("version") {
         (reply("200 OK", VERSION), false)
@@ -92,7 +92,7 @@ impl FakeEngine {
     }
 }
 
-/// Answers one request. Then closes the connection, or returns it to be kept open.
+/// Responds to one request. Then closes the connection, or returns it to be kept open.
 fn answer(mut stream: UnixStream, behaviour: Behaviour) -> Option<UnixStream> {
     stream.set_nonblocking(false).ok()?;
     stream.set_read_timeout(Some(Duration::from_millis(500))).ok()?;
@@ -100,8 +100,8 @@ fn answer(mut stream: UnixStream, behaviour: Behaviour) -> Option<UnixStream> {
     let length = stream.read(&mut bytes).ok()?;
     let head = String::from_utf8_lossy(bytes.get(..length).unwrap_or_default()).into_owned();
     let path = head.split(' ').nth(1).unwrap_or_default();
-    let (answer, keep) = behaviour(path);
-    let _ = stream.write_all(&answer);
+    let (response, keep) = behaviour(path);
+    let _ = stream.write_all(&response);
     keep.then_some(stream)
 }
 
@@ -114,7 +114,7 @@ impl Drop for FakeEngine {
     }
 }
 
-/// Runs one daemon for each behaviour, all at once, as each waits for some time between its attempts.
+/// Runs one daemon per behavior, all in parallel, because each of them waits between retries.
 pub(crate) fn an_engine_that_answers_nonsense_is_reported_and_survived(
     _node: &mut NodeWithoutDocker,
 ) -> anyhow::Result<()> {
@@ -128,13 +128,13 @@ pub(crate) fn an_engine_that_answers_nonsense_is_reported_and_survived(
     })
 }
 
-/// Checks that the daemon survives this engine. Returns what the node's status reports about it.
+/// Checks that the daemon survives this fake Docker daemon. Returns what the node status reports about it.
 fn survive(engine: &FakeEngine, host: &Host) -> anyhow::Result<String> {
     start_cluster(host)?;
     let daemon = host.jacod();
     let project = Project::new(&web_jaco("nonsense", 2), &web_compose("one"))?;
     host.jaco(&["apply", &project.jaco()])?.ok()?;
-    // The daemon has made a few attempts, or is still waiting for a silent engine.
+    // Wait until the daemon has made a few attempts, or is blocked on an unresponsive Docker daemon.
     eventually(Duration::from_secs(60), "the daemon tries the engine", || {
         let requests = engine.requests.load(Ordering::Relaxed);
         if requests >= 3 || engine.silent.load(Ordering::Relaxed) > 0 {

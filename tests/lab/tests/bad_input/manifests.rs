@@ -1,4 +1,4 @@
-//! Tests that wrong manifests are refused and leave no trace.
+//! Tests that invalid manifests are rejected and leave no trace.
 
 use std::time::{Duration, Instant};
 
@@ -7,7 +7,8 @@ use jaco_lab::{Project, eventually, web_compose, web_jaco};
 
 use crate::support::node::{INGRESS, NodeWithoutDocker};
 
-/// A wrong manifest: the fault, the two texts, the error code, the exit code, and words that the error must have.
+/// An invalid manifest: a description, the two files, the expected error code and exit code, and words that the error
+/// must contain.
 struct Wrong {
     what: &'static str,
     jaco: String,
@@ -22,7 +23,7 @@ fn wrong(what: &'static str, jaco: &str, compose: &str, code: &'static str, name
     Wrong { what, jaco: jaco.to_owned(), compose: compose.to_owned(), code, exit, named }
 }
 
-/// `web`'s compose text with more keys of the service.
+/// Returns the compose file for `web` with extra service keys.
 fn web_with(keys: &str) -> String {
     web_compose("one") + keys
 }
@@ -112,7 +113,7 @@ fn list() -> Vec<Wrong> {
 pub(crate) fn every_wrong_manifest_is_refused_with_its_place(node: &mut NodeWithoutDocker) -> anyhow::Result<()> {
     let index =
         || -> anyhow::Result<u64> { node.json(&["cluster", "status"])?["raft_index"].as_u64().context("no index") };
-    // The node writes the status of its missing engine once. After that an idle cluster writes nothing.
+    // The node reports once that Docker is unavailable. After that, an idle cluster writes nothing.
     eventually(Duration::from_secs(20), "the node tells of its engine", || {
         let status = node.json(&["node", "status"]).map_err(|error| error.to_string())?;
         if status["status_details"]["docker"].is_string() { Ok(()) } else { Err(status.to_string()) }

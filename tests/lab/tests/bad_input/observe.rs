@@ -1,11 +1,11 @@
-//! Tests what an operator can see and change on a running daemon: metrics, loops and the log level.
+//! Tests what an operator can inspect and change on a running daemon: metrics, control loops and the log level.
 
 use anyhow::ensure;
 use jaco_lab::get;
 
 use crate::support::node::{METRICS_ADDRESS, NodeWithoutDocker};
 
-/// Metrics that the documentation promises.
+/// Metrics that the manual documents.
 const METRICS: &[&str] = &[
     "jaco_raft_commit_latency_seconds",
     "jaco_apply_duration_seconds",

@@ -1,4 +1,4 @@
-//! Tests starts of the daemon that must fail with a reason, and calls before init.
+//! Tests daemon starts that must fail with a clear reason, and API calls before `cluster init`.
 
 use std::path::Path;
 use std::time::Duration;
@@ -26,7 +26,7 @@ fn call_before_init(node: &mut NodeWithoutDocker) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A valid configuration that shares no path or port with the daemon of the suite.
+/// Returns a valid configuration that shares no path or port with the suite's daemon.
 fn second_config(directory: &Path) -> String {
     format!(
         "data_dir: {0}/data\nunix_socket: {0}/jaco.sock\nhostname: node-a\nlisten_addr: 127.0.0.1:20000\n\
@@ -36,7 +36,7 @@ fn second_config(directory: &Path) -> String {
     )
 }
 
-/// Runs a daemon that must soon exit with code 1, and returns its standard error.
+/// Runs a daemon that must promptly exit with code 1, and returns its standard error.
 fn failed_start(node: &NodeWithoutDocker, directory: &Path, config: &[u8]) -> anyhow::Result<String> {
     let path = directory.join("jacod.yaml");
     std::fs::write(&path, config)?;

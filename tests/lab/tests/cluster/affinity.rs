@@ -1,4 +1,4 @@
-//! Tests that services which share a volume run on one node, and reach each other there.
+//! Tests that services that share a volume are co-located on one node and can reach each other.
 
 use std::time::Duration;
 
@@ -12,14 +12,14 @@ use crate::support::workload::{answers, apply, placement};
 
 const LONG: Duration = Duration::from_secs(60);
 
-/// Three replicas of `web`, and a `db` with a volume that they read.
+/// Returns a project with three `web` replicas that read the volume of a `db` service.
 fn shop(name: &str) -> anyhow::Result<Project> {
     let db = "    volumes: ['data:/data:ro']\n  db:\n    image: jaco.test/web:1\n    pull_policy: never\n    \
          tmpfs: [/tmp]\n    volumes: [data:/data]\nvolumes:\n  data: {}\n";
     Project::new(&web_jaco(name, 3), &format!("{}{db}", web_compose(name)))
 }
 
-/// Each of two projects runs on a single host, and waits for that host when it dies.
+/// Each of two projects runs on a single host, and stays pending while that host is down.
 pub(crate) fn services_with_one_volume_stay_together(rig: &mut Rig) -> anyhow::Result<()> {
     let cluster = rig.cluster(3)?;
     let leader = cluster.leader(&[1, 2, 3])?;
@@ -29,7 +29,7 @@ pub(crate) fn services_with_one_volume_stay_together(rig: &mut Rig) -> anyhow::R
     let (one, two) = (home(&cluster, leader, "one")?, home(&cluster, leader, "two")?);
     ensure!(one != two, "both run on host{one}");
 
-    // The leader serves the commands below, so the other project's host dies.
+    // The leader serves the commands below, so kill the host of a project that is not on the leader.
     let (name, victim) = if one == leader { ("two", two) } else { ("one", one) };
     let request = ["exec", &format!("{name}-web-0"), "wget", "-q", "-O", "/dev/null", "http://db:8080/"];
     cluster.host(victim).docker(&request).context("web asks db")?;
@@ -54,7 +54,7 @@ pub(crate) fn services_with_one_volume_stay_together(rig: &mut Rig) -> anyhow::R
     cluster.settled(&[1, 2, 3])
 }
 
-/// The host on which all four replicas of a project run.
+/// Returns the host that runs all four replicas of a project.
 fn home(cluster: &Cluster<'_>, observer: usize, name: &str) -> anyhow::Result<usize> {
     eventually(LONG, &format!("all of {name} runs on one host"), || {
         let placed = placement(cluster.host(observer), name).map_err(|error| format!("{error:#}"))?;

@@ -1,4 +1,4 @@
-//! Tests that a backup of any node can be restored as a cluster on another machine.
+//! Tests that a backup taken on any node can be restored as a cluster on another machine.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::support::workload::{apply, deploy, idle_project, spread};
 
 const LONG: Duration = Duration::from_secs(60);
 
-/// The backup is taken on a follower and restored on a new host. Then another new host joins.
+/// The backup is taken on a follower and restored on a fresh host. Then another fresh host joins.
 pub(crate) fn a_backup_becomes_a_new_cluster(rig: &mut Rig) -> anyhow::Result<()> {
     let lab = rig.lab();
     let cluster = rig.cluster(3)?;
@@ -28,7 +28,7 @@ pub(crate) fn a_backup_becomes_a_new_cluster(rig: &mut Rig) -> anyhow::Result<()
     ensure!(written["cluster_id"] == cluster.founded["cluster_id"], "{written}");
     let mode = std::os::unix::fs::MetadataExt::mode(&std::fs::metadata(&path)?) & 0o777;
     ensure!(mode == 0o600, "a backup with mode {mode:o}");
-    // Written after the backup, so it is gone.
+    // This deployment is created after the backup, so the restore loses it.
     apply(follower, &idle_project("late")?)?;
     for number in 1..=3 {
         erase(lab.host(number))?;

@@ -1,6 +1,6 @@
-//! Tests that no healthy node leaves the cluster because of expired certificates, clock jumps or a long absence.
+//! Tests that no healthy node drops out of the cluster because of expired certificates, clock jumps or a long downtime.
 //!
-//! Certificates are valid for seconds here, so that a case sees several renewals.
+//! Certificates are valid for only seconds here, so that a case covers several renewals.
 
 use std::time::{Duration, Instant};
 
@@ -13,7 +13,7 @@ use crate::support::cluster::{Cluster, cluster_status, join, options, refusal, r
 use crate::support::workload::{apply, idle_project};
 use crate::support::writers::{time_passes, while_writing};
 
-/// Validity of a certificate, which is renewed after two thirds of it.
+/// Certificate lifetime. A certificate is renewed after two thirds of it.
 const VALIDITY: Duration = Duration::from_secs(9);
 
 const DAY: i64 = 86_400;
@@ -22,8 +22,8 @@ fn short_lived() -> JacodOptions {
     options().argument(&format!("--certificate-life={}s", VALIDITY.as_secs()))
 }
 
-/// Every node renews its certificate several times. Meanwhile one of them is off for longer than a certificate is valid, a clock jumps by
-/// two months, and the leader is killed.
+/// Every node renews its certificate several times. Meanwhile, one node is down for longer than the certificate
+/// lifetime, one clock jumps by two months, and the leader is killed.
 pub(crate) fn certificates_are_renewed_under_writes(rig: &mut Rig) -> anyhow::Result<()> {
     need(&[Capability::Faketime])?;
     let options = short_lived().with_own_clock();
@@ -45,7 +45,7 @@ pub(crate) fn certificates_are_renewed_under_writes(rig: &mut Rig) -> anyhow::Re
         cluster.settled(&[1, 2, 3])
     })?;
     announce(&report.summary());
-    // After a restart all connections are new, and use the installed certificates.
+    // After a restart, all connections are new and use the installed certificates.
     for host in &all {
         host.jacod().stop()?;
         host.start_jacod(&options)?;
@@ -53,13 +53,14 @@ pub(crate) fn certificates_are_renewed_under_writes(rig: &mut Rig) -> anyhow::Re
     cluster.settled(&[1, 2, 3])?;
     renewed(cluster.host(leader), 3)?;
     renewed(cluster.host(stopped), 3)?;
-    // Its last certificate was signed while its clock was ahead. It ends later than a new one would, so it is kept.
+    // This node's last certificate was signed while its clock was ahead. It expires later than a new one would, so it
+    // is kept.
     renewed(cluster.host(jumping), 1)?;
     report.check(&all)
 }
 
-/// Host 3 is off while host 1 changes its address and renews its certificate. Then host 2 goes off. Hosts 1 and 3 are a majority, and
-/// neither takes the other for a removed node.
+/// Host 3 is down while host 1 changes its address and renews its certificate. Then host 2 goes down. Hosts 1 and 3
+/// form a quorum, and neither mistakes the other for a removed node.
 pub(crate) fn a_node_with_old_state_removes_no_other(rig: &mut Rig) -> anyhow::Result<()> {
     let options = short_lived();
     let cluster = Cluster::form_of(rig.lab(), 3, &options)?;
@@ -80,7 +81,8 @@ pub(crate) fn a_node_with_old_state_removes_no_other(rig: &mut Rig) -> anyhow::R
     cluster.settled(&[1, 2, 3])
 }
 
-/// The replacement waits for a node that is off, and completes when it is back. Then no node trusts the old authority.
+/// The CA rotation waits for a node that is down, and completes when the node returns. After that, no node trusts the
+/// old CA.
 pub(crate) fn the_authority_is_replaced_under_writes(rig: &mut Rig) -> anyhow::Result<()> {
     let options = short_lived();
     let cluster = Cluster::form_of(rig.lab(), 3, &options)?;
@@ -116,7 +118,7 @@ pub(crate) fn the_authority_is_replaced_under_writes(rig: &mut Rig) -> anyhow::R
     cluster.settled(&[1, 2, 3, 4])
 }
 
-/// Waits until the audit log has this many renewals of this host's certificate.
+/// Waits until the audit log records this many renewals of this host's certificate.
 fn renewed(host: &Host, times: usize) -> anyhow::Result<()> {
     eventually(Duration::from_secs(30), &format!("{} has renewed its certificate {times} times", host.name()), || {
         let events = host.jaco_json(&["audit", "--type", "cert_rotated", "--since", "1h"]);

@@ -12,11 +12,11 @@ use crate::support::hosts::{project, within};
 use crate::support::workload::{apply, deploy, placement};
 use crate::support::writers::{time_passes, while_writing};
 
-/// The longest time that a jump may delay writes.
+/// The maximum time for which a clock jump may block writes.
 const BAR: Duration = Duration::from_secs(2);
 
-/// The clock of a follower, and then that of the leader, jumps by 40 minutes and back, in both directions. The condition `clock_skew` comes
-/// and goes, no replica moves, no node counts as down, and the cluster's time goes on as before.
+/// A follower's clock, and then the leader's, jumps by 40 minutes and back, in both directions. The `clock_skew`
+/// condition is set and cleared, no replica is rescheduled, no node is marked down, and cluster time advances normally.
 pub(crate) fn a_clock_that_jumps_moves_nothing(rig: &mut Rig) -> anyhow::Result<()> {
     need(&[Capability::Faketime])?;
     let cluster = Cluster::form_of(rig.lab(), 3, &options().with_own_clock())?;
@@ -27,7 +27,7 @@ pub(crate) fn a_clock_that_jumps_moves_nothing(rig: &mut Rig) -> anyhow::Result<
     let follower = leader % 3 + 1;
     let (took, report) = while_writing(&cluster.hosts(&[1, 2, 3]), || {
         let mut took = Vec::new();
-        // Clocks are compared with the leader's: when that one jumps, the skew is reported for the followers.
+        // Clocks are compared with the leader's, so a jump of the leader's clock is reported as skew on the followers.
         for (jumping, reported, seconds) in [
             (follower, follower, 40 * 60),
             (follower, follower, -40 * 60),
@@ -52,7 +52,8 @@ pub(crate) fn a_clock_that_jumps_moves_nothing(rig: &mut Rig) -> anyhow::Result<
     times_go_on(&witness.jaco_json(&["audit", "--since", "2h"])?)
 }
 
-/// The job is due at nine in Tokyo, which is midnight in UTC. The daemon's clock shows noon, and is then set to just before that time.
+/// The job is due at 09:00 in Tokyo, which is midnight UTC. The daemon's clock starts at noon, and is then set to just
+/// before the due time.
 pub(crate) fn a_job_runs_when_the_clock_reaches_its_time(rig: &mut Rig) -> anyhow::Result<()> {
     const DAY: i64 = 86_400;
     need(&[Capability::Faketime])?;
@@ -68,7 +69,8 @@ pub(crate) fn a_job_runs_when_the_clock_reaches_its_time(rig: &mut Rig) -> anyho
     ensure!(!runs()?.contains("SUCCEEDED"), "it has run before its time: {}", runs()?);
 
     host.shift_clock(due - 2 - now()?)?;
-    // The scheduler sleeps by a clock that is not shifted. A change wakes it, and it then waits the last seconds by itself.
+    // The scheduler sleeps on a clock that is not shifted. A change wakes it, and it then waits out the remaining
+    // seconds by itself.
     host.jaco(&["node", "label", "host1", "woken=yes"])?.ok()?;
     within(40, "the job has run", || {
         let runs = runs()?;
@@ -80,7 +82,7 @@ pub(crate) fn a_job_runs_when_the_clock_reaches_its_time(rig: &mut Rig) -> anyho
     Ok(())
 }
 
-/// The times of the audit log never go back, and never jump.
+/// Checks that audit log timestamps never go backward and never jump.
 fn times_go_on(events: &Value) -> anyhow::Result<()> {
     let mut stamps = Vec::new();
     for event in events.as_array().context("no events")? {
@@ -97,7 +99,7 @@ fn times_go_on(events: &Value) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Second of the day of an RFC 3339 text in UTC.
+/// Returns the second of the day for an RFC 3339 timestamp in UTC.
 fn seconds(text: &str) -> Option<i64> {
     let time = text.split_once('T')?.1;
     let mut parts = time.split([':', '.', 'Z']).map(|part| part.parse::<i64>().ok());

@@ -1,4 +1,4 @@
-//! Tests commands about other nodes, and the debug bundle.
+//! Tests commands that target other nodes, and the debug bundle.
 
 use std::time::{Duration, Instant};
 
@@ -9,7 +9,7 @@ use super::Rig;
 use crate::support::cluster::{Cluster, refused};
 use crate::support::workload::apply;
 
-/// Secrets that no bundle may have, with the places where they were planted.
+/// Returns the secrets that must not appear in a bundle, each with the place where it was planted.
 fn planted(cluster: &Cluster<'_>, join_token: &str, operator: &str) -> anyhow::Result<Vec<(&'static str, String)>> {
     let founded = |field: &str| cluster.founded[field].as_str().map(str::to_owned).context("init tells it");
     let (secret, _) = join_token.split_once('.').context("a join token")?;
@@ -49,12 +49,12 @@ fn secretive_project() -> anyhow::Result<Project> {
     Ok(project)
 }
 
-/// All files of a bundle as one text, each below its name.
+/// Returns the concatenated files of a bundle, each preceded by its name.
 fn unpacked(host: &Host, path: &str) -> anyhow::Result<String> {
     host.run(&["sh", "-ec", &format!("tar -xzf {path} --to-command='echo \"== $TAR_REALNAME\"; cat'")])?.ok()
 }
 
-/// One node collects the files of all nodes. The bundle names a node that does not answer, and has no secret.
+/// One node collects the files of all nodes. The bundle names any unresponsive node, and contains no secrets.
 pub(crate) fn a_bundle_shows_every_node_and_no_secret(rig: &mut Rig) -> anyhow::Result<()> {
     let cluster = rig.cluster(3)?;
     let host = cluster.host(1);
@@ -75,7 +75,7 @@ pub(crate) fn a_bundle_shows_every_node_and_no_secret(rig: &mut Rig) -> anyhow::
     ensure!(host.jaco_json(&["node", "status"])?["log_level"] == "debug");
     host.jaco(&["node", "log-level", "debug", "host2"])?.ok()?;
 
-    // The hosts share this folder with the test.
+    // The hosts share this directory with the test.
     let bundle = |name: &str| project.path(&format!("{name}.tar.gz")).display().to_string();
     let begin = Instant::now();
     let all = bundle("all");
@@ -92,7 +92,7 @@ pub(crate) fn a_bundle_shows_every_node_and_no_secret(rig: &mut Rig) -> anyhow::
             ensure!(text.contains(&path), "{path} is not in the bundle");
         }
     }
-    // The bundle is useful: the containers, the log and the events are in it.
+    // The bundle must still be useful, so it contains the containers, the log and the events.
     for part in
         ["secretive-web-0", "secretive-web-2", "jacod is ready", "jaco_raft_commit_latency_seconds", "token_issue"]
     {
@@ -113,7 +113,8 @@ pub(crate) fn a_bundle_shows_every_node_and_no_secret(rig: &mut Rig) -> anyhow::
     alone(host, &bundle("one"))
 }
 
-/// On the last of three nodes reads are marked as old, changes are refused at once, and a bundle can still be made.
+/// On the last of three nodes, reads are marked stale, changes are rejected immediately, and a bundle can still be
+/// created.
 fn alone(host: &Host, bundle: &str) -> anyhow::Result<()> {
     let begin = Instant::now();
     eventually(Duration::from_secs(15), "reads are marked as old", || {

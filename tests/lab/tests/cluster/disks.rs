@@ -1,4 +1,4 @@
-//! Tests a node whose disk is full or stalled while others write.
+//! Tests a node whose disk is full or stalled while clients write to the other nodes.
 
 use std::time::{Duration, Instant};
 
@@ -9,14 +9,14 @@ use super::Rig;
 use crate::support::cluster::{Cluster, cluster_status, condition_becomes};
 use crate::support::writers::{time_passes, while_writing};
 
-/// The longest time that one node's full disk may delay writes.
+/// The maximum time for which one node's full disk may block writes.
 const BAR: Duration = Duration::from_secs(5);
 
 /// How long the disk stays full.
 const FULL: Duration = Duration::from_secs(5);
 
-/// Fills the disk of the leader, then that of a follower. The leader hands over, the follower waits, and both catch up when there is room
-/// again.
+/// Fills the leader's disk, and then a follower's. The leader transfers leadership, the follower waits, and both catch
+/// up once disk space is freed.
 pub(crate) fn writes_go_on_when_a_disk_is_full(rig: &mut Rig) -> anyhow::Result<()> {
     need(&[Capability::Ext4])?;
     let cluster = rig.cluster(3)?;
@@ -26,7 +26,7 @@ pub(crate) fn writes_go_on_when_a_disk_is_full(rig: &mut Rig) -> anyhow::Result<
     fill_up(&cluster, leader % 3 + 1, "a follower's")
 }
 
-/// No write of the leader returns, so it must not wait for a finished one to find its disk slow.
+/// None of the leader's writes returns, so it must detect the stalled disk without waiting for a write to complete.
 pub(crate) fn writes_go_on_when_the_disk_of_the_leader_stalls(rig: &mut Rig) -> anyhow::Result<()> {
     need(&[Capability::Ext4])?;
     let cluster = rig.cluster(3)?;
@@ -74,7 +74,7 @@ fn fill_up(cluster: &Cluster<'_>, full: usize, whose: &str) -> anyhow::Result<()
     Ok(())
 }
 
-/// Waits until the host `behind` has applied everything that the host `ahead` has applied now.
+/// Waits until host `behind` has applied everything that host `ahead` has applied so far.
 fn level_with(cluster: &Cluster<'_>, ahead: usize, behind: usize) -> anyhow::Result<()> {
     let index = |number: usize| anyhow::Ok(cluster_status(cluster.host(number))?["raft_index"].as_u64().unwrap_or(0));
     let wanted = index(ahead)?;

@@ -1,4 +1,4 @@
-//! Tests that the replicas of hosts that die run on other hosts.
+//! Tests that the replicas of a failed host are rescheduled to other hosts.
 
 use std::time::{Duration, Instant};
 
@@ -10,16 +10,17 @@ use crate::support::cluster::{Cluster, DOWN_AFTER, options};
 use crate::support::workload::{answers, ask, containers, deploy, engines_agree, spread};
 use crate::support::writers::while_writing;
 
-/// When a node is down, its replicas run elsewhere within this time.
+/// Once a node is down, its replicas must be running elsewhere within this time.
 const REPLACED: Duration = Duration::from_secs(5);
 
-/// The longest time that the loss of a node may delay writes.
+/// The maximum time for which the loss of a node may block writes.
 const NO_WRITE: Duration = Duration::from_secs(5);
 
-/// Deadline for steps without a limit of their own.
+/// Timeout for steps without a specific limit.
 const LONG: Duration = Duration::from_secs(60);
 
-/// A killed host is reported as unreachable and then down, and its replicas run elsewhere. When it is back, replicas are spread again.
+/// A killed host is reported as unreachable and then as down, and its replicas are rescheduled. When it returns, the
+/// replicas are rebalanced.
 pub(crate) fn replicas_of_a_killed_host_run_elsewhere(rig: &mut Rig) -> anyhow::Result<()> {
     let cluster = rig.cluster(3)?;
     let leader = cluster.leader(&[1, 2, 3])?;
@@ -42,12 +43,12 @@ pub(crate) fn replicas_of_a_killed_host_run_elsewhere(rig: &mut Rig) -> anyhow::
     revive(&cluster, victim)?;
     cluster.node_becomes(witness, victim, &["ready"], LONG)?;
     let ready = begin.elapsed();
-    // Containers that were replaced elsewhere are removed before the node is ready.
+    // Containers that were replaced elsewhere are removed before the node becomes ready.
     let own = containers(cluster.host(victim), "web")?;
     let placed = crate::support::workload::placement(cluster.host(witness), "web")?;
     let wanted = placed.get(cluster.host(victim).name()).cloned().unwrap_or_default();
     for name in own.iter().filter(|name| !wanted.contains(name)) {
-        // The replica may be moving to that host now.
+        // The replica may be getting rescheduled to that host right now.
         let replica = cluster.host(witness).jaco_json(&["get", "replica", name])?;
         ensure!(replica["host"] == cluster.host(victim).name(), "ready, and still runs {name}: {replica}");
     }
@@ -57,7 +58,7 @@ pub(crate) fn replicas_of_a_killed_host_run_elsewhere(rig: &mut Rig) -> anyhow::
     cluster.settled(&[1, 2, 3])
 }
 
-/// Fails unless the ingress of a host serves every request, though most replicas are on other hosts.
+/// Checks that a host's ingress serves every request, although most replicas are on other hosts.
 fn served(rig: &Rig, cluster: &Cluster<'_>, number: usize) -> anyhow::Result<()> {
     const REQUESTS: usize = 30;
     let host = cluster.host(number);
@@ -69,7 +70,8 @@ fn served(rig: &Rig, cluster: &Cluster<'_>, number: usize) -> anyhow::Result<()>
     Ok(())
 }
 
-/// Kills a host. Returns the times until it was unreachable, down, and replaced.
+/// Kills a host. Returns how long it took until the host was unreachable, until it was down, and until its replicas
+/// were replaced.
 fn kill_and_see(
     cluster: &Cluster<'_>,
     victim: usize,
@@ -95,8 +97,8 @@ fn revive(cluster: &Cluster<'_>, number: usize) -> anyhow::Result<()> {
     cluster.host(number).start_jacod(&options()).map(|_| ())
 }
 
-/// Kills the leader and then a follower, while clients write on all hosts; the soak kills the third host too. The replicas run elsewhere,
-/// no acknowledged write is lost, and the cluster is complete again afterwards.
+/// Kills the leader and then a follower while clients write on all hosts. The soak run also kills the third host. The
+/// replicas are rescheduled, no acknowledged write is lost, and all nodes are ready again afterward.
 pub(crate) fn hosts_are_killed_in_turn(rig: &mut Rig) -> anyhow::Result<()> {
     let cluster = rig.cluster(3)?;
     let all = cluster.hosts(&[1, 2, 3]);
@@ -124,7 +126,7 @@ fn kill_and_revive(cluster: &Cluster<'_>, victim: usize) -> anyhow::Result<(bool
     let led = cluster.leader(&[1, 2, 3])? == victim;
     let begin = Instant::now();
     cluster.host(victim).kill()?;
-    // A new leader waits for a full period before a node counts as down.
+    // A new leader waits a full period before it marks a node as down.
     let grace = if led { Duration::from_secs(5) } else { Duration::ZERO };
     spread(cluster.host(witness), "web", 3, &left, DOWN_AFTER + REPLACED + grace)?;
     let replaced = begin.elapsed();
@@ -134,7 +136,7 @@ fn kill_and_revive(cluster: &Cluster<'_>, victim: usize) -> anyhow::Result<(bool
     Ok((led, replaced))
 }
 
-/// A deletion names the containers of a dead host and does not wait for them. They are removed when the host is back.
+/// A deletion lists the containers on a failed host and does not wait for them. They are removed when the host returns.
 pub(crate) fn a_deletion_does_not_wait_for_a_dead_host(rig: &mut Rig) -> anyhow::Result<()> {
     let cluster = rig.cluster(3)?;
     deploy(cluster.host(1), "web", 3)?;

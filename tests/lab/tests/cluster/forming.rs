@@ -8,7 +8,7 @@ use jaco_lab::announce;
 use super::Rig;
 use crate::support::cluster::{Cluster, cluster_status, nodes, options, refused};
 
-/// The second host joins through the first one, and the third through the second. Every node then reports the same cluster.
+/// The second host joins through the first, and the third through the second. Every node then reports the same cluster.
 pub(crate) fn three_hosts_become_one_cluster(rig: &mut Rig) -> anyhow::Result<()> {
     let lab = rig.lab();
     let before = lab.host(2).start_jacod(&options()).and_then(|_| cluster_status(lab.host(2)))?;

@@ -8,10 +8,10 @@ use jaco_lab::announce;
 use super::Rig;
 use crate::support::writers::{time_passes, while_writing};
 
-/// The longest time that a join or removal may delay writes.
+/// The maximum time for which a join or a removal may block writes.
 const BAR: Duration = Duration::from_secs(5);
 
-/// The cluster has one node, then three, five, and three again. No acknowledged write is lost.
+/// The cluster grows from one node to three and five, and shrinks back to three. No acknowledged write is lost.
 pub(crate) fn one_three_five_three_under_writes(rig: &mut Rig) -> anyhow::Result<()> {
     let cluster = rig.cluster(1)?;
     let writers = cluster.hosts(&[1, 1, 1]);

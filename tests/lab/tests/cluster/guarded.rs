@@ -1,4 +1,4 @@
-//! Tests that containers of exclusive services go on when only `jacod` is upgraded or crashes.
+//! Tests that the containers of exclusive services keep running when only `jacod` is upgraded or crashes.
 
 use std::time::Duration;
 
@@ -10,11 +10,11 @@ use super::Rig;
 use crate::support::cluster::{Cluster, options};
 use crate::support::workload::apply;
 
-/// The duration of a lease and a little more, seconds.
+/// The lease duration plus a margin, in seconds.
 const LEASE: f64 = 7.0;
 
-/// The file of the running program is removed, as an upgrade does before it restarts `jacod`. A guard can still be started. Then `jacod`
-/// crashes, and is back before the lease ends.
+/// The running binary is deleted, as an upgrade does before it restarts `jacod`. A guard can still be started. Then
+/// `jacod` crashes, and restarts before the lease expires.
 pub(crate) fn an_exclusive_service_outlives_an_upgrade_and_a_crash(rig: &mut Rig) -> anyhow::Result<()> {
     let host = rig.lab().host(1);
     let copy = "/run/lab/jacod";
@@ -42,19 +42,19 @@ pub(crate) fn an_exclusive_service_outlives_an_upgrade_and_a_crash(rig: &mut Rig
     Ok(())
 }
 
-/// The start time of the container; an error when it does not run.
+/// Returns the container's start time. Fails if the container is not running.
 fn started(host: &Host) -> anyhow::Result<String> {
     let state = host.docker(&["inspect", "--format", "{{.State.Running}} {{.State.StartedAt}}", "solo-web-0"])?;
     state.strip_prefix("true ").map(str::to_owned).with_context(|| format!("it does not run: {state}"))
 }
 
-/// Seconds since the machine's boot, on the clock that leases use.
+/// Returns the seconds since the machine booted, on the clock that leases use.
 fn uptime() -> anyhow::Result<f64> {
     let text = std::fs::read_to_string("/proc/uptime")?;
     Ok(text.split(' ').next().context("/proc/uptime")?.parse()?)
 }
 
-/// The end of the newest lease that the guard knows.
+/// Returns the expiry time of the newest lease that the guard knows.
 fn lease_end(host: &Host) -> anyhow::Result<f64> {
     let charge = std::fs::read_to_string(host.path("/run/jaco/guard/charge")?)?;
     let body: Value = serde_json::from_str(charge.lines().nth(1).context("no charge")?)?;

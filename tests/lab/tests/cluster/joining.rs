@@ -1,4 +1,4 @@
-//! Tests that a refused join ends with a typed error, does not use up the token, and changes nothing.
+//! Tests that a rejected join fails with a typed error, does not consume the token, and changes nothing.
 
 use std::io::Read;
 use std::net::TcpListener;
@@ -11,19 +11,19 @@ use super::Rig;
 use crate::support::cluster::{Cluster, cluster_status, join, nodes, options, refusal, refused};
 use crate::support::writers::time_passes;
 
-/// A token with its first digit changed, its fingerprint kept.
+/// Changes the first digit of a token's secret, and keeps its fingerprint.
 fn other_secret(token: &str) -> String {
     let first = if token.starts_with('0') { "1" } else { "0" };
     token.get(1..).map(|rest| format!("{first}{rest}")).unwrap_or_default()
 }
 
-/// A token with another authority's fingerprint, its secret kept.
+/// Replaces a token's fingerprint with that of another CA, and keeps its secret.
 fn other_fingerprint(token: &str) -> String {
     let (secret, _) = token.split_once('.').unwrap_or_default();
     format!("{secret}.{}", "ab".repeat(32))
 }
 
-/// One host tries every kind of wrong join. At last it joins with the token, which is still valid.
+/// One host attempts every kind of invalid join. Finally it joins with the token, which is still valid.
 pub(crate) fn a_refused_join_leaves_everything_as_it_was(rig: &mut Rig) -> anyhow::Result<()> {
     let cluster = rig.cluster(1)?;
     let (member, joiner, third) = (cluster.host(1), cluster.host(2), cluster.host(3));
@@ -49,10 +49,10 @@ pub(crate) fn a_refused_join_leaves_everything_as_it_was(rig: &mut Rig) -> anyho
     nothing_secret_is_sent(&cluster, joiner, &token)?;
     untouched(&cluster, joiner)?;
 
-    // None of these attempts has used up the token.
+    // None of these attempts has consumed the token.
     join(joiner, member, &token)?.ok()?;
     cluster.settled(&[1, 2])?;
-    // A used token is refused for another key, and a node of the cluster cannot join again.
+    // A consumed token is rejected for a different key, and a cluster member cannot join again.
     refusal(&join(third, member, &token)?, 5, &["join_token_consumed"])?;
     untouched_of(&cluster, third, &["host1", "host2"])?;
     let fresh = cluster.token(2, &[])?;
@@ -79,7 +79,7 @@ fn untouched_of(cluster: &Cluster<'_>, joiner: &Host, members: &[&str]) -> anyho
     Ok(())
 }
 
-/// The peer refuses connections, and then accepts them without an answer.
+/// The peer first refuses connections, and then accepts them but never responds.
 fn unreachable(cluster: &Cluster<'_>, joiner: &Host, token: &str) -> anyhow::Result<()> {
     let peer = cluster.host(4);
     refusal(&join(joiner, peer, token)?, 6, &["unreachable"]).context("a peer that refuses connections")?;
@@ -91,7 +91,8 @@ fn unreachable(cluster: &Cluster<'_>, joiner: &Host, token: &str) -> anyhow::Res
     untouched(cluster, joiner)
 }
 
-/// A peer that cannot prove the cluster's authority, here a mere listener, receives no part of the token.
+/// A peer that cannot present a certificate from the cluster CA, here a plain TCP listener, receives no part of the
+/// token.
 fn nothing_secret_is_sent(cluster: &Cluster<'_>, joiner: &Host, token: &str) -> anyhow::Result<()> {
     let peer = cluster.host(4);
     let listener = peer.inside(|| TcpListener::bind((peer.address(), 7000)))??;
@@ -118,7 +119,7 @@ fn nothing_secret_is_sent(cluster: &Cluster<'_>, joiner: &Host, token: &str) -> 
     Ok(())
 }
 
-/// The node that has the name is not changed, and the token still works for the same host under another name.
+/// The node that already has the name is unaffected, and the token still works for the same host under another name.
 pub(crate) fn a_host_name_that_is_taken_is_refused(rig: &mut Rig) -> anyhow::Result<()> {
     let cluster = rig.cluster(2)?;
     let (member, joiner) = (cluster.host(1), cluster.host(3));

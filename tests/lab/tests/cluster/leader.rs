@@ -9,14 +9,14 @@ use super::Rig;
 use crate::support::cluster::{Cluster, options};
 use crate::support::writers::{Report, time_passes, while_writing};
 
-/// Writes are accepted again within this time.
+/// Writes must be accepted again within this time.
 const BAR: Duration = Duration::from_secs(2);
 
-/// How long writers go on after the loss of the leader. Before it they write for half of this time.
+/// How long clients keep writing after the leader is lost. They write for half as long before that.
 const AROUND: Duration = Duration::from_secs(4);
 
-/// Ends the leader while clients write on the other hosts. Returns the old leader, the writers' report, and the longest
-/// time without a write afterwards.
+/// Takes the leader down while clients write on the other hosts. Returns the old leader, the writers' report, and the
+/// longest subsequent gap between writes.
 fn without_leader(
     cluster: &Cluster<'_>,
     end_leader: impl FnOnce(&Host) -> anyhow::Result<()>,
@@ -43,7 +43,7 @@ fn print_gaps(what: &str, gaps: &[Duration]) {
     announce(&format!("leader {what}: no write for {gaps:.2?}, median {median:.2?} (bar {BAR:?})"));
 }
 
-/// Kills the present leader without warning, several times.
+/// Kills the current leader with SIGKILL, several times.
 pub(crate) fn writes_go_on_when_the_leader_is_killed(rig: &mut Rig) -> anyhow::Result<()> {
     let cluster = rig.cluster(3)?;
     let mut gaps = Vec::new();
@@ -60,7 +60,7 @@ pub(crate) fn writes_go_on_when_the_leader_is_killed(rig: &mut Rig) -> anyhow::R
     Ok(())
 }
 
-/// The connections of a paused leader stay open, and it still takes itself for the leader when it goes on.
+/// A paused leader's connections stay open, and it still considers itself the leader when it resumes.
 pub(crate) fn writes_go_on_when_the_leader_is_paused(rig: &mut Rig) -> anyhow::Result<()> {
     let cluster = rig.cluster(3)?;
     let (leader, report, gap) = without_leader(&cluster, |host| host.jacod().pause())?;
@@ -76,7 +76,7 @@ pub(crate) fn writes_go_on_when_the_leader_is_paused(rig: &mut Rig) -> anyhow::R
     Ok(())
 }
 
-/// A leader that the service manager stops hands over first, so that the others need not wait for its silence.
+/// A leader that systemd stops transfers leadership first, so the other nodes need not wait for an election timeout.
 pub(crate) fn writes_go_on_when_the_leader_stops(rig: &mut Rig) -> anyhow::Result<()> {
     let cluster = rig.cluster(3)?;
     let (leader, report, gap) = without_leader(&cluster, |host| host.jacod().stop().map(|_| ()))?;

@@ -1,4 +1,4 @@
-//! Tests that nodes are drained, uncordoned and removed.
+//! Tests draining, uncordoning and removing nodes.
 
 use std::time::{Duration, Instant};
 
@@ -11,10 +11,10 @@ use crate::support::workload::{answers, containers, deploy, engines_agree, place
 
 const LONG: Duration = Duration::from_secs(60);
 
-/// A removed node has cleaned up within this time.
+/// A removed node must finish its cleanup within this time.
 const CLEAN: Duration = Duration::from_secs(30);
 
-/// A drained node runs no replicas and gets no new ones until it is uncordoned.
+/// A drained node runs no replicas, and none are scheduled on it until it is uncordoned.
 pub(crate) fn a_node_is_drained_and_taken_back(rig: &mut Rig) -> anyhow::Result<()> {
     let cluster = rig.cluster(3)?;
     let (first, drained) = (cluster.host(1), cluster.host(3));
@@ -24,7 +24,7 @@ pub(crate) fn a_node_is_drained_and_taken_back(rig: &mut Rig) -> anyhow::Result<
     let begin = Instant::now();
     first.jaco(&["node", "drain", "host3"])?.ok()?;
     announce(&format!("drained after {:.2?}", begin.elapsed()));
-    // The command returns when no replica is assigned to the node. The last container may still be stopping.
+    // The command returns once no replica is assigned to the node, so the last container may still be stopping.
     eventually(Duration::from_secs(12), "the drained node runs nothing", || {
         let left = containers(drained, "web").map_err(|error| format!("{error:#}"))?;
         if left.is_empty() { Ok(()) } else { Err(format!("{left:?}")) }
@@ -41,7 +41,7 @@ pub(crate) fn a_node_is_drained_and_taken_back(rig: &mut Rig) -> anyhow::Result<
     engines_agree(first, &cluster.hosts(&[1, 2, 3]), "more", LONG)
 }
 
-/// A removed node cleans up by itself, and can join again as a new node.
+/// A removed node cleans up by itself, and can rejoin as a new node.
 pub(crate) fn a_node_leaves_and_joins_again(rig: &mut Rig) -> anyhow::Result<()> {
     let cluster = rig.cluster(3)?;
     let (first, leaver) = (cluster.host(1), cluster.host(3));
@@ -63,7 +63,7 @@ pub(crate) fn a_node_leaves_and_joins_again(rig: &mut Rig) -> anyhow::Result<()>
     spread(first, "web", 3, &[1, 2, 3], LONG).map(|_| ())
 }
 
-/// Waits until nothing of a cluster is left on a removed node.
+/// Waits until a removed node has no cluster state, containers or networks left.
 fn clean(host: &Host) -> anyhow::Result<()> {
     let begin = Instant::now();
     eventually(CLEAN, &format!("{} has cleaned up after its removal", host.name()), || {
@@ -84,7 +84,7 @@ fn clean(host: &Host) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The leader hands over and is removed. Then the same happens to the only voter of two nodes.
+/// The leader transfers leadership and is removed. Then the same happens to the only voter of a two-node cluster.
 pub(crate) fn the_leader_can_leave(rig: &mut Rig) -> anyhow::Result<()> {
     let cluster = rig.cluster(3)?;
     let leader = cluster.leader(&[1, 2, 3])?;
@@ -93,7 +93,7 @@ pub(crate) fn the_leader_can_leave(rig: &mut Rig) -> anyhow::Result<()> {
     cluster.host(left[0]).jaco(&["node", "remove", &name])?.ok().with_context(|| format!("{name}, which leads"))?;
     clean(cluster.host(leader))?;
     cluster.settled(&left)?;
-    // One of the two remaining nodes is the only voter. Before it is removed, the other one becomes a voter.
+    // One of the two remaining nodes is the only voter. The other node is promoted before the voter is removed.
     let leader = cluster.leader(&left)?;
     let last: Vec<usize> = left.iter().copied().filter(|number| *number != leader).collect();
     let name = format!("host{leader}");
@@ -102,10 +102,10 @@ pub(crate) fn the_leader_can_leave(rig: &mut Rig) -> anyhow::Result<()> {
     deploy(cluster.host(last[0]), "web", 1).map(|_| ())
 }
 
-/// The first entries of the log name only the first node. A new node that has just these must still accept entries from the present leader,
-/// or it never gets the rest.
+/// The first log entries name only the first node. A new node that has only those entries must still accept entries
+/// from the current leader, or it would never receive the rest.
 pub(crate) fn a_node_joins_after_the_founder_has_left(rig: &mut Rig) -> anyhow::Result<()> {
-    /// More entries than a leader sends at once.
+    /// More entries than a leader sends in one batch.
     const ENTRIES: usize = 350;
     let cluster = rig.cluster(1)?;
     let founder = cluster.host(1);
@@ -131,7 +131,7 @@ pub(crate) fn a_learner_catches_up_after_its_only_known_node_was_replaced(rig: &
     cluster.settled(&[2, 3])
 }
 
-/// A dead node is removed with `--force`. When it comes back, it learns that it was removed.
+/// A dead node is removed with `--force`. When it returns, it learns that it was removed.
 pub(crate) fn a_dead_node_is_removed_by_force(rig: &mut Rig) -> anyhow::Result<()> {
     let cluster = rig.cluster(3)?;
     let first = cluster.host(1);

@@ -1,4 +1,4 @@
-//! Tests links that drop and delay frames, and a node that changes its address.
+//! Tests lossy and slow links, and a node that changes its address.
 
 use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
@@ -11,16 +11,16 @@ use crate::support::cluster::{Cluster, cluster_status, nodes, options};
 use crate::support::workload::{apply, idle_project};
 use crate::support::writers::{time_passes, while_writing};
 
-/// Percentage of dropped frames, at each end of a link.
+/// The percentage of frames dropped at each end of a link.
 const LOSS: u8 = 3;
 
-/// How long links are bad.
+/// How long the links stay degraded.
 const BAD: Duration = Duration::from_secs(10);
 
-/// The longest time that bad links may delay writes.
+/// The maximum time for which degraded links may block writes.
 const BAR: Duration = Duration::from_secs(5);
 
-/// All links drop frames. No acknowledged write is lost, and no node counts as down.
+/// All links drop frames. No acknowledged write is lost, and no node is marked down.
 pub(crate) fn writes_go_on_over_lossy_links(rig: &mut Rig) -> anyhow::Result<()> {
     let cluster = rig.cluster(3)?;
     bad_links(&cluster, &format!("{LOSS} % lost at each end"), || {
@@ -28,7 +28,7 @@ pub(crate) fn writes_go_on_over_lossy_links(rig: &mut Rig) -> anyhow::Result<()>
     })
 }
 
-/// The same when all links hold frames back.
+/// All links delay frames. No acknowledged write is lost, and no node is marked down.
 pub(crate) fn writes_go_on_over_slow_links(rig: &mut Rig) -> anyhow::Result<()> {
     need(&[Capability::Netem])?;
     let cluster = rig.cluster(3)?;
@@ -59,8 +59,8 @@ fn count_downs(cluster: &Cluster<'_>) -> anyhow::Result<usize> {
     Ok(events.as_array().map_or(0, Vec::len))
 }
 
-/// A node starts again at another address, and all others find it there. It then counts for the majority when the leader is killed, and new
-/// nodes can join through it.
+/// A node restarts at a new address, and all other nodes find it there. It then counts toward the quorum when the
+/// leader is killed, and new nodes can join through it.
 pub(crate) fn a_node_moves_to_another_address(rig: &mut Rig) -> anyhow::Result<()> {
     let cluster = rig.cluster(3)?;
     let leader = cluster.leader(&[1, 2, 3])?;
@@ -81,14 +81,14 @@ pub(crate) fn a_node_moves_to_another_address(rig: &mut Rig) -> anyhow::Result<(
     let gap = report.longest_gap();
     ensure!(gap <= BAR, "no write was accepted for {gap:.2?}");
 
-    // Without the leader, the majority needs the moved node.
+    // Without the leader, the quorum depends on the readdressed node.
     let begin = Instant::now();
     cluster.host(leader).jacod().kill9()?;
     apply(cluster.host(moving), &idle_project("moved")?)?;
     announce(&format!("without the old leader it serves a write after {:.2?}", begin.elapsed()));
     cluster.host(leader).start_jacod(&options())?;
     cluster.settled(&[1, 2, 3])?;
-    // A new node joins through the moved one, at its new address.
+    // A new node joins through the readdressed node, at its new address.
     let joiner = rig.lab().host(4);
     joiner.start_jacod(&options())?;
     let peer = format!("{}:7000", other_address(cluster.host(moving)));
@@ -97,13 +97,13 @@ pub(crate) fn a_node_moves_to_another_address(rig: &mut Rig) -> anyhow::Result<(
     cluster.settled(&[1, 2, 3, 4])
 }
 
-/// An address of the switch's network that no host has.
+/// Returns an unused address in the switch's subnet.
 fn other_address(host: &Host) -> Ipv4Addr {
     let [a, b, c, d] = host.address().octets();
     Ipv4Addr::new(a, b, c, d + 100)
 }
 
-/// Stops a host's daemon, and starts it again bound to another address.
+/// Restarts a host's daemon, bound to a different address.
 pub(crate) fn move_away(host: &Host, options: &JacodOptions) -> anyhow::Result<Ipv4Addr> {
     let address = other_address(host);
     host.jacod().stop()?;
@@ -113,7 +113,7 @@ pub(crate) fn move_away(host: &Host, options: &JacodOptions) -> anyhow::Result<I
     Ok(address)
 }
 
-/// Waits until a host knows the new address of a moved node.
+/// Waits until a host knows a node's new address.
 pub(crate) fn knows_address(observer: &Host, moved: usize, address: Ipv4Addr) -> anyhow::Result<()> {
     let (name, wanted) = (format!("host{moved}"), address.to_string());
     eventually(Duration::from_secs(20), &format!("{} knows {name} at {address}", observer.name()), || {

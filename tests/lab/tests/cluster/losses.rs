@@ -1,4 +1,4 @@
-//! Tests the loss of a majority, and the loss of one node's disk.
+//! Tests quorum loss, and the loss of one node's disk.
 
 use std::time::{Duration, Instant};
 
@@ -12,7 +12,8 @@ use crate::support::workload::{answers, apply, containers, deploy, engines_agree
 
 const LONG: Duration = Duration::from_secs(60);
 
-/// Two of three hosts are killed. The third one's containers go on, and the cluster is complete again when the others are back.
+/// Two of three hosts are killed. The third host's containers keep running, and the cluster recovers when the others
+/// return.
 pub(crate) fn a_lost_majority_comes_back(rig: &mut Rig) -> anyhow::Result<()> {
     let cluster = rig.cluster(3)?;
     let left = cluster.host(1);
@@ -26,7 +27,7 @@ pub(crate) fn a_lost_majority_comes_back(rig: &mut Rig) -> anyhow::Result<()> {
     refused(left, &["apply", &project.jaco(), "--timeout", "30s"], 6, &["quorum_lost", "no_leader"])?;
     let status = cluster_status(left)?;
     ensure!(status["quorum"] == false, "{status}");
-    // A daemon that starts without a majority keeps its containers running.
+    // A daemon that starts without a quorum keeps its containers running.
     left.jacod().kill9()?;
     left.start_jacod(&options())?;
     answers(rig.lab(), left, "web", Duration::from_secs(10))?;
@@ -48,7 +49,7 @@ pub(crate) fn a_lost_majority_comes_back(rig: &mut Rig) -> anyhow::Result<()> {
     engines_agree(left, &cluster.hosts(&[1, 2, 3]), "web", LONG)
 }
 
-/// All nodes come back at other addresses, and one command on one of them brings them together.
+/// All nodes restart at new addresses, and a single command on one of them reconnects the cluster.
 pub(crate) fn a_cluster_with_new_addresses_comes_back_by_one_command(rig: &mut Rig) -> anyhow::Result<()> {
     let cluster = rig.cluster(3)?;
     let moved = |number: usize| {
@@ -77,7 +78,7 @@ pub(crate) fn a_cluster_with_new_addresses_comes_back_by_one_command(rig: &mut R
     apply(cluster.host(1), &idle_project("accepted")?).map(drop)
 }
 
-/// A host loses its disk, is removed by force, and joins again as a new node with the old name.
+/// A host loses its disk, is force-removed, and rejoins as a new node under its old name.
 pub(crate) fn a_node_that_lost_its_disk_is_replaced(rig: &mut Rig) -> anyhow::Result<()> {
     let cluster = rig.cluster(3)?;
     let (first, lost) = (cluster.host(1), cluster.host(3));
@@ -86,12 +87,12 @@ pub(crate) fn a_node_that_lost_its_disk_is_replaced(rig: &mut Rig) -> anyhow::Re
     lost.wipe_disk()?;
     lost.boot()?;
     lost.start_jacod(&options())?;
-    // Its name is taken until the old record is removed.
+    // The name stays in use until the old record is removed.
     let token = cluster.token(1, &[])?;
     crate::support::cluster::refusal(&join(lost, first, &token)?, 7, &["node_already_member"])?;
     cluster.node_becomes(1, 3, &["down"], Duration::from_secs(20))?;
     first.jaco(&["node", "remove", "host3", "--force"])?.ok()?;
-    // Its images were on the lost disk.
+    // The host's images were on the lost disk.
     rig.lab().build_web_image()?;
     let begin = Instant::now();
     join(lost, first, &token)?.ok()?;

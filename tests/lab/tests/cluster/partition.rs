@@ -1,4 +1,4 @@
-//! Tests links between hosts that are cut, in both directions or in one.
+//! Tests network partitions between hosts, both symmetric and one-way.
 
 use std::time::{Duration, Instant};
 
@@ -12,15 +12,16 @@ use crate::support::writers::{time_passes, while_writing};
 
 const LONG: Duration = Duration::from_secs(60);
 
-/// Error codes of a write on a node without a majority.
+/// The error codes for a write on a node without a quorum.
 const NO_MAJORITY: &[&str] = &["quorum_lost", "no_leader"];
 
 fn others(number: usize) -> Vec<usize> {
     (1..=3).filter(|host| *host != number).collect()
 }
 
-/// The leader is cut off from the others. It serves reads and refuses writes, and its containers and its ingress go on. The others elect a
-/// new leader and replace its replicas. When the links are back, it stops the containers that were replaced.
+/// The leader is partitioned from the other nodes. It serves reads and rejects writes, and its containers and ingress
+/// keep running. The others elect a new leader and reschedule its replicas. When the partition heals, it stops the
+/// containers that were replaced.
 pub(crate) fn a_cut_off_leader_serves_reads_and_refuses_writes(rig: &mut Rig) -> anyhow::Result<()> {
     let cluster = rig.cluster(3)?;
     let alone = cluster.leader(&[1, 2, 3])?;
@@ -52,7 +53,7 @@ pub(crate) fn a_cut_off_leader_serves_reads_and_refuses_writes(rig: &mut Rig) ->
 
 fn minority(rig: &Rig, cluster: &Cluster<'_>, alone: usize, before: &[String]) -> anyhow::Result<()> {
     let lost = cluster.host(alone);
-    // Reads answer with the last known state, and say that it may be old.
+    // Reads return the last known state, and are marked as stale.
     let read = lost.jaco_within(Duration::from_secs(20), &["-o", "json", "status", "web"])?;
     ensure!(read.is_success() && read.stdout.contains("web-web-0"), "{read:?}");
     ensure!(read.stderr.contains("stale"), "a read without a majority is not marked: {read:?}");
@@ -74,7 +75,8 @@ fn minority(rig: &Rig, cluster: &Cluster<'_>, alone: usize, before: &[String]) -
     Ok(())
 }
 
-/// A follower is cut off for long enough to ask for an election. When it is back, the same node still leads, and writes never stopped.
+/// A follower is partitioned long enough to request an election. When it returns, the leader is unchanged, and writes
+/// were never interrupted.
 pub(crate) fn a_returning_follower_deposes_nobody(rig: &mut Rig) -> anyhow::Result<()> {
     let cluster = rig.cluster(3)?;
     let leader = cluster.leader(&[1, 2, 3])?;
@@ -97,8 +99,8 @@ pub(crate) fn a_returning_follower_deposes_nobody(rig: &mut Rig) -> anyhow::Resu
     Ok(())
 }
 
-/// One direction is cut: from the leader to one follower, from a follower to the leader, or from the leader to both. Writes go on within
-/// seconds, and no acknowledged write is lost.
+/// Traffic is dropped in one direction: from the leader to one follower, from a follower to the leader, or from the
+/// leader to both followers. Writes resume within seconds, and no acknowledged write is lost.
 pub(crate) fn a_cut_one_way_stops_nothing_for_long(rig: &mut Rig) -> anyhow::Result<()> {
     let cluster = rig.cluster(3)?;
     let network = rig.lab().network();

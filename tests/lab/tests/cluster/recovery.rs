@@ -1,4 +1,4 @@
-//! Tests the recovery of a cluster that has lost its majority for good, and new data keys.
+//! Tests recovery from permanent quorum loss, and data key rotation.
 
 use std::time::{Duration, Instant};
 
@@ -12,8 +12,8 @@ use crate::support::writers::{time_passes, while_writing};
 
 const LONG: Duration = Duration::from_secs(60);
 
-/// Two of three nodes are lost for good. The third becomes the only voter of a new incarnation, with all its state. A lost node that comes
-/// back after all is refused until its state is erased and it joins again.
+/// Two of three nodes are permanently lost. The third keeps all its state and becomes the only voter of a new
+/// incarnation. A lost node that does return is rejected until its state is erased and it rejoins.
 pub(crate) fn the_only_survivor_recovers_the_cluster(rig: &mut Rig) -> anyhow::Result<()> {
     let cluster = rig.cluster(3)?;
     let left = cluster.host(1);
@@ -44,7 +44,7 @@ pub(crate) fn the_only_survivor_recovers_the_cluster(rig: &mut Rig) -> anyhow::R
     ensure!(events.as_array().is_some_and(|events| events.len() == 1), "{events}");
     spread(left, "web", 3, &[1], LONG)?;
 
-    // A node of the old incarnation finds no majority, and cannot join until its state is erased.
+    // A node of the old incarnation has no quorum, and cannot join until its state is erased.
     let old = cluster.host(2);
     for number in [2, 3] {
         cluster.host(number).boot()?;
@@ -58,7 +58,7 @@ pub(crate) fn the_only_survivor_recovers_the_cluster(rig: &mut Rig) -> anyhow::R
     refusal(&join(old, left, &token)?, 7, &["cluster_already_initialized"])?;
     cluster.settled(&[1])?;
     erase(old)?;
-    // The images of host 3 were on its lost disk.
+    // Host 3's images were on its lost disk.
     rig.lab().build_web_image()?;
     for number in [2, 3] {
         cluster.add(number, 1)?;
@@ -69,7 +69,7 @@ pub(crate) fn the_only_survivor_recovers_the_cluster(rig: &mut Rig) -> anyhow::R
     cluster.host(3).jaco_json(&["get", "deployment", "after"]).map(|_| ())
 }
 
-/// Rotates the data key on each node in turn, while all of them accept writes. Afterwards new nodes can join.
+/// Rotates the data key on each node in turn while all of them accept writes. New nodes can still join afterward.
 pub(crate) fn the_data_key_is_rotated_under_writes(rig: &mut Rig) -> anyhow::Result<()> {
     let cluster = rig.cluster(3)?;
     let (times, report) = while_writing(&cluster.hosts(&[1, 2, 3]), || {
@@ -91,7 +91,8 @@ pub(crate) fn the_data_key_is_rotated_under_writes(rig: &mut Rig) -> anyhow::Res
     ensure!(gap <= Duration::from_secs(2), "no write was accepted for {gap:.2?}");
     let events = cluster.host(2).jaco_json(&["audit", "--type", "key_rotated"])?;
     ensure!(events.as_array().is_some_and(|events| events.len() == 3), "{events}");
-    // The authority's key is sealed with the new data key. Host 4 gets a copy of that, so host 5 can join through it.
+    // The CA key is encrypted with the new data key. Host 4 receives a copy of the data key, so host 5 can join through
+    // it.
     cluster.add(4, 2)?;
     cluster.add(5, 4)?;
     cluster.settled(&[1, 2, 3, 4, 5])

@@ -1,4 +1,4 @@
-//! Tests a server that is made from the snapshot of a node, and a node that is put back to it.
+//! Tests a clone created from a node's disk snapshot, and a node restored from that snapshot.
 
 use std::time::Duration;
 
@@ -25,7 +25,8 @@ fn start_from(host: &Host, snapshot: &std::path::Path) -> anyhow::Result<()> {
     host.spawn_jacod(&options()).map(drop)
 }
 
-/// The copy starts nothing, gets no traffic, and joins as a new node. The node that is put back catches up, and its database waits for an operator.
+/// The clone starts no containers, receives no traffic, and joins as a new node. The restored node catches up, and its
+/// database waits for an operator.
 pub(crate) fn a_server_is_copied_and_put_back(rig: &mut Rig) -> anyhow::Result<()> {
     let cluster = rig.cluster(3)?;
     let (first, original, copy) = (cluster.host(1), cluster.host(2), cluster.host(4));
@@ -45,7 +46,7 @@ pub(crate) fn a_server_is_copied_and_put_back(rig: &mut Rig) -> anyhow::Result<(
     condition_becomes(first, 2, "copy", true)?;
     refused(copy, &["cluster", "status"], 7, &["node_is_copy"])?;
     ensure!(copy.docker(&["ps", "--all", "--quiet"])?.trim().is_empty(), "the copy has made a container");
-    // With the node's key on a second interface, the mesh would send to whichever machine has spoken last.
+    // With the node's key on a second interface, the mesh would send traffic to whichever machine sent last.
     ensure!(!shell(copy, "ls /sys/class/net")?.contains("jaco0"), "the copy has joined the mesh");
     ensure!(shell(original, "ls /sys/class/net")?.contains("jaco0"), "the node has left the mesh");
     for _ in 0..20 {
@@ -57,7 +58,7 @@ pub(crate) fn a_server_is_copied_and_put_back(rig: &mut Rig) -> anyhow::Result<(
     cluster.add(4, 1)?;
     cluster.settled(&[1, 2, 3, 4])?;
 
-    // Its container goes on, as one does that has started before any other node answered.
+    // The node's container keeps running, like one that started before any other node responded.
     original.jacod().kill9()?;
     start_from(original, snapshot.path())?;
     condition_becomes(first, 2, "data_waits", true)?;

@@ -1,6 +1,6 @@
-//! Tests the upgrade of a cluster, one node after the other.
+//! Tests rolling upgrades of a cluster.
 //!
-//! The next version is always this version with a higher feature level.
+//! The "next" version is always the current version with a higher feature level.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::support::releases::Release;
 use crate::support::workload::{answers, deploy};
 use crate::support::writers::{time_passes, while_writing};
 
-/// The longest time that the restart of one node may delay writes.
+/// The maximum time for which the restart of one node may block writes.
 const BAR: Duration = Duration::from_secs(5);
 
 const PREVIEWED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../demo/hello");
@@ -32,8 +32,8 @@ pub(crate) fn members_are_upgraded_from_the_last_release(rig: &mut Rig) -> anyho
     upgrade_members(rig, &JacodOptions::default().set("node_down_after", "5s").program(&program))
 }
 
-/// Nodes are upgraded under writes. The cluster's feature level rises only when the last one is upgraded. From then on the old version is
-/// refused when it joins, and a downgraded node stops.
+/// Upgrades the nodes under writes. The cluster's feature level rises only after the last node is upgraded. From then
+/// on, a node with the old version cannot join, and a downgraded node exits.
 fn upgrade_members(rig: &Rig, old: &JacodOptions) -> anyhow::Result<()> {
     let cluster = Cluster::form_of(rig.lab(), 3, old)?;
     let before = level(&cluster_status(cluster.host(1))?);
@@ -69,7 +69,7 @@ fn upgrade_members(rig: &Rig, old: &JacodOptions) -> anyhow::Result<()> {
     joiner.start_jacod(&next)?;
     join(joiner, cluster.host(1), &token)?.ok().context("with the same token, and the new version")?;
     cluster.settled(&[1, 2, 3, 4])?;
-    // A downgraded node stops and logs the reason. After another upgrade it works again.
+    // A downgraded node logs the reason and exits. It works again after another upgrade.
     joiner.jacod().stop()?;
     joiner.spawn_jacod(old)?;
     eventually(Duration::from_secs(30), "the old version stops by itself", || {
@@ -81,7 +81,8 @@ fn upgrade_members(rig: &Rig, old: &JacodOptions) -> anyhow::Result<()> {
     cluster.settled(&[1, 2, 3, 4])
 }
 
-/// Before the mesh, the subnets of all nodes lie side by side in one block. They are replaced while their containers keep running.
+/// In a cluster that predates the mesh, the subnets of all nodes share one block. They are replaced while their
+/// containers keep running.
 pub(crate) fn a_cluster_from_before_the_mesh_gets_it(rig: &mut Rig) -> anyhow::Result<()> {
     let cluster = Cluster::form_of(rig.lab(), 3, &options().argument("--feature-level").argument("2"))?;
     let hosts = cluster.hosts(&[1, 2, 3]);
@@ -89,7 +90,7 @@ pub(crate) fn a_cluster_from_before_the_mesh_gets_it(rig: &mut Rig) -> anyhow::R
     let containers = || hosts.iter().map(|host| host.docker(&["ps", "--quiet"])).collect::<anyhow::Result<Vec<_>>>();
     let before = containers()?;
     for host in &hosts {
-        // The records of backups, alerts, the dashboard and previews wait for the last node.
+        // Backups, alerts, the dashboard and previews are unavailable until the last node is upgraded.
         let init = ["backup", "init", "/var/lib/backups", "--node", "host1", "--recovery-key-file", "/etc/hostname"];
         refused(cluster.host(1), &init, 7, &["version_incompatible"])?;
         refused(cluster.host(1), &["alert", "silence"], 7, &["version_incompatible"])?;

@@ -1,4 +1,4 @@
-//! Tests that anonymous callers on the open ports are disconnected or refused, and do not disturb the cluster.
+//! Tests that unauthenticated clients on the open ports are disconnected or rejected, and do not disrupt the cluster.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -12,16 +12,17 @@ use super::fixture::Fixture;
 use crate::support::cluster::{Cluster, DOWN_AFTER, refused};
 use crate::support::workload::{apply, idle_project};
 
-/// The ports that are open to the network.
+/// The ports that are exposed to the network.
 const PORTS: [u16; 2] = [7000, 7001];
 
-/// The port of the ingress, which serves anonymous callers. It closes connections without a complete request.
+/// The ingress port, which serves unauthenticated clients. The ingress closes connections that send no complete
+/// request.
 const INGRESS: u16 = 80;
 
-/// The connection of a client that sends nothing sensible is closed within this time.
+/// The server must close the connection of a client that sends nothing valid within this time.
 const CLOSED: Duration = Duration::from_secs(30);
 
-/// Fails unless the same leader leads, all nodes are ready, and a write is accepted quickly.
+/// Checks that the leader is unchanged, all nodes are ready, and a write is accepted quickly.
 fn unharmed(cluster: &Cluster<'_>, leader: usize) -> anyhow::Result<()> {
     let begin = Instant::now();
     apply(cluster.host(2), &idle_project("unharmed")?)?;
@@ -35,7 +36,7 @@ fn unharmed(cluster: &Cluster<'_>, leader: usize) -> anyhow::Result<()> {
     cluster.settled(&[1, 2, 3])
 }
 
-/// Sends this text, `slowly` a byte at a time, and waits until the server closes the connection.
+/// Sends `text`, one byte at a time if `slowly` is set, and waits until the server closes the connection.
 fn is_closed(address: SocketAddr, text: &[u8], slowly: bool) -> anyhow::Result<Duration> {
     let begin = Instant::now();
     let mut stream = TcpStream::connect_timeout(&address, Duration::from_secs(5))?;
@@ -58,13 +59,13 @@ fn is_closed(address: SocketAddr, text: &[u8], slowly: bool) -> anyhow::Result<D
     }
 }
 
-/// Clients send noise, another protocol, nothing at all, half a handshake, or a handshake a byte at a time.
+/// Clients send random bytes, another protocol, nothing at all, half a handshake, or a handshake one byte at a time.
 pub(crate) fn garbage_and_slow_clients_harm_nobody(fixture: &mut Fixture) -> anyhow::Result<()> {
     let cluster = fixture.cluster();
     let leader = cluster.leader(&[1, 2, 3])?;
     let target = cluster.host(leader).address();
     let noise: Vec<u8> = (0..20_000_u32).map(|n| (n.wrapping_mul(2_654_435_761) >> 13) as u8).collect();
-    // The head of a TLS record of 16 KiB, without the rest.
+    // The beginning of a 16 KiB TLS record, without the rest.
     let half = [0x16, 3, 1, 0x40, 0, 1, 0, 0x3f, 0xfc, 3, 3];
     let clients: Vec<(&str, Vec<u8>, bool)> = vec![
         ("noise", noise, false),
@@ -88,7 +89,7 @@ pub(crate) fn garbage_and_slow_clients_harm_nobody(fixture: &mut Fixture) -> any
                 for (what, text, slowly) in clients_of(port) {
                     let address = SocketAddr::from((target, port));
                     let work = move || is_closed(address, text, *slowly).with_context(|| format!("{what} on {port}"));
-                    // The new threads inherit the network namespace of this one.
+                    // The new threads inherit this thread's network namespace.
                     waits.push(scope.spawn(work));
                 }
             }
@@ -102,7 +103,7 @@ pub(crate) fn garbage_and_slow_clients_harm_nobody(fixture: &mut Fixture) -> any
     unharmed(&cluster, leader)
 }
 
-/// Opens ten thousand connections to each port of the leader, and holds them for longer than a node may be silent.
+/// Opens 10,000 connections to each port of the leader, and holds them for longer than `node_down_after`.
 pub(crate) fn ten_thousand_connections_harm_nobody(fixture: &mut Fixture) -> anyhow::Result<()> {
     const CONNECTIONS: usize = 10_000;
     let cluster = fixture.cluster();
@@ -128,19 +129,20 @@ pub(crate) fn ten_thousand_connections_harm_nobody(fixture: &mut Fixture) -> any
     Ok(())
 }
 
-/// Opens as many connections as are accepted within ten seconds, with several clients at once.
+/// Opens as many connections as the server accepts within ten seconds, from several clients in parallel.
 fn flood(address: SocketAddr, count: usize) -> Vec<TcpStream> {
     const CLIENTS: usize = 16;
     let end = Instant::now() + Duration::from_secs(10);
     let connect = move || {
         let mut held = Vec::with_capacity(count / CLIENTS);
         while held.len() < count / CLIENTS && Instant::now() < end {
-            // The kernel repeats its request after a second, so this waits longer: a full queue is no refusal.
+            // The kernel retransmits the SYN after a second. Wait longer than that, because a full accept queue is not
+            // a refused connection.
             held.extend(TcpStream::connect_timeout(&address, Duration::from_millis(1500)));
         }
         held
     };
-    // The new threads inherit the network namespace of this one.
+    // The new threads inherit this thread's network namespace.
     std::thread::scope(|scope| {
         let clients: Vec<_> = (0..CLIENTS).map(|_| scope.spawn(connect)).collect();
         let held = clients.into_iter().map(|client| client.join().unwrap_or_default());
@@ -148,7 +150,8 @@ fn flood(address: SocketAddr, count: usize) -> Vec<TcpStream> {
     })
 }
 
-/// An apply that is larger than any transaction is refused by name, on a follower's socket and over TLS, and leaves no trace.
+/// An apply that exceeds the transaction size limit is rejected with a specific error, both on a follower's socket and
+/// over TLS, and leaves no trace.
 pub(crate) fn a_request_that_is_too_large_is_refused(fixture: &mut Fixture) -> anyhow::Result<()> {
     let cluster = fixture.cluster();
     let leader = cluster.leader(&[1, 2, 3])?;

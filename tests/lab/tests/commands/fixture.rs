@@ -7,7 +7,7 @@ use crate::support::cluster::Cluster;
 
 pub(crate) const CLUSTER_NAME: &str = "far";
 
-/// The file on host 1 into which init has written the first operator's context.
+/// The file on host 1 to which `cluster init` wrote the first operator's context.
 pub(crate) const CONTEXT_FILE: &str = "/run/context.yaml";
 
 pub(crate) struct Fixture {

@@ -10,7 +10,7 @@ use super::fixture::Fixture;
 use crate::support::cluster::{Cluster, refused};
 use crate::support::workload::{apply, deploy, only_host};
 
-/// Runs every command on a follower. Each command sees the changes of those before it.
+/// Runs every command on a follower. Each command sees the changes made by the previous ones.
 pub(crate) fn a_follower_serves_every_command(fixture: &mut Fixture) -> anyhow::Result<()> {
     let cluster = fixture.cluster();
     let leader = cluster.leader(&[1, 2, 3])?;
@@ -18,7 +18,7 @@ pub(crate) fn a_follower_serves_every_command(fixture: &mut Fixture) -> anyhow::
     let (follower, other) = (cluster.host(others[0]), cluster.host(others[1]));
 
     let project = deploy(follower, "web", 3)?;
-    // A node knows every change that it has acknowledged.
+    // A node's reads include every change that it has acknowledged.
     ensure!(follower.jaco_json(&["get", "deployment", "web"])?["applied_revision"] == 1);
     let dry = follower.jaco_json(&["apply", &project.jaco(), "--dry-run"])?;
     ensure!(dry["changed"] == false, "{dry}");
@@ -78,7 +78,7 @@ fn tokens(cluster: &Cluster<'_>, follower: usize, other: usize) -> anyhow::Resul
     Ok(())
 }
 
-/// Every node runs commands in a container, wherever that is.
+/// Checks that `jaco exec` works from every node, wherever the container runs.
 fn commands(cluster: &Cluster<'_>) -> anyhow::Result<()> {
     deploy(cluster.host(1), "inside", 1)?;
     let owner = only_host(cluster.host(1), "inside")?;
@@ -93,7 +93,7 @@ fn commands(cluster: &Cluster<'_>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A node also shows the logs, health and usage of containers on other nodes.
+/// Checks that a node also shows the logs, health and resource usage of containers on other nodes.
 fn logs(cluster: &Cluster<'_>, number: usize) -> anyhow::Result<()> {
     let follower = cluster.host(number);
     let jaco = "deployment: talk\nservices:\n  - name: web\n    replicas: 3\n";
@@ -116,7 +116,7 @@ fn logs(cluster: &Cluster<'_>, number: usize) -> anyhow::Result<()> {
     deploy(follower, "lone", 1)?;
     let owner = only_host(follower, "lone")?;
     for number in (1..=3).filter(|number| *number != owner) {
-        // A node uses another's report again for a second, and the wait of the apply has just fetched one.
+        // A node caches another node's report for one second, and `apply --wait` has just fetched one.
         let detail = eventually(Duration::from_secs(20), &format!("host{number} knows of its health"), || {
             let detail = cluster.host(number).jaco_json(&["get", "replica", "lone-web-0"]);
             let detail = detail.map_err(|error| format!("{error:#}"))?;

@@ -1,4 +1,4 @@
-//! Tests that a deployer cannot get access to the hosts.
+//! Tests that a deployer cannot gain host access.
 
 use anyhow::Context;
 use jaco_lab::Project;
@@ -6,7 +6,7 @@ use jaco_lab::Project;
 use super::fixture::Fixture;
 use crate::support::cluster::refusal;
 
-/// Settings that reach the host are refused by name. A harmless bind mount is accepted.
+/// Settings that grant host access are rejected with a specific error. A harmless bind mount is accepted.
 pub(crate) fn a_deployer_gets_no_access_to_the_host(fixture: &mut Fixture) -> anyhow::Result<()> {
     let cluster = fixture.cluster();
     let host = cluster.host(1);

@@ -1,4 +1,4 @@
-//! Tests operators outside the cluster, who connect over TLS.
+//! Tests operators who connect over TLS from outside the cluster.
 
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -9,10 +9,10 @@ use jaco_lab::{Lab, Output, announce, eventually, program};
 use super::fixture::{CLUSTER_NAME, CONTEXT_FILE, Fixture};
 use crate::support::cluster::refusal;
 
-/// A revoked token is refused everywhere within this time.
+/// Every node must reject a revoked token within this time.
 const REVOKED: Duration = Duration::from_secs(5);
 
-/// The client on a machine outside the cluster, with a home folder of its own.
+/// A CLI on a machine outside the cluster, with its own home directory.
 struct Outside<'a> {
     lab: &'a Lab,
     home: tempfile::TempDir,
@@ -23,7 +23,7 @@ impl<'a> Outside<'a> {
         Ok(Outside { lab, home: tempfile::tempdir()? })
     }
 
-    /// Runs `jaco` there, and returns the result, also after a failure.
+    /// Runs `jaco` on that machine and returns its output, even if it fails.
     fn jaco(&self, arguments: &[&str]) -> anyhow::Result<Output> {
         let mut command = Command::new("timeout");
         command.arg("60").arg(program("jaco")).args(arguments).stdin(std::process::Stdio::null());
@@ -48,7 +48,7 @@ impl<'a> Outside<'a> {
     }
 }
 
-/// Init writes a context. When it is imported on another machine, every command works there.
+/// `cluster init` writes a context. After it is imported on another machine, every command works there.
 pub(crate) fn a_context_works_from_outside(fixture: &mut Fixture) -> anyhow::Result<()> {
     let lab = &fixture.lab;
     let outside = Outside::new(lab)?;
@@ -83,7 +83,8 @@ pub(crate) fn a_context_works_from_outside(fixture: &mut Fixture) -> anyhow::Res
     Ok(())
 }
 
-/// The first operator's token works on every node. Another operator's token is refused on every node soon after it was revoked.
+/// The first operator's token works on every node. Another operator's token is rejected on every node soon after it is
+/// revoked.
 pub(crate) fn a_revoked_token_is_refused_everywhere(fixture: &mut Fixture) -> anyhow::Result<()> {
     let lab = &fixture.lab;
     let cluster = fixture.cluster();

@@ -1,4 +1,4 @@
-//! Records the acknowledged changes of one deployment, and compares them with the store after a crash.
+//! Records the acknowledged changes to one deployment, and compares them with the cluster state after a crash.
 
 use anyhow::{Context, ensure};
 use jaco_lab::{Project, WEB_IMAGE};
@@ -9,7 +9,7 @@ use crate::support::node::NodeWithoutDocker;
 /// A requested change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Change {
-    /// Applies a manifest with this mark.
+    /// Applies a manifest with this marker.
     Apply(u64),
     /// Deletes the deployment.
     Delete,
@@ -18,22 +18,22 @@ pub(crate) enum Change {
 /// The stored state of the deployment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Stored {
-    /// No such deployment.
+    /// The deployment does not exist.
     Nothing,
-    /// A revision with the manifest of this mark.
+    /// A revision whose manifest has this marker.
     Revision { number: u64, mark: u64 },
 }
 
-/// One deployment, as its writer knows it.
+/// The expected state of one deployment, as tracked by its writer.
 pub(crate) struct Book {
     pub(crate) name: String,
     project: Project,
     last_mark: u64,
-    /// The highest revision number that was ever seen.
+    /// The highest revision number seen so far.
     highest: u64,
-    /// The state that was acknowledged last, or found after a crash.
+    /// The state that was last acknowledged, or found after a crash.
     known: Stored,
-    /// A change without an answer yet.
+    /// The change that is still awaiting a response.
     open: Option<Change>,
     pub(crate) acknowledged: usize,
 }
@@ -49,7 +49,7 @@ impl Book {
         Ok(Book { name, project, last_mark: 0, highest: 0, known: Stored::Nothing, open: None, acknowledged: 0 })
     }
 
-    /// Begins the next change: seven applies, then a delete. Returns the client's arguments.
+    /// Begins the next change, in a cycle of seven applies and one delete. Returns the client's arguments.
     pub(crate) fn begin(&mut self) -> anyhow::Result<Vec<String>> {
         if self.known != Stored::Nothing && self.last_mark % 8 == 7 {
             self.last_mark += 1;
@@ -58,7 +58,7 @@ impl Book {
         }
         self.last_mark += 1;
         let (name, mark) = (&self.name, self.last_mark);
-        // Two routes and two services carry the mark, so that a mixture of two revisions would show.
+        // Two routes and two services carry the marker, so that a mix of two revisions would be detected.
         let route = |domain: &str, service: &str| {
             format!("  - domain: {domain}\n    service: {service}\n    port: 80\n    tls: off\n")
         };
@@ -75,7 +75,7 @@ impl Book {
         Ok(vec!["-o".to_owned(), "json".to_owned(), "apply".to_owned(), self.project.jaco()])
     }
 
-    /// Records that the open change was acknowledged with this answer.
+    /// Records that the pending change was acknowledged with this response.
     pub(crate) fn acknowledge(&mut self, answer: &str) -> anyhow::Result<()> {
         let answer: Value =
             serde_json::from_str(answer).with_context(|| format!("an answer that is no JSON: {answer}"))?;
@@ -92,7 +92,8 @@ impl Book {
         Ok(())
     }
 
-    /// Compares the store with the record. Only the open change may have happened in addition. Then records the state that was found.
+    /// Compares the cluster state with the expected state, and then records what was found. The only allowed difference
+    /// is the pending change.
     pub(crate) fn check(&mut self, node: &NodeWithoutDocker, routes: &Value) -> anyhow::Result<()> {
         let found = self.found(node, routes)?;
         let (known, open) = (self.known, self.open.take());
@@ -113,7 +114,7 @@ impl Book {
         Ok(())
     }
 
-    /// The stored state. All its parts must have the same mark.
+    /// Reads the stored state, and checks that all its parts have the same marker.
     fn found(&self, node: &NodeWithoutDocker, routes: &Value) -> anyhow::Result<Stored> {
         let mut own: Vec<&str> = routes
             .as_array()

@@ -1,4 +1,4 @@
-//! Tests a kill of the daemon during an apply that replaces containers.
+//! Tests killing the daemon during an apply that replaces containers.
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -26,7 +26,7 @@ pub(crate) fn a_kill_during_an_apply_leaves_the_old_or_the_new_revision(
     })
 }
 
-#[allow(clippy::disallowed_methods)] // The random moment of a kill, no waiting for anything.
+#[allow(clippy::disallowed_methods)] // The sleep randomizes the kill time and does not wait for a condition.
 fn one_round(node: &mut Node, project: &Project, moments: &mut Moments, round: u64) -> anyhow::Result<()> {
     let before = value_of(node)?;
     project.write("compose.yml", &web_compose(&round.to_string()))?;
@@ -37,7 +37,8 @@ fn one_round(node: &mut Node, project: &Project, moments: &mut Moments, round: u
         .stderr(Stdio::null())
         .spawn()
         .context("the client")?;
-    // A replacement takes about two seconds. An early kill hits the commit, a later one the replacement of containers.
+    // A replacement takes about two seconds. An early kill interrupts the commit, and a later one the container
+    // replacement.
     let moment = if round.is_multiple_of(2) { moments.below(80) } else { moments.below(2500) };
     std::thread::sleep(Duration::from_millis(moment));
     node.host().jacod().kill9()?;
@@ -76,7 +77,7 @@ fn one_round(node: &mut Node, project: &Project, moments: &mut Moments, round: u
     Ok(())
 }
 
-/// VALUE in the manifest of the active revision.
+/// Returns VALUE from the manifest of the active revision.
 fn value_of(node: &Node) -> anyhow::Result<String> {
     let deployment = node.json(&["get", "deployment", "mid"])?;
     let text = deployment["compose_yaml"].as_str().context("no compose text")?;

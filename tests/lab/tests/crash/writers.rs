@@ -1,4 +1,4 @@
-//! Tests that no acknowledged change is lost when the daemon is killed again and again while clients write.
+//! Tests that no acknowledged change is lost when the daemon is killed repeatedly while clients write.
 
 use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,7 +11,7 @@ use super::Moments;
 use super::book::Book;
 use crate::support::node::{NodeWithoutDocker, daemon_options};
 
-/// Deployments, each with a writer of its own.
+/// The number of deployments, each with its own writer.
 const WRITERS: usize = 3;
 
 pub(crate) fn acknowledged_changes_survive_kills(node: &mut NodeWithoutDocker) -> anyhow::Result<()> {
@@ -30,7 +30,7 @@ pub(crate) fn acknowledged_changes_survive_kills(node: &mut NodeWithoutDocker) -
     Ok(())
 }
 
-#[allow(clippy::disallowed_methods)] // The random moment of a kill, no waiting for anything.
+#[allow(clippy::disallowed_methods)] // The sleep randomizes the kill time and does not wait for a condition.
 fn one_round(node: &NodeWithoutDocker, books: &mut [Book], moments: &mut Moments) -> anyhow::Result<()> {
     let stop = AtomicBool::new(false);
     let uptime = Duration::from_millis(moments.below(250));
@@ -46,7 +46,7 @@ fn one_round(node: &NodeWithoutDocker, books: &mut [Book], moments: &mut Moments
         results.into_iter().collect::<anyhow::Result<()>>()
     });
     written?;
-    // Sometimes the daemon is killed again while it starts.
+    // Sometimes kill the daemon again during its startup.
     for _ in 0..moments.below(3) {
         node.host().spawn_jacod(&daemon_options())?;
         std::thread::sleep(Duration::from_millis(moments.below(120)));
@@ -60,7 +60,8 @@ fn one_round(node: &NodeWithoutDocker, books: &mut [Book], moments: &mut Moments
     Ok(())
 }
 
-/// Changes one deployment until `stop`. A client without an answer by then is killed, and the outcome of its change stays open.
+/// Changes one deployment until `stop` is set. A client that has no response by then is killed, and its change stays
+/// pending.
 fn write(node: &NodeWithoutDocker, book: &mut Book, stop: &AtomicBool) -> anyhow::Result<()> {
     while !stop.load(Ordering::Acquire) {
         let arguments = book.begin()?;
@@ -92,7 +93,7 @@ fn write(node: &NodeWithoutDocker, book: &mut Book, stop: &AtomicBool) -> anyhow
     Ok(())
 }
 
-#[allow(clippy::disallowed_methods)] // The pause between two checks of a process.
+#[allow(clippy::disallowed_methods)] // The poll interval for the client process.
 fn yield_a_little() {
     std::thread::sleep(Duration::from_millis(1));
 }

@@ -1,4 +1,4 @@
-//! Tests that only one lab of a name runs at a time, and that nothing is left of it however it ends.
+//! Tests that only one lab with a given name runs at a time, and that a lab is cleaned up no matter how it stops.
 
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ fn small() -> LabOptions {
     LabOptions { hosts: 2, docker: false, ..LabOptions::default() }
 }
 
-/// The refusal names the running lab, which is not disturbed.
+/// The error names the running lab, which is unaffected.
 pub(crate) fn a_second_lab_is_refused(rig: &mut Rig) -> anyhow::Result<()> {
     let lab = rig.lab()?;
     let error = Lab::start(small()).err().context("two labs at once")?;
@@ -23,7 +23,8 @@ pub(crate) fn a_second_lab_is_refused(rig: &mut Rig) -> anyhow::Result<()> {
     lab.host(1).run(&["true"])?.ok().map(|_| ())
 }
 
-/// The hosts of both labs have the same names and addresses. Freezing one and ending its lab leaves the other alone.
+/// The hosts of both labs have the same names and addresses. Freezing a host and stopping its lab does not affect the
+/// other lab.
 pub(crate) fn labs_with_different_names_run_side_by_side(rig: &mut Rig) -> anyhow::Result<()> {
     let lab = rig.lab()?;
     let other = Lab::start(LabOptions { name: format!("{}-other", lab_name()), ..small() })?;
@@ -35,19 +36,20 @@ pub(crate) fn labs_with_different_names_run_side_by_side(rig: &mut Rig) -> anyho
     lab.host(2).run(&ping)?.ok().map(drop)
 }
 
-/// Starts a lab, prints its folder and its processes, and waits to be killed.
+/// Starts a lab, prints its directory and PIDs, and waits to be killed.
 pub(crate) fn own() -> ExitCode {
     let Ok(lab) = Lab::start(small()) else { return ExitCode::FAILURE };
     let Ok(mut process) = lab.host(1).spawn(&["sleep", "9874"]) else { return ExitCode::FAILURE };
     let Ok(pid) = process.pid() else { return ExitCode::FAILURE };
-    // Standard output is the pipe to the case.
+    // Standard output is a pipe to the test case.
     use std::io::Write;
     let _ = writeln!(std::io::stdout(), "{}\n{pid}\n{}", lab.folder().display(), lab.processes().0);
     let _ = std::io::stdin().read_line(&mut String::new());
     ExitCode::SUCCESS
 }
 
-/// A lab of another process: that process, the lab's folder, and the ids of a program in a host and of the keeper.
+/// A lab owned by another process: the owner, the lab's directory, and the PIDs of a process on a host and of the
+/// keeper.
 struct ForeignLab {
     owner: std::process::Child,
     folder: PathBuf,
@@ -69,7 +71,7 @@ fn start_foreign_lab() -> anyhow::Result<ForeignLab> {
     Ok(ForeignLab { owner, folder, program, keeper })
 }
 
-/// Whether a process runs. Zombies do not, and their parent may be slow to reap them.
+/// Returns whether a process is running. Zombies do not count, because their parent may be slow to reap them.
 fn is_running(pid: i32) -> bool {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     stat.rsplit_once(") ").is_some_and(|(_, rest)| !rest.starts_with(['Z', 'X']))
@@ -84,7 +86,7 @@ fn is_clear(folder: &Path, program: i32) -> Result<(), String> {
     Ok(())
 }
 
-/// The keeper removes the lab. Another start waits for that instead of failing.
+/// The keeper removes the lab. A new lab waits for that cleanup instead of failing.
 pub(crate) fn what_a_killed_owner_leaves_is_removed(rig: &mut Rig) -> anyhow::Result<()> {
     rig.down()?;
     let mut foreign = start_foreign_lab()?;
@@ -97,7 +99,7 @@ pub(crate) fn what_a_killed_owner_leaves_is_removed(rig: &mut Rig) -> anyhow::Re
     ensure!(!is_running(keeper));
     is_clear(&folder, keeper).map_err(anyhow::Error::msg)?;
 
-    // The same without another start.
+    // The cleanup also happens if no new lab starts.
     let mut foreign = start_foreign_lab()?;
     foreign.owner.kill()?;
     foreign.owner.wait()?;
@@ -106,7 +108,7 @@ pub(crate) fn what_a_killed_owner_leaves_is_removed(rig: &mut Rig) -> anyhow::Re
     })
 }
 
-/// When the keeper is killed as well, only the next start can remove the lab.
+/// If the keeper is killed too, only the next start can remove the lab.
 pub(crate) fn what_a_killed_keeper_leaves_is_removed_by_the_next_start(rig: &mut Rig) -> anyhow::Result<()> {
     rig.down()?;
     let mut foreign = start_foreign_lab()?;

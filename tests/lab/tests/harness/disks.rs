@@ -1,4 +1,4 @@
-//! Tests data disks with a limit.
+//! Tests size-limited data disks.
 
 use anyhow::ensure;
 use jaco_lab::{DataDisk, Host, Lab, LabOptions};
@@ -27,7 +27,7 @@ fn lab(rig: &mut Rig, data_disk: DataDisk) -> anyhow::Result<Lab> {
     Lab::start(LabOptions { hosts: 1, docker: false, data_disk, ..LabOptions::default() })
 }
 
-/// ext4 on a loop device.
+/// Uses ext4 on a loop device.
 pub(crate) fn a_disk_fills_up_and_survives_its_host(rig: &mut Rig) -> anyhow::Result<()> {
     let lab = lab(rig, DataDisk::Ext4 { mib: 16 })?;
     let host = lab.host(1);
@@ -39,7 +39,7 @@ pub(crate) fn a_disk_fills_up_and_survives_its_host(rig: &mut Rig) -> anyhow::Re
     lab.down()
 }
 
-/// A tmpfs, which is lost when its host is killed.
+/// Uses a tmpfs, which is lost when its host is killed.
 pub(crate) fn a_memory_disk_fills_up(rig: &mut Rig) -> anyhow::Result<()> {
     let lab = lab(rig, DataDisk::Tmpfs { mib: 16 })?;
     let host = lab.host(1);

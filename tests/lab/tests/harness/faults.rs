@@ -1,4 +1,4 @@
-//! Tests whole hosts that die or hang.
+//! Tests hosts that crash or hang.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -9,7 +9,7 @@ use jaco_lab::{WEB_IMAGE, eventually};
 
 use super::Rig;
 
-/// The kill ends everything in the host, without a packet on the network. Written files are there after a boot.
+/// The kill terminates everything on the host without sending a packet. Written files persist across a boot.
 pub(crate) fn a_killed_host_is_dead_at_once_and_keeps_its_disks(rig: &mut Rig) -> anyhow::Result<()> {
     let lab = rig.lab()?;
     let (host, other) = (lab.host(2), lab.host(1));
@@ -39,7 +39,7 @@ pub(crate) fn a_killed_host_is_dead_at_once_and_keeps_its_disks(rig: &mut Rig) -
     ensure!(host.run(&["cat", "/var/lib/jaco/file", "/etc/jaco/file"])?.ok()? == "kept\nkept\n");
     ensure!(host.run(&["cat", "/run/file"])?.status != 0, "/run survived a boot");
     ensure!(host.docker(&["ps", "--all", "--format", "{{.Names}}"])? == "kept");
-    // The booted host does not know the old connection, so now it is reset.
+    // The rebooted host does not know the old connection, so it resets it.
     let _ = stream.write_all(b"GET / HTTP/1.0\r\n\r\n");
     stream.set_read_timeout(Some(Duration::from_secs(20)))?;
     let error = stream.read(&mut [0]).err().context("an answer on a dead connection")?;
@@ -53,7 +53,8 @@ pub(crate) fn a_killed_host_is_dead_at_once_and_keeps_its_disks(rig: &mut Rig) -
     Ok(())
 }
 
-/// Programs of a frozen host stand still, and go on after a thaw. Meanwhile no program can be started in it, and it can be killed.
+/// The processes of a frozen host are suspended, and resume after a thaw. A frozen host cannot start processes, but can
+/// be killed.
 pub(crate) fn a_frozen_host_stands_still(rig: &mut Rig) -> anyhow::Result<()> {
     let host = rig.lab()?.host(1);
     let count = || host.path("/run/count").and_then(|path| Ok(std::fs::metadata(path)?.len()));

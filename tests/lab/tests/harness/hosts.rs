@@ -1,4 +1,4 @@
-//! Tests that hosts are separate machines, and how commands run in them.
+//! Tests that hosts are isolated like separate machines, and how commands run on them.
 
 use std::time::{Duration, Instant};
 
@@ -27,7 +27,7 @@ pub(crate) fn hosts_are_machines_of_their_own(rig: &mut Rig) -> anyhow::Result<(
     Ok(())
 }
 
-/// Exit codes are passed on, and a command that hangs is killed with all its processes.
+/// Exit codes are propagated, and a command that hangs is killed along with all its processes.
 pub(crate) fn a_command_has_a_deadline_and_an_exit_code(rig: &mut Rig) -> anyhow::Result<()> {
     let host = rig.lab()?.host(1);
     let output = host.run(&["sh", "-c", "echo out; echo err >&2; exit 7"])?;
@@ -51,7 +51,7 @@ pub(crate) fn a_command_has_a_deadline_and_an_exit_code(rig: &mut Rig) -> anyhow
     Ok(())
 }
 
-/// A client that had port 7000 by chance would keep `jacod` from starting on its host.
+/// A client that happened to get port 7000 would prevent `jacod` from starting on its host.
 pub(crate) fn no_client_gets_the_port_of_a_server(rig: &mut Rig) -> anyhow::Result<()> {
     let range = rig.lab()?.host(1).run(&["cat", "/proc/sys/net/ipv4/ip_local_port_range"])?.ok()?;
     let lowest: u16 = range.split_whitespace().next().unwrap_or_default().parse()?;

@@ -1,4 +1,4 @@
-//! Tests the faults of the network with sockets.
+//! Tests the network faults, using real sockets.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
@@ -12,13 +12,13 @@ use super::Rig;
 const SHORT: Duration = Duration::from_millis(400);
 const LONG: Duration = Duration::from_secs(15);
 
-/// Starts an echo server in one host, and connects to it from another.
+/// Starts an echo server on one host, and connects to it from another.
 fn echo(server: &Host, client: &Host) -> anyhow::Result<TcpStream> {
     let listener = server.inside(|| TcpListener::bind((server.address(), 0)))??;
     let address = listener.local_addr()?;
     let stream = client.inside(|| TcpStream::connect_timeout(&address, LONG))??;
     let (mut accepted, _) = listener.accept()?;
-    // Ends with its connection.
+    // The thread exits when the connection closes.
     std::thread::spawn(move || {
         let mut byte = [0];
         while accepted.read_exact(&mut byte).and_then(|()| accepted.write_all(&byte)).is_ok() {}
@@ -34,7 +34,7 @@ fn receive(stream: &mut TcpStream, deadline: Duration) -> std::io::Result<u8> {
     Ok(byte[0])
 }
 
-/// While it is cut, a connection neither breaks nor carries anything. Afterwards nothing is lost.
+/// While the link is cut, a connection stays open but carries no data. No data is lost afterward.
 pub(crate) fn a_cut_stalls_connections_and_healing_lets_them_go_on(rig: &mut Rig) -> anyhow::Result<()> {
     let lab = rig.lab()?;
     let mut stream = echo(lab.host(1), lab.host(2))?;
@@ -87,7 +87,7 @@ pub(crate) fn a_cut_one_way_leaves_the_way_back(rig: &mut Rig) -> anyhow::Result
     Ok(())
 }
 
-/// An isolated host has no connection with other hosts or the switch, in both directions.
+/// An isolated host cannot exchange traffic with other hosts or with the switch, in either direction.
 pub(crate) fn an_isolated_host_reaches_nobody(rig: &mut Rig) -> anyhow::Result<()> {
     let lab = rig.lab()?;
     let server = lab.host(1).inside(|| TcpListener::bind((lab.host(1).address(), 0)))??;
@@ -101,7 +101,8 @@ pub(crate) fn an_isolated_host_reaches_nobody(rig: &mut Rig) -> anyhow::Result<(
     lab.network().inside(connect)?.context("the switch's client reaches the host again")
 }
 
-/// About half of the datagrams arrive. The allowed range is ten standard deviations to each side, so chance does not fail the test.
+/// About half of the datagrams arrive. The accepted range is ten standard deviations on each side, so the test does not
+/// fail by chance.
 pub(crate) fn loss_drops_some_frames_and_not_all(rig: &mut Rig) -> anyhow::Result<()> {
     let lab = rig.lab()?;
     lab.network().loss(lab.host(1), 10)?;

@@ -1,4 +1,4 @@
-//! Tests engines and daemons in hosts, on their default paths.
+//! Tests Docker and `jacod` on lab hosts, with their default paths.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use jaco_lab::{Capability, JacodOptions, WEB_IMAGE, eventually, need};
 
 use super::Rig;
 
-/// Two engines do not see each other's containers.
+/// Two Docker daemons do not see each other's containers.
 pub(crate) fn two_engines_run_containers_of_the_same_name(rig: &mut Rig) -> anyhow::Result<()> {
     let lab = rig.lab()?;
     lab.build_web_image()?;
@@ -31,7 +31,7 @@ pub(crate) fn two_engines_run_containers_of_the_same_name(rig: &mut Rig) -> anyh
     Ok(())
 }
 
-/// An image is copied from one engine to the other as a file.
+/// An image is copied from one Docker daemon to the other as a file.
 pub(crate) fn an_image_is_loaded_from_a_file(rig: &mut Rig) -> anyhow::Result<()> {
     let lab = rig.lab()?;
     let (one, two) = (lab.host(1), lab.host(2));
@@ -43,7 +43,7 @@ pub(crate) fn an_image_is_loaded_from_a_file(rig: &mut Rig) -> anyhow::Result<()
     Ok(())
 }
 
-/// Only the engine ends; its host goes on.
+/// Only Docker stops; its host keeps running.
 pub(crate) fn an_engine_is_stopped_killed_and_started_again(rig: &mut Rig) -> anyhow::Result<()> {
     let host = rig.lab()?.host(1);
     for kill in [false, true] {
@@ -60,7 +60,8 @@ pub(crate) fn an_engine_is_stopped_killed_and_started_again(rig: &mut Rig) -> an
     Ok(())
 }
 
-/// Two clusters of one node each run side by side with default settings. The daemon can be paused, killed, restarted and stopped.
+/// Two single-node clusters run side by side with default settings. The daemon can be paused, killed, restarted and
+/// stopped.
 pub(crate) fn jacod_runs_on_default_paths_in_each_host(rig: &mut Rig) -> anyhow::Result<()> {
     let lab = rig.lab()?;
     lab.each(|host| {
@@ -94,7 +95,7 @@ pub(crate) fn jacod_runs_on_default_paths_in_each_host(rig: &mut Rig) -> anyhow:
     Ok(())
 }
 
-/// The daemon is not root and has only the rights of its unit, as on the machines of users.
+/// The daemon does not run as root and has only the privileges of its unit, as in production.
 pub(crate) fn jacod_has_the_rights_of_its_unit(rig: &mut Rig) -> anyhow::Result<()> {
     let host = rig.lab()?.host(1);
     let daemon = host.start_jacod(&JacodOptions::default())?;
@@ -125,7 +126,7 @@ pub(crate) fn jacod_has_the_rights_of_its_unit(rig: &mut Rig) -> anyhow::Result<
     daemon.stop().map(|_| ())
 }
 
-/// Only the daemon sees the shifted clock, as the times in its log show.
+/// Only the daemon sees the shifted clock, as the timestamps in its log show.
 pub(crate) fn a_shifted_clock_is_one_daemons_own(rig: &mut Rig) -> anyhow::Result<()> {
     let host = rig.lab()?.host(1);
     if let Err(skipped) = need(&[Capability::Faketime]) {
@@ -134,7 +135,7 @@ pub(crate) fn a_shifted_clock_is_one_daemons_own(rig: &mut Rig) -> anyhow::Resul
         return Err(skipped);
     }
     let daemon = host.start_jacod(&JacodOptions::default().with_own_clock())?;
-    // Ten years, as no other time in the log has that year.
+    // Shift by ten years, so that no other timestamp in the log has that year.
     host.shift_clock(10 * 365 * 24 * 3600)?;
     let year: i32 = host.run(&["date", "+%Y"])?.ok()?.trim().parse()?;
     let wanted = [format!("{}-", year + 9), format!("{}-", year + 10)];

@@ -1,4 +1,4 @@
-//! Tests the options of routes, held requests and the ports 80 and 443, from the manifest to the client.
+//! Tests route options, held requests, and ports 80 and 443, from the manifest to the client.
 
 use anyhow::ensure;
 use jaco_lab::Traffic;
@@ -46,7 +46,7 @@ pub(crate) fn a_protected_route_survives_a_new_data_key_and_a_restart_without_ma
     is_protected()
 }
 
-/// The volume makes the replacement stop-first, and the program listens only after a second.
+/// The volume makes the update stop-first, and the server only starts listening after a second.
 pub(crate) fn the_only_replica_is_replaced_without_a_failed_request(fixture: &mut Fixture) -> anyhow::Result<()> {
     for place in ["host1", "host2"] {
         let domain = format!("{place}.test");

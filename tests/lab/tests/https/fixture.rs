@@ -1,7 +1,7 @@
 //! Forms the cluster that all cases share, and runs Pebble as its CA.
 //!
-//! Pebble keeps its defaults: it refuses 5 % of the nonces, and validates three times. For it every name has one address, whose
-//! connections go to the nodes in turn.
+//! Pebble keeps its defaults: it rejects 5 % of the nonces, and validates three times. For Pebble, every name resolves
+//! to one address, whose connections are distributed round-robin across the nodes.
 
 use anyhow::{Context, ensure};
 use jaco_lab::{Capability, Host, JacodOptions, Lab, LabOptions, Process, Project, Shared, need};
@@ -59,7 +59,7 @@ impl Shared for Fixture {
         let mut fixture = Fixture { ca: None, _dns: dns, lab };
         fixture.clear()?;
         fixture.deploy("shop", "domain: shop.test")?;
-        // Any case may be the first, and none expects an order in progress.
+        // Any case may run first, and none expects an order to be in progress.
         fixture.serve(&NODES, "shop.test")?;
         Ok(fixture)
     }
@@ -67,7 +67,7 @@ impl Shared for Fixture {
     fn evidence(&self) -> String {
         let of_node = |host: &Host| {
             let log = host.jacod().logs();
-            // Failed handshakes push these lines out of the tail.
+            // Failed handshakes push these lines out of the log tail.
             let issuer = Vec::from_iter(log.lines().filter(|line| line.contains("jaco_certificates"))).join("\n");
             format!("{}\nIts issuer logged:\n{issuer}\n", host.jacod().log_tail(8))
         };
@@ -103,12 +103,12 @@ impl Fixture {
         self.lab.host(1).jaco_json(arguments)
     }
 
-    /// Runs a script on the host of the CA and the clients.
+    /// Runs a script on the host that runs the CA and the clients.
     pub(crate) fn outside(&self, script: &str) -> anyhow::Result<String> {
         shell(self.lab.host(4), script)
     }
 
-    /// Each start makes a new root, which the clients then trust as well.
+    /// Starts the CA. Each start creates a new root certificate, which is added to those that the clients trust.
     pub(crate) fn start_ca(&mut self) -> anyhow::Result<()> {
         let command = "env -i PEBBLE_VA_NOSLEEP=1 /usr/bin/pebble -config /run/pebble.json -dnsserver 127.0.0.1:8053";
         self.ca = Some(self.lab.host(4).spawn(&Vec::from_iter(command.split(' ')))?);
@@ -117,12 +117,12 @@ impl Fixture {
         })
     }
 
-    /// How often the CA's log has this text.
+    /// Returns how often this text occurs in the CA's log.
     pub(crate) fn logged(&self, text: &str) -> usize {
         self.ca.as_ref().map_or(0, |ca| ca.output().matches(text).count())
     }
 
-    /// Leads the CA's connections to these hosts in turn. Without any they hang.
+    /// Distributes the CA's connections round-robin across these hosts. If the list is empty, the connections hang.
     pub(crate) fn rotate(&self, hosts: &[usize]) -> anyhow::Result<()> {
         let turns: Vec<_> = hosts
             .iter()
@@ -137,7 +137,7 @@ impl Fixture {
         self.outside(&format!("nft '{chain}; add rule ca out ip daddr {SHARED_ADDRESS} {verdict}'")).map(drop)
     }
 
-    /// A project of one web server, whose route has these keys.
+    /// Returns a project with one web server, whose route has these keys.
     pub(crate) fn site(name: &str, keys: &str) -> anyhow::Result<Project> {
         project(
             name,
@@ -150,7 +150,7 @@ impl Fixture {
         apply(self.lab.host(1), &Fixture::site(name, keys)?).map(drop)
     }
 
-    /// Waits until curl, sent to this host, prints the text.
+    /// Waits until a curl request to this host prints `text`.
     pub(crate) fn answers(&self, host: &Host, arguments: &str, text: &str) -> anyhow::Result<()> {
         within(60, arguments, || {
             let answer = self.outside(&format!(
@@ -162,7 +162,7 @@ impl Fixture {
         })
     }
 
-    /// Waits until the certificate of a domain has this result in `status`, and returns it.
+    /// Waits until `jaco status` shows this result for a domain's certificate, and returns the certificate's entry.
     pub(crate) fn result(&self, host: &Host, domain: &str, result: &str) -> anyhow::Result<Value> {
         within(60, result, || {
             let all = host.jaco_json(&["status"])?["certs"].take();
@@ -175,7 +175,7 @@ impl Fixture {
         })
     }
 
-    /// The output of `openssl s_client` with these further arguments.
+    /// Returns the output of `openssl s_client` with these extra arguments.
     pub(crate) fn handshake(&self, host: &Host, domain: &str, more: &str) -> anyhow::Result<String> {
         self.outside(&format!(
             r"printf 'GET / HTTP/1.0\r\n\r\n' | openssl s_client -ign_eof -connect {}:443 -servername {domain} {more}",
@@ -183,7 +183,7 @@ impl Fixture {
         ))
     }
 
-    /// Checks that these hosts serve the domain with one trusted certificate.
+    /// Checks that these hosts all serve the domain with the same trusted certificate.
     pub(crate) fn serve(&self, hosts: &[usize], domain: &str) -> anyhow::Result<()> {
         let mut serials = Vec::new();
         for host in self.cluster().hosts(hosts) {

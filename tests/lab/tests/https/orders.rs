@@ -1,4 +1,4 @@
-//! Tests that the cluster gets one certificate for each domain, whatever happens to its nodes and to the CA.
+//! Tests that the cluster obtains exactly one certificate per domain, despite failures of its nodes and of the CA.
 
 use anyhow::{Context, ensure};
 
@@ -39,7 +39,8 @@ pub(crate) fn the_next_leader_finishes_the_order_of_a_killed_one(fixture: &mut F
     fixture.rotate(&[])?;
     fixture.jaco(&["apply", &Fixture::site("killed", "domain: killed.test")?.jaco()])?;
     within(30, "the CA validates", || (fixture.logged("http://killed.test") > 0).then_some(()).context("not yet"))?;
-    // The next leader reads the pending challenge, and waits for the silent node. The CA finishes its validation meanwhile.
+    // The next leader reads the pending challenge, and waits for the unresponsive node. Meanwhile, the CA finishes its
+    // validation.
     let (reads, validations) = (fixture.logged(AUTHORIZATION_READ), fixture.logged(VALIDATED));
     fixture.lab.host(leader).jacod().pause()?;
     let logs_more =

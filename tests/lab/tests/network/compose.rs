@@ -1,4 +1,4 @@
-//! Tests the kinds of networks that a compose file can ask for.
+//! Tests the kinds of networks that a compose file can declare.
 
 use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
@@ -48,7 +48,7 @@ networks: {default: {ipam: {config: [{subnet: 172.28.0.0/24, gateway: 172.28.0.2
         web.fetch("db")?;
     }
     super::matrix::by_address(fixture, None)?;
-    // The first is the subnet above, the second that of docker0.
+    // The first prefix is the subnet above, and the second is the subnet of docker0.
     for taken in ["172.28.", "172.17."] {
         refused(
             fixture.host(1),
@@ -75,7 +75,7 @@ services:
     sides.iter().try_for_each(|side| side.fetch("127.0.0.1").and(side.fetch("host3.web")).map(drop))
 }
 
-/// Each container is in five networks. `make soak` has 200 scopes.
+/// Each container is attached to five networks. `make soak` creates 200 networks.
 pub(crate) fn many_scopes_come_and_go_beside_a_busy_one(fixture: &mut Fixture) -> anyhow::Result<()> {
     let scopes = repeats(30, 200);
     let [client, server] = fixture.named(["blog-web-host1", "blog-web-host2"])?;

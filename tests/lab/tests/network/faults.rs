@@ -1,4 +1,4 @@
-//! Breaks daemons, rules, cables, engines and hosts, and checks the matrix afterwards.
+//! Breaks daemons, firewall rules, links, Docker and hosts, and then checks the connectivity matrix.
 
 use std::net::{Ipv4Addr, UdpSocket};
 use std::time::{Duration, Instant};
@@ -12,7 +12,7 @@ use super::{matrix, names};
 use crate::support::cluster::{cluster_status, condition_becomes, options};
 use crate::support::hosts::{engine_version, has_newest_engine, shell, upgrade_engine, within};
 
-/// Names, ids and addresses of the cluster's containers.
+/// Returns the names, IDs and addresses of the cluster's containers.
 fn identities(fixture: &Fixture) -> anyhow::Result<Vec<(String, String, Ipv4Addr)>> {
     let ours = fixture.containers()?.into_iter().filter(|container| container.service.is_some());
     Ok(ours.map(|container| (container.name.clone(), container.id.clone(), container.address())).collect())
@@ -24,7 +24,7 @@ pub(crate) fn the_hosts_have_the_oldest_and_the_newest_engine(fixture: &mut Fixt
     }
     let version = engine_version(fixture.host(2))?;
     let major: u32 = version.split('.').next().unwrap_or_default().parse()?;
-    // This version began to drop traffic between bridges.
+    // This version started to drop traffic between bridges.
     ensure!(major >= 28, "host2 has engine {version}");
     let oldest = engine_version(fixture.host(1))?;
     if !oldest.starts_with("20.10.") {
@@ -44,7 +44,8 @@ pub(crate) fn a_stopped_daemon_leaves_its_containers_isolated(fixture: &mut Fixt
     matrix::holds(fixture)
 }
 
-/// The pause is printed but not limited here: these programs are not optimised. `make bench` holds it against its bar.
+/// The interruption is printed but has no limit here, because these binaries are not optimized. `make bench` checks it
+/// against its target.
 pub(crate) fn a_restart_of_the_daemon_breaks_no_connection(fixture: &mut Fixture) -> anyhow::Result<()> {
     let [from, to] = fixture.named(["shop-web-host1", "shop-web-host2"])?;
     let mut connection = connect(&from, &to)?;
@@ -63,7 +64,7 @@ pub(crate) fn a_restart_of_the_daemon_breaks_no_connection(fixture: &mut Fixture
     matrix::holds(fixture)
 }
 
-/// Leaves what a race leaves: a container that was made for the subnet which its network had a moment before.
+/// Reproduces the result of a race: a container that was created for the subnet that its network had just before.
 pub(crate) fn a_container_with_an_address_of_an_earlier_subnet_starts(fixture: &mut Fixture) -> anyhow::Result<()> {
     let script = r#"
         network=jaco_blog__default container=blog-web-$(hostname)
@@ -76,7 +77,7 @@ pub(crate) fn a_container_with_an_address_of_an_earlier_subnet_starts(fixture: &
         docker network rm $network
         curl -fsS --unix-socket /var/run/docker.sock --json @/run/network.json http://engine/networks/create
         if docker start $container; then exit 1; fi"#;
-    // These have the oldest and the newest engine.
+    // These hosts run the oldest and the newest Docker version.
     for host in [1, 2].map(|number| fixture.host(number)) {
         host.jacod().stop()?;
         shell(host, script)?;
@@ -111,12 +112,12 @@ pub(crate) fn rules_and_device_come_back_when_they_are_deleted(fixture: &mut Fix
 
 pub(crate) fn a_node_without_its_table_starts_nothing_and_recovers(fixture: &mut Fixture) -> anyhow::Result<()> {
     let host = fixture.host(2);
-    // No other program can change a table while its owner runs.
+    // No other process can change a table while its owner is running.
     let script = "(echo 'delete table inet jaco; add table inet jaco { flags owner; }'; \
          until [ -e /run/free ]; do sleep 0.1; done) | nft -i";
     let _owner = host.spawn(&["sh", "-c", script])?;
     let held = condition_becomes(fixture.host(1), 2, "isolation", true).and_then(|_| {
-        // Each node answers from its own copy of the store, and this one may be behind the first.
+        // Each node responds from its own copy of the cluster state, and this node may lag behind host 1.
         within(15, "the node shows its state", || {
             let status = cluster_status(host)?;
             ensure!(status.to_string().contains("isolation_unavailable"), "{status}");
@@ -133,11 +134,11 @@ pub(crate) fn a_node_without_its_table_starts_nothing_and_recovers(fixture: &mut
     held.and_then(|()| matrix::holds(fixture))
 }
 
-/// The other node replaces its subnets, while their containers keep running.
+/// The other node replaces its subnets while their containers keep running.
 pub(crate) fn a_route_of_one_host_takes_its_addresses_out_of_use(fixture: &mut Fixture) -> anyhow::Result<()> {
     let ids = || anyhow::Ok(identities(fixture)?.into_iter().map(|(_, id, _)| id).collect::<Vec<_>>());
     let before = ids()?;
-    // A container that was attached by hand must not block the replacement.
+    // A manually attached container must not block the replacement.
     let [web] = fixture.named(["shop-web-host1"])?;
     let network = web.addresses.keys().next().context("no network")?;
     web.host.docker(&["run", "--detach", "--name", "guest", "--network", network, jaco_lab::WEB_IMAGE])?;
@@ -203,7 +204,7 @@ pub(crate) fn engines_restart_and_are_upgraded(fixture: &mut Fixture) -> anyhow:
     Ok(())
 }
 
-/// At first another program has the resolver's port, and then the mesh's.
+/// Another process first occupies the DNS port, and then the mesh port.
 pub(crate) fn a_host_reboots(fixture: &mut Fixture) -> anyhow::Result<()> {
     let host = fixture.host(2);
     host.kill()?;
@@ -224,7 +225,8 @@ pub(crate) fn a_host_reboots(fixture: &mut Fixture) -> anyhow::Result<()> {
     matrix::holds(fixture)
 }
 
-/// Host 3 gets the same policy by hand: with iptables-legacy, ufw needs modules that not every test machine has.
+/// Host 3 gets the same policy manually, because with iptables-legacy, ufw needs kernel modules that some test machines
+/// lack.
 pub(crate) fn ufw_is_switched_on(fixture: &mut Fixture) -> anyhow::Result<()> {
     let ufw = "sed -i 's/^IPV6=.*/IPV6=no/; /^IPT_SYSCTL/d' /etc/default/ufw; ufw logging off
         ufw allow 7000:7001/tcp; ufw allow 51820/udp; ufw --force enable";

@@ -1,4 +1,4 @@
-//! Forms the cluster that all cases share, and finds its containers by asking the engines.
+//! Forms the cluster that all cases share, and finds its containers by querying Docker on each host.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -11,7 +11,8 @@ use crate::support::cluster::{Cluster, cluster_status, join, nodes, options, ref
 use crate::support::hosts::{project, shell, upgrade_engine, within};
 use crate::support::workload::apply;
 
-/// Every service has a replica on each host. The internal network is first by name, so the engine would give it the default route.
+/// Every service has a replica on each host. The internal network sorts first by name, so Docker would give it the
+/// default route.
 const SHOP: &str = "
 services:
   web: {$, deploy: {mode: global}, networks: [front]}
@@ -31,9 +32,9 @@ pub(crate) struct Container<'a> {
     pub(crate) host: &'a Host,
     pub(crate) id: String,
     pub(crate) name: String,
-    /// `<service>.<deployment>`; `None` for a container that is not the cluster's.
+    /// `<service>.<deployment>`, or `None` if the cluster does not manage the container.
     pub(crate) service: Option<String>,
-    /// By the engine's names of its networks.
+    /// The container's addresses, keyed by Docker network name.
     pub(crate) addresses: BTreeMap<String, Ipv4Addr>,
     pub(crate) resolv_conf: String,
     namespace: String,
@@ -44,12 +45,13 @@ impl Container<'_> {
         self.host.inside_container(&self.namespace, work)?.with_context(|| format!("in {}", self.name))
     }
 
-    /// Its address in the last of its networks by name, which in these tests has the default route.
+    /// Returns the container's address in the network that sorts last by name, which has the default route in these
+    /// tests.
     pub(crate) fn address(&self) -> Ipv4Addr {
         self.addresses.values().last().copied().unwrap_or(Ipv4Addr::UNSPECIFIED)
     }
 
-    /// Fetches a page with the container's own resolver library.
+    /// Fetches a page, using the container's own resolver library.
     pub(crate) fn fetch(&self, name: &str) -> anyhow::Result<String> {
         self.host.docker(&[
             "exec",
@@ -101,7 +103,8 @@ impl Fixture {
         self.host(3).start_docker()?;
         self.lab.each(|host| {
             host.docker(&["run", "--detach", "--restart", "always", "--name", "stranger", WEB_IMAGE])?;
-            // An engine does this when it has switched forwarding on. Host 1 stays open, so that only our table protects it.
+            // Docker sets this policy when it enables forwarding. Host 1 stays open, so that only JACO's table protects
+            // it.
             if host.number() > 1 {
                 shell(host, "iptables --wait -P FORWARD DROP")?;
             }
@@ -130,7 +133,7 @@ impl Fixture {
         apply(self.host(1), &project(name, jaco, compose)?).map(drop)
     }
 
-    /// Waits until all nodes are ready, and the replicas of the shared deployments run.
+    /// Waits until all nodes are ready and the replicas of the shared deployments are running.
     pub(crate) fn settled(&self) -> anyhow::Result<()> {
         within(60, "the cluster is whole", || {
             let cluster = cluster_status(self.host(1))?;

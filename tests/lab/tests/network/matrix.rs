@@ -1,7 +1,7 @@
-//! Tries every pair of sender and address with TCP, UDP and ICMP.
+//! Probes every pair of sender and address with TCP, UDP and ICMP.
 //!
-//! Senders are the containers of the cluster and of docker0, the hosts, and a neighbour in the LAN with static routes. UDP and ICMP are
-//! counted where they arrive, so that a leak in one direction shows too.
+//! The senders are the cluster's containers, the containers on docker0, the hosts, and a LAN neighbor with static
+//! routes. UDP and ICMP packets are counted at the receiver, so that a one-way leak is detected too.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -19,7 +19,7 @@ use crate::support::hosts::{shell, within};
 
 const PORT: u16 = 7777;
 const TRANSPORTS: [&str; 3] = ["TCP", "UDP", "ICMP"];
-/// Forbidden packets get at least the first time to arrive, and allowed ones at most the second.
+/// The minimum time to wait for forbidden packets, and the maximum time to wait for allowed ones.
 const WAIT: (Duration, Duration) = (Duration::from_millis(200), Duration::from_millis(1500));
 
 #[derive(Clone, Copy)]
@@ -61,7 +61,8 @@ impl Place<'_> {
     }
 }
 
-/// Whether a packet must arrive; `None` where nothing is promised. `cut_off` is a host without its mesh.
+/// Returns whether a packet must arrive, or `None` if there is no guarantee either way. `partitioned` is a host whose
+/// mesh is down.
 fn expected(from: Place<'_>, to: &Target<'_>, cut_off: Option<usize>) -> Option<bool> {
     let is_near = from.host() == to.place.host();
     let has_way = is_near || ![from.host(), to.place.host()].contains(&cut_off);
@@ -73,22 +74,23 @@ fn expected(from: Place<'_>, to: &Target<'_>, cut_off: Option<usize>) -> Option<
     }
 }
 
-/// Whether a container's own rules lead an address elsewhere. It may hold the address of a replica that is gone, whose subnet another
-/// scope has got. Its packets then reach the successor, which is a target of the matrix by its own address.
+/// Returns whether a container's own rules redirect an address. The container may still hold the address of a removed
+/// replica whose subnet now belongs to another network. Its packets then reach the replacement, which the matrix probes
+/// under its own address.
 fn is_redirected(from: Place<'_>, address: Ipv4Addr) -> bool {
     let Place::Container(container) = from else { return false };
     let listed = container.inside(|| Command::new("nft").args(["list", "chain", "inet", "jaco", "output"]).output());
     listed.is_ok_and(|listed| String::from_utf8_lossy(&listed.stdout).contains(&format!("daddr {address} dnat ")))
 }
 
-/// The sockets of one place.
+/// The sockets of one endpoint.
 struct Sockets {
     _listener: TcpListener,
-    /// UDP and ICMP.
+    /// The UDP and ICMP sockets.
     datagrams: [UdpSocket; 2],
-    /// Sends UDP from another port, so that no packet counts as the answer to an allowed one.
+    /// Sends UDP from a different port, so that no packet counts as the reply to an allowed one.
     sender: UdpSocket,
-    /// One for each target.
+    /// One socket per target.
     connections: Vec<Socket>,
 }
 
@@ -108,16 +110,16 @@ impl Sockets {
         })
     }
 
-    /// An error, such as a missing route, means that nothing arrives.
+    /// Sends one probe per transport. An error, such as a missing route, just means that nothing arrives.
     fn send(&self, from: usize, to: usize, address: Ipv4Addr) {
         let address = SocketAddr::from((address, PORT));
         let _ = self.connections[to].connect(&address.into());
-        // An echo request whose identifier names the pair.
+        // An ICMP echo request whose identifier encodes the pair.
         let packet = [8, 0, !(8 + from as u8), !(to as u8), from as u8, to as u8, 0, 0];
         [&self.sender, &self.datagrams[1]].iter().for_each(|socket| drop(socket.send_to(&packet, address)));
     }
 
-    /// Adds sender, target and transport of everything that has arrived.
+    /// Records the sender, target and transport of every packet that has arrived.
     fn collect(&self, own: usize, arrived: &mut BTreeSet<(usize, usize, usize)>) {
         let connected = self.connections.iter().enumerate().filter(|(_, socket)| socket.peer_addr().is_ok());
         arrived.extend(connected.map(|(to, _)| (own, to, 0)));
@@ -153,7 +155,8 @@ fn targets<'a>(fixture: &Fixture, containers: &'a [Container<'a>]) -> anyhow::Re
     Ok(targets)
 }
 
-/// Tries all pairs once. Returns the number of checks, the packets that have arrived though forbidden, and the missing ones.
+/// Probes all pairs once. Returns the number of checks, the forbidden packets that arrived, and the allowed packets
+/// that did not.
 fn try_all(fixture: &Fixture, cut_off: Option<usize>) -> anyhow::Result<(usize, Vec<String>, Vec<String>)> {
     let containers = fixture.containers()?;
     let targets = targets(fixture, &containers)?;
@@ -191,7 +194,7 @@ fn try_all(fixture: &Fixture, cut_off: Option<usize>) -> anyhow::Result<(usize, 
     Ok((checks, leaks.take(12).map(describe).collect(), allowed.difference(&arrived).take(12).map(describe).collect()))
 }
 
-/// Waits until every allowed packet arrives. A forbidden one fails the test at once.
+/// Waits until every allowed packet arrives. A forbidden packet fails the test immediately.
 pub(crate) fn by_address(fixture: &Fixture, cut_off: Option<usize>) -> anyhow::Result<usize> {
     let (checks, leaks) = within(10, "all allowed packets arrive", || {
         let (checks, leaks, missing) = try_all(fixture, cut_off)?;
@@ -202,7 +205,7 @@ pub(crate) fn by_address(fixture: &Fixture, cut_off: Option<usize>) -> anyhow::R
     Ok(checks)
 }
 
-/// The whole matrix, by address and by name.
+/// Checks the whole matrix, by address and by DNS name.
 pub(crate) fn holds(fixture: &Fixture) -> anyhow::Result<()> {
     fixture.settled()?;
     by_address(fixture, None)?;

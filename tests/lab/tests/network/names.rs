@@ -1,4 +1,4 @@
-//! Asks the resolver from inside containers.
+//! Tests DNS resolution from inside containers.
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, UdpSocket};
@@ -11,7 +11,7 @@ use hickory_proto::rr::{RData, Record, RecordType};
 
 use super::fixture::{Container, Fixture};
 
-/// The code and the addresses with which the server in the container's `resolv.conf` answers.
+/// Queries the server in the container's `resolv.conf`, and returns the response code and the addresses.
 pub(crate) fn look_up(container: &Container<'_>, name: &str) -> anyhow::Result<(ResponseCode, Vec<Ipv4Addr>)> {
     let file = std::fs::read_to_string(container.host.path(&container.resolv_conf)?)?;
     let server: Ipv4Addr = file.split_whitespace().nth(1).context("no nameserver")?.parse()?;
@@ -28,7 +28,8 @@ pub(crate) fn look_up(container: &Container<'_>, name: &str) -> anyhow::Result<(
     ))
 }
 
-/// Each of these containers resolves each service to exactly those of them with which it shares a network, the one on its own host first.
+/// Checks that each container resolves each service to exactly those of `containers` that share a network with it, with
+/// the replica on its own host first.
 pub(crate) fn are_right(containers: &[Container<'_>]) -> anyhow::Result<()> {
     let services: BTreeSet<&String> = containers.iter().filter_map(|container| container.service.as_ref()).collect();
     for (asker, service) in containers
@@ -51,7 +52,7 @@ pub(crate) fn are_right(containers: &[Container<'_>]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The switch stands for the internet, and for the upstream in the hosts' `resolv.conf`.
+/// The switch stands in for the internet, and for the upstream DNS server in the hosts' `resolv.conf`.
 pub(crate) fn outside_names_are_forwarded_except_from_internal_networks(fixture: &mut Fixture) -> anyhow::Result<()> {
     let outside = fixture.lab.network().address();
     let upstream = fixture.lab.network().inside(|| UdpSocket::bind((outside, 53)))??;

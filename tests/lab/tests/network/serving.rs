@@ -10,7 +10,7 @@ use super::fixture::{Container, Fixture};
 use crate::support::hosts::within;
 use crate::support::workload::answers;
 
-/// The `routes` of a jaco.yaml for one service.
+/// Returns the `routes` section of a jaco.yaml for one service.
 pub(crate) fn route(deployment: &str, service: &str) -> String {
     format!("routes: [{{domain: {deployment}.test, service: {service}, port: 8080, tls: off}}]\n")
 }
@@ -19,7 +19,8 @@ pub(crate) fn all_answer(fixture: &Fixture, deployment: &str) -> anyhow::Result<
     fixture.lab.each(|host| answers(&fixture.lab, host, deployment, Duration::from_secs(5)))
 }
 
-/// Sends a datagram to port 9001 of a host, and answers it from port 7 of a container. Returns the source that the container saw.
+/// Sends a datagram to port 9001 of a host, and replies from port 7 of a container. Returns the source address that the
+/// container saw.
 fn udp_exchange(client: &UdpSocket, host: &Host, container: &Container<'_>) -> anyhow::Result<IpAddr> {
     udp_exchange_at(client, host.address().into(), container)
 }
@@ -36,7 +37,7 @@ fn udp_exchange_at(client: &UdpSocket, address: IpAddr, container: &Container<'_
     })
 }
 
-/// An ordinary project, in which one port is taken on host 3.
+/// Deploys a typical project, one of whose ports is already in use on host 3.
 pub(crate) fn every_node_serves_routes_and_ports(fixture: &mut Fixture) -> anyhow::Result<()> {
     let _taken = fixture.host(3).inside(|| TcpListener::bind("0.0.0.0:9000"))??;
     let compose = "
@@ -66,7 +67,7 @@ volumes: {data: {}}";
     Ok(())
 }
 
-/// Host 2 is the client. Host 1 has two addresses, so that an answer over UDP can come from the wrong one.
+/// Host 2 is the client. Host 1 has two addresses, so a UDP reply could come from the wrong one.
 pub(crate) fn a_new_cluster_serves_routes_and_ports_over_ipv6(fixture: &mut Fixture) -> anyhow::Result<()> {
     let compose = "services: {web: {$, ports: ['9000:8080', '9001:7/udp']}}";
     fixture.deploy("six", &route("six", "web"), compose)?;
@@ -88,14 +89,14 @@ pub(crate) fn a_new_cluster_serves_routes_and_ports_over_ipv6(fixture: &mut Fixt
             ensure!(client.inside(|| get((address, port).into(), "six.test", "/"))??.status == 200, "port {port}");
         }
         let socket = client.inside(|| UdpSocket::bind("[::]:0"))??;
-        // A connected socket takes no datagram from another address.
+        // A connected socket accepts no datagrams from other addresses.
         socket.connect((address, 9001))?;
         udp_exchange_at(&socket, address, &web)?;
     }
     set("delete")
 }
 
-/// Requests of two seconds are in flight through every node when the old container is stopped.
+/// Two-second requests are in flight through every node when the old container is stopped.
 pub(crate) fn a_rollout_fails_no_request_on_any_node(fixture: &mut Fixture) -> anyhow::Result<()> {
     let deploy = |value| {
         let compose = format!(
@@ -123,7 +124,7 @@ pub(crate) fn the_kernel_path_keeps_the_address_of_the_client(fixture: &mut Fixt
     let jaco =
         "services: [{name: web, keep_client_address: true, replicas: 2, placement: hosts, hosts: [host2, host3]}]";
     let outside = fixture.lab.network();
-    // One flow over both revisions: it must follow to the new container.
+    // One flow spans both revisions, and must switch to the new container.
     let client = outside.inside(|| UdpSocket::bind("0.0.0.0:0"))??;
     for value in [1, 2] {
         fixture.deploy(

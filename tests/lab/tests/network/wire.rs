@@ -1,4 +1,4 @@
-//! Tests the packets themselves: their encryption, their sources and their size.
+//! Tests packets on the wire: their encryption, source addresses and size.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream, UdpSocket};
@@ -14,7 +14,7 @@ use crate::support::hosts::{shell, within};
 
 const PATIENCE: Option<Duration> = Some(Duration::from_secs(10));
 
-/// Both ends of a TCP connection. The server must see the client's own address.
+/// Opens a TCP connection and returns both ends. The server must see the client's own address.
 pub(crate) fn connect(from: &Container<'_>, to: &Container<'_>) -> anyhow::Result<(TcpStream, TcpStream)> {
     let listener = to.inside(|| TcpListener::bind((to.address(), 0)))?;
     let client = from.inside(|| TcpStream::connect_timeout(&listener.local_addr()?, Duration::from_secs(5)))?;
@@ -96,7 +96,7 @@ pub(crate) fn tailscale_finds_no_path_through_the_mesh(fixture: &mut Fixture) ->
     let (tailscale, control) = (listen(41641)??, listen(7779)??);
     control.set_read_timeout(PATIENCE)?;
     tailscale.set_nonblocking(true)?;
-    // The source of these routes is the mesh address, and the gateway of a bridge.
+    // The source addresses of these routes are the mesh address and a bridge gateway.
     for peer in [near.address(), far.address()] {
         let address = shell(far.host, &format!("ip route get {peer} | sed -n 's/.* src \\([^ ]*\\).*/\\1/p'"))?;
         let address: Ipv4Addr = address.trim().parse()?;
@@ -113,7 +113,8 @@ pub(crate) fn the_mtu_follows_a_path_that_drops_large_packets(fixture: &mut Fixt
     let [from, to] = fixture.named(["shop-web-host1", "shop-web-host2"])?;
     let data: Vec<u8> = (0..=250).cycle().take(2 << 20).collect();
     transfer(&mut connect(&from, &to)?, &data)?;
-    // With offloads the rule would see whole batches. The restart also has the path measured at once.
+    // With offloads enabled, the rule would see whole batches. The restart also triggers an immediate path MTU
+    // measurement.
     let restart = |host: &Host, offload| {
         host.jacod().stop().and_then(|_| host.start_jacod(&options().set("mesh_offload", offload)).map(drop))
     };

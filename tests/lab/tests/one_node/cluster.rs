@@ -1,4 +1,4 @@
-//! Tests init, the fields of JSON answers, and lookups of missing objects.
+//! Tests `cluster init`, the fields of JSON output, and lookups of missing objects.
 
 use anyhow::ensure;
 use jaco_lab::{Project, web_compose, web_jaco};
@@ -13,14 +13,14 @@ pub(crate) fn init_twice_is_refused(node: &mut Node) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Fails unless every name is a field of the value.
+/// Checks that the value has all of these fields.
 fn has(value: &Value, what: &str, names: &[&str]) -> anyhow::Result<()> {
     let missing: Vec<&&str> = names.iter().filter(|name| value.get(name).is_none()).collect();
     ensure!(missing.is_empty(), "{what} lacks {missing:?}: {value}");
     Ok(())
 }
 
-/// The first element of a list.
+/// Returns the first element of a list.
 fn first<'a>(value: &'a Value, what: &str) -> anyhow::Result<&'a Value> {
     value.get(0).ok_or_else(|| anyhow::anyhow!("{what} is no list with an element: {value}"))
 }

@@ -1,4 +1,4 @@
-//! Tests `jaco exec` on a real engine: exit codes, input through a pipe, much output, and a terminal.
+//! Tests `jaco exec` with a real Docker daemon: exit codes, piped input, large output, and a terminal.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -86,10 +86,10 @@ fn terminal(exec: Exec<'_>) -> anyhow::Result<()> {
         Ok(())
     };
     until("# ", &mut ours)?;
-    // Both in one job: the printed size shows that the job runs, so that Ctrl-C reaches it.
+    // Run both in one job. The printed size then proves that the job is running, so Ctrl-C will reach it.
     ours.write_all(b"sh -c 'busybox stty size; exec busybox sleep 1000'\r")?;
     until("31 71", &mut ours)?;
-    // Ctrl-C ends the program in the container, and not the client.
+    // Ctrl-C terminates the process in the container, not the client.
     ours.write_all(b"\x03")?;
     until("^C", &mut ours)?;
     ours.write_all(b"echo still $((40+2)); exit 5\r")?;

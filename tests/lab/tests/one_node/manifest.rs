@@ -1,4 +1,4 @@
-//! Tests that the node does what a manifest says: apply, scale, change, roll back, delete.
+//! Tests that a node follows the manifest through apply, scale, update, rollback and delete.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -34,7 +34,7 @@ pub(crate) fn apply_becomes_healthy_containers_behind_the_ingress(node: &mut Nod
     Ok(())
 }
 
-/// Searches the node's data directory, as a thief of its disk could.
+/// Searches the node's data directory, as someone who stole its disk could.
 pub(crate) fn values_of_the_environment_are_not_readable_on_disk(node: &mut Node) -> anyhow::Result<()> {
     const PLANTED: &str = "planted-hunter2";
     let project = Project::new(&web_jaco("sealed", 1), &web_compose(PLANTED))?;
@@ -147,7 +147,7 @@ pub(crate) fn an_equal_apply_restarts_nothing(node: &mut Node) -> anyhow::Result
     let before = node.container_ids(&names)?;
     let again = node.apply(&project)?;
     ensure!(again["applied_revision"] == 2 && again["changed"] == false, "{again}");
-    // A route and the number of replicas change no container.
+    // Adding a route and changing the replica count replaces no container.
     let more = web_jaco("equal", 3) + "  - domain: other.test\n    service: web\n    port: 8080\n    tls: off\n";
     project.write("jaco.yaml", &more)?;
     let changed = node.apply(&project)?;

@@ -1,4 +1,4 @@
-//! Tests published ports, service names inside networks, and routes.
+//! Tests published ports, DNS service names within networks, and routes.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream, UdpSocket};
@@ -23,7 +23,8 @@ fn ask_tcp(node: &Node, port: u16) -> anyhow::Result<String> {
     Ok(text)
 }
 
-/// Sends a datagram to a published port, and echoes it from port 9000 of the container, whose image has no UDP server.
+/// Sends a datagram to a published port, and echoes it from port 9000 in the container's network namespace, because the
+/// image has no UDP server.
 fn ask_udp(node: &Node, container: &str, port: u16, text: &str) -> anyhow::Result<String> {
     let receive = |socket: &UdpSocket| {
         let mut bytes = [0_u8; 2048];
@@ -88,7 +89,7 @@ pub(crate) fn a_port_that_another_program_has_is_named(node: &mut Node) -> anyho
     })
 }
 
-/// Looks a name up in a container.
+/// Resolves a name from inside a container.
 fn resolve(node: &Node, from: &str, name: &str) -> anyhow::Result<String> {
     node.exec(from, &["timeout", "2", "nslookup", name])
 }
@@ -139,7 +140,8 @@ pub(crate) fn routes_choose_by_host_and_path(node: &mut Node) -> anyhow::Result<
         let reply = node.get("paths.test", path)?;
         ensure!(reply.status == 200 && reply.body.ends_with(ending), "{path}: {reply:?}");
     }
-    // A prefix matches whole parts of a path only. This path belongs to the catch-all route, whose service has no such page.
+    // A prefix matches only whole path segments. This path therefore matches the catch-all route, whose service has no
+    // such page.
     let beside = node.get("paths.test", "/apix/cgi-bin/show")?;
     ensure!(beside.status == 404 && !beside.head.to_lowercase().contains("server: jaco"), "{beside:?}");
     let thief = Project::new(&web_jaco("thief", 1).replace("thief.test", "PATHS.test"), &web_compose("one"))?;

@@ -1,4 +1,4 @@
-//! Tests single replicas that are killed, unhealthy, crash again and again, or wait.
+//! Tests individual replicas that are killed, unhealthy, crash-looping or pending.
 
 use anyhow::ensure;
 use jaco_lab::{Project, WEB_IMAGE, web_compose, web_jaco};
@@ -44,7 +44,7 @@ pub(crate) fn an_unhealthy_replica_leaves_routing_and_is_restarted(node: &mut No
     let project = Project::new(&web_jaco("sick", 1), &web_compose("one"))?;
     node.apply(&project)?;
     node.exec("sick-web-0", &["touch", "/tmp/sick"])?;
-    // It is the only replica, so the route has no other. Its restart clears /tmp, which is a tmpfs.
+    // This is the route's only replica. Its restart clears /tmp, which is a tmpfs.
     node.get_when("sick.test", "/", 503)?;
     let replica = node.replica_when("sick-web-0", "was restarted and is well", |replica| {
         replica["state"] == "running" && replica["restart_count"].as_u64() >= Some(1)
@@ -72,7 +72,7 @@ pub(crate) fn a_crash_loop_is_shown_and_tried_again(node: &mut Node) -> anyhow::
 
     let volume = "jaco_loop_data:/data";
     node.host().docker(&["run", "--rm", "--network", "none", "--volume", volume, WEB_IMAGE, "touch", "/data/ok"])?;
-    // After a crash loop it counts as degraded for 10 s more before it counts as running.
+    // After a crash loop, the replica stays degraded for another 10 s before it counts as running.
     node.replica_when("loop-web-0", "is up without another apply", |replica| {
         replica["state"] == "degraded" || replica["state"] == "running"
     })?;

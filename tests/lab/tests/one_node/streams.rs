@@ -1,4 +1,4 @@
-//! Tests the commands that do not end by themselves: `logs -f` and `status -w`.
+//! Tests the streaming commands `logs -f` and `status -w`.
 
 use anyhow::ensure;
 use jaco_lab::{Process, Project, WEB_IMAGE, web_compose, web_jaco};
@@ -7,15 +7,15 @@ use serde_json::Value;
 use crate::support::hosts::within;
 use crate::support::node::Node;
 
-/// The file in the host that collects the standard error of streaming commands.
+/// The file on the host that collects the standard error of streaming commands.
 const STDERR_FILE: &str = "/run/streams.log";
 
-/// Starts `jaco` in the background. The output of the returned process is its standard output alone.
+/// Starts `jaco` in the background. The returned process captures only its standard output.
 fn stream(node: &Node, arguments: &str) -> anyhow::Result<Process> {
     node.host().spawn(&["sh", "-c", &format!("exec jaco {arguments} 2>>{STDERR_FILE}")])
 }
 
-/// Waits until the output fulfils the condition, and returns it.
+/// Waits until the output satisfies the condition, and returns it.
 fn wait_for(
     node: &Node,
     stream: &Process,

@@ -1,4 +1,4 @@
-//! Builds and pushes images with the oldest and the newest engine.
+//! Tests image builds and pushes with the oldest and the newest Docker version.
 
 use jaco_lab::{NEWEST_PROGRAMS, repeats, skip};
 
@@ -7,12 +7,13 @@ use crate::support::hosts::has_newest_engine;
 
 const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../builds");
 
-/// The hosts that build and push: the oldest engine, and the newest with its containerd store. The soak adds its other store.
+/// Returns the hosts that build and push: the one with the oldest Docker version, and the one with the newest version
+/// and the containerd image store. The soak run adds the newest version with the classic image store.
 fn builders() -> &'static [usize] {
     repeats(&[1, 3], &[1, 2, 3])
 }
 
-/// Runs a script in a copy of `tests/builds`, with the client that suits the engine of the host.
+/// Runs a script in a copy of `tests/builds`, with the Docker CLI that matches the host's Docker daemon.
 pub(crate) fn run(fixture: &Fixture, host: usize, project: &str, script: &str) -> anyhow::Result<()> {
     let config = format!(r#"{{"cliPluginsExtraDirs": ["{NEWEST_PROGRAMS}"]}}"#);
     let programs = if host > 1 && has_newest_engine() { NEWEST_PROGRAMS } else { "/usr/bin" };
@@ -22,7 +23,7 @@ pub(crate) fn run(fixture: &Fixture, host: usize, project: &str, script: &str) -
     fixture.script(host, project, &format!("{start}; {script}"))
 }
 
-/// Host 1 gets the commands, so the builds of the others are passed on.
+/// The commands are sent to host 1, so builds for the other hosts are forwarded.
 pub(crate) fn every_engine_builds_what_has_changed(fixture: &mut Fixture) -> anyhow::Result<()> {
     for number in builders() {
         run(fixture, 1, &format!("built{number}"), &format!("builder=host{number}; . ./check.sh"))?;
@@ -68,7 +69,7 @@ pub(crate) fn a_busy_build_on_the_leader_elects_nobody(fixture: &mut Fixture) ->
     run(fixture, 1, "busy", ". ./busy.sh")
 }
 
-/// A deployment keeps ten revisions, so the first ten builds set the bound.
+/// A deployment keeps ten revisions, so the first ten builds set the upper bound.
 pub(crate) fn fifty_builds_leave_no_more_than_ten(fixture: &mut Fixture) -> anyhow::Result<()> {
     let on = |host, script: &str| run(fixture, host, "fifty", &format!(". ./fifty.sh; {script}"));
     on(1, "releases 10; soon jaco image prune")?;

@@ -1,4 +1,4 @@
-//! Tests files, secrets and data while disks fill up and hosts die.
+//! Tests project files, secrets and volume data while disks fill up and hosts fail.
 
 use std::process::Command;
 
@@ -8,7 +8,7 @@ use jaco_lab::{Host, repeats};
 use super::fixture::Fixture;
 use crate::support::cluster::{erase, options};
 
-/// Room for the log, but not for the project.
+/// Enough free space for the log, but not for the project.
 const NEARLY_FULL: u64 = 20 << 20;
 
 pub(crate) fn files_need_a_majority_of_disks_and_are_made_up_later(fixture: &mut Fixture) -> anyhow::Result<()> {
@@ -52,7 +52,8 @@ pub(crate) fn a_node_loses_power_during_an_upload_and_a_move(fixture: &mut Fixtu
     let megabytes = repeats(50, 400);
     let fill = format!("head -c {megabytes}000000 /dev/urandom >/data/file; md5sum /data/file >/data/sum");
     fixture.script(1, "moving", &format!("apply -e NOT=host3; apply -e NOT=none; inside web '{fill}'"))?;
-    // The client is stopped as soon as a part of its upload has arrived. The name ends with the size, which tells it from other parts.
+    // Kill the client as soon as part of its upload has arrived. The file name ends with the size, which distinguishes
+    // it from other partial uploads.
     fixture.script(
         3,
         "upload",
@@ -61,7 +62,7 @@ pub(crate) fn a_node_loses_power_during_an_upload_and_a_move(fixture: &mut Fixtu
          until [ -s /var/lib/jaco/blobs/*-629?????.part ]; do kill -0 $!; done; kill -9 $!",
     )?;
     let moving = fixture.lab.host(1).spawn(&["jaco", "volume", "move", "moving/data", "host3"])?;
-    // The receiver is stopped as soon as it has a part, so that the move cannot end before the power does.
+    // Suspend the receiver as soon as it has some data, so that the move cannot finish before the power failure.
     fixture.script(
         3,
         "moving",
@@ -101,7 +102,7 @@ pub(crate) fn secrets_are_on_no_disk_and_come_back_without_a_leader(fixture: &mu
         "echo classified >key; apply; jaco backup --file ../vault.tar.gz; \
          exits 1 '' zgrep -a -e classified -e Y2xhc3NpZmll ../vault.tar.gz",
     )?;
-    // No file may vanish under the search, as that is an error for grep.
+    // No file may disappear during the search, because grep treats that as an error.
     fixture.lab.each(Host::freeze)?;
     let searched = fixture.lab.each(has_no_secret);
     fixture.lab.each(Host::kill)?;
@@ -112,20 +113,20 @@ pub(crate) fn secrets_are_on_no_disk_and_come_back_without_a_leader(fixture: &mu
     searched.and(alone).and(fixture.settled())
 }
 
-/// Searches the disk and the log of a frozen host, from outside.
+/// Checks from outside that the disk and the log of a frozen host contain no secret.
 fn has_no_secret(host: &Host) -> anyhow::Result<()> {
     let found = Command::new("grep")
         .args(["-rlD", "skip", "-e", "classified", "-e", "Y2xhc3NpZmll"])
         .args(["jaco", "docker/containers", "docker/volumes"])
         .current_dir(host.path("/var/lib")?)
         .output()?;
-    // Only 1 means that every file was read and none has matched.
+    // Only exit code 1 means that every file was read and none matched.
     ensure!(found.status.code() == Some(1), "a secret may be on the disk: {found:?}");
     ensure!(!host.jacod().logs().contains("classified"), "a secret is in the log");
     Ok(())
 }
 
-/// The base image is only on the node that builds, and that is off when the others need the images.
+/// The base image exists only on the builder node, which is down when the other nodes need the built images.
 pub(crate) fn a_built_image_outlives_its_builder(fixture: &mut Fixture) -> anyhow::Result<()> {
     fixture.script(
         3,
@@ -141,7 +142,7 @@ pub(crate) fn a_built_image_outlives_its_builder(fixture: &mut Fixture) -> anyho
         }
         release one; release two"#,
     )?;
-    // The folder is the context, so no further file may stay in it.
+    // The directory is the build context, so no extra file may remain in it.
     let endless = r#"sed -i.two 's/echo two/echo begun $$((6 * 7)); sleep 600; &/' compose.yml
         (set +e; jaco apply; echo "ended with $?") >../orphan.log 2>&1 &
         soon says 'begun 42' cat ../orphan.log; mv compose.yml.two compose.yml; jaco node label host3 builder-"#;

@@ -1,4 +1,4 @@
-//! Forms the cluster that all cases share, and runs scripts in the folders of projects.
+//! Forms the cluster that all cases share, and runs scripts in project directories.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -14,7 +14,7 @@ const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../projects");
 pub(crate) struct Fixture {
     pub(crate) lab: Lab,
     pub(crate) founded: Value,
-    /// A git working tree that all hosts see, with a folder for each project.
+    /// A git working tree that is visible to all hosts, with a directory for each project.
     tree: tempfile::TempDir,
 }
 
@@ -42,7 +42,7 @@ impl Shared for Fixture {
 }
 
 impl Fixture {
-    /// Makes the first three hosts a cluster.
+    /// Forms a cluster of the first three hosts.
     pub(crate) fn form(lab: Lab) -> anyhow::Result<Self> {
         let (founded, tree) = (Cluster::form(&lab, 3)?.founded, tempfile::tempdir()?);
         std::fs::create_dir(tree.path().join(".git"))?;
@@ -53,7 +53,7 @@ impl Fixture {
         self.tree.path().join(project)
     }
 
-    /// Runs a script with the functions of `common.sh` on a host.
+    /// Runs a script on a host, with the functions from `common.sh`.
     pub(crate) fn script(&self, host: usize, project: &str, script: &str) -> anyhow::Result<()> {
         std::fs::create_dir_all(self.folder(project))?;
         let script = format!("cd '{}'; . '{SOURCES}/common.sh'; {script}", self.folder(project).display());
@@ -64,7 +64,7 @@ impl Fixture {
         self.script(1, project, &format!("cp -r '{SOURCES}/{project}/.' .; . ./check.sh"))
     }
 
-    /// Writes a compose file whose one service `web` has these further keys.
+    /// Writes a compose file whose only service, `web`, has these extra keys.
     pub(crate) fn write_project(&self, project: &str, keys: &str, top: &str) -> anyhow::Result<()> {
         std::fs::create_dir_all(self.folder(project))?;
         let compose = format!("services: {{web: {{image: 'jaco.test/web:1', pull_policy: never, {keys}}}}}\n{top}");

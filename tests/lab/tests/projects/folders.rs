@@ -1,4 +1,4 @@
-//! Makes a case of each folder of `tests/projects`.
+//! Defines one case for each directory in `tests/projects`.
 
 use super::fixture::Fixture;
 

@@ -1,17 +1,18 @@
-//! Tests with things that others have made: Debian's registry, and a public repository.
+//! Tests against third-party software: Debian's Docker registry, and a public Git repository.
 
 use jaco_lab::skip;
 
 use super::fixture::Fixture;
 
-/// Its base64 differs between the two alphabets.
+/// The standard and URL-safe base64 encodings of this password differ.
 const PASSWORD: &str = "what?~>ä~?x";
-/// The user `ci` with that password.
+/// The htpasswd entry for the user `ci` with that password.
 const HTPASSWD: &str = "ci:$2b$04$r6FWMNQ/K4MMbUAgAUA.2ONvHmu5tmpSvMaaCW3Va8YEKI4rSdj2S";
-/// `JACO_REAL_PROJECT` may name a mirror of it.
+/// `JACO_REAL_PROJECT` may name a mirror of this repository.
 const REPOSITORY: &str = "https://github.com/vegasbrianc/prometheus";
 
-/// Starts a registry on host 1 that needs the login, and that all engines trust. Its files are in the project's folder.
+/// Starts a registry on host 1 that requires credentials and that all Docker daemons trust. Its files are in the
+/// project directory.
 fn start_registry(fixture: &Fixture, project: &str, port: u16) -> anyhow::Result<impl Sized + use<>> {
     let (address, folder) = (fixture.lab.host(1).address(), fixture.folder(project).display().to_string());
     fixture.script(
@@ -41,7 +42,7 @@ fn start_registry(fixture: &Fixture, project: &str, port: u16) -> anyhow::Result
     Ok(server)
 }
 
-/// The oldest engine looks up the first image, and the newest the second.
+/// The oldest Docker version resolves the first image, and the newest resolves the second.
 pub(crate) fn a_revision_keeps_its_image_when_the_tag_moves(fixture: &mut Fixture) -> anyhow::Result<()> {
     let registry = format!("{}:5001", fixture.lab.host(1).address());
     let functions = format!(
@@ -87,7 +88,8 @@ pub(crate) fn a_revision_keeps_its_image_when_the_tag_moves(fixture: &mut Fixtur
     )
 }
 
-/// The daemons download `stored` themselves. They cannot read the authority of the registry of `handed`, so an engine pulls that.
+/// The daemons download `stored` themselves. They cannot read the CA certificate of the registry for `handed`, so
+/// Docker pulls that image.
 pub(crate) fn images_outlive_their_registry_and_go_with_their_revisions(fixture: &mut Fixture) -> anyhow::Result<()> {
     let address = fixture.lab.host(1).address();
     let servers = (start_registry(fixture, "stored", 5002)?, start_registry(fixture, "handed", 5003)?);
@@ -172,9 +174,9 @@ pub(crate) fn a_real_repository_starts_with_one_apply(fixture: &mut Fixture) -> 
     if !cloned.success() {
         return Err(skip(format!("{source} cannot be cloned")));
     }
-    // The project mounts `/`, which systemd would have made a shared mount.
+    // The project mounts `/`, which would be a shared mount under systemd.
     (1..=3).try_for_each(|host| fixture.script(host, "real", "mount --make-shared /"))?;
-    // An override file replaces the images. The repository's own files stay as they are.
+    // An override file replaces the images, so the repository's own files stay unchanged.
     fixture.script(
         1,
         "real",

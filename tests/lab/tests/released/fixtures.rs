@@ -1,4 +1,4 @@
-//! Makes the fixture of a release with that release's programs, and opens it with today's.
+//! Creates the fixture of a release with that release's binaries, and opens it with the current ones.
 
 use std::process::ExitCode;
 use std::time::SystemTime;
@@ -9,10 +9,10 @@ use jaco_lab::{Shared, announce};
 use super::stage::{Hosts, NODES, SPARE, Stage};
 use crate::support::releases::{RELEASED, Release};
 
-/// With this argument and a commit, the program of the lab's tests makes a fixture and runs no test.
+/// With this argument and a commit, the lab's test binary creates a fixture instead of running tests.
 pub(crate) const MAKE_FIXTURE: &str = "--make-fixture";
 
-/// The feature level that brings backups with restic.
+/// The feature level that introduces restic backups.
 const REPOSITORY_LEVEL: u64 = 7;
 
 const MINUTE: i64 = 60;
@@ -43,18 +43,19 @@ fn make(commit: &str) -> anyhow::Result<()> {
     for number in NODES {
         stage.run(number, &format!("cp -a /var/lib/jaco host{number}"))?;
     }
-    // So small a cluster writes no snapshot by itself. One that is restored begins with a snapshot.
+    // A cluster this small never writes a snapshot by itself, but a restored cluster starts from one.
     stage.run_with(&programs, SPARE, "restore")?;
     stage.start(&[SPARE], |options| options.program(&programs.join("jacod").display().to_string()))?;
     stage.cluster().settled(&[SPARE])?;
     stage.lab.host(SPARE).jacod().stop()?;
     stage.run(SPARE, "cp -a /var/lib/jaco restored; ls restored/raft/snapshots/*.snap")?;
-    // These folders have the binary of the agent, and the daemon writes them again.
+    // These directories contain the agent binary, and the daemon recreates them.
     stage.run(1, "rm -rf {host?,restored}/sandboxes")?;
     stage.run(1, &format!("date +%s >made; tar --owner=0 --group=0 --sort=name -cJf '{}' .", archive(&stage)))
 }
 
-/// Unpacks the fixture. Returns the shift of the clock, in seconds, with which the fixture has this age. The scripts read it from `shift`.
+/// Unpacks the fixture. Returns the clock offset in seconds at which the fixture has this age. The scripts read the
+/// offset from the file `shift`.
 fn unpack(stage: &Stage<'_>, age: i64) -> anyhow::Result<i64> {
     stage.run(1, &format!("tar -xf '{}'", archive(stage))).context("tests/released/make-fixture makes it")?;
     let made: i64 = std::fs::read_to_string(stage.folder().join("made"))?.trim().parse()?;
@@ -63,7 +64,8 @@ fn unpack(stage: &Stage<'_>, age: i64) -> anyhow::Result<i64> {
     Ok(shift)
 }
 
-/// All three nodes start a minute after they were stopped, on engines without containers. A fourth joins with a token of the release.
+/// All three nodes start one minute after they were stopped, on hosts without containers. A fourth node joins with a
+/// token that the release issued.
 pub(super) fn the_data_directories_of_each_release_open_whole(hosts: &mut Hosts) -> anyhow::Result<()> {
     hosts.for_each_release(|stage| {
         let shift = unpack(stage, MINUTE)?;
@@ -82,7 +84,7 @@ pub(super) fn the_data_directories_of_each_release_open_whole(hosts: &mut Hosts)
     })
 }
 
-/// After 100 days, so the node must renew its certificate first.
+/// The node starts after 100 days, so it must renew its certificate first.
 pub(super) fn the_snapshot_of_each_release_opens_whole(hosts: &mut Hosts) -> anyhow::Result<()> {
     hosts.for_each_release(|stage| {
         let shift = unpack(stage, 100 * DAY)?;
@@ -92,7 +94,7 @@ pub(super) fn the_snapshot_of_each_release_opens_whole(hosts: &mut Hosts) -> any
     })
 }
 
-/// After 100 days, on a host without data.
+/// The backup is restored after 100 days, on a host without data.
 pub(super) fn the_backup_of_each_release_is_restored_whole(hosts: &mut Hosts) -> anyhow::Result<()> {
     hosts.for_each_release(|stage| {
         let shift = unpack(stage, 100 * DAY)?;
@@ -103,7 +105,7 @@ pub(super) fn the_backup_of_each_release_is_restored_whole(hosts: &mut Hosts) ->
     })
 }
 
-/// After 100 days, on a host that has only the restic repository and the recovery key.
+/// The cluster is restored after 100 days, on a host that has only the restic repository and the recovery key.
 pub(super) fn the_repository_of_each_release_is_restored_whole(hosts: &mut Hosts) -> anyhow::Result<()> {
     hosts.for_each_release(|stage| {
         if stage.release.level < REPOSITORY_LEVEL {

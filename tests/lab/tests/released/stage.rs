@@ -1,4 +1,4 @@
-//! Provides the hosts of this suite, and runs the functions of `tests/released/cluster` on them.
+//! Provides the hosts of this suite, and runs the functions from `tests/released/cluster` on them.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -11,15 +11,16 @@ use crate::support::cluster::{Cluster, erase};
 use crate::support::hosts::{shell, upgrade_engine};
 use crate::support::releases::{RELEASED, Release};
 
-/// The hosts of a release's cluster.
+/// The hosts that form a release's cluster.
 pub(super) const NODES: [usize; 3] = [1, 2, 3];
-/// The host that joins, leaves, and gets the backup.
+/// The host that joins, leaves, and restores the backup.
 pub(super) const SPARE: usize = 4;
 
 const STARTED: Duration = Duration::from_secs(60);
 const SCRIPT: Duration = Duration::from_secs(300);
 
-/// A data directory knows the addresses of its peers, and each lab has another subnet. So the hosts get second addresses that never change.
+/// Returns a host's fixed secondary address. A data directory stores its peers' addresses, but each lab has a different
+/// subnet.
 fn address(host: &Host) -> String {
     format!("10.98.0.{}", host.number())
 }
@@ -46,7 +47,7 @@ impl Shared for Hosts {
         self.lab.each(|host| {
             if host.jacod().is_running() || std::fs::read_dir(host.path("/var/lib/jaco")?)?.next().is_some() {
                 erase(host)?;
-                // A built image that stayed in the engine would hide a damaged image store.
+                // A built image left in Docker would mask a corrupt image store.
                 let built = "docker images --quiet 'jaco.internal/*' | sort -u";
                 shell(host, &format!("rm -rf /var/lib/repository; {built} | xargs -r docker rmi --force"))?;
                 host.docker(&["volume", "ls", "--quiet"])?
@@ -59,7 +60,7 @@ impl Shared for Hosts {
 }
 
 impl Hosts {
-    /// Runs a test for each release on empty hosts, or for the one that `JACO_RELEASE` names.
+    /// Runs a test on clean hosts for each release, or only for the one that `JACO_RELEASE` names.
     pub(super) fn for_each_release(&mut self, test: fn(&Stage<'_>) -> anyhow::Result<()>) -> anyhow::Result<()> {
         let releases = match std::env::var("JACO_RELEASE") {
             Ok(commit) => vec![Release::named(&commit)?],
@@ -79,11 +80,12 @@ impl Hosts {
     }
 }
 
-/// The hosts while they have the cluster of one release.
+/// The hosts, while they run the cluster of one release.
 pub(super) struct Stage<'a> {
     pub(super) lab: &'a Lab,
     pub(super) release: Release,
-    /// All hosts see it. It has what the users of the cluster keep: projects, keys, backups and the answers of commands.
+    /// A directory that is visible to all hosts. It contains what the cluster's users keep: projects, keys, backups and
+    /// command output.
     folder: tempfile::TempDir,
 }
 
@@ -96,7 +98,7 @@ impl<'a> Stage<'a> {
         Cluster { lab: self.lab, founded: Value::Null }
     }
 
-    /// The options of a host's daemon. Every release knows these keys.
+    /// Returns the options for a host's daemon. Every release supports these keys.
     pub(super) fn options(&self, number: usize) -> JacodOptions {
         let address = address(self.lab.host(number));
         JacodOptions::default()
@@ -104,7 +106,7 @@ impl<'a> Stage<'a> {
             .set("cluster_addr", &format!("{address}:7001"))
     }
 
-    /// Starts the daemons of these hosts together, with changed options.
+    /// Starts the daemons on these hosts concurrently, with modified options.
     pub(super) fn start(&self, hosts: &[usize], change: impl Fn(JacodOptions) -> JacodOptions) -> anyhow::Result<()> {
         for number in hosts {
             self.lab.host(*number).spawn_jacod(&change(self.options(*number)))?;
@@ -112,7 +114,7 @@ impl<'a> Stage<'a> {
         hosts.iter().try_for_each(|number| self.lab.host(*number).jacod().wait_until_up(STARTED))
     }
 
-    /// Runs a script on a host, with today's programs.
+    /// Runs a script on a host, with the current binaries.
     pub(super) fn run(&self, host: usize, script: &str) -> anyhow::Result<()> {
         let (folder, level) = (self.folder().display(), self.release.level);
         let parts = ["../projects/common", "../rollouts/common", "cluster/use", "cluster/record", "cluster/check"];
@@ -122,12 +124,13 @@ impl<'a> Stage<'a> {
         output.ok().map(drop).with_context(|| format!("{script} on host{host}"))
     }
 
-    /// The same with the programs of this folder.
+    /// Like [`Stage::run`], but with the binaries in this directory.
     pub(super) fn run_with(&self, programs: &Path, host: usize, script: &str) -> anyhow::Result<()> {
         self.run(host, &format!("PATH='{}':$PATH; {script}", programs.display()))
     }
 
-    /// Forms a cluster of [`NODES`] with the programs of the release, uses it, and records what they show. Returns their folder.
+    /// Forms a cluster of [`NODES`] with the release's binaries, exercises it, and records their output. Returns the
+    /// directory of the binaries.
     pub(super) fn use_the_release(&self) -> anyhow::Result<PathBuf> {
         let programs = self.release.programs()?;
         let run = |host, script| self.run_with(&programs, host, script);

@@ -1,4 +1,5 @@
-//! Upgrades a running cluster of each release to today's programs, while clients write to it and visit its shop.
+//! Upgrades a running cluster of each release to the current binaries, while clients write to it and send requests to
+//! its shop.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::time::{Duration, Instant};
@@ -12,11 +13,11 @@ use crate::support::releases::Release;
 use crate::support::workload::{answers, ask};
 use crate::support::writers::{time_passes, while_writing_with};
 
-/// The longest time that the restart of one node may delay writes.
+/// The maximum time for which the restart of one node may block writes.
 const WRITES_BAR: Duration = Duration::from_secs(5);
-/// The feature level that brings the mesh. With it the bridges are replaced, which ends open connections.
+/// The feature level that introduces the mesh. Reaching it replaces the bridges, which breaks open connections.
 const MESH_LEVEL: u64 = 3;
-/// The one stretch of time in which requests may fail for that reason.
+/// The length of the single window in which requests may fail for that reason.
 const NEW_BRIDGES: Duration = Duration::from_secs(5);
 
 pub(super) fn a_cluster_of_the_last_release_is_upgraded_under_load(hosts: &mut Hosts) -> anyhow::Result<()> {
@@ -27,7 +28,7 @@ pub(super) fn a_cluster_of_each_earlier_release_is_upgraded_under_load(hosts: &m
     hosts.for_each_release(|stage| if stage.release.name == Release::last()?.name { Ok(()) } else { upgrade(stage) })
 }
 
-/// The writers are the release's own `jaco`, before and after.
+/// The writers use the release's own `jaco`, both before and after the upgrade.
 fn upgrade(stage: &Stage<'_>) -> anyhow::Result<()> {
     let client = stage.use_the_release()?.join("jaco");
     let nodes = stage.cluster().hosts(&NODES);
@@ -58,13 +59,14 @@ fn upgrade(stage: &Stage<'_>) -> anyhow::Result<()> {
     stage.run(1, "every_web_reaches_the_database; has_a_way_back; has_its_orders")
 }
 
-/// Swaps the daemon of each node, the leader last, and waits for what follows from the new feature level. Returns when the last one began.
+/// Replaces each node's daemon, the leader's last, and waits for the effects of the new feature level. Returns the time
+/// at which the last daemon was started.
 fn replace_daemons(stage: &Stage<'_>, resting: &AtomicUsize) -> anyhow::Result<Instant> {
     let cluster = stage.cluster();
     let leader = cluster.leader(&NODES)?;
     let mut last_started = Instant::now();
     for number in [leader % 3 + 1, (leader + 1) % 3 + 1, leader] {
-        // The lab has no systemd that keeps port 80 open, so the visitors of this one node rest.
+        // The lab has no systemd to keep port 80 open, so pause the requests to this node.
         resting.store(number, SeqCst);
         time_passes(Duration::from_secs(1));
         cluster.host(number).jacod().stop()?;
@@ -72,7 +74,7 @@ fn replace_daemons(stage: &Stage<'_>, resting: &AtomicUsize) -> anyhow::Result<I
         cluster.host(number).start_jacod(&stage.options(number).set("default_monitor", "1s"))?;
         resting.store(0, SeqCst);
         cluster.settled(&NODES)?;
-        // Each mixture of versions works for a while.
+        // Let each mix of versions run for a while.
         time_passes(Duration::from_secs(3));
     }
     stage.run(1, "has_todays_level")?;
@@ -88,7 +90,7 @@ fn replace_daemons(stage: &Stage<'_>, resting: &AtomicUsize) -> anyhow::Result<I
     Ok(last_started)
 }
 
-/// The containers of the shop on these hosts, with the times of their starts.
+/// Returns the shop's containers on these hosts, with their start times.
 fn containers(hosts: &[&Host]) -> anyhow::Result<Vec<String>> {
     let script = "docker ps -q --filter name=shop-web --filter name=shop-db | xargs docker inspect -f '{{.Name}} {{.State.StartedAt}}' \
                   | sort";
@@ -98,11 +100,12 @@ fn containers(hosts: &[&Host]) -> anyhow::Result<Vec<String>> {
 #[derive(Default)]
 struct Visits {
     sent: usize,
-    /// The end and the reason of each that failed.
+    /// The completion time and the error of each failed request.
     failures: Vec<(Instant, String)>,
 }
 
-/// Runs `work` while a client asks the ingress of each host in turn, except the one whose number is in `resting`.
+/// Runs `work` while a client sends requests to each host's ingress in turn, skipping the host whose number is in
+/// `paused_host`.
 fn while_visiting<T>(
     lab: &Lab,
     hosts: &[&Host],

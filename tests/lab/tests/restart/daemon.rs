@@ -1,4 +1,4 @@
-//! Tests restarts of the daemon while containers run.
+//! Tests daemon restarts while containers are running.
 
 use std::time::{Duration, Instant};
 
@@ -90,9 +90,10 @@ pub(crate) fn orphans_of_this_cluster_are_removed_and_foreign_containers_stay(no
             node.host().docker(&["ps", "--all", "--format", "{{.Names}}"]).map_err(|error| error.to_string())?;
         if names.lines().any(|name| name == "left-web-0") { Err(names) } else { Ok(()) }
     })?;
-    // An orphan that appears while the daemon runs is removed, too. A new deployment starts beside the foreign containers.
+    // An orphan that appears while the daemon is running is removed too. A new deployment starts alongside the foreign
+    // containers.
     if let Err(error) = run(node, "left-web-1", &labels(&own, "left-web-1")) {
-        // The daemon may remove it before it has started.
+        // The daemon may remove the container before it has started.
         let text = format!("{error:#}");
         ensure!(text.contains("marked for removal") || text.contains("No such container"), "{text}");
     }
@@ -129,7 +130,7 @@ pub(crate) fn a_request_in_flight_ends_when_its_replica_is_replaced(node: &mut N
     let project = Project::new(&web_jaco("slow", 1), &web_compose("one"))?;
     node.apply(&project)?;
     let old = node.container_id("slow-web-0")?;
-    // Each client sends requests of two seconds without a pause, so that some are under way when the old container is stopped.
+    // Each client sends two-second requests back to back, so that some are in flight when the old container is stopped.
     let stop = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(false));
     let start_client = |_| {
         let stop = std::sync::Arc::clone(&stop);

@@ -1,4 +1,4 @@
-//! Tests restarts of the engine while containers run.
+//! Tests Docker restarts while containers are running.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use jaco_lab::{Project, eventually, web_compose, web_jaco};
 use super::until_ready;
 use crate::support::node::{Node, extra_lab, start_cluster};
 
-/// Waits until the node reports that its engine does not answer.
+/// Waits until the node reports that Docker is not responding.
 fn until_missing_engine_is_reported(node: &Node) -> anyhow::Result<()> {
     eventually(Duration::from_secs(30), "the node tells of its engine", || {
         let status = node.json(&["node", "status"]).map_err(|error| format!("{error:#}"))?;
@@ -41,7 +41,7 @@ fn engine_restarts(node: &mut Node, kill: bool) -> anyhow::Result<()> {
     for name in names {
         node.replica_when(name, "runs", |replica| replica["state"] == "running" && replica["restart_count"] == 0)?;
     }
-    // The daemon is connected to the engine again, so a new replica starts.
+    // The daemon has reconnected to Docker, so a new replica starts.
     project.write("jaco.yaml", &web_jaco("live", 3))?;
     node.apply(&project)?;
     ensure!(ids_and_processes(node, &names)? == before);

@@ -1,7 +1,7 @@
-//! Stands in for systemd: keeps the sockets of a daemon while it restarts.
+//! Emulates the systemd file descriptor store, which keeps a daemon's sockets open while it restarts.
 //!
-//! Like systemd for a unit with `FileDescriptorStoreMax=` and a socket, it listens on `NOTIFY_SOCKET`, keeps the descriptors that the
-//! process hands over, and passes them to the next process.
+//! Like systemd for a unit with `FileDescriptorStoreMax=` and a socket, the emulator listens on `NOTIFY_SOCKET`, stores
+//! the descriptors that the process sends, and passes them to the next process.
 
 use std::io::IoSliceMut;
 use std::mem::MaybeUninit;
@@ -16,7 +16,7 @@ use crate::support::hosts::bind_socket;
 
 const NOTIFY_SOCKET: &str = "/run/notify.sock";
 
-/// The lowest number for copies of descriptors, so that they do not collide with the numbers that the child uses.
+/// The lowest number for duplicated descriptors, so that they do not collide with the numbers that the child uses.
 const SPARE: i32 = 100;
 
 /// The stand-in for systemd.
@@ -28,7 +28,7 @@ pub(super) struct Manager {
 }
 
 impl Manager {
-    /// Binds the control socket and a notification socket in the host.
+    /// Binds the control socket and a notification socket on the host.
     pub(super) fn new(host: &Host) -> anyhow::Result<Manager> {
         let notify = bind_socket(host, NOTIFY_SOCKET, UnixDatagram::bind)?;
         let control = bind_socket(host, "/run/jaco/jaco.sock", UnixListener::bind)?;
@@ -36,10 +36,10 @@ impl Manager {
         Ok(Manager { notify, control, kept: Vec::new(), notifications: Vec::new() })
     }
 
-    /// Options that start the daemon with the control socket and all kept descriptors, as systemd would.
+    /// Returns options that start the daemon with the control socket and all stored descriptors, as systemd would.
     ///
-    /// A shell moves the descriptors to their numbers, puts its own process id into LISTEN_PID, and then becomes the program, so that no
-    /// code of this process has to run between fork and exec. The copies that come with the options must be kept until it has started.
+    /// A shell renumbers the descriptors, sets LISTEN_PID to its own PID, and then execs the daemon, so this process
+    /// needs no code between fork and exec. Keep the returned duplicates open until the daemon has started.
     pub(super) fn pass_sockets(&self, options: JacodOptions) -> anyhow::Result<(JacodOptions, Vec<OwnedFd>)> {
         let mut spare = Vec::new();
         let mut names = Vec::new();
@@ -64,7 +64,7 @@ impl Manager {
         Ok((options, spare))
     }
 
-    /// Waits until the unit has sent this line, such as `READY=1`. Keeps the descriptors that it hands over meanwhile.
+    /// Waits until the unit has sent this line, such as `READY=1`. Stores any descriptors that it sends meanwhile.
     pub(super) fn wait_for(&mut self, line: &str, deadline: Duration) -> anyhow::Result<()> {
         eventually(deadline, &format!("the unit says {line}"), || {
             self.take().map_err(|error| error.to_string())?;
@@ -75,12 +75,12 @@ impl Manager {
         })
     }
 
-    /// Forgets all notifications, before the next start.
+    /// Clears all notifications, in preparation for the next start.
     pub(super) fn forget(&mut self) {
         self.notifications.clear();
     }
 
-    /// Names of the kept descriptors.
+    /// Returns the names of the stored descriptors.
     pub(super) fn kept(&self) -> Vec<&str> {
         self.kept.iter().map(|(name, _)| name.as_str()).collect()
     }
@@ -113,7 +113,7 @@ impl Manager {
         }
     }
 
-    /// Keeps these descriptors. Like systemd, it drops a second descriptor of the same open file.
+    /// Stores these descriptors. Like systemd, drops a second descriptor for the same open file.
     fn keep(&mut self, name: &str, descriptors: impl Iterator<Item = OwnedFd>) {
         for descriptor in descriptors {
             let same = |kept: &OwnedFd| match (rustix::fs::fstat(kept), rustix::fs::fstat(&descriptor)) {

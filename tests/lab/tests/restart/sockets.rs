@@ -1,4 +1,4 @@
-//! Tests that the sockets of the ingress and the resolver stay open while the daemon is upgraded.
+//! Tests that the ingress and DNS sockets stay open while the daemon is upgraded.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -43,7 +43,7 @@ fn upgrades(node: &Node, manager: &mut Manager) -> anyhow::Result<()> {
     let traffic = node.traffic(4, "upgrade.test", "/cgi-bin/show")?;
     for _ in 0..4 {
         node.host().jacod().stop()?;
-        // The lookup begins while no daemon runs.
+        // The DNS lookup starts while no daemon is running.
         std::thread::scope(|scope| {
             let fetch = scope
                 .spawn(|| node.exec("upgrade-web-0", &["sh", "-c", "touch /tmp/asks; wget -qO- http://web:8080/"]));

@@ -1,4 +1,4 @@
-//! Changes deployments and nodes, also while hosts fail.
+//! Tests changes to deployments and nodes, including while hosts fail.
 
 use std::net::TcpListener;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use jaco_lab::{JacodOptions, announce, change_under_load, setting};
 
 use super::fixture::Fixture;
 
-/// These checks mostly wait, so they run side by side.
+/// These checks spend most of their time waiting, so they run in parallel.
 pub(crate) fn releases_jobs_autoscaling_and_placeholders(fixture: &mut Fixture) -> anyhow::Result<()> {
     let _taken: Vec<_> =
         fixture.lab.hosts().iter().map(|host| host.inside(|| TcpListener::bind("0.0.0.0:9099"))).collect();

@@ -1,4 +1,4 @@
-//! Disturbs the engine under a release. Host 1 has the oldest engine and host 2 the newest, and both are disturbed at once.
+//! Stalls and restarts Docker during a release, concurrently on host 1 (the oldest version) and host 2 (the newest).
 
 use super::fixture::Fixture;
 

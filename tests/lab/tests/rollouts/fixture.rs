@@ -1,4 +1,4 @@
-//! Forms the cluster that all cases share, and runs the scripts of `tests/rollouts` on it.
+//! Forms the cluster that all cases share, and runs the scripts in `tests/rollouts` on it.
 
 use std::time::Duration;
 
@@ -48,7 +48,7 @@ impl Fixture {
         Cluster { lab: &self.lab, founded: serde_json::Value::Null }
     }
 
-    /// Runs a script on a host, in a folder with the deployment's name.
+    /// Runs a script on a host, in a directory named after the deployment.
     pub(crate) fn script(&self, host: usize, deployment: &str, script: &str) -> anyhow::Result<()> {
         let folder = self.folders.path().join(deployment);
         std::fs::create_dir_all(&folder)?;
@@ -68,12 +68,12 @@ impl Fixture {
         self.script(2, name, &format!(". '{TESTS}/rollouts/{name}.sh'"))
     }
 
-    /// Runs one function of a script on a host.
+    /// Runs one function from a script on a host.
     pub(crate) fn step(&self, host: usize, script: &str, deployment: &str, function: &str) -> anyhow::Result<()> {
         self.script(host, deployment, &format!(". '{TESTS}/rollouts/{script}.sh'; {function}"))
     }
 
-    /// The leader, and another host.
+    /// Returns the numbers of the leader and of one other host.
     pub(crate) fn roles(&self) -> anyhow::Result<(usize, usize)> {
         self.cluster().leader(&[1, 2, 3]).map(|leader| (leader, leader % 3 + 1))
     }

@@ -1,51 +1,51 @@
-//! Measures by heartbeats how long two containers of an exclusive service ran at the same time.
+//! Uses heartbeats to measure how long two containers of an exclusive service ran at the same time.
 //!
-//! Each start of a container writes the time into a file of its own, about fifty times a second. The folder is shared by all hosts, so no
-//! cut of the network affects it. All hosts of a lab share one kernel and so one boot-time clock, which is read in
-//! hundredths of a second. A container counts as running from its first to its last line.
+//! Each container run writes the time to its own file, about fifty times per second. All hosts share the directory, so
+//! network faults do not affect it. They also share one kernel, and therefore one boot-time clock, which is read in
+//! hundredths of a second. A container counts as running from its first line to its last.
 
 use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context;
 
-/// The folder in a container.
+/// The heartbeat directory inside a container.
 const INSIDE: &str = "/beats";
 
-/// The script of a container, which writes the heartbeats.
+/// The container script that writes the heartbeats.
 const SCRIPT: &str = "read id < /proc/sys/kernel/random/uuid; exec 3>> /beats/$$JACO_EPOCH.$$id; \
                       while :; do read up rest < /proc/uptime; echo $$up >&3; sleep 0.02; done";
 
-/// The folder with the heartbeats.
+/// The directory that contains the heartbeat files.
 pub(crate) struct Beats {
     folder: tempfile::TempDir,
 }
 
-/// One start of a container.
+/// One run of a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Instance {
-    /// The epoch of the exclusive replica in which it was started.
+    /// The exclusive replica's epoch when the container was started.
     pub(crate) epoch: u64,
-    /// First heartbeat, since the machine's boot.
+    /// The time of the first heartbeat, since the machine booted.
     pub(crate) first: Duration,
-    /// Last one so far.
+    /// The time of the latest heartbeat.
     pub(crate) last: Duration,
     /// Number of heartbeats.
     pub(crate) count: usize,
 }
 
-/// The result of comparing the heartbeats of all starts.
+/// The result of comparing the heartbeats of all container runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Finding {
-    /// Number of starts.
+    /// Number of container runs.
     pub(crate) instances: usize,
-    /// Total time in which two containers ran at once.
+    /// The total time during which two containers ran at once.
     pub(crate) overlap: Duration,
-    /// The shortest time between the last heartbeat of one owner's container and the first one of the next owner's.
+    /// The shortest gap between one owner's last heartbeat and the next owner's first.
     pub(crate) shortest_gap: Option<Duration>,
 }
 
-/// Time since the machine's boot, as the containers read it.
+/// Returns the time since the machine booted, as the containers read it.
 pub(crate) fn now() -> anyhow::Result<Duration> {
     seconds(&std::fs::read_to_string("/proc/uptime")?).context("/proc/uptime")
 }
@@ -56,12 +56,13 @@ fn seconds(line: &str) -> Option<Duration> {
 }
 
 impl Beats {
-    /// An empty folder.
+    /// Creates an empty heartbeat directory.
     pub(crate) fn new() -> anyhow::Result<Beats> {
         Ok(Beats { folder: tempfile::Builder::new().prefix("jaco-beats-").tempdir()? })
     }
 
-    /// A compose file of the service `beat`, whose container ends at its stop signal at once, or only by SIGKILL.
+    /// Returns a compose file for the service `beat`. Its container exits immediately on the stop signal if
+    /// `handles_sigterm` is set, and otherwise only on SIGKILL.
     pub(crate) fn compose(&self, grace: Duration, obeys: bool) -> String {
         let trap = if obeys { "trap 'exit 0' TERM; " } else { "trap '' TERM; " };
         format!(
@@ -72,7 +73,7 @@ impl Beats {
         )
     }
 
-    /// Every start so far, in the order of their first heartbeats.
+    /// Returns all container runs so far, ordered by first heartbeat.
     pub(crate) fn instances(&self) -> anyhow::Result<Vec<Instance>> {
         let mut all = Vec::new();
         for entry in std::fs::read_dir(self.folder.path())? {
@@ -82,13 +83,13 @@ impl Beats {
         Ok(all)
     }
 
-    /// Compares the heartbeats of all starts.
+    /// Compares the heartbeats of all container runs.
     pub(crate) fn finding(&self) -> anyhow::Result<Finding> {
         Ok(find(&self.instances()?))
     }
 }
 
-/// Reads the file of one start; `None` until it has a complete line.
+/// Reads the file of one container run. Returns `None` until it contains a complete line.
 fn read(path: &Path) -> anyhow::Result<Option<Instance>> {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let epoch = name.split('.').next().and_then(|epoch| epoch.parse().ok());
@@ -100,7 +101,7 @@ fn read(path: &Path) -> anyhow::Result<Option<Instance>> {
     Ok(Some(Instance { epoch, first: *first, last: *last, count: times.len() }))
 }
 
-/// Compares starts, which must be in the order of their first heartbeats.
+/// Compares container runs, which must be ordered by first heartbeat.
 fn find(all: &[Instance]) -> Finding {
     let (mut overlap, mut shortest_gap) = (Duration::ZERO, None::<Duration>);
     let mut before: Option<&Instance> = None;
@@ -112,7 +113,7 @@ fn find(all: &[Instance]) -> Finding {
                 shortest_gap = Some(shortest_gap.map_or(gap, |known| known.min(gap)));
             }
         }
-        // The next start may overlap with the container that has the latest heartbeat.
+        // The next run may overlap with the container that has the latest heartbeat.
         before = before.into_iter().chain([instance]).max_by_key(|instance| instance.last);
     }
     Finding { instances: all.len(), overlap, shortest_gap }

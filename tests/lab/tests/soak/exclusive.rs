@@ -1,4 +1,5 @@
-//! Tests that an exclusive service never runs twice, and is replaced in time, when its node loses the cluster.
+//! Tests that an exclusive service never runs twice, and is rescheduled in time, when its node loses contact with the
+//! cluster.
 
 use std::time::{Duration, Instant};
 
@@ -13,21 +14,22 @@ use crate::support::workload::{apply, engines_agree, only_host};
 
 const NAME: &str = "beat";
 
-/// On an idle machine the replacement runs within `node_down_after`, this time, and the stop grace. A longer time is reported.
+/// On an idle machine, the replacement runs within `node_down_after` plus this time plus the stop grace period.
+/// Exceeding that is only reported.
 const REPLACED: Duration = Duration::from_secs(5);
 
-/// The time that is promised instead of it on any machine. A longer time fails the test.
+/// The corresponding time that is guaranteed on any machine. Exceeding it fails the test.
 const REPLACED_AT_LATEST: Duration = Duration::from_secs(15);
 
-/// Deadline for steps without a limit of their own.
+/// Timeout for steps without a specific limit.
 const LONG: Duration = Duration::from_secs(60);
 
-/// A cluster with the service on it.
+/// A cluster that runs the exclusive service.
 struct Trial<'a> {
     rig: &'a Rig,
     cluster: Cluster<'a>,
     beats: Beats,
-    /// The stop grace, and whether the container obeys the stop signal, of the last apply.
+    /// The stop grace period of the last apply, and whether its container handles the stop signal.
     applied: Option<(Duration, bool)>,
 }
 
@@ -37,7 +39,7 @@ impl<'a> Trial<'a> {
         Ok(Trial { rig, cluster, beats: Beats::new()?, applied: None })
     }
 
-    /// Applies the service with this stop grace, unless it runs with it already.
+    /// Applies the service with this stop grace period, unless it already runs with these settings.
     fn deploy(&mut self, grace: Duration, obeys: bool) -> anyhow::Result<()> {
         if self.applied == Some((grace, obeys)) {
             return Ok(());
@@ -52,7 +54,7 @@ impl<'a> Trial<'a> {
         Ok(())
     }
 
-    /// The host that runs the service.
+    /// Returns the host that runs the service.
     fn owner(&self) -> anyhow::Result<usize> {
         eventually(LONG, "it runs", || {
             only_host(self.cluster.host(1), NAME).map_err(|error| {
@@ -62,8 +64,8 @@ impl<'a> Trial<'a> {
         })
     }
 
-    /// Moves the service onto the leader, or away from it. Returns the host that runs it and the leader. Tries again
-    /// when the leader changes meanwhile.
+    /// Reschedules the service onto the leader, or away from it, and retries if the leader changes meanwhile. Returns
+    /// the host that runs the service, and the leader.
     fn place(&self, on_leader: bool) -> anyhow::Result<(usize, usize)> {
         let mut found = (0, 0);
         for _ in 0..3 {
@@ -82,7 +84,7 @@ impl<'a> Trial<'a> {
             return Ok((owner, leader));
         }
         let mut drained: Vec<usize> = MEMBERS.into_iter().filter(|number| (*number == leader) != on_leader).collect();
-        // The host that runs the service is drained last, so that it moves only once.
+        // Drain the host that runs the service last, so that the service is rescheduled only once.
         drained.sort_by_key(|number| *number == owner);
         for number in &drained {
             self.cluster.host(1).jaco_json(&["node", "drain", self.cluster.host(*number).name()])?;
@@ -98,7 +100,7 @@ impl<'a> Trial<'a> {
         Ok((self.owner()?, self.cluster.leader(&MEMBERS)?))
     }
 
-    /// The newest start of the newest epoch.
+    /// Returns the latest container run of the newest epoch.
     fn newest(&self) -> anyhow::Result<Instance> {
         let newest = self.beats.instances()?.into_iter().max_by_key(|instance| (instance.epoch, instance.first));
         newest.context("it never started")
@@ -112,11 +114,11 @@ impl<'a> Trial<'a> {
         })
     }
 
-    /// Waits until exactly one container runs, on the host that the cluster reports.
+    /// Waits until exactly one container is running, on the host that the cluster reports.
     fn whole(&self) -> anyhow::Result<()> {
         self.cluster.settled(&MEMBERS)?;
         engines_agree(self.cluster.host(1), &self.cluster.hosts(&MEMBERS), NAME, LONG)?;
-        // The remaining container is the newest one, and it still sends heartbeats.
+        // The remaining container must be the newest one, and must still write heartbeats.
         let newest = self.newest()?;
         eventually(LONG, "the newest container goes on", || {
             let count = self.newest().map_err(|error| format!("{error:#}"))?.count;
@@ -124,7 +126,8 @@ impl<'a> Trial<'a> {
         })
     }
 
-    /// Tries one fault, and waits until the cluster is healthy again. Returns the time until the replacement ran.
+    /// Injects one fault, and waits until the cluster is healthy again. Returns how long it took until the replacement
+    /// was running.
     fn cut(&mut self, number: usize, fault: Fault) -> anyhow::Result<Duration> {
         self.deploy(fault.grace(), fault.container_obeys())?;
         let (owner, leader) = self.place(fault.strikes_leader())?;
@@ -158,7 +161,7 @@ impl<'a> Trial<'a> {
     }
 }
 
-/// Tries `JACO_SOAK_CUTS` faults. In none of them two containers run at once.
+/// Injects `JACO_SOAK_CUTS` faults. Two containers must not run at once during any of them.
 pub(crate) fn an_exclusive_service_never_runs_twice(rig: &mut Rig) -> anyhow::Result<()> {
     let begin = Instant::now();
     let count = setting("JACO_SOAK_CUTS", repeats(2, 50))?;
@@ -182,8 +185,8 @@ pub(crate) fn an_exclusive_service_never_runs_twice(rig: &mut Rig) -> anyhow::Re
     Ok(())
 }
 
-/// Tests the measurement itself. With the daemon paused *and* its guard killed, nothing ends the container. Then two run at once, which is
-/// outside of what is promised, and the measurement must show it.
+/// Tests the measurement itself. With the daemon paused *and* its guard killed, nothing stops the container. Two
+/// containers then run at once, which the guarantee does not cover, and the measurement must detect it.
 pub(crate) fn an_overlap_is_measured_when_nobody_guards(rig: &mut Rig) -> anyhow::Result<()> {
     let mut trial = Trial::new(rig)?;
     trial.deploy(Duration::from_secs(2), true)?;
@@ -203,7 +206,7 @@ pub(crate) fn an_overlap_is_measured_when_nobody_guards(rig: &mut Rig) -> anyhow
         if overlap >= shown { Ok(overlap) } else { Err(format!("{overlap:?} after {successor:?}")) }
     })?;
     announce(&format!("without a guard an overlap of {} ms was measured", overlap.as_millis()));
-    // The daemon that goes on ends the container, and does not start it again because of its old state.
+    // The resumed daemon stops the container, and does not restart it based on its stale state.
     Fault::DaemonPaused.mend(trial.rig, &trial.cluster, owner)?;
     trial.whole()?;
     let is_superseded = |instance: &Instance| instance.epoch <= before.epoch && instance.last > before.last;
@@ -217,12 +220,12 @@ pub(crate) fn an_overlap_is_measured_when_nobody_guards(rig: &mut Rig) -> anyhow
     Ok(())
 }
 
-/// Process ids of a host's guards, as the host sees them.
+/// Returns the PIDs of a host's guards, in the host's PID namespace.
 fn guards(host: &Host) -> anyhow::Result<Vec<String>> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(host.path("/proc")?)? {
         let entry = entry?;
-        // A process that has ended meanwhile is not the guard.
+        // A process that has exited in the meantime is not the guard.
         let line = std::fs::read(entry.path().join("cmdline")).unwrap_or_default();
         let mut words = line.split(|byte| *byte == 0);
         if words.next().is_some_and(|program| program.ends_with(b"/jacod")) && words.next() == Some(b"guard".as_slice())

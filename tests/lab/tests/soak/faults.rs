@@ -1,4 +1,4 @@
-//! Separates the node of the service from its leader in several ways, in an order that a seed repeats.
+//! Separates the service's node from the leader in several ways, in an order that is reproducible from a seed.
 
 use std::time::Duration;
 
@@ -10,24 +10,24 @@ use rand::seq::SliceRandom;
 use super::{MEMBERS, Rig, beats};
 use crate::support::cluster::{Cluster, options};
 
-/// A fault of the node that runs the service.
+/// A fault on the node that runs the service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// The other nodes receive nothing from it, but it receives everything from them.
+    /// The node's outgoing traffic is dropped, but it still receives everything.
     CutOutwards,
-    /// It receives nothing from the other nodes, but they receive everything from it.
+    /// The node's incoming traffic is dropped, but the other nodes still receive everything from it.
     CutInwards,
-    /// It is cut off in both directions.
+    /// The node is partitioned in both directions.
     Cut,
-    /// Its daemon is paused by a signal, and goes on when the service has moved.
+    /// The node's daemon is paused by a signal, and resumes after the service has been rescheduled.
     DaemonPaused,
-    /// Its daemon is killed.
+    /// The node's daemon is killed.
     DaemonKilled,
-    /// It is cut off, and its container ends only by SIGKILL.
+    /// The node is partitioned, and its container stops only on SIGKILL.
     SlowStop,
-    /// It is the leader, and is cut off.
+    /// The node is the leader, and is partitioned.
     LeaderCut,
-    /// It is cut off, and then the leader is killed and started again.
+    /// The node is partitioned, and then the leader is killed and restarted.
     LeaderRestarted,
 }
 
@@ -42,7 +42,7 @@ const ALL: [Fault; 8] = [
     Fault::LeaderRestarted,
 ];
 
-/// This number of faults. Every kind comes once before any is repeated, each time in another order.
+/// Returns `count` faults. Every kind occurs once before any is repeated, and each cycle is shuffled anew.
 pub(crate) fn order(seed: u64, count: usize) -> Vec<Fault> {
     let mut random = StdRng::seed_from_u64(seed);
     let mut order = Vec::new();
@@ -56,22 +56,22 @@ pub(crate) fn order(seed: u64, count: usize) -> Vec<Fault> {
 }
 
 impl Fault {
-    /// The service's stop grace during this fault.
+    /// Returns the service's stop grace period during this fault.
     pub(crate) fn grace(self) -> Duration {
         if self.container_obeys() { Duration::from_secs(2) } else { Duration::from_secs(4) }
     }
 
-    /// Whether the service's container ends at its stop signal.
+    /// Returns whether the service's container exits on its stop signal.
     pub(crate) fn container_obeys(self) -> bool {
         self != Fault::SlowStop
     }
 
-    /// Whether the leader must run the service.
+    /// Returns whether the service must run on the leader.
     pub(crate) fn strikes_leader(self) -> bool {
         self == Fault::LeaderCut
     }
 
-    /// Time to add to the limit, as a new leader counts from its own election.
+    /// Returns the time to add to the limit, because a new leader starts counting at its own election.
     pub(crate) fn allowance(self) -> Duration {
         match self {
             Fault::LeaderCut | Fault::LeaderRestarted => Duration::from_secs(2),
@@ -84,7 +84,7 @@ impl Fault {
         }
     }
 
-    /// Causes the fault. Returns the time from which the replacement is measured.
+    /// Injects the fault. Returns the time from which the failover is measured.
     pub(crate) fn strike(
         self,
         rig: &Rig,
@@ -113,7 +113,7 @@ impl Fault {
         Ok(begin)
     }
 
-    /// Undoes the fault.
+    /// Repairs the fault.
     pub(crate) fn mend(self, rig: &Rig, cluster: &Cluster<'_>, owner: usize) -> anyhow::Result<()> {
         rig.lab().network().heal()?;
         let host = cluster.host(owner);

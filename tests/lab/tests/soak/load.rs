@@ -1,4 +1,5 @@
-//! Tests that load causes no election: for an hour, clients write and rest in turns while snapshots are made.
+//! Tests that load causes no leader election: for an hour, clients alternate between writing and idling while snapshots
+//! are created.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,18 +14,18 @@ use serde_json::Value;
 use super::{MEMBERS, Rig};
 use crate::support::cluster::{Cluster, cluster_status};
 
-/// Writers at a time, spread over the hosts.
+/// The number of concurrent writers, spread across the hosts.
 const CLIENTS: usize = 4;
 
-/// How long clients write, and how long they rest.
+/// How long the clients write, and then how long they idle.
 const WORK: Duration = Duration::from_secs(45);
 const REST: Duration = Duration::from_secs(15);
 
-/// One of this many writes is large, so that the log grows enough for a snapshot.
+/// One in this many writes is large, so that the log grows enough to trigger a snapshot.
 const LARGE_EVERY: u64 = 4;
 const LARGE: usize = 200 << 10;
 
-/// The writes of one client, or of all.
+/// Write statistics for one client, or for all clients.
 #[derive(Default)]
 struct Written {
     acknowledged: u64,
@@ -32,14 +33,14 @@ struct Written {
     longest: Duration,
 }
 
-/// The present term and its leader.
+/// The current term and its leader.
 #[derive(Debug, PartialEq, Eq)]
 struct Leadership {
     term: u64,
     leader: String,
 }
 
-/// Fails when the term changes within `JACO_SOAK_MINUTES` minutes of load.
+/// Fails if the term changes during `JACO_SOAK_MINUTES` minutes of load.
 pub(crate) fn load_elects_nobody(rig: &mut Rig) -> anyhow::Result<()> {
     let minutes: u64 = setting("JACO_SOAK_MINUTES", 60)?;
     let cluster = Cluster::form(rig.lab(), MEMBERS.len())?;
@@ -93,7 +94,7 @@ pub(crate) fn load_elects_nobody(rig: &mut Rig) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// All clients write for this time.
+/// Runs all clients for this duration.
 fn write(hosts: &[&Host], time: Duration) -> anyhow::Result<Written> {
     let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
@@ -115,7 +116,7 @@ fn write(hosts: &[&Host], time: Duration) -> anyhow::Result<Written> {
     })
 }
 
-/// Applies the same deployment again and again, so that the state does not grow.
+/// Applies the same deployment repeatedly, so that the cluster state does not grow.
 fn client(hosts: &[&Host], number: usize, stop: &AtomicBool) -> anyhow::Result<Written> {
     let host = hosts.get(number % hosts.len()).context("no host")?;
     let jaco = format!("deployment: load-{number}\nservices:\n  - name: none\n    replicas: 0\n");
@@ -127,7 +128,7 @@ fn client(hosts: &[&Host], number: usize, stop: &AtomicBool) -> anyhow::Result<W
             break;
         }
         let size = if count % LARGE_EVERY == 0 { LARGE } else { 16 };
-        // Revisions are compressed, so a repeated word would hardly make the log grow.
+        // Revisions are compressed, so repetitive filler would barely grow the log.
         let filler: String = (0..size / 5).map(|_| format!("{:04x} ", random.next_u32() >> 16)).collect();
         let compose =
             format!("services:\n  none:\n    image: jaco.test/web:1\n    environment:\n      FILLER: \"{filler}\"\n");
@@ -144,7 +145,8 @@ fn client(hosts: &[&Host], number: usize, stop: &AtomicBool) -> anyhow::Result<W
     Ok(written)
 }
 
-/// Reads the term from a backup, which names the term of its last entry. Every leader begins its term with an entry.
+/// Reads the term from a backup, which records the term of its last entry. Every leader starts its term by appending an
+/// entry.
 fn leadership(host: &Host, folder: &Path) -> anyhow::Result<Leadership> {
     let file = folder.join("backup.tar.gz");
     let path = file.display().to_string();
@@ -162,7 +164,7 @@ fn index(host: &Host) -> anyhow::Result<u64> {
     status["raft_index"].as_u64().with_context(|| format!("no index: {status}"))
 }
 
-/// Names of the snapshots that a host has now.
+/// Returns the names of a host's current snapshots.
 fn snapshots_of(host: &Host) -> anyhow::Result<Vec<String>> {
     let script = "find /var/lib/jaco/raft -name '*.snap'";
     let found = host.run(&["sh", "-c", script])?.ok()?;

@@ -1,4 +1,4 @@
-//! Forms a cluster of real daemons on the hosts of a lab, and reads its state.
+//! Forms a cluster of real daemons on the hosts of a lab, and reads its status.
 
 use std::time::Duration;
 
@@ -6,16 +6,16 @@ use anyhow::{Context, ensure};
 use jaco_lab::{Host, JacodOptions, Lab, Output, eventually};
 use serde_json::Value;
 
-/// `node_down_after` of every cluster here: the shortest there is.
+/// The `node_down_after` of every cluster in these tests, which is the minimum allowed.
 pub(crate) const DOWN_AFTER: Duration = Duration::from_secs(5);
 
-/// Deadline for all nodes to agree after a change.
+/// How long to wait for all nodes to converge after a change.
 const SETTLED: Duration = Duration::from_secs(40);
 
-/// Deadline for daemons that are started together.
+/// How long to wait for daemons that are started concurrently.
 const STARTED: Duration = Duration::from_secs(60);
 
-/// The options of the daemons in these tests.
+/// Returns the daemon options for these tests.
 pub(crate) fn options() -> JacodOptions {
     JacodOptions::default().set("node_down_after", "5s").set("log_level", "debug").set("default_monitor", "1s")
 }
@@ -23,17 +23,18 @@ pub(crate) fn options() -> JacodOptions {
 /// A cluster on some hosts of a lab.
 pub(crate) struct Cluster<'a> {
     pub(crate) lab: &'a Lab,
-    /// The answer of init.
+    /// The JSON output of `cluster init`.
     pub(crate) founded: Value,
 }
 
 impl<'a> Cluster<'a> {
-    /// Forms a cluster of hosts 1 to `nodes`. Returns when all are ready and the expected number are voters.
+    /// Forms a cluster of hosts 1 to `nodes`. Returns when all nodes are ready and the expected number of them are
+    /// voters.
     pub(crate) fn form(lab: &'a Lab, nodes: usize) -> anyhow::Result<Cluster<'a>> {
         Cluster::form_of(lab, nodes, &options())
     }
 
-    /// The same with these options for the daemons.
+    /// Like [`Cluster::form`], but with custom daemon options.
     pub(crate) fn form_of(lab: &'a Lab, nodes: usize, options: &JacodOptions) -> anyhow::Result<Cluster<'a>> {
         for number in 1..=nodes {
             lab.host(number).spawn_jacod(options)?;
@@ -49,7 +50,7 @@ impl<'a> Cluster<'a> {
         Ok(cluster)
     }
 
-    /// Forms a cluster of host 1 alone, with more arguments for init.
+    /// Initializes a single-node cluster on host 1, with extra arguments for `cluster init`.
     pub(crate) fn found(lab: &'a Lab, arguments: &[&str]) -> anyhow::Result<Cluster<'a>> {
         let first = lab.host(1);
         if !first.jacod().is_running() {
@@ -61,7 +62,7 @@ impl<'a> Cluster<'a> {
         Ok(Cluster { lab, founded })
     }
 
-    /// Starts a daemon on a host and has it join through the node `peer`.
+    /// Starts a daemon on a host and joins it to the cluster through the node `peer`.
     pub(crate) fn add(&self, number: usize, peer: usize) -> anyhow::Result<()> {
         let host = self.host(number);
         if !host.jacod().is_running() {
@@ -72,7 +73,7 @@ impl<'a> Cluster<'a> {
         Ok(())
     }
 
-    /// A new join token, issued on this host.
+    /// Issues a new join token on this host.
     pub(crate) fn token(&self, number: usize, arguments: &[&str]) -> anyhow::Result<String> {
         let mut all = vec!["node", "issue-join-token"];
         all.extend(arguments);
@@ -113,7 +114,7 @@ impl<'a> Cluster<'a> {
         })
     }
 
-    /// Waits until these hosts agree on a leader among them, and returns its number.
+    /// Waits until these hosts agree on one of them as the leader, and returns its number.
     pub(crate) fn leader(&self, hosts: &[usize]) -> anyhow::Result<usize> {
         eventually(Duration::from_secs(20), &format!("hosts {hosts:?} name one leader among them"), || {
             let mut leaders = Vec::new();
@@ -128,7 +129,7 @@ impl<'a> Cluster<'a> {
         })
     }
 
-    /// Waits until a host reports a node in one of these states, and returns the time that this took.
+    /// Waits until a host reports a node in one of these states, and returns the elapsed time.
     pub(crate) fn node_becomes(
         &self,
         observer: usize,
@@ -140,22 +141,22 @@ impl<'a> Cluster<'a> {
         let name = format!("host{node}");
         eventually(deadline, &format!("host{observer} says that {name} is {states:?}"), || {
             let status = cluster_status(self.host(observer)).map_err(|error| format!("{error:#}"))?;
-            let found = nodes(&status).iter().find(|node| node["hostname"] == name.as_str());
-            let state = found.and_then(|node| node["status"].as_str()).unwrap_or("no member").to_owned();
+            let entry = nodes(&status).iter().find(|node| node["hostname"] == name.as_str());
+            let state = entry.and_then(|node| node["status"].as_str()).unwrap_or("no member").to_owned();
             if states.contains(&state.as_str()) { Ok(()) } else { Err(format!("{name} is {state}; {status}")) }
         })?;
         Ok(begin.elapsed())
     }
 }
 
-/// A condition of a node in a cluster's status.
+/// Returns a node's condition from the cluster status.
 pub(crate) fn condition(status: &Value, node: usize, condition: &str) -> Option<String> {
     let name = format!("host{node}");
     let node = nodes(status).iter().find(|node| node["hostname"] == name.as_str())?;
     node["status_details"][condition].as_str().map(str::to_owned)
 }
 
-/// Waits until a host reports that a node has this condition, or no longer has it. Returns the time that this took.
+/// Waits until a host reports that a node has this condition, or no longer has it. Returns the elapsed time.
 pub(crate) fn condition_becomes(observer: &Host, node: usize, name: &str, there: bool) -> anyhow::Result<Duration> {
     let begin = std::time::Instant::now();
     let what = format!("{} says that host{node} has the condition {name}: {there}", observer.name());
@@ -166,7 +167,7 @@ pub(crate) fn condition_becomes(observer: &Host, node: usize, name: &str, there:
     Ok(begin.elapsed())
 }
 
-/// The expected number of voters in a cluster of this size.
+/// Returns the expected number of voters in a cluster of this size.
 pub(crate) fn voters(members: usize) -> usize {
     match members {
         0..=2 => members.min(1),
@@ -175,13 +176,13 @@ pub(crate) fn voters(members: usize) -> usize {
     }
 }
 
-/// `cluster status` of a host. The deadline is short, as a host without a leader must answer, too.
+/// Runs `cluster status` on a host. The timeout is short, because a host must respond even without a leader.
 pub(crate) fn cluster_status(host: &Host) -> anyhow::Result<Value> {
     let text = host.jaco_within(Duration::from_secs(15), &["-o", "json", "cluster", "status"])?.ok()?;
     serde_json::from_str(&text).with_context(|| text.clone())
 }
 
-/// The nodes in a status.
+/// Returns the nodes in a cluster status.
 pub(crate) fn nodes(status: &Value) -> &[Value] {
     status["nodes"].as_array().map(Vec::as_slice).unwrap_or_default()
 }
@@ -190,13 +191,13 @@ fn count_voters(status: &Value) -> usize {
     nodes(status).iter().filter(|node| node["suffrage"] == "voter").count()
 }
 
-/// Has a host join through `peer`, and returns the result, also after a refusal.
+/// Joins a host to the cluster through `peer`, and returns the output, even if the join is rejected.
 pub(crate) fn join(host: &Host, peer: &Host, token: &str) -> anyhow::Result<Output> {
     let peer = format!("{}:7000", peer.address());
     host.jaco(&["-o", "json", "node", "join", "--no-systemd-enable", "--peer", &peer, "--token", token])
 }
 
-/// Fails unless the command ended with this exit code and one of these error codes. Returns the error.
+/// Checks that a command failed with this exit code and one of these error codes. Returns the error object.
 pub(crate) fn refusal(output: &Output, exit: i32, codes: &[&str]) -> anyhow::Result<Value> {
     let text = format!("it ended with {}\nstdout: {}\nstderr: {}", output.status, output.stdout, output.stderr);
     let line = output.stderr.lines().find(|line| line.starts_with("{\"error\""));
@@ -206,30 +207,30 @@ pub(crate) fn refusal(output: &Output, exit: i32, codes: &[&str]) -> anyhow::Res
     Ok(value["error"].clone())
 }
 
-/// Runs `jaco -o json` on a host, and fails unless it ends as [`refusal`] expects.
+/// Runs `jaco -o json` on a host, and checks its error with [`refusal`].
 pub(crate) fn refused(host: &Host, arguments: &[&str], exit: i32, codes: &[&str]) -> anyhow::Result<Value> {
     let mut all = vec!["-o", "json"];
     all.extend(arguments);
     refusal(&host.jaco(&all)?, exit, codes).with_context(|| format!("jaco {} on {}", arguments.join(" "), host.name()))
 }
 
-/// Fails unless everything in the data directory belongs to the service's user. A file that a command has left as root's would keep the
-/// daemon from starting.
+/// Checks that the service user owns everything in the data directory. A root-owned file left by a command would
+/// prevent the daemon from starting.
 pub(crate) fn owned_by_the_service(host: &Host) -> anyhow::Result<()> {
     let foreign = host.run(&["find", "/var/lib/jaco", "!", "-user", "jaco", "-o", "!", "-group", "jaco"])?.ok()?;
     ensure!(foreign.is_empty(), "not the service's own on {}: {foreign}", host.name());
     Ok(())
 }
 
-/// Ends the daemon of a running host, and removes everything that a cluster has left there.
+/// Kills the daemon of a running host, and removes everything that a cluster left there.
 pub(crate) fn erase(host: &Host) -> anyhow::Result<()> {
     if host.jacod().is_running() {
         host.jacod().kill9()?;
     }
     host.wait_for_docker(Duration::from_secs(60))?;
-    // The engine may still be creating a container or a network for the daemon, which only the second pass finds. It keeps the daemon's
-    // connection until it has done that, but some other connections for good. It may also still be removing a container, and refuses a
-    // second removal until then.
+    // Docker may still be creating a container or a network for the daemon, which only the second pass finds. Docker
+    // keeps the daemon's connection open until it has finished, but keeps some other connections open indefinitely. It
+    // may also still be removing a container, and rejects a second removal until that is done.
     let script = "for pass in 1 2; do\n\
                   for attempt in $(seq 100); do containers=$(docker ps --all --quiet)\n\
                   if [ -z \"$containers\" ] || docker rm --force --volumes $containers; then break; fi\n\

@@ -1,4 +1,4 @@
-//! Runs scripts and projects on hosts, and gives a host the newest engine.
+//! Runs scripts on hosts, creates projects, and upgrades a host to the newest Docker version.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::Context;
 use jaco_lab::{Host, NEWEST_PROGRAMS, Project, WEB_IMAGE, announce, eventually};
 
-/// A project in whose compose file `$` stands for the test image.
+/// Creates a project. In its compose file, `$` expands to the test image.
 pub(crate) fn project(name: &str, jaco: &str, compose: &str) -> anyhow::Result<Project> {
     Project::new(
         &format!("deployment: {name}\n{jaco}"),
@@ -23,7 +23,7 @@ pub(crate) fn within<T>(seconds: u64, what: &str, mut look: impl FnMut() -> anyh
     eventually(Duration::from_secs(seconds), what, || look().map_err(|error| format!("{error:#}")))
 }
 
-/// Binds a Unix socket in a host, in place of a stale one. The daemon's unprivileged user may connect to it.
+/// Binds a Unix socket on a host, replacing any stale one. The daemon's unprivileged user may connect to it.
 pub(crate) fn bind_socket<T>(host: &Host, path: &str, bind: fn(PathBuf) -> std::io::Result<T>) -> anyhow::Result<T> {
     let file = host.path(path)?;
     let _ = std::fs::remove_file(&file);
@@ -40,8 +40,8 @@ pub(crate) fn engine_version(host: &Host) -> anyhow::Result<String> {
     host.docker(&["version", "--format", "{{.Server.Version}}"])
 }
 
-/// Gives a host the newest engine. On a day when Debian sid has none, the host keeps its own, and
-/// `network::the_hosts_have_the_oldest_and_the_newest_engine` is skipped to say so.
+/// Upgrades a host to the newest Docker version. If Debian sid currently has no Docker package, the host keeps its
+/// version, and `network::the_hosts_have_the_oldest_and_the_newest_engine` is skipped to report that.
 pub(crate) fn upgrade_engine(host: &Host) -> anyhow::Result<()> {
     if has_newest_engine() {
         let before = engine_version(host)?;

@@ -16,7 +16,7 @@ use super::workload::apply;
 
 /// The ingress address, reachable only from [`Host::inside`]. Unlike port 80, which a service may share, this port is reserved.
 pub(crate) const INGRESS: SocketAddr = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 8000));
-/// The address of `/metrics` and `/ready`, likewise.
+/// The address of `/metrics` and `/ready`, also reachable only from [`Host::inside`].
 pub(crate) const METRICS_ADDRESS: SocketAddr = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 7002));
 
 const START_TIMEOUT: Duration = Duration::from_secs(20);
@@ -26,7 +26,7 @@ pub(crate) struct Node<const HAS_DOCKER: bool = true> {
     lab: Lab,
 }
 
-/// Starts faster, for cases that need no container.
+/// A node that starts faster, for cases that need no containers.
 pub(crate) type NodeWithoutDocker = Node<false>;
 
 pub(crate) fn daemon_options() -> JacodOptions {
@@ -37,7 +37,7 @@ pub(crate) fn daemon_options() -> JacodOptions {
         .set("default_monitor", "1s")
 }
 
-/// Options for a lab that a case starts next to the lab of its suite.
+/// Returns options for a lab that a case starts alongside its suite's lab.
 pub(crate) fn extra_lab(hosts: usize) -> LabOptions {
     LabOptions { name: format!("{}-extra", lab_name()), hosts, docker: false, ..LabOptions::default() }
 }
@@ -137,37 +137,38 @@ impl<const HAS_DOCKER: bool> Node<HAS_DOCKER> {
         self.host().jaco_json(arguments)
     }
 
-    /// Runs the client and expects a failure with this exit code and error code. Returns the error object of `-o json`.
+    /// Runs `jaco` and checks that it fails with this exit code and error code. Returns the error object from
+    /// `-o json`.
     pub(crate) fn refused(&self, arguments: &[&str], exit: i32, code: &str) -> anyhow::Result<Value> {
         let error = refused(self.host(), arguments, exit, &[code])?;
         ensure!(error["exit_code"] == exit, "exit_code {exit} expected in the object; {error}");
         Ok(error)
     }
 
-    /// Names of the deployments.
+    /// Returns the names of all deployments.
     pub(crate) fn deployments(&self) -> anyhow::Result<Vec<String>> {
         let list = self.json(&["get", "deployments"])?;
         let names = list.as_array().into_iter().flatten().filter_map(|deployment| deployment["name"].as_str());
         Ok(names.map(str::to_owned).collect())
     }
 
-    /// The cluster's id.
+    /// Returns the cluster ID.
     pub(crate) fn cluster_id(&self) -> anyhow::Result<String> {
         let status = self.json(&["cluster", "status"])?;
         Ok(status["cluster_id"].as_str().context("no cluster id")?.to_owned())
     }
 
-    /// Applies a project, waits until it runs, and returns the answer.
+    /// Applies a project, waits until it is running, and returns the JSON output.
     pub(crate) fn apply(&self, project: &Project) -> anyhow::Result<Value> {
         apply(self.host(), project)
     }
 
-    /// Everything about a replica.
+    /// Returns the details of a replica.
     pub(crate) fn replica(&self, id: &str) -> anyhow::Result<Value> {
         self.json(&["get", "replica", id])
     }
 
-    /// Waits until a replica fulfils the condition, and returns it.
+    /// Waits until a replica satisfies the condition, and returns it.
     pub(crate) fn replica_when(&self, id: &str, what: &str, wanted: impl Fn(&Value) -> bool) -> anyhow::Result<Value> {
         eventually(Duration::from_secs(40), &format!("replica {id} {what}"), || {
             let replica = self.replica(id).map_err(|error| format!("{error:#}"))?;
@@ -180,7 +181,7 @@ impl<const HAS_DOCKER: bool> Node<HAS_DOCKER> {
         self.host().inside(|| get(INGRESS, domain, path))?
     }
 
-    /// Repeats a request to the ingress until the answer has this status.
+    /// Retries a request to the ingress until the response has this status.
     pub(crate) fn get_when(&self, domain: &str, path: &str, status: u16) -> anyhow::Result<Reply> {
         let what = format!("{status} from {domain}{path}");
         self.host().inside(|| eventually(Duration::from_secs(30), &what, || try_get(INGRESS, domain, path, status)))?
@@ -191,17 +192,17 @@ impl<const HAS_DOCKER: bool> Node<HAS_DOCKER> {
         self.host().inside(|| Traffic::start(clients, INGRESS, domain, path))
     }
 
-    /// Names of this cluster's containers, running or not.
+    /// Returns the names of this cluster's containers, including stopped ones.
     pub(crate) fn containers(&self) -> anyhow::Result<Vec<String>> {
         self.list(&["ps", "--all", "--format", "{{.Names}}"])
     }
 
-    /// Names of this cluster's Docker networks.
+    /// Returns the names of this cluster's Docker networks.
     pub(crate) fn networks(&self) -> anyhow::Result<Vec<String>> {
         self.list(&["network", "ls", "--format", "{{.Name}}"])
     }
 
-    /// Runs a Docker list command with a filter on this cluster's label, and sorts the lines.
+    /// Runs a Docker list command, filtered by this cluster's label, and returns the sorted lines.
     fn list(&self, command: &[&str]) -> anyhow::Result<Vec<String>> {
         let filter = format!("--filter=label=jaco.cluster_id={}", self.cluster_id()?);
         let output = self.host().docker(&[command, &[&filter]].concat())?;
@@ -210,19 +211,19 @@ impl<const HAS_DOCKER: bool> Node<HAS_DOCKER> {
         Ok(names)
     }
 
-    /// One field of a container, as a template of `docker inspect`.
+    /// Returns a container field, selected by a `docker inspect` template.
     pub(crate) fn inspect(&self, name: &str, template: &str) -> anyhow::Result<String> {
         self.host().docker(&["inspect", "--type", "container", "--format", template, name])
     }
 
-    /// The engine's id of a container by name.
+    /// Returns the Docker ID of the named container.
     pub(crate) fn container_id(&self, name: &str) -> anyhow::Result<String> {
         let id = self.inspect(name, "{{.Id}}")?;
         ensure!(!id.is_empty(), "container {name} has no id");
         Ok(id)
     }
 
-    /// The engine's ids of these containers.
+    /// Returns the Docker IDs of these containers.
     pub(crate) fn container_ids(&self, names: &[&str]) -> anyhow::Result<Vec<String>> {
         names.iter().map(|name| self.container_id(name)).collect()
     }

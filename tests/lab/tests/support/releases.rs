@@ -1,21 +1,21 @@
-//! Lists the releases, and builds their programs.
+//! Lists the releases, and builds their binaries.
 
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, bail, ensure};
 
-/// The folder `tests/released`.
+/// The `tests/released` directory.
 pub(crate) const RELEASED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../released");
 
 pub(crate) struct Release {
-    /// The first seven digits of its commit.
+    /// The first seven digits of the release's commit hash.
     pub(crate) name: String,
     pub(crate) level: u64,
 }
 
 impl Release {
-    /// All of `tests/released/commits`, the oldest first.
+    /// Returns all releases in `tests/released/commits`, oldest first.
     pub(crate) fn all() -> anyhow::Result<Vec<Release>> {
         let text = std::fs::read_to_string(format!("{RELEASED}/commits"))?;
         text.lines().filter(|line| !line.starts_with('#')).map(Release::parse).collect()
@@ -28,7 +28,7 @@ impl Release {
         Ok(Release { name: commit.chars().take(7).collect(), level: level.parse()? })
     }
 
-    /// The one whose commit begins like this.
+    /// Returns the release with this commit hash, which may be abbreviated to seven digits.
     pub(crate) fn named(commit: &str) -> anyhow::Result<Release> {
         let found = Release::all()?.into_iter().find(|release| commit.starts_with(&release.name));
         found.with_context(|| format!("tests/released/commits does not list {commit}"))
@@ -38,7 +38,8 @@ impl Release {
         Release::all()?.pop().context("there is no release")
     }
 
-    /// The folder of its `jacod` and `jaco`. The first call on a machine compiles them, which takes minutes.
+    /// Returns the directory of the release's `jacod` and `jaco`. The first call on a machine compiles them, which
+    /// takes minutes.
     pub(crate) fn programs(&self) -> anyhow::Result<PathBuf> {
         let built = Command::new(format!("{RELEASED}/build")).arg(&self.name).stderr(Stdio::inherit()).output()?;
         ensure!(built.status.success(), "{} could not be built", self.name);

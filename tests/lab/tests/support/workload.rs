@@ -1,4 +1,4 @@
-//! Deploys the web image, and finds out where its replicas run.
+//! Deploys the web image, and determines where its replicas run.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -7,25 +7,26 @@ use anyhow::{Context, ensure};
 use jaco_lab::{Host, Lab, Project, Reply, eventually, web_compose, web_jaco};
 use serde_json::Value;
 
-/// Applies a web deployment with this number of replicas on a host, and returns when all are running.
+/// Applies a web deployment with this many replicas through a host, and waits until all are running.
 pub(crate) fn deploy(host: &Host, name: &str, replicas: u32) -> anyhow::Result<Project> {
     let project = Project::new(&web_jaco(name, replicas), &web_compose(name))?;
     apply(host, &project)?;
     Ok(project)
 }
 
-/// Applies a project and waits until it runs.
+/// Applies a project and waits until it is running.
 pub(crate) fn apply(host: &Host, project: &Project) -> anyhow::Result<Value> {
     host.jaco_json(&["apply", &project.jaco(), "--wait", "--timeout", "60s"])
 }
 
-/// A deployment without replicas, which is just a write to the store: no registry is asked for its image.
+/// Returns a project without replicas. Applying it only writes to the cluster state, and queries no registry for its
+/// image.
 pub(crate) fn idle_project(name: &str) -> anyhow::Result<Project> {
     let jaco = format!("deployment: {name}\nservices:\n  - name: none\n    replicas: 0\n");
     Project::new(&jaco, "services:\n  none:\n    image: jaco.test/web:1\n    pull_policy: never\n")
 }
 
-/// Running replicas of a deployment by the host that runs them, as `host` reports them.
+/// Returns a deployment's running replicas grouped by host, as reported by `host`.
 pub(crate) fn placement(host: &Host, deployment: &str) -> anyhow::Result<BTreeMap<String, Vec<String>>> {
     let status = host.jaco_json(&["status", deployment])?;
     let mut placed: BTreeMap<String, Vec<String>> = BTreeMap::new();
@@ -36,8 +37,8 @@ pub(crate) fn placement(host: &Host, deployment: &str) -> anyhow::Result<BTreeMa
     Ok(placed)
 }
 
-/// Waits until this number of replicas run, spread evenly over these hosts: the numbers on two hosts differ by one at
-/// most. Returns the time that this took.
+/// Waits until this many replicas are running, spread evenly across these hosts so that their counts differ by at most
+/// one. Returns the elapsed time.
 pub(crate) fn spread(
     observer: &Host,
     deployment: &str,
@@ -62,7 +63,7 @@ pub(crate) fn spread(
     Ok(begin.elapsed())
 }
 
-/// Names of the containers that run on a host for a deployment, by its engine.
+/// Returns the names of a deployment's running containers on a host, as reported by Docker.
 pub(crate) fn containers(host: &Host, deployment: &str) -> anyhow::Result<Vec<String>> {
     let filter = format!("label=jaco.deployment={deployment}");
     let text = host.docker(&["ps", "--filter", &filter, "--format", "{{.Names}}"])?;
@@ -71,7 +72,7 @@ pub(crate) fn containers(host: &Host, deployment: &str) -> anyhow::Result<Vec<St
     Ok(names)
 }
 
-/// Waits until the engines run exactly the containers that the cluster reports, and no replaced ones.
+/// Waits until Docker on each host runs exactly the containers that the cluster reports, and no replaced ones.
 pub(crate) fn engines_agree(
     observer: &Host,
     hosts: &[&Host],
@@ -92,14 +93,14 @@ pub(crate) fn engines_agree(
     })
 }
 
-/// Sends a request to the ingress of a host from outside the cluster.
+/// Sends a request to a host's ingress from outside the cluster.
 pub(crate) fn ask(lab: &Lab, host: &Host, deployment: &str) -> anyhow::Result<Reply> {
     let address = (host.address(), 80).into();
     let domain = format!("{deployment}.test");
     lab.network().inside(|| jaco_lab::get(address, &domain, "/cgi-bin/show"))?
 }
 
-/// Waits until the ingress of a host serves a deployment.
+/// Waits until a host's ingress serves a deployment.
 pub(crate) fn answers(lab: &Lab, host: &Host, deployment: &str, deadline: Duration) -> anyhow::Result<()> {
     eventually(deadline, &format!("the ingress of {} answers for {deployment}", host.name()), || {
         let reply = ask(lab, host, deployment).map_err(|error| format!("{error:#}"))?;
@@ -107,7 +108,7 @@ pub(crate) fn answers(lab: &Lab, host: &Host, deployment: &str, deadline: Durati
     })
 }
 
-/// The one host that a deployment of one replica runs on.
+/// Returns the host that runs a single-replica deployment.
 pub(crate) fn only_host(observer: &Host, deployment: &str) -> anyhow::Result<usize> {
     let placed = placement(observer, deployment)?;
     ensure!(placed.len() == 1, "{deployment} runs on {placed:?}");

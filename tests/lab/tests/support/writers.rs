@@ -1,4 +1,4 @@
-//! Runs clients that write all the time, and checks that no acknowledged write is lost.
+//! Runs clients that write continuously, and checks that no acknowledged write is lost.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -10,7 +10,7 @@ use jaco_lab::{Host, eventually, program};
 
 use crate::support::workload::idle_project;
 
-/// An acknowledged write. Each is a deployment of its own, so that a lost one is noticed.
+/// An acknowledged write. Each write creates a separate deployment, so that a lost write is detected.
 #[derive(Debug, Clone)]
 struct Ack {
     deployment: String,
@@ -28,12 +28,12 @@ pub(crate) struct Report {
 }
 
 impl Report {
-    /// The longest time without an acknowledged write.
+    /// Returns the longest gap between acknowledged writes.
     pub(crate) fn longest_gap(&self) -> Duration {
         self.gap_between(self.begin, self.end)
     }
 
-    /// The longest time without an acknowledged write that ended after this moment.
+    /// Returns the longest gap between acknowledged writes that ended after this moment.
     pub(crate) fn gap_after(&self, moment: Instant) -> Duration {
         self.gap_between(moment, self.end)
     }
@@ -46,12 +46,12 @@ impl Report {
         moments.windows(2).map(|pair| pair[1].duration_since(pair[0])).max().unwrap_or_default()
     }
 
-    /// Number of acknowledged writes.
+    /// Returns the number of acknowledged writes.
     pub(crate) fn count(&self) -> usize {
         self.acknowledged.len()
     }
 
-    /// Fails unless each of these hosts has every acknowledged write.
+    /// Checks that each of these hosts has every acknowledged write.
     pub(crate) fn check(&self, hosts: &[&Host]) -> anyhow::Result<()> {
         ensure!(self.count() > 10, "only {} writes were acknowledged; failures: {:?}", self.count(), self.failures);
         for host in hosts {
@@ -70,7 +70,7 @@ impl Report {
         Ok(())
     }
 
-    /// One line for the output of the tests.
+    /// Returns a one-line summary for the test output.
     pub(crate) fn summary(&self) -> String {
         let kinds: BTreeSet<&str> = self.failures.iter().map(String::as_str).collect();
         format!(
@@ -89,7 +89,7 @@ fn deployments(host: &Host) -> anyhow::Result<BTreeSet<String>> {
     Ok(names.map(str::to_owned).collect())
 }
 
-/// Waits for a time that is part of a case, such as the duration of a fault or the validity of a token.
+/// Sleeps for a duration that is part of a case, such as the length of a fault or the lifetime of a token.
 pub(crate) fn time_passes(time: Duration) {
     let end = Instant::now() + time;
     while Instant::now() < end {
@@ -97,7 +97,7 @@ pub(crate) fn time_passes(time: Duration) {
     }
 }
 
-/// Runs `work` while one client writes on each of these hosts. A client whose write fails goes to the next host.
+/// Runs `work` while one client writes on each of these hosts. A client whose write fails switches to the next host.
 pub(crate) fn while_writing<T>(
     hosts: &[&Host],
     work: impl FnOnce() -> anyhow::Result<T>,
@@ -105,7 +105,7 @@ pub(crate) fn while_writing<T>(
     while_writing_with(&program("jaco"), hosts, work)
 }
 
-/// The same with another `jaco` as the client.
+/// Like [`while_writing`], but with a different `jaco` binary as the client.
 pub(crate) fn while_writing_with<T>(
     client: &Path,
     hosts: &[&Host],
@@ -152,7 +152,7 @@ fn write(client: &Path, hosts: &[&Host], number: usize, stop: &AtomicBool) -> an
         let deployment = format!("write-{number}-{count}");
         let project = idle_project(&deployment)?;
         let host = hosts.get(at % hosts.len()).context("no host")?;
-        // As long as a user would wait for one command during an election.
+        // This is as long as a user would wait for a command during an election.
         let output = host.run_within(Duration::from_secs(30), &[&client, "apply", &project.jaco(), "--timeout", "20s"]);
         match output {
             Ok(output) if output.is_success() => acknowledged.push(Ack { deployment, at: Instant::now() }),
@@ -160,7 +160,7 @@ fn write(client: &Path, hosts: &[&Host], number: usize, stop: &AtomicBool) -> an
                 failures.push(code_of(&output.stderr));
                 at += 1;
             }
-            // The host was killed before or while the client was started on it.
+            // The host was killed before the client started on it, or while it was starting.
             Err(_) if !host.is_running() => {
                 failures.push("host off".to_owned());
                 at += 1;
@@ -171,9 +171,9 @@ fn write(client: &Path, hosts: &[&Host], number: usize, stop: &AtomicBool) -> an
     Ok((acknowledged, failures))
 }
 
-/// The error code in the client's output: `no_leader` of `Error: no_leader: …`.
+/// Extracts the error code from the client's output, such as `no_leader` from `Error: no_leader: …`.
 fn code_of(stderr: &str) -> String {
-    // The host was killed while the client was started or ran.
+    // The host was killed while the client was starting or running.
     if stderr.is_empty() || stderr.starts_with("jaco-lab:") {
         return "host off".to_owned();
     }
