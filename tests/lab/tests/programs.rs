@@ -170,7 +170,7 @@ fn a_backup_stops_no_service_and_its_freeze_ends_without_the_daemon(fixture: &mu
     let thawed = script(IS_FROZEN).and_then(|()| until_thawed());
     host.jacod().resume()?;
     thawed?;
-    script(&format!("soon grep --quiet 'given up' said; {has_no_staged_copy}"))?;
+    script(&format!("soon grep --quiet 'the copy was aborted' said; {has_no_staged_copy}"))?;
     fixture.0.settled()?;
 
     until_frozen("50s")?;

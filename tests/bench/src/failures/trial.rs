@@ -193,7 +193,7 @@ fn names_cause(problems: &Value, host: &str, fault: Fault) -> bool {
         Fault::OutOfMemory => &["memory"],
         Fault::MeshOneWay | Fault::MeshBlocked => &["mesh"],
         Fault::Flapping => &["down", "flap"],
-        Fault::PacketLoss => &["loses"],
+        Fault::PacketLoss => &["packet loss"],
         Fault::ForwardingOff => &["forward"],
         Fault::FirewallReloaded => &["firewall", "chain"],
     };

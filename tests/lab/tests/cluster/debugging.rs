@@ -107,7 +107,7 @@ pub(crate) fn a_bundle_shows_every_node_and_no_secret(rig: &mut Rig) -> anyhow::
         answer["nodes"].as_array().into_iter().flatten().map(|node| node["collected"] == true).collect();
     ensure!(collected == [true, true, false], "{answer}");
     let text = unpacked(host, &two)?;
-    ensure!(text.contains("host3 does not answer"), "about.json does not say why");
+    ensure!(text.contains("host3 is not responding"), "about.json does not say why");
 
     cluster.host(2).jacod().kill9()?;
     alone(host, &bundle("one"))

@@ -82,7 +82,7 @@ pub(crate) fn writes_go_on_when_the_leader_stops(rig: &mut Rig) -> anyhow::Resul
     let (leader, report, gap) = without_leader(&cluster, |host| host.jacod().stop().map(|_| ()))?;
     announce(&report.summary());
     let log = cluster.host(leader).jacod().log_tail(200);
-    ensure!(log.contains("leadership was handed over"), "it left the others to find out: {log}");
+    ensure!(log.contains("transferred leadership"), "it left the others to find out: {log}");
     cluster.host(leader).start_jacod(&options())?;
     cluster.settled(&[1, 2, 3])?;
     report.check(&cluster.hosts(&[1, 2, 3]))?;

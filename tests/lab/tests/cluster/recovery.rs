@@ -32,7 +32,7 @@ pub(crate) fn the_only_survivor_recovers_the_cluster(rig: &mut Rig) -> anyhow::R
 
     let begin = Instant::now();
     let answer = left.jaco(&recover)?;
-    ensure!(answer.is_success() && answer.stderr.contains("only member"), "no clear warning: {answer:?}");
+    ensure!(answer.is_success() && answer.stderr.contains("only cluster member"), "no clear warning: {answer:?}");
     owned_by_the_service(left)?;
     left.start_jacod(&options())?;
     cluster.settled(&[1])?;

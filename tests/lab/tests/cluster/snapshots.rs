@@ -68,7 +68,7 @@ pub(crate) fn a_server_is_copied_and_put_back(rig: &mut Rig) -> anyhow::Result<(
     })?;
     ensure!(containers(original, "shop")?.is_empty(), "the database runs: {}", cluster_status(first)?);
     let incomplete = refused(first, &["backup", "--dir", "/var/lib/sets"], 1, &["copy_failed"])?.to_string();
-    ensure!(incomplete.contains("lacks shop/data of host2: host2 was put back"), "{incomplete}");
+    ensure!(incomplete.contains("missing shop/data on host2: host2 was restored from a snapshot"), "{incomplete}");
     cluster.host(3).jaco(&["node", "accept-data", "host2"])?.ok().context("the data is accepted")?;
     eventually(SOON, "the database runs", || match placement(first, "shop") {
         Ok(placed) if placed.contains_key("host2") => Ok(()),

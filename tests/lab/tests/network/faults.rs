@@ -219,7 +219,7 @@ pub(crate) fn a_host_reboots(fixture: &mut Fixture) -> anyhow::Result<()> {
     drop(dns?);
     condition_becomes(fixture.host(1), 2, "mesh", true)?;
     within(20, "the status names the fault", || {
-        shell(fixture.host(1), "jaco -o json status shop | grep 'fails on.*host2'")
+        shell(fixture.host(1), "jaco -o json status shop | grep 'failing on.*host2'")
     })?;
     drop(mesh?);
     matrix::holds(fixture)

@@ -63,7 +63,7 @@ volumes: {data: {}}";
         ensure!(outside.inside(|| get((host.address(), 9000).into(), "any", "/"))??.status == 200);
     }
     let status = fixture.host(1).jaco_json(&["status", "app"])?.to_string();
-    ensure!(status.contains("tcp/9000 is not open on host3"), "{status}");
+    ensure!(status.contains("cannot open port tcp/9000 on host3"), "{status}");
     Ok(())
 }
 
@@ -145,6 +145,6 @@ pub(crate) fn the_kernel_path_keeps_the_address_of_the_client(fixture: &mut Fixt
     }
     ensure!(outside.inside(|| get((fixture.host(1).address(), 9002).into(), "any", "/"))??.status == 200);
     let status = fixture.host(1).jaco(&["status", "keep"])?.ok()?;
-    ensure!(status.contains("not kept on host1"), "{status}");
+    ensure!(status.contains("not preserved on host1"), "{status}");
     Ok(())
 }

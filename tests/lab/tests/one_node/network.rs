@@ -75,7 +75,7 @@ pub(crate) fn a_port_that_another_program_has_is_named(node: &mut Node) -> anyho
     let error = node.refused(&["apply", &project.jaco(), "--wait", "--timeout", "60s"], 9, "rollout_aborted")?;
     ensure!(error["details"]["cause"] == "port_conflict", "{error}");
     ensure!(
-        error["message"].as_str().is_some_and(|text| text.contains(&format!("tcp/{port} is not open on "))),
+        error["message"].as_str().is_some_and(|text| text.contains(&format!("cannot open port tcp/{port} on "))),
         "{error}"
     );
     drop(other);

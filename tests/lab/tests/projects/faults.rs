@@ -21,7 +21,8 @@ pub(crate) fn files_need_a_majority_of_disks_and_are_made_up_later(fixture: &mut
             fixture.script(
                 1,
                 "full",
-                "refuses 'must be on 2 nodes*no room' apply; refuses deployment_not_found jaco history full",
+                "refuses 'to the required 2 nodes*not enough disk space' apply; \
+                 refuses deployment_not_found jaco history full",
             )
         });
     second.free_disk()?;
@@ -170,7 +171,7 @@ pub(crate) fn a_restored_cluster_has_the_files_and_the_images(fixture: &mut Fixt
         "saved",
         "for old in $(jaco ls -q); do jaco delete $old --wait & done; wait; \
          echo remembered >note.txt; apply --build; sed -i 's/echo built/echo built again/' compose.yml; \
-         apply --build; says 'leaves out the image' jaco backup --file all.gz; \
+         apply --build; says 'the backup omits image' jaco backup --file all.gz; \
          exits 1 '' zgrep -a remembered all.gz; \
          jaco backup --dir sets --no-volumes; says Image: jaco backup verify sets",
     )?;
@@ -182,6 +183,6 @@ pub(crate) fn a_restored_cluster_has_the_files_and_the_images(fixture: &mut Fixt
         "saved",
         "docker rmi $(docker images --format '{{.Repository}}:{{.Tag}}' 'jaco.internal/*') || true
         soon says ready jaco node list -o json; says 'remembered*built again' jaco run saved cat /note /built
-        refuses 'no reachable node has it' jaco rollback saved --to 1",
+        refuses 'no reachable node has the image' jaco rollback saved --to 1",
     )
 }
