@@ -243,7 +243,7 @@ fn unwritable_staging_copy_fails_with_the_cause() {
     let (source, place) = (tree("head -c 4M /dev/urandom >a"), tree("touch file"));
     let error =
         mirror::Sender::default().pass_into(source.path(), &place.path().join("file/x"), mirror::SyncPass::Live);
-    assert!(error.unwrap_err().to_string().contains("the root is no directory"));
+    assert!(error.unwrap_err().to_string().contains("the root is not a directory"));
 }
 
 fn command() -> impl Strategy<Value = String> {

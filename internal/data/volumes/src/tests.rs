@@ -39,7 +39,7 @@ async fn interruption_after_any_message_between_the_nodes_loses_no_write() {
             assert!(messages > 20, "a move of two volumes has more than {messages} messages");
             return;
         };
-        assert!(error.message.starts_with("nothing was moved, because of the new node"), "{error}");
+        assert!(error.message.starts_with("nothing was moved because of an error on the destination node"), "{error}");
         rig.messages_left.store(u64::MAX, Ordering::Relaxed);
         wait_for_result(rig.start(a_move(), [])).await.unwrap();
         rig.assert_intact_on(NEW).await;
@@ -102,7 +102,7 @@ async fn destination_without_enough_space_receives_no_data_and_nothing_stops() {
     let older = [(NAMES[0].to_owned(), vec![1])].into();
     rig.disk(NEW).lock().volumes.clone_from(&older);
     let error = wait_for_result(rig.start(a_move(), [])).await.unwrap_err();
-    assert!(error.code == ErrorCode::DiskFull && error.message.contains("make room"), "{error}");
+    assert!(error.code == ErrorCode::DiskFull && error.message.contains("free up space"), "{error}");
     assert_eq!(rig.disk(NEW).lock().volumes, older);
     assert_eq!(rig.disk(OLD).lock().stops, 0);
     rig.assert_intact_on(OLD).await;
@@ -197,8 +197,8 @@ async fn a_move_goes_on_without_a_volume_only_if_that_never_had_data() {
 #[test]
 fn destination_error_keeps_its_code_and_details() {
     let no_space = error::ReceiveError::InsufficientSpace { needed_bytes: 1_500_000, free_bytes: 1_400_000 };
-    let text = "nothing was moved, because of the new node: it has 1 MiB free for volumes, and the move needs 2 MiB; \
-                make room, or choose another node";
+    let text = "nothing was moved because of an error on the destination node: it has 1 MiB free for volumes, but \
+                the move needs 2 MiB; free up space, or choose another node";
     let expected =
         UserError::new(ErrorCode::DiskFull, text).with("needed_bytes", 1_500_000).with("free_bytes", 1_400_000);
     assert_eq!(UserError::from(error::MoveError::Destination(no_space.into())), expected);

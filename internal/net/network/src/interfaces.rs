@@ -51,7 +51,7 @@ mod tests {
 
     #[test]
     fn host_routes_lists_overlapping_ranges_before_other_private_ranges() {
-        let Some(host) = Namespace::new("host_routes_are_private_or_in_the_way") else { return };
+        let Some(host) = Namespace::new("host_routes_lists_overlapping_ranges") else { return };
         host.shell("ip link add eth0 up type veth peer name jaco-0123456789; ip link set jaco-0123456789 up");
         host.shell("ip route add 100.64.0.0/26 dev jaco-0123456789");
         for range in ["default", "0.0.0.0/1", "203.0.113.0/24", "192.168.0.0/16", "100.64.7.0/24"] {

@@ -244,7 +244,7 @@ mod tests {
         assert_eq!(failure(parts.finish_pass(Ok(()))).as_deref(), Some("no device"));
         assert_eq!(
             failure(parts.finish_pass(Err(IsolationError::Routes(io::Error::other("refused"))))).as_deref(),
-            Some("isolation_unavailable: the routes of the host cannot be read: refused")
+            Some("isolation_unavailable: cannot read the host's routes: refused")
         );
     }
 }

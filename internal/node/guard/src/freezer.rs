@@ -76,7 +76,7 @@ pub fn freeze(socket: &Path, mut input: impl BufRead + Send + 'static, mut outpu
     match result {
         Ok(Outcome::TimedOut) => writeln!(output, "late"),
         Ok(Outcome::InTime) if was_disturbed => {
-            writeln!(output, "failed: something else has stopped or resumed one of them")
+            writeln!(output, "failed: another process stopped or unpaused one of the containers")
         }
         Ok(Outcome::InTime) => writeln!(output, "thawed"),
         Err(error) => writeln!(output, "failed: {error}"),

@@ -176,7 +176,7 @@ mod tests {
         let file = Path::new("/nonexistent/release.pub");
         assert_eq!(
             trusted_key(file, None).unwrap_err().to_string(),
-            "this build has no release key; put the public key at /nonexistent/release.pub"
+            "this build has no release key; save the release public key as /nonexistent/release.pub"
         );
         assert!(matches!(trusted_key(file, Some("")), Err(VerificationError::InvalidBuiltInKey(_))));
     }

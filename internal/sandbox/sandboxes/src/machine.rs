@@ -88,6 +88,6 @@ mod tests {
         check_memory(Some(256 << 20)).unwrap();
         let error = check_memory(Some((256 << 20) - 1)).unwrap_err();
         assert_eq!(error.code, ErrorCode::SandboxUnavailable);
-        assert_eq!(error.message, "it has only 268.4MB of memory left");
+        assert_eq!(error.message, "the node has only 268.4MB of memory available");
     }
 }

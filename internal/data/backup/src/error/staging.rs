@@ -60,14 +60,14 @@ mod tests {
         for (error, message) in [
             (
                 late,
-                "the last changes were not copied within the freeze of 10s, so the copy was given up. \
-                 With `jaco backup configure`, raise --freeze-limit, choose a quieter time, or --leave-out the volume \
-                 and dump into another with `pre_backup`",
+                "the last changes were not copied within the freeze limit of 10s, so the copy was abandoned. Use \
+                 `jaco backup configure` to raise --freeze-limit, to schedule a quieter time, or to --leave-out the \
+                 volume and dump it into another volume with `pre_backup`",
             ),
             (
                 full.clone().with("needed_bytes", 1_500),
-                "a backup needs 1.5kB there for a copy, and 999B are free; make room, or use \
-                 `jaco backup configure --leave-out`",
+                "the backup needs 1.5kB of disk space for a staging copy, but only 999B is available; free up \
+                 space, or use `jaco backup configure --leave-out`",
             ),
             (full, "as it was"),
         ] {

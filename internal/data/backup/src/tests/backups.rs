@@ -36,7 +36,7 @@ async fn no_service_is_frozen_while_restic_works_or_for_a_repository_that_is_mis
     let passwords = std::mem::take(&mut rig.repository().passwords);
     assert_eq!(rig.back_up().await.unwrap_err().code, ErrorCode::RepositoryUnavailable);
     assert_eq!(rig.disk("b").lock().freezes, 0);
-    assert!(rig.status().warnings.iter().any(|text| text.starts_with("the last backup has failed: there is no")));
+    assert!(rig.status().warnings.iter().any(|text| text.starts_with("the last backup failed: no repository found")));
     rig.repository().passwords = passwords;
     rig.set(|change| change.freeze_limit_ms = Some(COMMAND_DELAY.as_millis() as u64 / 2)).await.unwrap();
     rig.back_up().await.unwrap();
@@ -63,7 +63,7 @@ async fn freeze_timeout_backs_up_nothing_and_gives_advice() {
     rig.disk("b").lock().delay = Duration::from_secs(11);
     let error = rig.back_up().await.unwrap_err();
     assert!(
-        error.message.contains("within the freeze of 10s") && error.message.contains("jaco backup configure"),
+        error.message.contains("within the freeze limit of 10s") && error.message.contains("jaco backup configure"),
         "{error}"
     );
     assert_eq!(rig.listed().await, [false; 0]);
@@ -126,7 +126,7 @@ async fn concurrent_backup_is_rejected_and_a_disconnect_is_recorded_as_failure()
         assert_eq!(rig.back_up().await.unwrap_err().code, ErrorCode::Conflict);
         drop(unread);
         rig.assert_undisturbed().await;
-        assert!(rig.status().warnings[0].ends_with("it was cancelled"), "{:?}", rig.status().warnings);
+        assert!(rig.status().warnings[0].ends_with("the task was canceled"), "{:?}", rig.status().warnings);
         rig.back_up().await.unwrap();
     }
 }
@@ -170,9 +170,9 @@ async fn after_an_incomplete_listing_nothing_is_pruned_and_a_restore_warns() {
     assert_eq!(pruned.unwrap_err().details["reason"], "incomplete");
     let (plan, restored) = rig.restore(|request| request.name = "shop".into()).await;
     restored.unwrap();
-    assert!(plan.notes.iter().any(|note| note.contains("could not list every snapshot")), "{plan:?}");
+    assert!(plan.notes.iter().any(|note| note.contains("could not list all snapshots")), "{plan:?}");
     let (_, rejected) = rig.restore(|request| (request.name, request.at_ms) = ("shop".into(), Some(1))).await;
-    assert!(rejected.unwrap_err().message.contains("could not list every snapshot"));
+    assert!(rejected.unwrap_err().message.contains("could not list all snapshots"));
     rig.repository().unreadable = None;
     wait_for_result(rig.start(Task::Prune(Default::default()))).await.1.unwrap();
     assert_eq!(rig.listed().await, [true, true]);
@@ -213,7 +213,7 @@ async fn restore_test_downloads_every_volume_and_changes_none() {
     let before = rig.content("b", DB);
     let lines = restore_test(&rig, &rig.key.reveal()).await.unwrap();
     assert!(
-        lines[0].ends_with("with the recovery key.") && lines[1].ends_with(&format!(": {}B.", rig.saved(DB).len())),
+        lines[0].ends_with("with the recovery key; live data is unchanged.") && lines[1].ends_with(&format!("({}B); live data is unchanged.", rig.saved(DB).len())),
         "{lines:?}"
     );
     assert_eq!(
@@ -222,7 +222,7 @@ async fn restore_test_downloads_every_volume_and_changes_none() {
     );
     rig.repository().fault = Some(|host, command| host == "c" && matches!(command, Command::Fetch(..)));
     restore_test(&rig, "").await.unwrap_err();
-    assert!(rig.status().warnings[0].starts_with("the last drill has failed: shop of"));
+    assert!(rig.status().warnings[0].starts_with("the last restore test failed: the backup of shop from"));
     assert_eq!((rig.content("b", DB), rig.disk("b").lock().stops), (before, 0));
     rig.assert_undisturbed().await;
 }
@@ -234,7 +234,7 @@ async fn the_recovery_key_opens_the_repository_and_is_not_stored() {
     assert_eq!(rig.init(|request| request.recovery_key = other).await.unwrap_err().code, ErrorCode::ValidationFailed);
     assert_eq!(rig.init(|request| request.node.clear()).await.unwrap_err().code, ErrorCode::Usage);
     let lines = rig.init(|request| request.node = "b".into()).await.unwrap();
-    assert!(lines[1].starts_with("b has both the repository and shop/db;"), "{lines:?}");
+    assert!(lines[1].starts_with("b stores both the repository and shop/db;"), "{lines:?}");
     let password = rig.leader.access(&rig.view()).unwrap().secrets.password.reveal().to_owned();
     assert_eq!(rig.repository().passwords, [password, rig.key.reveal().to_string()].into());
     assert_eq!(rig.repository().passwords.len(), 2);
@@ -343,7 +343,7 @@ async fn backup_that_shares_known_damage_fails_until_a_restore_test_passes() {
         (volumes, vec![false, true]),
         "only the other node's part counts"
     );
-    assert!(rig.status().warnings[0].starts_with("the last backup of shop has failed"));
+    assert!(rig.status().warnings[0].starts_with("the last backup of shop failed"));
 
     rig.repository().damaged = None;
     rig.back_up().await.unwrap();

@@ -55,7 +55,7 @@ async fn another_deployments_volume_is_overwritten_only_if_declared_external() {
     let before = rig.content("b", DB);
     let error = restore(&rig, of("shop"), labeled("blog")).await.1.unwrap_err();
     assert_eq!(error.code, ErrorCode::Conflict);
-    assert!(error.message.starts_with("on b the volume of shop/db belongs to deployment blog"), "{error}");
+    assert!(error.message.starts_with("the volume for shop/db on b belongs to deployment blog"), "{error}");
     assert_eq!([rig.content("b", DB), rig.content("c", FILES)], [before, rig.saved(FILES)]);
 
     let external = VolumeSpec { literal_name: Some(DB.into()), external: true, ..Default::default() };
@@ -68,8 +68,8 @@ async fn another_deployments_volume_is_overwritten_only_if_declared_external() {
 async fn nothing_is_overwritten_while_the_node_of_a_copy_has_not_listed_its_volumes() {
     let rig = backed_up().await;
     let before = [rig.content("b", DB), rig.content("c", FILES)];
-    let text = "b has not listed its volumes (no answer in time), so it is not known whose data shop/db has there, \
-                and nothing was restored; run the command again once b answers or is down";
+    let text = "cannot determine the owner of shop/db because b did not list its volumes (no answer in time); \
+                nothing was restored; run the command again once b responds or is marked down";
     for name in ["shop", "shop/db"] {
         let error = restore(&rig, of(name), without_b()).await.1.unwrap_err();
         assert_eq!((error.code, error.message.as_str()), (ErrorCode::Unreachable, text));
@@ -201,7 +201,7 @@ async fn a_backup_that_has_seen_the_label_is_restored_for_its_deployment_without
     );
 
     rig.set_state("b", NodeState::Down);
-    let text = "on b the volume of app/db belongs to deployment shop, so it stays as it is; rename the volume of app";
+    let text = "the volume for app/db on b belongs to deployment shop, so it was left unchanged; rename the volume in app";
     assert_eq!(restore(&rig, of("app"), without_b()).await.1.unwrap_err().message, text);
     restore(&rig, of(""), without_b()).await.1.unwrap();
     assert_eq!(rig.content("c", DB), rig.saved(DB));
@@ -219,8 +219,8 @@ async fn a_volume_that_two_deployments_claim_is_not_restored_without_a_label() {
     rig.set_state("b", NodeState::Down);
     let text = |name: &str, rival: &str| {
         format!(
-            "{name} and {rival} both claim the volume jaco_shop_db of b, and neither that node nor the backup tells \
-             whose it is; take its files out with plain restic, and give them to `jaco volume restore`"
+            "{name} and {rival} both claim volume jaco_shop_db on b, and neither the node nor the backup identifies \
+             its owner; extract its files with restic and pass them to `jaco volume restore`"
         )
     };
     for (request, text) in [
@@ -248,7 +248,8 @@ async fn a_volume_that_no_other_deployment_claims_is_restored_without_a_label() 
 }
 
 const SAVED_UNDER_APP: &str =
-    "backups have shop/db of b under deployment app, so it is left out; restore it with `jaco backup restore shop/db`";
+    "shop/db on b is skipped because it was backed up under deployment app; restore it with `jaco backup restore \
+     shop/db`";
 
 #[tokio::test(start_paused = true)]
 async fn a_restore_names_the_volume_that_backups_have_under_another_deployment() {
@@ -274,8 +275,8 @@ async fn advice_never_suggests_renaming_a_deleted_deployments_volume() {
     record_creator(&rig, "app");
     rig.cluster.write(|transaction| _ = transaction.delete::<Deployment>("app")).unwrap();
     assert_eq!(restore(&rig, of("shop"), labeled("shop")).await.0.unmet, [SAVED_UNDER_APP]);
-    let text = "on b the volume of app/db belongs to deployment shop, so it stays as it is; \
-                `jaco backup restore shop/db` restores it for shop";
+    let text = "the volume for app/db on b belongs to deployment shop, so it was left unchanged; to restore it for \
+                shop, run `jaco backup restore shop/db`";
     assert_eq!(restore(&rig, of("app"), labeled("shop")).await.1.unwrap_err().message, text);
     restore(&rig, of("shop/db"), labeled("shop")).await.1.unwrap();
     assert_eq!(rig.content("b", DB), rig.saved(DB));
@@ -287,7 +288,7 @@ async fn a_second_deployment_gets_the_data_of_another_only_if_the_first_declares
     let (plan, result) = restore(&rig, as_second_deployment("app"), labeled("shop")).await;
     result.unwrap();
     assert_eq!(plan.volumes.len(), 0);
-    assert_eq!(plan.notes[0], "On b the volume jaco_shop_db belongs to deployment shop, so its backup is left out.");
+    assert_eq!(plan.notes[0], "Volume jaco_shop_db on b belongs to deployment shop, so its backup is skipped.");
     assert_eq!(restore(&rig, as_second_deployment("app"), labeled("app")).await.0.volumes.len(), 1);
 
     let rig = saved_under_app(true).await;
@@ -299,8 +300,8 @@ async fn restore_reports_skipping_a_volume_that_another_deployment_shares() {
     let rig = saved_under_app(true).await;
     let (plan, result) = restore(&rig, of("shop"), labeled("shop")).await;
     result.unwrap();
-    let note = "shop/db is left out: app uses it too, and backups have it under app. `jaco backup restore shop/db` \
-                restores it.";
+    let note = "shop/db is skipped because app also uses it and it is backed up under app. To restore it, run `jaco \
+                backup restore shop/db`.";
     assert!(plan.notes.iter().any(|found| found == note), "{:?}", plan.notes);
     restore(&rig, of("shop/db"), labeled("shop")).await.1.unwrap();
     assert_eq!(rig.content("b", DB), rig.saved(DB));
@@ -319,8 +320,8 @@ async fn rejected_backup_corrects_no_record() {
     let _lock = rig.leader.0.task_lock.try_lock().unwrap();
     let cases = [
         (true, "gone", "backups are paused"),
-        (false, "gone", "there is no deployment"),
-        (false, "shop", "a backup, a drill"),
+        (false, "gone", "deployment \"gone\" not found"),
+        (false, "shop", "a backup, restore test"),
     ];
     for (is_paused, name, rejection) in cases {
         rig.set(|change| change.is_paused = Some(is_paused)).await.unwrap();
@@ -360,8 +361,8 @@ async fn the_backup_of_an_earlier_volume_of_another_deployment_is_not_restored()
 #[tokio::test(start_paused = true)]
 async fn plan_notes_that_it_uses_another_deployments_backup() {
     let rig = saved_under_app(false).await;
-    let note = "The backup of shop/db is under app, and has no label. If app had a volume of that name on b then, \
-                this is its data.";
+    let note = "The backup of shop/db is stored under app and has no label. If app had its own volume of that name \
+                on b at the time, the backup contains that volume's data.";
     assert_eq!(restore(&rig, of("shop/db"), labeled("shop")).await.0.notes, [note]);
 }
 

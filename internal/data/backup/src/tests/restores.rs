@@ -71,7 +71,7 @@ async fn deployment_uses_the_newest_complete_backup_and_a_volume_the_newest_with
     rig.back_up().await.unwrap_err();
     rig.shop = None;
     let (plan, result) = rig.restore(of_shop).await;
-    assert!(result.is_ok() && plan.notes[0].contains("lacks a volume") && rig.content("b", DB) == complete_db);
+    assert!(result.is_ok() && plan.notes[0].contains("is missing a volume") && rig.content("b", DB) == complete_db);
     for name in ["shop/db", "shop/files"] {
         rig.restore(|request| request.name = name.into()).await.1.unwrap();
     }
@@ -172,15 +172,15 @@ async fn restore_of_lost_data_reports_the_newest_copy_on_a_live_node() {
     leave_on("c", 1);
     let (plan, _) = rig.restore(dry_run).await;
     assert_eq!(plan.volumes[0].host, "a");
-    let note = "c has an older copy of shop/db. Only if the volume has left c after this backup is that copy newer; \
-                `jaco volume use shop/db --node c` then takes it in place of a restore.";
+    let note = "c has an outdated copy of shop/db. If the volume was moved off c after this backup, that copy is \
+                newer than the backup; to use it instead, run `jaco volume use shop/db --node c`.";
     assert!(plan.notes.iter().any(|found| found == note), "{:?}", plan.notes);
 
     leave_on("a", 2);
     let error = rig.restore(dry_run).await.1.unwrap_err();
-    let advice = "an older copy is in the way on a, c. To restore, let a node join, or delete a copy with \
-                  `jaco volume remove shop/db --node c`. Only if the volume has left a after the backup is that \
-                  copy newer; `jaco volume use shop/db --node a` then takes it";
+    let advice = "an outdated copy on a, c blocks the restore. Add a node, or delete a copy with `jaco volume \
+                  remove shop/db --node c`. If the volume was moved off a after the backup, that copy is newer than \
+                  the backup; use it with `jaco volume use shop/db --node a`";
     assert!(error.code == ErrorCode::DataMissing && error.message.contains(advice), "{error}");
 
     // Never suggest deleting a copy whose node could not receive the data anyway.
@@ -189,11 +189,11 @@ async fn restore_of_lost_data_reports_the_newest_copy_on_a_live_node() {
         request.to = "a".into();
     };
     let error = rig.restore(to_a).await.1.unwrap_err();
-    assert!(error.message.contains("in the way on a.") && !error.message.contains("--node c"), "{error}");
+    assert!(error.message.contains("copy on a blocks the restore.") && !error.message.contains("--node c"), "{error}");
     let constraint = jaco_types::Constraint { label: None, equals: true, value: "b".into() };
     apply(&rig, |spec| spec.services.get_mut("db").unwrap().node_rules.constraints.extend([constraint]));
     let error = rig.restore(dry_run).await.1.unwrap_err();
-    assert!(error.message.contains("let a node join that may run") && !error.message.contains("remove"), "{error}");
+    assert!(error.message.contains("add a node that can run") && !error.message.contains("remove"), "{error}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -341,7 +341,7 @@ async fn a_named_volume_that_is_not_restored_is_an_error() {
         rig.restore(|request| request.name = "shop/db".into()).await.1.unwrap_err().code,
         ErrorCode::DataMissing
     );
-    assert!(rig.restore(of_dead_b).await.0.notes[0].starts_with("No replica waits for shop/db"));
+    assert!(rig.restore(of_dead_b).await.0.notes[0].starts_with("shop/db on b is skipped because no replica is waiting"));
 }
 
 #[tokio::test(start_paused = true)]
@@ -371,5 +371,5 @@ async fn a_restore_does_not_hide_that_the_last_backup_has_failed() {
     rig.back_up().await.unwrap_err();
     rig.disk("b").lock().is_full = false;
     rig.restore(of_shop).await.1.unwrap();
-    assert!(rig.status().warnings[0].starts_with("the last backup of shop has failed"));
+    assert!(rig.status().warnings[0].starts_with("the last backup of shop failed"));
 }

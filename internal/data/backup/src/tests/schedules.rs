@@ -83,7 +83,7 @@ async fn backup_interrupted_by_a_leader_change_is_shown_as_failed_and_retried_on
         assert!(rig.status().tasks[1].is_running, "{term}");
     }
     run_for(&rig, 3).await;
-    assert!(rig.status().warnings.concat().matches("it was cut off").count() == 1 && rig.listed().await.is_empty());
+    assert!(rig.status().warnings.concat().matches("interrupted because the leader changed").count() == 1 && rig.listed().await.is_empty());
     rig.assert_undisturbed().await;
 }
 
@@ -126,9 +126,9 @@ async fn scoped_identity_sees_neither_the_repository_nor_other_deployments() {
         format!("{:?}", crate::status(&rig.view().scoped_to(&limit), None, true, NEW_YEAR_2027).unwrap())
     };
     assert!(
-        seen("shop").contains("has failed")
+        seen("shop").contains("failed: repository_unavailable")
             && !seen("shop").contains("/backups")
-            && !seen("shop").contains("there is no")
+            && !seen("shop").contains("no repository found")
     );
     assert!(!seen("blog").contains("shop"));
 }

@@ -42,7 +42,7 @@ fn requests_are_served_in_order_and_none_after_a_failure() {
         request(&volume, Operation::Restore, &[0; 4096]),
         request(&volume, Operation::Clear, &[]),
     ];
-    let rejection = "this is no tar archive, or it is empty or damaged".to_owned();
+    let rejection = "the input is not a tar archive, or is empty or damaged".to_owned();
     assert_eq!(responses(&requests.concat()), [Ok(Vec::new()), Err(rejection)]);
     assert_eq!(shell(&volume, "ls -A"), "a\n");
 }

@@ -20,8 +20,8 @@ async fn a_restore_does_not_overwrite_the_volume_of_another_deployment() {
     let rig = Rig::new();
     label(&rig, NAMES[0], "blog");
     let error = wait_for_result(rig.start(restore_for("shop"), [Ok(vec![7_u8].into())])).await.unwrap_err();
-    let text = "on that node the volume jaco_shop_data belongs to deployment blog, so it stays as it is; \
-                rename the volume of shop";
+    let text = "volume jaco_shop_data on that node belongs to deployment blog, so it was left unchanged; rename the \
+                volume in shop";
     assert_eq!((error.code, error.message.as_str()), (ErrorCode::Conflict, text));
     assert_eq!(rig.disk(OLD).lock().stops, 0);
     rig.assert_intact_on(OLD).await;
@@ -35,8 +35,8 @@ async fn a_deleted_deployment_is_not_told_to_rename_its_volume() {
     let rig = Rig::new();
     label(&rig, NAMES[0], "shop");
     let error = wait_for_result(rig.start(restore_for("gone"), [Ok(vec![7_u8].into())])).await.unwrap_err();
-    let text = "on that node the volume jaco_shop_data belongs to deployment shop, so it stays as it is; \
-                apply gone with another name for the volume, and restore that";
+    let text = "volume jaco_shop_data on that node belongs to deployment shop, so it was left unchanged; apply gone \
+                with a different volume name, then restore that volume";
     assert_eq!((error.code, error.message.as_str()), (ErrorCode::Conflict, text));
 }
 

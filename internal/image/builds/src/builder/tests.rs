@@ -215,7 +215,7 @@ async fn wrong_missing_and_damaged_files_are_never_built() {
     let node = Node::new(|options| options.client_idle_timeout = Duration::from_millis(200));
     let files = [("Dockerfile", "echo built")];
     let idle = node.build_with(job("shop"), &files, |_| None, |_| true).await.result.unwrap_err();
-    assert!(idle.message.contains("has sent nothing"), "{idle:?}");
+    assert!(idle.message.contains("the client sent nothing"), "{idle:?}");
     let wrong = node.build_with(job("shop"), &files, |data| Some(data.to_ascii_uppercase()), |_| true).await;
     assert_eq!(wrong.result.unwrap_err().code, ErrorCode::DigestMismatch);
     assert!(node.build(job("shop"), &[("other", "x")]).await.result.unwrap_err().message.contains("no file"));

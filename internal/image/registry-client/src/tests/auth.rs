@@ -55,12 +55,12 @@ async fn basic_is_sent_after_the_first_challenge() {
 #[tokio::test]
 async fn missing_or_wrong_credentials_fail_without_a_retry() {
     let (fixture, registry) = (Fixture::new(), basic_registry(BASIC.to_owned()).await);
-    assert_message_contains(&fixture.manifest(&registry.upstream()).await.unwrap_err(), "wants a login for team/app");
+    assert_message_contains(&fixture.manifest(&registry.upstream()).await.unwrap_err(), "requires credentials for team/app");
     for (seconds, requests) in [(0, 3), (5, 5)] {
         skip_seconds(seconds).await;
         let error = fixture.manifest(&with_login(registry.upstream(), "wrong")).await.unwrap_err();
         assert!(matches!(error, RegistryError::Unauthorized { .. }), "{error}");
-        assert_message_contains(&error, "refuses the login of deploy");
+        assert_message_contains(&error, "rejected the credentials of deploy");
         assert_eq!(registry.requests().len(), requests);
     }
 }
@@ -117,7 +117,7 @@ async fn rejected_token_is_replaced_once() {
     .await;
     fixture.manifest(&registry.upstream()).await.unwrap();
     fixture.manifest(&registry.upstream()).await.unwrap();
-    assert_message_contains(&fixture.manifest(&registry.upstream()).await.unwrap_err(), "wants a login");
+    assert_message_contains(&fixture.manifest(&registry.upstream()).await.unwrap_err(), "requires credentials");
     let sent = ["", "Bearer t0", "Bearer t0", "Bearer t1", "Bearer t1", "Bearer t2"];
     assert_eq!(registry.headers("authorization"), sent);
 }
@@ -151,7 +151,7 @@ async fn concurrent_downloads_try_a_basic_password_once() {
     let (fixture, registry) = (Fixture::new(), basic_registry(BASIC.to_owned()).await);
     let upstream = with_login(registry.upstream(), "wrong");
     for blob in join_all((0..8).map(|_| fixture.blob(&upstream))).await {
-        assert_message_contains(&blob.unwrap_err(), "refuses the login of deploy");
+        assert_message_contains(&blob.unwrap_err(), "rejected the credentials of deploy");
     }
     assert_eq!(registry.headers("authorization").iter().filter(|sent| !sent.is_empty()).count(), 1);
 
@@ -170,7 +170,7 @@ async fn rejected_password_is_not_sent_again() {
     let upstream = with_login(registry.upstream(), "secret");
     fixture.manifest(&upstream).await.unwrap();
     for _ in 0..2 {
-        assert_message_contains(&fixture.manifest(&upstream).await.unwrap_err(), "refuses the login of deploy");
+        assert_message_contains(&fixture.manifest(&upstream).await.unwrap_err(), "rejected the credentials of deploy");
     }
     assert_eq!(registry.headers("authorization"), ["", BASIC, BASIC, ""]);
 }

@@ -55,7 +55,7 @@ async fn a_download_without_a_size_resumes_to_its_end() {
 #[tokio::test]
 async fn download_without_a_size_is_not_completed_by_an_ambiguous_partial_response() {
     let fixture = Fixture::new();
-    for (range, body, words) in [("bytes 4-6/*", "456", "without naming the size"), ("bytes 0-1/2", "01", "more than")]
+    for (range, body, words) in [("bytes 4-6/*", "456", "without reporting the size"), ("bytes 0-1/2", "01", "more data than")]
     {
         let registry = Server::plain(move |request| match request.number {
             0 => Reply::raw(BROKEN_CHUNKS),
@@ -70,11 +70,11 @@ async fn download_without_a_size_is_not_completed_by_an_ambiguous_partial_respon
 async fn a_download_that_cannot_be_completed_fails() {
     let fixture = Fixture::new();
     for (registry, words, requests) in [
-        (breaking(|| part(5, 10)).await, "resumes at another place", 2),
-        (breaking(|| Reply::new(200, "0123456789+")).await, "more than it has announced", 2),
+        (breaking(|| part(5, 10)).await, "resumed at the wrong offset", 2),
+        (breaking(|| Reply::new(200, "0123456789+")).await, "more data than it announced", 2),
         (breaking(|| Reply::new(404, "")).await, "has no blob", 2),
-        (breaking(|| part(4, 10).without_last(6)).await, "broke off after 4 bytes", 6),
-        (breaking(|| part(4, 10).without_last(5).stalling()).await, "after 5 bytes: no answer for 60 s", 2),
+        (breaking(|| part(4, 10).without_last(6)).await, "was interrupted after 4 bytes", 6),
+        (breaking(|| part(4, 10).without_last(5).stalling()).await, "after 5 bytes: no response for 60 s", 2),
     ] {
         assert_message_contains(&fixture.blob(&registry.upstream()).await.unwrap_err(), words);
         assert_eq!(registry.requests().len(), requests, "{words}");
@@ -84,8 +84,8 @@ async fn a_download_that_cannot_be_completed_fails() {
 #[tokio::test]
 async fn unrequested_partial_response_is_rejected() {
     let (fixture, registry) = (Fixture::new(), Server::plain(|_| part(0, 4)).await);
-    assert_message_contains(&fixture.blob(&registry.upstream()).await.unwrap_err(), "only a part");
-    assert_message_contains(&fixture.manifest(&registry.upstream()).await.unwrap_err(), "only a part");
+    assert_message_contains(&fixture.blob(&registry.upstream()).await.unwrap_err(), "only a partial response");
+    assert_message_contains(&fixture.manifest(&registry.upstream()).await.unwrap_err(), "only a partial response");
 }
 
 #[tokio::test]

@@ -28,7 +28,7 @@ async fn secure_registry_cannot_redirect_to_plain_http() {
     fixture.trust(&registry);
     for subject in ["a redirect", "its token server"] {
         let error = fixture.blob(&with_login(registry.upstream(), "secret")).await.unwrap_err();
-        assert_message_contains(&error, &format!("{subject} leads to plain HTTP"));
+        assert_message_contains(&error, &format!("{subject} points to plain HTTP"));
     }
     assert!(plain.connections().is_empty());
 }

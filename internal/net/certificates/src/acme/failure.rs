@@ -161,12 +161,12 @@ mod tests {
         assert!(
             problem_failure("rateLimited", "visit the link to unpause").message.ends_with("`jaco certificate retry`")
         );
-        assert!(problem_failure("rateLimited", "too many orders").message.ends_with("when the limit allows it"));
+        assert!(problem_failure("rateLimited", "too many orders").message.ends_with("when the rate limit allows it"));
     }
 
     #[test]
     fn ca_message_is_truncated_and_stripped_of_control_characters() {
-        assert_eq!(problem_failure("dns", "a\n\u{1b}[2Jb").message, "the CA says: a  [2Jb");
+        assert_eq!(problem_failure("dns", "a\n\u{1b}[2Jb").message, "the CA reports: a  [2Jb");
         assert_eq!(problem_failure("dns", &"ä".repeat(5000)).message.chars().count(), MAX_CHARACTERS);
     }
 }

@@ -113,7 +113,7 @@ async fn a_domain_that_does_not_point_here_is_explained_and_backed_off_by_every_
         leader.clock.advance(Duration::from_mins(1));
         let failure =
             leader.record_with(NAME, |record| record.failure.clone().filter(|failure| failure.count == count)).await;
-        assert!(failure.message.contains("127.0.0.1, where another server answers"), "{failure:?}");
+        assert!(failure.message.contains("127.0.0.1, where a different server responds"), "{failure:?}");
         leader.clock.advance(Duration::from_mins(minutes - 1));
         leader.lead("", |_| {}).await;
         assert_eq!(pebble.orders(), count as usize);

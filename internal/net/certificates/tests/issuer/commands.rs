@@ -32,8 +32,8 @@ async fn custom_certificate_is_not_replaced_by_one_that_leaves_a_route_uncovered
     leader.route("a.lan", RouteTls::Auto);
     leader.route("www.a.lan", RouteTls::Auto);
 
-    let text = "it would replace the certificate that serves www.a.lan, and does not cover that name; \
-                if that is meant, run `jaco certificate remove 'a.lan'` first";
+    let text = "this certificate would replace the one that serves www.a.lan, but does not cover that domain; if \
+                this is intended, run `jaco certificate remove 'a.lan'` first";
     assert_eq!(add(&leader, "a.lan").await, Err(UserError::new(ErrorCode::ValidationFailed, text)));
     assert_eq!(custom(&leader, "a.lan"), wide);
     assert_eq!(add(&leader, "b.lan").await, Ok(()), "under another name it replaces nothing");
@@ -51,14 +51,14 @@ async fn remove_and_retry_name_the_domain_that_they_do_not_find() {
         (
             Change::Remove as fn(_) -> _,
             "x.a.lan",
-            "no custom certificate is named x.a.lan; the one that covers it is named '*.a.lan'",
+            "no custom certificate is named x.a.lan; the certificate that covers this domain is named '*.a.lan'",
         ),
         (
             Change::Remove,
             "b.lan",
-            "no custom certificate is named b.lan; certificates that JACO has got itself go with their routes",
+            "no custom certificate is named b.lan; certificates that JACO manages are deleted with their routes",
         ),
-        (Change::Retry, "b.lan", "b.lan has no failed order; `jaco certificate list` shows its state"),
+        (Change::Retry, "b.lan", "b.lan has no failed order to retry; run `jaco certificate list` to see its status"),
     ] {
         let expected = UserError::new(ErrorCode::CertificateNotFound, text).with("domain", name);
         assert_eq!(leader.change(change(domain(name))).await, Err(expected));
@@ -91,16 +91,16 @@ async fn internal_ca_root_is_kept_unless_explicitly_replaced() {
 async fn rejected_setting_is_named_with_its_problem() {
     let leader = with_settings();
     for (key, value, problem) in [
-        ("acme_ca", "https://user@ca.example/", "the value is not an https URL"),
-        ("acme_email", "nobody", "the value is not an e-mail address"),
-        ("acme_eab_hmac_key", "a+b/", "the value is not base64url"),
-        ("acme_profile", "two words", "the value is too long, or has spaces"),
+        ("acme_ca", "https://user@ca.example/", "the value must be an https URL"),
+        ("acme_email", "nobody", "the value must be an email address"),
+        ("acme_eab_hmac_key", "a+b/", "the value must be base64url-encoded"),
+        ("acme_profile", "two words", "the value is too long, or contains spaces or other invalid characters"),
         ("acme_enabled", "yes", "the value must be true or false"),
         ("node_down_after", "11m", "the value must be between 5s and 10m"),
-        ("mesh_cidr", "10.0.0.0/16", "it was fixed by `jaco cluster init`"),
+        ("mesh_cidr", "10.0.0.0/16", "this setting cannot be changed after `jaco cluster init`"),
         ("dashboard_api", "yes", "the value must be true or false"),
         ("dashboard_tls", "passthrough", "the value must be auto, internal or off"),
-        ("dashboard_domain", "*.lan", "write one name, such as jaco.example.org"),
+        ("dashboard_domain", "*.lan", "the value must be a single domain name, such as jaco.example.org"),
     ] {
         let expected = UserError::new(ErrorCode::ValidationFailed, format!("{key}: {problem}")).with("field", key);
         assert_eq!(leader.set(&[(key, value)]).await, Err(expected));

@@ -65,11 +65,11 @@ async fn custom_certificates_are_validated_limited_and_monitored_for_expiry() {
     let issue = |name: &str, at| leader.ca_root.issue(&domain(name), at).unwrap();
     let good = issue("*.a.lan", leader.now());
     for (bad, reason) in [
-        (WebCertificate { key: leader.ca_root.key.clone(), ..good.clone() }, "does not belong"),
-        (WebCertificate { chain: good.chain.repeat(2), ..good.clone() }, "its issuer"),
+        (WebCertificate { key: leader.ca_root.key.clone(), ..good.clone() }, "does not match"),
+        (WebCertificate { chain: good.chain.repeat(2), ..good.clone() }, "do not include the issuer"),
         (WebCertificate { chain: good.chain.repeat(99), ..good.clone() }, "limit"),
-        (issue("a.lan", leader.now() - 31 * DAY_MS), "has expired"),
-        (issue("a.lan", leader.now() + DAY_MS), "valid only from"),
+        (issue("a.lan", leader.now() - 31 * DAY_MS), "expired at"),
+        (issue("a.lan", leader.now() + DAY_MS), "is not valid until"),
         (leader.ca_root.clone(), "no DNS name"),
     ] {
         let error = leader.change(Change::Add(bad)).await.unwrap_err();

@@ -120,6 +120,6 @@ async fn a_custom_certificate_does_not_replace_a_wider_one_that_is_added_at_the_
     store.inject_race(|_| true, move |store| _ = store.commit(add_wide).unwrap());
 
     let error = add_narrow.commit(&*store, &leader.sealing, "local", None, leader.now()).await.unwrap_err();
-    assert!(error.message.starts_with("it would replace the certificate that serves www.a.lan"), "{error}");
+    assert!(error.message.starts_with("this certificate would replace the one that serves www.a.lan"), "{error}");
     assert_eq!(stored(), wide);
 }

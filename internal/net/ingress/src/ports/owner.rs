@@ -118,7 +118,7 @@ mod tests {
         let key = (Protocol::Tcp, listener.local_addr().unwrap().port());
         let text = PortOwners::default().explain(key, &io::ErrorKind::AddrInUse.into());
         let own = fs::read_to_string("/proc/self/comm").unwrap();
-        assert_eq!(text, format!("another program has it ({})", own.trim()));
+        assert_eq!(text, format!("port in use by another process ({})", own.trim()));
     }
 
     #[test]

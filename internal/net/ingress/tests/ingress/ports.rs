@@ -182,7 +182,7 @@ async fn port_in_use_is_reported_and_opened_once_it_is_free() {
         })
         .await;
         let conditions = ingress.unavailable_ports().borrow().clone();
-        assert!(conditions[&(protocol, port)].starts_with("another program has it ("), "{conditions:?}");
+        assert!(conditions[&(protocol, port)].starts_with("port in use by another process ("), "{conditions:?}");
         drop((tcp, udp));
         jaco_testkit::eventually("the report is gone", async || ingress.unavailable_ports().borrow().is_empty()).await;
         if protocol == Protocol::Tcp {

@@ -118,13 +118,13 @@ fn exhausted_mesh_range_and_pool_errors_suggest_a_fix() {
     let error = cluster.plan(3, |addresses| addresses.join_mesh(String::new(), 1, Vec::new())).unwrap_err();
     assert_eq!(
         jaco_types::UserError::from(error).to_string(),
-        "subnet_pool_exhausted: no address is left in mesh_cidr 10.245.0.0/30; remove a node"
+        "subnet_pool_exhausted: no free address left in mesh_cidr 10.245.0.0/30; remove a node"
     );
     range(&cluster, 1, "a");
     assert_eq!(
         range(&cluster, 2, "a"),
-        "subnet_pool_exhausted: no free subnet is left in the pool 10.244.0.0/24 for network shop/a; \
-         delete deployments, or begin a cluster with a larger ipam_pool"
+        "subnet_pool_exhausted: address pool 10.244.0.0/24 has no free subnet for network shop/a; delete \
+         deployments, or create a cluster with a larger ipam_pool"
     );
 }
 

@@ -198,7 +198,7 @@ async fn the_resolv_conf_of_a_replica_stays_while_its_container_is_unknown() {
 
 #[test]
 fn bridge_without_a_record_or_a_docker_network_is_removed() {
-    let Some(host) = Namespace::new("a_bridge_goes_when_neither_a_record_nor_the_engine") else { return };
+    let Some(host) = Namespace::new("bridge_without_a_record_or_a_docker_network_is_removed") else { return };
     let mut fixture = Fixture::new();
     fixture.bridges.uses_host_engine = true;
     let own = scope("shop/default").bridge_name();

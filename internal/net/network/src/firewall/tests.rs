@@ -30,7 +30,7 @@ fn policy(scopes: u32) -> Policy {
 
 #[test]
 fn networks_change_set_elements_but_no_rules() {
-    let Some(namespace) = Namespace::new("scopes_change_elements_and_no_rule") else { return };
+    let Some(namespace) = Namespace::new("networks_change_set_elements_but_no_rules") else { return };
     let mut firewall = namespace.inside(Firewall::open).unwrap();
     // The handles of the table and its rules change when it is replaced.
     let rules = || namespace.shell("nft --terse --handle list table inet jaco");
@@ -49,7 +49,7 @@ fn networks_change_set_elements_but_no_rules() {
 
 #[test]
 fn every_external_change_is_detected_and_repaired() {
-    let Some(namespace) = Namespace::new("every_change_by_another_program_is_found_and_repaired") else { return };
+    let Some(namespace) = Namespace::new("every_external_change_is_detected_and_repaired") else { return };
     let mut firewall = namespace.inside(Firewall::open).unwrap();
     firewall.apply(policy(2)).unwrap();
     namespace.shell("nft 'table inet other { chain forward { accept; }; }'");
@@ -88,7 +88,7 @@ fn node_and_peer(test: &str) -> Option<(Namespace, Namespace)> {
 
 #[test]
 fn probed_connection_to_a_missing_container_is_reset_after_a_boot() {
-    const TEST: &str = "after_a_boot_a_connection_to_a_container_that_is_gone_is_reset_when_it_is_in_doubt";
+    const TEST: &str = "probed_connection_to_a_missing_container_is_reset_after_a_boot";
     let Some((node, peer)) = node_and_peer(TEST) else { return };
     node.shell("ip address add 10.9.0.2/32 dev lo");
     let listener = node.inside(|| TcpListener::bind("10.9.0.2:80")).unwrap();
@@ -106,7 +106,7 @@ fn probed_connection_to_a_missing_container_is_reset_after_a_boot() {
 
 #[test]
 fn drops_by_another_firewall_are_distinguished_from_our_own() {
-    const TEST: &str = "attempts_that_another_firewall_drops_are_told_from_those_that_ours_drops";
+    const TEST: &str = "drops_by_another_firewall_are_distinguished_from_our_own";
     let Some((node, peer)) = node_and_peer(TEST) else { return };
     let mut firewall = node.inside(Firewall::open).unwrap();
     firewall.apply(policy(2)).unwrap();
@@ -306,7 +306,7 @@ fn only_bridge_changes_yield_an_element_diff() {
 #[test]
 fn flows_are_counted_and_deleted_within_their_own_namespace() {
     let tracking = || {
-        let namespace = Namespace::new("flows_are_counted_and_forgotten_within_their_own_namespace")?;
+        let namespace = Namespace::new("flows_are_counted_and_deleted_within_their_own_namespace")?;
         let mut firewall = namespace.inside(Firewall::open).unwrap();
         firewall.apply(policy(1)).unwrap();
         Some((namespace, firewall.socket))

@@ -10,7 +10,7 @@ use super::*;
 use crate::mesh::key::PrivateKey;
 use crate::testing::{Namespace, TestCluster, scope};
 
-const TEST: &str = "two_nodes_connect_one_scope_and_no_other";
+const TEST: &str = "containers_on_two_nodes_connect_only_within_their_network";
 
 struct Container(Namespace, Ipv4Addr);
 
@@ -95,14 +95,14 @@ fn containers_on_two_nodes_connect_only_within_their_network() {
 
 #[test]
 fn daemon_writes_no_rules_or_routes_if_the_resolver_port_is_in_use() {
-    let Some(namespace) = Namespace::new("a_daemon_that_finds_the_port_of_the_resolver_taken") else { return };
+    let Some(namespace) = Namespace::new("daemon_writes_no_rules_or_routes") else { return };
     let cluster = TestCluster::new(1, "10.244.0.0/16");
     let dir = tempfile::tempdir().unwrap();
     let dns_sockets = Box::new(|| Err(io::ErrorKind::AddrInUse.into()));
     let host = Host::new(Arc::new(Shared::new(crate::Options { dns_sockets, ..cluster.options(1, dir.path()) })));
     let error = jaco_types::UserError::from(namespace.inside(|| host.pass(&mut host.drivers())).unwrap_err());
-    let text = "the resolver cannot listen on port 653: address in use; \
-                stop the program that has it (`ss -lntup sport = :653`), or set dns.port in jacod.yaml";
+    let text = "the DNS resolver cannot listen on port 653: address in use; stop the process that uses the port \
+                (`ss -lntup sport = :653`), or set dns.port in jacod.yaml";
     assert_eq!(error, jaco_types::UserError::new(jaco_types::ErrorCode::IsolationUnavailable, text));
     assert_eq!(host.shared.status.borrow().as_ref().unwrap().problems[&NetworkProblem::Isolation], text);
     assert_eq!(namespace.shell("nft list tables; ip route show proto 74 2>/dev/null || true"), "");

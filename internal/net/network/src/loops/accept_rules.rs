@@ -102,7 +102,7 @@ mod tests {
     use super::*;
     use crate::loops::testing::{TestNode, failure};
 
-    const HELPER_FAILED: &str = "the engine's rules may drop the traffic between nodes: no chain";
+    const HELPER_FAILED: &str = "Docker's firewall rules may drop traffic between nodes: no chain";
 
     fn pass(node: &TestNode) -> Pass {
         Pass::new(Arc::clone(&node.shared), Arc::clone(&node.host))

@@ -104,7 +104,7 @@ mod tests {
     use crate::loops::testing::{TestNode, failure, failure_of, run_of, stopping};
     use crate::testing::{scope, service};
 
-    const NO_ENGINE: &str = "the container engine at fake cannot be reached: it is down";
+    const NO_ENGINE: &str = "cannot connect to the Docker daemon at fake: it is down";
     const REPLICA: &str = "shop-web-0";
 
     fn pass(node: &TestNode) -> Pass {
@@ -146,7 +146,7 @@ mod tests {
         for _ in 0..2 {
             assert_eq!(
                 failure_of(&mut first).await.as_deref(),
-                Some("unreachable: this node is stopping; try again, or another node")
+                Some("unreachable: this node is shutting down; try again, or use another node")
             );
         }
         tokio::time::advance(RESYNC_INTERVAL).await;
@@ -209,7 +209,7 @@ mod tests {
         let ended = tokio::time::timeout(PASS_TIMEOUT, std::future::pending::<Result<(), NetworkError>>()).await;
         assert_eq!(
             failure(pass.finish_pass(ended)).as_deref(),
-            Some("the engine has not finished all changes of networks yet")
+            Some("Docker has not finished all network changes yet")
         );
         assert_eq!(reconnections(), 1);
     }

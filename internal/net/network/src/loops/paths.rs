@@ -143,7 +143,7 @@ mod tests {
     use super::*;
     use crate::loops::testing::{TestNode, failure};
 
-    const UNRESPONSIVE: &str = "a node does not answer through the mesh";
+    const UNRESPONSIVE: &str = "a node is not responding over the mesh";
 
     fn pass(node: &TestNode) -> Pass {
         Pass::new(Arc::clone(&node.shared), Arc::clone(&node.host))
@@ -166,7 +166,7 @@ mod tests {
 
     fn report_about(names: &str) -> String {
         format!(
-            "no answer through the mesh from {names}; open that port between the nodes, and run `jaco doctor` there"
+            "no response over the mesh from {names}; open that port between the nodes, and run `jaco doctor` on them"
         )
     }
 

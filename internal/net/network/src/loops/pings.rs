@@ -266,7 +266,7 @@ mod tests {
 
     #[test]
     fn host_that_ignores_icmp_responds_to_a_connection_attempt() {
-        let Some(namespace) = Namespace::new("a_host_that_ignores_icmp_answers_an_attempt_to_connect") else { return };
+        let Some(namespace) = Namespace::new("host_that_ignores_icmp_responds_to_a_connection_attempt") else { return };
         let responds = || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
             runtime.block_on(responds_to_connect(std::net::Ipv4Addr::LOCALHOST, CONNECT_TIMEOUT))

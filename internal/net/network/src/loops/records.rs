@@ -140,7 +140,7 @@ mod tests {
         std::fs::write(data_dir, "a file in the place of the folder").unwrap();
         assert_eq!(
             failure_of(&mut pass).await.as_deref(),
-            Some("internal: the mesh key cannot be kept: Not a directory (os error 20)")
+            Some("internal: cannot load or save the mesh key: Not a directory (os error 20)")
         );
         assert_eq!(own_record(&node), None);
 

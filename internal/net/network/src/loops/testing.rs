@@ -15,9 +15,9 @@ use crate::shared::{Options, Shared};
 use crate::testing::TestCluster;
 
 /// The error for an operation in a container while the engine is down. The tests have no network helper.
-pub(super) const NO_ENGINE_NO_HELPER: &str = "the container engine at fake cannot be reached: it is down, \
-    and the network helper does not answer (No such file or directory (os error 2)): \
-    systemctl start jaco-network.socket";
+pub(super) const NO_ENGINE_NO_HELPER: &str = "cannot connect to the Docker daemon at fake: it is down, and the \
+    network helper is not responding (No such file or directory (os error 2)); run `systemctl start \
+    jaco-network.socket`";
 
 /// Node 1 of a seven-node cluster.
 pub(super) struct TestNode {

@@ -34,7 +34,7 @@ fn each_range_of_a_peer_is_routed_with_its_mtu_from_the_own_mesh_address() {
 
 #[test]
 fn tailscale_exit_node_receives_no_pool_traffic() {
-    let Some(host) = Namespace::new("an_exit_node_of_tailscale") else { return };
+    let Some(host) = Namespace::new("tailscale_exit_node") else { return };
     host.shell("ip link add tailscale0 up type veth peer name bridge0; ip link set bridge0 up");
     host.shell("ip rule add priority 5270 table 52; ip route add default dev tailscale0 table 52");
     host.shell("ip address add 10.244.0.1/26 dev bridge0");

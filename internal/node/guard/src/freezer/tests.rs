@@ -96,7 +96,7 @@ fn unpausing_a_container_fails_the_freeze() {
     let mut rig = Rig::start("60000 db web", &[]);
     assert_eq!(rig.line(), "frozen");
     rig.paused.lock().unwrap().remove("web");
-    assert!(rig.thaw().starts_with("failed: something else"));
+    assert!(rig.thaw().starts_with("failed: another process"));
     assert!(rig.paused().is_empty());
 }
 
@@ -105,14 +105,14 @@ fn unpausing_a_container_that_a_user_had_paused_fails_the_freeze() {
     let mut rig = Rig::start("60000 db users", &["users"]);
     assert_eq!(rig.line(), "frozen");
     rig.paused.lock().unwrap().remove("users");
-    assert!(rig.thaw().starts_with("failed: something else"));
+    assert!(rig.thaw().starts_with("failed: another process"));
     assert!(rig.paused().is_empty());
 }
 
 #[test]
 fn a_container_that_cannot_be_paused_leaves_none_frozen() {
     let mut rig = Rig::start("60000 db broken web", &[]);
-    assert_eq!(rig.line(), "failed: the engine answers 500");
+    assert_eq!(rig.line(), "failed: Docker responded with status 500");
     assert!(rig.paused().is_empty());
 }
 
@@ -131,7 +131,7 @@ fn runtime_process(dir: &std::path::Path, arguments: &str) -> Child {
 #[test]
 fn only_execs_starting_in_containers_that_it_paused_are_killed() {
     let (dir, id) = (tempfile::tempdir().unwrap(), std::process::id());
-    for (rest_of_request, response) in [("", "frozen"), (" broken", "failed: the engine answers 500")] {
+    for (rest_of_request, response) in [("", "frozen"), (" broken", "failed: Docker responded with status 500")] {
         let processes = [
             format!("exec --detach --pid-file file db-{id}"),
             format!("exec --detach --pid-file file users-{id}"),

@@ -110,7 +110,7 @@ mod tests {
     fn helper_messages_are_truncated_and_a_full_disk_has_its_own_code() {
         let long = "x".repeat(1000);
         let stderr_error = UserError::from(HelperError::Stderr(format!("\n{long}").into()));
-        assert_eq!(stderr_error.message, format!("the helper container has ended: {}", &long[..300]));
+        assert_eq!(stderr_error.message, format!("the helper container exited: {}", &long[..300]));
         for (is_disk_full, code) in [(true, ErrorCode::DiskFull), (false, ErrorCode::CopyFailed)] {
             let failure = UserError::from(HelperError::Failed { message: long.clone(), is_disk_full });
             assert_eq!((failure.code, failure.message.len()), (code, 500));

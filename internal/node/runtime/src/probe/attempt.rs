@@ -77,8 +77,8 @@ mod tests {
         for (response, problem) in [
             ("HTTP/1.1 204 No Content\r\n\r\n", None),
             ("HTTP/1.0 302 Found\r\n\r\n", None),
-            ("HTTP/1.1 503 secret\r\n\r\n", Some("status 503")),
-            ("-ERR unknown command 200", Some("the answer is not HTTP/1; use `tcp`")),
+            ("HTTP/1.1 503 secret\r\n\r\n", Some("HTTP status 503")),
+            ("-ERR unknown command 200", Some("the response is not HTTP/1; use a `tcp` check instead")),
             ("", Some("unexpected end of file")),
         ] {
             let serve = async {
@@ -93,7 +93,7 @@ mod tests {
             assert_eq!(result.err(), problem.map(|problem| format!("GET /up on port {port}: {problem}")));
         }
         let unresponsive = attempt(address, &Check { timeout_ms: 50, ..check.clone() }).await;
-        assert!(unresponsive.unwrap_err().ends_with("no answer within 50ms"));
+        assert!(unresponsive.unwrap_err().ends_with("no response within 50ms"));
         let by_tcp = Check { path: None, ..check };
         assert_eq!(attempt(address, &by_tcp).await, Ok(()));
         let port = jaco_testkit::dead_address().port();

@@ -110,7 +110,7 @@ async fn no_node_is_upgraded_after_one_has_failed() {
     let cluster =
         Fake::responding([Response::State(UpgradeState::Succeeded), Response::Failed("version_incompatible")]);
     let error = cluster.upgrade_all().await.unwrap_err();
-    assert_error(&error, ErrorCode::VersionIncompatible, "c: it broke. The nodes before it keep the release");
+    assert_error(&error, ErrorCode::VersionIncompatible, "c: it broke. The nodes that were already upgraded keep the new release");
     assert_eq!(error.details["hostname"], "c");
     assert_eq!(cluster.requested_nodes(), "bc");
 }
@@ -119,14 +119,14 @@ async fn no_node_is_upgraded_after_one_has_failed() {
 async fn an_unsuccessful_response_stops_at_the_first_node() {
     for (response, code, reason) in [
         (Response::Failed("a_code_of_a_newer_version"), ErrorCode::UpgradeFailed, "it broke"),
-        (Response::OtherUpgrade, ErrorCode::Conflict, "another upgrade has begun; see `jaco node list`"),
+        (Response::OtherUpgrade, ErrorCode::Conflict, "another upgrade has started; see `jaco node list`"),
         (Response::Error(ErrorCode::PermissionDenied), ErrorCode::PermissionDenied, "refused"),
     ] {
         let cluster = Fake::responding([response]);
         assert_error(
             &cluster.upgrade_all().await.unwrap_err(),
             code,
-            &format!("b: {reason}. No other node was touched"),
+            &format!("b: {reason}. No other node was changed"),
         );
         assert_eq!(cluster.requested_nodes(), "b");
     }
@@ -145,7 +145,7 @@ async fn no_node_is_upgraded_while_another_is_down() {
     let cluster = Fake { stays_down: Some("b"), ..Fake::default() };
     let begun = Instant::now();
     let error = cluster.upgrade_all().await.unwrap_err();
-    let message = "b is not ready, so no further node is upgraded; repair or remove it, and run this again";
+    let message = "node b is not ready, so no more nodes are upgraded; repair or remove it, then run the command again";
     assert_error(&error, ErrorCode::Conflict, message);
     assert_eq!(error.details["hostname"], "b");
     assert_eq!(begun.elapsed().as_secs(), 15);

@@ -37,7 +37,7 @@ async fn a_good_release_replaces_the_files_and_keeps_the_previous_ones() {
     assert_eq!(node.running_version().unwrap(), NEW);
     assert_eq!(*node.calls.borrow(), ["take turn", "reload", "restart", "end turn"]);
     let downloading = format!("Downloading {}", tarball_name(NEW));
-    assert_eq!(*node.notes.borrow(), [&downloading, "Restarting jacod as 0.2.1; containers keep running"]);
+    assert_eq!(*node.notes.borrow(), [&downloading, "Restarting jacod with version 0.2.1; containers keep running"]);
     assert!(node.warnings.borrow().is_empty());
 }
 
@@ -55,7 +55,7 @@ async fn a_second_upgrade_of_the_node_is_rejected_while_the_first_runs() {
     let _first = Installation::lock(&node.layout).unwrap();
     assert_eq!(fs::metadata(&node.layout.lock).unwrap().mode() & 0o777, 0o600);
     let error = node.expect_rejection(&PLAIN, &Server::good()).await;
-    assert_error(&error, ErrorCode::Conflict, "another program is upgrading this node");
+    assert_error(&error, ErrorCode::Conflict, "another process is already upgrading this node");
     assert!(node.calls.borrow().is_empty());
 }
 
@@ -77,7 +77,7 @@ async fn a_release_that_rejects_the_configuration_changes_nothing() {
     let node = Node::new();
     let before = node.files();
     let error = node.install(&PLAIN, &Server::with_daemon("misconfigured")).await.unwrap_err();
-    let message = "0.2.1 does not run on this node, or refuses its configuration: unknown key; nothing was changed";
+    let message = "version 0.2.1 cannot run on this node or rejects its configuration: unknown key; nothing was changed";
     assert_error(&error, ErrorCode::UpgradeFailed, message);
     assert_eq!(node.files(), before);
     assert_eq!(node.count("restart"), 0);
@@ -116,7 +116,7 @@ async fn a_rename_that_fails_after_others_restores_the_previous_files() {
     let before = node.files();
     let error = node.install(&PLAIN, &Server::good()).await.unwrap_err();
     let lost = node.path("units/jaco.service.new");
-    let message = format!("{}: No such file or directory (os error 2); the previous files are back", lost.display());
+    let message = format!("{}: No such file or directory (os error 2); the previous files were restored", lost.display());
     assert_error(&error, ErrorCode::UpgradeFailed, &message);
     assert_eq!(node.files_in_use(), before);
     assert_eq!(node.count("restart"), 0);
@@ -194,5 +194,5 @@ async fn man_pages_that_cannot_be_replaced_are_only_a_warning() {
     fs::create_dir(node.path("share/man/jaco.1.new")).unwrap();
     assert_eq!(node.install(&PLAIN, &Server::good()).await, restarted(OLD, NEW));
     assert_eq!(node.read("share/man/jaco.1"), OLD);
-    assert!(node.warnings.borrow()[0].starts_with("the man pages and completions are still the old ones: "));
+    assert!(node.warnings.borrow()[0].starts_with("cannot update the man pages and shell completions: "));
 }

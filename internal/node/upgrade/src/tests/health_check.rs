@@ -11,7 +11,10 @@ use super::{NEW, OLD, PLAIN, assert_error, restarted};
 
 #[track_caller]
 fn assert_health_check_failed(error: &UserError, reason: &str, state: &str) {
-    let message = format!("0.2.1 does not work: {reason}. {state}; `journalctl -u jaco` on that node shows more");
+    let message = format!(
+        "version 0.2.1 failed the post-upgrade health check: {reason}. {state}; run `journalctl -u jaco` on that \
+         node for details"
+    );
     assert_error(error, ErrorCode::UpgradeFailed, &message);
 }
 
@@ -21,13 +24,13 @@ async fn assert_rolls_back(behavior: &str, reason: &str, seconds: u64) -> Node {
     let before = node.files();
     let begun = Instant::now();
     let error = node.install(&PLAIN, &Server::with_daemon(behavior)).await.unwrap_err();
-    assert_health_check_failed(&error, reason, "0.2.0 runs again");
+    assert_health_check_failed(&error, reason, "Rolled back to 0.2.0");
     assert_eq!(begun.elapsed(), Duration::from_secs(seconds));
     assert_eq!([&error.details["restarted"], &error.details["rolled_back"]], ["true", "true"]);
     assert_eq!(node.files_in_use(), before);
     assert_eq!(node.read("bin/jacod.prev"), "0.2.0 works", "the scripts of a package know an upgrade by it");
     assert_eq!(node.running_version().unwrap(), OLD);
-    assert_eq!(node.notes.borrow().last().unwrap(), "The new daemon does not work; going back");
+    assert_eq!(node.notes.borrow().last().unwrap(), "The new daemon failed the post-upgrade health check; rolling back");
     node
 }
 
@@ -39,24 +42,24 @@ async fn a_release_that_does_not_start_is_rolled_back_immediately() {
 
 #[tokio::test(start_paused = true)]
 async fn a_release_that_hangs_is_killed_and_rolled_back_after_a_minute() {
-    let node = assert_rolls_back("hangs", "after 60 s it does not answer", 60).await;
+    let node = assert_rolls_back("hangs", "timed out after 60 s: the daemon is not responding", 60).await;
     assert_eq!(*node.calls.borrow(), ["take turn", "reload", "restart", "kill", "reload", "restart", "end turn"]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_release_that_never_responds_is_rolled_back() {
-    assert_rolls_back("mute", "after 60 s no answer", 60).await;
+    assert_rolls_back("mute", "timed out after 60 s: no answer", 60).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_release_whose_node_does_not_become_ready_is_rolled_back() {
-    assert_rolls_back("unready", "after 60 s its node is not ready", 60).await;
+    assert_rolls_back("unready", "timed out after 60 s: the node is not ready", 60).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_release_that_exits_early_is_rolled_back_even_if_systemd_restarts_it() {
-    assert_rolls_back("exits", "its process has ended", 3).await;
-    assert_rolls_back("crashes", "its process has ended", 3).await;
+    assert_rolls_back("exits", "the daemon exited", 3).await;
+    assert_rolls_back("crashes", "the daemon exited", 3).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -81,7 +84,7 @@ async fn a_unit_that_starts_another_binary_fails_the_health_check() {
     let mut node = Node::new();
     node.unit_starts = Some("0.2.0 works".into());
     let error = node.install(&PLAIN, &Server::good()).await.unwrap_err();
-    assert_health_check_failed(&error, "jaco.service runs another jacod, 0.2.0", "0.2.0 runs again");
+    assert_health_check_failed(&error, "jaco.service is running a different jacod, version 0.2.0", "Rolled back to 0.2.0");
 }
 
 #[tokio::test(start_paused = true)]
@@ -99,12 +102,12 @@ async fn the_previous_daemon_gets_two_tries() {
     let mut node = Node::new();
     node.failing_restarts = vec![2];
     let error = node.install(&PLAIN, &Server::with_daemon("fails")).await.unwrap_err();
-    assert_health_check_failed(&error, reason, "0.2.0 runs again");
+    assert_health_check_failed(&error, reason, "Rolled back to 0.2.0");
 
     let mut node = Node::new();
     node.failing_restarts = vec![2, 3];
     let error = node.install(&PLAIN, &Server::with_daemon("fails")).await.unwrap_err();
-    assert_health_check_failed(&error, reason, &format!("Going back failed too: {reason}"));
+    assert_health_check_failed(&error, reason, &format!("The rollback also failed: {reason}"));
     assert_eq!(error.details["rolled_back"], "false");
     assert_eq!(node.read("bin/jacod"), "0.2.0 works", "the next boot starts it");
 }
@@ -112,7 +115,7 @@ async fn the_previous_daemon_gets_two_tries() {
 #[tokio::test(start_paused = true)]
 async fn a_rollback_fails_if_the_previous_daemon_does_not_respond() {
     let error = Node::with_daemon("mute").install(&PLAIN, &Server::with_daemon("fails")).await.unwrap_err();
-    assert_health_check_failed(&error, "the store cannot be read", "Going back failed too: no answer");
+    assert_health_check_failed(&error, "the store cannot be read", "The rollback also failed: no answer");
     assert_eq!(error.details["rolled_back"], "false");
 }
 
@@ -122,7 +125,7 @@ async fn a_rollback_fails_without_previous_files() {
     node.write("bin/jacod", "0.2.1 fails");
     let error = crate::restart_after_package(Duration::ZERO, &node.layout, &node).await.unwrap_err();
     let missing = format!("{}: No such file or directory (os error 2)", node.path("bin/jacod.prev").display());
-    assert_health_check_failed(&error, "the store cannot be read", &format!("Going back failed too: {missing}"));
+    assert_health_check_failed(&error, "the store cannot be read", &format!("The rollback also failed: {missing}"));
     assert_eq!(error.details["rolled_back"], "false");
     assert_eq!(*node.calls.borrow(), ["take turn", "reload", "restart", "end turn"]);
 }

@@ -85,7 +85,8 @@ async fn a_package_whose_daemon_cannot_run_is_rolled_back_without_a_health_check
     let node = owned_by(Dpkg);
     node.unpack("damaged");
     let error = crate::restart_after_package(Duration::ZERO, &node.layout, &node).await.unwrap_err();
-    assert!(error.message.contains("bin/jacod does not run: bad format. 0.2.0 runs again"), "{error}");
+    let text = format!("cannot run {}: bad format. Rolled back to 0.2.0", node.layout.daemon().display());
+    assert!(error.message.contains(&text), "{error}");
     assert_eq!([&error.details["restarted"], &error.details["rolled_back"]], ["false", "true"]);
     assert_eq!(node.read("bin/jacod"), "0.2.0 works");
 }
@@ -106,6 +107,6 @@ async fn a_package_whose_daemon_cannot_run_reports_the_cli_version() {
     node.unpack("damaged");
     let error = crate::restart_after_package(Duration::ZERO, &node.layout, &node).await.unwrap_err();
     let version = env!("CARGO_PKG_VERSION");
-    assert!(error.message.starts_with(&format!("{version} does not work: ")), "{error}");
+    assert!(error.message.starts_with(&format!("version {version} failed the post-upgrade health check: ")), "{error}");
     assert_eq!([&error.details["from"], &error.details["to"]], [OLD, version]);
 }

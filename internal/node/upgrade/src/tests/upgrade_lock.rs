@@ -32,7 +32,7 @@ async fn only_force_proceeds_without_a_quorum() {
     let node = denied_lock(ErrorCode::QuorumLost, 2);
     assert_error(&node.expect_rejection(&PLAIN, &Server::good()).await, ErrorCode::QuorumLost, "not yet");
     assert_eq!(node.install(&FORCED, &Server::good()).await, restarted(OLD, NEW));
-    assert_eq!(*node.warnings.borrow(), ["going on without the cluster's turn: not yet"]);
+    assert_eq!(*node.warnings.borrow(), ["continuing without the upgrade lock: not yet"]);
     assert_eq!(node.count("end turn"), 0);
 }
 
@@ -53,7 +53,7 @@ async fn an_unresponsive_daemon_is_upgraded_without_the_lock_after_five_seconds(
     let begun = Instant::now();
     assert_eq!(node.install(&PLAIN, &Server::good()).await, restarted(OLD, NEW));
     assert_eq!(begun.elapsed(), Duration::from_secs(5 + 5));
-    assert_eq!(*node.warnings.borrow(), ["going on without the cluster's turn: no answer"]);
+    assert_eq!(*node.warnings.borrow(), ["continuing without the upgrade lock: no answer"]);
     assert_eq!(*node.calls.borrow(), ["reload", "restart"]);
 }
 
@@ -80,7 +80,7 @@ async fn a_report_that_is_lost_does_not_fail_the_upgrade() {
     let mut node = Node::new();
     node.loses_report = true;
     assert_eq!(node.install(&PLAIN, &Server::good()).await, restarted(OLD, NEW));
-    assert_eq!(*node.warnings.borrow(), ["other nodes get their turn only in 10 minutes: no leader"]);
+    assert_eq!(*node.warnings.borrow(), ["cannot release the upgrade lock, so other nodes must wait up to 10 minutes for it: no leader"]);
 }
 
 /// Restarts the node after a package installation, and returns the seconds that passed before the health check.
@@ -96,7 +96,7 @@ async fn seconds_waited(node: &Node) -> u64 {
 async fn a_package_waits_for_the_upgrade_lock() {
     let node = denied_lock(ErrorCode::Conflict, 120);
     assert_eq!(seconds_waited(&node).await, 120);
-    let notes = ["Waiting for the upgrade of another node", "Restarting jacod as 0.2.1; containers keep running"];
+    let notes = ["Waiting for another node to finish upgrading", "Restarting jacod with version 0.2.1; containers keep running"];
     assert_eq!(*node.notes.borrow(), notes);
     assert!(node.warnings.borrow().is_empty());
     assert_eq!(node.count("end turn"), 1);
@@ -107,7 +107,7 @@ async fn a_package_does_not_wait_forever() {
     for (code, seconds) in [(ErrorCode::Conflict, 600), (ErrorCode::NoLeader, 90), (ErrorCode::PermissionDenied, 0)] {
         let node = denied_lock(code, 1000);
         assert_eq!(seconds_waited(&node).await, seconds, "{code}");
-        assert_eq!(*node.warnings.borrow(), ["jacod is restarted without its turn: not yet"]);
+        assert_eq!(*node.warnings.borrow(), ["restarting jacod without the upgrade lock: not yet"]);
         assert_eq!(node.count("end turn"), 0);
     }
 }
@@ -118,6 +118,6 @@ async fn a_node_that_became_ready_while_it_waited_must_be_ready_afterwards() {
     node.lock_errors.replace(vec![ErrorCode::NoLeader; 30].into());
     node.unpack("0.2.1 unready");
     let error = crate::restart_after_package(Duration::from_secs(600), &node.layout, &node).await.unwrap_err();
-    assert!(error.message.contains("its node is not ready"), "{error}");
+    assert!(error.message.contains("the node is not ready"), "{error}");
     assert_eq!(node.reports.borrow()[0].code, "upgrade_failed");
 }

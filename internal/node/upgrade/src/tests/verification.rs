@@ -55,7 +55,7 @@ async fn an_html_page_instead_of_the_signature_changes_nothing() {
 async fn other_files_signed_with_the_release_key_are_not_a_release() {
     let mut server = Server::good();
     server.sign(&Key::RELEASE, "timestamp:1 file:SHA256SUMS");
-    assert_not_trusted(&server, "the signature is not that of a release of JACO").await;
+    assert_not_trusted(&server, "the signature does not belong to a JACO release").await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -63,7 +63,7 @@ async fn a_tarball_with_another_digest_touches_nothing() {
     let mut server = Server::good();
     let name = tarball_name(NEW);
     server.files.insert(name.clone(), Server::with_daemon("fails").files[&name].clone());
-    assert_not_trusted(&server, &format!("{name} does not have the signed digest")).await;
+    assert_not_trusted(&server, &format!("{name} does not match its signed digest")).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -73,7 +73,7 @@ async fn a_tarball_that_is_not_listed_is_not_even_fetched() {
     let tarball = server.files.remove(&name).unwrap();
     server.sign(&Key::RELEASE, COMMENT);
     server.files.insert(name.clone(), tarball);
-    assert_not_trusted(&server, &format!("the release has no {name}")).await;
+    assert_not_trusted(&server, &format!("the release does not include {name}")).await;
     assert!(!server.fetched.borrow().contains(&name));
 }
 
@@ -85,7 +85,7 @@ async fn the_url_points_to_the_directory_or_to_the_tarball_for_this_host() {
     }
     let url = format!("{RELEASE_URL}/other.tar.gz");
     let error = Node::new().expect_rejection(&Request { url: &url, ..PLAIN }, &Server::good()).await;
-    let message = format!("this node needs {tarball}, and not other.tar.gz; nothing was changed");
+    let message = format!("this node requires {tarball}, not other.tar.gz; nothing was changed");
     assert_error(&error, ErrorCode::UpgradeVerificationFailed, &message);
 }
 
@@ -103,7 +103,7 @@ async fn a_download_that_fails_touches_nothing() {
         let mut server = Server::good();
         server.files.remove(name);
         let error = Node::new().expect_rejection(&PLAIN, &server).await;
-        let message = format!("{RELEASE_URL}/{name} cannot be downloaded: 404; nothing was changed");
+        let message = format!("cannot download {RELEASE_URL}/{name}: 404; nothing was changed");
         assert_error(&error, ErrorCode::Unreachable, &message);
     }
 }
@@ -113,5 +113,6 @@ async fn the_list_of_digests_is_bounded() {
     let mut server = Server::good();
     server.files.insert("SHA256SUMS".into(), vec![b'\n'; (64 << 10) + 1]);
     let error = Node::new().expect_rejection(&PLAIN, &server).await;
-    assert!(error.message.contains("SHA256SUMS cannot be downloaded: it is larger than 65.5kB"), "{error}");
+    let text = format!("cannot download {RELEASE_URL}/SHA256SUMS: the file is larger than 65.5kB");
+    assert!(error.message.contains(&text), "{error}");
 }

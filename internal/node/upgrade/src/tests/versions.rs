@@ -34,7 +34,7 @@ async fn a_downgrade_must_be_explicitly_allowed() {
     let node = Node::new();
     let server = Server::of(OLDER, LEVEL, "works");
     let error = node.expect_rejection(&FORCED, &server).await;
-    let message = "0.1.9 is older than 0.2.0; pass --allow-downgrade if that is meant; nothing was changed";
+    let message = "version 0.1.9 is older than 0.2.0; pass --allow-downgrade to downgrade; nothing was changed";
     assert_error(&error, ErrorCode::VersionIncompatible, message);
     assert_eq!(node.install(&DOWNGRADE, &server).await, restarted(OLD, OLDER));
 }
@@ -43,7 +43,8 @@ async fn a_downgrade_must_be_explicitly_allowed() {
 async fn no_flag_allows_a_downgrade_below_the_feature_level() {
     let error = Node::new().expect_rejection(&FORCED_DOWNGRADE, &Server::of(OLDER, LEVEL - 1, "works")).await;
     let message =
-        "0.1.9 supports feature level 6, and cannot read this cluster's state of level 7; nothing was changed";
+        "version 0.1.9 supports only feature level 6 and cannot read this cluster's state, which is at level 7; \
+         nothing was changed";
     assert_error(&error, ErrorCode::VersionIncompatible, message);
     let details = Vec::from_iter(error.details.iter().map(|(key, value)| format!("{key}={value}")));
     assert_eq!(details, ["from=0.2.0", "restarted=false", "rolled_back=false", "to=0.1.9"]);
@@ -52,8 +53,8 @@ async fn no_flag_allows_a_downgrade_below_the_feature_level() {
 #[tokio::test(start_paused = true)]
 async fn with_an_unknown_feature_level_a_downgrade_needs_force_and_a_health_check() {
     let server = Server::of(OLDER, 1, "works");
-    let message = "only a running node of a cluster can tell whether 0.1.9 reads its state; start jacod first; \
-                   nothing was changed";
+    let message = "cannot check whether version 0.1.9 can read the cluster state unless the node is running in a \
+                   cluster; start jacod first; nothing was changed";
     let unresponsive = Node::with_daemon("mute");
     assert_error(&unresponsive.expect_rejection(&DOWNGRADE, &server).await, ErrorCode::VersionIncompatible, message);
     assert_error(
@@ -69,6 +70,6 @@ async fn the_running_version_is_checked_rather_than_the_installed_one() {
     let node = Node::new();
     node.unpack("0.3.0 works");
     let error = node.expect_rejection(&PLAIN, &Server::of("0.4.0", LEVEL, "works")).await;
-    let message = "0.2.0 and 0.4.0 do not work together; bring all nodes to 0.3 first; nothing was changed";
+    let message = "versions 0.2.0 and 0.4.0 are incompatible; move all nodes to 0.3 first; nothing was changed";
     assert_error(&error, ErrorCode::VersionIncompatible, message);
 }

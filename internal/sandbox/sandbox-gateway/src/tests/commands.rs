@@ -91,10 +91,10 @@ async fn a_malformed_stream_gets_a_descriptive_error() {
     let complete = framed(&json!({ "process": { "cmd": "true" } }));
     for (body, words) in [
         (Vec::new(), "no message"),
-        (complete[..complete.len() - 1].to_vec(), "ends within a message"),
+        (complete[..complete.len() - 1].to_vec(), "ends in the middle of a message"),
         ([&[1], &complete[1..]].concat(), "compressed"),
         ([&[0, 255, 255, 255, 255], &[b' '; 4 << 20][..]].concat(), "at most 4 MiB"),
-        (framed(&json!({ "process": { "cmd": "no-such-program" } })), "has no program"),
+        (framed(&json!({ "process": { "cmd": "no-such-program" } })), "executable no-such-program not found"),
     ] {
         let messages = fixture.request_agent(&sandbox, "POST /process.Process/Start", &[STREAM], body).await.messages();
         assert!(messages.len() == 1 && messages[0]["error"]["code"] == "invalid_argument", "{messages:?}");

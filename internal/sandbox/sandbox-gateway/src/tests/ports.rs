@@ -68,7 +68,7 @@ async fn a_non_http_response_is_an_error() {
     let fixture = Fixture::start().await;
     let (listener, host) = application(&fixture.create(false).await).await;
     let (reply, _) = tokio::join!(fixture.send(&host, "GET /", &[], ""), respond_once(&listener, "SSH-2.0\r\n"));
-    assert!(reply.status == 502 && reply.text().contains("no answer of HTTP"), "{}", reply.text());
+    assert!(reply.status == 502 && reply.text().contains("did not return a valid HTTP response"), "{}", reply.text());
 }
 
 #[tokio::test]

@@ -64,7 +64,7 @@ async fn a_failed_start_is_an_error_and_the_agent_keeps_working() {
         let missing = Start { command: vec!["no-such-program".into()], ..Start::default() };
         assert_eq!(
             failure(agent.call(&Request::Start(missing)).await).text(),
-            "the image has no program no-such-program"
+            "executable no-such-program not found in the image"
         );
     }
     assert!(matches!(failure(agent.call(&Request::Signal(Selector::Pid(1), 9)).await), Failure::Missing(_)));

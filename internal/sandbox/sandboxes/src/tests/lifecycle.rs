@@ -80,7 +80,7 @@ async fn a_container_that_reuses_an_address_gets_no_requests_for_its_predecessor
     rig.machine.containers().get_mut(&first).unwrap().info.address = address;
     rig.restart();
     eventually("the containers are listed", async || rig.agent(&second).await.is_ok()).await;
-    assert!(rig.agent(&first).await.unwrap_err().message.contains("does not answer"));
+    assert!(rig.agent(&first).await.unwrap_err().message.contains("is not responding"));
 }
 
 #[tokio::test]
@@ -122,7 +122,7 @@ async fn an_exited_container_is_reported_and_not_restarted() {
     let id = rig.create("ann").await.unwrap();
     rig.machine.crash(&id);
     eventually("it has stopped", async || {
-        rig.agent(&id).await.is_err_and(|error| error.message.contains("container has ended"))
+        rig.agent(&id).await.is_err_and(|error| error.message.contains("its container exited"))
     })
     .await;
     rig.wait_for_containers(0).await;
@@ -149,17 +149,17 @@ async fn the_pool_tracks_its_template_and_is_not_used_for_another_egress() {
 #[tokio::test]
 async fn a_template_that_no_node_can_start_reports_each_reason_and_is_a_problem() {
     let rig = Rig::new(with_pool(0));
-    *rig.machine.prepare_error.lock().unwrap() = Some("its engine has no runtime runsc");
+    *rig.machine.prepare_error.lock().unwrap() = Some("Docker on this node has no runtime runsc");
     rig.apply(SandboxTemplate { runtime: Some("runsc".into()), ..with_pool(1) });
     eventually("it has failed", async || !rig.sandboxes.failures().is_empty()).await;
     let node_health =
         [(NodeId(1), v1::Vitals { failing_templates: rig.sandboxes.failures(), ..Default::default() })].into();
-    assert_eq!(failing_templates(&rig.store.view(), &node_health)[0].1, "a: its engine has no runtime runsc");
+    assert_eq!(failing_templates(&rig.store.view(), &node_health)[0].1, "a: Docker on this node has no runtime runsc");
 
     rig.store.write(|transaction| ready_node(2, "b").put_into(transaction)).unwrap();
     assert_eq!(failing_templates(&rig.store.view(), &node_health), []);
     let message = rig.create("ann").await.unwrap_err().message;
-    assert!(message.ends_with("a: its engine has no runtime runsc; b: it does not answer"), "{message}");
+    assert!(message.ends_with("a: Docker on this node has no runtime runsc; b: the node is not responding"), "{message}");
     assert_eq!(*rig.machine.starts.lock().unwrap(), 0);
 }
 
@@ -331,7 +331,7 @@ async fn a_slow_node_is_skipped_for_the_next_one() {
     rig.store.write(|transaction| ready_node(2, "b").put_into(transaction)).unwrap();
     let began = tokio::time::Instant::now();
     let message = rig.create("ann").await.unwrap_err().message;
-    assert!(message.ends_with("a: it is slow, or still pulls the image; b: it does not answer"), "{message}");
+    assert!(message.ends_with("a: the node is slow or is still pulling the image; b: the node is not responding"), "{message}");
     assert_eq!(began.elapsed().as_secs(), 10);
 }
 

@@ -136,7 +136,7 @@ fn a_sandbox_reaches_its_egress_and_nothing_that_is_closed() {
 #[test]
 fn sandbox_cannot_fill_the_conntrack_table() {
     let open = egress(true, &[]);
-    let Some(mut scene) = Scene::new("a_sandbox_cannot_fill_the_table_of_connections", &open, &[&open]) else { return };
+    let Some(mut scene) = Scene::new("sandbox_cannot_fill_the_conntrack_table", &open, &[&open]) else { return };
     // In an emulator, a flood takes about as long as the default conntrack timeout.
     scene.node.shell("echo 3600 >/proc/sys/net/netfilter/nf_conntrack_udp_timeout");
     // Resolve the neighbors first: a flow whose first packets wait for ARP could be lost.

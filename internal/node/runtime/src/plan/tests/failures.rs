@@ -209,7 +209,7 @@ fn repeated_exits_with_code_0_suggest_restart_no() {
         exit_with(&mut sim, exit_code, MAX_FAILURES);
         assert_eq!(sim.state(), (ReplicaState::Failed, Some(ErrorCode::RestartExhausted)));
         let message = sim.committed.unwrap().message.unwrap();
-        assert_eq!(message.contains("write `restart: \"no\"`"), names_the_key, "{message}");
+        assert_eq!(message.contains("set `restart: \"no\"`"), names_the_key, "{message}");
     }
 }
 

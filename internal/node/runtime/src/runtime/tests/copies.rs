@@ -69,7 +69,7 @@ async fn a_service_with_reschedule_always_does_not_wait_for_its_data() {
 async fn no_container_starts_on_an_outdated_copy_and_its_record_is_deleted_with_it() {
     let fixture = stopped(ClusterMeta::VOLUME_COPIES_LEVEL).await;
     put(&fixture, record(&fixture).unwrap().superseded());
-    assert_waits(&fixture, "is an older copy").await;
+    assert_waits(&fixture, "on this node is outdated").await;
     fixture.runtime.maintain_files().await.unwrap();
     assert!(record(&fixture).is_some());
     fixture.engine.state().volumes.clear();

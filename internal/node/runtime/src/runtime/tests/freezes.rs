@@ -100,7 +100,7 @@ async fn a_freeze_reports_that_it_waits_for_a_starting_container() {
     sleep(Duration::from_secs(4)).await;
     let settled = fixture.runtime.settle(&volumes, |doing| messages.lock().unwrap().push(doing.to_owned())).await;
     assert!(settled.is_ok());
-    assert_eq!(*messages.lock().unwrap(), ["waiting for a container that starts or stops"]);
+    assert_eq!(*messages.lock().unwrap(), ["waiting for a container to finish starting or stopping"]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -118,7 +118,7 @@ async fn a_freeze_that_exceeds_its_limit_fails_even_if_the_work_just_finished() 
             Ok(())
         };
         let error = tokio::join!(settled.freeze_for(FREEZE_LIMIT, work), freezing).0.unwrap_err();
-        assert!(error.message.contains("within the freeze of 10s") && error.message.contains("pre_backup"), "{error}");
+        assert!(error.message.contains("within the freeze limit of 10s") && error.message.contains("pre_backup"), "{error}");
     }
 }
 
@@ -132,7 +132,7 @@ async fn the_daemon_ends_the_freeze_of_a_freezer_that_dies_or_hangs() {
             (!dies).then_some(freezer)
         };
         let (result, _hanging) = tokio::join!(settled.freeze_for(FREEZE_LIMIT, async { Ok(()) }), freezing);
-        assert!(result.unwrap_err().message.contains("the copy was given up"));
+        assert!(result.unwrap_err().message.contains("the copy was aborted"));
         assert!(!is_paused(&fixture));
     }
 }

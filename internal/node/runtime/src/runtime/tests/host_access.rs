@@ -124,7 +124,7 @@ async fn placeholders_never_let_two_deployments_share_a_volume() {
 
         let owner = fixture.engine.state().volumes[volume].labels[label::DEPLOYMENT].clone();
         let other = if owner == "shop" { "blog" } else { "shop" };
-        let refusal = format!("the volume {volume:?} belongs to deployment {owner:?}");
+        let refusal = format!("volume {volume:?} belongs to deployment {owner:?}");
         let is_rejected = |observed: Option<&jaco_types::ReplicaObserved>| {
             observed.is_some_and(|observed| observed.message.as_ref().is_some_and(|text| text.contains(&refusal)))
         };

@@ -13,7 +13,7 @@ async fn an_absent_engine_is_reported_and_the_node_recovers_without_help() {
         fixture.engine.go_down(stop_all);
         tokio::time::sleep(Duration::from_secs(3)).await;
         assert_eq!(status().state, NodeState::Joining);
-        assert!(status().details["docker"].contains("cannot be reached"), "{:?}", status());
+        assert!(status().details["docker"].contains("cannot connect to the Docker daemon"), "{:?}", status());
         fixture.engine.come_back();
         tokio::time::sleep(Duration::from_secs(15)).await;
         assert_eq!((status().state, status().details.len()), (NodeState::Ready, 0));

@@ -39,7 +39,7 @@ async fn nothing_is_stopped_before_the_job_on_the_volume_has_ended() {
     let lock = fixture.runtime.write_lock(&volumes, |doing| messages.lock().unwrap().push(doing.to_owned()));
     let (lock, ()) = tokio::join!(lock, job);
     assert!(lock.is_ok() && fixture.engine.state().containers.values().all(|container| !container.is_up()));
-    assert_eq!(messages.lock().unwrap()[0], "waiting for shop-job-0 to end, with its services running");
+    assert_eq!(messages.lock().unwrap()[0], "waiting for shop-job-0 to finish; the services keep running");
     drop(lock);
     sleep(Duration::from_secs(5)).await;
     assert_eq!(fixture.engine.state().calls, ["stop shop-web-0 10", "start shop-web-0"]);
@@ -50,7 +50,7 @@ async fn nothing_is_stopped_before_the_job_on_the_volume_has_ended() {
 async fn a_job_that_never_finishes_fails_the_copy_without_downtime() {
     let fixture = with_job().await;
     let error = fixture.runtime.write_lock(&[VOLUME.to_owned()], |_| ()).await.map(drop).unwrap_err();
-    assert!(error.message.starts_with("shop-job-0 has not ended within 2 hours"), "{error}");
+    assert!(error.message.starts_with("shop-job-0 did not finish within 2 hours"), "{error}");
     assert_eq!(fixture.engine.state().calls, [""; 0]);
 }
 
