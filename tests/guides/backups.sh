@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The guides for backups, and for the ways back.
+# The guides for backups and recovery.
 
 bucket=(https://s3.example.com "http://${outside:?}:8333")
 
@@ -16,7 +16,7 @@ volumes: {db: {}, cache: {}}' >compose.yaml
 
     page docs/guides/backup.md
     follow 'jaco backup init' "${bucket[@]}"
-    # A scheduled backup would refuse those of the guides, or save the database without its table.
+    # A scheduled backup would conflict with the backups that the guides start, or save the database without its table.
     jaco backup configure --off --verify off
     page docs/guides/database.md
     follow 'jaco backup now shop' '--every 15m' --off
@@ -29,7 +29,7 @@ a_table_was_dropped() {
     says 'first order' sql shop 'TABLE orders'
     jaco delete shop-old --wait
     sql shop 'DROP TABLE orders'
-    follow 'as of one moment' '--at 2h' '--at 0s --yes'
+    follow 'from the same point in time' '--at 2h' '--at 0s --yes'
     soon says 'first order' sql shop 'TABLE orders'
 
     page docs/guides/backup.md
@@ -45,7 +45,7 @@ a_table_was_dropped() {
 backups_without_restic() {
     page docs/guides/backup-sets.md
     follow 'jaco backup export --file' /backups/ ./
-    tested_by 'the last 7 stay' backups_come_by_themselves_and_are_verified
+    tested_by 'keeps the last 7' backups_come_by_themselves_and_are_verified
     follow '--freeze-limit 30s' 'sudo jaco backup schedule' 'sudo jaco backup export' shop/data shop/db
     follow 'jaco backup verify'
     printed 'can be restored with this recovery key'
@@ -60,7 +60,7 @@ the_checklist() {
     jaco alert remove checklist
 }
 
-# The server of the database has died.
+# The database server has failed.
 one_server_is_lost() {
     page docs/guides/when-a-server-dies.md
     soon says "$1*DOWN" jaco node list
@@ -71,7 +71,7 @@ one_server_is_lost() {
 
     page docs/guides/leaked-keys.md
     follow 'jaco cluster rotate-key'
-    follow 'lists what ends' 'remove host3' "remove --force $1" 'jaco cluster rotate-ca  ' "refuses --yes jaco cluster rotate-ca"
+    follow 'will invalidate' 'remove host3' "remove --force $1" 'jaco cluster rotate-ca  ' "refuses --yes jaco cluster rotate-ca"
     lacks "$1" jaco node list
 
     page docs/guides/backup.md

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The guides for a first deployment, and for projects that move in.
+# The guides for a first deployment, and for migrating existing projects.
 
 getting_started() {
     in_new_folder shop

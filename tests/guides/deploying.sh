@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The guides for the ways to deploy, and for the way of traffic.
+# The guides for deployment workflows and traffic routing.
 
 a_second_environment() {
     in_new_folder shop
@@ -30,7 +30,7 @@ a_second_environment() {
     for host in host1 host2 host3; do jaco node label "$host" use-; done
 }
 
-# log_in PASSWORD: an empty one stands for that with which the application has started.
+# log_in PASSWORD: an empty argument selects the password that the application read at startup.
 # shellcheck disable=SC2016 # They are the container's variables.
 log_in() { jaco exec shop/app sh -c 'PGPASSWORD=${0:-$(cat /tmp/password)} psql --host db --username postgres --command "SELECT 42"' "$1"; }
 
@@ -59,7 +59,7 @@ changing_a_password() {
 
 ci_and_previews() {
     write_the_shop
-    # The lab has no registry, and a limited token may run the own images of nodes only once an admin has applied them.
+    # The lab has no registry, and a scoped token may run node-local images only after an admin has applied them.
     sed -i 's/^    image: .*/&\n    pull_policy: never/' compose.yaml
     # The block that was followed last has printed the token, and then the fingerprint.
     as_job() {
@@ -116,7 +116,7 @@ sandboxes() {
     tested_by 'pip install e2b' the_sdks_of_e2b_work_unchanged
 }
 
-# The route lets only the balancer's own clients pass, so an answer shows that their addresses arrive.
+# The route allows only the load balancer's clients, so a successful response proves that client addresses are preserved.
 offer_a_route() {
     write_the_shop
     sed -i "s/tls: off/tls: off, allow: [127.0.0.1]/" jaco.yaml

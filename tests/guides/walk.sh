@@ -61,7 +61,7 @@ for_a_moment() {
 # The suite runs as root.
 sudo() { "$@"; }
 
-# in_new_folder NAME: goes to an empty folder of a project.
+# in_new_folder NAME: changes to a new, empty project directory.
 in_new_folder() {
     local parent
     parent=$(mktemp -d -p "$PWD")

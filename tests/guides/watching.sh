@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The guides for watching a cluster, and for its certificates and keys.
+# The guides for monitoring a cluster, and for its certificates and keys.
 
 logs_and_usage() {
     write_the_shop
@@ -8,7 +8,7 @@ logs_and_usage() {
     page docs/guides/logs.md
     follow 'the last 5 minutes' 'jaco logs shop/web -f' 'for_a_moment jaco logs shop/web -f'
     printed 'GET / HTTP'
-    follow 'the answers with 5xx'
+    follow 'responses with 5xx'
     echo 'Ready to accept' >leaked.key
     follow 'jaco logs purge' <<<hunter2
     says 'purged) connections' jaco logs shop/cache
@@ -25,7 +25,7 @@ alerts() {
     page docs/guides/alerts.md
     tested_by 'jaco alert add ntfy' ntfy_and_a_mail_server_hear_once_of_a_dead_node_and_victorialogs_gets_the_lines
     follow 'jaco alert add heartbeat' <<<"http://${node1:?}:2586/beat"
-    follow 'the problems, each with what to do'
+    follow 'problems and suggested fixes'
     follow '--for 2h'
     printed heartbeat
     follow 'host3 --end'
