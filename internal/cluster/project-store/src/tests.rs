@@ -97,8 +97,9 @@ fn a_quota_error_reports_the_sizes_and_never_evicts_complete_blobs() {
     disk.write(&old, 0, b"old", QUOTA).unwrap();
     let file = std::fs::File::open(dir.path().join(format!("blobs/{old}"))).unwrap();
     file.set_modified(SystemTime::UNIX_EPOCH).unwrap();
-    let text = "the node holds 1 MiB of project files, and 3 MiB more exceed its quota of 2 MiB; raise blob_quota in \
-                jacod.yaml on every node, or wait: files that no revision uses go after a day";
+    let text = "the node stores 1 MiB of project files, and another 3 MiB would exceed its quota of 2 MiB; raise \
+                blob_quota in jacod.yaml on every node, or wait: files that no revision uses are deleted after a \
+                day";
     let rejection =
         UserError::new(ErrorCode::RequestTooLarge, text).with("reason", "blob_quota").with("limit", 2 << 20);
     assert_eq!(disk.write(&BlobId::of([1; 32], 3 << 20), 0, &[], 2 << 20), Err(rejection));

@@ -122,6 +122,7 @@ impl Shortfall {
     pub(crate) fn wanted_text(&self) -> String {
         let name = match self.resource.as_str() {
             MEMORY => "of memory",
+            CPUS if self.wanted == 1_000_000_000 => "core",
             CPUS => "cores",
             generic => generic,
         };

@@ -252,8 +252,9 @@ mod tests {
 
     #[test]
     fn the_rename_warning_starts_with_the_harmless_case() {
-        let expected = "store starts on empty volumes, which is right for a second environment or another project. If instead it is \
-                        shop under a new name, it leaves shop/data behind; `jaco volume backup` and `jaco volume restore` take each along";
+        let expected = "store starts with empty volumes, which is expected for a second environment or a different \
+                        project. If it is shop under a new name, it leaves shop/data behind; use `jaco volume \
+                        backup` and `jaco volume restore` to migrate each volume";
         assert_eq!(warnings_beside(&project("shop", &[], &[]), &project("store", &[], &[])), [expected]);
     }
 

@@ -176,10 +176,11 @@ mod tests {
             "build: {context: app, additional_contexts: [a=data]}",
         ] {
             let error = read(service).unwrap_err();
-            assert!(error.contains("git does not track") && !error.contains("WORD"), "{service}: {error}");
+            assert!(error.contains("Git does not track") && !error.contains("WORD"), "{service}: {error}");
         }
-        let left_out = "a preview does not get what git does not track: app/key; --allow-untracked PATH sends it";
-        assert!(read("image: a, label_file: /proc/self/environ").unwrap_err().contains("outside of the project"));
+        let left_out = "previews do not receive files that Git does not track: app/key; pass --allow-untracked \
+                        PATH to upload one";
+        assert!(read("image: a, label_file: /proc/self/environ").unwrap_err().contains("outside the project"));
         assert_eq!(read("image: a, volumes: [./dist:/a:ro]"), Ok("1 file".to_owned()));
         assert_eq!(read("image: a, volumes: [./app:/a:ro]"), Ok(format!("1 file; {left_out}")));
         assert_eq!(read("build: app"), Ok(format!("Dockerfile; {left_out}")));

@@ -83,7 +83,7 @@ fn a_format_1_snapshot_is_rejected_with_advice() {
     fs::copy(old, directory.path().join(name_of(&meta()))).unwrap();
     let message = store(directory.path()).load(None).unwrap_err().to_string();
     assert!(
-        message.contains("has format 1, this version reads 2") && message.contains("make a backup with that jacod"),
+        message.contains("has format version 1, but this jacod supports only version 2") && message.contains("create a backup with that jacod"),
         "{message}"
     );
 }
@@ -116,7 +116,7 @@ fn an_older_snapshot_replaces_a_corrupt_one_only_if_the_log_reaches_back_to_it()
     for corrupt in [flipped(0), flipped(20), flipped(60), flipped(last), cut(0), cut(20), cut(60), cut(last)] {
         let (directory, older, newer) = with_newer(&corrupt);
         let error = store(directory.path()).load(Some(43)).unwrap_err().to_string();
-        for needed in [newer.to_str().unwrap(), "after index 43", "Nothing was changed", "join anew", "backup"] {
+        for needed in [newer.to_str().unwrap(), "after index 43", "Nothing was changed", "join it again", "backup"] {
             assert!(error.contains(needed), "{} bytes: {needed:?} is missing in: {error}", corrupt.len());
         }
         assert!(newer.exists());

@@ -213,7 +213,7 @@ fn a_log_failure_stops_the_store() {
         let outcome = commit(&store, 1).await;
         assert!(matches!(outcome, Err(ProposeError::OutcomeUnknown | ProposeError::Stopped)), "{outcome:?}");
         let fatal = tokio::time::timeout(Duration::from_secs(10), store.fatal()).await.unwrap();
-        assert!(fatal.reason.contains("told to fail"), "{}", fatal.reason);
+        assert!(fatal.reason.contains("simulated log failure"), "{}", fatal.reason);
         store.shutdown().await;
     });
 }

@@ -313,7 +313,7 @@ fn a_scoped_identity_writes_only_the_records_of_its_deployments() {
         &|t| done(t.put(claim(ClaimKind::Port, "tcp/8080", "shop"))),
     ];
     for fill in rejected {
-        assert!(authorized(&scene, "ci", fill).unwrap_err().contains("is limited to blog"));
+        assert!(authorized(&scene, "ci", fill).unwrap_err().contains("is scoped to blog"));
         assert_eq!(authorized(&scene, "dev", fill), Ok(()));
     }
 }

@@ -321,6 +321,6 @@ async fn a_node_without_a_record_renews_nothing() {
     fixture.store.commit(removed).unwrap();
     fixture.set(fixture.due());
     let (expiry, error) = (fixture.expiry(), fixture.pass().await.unwrap_err());
-    assert!(error.contains("no record"), "{error}");
+    assert!(error.contains("is not in the cluster state"), "{error}");
     assert_eq!(fixture.expiry(), expiry);
 }

@@ -105,7 +105,7 @@ async fn the_uploading_node_is_tried_first_and_an_unresponsive_one_last() {
     let status = rig.cluster.store.view().get::<NodeStatus>(&NodeId(3).to_string()).unwrap().clone();
     let unresponsive = NodeStatus { state: NodeState::Unreachable, ..status };
     rig.cluster.write(|transaction| _ = transaction.put(unresponsive)).unwrap();
-    let text = "no reachable node has the project's files; start the nodes that are down, or run `jaco apply` again";
+    let text = "the project files are not on any reachable node; start the nodes that are down, or run `jaco apply` again";
     assert_eq!(
         rig.fetch(Some(NodeId(4))).await,
         Err(UserError::new(ErrorCode::BlobMissing, text).with("blob", id(CONTENT)))
@@ -154,7 +154,7 @@ async fn half_of_the_nodes_are_no_quorum_and_the_error_names_the_others() {
         rig.upload(CONTENT).await;
         rig.blobs.replicate(&[id(CONTENT)]).await
     };
-    let text = "the project's files must be on 3 nodes, so nothing was applied; b: down; d: down";
+    let text = "cannot replicate the project files to the required 3 nodes, so nothing was applied; b: down; d: down";
     assert_eq!(replicate(&[("c", CONTENT)]).await, Err(UserError::new(ErrorCode::BlobMissing, text)));
     assert_eq!(replicate(&[("c", CONTENT), ("d", CONTENT)]).await, Ok(()));
     assert_eq!(Rig::new(QUOTA, &[]).blobs.replicate(&[]).await, Ok(()), "an apply without files needs no other node");

@@ -63,7 +63,7 @@ impl MissingData {
         match self {
             MissingData::Lost(copy) => {
                 let host = node_name(view, copy.node);
-                let kind = if copy.is_host_path() { "path" } else { "volume" };
+                let kind = if copy.is_host_path() { "host path" } else { "volume" };
                 let may_be_saved = !copy.is_external()
                     && view.preview(&copy.deployment).is_none()
                     && view.count::<BackupSettings>() > 0;

@@ -173,7 +173,7 @@ fn a_rejected_removal_suggests_a_volume_move_only_from_a_live_node() {
         world.set_node("b", state);
         let text = request(&world, "b", NodeOperationKind::Remove, false).unwrap_err().message;
         assert_eq!(text.contains("`jaco volume move`"), can_move, "{state:?}: {text}");
-        assert!(text.contains("after `jaco node remove --force` it waits"), "{state:?}: {text}");
+        assert!(text.contains("after `jaco node remove --force`, a replica waits"), "{state:?}: {text}");
     }
 }
 

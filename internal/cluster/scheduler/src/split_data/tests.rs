@@ -68,7 +68,7 @@ fn a_database_is_known_by_its_image_or_its_directory() {
     ] {
         let world = running(at(image, path, 1));
         assert_eq!(is_rejected(&world, &at(image, path, 2)), is_database, "{image}");
-        assert!(warnings(&world, &at(image, path, 2)).contains("On any other it starts empty"), "{image}");
+        assert!(warnings(&world, &at(image, path, 2)).contains("On any other node, the volume starts empty"), "{image}");
     }
 }
 
@@ -114,7 +114,7 @@ fn placeholders_are_recommended_only_for_a_new_database_and_allow_growth() {
     assert_eq!(warnings(&world, &numbered(3)), "");
     deploy(&world, numbered(1));
     assert!(!is_rejected(&world, &numbered(3)));
-    assert!(warnings(&world, &numbered(3)).starts_with("each new replica of db starts empty"));
+    assert!(warnings(&world, &numbered(3)).starts_with("each new replica of db starts with no data"));
 }
 
 #[test]
@@ -125,10 +125,10 @@ fn a_deployment_with_several_replicas_is_left_alone_until_it_grows_or_shrinks() 
         assert_eq!((is_rejected(&world, &changed), warnings(&world, &changed)), (false, String::new()), "{replicas}");
     }
     assert!(!is_rejected(&world, &plain("postgres:17", 4)));
-    assert!(warnings(&world, &plain("postgres:17", 4)).contains("run on the same files"));
+    assert!(warnings(&world, &plain("postgres:17", 4)).contains("use the same files"));
     let shrunk = warnings(&world, &plain("postgres:17", 1));
     assert!(
-        shrunk.starts_with("no replica of db will see what was written to shop/data on b;") && !shrunk.contains('\n'),
+        shrunk.starts_with("no replica of db will see the data in shop/data on b;") && !shrunk.contains('\n'),
         "{shrunk}"
     );
 }

@@ -183,8 +183,8 @@ fn the_chosen_node_fits_all_services_or_the_status_names_the_missing_resource() 
     let message = world.deployment("shop").status_details["message"].clone();
     assert_eq!(
         message,
-        "a replica reserves 600 MiB of memory; b, where the services run that it shares a network or a volume with, has 3000 MiB, and \
-         not enough of it is free"
+        "a replica reserves 600 MiB of memory; b, where the services that share a network or volume with it are \
+         running, has 3000 MiB, and not enough of it is free"
     );
     world.apply(spec("huge", [("web", reserving(service(1), 0, 65_536 << 20))]));
     world.settle();

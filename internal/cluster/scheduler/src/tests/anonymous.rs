@@ -132,7 +132,7 @@ fn the_volume_that_a_forced_drain_has_left_can_take_the_place_of_its_successor()
 fn a_replica_that_is_pinned_away_from_its_anonymous_volume_waits_for_a_choice() {
     let (world, copy) = running(service(1), "/data");
     world.apply(shop([("db", with_placement(service(1), hosts(&["b"])))]));
-    assert_waits(&world, "shop/db-0:/data is on c, which the service's `hosts` leave out");
+    assert_waits(&world, "shop/db-0:/data is on c, which is not in the service's `hosts`");
     choose(&world, &choice(&copy, None)).unwrap();
     assert_eq!(placed(&world), ["db b"]);
 }
@@ -160,7 +160,7 @@ fn a_move_does_not_take_the_place_of_a_written_volume_on_the_new_node() {
 fn reschedule_always_names_each_volume_at_the_apply_and_when_a_replica_leaves_it() {
     let db = ServiceSpec { reschedule: Reschedule::Always, ..with_volume(service(1)) };
     let warnings = |world: &World| crate::shared_data_warnings(&world.view(), &shop([("db", db.clone())]));
-    assert!(warnings(&World::current(&["a"]))[0].contains("it goes on without the data in shop/data"));
+    assert!(warnings(&World::current(&["a"]))[0].contains("it restarts on another node without the data in shop/data"));
     let (world, _) = running(db.clone(), "/cache");
     assert_eq!(warnings(&world), [""; 0], "it is said once");
     world.set_node("c", NodeState::Down);

@@ -151,7 +151,7 @@ fn a_forced_drain_starts_empty_and_never_on_an_outdated_copy() {
 fn changing_hosts_waits_for_a_volume_move_or_a_copy_choice() {
     let world = running();
     deploy(&world, shop([("db", with_placement(db(), hosts(&["b"])))]));
-    assert_waits(&world, "which the service's `hosts` leave out");
+    assert_waits(&world, "which is not in the service's `hosts`");
     assert_eq!(placed(&world), ["db a"], "it goes on serving");
     move_volume(&world, "a", "b").unwrap();
     world.settle();
@@ -173,7 +173,7 @@ fn a_service_does_not_start_on_an_empty_one_of_two_volumes() {
     deploy(&world, shop([("db", db()), ("other", with_placement(with_log(service(1)), hosts(&["b"])))]));
     let before = world.replica("shop-db-0");
     deploy(&world, shop([("db", with_log(db()))]));
-    assert_waits(&world, "shop/log is on b, and the replica's other data is not");
+    assert_waits(&world, "shop/log is on b, but the replica's other data is on another node");
     assert_eq!(world.replica("shop-db-0"), before);
     let planned = VolumeMove::plan(&world.view(), "jaco_shop_log", node_id("b"), &node("a")).unwrap();
     world.commit(planned.transaction(&world.view(), "local")).unwrap();
@@ -367,7 +367,7 @@ fn a_service_that_is_pinned_away_from_the_only_copy_waits_also_when_no_writer_is
     let copy = VolumeCopy::new(VOLUME.to_owned(), node_id("a"), deployment("shop"), "data".to_owned());
     world.put(VolumeCopy { is_written: true, ..copy });
     world.apply(shop([("db", with_placement(db(), hosts(&["b"])))]));
-    assert_waits(&world, "is on a, which the service's `hosts` leave out");
+    assert_waits(&world, "is on a, which is not in the service's `hosts`");
     assert!(placed(&world).is_empty());
 }
 

@@ -63,7 +63,7 @@ fn a_database_waits_for_the_node_of_its_volume_unless_its_data_may_be_left() {
     world.settle();
     assert!(world.ids("shop").is_empty());
     let details = world.deployment("shop").status_details;
-    assert_eq!(details["message"], format!("it waits for {home}, where its data is"));
+    assert_eq!(details["message"], format!("it is waiting for {home}, where its data is stored"));
     let always = ServiceSpec { reschedule: Reschedule::Always, ..with_volume(service(1)) };
     world.apply(spec("shop", [("db", always)]));
     world.settle();
@@ -309,7 +309,7 @@ fn a_rejected_removal_names_the_cause_for_each_replica() {
     world.settle();
     let error = intent::request_node_operation(&world.view(), &host("a"), NodeOperationKind::Remove, false, 1, "local")
         .unwrap_err();
-    assert!(error.message.contains("take shop-web-0:") && error.message.contains("keeps shop-db-0 there"), "{error}");
+    assert!(error.message.contains("eligible for shop-web-0:") && error.message.contains("prevents rescheduling shop-db-0:"), "{error}");
 }
 
 #[test]

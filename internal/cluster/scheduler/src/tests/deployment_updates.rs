@@ -134,7 +134,7 @@ fn a_new_port_that_no_node_can_open_aborts_the_update() {
     let record = world.deployment("shop");
     assert_eq!(record.active_revision, 1);
     let cause = record.outcomes.last_abort.unwrap();
-    assert_eq!(cause.reason, "no node can open the port 8080/tcp: another program uses it");
+    assert_eq!(cause.reason, "no node can open port 8080/tcp: it is in use by another process");
     assert_eq!(cause.details["cause"], "port_conflict");
     assert_eq!(world.view().count::<PortRoute>(), 0);
 }
@@ -174,7 +174,7 @@ fn a_replica_that_the_rollout_has_not_touched_counts_as_down_only_when_it_has_fa
         let replica = world.replica("shop-web-0");
         world.put(ReplicaObserved { failures, ..observation(&replica, ReplicaState::Pending, None) });
         world.wait(2);
-        let is_held = rollout(&world).reason == "it waits for replicas that are down for other reasons";
+        let is_held = rollout(&world).reason == "it is waiting for replicas that are down for unrelated reasons";
         assert_eq!(is_held, failures > 0);
     }
 }

@@ -28,8 +28,8 @@ fn an_exec_error_has_the_details_of_the_apply_error_and_its_own_message() {
     assert_eq!(error.code, ErrorCode::PrivilegeDenied);
     assert_eq!(
         error.message,
-        "a command in shop-web-0 can reach its node by network_mode, and \"ci\" may not do that: it needs the role \
-         admin, or a token issued with --allow-privileged, or the control socket of a node"
+        "a command in shop-web-0 would have host access through network_mode, but \"ci\" lacks that permission; \
+         use the admin role or a token issued with --allow-privileged, or a node's control socket"
     );
     assert_eq!(
         details(&error),
@@ -50,9 +50,10 @@ fn a_removal_error_distinguishes_unplaceable_replicas_from_stateful_ones() {
     let error = crate::check_drain(&world.view(), &node("a"), false).unwrap_err();
     assert_eq!(
         error.message,
-        "a cannot be emptied: no other node can take shop-web-0: add a node, or change the placement; data or \
-         `reschedule: never` keeps shop-db-0 there. `jaco volume move` brings data along; `reschedule: always` lets a \
-         replica start elsewhere without its data; after `jaco node remove --force` it waits for its named volumes"
+        "cannot drain a: no other node is eligible for shop-web-0: add a node, or change the placement; data or \
+         `reschedule: never` prevents rescheduling shop-db-0: move the data with `jaco volume move`, or set \
+         `reschedule: always` to let a replica start elsewhere without its data; after `jaco node remove --force`, \
+         a replica waits for its named volumes"
     );
     assert_eq!(details(&error), [("hostname", "a"), ("replicas", "shop-db-0,shop-web-0")]);
 }

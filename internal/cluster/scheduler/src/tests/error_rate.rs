@@ -48,7 +48,7 @@ fn an_increase_is_recorded_once_even_after_the_rollout_and_aborts_nothing() {
     assert_eq!([(0, 4), (30, 50), (600, 650)].map(|(before, since)| report(&world, before, since)), [0; 3]);
     assert_eq!([(2, 40), (2, 45), (2, 905)].map(|(before, since)| report(&world, before, since)), [1, 0, 1]);
     let message = rollout(&world).more_errors.unwrap().to_string();
-    assert_eq!(message, "the share of 5xx answers of shop.test has risen from 0.2 % to 90.5 %");
+    assert_eq!(message, "the 5xx error rate of shop.test rose from 0.2 % to 90.5 %");
     assert_eq!((rollout(&world).state, world.audited("rollout_more_errors").len()), (RolloutState::Completed, 1));
 }
 
@@ -67,6 +67,6 @@ fn with_max_5xx_the_rollout_stays_open_and_an_increase_above_it_aborts() {
     report(&world, 0, 51);
     let deployment = world.deployment("shop");
     assert_eq!(deployment.active_revision, 1);
-    assert!(deployment.outcomes.last_abort.unwrap().reason.ends_with("to 5.1 %, above its `max_5xx`"));
+    assert!(deployment.outcomes.last_abort.unwrap().reason.ends_with("to 5.1 %, which exceeds its `max_5xx`"));
     assert_eq!(report(&world, 59, 1000), 0, "the way back is not judged");
 }

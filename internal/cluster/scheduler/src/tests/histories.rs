@@ -291,7 +291,7 @@ fn a_copy_named_after_its_node_can_be_used_only_if_a_spec_identifies_its_owner()
         absent_on: Default::default(),
     };
     let error = choice.plan(&history.world.view(), "local").unwrap_err();
-    assert!(error.message.ends_with("apply its service first, with 0 replicas"), "{error:?}");
+    assert!(error.message.ends_with("first apply its service with 0 replicas"), "{error:?}");
     for event in [apply(0), plan, Event::Use("b"), apply(1), plan, plan, Event::Run] {
         history.apply_event(event, 2);
     }

@@ -42,7 +42,7 @@ fn services_that_run_apart_stay_where_they_are_and_get_a_warning() {
     let shared = shop([("web", binding(1, "/srv/shop", false)), ("worker", binding(1, "/srv/shop/queue", false))]);
     deploy(&world, shared.clone());
     assert_eq!(placed(&world), ["web a", "worker b"]);
-    assert!(shared_data_warnings(&world.view(), &shared)[0].contains("web runs on a and worker on b"));
+    assert!(shared_data_warnings(&world.view(), &shared)[0].contains("web runs on a and worker runs on b"));
 }
 
 #[test]
@@ -54,7 +54,7 @@ fn an_apply_warns_once_about_colocated_replicas_and_separated_services() {
     let warnings = shared_data_warnings(&world.view(), &spec);
     assert_eq!(warnings.len(), 2, "{warnings:?}");
     assert!(warnings[0].starts_with("api and shipper share /srv/logs"));
-    assert!(warnings[1].starts_with("all replicas of web run on one node, because it shares data with worker"));
+    assert!(warnings[1].starts_with("all replicas of web run on one node, because the service shares data with worker"));
     deploy(&world, spec.clone());
     assert_eq!(shared_data_warnings(&world.view(), &spec), [""; 0]);
 }
@@ -156,7 +156,7 @@ fn another_deployment_attracts_replicas_only_while_it_writes_and_apply_warns_onc
     let (world, readers) = (World::current(&["a", "b"]), spec("logs", [("ship", binding(2, "/srv", true))]));
     deploy(&world, shop([("db", binding(1, "/srv/db", false))]));
     assert!(
-        shared_data_warnings(&world.view(), &readers)[0].starts_with("replicas of ship go to a, because it binds /srv")
+        shared_data_warnings(&world.view(), &readers)[0].starts_with("replicas of ship are scheduled on a, because the service bind-mounts /srv")
     );
     deploy(&world, readers.clone());
     assert_eq!((world.spread("logs").len(), shared_data_warnings(&world.view(), &readers).len()), (1, 0));
@@ -173,7 +173,7 @@ fn a_replica_starts_only_when_all_of_its_paths_and_volumes_are_on_one_node() {
         deploy(&world, shop([("db", db.clone())]));
         assert!(move_volume(&world, "a", "b").unwrap_err().message.contains("jaco volume use PATH"));
         choose(&world, &choice(Some("b"))).unwrap();
-        assert_waits(&world, "and the replica's other data is not");
+        assert_waits(&world, "but the replica's other data is on another node");
         assert_eq!(placed(&world), [""; 0]);
         move_volume(&world, "a", "b").unwrap();
         world.settle();
@@ -191,7 +191,7 @@ fn no_replica_returns_to_a_path_abandoned_by_a_forced_drain() {
     world.settle();
     world.remove_node("a");
     world.remove_node("b");
-    assert_waits(&world, "the path /srv/db was on");
+    assert_waits(&world, "host path /srv/db was on");
     choose(&world, &choice(None)).unwrap();
     assert_eq!(placed(&world), ["db c"]);
 }
@@ -247,7 +247,7 @@ fn a_reader_does_not_wait_for_a_path_that_another_deployment_writes_no_more() {
 fn a_device_keeps_a_volume_from_moving() {
     let world = World::current(&["a", "b"]);
     deploy(&world, shop([("db", with_volume(binding(1, "/dev/sdb", false)))]));
-    assert!(move_volume(&world, "a", "b").unwrap_err().message.contains("it writes to a path of its node"));
+    assert!(move_volume(&world, "a", "b").unwrap_err().message.contains("it writes to a host path"));
 }
 
 #[test]

@@ -223,7 +223,7 @@ fn no_run_starts_beside_one_whose_end_its_node_has_not_reported() {
             world.set_node(&host, NodeState::Down);
             world.wait(3600);
             assert_eq!(runs(&world), [(1, RunState::Failed), (2, RunState::Pending)]);
-            assert!(reason_of_last_run(&world).contains(&format!("shop-job-1 on {host}")));
+            assert!(reason_of_last_run(&world).contains(&format!("shop-job-1 to exit on {host}")));
             end(&world, &host);
             world.settle();
             assert_eq!(runs(&world).last(), Some(&(2, RunState::Running)));

@@ -227,7 +227,7 @@ fn reservations_are_respected_and_freed() {
     assert_eq!(fact("reason"), Some("cannot_satisfy_host_placement"));
     assert_eq!((fact("eligible"), fact("missing")), (Some(""), Some("1")));
     assert_eq!((fact("resource"), fact("wanted"), fact("largest")), (Some("cpus"), Some("1"), Some("4")));
-    let message = "a replica reserves 1 cores; the largest node has 4, and not enough of it is free";
+    let message = "a replica reserves 1 core; the largest node has 4, and not enough of it is free";
     assert_eq!(fact("message"), Some(message));
     world.apply(spec("small", [("web", service(5))]));
     world.settle();

@@ -247,7 +247,7 @@ fn an_image_that_no_node_can_run_is_rejected_unless_platform_is_set() {
     let rejected = |service: &ServiceSpec, architecture| {
         apply(&world, Pinning::Apply, shop([("web", service.clone())]), &image("old", &[architecture])).err()
     };
-    assert!(rejected(&service, "s390x").unwrap().message.contains("is made for s390x, and its nodes are amd64, arm64"));
+    assert!(rejected(&service, "s390x").unwrap().message.contains("is built for s390x, but its nodes are amd64, arm64"));
     assert!(rejected(&with_placement(service.clone(), hosts(&["a"])), "arm64").is_some());
     service.container.platform = Some("linux/s390x".to_owned());
     assert_eq!(rejected(&service, "s390x"), None);
@@ -349,13 +349,13 @@ fn a_database_follows_its_tag_to_another_major_version_only_when_asked() {
     let db = |policy| with_volume(web(policy));
     let usual = db(PullPolicy::PreferRemote);
     let restarted = ServiceSpec { restarts: 1, ..usual.clone() };
-    let held = "keeps its image";
+    let held = "keeps its current one";
     for (pinning, service, tag, expected, expected_message) in [
         (Pinning::Restart, restarted.clone(), "pg18.0", "pg17.1", held),
         (Pinning::Apply, edited(usual.clone()), "pg18.0", "pg17.1", "from 17 to 18"),
         (Pinning::Apply, edited(usual.clone()), "unread", "pg17.1", "could not be compared"),
-        (Pinning::Restart, restarted, "pg17.2", "pg17.2", "has data, and gets another image"),
-        (Pinning::Pull, usual.clone(), "pg18.0", "pg18.0", "gets another image of app; it changes the major version"),
+        (Pinning::Restart, restarted, "pg17.2", "pg17.2", "has data and gets a different image"),
+        (Pinning::Pull, usual.clone(), "pg18.0", "pg18.0", "gets a different image for app; the new image changes the major version"),
         (Pinning::Apply, db(PullPolicy::Always), "pg18.0", "pg18.0", "from 17 to 18"),
         (Pinning::Apply, with_image(usual.clone(), "app:18"), "pg18.0", "pg18.0", "from 17 to 18"),
     ] {
@@ -421,7 +421,7 @@ fn a_database_with_a_floating_tag_has_a_pin_also_with_the_policy_missing() {
     for response in [unreachable_registry(), image("pg16", &[])] {
         let (digest, warnings) = apply(&world, Pinning::Apply, db(PullPolicy::Missing), &response).unwrap();
         assert!(
-            digest == "-" && warnings.len() == 1 && warnings[0].message.contains("has no pin"),
+            digest == "-" && warnings.len() == 1 && warnings[0].message.contains("has no pinned digest"),
             "{digest} {warnings:?}"
         );
     }
@@ -433,7 +433,7 @@ fn with_the_policy_missing_data_from_outside_stays_on_the_image_of_its_node() {
     let external = jaco_types::VolumeSpec { external: true, ..Default::default() };
     spec.volumes.insert("data".parse().unwrap(), external);
     let (digest, warnings) = apply(&World::current(&["a"]), Pinning::Apply, spec, &image("pg16", &[])).unwrap();
-    assert!(digest == "-" && warnings[0].message.contains("has no pin"), "{digest} {warnings:?}");
+    assert!(digest == "-" && warnings[0].message.contains("has no pinned digest"), "{digest} {warnings:?}");
 }
 
 #[test]
@@ -442,7 +442,7 @@ fn a_service_with_data_that_loses_its_pin_is_announced() {
     let (_, warnings) =
         apply(&world, Pinning::Apply, shop([("web", with_volume(web(PullPolicy::Never)))]), &unreachable_registry())
             .unwrap();
-    assert!(warnings[0].message.contains("may get another image"), "{warnings:?}");
+    assert!(warnings[0].message.contains("may get a different image"), "{warnings:?}");
 }
 
 #[test]
@@ -475,10 +475,10 @@ fn another_path_for_the_data_is_announced() {
         let Mount::Volume { target, .. } = &mut db.container.mounts[0] else { unreachable!() };
         *target = path.to_owned();
     }
-    assert!(warnings(|db| mount_at(db, "/var")).contains("mounts the data of /data at /var now, so it may not find"));
+    assert!(warnings(|db| mount_at(db, "/var")).contains("moves the data mount from /data to /var, so it may not find"));
     assert!(
         warnings(|db| drop(db.container.environment.insert("PGDATA".into(), "/data/pg".into())))
-            .contains("another PGDATA")
+            .contains("changes PGDATA, so it may not find")
     );
     assert_eq!(warnings(|db| mount_at(db, "/data/")), "[]");
 }

@@ -71,7 +71,7 @@ fn a_replica_avoids_its_outdated_copies_and_reports_if_no_other_node_is_left() {
     }
     world.remove_node("c");
     choose(&world, &choice(None)).unwrap();
-    assert_waits(&world, "has an older copy of the volume shop/db-1");
+    assert_waits(&world, "has an outdated or diverged copy of volume shop/db-1");
 }
 
 fn per_node(service: ServiceSpec) -> DeploymentSpec {
@@ -107,7 +107,7 @@ fn the_status_warns_about_a_second_copy_of_a_replicas_volume() {
     deploy(&world, per_replica(1));
     world.put(VolumeCopy { is_written: true, ..choice(Some("b")).take.unwrap() });
     let question = crate::unassigned_copy_warning(&world.view(), &per_replica(1)).unwrap();
-    assert!(question.starts_with("shop/db-1 is used on a, and b has data"), "{question}");
+    assert!(question.starts_with("shop/db-1 is in use on a, but b also has data"), "{question}");
 }
 
 fn written(volume: &str, host: &str) -> VolumeCopy {
@@ -133,7 +133,7 @@ fn a_replica_with_only_outdated_copies_reports_that_and_can_reuse_its_own() {
     let world = World::current(&["a", "b", "c"]);
     world.put(written("db-b", "b").superseded());
     world.apply(per_node(with_placement(service(2), hosts(&["a", "b"]))));
-    assert_waits(&world, "has an older copy of the volume shop/db-b");
+    assert_waits(&world, "has an outdated or diverged copy of volume shop/db-b");
     choose(&world, &intent::CopyChoice { volume: "db-b".to_owned(), take: Some(written("db-b", "b")), ..choice(None) })
         .unwrap();
     assert_eq!(placed(&world), ["db a", "db b"]);
@@ -145,7 +145,7 @@ fn no_move_is_advised_for_a_volume_with_placeholders() {
     let world = World::current(&["a", "b"]);
     deploy(&world, per_node(service(1)));
     world.apply(per_node(with_placement(service(1), hosts(&["b"]))));
-    assert_waits(&world, "save it with `jaco volume backup shop/db-a FILE`");
+    assert_waits(&world, "back it up with `jaco volume backup shop/db-a FILE`");
 }
 
 #[test]

@@ -71,7 +71,7 @@ fn replicas_spread_over_zones_up_to_the_limit_of_each_node() {
         world.apply(spec("shop", [("web", web.clone())]));
         assert_eq!(settled(&world), expected);
     }
-    assert!(world.deployment("shop").status_details["message"].contains("max_replicas_per_node is 3"));
+    assert!(world.deployment("shop").status_details["message"].contains("has reached max_replicas_per_node (3)"));
 }
 
 #[test]

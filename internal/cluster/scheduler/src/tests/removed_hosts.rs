@@ -53,7 +53,7 @@ fn a_replica_waits_for_its_data_if_the_replica_that_ends_frees_no_host() {
     world.add_node("c");
     deploy(&world, pinned(&["b", "c"]));
     assert!(!placed(&world).contains(&"db c".to_owned()), "it must not start with an empty volume");
-    assert_waits(&world, "shop/data is on a, which the service's `hosts` leave out");
+    assert_waits(&world, "shop/data is on a, which is not in the service's `hosts`");
 }
 
 #[test]

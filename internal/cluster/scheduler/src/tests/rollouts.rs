@@ -175,7 +175,7 @@ fn a_rollout_pauses_if_another_deployment_blocks_the_rollback() {
     world.apply(spec("shop", [("web", with_image(service(2), "web:2"))]));
     world.apply(spec("other", [("web", with_port(service(1)))]));
     world.fail("shop-web-0");
-    assert!(rollout(&world).state == RolloutState::Paused && rollout(&world).reason.contains("no way back"));
+    assert!(rollout(&world).state == RolloutState::Paused && rollout(&world).reason.contains("cannot roll back"));
 }
 
 #[test]

@@ -39,7 +39,7 @@ fn details_carry_the_facts() {
     assert_eq!(error.details.get("limit").map(String::as_str), Some("1"));
     let error = ProposeError::QuotaExceeded { used: 9 << 20, added: 500, quota: 10 << 20 }.user_error();
     assert_eq!(error.details.get("limit").map(String::as_str), Some("10485760"));
-    for needed in ["9.0 MiB of 10.0 MiB (90 %)", "500 bytes more", "jaco delete", "store_quota"] {
+    for needed in ["9.0 MiB of 10.0 MiB (90 %)", "500 more bytes", "jaco delete", "store_quota"] {
         assert!(error.message.contains(needed), "{needed:?} is missing in: {error}");
     }
 }

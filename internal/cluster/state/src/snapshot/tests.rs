@@ -84,7 +84,7 @@ fn a_newer_format_is_rejected_with_its_version() {
     bytes[8] = 2;
     let error = read_snapshot(&bytes[..]).map(|_| ()).unwrap_err();
     assert!(matches!(error, SnapshotError::NewerFormat { found: 2, supported: 1 }));
-    assert!(error.to_string().contains("format 2"), "{error}");
+    assert!(error.to_string().contains("format version 2"), "{error}");
 }
 
 /// Recomputes the checksum, so that the other checks are tested in isolation.

@@ -141,7 +141,7 @@ mod tests {
     #[test]
     fn an_unknown_image_causes_a_warning_if_data_is_migrated() {
         let (pin, messages) = migrate(&[], &["a"], Ok("newest"));
-        assert!(pin == "newest" && messages.contains("cannot tell which image"), "{pin} {messages}");
+        assert!(pin == "newest" && messages.contains("cannot determine which image"), "{pin} {messages}");
         assert_eq!(migrate(&[], &[], Ok("newest")).1, "");
     }
 }

@@ -61,14 +61,14 @@ fn an_apply_proceeds_only_with_a_choice_and_after_the_copy() {
     let running = [ComposeVolume { is_in_use: true, ..named("pgdata") }];
     assert_eq!(conflict(ComposeData::Unspecified, &[]) + &conflict(ComposeData::Leave, &running), "");
     assert!(
-        conflict(ComposeData::Unspecified, &stopped).contains("notes_pgdata on a. Stop its containers and apply with")
+        conflict(ComposeData::Unspecified, &stopped).contains("notes_pgdata on a. To migrate it, stop the Compose containers and apply with")
     );
-    assert!(conflict(ComposeData::Copy, &[]).contains("no node has a volume of the compose project notes"));
-    assert!(conflict(ComposeData::Copy, &stopped).contains("no copy"));
+    assert!(conflict(ComposeData::Copy, &[]).contains("no node has volumes of the Compose project notes"));
+    assert!(conflict(ComposeData::Copy, &stopped).contains("have not been copied yet"));
     cluster.write(|transaction| _ = transaction.put(record())).unwrap();
     assert!(conflict(ComposeData::Copy, &running).contains("`docker compose -p notes stop`"));
     assert_eq!(conflict(ComposeData::Copy, &stopped), "");
-    assert!(conflict(ComposeData::Leave, &stopped).contains("earlier data"), "it would not start empty");
+    assert!(conflict(ComposeData::Leave, &stopped).contains("data from an earlier copy or deployment"), "it would not start empty");
 
     let writers = [Writer { deployment: notes().name, service: service_name("db"), number: 0 }].into();
     cluster.write(|transaction| _ = transaction.put(VolumeCopy { writers, ..record() })).unwrap();
@@ -183,12 +183,12 @@ fn the_projects_own_volume_wins_over_one_with_the_same_name_on_another_node() {
 fn a_copy_asks_for_the_project_name_if_the_node_has_no_other_project_volume() {
     let of_others = [on("a", "older", "pg"), on("b", "wiki", "pg")];
     let error = copy("", &of_others);
-    assert!(error.contains("pg on a for the project older, pg on b for the project wiki"), "{error}");
+    assert!(error.contains("pg on a in project older, pg on b in project wiki"), "{error}");
     assert!(error.contains("COMPOSE_PROJECT_NAME"), "{error}");
     assert_eq!(copy("older", &of_others), "copies pg on a");
 
     let beside_stale = [on("a", "older", "pg"), on("b", "notes", "notes_pgdata")];
-    assert!(copy("", &beside_stale).contains("pg on a for the project older"), "either may be the live one");
+    assert!(copy("", &beside_stale).contains("pg on a in project older"), "either may be the live one");
     assert_eq!(copy("older", &beside_stale), "copies pg on a");
 }
 
@@ -244,7 +244,7 @@ fn a_compose_volume_that_another_deployment_uses_blocks_the_apply() {
     for choice in [ComposeData::Unspecified, ComposeData::Copy, ComposeData::Leave] {
         let request = v1::ApplyRequest { compose_data: choice.into(), ..Default::default() };
         let text = find_conflict(&cluster.store.view(), &spec, &request, &found).unwrap();
-        assert!(text.starts_with("another deployment has used compose's volume pg on a"), "{choice:?}: {text}");
+        assert!(text.starts_with("another deployment has used the Compose volume pg on a"), "{choice:?}: {text}");
     }
 }
 

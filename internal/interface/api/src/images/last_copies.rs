@@ -45,7 +45,7 @@ mod tests {
         let has = |digests: &str| {
             Ok(v1::NodeImages { digests: digests.chars().map(String::from).collect(), ..Default::default() })
         };
-        let unresponsive = Err(UserError::new(ErrorCode::Unreachable, "it is down"));
+        let unresponsive = Err(UserError::new(ErrorCode::Unreachable, "the node is down"));
         let responses = Vec::from_iter(nodes.iter().zip([has("12"), has("23"), unresponsive]));
         let is_last = ["1", "2", "3", "4"].map(|digest| has_last_copy(&responses, "a", &digest.to_owned()));
         assert_eq!(is_last, [true, false, false, false]);

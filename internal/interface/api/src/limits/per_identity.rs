@@ -89,7 +89,7 @@ mod tests {
         let eve = [limiter.take(&identity("eve", false)).unwrap(), limiter.take(&identity("eve", false)).unwrap()];
         let error = limiter.take(&identity("eve", false)).map(|_| ()).unwrap_err();
         assert_eq!((error.code, error.details["unit"].as_str()), (ErrorCode::RequestTooLarge, "log_streams"));
-        assert!(error.message.contains("eve has 2 log streams"), "{error}");
+        assert!(error.message.contains("eve already has 2 log streams"), "{error}");
         let _kim = limiter.take(&identity("kim", false)).unwrap();
         let _local: Vec<IdentityPermit> = (0..5).map(|_| limiter.take(&identity("local", true)).unwrap()).collect();
         drop(eve);

@@ -59,10 +59,10 @@ mod tests {
             cluster.write(|transaction| shop.put_into(transaction.audit(event, facts))).unwrap();
             autoscaling(&cluster.store.view(), &shop.deployment)
         };
-        audit("autoscale", "shop", "cpu at 250 % of its target");
+        audit("autoscale", "shop", "cpu at 250% of its target");
         let [web] = &audit("autoscale", "blog", "other")[..] else { panic!("one service is autoscaled") };
         assert_eq!((web.replicas, web.max, web.targets["cpu"]), (3, 5, 70));
-        assert_eq!(web.last_change.as_ref().unwrap().reason, "cpu at 250 % of its target");
+        assert_eq!(web.last_change.as_ref().unwrap().reason, "cpu at 250% of its target");
         assert_eq!(audit("delete", "shop", "")[0].last_change, None);
     }
 }

@@ -66,7 +66,7 @@ async fn a_project_from_this_directory_under_another_name_blocks_a_first_apply()
     let server = with_compose_projects(&["prod"], &["prod"]).await;
     for choice in [ComposeData::Unspecified, ComposeData::Copy] {
         let text = outcome(&server, notes(choice)).await;
-        assert!(text.starts_with("refuses") && text.contains("prod_data on node-a for the project prod"), "{text}");
+        assert!(text.starts_with("refuses") && text.contains("prod_data on node-a in project prod"), "{text}");
         assert!(text.contains("`-e COMPOSE_PROJECT_NAME=NAME`"), "{text}");
     }
     assert!(outcome(&server, dry(notes(ComposeData::Unspecified))).await.starts_with("warns"));
@@ -97,10 +97,10 @@ async fn a_project_that_only_shares_volume_keys_causes_a_warning_but_no_error() 
         outcome(&server, notes(ComposeData::Unspecified)).await,
     ];
     for text in &texts {
-        assert!(text.contains("prod_data on node-a for the project prod"), "{text}");
-        assert!(text.contains("project s4, and those of further projects"), "{text}");
+        assert!(text.contains("prod_data on node-a in project prod"), "{text}");
+        assert!(text.contains("project s4, and volumes in other projects"), "{text}");
     }
-    let kinds = texts.map(|text| (text.starts_with("warns"), text.contains("a second time")));
+    let kinds = texts.map(|text| (text.starts_with("warns"), text.contains("repeat the migration")));
     assert_eq!(kinds, [(false, false), (true, false), (true, true)]);
     server.shutdown().await;
 
@@ -109,7 +109,7 @@ async fn a_project_that_only_shares_volume_keys_causes_a_warning_but_no_error() 
     let text = outcome(&server, notes(ComposeData::Unspecified)).await;
     assert!(text.starts_with("refuses") && !text.contains("blog"), "{text}");
     let text = outcome(&server, dry(chosen("bolg", ComposeData::Copy))).await;
-    assert!(text.starts_with("refuses: no node has a volume of the compose project bolg"), "{text}");
+    assert!(text.starts_with("refuses: no node has volumes of the Compose project bolg"), "{text}");
     server.shutdown().await;
 }
 
@@ -132,7 +132,7 @@ async fn a_copy_after_the_first_apply_warns_that_nothing_is_copied() {
     let server = with_compose_projects(&["notes"], &[]).await;
     assert_eq!(outcome(&server, notes(ComposeData::Leave)).await, "");
     let text = outcome(&server, dry(notes(ComposeData::Copy))).await;
-    assert!(text.starts_with("warns: notes exists, so nothing is copied") && text.contains("a second time"), "{text}");
+    assert!(text.starts_with("warns: deployment notes already exists, so it keeps its data in the cluster and nothing is copied") && text.contains("repeat the migration"), "{text}");
     server.shutdown().await;
 }
 
@@ -165,7 +165,7 @@ async fn after_a_delete_a_choice_is_required_again_unless_the_cluster_kept_the_d
     assert_eq!(outcome(&server, notes(ComposeData::Leave)).await, "");
     server.write(|transaction| _ = transaction.delete::<jaco_types::Deployment>("notes"));
     let text = outcome(&server, dry(notes(ComposeData::Unspecified))).await;
-    assert!(text.contains("notes_data on node-a") && text.contains("The apply is refused"), "{text}");
+    assert!(text.contains("notes_data on node-a") && text.contains("The apply will be rejected"), "{text}");
 
     let copy =
         VolumeCopy::new("jaco_notes_data".into(), NodeId(1), jaco_testkit::deployment_name("notes"), "data".into());
@@ -219,7 +219,7 @@ async fn a_project_from_this_directory_is_reported_even_if_its_keys_differ() {
     let request = notes(ComposeData::Unspecified);
     let compose_yaml = request.compose_yaml.replace("data:", "pg:");
     let text = outcome(&server, v1::ApplyRequest { compose_yaml, ..request }).await;
-    assert!(text.starts_with("warns") && text.contains("prod_data on node-a for the project prod"), "{text}");
+    assert!(text.starts_with("warns") && text.contains("prod_data on node-a in project prod"), "{text}");
     server.shutdown().await;
 }
 
@@ -257,7 +257,7 @@ async fn a_migrated_project_keeps_its_images_unless_a_pull_is_requested() {
         let pin =
             server.store.view().active_spec(&"notes".parse().unwrap()).unwrap().services["db"].container.digest.clone();
         assert_eq!(pin.as_deref(), Some(expected));
-        assert_eq!(response.contains("keeps the image that docker compose has run"), expected == "sha256:running");
+        assert_eq!(response.contains("stays on the image that it ran under Docker Compose"), expected == "sha256:running");
         server.shutdown().await;
     }
 }

@@ -170,7 +170,7 @@ async fn a_viewer_gets_no_buttons_actions_or_environment_variable_values() {
     for verb in "scale restart stop start rollback pause resume abort run drain uncordon silence end-silence".split(' ')
     {
         let (status, page) = viewer.post(verb, "target=shop&replicas=1&to=1&revision=2&hours=1").await;
-        assert!(status == StatusCode::FORBIDDEN && page.contains("guest has the role viewer"), "{verb}: {page}");
+        assert!(status == StatusCode::FORBIDDEN && page.contains("guest has the viewer role"), "{verb}: {page}");
     }
     assert_eq!(server.store.view().index(), index);
     server.shutdown().await;
@@ -206,14 +206,14 @@ async fn a_live_page_shows_changes_and_closes_when_its_identity_is_revoked() {
     await_text(&mut events, "event: end").await;
     assert!(events.collect().await.unwrap().to_bytes().is_empty());
     let (status, page) = viewer.get("/").await;
-    assert!(status == StatusCode::UNAUTHORIZED && page.contains("Your login has ended"), "{page}");
+    assert!(status == StatusCode::UNAUTHORIZED && page.contains("Your session has ended"), "{page}");
     server.shutdown().await;
 }
 
 #[tokio::test]
 async fn the_scale_confirmation_shows_the_current_replica_count() {
     let (server, admin) = cluster().await;
-    for (replicas, text) in [(3, "It has 1 replica now."), (1, "It has this number already.")] {
+    for (replicas, text) in [(3, "The service currently has 1 replica."), (1, "The service already has this number of replicas.")] {
         let (_, page) = admin.get(&format!("/actions/scale?target=shop%2Fweb&replicas={replicas}")).await;
         assert!(page.contains(text), "{page}");
     }
@@ -234,7 +234,7 @@ async fn a_preview_is_labeled_and_shows_when_it_will_be_deleted() {
     assert_eq!(local.get("/").await.1.matches(">preview<").count(), 1);
     let (_, page) = local.get("/deployments/shop--pr-1").await;
     assert!(
-        page.contains("a preview of shop. It is deleted with its data") && !page.contains("/actions/scale"),
+        page.contains("a preview of shop. The preview and its data will be deleted") && !page.contains("/actions/scale"),
         "{page}"
     );
     server.shutdown().await;
@@ -244,7 +244,7 @@ async fn a_preview_is_labeled_and_shows_when_it_will_be_deleted() {
 async fn aborting_an_earlier_revision_is_rejected() {
     let (server, admin) = cluster().await;
     let (status, page) = admin.post("abort", "target=shop%2Fweb&revision=1").await;
-    assert!(status == StatusCode::CONFLICT && page.contains("revision 2 has become the active one"), "{page}");
+    assert!(status == StatusCode::CONFLICT && page.contains("revision 2 became active"), "{page}");
     server.shutdown().await;
 }
 
@@ -295,15 +295,15 @@ async fn a_live_page_shows_a_notice_while_its_node_has_no_quorum() {
     let local = Browser(Client::connect(jaco_client::Endpoint::Socket(server.path.clone())).await.unwrap());
     let mut pages = [local.events("/").await, local.events("/logs").await];
     let no_notice = r#"<div id="majority" role="status"></div>"#;
-    for (since_quorum_ms, text) in [(0, no_notice), (9000, "reaches no majority"), (0, no_notice)] {
+    for (since_quorum_ms, text) in [(0, no_notice), (9000, "cannot reach a quorum"), (0, no_notice)] {
         server.fake.since_quorum_ms.store(since_quorum_ms, std::sync::atomic::Ordering::Relaxed);
         for events in &mut pages {
             await_text(events, text).await;
         }
     }
     drop(pages);
-    assert!(!local.get("/nodes").await.1.contains("not known"));
+    assert!(!local.get("/nodes").await.1.contains(">unknown<"));
     server.fake.since_quorum_ms.store(9000, std::sync::atomic::Ordering::Relaxed);
-    assert!(local.get("/nodes").await.1.contains("not known"));
+    assert!(local.get("/nodes").await.1.contains(">unknown<"));
     server.shutdown().await;
 }

@@ -9,7 +9,7 @@ async fn an_apply_returns_the_revision_diff_and_remarks() {
     assert_eq!((first.deployment.as_str(), first.applied_revision, first.previous_revision), ("shop", 1, None));
     assert!(first.changed && first.index > 0);
     assert!(first.diff.as_ref().unwrap().adds.iter().any(|item| item.kind == "service" && item.name == "web"));
-    assert!(first.remarks.iter().any(|remark| remark.message.contains("gets no certificate")), "{:?}", first.remarks);
+    assert!(first.remarks.iter().any(|remark| remark.message.contains("cannot obtain a certificate")), "{:?}", first.remarks);
     let again = server.apply(JACO, COMPOSE).await.unwrap();
     assert_eq!((again.applied_revision, again.previous_revision, again.changed), (2, Some(1), false));
     server.shutdown().await;
@@ -82,7 +82,7 @@ async fn a_rollback_announces_the_image_of_a_database_and_a_delete_names_its_vol
     }
     let request = v1::RollbackRequest { deployment: "shop".into(), to: Some(1), ..Default::default() };
     let remarks = server.deploy().rollback(request).await.unwrap().into_inner().remarks;
-    assert!(remarks.iter().any(|remark| remark.message.contains("gets another image of db:1")), "{remarks:?}");
+    assert!(remarks.iter().any(|remark| remark.message.contains("gets a different image for db:1")), "{remarks:?}");
 
     let copy = jaco_types::VolumeCopy::new("jaco_shop_db".into(), NodeId(1), "shop".parse().unwrap(), "db".into());
     server.write(|transaction| _ = transaction.put(jaco_types::VolumeCopy { is_written: true, ..copy }));
@@ -273,7 +273,7 @@ async fn a_manifest_with_redacted_secrets_is_rejected() {
     let server = Server::cluster().await;
     let error =
         server.apply(JACO, "services: {web: {image: a, environment: {DB_PASSWORD: (hidden)}}}").await.unwrap_err();
-    assert!(error.code == ErrorCode::ValidationFailed && error.message.contains("instead of a secret"), "{error}");
+    assert!(error.code == ErrorCode::ValidationFailed && error.message.contains("in place of a secret"), "{error}");
     server.shutdown().await;
 }
 
@@ -357,10 +357,10 @@ async fn renaming_a_volume_causes_a_warning_whose_advice_keeps_the_data() {
         let compose_yaml = database("pgdata", keys);
         let request = v1::ApplyRequest { jaco_yaml, compose_yaml, dry_run: true, ..Default::default() };
         let remarks = server.deploy().apply(request).await.unwrap().into_inner().remarks;
-        remarks.into_iter().map(|remark| remark.message).find(|text| text.contains("no service will see"))
+        remarks.into_iter().map(|remark| remark.message).find(|text| text.contains("no service will mount"))
     };
     let text = warning("").await.unwrap();
-    assert!(text.contains("written to data any more") && text.ends_with("`name: jaco_shop_data`"), "{text}");
+    assert!(text.contains("the data in data anymore") && text.ends_with("`name: jaco_shop_data`"), "{text}");
     assert_eq!(warning("name: jaco_shop_data").await, None);
     server.shutdown().await;
 }
@@ -371,7 +371,7 @@ async fn only_the_first_apply_that_uses_another_deployments_renamed_volume_is_wa
     let is_warned = async |deployment: &str| {
         let compose = database("data", "name: pg, external: true");
         let response = server.apply(&format!("deployment: {deployment}\n"), &compose).await.unwrap();
-        response.remarks.iter().any(|remark| remark.message.contains("not docker compose's volume pg"))
+        response.remarks.iter().any(|remark| remark.message.contains("not the Docker Compose volume pg"))
     };
     assert!(!is_warned("early").await);
     let owner = jaco_testkit::deployment_spec("shop", []);

@@ -123,7 +123,7 @@ async fn exec_is_rejected_without_a_running_container_or_the_permissions() {
         ("shop/nope", ErrorCode::UnknownService, "nope"),
         ("shop", ErrorCode::ValidationFailed, "shop/broken, shop/web"),
         ("ended/job", ErrorCode::Conflict, "jaco status ended/job"),
-        ("ended-job-0", ErrorCode::Conflict, "it is failed"),
+        ("ended-job-0", ErrorCode::Conflict, "(state: failed)"),
         ("shop/broken", ErrorCode::DockerError, "not running"),
     ] {
         let error = exec_error(&client, target).await;

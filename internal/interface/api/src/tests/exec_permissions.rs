@@ -63,7 +63,7 @@ fn exec_requires_the_permissions_that_applying_the_container_required() {
     let host = replicas.iter().find(|replica| replica.service.as_str() == "host").unwrap();
     let error = authorize(&view, host, &deployer).unwrap_err();
     assert_eq!((error.code, error.details["fields"].as_str()), (ErrorCode::PrivilegeDenied, "pid"));
-    assert!(error.message.contains("shop-host-0") && error.message.contains("the role admin"), "{error}");
+    assert!(error.message.contains("shop-host-0") && error.message.contains("the admin role"), "{error}");
 }
 
 /// The agent has all capabilities, and the helper has the agent's volumes.

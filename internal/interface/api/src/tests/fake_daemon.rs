@@ -39,7 +39,7 @@ impl FakeDaemon {
     /// Responds for any node except `away`.
     fn reply(&self, request: &str, node: &Node, response: &impl Message) -> Result<Bytes, UserError> {
         if node.hostname.as_str() == "away" {
-            return Err(UserError::new(ErrorCode::Unreachable, "away does not answer"));
+            return Err(UserError::new(ErrorCode::Unreachable, "away is not responding"));
         }
         self.requests.lock().unwrap().push(format!("{request} {}", node.hostname));
         Ok(response.encode_to_vec().into())

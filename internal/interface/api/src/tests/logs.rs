@@ -160,7 +160,7 @@ async fn a_purge_is_audited_without_its_text_and_names_the_node_that_has_missed_
     assert_eq!(code(server.deploy().purge_logs(purge("web")).await), ErrorCode::ValidationFailed);
     let nodes = server.deploy().purge_logs(purge("web-0")).await.unwrap().into_inner().nodes;
     let results = Vec::from_iter(nodes.iter().map(|node| (node.hostname.as_str(), node.lines, node.error.as_str())));
-    assert_eq!(results, [("node-a", 1, ""), ("away", 0, "away does not answer")]);
+    assert_eq!(results, [("node-a", 1, ""), ("away", 0, "away is not responding")]);
     let found = format!("{:?}", events(&server, including_removed("shop", "")).await);
     assert!(found.contains("from shop-(purged)"), "{found}");
     let audit = format!("{:?}", Vec::from_iter(server.store.view().audit()));

@@ -37,7 +37,7 @@ async fn a_history_lists_missing_nodes_and_outlives_its_deployment() {
         response.map(tonic::Response::into_inner).map_err(|status| from_status(&status).code)
     };
     let all = query("").await.unwrap();
-    assert_eq!((names(&all), all.missing["away"].as_str()), (vec!["node-a", "deleted/web"], "away does not answer"));
+    assert_eq!((names(&all), all.missing["away"].as_str()), (vec!["node-a", "deleted/web"], "away is not responding"));
     assert_eq!(names(&query("deleted").await.unwrap()), ["deleted/web"]);
     assert_eq!(query("mistyped").await, Err(ErrorCode::DeploymentNotFound));
     server.shutdown().await;

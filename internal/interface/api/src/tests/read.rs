@@ -89,7 +89,7 @@ async fn a_replica_of_a_node_that_is_down_waits_for_it_and_serves_no_route() {
     let status = server.deploy().status(v1::StatusRequest::default()).await.unwrap().into_inner();
     let shown = &status.replicas[0];
     assert_eq!((shown.state(), shown.code.as_deref()), (v1::ReplicaState::Pending, Some("node_down")));
-    assert_eq!(shown.message.as_deref(), Some("waits for node-a, which is down"));
+    assert_eq!(shown.message.as_deref(), Some("waiting for node node-a, which is down"));
     assert_eq!((status.routes[0].ready_replicas, status.routes[0].hosts.len()), (0, 0));
     server.shutdown().await;
 }
@@ -236,11 +236,11 @@ async fn a_deployment_reports_its_ports_that_other_processes_use() {
         let status = server.deploy().status(v1::StatusRequest::default()).await.unwrap().into_inner();
         status.deployments[0].status_details.clone()
     };
-    let before = details("tcp/9000: another program has it").await;
+    let before = details("tcp/9000: port in use by another process").await;
     assert!(!before.contains_key("ports"), "{before:?}");
-    let taken = details("tcp/8081: another program has it (nginx)").await;
+    let taken = details("tcp/8081: port in use by another process (nginx)").await;
     let text = taken.get("message").or(taken.get("ports"));
-    assert_eq!(text.unwrap(), "tcp/8081 is not open on node-a: another program has it (nginx)");
+    assert_eq!(text.unwrap(), "cannot open port tcp/8081 on node-a: port in use by another process (nginx)");
     server.shutdown().await;
 }
 
@@ -267,7 +267,7 @@ async fn an_apply_flags_a_route_to_a_host_port_and_hosts_that_exclude_the_data()
 
     replica(&server, 0, Some(ReplicaState::Running));
     let pinned = |host| format!("{JACO}services: [{{name: web, placement: hosts, hosts: [{host}]}}]");
-    assert!(has_remark(&pinned("node-b"), compose, "shop-web-0 leaves node-a without its data").await);
+    assert!(has_remark(&pinned("node-b"), compose, "shop-web-0 will be rescheduled from node-a without its data").await);
     assert!(!has_remark(&pinned("node-a"), compose, "without its data").await);
     server.shutdown().await;
 }

@@ -144,11 +144,11 @@ async fn a_scoped_token_learns_only_that_another_projects_volume_name_is_in_use(
     for request in [shop, copy.clone()] {
         let error = ci.apply(request, soon()).await.unwrap_err();
         assert_eq!(error.code, ErrorCode::PermissionDenied);
-        assert!(error.message.contains("shop-pg, as that name is taken"), "{error}");
+        assert!(error.message.contains("shop-pg, because that name is already in use"), "{error}");
         assert!(!error.message.contains("blog") && !error.message.contains("node-a"), "{error}");
     }
     let admin_error = root.apply(copy.clone(), soon()).await.unwrap_err();
-    assert!(admin_error.message.contains("shop-pg on node-a for the project blog"), "{admin_error}");
+    assert!(admin_error.message.contains("shop-pg on node-a in project blog"), "{admin_error}");
 
     let response = root.apply(v1::ApplyRequest { compose_project: "blog".into(), ..copy }, soon()).await.unwrap();
     let names_the_rest = |remark: &v1::Remark| remark.message.contains("start empty: logs.");
@@ -171,7 +171,7 @@ async fn compose_data_under_another_name_blocks_a_scoped_token_without_naming_it
     let copy = v1::ApplyRequest { compose_data: v1::ComposeData::Copy.into(), ..by_name.clone() };
     for request in [by_name.clone(), by_directory, copy] {
         let error = ci.apply(request, soon()).await.unwrap_err().message;
-        assert!(error.contains("Only an identity without a limit"), "{error}");
+        assert!(error.contains("A scoped token cannot migrate that data"), "{error}");
         assert!(!error.contains("store") && !error.contains("node-a"), "{error}");
     }
     let by_key = ci.apply(v1::ApplyRequest { dry_run: true, ..shop }, soon()).await.unwrap();

@@ -67,7 +67,7 @@ mod tests {
         let desired = replica_desired(&shop.revision, "db", 0, cluster.store.view().list::<Node>().next().unwrap());
         let seen = ReplicaObserved { has_anonymous_volumes: true, ..replica_observed(&desired, ReplicaState::Running) };
         cluster.write(|transaction| _ = transaction.put(shop.revision).put(desired).put(seen)).unwrap();
-        let expected = ["the anonymous volumes and changed project files of shop-db-0 on a", "the path /srv/db of a"];
+        let expected = ["the anonymous volumes and modified project files of shop-db-0 on a", "the path /srv/db on a"];
         assert_eq!(unlisted(&cluster.store.view()), expected);
     }
 
@@ -82,6 +82,6 @@ mod tests {
         let mut path = VolumeCopy::of_host_path("/srv/db", jaco_types::NodeId(1), deployment.clone());
         path.writers.insert(Writer { deployment, service: jaco_testkit::service_name("db"), number: 0 });
         cluster.write(|transaction| shop.put_into(transaction.put(path))).unwrap();
-        assert_eq!(unlisted(&cluster.store.view()), ["the path /srv/db of a"]);
+        assert_eq!(unlisted(&cluster.store.view()), ["the path /srv/db on a"]);
     }
 }

@@ -107,17 +107,18 @@ fn errors_have_a_line_number_and_omit_values() {
     assert_eq!(
         errors(b"A=1\n=2\nB C=3\nD='x' y'\nE=${\nF=1\n"),
         [
-            "x.env:2:1: a variable name is missing before the `=`",
-            "x.env:3:1: `B C` is not a variable name; a line is `NAME=value`",
-            "x.env:4:1: text follows the closing quote of `D`",
-            "x.env:5:1: the value of `E`: a variable name has to follow `${` in `${`; a literal dollar sign is written `$$`",
+            "x.env:2:1: missing variable name before `=`",
+            "x.env:3:1: `B C` is not a valid variable name; each line must have the form `NAME=value`",
+            "x.env:4:1: unexpected text after the closing quote of `D`",
+            "x.env:5:1: cannot interpolate the value of `E`: missing variable name after `${` in `${`; write `$$` \
+             for a literal dollar sign",
         ]
     );
     assert_eq!(errors(b"A=1\nB=\"x\n\n"), ["x.env:2:1: the value of `B` has no closing quote"]);
-    assert_eq!(errors(b"A=1\nB=\xff"), ["x.env:2:1: the file is not UTF-8 text"]);
-    assert_eq!(errors(b"A=\0"), ["x.env:1:1: a NUL byte cannot be part of a variable"]);
-    assert_eq!(errors(b"A='\0'"), ["x.env:1:1: a NUL byte cannot be part of a variable"]);
-    assert_eq!(errors(b"A=${X:?no}"), ["x.env:1:1: the value of `A`: the variable `X` is required: no"]);
+    assert_eq!(errors(b"A=1\nB=\xff"), ["x.env:2:1: the file is not valid UTF-8"]);
+    assert_eq!(errors(b"A=\0"), ["x.env:1:1: a variable must not contain a NUL byte"]);
+    assert_eq!(errors(b"A='\0'"), ["x.env:1:1: a variable must not contain a NUL byte"]);
+    assert_eq!(errors(b"A=${X:?no}"), ["x.env:1:1: cannot interpolate the value of `A`: variable `X` is required: no"]);
 }
 
 #[test]

@@ -88,15 +88,15 @@ fn invalid_references_are_rejected_with_a_reason() {
         ("${1}", "name"),
         ("${ SET}", "name"),
         ("${! metadata}", "name"),
-        ("${SET", "not closed"),
-        ("${SET:", "after the name"),
-        ("${SET:-", "not closed"),
-        ("${SET:-{}", "not closed"),
-        ("${SET:-${X}", "not closed"),
-        ("${SET:/path}", "after the name"),
-        ("${SET/a/b}", "after the name"),
-        ("${SET }", "after the name"),
-        ("${A.B}", "after the name"),
+        ("${SET", "unclosed"),
+        ("${SET:", "after the variable name"),
+        ("${SET:-", "unclosed"),
+        ("${SET:-{}", "unclosed"),
+        ("${SET:-${X}", "unclosed"),
+        ("${SET:/path}", "after the variable name"),
+        ("${SET/a/b}", "after the variable name"),
+        ("${SET }", "after the variable name"),
+        ("${A.B}", "after the variable name"),
     ];
     for (text, expected) in table {
         let problem = expand(text).unwrap_err();
@@ -106,10 +106,10 @@ fn invalid_references_are_rejected_with_a_reason() {
         );
     }
     let message = |text: &str| expand(text).unwrap_err().to_string();
-    assert_eq!(message("${UNSET:?set it}"), "the variable `UNSET` is required: set it");
-    assert_eq!(message("${EMPTY:?see $SET}"), "the variable `EMPTY` is required: see value");
-    assert_eq!(message("${UNSET?}"), "the variable `UNSET` is required");
-    assert!(message(&"${A:-".repeat(100)).contains("too deep"));
+    assert_eq!(message("${UNSET:?set it}"), "variable `UNSET` is required: set it");
+    assert_eq!(message("${EMPTY:?see $SET}"), "variable `EMPTY` is required: see value");
+    assert_eq!(message("${UNSET?}"), "variable `UNSET` is required");
+    assert!(message(&"${A:-".repeat(100)).contains("nested too deeply"));
 }
 
 #[test]
@@ -161,10 +161,10 @@ fn errors_have_a_position() {
     let shown: Vec<_> = diagnostics.iter().map(ToString::to_string).collect();
     assert_eq!(
         shown[0],
-        "compose.yml:3:12: services.web.image: the variable `TAG` is required: give a tag; set it in `.env`"
+        "compose.yml:3:12: services.web.image: variable `TAG` is required: give a tag; set it in `.env`"
     );
     assert!(
-        shown[1].starts_with("compose.yml:4:14: services.web.command: `${` is not closed in `${x`"),
+        shown[1].starts_with("compose.yml:4:14: services.web.command: unclosed `${` in `${x`"),
         "{}",
         shown[1]
     );

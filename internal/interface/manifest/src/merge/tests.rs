@@ -209,9 +209,9 @@ fn names_volumes_and_networks_are_merged() {
 fn values_of_different_kinds_cannot_be_merged() {
     let (_, errors) = merged(&["services: {s: {cap_add: [A]}}", "services: {s: {cap_add: {b: 1}}}"]);
     assert_eq!(errors.len(), 1);
-    assert!(errors[0].contains("services.s.cap_add: a map cannot be merged over a list (x:1)"), "{errors:?}");
+    assert!(errors[0].contains("services.s.cap_add: cannot merge a mapping over a list (x:1)"), "{errors:?}");
     let (_, errors) = merged(&["services: {s: {image: a}}", "services: [s]"]);
-    assert!(errors[0].contains("a list cannot be merged over a map"), "{errors:?}");
+    assert!(errors[0].contains("cannot merge a list over a mapping"), "{errors:?}");
     let (_, errors) = merged(&["services: {s: {environment: {A: 1}}}", "services: {s: {environment: hello}}"]);
     assert_eq!(errors.len(), 1, "{errors:?}");
 }

@@ -238,7 +238,7 @@ fn import(reader: &mut ProjectReader<'_>, document: &mut Node, included: Node, r
                     let here = &known.at;
                     let there = &resource.at;
                     let message = format!(
-                        "{} {name} is defined differently in this project ({}:{}) and in the included project \
+                        "{name} in `{}` is defined differently in this project ({}:{}) and in the included project \
                          ({}:{}); rename one of them, or change the included one in an override file",
                         section.key, here.file, here.line, there.file, there.line
                     );

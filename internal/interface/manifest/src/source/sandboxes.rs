@@ -90,24 +90,24 @@ mod tests {
     #[test]
     fn missing_templates_are_reported_instead_of_a_missing_compose_file() {
         let error = spec("{domain: boxes.test}", None).unwrap_err();
-        assert!(error.contains("needs `templates`"), "{error}");
+        assert!(error.contains("requires `templates`"), "{error}");
     }
 
     #[test]
     fn template_errors_point_to_their_position_in_jaco_yaml() {
         let web = Some("services: {web: {image: nginx, depends_on: [base]}}");
         for (template, compose, words) in [
-            ("", None, "needs `templates`"),
+            ("", None, "requires `templates`"),
             ("base: {image: a, cpus: 0.001}", None, "base.cpus"),
-            ("base: {}", None, "neither `image` nor `build`"),
+            ("base: {}", None, "requires `image` or `build`"),
             ("base: {image: a, privileged: true}", None, "privileged"),
-            ("base: {image: a, egress: [none, internet]}", None, "`none` alone"),
+            ("base: {image: a, egress: [none, internet]}", None, "`none` on its own"),
             ("base: {image: a, egress: example.org}", None, "an IPv4 range"),
             ("base: {image: a, egress: 169.254.169.254}", None, "link-local"),
-            ("base: {image: a, home_size: 1g}", None, "part of `memory`"),
+            ("base: {image: a, home_size: 1g}", None, "count toward `memory`"),
             ("base: {image: a, ttl: 2d}", None, "at most `max_ttl`"),
             ("base: {image: a}", web, "no route, job, override or dependency"),
-            ("web: {image: a}", web, "another name"),
+            ("web: {image: a}", web, "rename the template"),
         ] {
             let error = spec(&format!("{{templates: {{{template}}}}}"), compose).unwrap_err();
             assert!(error.contains("jaco.yaml:2") && error.contains(words), "{error}");

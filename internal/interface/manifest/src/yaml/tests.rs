@@ -126,28 +126,28 @@ fn lines_inside_brackets_may_be_indented_less_than_yaml_requires() {
 fn errors_include_the_position() {
     let table: [(&[u8], ErrorCode, &str); 21] = [
         (b"a: 1\rb: \0", ErrorCode::ParseFailed, "compose.yml:2:4"),
-        (b"a: 1\na: 2", ErrorCode::ValidationFailed, "compose.yml:2:1: a: the key `a` is already there, at 1:1"),
+        (b"a: 1\na: 2", ErrorCode::ValidationFailed, "compose.yml:2:1: a: duplicate key `a`, first defined at 1:1"),
         (
             b"a:\n  b: 1\n  b: 2",
             ErrorCode::ValidationFailed,
-            "compose.yml:3:3: a.b: the key `b` is already there, at 2:3",
+            "compose.yml:3:3: a.b: duplicate key `b`, first defined at 2:3",
         ),
         (b"a: &x {p: 1}\nb: {<<: *x, <<: *x}", ErrorCode::ValidationFailed, "<<: [*a, *b]"),
-        (b"a: {<<: 1}", ErrorCode::ValidationFailed, "`<<` needs a map"),
-        (b"a: {<<: [1]}", ErrorCode::ValidationFailed, "`<<` merges maps"),
-        (b"a: !foo 1", ErrorCode::ValidationFailed, "the tag `!foo` has no meaning"),
+        (b"a: {<<: 1}", ErrorCode::ValidationFailed, "`<<` requires a mapping"),
+        (b"a: {<<: [1]}", ErrorCode::ValidationFailed, "`<<` can merge only mappings"),
+        (b"a: !foo 1", ErrorCode::ValidationFailed, "unsupported YAML tag `!foo`"),
         (b"a: *nope", ErrorCode::ParseFailed, "compose.yml:1:4"),
         (b"a: &x [*x]", ErrorCode::ParseFailed, "compose.yml:1:8"),
         (b"a: [1, 2", ErrorCode::ParseFailed, "compose.yml:"),
         (b"a: b: c", ErrorCode::ParseFailed, "compose.yml:1:"),
         (b"a: 'x", ErrorCode::ParseFailed, "compose.yml:1:4"),
         (b"a:\n\t- b", ErrorCode::ParseFailed, "compose.yml:2:"),
-        (b"a: 1\n---\nb: 2", ErrorCode::ParseFailed, "compose.yml:2:1: a second YAML document"),
-        (b"a: \xff", ErrorCode::ParseFailed, "compose.yml:1:4: the file is not UTF-8 text"),
-        (b"\xff\xfea\0", ErrorCode::ParseFailed, "compose.yml:1:1: the file is not UTF-8 text"),
-        (b"a: 1\nb: x\0y", ErrorCode::ParseFailed, "compose.yml:2:5: the character U+0000"),
+        (b"a: 1\n---\nb: 2", ErrorCode::ParseFailed, "compose.yml:2:1: unexpected second YAML document"),
+        (b"a: \xff", ErrorCode::ParseFailed, "compose.yml:1:4: the file is not valid UTF-8"),
+        (b"\xff\xfea\0", ErrorCode::ParseFailed, "compose.yml:1:1: the file is not valid UTF-8"),
+        (b"a: 1\nb: x\0y", ErrorCode::ParseFailed, "compose.yml:2:5: character U+0000"),
         (b"[a]: 1", ErrorCode::ParseFailed, "a key must be a string"),
-        (b": 1", ErrorCode::ParseFailed, "a key is missing"),
+        (b": 1", ErrorCode::ParseFailed, "missing key"),
         (b"\x7fELF\x02", ErrorCode::ParseFailed, "compose.yml:1:1"),
         (b"a: \"\\q\"", ErrorCode::ParseFailed, "compose.yml:1:"),
     ];
@@ -273,7 +273,7 @@ fn typed_accessors() {
     assert_eq!(get("w").expect_i64().unwrap_err().message, "must be an integer, not `word`");
     assert_eq!(get("l").expect_str().unwrap_err().message, "must be a string, not a list");
     assert_eq!(get("n").expect_bool().unwrap_err().message, "must be true or false, not null");
-    assert_eq!(get("l").expect_map().unwrap_err().message, "must be a map, not a list");
+    assert_eq!(get("l").expect_map().unwrap_err().message, "must be a mapping, not a list");
     assert_eq!(get("i").expect_list().unwrap_err().message, "must be a list, not `42`");
 }
 

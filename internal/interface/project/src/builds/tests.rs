@@ -70,13 +70,13 @@ fn the_digest_depends_on_names_modes_and_contents_but_not_timestamps() {
 #[test]
 fn an_invalid_context_is_rejected_with_a_suggested_fix() {
     for (script, build, code, text) in [
-        ("", "./missing", ErrorCode::ProjectFileInvalid, "does not exist"),
+        ("", "./missing", ErrorCode::ProjectFileInvalid, "no such file or directory; create it"),
         ("", "Dockerfile", ErrorCode::ProjectFileInvalid, "must be a directory"),
-        ("rm Dockerfile", ".", ErrorCode::ProjectFileInvalid, "./Dockerfile: it does not exist"),
+        ("rm Dockerfile", ".", ErrorCode::ProjectFileInvalid, "./Dockerfile: no such file or directory; create it"),
         ("", "..", ErrorCode::ProjectFileInvalid, "--allow-outside"),
         ("mv Dockerfile ..; ln -s ../Dockerfile", ".", ErrorCode::ProjectFileInvalid, "--allow-outside"),
         ("echo [ >>.dockerignore", ".", ErrorCode::ProjectFileInvalid, "line 3"),
-        ("mkdir data; truncate -s 3G data/db", ".", ErrorCode::RequestTooLarge, "largest are data"),
+        ("mkdir data; truncate -s 3G data/db", ".", ErrorCode::RequestTooLarge, "largest: data"),
     ] {
         let error = context(script, build).unwrap_err();
         assert!(error.code == code && error.message.contains(text), "{script} {build}: {error:?}");

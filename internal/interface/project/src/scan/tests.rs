@@ -65,8 +65,8 @@ fn each_path_is_classified_by_the_documented_rules() {
 #[test]
 fn what_looks_like_live_data_is_not_sent() {
     for (script, expected) in [
-        (IGNORED, "git ignores it"),
-        ("mkdir .git d; printf '*\\n!.gitignore' >d/.gitignore; touch d/x", "git ignores it"),
+        (IGNORED, "Git ignores it"),
+        ("mkdir .git d; printf '*\\n!.gitignore' >d/.gitignore; touch d/x", "Git ignores it"),
         ("mkdir .git d; echo '*.ibd' >.gitignore; echo >d/my.cnf; seq 9 >d/t.ibd", "ignores most of it (d/t.ibd"),
         ("mkdir d; truncate -s 1T d/sparse", "(d/sparse "),
     ] {
@@ -88,15 +88,15 @@ fn choices_copy_or_skip_live_data_and_allow_outside_files() {
 #[test]
 fn paths_that_cannot_be_uploaded_are_rejected_with_a_reason() {
     for (script, volumes, expected) in [
-        ("", "./nginx.conf:/c", "does not exist"),
-        ("", "./site:/etc/Caddyfile", "does not exist"),
-        ("ln -s /gone d", "./d:/d", "does not exist"),
+        ("", "./nginx.conf:/c", "no such file or directory; create it"),
+        ("", "./site:/etc/Caddyfile", "no such file or directory; create it"),
+        ("ln -s /gone d", "./d:/d", "no such file or directory; create it"),
         ("touch ../f", "./a/../../f:/f", "--allow-outside"),
         ("ln -s /etc/passwd f", "./f:/f", "--allow-outside"),
-        ("mkdir d; ln -s ../../gone d/l", "./d:/d:ro", "the link leaves the project"),
-        ("mkfifo f", "./f:/f", "a pipe"),
-        ("mkdir d; touch d/$(printf '\\377')", "./d:/d:ro", "not UTF-8"),
-        ("mkdir d; truncate -s 40M d/a f; truncate -s 41M d/b", "./d:/d:ro, ./f:/f", "the largest are d/b 43"),
+        ("mkdir d; ln -s ../../gone d/l", "./d:/d:ro", "the symlink points outside the project"),
+        ("mkfifo f", "./f:/f", "a socket, pipe or device"),
+        ("mkdir d; touch d/$(printf '\\377')", "./d:/d:ro", "not valid UTF-8"),
+        ("mkdir d; truncate -s 40M d/a f; truncate -s 41M d/b", "./d:/d:ro, ./f:/f", "largest: d/b 43"),
     ] {
         let errors = scanned(script, volumes, &Choices::default()).errors;
         assert!(

@@ -215,7 +215,7 @@ fn another_incarnation_or_format_is_rejected_with_a_specific_error() {
     let foreign = super::FileLogOptions { incarnation: 5, ..options(directory.path()) };
     assert!(matches!(FileLog::open(foreign), Err(LogOpenError::WrongIncarnation { expected: 5, .. })));
     let path = segment_path(directory.path(), 0);
-    for (format, advice) in [(1, "make a backup with that jacod"), (3, "start the version of jacod that wrote it")] {
+    for (format, advice) in [(1, "create a backup with that jacod"), (3, "run the jacod version that wrote it")] {
         let mut segment = files[&path].clone();
         segment[8] = format;
         segment[12..16].fill(0);

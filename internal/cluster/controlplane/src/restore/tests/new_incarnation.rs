@@ -163,7 +163,7 @@ fn the_recovery_key_of_another_cluster_is_rejected() {
     let other = jaco_identity::RecoveryKey::generate().unwrap();
     let error = decrypt_data_keys(&old.view(), &other).unwrap_err();
     assert_eq!(error.code, ErrorCode::ValidationFailed);
-    assert!(error.message.contains("not the recovery key"), "{}", error.message);
+    assert!(error.message.contains("wrong recovery key"), "{}", error.message);
 }
 
 #[test]

@@ -167,7 +167,7 @@ fn an_old_container_is_waited_for_until_its_node_is_down() {
     shop.set_node(NodeState::Unreachable);
     assert_eq!(shop.state(), State::Waiting);
     shop.set_node(NodeState::Down);
-    assert_eq!(shop.after(0).notes, ["shop-web-2 is on a, which is down: the node removes it when it is back"]);
+    assert_eq!(shop.after(0).notes, ["shop-web-2 is on a, which is down; the node will remove the container when it is back"]);
 }
 
 #[test]
@@ -199,7 +199,7 @@ fn a_failure_counts_only_for_this_attempt_and_with_no_replica_in_progress() {
     shop.replica(1, |observed| {
         (observed.state, observed.code) = (ReplicaState::Pending, Some(ErrorCode::DependsOnUnmet))
     });
-    assert!(shop.after(0).error.unwrap().message.ends_with("restart_exhausted: it failed 3 times (exit 1)"));
+    assert!(shop.after(0).error.unwrap().message.ends_with("restart_exhausted: it failed 3 times (exit code 1)"));
     shop.put(shop.rollout(RolloutState::InProgress, false));
     assert_eq!(shop.state(), State::Waiting, "the rollout may still go back");
     shop.put(shop.rollout(RolloutState::InProgress, true));
@@ -228,7 +228,7 @@ fn an_aborted_or_paused_rollout_fails_its_revision() {
     shop.put(shop.rollout(RolloutState::Paused, false));
     assert_eq!(shop.state(), State::Waiting, "an operator has paused it");
     shop.put(shop.rollout(RolloutState::Paused, true));
-    assert!(shop.after(0).error.unwrap().message.contains("it crashed. The rollout is paused until"));
+    assert!(shop.after(0).error.unwrap().message.contains("it crashed. The rollout is paused; run"));
     let aborted = Rollout { target_revision: 5, ..shop.rollout(RolloutState::Aborted, true) };
     shop.deployment.outcomes.last_abort = Some(Box::new(aborted));
     let outcome = shop.after(0);

@@ -13,7 +13,7 @@ impl jaco_project_store::BlobPeers for FakeDaemon {
     }
 
     fn fetch<'a>(&'a self, _: &'a Node, _: &'a [BlobId]) -> BoxFuture<'a, Result<(), UserError>> {
-        Box::pin(async { Err(UserError::new(ErrorCode::Unreachable, "the node does not answer")) })
+        Box::pin(async { Err(UserError::new(ErrorCode::Unreachable, "the node is not responding")) })
     }
 }
 

@@ -50,7 +50,7 @@ async fn a_preview_shares_nothing_whatever_its_own_files_allow() {
     let response = client.apply(preview("pr-1", [service, top, jaco]), soon()).await.unwrap();
     assert_eq!(response.preview.unwrap().urls, ["https://pr-1.shop.test"]);
     let notes = String::from_iter(response.remarks.iter().map(|remark| remark.message.as_str()));
-    for lost in ["no published ports", "bank.test is left out", "docker.sock is not mounted", "mail has no schedule"] {
+    for lost in ["published ports of service web are omitted", "bank.test is omitted", "docker.sock is not mounted", "schedule of job mail is disabled"] {
         assert!(notes.contains(lost), "{lost}: {notes}");
     }
 
@@ -87,7 +87,7 @@ async fn exceptions_come_from_the_original_and_end_when_it_withdraws_them() {
     client.apply(preview("pr-1", ["", "", ROUTE]), soon()).await.unwrap();
     fixture.set_rules("").await;
     let back = v1::RollbackRequest { deployment: "shop--pr-1".into(), to: Some(1), ..Default::default() };
-    assert!(client.rollback(back, soon()).await.unwrap_err().message.contains("may not have the secret test"));
+    assert!(client.rollback(back, soon()).await.unwrap_err().message.contains("may not use the secret test"));
 }
 
 #[tokio::test]

@@ -33,14 +33,14 @@ fn both_checks_inherit_the_common_keys_and_can_override_them() {
 #[test]
 fn an_invalid_probe_is_rejected_with_a_suggested_fix() {
     for (text, keys, expected) in [
-        ("{http: /health}", "", "needs a `port`"),
-        ("tcp", "ports: ['81:80', '82:443']", "needs a `port`"),
+        ("{http: /health}", "", "requires a `port`"),
+        ("tcp", "ports: ['81:80', '82:443']", "requires a `port`"),
         ("{tcp: 80}", "network_mode: host", "use a `healthcheck`"),
-        ("{port: 80}", "", "checks nothing"),
-        ("{tcp: 80, ready: false, alive: false}", "", "checks nothing"),
+        ("{port: 80}", "", "defines no check"),
+        ("{tcp: 80, ready: false, alive: false}", "", "defines no check"),
         ("{http: 'http://other/', port: 80}", "", "a path such as"),
         (r#"{http: "/a\r\nX: 1", port: 80}"#, "", "a path such as"),
-        (r#"{http: /, host: "a\r\nX: 1", port: 80}"#, "", "a host name"),
+        (r#"{http: /, host: "a\r\nX: 1", port: 80}"#, "", "a hostname"),
         ("{http: /, tcp: 80}", "", "remove one"),
         ("{tcp: 80, interval: 1ms}", "", "between 100ms"),
     ] {

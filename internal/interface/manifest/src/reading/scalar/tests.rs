@@ -80,9 +80,9 @@ fn words() {
         ("  a\n\tb  ", Ok(vec!["a", "b"])),
         ("a \\\n b", Ok(vec!["a", "b"])),
         ("", Ok(vec![])),
-        ("'open", Err("a single quote is not closed")),
-        ("\"open", Err("a double quote is not closed")),
-        ("end\\", Err("it ends in a backslash")),
+        ("'open", Err("unclosed single quote")),
+        ("\"open", Err("unclosed double quote")),
+        ("end\\", Err("trailing backslash")),
     ] {
         let expected: Result<Vec<String>, _> = expected.map(|words| words.into_iter().map(str::to_owned).collect());
         assert_eq!(split_words(text), expected, "{text}");

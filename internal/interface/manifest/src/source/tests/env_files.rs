@@ -38,19 +38,19 @@ fn errors_include_the_file_and_position() {
     let table = [
         (
             "{env_file: no.env}",
-            "compose.yml:1:26: services.s.env_file: the file of variables `no.env`: there is no such file",
+            "compose.yml:1:26: services.s.env_file: cannot read env file `no.env`: no such file",
         ),
-        ("{env_file: [{path: no.env, required: true}]}", "`no.env`: there is no such file"),
+        ("{env_file: [{path: no.env, required: true}]}", "`no.env`: no such file"),
         ("{env_file: [{required: false}]}", "services.s.env_file: the path is empty"),
         ("{env_file: ''}", "the path is empty"),
-        ("{env_file: [[a]]}", "must be a path, or a map with `path`, not a list"),
+        ("{env_file: [[a]]}", "must be a path or a mapping with `path`, not a list"),
         (
             "{env_file: [{path: b.env, format: yaml}]}",
-            "services.s.env_file.format: must be `raw`, or left out, not `yaml`",
+            "services.s.env_file.format: must be `raw` or omitted, not `yaml`",
         ),
         (
             "{env_file: [{path: b.env, requierd: false}]}",
-            "services.s.env_file.requierd: the key `requierd` is not known here",
+            "services.s.env_file.requierd: unknown key `requierd`",
         ),
         (
             "{env_file: [{path: b.env, required: maybe}]}",
@@ -61,7 +61,7 @@ fn errors_include_the_file_and_position() {
         service(given).fails(expected);
     }
     Case::new(&[("compose.yml", "services: {s: {env_file: x.env}, t: {env_file: x.env}}"), ("x.env", "A=1\nB\u{1}=2")])
-        .fails("x.env:2:1: `B\\u{1}` is not a variable name");
+        .fails("x.env:2:1: `B\\u{1}` is not a valid variable name");
 }
 
 #[test]

@@ -62,40 +62,40 @@ fn invalid_extends_is_rejected() {
     let errors = one_file(cycle).errors();
     assert!(
         errors[0].contains("compose.yml:1:61: services.a.extends")
-            || errors[0].contains("extend each other in a circle: a -> b -> c -> a"),
+            || errors[0].contains("circular `extends` between services: a -> b -> c -> a"),
         "{errors:?}"
     );
-    one_file("services: {a: {extends: a}}").fails("circle: a -> a");
-    one_file("services: {a: {extends: nope}}").fails("services.a.extends: there is no service `nope` in compose.yml");
+    one_file("services: {a: {extends: a}}").fails("circular `extends` between services: a -> a");
+    one_file("services: {a: {extends: nope}}").fails("services.a.extends: service `nope` is not defined in compose.yml");
     one_file("services: {a: {extends: {file: no.yml, service: b}}}")
-        .fails("the compose file `no.yml`: there is no such file");
+        .fails("cannot read compose file `no.yml`: no such file");
     one_file("services: {a: {extends: {service: b, flie: x}}, b: {}}")
-        .fails("services.a.extends.flie: the key `flie` is not known here");
-    one_file("services: {a: {extends: {file: x.yml}}}").fails("`service` is missing");
-    one_file("services: {a: {extends: [b]}}").fails("must be a service name, or a map");
+        .fails("services.a.extends.flie: unknown key `flie`");
+    one_file("services: {a: {extends: {file: x.yml}}}").fails("`service` is required");
+    one_file("services: {a: {extends: [b]}}").fails("must be a service name or a mapping");
     one_file("services: {a: {extends: {service: [b]}}}")
         .fails("services.a.extends.service: must be a string, not a list");
     for remote in ["https://example.com/c.yml", "git@example.com:x/y.git", "oci://example.com/x", "github.com/x/y"] {
-        one_file(&format!("services: {{a: {{extends: {{file: '{remote}', service: b}}}}}}")).fails("vendor the file");
+        one_file(&format!("services: {{a: {{extends: {{file: '{remote}', service: b}}}}}}")).fails("copy the file into the project");
     }
     let two = Case::new(&[
         ("compose.yml", "services: {a: {extends: {file: b.yml, service: b}}}"),
         ("b.yml", "services: {b: {extends: {file: compose.yml, service: a}}}"),
     ]);
-    two.fails("circle: a -> b -> a");
+    two.fails("circular `extends` between services: a -> b -> a");
 }
 
 #[test]
 fn the_length_of_a_chain_and_the_number_of_values_are_limited() {
     let chain: String = (0..100).map(|i| format!("  s{i}: {{extends: s{}}}\n", i + 1)).collect();
     let errors = one_file(&format!("services:\n{chain}  s100: {{image: a}}\n")).errors();
-    assert!(errors[0].contains("more than 32 services extend each other"), "{}", errors[0]);
+    assert!(errors[0].contains("the `extends` chain exceeds the limit of 32 services"), "{}", errors[0]);
     let base: String = (0..20_000).map(|i| format!("k{i}: 1, ")).collect();
     let time_to_reject = |users: u32| {
         let users: String = (0..users).map(|i| format!("  s{i}: {{extends: base}}\n")).collect();
         let timer = crate::test_cpu_time::CpuTimer::start();
         let errors = one_file(&format!("services:\n  base: {{environment: {{{base}}}}}\n{users}")).errors();
-        assert!(errors[0].contains("the project has more than 200000 values"), "{}", errors[0]);
+        assert!(errors[0].contains("the resolved project exceeds the limit of 200000 values"), "{}", errors[0]);
         timer.elapsed()
     };
     // Both exceed the limit. If work continued after that point, the second would take many times longer.

@@ -73,7 +73,8 @@ fn included_resources_conflict_only_if_they_differ() {
     };
     with("b").becomes("services: {db: {image: b}}\nvolumes: {v: }");
     with("c").fails(
-        "include[0]: services `db` is in this project (compose.yml:2) and differently in the included one (b.yml:1)",
+        "include[0]: `db` in `services` is defined differently in this project (compose.yml:2) and in the included \
+         project (b.yml:1)",
     );
 }
 
@@ -88,14 +89,14 @@ fn invalid_includes_are_rejected() {
     };
     including("a.yml").fails("include: must be a list of files, not `a.yml`");
     including("[{paht: a.yml, path: b.env}]").errors();
-    including("[{project_directory: x}]").fails("include[0]: `path` is missing");
-    including("[{path: {a: b}}]").fails("include[0].path: must be a path, not a map");
-    including("[[a]]").fails("include[0]: must be a path, or a map with `path`, not a list");
-    including("[no.yml]").fails("include[0]: the compose file `no.yml`: there is no such file");
-    including("[a.yml]").fails("files include each other in a circle: compose.yml -> a.yml -> b.yml -> a.yml");
-    including("[compose.yml]").fails("circle: compose.yml -> compose.yml");
-    including("['https://example.com/x.git']").fails("vendor the file");
-    including("[{path: 'oci://example.com/x'}]").fails("vendor the file");
+    including("[{project_directory: x}]").fails("include[0]: `path` is required");
+    including("[{path: {a: b}}]").fails("include[0].path: must be a path, not a mapping");
+    including("[[a]]").fails("include[0]: must be a path or a mapping with `path`, not a list");
+    including("[no.yml]").fails("include[0]: cannot read compose file `no.yml`: no such file");
+    including("[a.yml]").fails("circular `include` between files: compose.yml -> a.yml -> b.yml -> a.yml");
+    including("[compose.yml]").fails("circular `include` between files: compose.yml -> compose.yml");
+    including("['https://example.com/x.git']").fails("copy the file into this project");
+    including("[{path: 'oci://example.com/x'}]").fails("copy the file into this project");
 }
 
 #[test]

@@ -64,7 +64,7 @@ fn pwd_is_the_project_directory_and_unset_variables_never_mount_host_paths() {
     assert_eq!(mounted("${PWD}/etc"), ["./etc:/c", "/etc:/c"]);
     assert_eq!(mounted("$D"), ["./d:/c", "/d:/c"]);
     assert_eq!(mounted("/home/me/shop/etc"), ["/home/me/shop/etc:/c"; 2]);
-    assert!(mounted("${DATA}/etc")[0].contains("`DATA` is not set, so another path of the node would be mounted"));
+    assert!(mounted("${DATA}/etc")[0].contains("`DATA` is not set, so an unintended host path would be mounted"));
     assert_eq!(both(web("user: $PWD/x", &[]), "services.web.user"), ["/home/me/shop/x", "/x"]);
 }
 
@@ -103,5 +103,5 @@ fn a_mistyped_profile_or_file_list_is_reported() {
     let diagnostics = web("profiles: [debug]", &[]).profiles(&["debgu"]).ok().diagnostics.into_vec();
     assert_eq!(diagnostics[0].message, "no service has the profile `debgu`");
     let errors = web("", &[(".env", "COMPOSE_FILE=compose.yaml,b.yaml")]).errors();
-    assert!(errors[1].starts_with("COMPOSE_FILE names `compose.yaml,b.yaml`"), "{errors:?}");
+    assert!(errors[1].starts_with("COMPOSE_FILE lists `compose.yaml,b.yaml`"), "{errors:?}");
 }

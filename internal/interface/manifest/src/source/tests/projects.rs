@@ -17,8 +17,8 @@ fn the_first_default_file_is_used_with_its_override() {
     }
     let case = Case::new(&[("compose.yaml", WEB), ("docker-compose.yml", "services: {other: {image: b}}")]);
     case.becomes(WEB);
-    assert!(warnings(&case.ok())[0].contains("`compose.yaml` is used and not docker-compose.yml"));
-    Case::new(&[]).fails("no compose file beside `jaco.yaml`: looked for compose.yaml, compose.yml,");
+    assert!(warnings(&case.ok())[0].contains("using `compose.yaml` and ignoring docker-compose.yml"));
+    Case::new(&[]).fails("no compose file found next to `jaco.yaml` (looked for compose.yaml, compose.yml,");
     Case::new(&[("other/compose.yml", WEB)]).fails("pass its path with --compose");
 }
 
@@ -36,7 +36,7 @@ fn named_files_have_no_automatic_override() {
     Case::new(&[("a.yml", WEB), ("compose.override.yml", "services: {web: {init: true}}")])
         .compose(&["a.yml"])
         .becomes(WEB);
-    Case::new(&[]).compose(&["a.yml"]).fails("the compose file `a.yml`: there is no such file");
+    Case::new(&[]).compose(&["a.yml"]).fails("cannot read compose file `a.yml`: no such file");
 }
 
 #[test]
@@ -99,14 +99,14 @@ fn variables_come_from_files_and_never_from_the_process_environment() {
     Case::new(&[compose, ("vars.env", "IMAGE=x")]).becomes("services: {web: {image: 'x:no path'}}");
     let dotenv = Case::new(&[compose, (".env", "IMAGE=y")]);
     dotenv.becomes("services: {web: {image: 'y:no path'}}");
-    assert_eq!(warnings(&dotenv.ok()), ["variables come from `.env`; `environment:` in jaco.yaml chooses the file"]);
+    assert_eq!(warnings(&dotenv.ok()), ["using variables from `.env`; set `environment:` in jaco.yaml to select the env file"]);
     // An explicit env file replaces `.env`.
     Case::new(&[compose, ("vars.env", ""), (".env", "IMAGE=y")]).becomes("services: {web: {image: 'none:no path'}}");
     let missing = Case::new(&[compose, ("jaco.yaml", "deployment: d\nenvironment: no.env")]);
-    missing.fails("jaco.yaml:2:14: environment: the file of variables `no.env`: there is no such file");
+    missing.fails("jaco.yaml:2:14: environment: cannot read env file `no.env`: no such file");
     let wrong = Case::new(&[compose, ("jaco.yaml", "deployment: d\nenvironment: [a]")]);
-    wrong.fails("jaco.yaml:2:14: environment: must be the path of a file, not a list");
-    Case::new(&[compose, ("vars.env", "A=1\nB C\n")]).fails("vars.env:2:1: `B C` is not a variable name");
+    wrong.fails("jaco.yaml:2:14: environment: must be a file path, not a list");
+    Case::new(&[compose, ("vars.env", "A=1\nB C\n")]).fails("vars.env:2:1: `B C` is not a valid variable name");
 }
 
 #[test]
@@ -118,8 +118,8 @@ fn each_unset_variable_produces_one_warning_per_project() {
     .ok();
     let found = warnings(&project);
     assert_eq!(found.len(), 2, "{found:?}");
-    assert!(found[0].starts_with("compose.yml:1:25: services.web.image: the variable `X` is not set"), "{found:?}");
-    assert!(found[1].starts_with("compose.override.yml:1:38: services.web.user: the variable `Y`"), "{found:?}");
+    assert!(found[0].starts_with("compose.yml:1:25: services.web.image: variable `X` is not set"), "{found:?}");
+    assert!(found[1].starts_with("compose.override.yml:1:38: services.web.user: variable `Y`"), "{found:?}");
 }
 
 #[test]
@@ -143,7 +143,7 @@ fn the_advice_for_an_unset_variable_names_the_file_that_is_read() {
 #[test]
 fn the_error_for_a_required_variable_names_the_file_that_is_read_or_looked_for() {
     let text = "services: {web: {image: 'a:${TAG:?}'}}";
-    Case::new(&[("compose.yml", text), ("vars.env", "")]).fails("the variable `TAG` is required; set it in `vars.env`");
+    Case::new(&[("compose.yml", text), ("vars.env", "")]).fails("variable `TAG` is required; set it in `vars.env`");
     Case::new(&[("compose.yml", text)]).fails("is required; set it in `.env`");
     let mut in_directory = Case::new(&[("shop/compose.yml", text)]).compose(&["shop/compose.yml"]);
     in_directory.fails("is required; set it in `shop/.env`");
@@ -175,10 +175,10 @@ fn several_files_are_merged_in_order() {
 #[test]
 fn empty_and_wrong_documents() {
     Case::new(&[("compose.yml", "")]).becomes("{}");
-    Case::new(&[("compose.yml", "- a")]).fails("compose.yml:1:1: must be a map with `services`, not a list");
+    Case::new(&[("compose.yml", "- a")]).fails("compose.yml:1:1: must be a mapping with `services`, not a list");
     Case::new(&[("compose.yml", "a: [")]).fails("compose.yml:");
     Case::new(&[("compose.yml", WEB), ("jaco.yaml", "a: 1\na: 2")])
-        .fails("jaco.yaml:2:1: a: the key `a` is already there, at 1:1");
+        .fails("jaco.yaml:2:1: a: duplicate key `a`, first defined at 1:1");
     let mut alone = Case::new(&[("x.yml", WEB)]).compose(&["x.yml"]);
     alone.request.jaco_path = None;
     assert_eq!(alone.ok().compose_yaml, WEB);
@@ -213,7 +213,8 @@ fn a_dependency_on_an_inactive_service_is_rejected() {
         "{volumes_from: ['b:ro']}",
     ];
     for a in rejected {
-        with(a).fails("needs the service `b`, which is off: it has the profiles x, y; turn one on with --profile");
+        with(a).fails("depends on service `b`, which is disabled because none of its profiles (x, y) is active; \
+                       enable one with --profile");
         with(a).profiles(&["y"]).ok();
     }
     with("{image: a, depends_on: {b: {condition: service_started, required: false}}}")
@@ -241,11 +242,11 @@ fn an_oversized_resolved_document_is_rejected() {
     let value = "x".repeat(1000);
     let services: String = (0..300).map(|i| format!("  s{i}: {{image: $A}}\n")).collect();
     let case = Case::new(&[("compose.yml", &format!("services:\n{services}")), ("vars.env", &format!("A={value}"))]);
-    case.fails("the resolved compose text has");
+    case.fails("the resolved compose file is");
     // The client rejects a document that is too large for the daemon before sending it.
     let routes = format!("deployment: d\nx-notes: {}\n", "x".repeat(crate::MAX_TEXT_BYTES));
     Case::new(&[("jaco.yaml", &routes), ("compose.yml", "services: {a: {image: a}}\n")])
-        .fails("at most 262144 are accepted");
+        .fails("exceeds the limit of 262144 bytes");
 }
 
 #[test]

@@ -21,8 +21,10 @@ fn references_that_only_the_client_can_resolve_are_rejected() {
     assert_eq!(
         found,
         [
-            "sent:1:1: include: `include` refers to a file and has to be resolved before the text is sent",
-            "sent:2:16: services.a.extends: `extends` refers to a file and has to be resolved before the text is sent",
+            "sent:1:1: include: `include` refers to a file and must be resolved before the compose file is sent to \
+             the daemon",
+            "sent:2:16: services.a.extends: `extends` refers to a file and must be resolved before the compose \
+             file is sent to the daemon",
         ]
     );
 }

@@ -7,7 +7,7 @@ use jaco_types::ErrorCode;
 
 use super::*;
 
-const IN_USE: &str = "the running container db mounts it (`docker compose stop` stops it)";
+const IN_USE: &str = "the running container db mounts it (stop the container with `docker compose stop`)";
 
 thread_local! {
     /// The scan takes a function pointer, which cannot capture variables.
@@ -77,7 +77,7 @@ fn a_directory_in_use_is_a_seed_only_if_git_tracks_every_file_in_it() {
 fn a_directory_is_in_use_if_a_child_or_a_parent_inside_the_project_is_mounted() {
     for (source, is_in_use) in [("p/d", true), ("p/d/part", true), ("p", true), ("p/data", false), ("", false)] {
         let result = scan_with_container(source, "mkdir d; touch d/x", &Choices::default());
-        let is_live = result.paths["./d"] == Found::LiveData(format!("it looks like live data, as {IN_USE}"));
+        let is_live = result.paths["./d"] == Found::LiveData(format!("the directory looks like live data, because {IN_USE}"));
         assert_eq!((is_live, result.blobs.is_empty()), (is_in_use, is_in_use), "{source}");
     }
 }
@@ -85,7 +85,7 @@ fn a_directory_is_in_use_if_a_child_or_a_parent_inside_the_project_is_mounted() 
 #[test]
 fn a_directory_in_use_is_not_copied() {
     let result = scan_with_container("p/d", "mkdir d; touch d/x", &copy_data());
-    let text = format!("./d: it is not copied while {IN_USE}");
+    let text = format!("./d: cannot copy the directory while {IN_USE}");
     assert_eq!(result.errors, [UserError::new(ErrorCode::ProjectFileInvalid, text).with("path", "./d")]);
     assert!(result.blobs.is_empty());
 }
@@ -94,10 +94,10 @@ fn a_directory_in_use_is_not_copied() {
 fn a_choice_must_be_unique_and_refer_to_a_writable_directory() {
     let errors = |volumes, choices: &Choices| scanned("mkdir d", volumes, choices).errors;
     let usage = |text| [UserError::new(ErrorCode::Usage, text)];
-    let unknown = "no service writes to a directory d; name it as the compose file does";
+    let unknown = "no service mounts d as a writable directory; use the path as written in the compose file";
     assert_eq!(errors("./d:/d:ro", &copy_data()), usage(unknown));
     let both = Choices { keep_files: only_d(), ..copy_data() };
-    assert_eq!(errors("./d:/d", &both), usage("./d has both --copy-data and --keep-files"));
+    assert_eq!(errors("./d:/d", &both), usage("./d: --copy-data and --keep-files are mutually exclusive"));
 }
 
 #[test]
@@ -135,10 +135,10 @@ fn an_unreadable_secret_is_rejected_by_name() {
     let too_large = format!("head -c {} /dev/zero >key", MAX_SECRET_BYTES + 1);
     for (script, source, code, beginning) in [
         ("mkdir key", "file: key", ErrorCode::ProjectFileInvalid, "key: a secret or config must be a regular file"),
-        ("", "file: key", ErrorCode::ProjectFileInvalid, "key: it does not exist"),
+        ("", "file: key", ErrorCode::ProjectFileInvalid, "key: no such file or directory; create it"),
         ("touch ../key", "file: ../key", ErrorCode::ProjectFileInvalid, "../key: /"),
-        ("", "environment: NO_KEY", ErrorCode::ProjectFileInvalid, "secrets.key: the variable NO_KEY is not set"),
-        (&too_large, "file: key", ErrorCode::RequestTooLarge, "secrets.key: secrets and configs together may have"),
+        ("", "environment: NO_KEY", ErrorCode::ProjectFileInvalid, "secrets.key: variable NO_KEY is not set"),
+        (&too_large, "file: key", ErrorCode::RequestTooLarge, "secrets.key: the total size of secrets and configs exceeds the limit of"),
     ] {
         let script = format!("echo 'secrets: {{key: {{{source}}}}}' >>compose.yml; {script}");
         let ProjectScan { errors, secrets, .. } = scanned(&script, "], secrets: [key", &Choices::default());
