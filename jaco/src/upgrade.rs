@@ -130,9 +130,9 @@ mod tests {
         };
         assert_eq!(table("1", true), "Upgraded from 1 to 2; jacod was restarted.\n");
         assert_eq!(table("2", true), "Upgraded from 2 to 2; jacod was restarted.\n");
-        assert_eq!(table("2", false), "This node has 2 already.\n");
-        assert_eq!(table("1", false), "Upgraded from 1 to 2; jaco.service does not run, and was not restarted.\n");
+        assert_eq!(table("2", false), "This node is already at version 2.\n");
+        assert_eq!(table("1", false), "Upgraded from 1 to 2; jaco.service is not running, so it was not restarted.\n");
         assert_eq!(table("", true), "Upgraded to 2; jacod was restarted.\n");
-        assert_eq!(table("", false), "Upgraded to 2; jaco.service does not run, and was not restarted.\n");
+        assert_eq!(table("", false), "Upgraded to 2; jaco.service is not running, so it was not restarted.\n");
     }
 }

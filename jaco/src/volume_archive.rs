@@ -59,7 +59,7 @@ mod tests {
         let meta = r#"{"schema_version":1,"cluster_id":"c","snapshot_sha256":"ab"}"#;
         assert!(rejection_reason(&archive("meta.json", meta)).unwrap().contains("`jaco restore`"));
         for text in ["", "create table orders;", &"x".repeat(2000)] {
-            assert_eq!(rejection_reason(text.as_bytes()), Some("this is no tar archive"));
+            assert_eq!(rejection_reason(text.as_bytes()), Some("not a tar archive"));
         }
         assert_eq!(rejection_reason(&archive("meta.json", r#"{"cluster_id":"of the application"}"#)), None);
         assert_eq!(rejection_reason(&archive("saved/meta.json", meta)), None);

@@ -252,7 +252,8 @@ fn destructive_commands_are_never_suggested() {
 fn an_argument_that_is_written_as_an_option_gets_the_usage() {
     assert_eq!(
         usage_error("jaco volume move shop/db --to n2"),
-        "`jaco volume move` has no option --to; write its value alone: `jaco volume move <VOLUME> <NODE>`"
+        "unknown option --to for `jaco volume move`; pass the value as a positional argument: \
+         `jaco volume move <VOLUME> <NODE>`"
     );
     for (line, usage) in [
         ("jaco volume mv shop/db --to=n2", "`jaco volume move <VOLUME> <NODE>`"),
@@ -285,7 +286,7 @@ fn global_option_is_suggested_only_for_a_typo_or_a_prefix() {
         assert!(usage_error(line).ends_with(&format!("did you mean {expected}?")), "{}", usage_error(line));
     }
     for line in ["jaco --to a", "jaco backup --to a", "jaco apply --conf a", "jaco history shop --service web"] {
-        assert!(usage_error(line).ends_with("--help` lists the options"), "{}", usage_error(line));
+        assert!(usage_error(line).ends_with("--help` to list the options"), "{}", usage_error(line));
     }
 }
 
@@ -294,10 +295,10 @@ fn invalid_value_lists_the_valid_ones_and_suggests_the_closest() {
     for (line, expected) in [
         (
             "jaco logs shop --source ingres",
-            "--source takes containers, ingress or builds, not \"ingres\"; did you mean ingress?",
+            "--source must be containers, ingress or builds, not \"ingres\"; did you mean ingress?",
         ),
-        ("jaco apply --build=x", "--build takes node or local, not \"x\""),
-        ("jaco completions tcsh", "<SHELL> takes bash, zsh or fish, not \"tcsh\""),
+        ("jaco apply --build=x", "--build must be node or local, not \"x\""),
+        ("jaco completions tcsh", "<SHELL> must be bash, zsh or fish, not \"tcsh\""),
     ] {
         assert_eq!(usage_error(line), expected);
     }

@@ -324,7 +324,7 @@ mod tests {
     #[test]
     fn invalid_value_is_rejected_with_a_hint() {
         for (flags, suggestion) in
-            [("--tail many", "or `all`"), ("--revision 0", "`jaco history`"), ("--field a!=b", "only be equal")]
+            [("--tail many", "or `all`"), ("--revision 0", "`jaco history`"), ("--field a!=b", "support only equality")]
         {
             assert!(parse(flags).unwrap_err().to_string().contains(suggestion), "{flags}");
         }
@@ -333,10 +333,10 @@ mod tests {
     #[test]
     fn empty_search_hints_at_the_likely_cause() {
         for (flags, hint) in [
-            ("--since 2027-01-01T00:00:00Z --grep a|b", "is UTC"),
-            ("--since 2020-01-01T00:00:00Z --grep a|b", "needs --regex"),
-            ("--field status=502", "--source ingress"),
-            ("--revision 99", "lists the revisions"),
+            ("--since 2027-01-01T00:00:00Z --grep a|b", "is UTC)"),
+            ("--since 2020-01-01T00:00:00Z --grep a|b", "use --regex to search for a regular expression"),
+            ("--field status=502", "--source ingress to search failed requests"),
+            ("--revision 99", "to list revisions"),
         ] {
             assert!(parse(flags).unwrap().hint_for_no_match(1_700_000_000_000).ends_with(hint), "{flags}");
         }
@@ -361,7 +361,10 @@ mod tests {
         assert_eq!((found.deployment.as_str(), found.service.as_str(), found.tail), ("shop", "web", Some(3)));
         assert_eq!(found.replica_id, "shop-web-0");
         let error = request_for("web").unwrap_err().message;
-        assert!(error.ends_with("for the service: `jaco logs blog/web`, `jaco logs shop/web`"), "{error}");
+        assert!(
+            error.ends_with("for the service with that name, run `jaco logs blog/web`, `jaco logs shop/web`"),
+            "{error}"
+        );
         assert!(request_for("shopp").unwrap_err().message.contains("jaco get deployments"));
     }
 }

@@ -87,11 +87,11 @@ mod tests {
 
         let found = checked(&[("10.244.3.0/24", docker("shop")), ("10.245.0.0/20", route("wg0"))]);
         assert_eq!(found.result, Severity::Warning);
-        assert_eq!(found.details, "10.244.0.0/16 is also used by Docker network shop (10.244.3.0/24)");
+        assert_eq!(found.details, "10.244.0.0/16 overlaps Docker network shop (10.244.3.0/24)");
         assert!(found.fix.unwrap().contains("`ipam_pool: 10.246.0.0/16`"));
 
         let found = checked(&[("10.0.0.0/8", route("tun0"))]);
-        assert!(found.details.contains("10.0.0.0/8 by tun0"), "{found:?}");
+        assert!(found.details.contains("10.0.0.0/8 via tun0"), "{found:?}");
         assert!(found.fix.unwrap().contains("`ipam_pool: 172.31.0.0/16`"));
     }
 

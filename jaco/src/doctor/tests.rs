@@ -65,7 +65,7 @@ fn a_healthy_machine_is_all_ok() {
         report.table().lines().take(2).collect::<Vec<_>>(),
         ["CHECK          RESULT   DETAILS", "config         OK       /etc/jaco/jacod.yaml"]
     );
-    assert!(!report.table().contains("What to do"));
+    assert!(!report.table().contains("Suggested fixes"));
 }
 
 #[test]
@@ -79,7 +79,7 @@ fn binary_only_install_reports_the_missing_parts() {
     facts.installation.missing_units = vec!["jaco.service", "jaco.socket"];
     facts.installation.has_user = false;
     let fix = evaluate(&facts).pop().unwrap().fix.unwrap();
-    assert!(fix.contains("lacks jaco.service, jaco.socket, the user jaco;") && fix.contains("make install"), "{fix}");
+    assert!(fix.contains("lacks jaco.service, jaco.socket, the jaco user;") && fix.contains("make install"), "{fix}");
 }
 
 #[test]
@@ -114,7 +114,8 @@ fn an_engine_whose_restart_stops_containers_is_a_warning() {
 #[test]
 fn daemon_config_error_is_printed_in_full() {
     let mut facts = healthy();
-    let reason = "listen_addr: no private address. Write these two lines:\nlisten_addr: 203.0.113.5:7000\ncluster_addr: 203.0.113.5:7001";
+    let reason = "listen_addr: no private address; add these two lines to the file:\nlisten_addr: 203.0.113.5:7000\n\
+                  cluster_addr: 203.0.113.5:7001";
     facts.config.file = FileState::Rejected(reason.into());
     let text = Report::new(evaluate(&facts)).table();
     assert!(text.contains("\nlisten_addr: 203.0.113.5:7000\ncluster_addr: 203.0.113.5:7001\n"), "{text}");
@@ -192,5 +193,5 @@ fn table_ends_with_the_suggested_fixes() {
     facts.nft = false;
     let report = Report::new(evaluate(&facts));
     assert!(report.healthy);
-    assert!(report.table().ends_with("\nWhat to do:\n  nft: apt-get install nftables\n"), "{}", report.table());
+    assert!(report.table().ends_with("\nSuggested fixes:\n  nft: apt-get install nftables\n"), "{}", report.table());
 }

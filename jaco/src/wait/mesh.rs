@@ -59,7 +59,7 @@ mod tests {
         };
         let mut check = CheckMeshResponse { paths: vec![path("a", Some(1420)), path("b", None)], ..Default::default() };
         assert_eq!(problem_in(&check, &["a"]), None);
-        assert!(problem_in(&check, &["a", "b"]).unwrap().starts_with("no answer from b (192.0.2.2:51820)"));
+        assert!(problem_in(&check, &["a", "b"]).unwrap().starts_with("no response from b (192.0.2.2:51820)"));
         check.problems.insert(MESH_DETAIL.into(), "port 51820 is taken".into());
         assert_eq!(problem_in(&check, &["a"]).as_deref(), Some("port 51820 is taken"));
     }

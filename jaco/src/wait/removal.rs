@@ -152,7 +152,7 @@ mod tests {
         };
         let message =
             |name: &str| timed_out(name, Deadline::after(Duration::from_secs(5)), &Remains::of(&status, name)).message;
-        assert!(message("shop").ends_with("after 5s these are not gone: deployment/shop, replica/shop-web-0 on n1"));
-        assert!(message("sho").ends_with("gone: "), "{}", message("sho"));
+        assert!(message("shop").ends_with("these remain after 5s: deployment/shop, replica/shop-web-0 on n1"));
+        assert!(message("sho").ends_with("remain after 5s: "), "{}", message("sho"));
     }
 }

@@ -48,7 +48,7 @@ fn daemon_outcome_takes_precedence_over_replica_states() {
     assert_eq!(wait_state(&StatusResponse { stale_ms: Some(6_000), ..reached }), WaitState::Waiting);
     assert_eq!(wait_state(&with_outcome(State::Waiting, 4, vec![replica("shop-web-0")])), WaitState::Waiting);
     assert_eq!(abort_message(&with_outcome(State::Failed, 4, vec![replica("shop-web-0")])), "no");
-    assert!(abort_message(&with_outcome(State::Reached, 5, Vec::new())).ends_with("revision 5 took its place"));
+    assert!(abort_message(&with_outcome(State::Reached, 5, Vec::new())).ends_with("superseded by revision 5"));
 }
 
 #[test]
@@ -142,10 +142,10 @@ fn another_revision_or_a_delete_aborts() {
     let mut newer = status(Vec::new());
     newer.deployments[0].applied_revision = 5;
     newer.deployments[0].attempt = 8;
-    assert!(abort_message(&newer).contains("revision 5 took its place"));
+    assert!(abort_message(&newer).contains("superseded by revision 5"));
     let mut gone = status(Vec::new());
     gone.deployments.clear();
-    assert!(abort_message(&gone).contains("deleted meanwhile"));
+    assert!(abort_message(&gone).contains("deleted in the meantime"));
 }
 
 #[test]
@@ -214,7 +214,9 @@ fn timeout_error_lists_what_each_replica_waits_for() {
     let error = timed_out(&target(), Deadline::after(Duration::from_secs(90)), &steps);
     assert_eq!(error.code, ErrorCode::WaitTimeout);
     assert!(
-        error.message.ends_with("is not running after 1m30s and goes on in the cluster: shop-web-0 waiting for db")
+        error
+            .message
+            .ends_with("is not running after 1m30s; the update continues in the cluster: shop-web-0 waiting for db")
     );
     assert_eq!(error.details["shop-web-0"], "waiting for db");
     assert!(!error.details.contains_key("shop-web-1"));
@@ -222,7 +224,7 @@ fn timeout_error_lists_what_each_replica_waits_for() {
     let replacing = v1::Replica { details: map(&[(OLD_CONTAINER_DETAIL, "cafe")]), ..replica("shop-web-0") };
     let steps = super::steps(&status(vec![replacing]), &target()).unwrap();
     let error = timed_out(&target(), Deadline::after(Duration::from_secs(90)), &steps);
-    assert_eq!(error.details["shop-web-0"], "running, its old container is stopping");
+    assert_eq!(error.details["shop-web-0"], "running, stopping the old container");
 }
 
 #[test]
@@ -237,7 +239,7 @@ fn only_results_about_the_change_are_outcomes() {
 #[test]
 fn published_port_in_use_by_another_process_aborts() {
     let mut now = pending(status(vec![replica("shop-web-0")]));
-    let message = "tcp/8080 is not open on n1: another program has it (nginx)";
+    let message = "cannot open port tcp/8080 on n1: port in use by another process (nginx)";
     now.deployments[0].status_details = map(&[("reason", "port_conflict"), ("message", message)]);
     assert!(abort_message(&now).ends_with(message));
 }

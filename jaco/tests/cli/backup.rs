@@ -113,8 +113,8 @@ fn backup_to_a_missing_directory_names_it_and_suggests_a_fix() {
     let path = format!("{dir}/b.tar.gz");
     let end = run(&mut jaco_at(&fake.socket(), &["backup", "--file", &path]));
     let text = format!(
-        "Error: usage: {path} cannot be written: there is no folder {dir}; make it, mount its disk, or choose \
-         another path\n"
+        "Error: usage: cannot write {path}: directory {dir} does not exist; create it, mount its disk, or \
+         choose another path\n"
     );
     assert_eq!((end.code, end.stderr), (2, text));
 }
@@ -123,7 +123,7 @@ fn backup_to_a_missing_directory_names_it_and_suggests_a_fix() {
 fn rotate_key_sends_a_request_id_and_prints_the_number_of_the_key() {
     let fake = Fake::start();
     let end = run(&mut jaco_at(&fake.socket(), &["cluster", "rotate-key"]));
-    assert_eq!((end.code, end.stdout.as_str()), (0, "Everything is sealed with data key 4\n"), "{end:?}");
+    assert_eq!((end.code, end.stdout.as_str()), (0, "All values are encrypted with data key 4\n"), "{end:?}");
     assert_eq!(fake.script.request_ids.lock().unwrap().len(), 1);
     let json = run(&mut jaco_at(&fake.socket(), &["cluster", "rotate-key", "-o", "json"])).json();
     assert_eq!(json, serde_json::json!({ "epoch": 4 }));
@@ -181,7 +181,7 @@ fn restore_takes_a_set_or_the_newest_of_a_directory_and_enables_the_unit() {
         with_jacod(script, &["restore", "--input", input.to_str().unwrap(), "--name", "a", "--recovery-key-file", "/k"])
     };
     let end = restore(directory.path());
-    assert!(end.code == 3 && end.stderr.contains("holds no backup"), "{end:?}");
+    assert!(end.code == 3 && end.stderr.contains("no backup found in"), "{end:?}");
     let [old, new] = ["2020", "2021"].map(|year| directory.path().join(format!("jaco-{year}-01-01T000000Z")));
     for set in [&old, &new] {
         fs::create_dir(set).unwrap();
@@ -232,8 +232,8 @@ fn recovery_warns_and_is_rejected_without_yes() {
     let script =
         r#"echo '{"result":{"data_dir":"/d","cluster_id":"c","state_index":7,"hostname":"a","old_nodes":["b"]}}'"#;
     let end = with_jacod(script, &["cluster", "recover", "--yes"]);
-    assert!(end.stderr.starts_with("Warning: this node becomes the only member"), "{end:?}");
-    assert!(end.code == 0 && end.stdout.contains("joined anew: b"), "{end:?}");
+    assert!(end.stderr.starts_with("Warning: this node will become the only cluster member"), "{end:?}");
+    assert!(end.code == 0 && end.stdout.contains("join again: b"), "{end:?}");
     let script = r#"echo '{"error":{"code":"usage","message":"'"$*"'","details":{}}}'; exit 2"#;
     let end = with_jacod(script, &["cluster", "recover"]);
     assert_eq!((end.code, end.stderr.as_str()), (2, "Error: usage: recover --json\n"));
@@ -244,8 +244,8 @@ fn invalid_freeze_flags_are_rejected_before_anything_is_copied() {
     let fake = Fake::start();
     for (flags, named) in [
         ("volume backup shop/data a.tar --freeze-limit 5s", "--freeze"),
-        ("volume backup shop/data a.tar --freeze --freeze-limit 51s", "from 1ms to 50s"),
-        ("backup schedule --dir /none --freeze --freeze-limit 0", "from 1ms to 50s"),
+        ("volume backup shop/data a.tar --freeze --freeze-limit 51s", "between 1ms and 50s"),
+        ("backup schedule --dir /none --freeze --freeze-limit 0", "between 1ms and 50s"),
         ("backup --dir /none --freeze --no-volumes", "--no-volumes"),
         ("backup --file a --freeze", "--freeze"),
         ("backup export --dir /none --freeze --no-volumes", "--no-volumes"),

@@ -37,12 +37,12 @@ fn another_node_of_the_cluster_is_given_no_token() {
         let end = run(status(&server, host).env("JACO_TOKEN", TOKEN));
         assert!(end.code == 5 && end.stderr.starts_with("Error: ca_fingerprint_mismatch: "), "{end:?}");
         let dialled = format!("{host}:{}", server.address.port());
-        for part in [&dialled, "n2, 10.0.0.2", &format!("not for {host}"), "--server-name", "public_names"] {
+        for part in [&dialled, "n2, 10.0.0.2", &format!(", not {host};"), "--server-name", "public_names"] {
             assert!(end.stderr.contains(part), "{part:?} in {end:?}");
         }
     }
     let end = run(status(&server, "127.0.0.1").env("JACO_TOKEN", TOKEN).args(["--server-name", "n1"]));
-    assert!(end.code == 5 && end.stderr.contains("not for n1"), "{end:?}");
+    assert!(end.code == 5 && end.stderr.contains(", not n1;"), "{end:?}");
     assert_eq!(authorizations(&fake), []);
 }
 

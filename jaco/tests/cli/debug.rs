@@ -56,7 +56,7 @@ fn bundle_has_each_nodes_diagnostics_and_lists_unresponsive_nodes() {
     assert_eq!(end.code, 0, "{end:?}");
     let bytes = std::fs::metadata(&path).unwrap();
     assert_eq!(end.stdout, format!("Wrote {} bytes to {} (nodes: n1)\n", bytes.len(), path.display()));
-    assert!(end.stderr.contains("Warning: nothing of n2 is in the bundle: n2 does not answer"), "{end:?}");
+    assert!(end.stderr.contains("Warning: the bundle contains no data from n2: n2 is not responding"), "{end:?}");
     assert_eq!(bytes.permissions().mode() & 0o777, 0o600);
     let found = files(&path);
     assert_eq!(found["nodes/n1/log.jsonl"], "a line\n");
@@ -73,7 +73,7 @@ fn bundle_has_each_nodes_diagnostics_and_lists_unresponsive_nodes() {
         let value: serde_json::Value = serde_json::from_str(&found[part]).unwrap();
         assert!(!value.is_null(), "{part}");
     }
-    assert!(found["about.json"].contains("n2 does not answer") && found["cluster/audit.json"].contains("shop"));
+    assert!(found["about.json"].contains("n2 is not responding") && found["cluster/audit.json"].contains("shop"));
 }
 
 #[test]
@@ -83,7 +83,7 @@ fn the_bundle_never_replaces_a_file_and_has_a_default_name() {
     let path = directory.path().join("b.tar.gz");
     std::fs::write(&path, "mine").unwrap();
     let end = debug(&fake, &path, &[]);
-    assert!(end.code == 2 && end.stderr.contains("exists already"), "{end:?}");
+    assert!(end.code == 2 && end.stderr.contains("already exists"), "{end:?}");
     assert_eq!(std::fs::read_to_string(&path).unwrap(), "mine");
     let end = run(jaco_at(&fake.socket(), &["debug", "-q"]).current_dir(directory.path()));
     let name = end.stdout.trim();
@@ -100,7 +100,7 @@ fn json_reports_whether_each_node_was_collected() {
     assert_eq!((&json["nodes"][0]["hostname"], &json["nodes"][0]["collected"]), (&"n1".into(), &true.into()));
     assert_eq!(
         (&json["nodes"][1]["collected"], &json["nodes"][1]["error"]),
-        (&false.into(), &"n2 does not answer".into())
+        (&false.into(), &"n2 is not responding".into())
     );
     let one = directory.path().join("one.tar.gz");
     let end = debug(&fake, &one, &["--node", "n1", "-o", "json"]);
@@ -113,12 +113,12 @@ fn json_reports_whether_each_node_was_collected() {
 #[test]
 fn without_permission_there_is_an_error_and_no_file() {
     let fake = fake();
-    let denied = || UserError::new(ErrorCode::PermissionDenied, "this needs the role admin");
+    let denied = || UserError::new(ErrorCode::PermissionDenied, "this call requires the admin role");
     fake.script.rejections.lock().unwrap().extend([denied(), denied()]);
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("b.tar.gz");
     let end = debug(&fake, &path, &[]);
-    assert_eq!((end.code, end.stderr.as_str()), (5, "Error: permission_denied: this needs the role admin\n"));
+    assert_eq!((end.code, end.stderr.as_str()), (5, "Error: permission_denied: this call requires the admin role\n"));
     assert!(!path.exists());
 }
 
@@ -146,7 +146,7 @@ fn bundle_is_written_even_if_the_local_daemon_is_unreachable() {
     let socket = directory.path().join("none.sock");
     let end = run(&mut jaco_at(&socket, &["debug", "--file", path.to_str().unwrap()]));
     assert_eq!(end.code, 0, "{end:?}");
-    assert!(end.stderr.contains("Warning: nothing of this node is in the bundle: "), "{end:?}");
+    assert!(end.stderr.contains("Warning: the bundle contains no data from this node: "), "{end:?}");
     let found = files(&path);
     assert!(found.contains_key("machine/doctor.json") && found.contains_key("about.json"), "{:?}", found.keys());
 }

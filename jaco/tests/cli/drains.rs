@@ -35,11 +35,11 @@ fn forced_drain_names_each_abandoned_volume() {
     let lists = vec![Ok(before), Ok(list(vec![volume("data", &[]), volume("unused", &[]), elsewhere]))];
     for flags in [&["--force"][..], &["--force", "--no-wait"]] {
         let end = drain(lists.clone(), flags);
-        let warnings = Vec::from_iter(end.stderr.lines().map(|line| line.split(" of n2. ").next().unwrap()));
+        let warnings = Vec::from_iter(end.stderr.lines().map(|line| line.split(" on n2; ").next().unwrap()));
         let expected = [
-            "Warning: db, dump goes on without shop/data",
-            "Warning: queue goes on without shop/lost",
-            "Warning: web goes on without /srv/media",
+            "Warning: db, dump will continue without shop/data",
+            "Warning: queue will continue without shop/lost",
+            "Warning: web will continue without /srv/media",
         ];
         assert!(end.code == 0 && warnings == expected, "{end:?}");
         assert!(end.stderr.contains("`jaco node uncordon n2` and `jaco volume use shop/data --node n2`"), "{end:?}");
@@ -58,7 +58,7 @@ fn drain_warns_when_it_cannot_list_the_volumes() {
             let end = drain(lists.clone(), flags);
             assert!(end.code == 0 && end.stdout.starts_with("Drained node n2\n"), "{lists:?}: {end:?}");
             assert!(
-                end.stderr.contains("Warning: the volumes of n2 could not be listed: no list"),
+                end.stderr.contains("Warning: cannot list the volumes on n2: no list"),
                 "{lists:?}: {end:?}"
             );
         }
@@ -68,7 +68,7 @@ fn drain_warns_when_it_cannot_list_the_volumes() {
 #[test]
 fn drain_suggests_a_move_for_a_live_node_and_a_restore_for_a_down_node() {
     let fake = Fake::start();
-    let staying = [("shop-db-0".to_owned(), "its data is there".to_owned())].into();
+    let staying = [("shop-db-0".to_owned(), "its data is on this node".to_owned())].into();
     let progress = NodeProgressResponse { remaining: vec!["shop-db-0".into()], staying, ..drained() };
     *fake.script.progress.lock().unwrap() = [progress].into();
     for (state, is_down) in [(NodeState::Draining, false), (NodeState::Down, true)] {

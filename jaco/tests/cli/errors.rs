@@ -52,7 +52,7 @@ fn the_daemons_errors_keep_code_details_and_exit_class() {
     let fake = Fake::start();
     let end = run(&mut jaco_at(&fake.socket(), &["history", "shop"]));
     assert_eq!(end.code, 4);
-    assert_eq!(end.stderr, "Error: deployment_not_found: there is no deployment \"shop\"\n");
+    assert_eq!(end.stderr, "Error: deployment_not_found: deployment \"shop\" not found\n");
     let end = run(&mut jaco_at(&fake.socket(), &["get", "deployment", "shop", "-o", "json"]));
     assert_eq!(end.error()["details"]["deployment"], "shop");
 }
@@ -76,11 +76,12 @@ fn unimplemented_call_is_reported_as_version_incompatible() {
 #[test]
 fn rejection_is_reported_without_a_retry() {
     let fake = Fake::start();
-    let rejection = UserError::new(ErrorCode::PortConflict, "port 5432 belongs to deployment db").with("port", 5432);
+    let rejection =
+        UserError::new(ErrorCode::PortConflict, "port 5432 is already used by deployment db").with("port", 5432);
     fake.script.rejections.lock().unwrap().push_back(rejection);
     let (_directory, manifest) = small_project();
     let end = run(&mut jaco_at(&fake.socket(), &["apply", manifest.to_str().unwrap()]));
     assert_eq!((end.code, end.stdout.as_str()), (7, ""));
-    assert_eq!(end.stderr, "Error: port_conflict: port 5432 belongs to deployment db\n");
+    assert_eq!(end.stderr, "Error: port_conflict: port 5432 is already used by deployment db\n");
     assert_eq!(fake.script.request_ids.lock().unwrap().len(), 1);
 }

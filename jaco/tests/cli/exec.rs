@@ -91,7 +91,7 @@ fn a_broken_session_names_the_container_where_the_command_may_still_run() {
     let end = run(&mut jaco_at(&fake.socket(), &["exec", "shop/web", "lost"]));
     assert_eq!(end.code, 6, "{end:?}");
     assert!(
-        end.stderr.contains("Error: unreachable") && end.stderr.contains("may go on in shop-web-0 on n1"),
+        end.stderr.contains("Error: unreachable") && end.stderr.contains("may still be running in shop-web-0 on n1"),
         "{end:?}"
     );
     let end = run(&mut jaco_at(&fake.socket(), &["exec", "nope", "true"]));
@@ -102,7 +102,7 @@ fn a_broken_session_names_the_container_where_the_command_may_still_run() {
 fn broken_session_does_not_claim_that_a_one_off_container_still_runs() {
     let fake = Fake::start();
     let end = run(&mut jaco_at(&fake.socket(), &["run", "lost", "true"]));
-    assert!(end.code == 6 && !end.stderr.contains("may go on"), "{end:?}");
+    assert!(end.code == 6 && !end.stderr.contains("may still be running"), "{end:?}");
 }
 
 /// Starts `jaco exec -it` on this terminal.
@@ -164,7 +164,7 @@ fn file_on_standard_input_without_interactive_causes_a_warning() {
     let warns = |input: Stdio| {
         let end = run(jaco_at(&fake.socket(), &["exec", "shop/web", "psql"]).stdin(input));
         assert_eq!((end.code, end.stdout.as_str()), (0, ""), "{end:?}");
-        end.stderr.starts_with("Warning: standard input is a file, but only -i passes it on\n")
+        end.stderr.starts_with("Warning: standard input is a file, but it is forwarded only with -i\n")
     };
     assert!(warns(file_with("select").into()));
     assert!(!warns(file_with("").into()), "an empty file loses nothing");

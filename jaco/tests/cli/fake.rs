@@ -119,7 +119,7 @@ impl Drop for Fake {
 struct Service(Arc<Script>);
 
 pub fn not_found() -> Status {
-    let error = UserError::new(ErrorCode::DeploymentNotFound, "there is no deployment \"shop\"");
+    let error = UserError::new(ErrorCode::DeploymentNotFound, "deployment \"shop\" not found");
     jaco_proto::to_status(&error.with("deployment", "shop"))
 }
 

@@ -93,7 +93,10 @@ fn doctor_reports_every_check_and_sets_the_exit_code() {
     assert_eq!(json["checks"][1]["result"], "missing");
     assert!(json["checks"][1]["details"].as_str().unwrap().contains("/elsewhere/d.sock"), "{json}");
     let table = run(&mut jaco(&["doctor", "--data-dir", path, "--docker-socket", "/nonexistent/d.sock"]));
-    assert!(table.code == 1 && table.stdout.starts_with("CHECK ") && table.stdout.contains("What to do:"), "{table:?}");
+    assert!(
+        table.code == 1 && table.stdout.starts_with("CHECK ") && table.stdout.contains("Suggested fixes:"),
+        "{table:?}"
+    );
 }
 
 #[test]

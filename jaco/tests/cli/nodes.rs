@@ -185,12 +185,12 @@ fn drain_ends_with_the_last_replica_or_reports_what_remains() {
     let end = run(&mut jaco_at(&fake.socket(), &["node", "drain", "n2"]));
     assert_eq!((end.code, end.stderr.as_str()), (7, "Error: drain_no_placement: shop-db-0 has nowhere to go\n"));
     let end = run(&mut jaco_at(&fake.socket(), &["node", "uncordon", "n2"]));
-    assert_eq!(end.stdout, "Node n2 takes replicas again\n");
+    assert_eq!(end.stdout, "Node n2 accepts new replicas again\n");
 }
 
 #[test]
 fn the_data_of_a_node_is_accepted() {
     let fake = Fake::start();
     let end = run(&mut jaco_at(&fake.socket(), &["node", "accept-data", "n2"]));
-    assert_eq!((end.code, end.stdout.as_str()), (0, "Replicas on node n2 start on the data that it has now\n"));
+    assert_eq!((end.code, end.stdout.as_str()), (0, "Replicas on node n2 will start with its current data\n"));
 }

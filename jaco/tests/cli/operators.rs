@@ -90,16 +90,16 @@ fn token_issue_writes_a_context_for_the_operator() {
     let issue = ["token", "issue", "--name", "ann", "--role", "viewer", "--context-file", path.to_str().unwrap()];
     let end = run(&mut jaco_at(&fake.socket(), &issue));
     let next = format!("jaco context import {}\n", path.display());
-    assert!(end.code == 0 && end.stdout.ends_with(&next) && end.stderr.contains("role viewer"), "{end:?}");
+    assert!(end.code == 0 && end.stdout.ends_with(&next) && end.stderr.contains("viewer role"), "{end:?}");
     assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
     let text = fs::read_to_string(&path).unwrap();
     for part in ["10.0.0.1:7000", "THE CA", "THE CERTIFICATE", "PRIVATE KEY"] {
         assert!(text.contains(part), "{part} in {text}");
     }
     let end = run(&mut jaco_at(&fake.socket(), &issue));
-    assert!(end.code == 2 && end.stderr.contains("exists already"), "{end:?}");
+    assert!(end.code == 2 && end.stderr.contains("already exists"), "{end:?}");
     let end = run(&mut jaco_at(&fake.socket(), &["token", "issue", "--name", "ci"]));
-    assert!(end.stderr.contains("role admin") && end.stderr.contains("--role deployer"), "{end:?}");
+    assert!(end.stderr.contains("admin role") && end.stderr.contains("--role deployer"), "{end:?}");
 }
 
 #[test]
@@ -233,9 +233,9 @@ fn context_is_not_replaced_by_another_operators_and_shows_its_expiry() {
     let ends = list["contexts"][0]["certificate_ends_at"].as_str().unwrap().to_owned();
     assert!(at_home(&["context", "list"]).stdout.contains(&ends[..10]));
     let end = at_home(&["node", "list"]);
-    assert!(end.stderr.contains(&format!("certificate of kim ends on {ends}")), "{end:?}");
+    assert!(end.stderr.contains(&format!("certificate for kim expires on {ends}")), "{end:?}");
     assert_eq!(import("prod", "eve", (366, 365), &["--replace"]).code, 0);
-    assert!(at_home(&["node", "list"]).stderr.contains("certificate of eve ended on"));
+    assert!(at_home(&["node", "list"]).stderr.contains("certificate for eve expired on"));
     let end = import("clusters.yaml", "eve", (0, 365), &[]);
     assert!(end.code == 2 && end.stderr.contains("--name"), "{end:?}");
     assert_eq!(at_home(&["context", "list"]).code, 0);

@@ -74,7 +74,7 @@ fn a_token_that_cannot_see_the_earlier_name_makes_no_second_deployment_by_surpri
     *shop.fake.script.hidden.lock().unwrap() = Some("shop".to_owned());
     let rejected = shop.jaco(&["apply"], &[]);
     assert!(
-        rejected.stderr.contains("may exist as shop") && rejected.stderr.contains("--reading compose"),
+        rejected.stderr.contains("may already be deployed as shop") && rejected.stderr.contains("--reading compose"),
         "{rejected:?}"
     );
     assert!(rejected.code != 0 && shop.fake.script.applied.lock().unwrap().is_none());
@@ -116,7 +116,7 @@ fn compose_project_name_names_a_new_deployment_but_never_renames_one() {
     let shop = Shop::with(&files);
     shop.apply(&["--reading", "earlier"], &[]);
     let kept = shop.apply(&[], &[]);
-    assert!(kept.name == "shop" && kept.end.stderr.contains("would call this project store"), "{:?}", kept.end);
+    assert!(kept.name == "shop" && kept.end.stderr.contains("would name this project store"), "{:?}", kept.end);
 }
 
 #[test]
@@ -126,14 +126,14 @@ fn differing_shell_values_are_reported_and_used_on_request() {
     let shell = [("TAG", "2"), ("WHO", "hunter2"), ("UNUSED", "x")];
     let ignored = shop.apply(&[], &shell);
     let stderr = &ignored.end.stderr;
-    assert!(ignored.compose.contains("a:1") && stderr.contains("TAG, WHO,") && !stderr.contains("hunter2"), "{stderr}");
+    assert!(ignored.compose.contains("a:1") && stderr.contains("TAG, WHO;") && !stderr.contains("hunter2"), "{stderr}");
     let won = shop.apply(&["--shell-variables", "-e", "WHO=flag"], &shell);
     assert!(
         won.compose.contains("a:2") && won.compose.contains("flag") && !won.end.stderr.contains("Warning"),
         "{:?}",
         won.end
     );
-    assert!(shop.apply(&[], &[("WHO", "")]).end.stderr.contains("other values for WHO"));
+    assert!(shop.apply(&[], &[("WHO", "")]).end.stderr.contains("different values in this shell for WHO"));
     assert!(!shop.apply(&["--shell-variables"], &[("WHO", "")]).compose.contains("file"));
     assert_eq!(shop.jaco(&["validate", "--strict"], &shell).code, 0, "neither this nor reading .env is a finding");
 }
@@ -168,7 +168,7 @@ fn validate_reports_a_missing_directory_and_too_many_paths() {
         .jaco(&["validate"], &[])
         .stderr;
     assert!(
-        stderr.contains("mounts 300 paths") && stderr.contains("./d7: it does not exist, so an empty directory"),
+        stderr.contains("mounts 300 paths") && stderr.contains("./d7 does not exist, so an empty directory"),
         "{stderr}"
     );
 }
@@ -216,8 +216,8 @@ fn a_missing_directory_is_mounted_empty_unless_the_deployment_has_it() {
 fn preview_of_invalid_files_reports_their_errors() {
     let good = "services: {web: {image: a}}";
     let cases: [(&[(&str, &str)], &str); 3] = [
-        (&[("jaco.yaml", "deployment: ["), ("compose.yaml", good)], "not valid YAML"),
-        (&[("jaco.yaml", "routes: []"), ("compose.yaml", good)], "`deployment` is missing"),
+        (&[("jaco.yaml", "deployment: ["), ("compose.yaml", good)], "invalid YAML"),
+        (&[("jaco.yaml", "routes: []"), ("compose.yaml", good)], "`deployment` is required"),
         (&[("compose.yaml", "services: {web: {image: '${TAG:?}'}}")], "is required; set it in `.env.preview`"),
     ];
     for (files, expected) in cases {

@@ -81,9 +81,9 @@ fn a_purge_takes_its_text_from_a_file_and_fails_if_a_node_has_missed_it() {
     std::fs::write(&file, "first secret\r\n\nsecond secret\n}\n").unwrap();
     let purge =
         |name| run(&mut jaco_at(&fake.socket(), &["logs", "purge", name, "--file", file.path().to_str().unwrap()]));
-    assert_eq!(purge("shop/web").stdout, "Purged the text from 2 lines of shop/web.\n");
+    assert_eq!(purge("shop/web").stdout, "Purged the text from 2 log lines of shop/web.\n");
     let end = purge("blog");
-    assert!(end.code != 0 && end.stdout.is_empty() && end.stderr.contains("the logs on n2 are not purged"), "{end:?}");
+    assert!(end.code != 0 && end.stdout.is_empty() && end.stderr.contains("the purge failed on n2"), "{end:?}");
 }
 
 #[test]

@@ -53,7 +53,7 @@ fn json_objects_have_a_field_and_lists_the_warning_alone() {
 fn rejected_change_prints_only_its_error() {
     use jaco_types::{ErrorCode, UserError};
     let fake = fake();
-    fake.script.rejections.lock().unwrap().push_back(UserError::new(ErrorCode::QuorumLost, "too few nodes"));
+    fake.script.rejections.lock().unwrap().push_back(UserError::new(ErrorCode::QuorumLost, "cannot reach a quorum"));
     let end = run(&mut jaco_at(&fake.socket(), &["delete", "shop"]));
-    assert_eq!((end.code, end.stderr.as_str()), (6, "Error: quorum_lost: too few nodes\n"));
+    assert_eq!((end.code, end.stderr.as_str()), (6, "Error: quorum_lost: cannot reach a quorum\n"));
 }

@@ -70,7 +70,7 @@ fn a_watch_survives_a_lost_connection_and_gives_up_at_its_deadline() {
     fake.script.end_watches();
     let end = CommandResult::from(child.wait_with_output().unwrap());
     assert_eq!(end.code, 6, "{end:?}");
-    assert!(end.stderr.contains("lost the daemon"), "{end:?}");
+    assert!(end.stderr.contains("lost the connection to the daemon"), "{end:?}");
     assert!(end.stderr.lines().last().unwrap().starts_with("Error: unreachable: "), "{end:?}");
 }
 
@@ -137,7 +137,7 @@ fn logs_select_a_deployment_service_or_replica_and_tail_has_no_age_limit() {
 fn empty_logs_suggest_how_to_see_older_lines() {
     let fake = Fake::start();
     let end = run(&mut jaco_at(&fake.socket(), &["logs", "shop"]));
-    assert!(end.code == 0 && end.stdout.is_empty() && end.stderr.contains("last 5m; --tail 100"), "{end:?}");
+    assert!(end.code == 0 && end.stdout.is_empty() && end.stderr.contains("last 5m; use --tail 100"), "{end:?}");
 }
 
 #[test]
@@ -165,7 +165,10 @@ fn followed_logs_survive_a_restart_of_the_daemon_and_repeat_nothing() {
     interrupt(&child);
     let end = CommandResult::from(child.wait_with_output().unwrap());
     assert_eq!(end.code, 130, "{end:?}");
-    assert!(end.stderr.contains("lost the daemon") && end.stderr.contains("reached the daemon again"), "{end:?}");
+    assert!(
+        end.stderr.contains("lost the connection to the daemon") && end.stderr.contains("reconnected to the daemon"),
+        "{end:?}"
+    );
     let requests = fake.script.log_requests.lock().unwrap();
     let resumed = requests.last().unwrap();
     assert!(resumed.tail.is_none() && resumed.since_ms.is_some(), "{requests:?}");

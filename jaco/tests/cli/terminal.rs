@@ -148,7 +148,7 @@ fn a_meter_replaces_its_own_line_but_no_line_of_the_log() {
         command.args(is_logged.then_some("-v")).stderr(theirs.try_clone().unwrap());
         assert!(on(&mut command, &theirs).status().unwrap().success());
         let text = read_until(&mut ours, "n1: done");
-        let before = if is_logged { "trying again" } else { "n1: upgrading" };
+        let before = if is_logged { "call failed, retrying" } else { "n1: upgrading" };
         let last = line_after(&text, before);
         assert!(last.contains("n1: done"), "{text:?}");
         assert_eq!(last.contains(ERASE), !is_logged, "{text:?}");
@@ -163,11 +163,11 @@ fn the_wait_for_a_delete_does_not_erase_a_warning() {
     let (mut ours, theirs) = terminal();
     let mut command = jaco_at(&fake.socket(), &["delete", "shop", "--wait"]);
     let mut child = on(&mut command, &theirs).stderr(theirs.try_clone().unwrap()).spawn().unwrap();
-    let mut text = read_until(&mut ours, "no contact with a majority");
+    let mut text = read_until(&mut ours, "the node has no quorum");
     fake.script.change(None);
     text += &read_until(&mut ours, "Deleted deployment");
     assert!(child.wait().unwrap().success());
-    assert!(!line_after(&text, "no contact with a majority").contains(ERASE), "{text:?}");
+    assert!(!line_after(&text, "the node has no quorum").contains(ERASE), "{text:?}");
 }
 
 #[test]

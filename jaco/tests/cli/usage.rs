@@ -26,53 +26,53 @@ fn project_dir(files: &[(&str, &str)]) -> (tempfile::TempDir, std::path::PathBuf
 /// (a compose file), `twice/jaco.yaml` with a duplicate key, `named.yml` with an invalid name, and `broken.yml`. The
 /// deployment `shop` is running with the service `web`.
 const INVALID_COMMANDS: &[(&str, i32, &[&str])] = &[
-    ("", 2, &["a command is missing", "jaco help"]),
-    ("frobnicate", 2, &["`jaco frobnicate` is no command", "jaco help"]),
+    ("", 2, &["missing command", "jaco help"]),
+    ("frobnicate", 2, &["unknown command `jaco frobnicate`", "jaco help"]),
     ("aply", 2, &["did you mean `jaco apply`?"]),
     ("lgos shop", 2, &["did you mean `jaco logs`?"]),
     ("node lsit", 2, &["did you mean `jaco node list`?"]),
-    ("node remov n1", 2, &["`jaco node remov` is no command", "jaco node --help"]),
-    ("stack deploy -c compose.yml shop", 2, &["`jaco apply` deploys a compose file"]),
+    ("node remov n1", 2, &["unknown command `jaco node remov`", "jaco node --help"]),
+    ("stack deploy -c compose.yml shop", 2, &["`jaco apply` to deploy a compose file"]),
     ("create -f compose.yml", 2, &["`jaco apply`"]),
-    ("rm shop", 2, &["`jaco delete <deployment>`", "volumes stay"]),
+    ("rm shop", 2, &["`jaco delete <deployment>`", "volumes are kept"]),
     ("describe shop", 2, &["`jaco get deployment <deployment>`"]),
     ("config", 2, &["`jaco validate`"]),
     ("build", 2, &["`jaco apply --build`"]),
     ("rollout undo shop", 2, &["`jaco rollback <deployment>`"]),
     ("get nodes", 2, &["`jaco node list`"]),
     ("get svc", 2, &["`jaco get replicas`"]),
-    ("apply --wiat", 2, &["no option --wiat", "did you mean --wait?"]),
-    ("apply --frob", 2, &["no option --frob", "`jaco apply --help`"]),
+    ("apply --wiat", 2, &["unknown option --wiat", "did you mean --wait?"]),
+    ("apply --frob", 2, &["unknown option --frob", "`jaco apply --help`"]),
     ("restart shop --build", 2, &["only `jaco apply` builds"]),
     ("apply -n prod", 2, &["no namespaces"]),
     ("apply --exit-code", 2, &["needs --dry-run"]),
     ("apply compose.yml pod.yml", 2, &["\"pod.yml\"", "`-f`"]),
     ("apply --timeout 5", 2, &["\"5\" is not a duration", "30s"]),
     ("status -o xml", 2, &["xml", "json"]),
-    ("logs", 2, &["needs <DEPLOYMENT", "`jaco logs myshop`"]),
-    ("down", 2, &["project here is myshop", "`jaco delete myshop`"]),
+    ("logs", 2, &["requires <DEPLOYMENT", "`jaco logs myshop`"]),
+    ("down", 2, &["project in this directory (myshop)", "`jaco delete myshop`"]),
     ("logs shop web", 2, &["`jaco logs shop/web`"]),
     ("logs purge shop hunter2", 2, &["never from an argument"]),
     ("status shop web", 2, &["`jaco status shop/web`"]),
     ("logs shop/", 2, &["deployment/service"]),
-    ("get replica", 2, &["needs <REPLICA>", "`jaco get replicas`"]),
-    ("node drain", 2, &["needs <HOSTNAME>", "`jaco node list`"]),
-    ("logs web", 4, &["no deployment and no replica is named web", "`jaco logs shop/web`"]),
+    ("get replica", 2, &["requires <REPLICA>", "`jaco get replicas`"]),
+    ("node drain", 2, &["requires <HOSTNAME>", "`jaco node list`"]),
+    ("logs web", 4, &["no deployment or replica named web", "`jaco logs shop/web`"]),
     ("logs shopp", 4, &["named shopp", "`jaco get deployments`", "--source"]),
-    ("up web", 3, &["no file or folder `web`", "as a whole"]),
-    ("apply compose.yaml", 3, &["no file or folder `compose.yaml`"]),
+    ("up web", 3, &["no such file or directory: `web`", "as a whole"]),
+    ("apply compose.yaml", 3, &["no such file or directory: `compose.yaml`"]),
     ("apply empty", 3, &["nothing to deploy in `empty`", "docker-compose.yml"]),
     ("validate empty/", 3, &["nothing to deploy in `empty/`"]),
     ("apply pod.yml", 3, &["`pod.yml` is a Kubernetes manifest", "compose files"]),
-    ("apply wrong", 3, &["`wrong/jaco.yaml` is a compose file", "rename it"]),
-    ("apply -f blog -f blog/jaco.yaml -f wrong/other.yaml", 3, &["two deployments"]),
-    ("apply -f -", 3, &["standard input is not read"]),
+    ("apply wrong", 3, &["`wrong/jaco.yaml` looks like a compose file", "rename it"]),
+    ("apply -f blog -f blog/jaco.yaml -f wrong/other.yaml", 3, &["separate deployments"]),
+    ("apply -f -", 3, &["standard input is not supported"]),
     ("apply -f https://example.org/compose.yml", 3, &["download it first"]),
     ("apply broken.yml", 3, &["broken.yml:3"]),
     ("apply compose.yml --compose nope.yml", 3, &["nope.yml"]),
-    ("apply twice", 3, &["jaco.yaml:2:1", "is already there"]),
-    ("apply twice -p second", 3, &["jaco.yaml:2:1", "is already there"]),
-    ("apply named.yml", 3, &["named.yml:1:7", "`name` cannot name the deployment"]),
+    ("apply twice", 3, &["jaco.yaml:2:1", "duplicate key"]),
+    ("apply twice -p second", 3, &["jaco.yaml:2:1", "duplicate key"]),
+    ("apply named.yml", 3, &["named.yml:1:7", "`name` is not a valid deployment name"]),
 ];
 
 #[test]
@@ -123,7 +123,7 @@ fn lone_compose_file_is_deployed_under_its_name_or_its_directory_name() {
         let (_parent, project_dir) = project_dir(&[(name, COMPOSE)]);
         let end = apply(&fake, &project_dir, &[]);
         assert_eq!((end.code, end.stderr.lines().count()), (0, 1), "{end:?}");
-        assert!(end.stderr.contains("called myshop, after its folder"), "{end:?}");
+        assert!(end.stderr.contains("named myshop after its directory"), "{end:?}");
         assert_eq!(
             sent(&fake),
             ("deployment: \"myshop\"\n".to_owned(), format!("{COMPOSE}# x-jaco-reading: compose\n")),
@@ -139,7 +139,8 @@ fn lone_compose_file_is_deployed_under_its_name_or_its_directory_name() {
         (project_dir.as_path(), &["--compose", "stack.yml"]),
     ] {
         let end = apply(&fake, directory, arguments);
-        assert!(end.code == 0 && !end.stderr.contains("called") && !end.stderr.contains("no effect"), "{end:?}");
+        let notes = ["is named", "using the deployment name", "no effect"];
+        assert!(end.code == 0 && !notes.iter().any(|note| end.stderr.contains(note)), "{end:?}");
         let (jaco, compose) = sent(&fake);
         assert_eq!(jaco, "deployment: \"news\"\n", "{arguments:?}");
         assert!(compose.contains("name: news"), "{compose}");
@@ -238,5 +239,5 @@ fn a_shell_completes_commands_options_and_names() {
 fn down_with_the_compose_volume_flag_notes_that_volumes_are_kept() {
     let fake = Fake::start();
     let end = run(&mut jaco_at(&fake.socket(), &["down", "-v", "shop"]));
-    assert!(end.code == 0 && end.stderr.contains("Named volumes stay"), "{end:?}");
+    assert!(end.code == 0 && end.stderr.contains("Named volumes are kept"), "{end:?}");
 }

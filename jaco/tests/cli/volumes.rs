@@ -44,7 +44,8 @@ fn the_list_has_the_sizes_of_kept_anonymous_volumes_and_of_replaced_content() {
 
 #[test]
 fn prune_lists_what_it_deletes_and_notes_when_a_rollback_would_start_empty() {
-    const NOTE: &str = "If a rollback or scaling brings back a replica that had one, it starts empty.";
+    const NOTE: &str =
+        "If a rollback or scale-up brings back a replica that used one of these anonymous volumes, it starts empty.";
     let fake = with_volumes(vec![used(), volume("named", &[]), kept()], vec![replaced()]);
     for (flags, heading, removed) in
         [(&["--dry-run"][..], "Would remove:", &[][..]), (&[], "Removed:", &["kept", "aside"])]
@@ -64,7 +65,7 @@ fn prune_lists_what_it_deletes_and_notes_when_a_rollback_would_start_empty() {
 fn prune_keeps_an_outdated_copy_while_the_valid_copys_node_is_unresponsive() {
     let fake = Fake::start();
     let older = Volume { engine_name: "older".into(), source: "db-0:/data".into(), is_older: true, ..kept() };
-    let unanswered = [("n3".to_owned(), "its engine does not answer".to_owned())].into();
+    let unanswered = [("n3".to_owned(), "the Docker daemon is not responding".to_owned())].into();
     let listed = ListVolumesResponse {
         volumes: vec![older, kept()],
         replaced: vec![replaced()],
@@ -100,8 +101,8 @@ fn removal_warns_about_what_it_deletes_before_the_attempt() {
     let remove = || run(&mut jaco_at(&fake.socket(), &["volume", "remove", "shop/data"]));
     let mounted = UserError::new(ErrorCode::Conflict, "shop-db-0 mounts it");
     *fake.script.volumes.remove_rejection.lock().unwrap() = Some(jaco_proto::to_status(&mounted));
-    let warning = "Warning: this deletes shop/data on n2, the valid copy; without it db starts empty. `jaco volume \
-                   backup shop/data FILE --node n2` saves it first\n";
+    let warning = "Warning: this deletes shop/data on n2, the valid copy; without it, db will start with an empty \
+                   volume. To back it up first, run `jaco volume backup shop/data FILE --node n2`\n";
     assert_eq!(remove().stderr, format!("{warning}Error: conflict: shop-db-0 mounts it\n"));
 
     *fake.script.volumes.remove_rejection.lock().unwrap() = None;
@@ -117,13 +118,14 @@ fn a_move_whose_source_is_dead_blames_that_node_and_not_the_socket() {
     let try_move = || run(&mut jaco_at(&fake.socket(), &["volume", "move", "shop/data", "n1", "--timeout", "2s"]));
     *volumes.move_failure.lock().unwrap() = Some(Status::unavailable("h2 protocol error"));
     let end = try_move();
-    assert!(end.code != 0 && end.stderr.contains("jaco.sock broke"), "{end:?}");
+    let lost = format!("lost the connection to {}", fake.socket().display());
+    assert!(end.code != 0 && end.stderr.contains(&lost), "{end:?}");
     // The source node dies during the move, or just before it.
     for moment in [&volumes.move_failure, &volumes.move_rejection] {
-        let dead = UserError::new(ErrorCode::Unreachable, "n2 does not answer").with("hostname", "n2");
+        let dead = UserError::new(ErrorCode::Unreachable, "n2 is not responding").with("hostname", "n2");
         *moment.lock().unwrap() = Some(jaco_proto::to_status(&dead));
         let end = try_move();
-        assert!(end.code != 0 && end.stderr.contains("n2 does not answer"), "{end:?}");
+        assert!(end.code != 0 && end.stderr.contains("n2 is not responding"), "{end:?}");
         assert!(!end.stderr.contains("jaco.sock"), "{end:?}");
     }
 }

@@ -76,12 +76,14 @@ fn warnings_and_notes_are_wrapped_and_warnings_in_json_are_not() {
     let fake = Fake::start();
     let note = shown(jaco_at(&fake.socket(), &["down", "-v", "shop"]), 50);
     assert!(
-        note.contains("Note: -v means --verbose here. Named volumes stay:\n  `docker volume rm` on their"),
+        note.contains(
+            "Note: -v means --verbose here. Named volumes are\n  kept; remove them with `docker volume rm` on\n  their"
+        ),
         "{note}"
     );
     *fake.script.stale.lock().unwrap() = Some(9_000);
     let warning = shown(jaco_at(&fake.socket(), &["get", "deployments", "-q"]), 50);
-    assert!(warning.starts_with("Warning: stale: the node that answers has been\n  without a majority"), "{warning}");
+    assert!(warning.starts_with("Warning: stale: the connected node has had no\n  quorum for"), "{warning}");
     let json = shown(jaco_at(&fake.socket(), &["get", "deployments", "-o", "json"]), 50);
     serde_json::from_str::<serde_json::Value>(json.lines().next().unwrap()).unwrap();
 }

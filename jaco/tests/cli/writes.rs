@@ -127,7 +127,7 @@ fn an_election_is_waited_out_with_the_same_request_id() {
     let fake = Fake::start();
     let election = || UserError::new(ErrorCode::NoLeader, "an election is running");
     let broken = || UserError::new(ErrorCode::Unreachable, "connection reset");
-    let unknown = || UserError::new(ErrorCode::OutcomeUnknown, "the deadline passed");
+    let unknown = || UserError::new(ErrorCode::OutcomeUnknown, "deadline exceeded");
     fake.script.rejections.lock().unwrap().extend([election(), election(), unknown(), broken()]);
     let end = apply(&fake, &[]);
     assert_eq!((end.code, end.stdout.as_str()), (0, "Applied revision: 5\n"), "{end:?}");
@@ -208,7 +208,7 @@ fn wait_continues_while_the_node_has_no_quorum() {
     let mut child = start(&mut jaco_at(&fake.socket(), &["apply", manifest.to_str().unwrap(), "--wait"]));
     let mut read = BufReader::new(child.stderr.take().unwrap()).lines().map(Result::unwrap);
     let warning = read.find(|line| !line.starts_with("shop-web-0")).unwrap();
-    assert!(warning.contains("majority") && !warning.starts_with("Error"), "{warning}");
+    assert!(warning.contains("no quorum") && !warning.starts_with("Error"), "{warning}");
     *fake.script.has_lost_quorum.lock().unwrap() = false;
     fake.script.change(state(DeploymentStatus::Pending, ReplicaState::Pulling));
     eventually("the client watches again", || fake.script.watchers() == 2);
@@ -222,7 +222,7 @@ fn change_with_an_unknown_outcome_is_not_reported_as_rejected() {
     let fake = Fake::start();
     let rejections = |count| {
         let unknown = UserError::new(ErrorCode::OutcomeUnknown, "the leader has gone");
-        [vec![unknown], vec![UserError::new(ErrorCode::QuorumLost, "too few nodes"); count]].concat()
+        [vec![unknown], vec![UserError::new(ErrorCode::QuorumLost, "cannot reach a quorum"); count]].concat()
     };
     fake.script.rejections.lock().unwrap().extend(rejections(2));
     assert_eq!(apply(&fake, &[]).code, 0);
@@ -253,7 +253,7 @@ fn wait_exits_with_9_when_a_replica_fails_permanently() {
         [
             "shop-web-0: failed: restart_exhausted: no settings (exit 3)",
             "✗ shop-web-0: restart_exhausted: no settings (exit 3)",
-            "  the last lines of its log:",
+            "  last log lines:",
             "    panic: no settings",
             "  more: jaco logs shop/web",
         ]
@@ -292,7 +292,7 @@ fn a_change_to_no_replicas_waits_until_the_containers_are_gone() {
     assert!(child.try_wait().unwrap().is_none());
     fake.script
         .change(StatusResponse { replicas: Vec::new(), ..state(DeploymentStatus::Active, ReplicaState::Running) });
-    assert_eq!(read.next().unwrap().unwrap(), "shop-web-0: gone");
+    assert_eq!(read.next().unwrap().unwrap(), "shop-web-0: removed");
     assert_eq!(child.wait().unwrap().code(), Some(0));
 }
 
@@ -324,7 +324,7 @@ fn rollback_and_delete_print_their_results() {
     let fake = Fake::start();
     let end = run(&mut jaco_at(&fake.socket(), &["rollback", "shop", "--to", "3"]));
     assert_eq!((end.code, end.stdout.as_str()), (0, "Rolled back to revision: 3\n"));
-    assert!(end.stderr.starts_with("Revision 3 is the same as"), "the fake's diff is empty: {end:?}");
+    assert!(end.stderr.starts_with("Revision 3 is identical to"), "the fake's diff is empty: {end:?}");
     let end = run(&mut jaco_at(&fake.socket(), &["delete", "shop"]));
     assert_eq!((end.code, end.stdout.as_str()), (0, "Deleted deployment: shop\n"));
 }
@@ -342,7 +342,7 @@ fn delete_waits_until_nothing_is_left() {
     fake.script.change(None);
     let end = CommandResult::from(child.wait_with_output().unwrap());
     assert_eq!((end.code, end.stdout.as_str()), (0, "Deleted deployment: shop\n"), "{end:?}");
-    assert!(end.stderr.ends_with("shop-web-0: gone\n"), "{end:?}");
+    assert!(end.stderr.ends_with("shop-web-0: removed\n"), "{end:?}");
     fake.script.change(state(DeploymentStatus::Active, ReplicaState::Stopped));
     let end = run(&mut jaco_at(&fake.socket(), &["delete", "shop", "--wait", "--timeout", "400ms"]));
     assert!(end.code == 8 && end.stderr.contains("replica/shop-web-0"), "{end:?}");
@@ -389,7 +389,9 @@ fn cluster_init_enables_the_unit_where_there_is_systemd() {
     let nothing = tempfile::tempdir().unwrap();
     let end = run(jaco_at(&fake.socket(), &["cluster", "init"]).env("PATH", nothing.path()));
     assert!(
-        end.code == 0 && end.stdout.starts_with("cluster_id: c0ffee\n") && end.stdout.contains("no systemctl"),
+        end.code == 0
+            && end.stdout.starts_with("cluster_id: c0ffee\n")
+            && end.stdout.contains("systemctl was not found"),
         "{end:?}"
     );
 }
@@ -412,7 +414,7 @@ fn variables_come_from_the_command_line_and_from_the_shell_when_named() {
         );
     }
     let (code, sent, errors) = applied(&[]);
-    assert!(code == 3 && sent.is_none() && errors.contains("this shell has it, and -e TAG takes it"), "{errors}");
+    assert!(code == 3 && sent.is_none() && errors.contains("it is set in this shell, so pass -e TAG"), "{errors}");
     let (code, _, errors) = applied(&["-e", "NOPE"]);
     assert!(code == 2 && errors.contains("-e NOPE=VALUE"), "{errors}");
     let file = directory.path().join("release.env");

@@ -188,7 +188,7 @@ fn keys_that_differ_from_the_cluster_are_reported() {
     cluster.ipam_pool = "10.0.0.0/12".parse().unwrap();
     let found = config.mismatches(&cluster);
     assert_eq!(found.len(), 2);
-    assert!(found[0].starts_with("ipam_pool: the file says 10.244.0.0/16"), "{found:?}");
+    assert!(found[0].starts_with("ipam_pool: 10.244.0.0/16 in the file"), "{found:?}");
 }
 
 #[test]
@@ -208,7 +208,7 @@ fn cluster_wide_settings_override_the_file() {
     join("id");
     let membership = ClusterSettings::read(dir.path()).unwrap().unwrap();
     let text = config.to_effective_yaml(&membership);
-    assert!(text.starts_with("# node_down_after: the file says 10s, the cluster 30s\n# hostname: "), "{text}");
+    assert!(text.starts_with("# node_down_after: 10s in the file, but 30s in the cluster\n# hostname: "), "{text}");
     let read = Config::parse(&text, &host_environment()).unwrap();
     assert_eq!((read.node_down_after, read.hostname.as_str()), (Duration::from_secs(30), "first-name"));
     assert_eq!(read.http_addr, config.http_addr);

@@ -119,6 +119,6 @@ mod tests {
     async fn unresponsive_replica_times_out() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let error = ReplicaScraper::new().fetch(listener.local_addr().unwrap(), "/metrics").await.unwrap_err();
-        assert!(error.message.contains("too slow"), "{error}");
+        assert!(error.message.contains("the request timed out"), "{error}");
     }
 }

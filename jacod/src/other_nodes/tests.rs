@@ -213,7 +213,7 @@ async fn key_that_differs_from_the_node_record_is_rejected(authority: &Authority
         .await
         .unwrap_err();
     assert!(
-        matches!(&rejected, NodeCallError::Unreachable { reason, .. } if reason.contains("its record")),
+        matches!(&rejected, NodeCallError::Unreachable { reason, .. } if reason.contains("its node record")),
         "{rejected:?}"
     );
 }

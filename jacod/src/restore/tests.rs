@@ -234,7 +234,7 @@ async fn one_of_two_nodes_becomes_a_cluster_of_its_own() {
     let unsure = RecoverArguments { yes: false, old_nodes_are_off: false, json: false };
     let error = recover::run(&unsure, &cluster.config).unwrap_err();
     assert_eq!(error.code, ErrorCode::Usage);
-    assert!(error.message.contains("refused until each has joined anew"), "{}", error.message);
+    assert!(error.message.contains("rejected until they rejoin"), "{}", error.message);
     assert_eq!(names(cluster.dir.path()), ["node", "raft"]);
 
     let sure = RecoverArguments { yes: true, ..unsure };

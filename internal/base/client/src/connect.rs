@@ -155,7 +155,7 @@ mod tests {
         drop(std::os::unix::net::UnixListener::bind(&path).unwrap());
         let error = Client::connect(Endpoint::Socket(path)).await.unwrap_err();
         assert_eq!(error.code, ErrorCode::Unreachable);
-        assert!(error.message.contains("nothing listens"), "{}", error.message);
+        assert!(error.message.contains("nothing is listening"), "{}", error.message);
     }
 
     #[test]

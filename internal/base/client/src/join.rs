@@ -138,7 +138,7 @@ mod tests {
     async fn a_node_that_may_have_no_cluster_is_reported_as_such() {
         let error = join_error_with(|stream| async move { drop(stream) }).await;
         assert_eq!(error.code, ErrorCode::Unreachable);
-        for part in ["belongs to no cluster", "jaco cluster status", "7000"] {
+        for part in ["has not joined a cluster yet", "jaco cluster status", "7000"] {
             assert!(error.message.contains(part), "{part:?} is not in {error}");
         }
     }
@@ -170,7 +170,7 @@ mod tests {
         let token = token_of(&node);
         let (error, ()) = tokio::join!(join_error(&peer, &token), accepting);
         assert_eq!(error.code, ErrorCode::Unreachable, "{error}");
-        assert!(error.message.contains("members talk to each other") && error.message.contains("7000"), "{error}");
+        assert!(error.message.contains("node-to-node traffic") && error.message.contains("7000"), "{error}");
     }
 
     #[tokio::test]

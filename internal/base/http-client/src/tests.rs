@@ -41,7 +41,7 @@ async fn url_credentials_are_sent_as_a_header() {
 async fn a_redirect_is_not_followed_and_server_text_is_not_quoted() {
     let (reply, _) =
         send("http://HOST/", "HTTP/1.1 307 inner words\r\nlocation: /b\r\ncontent-length: 0\r\n\r\n").await;
-    assert_eq!(reply.unwrap().status_text(), "it answers 307 Temporary Redirect, and redirects are not followed");
+    assert_eq!(reply.unwrap().status_text(), "the server returned 307 Temporary Redirect (redirects are not followed)");
     let (reply, _) = send("http://HOST/secret", "SSH-2.0-inner words\r\n").await;
     let error = reply.err().unwrap().to_string();
     assert!(!error.contains("inner") && !error.contains("secret"), "{error}");
@@ -57,7 +57,7 @@ async fn the_status_counts_although_the_body_is_endless() {
 #[tokio::test]
 async fn a_hanging_server_times_out() {
     let error = send("http://HOST/", "").await.0.err().unwrap();
-    assert_eq!(error.to_string(), format!("no answer for {} s", REQUEST_TIMEOUT.as_secs()));
+    assert_eq!(error.to_string(), format!("no response within {} s", REQUEST_TIMEOUT.as_secs()));
 }
 
 #[tokio::test]
@@ -69,12 +69,12 @@ async fn https_sends_nothing_in_plaintext() {
 #[test]
 fn an_invalid_url_is_rejected_without_quoting_it() {
     for (text, expected) in [
-        ("example.com/hunter2", "must begin with https:// or http://"),
-        ("file:///hunter2", "must begin with"),
+        ("example.com/hunter2", "must start with https:// or http://"),
+        ("file:///hunter2", "must start with"),
         ("https://a/hunter2\nhttps://b/", "line break"),
-        ("https://me:hunter2/x@example.com/", "write / as %2F"),
-        ("https://me:12#hunter2@example.com/", "has a #"),
-        (&format!("https://a/{}", "hunter2".repeat(300)), "more than 2048 bytes"),
+        ("https://me:hunter2/x@example.com/", "encode / as %2F"),
+        ("https://me:12#hunter2@example.com/", "contains a #"),
+        (&format!("https://a/{}", "hunter2".repeat(300)), "longer than 2048 bytes"),
     ] {
         let error = parse_url(text, WEB).unwrap_err();
         assert!(error.contains(expected) && !error.contains("hunter2"), "{error}");

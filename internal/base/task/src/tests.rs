@@ -181,9 +181,9 @@ async fn errors_and_panics_are_counted_and_retried_with_backoff() {
         drop(times);
         async move {
             match run {
-                1 => Err("engine is away".to_owned()),
+                1 => Err("Docker is unavailable".to_owned()),
                 2 => panic!("out of range"),
-                3 => Err("engine is away".to_owned()),
+                3 => Err("Docker is unavailable".to_owned()),
                 _ => Ok(()),
             }
         }
@@ -235,7 +235,7 @@ async fn a_fatal_service_exit_stops_the_node_with_its_reason() {
 async fn a_service_that_returns_unexpectedly_counts_as_failed() {
     let supervisor = supervisor();
     supervisor.spawn_service("quiet", OnExit::StopNode, |_context| async { Ok::<(), Infallible>(()) });
-    assert_eq!(supervisor.fatal().await.reason, "ended without being asked to");
+    assert_eq!(supervisor.fatal().await.reason, "exited unexpectedly");
 }
 
 #[tokio::test(start_paused = true)]

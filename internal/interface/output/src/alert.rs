@@ -211,7 +211,7 @@ mod tests {
         let target = v1::AlertTarget {
             name: "ops".into(),
             service: "slack".into(),
-            failure: "it answers 403".into(),
+            failure: "the server returned 403".into(),
             ..Default::default()
         };
         let alert = v1::Alert { what: "c is down".into(), is_silenced: true, ..Default::default() };
@@ -220,8 +220,8 @@ mod tests {
             AlertList::from(v1::AlertList { targets: vec![target], alerts: vec![alert], silences: vec![silence] });
         assert_eq!(
             list.table(),
-            "TARGET   KIND    HOST   STATE\nops      slack   -      failing\n✗ ops: it answers 403\n\n\
-             Open alerts:\n✗ c is down (since 1970-01-01T00:00:00Z; told: -; silenced)\n\n\
+            "TARGET   KIND    HOST   STATE\nops      slack   -      failing\n✗ ops: the server returned 403\n\n\
+             Firing alerts:\n✗ c is down (since 1970-01-01T00:00:00Z; notified: -; silenced)\n\n\
              Silences:\n… All alerts until 1970-01-01T00:01:00Z, by ann\n"
         );
     }

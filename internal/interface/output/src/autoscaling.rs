@@ -71,16 +71,16 @@ mod tests {
 
     #[test]
     fn the_text_has_the_limits_the_targets_and_the_last_reason() {
-        let reason = "cpu at 140 % of its target".to_owned();
+        let reason = "cpu at 140% of its target".to_owned();
         let last_change = Some(v1::autoscaling::Change { from: 3, to: 4, reason, at_ms: 1_700_000_000_500 });
         let targets = [("cpu".to_owned(), 70), ("requests_per_second".to_owned(), 50)].into();
         let wire = v1::Autoscaling { service: "web".into(), replicas: 4, min: 0, max: 4, targets, last_change };
         assert_eq!(
             Autoscaling::from(wire).text(),
-            "has 4 replicas, and can grow no more (autoscale 0 to 4, cpu 70 %, requests_per_second 50); from 3 to 4 at \
-             2023-11-14T22:13:20Z: cpu at 140 % of its target"
+            "has 4 replicas, its maximum (autoscale 0 to 4, cpu 70 %, requests_per_second 50); scaled from 3 to 4 at \
+             2023-11-14T22:13:20Z: cpu at 140% of its target"
         );
         let asleep = Autoscaling::from(v1::Autoscaling { max: 2, ..Default::default() });
-        assert_eq!(asleep.text(), "sleeps until a request comes (autoscale 0 to 2)");
+        assert_eq!(asleep.text(), "is asleep (scaled to zero) until a request arrives (autoscale 0 to 2)");
     }
 }

@@ -109,7 +109,7 @@ mod tests {
         assert!(restored.table().contains("Set `hostname: a` in jacod.yaml"), "{}", restored.table());
         let output = r#"{"data_dir":"/d","cluster_id":"c","state_index":7,"hostname":"a","old_nodes":["b","c"]}"#;
         let recovered: Recovered = serde_json::from_str(output).unwrap();
-        assert!(recovered.table().contains("joined anew: b, c\n"), "{}", recovered.table());
+        assert!(recovered.table().contains("join again: b, c\n"), "{}", recovered.table());
     }
 
     #[test]

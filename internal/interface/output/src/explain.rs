@@ -111,7 +111,7 @@ mod tests {
         assert_eq!(
             explain([&failed, &summary(replica("shop-web-0"))], None),
             "✗ shop-web-1: restart_exhausted: it ended three times in a row (exit 1)\n  \
-               its health check printed:\n    refused\n  the last lines of its log:\n    one\n    two [2J\n  \
+               health check output:\n    refused\n  last log lines:\n    one\n    two [2J\n  \
                more: jaco logs shop/web\n"
         );
         let text = explain([&failed], Some(&Screen::plain(30, 24)));

@@ -75,7 +75,7 @@ mod tests {
         let running =
             v1::Replica { last_ending, started_at_ms: Some(6_000), state_history: Vec::new(), ..replica("shop-web-0") };
         for (memory_kills_ms, expected) in [
-            (vec![5_000], "it last ended at 1970-01-01T00:00:05Z: out of memory (exit 137)"),
+            (vec![5_000], "last exited at 1970-01-01T00:00:05Z: out of memory (exit 137)"),
             (vec![5_000, 9_000], "a process was killed at 1970-01-01T00:00:09Z: out of memory"),
         ] {
             let replica = v1::Replica { memory_kills_ms, ..running.clone() };
@@ -89,7 +89,7 @@ mod tests {
     fn restart_after_exit_code_0_suggests_how_to_run_once() {
         let last_ending = Some(v1::LastEnding { at_ms: 5_000, exit_code: Some(0), out_of_memory: false });
         let text = FailureHistory::of(&v1::Replica { last_ending, ..replica("shop-web-0") }).text;
-        assert!(text.ends_with("write `restart: \"no\"`"), "{text}");
+        assert!(text.ends_with("set `restart: \"no\"`"), "{text}");
     }
 
     #[test]

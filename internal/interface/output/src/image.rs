@@ -115,8 +115,11 @@ mod tests {
                 PruneImagesResponse { nodes: vec![PrunedImages { blobs, ..Default::default() }], tags: vec![] };
             pruned(&response, dry_run).table().lines().last().unwrap().to_owned()
         };
-        let expected =
-            ["… all this was removed", "… nothing was removed", "… nothing was removed; `-o json` has the names"];
+        let expected = [
+            "… everything listed was removed",
+            "… nothing was removed",
+            "… dry run: nothing was removed; `-o json` lists the names",
+        ];
         assert_eq!([(3, false), (0, false), (3, true)].map(last_line), expected);
     }
 
@@ -136,15 +139,15 @@ mod tests {
             ..Default::default()
         };
         let moved = ClusterImage { moved_to: format!("sha256:{}", "c".repeat(64)), ..image("b", true) };
-        let nodes = vec![ImageStore { hostname: "n3".into(), error: "it is down".into(), ..Default::default() }];
+        let nodes = vec![ImageStore { hostname: "n3".into(), error: "the node is down".into(), ..Default::default() }];
         let text = list(ListImagesResponse { images: vec![moved, image("a", false)], nodes }).table();
         let lines = Vec::from_iter(text.lines().map(|line| Vec::from_iter(line.split_whitespace()).join(" ")));
         let expected = [
             "IMAGE DIGEST ARCH COPIES USED_BY",
             "nginx:1 bbbbbbbbbbbb amd64 2 shop/web",
             "nginx:1 aaaaaaaaaaaa amd64 2 shop/web (rev 4)",
-            "… nginx:1 has moved to cccccccccccc; `jaco apply --pull` takes it",
-            "✗ the copies on n3 are not counted: it is down",
+            "… the tag nginx:1 now points to cccccccccccc; run `jaco apply --pull` to update",
+            "✗ the copies on n3 are not counted: the node is down",
         ];
         assert_eq!(lines, expected);
     }

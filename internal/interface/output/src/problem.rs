@@ -93,7 +93,8 @@ mod tests {
         let problems = Vec::from_iter((0..5).map(symptom).chain([down]).map(Problem::from));
         assert_eq!(
             text(&problems, Some(&Screen::plain(80, 24))),
-            "✗ c is down (warning, for 1m)\n  so s0 lacks\n  so s1 lacks\n  so s2 lacks\n  and 2 more\n  to do: start it\n"
+            "✗ c is down (warning, for 1m)\n  symptom: s0 lacks\n  symptom: s1 lacks\n  symptom: s2 lacks\n  \
+             and 2 more\n  to do: start it\n"
         );
         let piped = text(&problems, None);
         assert!(

@@ -400,7 +400,10 @@ fn cluster_init_and_status() {
     assert_eq!(object(&view)["store_bytes"], json!(104_857_600));
     let full = v1::ClusterStatusResponse { store_bytes: 205 << 20, ..wire };
     let text = cluster::Cluster::try_from(full).unwrap().table();
-    assert!(text.contains("\nWarning:   the store is nearly full: 205.0 MiB of 256.0 MiB (80 %). "), "{text}");
+    assert!(
+        text.contains("\nWarning:   the cluster state is near its quota: 205.0 MiB of 256.0 MiB (80 %). "),
+        "{text}"
+    );
 }
 
 #[test]
@@ -415,7 +418,7 @@ fn node_status() {
             state: "backoff".into(),
             runs: 12,
             errors_in_a_row: 2,
-            last_error: Some("engine\nis away".into()),
+            last_error: Some("Docker\nis unavailable".into()),
             last_run_at_ms: Some(TIME),
             lag_ms: 1500,
         }],
@@ -426,11 +429,12 @@ fn node_status() {
         view.table(),
         "Node:      n1\nVersion:   0.0.1\nStatus:    JOINING\nLog level: info\nDetails:   engine=absent\n\nLoops:\n\
          LOOP           STATE     RUNS   ERRORS   LAST_RUN_AT            LAG   LAST_ERROR\n\
-         replica_loop   BACKOFF   12     2        2023-11-14T22:13:20Z   1s    engine is away\n"
+         replica_loop   BACKOFF   12     2        2023-11-14T22:13:20Z   1s    Docker is unavailable\n"
     );
     assert_eq!(
         object(&view)["loops"][0],
-        json!({"name": "replica_loop", "state": "backoff", "runs": 12, "errors_in_a_row": 2, "last_error": "engine\nis away",
+        json!({"name": "replica_loop", "state": "backoff", "runs": 12, "errors_in_a_row": 2,
+            "last_error": "Docker\nis unavailable",
                "last_run_at": "2023-11-14T22:13:20Z", "lag_ms": 1500})
     );
 }

@@ -65,6 +65,9 @@ mod tests {
         {
             assert_eq!(variables(text).unwrap(), expected, "{text}");
         }
-        assert_eq!(variables("A=b\nhunter2").unwrap_err().message, "line 2 of --login-file is not NAME=VALUE");
+        assert_eq!(
+            variables("A=b\nhunter2").unwrap_err().message,
+            "line 2 of --login-file must have the form NAME=VALUE"
+        );
     }
 }

@@ -63,16 +63,19 @@ mod tests {
         let listed = ListVolumesResponse { volumes: vec![used.clone()], ..Default::default() };
         let older = Volume { is_older: true, ..on("b") };
         for (volume, expected) in [
-            (Volume { is_scaled_down: true, ..used.clone() }, "that a replica has written to it before a scale down"),
-            (used, "on a, the valid copy; without it db starts empty"),
+            (Volume { is_scaled_down: true, ..used.clone() }, "wrote to it before the service was scaled down"),
+            (used, "on a, the valid copy; without it, db will start with an empty volume"),
             (
                 Volume { divergence: Some(Default::default()), ..older.clone() },
                 "that no other copy has; `jaco volume open",
             ),
-            (older, "on b, an older copy; unless a move left it behind, it may have writes that the copy on a lacks"),
-            (on("b"), "may have data that the copy on a lacks"),
+            (
+                older,
+                "on b, an outdated copy; unless a move left it behind, it may contain writes that the copy on a lacks",
+            ),
+            (on("b"), "may contain data that the copy on a lacks"),
             (Volume { source: "files".into(), ..on("b") }, "no other copy of it is in use"),
-            (Volume { replaced_at_ms: 1, ..on("a") }, "that a restore has replaced"),
+            (Volume { replaced_at_ms: 1, ..on("a") }, "that a restore replaced"),
         ] {
             let warning = removal_warning(&volume, &listed);
             assert!(warning.contains(expected), "{warning}");

@@ -59,7 +59,7 @@ impl Deploy for Service {
         let status = move || script.status.lock().unwrap().clone().ok_or_else(not_found);
         let first = tokio_stream::once(Ok(status()?));
         if *self.0.has_lost_quorum.lock().unwrap() {
-            let lost = jaco_proto::to_status(&UserError::new(ErrorCode::QuorumLost, "the stream ends"));
+            let lost = jaco_proto::to_status(&UserError::new(ErrorCode::QuorumLost, "closing the stream"));
             return Ok(Response::new(Box::pin(first.chain(tokio_stream::once(Err(lost))))));
         }
         Ok(Response::new(Box::pin(first.chain(changes.map(move |_| status())))))
@@ -116,7 +116,7 @@ impl Deploy for Service {
         let request = request.into_inner();
         let purged = PurgedLogs { hostname: "n1".into(), lines: request.texts.len() as u64, ..Default::default() };
         let unreachable =
-            PurgedLogs { hostname: "n2".into(), error: "n2 does not answer".into(), ..Default::default() };
+            PurgedLogs { hostname: "n2".into(), error: "n2 is not responding".into(), ..Default::default() };
         let nodes = [purged].into_iter().chain((request.deployment == "blog").then_some(unreachable)).collect();
         Ok(Response::new(PurgeLogsResponse { nodes }))
     }
@@ -187,7 +187,7 @@ impl Node for Service {
         match self.0.diagnoses.lock().unwrap().get(&hostname) {
             Some(files) => Ok(Response::new(DiagnoseResponse { hostname, files: files.clone() })),
             None => {
-                let error = UserError::new(ErrorCode::Unreachable, format!("{hostname} does not answer"));
+                let error = UserError::new(ErrorCode::Unreachable, format!("{hostname} is not responding"));
                 Err(jaco_proto::to_status(&error))
             }
         }

@@ -138,7 +138,7 @@ fn a_filter_keeps_the_rows_that_have_its_text() {
 #[test]
 fn empty_status_shows_a_hint_on_a_terminal_and_three_tables_in_a_pipe() {
     let view = status::Status::try_from(v1::StatusResponse::default()).unwrap();
-    assert_eq!(view.on_screen(&Screen::plain(80, 24)), "Nothing is deployed yet: jaco apply compose.yml\n");
+    assert_eq!(view.on_screen(&Screen::plain(80, 24)), "Nothing is deployed yet. To deploy: jaco apply compose.yml\n");
     assert_eq!(view.table().matches(":\n").count(), 3);
 }
 
@@ -156,7 +156,7 @@ fn the_node_list_is_a_table_on_a_terminal_with_trouble_first() {
     let nodes = vec![
         member("n10", v1::NodeState::Ready, &[]),
         member("n2", v1::NodeState::Ready, &[]),
-        member("n3", v1::NodeState::Joining, &[("engine", "it does not answer")]),
+        member("n3", v1::NodeState::Joining, &[("engine", "it is not responding")]),
     ];
     let view = node_list::NodeList::try_from(v1::NodeListResponse { nodes }).unwrap();
     assert_eq!(
@@ -165,7 +165,7 @@ fn the_node_list_is_a_table_on_a_terminal_with_trouble_first() {
          n3    JOINING  VOTER  10.0.0.1:7001  0.0.1\n\
          n2    READY    VOTER  10.0.0.1:7001  0.0.1\n\
          n10   READY    VOTER  10.0.0.1:7001  0.0.1\n\
-         ✗ n3: engine=it does not answer\n"
+         ✗ n3: engine=it is not responding\n"
     );
     assert!(view.table().starts_with("n2\t10.0.0.1:7001\tNODE_STATUS_READY\tVOTER\t0.0.1\nn3\t"));
 }

@@ -102,6 +102,6 @@ mod tests {
         let dry_run = v1::RollbackResponse { diff: Some(diff), ..Default::default() };
         let impact = Impact { dry_run: Some(dry_run), current_replicas: None };
         let page = render(&Verb::Rollback { to: 1 }.on("shop"), &v1::RequestId::default(), &impact).0;
-        assert!(page.contains("new container: shop-web-0, ") && page.contains("shop-web-19, and 2 more"), "{page}");
+        assert!(page.contains("recreated: shop-web-0, ") && page.contains("shop-web-19, and 2 more"), "{page}");
     }
 }

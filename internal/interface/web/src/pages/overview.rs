@@ -117,11 +117,11 @@ mod tests {
         use v1::NodeState::{Draining, Ready, Unreachable};
         let problem = [v1::Problem::default()];
         for (problems, node, running, failing, expected) in [
-            (&[][..], Ready, 2, 0, "All is well"),
-            (&[], Draining, 2, 0, "All is well"),
+            (&[][..], Ready, 2, 0, "The cluster is healthy"),
+            (&[], Draining, 2, 0, "The cluster is healthy"),
             (&[], Ready, 1, 0, "Replicas are starting"),
             (&[], Ready, 1, 1, "1 replica failing"),
-            (&[], Unreachable, 2, 0, "No answer from 1 node"),
+            (&[], Unreachable, 2, 0, "No response from 1 node"),
             (&problem, Unreachable, 1, 1, "1 problem"),
         ] {
             let nodes = [v1::NodeInfo { status: node.into(), ..Default::default() }];

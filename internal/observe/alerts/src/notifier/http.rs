@@ -195,7 +195,7 @@ mod tests {
             "state": "open", "kind": "node_down", "subject": "c", "deployment": null, "severity": "critical", "what": "c is down",
             "advice": "start it", "since": "1970-01-01T00:00:01Z", "until": null, "effects": ["db lacks"],
         });
-        let text = "CRITICAL: c is down (since 1970-01-01T00:00:01Z)\n  so db lacks\n  to do: start it";
+        let text = "CRITICAL: c is down (since 1970-01-01T00:00:01Z)\n  symptom: db lacks\n  to do: start it";
         let expected =
             json!({"cluster": "prod", "sender": "a", "title": "[prod] c is down", "message": text, "alerts": [alert]});
         assert_eq!(sent("webhook", "http://a.test/", &message("c is down", 1)).1, expected);
@@ -211,7 +211,7 @@ mod tests {
             };
             format!("{:?}", outcome(service, &reply))
         };
-        let busy = |pause| format!("Err(Retryable(\"it answers 429 Too Many Requests\", {pause}))");
+        let busy = |pause| format!("Err(Retryable(\"the server returned 429 Too Many Requests\", {pause}))");
         assert_eq!(outcome_of(Service::Slack, 429, Some(30), "inner"), busy("Some(30s)"));
         assert_eq!(outcome_of(Service::Discord, 429, Some(64), r#"{"retry_after": 64.5}"#), busy("Some(64.5s)"));
         assert_eq!(
@@ -219,15 +219,21 @@ mod tests {
             busy("Some(21600s)")
         );
         assert_eq!(outcome_of(Service::Ntfy, 429, None, r#"{"code": 42901}"#), busy("None"));
-        assert_eq!(outcome_of(Service::Slack, 404, None, "inner"), "Err(Rejected(\"it answers 404 Not Found\"))");
+        assert_eq!(
+            outcome_of(Service::Slack, 404, None, "inner"),
+            "Err(Rejected(\"the server returned 404 Not Found\"))"
+        );
         assert!(outcome_of(Service::Discord, 404, None, "").starts_with("Err(Gone("));
         assert!(
             outcome_of(Service::Webhook, 302, None, "")
-                .contains("Rejected(\"it answers 302 Found, and redirects are not")
+                .contains("Rejected(\"the server returned 302 Found (redirects are not")
         );
         assert_eq!(outcome_of(Service::Discord, 204, None, ""), "Ok(())");
         assert_eq!(outcome_of(Service::Heartbeat, 200, None, "OK"), "Ok(())");
-        assert!(outcome_of(Service::Heartbeat, 200, None, "OK (not found)").contains("Rejected(\"it knows no check"));
+        assert!(
+            outcome_of(Service::Heartbeat, 200, None, "OK (not found)")
+                .contains("Rejected(\"the service has no check")
+        );
         let moved = r#"{"ok": false, "parameters": {"migrate_to_chat_id": -1001234}}"#;
         assert!(outcome_of(Service::Telegram, 400, None, moved).contains("--chat=-1001234"));
     }

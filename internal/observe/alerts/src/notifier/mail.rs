@@ -121,9 +121,10 @@ mod tests {
         let (outcome, read) =
             deliver("smtp://HOST?tls=off", &["220 hi", "250 ok", "250 ok", "250 ok", "354 go", "250 ok"]).await;
         assert!(outcome == "Ok(())" && read.contains("Subject: [prod] c is down\r\n"), "{outcome}: {read}");
-        for (response, expected) in
-            [("451 inner", "Retryable(\"it answers 451\""), ("550 inner", "Rejected(\"it answers 550:")]
-        {
+        for (response, expected) in [
+            ("451 inner", "Retryable(\"the server responded with 451\""),
+            ("550 inner", "Rejected(\"the server responded with 550:"),
+        ] {
             let (outcome, _) = deliver("smtp://HOST?tls=off", &["220 hi", "250 ok", "250 ok", response]).await;
             assert!(outcome.contains(expected) && !outcome.contains("inner"), "{outcome}");
         }

@@ -21,17 +21,17 @@ fn invalid_target_is_rejected_with_advice_and_without_its_secret() {
         (request.from, request.to) = ("a@a.test".into(), vec!["b@a.test\r\nBcc: c@a.test".into()]);
     };
     for (checked, expected) in [
-        (target("pager", "https://a/hunter2", |_| {}), "is webhook, slack"),
-        (target("slack", "hooks.slack.com/hunter2", |_| {}), "must begin with https://"),
-        (target("slack", "https://a/hunter2", chat("7")), "--chat is only for telegram"),
-        (target("slack", "https://a/hunter2", |request| request.roots = "key".into()), "in PEM"),
+        (target("pager", "https://a/hunter2", |_| {}), "must be webhook, slack"),
+        (target("slack", "hooks.slack.com/hunter2", |_| {}), "must start with https://"),
+        (target("slack", "https://a/hunter2", chat("7")), "--chat is valid only for telegram"),
+        (target("slack", "https://a/hunter2", |request| request.roots = "key".into()), "PEM certificates"),
         (target("ntfy", "https://me:hunter2@ntfy.sh/", |_| {}), "must end with the topic"),
-        (target("telegram", "1:hunter2", |_| {}), "telegram needs --chat"),
-        (target("telegram", "hunter2", chat("7")), "the token of a bot"),
-        (target("telegram", "1:hunter2", chat("my group")), "--chat is a number"),
-        (target("mail", "smtp://me:hunter2@a", |_| {}), "mail needs --from"),
-        (target("mail", "smtp://me:hunter2@a", recipient), "is no address"),
-        (mail_target("https://me:hunter2@a"), "must begin with smtps://"),
+        (target("telegram", "1:hunter2", |_| {}), "telegram target requires --chat"),
+        (target("telegram", "hunter2", chat("7")), "requires a bot token"),
+        (target("telegram", "1:hunter2", chat("my group")), "--chat must be a chat ID"),
+        (target("mail", "smtp://me:hunter2@a", |_| {}), "mail target requires --from"),
+        (target("mail", "smtp://me:hunter2@a", recipient), "is not a valid email address"),
+        (mail_target("https://me:hunter2@a"), "must start with smtps://"),
         (mail_target("smtp://me:hunter2@a?tls=off"), "never sent without TLS"),
         (mail_target("smtp://me:12/hunter2@a"), "write / as %2F"),
         (mail_target("smtps://me:12?hunter2@a"), "write ? as %3F"),
@@ -58,9 +58,9 @@ async fn target_is_encrypted_has_a_unique_name_and_can_be_tested() {
     let error = rig.command(Command::Remove("https://a/hunter2".into())).await.unwrap_err();
     assert!(error.code == ErrorCode::AlertTargetNotFound && !error.message.contains("hunter2"));
 
-    rig.respond("pager", [Some(DeliveryError::Rejected("it answers 403".into()))]);
+    rig.respond("pager", [Some(DeliveryError::Rejected("the server returned 403".into()))]);
     let tested = rig.alerts.test(&view, "", "ops").await.unwrap().failures;
-    assert_eq!(tested, [("chat".into(), String::new()), ("pager".into(), "it answers 403".into())].into());
+    assert_eq!(tested, [("chat".into(), String::new()), ("pager".into(), "the server returned 403".into())].into());
     assert_eq!(rig.alerts.test(&view, "cha", "ops").await.unwrap_err().code, ErrorCode::AlertTargetNotFound);
 
     for number in 2..16 {

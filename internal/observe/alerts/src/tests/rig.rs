@@ -66,7 +66,7 @@ impl Notifier for World {
             if respond.is_none() {
                 tokio::time::sleep(Duration::from_secs(50)).await;
             }
-            Err(respond.unwrap_or(DeliveryError::Retryable("no answer".into(), None)))
+            Err(respond.unwrap_or(DeliveryError::Retryable("no response".into(), None)))
         })
     }
 }

@@ -21,7 +21,7 @@ async fn dead_node_with_30_replicas_sends_one_alert_one_repeat_and_one_resolutio
     assert_eq!(rig.pass(HOUR).await, NONE);
     assert_eq!(rig.cluster.store.view().index(), idle, "nothing is written while all is well");
     rig.set_state("c", Down);
-    assert_eq!(rig.pass(5 * HOUR).await, ["3635 chat c is down", "18035 chat Still: c is down"]);
+    assert_eq!(rig.pass(5 * HOUR).await, ["3635 chat c is down", "18035 chat Still firing: c is down"]);
     let listed = list(&rig.cluster.store.view(), false, 0);
     assert_eq!((listed.alerts.len(), &listed.alerts[0].told[..]), (1, &["chat".to_owned()][..]));
     rig.set_state("c", Ready);
@@ -83,7 +83,10 @@ async fn leader_change_loses_no_message_and_repeats_no_delivered_one() {
 #[tokio::test(start_paused = true)]
 async fn hanging_or_rate_limited_target_blocks_no_other_and_catches_up_later() {
     let rig = Rig::new(&["busy", "good", "slow"]).await;
-    rig.respond("busy", [Some(DeliveryError::Retryable("it answers 429".into(), Some(Duration::from_secs(300))))]);
+    rig.respond(
+        "busy",
+        [Some(DeliveryError::Retryable("the server returned 429".into(), Some(Duration::from_secs(300))))],
+    );
     rig.respond("slow", [None]);
     rig.set_state("c", Down);
     assert_eq!(
@@ -91,7 +94,7 @@ async fn hanging_or_rate_limited_target_blocks_no_other_and_catches_up_later() {
         ["30 busy? c is down", "30 good c is down", "30 slow? c is down", "85 slow c is down"]
     );
     let problems = find(&rig.cluster.store.view(), &Facts::default(), Selection::default());
-    assert_eq!(problems.last().unwrap().what, "alerts do not reach the target busy: it answers 429");
+    assert_eq!(problems.last().unwrap().what, "cannot deliver alerts to target busy: the server returned 429");
     rig.set_state("c", Ready);
     assert_eq!(
         rig.pass(HOUR).await,
@@ -103,14 +106,17 @@ async fn hanging_or_rate_limited_target_blocks_no_other_and_catches_up_later() {
 #[tokio::test(start_paused = true)]
 async fn deleted_webhook_is_never_retried_and_other_targets_are_alerted() {
     let mut rig = Rig::new(&["gone", "good"]).await;
-    rig.respond("gone", [Some(DeliveryError::Gone("it answers 404".into()))]);
+    rig.respond("gone", [Some(DeliveryError::Gone("the server returned 404".into()))]);
     rig.set_state("c", Down);
     rig.pass(60).await;
     rig.restart().await;
-    assert_eq!(rig.pass(HOUR).await, ["660 good alerts do not reach the target gone: it answers 404"]);
+    assert_eq!(rig.pass(HOUR).await, ["660 good cannot deliver alerts to target gone: the server returned 404"]);
     rig.command(Command::Remove("gone".into())).await.unwrap();
     assert!(
-        rig.pass(HOUR).await.concat().ends_with("good Resolved: alerts do not reach the target gone: it answers 404")
+        rig.pass(HOUR)
+            .await
+            .concat()
+            .ends_with("good Resolved: cannot deliver alerts to target gone: the server returned 404")
     );
     rig.command(Command::Remove("good".into())).await.unwrap();
     rig.pass(10).await;
@@ -133,10 +139,10 @@ async fn alerts_are_sent_once_even_if_the_store_rejects_writes() {
 async fn node_without_quorum_sends_its_own_alert_and_no_heartbeat() {
     let rig = Rig::new(&["away", "chat"]).await;
     rig.command(Command::Add(add_request("heartbeat", "https://beat/"))).await.unwrap();
-    assert_eq!(rig.pass(130).await, ["0 beat Test of alerts", "60 beat Test of alerts", "120 beat Test of alerts"]);
+    assert_eq!(rig.pass(130).await, ["0 beat Test alert", "60 beat Test alert", "120 beat Test alert"]);
     rig.respond("away", vec![Some(DeliveryError::Rejected("no route".into())); 2]);
     rig.set_partitioned(true);
-    let what = "a reaches no majority of the nodes, so nothing can change or fail over there";
+    let what = "a has no quorum, so it cannot make changes or fail over";
     assert_eq!(rig.pass(600).await, [format!("165 away? {what}"), format!("165 chat {what}")]);
     rig.set_partitioned(false);
     let mut later = rig.pass(HOUR).await;
@@ -157,7 +163,7 @@ async fn a_restored_cluster_names_itself_and_sends_no_heartbeat_until_backups_re
     rig.set_state("c", Down);
     assert_eq!(rig.pass(50).await, ["30 chat [prod, restored on a] c is down"]);
     mark(false);
-    assert_eq!(rig.pass(10).await, ["55 beat Test of alerts"]);
+    assert_eq!(rig.pass(10).await, ["55 beat Test alert"]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -180,8 +186,8 @@ async fn silence_delays_an_alert_until_it_expires_but_not_a_resolution() {
 #[tokio::test(start_paused = true)]
 async fn heartbeat_backoff_never_exceeds_a_minute() {
     let rig = Rig::new(&[]).await;
-    rig.respond("beat", vec![Some(DeliveryError::Retryable("it answers 502".into(), None)); 6]);
-    rig.respond("beat", [Some(DeliveryError::Rejected("it answers 403".into()))]);
+    rig.respond("beat", vec![Some(DeliveryError::Retryable("the server returned 502".into(), None)); 6]);
+    rig.respond("beat", [Some(DeliveryError::Rejected("the server returned 403".into()))]);
     rig.command(Command::Add(add_request("heartbeat", "https://beat/"))).await.unwrap();
     let seconds = Vec::from_iter(rig.pass(300).await.iter().map(|line| line.split(' ').next().unwrap().to_owned()));
     assert_eq!(seconds, ["0", "5", "15", "35", "75", "135", "195", "255"]);
@@ -192,13 +198,13 @@ async fn failed_test_shows_immediately_and_successful_test_ends_the_backoff() {
     let mut rig = Rig::new(&["chat"]).await;
     let test = async |rig: &Rig| drop(rig.alerts.test(&rig.cluster.store.view(), "", "ops").await.unwrap());
     let failure = |rig: &Rig| list(&rig.cluster.store.view(), false, 0).targets[0].failure.clone();
-    rig.respond("chat", vec![Some(DeliveryError::Rejected("it answers 403".into())); 2]);
+    rig.respond("chat", vec![Some(DeliveryError::Rejected("the server returned 403".into())); 2]);
     test(&rig).await;
-    assert_eq!(failure(&rig), "it answers 403");
+    assert_eq!(failure(&rig), "the server returned 403");
     rig.set_state("c", Down);
-    assert_eq!(rig.pass(100).await, ["0 chat? Test of alerts", "30 chat? c is down"]);
+    assert_eq!(rig.pass(100).await, ["0 chat? Test alert", "30 chat? c is down"]);
     test(&rig).await;
-    assert_eq!(rig.pass(100).await, ["100 chat Test of alerts", "105 chat c is down"]);
+    assert_eq!(rig.pass(100).await, ["100 chat Test alert", "105 chat c is down"]);
     rig.restart().await;
     assert_eq!((rig.pass(100).await.len(), failure(&rig)), (0, String::new()));
 }

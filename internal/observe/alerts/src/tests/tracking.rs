@@ -133,7 +133,7 @@ fn pending_period_pauses_while_the_node_is_unresponsive() {
 fn repeats_are_batched_and_a_clock_jump_causes_one_repeat() {
     let (mut run, both) = (Run::default(), [problem(Kind::JobFailed, "a"), problem(Kind::JobFailed, "b")]);
     run.with(3600, &both[..1]);
-    assert_eq!(run.with(5 * 3600, &both), ["3630 job_failed b", "14430 Still: job_failed a (and 1 more)"]);
+    assert_eq!(run.with(5 * 3600, &both), ["3630 job_failed b", "14430 Still firing: job_failed a (and 1 more)"]);
     for jump_ms in [1 << 40, 0] {
         run.wall_ahead_ms = jump_ms;
         assert_eq!(run.with(3600, &both).len(), 1);

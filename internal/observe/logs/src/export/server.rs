@@ -100,7 +100,7 @@ mod tests {
         let headers = parse_headers("\u{feff}# Loki\r\nAuthorization: Basic a:b \r\n\r\n X-Scope-OrgID :7").unwrap();
         assert_eq!([&headers["authorization"], &headers["x-scope-orgid"]], ["Basic a:b", "7"]);
         for bad in ["A: b\nhunter2", "A: b\nBearer hunter2: x", "A: b\nB: hunter2\0"] {
-            assert_eq!(parse_headers(bad).unwrap_err(), "line 2 of headers_file is not `Name: value`");
+            assert_eq!(parse_headers(bad).unwrap_err(), "line 2 of headers_file is not in the form `Name: value`");
         }
         assert!(parse_headers(&"A: b\n".repeat(33)).unwrap_err().contains("more than 32"));
     }

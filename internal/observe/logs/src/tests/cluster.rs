@@ -7,7 +7,7 @@ use jaco_types::{Deployment, NodeState, ReplicaObserved};
 
 use super::rig::{Rig, noise, numbered, settle};
 
-const FROM_COPIES: &str = "its lines come from copies on other nodes, which may lack its last seconds";
+const FROM_COPIES: &str = "its lines come from copies on other nodes, so the last few seconds may be missing";
 const MOMENT: Duration = Duration::from_secs(3);
 
 #[tokio::test(start_paused = true)]
@@ -23,7 +23,7 @@ async fn a_dead_nodes_lines_are_available_up_to_its_last_second_and_merged_in_or
     rig.print(&containers[1], numbered(30..31));
     tokio::time::sleep(Duration::from_secs(1)).await;
     rig.kill("b").await;
-    for reason in ["b: it does not answer", "b: it is down"] {
+    for reason in ["b: the node is not responding", "b: the node is down"] {
         let seen = rig.all().await;
         assert_eq!(seen.lines, numbered(0..31));
         seen.assert_warns(&[(reason, FROM_COPIES)]);
@@ -32,13 +32,13 @@ async fn a_dead_nodes_lines_are_available_up_to_its_last_second_and_merged_in_or
     rig.search(|request, _| request.service = "db".into()).await.assert_warns(&[]);
     rig.kill("c").await;
     rig.all().await.assert_warns(&[
-        ("b: it is down", "any lines that it has are missing"),
-        ("c: it does not answer", FROM_COPIES),
+        ("b: the node is down", "any lines stored on it are missing"),
+        ("c: the node is not responding", FROM_COPIES),
     ]);
     // Node b has no replica of this service, but a copy of its earlier lines would be on c.
     rig.search(|request, _| request.service = "db".into()).await.assert_warns(&[
-        ("b: it is down", "any lines that it has are missing"),
-        ("c: it does not answer", FROM_COPIES),
+        ("b: the node is down", "any lines stored on it are missing"),
+        ("c: the node is not responding", FROM_COPIES),
     ]);
 }
 
@@ -94,7 +94,7 @@ async fn follow_mode_resumes_without_duplicates_and_ends_with_the_deployment() {
     rig.start("b");
     seen.read_for(MOMENT).await;
     assert_eq!(seen.lines, numbered(1..4));
-    seen.assert_warns(&[("b: it does not answer", "when it does")]);
+    seen.assert_warns(&[("b: the node is not responding", "when it responds again")]);
 
     rig.print(&container, numbered(4..5));
     rig.cluster.clock.set_wall(1000);
@@ -132,8 +132,8 @@ async fn a_node_on_an_older_release_serves_docker_logs_and_receives_no_copies() 
         .await;
     assert_eq!(seen.lines, numbered(2..4));
     seen.assert_warns(&[
-        ("c: only its present containers", "without stored logs"),
-        ("b: it does not answer", FROM_COPIES),
+        ("c: only existing containers", "that does not store logs"),
+        ("b: the node is not responding", FROM_COPIES),
     ]);
 }
 

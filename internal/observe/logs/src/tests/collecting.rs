@@ -120,8 +120,8 @@ async fn rotated_lines_leave_a_gap_that_a_text_search_also_reports() {
     let seen =
         rig.search(|_, search| (search.text, search.until_ms) = ("line 3".into(), Some(NEW_YEAR_2027_MS + 4))).await;
     seen.assert_warns(&[(
-        "a: lines of shop-web-0 up to 2027-01-01T00:00:00Z are missing",
-        "did not have them any more",
+        "a: log lines of shop-web-0 up to 2027-01-01T00:00:00Z are missing",
+        "they were no longer in Docker's log",
     )]);
 }
 
@@ -160,7 +160,7 @@ async fn a_torn_line_in_the_docker_log_does_not_stop_collection() {
     rig.retire(&container).await;
     let seen = rig.all().await;
     assert_eq!(seen.lines, [vec!["before".into()], numbered(0..7), vec!["after".into()]].concat());
-    seen.assert_warns(&[("a: lines of shop-web-0", "did not have them any more")]);
+    seen.assert_warns(&[("a: log lines of shop-web-0", "they were no longer in Docker's log")]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -177,7 +177,7 @@ async fn on_a_full_disk_new_lines_come_from_docker_and_are_stored_later() {
     rig.print(&stays, ["kept"]);
     let seen = rig.all().await;
     assert_eq!(seen.lines, ["stored", "kept"]);
-    seen.assert_warns(&[("a: its disk is full", "are shown")]);
+    seen.assert_warns(&[("a: the node's disk is full", "are shown")]);
     followed.read_for(Duration::from_secs(10)).await;
     assert_eq!(followed.lines, seen.lines);
 
@@ -186,7 +186,7 @@ async fn on_a_full_disk_new_lines_come_from_docker_and_are_stored_later() {
     rig.remove(&stays);
     let seen = rig.all().await;
     assert_eq!(seen.lines, ["stored", "kept"]);
-    seen.assert_warns(&[("a: lines of shop-db-0", "no room for logs; free some")]);
+    seen.assert_warns(&[("a: log lines of shop-db-0", "for logs in the data directory; free up space")]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -197,7 +197,7 @@ async fn with_the_none_driver_nothing_is_stored_and_a_search_reports_why() {
     rig.change(&container, |log| log.container.has_log = false);
     rig.print(&container, ["private"]);
     rig.start("a");
-    rig.all().await.assert_warns(&[("a: the logs of shop-web-0 cannot be read", "`none`")]);
+    rig.all().await.assert_warns(&[("a: cannot read the logs of shop-web-0", "`none`")]);
     rig.retire(&container).await;
     assert_eq!(rig.dir("a").read_dir().unwrap().count(), 0);
 }
@@ -237,7 +237,7 @@ async fn corruption_inside_a_journal_loses_no_later_lines() {
     rig.start("a");
     let seen = rig.all().await;
     assert_eq!(seen.lines, ["line 0", "line 2"]);
-    seen.assert_warns(&[("a: lines of shop/web", "is damaged")]);
+    seen.assert_warns(&[("a: log lines of shop/web", "is corrupt")]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -269,7 +269,7 @@ async fn a_lagging_read_finishes_a_file_that_a_rotation_deleted() {
     settle().await;
     let seen = rig.all().await;
     assert!(seen.lines == numbered(0..1500), "{}", seen.lines.len());
-    seen.assert_warns(&[("a: lines of shop-web-0", "while the node was behind")]);
+    seen.assert_warns(&[("a: log lines of shop-web-0", "while the node was catching up")]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -306,7 +306,7 @@ async fn a_lagging_read_fetches_at_most_twice_the_missing_lines() {
 
 #[tokio::test(start_paused = true)]
 async fn new_lines_are_stored_after_a_clock_reset_without_the_last_stored_line() {
-    let set_back = [("a: lines of shop-web-0", "did not have the last stored line")];
+    let set_back = [("a: log lines of shop-web-0", "last stored line was no longer in Docker's log")];
     for (kept, meanwhile, warnings) in [(0, 0, &[][..]), (0, 3, &set_back), (1, 3, &set_back)] {
         let mut rig = Rig::new(&["a"]);
         let container = rig.run("a", "web-0", 1);
@@ -363,7 +363,7 @@ async fn a_failed_final_read_leaves_a_gap_even_after_a_successful_read() {
     rig.retire(&container).await;
     rig.hosts["a"].free_bytes.store(1 << 40, Ordering::Relaxed);
     tokio::time::sleep(Duration::from_secs(60)).await;
-    rig.all().await.assert_warns(&[("a: lines of shop-web-0", "no room for logs; free some")]);
+    rig.all().await.assert_warns(&[("a: log lines of shop-web-0", "for logs in the data directory; free up space")]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -382,7 +382,8 @@ async fn failed_requests_on_a_full_disk_leave_one_gap() {
     }
     rig.hosts["a"].free_bytes.store(1 << 40, Ordering::Relaxed);
     tokio::time::sleep(Duration::from_secs(60)).await;
-    let one_gap = [("a: lines of shop/web up to 2027-01-01T00:00:02Z", "no room for logs; free some")];
+    let one_gap =
+        [("a: log lines of shop/web up to 2027-01-01T00:00:02Z", "for logs in the data directory; free up space")];
     rig.all().await.assert_warns(&one_gap);
     rig.search(|_, search| search.until_ms = Some(NEW_YEAR_2027_MS + 500)).await.assert_warns(&one_gap);
 }
@@ -401,7 +402,10 @@ async fn a_journal_emptied_by_a_power_failure_duplicates_nothing_and_leaves_gaps
         rig.start("a");
         let seen = rig.all().await;
         assert!(seen.lines[0] == "quiet" && seen.lines[1..] == lines, "{}", seen.lines.len());
-        seen.assert_warns(&[("a: lines of shop-web-0", "power cut"), ("a: lines of shop-web-1", "power cut")]);
+        seen.assert_warns(&[
+            ("a: log lines of shop-web-0", "power failure"),
+            ("a: log lines of shop-web-1", "power failure"),
+        ]);
         rig.kill("a").await;
     }
 }
@@ -431,7 +435,7 @@ async fn an_emptied_journal_duplicates_nothing_after_a_torn_docker_log_line() {
     rig.retire(&container).await;
     let seen = rig.search(|request, _| request.replica_id = "shop-web-0".into()).await;
     assert!(seen.lines == [numbered(0..250), vec!["after".into()]].concat(), "{}", seen.lines.len());
-    seen.assert_warns(&[("a: lines of shop-web-0", "power cut")]);
+    seen.assert_warns(&[("a: log lines of shop-web-0", "power failure")]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -440,7 +444,7 @@ async fn reading_a_torn_log_without_the_last_stored_line_stops_at_container_exit
     rig.retire(&container).await;
     let seen = rig.search(|request, _| request.replica_id = "shop-web-0".into()).await;
     assert!(seen.lines == numbered(0..1500), "{}", seen.lines.len());
-    seen.assert_warns(&[("a: lines of shop-web-0", "power cut")]);
+    seen.assert_warns(&[("a: log lines of shop-web-0", "power failure")]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -478,7 +482,7 @@ async fn the_gap_after_a_clock_was_set_back_covers_the_lines_that_are_rotated_aw
     rig.start("a");
     settle().await;
     let seen = rig.search(|_, search| search.until_ms = Some(set_back_ms + 5)).await;
-    seen.assert_warns(&[("a: lines of shop-web-0", "did not have the last stored line")]);
+    seen.assert_warns(&[("a: log lines of shop-web-0", "last stored line was no longer in Docker's log")]);
 }
 
 #[tokio::test(start_paused = true)]

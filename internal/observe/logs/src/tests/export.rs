@@ -126,11 +126,11 @@ async fn each_new_line_of_this_node_arrives_once_also_across_a_restart() {
 async fn the_export_honors_retry_after_and_survives_a_wrong_password() {
     let (rig, server) = (Rig::new(&["a"]), Server::default());
     let busy = Reply { retry_after: Some(2 * MINUTE), ..reply(429) };
-    server.state().responses.extend([Ok(busy), Ok(reply(401)), Ok(reply(302)), Err("no answer".to_owned())]);
+    server.state().responses.extend([Ok(busy), Ok(reply(401)), Ok(reply(302)), Err("no response".to_owned())]);
     let _export = server.serve(&rig).await;
     rig.print(&rig.run("a", "web-0", 1), numbered(0..3));
     sleep(MINUTE).await;
-    assert_eq!(rig.logs("a").export_failure().unwrap().reason, "it answers 429 Too Many Requests");
+    assert_eq!(rig.logs("a").export_failure().unwrap().reason, "the server returned 429 Too Many Requests");
     sleep(5 * MINUTE).await;
     let delays = Vec::from_iter(server.state().requested_at.windows(2).map(|pair| (pair[1] - pair[0]).as_secs()));
     assert!(matches!(delays[..], [120, 60, 60, 4..=8]), "{delays:?}");
@@ -141,7 +141,7 @@ async fn the_export_honors_retry_after_and_survives_a_wrong_password() {
 async fn rejected_lines_block_no_others_and_are_reported_for_a_while() {
     let partial_success = Some(ExportLogsPartialSuccess { rejected_log_records: 1, error_message: "inner".into() });
     let partial = Reply { body: ExportLogsServiceResponse { partial_success }.encode_to_vec().into(), ..reply(200) };
-    for (rejection, reason) in [(reply(400), "not sent again"), (reply(413), "not sent again"), (partial, "some lines")]
+    for (rejection, reason) in [(reply(400), "not retried"), (reply(413), "not retried"), (partial, "some lines")]
     {
         let (rig, server) = (Rig::new(&["a"]), Server::default());
         server.state().responses.push_back(Ok(rejection));

@@ -35,7 +35,7 @@ async fn a_flood_evicts_only_its_own_lines_and_leaves_space_for_the_store() {
         assert!(seen.lines == flood[..2000] && seen.warnings.is_empty());
         let seen = rig.search(|request, _| request.service = "web".into()).await;
         assert!(flood.ends_with(&seen.lines) && seen.lines.len() > 10_000);
-        seen.assert_warns(&[("a: lines of shop/web up to", "reached log_quota or the disk was nearly full")]);
+        seen.assert_warns(&[("a: log lines of shop/web up to", "reached log_quota or the disk was nearly full")]);
     };
     assert_kept(&rig, QUOTA).await;
     rig.search(|request, _| request.tail = Some(5)).await.assert_warns(&[]);
@@ -100,9 +100,9 @@ async fn corruption_loses_only_its_block_and_is_reported() {
         std::fs::write(path, bytes).unwrap();
     }
     let damages: [(Damage, &str); 4] = [
-        (|path| flip(path, 20), "is damaged"),
-        (|path| flip(path, 20_000), "is damaged"),
-        (|path| std::fs::File::options().write(true).open(path).unwrap().set_len(5000).unwrap(), "is damaged"),
+        (|path| flip(path, 20), "is corrupt"),
+        (|path| flip(path, 20_000), "is corrupt"),
+        (|path| std::fs::File::options().write(true).open(path).unwrap().set_len(5000).unwrap(), "is corrupt"),
         (|path| std::fs::remove_file(path).unwrap(), "was deleted"),
     ];
     for (damage, reason) in damages {
@@ -114,7 +114,7 @@ async fn corruption_loses_only_its_block_and_is_reported() {
         damage(&files[0]);
         let seen = rig.all().await;
         assert!(lines.ends_with(&seen.lines) && (700..1000).contains(&seen.lines.len()), "{}", seen.lines.len());
-        seen.assert_warns(&[("a: lines of shop/web up to", reason)]);
+        seen.assert_warns(&[("a: log lines of shop/web up to", reason)]);
     }
 }
 

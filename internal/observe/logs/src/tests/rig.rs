@@ -89,7 +89,7 @@ enum Peer {
 struct Network(Mutex<BTreeMap<NodeId, Peer>>);
 
 fn unreachable() -> UserError {
-    UserError::new(ErrorCode::Unreachable, "no answer")
+    UserError::new(ErrorCode::Unreachable, "no response")
 }
 
 impl Network {

@@ -71,13 +71,13 @@ fn only_a_steadily_growing_disk_is_forecast_to_fill_up() {
         String::from_iter(scene.all().into_iter().map(|problem| problem.what))
     };
     let (flat, rising) = ([5.0; 12], std::array::from_fn(|point| point as f32));
-    assert_eq!(with(flat, rising, 19), "the disk of /data on a will be full within 10 h at its present pace");
+    assert_eq!(with(flat, rising, 19), "the disk that holds /data on a will be full within 10 h at the current rate");
     assert_eq!(with(flat, rising, 49), "");
     assert!(with(rising, [f32::NAN; 12], 49).contains("within 5 h"));
     let one_pull = std::array::from_fn(|point| if point < 5 { 1.0 } else { 40.0 + point as f32 / 100.0 });
     let come_and_go = std::array::from_fn(|point| (point % 3 * point) as f32);
     assert_eq!(with(one_pull, come_and_go, 3), "");
-    assert_eq!(with(flat, flat, 1), "the disk of /data on a (107.4GB) is nearly full");
+    assert_eq!(with(flat, flat, 1), "the disk that holds /data on a (107.4GB) is nearly full");
 }
 
 #[derive(Default)]
@@ -96,7 +96,7 @@ impl Sources for Others {
         let log_export = Some(v1::vitals::ExportFailure::default());
         let responses = node.hostname.as_str() == "b" && !self.is_partitioned.load(Relaxed);
         let response = responses.then(|| v1::Vitals { log_export, ..self.own_health() });
-        Box::pin(std::future::ready(response.ok_or_else(|| UserError::new(ErrorCode::Unreachable, "no answer"))))
+        Box::pin(std::future::ready(response.ok_or_else(|| UserError::new(ErrorCode::Unreachable, "no response"))))
     }
 
     fn no_quorum_for(&self) -> Option<Duration> {

@@ -35,8 +35,8 @@ fn dead_node_is_the_root_cause_of_its_symptoms_and_a_short_outage_is_expected() 
     assert_eq!(scene.summary(), "!node_down:c, !replicas_missing:shop/db < node_down:c");
     let [node, service, ..] = &scene.all()[..] else { panic!("too few") };
     assert_eq!([node.since_ms, service.since_ms], [Some(scene.facts.now_ms); 2]);
-    assert_eq!(service.what, "shop/db has 0 of 1 replica: c does not answer");
-    scene.set_detail("a", "mesh_peers", "no answer from b");
+    assert_eq!(service.what, "shop/db has 0 of 1 replica: c is not responding");
+    scene.set_detail("a", "mesh_peers", "no response from b");
     assert!(scene.summary().ends_with(", node_impaired:a"), "a dead node hides no broken tunnel between others");
 }
 
@@ -125,7 +125,7 @@ fn backups_that_fail_together_have_one_cause() {
     scene.write(|transaction| _ = transaction.put(settings));
     assert_eq!(scene.summary(), "");
     for subject in [BackupSubject::Store, BackupSubject::Drill] {
-        let failure = Some(BackupFailure { code: "unreachable".into(), message: "no answer".into() });
+        let failure = Some(BackupFailure { code: "unreachable".into(), message: "no response".into() });
         let result = BackupResult { failure, started_at_ms: scene.facts.now_ms, ..BackupResult::new(subject) };
         scene.write(|transaction| _ = transaction.put(result));
     }
@@ -171,7 +171,7 @@ fn a_running_replica_on_a_node_that_cannot_serve_is_missing() {
     use jaco_types::{ENGINE_DETAIL, EVICTED_DETAIL, MESH_ISOLATED_DETAIL};
     let summary = |details: &[&str]| {
         let scene = Scene::new();
-        details.iter().for_each(|detail| scene.set_detail("c", detail, "no answer"));
+        details.iter().for_each(|detail| scene.set_detail("c", detail, "no response"));
         scene.summary()
     };
     for details in [&[ENGINE_DETAIL][..], &[MESH_ISOLATED_DETAIL, EVICTED_DETAIL]] {
@@ -184,20 +184,20 @@ fn a_running_replica_on_a_node_that_cannot_serve_is_missing() {
 #[test]
 fn the_peers_of_an_isolated_node_are_not_impaired_for_missing_it() {
     let scene = Scene::new();
-    scene.set_detail("a", jaco_types::MESH_PEERS_DETAIL, "c does not answer");
+    scene.set_detail("a", jaco_types::MESH_PEERS_DETAIL, "c is not responding");
     assert_eq!(scene.summary(), "node_impaired:a");
-    scene.set_detail("c", jaco_types::MESH_ISOLATED_DETAIL, "no answer");
+    scene.set_detail("c", jaco_types::MESH_ISOLATED_DETAIL, "no response");
     assert!(!scene.summary().contains("node_impaired:a"), "{}", scene.summary());
 }
 
 #[test]
 fn a_disk_without_inodes_is_full() {
     let scene = Scene::new();
-    scene.set_detail("c", jaco_types::DISK_PRESSURE_DETAIL, "the disk of /data has almost no free inodes");
+    scene.set_detail("c", jaco_types::DISK_PRESSURE_DETAIL, "the disk containing /data has almost no free inodes");
     assert_eq!(scene.summary(), "!disk_full:c");
     assert!(scene.all()[0].what.contains("inodes"));
     scene.set_state("c", NodeState::Down);
-    assert_eq!(scene.all()[0].what, "c is down; before that, the disk of /data has almost no free inodes");
+    assert_eq!(scene.all()[0].what, "c is down; before that, the disk containing /data has almost no free inodes");
 }
 
 #[test]

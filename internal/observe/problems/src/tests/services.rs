@@ -62,7 +62,7 @@ fn replica_that_fails_every_minute_is_in_a_crash_loop_even_while_running() {
         scene.report("shop-web-0", Running, None);
         assert_eq!(scene.summary(), expected);
     }
-    assert_eq!(scene.all()[0].what, "shop/web fails again and again (1 of 2 replicas)");
+    assert_eq!(scene.all()[0].what, "shop/web is in a crash loop (1 of 2 replicas)");
     scene.change::<ReplicaObserved>("shop-web-0", |seen| seen.restart_count = 0);
     assert_eq!(scene.summary(), "", "a new container");
     scene.change::<ReplicaObserved>("shop-web-0", |seen| seen.restart_count = 3);
@@ -130,7 +130,7 @@ fn a_replica_without_a_node_is_a_problem_at_once_and_missing_data_is_its_cause()
     scene.write(|transaction| _ = transaction.delete::<ReplicaDesired>("shop-db-0"));
     set_reason(&scene, ErrorCode::CannotSatisfyHostPlacement, "db");
     assert_eq!(scene.summary(), "!replicas_missing:shop/db");
-    assert_eq!(scene.all()[0].advice, "`jaco explain shop/db` says why");
+    assert_eq!(scene.all()[0].advice, "`jaco explain shop/db` shows the reason");
     set_reason(&scene, ErrorCode::DataMissing, "db");
     assert_eq!(scene.summary(), "!data_waits:shop, !replicas_missing:shop/db < data_waits:shop");
 }
