@@ -18,7 +18,7 @@ echo "services: {web: {build: 'git://$address/source#live:web', deploy: {replica
 jaco node label host2 builder=true
 apply
 commit two
-says 'web keeps its image*--build' jaco apply
+says 'web keeps its current image*--build' jaco apply
 apply --build
 says two jaco run "$name" cat /text
 jaco delete "$name"

@@ -44,7 +44,7 @@ all_memory() {
     # shellcheck disable=SC2016 # The step expands it.
     local has_more='busybox awk "/^MemAvailable/ { exit \$2 < 300000 }" /proc/meminfo'
     local eater='busybox dd if=/dev/zero bs=64M count=1 | sleep 120'
-    unharmed free_memory stops 9 'build_failed*of memory left' "while $has_more; do $eater & usleep 100000; done; wait"
+    unharmed free_memory stops 9 'build_failed*of free memory' "while $has_more; do $eater & usleep 100000; done; wait"
 }
 
 # Sends a file to the registry, and prints its descriptor.

@@ -7,7 +7,7 @@ echo "services: {web: {image: $name, $service}}" >compose.yml
 sent() { jaco push "$name" -o json | jq -r '"\(.sent_layers) layers, \(.sent_bytes / 1e6 | floor) MB"'; }
 release() { echo "$1" >app/text; DOCKER_BUILDKIT=1 docker build --quiet --tag "$name" app; }
 
-refuses 'was not pushed' jaco push "$name"
+refuses 'cannot push' jaco push "$name"
 release "$name one"
 says 'MB' sent
 says '0 layers' sent
@@ -21,7 +21,7 @@ for host in host1 host2 host3; do says "$name two" jaco exec "$name-web-$host" s
 
 echo "services: {web: {build: app, $service}}" >compose.yml
 echo "$name three" >app/text
-says 'on this machine*Layers sent: ' apply --build=local
+says 'Building web locally*Layers sent: ' apply --build=local
 for host in host1 host2 host3; do says "$name three*$name two" jaco exec "$name-web-$host" cat /text /kept/text; done
 says 'No changes' jaco apply --dry-run
 lacks jaco.invalid/local docker images

@@ -40,10 +40,10 @@ async function relayAs(name, role, server) {
 async function aLinkLogsOneBrowserIn() {
   const link = await startRelay();
   page = await open(link);
-  await sees(page, "Nothing is deployed yet");
+  await sees(page, "No deployments yet");
   await judge(page, "empty");
   const second = await open(link);
-  await sees(second, "A link works once");
+  await sees(second, "Each link works only once");
   assert.equal((await second.goto("/")).status(), 401);
   await second.close();
 }
@@ -52,7 +52,7 @@ async function aDeployShowsWithoutAReload() {
   await settled();
   await jaco("apply", "store", "-e", "RELEASE=1", "-e", "THEME=dark", "--wait");
   setInterval(() => get("http://127.0.0.1/", { headers: { host: "store.test" } }, (answer) => answer.resume()), 500).unref();
-  await sees(page, /All is well.*5 of 5 replicas running/);
+  await sees(page, /The cluster is healthy.*5 of 5 replicas running/);
 }
 
 async function eachPageIsWholeAlsoWithoutScripts() {
@@ -156,18 +156,18 @@ async function aPhoneAndAScriptUseTheDomain() {
 
   const plain = await open("https://jaco.lan/", { ignoreHTTPSErrors: true, javaScriptEnabled: false });
   const type = async (usedLink) => {
-    await plain.getByLabel("Code").fill(usedLink.split("#")[1].toLowerCase());
+    await plain.getByLabel("Login code").fill(usedLink.split("#")[1].toLowerCase());
     await plain.keyboard.press("Enter");
   };
   await type(link);
-  await sees(plain, "wrong, used, or older than a minute");
+  await sees(plain, "invalid, already used, or more than a minute old");
   await type(await jaco("ui", "--link", "-q"));
   await plain.getByRole("button", { name: "Log out" }).click();
   await sees(plain, "Log in to JACO");
   assert.equal((await plain.goto("/")).status(), 401);
 
   await jaco("token", "revoke", "phone");
-  await sees(phone, "Your login has ended");
+  await sees(phone, "Your session has ended");
   assert.equal((await phone.reload()).status(), 401);
   await judge(phone, "login");
   await Promise.all([phone.close(), plain.close()]);
@@ -206,11 +206,11 @@ async function aViewerIsRefusedAndThenRevoked() {
   await sees(viewer, "onlooker");
   await viewer.goto("/actions/stop?target=store");
   await viewer.locator("button.primary").click();
-  await sees(viewer, "onlooker has the role viewer");
+  await sees(viewer, "onlooker has the viewer role");
   await judge(viewer, "refusal");
   await viewer.goto("/deployments/store");
   await jaco("token", "revoke", "onlooker");
-  await sees(viewer, "Your login has ended");
+  await sees(viewer, "Your session has ended");
   assert.equal((await viewer.reload()).status(), 401);
   await judge(viewer, "revoked");
   await viewer.close();
@@ -221,7 +221,7 @@ async function aNodeDiesWhileItsPageIsOpen() {
   await sees(onHost3, "Deployments");
   await page.goto("/");
   writeFileSync("kill", "");
-  await sees(page, /host3 is down.*What to do/s);
+  await sees(page, /host3 is down.*Suggested fix/s);
   await judge(page, "troubled");
   await sees(onHost3, "The connection is lost");
   await judge(onHost3, "lost");

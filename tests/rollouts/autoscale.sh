@@ -8,7 +8,7 @@ has_grown() { visit >/dev/null && says 'running running' replicas web state; }
 soon has_grown
 jaco exec "$name-web-0" rm /tmp/busy
 soon prints '' replicas web state
-says 'no requests*a request has arrived*cpu at' jaco audit --type autoscale
+says 'no requests*a request arrived*cpu at' jaco audit --type autoscale
 
 # A sleeping service answers with its old containers while a migration runs.
 web 'cpus: 0.1, environment: {VALUE: new}'

@@ -14,9 +14,9 @@ goes_back() {
 sed -i s/web:1/web:typo/ compose.yml
 goes_back 'web:typo'
 web "$good, command: [sh, -c, 'echo no config; exit 3']"
-goes_back 'no config*exit code 3'
+goes_back 'no config*exited with code 3'
 web "$good, command: [sh, -c, 'httpd -p 8080 -h /www; sleep 5; exit 4']"
-goes_back 'exit code 4'
+goes_back 'exited with code 4'
 web "$good, healthcheck: {test: 'echo not today; false', interval: 1s, retries: 2}"
 goes_back 'not today*health check'
 web "$good, ports: ['9099:8080']"

@@ -19,7 +19,7 @@ crash_during_a_stall() {
     kill -KILL "$process"
     sleep 7
     kill -CONT "$engine"
-    exits 9 'exit code 137*active again' jaco rollout status "$name" --wait
+    exits 9 'exited with code 137*active again' jaco rollout status "$name" --wait
     soon prints "$before" replicas web container_id
 }
 

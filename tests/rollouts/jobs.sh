@@ -10,7 +10,7 @@ prints VALUE=one inside web 'cat /data/log'
 before=$(replicas web container_id)
 release bad
 says 'runs job/migrate first*restarts replica/jobs-web-0' jaco apply --dry-run
-exits 9 'migrate | VALUE=bad*exit code 1*active again' apply
+exits 9 'migrate | VALUE=bad*exited with code 1*active again' apply
 prints "$before" replicas web container_id
 says 'FAILED*SUCCEEDED' jaco job list "$name/migrate"
 says VALUE=one jaco job logs "$name/migrate" --run 1
@@ -18,4 +18,4 @@ says VALUE=one jaco job logs "$name/migrate" --run 1
 exits 9 'begun*job_failed*deadline' jaco job run "$name/hang"
 soon says stopped jaco get replica "$name-hang-1" -o json
 jaco job run "$name/hang" --no-wait
-exits 7 'runs already' jaco job run "$name/hang"
+exits 7 'already running' jaco job run "$name/hang"

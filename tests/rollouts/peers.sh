@@ -27,4 +27,4 @@ jaco volume backup peers-web-2 copy.tar
 sed 's/replicas: 4/replicas: 0/' compose.yml >twin.yml
 echo 'name: twin' >>twin.yml
 mkdir -p twin && mv twin.yml twin/compose.yml && jaco apply twin
-refuses '100 replicas at most' jaco scale peers/web=101
+refuses 'at most 100 replicas' jaco scale peers/web=101

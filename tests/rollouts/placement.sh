@@ -4,7 +4,7 @@ web "deploy: {replicas: 2, $gpu}"
 # Its daemon has just restarted with that setting. The node counts as ready all along, also before the leader has stored the gpu.
 soon says "places replica/$name-web-0 on host3*finds no node" jaco apply --dry-run
 jaco apply
-soon says 'has no node*host1*resources: {gpu: 1}*host3*0 of 1 is free' jaco explain "$name-web-1"
+soon says 'is not scheduled on any node*host1*resources: {gpu: 1}*host3*0 of 1 is free' jaco explain "$name-web-1"
 jaco delete "$name" --wait
 
 jaco node cordon host1
@@ -15,8 +15,8 @@ says 'is on host2*host1: it is cordoned' jaco explain "$name/web"
 inside db 'touch /data/named-file /unnamed/unnamed-file'
 jaco node uncordon host1
 jaco node uncordon host3
-exits 7 "$name-web-0*$name-db-0 stays: its data is there" jaco node drain host2
-says 'moved there from host2 (node drained)' jaco explain "$name/web"
+exits 7 "$name-web-0*$name-db-0 stays: its data is on this node" jaco node drain host2
+says 'rescheduled from host2 (node drained)' jaco explain "$name/web"
 says "volume $name/data stays" jaco node drain host2 --force
 soon inside db '! test -e /data/named-file'
 says '/named-file' find /var/lib/docker/volumes

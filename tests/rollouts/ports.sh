@@ -5,7 +5,7 @@ web 'deploy: {update_config: {monitor: 1s}}'
 apply
 web "command: [sh, -c, 'until [ -e /go ]; do sleep 0.1; done; start'], deploy: {update_config: {monitor: 1s}}"
 jaco apply
-soon says 'port 8080 of its route accepts no connection' replicas web message
+soon says 'does not accept connections on route port 8080' replicas web message
 visit
 inside web 'touch /go'
 jaco rollout status "$name" --wait --timeout 40s

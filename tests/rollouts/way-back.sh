@@ -15,7 +15,7 @@ settings "$route"
 release 1 start
 apply
 release 2 'exit 3'
-exits 9 'exit code 3*Revision 1 is active again' apply
+exits 9 'exited with code 3*Revision 1 is active again' apply
 soon is_active
 visit
 release 1 start

@@ -77,9 +77,9 @@ def files(box):
     assert urllib.request.urlopen(box.download_url("work/a/data", use_signature_expiration=60)).read() == content
 
     refused(e2b.NotFoundException, "No such file", box.files.read, "missing")
-    refused(e2b.SandboxException, "writes only below", box.files.write, "../../../../etc/new", "out")
-    refused(e2b.InvalidArgumentException, "no regular file", box.files.read, "/dev/zero")
-    refused(e2b.NotEnoughSpaceException, "was not written", box.files.write, "/tmp/huge", bytes(70_000_000), gzip=True)
+    refused(e2b.SandboxException, "only /home/user and /tmp are writable", box.files.write, "../../../../etc/new", "out")
+    refused(e2b.InvalidArgumentException, "not a regular file", box.files.read, "/dev/zero")
+    refused(e2b.NotEnoughSpaceException, "cannot write", box.files.write, "/tmp/huge", bytes(70_000_000), gzip=True)
     assert not box.files.exists("/tmp/huge")
 
 
@@ -111,7 +111,7 @@ async def streamed_watch(sandbox_id):
 
 # Each goes to the node that has the fewest, so two of them are reached through the mesh.
 boxes = [Sandbox.create(envs={"GREETING": "hello"}, metadata={"number": f"no. {number}"}) for number in range(3)]
-refused(e2b.RateLimitException, "ann has 3 sandboxes", Sandbox.create)
+refused(e2b.RateLimitException, "ann already has 3 sandboxes", Sandbox.create)
 for step, box in zip([commands, files, ports], boxes):
     step(box)
 first, second, third = boxes
@@ -120,8 +120,8 @@ asyncio.run(streamed_watch(first.sandbox_id))
 pages = Sandbox.list(limit=2)
 assert [info.sandbox_id for _ in range(2) for info in pages.next_items()] == [box.sandbox_id for box in reversed(boxes)]
 assert [info.sandbox_id for info in Sandbox.list(SandboxQuery(metadata={"number": "no. 1"})).next_items()] == [second.sandbox_id]
-refused(e2b.SandboxException, "does not offer", first.pause)
-refused(e2b.SandboxException, "does not offer", first.create_snapshot)
+refused(e2b.SandboxException, "does not support", first.pause)
+refused(e2b.SandboxException, "does not support", first.create_snapshot)
 refused(e2b.SandboxException, "network.denyOut", Sandbox.create, network={"deny_out": ["203.0.113.9"]})
 refused(e2b.AuthenticationException, "", Sandbox.create, api_key="e2b_" + "0" * 64)
 

@@ -13,7 +13,7 @@ apply_the_templates() {
     jaco certificate authority --domains boxes.test >../root.crt
     apply
     for owner in ann ben; do jaco token issue --name $owner --role sandbox -q >../$owner.token; done
-    soon says 'X-API-Key is missing' visit --no-fail-with-body https://api.boxes.test/sandboxes
+    soon says 'X-API-Key header is missing' visit --no-fail-with-body https://api.boxes.test/sandboxes
 }
 
 with_sdk() { SSL_CERT_FILE=$PWD/../root.crt E2B_DOMAIN=boxes.test E2B_API_KEY=e2b_$(cat ../ann.token) no_proxy='*' "$@"; }
@@ -27,31 +27,31 @@ commands_and_copies() {
     exits 7 'to stderr' within "$id" 'echo to stderr >&2; exit 7'
     says 5000000 bash -c "head -c 5000000 /dev/zero | jaco sandbox exec -i $id wc -c"
     says '24 80' box exec -t "$id" stty size
-    exits 3 'no program missing' box exec "$id" missing
+    exits 3 'executable missing not found' box exec "$id" missing
     exits 3 'only one user' box exec -u root "$id" true
 
     mkdir -p sent/deep && head -c 3000000 /dev/urandom >sent/deep/file
     box cp sent "$id:"
     box cp "$id:sent" returned
     cmp sent/deep/file returned/deep/file
-    exits 1 'copy_failed*/etc/: Read-only*only below /home/user and /tmp' box cp greeting "$id:../../../../etc/new"
+    exits 1 'copy_failed*/etc/: Read-only*only /home/user and /tmp are writable' box cp greeting "$id:../../../../etc/new"
     exits 1 'copy_failed*No such file' box cp "$id:missing" .
 
-    exits 3 'at most 24h' box extend "$id" 25h
+    exits 3 'lifetime to 24h' box extend "$id" 25h
     says "$id runs on" box extend "$id" 2h
-    says "$id has ended" box stop "$id"
+    says "$id has stopped" box stop "$id"
     exits 1 'sandbox_unavailable*has stopped' within "$id" true
     box remove "$id"
     exits 4 sandbox_not_found within "$id" true
     exits 4 'boxes/base, boxes/site' box create basis
-    exits 3 'a template of sandboxes' jaco scale boxes/base 2
+    exits 3 'a sandbox template' jaco scale boxes/base 2
     lacks sandbox_ jaco audit
 }
 
 a_main_process_has_a_url_and_a_log() {
     local id token
     token=$(as ann sandbox create site --private -o json | jq -r .url_token) id=$(as ann sandbox list -q)
-    refuses 'needs its URL token' visit "https://3000-$id.boxes.test/"
+    refuses 'a URL token is required' visit "https://3000-$id.boxes.test/"
     soon says 'built for a sandbox' visit --location --cookie-jar /dev/null "https://3000-$id.boxes.test/?jaco_token=$token"
     refuses 'http-equiv="refresh"*Starting' visit -H 'Accept: text/html' "https://3001-$id.boxes.test/" -b "__Host-jaco_sandbox=$token"
     refuses 'access token' visit -H "X-Access-Token: $token" "https://49983-$id.boxes.test/files?path=site/index.html"
@@ -72,7 +72,7 @@ owners_are_apart() {
         exits 4 sandbox_not_found as ben sandbox $words
     done
     exits 5 'only for itself' as ben sandbox create base --owner ann
-    exits 5 'needs the role viewer' as ben status
+    exits 5 'requires the viewer role' as ben status
     box remove "$id"
 }
 
@@ -80,13 +80,13 @@ no_other_route_gets_the_keys() {
     mkdir -p ../thief
     echo 'services: {web: {image: "jaco.test/web:1", pull_policy: never}}' >../thief/compose.yaml
     echo '{deployment: thief, routes: [{domain: api.boxes.test, path: /v2, service: web, port: 80, tls: off}]}' >../thief/jaco.yaml
-    (cd ../thief && refuses 'route_conflict*a domain of their own' jaco apply)
+    (cd ../thief && refuses 'route_conflict*a dedicated domain' jaco apply)
 }
 
 twenty_at_once_give_three() {
     for attempt in $(seq 20); do through=$((attempt % 3 + 1)) as ben sandbox create base -q >"attempt-$attempt" 2>&1 & done
     wait
-    test "$(as ben sandbox list -q | wc -l) $(cat attempt-* | grep --count 'ben has 3 sandboxes')" = '3 17'
+    test "$(as ben sandbox list -q | wc -l) $(cat attempt-* | grep --count 'ben already has 3 sandboxes')" = '3 17'
     jaco token revoke ben
     soon prints_nothing box list -q
 }
@@ -148,9 +148,9 @@ every_node_isolates() {
 
 gvisor_or_nothing() {
     write_pinned host2 'runtime: runsc,'
-    (cd ../pinned && refuses 'rollout_aborted*host2: its engine has no runtime runsc' apply)
-    exits 1 'host2: its engine has no runtime runsc' box create open
-    soon says 'no sandbox of pinned/open can start' jaco status
+    (cd ../pinned && refuses 'rollout_aborted*host2: Docker on this node has no runtime runsc' apply)
+    exits 1 'host2: Docker on this node has no runtime runsc' box create open
+    soon says 'cannot start sandboxes from template pinned/open' jaco status
     sed -i 's/constraints: [^]]*],//' ../pinned/jaco.yaml
     (cd ../pinned && apply)
     local id
@@ -185,11 +185,11 @@ floods_stay_inside() {
 
 a_restart_keeps_it_and_a_dead_node_is_named() {
     soon says user within "$(cat ../on-host2)" whoami
-    soon exits 1 'sandbox_unavailable*on host3, which' within "$(cat ../on-host3)" true
+    soon exits 1 'sandbox_unavailable*on node host3, which' within "$(cat ../on-host3)" true
     soon says unreachable field "$(cat ../on-host3)" state
 }
 
-that_of_the_dead_node_has_stopped() { soon says 'container has ended' field "$(cat ../on-host3)" reason; }
+that_of_the_dead_node_has_stopped() { soon says 'container exited because' field "$(cat ../on-host3)" reason; }
 
 let_them_expire() {
     for host in 1 2 3; do box extend "$(cat ../on-host$host)" 8s; done

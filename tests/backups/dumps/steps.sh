@@ -11,7 +11,7 @@ back_up_to_a_directory() {
     sql --command "CREATE TABLE kept AS SELECT 'in postgres' AS text"
     inside redis 'redis-cli set kept "in redis"'
     inside sqlite "sqlite3 /data/app.db \"PRAGMA journal_mode = WAL; CREATE TABLE kept AS SELECT 'in sqlite'\"; chown 123:45 /data/app.db"
-    says 'host2 has both the repository and dumps/redis' jaco backup init $directory --node host2 --recovery-key-file ../recovery.key
+    says 'host2 stores both the repository and dumps/redis' jaco backup init $directory --node host2 --recovery-key-file ../recovery.key
     jaco backup set dumps --every 15m --leave-out dumps/pgdata
     jaco backup set dumps --off
     # The second backup begins with the copies of the first.
@@ -20,7 +20,7 @@ back_up_to_a_directory() {
     cached=$(staged_files)
     [[ $cached == *all.sql* ]]
     inside sqlite 'echo late >/data/late'
-    says 'Saved dumps: 3 volumes' jaco backup now dumps
+    says 'Backed up dumps: 3 volumes' jaco backup now dumps
     test "$(staged_files | head -1)" = "$(head -1 <<<"$cached")"
 
     sql --command 'DROP TABLE kept'
@@ -44,7 +44,7 @@ plain_restic_restores() {
 
 a_missing_or_full_directory_is_named() {
     mv $directory $directory.away
-    exits 9 'there is no repository at' jaco backup now dumps
+    exits 9 'no repository found at' jaco backup now dumps
     test ! -e $directory
     mv $directory.away $directory
 
@@ -71,7 +71,7 @@ a_lock_and_damage_are_named_and_repaired() {
     # Past the small files, which may come first in the pack.
     dd if=/dev/zero of="$pack" bs=1 count=20 seek=500000 conv=notrunc status=none
     refuses 'backup_incompatible*is damaged' jaco backup verify
-    refuses 'backup_incompatible*backup of dumps has failed*is damaged' jaco backup now dumps
+    refuses 'backup_incompatible*backup of dumps failed*is damaged' jaco backup now dumps
 
     # The repair of docs/guides/backup.md.
     refuses "$(basename "$pack" | cut -c 1-8)" plain check --read-data

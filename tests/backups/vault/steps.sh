@@ -30,7 +30,7 @@ back_up_under_writes() {
     sql vault 'CREATE TABLE entries (id serial PRIMARY KEY)'
     soon answers
     sed 's/secret-of/wrong-of/' "$tests/backups/s3.env" >wrong.env
-    exits 9 'refuses the login' jaco backup init "$repository" --recovery-key-file ../recovery.key --login-file wrong.env
+    exits 9 'rejected the credentials' jaco backup init "$repository" --recovery-key-file ../recovery.key --login-file wrong.env
     lacks Warning jaco backup init "$repository" "${login[@]}"
     soon says files-0:./note.txt jaco backup status
 
@@ -39,7 +39,7 @@ back_up_under_writes() {
     grep '^[0-9]*$' acknowledged | tail -2 | head -1 >saved
     local containers
     containers=$(replicas db container_id)
-    says 'Saved vault: 3 volumes' jaco backup now vault
+    says 'Backed up vault: 3 volumes' jaco backup now vault
     inside db 'touch /tmp/stop'
     wait
     lacks failed cat acknowledged
@@ -70,7 +70,7 @@ restore_beside() {
 restore_in_place() {
     local restore
     restore="jaco backup restore vault/data --at '$(cat before-the-drop)'"
-    exits 2 'vault/data*is lost*--yes' bash -c "$restore </dev/null"
+    exits 2 'vault/data*will be lost*--yes' bash -c "$restore </dev/null"
     exits 7 'nothing was changed' typed n "$restore"
     says 'Restore? *Restored vault/data on host2' typed y "$restore"
     has_every_row vault
@@ -85,9 +85,9 @@ back_up_again() {
 replace_the_dead_server() {
     soon says 'host2*DOWN' jaco node list
     exits 7 'on host2' jaco backup now vault
-    says 'the last backup of vault has failed' jaco status
+    says 'the last backup of vault failed' jaco status
     says 'jaco backup restore --node' jaco status
-    says 'host2 → host*is lost: up to*Restored vault/data' jaco backup restore --node host2 --yes
+    says 'host2 → host*will be lost: up to*Restored vault/data' jaco backup restore --node host2 --yes
     has_every_row vault
     has_its_files vault
 }
@@ -95,9 +95,9 @@ replace_the_dead_server() {
 the_old_copy_is_kept_and_not_used() {
     soon says 'vault/data*host2*diverged' jaco volume list
     lacks host2 node_of_db
-    says 'vault/data on host2 is diverged*jaco volume open vault/data' jaco status
+    says 'vault/data on host2 has diverged*jaco volume open vault/data' jaco status
     refuses 'diverged copy*jaco volume open' jaco volume move vault/data host2
-    says 'Copied vault/data of host2' jaco volume open vault/data --as lost
+    says 'Copied vault/data on host2' jaco volume open vault/data --as lost
     soon says "$(cat saved)" sql lost "SELECT max(id) FROM entries WHERE id <= $(cat saved)"
     lacks diverged jaco status
     jaco delete lost --wait
@@ -112,7 +112,7 @@ back_up_roamers() {
     done
     jaco exec roamers/cache sh -c 'echo cached >/cache/a'
     soon says 'agent-host1:*agent-host2:*agent-host3:*roamers/cache*state*state*state' jaco backup status
-    says 'Saved roamers: 7 volumes' jaco backup now roamers
+    says 'Backed up roamers: 7 volumes' jaco backup now roamers
 }
 
 restore_the_cluster() {
@@ -129,11 +129,11 @@ restore_its_volumes() {
     lacks vault-db docker ps --all
     lacks roamers docker ps --all
     # One host can take the global service's data of only one of the three.
-    refuses 'data_missing*--to NODE*other volumes of the plan are restored' jaco backup restore --missing --yes
+    refuses 'data_missing*--to NODE*other volumes in the plan were restored' jaco backup restore --missing --yes
     says 'Restored roamers/state on host4' jaco backup restore --node host2 --to host4 --yes
     soon says 'state of host2*unnamed of host2' jaco exec roamers-agent-host4 cat /state/a /anonymous/a
     soon says cached jaco exec roamers/cache cat /cache/a
-    lacks 'has failed' jaco backup status
+    lacks 'the last*failed' jaco backup status
     has_every_row vault
     has_its_files vault
     exits 7 paused jaco backup now

@@ -5,7 +5,7 @@ set -x
 deploy_five_times() {
     for release in 1 2 3 4 5; do apply -e "RELEASE=$release" --quiet; done
     says one-off-words jaco run diary/app python3 -c 'print("one-off-" + "words")'
-    says 'no stored line matches' jaco logs diary/app --grep one-off-words
+    says 'no stored log lines match' jaco logs diary/app --grep one-off-words
     says 'logging driver is*none' jaco logs diary/private
     for service in odd terminal; do
         test "$(jaco logs diary/$service --since 1h | tr -cd z | wc -c)" = 10000000
@@ -36,21 +36,21 @@ each_number_is_there_once() {
 }
 
 the_first_traceback_is_found() {
-    says "host3: it *copies on other nodes*KeyError: 'release 1'" jaco logs diary/app --revision 1 --grep KeyError
+    says "host3: the node is *copies on other nodes*KeyError: 'release 1'" jaco logs diary/app --revision 1 --grep KeyError
     lacks 'release 2' jaco logs diary/app --revision 1
     says 'last words of 4' jaco logs diary/app --grep 'LAST \w+ of [4-9]' --regex --ignore-case
     test "$(jaco logs diary/app --field release.name=3 -o json 2>/dev/null | jq .revision)" = 3
-    exits 6 'the logs on host3 are not purged' jaco logs purge diary/app <<<hunter2
+    exits 6 'the purge failed on host3' jaco logs purge diary/app <<<hunter2
 }
 
 the_secret_is_purged() {
     # The fifth release has printed it again after the boot.
     soon says 'hunter2*hunter2' jaco logs diary/app --revision 5
-    says 'from 6 lines' jaco logs purge diary/app <<<hunter2
+    says 'from 6 log lines' jaco logs purge diary/app <<<hunter2
     lacks hunter2 jaco logs diary/app --since 1h
     jaco delete diary --wait
     exits 4 'deployment_not_found*--source containers' jaco logs diary/app --since 1h
     says 'last words of 5' jaco logs diary/app --revision 5
     jaco logs purge diary --all
-    says 'no stored line matches' jaco logs diary --grep x
+    says 'no stored log lines match' jaco logs diary --grep x
 }

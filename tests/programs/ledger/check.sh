@@ -32,7 +32,7 @@ jaco volume backup ledger/data saved.tar.gz
 jaco stop ledger --wait
 soon docker volume rm jaco_ledger_data
 exits 9 'data_missing*jaco volume start-empty ledger/data' jaco start ledger --wait
-refuses 'ledger/data of host1: it is missing' jaco backup --dir sets
+refuses 'ledger/data on host1: the volume does not exist' jaco backup --dir sets
 head -c 1M saved.tar.gz >cut.tar.gz
 refuses copy_failed jaco volume restore ledger/data cut.tar.gz --node host1
 exits 9 data_missing jaco restart ledger --wait
@@ -50,7 +50,7 @@ is_on host2
 has_rows 1
 
 jaco volume remove ledger/data --node host1
-exits 7 'no replica waits for it' jaco volume start-empty ledger/data
+exits 7 'no replica is waiting for it' jaco volume start-empty ledger/data
 echo '{deployment: ledger, services: [{name: db, placement: hosts, hosts: [host1]}]}' >jaco.yaml
 exits 9 'ledger/data is on host2' apply
 jaco volume start-empty ledger/data

@@ -29,7 +29,7 @@ touch app.db
 exits 3 "${name}_data on host1*--copy-compose-data" apply
 exits 3 "docker compose -p $name stop" apply --copy-compose-data
 docker stop "$name-db-1" "$name-cache-1"
-exits 3 "containers run on $name-dumps on host1;" apply --copy-compose-data
+exits 3 "running containers are using $name-dumps on host1;" apply --copy-compose-data
 docker rm --force stranger
 says "Would copy ${name}_data on host1" jaco apply --copy-compose-data --dry-run
 apply --copy-compose-data
@@ -72,11 +72,11 @@ soon says second redis get key
 
 # The file follows a rename, and takes no archive of a volume. The anonymous volume stays behind until it is pruned.
 sed -i 's/^  notes:/  app:/; s/^  cache:/  redis:/; s|, "/srv/moving-in/logs:/logs"||' compose.yml
-says "no service will see what was written to $cache" apply
+says "no service will mount the data in $cache" apply
 service=app
 says 'in a file' lite 'SELECT * FROM notes'
 file=$name/app-0:./app.db
-refuses 'not of a single file' jaco volume restore "$file" first.tar.gz --discard
+refuses 'expected the archive of a single file' jaco volume restore "$file" first.tar.gz --discard
 target=host2
 [ "$(replicas app host)" != host2 ] || target=host1
 jaco volume move "$file" "$target"
@@ -95,7 +95,7 @@ jaco volume remove "$name/redis-0:/data"
 mkdir fresh
 echo '{services: {cache: {image: "redis:7", volumes: ["data:/data"], deploy: {replicas: 0}}}, volumes: {data: }}' >fresh/compose.yml
 (cd fresh && apply)
-refuses 'make it with --node' jaco volume restore fresh/data first.tar.gz
+refuses 'use --node to specify where to create it' jaco volume restore fresh/data first.tar.gz
 jaco volume restore fresh/data first.tar.gz --node host2
 jaco scale fresh/cache=1 --wait
 says host2 jaco status fresh/cache
@@ -110,9 +110,9 @@ echo '{services: {cache: {image: "redis:7", volumes: ["kept:/data"]}}, volumes: 
 docker volume create --label com.docker.compose.project=prod --label com.docker.compose.volume=kept prod_kept
 docker create --name prod-cache-1 --label com.docker.compose.project=prod --volume prod_kept:/data \
     --label com.docker.compose.project.working_dir=/run/moving-in/current redis:7
-exits 3 'this folder under another name. It has prod_kept on host1' jaco apply $site
+exits 3 'this directory under another project name. Found prod_kept on host1' jaco apply $site
 docker rm prod-cache-1
-says 'but prod_kept on host1 for the project prod' jaco apply $site --dry-run
+says 'but found prod_kept on host1 in project prod' jaco apply $site --dry-run
 says 'Would copy prod_kept on host1' jaco apply $site --dry-run --copy-compose-data -e COMPOSE_PROJECT_NAME=prod
 docker volume rm prod_kept
 

@@ -18,7 +18,7 @@ apply_the_original() {
 a_pull_request_gets_a_copy() {
     echo PASSWORD=throwaway >.env.preview
     echo changed >index.html
-    says 'no published ports*Preview notes--pr-42 will be deleted*http://pr-42.previews.test' preview
+    says 'published ports of service * are omitted*Preview notes--pr-42 will be deleted*http://pr-42.previews.test' preview
     soon says changed ask pr-42.previews.test /
     says main ask notes.test /
     refuses 404 ask pr-42.previews.test /.env
@@ -26,11 +26,11 @@ a_pull_request_gets_a_copy() {
     says 'rows 0' sql notes--pr-42 "SELECT 'rows ' || count(*) FROM notes"
     sql notes--pr-42 "INSERT INTO notes VALUES ('tried')"
     jaco exec notes--pr-42/db touch /scratch/file
-    says 'Previews:*notes--pr-42 is deleted at' ci status
-    exits 5 'limited to' ci delete notes
+    says 'Previews:*notes--pr-42 will be deleted at' ci status
+    exits 5 'is scoped to' ci delete notes
 }
 
-sleeps() { soon says 'pr-42 sleeps' ci status && soon prints_nothing replicas_of_preview; }
+sleeps() { soon says 'pr-42 is asleep' ci status && soon prints_nothing replicas_of_preview; }
 replicas_of_preview() { ci get replicas --deployment notes--pr-42 -q; }
 # It may have gone to sleep again.
 has_its_note() { ask pr-42.previews.test / && says tried sql notes--pr-42 'SELECT note FROM notes'; }
@@ -43,7 +43,7 @@ it_sleeps_and_wakes_with_its_data() {
     echo changed >index.html
     preview
     sleeps
-    refuses 'sleeps; ?jaco start' ci exec notes--pr-42/db true
+    refuses 'is asleep; run ?jaco start' ci exec notes--pr-42/db true
     ci job run notes--pr-42/migrate
     sleeps
     says changed curl --silent --show-error --max-time 60 --noproxy '*' --header 'Host: pr-42.previews.test' host2
@@ -54,7 +54,7 @@ it_sleeps_and_wakes_with_its_data() {
 }
 
 delete_and_begin_again() {
-    says 'volumes are deleted too' ci delete notes--pr-42 --wait
+    says 'volumes are also deleted' ci delete notes--pr-42 --wait
     soon lacks pr-42 jaco volume list
     through=3 soon preview
     says 'rows 0' sql notes--pr-42 "SELECT 'rows ' || count(*) FROM notes"

@@ -11,7 +11,7 @@ soon acknowledged
 before=$(states)
 last=$(acknowledged)
 jaco backup --dir sets --freeze
-exits 1 'within the freeze of 1ms*pre_backup' jaco volume backup steady/data late.tar --freeze --freeze-limit 1ms
+exits 1 'within the freeze limit of 1ms*pre_backup' jaco volume backup steady/data late.tar --freeze --freeze-limit 1ms
 test ! -e late.tar
 thawed_at=$(acknowledged)
 has_gone_on() { (($(acknowledged) > thawed_at)); }

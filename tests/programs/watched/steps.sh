@@ -22,10 +22,10 @@ add_targets() {
     local mail=(jaco alert add mail --from jaco@example.com --to 'Ops Ü <ops@example.com>')
     soon pushed
     soon mailed
-    exits 2 'no argument' jaco alert add ntfy "http://$server:2586/ops"
+    exits 2 'cannot be passed as an argument' jaco alert add ntfy "http://$server:2586/ops"
     "${mail[@]}" --name untrusted <<<"smtp://jaco:pass%2Fword@$server"
     "${mail[@]}" --name wrong --roots server.crt <<<"smtp://jaco:hunter2@$server"
-    exits 9 'untrusted (invalid peer certificate*wrong (it answers 535' jaco alert test
+    exits 9 'untrusted (invalid peer certificate*wrong (the server responded with 535' jaco alert test
     jaco alert remove untrusted
     jaco alert remove wrong
 
@@ -33,7 +33,7 @@ add_targets() {
     "${mail[@]}" --roots server.crt <<<"smtp://jaco:pass%2Fword@$server"
     jaco cluster rotate-key
     says 'mail*delivered*ntfy*delivered' jaco alert test
-    both_have 'Test of alerts'
+    both_have 'Test alert'
     lacks word jaco alert list -o json
 }
 
@@ -50,7 +50,7 @@ serve_a_request() {
 logs_wait_for_the_right_password() {
     install -D -m 644 server.crt /etc/jaco/log-ca.pem
     install -m 644 /dev/null /etc/jaco/log-headers
-    soon says 'logs of host1 do not reach their server: it answers 401' jaco status
+    soon says 'cannot export the logs of host1 to the log server: the server returned 401' jaco status
     echo "Authorization: Basic $(printf jaco:logs | base64)" >/etc/jaco/log-headers
 }
 
@@ -62,21 +62,21 @@ the_history_has_everything() {
         soon says "$curve" curves
     done
     says 'service watched/web*cpu*memory*deploys*^*route watched.test' jaco top watched --since 10m
-    says 'the history has 31 days' jaco top watched --since 90d
+    says 'usage history is retained for 31 days' jaco top watched --since 90d
     exits 4 deployment_not_found jaco top wached --since 10m
 }
 
 the_death_is_told_once() {
-    in_time both_have 'Test of alerts|host3 is down'
-    says 'host3 is down*so watched/newest has 0 of 1 replica*to do' curl -fsS "http://$server:2586/ops/json?poll=1"
-    says 'Problems:*host3 is down*so watched/newest' jaco status
+    in_time both_have 'Test alert|host3 is down'
+    says 'host3 is down*symptom: watched/newest has 0 of 1 replica*to do' curl -fsS "http://$server:2586/ops/json?poll=1"
+    says 'Problems:*host3 is down*symptom: watched/newest' jaco status
     says 'jaco_problem{kind="node_down",subject="host3"' curl -fsS http://127.0.0.1:7002/metrics
-    soon says 'host3 is down*told: mail,ntfy' jaco alert list
-    says 'what host3 has measured is missing' jaco top --since 10m
+    soon says 'host3 is down*notified: mail,ntfy' jaco alert list
+    says 'usage history from host3 is missing' jaco top --since 10m
 }
 
 the_end_is_told_once() {
-    in_time both_have 'Test of alerts|host3 is down|Resolved: host3 is down'
+    in_time both_have 'Test alert|host3 is down|Resolved: host3 is down'
     lacks Problems jaco status
     soon says '"hits":"1"' exported 'first-request service.name:web jaco.revision:2 host.name:host1 | stats count() hits'
 }

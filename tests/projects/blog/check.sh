@@ -1,7 +1,7 @@
-says './certs: it does not exist' jaco apply --dry-run
+says './certs does not exist' jaco apply --dry-run
 says 'Warning: ./certs' jaco validate
 mkdir certs; echo certs >.gitignore; echo key >certs/key; chown 70:71 certs/key; chmod 640 certs/key
-says 'seeded volume*`:ro` frees' apply
+says 'seeded volume*add `:ro`' apply
 says '70:71 640' inside proxy 'stat -c "%u:%g %a" /certs/key'
 says completed replicas migrate state
 says 'No changes' jaco apply --dry-run
@@ -9,8 +9,8 @@ says 'No changes' jaco apply --dry-run
 inside app 'test -e /tmp/started && echo mine >/themes/dark.css && echo mine >/etc/settings.json'
 echo new | tee themes/dark.css themes/light.css settings.json
 says 'Warning: ./themes: containers write' jaco apply --dry-run
-exits 3 'sent last ?dark.css, light.css?;*--merge-files ./themes*--keep-files ./themes' apply
-says 'keeps what it has changed: ./settings.json, ./themes/dark.css' apply --merge-files themes
+exits 3 'since the last upload ?dark.css, light.css?;*--merge-files ./themes*--keep-files ./themes' apply
+says 'keeps the files that it modified: ./settings.json, ./themes/dark.css' apply --merge-files themes
 says 'mine?new?mine' inside app 'cat /themes/dark.css /themes/light.css /etc/settings.json /uploads/stopped'
 applies nginx.conf proxy /etc/nginx/nginx.conf app /uploads/photo
 test "$(inside app 'cat /uploads/log')" = migrated
@@ -25,4 +25,4 @@ soon says 'hello from jaco' curl -sS --noproxy '*' 127.0.0.1:18080
 kill $!
 
 sed -i 's|:/themes|&:ro|' compose.yml
-says 'no service will see what was written to ./themes' jaco apply --dry-run
+says 'no service will mount the data in ./themes' jaco apply --dry-run

@@ -5,11 +5,11 @@ refuses 'docker compose stop' apply --copy-data data
 docker rm --force local
 apply --copy-data data
 says 'old?999 700' inside db 'cat /data/table; stat -c "%u %a" /data'
-refuses 'in use already' apply --copy-data data
+refuses 'already in use' apply --copy-data data
 applies init.sql db /init.sql db /data/table
 
-mkfifo pipe; refuses 'no regular file' jaco volume backup database/data pipe
-says 'services stopped' jaco volume backup database/data saved.tar.gz
+mkfifo pipe; refuses 'not a regular file' jaco volume backup database/data pipe
+says 'services are stopped' jaco volume backup database/data saved.tar.gz
 says precious tar -xOf saved.tar.gz table
 soon inside db 'echo later >/data/later'
 refuses 'nothing was changed' jaco volume restore database/data init.sql
@@ -18,7 +18,7 @@ refuses copy_failed jaco volume restore database/data cut.tar.gz
 soon says later inside db 'test "$(ls -A /data | wc -l)" = 4 && cat /data/later'
 jaco volume restore database/data saved.tar.gz
 soon says precious inside db 'test ! -e /data/later && cat /data/table'
-refuses 'mounts jaco_database_wal' jaco volume remove database/wal
+refuses 'jaco_database_wal is mounted by' jaco volume remove database/wal
 
 # Every host gets the data once, so it crosses from the oldest engine to the newest and back.
 first=$(replicas db host)
@@ -40,7 +40,7 @@ test "$(replicas db restart_count)" = 0
 # A deleted deployment leaves its data, and no revision that says what it is. A checkout's own files must not be merged into it.
 jaco delete database --wait
 rm -r data .gitignore; mkdir data; echo mine | tee data/table data/large
-exits 3 'data_choice_needed*sent last ?large, table?;' apply
+exits 3 'data_choice_needed*since the last upload ?large, table?;' apply
 apply --keep-files data
 says "precious*3145728" inside db 'cat /data/table; wc -c </data/large'
 says 'No changes' jaco apply --dry-run

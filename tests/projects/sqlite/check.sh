@@ -1,4 +1,4 @@
-refuses './app.db: it does not exist' apply
+refuses './app.db: no such file or directory' apply
 touch app.db
 apply
 applies app.toml app /app.toml app /app.db

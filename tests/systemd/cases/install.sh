@@ -47,7 +47,7 @@ bare_programs_run_a_project_and_doctor_names_what_they_lack() {
     local daemon
     new_host 4 "$(oldest_debian)"
     on 4 sh -ec 'mkdir -p /root/.cargo/bin; cp /shared/built/jaco /shared/built/jacod /root/.cargo/bin'
-    says 'service*WARNING*lacks*jaco.service*the user jaco*make install' on 4 /root/.cargo/bin/jaco doctor
+    says 'service*WARNING*lacks*jaco.service*the jaco user*make install' on 4 /root/.cargo/bin/jaco doctor
     on 4 /root/.cargo/bin/jacod >"$work/bare.log" 2>&1 &
     daemon=$!
     soon on 4 /root/.cargo/bin/jaco cluster status >/dev/null
@@ -77,7 +77,7 @@ make_install_leaves_a_service_that_is_ready_for_init() {
     new_host 5 trixie
     copy_what_make_installs 5
     says 'Next: jaco doctor' on 5 sh -s /usr/local/lib <packaging/activate
-    says 'the units and the user jaco are there' on 5 jaco doctor
+    says 'the systemd units and the jaco user exist' on 5 jaco doctor
     on 5 jaco cluster init >/dev/null 2>&1
     on 5 jaco apply /shared/shop --wait -q >/dev/null
     on 5 systemctl disable --quiet jaco.service
@@ -110,7 +110,7 @@ three_bare_hosts_become_a_cluster() {
         # A command starts the daemon, which must leave the ports of the ingress free.
         says uninitialized on $host jaco cluster status
         prints '' on $host ss -Hltn '( sport = 80 or sport = 443 )'
-        says 'jacod is there*the units and the user jaco are there' on $host jaco doctor
+        says 'jacod is installed*the systemd units and the jaco user exist' on $host jaco doctor
         give_key $host
     done
     form_cluster

@@ -6,29 +6,29 @@ count_backups() { on 1 find "$backups" -name index.json | wc -l; }
 backups_come_by_themselves_and_are_verified() {
     local set
     on 1 jaco exec shop/db /bin/sh -c 'echo precious >/data/file'
-    exits 3 'never comes' on 1 jaco backup schedule --dir "$backups" --at 2001-01-01
-    exits 3 'cannot read --at' on 1 jaco backup schedule --dir "$backups" --at often
-    exits 3 'in its own way' on 1 jaco backup schedule --dir '/a%h'
+    exits 3 'would never trigger' on 1 jaco backup schedule --dir "$backups" --at 2001-01-01
+    exits 3 'cannot parse --at' on 1 jaco backup schedule --dir "$backups" --at often
+    exits 3 'special meaning to systemd' on 1 jaco backup schedule --dir '/a%h'
     on 1 install -d -o nobody /var/tmp/theirs
-    exits 5 'another user owns' on 1 jaco backup schedule --dir /var/tmp/theirs/backups
+    exits 5 'owned or writable by another user' on 1 jaco backup schedule --dir /var/tmp/theirs/backups
     says pre_backup on 1 jaco backup schedule --dir "$backups" --keep 2 --at '*:*:0/2'
     soon prints 1 count_backups
     says 'replaces*--keep 2*Next:*Newest:*jaco-2' on 1 jaco backup schedule --dir "$backups" --keep 2 --at yearly
     for _ in 1 2; do soon unit_is 1 jaco-backup ActiveState inactive && on 1 sh -ec 'sleep 1; systemctl start jaco-backup'; done
     prints 2 count_backups
 
-    says 'shop, revision 1*shop/data*files 1*is intact' on 1 jaco backup verify "$backups"
+    says 'shop, revision 1*shop/data*files: 1*is intact' on 1 jaco backup verify "$backups"
     says 'restored with this recovery key' on 1 jaco backup verify "$backups" --recovery-key-file /shared/recovery.key
     refuses validation_failed on 1 jaco backup verify "$backups" --recovery-key-file /etc/hostname
     prints '' on 1 find /tmp -name 'jaco-verify-*'
 
     set=$(on 1 jaco backup verify "$backups" -q)
     soon on 1 jaco exec shop/db /bin/sh -c 'echo lost >/data/file'
-    refuses 'the backup of a cluster' on 1 jaco volume restore shop/data "$set/cluster.tar.gz"
+    refuses 'this is a cluster backup' on 1 jaco volume restore shop/data "$set/cluster.tar.gz"
     on 1 sh -ec "jaco volume restore -q shop/data '$set'/*@*.tar.gz" >/dev/null
     soon says precious on 1 jaco exec shop/db /bin/cat /data/file
     on 1 sh -ec "truncate -s -1 '$set'/*@*.tar.gz"
-    refuses 'is damaged' on 1 jaco backup verify "$set"
+    refuses 'is corrupt' on 1 jaco backup verify "$set"
     on 1 truncate -s -1 "$set/cluster.tar.gz"
     refuses backup_incompatible on 1 jaco backup verify "$set/cluster.tar.gz"
 
@@ -40,7 +40,7 @@ backups_come_by_themselves_and_are_verified() {
     says FAILED on 1 jaco backup schedule
     prints '' on 1 ls -A /mnt/disk
     on 1 systemctl reset-failed jaco-backup
-    says 'makes no backups' on 1 jaco backup schedule --off
+    says 'has no backup schedule' on 1 jaco backup schedule --off
     soon all_ready 1
 }
 
@@ -62,10 +62,10 @@ one_command_restores_the_cluster_on_a_fresh_host() {
     make_repository
     on 6 install /shared/restic /shared/sftp-server /usr/local/bin
     soon on 1 jaco exec shop/db /bin/sh -c 'echo saved >/data/file'
-    says 'Saved shop' on 2 jaco backup now
+    says 'Backed up shop' on 2 jaco backup now
     on 1 tar -C /var/lib -c backups | on 6 tar -C /var/lib -x
 
-    exits 7 'belongs to the cluster' on 1 "${restore[@]}"
+    exits 7 'belongs to cluster' on 1 "${restore[@]}"
     says 'Restored shop/data on node6' on 6 "${restore[@]}"
     soon says saved on 6 jaco exec shop/db /bin/cat /data/file
     says 'backups are paused' on 6 jaco status

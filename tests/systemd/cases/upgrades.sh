@@ -13,7 +13,7 @@ a_refused_upgrade_touches_nothing() {
     exits 6 404 on 3 jaco self-upgrade --url $releases/missing
     exits 3 https:// on 3 jaco self-upgrade --url "http://$net.254/next"
     exits 7 'belong to a package' on 1 jaco self-upgrade --url $releases/next
-    says "has $VERSION already" on 3 jaco self-upgrade --url $releases/this
+    says "already at version $VERSION" on 3 jaco self-upgrade --url $releases/this
     # A disk with room for the installed programs, and not for the new ones.
     says 'No space left*nothing was changed*jaco?jacod' on 3 unshare --mount sh -ec "mkdir -p /full; mount -t tmpfs -o size=1m full /full
         touch /full/jaco /full/jacod; mount --bind /usr/local/bin/jacod /full/jacod
@@ -23,7 +23,7 @@ a_refused_upgrade_touches_nothing() {
 
 bad_releases() {
     local begun=$SECONDS first
-    exits 9 "upgrade_failed*$VERSION runs again" on 2 jaco cluster upgrade --url $releases/broken
+    exits 9 "upgrade_failed*Rolled back to $VERSION" on 2 jaco cluster upgrade --url $releases/broken
     echo "  a release that does not start was gone again after $((SECONDS - begun)) s"
     ((SECONDS - begun <= 60))
     # The terminal goes away in the middle, and another node wants its turn.
@@ -33,13 +33,13 @@ bad_releases() {
     on 3 sh -c 'kill -HUP $(cat /run/upgrade.pid); kill -INT $(cat /run/upgrade.pid)'
     exits 7 'node3 is being upgraded' on 1 jaco cluster upgrade --url $releases/next
     wait $first || true
-    says "$VERSION runs again" cat "$work/first"
+    says "Rolled back to $VERSION" cat "$work/first"
 }
 
 a_release_that_does_not_work_goes_back() {
     KILLED=$net.3 under_load bad_releases
     soon prints "$VERSION $VERSION $VERSION" versions
-    says 'does not work*node3*does not work' on 1 jaco audit --type upgrade_failed
+    says 'failed the post-upgrade health check*node3*failed the post-upgrade health check' on 1 jaco audit --type upgrade_failed
     soon all_ready 1
 }
 
@@ -52,7 +52,7 @@ a_retry_keeps_the_way_back() {
     on 3 sh -ec 'cd /usr/local/bin; cp jacod jacod.good; mv jacod.good jacod.prev
         tar -xOf /shared/broken/*.tar.gz --wildcards "*/bin/jacod" >jacod.broken; chmod 755 jacod.broken
         mv jacod.broken jacod; ! systemctl restart jaco 2>/dev/null'
-    exits 9 "$VERSION runs again" on 3 jaco self-upgrade --url $releases/broken
+    exits 9 "Rolled back to $VERSION" on 3 jaco self-upgrade --url $releases/broken
     soon says 'node3*READY' on 1 sh -c 'jaco node list | grep node3'
     soon prints 'shop active' on 3 jaco status shop -q
     for host in 1 2; do on 1 jaco node uncordon node$host >/dev/null; done
@@ -62,7 +62,7 @@ a_retry_keeps_the_way_back() {
 
 a_release_that_hangs_goes_back() {
     release hanging "$next" "$FEATURE_LEVEL" tar 'exec sleep 600'
-    exits 9 "after 60 s*$VERSION runs again" on 3 jaco self-upgrade --url $releases/hanging
+    exits 9 "after 60 s*Rolled back to $VERSION" on 3 jaco self-upgrade --url $releases/hanging
     soon serves_again 3
 }
 
@@ -70,7 +70,7 @@ a_release_that_hangs_goes_back() {
 the_last_node_can_still_go_back() {
     local host
     for host in 1 2; do on $host sh -c 'dpkg --install /shared/next/*.deb' >/dev/null 2>&1; done
-    exits 9 "$VERSION runs again" on 3 jaco self-upgrade --url $releases/short-lived
+    exits 9 "Rolled back to $VERSION" on 3 jaco self-upgrade --url $releases/short-lived
     soon prints "$next $next $VERSION" versions
     prints "$FEATURE_LEVEL" level
     # The others return too, so that the next case has three nodes to upgrade.
@@ -89,9 +89,8 @@ three_nodes_are_upgraded_under_load() {
 }
 
 a_downgrade_below_the_feature_level_is_refused() {
-    local reason="cannot read this cluster's state of level"
-    exits 7 "$reason" on 3 jaco self-upgrade --url $releases/this --allow-downgrade
-    refuses "$reason" on 1 sh -c 'dpkg --install /shared/this/*.deb'
+    exits 7 "cannot read this cluster's state, which is at level" on 3 jaco self-upgrade --url $releases/this --allow-downgrade
+    refuses "cannot read this cluster's state of level" on 1 sh -c 'dpkg --install /shared/this/*.deb'
     refuses 'is older than' install_on 3 this
     prints "$next" on 1 jacod --version
 }
@@ -108,14 +107,14 @@ packages_that_upgrade_at_once_take_turns() {
     local later=${next%.*}.$((${next##*.} + 1))
     release later "$later" $((FEATURE_LEVEL + 1)) 'tar deb'
     under_load two_at_once
-    says 'Waiting for the upgrade of another node' cat "$work"/{first,second}
+    says 'Waiting for another node to finish upgrading' cat "$work"/{first,second}
     prints "$later $later $next" versions
     installed=later
 }
 
 there_and_back() {
     local host
-    exits 9 "$last runs again" on 3 /shared/built/jaco self-upgrade --prefix /usr/local/bin --url $releases/this-short-lived
+    exits 9 "Rolled back to $last" on 3 /shared/built/jaco self-upgrade --prefix /usr/local/bin --url $releases/this-short-lived
     for host in 3 2 1; do
         soon all_ready 1
         says "from $last to $VERSION" on $host /shared/built/jaco self-upgrade --prefix /usr/local/bin --url $releases/this
