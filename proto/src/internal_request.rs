@@ -12,16 +12,16 @@ pub trait InternalRequest: prost::Message + Default + 'static {
 }
 
 macro_rules! internal_requests {
-    ($($call:ident($request:ident) -> $answer:ident;)*) => {
-        $(impl Question for v1::$request {
-            type Answer = v1::$answer;
+    ($($call:ident($request:ident) -> $response:ident;)*) => {
+        $(impl InternalRequest for v1::$request {
+            type Response = v1::$response;
             const PATH: &'static str = concat!("/jaco.v1.Internal/", stringify!($call));
         })*
 
         #[test]
-        fn every_question_is_a_call_of_the_protocol() {
+        fn every_request_is_an_rpc_of_the_protocol() {
             let protocol = include_str!("../jaco/v1/internal.proto").replace("stream ", "");
-            $(let call = concat!("rpc ", stringify!($call), "(", stringify!($request), ") returns (", stringify!($answer), ")");
+            $(let call = concat!("rpc ", stringify!($call), "(", stringify!($request), ") returns (", stringify!($response), ")");
             assert!(protocol.contains(call), "{call}");)*
         }
     };

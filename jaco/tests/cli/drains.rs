@@ -57,10 +57,7 @@ fn drain_warns_when_it_cannot_list_the_volumes() {
         for flags in [&["--force"][..], &[]] {
             let end = drain(lists.clone(), flags);
             assert!(end.code == 0 && end.stdout.starts_with("Drained node n2\n"), "{lists:?}: {end:?}");
-            assert!(
-                end.stderr.contains("Warning: cannot list the volumes on n2: no list"),
-                "{lists:?}: {end:?}"
-            );
+            assert!(end.stderr.contains("Warning: cannot list the volumes on n2: no list"), "{lists:?}: {end:?}");
         }
     }
 }

@@ -13,7 +13,7 @@ macro_rules! calls {
             $(
                 $(#[$doc])*
                 pub async fn $name(&self, request: $request, deadline: Deadline) -> Result<$response, UserError> {
-                    self.unary(&rpc::$service::$method, Repeat::$repeat, &request, deadline).await
+                    self.unary(&rpc::$service::$method, RetryMode::$repeat, &request, deadline).await
                 }
             )*
         }
@@ -147,7 +147,7 @@ macro_rules! changes {
                     if request.request_id.is_none() {
                         request.request_id = Some(self.new_request_id(deadline).await?);
                     }
-                    self.unary(&rpc::$service::$method, Repeat::Deduplicated, &request, deadline).await
+                    self.unary(&rpc::$service::$method, RetryMode::Deduplicated, &request, deadline).await
                 }
             )*
         }

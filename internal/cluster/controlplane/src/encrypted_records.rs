@@ -22,12 +22,12 @@ const MAX_STEP_BYTES: usize = 512 * 1024;
 
 /// Returns the epoch of the oldest data key that still encrypts a stored value.
 pub(crate) fn oldest_in_use(view: &View) -> Option<u64> {
-    entities(view).flat_map(|(_, entity)| entity.sealed_values()).map(|value| value.epoch).min()
+    entities(view).flat_map(|(_, entity)| entity.encrypted_values()).map(|value| value.epoch).min()
 }
 
 /// Returns the next transaction that re-encrypts values with the newest data key, or `None` if none use an older key.
 pub(crate) fn reencrypt(view: &View, encryption: &Encryption, newest: u64) -> Result<Option<Transaction>, UserError> {
-    let is_stale = |entity: &Entity| entity.sealed_values().iter().any(|value| value.epoch < newest);
+    let is_stale = |entity: &Entity| entity.encrypted_values().iter().any(|value| value.epoch < newest);
     let mut stale = entities(view).filter(|(_, entity)| is_stale(entity)).peekable();
     if stale.peek().is_none() {
         return Ok(None);
@@ -36,7 +36,7 @@ pub(crate) fn reencrypt(view: &View, encryption: &Encryption, newest: u64) -> Re
     step(view, stale, |record, entity| {
         let mut entity = entity.clone();
         let context = EncryptionContext { kind: entity.kind().as_str(), key: &record.key };
-        for value in entity.sealed_values_mut() {
+        for value in entity.encrypted_values_mut() {
             let plaintext = keyring
                 .decrypt(context, &Ciphertext::from_record(value).map_err(decrypt_error)?)
                 .map_err(decrypt_error)?;

@@ -33,7 +33,7 @@ mod tests {
 
     use jaco_state::Leadership;
     use jaco_task::{LoopSpec, Supervisor, TaskContext};
-    use jaco_testkit::{Fate, MemoryCluster};
+    use jaco_testkit::{Delivery, MemoryCluster};
     use jaco_types::NodeId;
     use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
     use tokio::time::{sleep, timeout};
@@ -69,7 +69,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_new_leader_runs_its_loops_without_a_record_change() {
         let (cluster, _supervisor, mut passes) = loops_of_leaders().await;
-        cluster.store(NodeId(1)).unwrap().hand_over().await;
+        cluster.store(NodeId(1)).unwrap().step_down().await;
         let (leader, _term) = timeout(Duration::from_millis(100), passes.recv()).await.unwrap().unwrap();
         assert_ne!(leader, NodeId(1));
     }
@@ -85,7 +85,9 @@ mod tests {
         cluster.until("its lease ends", |_| leader.leadership() != Leadership::Leader { term }).await.unwrap();
         // The followers can respond to the leader again, but cannot elect one of themselves.
         cluster.network.heal();
-        cluster.network.judge(|from, _to, _request| if from == NodeId(1) { Fate::Delivered } else { Fate::Lost });
+        cluster
+            .network
+            .judge(|from, _to, _request| if from == NodeId(1) { Delivery::Delivered } else { Delivery::Lost });
         assert_eq!(timeout(Duration::from_secs(5), passes.recv()).await, Ok(Some((NodeId(1), term))));
     }
 }

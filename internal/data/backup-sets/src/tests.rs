@@ -97,6 +97,9 @@ fn path_resolves_to_a_file_a_set_or_the_newest_set_not_in_the_future() {
 fn error_names_the_directory_that_has_no_backup() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path();
-    let text = format!("no backup found in {}: it contains neither cluster.tar.gz nor a jaco-<time> directory", path.display());
+    let text = format!(
+        "no backup found in {}: it contains neither cluster.tar.gz nor a jaco-<time> directory",
+        path.display()
+    );
     assert_eq!(LocatedBackup::at(path).err(), Some(UserError::new(ErrorCode::ValidationFailed, text)));
 }

@@ -40,7 +40,7 @@ pub(crate) enum BuildError {
         "the build would leave less than {} free on the disk that contains {}; free up space there, or add the \
          label `builder` to another node",
         size_text(*.reserve_bytes),
-        .folder.display()
+        .dir.display()
     )]
     OutOfDisk { reserve_bytes: u64, dir: PathBuf },
     /// `docker build` failed. `reason` is the line with the cause, and `output` contains the last lines of output.

@@ -78,7 +78,7 @@ impl From<ImageError> for UserError {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ReplicationError {
     /// No quorum has the image. `rejections` contains the error from each voter that lacks it.
-    #[error("image {digest:.19} must be replicated to {needed} of the voters before it can be used{}", format_rejections(.refusals))]
+    #[error("image {digest:.19} must be replicated to {needed} of the voters before it can be used{}", format_rejections(.rejections))]
     TooFewCopies { digest: String, needed: usize, rejections: Vec<(Hostname, UserError)> },
     /// A cleanup would delete the blobs received so far, because nothing references them yet.
     #[error("this node is receiving an image; try again after the apply finishes")]

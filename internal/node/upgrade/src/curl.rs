@@ -54,7 +54,10 @@ mod tests {
     #[tokio::test]
     async fn a_file_over_the_size_limit_is_rejected() {
         assert_eq!(output_of("printf 1234").await, Ok(b"1234".to_vec()));
-        assert_eq!(output_of("printf 12345").await, Err(format!("the file is larger than {}", jaco_types::size_text(4))));
+        assert_eq!(
+            output_of("printf 12345").await,
+            Err(format!("the file is larger than {}", jaco_types::size_text(4)))
+        );
     }
 
     #[tokio::test]

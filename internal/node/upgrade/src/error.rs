@@ -24,7 +24,7 @@ pub(crate) enum UpgradeError {
     #[error(
         "version {version} failed the post-upgrade health check: {reason}. {}; run `journalctl -u jaco` on that \
          node for details",
-        describe_rollback(.way_back)
+        describe_rollback(.rollback)
     )]
     HealthCheck { version: String, reason: Box<HealthCheckError>, rollback: Box<Result<String, RollbackError>> },
     /// The URL is invalid, or the daemon rejected a call.
@@ -61,7 +61,7 @@ pub(crate) enum InstallationError {
     #[error("version {version} cannot run on this node or rejects its configuration: {cause}; nothing was changed")]
     Incompatible { version: String, cause: io::Error },
     /// A rename failed, possibly after others succeeded.
-    #[error("{cause}; {}", describe_file_rollback(.way_back))]
+    #[error("{cause}; {}", describe_file_rollback(.rollback))]
     Replacement { cause: io::Error, rollback: io::Result<()> },
     #[error("{program} could not install {package}: {cause}; jacod was not restarted")]
     PackageManager { program: &'static str, package: String, cause: io::Error },
@@ -149,7 +149,7 @@ pub(crate) enum HealthCheckError {
     Exited(Exited),
     #[error("{unit} is running a different jacod, version {version}")]
     OtherDaemon { unit: &'static str, version: String },
-    #[error("timed out after {} s: {last_failure}", .limit.as_secs())]
+    #[error("timed out after {} s: {last_failure}", .timeout.as_secs())]
     TimedOut { timeout: Duration, last_failure: Unhealthy },
 }
 

@@ -29,7 +29,7 @@ pub(crate) enum RequestError {
     InvalidVariable,
     #[error(
         "the TTL must be greater than 0, and this template limits a sandbox's lifetime to {} (`max_ttl`)",
-        jaco_text::duration(*.longest)
+        jaco_text::duration(*.max_ttl)
     )]
     InvalidTtl { max_ttl: Duration },
     #[error("{owner} already has {live} sandboxes from template {template}; remove one, or raise `max_per_owner`")]

@@ -157,13 +157,13 @@ macro_rules! entities {
             }
 
             /// Returns the record's encrypted values.
-            pub fn sealed_values(&self) -> Vec<&EncryptedValue> {
-                match self { $(Entity::$type(record) => record.sealed_values(),)* }
+            pub fn encrypted_values(&self) -> Vec<&EncryptedValue> {
+                match self { $(Entity::$type(record) => record.encrypted_values(),)* }
             }
 
             /// Returns the record's encrypted values, for replacing them.
-            pub fn sealed_values_mut(&mut self) -> Vec<&mut EncryptedValue> {
-                match self { $(Entity::$type(record) => record.sealed_values_mut(),)* }
+            pub fn encrypted_values_mut(&mut self) -> Vec<&mut EncryptedValue> {
+                match self { $(Entity::$type(record) => record.encrypted_values_mut(),)* }
             }
 
             /// Encodes the body for storage.

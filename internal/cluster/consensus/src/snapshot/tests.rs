@@ -83,7 +83,8 @@ fn a_format_1_snapshot_is_rejected_with_advice() {
     fs::copy(old, directory.path().join(name_of(&meta()))).unwrap();
     let message = store(directory.path()).load(None).unwrap_err().to_string();
     assert!(
-        message.contains("has format version 1, but this jacod supports only version 2") && message.contains("create a backup with that jacod"),
+        message.contains("has format version 1, but this jacod supports only version 2")
+            && message.contains("create a backup with that jacod"),
         "{message}"
     );
 }

@@ -139,7 +139,7 @@ async fn a_rollback_is_authorized_against_the_plan_that_is_committed() {
         }
     };
     let store = FaultyStore::new(f.store.clone());
-    store.overtake(|_| true, apply_twice);
+    store.inject_race(|_| true, apply_twice);
     let deployments = Deployments::new(store, Arc::new(ManualClock::new(1)));
     let rejected = deployments.rollback("shop", None, &deployer, None).await.unwrap_err();
     assert_eq!(rejected.code, ErrorCode::PrivilegeDenied, "{rejected}");

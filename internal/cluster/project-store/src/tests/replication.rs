@@ -105,7 +105,8 @@ async fn the_uploading_node_is_tried_first_and_an_unresponsive_one_last() {
     let status = rig.cluster.store.view().get::<NodeStatus>(&NodeId(3).to_string()).unwrap().clone();
     let unresponsive = NodeStatus { state: NodeState::Unreachable, ..status };
     rig.cluster.write(|transaction| _ = transaction.put(unresponsive)).unwrap();
-    let text = "the project files are not on any reachable node; start the nodes that are down, or run `jaco apply` again";
+    let text =
+        "the project files are not on any reachable node; start the nodes that are down, or run `jaco apply` again";
     assert_eq!(
         rig.fetch(Some(NodeId(4))).await,
         Err(UserError::new(ErrorCode::BlobMissing, text).with("blob", id(CONTENT)))

@@ -32,7 +32,7 @@ pub(crate) enum ImageError {
     #[error(
         "image {image:?} of service {service:?} is built for {}, but {misfit}; build it for that architecture, or \
          set `platform` if an emulator is installed",
-        joined(made_for)
+        joined(built_for)
     )]
     WrongArchitecture { service: ServiceName, image: String, built_for: BTreeSet<String>, misfit: ArchitectureMismatch },
     #[error("{0:.80} is not an image name with a tag; tag the image with `docker tag`, and push that name")]

@@ -68,7 +68,10 @@ fn a_database_is_known_by_its_image_or_its_directory() {
     ] {
         let world = running(at(image, path, 1));
         assert_eq!(is_rejected(&world, &at(image, path, 2)), is_database, "{image}");
-        assert!(warnings(&world, &at(image, path, 2)).contains("On any other node, the volume starts empty"), "{image}");
+        assert!(
+            warnings(&world, &at(image, path, 2)).contains("On any other node, the volume starts empty"),
+            "{image}"
+        );
     }
 }
 

@@ -309,7 +309,11 @@ fn a_rejected_removal_names_the_cause_for_each_replica() {
     world.settle();
     let error = intent::request_node_operation(&world.view(), &host("a"), NodeOperationKind::Remove, false, 1, "local")
         .unwrap_err();
-    assert!(error.message.contains("eligible for shop-web-0:") && error.message.contains("prevents rescheduling shop-db-0:"), "{error}");
+    assert!(
+        error.message.contains("eligible for shop-web-0:")
+            && error.message.contains("prevents rescheduling shop-db-0:"),
+        "{error}"
+    );
 }
 
 #[test]

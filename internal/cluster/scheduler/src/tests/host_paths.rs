@@ -54,7 +54,9 @@ fn an_apply_warns_once_about_colocated_replicas_and_separated_services() {
     let warnings = shared_data_warnings(&world.view(), &spec);
     assert_eq!(warnings.len(), 2, "{warnings:?}");
     assert!(warnings[0].starts_with("api and shipper share /srv/logs"));
-    assert!(warnings[1].starts_with("all replicas of web run on one node, because the service shares data with worker"));
+    assert!(
+        warnings[1].starts_with("all replicas of web run on one node, because the service shares data with worker")
+    );
     deploy(&world, spec.clone());
     assert_eq!(shared_data_warnings(&world.view(), &spec), [""; 0]);
 }
@@ -156,7 +158,8 @@ fn another_deployment_attracts_replicas_only_while_it_writes_and_apply_warns_onc
     let (world, readers) = (World::current(&["a", "b"]), spec("logs", [("ship", binding(2, "/srv", true))]));
     deploy(&world, shop([("db", binding(1, "/srv/db", false))]));
     assert!(
-        shared_data_warnings(&world.view(), &readers)[0].starts_with("replicas of ship are scheduled on a, because the service bind-mounts /srv")
+        shared_data_warnings(&world.view(), &readers)[0]
+            .starts_with("replicas of ship are scheduled on a, because the service bind-mounts /srv")
     );
     deploy(&world, readers.clone());
     assert_eq!((world.spread("logs").len(), shared_data_warnings(&world.view(), &readers).len()), (1, 0));

@@ -247,7 +247,9 @@ fn an_image_that_no_node_can_run_is_rejected_unless_platform_is_set() {
     let rejected = |service: &ServiceSpec, architecture| {
         apply(&world, Pinning::Apply, shop([("web", service.clone())]), &image("old", &[architecture])).err()
     };
-    assert!(rejected(&service, "s390x").unwrap().message.contains("is built for s390x, but its nodes are amd64, arm64"));
+    assert!(
+        rejected(&service, "s390x").unwrap().message.contains("is built for s390x, but its nodes are amd64, arm64")
+    );
     assert!(rejected(&with_placement(service.clone(), hosts(&["a"])), "arm64").is_some());
     service.container.platform = Some("linux/s390x".to_owned());
     assert_eq!(rejected(&service, "s390x"), None);
@@ -355,7 +357,13 @@ fn a_database_follows_its_tag_to_another_major_version_only_when_asked() {
         (Pinning::Apply, edited(usual.clone()), "pg18.0", "pg17.1", "from 17 to 18"),
         (Pinning::Apply, edited(usual.clone()), "unread", "pg17.1", "could not be compared"),
         (Pinning::Restart, restarted, "pg17.2", "pg17.2", "has data and gets a different image"),
-        (Pinning::Pull, usual.clone(), "pg18.0", "pg18.0", "gets a different image for app; the new image changes the major version"),
+        (
+            Pinning::Pull,
+            usual.clone(),
+            "pg18.0",
+            "pg18.0",
+            "gets a different image for app; the new image changes the major version",
+        ),
         (Pinning::Apply, db(PullPolicy::Always), "pg18.0", "pg18.0", "from 17 to 18"),
         (Pinning::Apply, with_image(usual.clone(), "app:18"), "pg18.0", "pg18.0", "from 17 to 18"),
     ] {
@@ -475,7 +483,9 @@ fn another_path_for_the_data_is_announced() {
         let Mount::Volume { target, .. } = &mut db.container.mounts[0] else { unreachable!() };
         *target = path.to_owned();
     }
-    assert!(warnings(|db| mount_at(db, "/var")).contains("moves the data mount from /data to /var, so it may not find"));
+    assert!(
+        warnings(|db| mount_at(db, "/var")).contains("moves the data mount from /data to /var, so it may not find")
+    );
     assert!(
         warnings(|db| drop(db.container.environment.insert("PGDATA".into(), "/data/pg".into())))
             .contains("changes PGDATA, so it may not find")

@@ -24,7 +24,7 @@ pub(crate) enum TaskError {
     Cancelled,
     #[error("the task was canceled by `jaco backup pause`")]
     CancelledByPause,
-    #[error("{}: {cause}", .folder.display())]
+    #[error("{}: {cause}", .dir.display())]
     WorkDir { dir: PathBuf, cause: io::Error },
 }
 

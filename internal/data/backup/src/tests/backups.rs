@@ -213,7 +213,8 @@ async fn restore_test_downloads_every_volume_and_changes_none() {
     let before = rig.content("b", DB);
     let lines = restore_test(&rig, &rig.key.reveal()).await.unwrap();
     assert!(
-        lines[0].ends_with("with the recovery key; live data is unchanged.") && lines[1].ends_with(&format!("({}B); live data is unchanged.", rig.saved(DB).len())),
+        lines[0].ends_with("with the recovery key; live data is unchanged.")
+            && lines[1].ends_with(&format!("({}B); live data is unchanged.", rig.saved(DB).len())),
         "{lines:?}"
     );
     assert_eq!(

@@ -201,7 +201,8 @@ async fn a_backup_that_has_seen_the_label_is_restored_for_its_deployment_without
     );
 
     rig.set_state("b", NodeState::Down);
-    let text = "the volume for app/db on b belongs to deployment shop, so it was left unchanged; rename the volume in app";
+    let text =
+        "the volume for app/db on b belongs to deployment shop, so it was left unchanged; rename the volume in app";
     assert_eq!(restore(&rig, of("app"), without_b()).await.1.unwrap_err().message, text);
     restore(&rig, of(""), without_b()).await.1.unwrap();
     assert_eq!(rig.content("c", DB), rig.saved(DB));
@@ -247,8 +248,7 @@ async fn a_volume_that_no_other_deployment_claims_is_restored_without_a_label() 
     assert_eq!(rig.content("c", DB), rig.saved(DB));
 }
 
-const SAVED_UNDER_APP: &str =
-    "shop/db on b is skipped because it was backed up under deployment app; restore it with `jaco backup restore \
+const SAVED_UNDER_APP: &str = "shop/db on b is skipped because it was backed up under deployment app; restore it with `jaco backup restore \
      shop/db`";
 
 #[tokio::test(start_paused = true)]

@@ -341,7 +341,9 @@ async fn a_named_volume_that_is_not_restored_is_an_error() {
         rig.restore(|request| request.name = "shop/db".into()).await.1.unwrap_err().code,
         ErrorCode::DataMissing
     );
-    assert!(rig.restore(of_dead_b).await.0.notes[0].starts_with("shop/db on b is skipped because no replica is waiting"));
+    assert!(
+        rig.restore(of_dead_b).await.0.notes[0].starts_with("shop/db on b is skipped because no replica is waiting")
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -83,7 +83,10 @@ async fn backup_interrupted_by_a_leader_change_is_shown_as_failed_and_retried_on
         assert!(rig.status().tasks[1].is_running, "{term}");
     }
     run_for(&rig, 3).await;
-    assert!(rig.status().warnings.concat().matches("interrupted because the leader changed").count() == 1 && rig.listed().await.is_empty());
+    assert!(
+        rig.status().warnings.concat().matches("interrupted because the leader changed").count() == 1
+            && rig.listed().await.is_empty()
+    );
     rig.assert_undisturbed().await;
 }
 

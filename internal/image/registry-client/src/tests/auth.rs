@@ -55,7 +55,10 @@ async fn basic_is_sent_after_the_first_challenge() {
 #[tokio::test]
 async fn missing_or_wrong_credentials_fail_without_a_retry() {
     let (fixture, registry) = (Fixture::new(), basic_registry(BASIC.to_owned()).await);
-    assert_message_contains(&fixture.manifest(&registry.upstream()).await.unwrap_err(), "requires credentials for team/app");
+    assert_message_contains(
+        &fixture.manifest(&registry.upstream()).await.unwrap_err(),
+        "requires credentials for team/app",
+    );
     for (seconds, requests) in [(0, 3), (5, 5)] {
         skip_seconds(seconds).await;
         let error = fixture.manifest(&with_login(registry.upstream(), "wrong")).await.unwrap_err();

@@ -55,7 +55,8 @@ async fn a_download_without_a_size_resumes_to_its_end() {
 #[tokio::test]
 async fn download_without_a_size_is_not_completed_by_an_ambiguous_partial_response() {
     let fixture = Fixture::new();
-    for (range, body, words) in [("bytes 4-6/*", "456", "without reporting the size"), ("bytes 0-1/2", "01", "more data than")]
+    for (range, body, words) in
+        [("bytes 4-6/*", "456", "without reporting the size"), ("bytes 0-1/2", "01", "more data than")]
     {
         let registry = Server::plain(move |request| match request.number {
             0 => Reply::raw(BROKEN_CHUNKS),

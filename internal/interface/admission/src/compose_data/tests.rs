@@ -61,14 +61,18 @@ fn an_apply_proceeds_only_with_a_choice_and_after_the_copy() {
     let running = [ComposeVolume { is_in_use: true, ..named("pgdata") }];
     assert_eq!(conflict(ComposeData::Unspecified, &[]) + &conflict(ComposeData::Leave, &running), "");
     assert!(
-        conflict(ComposeData::Unspecified, &stopped).contains("notes_pgdata on a. To migrate it, stop the Compose containers and apply with")
+        conflict(ComposeData::Unspecified, &stopped)
+            .contains("notes_pgdata on a. To migrate it, stop the Compose containers and apply with")
     );
     assert!(conflict(ComposeData::Copy, &[]).contains("no node has volumes of the Compose project notes"));
     assert!(conflict(ComposeData::Copy, &stopped).contains("have not been copied yet"));
     cluster.write(|transaction| _ = transaction.put(record())).unwrap();
     assert!(conflict(ComposeData::Copy, &running).contains("`docker compose -p notes stop`"));
     assert_eq!(conflict(ComposeData::Copy, &stopped), "");
-    assert!(conflict(ComposeData::Leave, &stopped).contains("data from an earlier copy or deployment"), "it would not start empty");
+    assert!(
+        conflict(ComposeData::Leave, &stopped).contains("data from an earlier copy or deployment"),
+        "it would not start empty"
+    );
 
     let writers = [Writer { deployment: notes().name, service: service_name("db"), number: 0 }].into();
     cluster.write(|transaction| _ = transaction.put(VolumeCopy { writers, ..record() })).unwrap();

@@ -52,6 +52,11 @@ mod tests {
             }
         }
         let (_, text) = left_data_detail(&cluster.store.view(), &spec).unwrap();
-        assert!(text.starts_with("jobs or temporary containers have left 20 volumes or files behind, such as /data of dump;"), "{text}");
+        assert!(
+            text.starts_with(
+                "jobs or temporary containers have left 20 volumes or files behind, such as /data of dump;"
+            ),
+            "{text}"
+        );
     }
 }

@@ -132,7 +132,12 @@ async fn a_copy_after_the_first_apply_warns_that_nothing_is_copied() {
     let server = with_compose_projects(&["notes"], &[]).await;
     assert_eq!(outcome(&server, notes(ComposeData::Leave)).await, "");
     let text = outcome(&server, dry(notes(ComposeData::Copy))).await;
-    assert!(text.starts_with("warns: deployment notes already exists, so it keeps its data in the cluster and nothing is copied") && text.contains("repeat the migration"), "{text}");
+    assert!(
+        text.starts_with(
+            "warns: deployment notes already exists, so it keeps its data in the cluster and nothing is copied"
+        ) && text.contains("repeat the migration"),
+        "{text}"
+    );
     server.shutdown().await;
 }
 
@@ -257,7 +262,10 @@ async fn a_migrated_project_keeps_its_images_unless_a_pull_is_requested() {
         let pin =
             server.store.view().active_spec(&"notes".parse().unwrap()).unwrap().services["db"].container.digest.clone();
         assert_eq!(pin.as_deref(), Some(expected));
-        assert_eq!(response.contains("stays on the image that it ran under Docker Compose"), expected == "sha256:running");
+        assert_eq!(
+            response.contains("stays on the image that it ran under Docker Compose"),
+            expected == "sha256:running"
+        );
         server.shutdown().await;
     }
 }

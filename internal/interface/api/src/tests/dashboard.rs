@@ -213,7 +213,9 @@ async fn a_live_page_shows_changes_and_closes_when_its_identity_is_revoked() {
 #[tokio::test]
 async fn the_scale_confirmation_shows_the_current_replica_count() {
     let (server, admin) = cluster().await;
-    for (replicas, text) in [(3, "The service currently has 1 replica."), (1, "The service already has this number of replicas.")] {
+    for (replicas, text) in
+        [(3, "The service currently has 1 replica."), (1, "The service already has this number of replicas.")]
+    {
         let (_, page) = admin.get(&format!("/actions/scale?target=shop%2Fweb&replicas={replicas}")).await;
         assert!(page.contains(text), "{page}");
     }
@@ -234,7 +236,8 @@ async fn a_preview_is_labeled_and_shows_when_it_will_be_deleted() {
     assert_eq!(local.get("/").await.1.matches(">preview<").count(), 1);
     let (_, page) = local.get("/deployments/shop--pr-1").await;
     assert!(
-        page.contains("a preview of shop. The preview and its data will be deleted") && !page.contains("/actions/scale"),
+        page.contains("a preview of shop. The preview and its data will be deleted")
+            && !page.contains("/actions/scale"),
         "{page}"
     );
     server.shutdown().await;

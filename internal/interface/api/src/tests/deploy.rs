@@ -9,7 +9,11 @@ async fn an_apply_returns_the_revision_diff_and_remarks() {
     assert_eq!((first.deployment.as_str(), first.applied_revision, first.previous_revision), ("shop", 1, None));
     assert!(first.changed && first.index > 0);
     assert!(first.diff.as_ref().unwrap().adds.iter().any(|item| item.kind == "service" && item.name == "web"));
-    assert!(first.remarks.iter().any(|remark| remark.message.contains("cannot obtain a certificate")), "{:?}", first.remarks);
+    assert!(
+        first.remarks.iter().any(|remark| remark.message.contains("cannot obtain a certificate")),
+        "{:?}",
+        first.remarks
+    );
     let again = server.apply(JACO, COMPOSE).await.unwrap();
     assert_eq!((again.applied_revision, again.previous_revision, again.changed), (2, Some(1), false));
     server.shutdown().await;

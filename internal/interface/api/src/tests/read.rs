@@ -267,7 +267,9 @@ async fn an_apply_flags_a_route_to_a_host_port_and_hosts_that_exclude_the_data()
 
     replica(&server, 0, Some(ReplicaState::Running));
     let pinned = |host| format!("{JACO}services: [{{name: web, placement: hosts, hosts: [{host}]}}]");
-    assert!(has_remark(&pinned("node-b"), compose, "shop-web-0 will be rescheduled from node-a without its data").await);
+    assert!(
+        has_remark(&pinned("node-b"), compose, "shop-web-0 will be rescheduled from node-a without its data").await
+    );
     assert!(!has_remark(&pinned("node-a"), compose, "without its data").await);
     server.shutdown().await;
 }

@@ -101,7 +101,10 @@ async fn deployments_that_already_share_a_volume_can_still_be_applied_with_a_war
     let shop = view.active_spec(&DeploymentName::new("shop").unwrap()).unwrap();
     let without_blog = jaco_testkit::cluster_store(&["a"]).store.view();
     let remark = jaco_admission::shared_name_remark(&view, &without_blog, shop).unwrap();
-    assert!(remark.message.starts_with("after placeholder expansion, another deployment also has a volume named db-0"), "{remark:?}");
+    assert!(
+        remark.message.starts_with("after placeholder expansion, another deployment also has a volume named db-0"),
+        "{remark:?}"
+    );
     assert!(!format!("{remark:?}").contains("blog"), "{remark:?}");
     server.shutdown().await;
 }

@@ -163,11 +163,7 @@ fn errors_have_a_position() {
         shown[0],
         "compose.yml:3:12: services.web.image: variable `TAG` is required: give a tag; set it in `.env`"
     );
-    assert!(
-        shown[1].starts_with("compose.yml:4:14: services.web.command: unclosed `${` in `${x`"),
-        "{}",
-        shown[1]
-    );
+    assert!(shown[1].starts_with("compose.yml:4:14: services.web.command: unclosed `${` in `${x`"), "{}", shown[1]);
     assert_eq!(diagnostics[0].service.as_deref(), Some("web"));
 }
 

@@ -140,7 +140,8 @@ mod tests {
         let mut pass = pass(&node);
         want(&node, &[run_of("web", 1)], "10.244.1.0/26");
         node.engine.go_down(false);
-        let text = format!("a container with multiple networks may be unable to reach other nodes: {NO_ENGINE_NO_HELPER}");
+        let text =
+            format!("a container with multiple networks may be unable to reach other nodes: {NO_ENGINE_NO_HELPER}");
         assert_eq!(failure_of(&mut pass).await.as_ref(), Some(&text));
         assert_eq!(node.reported(NetworkProblem::ContainerRoutes), None);
         assert_eq!(failure_of(&mut pass).await.as_ref(), Some(&text));

@@ -65,7 +65,9 @@ mod tests {
         node.engine.go_down(false);
         assert_eq!(failure(pass.run(&stopping()).await), None, "a stop is no failure");
 
-        let text = format!("a container may keep connecting to the stale address of a replaced container: {NO_ENGINE_NO_HELPER}");
+        let text = format!(
+            "a container may keep connecting to the stale address of a replaced container: {NO_ENGINE_NO_HELPER}"
+        );
         assert_eq!(failure_of(&mut pass).await.as_ref(), Some(&text));
         assert_eq!(node.reported(NetworkProblem::Redirects), None);
         assert_eq!(failure_of(&mut pass).await.as_ref(), Some(&text));

@@ -110,7 +110,11 @@ async fn no_node_is_upgraded_after_one_has_failed() {
     let cluster =
         Fake::responding([Response::State(UpgradeState::Succeeded), Response::Failed("version_incompatible")]);
     let error = cluster.upgrade_all().await.unwrap_err();
-    assert_error(&error, ErrorCode::VersionIncompatible, "c: it broke. The nodes that were already upgraded keep the new release");
+    assert_error(
+        &error,
+        ErrorCode::VersionIncompatible,
+        "c: it broke. The nodes that were already upgraded keep the new release",
+    );
     assert_eq!(error.details["hostname"], "c");
     assert_eq!(cluster.requested_nodes(), "bc");
 }

@@ -77,7 +77,8 @@ async fn a_release_that_rejects_the_configuration_changes_nothing() {
     let node = Node::new();
     let before = node.files();
     let error = node.install(&PLAIN, &Server::with_daemon("misconfigured")).await.unwrap_err();
-    let message = "version 0.2.1 cannot run on this node or rejects its configuration: unknown key; nothing was changed";
+    let message =
+        "version 0.2.1 cannot run on this node or rejects its configuration: unknown key; nothing was changed";
     assert_error(&error, ErrorCode::UpgradeFailed, message);
     assert_eq!(node.files(), before);
     assert_eq!(node.count("restart"), 0);
@@ -116,7 +117,8 @@ async fn a_rename_that_fails_after_others_restores_the_previous_files() {
     let before = node.files();
     let error = node.install(&PLAIN, &Server::good()).await.unwrap_err();
     let lost = node.path("units/jaco.service.new");
-    let message = format!("{}: No such file or directory (os error 2); the previous files were restored", lost.display());
+    let message =
+        format!("{}: No such file or directory (os error 2); the previous files were restored", lost.display());
     assert_error(&error, ErrorCode::UpgradeFailed, &message);
     assert_eq!(node.files_in_use(), before);
     assert_eq!(node.count("restart"), 0);

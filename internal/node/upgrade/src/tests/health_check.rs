@@ -30,7 +30,10 @@ async fn assert_rolls_back(behavior: &str, reason: &str, seconds: u64) -> Node {
     assert_eq!(node.files_in_use(), before);
     assert_eq!(node.read("bin/jacod.prev"), "0.2.0 works", "the scripts of a package know an upgrade by it");
     assert_eq!(node.running_version().unwrap(), OLD);
-    assert_eq!(node.notes.borrow().last().unwrap(), "The new daemon failed the post-upgrade health check; rolling back");
+    assert_eq!(
+        node.notes.borrow().last().unwrap(),
+        "The new daemon failed the post-upgrade health check; rolling back"
+    );
     node
 }
 
@@ -84,7 +87,11 @@ async fn a_unit_that_starts_another_binary_fails_the_health_check() {
     let mut node = Node::new();
     node.unit_starts = Some("0.2.0 works".into());
     let error = node.install(&PLAIN, &Server::good()).await.unwrap_err();
-    assert_health_check_failed(&error, "jaco.service is running a different jacod, version 0.2.0", "Rolled back to 0.2.0");
+    assert_health_check_failed(
+        &error,
+        "jaco.service is running a different jacod, version 0.2.0",
+        "Rolled back to 0.2.0",
+    );
 }
 
 #[tokio::test(start_paused = true)]

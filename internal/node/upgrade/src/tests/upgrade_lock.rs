@@ -80,7 +80,10 @@ async fn a_report_that_is_lost_does_not_fail_the_upgrade() {
     let mut node = Node::new();
     node.loses_report = true;
     assert_eq!(node.install(&PLAIN, &Server::good()).await, restarted(OLD, NEW));
-    assert_eq!(*node.warnings.borrow(), ["cannot release the upgrade lock, so other nodes must wait up to 10 minutes for it: no leader"]);
+    assert_eq!(
+        *node.warnings.borrow(),
+        ["cannot release the upgrade lock, so other nodes must wait up to 10 minutes for it: no leader"]
+    );
 }
 
 /// Restarts the node after a package installation, and returns the seconds that passed before the health check.
@@ -96,7 +99,10 @@ async fn seconds_waited(node: &Node) -> u64 {
 async fn a_package_waits_for_the_upgrade_lock() {
     let node = denied_lock(ErrorCode::Conflict, 120);
     assert_eq!(seconds_waited(&node).await, 120);
-    let notes = ["Waiting for another node to finish upgrading", "Restarting jacod with version 0.2.1; containers keep running"];
+    let notes = [
+        "Waiting for another node to finish upgrading",
+        "Restarting jacod with version 0.2.1; containers keep running",
+    ];
     assert_eq!(*node.notes.borrow(), notes);
     assert!(node.warnings.borrow().is_empty());
     assert_eq!(node.count("end turn"), 1);

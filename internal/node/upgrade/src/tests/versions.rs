@@ -42,8 +42,7 @@ async fn a_downgrade_must_be_explicitly_allowed() {
 #[tokio::test(start_paused = true)]
 async fn no_flag_allows_a_downgrade_below_the_feature_level() {
     let error = Node::new().expect_rejection(&FORCED_DOWNGRADE, &Server::of(OLDER, LEVEL - 1, "works")).await;
-    let message =
-        "version 0.1.9 supports only feature level 6 and cannot read this cluster's state, which is at level 7; \
+    let message = "version 0.1.9 supports only feature level 6 and cannot read this cluster's state, which is at level 7; \
          nothing was changed";
     assert_error(&error, ErrorCode::VersionIncompatible, message);
     let details = Vec::from_iter(error.details.iter().map(|(key, value)| format!("{key}={value}")));

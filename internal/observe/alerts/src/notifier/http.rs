@@ -231,8 +231,7 @@ mod tests {
         assert_eq!(outcome_of(Service::Discord, 204, None, ""), "Ok(())");
         assert_eq!(outcome_of(Service::Heartbeat, 200, None, "OK"), "Ok(())");
         assert!(
-            outcome_of(Service::Heartbeat, 200, None, "OK (not found)")
-                .contains("Rejected(\"the service has no check")
+            outcome_of(Service::Heartbeat, 200, None, "OK (not found)").contains("Rejected(\"the service has no check")
         );
         let moved = r#"{"ok": false, "parameters": {"migrate_to_chat_id": -1001234}}"#;
         assert!(outcome_of(Service::Telegram, 400, None, moved).contains("--chat=-1001234"));

@@ -141,8 +141,7 @@ async fn the_export_honors_retry_after_and_survives_a_wrong_password() {
 async fn rejected_lines_block_no_others_and_are_reported_for_a_while() {
     let partial_success = Some(ExportLogsPartialSuccess { rejected_log_records: 1, error_message: "inner".into() });
     let partial = Reply { body: ExportLogsServiceResponse { partial_success }.encode_to_vec().into(), ..reply(200) };
-    for (rejection, reason) in [(reply(400), "not retried"), (reply(413), "not retried"), (partial, "some lines")]
-    {
+    for (rejection, reason) in [(reply(400), "not retried"), (reply(413), "not retried"), (partial, "some lines")] {
         let (rig, server) = (Rig::new(&["a"]), Server::default());
         server.state().responses.push_back(Ok(rejection));
         let (_export, web) = (server.serve(&rig).await, rig.run("a", "web-0", 1));

@@ -159,7 +159,10 @@ async fn a_template_that_no_node_can_start_reports_each_reason_and_is_a_problem(
     rig.store.write(|transaction| ready_node(2, "b").put_into(transaction)).unwrap();
     assert_eq!(failing_templates(&rig.store.view(), &node_health), []);
     let message = rig.create("ann").await.unwrap_err().message;
-    assert!(message.ends_with("a: Docker on this node has no runtime runsc; b: the node is not responding"), "{message}");
+    assert!(
+        message.ends_with("a: Docker on this node has no runtime runsc; b: the node is not responding"),
+        "{message}"
+    );
     assert_eq!(*rig.machine.starts.lock().unwrap(), 0);
 }
 
@@ -331,7 +334,10 @@ async fn a_slow_node_is_skipped_for_the_next_one() {
     rig.store.write(|transaction| ready_node(2, "b").put_into(transaction)).unwrap();
     let began = tokio::time::Instant::now();
     let message = rig.create("ann").await.unwrap_err().message;
-    assert!(message.ends_with("a: the node is slow or is still pulling the image; b: the node is not responding"), "{message}");
+    assert!(
+        message.ends_with("a: the node is slow or is still pulling the image; b: the node is not responding"),
+        "{message}"
+    );
     assert_eq!(began.elapsed().as_secs(), 10);
 }
 

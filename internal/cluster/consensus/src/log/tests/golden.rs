@@ -49,7 +49,8 @@ fn a_format_1_segment_is_rejected_with_advice_and_left_unchanged() {
     fs::copy(&old, &path).unwrap();
     let message = FileLog::open(options(directory.path())).err().unwrap().to_string();
     assert!(
-        message.contains("has format version 1, but this jacod supports only version 2") && message.contains("create a backup with that jacod"),
+        message.contains("has format version 1, but this jacod supports only version 2")
+            && message.contains("create a backup with that jacod"),
         "{message}"
     );
     assert_eq!(fs::read(path).unwrap(), fs::read(old).unwrap());

@@ -167,7 +167,10 @@ fn an_old_container_is_waited_for_until_its_node_is_down() {
     shop.set_node(NodeState::Unreachable);
     assert_eq!(shop.state(), State::Waiting);
     shop.set_node(NodeState::Down);
-    assert_eq!(shop.after(0).notes, ["shop-web-2 is on a, which is down; the node will remove the container when it is back"]);
+    assert_eq!(
+        shop.after(0).notes,
+        ["shop-web-2 is on a, which is down; the node will remove the container when it is back"]
+    );
 }
 
 #[test]

@@ -50,7 +50,12 @@ async fn a_preview_shares_nothing_whatever_its_own_files_allow() {
     let response = client.apply(preview("pr-1", [service, top, jaco]), soon()).await.unwrap();
     assert_eq!(response.preview.unwrap().urls, ["https://pr-1.shop.test"]);
     let notes = String::from_iter(response.remarks.iter().map(|remark| remark.message.as_str()));
-    for lost in ["published ports of service web are omitted", "bank.test is omitted", "docker.sock is not mounted", "schedule of job mail is disabled"] {
+    for lost in [
+        "published ports of service web are omitted",
+        "bank.test is omitted",
+        "docker.sock is not mounted",
+        "schedule of job mail is disabled",
+    ] {
         assert!(notes.contains(lost), "{lost}: {notes}");
     }
 

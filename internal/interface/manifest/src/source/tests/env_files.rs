@@ -36,10 +36,7 @@ fn files_are_merged_into_environment_and_labels() {
 #[test]
 fn errors_include_the_file_and_position() {
     let table = [
-        (
-            "{env_file: no.env}",
-            "compose.yml:1:26: services.s.env_file: cannot read env file `no.env`: no such file",
-        ),
+        ("{env_file: no.env}", "compose.yml:1:26: services.s.env_file: cannot read env file `no.env`: no such file"),
         ("{env_file: [{path: no.env, required: true}]}", "`no.env`: no such file"),
         ("{env_file: [{required: false}]}", "services.s.env_file: the path is empty"),
         ("{env_file: ''}", "the path is empty"),
@@ -48,10 +45,7 @@ fn errors_include_the_file_and_position() {
             "{env_file: [{path: b.env, format: yaml}]}",
             "services.s.env_file.format: must be `raw` or omitted, not `yaml`",
         ),
-        (
-            "{env_file: [{path: b.env, requierd: false}]}",
-            "services.s.env_file.requierd: unknown key `requierd`",
-        ),
+        ("{env_file: [{path: b.env, requierd: false}]}", "services.s.env_file.requierd: unknown key `requierd`"),
         (
             "{env_file: [{path: b.env, required: maybe}]}",
             "services.s.env_file.required: must be true or false, not `maybe`",

@@ -66,7 +66,8 @@ fn invalid_extends_is_rejected() {
         "{errors:?}"
     );
     one_file("services: {a: {extends: a}}").fails("circular `extends` between services: a -> a");
-    one_file("services: {a: {extends: nope}}").fails("services.a.extends: service `nope` is not defined in compose.yml");
+    one_file("services: {a: {extends: nope}}")
+        .fails("services.a.extends: service `nope` is not defined in compose.yml");
     one_file("services: {a: {extends: {file: no.yml, service: b}}}")
         .fails("cannot read compose file `no.yml`: no such file");
     one_file("services: {a: {extends: {service: b, flie: x}}, b: {}}")
@@ -76,7 +77,8 @@ fn invalid_extends_is_rejected() {
     one_file("services: {a: {extends: {service: [b]}}}")
         .fails("services.a.extends.service: must be a string, not a list");
     for remote in ["https://example.com/c.yml", "git@example.com:x/y.git", "oci://example.com/x", "github.com/x/y"] {
-        one_file(&format!("services: {{a: {{extends: {{file: '{remote}', service: b}}}}}}")).fails("copy the file into the project");
+        one_file(&format!("services: {{a: {{extends: {{file: '{remote}', service: b}}}}}}"))
+            .fails("copy the file into the project");
     }
     let two = Case::new(&[
         ("compose.yml", "services: {a: {extends: {file: b.yml, service: b}}}"),

@@ -99,7 +99,10 @@ fn variables_come_from_files_and_never_from_the_process_environment() {
     Case::new(&[compose, ("vars.env", "IMAGE=x")]).becomes("services: {web: {image: 'x:no path'}}");
     let dotenv = Case::new(&[compose, (".env", "IMAGE=y")]);
     dotenv.becomes("services: {web: {image: 'y:no path'}}");
-    assert_eq!(warnings(&dotenv.ok()), ["using variables from `.env`; set `environment:` in jaco.yaml to select the env file"]);
+    assert_eq!(
+        warnings(&dotenv.ok()),
+        ["using variables from `.env`; set `environment:` in jaco.yaml to select the env file"]
+    );
     // An explicit env file replaces `.env`.
     Case::new(&[compose, ("vars.env", ""), (".env", "IMAGE=y")]).becomes("services: {web: {image: 'none:no path'}}");
     let missing = Case::new(&[compose, ("jaco.yaml", "deployment: d\nenvironment: no.env")]);
@@ -213,8 +216,10 @@ fn a_dependency_on_an_inactive_service_is_rejected() {
         "{volumes_from: ['b:ro']}",
     ];
     for a in rejected {
-        with(a).fails("depends on service `b`, which is disabled because none of its profiles (x, y) is active; \
-                       enable one with --profile");
+        with(a).fails(
+            "depends on service `b`, which is disabled because none of its profiles (x, y) is active; \
+                       enable one with --profile",
+        );
         with(a).profiles(&["y"]).ok();
     }
     with("{image: a, depends_on: {b: {condition: service_started, required: false}}}")

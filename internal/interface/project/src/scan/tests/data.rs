@@ -77,7 +77,8 @@ fn a_directory_in_use_is_a_seed_only_if_git_tracks_every_file_in_it() {
 fn a_directory_is_in_use_if_a_child_or_a_parent_inside_the_project_is_mounted() {
     for (source, is_in_use) in [("p/d", true), ("p/d/part", true), ("p", true), ("p/data", false), ("", false)] {
         let result = scan_with_container(source, "mkdir d; touch d/x", &Choices::default());
-        let is_live = result.paths["./d"] == Found::LiveData(format!("the directory looks like live data, because {IN_USE}"));
+        let is_live =
+            result.paths["./d"] == Found::LiveData(format!("the directory looks like live data, because {IN_USE}"));
         assert_eq!((is_live, result.blobs.is_empty()), (is_in_use, is_in_use), "{source}");
     }
 }
@@ -138,7 +139,12 @@ fn an_unreadable_secret_is_rejected_by_name() {
         ("", "file: key", ErrorCode::ProjectFileInvalid, "key: no such file or directory; create it"),
         ("touch ../key", "file: ../key", ErrorCode::ProjectFileInvalid, "../key: /"),
         ("", "environment: NO_KEY", ErrorCode::ProjectFileInvalid, "secrets.key: variable NO_KEY is not set"),
-        (&too_large, "file: key", ErrorCode::RequestTooLarge, "secrets.key: the total size of secrets and configs exceeds the limit of"),
+        (
+            &too_large,
+            "file: key",
+            ErrorCode::RequestTooLarge,
+            "secrets.key: the total size of secrets and configs exceeds the limit of",
+        ),
     ] {
         let script = format!("echo 'secrets: {{key: {{{source}}}}}' >>compose.yml; {script}");
         let ProjectScan { errors, secrets, .. } = scanned(&script, "], secrets: [key", &Choices::default());

@@ -177,7 +177,10 @@ async fn without_a_guard_no_exclusive_replica_starts_and_the_status_reports_why(
     assert!(setup.up().is_empty());
     let observed = setup.fixture.bench.observed("shop-web-0").unwrap();
     assert_eq!(observed.state, jaco_types::ReplicaState::Pending);
-    assert_eq!(observed.message.as_deref(), Some("the guard for exclusive containers is unavailable on the node: it is gone"));
+    assert_eq!(
+        observed.message.as_deref(),
+        Some("the guard for exclusive containers is unavailable on the node: it is gone")
+    );
     setup.guard.absent.store(false, Ordering::Relaxed);
     setup.until_up(1).await;
     tokio::time::sleep(Duration::from_secs(5)).await;

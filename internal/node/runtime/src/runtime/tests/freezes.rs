@@ -118,7 +118,10 @@ async fn a_freeze_that_exceeds_its_limit_fails_even_if_the_work_just_finished() 
             Ok(())
         };
         let error = tokio::join!(settled.freeze_for(FREEZE_LIMIT, work), freezing).0.unwrap_err();
-        assert!(error.message.contains("within the freeze limit of 10s") && error.message.contains("pre_backup"), "{error}");
+        assert!(
+            error.message.contains("within the freeze limit of 10s") && error.message.contains("pre_backup"),
+            "{error}"
+        );
     }
 }
 

@@ -37,7 +37,9 @@ async fn a_missing_bind_source_and_a_foreign_container_are_named() {
     fixture.engine.create_container("shop-web-0", None, foreign).await.unwrap();
     fixture.want("image", 2);
     fixture.until(|observed| observed.code == Some(ErrorCode::DockerError)).await;
-    assert!(fixture.bench.observed("shop-web-0").unwrap().message.unwrap().contains("which this cluster does not manage"));
+    assert!(
+        fixture.bench.observed("shop-web-0").unwrap().message.unwrap().contains("which this cluster does not manage")
+    );
     assert!(fixture.bench.observed("shop-web-0").unwrap().has_permanent_problem());
     assert_eq!(fixture.engine.state().containers.len(), 1, "the foreign one is untouched");
 }
