@@ -33,6 +33,8 @@ optimised:
 # PROGRAMS: a folder with jacod and jaco that are built already, for `make package` and `make install`.
 PROGRAMS ?=
 FOLDER = $(or $(PROGRAMS),target/release)
+# NATIVE: if those binaries are cross-compiled, a directory with native ones, which generate the man pages and shell completions.
+NATIVE ?=
 
 package: $(if $(PROGRAMS),,optimised)
 	@rm -rf target/package
@@ -107,6 +109,7 @@ install: $(if $(PROGRAMS),,optimised)
 		sed 's|/usr/local/bin/|$(PREFIX)/bin/|' $$unit | install -m 0644 /dev/stdin $(DESTDIR)$(LIB)/systemd/system/$${unit##*/}; \
 	done
 	@install -D -m 0644 systemd/sysusers.conf $(DESTDIR)$(LIB)/sysusers.d/jaco.conf
+	@packaging/install-help $(or $(NATIVE),$(FOLDER)) $(DESTDIR)$(PREFIX)/share
 	@[ -n "$(DESTDIR)" ] || [ -e /etc/jaco/jacod.yaml ] || install -D -m 0644 packaging/jacod.yaml /etc/jaco/jacod.yaml
 	@[ -n "$(DESTDIR)" ] || packaging/activate $(LIB) $(if $(wildcard $(LIB)/systemd/system/jaco.service),again)
 

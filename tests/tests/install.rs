@@ -20,6 +20,23 @@ fn program(path: &Path, text: &str) {
     fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();
 }
 
+/// Writes stand-ins for `jaco` and `jacod` that generate one man page each, and print a completion script.
+fn fake_binaries(directory: &Path) {
+    fs::create_dir_all(directory).unwrap();
+    for name in ["jaco", "jacod"] {
+        let script = format!("#!/bin/sh\nif [ $1 = manual ]; then echo page >$2/{name}.1; else echo {name} $*; fi\n");
+        fs::write(directory.join(name), script).unwrap();
+        fs::set_permissions(directory.join(name), fs::Permissions::from_mode(0o755)).unwrap();
+    }
+}
+
+/// The shells and their completion scripts, relative to the prefix.
+const COMPLETIONS: [(&str, &str); 3] = [
+    ("bash", "share/bash-completion/completions/jaco"),
+    ("zsh", "share/zsh/site-functions/_jaco"),
+    ("fish", "share/fish/vendor_completions.d/jaco.fish"),
+];
+
 fn text_of(output: &Output) -> String {
     format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
 }
@@ -40,8 +57,7 @@ fn files(folder: &Path, below: &Path, found: &mut BTreeSet<String>) {
 fn install(prefix: &str, libraries: &str) {
     let folder = tempfile::tempdir().unwrap();
     let (built, tree) = (folder.path().join("built"), folder.path().join("tree"));
-    program(&built.join("jacod"), "jacod");
-    program(&built.join("jaco"), "jaco");
+    fake_binaries(&built);
     let variables =
         [format!("PREFIX={prefix}"), format!("DESTDIR={}", tree.display()), format!("PROGRAMS={}", built.display())];
     let output = Command::new("make").arg("install").args(&variables).current_dir(root()).output().unwrap();
@@ -63,6 +79,8 @@ fn install(prefix: &str, libraries: &str) {
         units.iter().map(|unit| format!("{libraries}/systemd/system/{unit}")).collect();
     expected.insert(format!("{libraries}/sysusers.d/jaco.conf"));
     expected.extend(["jaco", "jacod"].map(|program| format!("{prefix}/bin/{program}")));
+    expected.extend(["jaco", "jacod"].map(|name| format!("{prefix}/share/man/man1/{name}.1.gz")));
+    expected.extend(COMPLETIONS.map(|(_, file)| format!("{prefix}/{file}")));
     assert_eq!(
         found, expected,
         "nothing may be in /lib or /bin, which are links on a host, nor replace its configuration"
@@ -106,6 +124,40 @@ fn an_installation_by_hand_is_below_usr_local() {
 #[test]
 fn with_any_prefix_units_are_where_systemd_looks() {
     install("/opt/jaco", "/usr/local/lib");
+}
+
+#[test]
+fn native_binaries_generate_world_readable_help_and_other_man_pages_stay_unchanged() {
+    let directory = tempfile::tempdir().unwrap();
+    let [foreign, native, tree] = ["foreign", "native", "tree"].map(|name| directory.path().join(name));
+    fake_binaries(&native);
+    for name in ["jaco", "jacod"] {
+        program(&foreign.join(name), "wrong architecture");
+    }
+    let prefix = tree.join("usr/local");
+    let pages = prefix.join("share/man/man1");
+    fs::create_dir_all(&pages).unwrap();
+    fs::write(pages.join("other.1"), "other").unwrap();
+    fs::write(pages.join("jaco.1.gz"), "previous version").unwrap();
+
+    let mut command = Command::new("sh");
+    command.args(["-c", "umask 077; make install \"$@\"", "sh", "PREFIX=/usr/local"]).current_dir(root());
+    for (name, path) in [("DESTDIR", &tree), ("PROGRAMS", &foreign), ("NATIVE", &native)] {
+        command.arg(format!("{name}={}", path.display()));
+    }
+    let output = command.output().unwrap();
+    assert!(output.status.success(), "{}", text_of(&output));
+
+    let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
+    for (shell, file) in COMPLETIONS {
+        let path = prefix.join(file);
+        assert_eq!(fs::read_to_string(&path).unwrap(), format!("jaco completions {shell}\n"));
+        assert_eq!((mode(path.parent().unwrap()), mode(&path)), (0o755, 0o644), "{file}");
+    }
+    let page = pages.join("jaco.1.gz");
+    assert_eq!(text_of(&Command::new("gzip").arg("-dc").arg(&page).output().unwrap()), "page\n");
+    assert_eq!(mode(&page), 0o644);
+    assert_eq!(fs::read_to_string(pages.join("other.1")).unwrap(), "other");
 }
 
 /// The output of `.ci/install build` with only these folders in the search path.
