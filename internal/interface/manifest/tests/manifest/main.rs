@@ -7,3 +7,4 @@ mod compose_parity;
 mod corpus;
 mod docs;
 mod scheduling;
+mod schema;
