@@ -5,6 +5,7 @@
 #[path = "../../tests/released/code/command_line.rs"]
 mod command_line;
 mod jaco_yaml;
+mod openapi;
 mod outputs;
 mod protobuf;
 #[path = "../../tests/released/code/record.rs"]

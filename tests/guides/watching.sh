@@ -31,11 +31,37 @@ alerts() {
     follow 'host3 --end'
 }
 
+# matches_openapi PATH METHOD STATUS REQUEST [CURL_OPTION…]: the response has the status, media type and schema that the operation declares.
+matches_openapi() {
+    local type code
+    read -r code type < <(api "$4" -X "${2^^}" -o response.json -w '%{http_code} %{content_type}\n' "${@:5}")
+    says "${3//X/?}" echo "$code"
+    jq --slurpfile documents response.json --arg path "$1" --arg method "$2" --arg status "$3" --arg type "$type" '
+        .paths[$path][$method].responses[$status] as $response
+        | (if $response["$ref"] then getpath($response["$ref"] | split("/")[1:]) else $response end) as $response
+        | {schema: ({components} + ($response.content[$type].schema // error("undeclared: \($type)"))), $documents}
+    ' "${repository:?}/docs/reference/openapi.json" | /usr/bin/python3 "$repository/tests/schemas/validate.py" >errors.json
+    prints '[null]' jq --compact-output unique errors.json
+}
+
+# Uses the `api` function that the guide defines.
+responses_match_openapi() {
+    matches_openapi /status get 200 status
+    matches_openapi /problems get 200 problems
+    matches_openapi '/logs/{deployment}' get 200 'logs/shop?tail=5'
+    matches_openapi '/scale/{deployment}/{service}' post 200 'scale/shop/web?replicas=2'
+    matches_openapi '/restart/{deployment}/{service}' post 200 restart/shop/web
+    matches_openapi '/rollback/{deployment}' post 200 'rollback/shop?dry_run=true'
+    matches_openapi '/rollback/{deployment}' post 200 rollback/shop
+    matches_openapi '/status/{deployment}' get 4XX status/missing
+}
+
 scripts_and_scrapers() {
     cp /var/lib/jaco/node/ca.crt .
     page docs/guides/http-api.md
     follow 'api status/shop' node1 "$node1"
     printed '"revision"*"revision"'
+    responses_match_openapi
     page docs/guides/monitoring.md
     follow 'jaco.token' 'chown prometheus' 'chown nobody' /usr/share/jaco/ "${repository:?}/packaging/monitoring/"
     says jaco_ curl -fsS --cacert jaco-ca.crt -H "Authorization: Bearer $(cat jaco.token)" "https://$node1:7000/metrics"

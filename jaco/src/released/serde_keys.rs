@@ -196,7 +196,7 @@ impl<'a> Keys<'a> {
     }
 }
 
-fn scalar(name: &str) -> Option<&'static str> {
+pub fn scalar(name: &str) -> Option<&'static str> {
     match name {
         "String" | "str" | "PathBuf" => Some("string"),
         "bool" => Some("boolean"),
@@ -207,7 +207,7 @@ fn scalar(name: &str) -> Option<&'static str> {
 }
 
 /// The list of the values of an enum of `jaco_types`.
-fn shared_words(name: &str) -> Option<Value> {
+pub fn shared_words(name: &str) -> Option<Value> {
     match name {
         "DeploymentStatus" => Some(json!(DeploymentStatus::ALL)),
         "NodeState" => Some(json!(NodeState::ALL)),
@@ -217,7 +217,7 @@ fn shared_words(name: &str) -> Option<Value> {
     }
 }
 
-fn words(data: &DataEnum, in_snake_case: bool) -> Vec<Value> {
+pub fn words(data: &DataEnum, in_snake_case: bool) -> Vec<Value> {
     let word = |variant: &syn::Variant| {
         assert!(variant.fields.is_empty(), "the variant {} has fields; extend {}", variant.ident, file!());
         let mut word = String::new();
@@ -233,7 +233,7 @@ fn words(data: &DataEnum, in_snake_case: bool) -> Vec<Value> {
 }
 
 /// The content of `#[serde(…)]` by name; an option without a value has the empty text.
-fn serde_options(attributes: &[Attribute]) -> BTreeMap<String, String> {
+pub fn serde_options(attributes: &[Attribute]) -> BTreeMap<String, String> {
     let mut options = BTreeMap::new();
     for list in lists(attributes, "serde") {
         let parsed = list.parse_nested_meta(|option| {
@@ -250,12 +250,12 @@ fn serde_options(attributes: &[Attribute]) -> BTreeMap<String, String> {
     options
 }
 
-fn only_type(fields: &Fields) -> &Type {
+pub fn only_type(fields: &Fields) -> &Type {
     assert_eq!(fields.len(), 1, "the keys of a tuple are unknown; extend {}", file!());
     &fields.iter().next().unwrap().ty
 }
 
-fn path_of(value: &Type) -> &syn::Path {
+pub fn path_of(value: &Type) -> &syn::Path {
     match value {
         Type::Path(named) => &named.path,
         Type::Reference(reference) => path_of(&reference.elem),
@@ -264,7 +264,7 @@ fn path_of(value: &Type) -> &syn::Path {
 }
 
 /// `Vec` and `[String]` for `&Vec<String>`.
-fn name_and_arguments(value: &Type) -> (String, Vec<&Type>) {
+pub fn name_and_arguments(value: &Type) -> (String, Vec<&Type>) {
     let last = path_of(value).segments.last().unwrap();
     let mut arguments = Vec::new();
     if let PathArguments::AngleBracketed(list) = &last.arguments {

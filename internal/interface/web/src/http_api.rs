@@ -2,6 +2,8 @@
 
 mod command;
 mod logs;
+#[cfg(test)]
+mod openapi_tests;
 mod options;
 
 use http::{HeaderValue, Request, Response, StatusCode, header};
