@@ -8,6 +8,7 @@ mod credentials;
 mod debug;
 mod drains;
 mod errors;
+mod examples;
 mod exec;
 mod fake;
 mod fake_volumes;

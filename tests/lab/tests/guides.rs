@@ -26,7 +26,9 @@ pub(crate) const CASES: &[Case<Fixture>] = cases![
     self::deploying_from_ci_previews_and_sandboxes,
     self::traffic_through_a_balancer_outlives_a_daemon,
     self::watching_and_certificates,
+    self::the_examples_work_as_their_readmes_describe,
     // This case removes a node, so it comes last.
+    self::the_examples_work_as_their_readmes_describe,
     self::backups_and_the_ways_back,
 ];
 
@@ -128,6 +130,10 @@ fn traffic_through_a_balancer_outlives_a_daemon(fixture: &mut Fixture) -> anyhow
 fn watching_and_certificates(fixture: &mut Fixture) -> anyhow::Result<()> {
     let steps = "logs_and_usage; alerts; scripts_and_scrapers; certificates_and_the_dashboard";
     fixture.steps(1, "watching", steps).map(drop)
+}
+
+fn the_examples_work_as_their_readmes_describe(fixture: &mut Fixture) -> anyhow::Result<()> {
+    fixture.steps(1, "examples", "all_examples").map(drop)
 }
 
 fn backups_and_the_ways_back(fixture: &mut Fixture) -> anyhow::Result<()> {

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use crate::workspace::{git_grep, workspace_root};
 
-const GUIDES: [&str; 3] = ["README.md", "docs/tutorial", "docs/guides"];
+const GUIDES: [&str; 4] = ["README.md", "docs/tutorial", "docs/guides", "examples"];
 
 /// A line of `tests/guides` that names a block.
 struct Step {
