@@ -28,12 +28,27 @@ getting_started() {
 
     page README.md
     tested_by 'make install' make_install_leaves_a_service_that_is_ready_for_init
-    follow 'jaco apply --wait'
-    printed 'shop*ACTIVE'
 
     page docs/tutorial/getting-started.md
     follow 'jaco delete shop'
     says shop/data jaco volume list
+
+    remove_all
+    readme_transcript
+}
+
+# Masks what varies between runs: container IDs, numbers (also in node names), and column widths.
+mask_varying() { sed -E 's/\b[0-9a-f]{12}\b/ID/g; s/[0-9]+/N/g; s/ +/ /g; s/ $//'; }
+
+# Every output line of the transcript must appear in the real output, in the same order. `…` marks omitted lines.
+readme_transcript() {
+    write_the_shop
+    page README.md
+    follow '$ jaco apply --wait' 'curl' 'soon curl --fail'
+    block '$ jaco apply --wait' | grep -v -e '^\$ ' -e '^…$' | mask_varying >../transcript
+    mask_varying <"${said:?}" >../output
+    diff --minimal ../transcript ../output >../differences || test $? = 1
+    lacks '<' cut -c 1 ../differences || { cat ../differences >&2; return 1; }
 }
 
 coming_from_compose() {
