@@ -1,6 +1,7 @@
-//! Serves HTTP/1 with keep-alive, uploads, and an echo after an upgrade. The lab compiles it as a static program.
+//! Serves HTTP/1 with keep-alive, uploads, and an echo after a protocol upgrade. The lab compiles it as a static
+//! binary.
 //!
-//! It has no graceful shutdown, so every request that reaches it at its stop signal fails.
+//! It has no graceful shutdown, so every request that is in flight when the stop signal arrives fails.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -14,7 +15,7 @@ fn main() -> io::Result<()> {
 }
 
 fn serve(mut stream: &TcpStream) -> io::Result<()> {
-    // The idle limit of Node.js and Apache.
+    // The idle timeout of Node.js and Apache.
     stream.set_read_timeout(Some(Duration::from_secs(5)))?;
     let mut reader = BufReader::new(stream);
     loop {

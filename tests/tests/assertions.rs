@@ -1,6 +1,6 @@
-//! Tests that the assertions of the test scripts fail when they must.
+//! Tests that the assertions in the test scripts fail when they should.
 
-#![allow(clippy::unwrap_used)] // A test ends where it fails.
+#![allow(clippy::unwrap_used)] // Tests fail by panicking.
 
 use std::process::Command;
 

@@ -1,6 +1,6 @@
 //! Tests where `make install` puts files, and what `make` reports without a suitable compiler.
 
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)] // A test ends where it fails.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)] // Tests fail by panicking.
 #![allow(clippy::print_stderr)] // The test reports which checks cannot run on this machine.
 
 use std::collections::BTreeSet;
@@ -13,7 +13,7 @@ fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()
 }
 
-/// Writes a program that prints this text.
+/// Writes an executable script that prints this text.
 fn program(path: &Path, text: &str) {
     fs::create_dir_all(path.parent().unwrap()).unwrap();
     fs::write(path, format!("#!/bin/sh\necho '{text}'\n")).unwrap();
@@ -41,7 +41,7 @@ fn text_of(output: &Output) -> String {
     format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
 }
 
-/// Collects every file below this folder, by its path on the host.
+/// Collects every file under this directory, by its path on the host.
 fn files(folder: &Path, below: &Path, found: &mut BTreeSet<String>) {
     for entry in fs::read_dir(below).unwrap() {
         let path = entry.unwrap().path();
@@ -53,7 +53,7 @@ fn files(folder: &Path, below: &Path, found: &mut BTreeSet<String>) {
     }
 }
 
-/// Installs with this prefix, and checks that units and programs fit together.
+/// Installs with this prefix, and checks that the systemd units match the installed binaries.
 fn install(prefix: &str, libraries: &str) {
     let folder = tempfile::tempdir().unwrap();
     let (built, tree) = (folder.path().join("built"), folder.path().join("tree"));
@@ -101,7 +101,7 @@ fn install(prefix: &str, libraries: &str) {
     verify(&tree, &units);
 }
 
-/// Has systemd check the units, if it is installed.
+/// Verifies the units with systemd, if it is installed.
 fn verify(tree: &Path, units: &[&str]) {
     let mut command = Command::new("systemd-analyze");
     command.args(["verify", "--man=no", "--recursive-errors=no"]).arg(format!("--root={}", tree.display())).args(units);
@@ -160,7 +160,7 @@ fn native_binaries_generate_world_readable_help_and_other_man_pages_stay_unchang
     assert_eq!(fs::read_to_string(pages.join("other.1")).unwrap(), "other");
 }
 
-/// The output of `.ci/install build` with only these folders in the search path.
+/// Returns the output of `.ci/install build` with only these directories in `PATH`.
 fn without_compiler(path: &str) -> String {
     let folder = tempfile::tempdir().unwrap();
     let mut command = Command::new(root().join(".ci/install"));
@@ -190,7 +190,7 @@ fn a_missing_or_old_compiler_is_reported_with_the_way_to_a_newer_one() {
     assert!(without_compiler(&path).contains("rustup update stable"));
 }
 
-/// In a mount namespace of its own the helper would not see the networks of containers that start after it.
+/// In a private mount namespace, the helper would not see the network namespaces of containers that start after it.
 #[test]
 fn the_network_helper_stays_in_the_mount_namespace_of_the_host() {
     let unit = fs::read_to_string(root().join("systemd/jaco-network.service")).unwrap();

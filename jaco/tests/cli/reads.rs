@@ -104,9 +104,9 @@ fn top_shows_nodes_and_the_busiest_replicas_first() {
     let end = run(&mut jaco_at(&fake.socket(), &["top"]));
     assert_eq!(
         end.stdout,
-        "NODE   CPU           MEMORY           NET IN    NET OUT\n\
-         n1     0.50 of 2     1.0GB of 4.0GB   1.5kB/s   0B/s\n\
-         n2     no response   -                -         -\n\n\
+        "NODE   CPU         MEMORY           NET IN    NET OUT\n\
+         n1     0.50 of 2   1.0GB of 4.0GB   1.5kB/s   0B/s\n\
+         n2     no answer   -                -         -\n\n\
          REPLICA      CPU    MEMORY            NET IN    NET OUT   HOST\n\
          shop-web-1   0.40   20.0MB of 4.0GB   1.5kB/s   0B/s      n1\n\
          shop-web-0   0.01   20.0MB of 4.0GB   1.5kB/s   0B/s      n1\n",

@@ -1,4 +1,4 @@
-//! Records when, where and under what load a run was made.
+//! Records the time, hardware and system load of a run.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -8,7 +8,7 @@ fn text_of(path: &str) -> String {
     std::fs::read_to_string(path).unwrap_or_default().trim().to_owned()
 }
 
-/// The facts at the beginning of a run.
+/// Returns the metadata at the start of a run.
 pub(crate) fn begin(quick: bool) -> Map<String, Value> {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let cpu = text_of("/proc/cpuinfo");
@@ -23,7 +23,7 @@ pub(crate) fn begin(quick: bool) -> Map<String, Value> {
     ])
 }
 
-/// Adds the facts at the end of a run.
+/// Adds the metadata at the end of a run.
 pub(crate) fn end(mut about: Map<String, Value>) -> Map<String, Value> {
     about.insert("load_after".to_owned(), json!(text_of("/proc/loadavg")));
     about

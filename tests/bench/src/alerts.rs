@@ -1,6 +1,8 @@
-//! (w) Counts and times the messages for twenty rollouts and a dead node, beside Prometheus with Alertmanager on the same cluster.
+//! (w) Counts and times the alert notifications for twenty rollouts and a node failure, compared with Prometheus and
+//! Alertmanager on the same cluster.
 //!
-//! Prometheus has the rules of `packaging/monitoring`, and Alertmanager its default times, with all alerts in one group.
+//! Prometheus uses the rules in `packaging/monitoring`. Alertmanager uses its default intervals, with all alerts in one
+//! group.
 
 use std::net::TcpListener;
 use std::time::{Duration, Instant};
@@ -23,22 +25,22 @@ const LONG: Duration = Duration::from_secs(600);
 const ALERTMANAGER: &str =
     "route: {receiver: hook}\nreceivers: [{name: hook, webhook_configs: [{url: 'http://127.0.0.1:9999/peer'}]}]";
 
-/// The messages of each sender so far.
+/// Returns the number of notifications received from each sender so far.
 fn counts(inbox: &Inbox) -> [f64; 2] {
     let received = inbox.messages();
     SENDERS.map(|sender| received.iter().filter(|message| message.path == sender).count() as f64)
 }
 
-/// The seconds from `began` until each sender's first such message.
+/// Waits for each sender's first firing or resolved notification, and returns the seconds since `began`.
 fn wait_for(inbox: &Inbox, is_all_clear: bool, began: Instant) -> anyhow::Result<[f64; 2]> {
     let resolves = |body: &Value| body["status"] == "resolved" || body["alerts"][0]["state"] == "resolved";
-    eventually(LONG, "both have sent their message", || {
+    eventually(LONG, "both send a notification", || {
         let received = inbox.messages();
         let fits = |message: &&Message| message.at > began && resolves(&message.body) == is_all_clear;
         let first = |sender| received.iter().filter(fits).find(|message| message.path == sender);
         match SENDERS.map(first) {
             [Some(ours), Some(theirs)] => Ok([ours, theirs].map(|message| (message.at - began).as_secs_f64())),
-            [ours, _] => Err(format!("{} has not", if ours.is_some() { PEER } else { "JACO" })),
+            [ours, _] => Err(format!("none from {}", if ours.is_some() { PEER } else { "JACO" })),
         }
     })
 }
@@ -86,12 +88,12 @@ fn measure(settings: &Settings, lab: &Lab, inbox: &Inbox) -> anyhow::Result<[Fig
         apply(&Project::new(&web_jaco("rolled", 3), &web_compose(&format!("v{release}")))?)?;
     }
     let in_rollouts = counts(inbox);
-    say(&format!("  messages in the rollouts: {in_rollouts:?}"));
+    say(&format!("  notifications during the rollouts: {in_rollouts:?}"));
 
     let killed_at = Instant::now();
     lab.host(3).kill()?;
     let told = wait_for(inbox, false, killed_at)?;
-    say(&format!("  told after {told:.0?} s"));
+    say(&format!("  fired after {told:.0?} s"));
     let booted_at = Instant::now();
     lab.host(3).boot()?;
     lab.host(3).start_jacod(&JacodOptions::default())?;
@@ -111,9 +113,9 @@ fn measure(settings: &Settings, lab: &Lab, inbox: &Inbox) -> anyhow::Result<[Fig
     let time =
         |name, [ours, theirs]: [f64; 2]| comparison(name, "s", &[ours], (PEER, &[theirs]), Some(Bar::RatioAtMost(1.0)));
     Ok([
-        count("twenty good rollouts", in_rollouts, 0.0),
-        count("a node with 30 replicas dies and comes back", [ours - ours_before, theirs - theirs_before], 2.0),
-        time("from its death to the message", told),
-        time("from its boot to the all-clear", cleared),
+        count("20 successful rollouts", in_rollouts, 0.0),
+        count("a node with 30 replicas fails and recovers", [ours - ours_before, theirs - theirs_before], 2.0),
+        time("node failure to firing notification", told),
+        time("node boot to resolved notification", cleared),
     ])
 }

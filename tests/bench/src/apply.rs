@@ -1,6 +1,7 @@
-//! (b) Measures `apply --wait` of thirty replicas, compared with thirty containers started by the engine's API.
+//! (b) Measures `apply --wait` with thirty replicas, compared with starting thirty containers through the Docker API.
 //!
-//! Those have the same settings and a network of their own, and are started eight at a time, as the daemon does.
+//! The baseline containers have the same settings and their own network. They are started eight at a time, as the
+//! daemon does.
 
 use std::path::Path;
 use std::time::Instant;
@@ -17,14 +18,15 @@ use crate::report::{Bar, Report, Row};
 use crate::rounds::{Candidate, alternate, needed};
 use crate::{Settings, clock, say};
 
-/// Containers of a round.
+/// Number of containers per round.
 pub(crate) const REPLICAS: u32 = 30;
-/// A replica without a health check counts as running after this time, seconds. This is a promised time and not a cost of the program.
+/// Seconds that a replica without a health check must stay up to count as running. This delay is documented behavior,
+/// not overhead.
 const UPTIME: f64 = 1.0;
 const BAR: Bar = Bar::RatioAtMost(1.25);
-const NOTE: &str = "a replica without a health check counts as running when its process has been up for 1 s, so the \
-                    first figure holds one second that is no work; the floor waits for nothing after the last start; \
-                    both make one bridge network, 8 containers at a time, same image and settings";
+const NOTE: &str = "a replica without a health check counts as running after 1 s of uptime, so the first result \
+                    includes one second of waiting; the baseline does not wait after the last start; \
+                    both create one bridge network, 8 containers at a time, same image and settings";
 
 #[derive(Clone, Copy)]
 enum Way {
@@ -32,14 +34,14 @@ enum Way {
     Direct,
 }
 
-/// Seconds from the beginning of a turn.
+/// Seconds since the start of one sample.
 #[derive(Clone, Copy)]
 struct Took {
     until_the_end: f64,
     until_last_start: f64,
 }
 
-/// The manifests of a deployment of the web image.
+/// Returns the `jaco.yaml` and compose file for a deployment of the web image.
 pub(crate) fn manifests(deployment: &str, replicas: u32) -> (String, String) {
     (
         format!("deployment: {deployment}\nservices:\n  - name: web\n    replicas: {replicas}\n"),
@@ -49,7 +51,7 @@ pub(crate) fn manifests(deployment: &str, replicas: u32) -> (String, String) {
 
 pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
     if need_engine().is_err() {
-        report.skip("(b) apply --wait of 30 replicas", "it needs root, dockerd and busybox");
+        report.skip("(b) apply --wait of 30 replicas", "requires root, dockerd and busybox");
         return Ok(());
     }
     let engine = Engine::start()?;
@@ -57,17 +59,17 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
     let node = Node::start(&engine.socket())?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let candidates =
-        [Candidate::ours("jaco", Way::Apply), Candidate::other("create + start of 30 by the engine API", Way::Direct)];
+        [Candidate::ours("jaco", Way::Apply), Candidate::other("create + start of 30 via the Docker API", Way::Direct)];
     let turn = |way: &Way| match way {
         Way::Apply => applied(&node, &engine),
         Way::Direct => runtime.block_on(direct(&engine.socket())),
     };
-    alternate(report, "(b) warming the engine up", 1, &candidates, turn);
+    alternate(report, "(b) warming up Docker", 1, &candidates, turn);
     let [ours, floor] = alternate(report, "(b) 30 replicas", settings.pairs(needed(&[BAR]), 1), &candidates, turn);
     let rows = [
-        ("apply --wait of 30 replicas, as a user waits", ours.measure(|took| took.until_the_end), Some(BAR)),
-        ("the same without the second of uptime", ours.measure(|took| took.until_the_end - UPTIME), Some(BAR)),
-        ("until the last of them was started", ours.measure(|took| took.until_last_start), None),
+        ("apply --wait of 30 replicas, end to end", ours.measure(|took| took.until_the_end), Some(BAR)),
+        ("the same, minus 1 s of required uptime", ours.measure(|took| took.until_the_end - UPTIME), Some(BAR)),
+        ("until the last container starts", ours.measure(|took| took.until_last_start), None),
     ];
     for (name, measure, bar) in rows {
         let row = Row::new('b', name, "s", measure).beside(floor.name, floor.measure(|took| took.until_the_end));
@@ -76,7 +78,7 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
     Ok(())
 }
 
-/// Applies the deployment. Leaves nothing behind.
+/// Times the apply, and then deletes the deployment.
 fn applied(node: &Node, engine: &Engine) -> anyhow::Result<Took> {
     let (jaco_yaml, compose_yaml) = manifests("bench", REPLICAS);
     let project = node.project(&jaco_yaml, &compose_yaml)?;
@@ -90,7 +92,7 @@ fn applied(node: &Node, engine: &Engine) -> anyhow::Result<Took> {
     took.and_then(|took| deleted.map(|_| took))
 }
 
-/// When the engine started the last container of the deployment, seconds since the Unix epoch.
+/// Returns when Docker started the deployment's last container, in seconds since the Unix epoch.
 fn last_start(engine: &Engine) -> anyhow::Result<f64> {
     let names = engine.containers("jaco.deployment=bench")?;
     ensure!(names.len() == REPLICAS as usize, "{} containers instead of {REPLICAS}", names.len());
@@ -106,7 +108,7 @@ fn last_start(engine: &Engine) -> anyhow::Result<f64> {
     })
 }
 
-/// Creates one network, and creates and starts the containers in it. Leaves nothing behind.
+/// Times the creation of one network and the start of its containers, and then removes them.
 async fn direct(socket: &Path) -> anyhow::Result<Took> {
     let floor = Floor::connect(socket, &manifests("floor", REPLICAS).1).await?;
     floor.clear().await?;
@@ -114,7 +116,7 @@ async fn direct(socket: &Path) -> anyhow::Result<Took> {
     floor.create_network().await?;
     floor.start(REPLICAS).await?;
     let seconds = begun.elapsed().as_secs_f64();
-    say(&format!("    the engine's API: {seconds:.2} s"));
+    say(&format!("    Docker API: {seconds:.2} s"));
     floor.clear().await?;
     Ok(Took { until_the_end: seconds, until_last_start: seconds })
 }

@@ -1,4 +1,5 @@
-//! Measures backups of a Postgres of 2 GB under requests, and its restore after its server's death, beside plain restic on the same S3 server.
+//! (u) Measures backups of a 2 GB Postgres database under load, and its restore after a server failure, compared with
+//! plain restic on the same S3 server.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -17,7 +18,7 @@ const TITLE: &str = "(u) backups";
 const TESTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 const S3_SERVER: &str = "/var/cache/jaco-lab/conda/bin/weed";
 const LONG: Duration = Duration::from_secs(900);
-/// pgbench makes 100,000 rows of 150 bytes, with their index, for each step of its scale.
+/// The pgbench scale factor. Each unit creates 100,000 rows of 150 bytes, including the index.
 const SCALE: u32 = 130;
 /// Each request inserts a row.
 const COMPOSE: &str = r#"
@@ -54,13 +55,13 @@ const REQUEST: &str = "curl --silent --fail --max-time 120 --output /dev/null 12
 struct Bench<'a> {
     lab: &'a Lab,
     folder: String,
-    /// The host of the database, and the one that it will be restored to.
+    /// The database host, and the host that the database will be restored to.
     hosts: [&'a Host; 2],
 }
 
 pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
     if !Path::new(S3_SERVER).exists() {
-        report.skip(TITLE, "there is no S3 server: .ci/install gets seaweedfs if micromamba is installed");
+        report.skip(TITLE, "no S3 server; .ci/install installs seaweedfs if micromamba is installed");
         return Ok(());
     }
     let Some(lab) = start_lab(TITLE, 4, report)? else { return Ok(()) };
@@ -80,7 +81,8 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
 }
 
 impl Bench<'_> {
-    /// Returns the script's output and seconds. `restic` in it has a repository of its own.
+    /// Runs a script, and returns its output and duration in seconds. Plain `restic` in the script uses a separate
+    /// repository.
     fn timed(&self, host: &Host, script: &str) -> anyhow::Result<(String, f64)> {
         let script = format!(
             "cd {}; set -a; . {TESTS}/backups/s3.env; S3=s3:http://{}:8333; RESTIC_REPOSITORY=$S3/plain; \
@@ -97,7 +99,7 @@ impl Bench<'_> {
         self.timed(self.lab.host(1), script)
     }
 
-    /// Returns the seconds, and the bytes that it has added.
+    /// Runs a plain restic backup. Returns its duration in seconds and the bytes that it added.
     fn plain_backup(&self) -> anyhow::Result<(f64, f64)> {
         let (summary, seconds) =
             self.timed(self.hosts[0], "restic backup --json --quiet /var/lib/docker/volumes/jaco_shop_data/_data")?;
@@ -120,7 +122,8 @@ impl Bench<'_> {
         Ok(())
     }
 
-    /// Does the work beside 10 requests a second. Also returns the longest time between two answers, and the failed requests.
+    /// Runs `work` under a load of 10 requests per second. Also returns the longest gap between two responses, and the
+    /// number of failed requests.
     fn under_requests<T>(&self, work: impl FnOnce() -> anyhow::Result<T>) -> anyhow::Result<(T, f64, usize)> {
         let ask =
             format!("while sleep 0.1; do {REQUEST} && cat /proc/uptime || echo failed; done >{}/answers", self.folder);
@@ -140,7 +143,7 @@ impl Bench<'_> {
         let [mut waits, mut outages, mut times, mut plain_times, mut bytes, mut plain_bytes] =
             [const { Vec::new() }; 6];
         let outage = self.under_requests(|| self.on_first("jaco volume backup shop/data old.tar.gz; rm old.tar.gz"))?.1;
-        // The stop has changed files, which neither of the two is to be measured on.
+        // Stopping the database modified files. Back them up first, so that they count in neither measurement.
         self.on_first("jaco backup now")?;
         self.plain_backup()?;
         for round in 0..settings.rounds(3, 1) {
@@ -152,7 +155,7 @@ impl Bench<'_> {
                 "jaco exec shop/db psql --username postgres --command '{change}' --command CHECKPOINT"
             ))?;
             let ((said, seconds), wait, failed) = self.under_requests(|| self.on_first("jaco backup now"))?;
-            ensure!(failed == 0, "{failed} requests have failed during a backup");
+            ensure!(failed == 0, "{failed} requests failed during a backup");
             let status = self.lab.host(1).jaco_json(&["backup", "status"])?;
             let added: f64 =
                 status["tasks"].as_array().into_iter().flatten().filter_map(|task| task["added_bytes"].as_f64()).sum();
@@ -167,20 +170,14 @@ impl Bench<'_> {
         }
         Ok([
             comparison(
-                "longest wait during a backup",
+                "longest stall during a backup",
                 "s",
                 &waits,
-                ("a backup that stops", &outages),
+                ("an offline backup", &outages),
                 Some(Bar::RatioAtMost(0.25)),
             ),
-            comparison(
-                "backup after 1 % has changed",
-                "s",
-                &times,
-                ("restic", &plain_times),
-                Some(Bar::RatioAtMost(2.5)),
-            ),
-            comparison("bytes that it adds", "MB", &bytes, ("restic", &plain_bytes), Some(Bar::RatioAtMost(1.2))),
+            comparison("backup after a 1 % change", "s", &times, ("restic", &plain_times), Some(Bar::RatioAtMost(2.5))),
+            comparison("bytes added", "MB", &bytes, ("restic", &plain_bytes), Some(Bar::RatioAtMost(1.2))),
         ])
     }
 
@@ -200,7 +197,7 @@ impl Bench<'_> {
         let seconds = self.on_first(&restore)?.1;
         let bar = Some(Bar::AtMost((12.0 * plain).floor() / 10.0 + 15.0));
         Ok(comparison(
-            "from the command for a dead server to serving",
+            "failed server: restore command to first response",
             "s",
             &[seconds],
             ("restic restore", &[plain]),

@@ -1,5 +1,5 @@
-//! (r) Compares this build with another one, in the ingress, in writes and as an idle cluster. `BENCH_OTHER` names the folder with that
-//! build's `jacod` and `jaco-bench`.
+//! (r) Compares this build with another one on ingress throughput, write throughput and idle CPU usage. `BENCH_OTHER`
+//! names the directory that contains the other build's `jacod` and `jaco-bench`.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -17,10 +17,11 @@ use crate::swarm::service::{Order, Service};
 use crate::swarm::site::apply_jaco;
 use crate::{Settings, hosts, image, ingress, writes};
 
-/// The measurements that can run alone.
+/// The measurements that can run individually.
 pub(crate) const MEASUREMENTS: &[&str] = &["ingress", "writes", "idle"];
 const RATE_BAR: Bar = Bar::RatioAtLeast(0.95);
-const NOTE: &str = "both builds in turn, and each pair in the other order than the one before; the ratio is the median of the pairs' ratios";
+const NOTE: &str =
+    "the builds alternate, and swap their order in each pair; the ratio is the median of the per-pair ratios";
 
 #[derive(Clone, Copy)]
 enum Build {
@@ -30,14 +31,14 @@ enum Build {
 
 pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
     let Some(other) = std::env::var_os("BENCH_OTHER").map(PathBuf::from) else {
-        report.skip("(r) beside another build", "BENCH_OTHER names none");
+        report.skip("(r) comparison with another build", "BENCH_OTHER is not set");
         return Ok(());
     };
     let comparisons = MEASUREMENTS.iter().zip([compare_ingress, compare_writes, compare_idle]);
     comparisons.filter(|(name, _)| settings.wants(name)).try_for_each(|(_, compare)| compare(settings, &other, report))
 }
 
-/// Two daemons cannot share a machine's firewall, so they take turns on one data directory.
+/// Two daemons cannot share a machine's firewall, so the builds alternate on one data directory.
 fn compare_ingress(settings: &Settings, other: &Path, report: &mut Report) -> anyhow::Result<()> {
     let engine = Engine::start()?;
     image::build(&engine)?;
@@ -50,7 +51,7 @@ fn compare_ingress(settings: &Settings, other: &Path, report: &mut Report) -> an
             Build::Other => other.join("jacod"),
         })?;
         ingress::answers("jaco", node.http())?;
-        // This opens the connections to the upstream.
+        // Warm-up: opens the upstream connections.
         ingress::wrk(&url, Duration::from_secs(1))?;
         Ok(ingress::wrk(&url, settings.seconds(4.0, 1.0))?.per_second)
     });
@@ -72,7 +73,7 @@ fn compare_writes(settings: &Settings, other: &Path, report: &mut Report) -> any
     Ok(())
 }
 
-/// Each cluster has three nodes and three replicas, as a cluster without replicas sends no probes.
+/// Each cluster has three nodes and three replicas, because a cluster without replicas sends no probes.
 fn compare_idle(settings: &Settings, other: &Path, report: &mut Report) -> anyhow::Result<()> {
     let start = |name: String, jacod: &Path| {
         let lab = Lab::start(LabOptions { name, ..LabOptions::default() })?;
@@ -90,7 +91,7 @@ fn compare_idle(settings: &Settings, other: &Path, report: &mut Report) -> anyho
         };
         let used = || hosts.iter().map(|host| processor_seconds(host.jacod().pid()?)).sum::<anyhow::Result<f64>>();
         let (before, began) = (used()?, Instant::now());
-        // Most periodic work has this interval, or a shorter one.
+        // Most periodic tasks run at this interval or more often.
         wait(settings.seconds(10.0, 5.0));
         Ok((used()? - before) / began.elapsed().as_secs_f64() * 100.0)
     });

@@ -1,6 +1,7 @@
-//! Reads the wall clock, which the hosts of a lab share with the machine, and waits for conditions.
+//! Reads the wall clock, which the lab hosts share with the machine, and polls for conditions.
 //!
-//! A time is in seconds since the Unix epoch, so that it can be compared with the times that daemons and engines have noted.
+//! Times are in seconds since the Unix epoch, so that they can be compared with timestamps recorded by `jacod` and
+//! Docker.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -10,12 +11,12 @@ use serde_json::Value;
 
 use crate::idle::wait;
 
-/// Deadline of an operation on a cluster.
+/// Timeout for a cluster operation.
 pub(crate) const LONG: Duration = Duration::from_secs(180);
-/// Time between two looks whose own time is no part of a figure.
+/// Polling interval for waits that do not affect a result.
 pub(crate) const LOOK: Duration = Duration::from_millis(100);
 
-/// When an operation has begun and ended.
+/// The start and end time of an operation.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct Span {
     pub(crate) begun: f64,
@@ -23,7 +24,7 @@ pub(crate) struct Span {
 }
 
 impl Span {
-    /// Its length.
+    /// Returns the duration in seconds.
     pub(crate) fn seconds(self) -> f64 {
         self.ended - self.begun
     }
@@ -33,25 +34,27 @@ fn since_epoch(time: SystemTime) -> f64 {
     time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64()
 }
 
-/// The present time.
+/// Returns the current time.
 pub(crate) fn now() -> f64 {
     since_epoch(SystemTime::now())
 }
 
-/// A time in the JSON of `jaco` or of an engine: RFC 3339, in UTC.
+/// Parses a timestamp in the JSON output of `jaco` or Docker: RFC 3339, in UTC.
 pub(crate) fn time_of(text: &Value) -> Option<f64> {
     humantime::parse_rfc3339(text.as_str()?).ok().map(since_epoch)
 }
 
-/// Runs a command line in a host. The times are taken in there, because the way into a host can take tens of milliseconds.
+/// Runs and times a command line on a host. The timestamps are taken inside the host, because entering it can take tens
+/// of milliseconds.
 pub(crate) fn timed(host: &Host, command: &str) -> anyhow::Result<Span> {
     let script = format!("date +%s.%N; {command} >&2; date +%s.%N");
     let output = host.run_within(LONG, &["sh", "-ec", &script])?.ok().with_context(|| command.to_owned())?;
-    let (begun, ended) = output.trim().split_once('\n').with_context(|| format!("no two times in {output:?}"))?;
+    let (begun, ended) =
+        output.trim().split_once('\n').with_context(|| format!("expected two timestamps in {output:?}"))?;
     Ok(Span { begun: begun.parse()?, ended: ended.parse()? })
 }
 
-/// Repeats `look` until it succeeds, with a pause that does not grow. After the deadline it fails with the last error.
+/// Retries `check` at a fixed interval until it succeeds. Returns the last error after the timeout.
 pub(crate) fn until<T>(
     what: &str,
     deadline: Duration,
@@ -62,7 +65,7 @@ pub(crate) fn until<T>(
     loop {
         let found = look();
         if found.is_ok() || begun.elapsed() > deadline {
-            return found.with_context(|| format!("{what}: not within {deadline:?}; last"));
+            return found.with_context(|| format!("{what}: timed out after {deadline:?}; last error"));
         }
         wait(pause);
     }

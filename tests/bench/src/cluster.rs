@@ -1,6 +1,7 @@
-//! Runs clusters of three members on this machine, our own and etcd's, with one interface for both.
+//! Runs three-member JACO and etcd clusters on this machine, behind a common interface.
 //!
-//! Both have the same conditions: TLS for clients and peers, loopback addresses, data on the same disk, and a process for each member.
+//! Both run under the same conditions: TLS for clients and peers, loopback addresses, data on the same disk, and one
+//! process per member.
 
 mod etcd;
 mod member;
@@ -16,50 +17,50 @@ pub(crate) use ours::{Installed, Ours, Single};
 
 use crate::process::Process;
 
-/// Bytes that one write carries.
+/// Size of a written value, in bytes.
 pub(crate) const VALUE: usize = 256;
-/// NodeClient of a cluster.
+/// Number of members in a cluster.
 pub(crate) const MEMBERS: usize = 3;
-/// Deadline for a cluster to start, or for a member to catch up.
+/// Timeout for a cluster to start, or for a member to catch up.
 pub(crate) const STARTED: Duration = Duration::from_secs(40);
-/// A write without an answer counts as failed after this long: longer than either side's own limit.
+/// Timeout for a write. It is longer than the internal timeouts of both JACO and etcd.
 const WRITE_DEADLINE: Duration = Duration::from_secs(15);
 
-/// A cluster of three members, which are identified by their position, 0 to 2.
+/// A cluster of three members, which are identified by their index, 0 to 2.
 pub(crate) trait Cluster {
-    /// The name in the table.
+    /// Returns the name shown in the result table.
     fn name(&self) -> &'static str;
 
-    /// The leader, as the members report it.
+    /// Returns the leader, as reported by the members.
     fn leader(&self) -> anyhow::Result<usize>;
 
-    /// Index of the last entry of the replicated log.
+    /// Returns the index of the last entry in the replicated log.
     fn last_index(&self) -> anyhow::Result<u64>;
 
-    /// Kills a member with SIGKILL, and returns when it has ended.
+    /// Kills a member with SIGKILL, and waits for it to exit.
     fn kill(&mut self, which: usize) -> anyhow::Result<()>;
 
-    /// Starts a member that was killed, and returns when it has caught up.
+    /// Restarts a killed member, and waits for it to catch up.
     fn restart(&mut self, which: usize) -> anyhow::Result<()>;
 
-    /// A client on a connection of its own to one member.
+    /// Creates a client with a dedicated connection to one member.
     fn writer(&self, which: usize) -> anyhow::Result<Writer>;
 
-    /// The running members.
+    /// Returns the processes of the running members.
     fn processes(&self) -> Vec<&Process>;
 }
 
 /// A client of one member. Clones share its connection.
 #[derive(Clone)]
 pub(crate) enum Writer {
-    /// Of our own cluster.
+    /// A JACO client.
     Ours(Box<ours::Writer>),
-    /// Of etcd's cluster.
+    /// An etcd client.
     Etcd(etcd::Writer),
 }
 
 impl Writer {
-    /// Writes one value, and returns when it is acknowledged.
+    /// Writes one value, and waits for the acknowledgment.
     pub(crate) async fn write(&self, sequence: u64) -> anyhow::Result<()> {
         let value = format!("{sequence:0VALUE$}");
         match self {

@@ -1,4 +1,5 @@
-//! (a) Measures commits, compared with the best that the disk can do: one thread that writes the same bytes and syncs.
+//! (a) Measures commit throughput, compared with the disk's limit: one thread that writes and syncs the same number of
+//! bytes.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -23,19 +24,19 @@ use crate::stats::{Load, paired_ratio};
 use crate::{Settings, say};
 
 const WRITERS: [usize; 3] = [1, 16, 64];
-/// Body of the record that a transaction writes, bytes.
+/// Body size of the record that a transaction writes, in bytes.
 const BODY: usize = 256;
-/// Size of the preallocated file. When it is full, the floor starts at its beginning again.
+/// Size of the preallocated file. When the file is full, the baseline wraps around to its start.
 const PREALLOCATED: u64 = 64 << 20;
-const NOTE: &str = "floor: one thread appends the bytes of a commit to a file and calls fdatasync, on the same disk, in the same round";
-const PREALLOCATED_NOTE: &str = "the same, written into a file whose space was made before: stricter, as the file system has no size to \
-                                 record; our log makes its space ahead, too";
+const NOTE: &str = "baseline: one thread appends the bytes of a commit to a file and calls fdatasync, on the same disk, in the same round";
+const PREALLOCATED_NOTE: &str = "the same, but into a preallocated file: stricter, because the file system need not update the \
+                                 file size; JACO also preallocates its log";
 
-/// All rounds of one way to write.
+/// All rounds of one write method.
 #[derive(Default)]
 struct Rounds(Vec<Load>);
 
-/// The cost of commits besides time.
+/// The syncs and CPU time that commits used.
 #[derive(Default)]
 struct Effort {
     commits: f64,
@@ -44,13 +45,14 @@ struct Effort {
 }
 
 impl Effort {
-    /// Explains why more writers are not proportionally faster: the processor time of a commit does not shrink when commits share a sync.
+    /// Explains why throughput does not scale with the writers: the CPU time per commit does not shrink when commits
+    /// share a sync.
     fn note(&self) -> String {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let micros = self.processor_seconds / self.commits.max(1.0) * 1e6;
         format!(
-            "{:.0} commits share a sync, and each takes {micros:.1} us of processor time, the writers' own work included: on {cores} \
-             cores at most {:.0} /s, whatever the disk can do",
+            "{:.0} commits share a sync, and each takes {micros:.1} us of CPU time, including the writers: on {cores} \
+             cores at most {:.0} /s, regardless of the disk",
             self.commits / self.syncs.max(1.0),
             cores as f64 / micros.max(f64::MIN_POSITIVE) * 1e6
         )
@@ -130,10 +132,7 @@ fn in_process(
     for (writers, rounds) in WRITERS.into_iter().zip(&ours) {
         report.add(Figure {
             part: 'a',
-            name: format!(
-                "commits, {writers} writer{}, beside a preallocated file",
-                if writers == 1 { "" } else { "s" }
-            ),
+            name: format!("commits, {writers} writer{}, vs. a preallocated file", if writers == 1 { "" } else { "s" }),
             unit: "/s",
             ours: rounds.measure(),
             floor: Some(("append + fdatasync, preallocated, 1 writer".to_owned(), preallocated.measure())),
@@ -145,7 +144,8 @@ fn in_process(
     Ok(ours)
 }
 
-/// Applies of small deployments without replicas through the API of a real daemon, compared with as many writers in process.
+/// Measures applies of small deployments without replicas through a real daemon's API, compared with the same number of
+/// in-process writers.
 fn over_the_socket(
     settings: &Settings,
     report: &mut Report,
@@ -169,8 +169,8 @@ fn over_the_socket(
             floor: Some(("commits in process".to_owned(), floor.measure())),
             ratio: Some(ours.per_second / beside.per_second.max(f64::MIN_POSITIVE)),
             bar: None,
-            note: "an apply is two calls: one for the request id, one that reads the manifests, compares and commits; \
-                   the scheduler then commits on its own"
+            note: "an apply is two calls: one gets the request ID, one parses the manifests, diffs and commits; \
+                   the scheduler then commits separately"
                 .to_owned(),
         });
     }
@@ -200,7 +200,7 @@ impl PreallocatedFile {
     }
 }
 
-/// Appends this many bytes to a new file and syncs them, again and again.
+/// Repeatedly appends this many bytes to a new file and syncs them.
 pub(crate) fn growing_floor(path: &Path, bytes: usize, length: Duration) -> anyhow::Result<Load> {
     let file = File::create(path)?;
     let (load, _) = append(&file, 0, u64::MAX, bytes, length)?;
@@ -226,14 +226,14 @@ fn append(file: &File, from: u64, end: u64, bytes: usize, length: Duration) -> a
     Ok((Load::of(&latencies, begun.elapsed()), offset))
 }
 
-/// A store of one voter, as the daemon opens it.
+/// Opens a single-voter store the same way as the daemon.
 pub(crate) async fn open(data_dir: &Path) -> anyhow::Result<Arc<ReplicatedStore>> {
     let store = ReplicatedStore::open(Options::new(data_dir, NodeId(1))).await?;
     store.initialize(cluster_meta(), Transaction::new("bench")).await?;
     Ok(Arc::new(store))
 }
 
-/// One small transaction.
+/// Returns one small transaction.
 pub(crate) fn transaction(writer: usize, sequence: u64) -> Transaction {
     let mut transaction = Transaction::new("bench");
     let key = format!("{writer}/{}", sequence % 64);
@@ -272,7 +272,7 @@ async fn commits(store: &Arc<ReplicatedStore>, writers: usize, length: Duration)
 async fn collect(mut tasks: JoinSet<anyhow::Result<Vec<Duration>>>, begun: Instant) -> anyhow::Result<Load> {
     let mut latencies = Vec::new();
     while let Some(writer) = tasks.join_next().await {
-        latencies.extend(writer.context("a writer ended early")??);
+        latencies.extend(writer.context("a writer exited early")??);
     }
     Ok(Load::of(&latencies, begun.elapsed()))
 }
@@ -302,7 +302,7 @@ async fn applies(node: &Node, writers: usize, round: usize, length: Duration) ->
     collect(tasks, begun).await
 }
 
-/// A deployment without containers. Each `value` makes a new revision.
+/// Returns an apply request for a deployment without containers. Each new `value` creates a revision.
 pub(crate) fn small_apply(deployment: &str, value: &str) -> ApplyRequest {
     ApplyRequest {
         jaco_yaml: format!("deployment: {deployment}\nservices:\n  - name: web\n    replicas: 0\n"),

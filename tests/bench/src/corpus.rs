@@ -1,8 +1,8 @@
-//! (f) Measures `jaco validate` over real compose files.
+//! (f) Measures `jaco validate` on real compose files.
 //!
-//! Validation in one process is compared with only loading the YAML, and runs of `jaco` with as many runs of `/bin/true`.
-//! The files belong to other projects and are not part of this repository: `JACO_COMPOSE_CORPUS` names their directory,
-//! by default `../shared/corpus/compose-dev` beside the workspace.
+//! In-process validation is compared with only loading the YAML, and runs of `jaco` with the same number of runs of
+//! `/bin/true`. The files belong to other projects and are not part of this repository. `JACO_COMPOSE_CORPUS` names
+//! their directory; the default is `../shared/corpus/compose-dev`, next to the workspace.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -22,7 +22,7 @@ use crate::{Settings, say};
 
 const WHAT: &str = "(f) validate over the corpus";
 
-/// A compose file: its project's directory and its path in it.
+/// A compose file: its project directory and its path within that directory.
 struct File {
     directory: PathBuf,
     path: String,
@@ -43,7 +43,7 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
     by_program(settings, report, &files)
 }
 
-/// The files of complete, real projects.
+/// Returns the files of complete, real projects.
 fn files(root: &Path, index: &str) -> Vec<File> {
     let mut lines = index.lines();
     let header: Vec<&str> = lines.next().unwrap_or_default().split('\t').collect();
@@ -76,7 +76,7 @@ fn in_process(settings: &Settings, report: &mut Report, files: &[File]) -> anyho
     }
     add_figure(
         report,
-        &Over { files: files.len(), name: "in one process", floor_name: "read + load the YAML" },
+        &Over { files: files.len(), name: "in process", floor_name: "read + load the YAML" },
         &ours,
         &floor,
     );
@@ -86,7 +86,7 @@ fn in_process(settings: &Settings, report: &mut Report, files: &[File]) -> anyho
 fn by_program(settings: &Settings, report: &mut Report, files: &[File]) -> anyhow::Result<()> {
     let (mut ours, mut floor) = (Vec::new(), Vec::new());
     let silent = |command: &mut Command| -> anyhow::Result<()> {
-        // Some files of the corpus are refused, so the exit code does not matter.
+        // Ignore the exit code, because some files in the corpus fail validation.
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).status()?;
         Ok(())
     };
@@ -106,14 +106,14 @@ fn by_program(settings: &Settings, report: &mut Report, files: &[File]) -> anyho
     }
     add_figure(
         report,
-        &Over { files: files.len(), name: "by jaco validate", floor_name: "as many runs of /bin/true" },
+        &Over { files: files.len(), name: "with jaco validate", floor_name: "as many runs of /bin/true" },
         &ours,
         &floor,
     );
     Ok(())
 }
 
-/// The description of a pass over all files.
+/// Describes one pass over all files.
 struct Over {
     files: usize,
     name: &'static str,
@@ -124,7 +124,7 @@ fn add_figure(report: &mut Report, over: &Over, ours: &[f64], floor: &[f64]) {
     let measure = |seconds: &[f64]| {
         let total = median(seconds);
         Measure::of(over.files as f64 / total.max(f64::MIN_POSITIVE))
-            .detail(format!("{total:.3} s in all"))
+            .detail(format!("{total:.3} s in total"))
             .numbers(json!({ "files": over.files, "total_seconds": total, "rounds": seconds }))
     };
     say(&format!("  {} files {}: {:.3} s", over.files, over.name, median(ours)));

@@ -1,4 +1,5 @@
-//! (x) Measures the dashboard in Chromium: beside Nomad's with 100 replicas each, with 10,000 replicas, and without a visitor.
+//! (x) Measures the dashboard in Chromium: compared with Nomad's at 100 replicas each, with 10,000 replicas, and while
+//! no client is connected.
 
 mod nomad;
 
@@ -26,12 +27,12 @@ const DEPLOYMENTS: [&str; 4] = ["shop0", "shop1", "shop2", "shop3"];
 const REPLICAS_OF_EACH: u32 = 25;
 const MANY_REPLICAS: u32 = 10_000;
 
-/// The values of all rounds, by their names in the script.
+/// The values of all rounds, keyed by their names in the script.
 struct Rounds(BTreeMap<String, Vec<f64>>);
 
 impl Rounds {
     fn in_browser(node: &Node, arguments: &[&str]) -> anyhow::Result<Rounds> {
-        let programs = program("jaco").parent().context("jaco is in no folder")?.display().to_string();
+        let programs = program("jaco").parent().context("jaco has no parent directory")?.display().to_string();
         let mut command = Command::new("node");
         command.arg(SCRIPT).args(arguments).env("NODE_PATH", NODE_MODULES).env("JACO_SOCKET", node.socket());
         let output = command.env("PATH", format!("{programs}:{}", std::env::var("PATH")?)).output()?;
@@ -40,7 +41,7 @@ impl Rounds {
     }
 
     fn of(&self, name: &str) -> anyhow::Result<&[f64]> {
-        self.0.get(name).map(Vec::as_slice).with_context(|| format!("the browser has not measured {name}"))
+        self.0.get(name).map(Vec::as_slice).with_context(|| format!("the browser did not measure {name}"))
     }
 }
 
@@ -50,7 +51,7 @@ fn with_worst(values: &[f64]) -> Measure {
 
 pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
     if need_engine().is_err() || ![NOMAD, NODE_MODULES].iter().all(|path| Path::new(path).exists()) {
-        report.skip("(x) the dashboard", "it needs root, dockerd, and for .ci/install npm and micromamba");
+        report.skip("(x) the dashboard", "requires root, dockerd, and npm and micromamba for .ci/install");
         return Ok(());
     }
     with_many_replicas(settings, report)?;
@@ -61,18 +62,19 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
     beside_nomad(settings, report, &node, &engine)
 }
 
-/// The engine lacks the image, and ends once the replicas are placed. So they wait, and no container is made.
+/// Docker lacks the image and is stopped once the replicas are scheduled, so the replicas stay pending and no container
+/// is created.
 fn with_many_replicas(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
     let engine = Engine::start()?;
     let node = Node::start(&engine.socket())?;
-    // A status says of each replica how its dependencies are.
+    // The status includes the state of each replica's dependencies.
     let (jaco_yaml, of_web) = manifests("large", MANY_REPLICAS - 1);
     let compose_yaml = format!("{of_web}    depends_on: [db]\n  db: {{image: {WEB_IMAGE}, pull_policy: never}}\n");
     node.jaco(&["apply", &node.project(&jaco_yaml, &compose_yaml)?])?;
-    eventually(Duration::from_secs(120), "all replicas are placed", || {
+    eventually(Duration::from_secs(120), "all replicas are scheduled", || {
         let status = node.jaco_json(&["status"]).map_err(|error| error.to_string())?;
         let placed = status["replicas"].as_array().map_or(0, Vec::len);
-        if placed == MANY_REPLICAS as usize { Ok(()) } else { Err(format!("{placed} are")) }
+        if placed == MANY_REPLICAS as usize { Ok(()) } else { Err(format!("only {placed}")) }
     })?;
     drop(engine);
     let rounds = Rounds::in_browser(&node, &["large", &settings.rounds(9, 2).to_string()])?;
@@ -87,10 +89,11 @@ fn with_many_replicas(settings: &Settings, report: &mut Report) -> anyhow::Resul
     Ok(())
 }
 
-/// Compares a daemon before its first visitor with the same one after that visitor has seen every page, and left.
+/// Compares the daemon before its first dashboard client with the same daemon after that client has opened every page
+/// and disconnected.
 fn without_a_visitor(settings: &Settings, report: &mut Report, node: &Node) -> anyhow::Result<()> {
     let at_rest = || -> anyhow::Result<(f64, Memory)> {
-        // Threads are kept for ten seconds after their last work.
+        // Idle threads exit after ten seconds.
         wait(settings.seconds(15.0, 12.0));
         let (begun, before) = (Instant::now(), processor_seconds(node.pid())?);
         wait(settings.seconds(60.0, 5.0));
@@ -102,12 +105,12 @@ fn without_a_visitor(settings: &Settings, report: &mut Report, node: &Node) -> a
     let (processor_after, after) = at_rest()?;
     let processor = Measure::of(processor_after - processor_before).detail(format!("from {processor_before:.2}"));
     report.add(Figure {
-        note: "the kernel counts in ticks, so an idle daemon varies by as much as this bar".to_owned(),
-        ..Figure::with_bar('x', "more processor time after a visit", "% of a core", processor, Bar::AtMost(0.05))
+        note: "the kernel counts in ticks, so idle usage varies by as much as this threshold".to_owned(),
+        ..Figure::with_bar('x', "extra CPU time after a visit", "% of a core", processor, Bar::AtMost(0.05))
     });
     let mapped = after.resident - before.resident - (after.anonymous - before.anonymous);
-    let own = Measure::of(after.anonymous - before.anonymous).detail(format!("and {mapped:.1} of its program's file"));
-    report.add(Figure::with_bar('x', "more memory after a visit", "MiB", own, Bar::AtMost(2.0)));
+    let own = Measure::of(after.anonymous - before.anonymous).detail(format!("and {mapped:.1} mapped from the binary"));
+    report.add(Figure::with_bar('x', "extra memory after a visit", "MiB", own, Bar::AtMost(2.0)));
     Ok(())
 }
 
@@ -133,7 +136,7 @@ fn beside_nomad(settings: &Settings, report: &mut Report, node: &Node, engine: &
     let assets = |of: &str| anyhow::Ok(Measure::of(median(rounds.of(of)?) / 1000.0));
     report.add(Figure {
         floor: Some(("Nomad".to_owned(), assets("nomad assets")?)),
-        ..Figure::with_bar('x', "assets, as they are sent", "KB", assets("jaco assets")?, Bar::AtMost(100.0))
+        ..Figure::with_bar('x', "assets, transfer size", "KB", assets("jaco assets")?, Bar::AtMost(100.0))
     });
     let change = with_worst(rounds.of("change")?);
     report.add(Figure::with_bar(
@@ -143,6 +146,6 @@ fn beside_nomad(settings: &Settings, report: &mut Report, node: &Node, engine: &
         change,
         Bar::AtMost(500.0),
     ));
-    // The last change is still under way, and an engine cannot be cleared beside it.
+    // The last change is still in progress, and Docker cannot be cleaned up concurrently.
     DEPLOYMENTS.iter().try_for_each(|name| node.jaco(&["delete", name, "--wait", "--timeout", "5m"]).map(drop))
 }

@@ -1,6 +1,7 @@
-//! Runs a private Docker daemon for a benchmark, next to the machine's own.
+//! Runs a private Docker daemon for a benchmark, alongside the machine's own.
 //!
-//! A lab host would put the daemon in a different cgroup than the load generator and the compared servers, which would skew their CPU shares.
+//! A lab host would put the daemon in a different cgroup than the load generator and the compared servers, which would
+//! skew their CPU shares.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -11,8 +12,8 @@ use jaco_lab::{Capability, WEB_IMAGE, WEB_IMAGE_CHANGES, announce, eventually, n
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-/// A real `dockerd` with its own data, socket, containerd and default bridge. It does not change the machine's packet filter. Without a
-/// bridge of its own it would remove the one of the machine's engine.
+/// A real `dockerd` with its own data root, socket, containerd and default bridge. It does not modify the machine's
+/// firewall. Without its own bridge, it would remove the bridge of the machine's Docker daemon.
 pub(crate) struct Engine {
     folder: tempfile::TempDir,
     bridge: String,
@@ -28,7 +29,7 @@ impl Engine {
         Ok(engine)
     }
 
-    /// The engine's socket.
+    /// Returns the path of the Docker socket.
     pub(crate) fn socket(&self) -> PathBuf {
         self.folder.path().join("docker.sock")
     }
@@ -39,7 +40,7 @@ impl Engine {
 
     fn boot(&mut self) -> anyhow::Result<()> {
         let log = std::fs::File::create(self.path("dockerd.log"))?;
-        // Otherwise dockerd reads the machine's file, whose keys may conflict with the flags.
+        // Otherwise dockerd reads the machine's `daemon.json`, whose keys may conflict with the flags.
         std::fs::write(self.path("daemon.json"), "{}")?;
         let mut command = Command::new("dockerd");
         command
@@ -53,12 +54,14 @@ impl Engine {
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log);
-        self.child = Some(command.spawn().context("dockerd could not be started")?);
-        eventually(Duration::from_secs(60), "the test's engine answers", || self.try_docker(&["version"]).map(|_| ()))
-            .with_context(|| self.log_tail())
+        self.child = Some(command.spawn().context("cannot start dockerd")?);
+        eventually(Duration::from_secs(60), "the private dockerd responds", || {
+            self.try_docker(&["version"]).map(|_| ())
+        })
+        .with_context(|| self.log_tail())
     }
 
-    /// Runs the `docker` client against this engine and returns its output.
+    /// Runs the `docker` CLI against this daemon and returns its output.
     pub(crate) fn docker(&self, arguments: &[&str]) -> anyhow::Result<String> {
         self.try_docker(arguments).map_err(|text| anyhow::anyhow!("docker {}: {text}", arguments.join(" ")))
     }
@@ -78,7 +81,7 @@ impl Engine {
         }
     }
 
-    /// Loads a root file system as an image.
+    /// Imports a root file system as an image.
     pub(crate) fn import(&self, tar: &Path, tag: &str, changes: &[&str]) -> anyhow::Result<()> {
         let mut arguments = vec!["import"];
         for change in changes {
@@ -89,7 +92,7 @@ impl Engine {
         self.docker(&arguments).map(|_| ())
     }
 
-    /// Names of all containers that carry a label, running or not.
+    /// Returns the names of all containers with a label, including stopped ones.
     pub(crate) fn containers(&self, label: &str) -> anyhow::Result<Vec<String>> {
         let filter = format!("label={label}");
         let output = self.docker(&["ps", "--all", "--no-trunc", "--filter", &filter, "--format", "{{.Names}}"])?;
@@ -109,7 +112,7 @@ impl Engine {
             if !found.is_empty() {
                 let mut arguments = remove.to_vec();
                 arguments.extend(found.lines());
-                // The daemon removes the networks of a deleted deployment too, and may be faster.
+                // `jacod` also removes the networks of a deleted deployment, and may get there first.
                 self.docker(&arguments)
                     .or_else(|error| if self.docker(list)?.is_empty() { Ok(String::new()) } else { Err(error) })?;
             }
@@ -120,15 +123,15 @@ impl Engine {
     fn log_tail(&self) -> String {
         let text = std::fs::read_to_string(self.path("dockerd.log")).unwrap_or_default();
         let lines: Vec<&str> = text.lines().collect();
-        format!("the engine's log ends with:\n{}", lines[lines.len().saturating_sub(15)..].join("\n"))
+        format!("the dockerd log ends with:\n{}", lines[lines.len().saturating_sub(15)..].join("\n"))
     }
 }
 
 impl Drop for Engine {
     fn drop(&mut self) {
-        // Bridges of user networks would remain if the engine were only stopped.
+        // Only stopping Docker would leave the bridges of user-defined networks behind.
         if let Err(error) = self.clear() {
-            announce(&format!("the test's engine was not cleared: {error:#}"));
+            announce(&format!("cannot clean up the private dockerd: {error:#}"));
         }
         if let Some(mut child) = self.child.take() {
             let _ = kill(Pid::from_raw(child.id().cast_signed()), Signal::SIGTERM);
@@ -140,7 +143,7 @@ impl Drop for Engine {
 }
 
 impl Engine {
-    /// Unmounts what a killed engine left mounted below its folder, which could not be removed otherwise.
+    /// Unmounts whatever a killed Docker daemon left mounted in its directory, so that the directory can be removed.
     fn unmount(&self) {
         let mounts = std::fs::read_to_string("/proc/self/mounts").unwrap_or_default();
         let prefix = self.folder.path().display().to_string();
@@ -157,20 +160,21 @@ pub(crate) fn need_engine() -> anyhow::Result<()> {
     need(&[Capability::Docker, Capability::Busybox])
 }
 
-/// Builds [`WEB_IMAGE`] on the engine.
+/// Builds [`WEB_IMAGE`] on this Docker daemon.
 pub(crate) fn build_web_image(engine: &Engine) -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
     engine.import(&pack_web_image(folder.path())?, WEB_IMAGE, WEB_IMAGE_CHANGES)
 }
 
-/// A bridge for one engine, named after its folder, with the first free network of 10.255.0.0/16.
+/// Creates the bridge for one Docker daemon. It is named after the daemon's directory, and uses the first free subnet
+/// of 10.255.0.0/16.
 fn make_bridge(folder: &Path) -> anyhow::Result<String> {
     let unique = folder.file_name().and_then(|name| name.to_str()).and_then(|name| name.rsplit('-').next());
-    let name = format!("jt-{}", unique.context("the engine's folder has no name")?);
+    let name = format!("jt-{}", unique.context("the Docker directory has no name")?);
     run_ip(&["link", "add", "name", &name, "type", "bridge"])?;
     let addresses = run_ip(&["-4", "-oneline", "address", "show"])?;
     let free = (0..=255).find(|number| !addresses.contains(&format!("10.255.{number}.")));
-    let number = free.context("no free network for the engine's bridge")?;
+    let number = free.context("no free subnet for the Docker bridge")?;
     run_ip(&["address", "add", &format!("10.255.{number}.1/24"), "dev", &name])?;
     run_ip(&["link", "set", &name, "up"])?;
     Ok(name)

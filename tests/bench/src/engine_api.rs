@@ -1,4 +1,5 @@
-//! Asks the engine of a lab's host. Requests go straight to its socket, because starting a client would take from what is measured.
+//! Calls the Docker API of a lab host. Requests go directly to the socket, because starting the CLI would take CPU time
+//! from the measurement.
 
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
@@ -12,26 +13,26 @@ use serde_json::Value;
 
 use crate::clock::now;
 
-/// How long an engine may be silent.
+/// Read timeout for a Docker response.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// The engine's socket, as the machine sees it.
+/// Returns the path of the host's Docker socket, as seen from the machine.
 pub(crate) fn socket(host: &Host) -> anyhow::Result<PathBuf> {
     host.path("/run/docker.sock")
 }
 
-/// The answer to a GET.
+/// Sends a GET request and returns the response body.
 pub(crate) fn get(host: &Host, path: &str) -> anyhow::Result<Value> {
     call(host, &format!("GET {path}"), "")
 }
 
-/// The answer to a GET that lists objects.
+/// Sends a GET request and returns the listed objects.
 pub(crate) fn list(host: &Host, path: &str) -> anyhow::Result<Vec<Value>> {
     let listed: Option<Vec<Value>> = serde_json::from_value(get(host, path)?)?;
     Ok(listed.unwrap_or_default())
 }
 
-/// The answer to a POST.
+/// Sends a POST request and returns the response body.
 pub(crate) fn post(host: &Host, path: &str, body: &Value) -> anyhow::Result<Value> {
     call(host, &format!("POST {path}"), &body.to_string())
 }
@@ -40,44 +41,44 @@ fn call(host: &Host, request: &str, body: &str) -> anyhow::Result<Value> {
     let exchange = || -> anyhow::Result<Value> {
         let mut stream = UnixStream::connect(socket(host)?)?;
         stream.set_read_timeout(Some(PATIENCE))?;
-        // With HTTP/1.0 the answer has no chunks, and ends with the connection.
+        // With HTTP/1.0, the response is not chunked and ends when the connection closes.
         let fields = format!("Host: docker\r\nContent-Type: application/json\r\nContent-Length: {}", body.len());
         stream.write_all(format!("{request} HTTP/1.0\r\n{fields}\r\n\r\n{body}").as_bytes())?;
         let mut answer = String::new();
         stream.read_to_string(&mut answer)?;
         body_of(&answer)
     };
-    exchange().with_context(|| format!("{request} at the engine of {}", host.name()))
+    exchange().with_context(|| format!("{request} to Docker on {}", host.name()))
 }
 
 fn body_of(answer: &str) -> anyhow::Result<Value> {
-    let (head, body) = answer.split_once("\r\n\r\n").context("the answer has no end of its head")?;
+    let (head, body) = answer.split_once("\r\n\r\n").context("the response headers are incomplete")?;
     let status = head.split(' ').nth(1).unwrap_or_default();
     ensure!(status.starts_with('2'), "status {status}: {}", body.trim());
     Ok(serde_json::from_str(body)?)
 }
 
-/// Something that has happened to a container.
+/// A Docker container event.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Event {
     /// Seconds since the Unix epoch.
     pub(crate) at: f64,
-    /// The engine's word, such as `create` or `die`.
+    /// Docker's action name, such as `create` or `die`.
     pub(crate) action: String,
-    /// The container's id.
+    /// The container ID.
     pub(crate) container: String,
-    /// The id of its replica; empty if it has none.
+    /// The replica ID; empty if the container is not a replica.
     pub(crate) replica: String,
 }
 
-/// The events of the containers of these hosts since a time. An engine keeps only its last 256 events.
+/// Returns the container events of these hosts since a given time. Docker keeps only its last 256 events.
 pub(crate) fn events(hosts: &[Host], since: f64) -> anyhow::Result<Vec<Event>> {
     let (since, until) = (format!("--since={since:.6}"), format!("--until={:.6}", now()));
     let mut events = Vec::new();
     for host in hosts {
         let text = host.docker(&["events", &since, &until, "--filter=type=container", "--format={{json .}}"])?;
         for line in text.lines() {
-            events.push(event_of(line).with_context(|| format!("no event: {line}"))?);
+            events.push(event_of(line).with_context(|| format!("invalid event: {line}"))?);
         }
     }
     events.sort_by(|one, other| one.at.total_cmp(&other.at));

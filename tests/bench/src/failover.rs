@@ -1,7 +1,8 @@
-//! (h) Measures the time from the death of the leader until a write is accepted again.
+//! (h) Measures the time from a leader failure until the cluster accepts a write again.
 //!
-//! The leader is killed with SIGKILL. Every ten milliseconds a new write is sent to each of the two others, without waiting for earlier
-//! ones. Otherwise a cluster that keeps an early write waiting would seem to be away for longer than it is.
+//! The leader is killed with SIGKILL. A new write is sent to each of the other two members every ten milliseconds,
+//! without waiting for earlier writes. Otherwise, a cluster that blocks an early write would appear unavailable for
+//! longer than it is.
 
 use std::time::{Duration, Instant};
 
@@ -15,16 +16,16 @@ use crate::report::{Bar, Figure, Measure, Report};
 use crate::stats::{median, quantile};
 use crate::{Settings, say};
 
-/// Time between two writes to the same member. This is also the precision of the measurement.
+/// Interval between writes to the same member. This is also the resolution of the measurement.
 const PROBE_INTERVAL: Duration = Duration::from_millis(10);
-const NOTE: &str = "a write every 10 ms to each of the two others from the kill on; both with their own defaults";
+const NOTE: &str = "after the kill, one write every 10 ms to each remaining member; both use default settings";
 
 pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let mut ours = Ours::start()?;
     let mut etcd = Etcd::start(runtime.handle())?;
     if etcd.is_none() {
-        report.skip("(h) etcd's gap", "etcd is not installed");
+        report.skip("(h) etcd failover", "etcd is not installed");
     }
     let (mut gaps, mut peer_gaps) = (Vec::new(), Vec::new());
     for round in 0..settings.rounds(20, 8) {
@@ -57,12 +58,12 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
     Ok(())
 }
 
-/// Kills the leader once, and starts it again. Returns the gap in seconds.
+/// Kills the leader once, and restarts it. Returns the write outage in seconds.
 fn gap(runtime: &Runtime, cluster: &mut dyn Cluster) -> anyhow::Result<f64> {
     let leader = jaco_lab::eventually(STARTED, "a leader", || cluster.leader().map_err(|error| error.to_string()))?;
     let others: Vec<usize> = (0..MEMBERS).filter(|which| *which != leader).collect();
     let writers = others.iter().map(|which| cluster.writer(*which)).collect::<anyhow::Result<Vec<_>>>()?;
-    // These writes open the connections, and show that the cluster works before the kill.
+    // These writes open the connections, and verify that the cluster works before the kill.
     runtime.block_on(async {
         for sequence in 0..20 {
             for writer in &writers {
@@ -79,7 +80,7 @@ fn gap(runtime: &Runtime, cluster: &mut dyn Cluster) -> anyhow::Result<f64> {
     Ok(gap)
 }
 
-/// Sends writes from now on, and returns when the first one was acknowledged.
+/// Keeps sending writes, and returns the time at which the first one was acknowledged.
 async fn first_accepted(writers: &[Writer]) -> anyhow::Result<Instant> {
     let mut probes = JoinSet::new();
     let mut ticks = tokio::time::interval(PROBE_INTERVAL);

@@ -1,8 +1,10 @@
-//! (k) Measures what the client of a real application sees while one of three hosts has a fault, beside Docker Swarm.
+//! (k) Measures the impact on the client of a real application when one of three hosts has a fault, compared with
+//! Docker Swarm.
 //!
-//! Every trial gets a new cluster, as a cluster remembers a failure. A trial mostly waits, so the four trials of a fault run at once,
-//! each in its own lab. `k:jaco` and `k:swarm` choose one side, and names such as `k:power-cut` choose faults. `k:follower` or
-//! `k:leader` halves the load, for a machine on which four recoveries starve each other.
+//! Every trial gets a new cluster, because a cluster remembers past failures. A trial mostly waits, so the four trials
+//! of a fault run concurrently, each in its own lab. `k:jaco` and `k:swarm` select one orchestrator, and names such as
+//! `k:power-cut` select faults. `k:follower` or `k:leader` halves the load, for a machine on which four recoveries
+//! starve each other.
 
 mod outage;
 mod trial;
@@ -18,11 +20,11 @@ use crate::report::{Bar, FailedRound, Measure, Report, Row};
 use crate::swarm::site::Side;
 use crate::{Settings, say};
 
-const TITLE: &str = "(k) what a client sees of failures";
+const TITLE: &str = "(k) client impact of failures";
 const SIDES: [(Side, &str); 2] = [(Side::Jaco, "jaco"), (Side::Swarm, "swarm")];
-/// Whether the host with the fault leads.
+/// Whether the faulty host is the leader.
 const ROLES: [(bool, &str); 2] = [(false, "follower"), (true, "leader")];
-/// The time between the faults of trials that run at once, so that their recoveries compete less for the CPU.
+/// Delay between the faults of concurrent trials, so that their recoveries compete less for the CPU.
 const STAGGER: Duration = Duration::from_secs(4);
 const HEADER: [&str; 10] = [
     "fault",
@@ -37,7 +39,7 @@ const HEADER: [&str; 10] = [
     "alert, s",
 ];
 
-/// The sides, the roles and the faults.
+/// The names of the orchestrators, roles and faults.
 pub(crate) const MEASUREMENTS: &[&str] = &{
     let mut names = [SIDES[0].1; Fault::ALL.len() + 4];
     (names[1], names[2], names[3]) = (SIDES[1].1, ROLES[0].1, ROLES[1].1);
@@ -56,7 +58,7 @@ struct Finished {
     outcome: Outcome,
 }
 
-/// Those that the arguments name, or all if they name none of them.
+/// Returns the entries that the arguments name, or all entries if the arguments name none.
 fn chosen<T: Copy>(settings: &Settings, all: &[(T, &'static str)]) -> Vec<(T, &'static str)> {
     let named = Vec::from_iter(all.iter().copied().filter(|(_, name)| settings.wants(name)));
     if named.is_empty() { all.to_vec() } else { named }
@@ -74,7 +76,7 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
     let mut finished = Vec::new();
     for (fault, fault_name) in chosen(settings, &Fault::ALL) {
         for (side, side_name) in chosen(settings, &SIDES) {
-            // Swarm's daemon is the engine, which has faults of its own.
+            // Swarm runs inside the Docker daemon, which has its own faults.
             if side == Side::Swarm && matches!(fault, Fault::DaemonKilled | Fault::DaemonFrozen) {
                 continue;
             }
@@ -106,7 +108,7 @@ fn run_at_once(trials: Vec<anyhow::Result<Trial>>, fault: Fault) -> Vec<anyhow::
         let start =
             |(trial, number): (anyhow::Result<Trial>, u32)| scope.spawn(move || trial?.run(fault, STAGGER * number));
         let running = Vec::from_iter(trials.into_iter().zip(0..).map(start));
-        running.into_iter().map(|trial| trial.join().unwrap_or_else(|_| Err(anyhow!("it has panicked")))).collect()
+        running.into_iter().map(|trial| trial.join().unwrap_or_else(|_| Err(anyhow!("trial panicked")))).collect()
     })
 }
 
@@ -144,5 +146,5 @@ fn add_results(report: &mut Report, finished: &[Finished]) {
         (!trial.target.has_database).then(|| trial.outcome.orders.seconds())
     });
     add_worst("longest outage of replicated services", "s", 5.0, &|trial| Some(trial.outcome.pings.seconds()));
-    add_worst("most lost rows", "rows", 0.0, &|trial| Some(trial.outcome.lost_rows as f64));
+    add_worst("max lost rows", "rows", 0.0, &|trial| Some(trial.outcome.lost_rows as f64));
 }

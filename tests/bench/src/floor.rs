@@ -1,6 +1,7 @@
-//! Starts and stops containers through an engine's API alone, which is the floor for starts and rollouts.
+//! Starts and stops containers directly through the Docker API, as the baseline for starts and rollouts.
 //!
-//! The requests are those that the daemon builds for a replica, except that the engine chooses the address and the resolver.
+//! The requests are the same as those that the daemon builds for a replica, except that Docker chooses the address and
+//! the resolver.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,26 +17,27 @@ use jaco_runtime::{DockerEngine, Engine};
 use jaco_testkit::{ready_node, replica_desired, revision_of, service_name};
 use jaco_types::{DeploymentRevision, NetworkName, NetworkScope, Node, label};
 
-/// Containers that are created at once, as in the daemon's runtime.
+/// Number of containers created concurrently, as in the daemon's runtime.
 const AT_ONCE: usize = 8;
-/// No daemon has this id, so none touches the containers.
+/// No daemon has this cluster ID, so no daemon touches the containers.
 const CLUSTER_ID: &str = "bench-floor";
-/// A daemon on the same host would filter the packets of a bridge that is named like its own, and remove it while it is empty.
+/// If the bridge were named like a JACO bridge, a daemon on the same host would filter its packets and remove it while
+/// it is empty.
 const BRIDGE: &str = "bench-floor";
 
-/// One engine, and the service whose containers are started on it.
+/// One Docker daemon, and the service whose containers are started on it.
 pub(crate) struct Floor {
     engine: DockerEngine,
     api: ApiVersion,
     revision: DeploymentRevision,
     node: Node,
     network: String,
-    /// Gives each container a name of its own.
+    /// Gives each container a unique name.
     next_index: Cell<u32>,
 }
 
 impl Floor {
-    /// Connects to an engine. The compose file must have a service `web`.
+    /// Connects to a Docker daemon. The compose file must define the service `web`.
     pub(crate) async fn connect(socket: &Path, compose_yaml: &str) -> anyhow::Result<Floor> {
         let engine = DockerEngine::new(socket.display().to_string());
         let api = engine.version().await?.api;
@@ -44,7 +46,7 @@ impl Floor {
         Ok(Floor { engine, api, revision, node: ready_node(1, "bench-node").node, network, next_index: Cell::new(0) })
     }
 
-    /// Makes the bridge network of the containers.
+    /// Creates the bridge network for the containers.
     pub(crate) async fn create_network(&self) -> anyhow::Result<()> {
         let options = [("com.docker.network.bridge.name".to_owned(), BRIDGE.to_owned())].into();
         let (subnet, gateway) = ("10.197.0.0/24".parse()?, "10.197.0.1".parse()?);
@@ -52,12 +54,12 @@ impl Floor {
         Ok(self.engine.create_network(network).await?)
     }
 
-    /// Creates and starts containers, eight at a time. Returns their ids.
+    /// Creates and starts containers, eight at a time. Returns their IDs.
     pub(crate) async fn start(&self, count: u32) -> anyhow::Result<Vec<String>> {
         stream::iter(0..count).map(|_| self.start_one()).buffer_unordered(AT_ONCE).try_collect().await
     }
 
-    /// Creates and starts one container. Returns its id.
+    /// Creates and starts one container. Returns its ID.
     pub(crate) async fn start_one(&self) -> anyhow::Result<String> {
         let request = self.next_request()?;
         let id = self.engine.create_container(&request.name, request.platform.as_deref(), request.body).await?;
@@ -79,7 +81,7 @@ impl Floor {
         self.remove(id).await
     }
 
-    /// Removes all containers and the network, also those that a failed round has left.
+    /// Removes all containers and the network, including leftovers of a failed round.
     pub(crate) async fn clear(&self) -> anyhow::Result<()> {
         let containers = self.engine.list(label::CLUSTER_ID, CLUSTER_ID).await?;
         stream::iter(&containers).map(|id| self.remove(id)).buffer_unordered(AT_ONCE).try_collect::<()>().await?;
@@ -92,7 +94,7 @@ impl Floor {
 
     fn next_request(&self) -> anyhow::Result<CreateRequest> {
         let index = self.next_index.replace(self.next_index.get() + 1);
-        let service = self.revision.spec.services.get(&service_name("web")).context("the floor has no service")?;
+        let service = self.revision.spec.services.get(&service_name("web")).context("the baseline has no service")?;
         let input = CreateInput {
             cluster_id: CLUSTER_ID,
             desired: &replica_desired(&self.revision, "web", index, &self.node),
@@ -108,8 +110,8 @@ impl Floor {
     }
 }
 
-/// The deployment `floor` with this compose file.
+/// Returns a revision of the baseline deployment with this compose file.
 pub(crate) fn revision(compose_yaml: &str) -> anyhow::Result<DeploymentRevision> {
     let resolved = resolve("deployment: floor\n", compose_yaml, &SourceNames::default(), &Options::default());
-    Ok(revision_of(resolved.spec.context("the floor's manifests are refused")?, 1))
+    Ok(revision_of(resolved.spec.context("the baseline manifests are invalid")?, 1))
 }

@@ -1,4 +1,4 @@
-//! Starts labs, and forms a cluster of three hosts with the real programs and the daemon's defaults.
+//! Starts labs, and forms a three-node cluster with the real binaries and default daemon settings.
 
 use std::time::Duration;
 
@@ -10,15 +10,15 @@ use crate::report::Report;
 const HOSTS: usize = 3;
 const LONG: Duration = Duration::from_secs(90);
 
-/// Starts hosts that have the web image. `None` when the part is skipped.
+/// Starts hosts that have the web image. Returns `None` if the part is skipped.
 pub(crate) fn start_lab(title: &str, hosts: usize, report: &mut Report) -> anyhow::Result<Option<Lab>> {
     start_lab_with(title, LabOptions { hosts, ..LabOptions::default() }, report)
 }
 
-/// The same with other options.
+/// Like [`start_lab`], with custom options.
 pub(crate) fn start_lab_with(title: &str, options: LabOptions, report: &mut Report) -> anyhow::Result<Option<Lab>> {
     if need(&[Capability::Docker, Capability::Busybox]).is_err() {
-        report.skip(title, "it needs root, namespaces, dockerd and busybox");
+        report.skip(title, "requires root, namespaces, dockerd and busybox");
         return Ok(None);
     }
     let lab = match Lab::start(options) {
@@ -33,12 +33,12 @@ pub(crate) fn start_lab_with(title: &str, options: LabOptions, report: &mut Repo
     Ok(Some(lab))
 }
 
-/// Makes a cluster of the first three hosts.
+/// Forms a cluster from the first three hosts.
 pub(crate) fn form(lab: &Lab) -> anyhow::Result<()> {
     form_with(lab, &JacodOptions::default()).map(drop)
 }
 
-/// The same with other options. Returns the recovery key.
+/// Like [`form`], with custom daemon options. Returns the recovery key.
 pub(crate) fn form_with(lab: &Lab, options: &JacodOptions) -> anyhow::Result<String> {
     let first = lab.host(1);
     first.start_jacod(options)?;

@@ -1,4 +1,5 @@
-//! (m) Measures HTTPS beside nginx, haproxy and caddy. All have the same P-256 certificate, TLS 1.3, and two workers.
+//! (m) Measures HTTPS, compared with nginx, haproxy and caddy. All use the same P-256 certificate, TLS 1.3, and two
+//! workers.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -20,16 +21,16 @@ use crate::rounds::{Candidate, Series, alternate, needed};
 use crate::stats::Load;
 use crate::{Settings, image, peers, say};
 
-/// The measurements that can run alone.
+/// The measurements that can run individually.
 pub(crate) const MEASUREMENTS: &[&str] = &["requests", "handshakes", "idle"];
 const PEERS: [&str; 3] = ["nginx", "haproxy", "caddy"];
 const HANDSHAKES: u32 = 1000;
 const IDLE: u32 = 10_000;
 const HANDSHAKES_NOTE: &str =
-    "connections with one request each, per second of the server's processor time: the client is the slower side";
-const TAIL_NOTE: &str = "a turn begins with 64 handshakes, and the requests that wait behind them count";
-const IDLE_NOTE: &str = "growth of the anonymous memory of a server that was started anew for each round; haproxy \
-                         and caddy have one round, which is paired with JACO's first";
+    "connections with one request each, per second of server CPU time, because the client is the bottleneck";
+const TAIL_NOTE: &str = "each sample starts with 64 handshakes; requests queued behind them are included";
+const IDLE_NOTE: &str = "anonymous memory growth of a server that is restarted for each round; haproxy \
+                         and caddy run one round, which is paired with JACO's first";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Proxy {
@@ -39,13 +40,13 @@ enum Proxy {
     Caddy,
 }
 
-/// The proxies in front of one upstream. A peer is started for its first turn.
+/// The proxies in front of one upstream. A peer is started when it is first sampled.
 struct Proxies {
     peers: BTreeMap<Proxy, Peer>,
     node: Node,
     upstream: SocketAddr,
     pem: String,
-    // The last field, as the peers must end before their folder is removed.
+    // Must be the last field, so that the peers exit before their directory is removed.
     folder: tempfile::TempDir,
 }
 
@@ -61,7 +62,7 @@ struct Server {
 
 pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
     if need_engine().is_err() || PEERS.iter().any(|peer| Command::new(peer).arg("-v").output().is_err()) {
-        report.skip("(m) HTTPS", "it needs root, dockerd and the peers: run `make bench`");
+        report.skip("(m) HTTPS", "requires root, dockerd and the peers; run `make bench`");
         return Ok(());
     }
     let engine = Engine::start()?;
@@ -95,7 +96,7 @@ fn candidates() -> [Candidate<Proxy>; 4] {
     ]
 }
 
-/// One row for each peer.
+/// Returns one row for each peer.
 fn rows<V>(
     name: &str,
     unit: &'static str,
@@ -118,7 +119,7 @@ fn requests(settings: &Settings, report: &mut Report, proxies: &mut Proxies) {
         let Some(proxy) = way else { return wrk(&format!("http://{}/", proxies.upstream), length) };
         wrk(&format!("https://localhost:{}/", proxies.ready(proxy)?.address.port()), length)
     };
-    // This opens the connections to the upstream, and fills caches.
+    // Warm-up: opens the upstream connections and fills caches.
     alternate(report, "(m) warming up", 1, &ways, |way| load(*way, Duration::from_secs(1)));
     let (rounds, length) = (settings.pairs(needed(&[nginx_bar, caddy_bar]), 2), settings.seconds(2.0, 1.0));
     let [loads @ .., direct] = alternate(report, "(m) requests", rounds, &ways, |way| load(*way, length));
@@ -149,7 +150,7 @@ fn idle(settings: &Settings, report: &mut Report, proxies: &mut Proxies) {
     let nginx_bar = Bar::RatioAtMost(1.0);
     let rounds = settings.pairs(needed(&[nginx_bar]), 1);
     let mut turn = |proxy: &Proxy| -> anyhow::Result<f64> {
-        // A server reuses the memory that it has had before.
+        // Restart the server, because it would reuse memory that it allocated earlier.
         proxies.renew(*proxy)?;
         let growth = proxies.ready(*proxy)?.growth(IDLE, "idle", |pid| Ok(memory(pid)?.anonymous))?;
         say(&format!("    {proxy:?}: {growth:.1} MiB"));
@@ -157,7 +158,7 @@ fn idle(settings: &Settings, report: &mut Report, proxies: &mut Proxies) {
     };
     let [jaco, nginx, haproxy, caddy] = candidates();
     let [jaco, nginx] = alternate(report, "(m) idle connections", rounds, &[jaco, nginx], &mut turn);
-    // The handshakes of a turn take half a minute, so the peers without a bar have only one.
+    // The handshakes of one sample take half a minute, so peers without a threshold are sampled only once.
     let [haproxy, caddy] = alternate(report, "(m) idle connections, other peers", 1, &[haproxy, caddy], &mut turn);
     let growths = [jaco, nginx, haproxy, caddy];
     let bars = [Some(nginx_bar), None, None];
@@ -167,7 +168,7 @@ fn idle(settings: &Settings, report: &mut Report, proxies: &mut Proxies) {
 }
 
 impl Proxies {
-    /// The server of a proxy, when it has answered a request.
+    /// Returns a proxy's server once it has responded to a request.
     fn ready(&mut self, proxy: Proxy) -> anyhow::Result<Server> {
         let server = self.server(proxy)?;
         when_ready(|| server.growth(1, "full", processor_seconds))?;
@@ -193,7 +194,7 @@ impl Proxies {
         Ok(Server { address: peer.address, pid: peer.process.id() })
     }
 
-    /// Ends the processes of a proxy, so that its next turn has new ones.
+    /// Stops a proxy's processes, so that its next sample uses new ones.
     fn renew(&mut self, proxy: Proxy) -> anyhow::Result<()> {
         if proxy == Proxy::Jaco {
             return self.node.restart_as(&program("jacod"));
@@ -204,7 +205,7 @@ impl Proxies {
 }
 
 impl Server {
-    /// How much a figure of the server's processes grows while the client makes its connections.
+    /// Returns how much a metric of the server's processes grows while the client opens its connections.
     fn growth(&self, count: u32, mode: &str, figure: fn(u32) -> anyhow::Result<f64>) -> anyhow::Result<f64> {
         let workers = std::fs::read_to_string(format!("/proc/{0}/task/{0}/children", self.pid))?;
         let sum = || {

@@ -1,4 +1,4 @@
-//! (d) Measures the memory, processor time and log entries of an idle daemon, without replicas and with thirty.
+//! (d) Measures the memory, CPU time and Raft log entries of an idle daemon, with no replicas and with thirty.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -13,18 +13,18 @@ use crate::process::{Memory, memory, processor_seconds};
 use crate::report::{Bar, Figure, Measure, Report};
 use crate::{Settings, say};
 
-const NOTE: &str = "an idle daemon has no floor; beside it stands the engine it drives, over the same time";
+const NOTE: &str = "an idle daemon has no baseline; it is compared with its Docker daemon over the same period";
 
-/// The needs of an idle process.
+/// The resource usage of an idle process.
 struct Idle {
     memory: Memory,
-    /// Share of one core, per cent.
+    /// CPU usage, in percent of one core.
     processor: f64,
 }
 
 pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
     if need_engine().is_err() {
-        report.skip("(d) an idle daemon", "it needs root, dockerd and busybox");
+        report.skip("(d) an idle daemon", "requires root, dockerd and busybox");
         return Ok(());
     }
     let engine = Engine::start()?;
@@ -44,7 +44,7 @@ fn observe(
     engine: &Engine,
     replicas: u32,
 ) -> anyhow::Result<()> {
-    // Earlier work must end first: the last observations, and threads that are kept for ten seconds after their last work.
+    // Let earlier work finish first: the last replica reports, and idle threads, which exit after ten seconds.
     wait(settings.seconds(15.0, 12.0));
     let docker = engine_pid(engine)?;
     let before = node.raft_index()?;
@@ -72,7 +72,7 @@ fn add_figures(report: &mut Report, replicas: u32, ours: &Idle, peer: &Idle, wri
             .detail(format!("pss {:.1}, anonymous {:.1}", memory.proportional, memory.anonymous))
             .numbers(json!({ "pss_mib": memory.proportional, "anonymous_mib": memory.anonymous }))
     };
-    let name = "the test's idle dockerd";
+    let name = "the idle dockerd";
     report.add(Figure {
         part: 'd',
         name: format!("idle jacod, {replicas} replicas, resident memory"),
@@ -85,7 +85,7 @@ fn add_figures(report: &mut Report, replicas: u32, ours: &Idle, peer: &Idle, wri
     });
     report.add(Figure {
         part: 'd',
-        name: format!("idle jacod, {replicas} replicas, processor"),
+        name: format!("idle jacod, {replicas} replicas, CPU"),
         unit: "% of a core",
         ours: Measure::of(ours.processor),
         floor: Some((name.to_owned(), Measure::of(peer.processor))),
@@ -108,12 +108,12 @@ fn add_figures(report: &mut Report, replicas: u32, ours: &Idle, peer: &Idle, wri
 fn engine_pid(engine: &Engine) -> anyhow::Result<u32> {
     let socket = engine.socket();
     let folder = socket.parent().unwrap_or(Path::new("/"));
-    let text = std::fs::read_to_string(folder.join("dockerd.pid")).context("the engine's pid file")?;
+    let text = std::fs::read_to_string(folder.join("dockerd.pid")).context("the dockerd PID file")?;
     Ok(text.trim().parse()?)
 }
 
-/// Waits for the duration of a measurement.
-#[allow(clippy::disallowed_methods)] // The time itself is needed, and no condition.
+/// Sleeps for the duration of a measurement.
+#[allow(clippy::disallowed_methods)] // This waits for a fixed time, not for a condition.
 pub(crate) fn wait(length: Duration) {
     std::thread::sleep(length);
 }

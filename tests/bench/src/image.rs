@@ -1,4 +1,4 @@
-//! Builds the upstream of the ingress benchmark: an image of nginx that answers every request with 256 bytes.
+//! Builds the upstream for the ingress benchmark: an nginx image that responds to every request with 256 bytes.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -8,16 +8,16 @@ use anyhow::{Context, ensure};
 
 use crate::engine::Engine;
 
-/// The reference of the image.
+/// The image reference.
 pub(crate) const UPSTREAM_IMAGE: &str = "jaco.bench/upstream:1";
-/// The port it listens on.
+/// The port that the upstream listens on.
 pub(crate) const UPSTREAM_PORT: u16 = 8080;
-/// Size of its answer, bytes.
+/// Size of the response body, in bytes.
 pub(crate) const ANSWER: usize = 256;
 
 const NGINX: &str = "/usr/sbin/nginx";
 
-/// Builds [`UPSTREAM_IMAGE`] on the engine.
+/// Builds [`UPSTREAM_IMAGE`] on this Docker daemon.
 pub(crate) fn build(engine: &Engine) -> anyhow::Result<()> {
     let folder = tempfile::Builder::new().prefix("image-").tempdir()?;
     let root = folder.path().join("root");
@@ -27,7 +27,7 @@ pub(crate) fn build(engine: &Engine) -> anyhow::Result<()> {
     std::fs::set_permissions(&root, std::fs::Permissions::from_mode(0o755))?;
     for file in std::iter::once(PathBuf::from(NGINX)).chain(libraries(NGINX)?) {
         let target = root.join(file.strip_prefix("/")?);
-        std::fs::create_dir_all(target.parent().context("a file has a folder")?)?;
+        std::fs::create_dir_all(target.parent().context("no parent directory")?)?;
         std::fs::copy(&file, &target).with_context(|| format!("copying {}", file.display()))?;
     }
     std::fs::write(root.join("etc/passwd"), "root:x:0:0:root:/:/none\n")?;
@@ -40,7 +40,7 @@ pub(crate) fn build(engine: &Engine) -> anyhow::Result<()> {
     engine.import(&tar, UPSTREAM_IMAGE, &[&command])
 }
 
-/// The configuration of nginx as the upstream.
+/// Returns the nginx configuration for the upstream.
 pub(crate) fn configuration(port: u16) -> String {
     format!(
         "user root;\ndaemon off;\nworker_processes 1;\nerror_log stderr warn;\npid /run/nginx.pid;\n\
@@ -51,14 +51,14 @@ pub(crate) fn configuration(port: u16) -> String {
     )
 }
 
-/// The shared libraries of a program, its loader included.
+/// Returns the shared libraries of a binary, including its loader.
 fn libraries(program: &str) -> anyhow::Result<Vec<PathBuf>> {
     let output = Command::new("ldd").arg(program).output().context("ldd")?;
     ensure!(output.status.success(), "ldd {program}: {}", String::from_utf8_lossy(&output.stderr));
     Ok(libraries_of(&String::from_utf8_lossy(&output.stdout)))
 }
 
-/// Reads `name => /path (address)` and `/path (address)`. The library that the kernel itself provides has no path.
+/// Parses `name => /path (address)` and `/path (address)` lines. The vDSO, which the kernel provides, has no path.
 fn libraries_of(listing: &str) -> Vec<PathBuf> {
     listing
         .lines()

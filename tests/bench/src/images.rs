@@ -1,6 +1,7 @@
-//! (s) Measures pulls and builds of an image of 1 GB, beside docker compose with buildx and `docker-registry`.
+//! (s) Measures pulls and builds of a 1 GB image, compared with docker compose, buildx and `docker-registry`.
 //!
-//! Three hosts form a cluster. The fourth is the developer's machine, and has the registry. All have the newest engine.
+//! Three hosts form a cluster. The fourth is the developer's machine, and runs the registry. All run the newest Docker
+//! version.
 
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime};
@@ -18,24 +19,25 @@ use crate::stats::quantile;
 
 const TITLE: &str = "(s) images and builds";
 const LONG: Duration = Duration::from_secs(900);
-/// The gigabyte is in so many layers of random bytes. One more has the file that changes.
+/// Number of layers of random bytes that make up the gigabyte. One more layer contains the file that changes.
 const LAYERS: usize = 4;
-/// Compose has no trial, so JACO's is as short as it can be. And it stops the old container first.
+/// Compose has no health verification, so JACO's is kept as short as possible. Compose also stops the old container
+/// first.
 const SERVICE: &str = "stop_signal: SIGKILL, deploy: {update_config: {monitor: 10ms, order: stop-first}}";
 
-/// The hosts, and a project with the compose files of both sides.
+/// The hosts, and a project with the compose files for both JACO and Compose.
 struct Scene<'a> {
     lab: &'a Lab,
     project: Project,
     /// The image in the registry.
     image: String,
-    /// Gives a shell its folder, its programs and the way into the cluster.
+    /// Shell commands that set the working directory, `PATH` and the cluster credentials.
     prelude: String,
 }
 
 pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
     if !Path::new(NEWEST_PROGRAMS).join("docker-compose").exists() {
-        report.skip(TITLE, "it needs the engine and compose of Debian sid");
+        report.skip(TITLE, "requires Docker and Compose from Debian sid");
         return Ok(());
     }
     let docker_args = vec!["--insecure-registry=0.0.0.0/0".to_owned()];
@@ -100,12 +102,12 @@ impl<'a> Scene<'a> {
         host.run_within(LONG, &["sh", "-ec", &format!("{}; {script}", self.prelude)])?.ok()
     }
 
-    /// Gives the file of 1 MB new content. What the step before has left to write is not to slow the next one.
+    /// Rewrites the 1 MB file. Also syncs, so that pending writes of the previous step do not slow the next one.
     fn change(&self) -> anyhow::Result<()> {
         self.shell(self.client(), "head -c 1MB /dev/urandom >app/small; sync").map(drop)
     }
 
-    /// The seconds that `work` takes, and the MB that leave the fourth host meanwhile.
+    /// Returns the duration of `work` in seconds, and the MB that the fourth host sent meanwhile.
     fn measure(&self, work: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<(f64, f64)> {
         let sent = || -> anyhow::Result<f64> {
             Ok(self.shell(self.client(), "awk '$1 == \"eth0:\" { print $10 }' /proc/net/dev")?.trim().parse()?)
@@ -115,7 +117,7 @@ impl<'a> Scene<'a> {
         Ok((begun.elapsed().as_secs_f64(), (sent()? - before) / 1e6))
     }
 
-    /// Runs `script` on the three nodes at once.
+    /// Runs `script` on the three nodes concurrently.
     fn on_nodes(&self, script: &str) -> anyhow::Result<()> {
         self.lab.each(|host| if host.number() == 4 { Ok(()) } else { self.shell(host, script).map(drop) })
     }
@@ -149,17 +151,17 @@ impl<'a> Scene<'a> {
                 Some(Bar::RatioAtMost(0.5)),
             ),
             comparison(
-                "leaves the origin",
+                "sent by the registry",
                 "MB",
                 &[sent],
                 ("one direct pull", &[three_copies / 3.0]),
                 Some(Bar::RatioAtMost(1.05)),
             ),
-            largest("growth of jacod meanwhile", "MiB", &growths, 30.0),
+            largest("jacod memory growth meanwhile", "MiB", &growths, 30.0),
         ])
     }
 
-    /// Both sides build on one host, and run the image on another.
+    /// Both JACO and Compose build on one host, and run the image on another.
     fn builds(&self, settings: &Settings) -> anyhow::Result<[Figure; 4]> {
         let (client, server) = (self.client(), self.lab.host(1));
         let apply = || self.shell(client, "jaco apply --wait --timeout 10m").map(drop);
@@ -188,20 +190,21 @@ impl<'a> Scene<'a> {
         }
         Ok([
             comparison(
-                "a change of 1 MB runs",
+                "1 MB change, until it runs",
                 "s",
                 &ours,
                 ("build, push, pull, up", &theirs),
                 Some(Bar::RatioAtMost(1.0)),
             ),
-            // JACO watches a new container for a second before it believes in it. Compose ends at its start.
-            comparison("the command ends", "s", &our_whole, ("build, push, pull, up", &their_whole), None),
-            largest("leaves the client for it", "MB", &sent, 2.0),
+            // JACO monitors a new container for one second before it counts as running. Compose exits as soon as the
+            // container starts.
+            comparison("until command exit", "s", &our_whole, ("build, push, pull, up", &their_whole), None),
+            largest("uploaded by the client", "MB", &sent, 2.0),
             comparison("an unchanged apply", "s", &unchanged, ("compose build", &cached), Some(Bar::RatioAtMost(1.2))),
         ])
     }
 
-    /// The seconds from `begun` to the start of the only container of a host, as its engine has noted that.
+    /// Returns the seconds from `begun` until the host's only container started, according to Docker.
     fn started_after(&self, begun: SystemTime, host: &Host) -> anyhow::Result<f64> {
         let script = r#"date -d "$(docker inspect -f '{{.State.StartedAt}}' $(docker ps -q))" +%s.%N"#;
         let started = SystemTime::UNIX_EPOCH + Duration::from_secs_f64(self.shell(host, script)?.trim().parse()?);
@@ -217,7 +220,7 @@ impl<'a> Scene<'a> {
 }
 
 fn largest(name: &str, unit: &'static str, values: &[f64], most: f64) -> Figure {
-    let ours = Measure::of(quantile(values, 1.0)).detail(format!("the largest of {values:.1?}"));
+    let ours = Measure::of(quantile(values, 1.0)).detail(format!("max of {values:.1?}"));
     let bar = Some(Bar::AtMost(most));
     Figure { part: 's', name: name.to_owned(), unit, ours, floor: None, ratio: None, bar, note: String::new() }
 }

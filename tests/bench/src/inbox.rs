@@ -1,4 +1,4 @@
-//! Receives the messages of webhooks.
+//! Receives webhook notifications.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use crate::idle::wait;
 
-/// A request with a body of JSON.
+/// A request with a JSON body.
 #[derive(Debug, Clone)]
 pub(crate) struct Message {
     pub(crate) path: String,
@@ -45,7 +45,7 @@ impl Inbox {
         })
     }
 
-    /// The messages so far, the oldest first.
+    /// Returns the messages received so far, oldest first.
     pub(crate) fn messages(&self) -> Vec<Message> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }

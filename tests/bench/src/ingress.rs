@@ -1,4 +1,5 @@
-//! (c) Measures the ingress of a real daemon, compared with nginx, haproxy, the barest proxy of the same library, and the upstream alone.
+//! (c) Measures the ingress of a real daemon, compared with nginx, haproxy, a minimal proxy built on the same HTTP
+//! library, and direct requests to the upstream.
 
 use std::net::SocketAddr;
 use std::process::Command;
@@ -19,18 +20,18 @@ use crate::{Settings, image, peers};
 const BAR: Bar = Bar::RatioAtLeast(1.05);
 const CONNECTIONS: &str = "64";
 const DOMAIN: &str = "localhost";
-const NOTE: &str = "ours is the ingress of a released jacod with a route to the upstream's container; wrk with 2 threads and 64 kept \
-                    connections, 256-byte answers; the order changes with every round; ratios are medians of the rounds' ratios; the \
-                    load generator and the upstream share the cores with whoever is measured";
+const NOTE: &str = "the ingress of a jacod release build with a route to the upstream container; wrk with 2 threads and 64 \
+                    keep-alive connections, 256-byte responses; the order rotates; ratios are medians of per-round ratios; \
+                    the load generator and the upstream share the cores with the measured proxy";
 
 pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
     if need_engine().is_err() {
-        report.skip("(c) ingress", "it needs root and dockerd");
+        report.skip("(c) ingress", "requires root and dockerd");
         return Ok(());
     }
     for program in ["wrk", "nginx", "haproxy"] {
         if Command::new(program).arg("-v").output().is_err() {
-            report.skip("(c) ingress", format!("{program} is not installed: run `make bench`"));
+            report.skip("(c) ingress", format!("{program} is not installed; run `make bench`"));
             return Ok(());
         }
     }
@@ -51,10 +52,10 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
         Candidate::other("direct", upstream),
     ];
     let load = |address: &SocketAddr, length: Duration| {
-        answers("the upstream answers", *address)?;
+        answers("the upstream responds", *address)?;
         wrk(&format!("http://{address}/"), length)
     };
-    // This opens the connections to the upstream, and fills caches.
+    // Warm-up: opens the upstream connections and fills caches.
     alternate(report, "(c) warming up", 1, &ways, |address| load(address, Duration::from_secs(1)));
     let (rounds, length) = (settings.pairs(needed(&[BAR]), 2), settings.seconds(2.0, 1.0));
     let loads = alternate(report, "(c) requests", rounds, &ways, |address| load(address, length));
@@ -62,7 +63,7 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
     Ok(())
 }
 
-/// Applies the deployment with its route. Returns the address of the upstream's container.
+/// Applies the deployment with its route. Returns the address of the upstream container.
 pub(crate) fn publish(node: &Node, engine: &Engine, tls: &str) -> anyhow::Result<SocketAddr> {
     let jaco_yaml = format!(
         "deployment: bench\nservices:\n  - name: upstream\n    replicas: 1\nroutes:\n  - domain: {DOMAIN}\n    service: upstream\n    \
@@ -78,16 +79,17 @@ pub(crate) fn publish(node: &Node, engine: &Engine, tls: &str) -> anyhow::Result
     Ok(SocketAddr::new(address.trim().parse()?, UPSTREAM_PORT))
 }
 
-/// Waits until requests reach the upstream this way, and checks the answer.
+/// Waits until requests to this address reach the upstream, and checks the response.
 pub(crate) fn answers(name: &str, address: SocketAddr) -> anyhow::Result<()> {
     let reply = eventually(Duration::from_secs(15), name, || try_get(address, DOMAIN, "/", 200))?;
-    ensure!(reply.body.len() == ANSWER, "{name} answers with {} bytes", reply.body.len());
+    ensure!(reply.body.len() == ANSWER, "{name} responded with {} bytes", reply.body.len());
     Ok(())
 }
 
 pub(crate) fn wrk(url: &str, length: Duration) -> anyhow::Result<Load> {
-    // wrk cannot name its curves, and its handshakes are inside the measured time. With OpenSSL's defaults it uses X25519 with every
-    // server. A system may prefer P-384, which our ingress accepts and the peers do not.
+    // wrk has no option to select curves, and its handshakes are part of the measured time. With OpenSSL's defaults, it
+    // uses X25519 with every server. A system configuration may prefer P-384, which JACO's ingress accepts and the
+    // peers do not.
     let output = Command::new("wrk")
         .env("OPENSSL_CONF", "/dev/null")
         .args(["-t2", "-c", CONNECTIONS, "--latency"])
@@ -100,7 +102,7 @@ pub(crate) fn wrk(url: &str, length: Duration) -> anyhow::Result<Load> {
     load_of(&text)
 }
 
-/// Reads wrk's report. It is an error if wrk counted errors, or answers other than 2xx and 3xx.
+/// Parses wrk's report. Fails if wrk counted errors, or responses other than 2xx and 3xx.
 pub(crate) fn load_of(text: &str) -> anyhow::Result<Load> {
     let after = |key: &str| text.lines().find_map(|line| line.trim().strip_prefix(key)).map(str::trim);
     for spoiled in ["Non-2xx or 3xx responses:", "Socket errors:"] {
@@ -108,7 +110,7 @@ pub(crate) fn load_of(text: &str) -> anyhow::Result<Load> {
             bail!("wrk counted errors: {spoiled} {rest}");
         }
     }
-    let field = |key: &str| after(key).with_context(|| format!("wrk said no {key}: {text}"));
+    let field = |key: &str| after(key).with_context(|| format!("wrk printed no {key}: {text}"));
     Ok(Load {
         per_second: field("Requests/sec:")?.parse()?,
         p50: wrk_micros(field("50%")?)?,
@@ -122,19 +124,19 @@ fn wrk_micros(text: &str) -> anyhow::Result<f64> {
             return Ok(number.parse::<f64>()? * factor);
         }
     }
-    bail!("{text:?} is no time of wrk's")
+    bail!("{text:?} is not a wrk duration")
 }
 
 fn add_figures(report: &mut Report, [jaco, nginx, bare, haproxy, direct]: &[Series<Load>; 5]) {
     let rate_beside = |other: &Series<Load>| {
-        let row = Row::new('c', &format!("ingress, beside {}", other.name), "req/s", rate(jaco));
+        let row = Row::new('c', &format!("ingress, vs. {}", other.name), "req/s", rate(jaco));
         row.beside(other.name, rate(other)).note(NOTE)
     };
     report.add(rate_beside(nginx).floor(bare.name, rate(bare)).bar(BAR));
     report.add(rate_beside(haproxy).floor(bare.name, rate(bare)));
     report.add(rate_beside(direct));
     for peer in [nginx, haproxy] {
-        let row = Row::new('c', &format!("ingress p99, beside {}", peer.name), "ms", tail(jaco));
+        let row = Row::new('c', &format!("ingress p99, vs. {}", peer.name), "ms", tail(jaco));
         report.add(row.beside(peer.name, tail(peer)).floor(bare.name, tail(bare)));
     }
 }
@@ -148,7 +150,7 @@ fn rate(way: &Series<Load>) -> Measure {
         .numbers(json!({ "p50_us": over.p50, "p99_us": over.p99, "rounds": rounds }))
 }
 
-/// The p99 of the latencies, milliseconds.
+/// Returns the p99 latency in milliseconds.
 pub(crate) fn tail(way: &Series<Load>) -> Measure {
     way.measure(|load| load.p99 / 1e3)
 }

@@ -1,4 +1,4 @@
-//! (j) Measures the transfer of 100 MiB of state to a new member as a snapshot, compared with a synced copy of the file.
+//! (j) Measures the transfer of a 100 MiB state snapshot to a new member, compared with copying and syncing the file.
 
 use std::fs::File;
 use std::path::Path;
@@ -12,8 +12,8 @@ use crate::stats::{median, paired_ratio};
 use crate::{Settings, say};
 
 const STATE: u64 = 100 << 20;
-const NOTE: &str = "ours: from taking the learner in until it has applied all: reading the file, TLS on loopback, its checksums, writing and \
-                    syncing it, decoding it into memory; beside it the same file copied and synced, in the same round";
+const NOTE: &str = "JACO: from adding the learner until it has caught up: reading the file, TLS on loopback, checksums, \
+                    writing, syncing and decoding; baseline: the same file copied and synced in the same round";
 
 /// One round.
 struct Round {
@@ -57,13 +57,13 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
     let (leader, learner) = (median(&all(|round| round.processor.0)), median(&all(|round| round.processor.1)));
     report.add(Figure {
         part: 'j',
-        name: format!("snapshot of {mebibytes:.0} MiB into a fresh member"),
+        name: format!("snapshot of {mebibytes:.0} MiB to a new member"),
         unit: "s",
         ours: measure(&ours),
         floor: Some(("copy + fsync".to_owned(), measure(&copies))),
         ratio: Some(paired_ratio(&ours, &copies)),
         bar: None,
-        note: format!("{NOTE}; processor time: leader {leader:.2} s, learner {learner:.2} s"),
+        note: format!("{NOTE}; CPU time: leader {leader:.2} s, learner {learner:.2} s"),
     });
     Ok(())
 }

@@ -1,6 +1,8 @@
-//! (v) Measures how fast 10 million lines are stored, beside `docker logs -f`, and their room and search, beside VictoriaLogs.
+//! (v) Measures how fast 10 million log lines are stored, compared with `docker logs -f`, and their disk usage and
+//! search time, compared with VictoriaLogs.
 //!
-//! VictoriaLogs gets the lines through `log_export` afterwards, so both have the same texts, times and sources.
+//! VictoriaLogs receives the lines afterwards through `log_export`, so both have the same messages, timestamps and
+//! sources.
 
 use std::io::{BufRead, BufReader, BufWriter, Write};
 use std::net::SocketAddr;
@@ -25,16 +27,16 @@ const TITLE: &str = "(v) stored logs";
 const VICTORIA_LOGS: &str = "/var/cache/jaco-lab/watchers/bin/victoria-logs";
 const PEER: &str = "VictoriaLogs";
 const ROUNDS: usize = 10;
-/// So many of the rounds are also printed by a container that `docker logs -f` follows.
+/// Number of rounds that are also printed by a container that `docker logs -f` follows.
 const PAIRED_ROUNDS: usize = 5;
 const OURS: &str = "bench-talk-0";
-/// One line of each round has it inside a word.
+/// The search term. One line per round contains it inside a word.
 const NEEDLE: &str = "zq7needle";
 const LONG: Duration = Duration::from_secs(900);
 
 pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
     if need_engine().is_err() || !Path::new(VICTORIA_LOGS).exists() {
-        report.skip(TITLE, "it needs root, dockerd, busybox and VictoriaLogs");
+        report.skip(TITLE, "requires root, dockerd, busybox and VictoriaLogs");
         return Ok(());
     }
     let (engine, folder) = (Engine::start()?, tempfile::tempdir()?);
@@ -45,22 +47,22 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
     let mut figures = vec![store(&engine, &node, &folder.path().join("lines"), lines)?];
     let (stored, peak) =
         (count_lines(node.jaco_command(&["logs", "bench", "--since", "1d"]), usize::MAX)?, peak_memory(node.pid())?);
-    figures.push(plain("lines that are lost or doubled", "lines", stored.abs_diff(ROUNDS * lines) as f64, 0.0));
+    figures.push(plain("lost or duplicated lines", "lines", stored.abs_diff(ROUNDS * lines) as f64, 0.0));
 
     let peer = Peer::start(&folder.path().join("victoria"))?;
-    // An empty cursor sends all that is stored.
+    // An empty cursor exports all stored logs.
     std::fs::write(node.data_dir().join("logs/export.json"), "{}")?;
     let began = Instant::now();
     node.restart_with(&format!("log_export: {{url: 'http://{}/insert/opentelemetry/v1/logs'}}", peer.address))?;
     peer.wait_for(stored)?;
-    say(&format!("  exported {:.0} lines a second", stored as f64 / began.elapsed().as_secs_f64()));
+    say(&format!("  exported {:.0} lines/s", stored as f64 / began.elapsed().as_secs_f64()));
     figures.extend(search(&node, &peer)?);
 
     let room = [mebibytes(&node.data_dir().join("logs"))?, mebibytes(&folder.path().join("victoria"))?];
-    figures.push(comparison("room on disk", "MiB", &room[..1], (PEER, &room[1..]), Some(Bar::RatioAtMost(1.25))));
+    figures.push(comparison("disk usage", "MiB", &room[..1], (PEER, &room[1..]), Some(Bar::RatioAtMost(1.25))));
     let peaks = [peak.max(peak_memory(node.pid())?), peak_memory(peer.process.id())?];
     figures.push(comparison(
-        "most memory of the whole daemon",
+        "peak memory of the whole daemon",
         "MiB",
         &peaks[..1],
         (PEER, &peaks[1..]),
@@ -76,7 +78,7 @@ fn plain(name: &str, unit: &'static str, value: f64, most: f64) -> Figure {
     Figure { part: 'v', name, unit, ours: Measure::of(value), floor: None, ratio: None, bar, note: String::new() }
 }
 
-/// Writes lines as a web service prints them: an access log, JSON with ids that do not compress, and plain sentences.
+/// Writes typical web service output: an access log, JSON with incompressible IDs, and plain sentences.
 fn write_lines(path: &Path, round: usize, lines: usize) -> anyhow::Result<()> {
     let (mut file, mut random) = (BufWriter::new(std::fs::File::create(path)?), round as u64 + 1);
     for number in 1..lines {
@@ -103,7 +105,7 @@ fn write_lines(path: &Path, round: usize, lines: usize) -> anyhow::Result<()> {
     Ok(file.flush()?)
 }
 
-/// Reads the output of a command up to `most` lines, and ends it.
+/// Counts up to `max` lines of a command's output, and then kills the command.
 fn count_lines(mut command: Command, most: usize) -> anyhow::Result<usize> {
     let mut child = command.stdout(Stdio::piped()).spawn()?;
     let mut output = BufReader::with_capacity(1 << 16, child.stdout.take().context("no output")?);
@@ -122,13 +124,14 @@ fn docker(engine: &Engine, arguments: &[&str]) -> Command {
     command
 }
 
-/// The container prints the file as fast as the engine takes it.
+/// Makes the container print the file as fast as Docker accepts it.
 fn print(engine: &Engine, container: &str) -> anyhow::Result<()> {
     ensure!(docker(engine, &["exec", container, "sh", "-c", "cat /lines >/proc/1/fd/1"]).status()?.success());
     Ok(())
 }
 
-/// Each time is from the first line until the last has been read. The engine keeps a whole round, so that no reader loses a line.
+/// Times each round from the first line until the last line has been read. Docker retains a whole round, so that no
+/// reader loses a line.
 fn store(engine: &Engine, node: &Node, file: &Path, lines: usize) -> anyhow::Result<Figure> {
     let compose = format!(
         "services: {{talk: {{image: '{WEB_IMAGE}', pull_policy: never, entrypoint: [sleep, '9999'], \
@@ -146,7 +149,7 @@ fn store(engine: &Engine, node: &Node, file: &Path, lines: usize) -> anyhow::Res
             if last.contains(&format!("end of round {round}")) { Ok(()) } else { Err(last) }
         })?;
         let rate = lines as f64 / began.elapsed().as_secs_f64();
-        say(&format!("  round {}: {rate:.0} lines a second", round + 1));
+        say(&format!("  round {}: {rate:.0} lines/s", round + 1));
         if round < PAIRED_ROUNDS {
             ours.push(rate);
             theirs.push(follow(engine, file, lines)?);
@@ -155,7 +158,7 @@ fn store(engine: &Engine, node: &Node, file: &Path, lines: usize) -> anyhow::Res
     Ok(comparison("lines stored", "/s", &ours, ("docker logs -f", &theirs), Some(Bar::RatioAtLeast(0.9))))
 }
 
-/// The lines a second of `docker logs -f`.
+/// Returns the throughput of `docker logs -f` in lines per second.
 fn follow(engine: &Engine, file: &Path, lines: usize) -> anyhow::Result<f64> {
     engine.docker(&[
         "run",
@@ -177,7 +180,7 @@ fn follow(engine: &Engine, file: &Path, lines: usize) -> anyhow::Result<f64> {
     });
     let rate = lines as f64 / began.elapsed().as_secs_f64();
     printed?;
-    ensure!(matches!(read, Ok(Ok(count)) if count == lines), "docker logs -f has not given all lines");
+    ensure!(matches!(read, Ok(Ok(count)) if count == lines), "docker logs -f did not print all lines");
     engine.docker(&["rm", "--force", "plain"])?;
     Ok(rate)
 }
@@ -186,7 +189,7 @@ fn search(node: &Node, peer: &Peer) -> anyhow::Result<[Figure; 2]> {
     let timed = |expected: usize, ask: &dyn Fn() -> anyhow::Result<String>| {
         let began = Instant::now();
         let found = ask()?.lines().count();
-        ensure!(found == expected, "{found} lines were found, and not {expected}");
+        ensure!(found == expected, "found {found} lines, expected {expected}");
         Ok(began.elapsed().as_secs_f64() * 1e3)
     };
     let (mut ours, mut theirs, mut tails) = (Vec::new(), Vec::new(), Vec::new());
@@ -196,7 +199,7 @@ fn search(node: &Node, peer: &Peer) -> anyhow::Result<[Figure; 2]> {
         tails.push(timed(100, &|| node.jaco(&["logs", "bench", "--tail", "100"]))?);
     }
     Ok([
-        comparison("search for a part of a word", "ms", &ours, (PEER, &theirs), Some(Bar::RatioAtMost(1.5))),
+        comparison("substring search", "ms", &ours, (PEER, &theirs), Some(Bar::RatioAtMost(1.5))),
         plain("the last 100 lines", "ms", median(&tails), 50.0),
     ])
 }
@@ -207,7 +210,7 @@ fn mebibytes(folder: &Path) -> anyhow::Result<f64> {
     Ok(kibibytes / 1024.0)
 }
 
-/// VictoriaLogs with its defaults.
+/// VictoriaLogs with default settings.
 struct Peer {
     process: Process,
     address: SocketAddr,
@@ -224,7 +227,7 @@ impl Peer {
     fn ask(&self, path: &str, form: &str) -> anyhow::Result<String> {
         let url = format!("http://{}{path}", self.address);
         let output = Command::new("curl").args(["--silent", "--fail", "--data-urlencode", form, &url]).output()?;
-        ensure!(output.status.success(), "{PEER} has refused {path} {form}");
+        ensure!(output.status.success(), "{PEER} rejected {path} {form}");
         Ok(String::from_utf8(output.stdout)?)
     }
 
@@ -232,7 +235,7 @@ impl Peer {
         self.ask("/select/logsql/query", &format!("query={query}"))
     }
 
-    /// Waits until it has so many lines, and has merged them as it would in time.
+    /// Waits until VictoriaLogs has this many lines, and forces the merge that it would eventually run.
     fn wait_for(&self, lines: usize) -> anyhow::Result<()> {
         eventually(LONG, "all lines are exported", || {
             wait(Duration::from_secs(1));
@@ -246,7 +249,7 @@ impl Peer {
             let is_busy = metrics
                 .lines()
                 .any(|line| line.starts_with("vl_active_") && line.contains("merges") && !line.ends_with(" 0"));
-            if is_busy { Err("it merges".to_owned()) } else { Ok(()) }
+            if is_busy { Err("merging".to_owned()) } else { Ok(()) }
         })
     }
 }

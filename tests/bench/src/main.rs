@@ -1,13 +1,16 @@
-//! Measures the product's figures for `make bench`, and compares each with a floor or a peer measured in the same run.
+//! Runs the benchmarks for `make bench`, and compares each result with a baseline or a peer (a comparable tool)
+//! measured in the same run.
 //!
-//! Usage: `jaco-bench [PART | PART:MEASUREMENT]...`. The parts are `a` to `z`, and without arguments all of them run. [`MEASUREMENTS`]
-//! has the parts whose measurements can run alone, such as `l:resolver`. `BENCH_ROUNDS` sets the number of paired rounds. `BENCH_QUICK=1`
-//! takes fewer and shorter rounds. That shows whether a part runs, but gives no useful figures. The programs under test come from
-//! `JACO_BIN_DIR`. The table goes to standard output, and the same as JSON to the file that `BENCH_JSON` names.
+//! Usage: `jaco-bench [PART | PART:MEASUREMENT]...`. The parts are `a` to `z`; without arguments, all of them run.
+//! [`MEASUREMENTS`] lists the parts whose measurements can run individually, such as `l:resolver`. `BENCH_ROUNDS` sets
+//! the number of paired rounds. `BENCH_QUICK=1` runs fewer and shorter rounds, which shows whether a part works but
+//! gives no useful results. The binaries under test come from `JACO_BIN_DIR`. The results are printed to stdout as a
+//! table, and written as JSON to the file named by `BENCH_JSON`.
 //!
-//! A part that fails or cannot run is named in the table, and the others still run. So is a failed round: one of a peer is only left out,
-//! and one of JACO also fails the run. A missed bar is no failure of the run. Everything that a part starts ends with it. Apart from the
-//! result file, only the temporary directory is written to.
+//! A part that fails or cannot run is listed in the table, and the other parts still run. Failed rounds are listed too:
+//! a peer's is only excluded from the results, while JACO's also fails the run. A missed threshold does not fail the
+//! run. Every process that a part starts is stopped when the part ends. Apart from the result file, the benchmark
+//! writes only to the temporary directory.
 
 mod about;
 mod alerts;
@@ -58,7 +61,7 @@ use std::process::ExitCode;
 use report::Report;
 use settings::{Settings, check_argument};
 
-/// The allocator of the daemon, as its commits are also measured in this process.
+/// The same allocator as the daemon's, because commits are also measured in this process.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -72,28 +75,28 @@ const PARTS: &[(char, &str, Part)] = &[
     ('e', "1,000 watchers", watchers::run),
     ('f', "validate over the corpus", corpus::run),
     ('g', "writes on three members", writes::run),
-    ('h', "the leader is killed", failover::run),
+    ('h', "leader failover", failover::run),
     ('i', "an idle cluster", quiet::run),
-    ('j', "a snapshot for a fresh member", install::run),
-    ('k', "what a client sees of failures", failures::run),
+    ('j', "snapshot transfer to a new member", install::run),
+    ('k', "client impact of failures", failures::run),
     ('l', "the network", network::run),
     ('m', "HTTPS", https::run),
     ('n', "projects", projects::run),
     ('o', "the planner", planner::run),
-    ('p', "beside Docker Swarm", swarm::run),
-    ('q', "changes under load", rollouts::run),
-    ('r', "beside another build", builds::run),
+    ('p', "comparison with Docker Swarm", swarm::run),
+    ('q', "rollouts under load", rollouts::run),
+    ('r', "comparison with another build", builds::run),
     ('s', "images and builds", images::run),
-    ('t', "calls between containers, and uploads from afar", network::calls::run),
+    ('t', "calls between containers, and high-latency uploads", network::calls::run),
     ('u', "backups", backups::run),
     ('v', "stored logs", logs::run),
     ('w', "alerts", alerts::run),
     ('x', "the dashboard", dashboard::run),
     ('y', "sandboxes", sandboxes::run),
-    ('z', "the size of a cluster", size::run),
+    ('z', "cluster size", size::run),
 ];
 
-/// The parts whose measurements can run alone, with the names of those.
+/// The parts whose measurements can run individually, with the measurement names.
 const MEASUREMENTS: &[(char, &[&str])] = &[
     ('g', writes::MEASUREMENTS),
     ('i', quiet::MEASUREMENTS),
@@ -132,31 +135,31 @@ fn main() -> ExitCode {
     show(&report.table());
     let path = std::env::var_os("BENCH_JSON").map_or_else(|| PathBuf::from("target/bench.json"), PathBuf::from);
     if let Err(error) = report.write(&path, about::end(about)) {
-        say(&format!("{} cannot be written: {error}", path.display()));
+        say(&format!("cannot write {}: {error}", path.display()));
         return ExitCode::FAILURE;
     }
     say(&format!("written to {}", path.display()));
     if report.has_failures() { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
 
-/// Runs this program as one member of a cluster that another instance of it measures.
+/// Runs this binary as one member of a cluster that another `jaco-bench` process measures.
 fn run_member(folder: &Path) -> ExitCode {
     match cluster::run_member(folder) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            say(&format!("the member ends: {error:#}"));
+            say(&format!("the member failed: {error:#}"));
             ExitCode::FAILURE
         }
     }
 }
 
-/// Prints the progress of the run.
-#[allow(clippy::print_stderr)] // Progress is printed for the user who waits.
+/// Prints a progress line to stderr.
+#[allow(clippy::print_stderr)] // Progress output for the user.
 pub(crate) fn say(text: &str) {
     eprintln!("{text}");
 }
 
-#[allow(clippy::print_stdout)] // The table is what this program is for.
+#[allow(clippy::print_stdout)] // The table is this binary's main output.
 fn show(text: &str) {
     println!("\n{text}");
 }

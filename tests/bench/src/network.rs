@@ -1,7 +1,7 @@
-//! (l) Measures the network on hosts of the lab: mesh, firewall, names and published ports.
+//! (l) Measures the network on lab hosts: the mesh, the firewall, DNS and published ports.
 //!
-//! Three hosts form a cluster; the fourth is the client of published ports, and has only the firewall.
-//! The tools of the machine run in the network namespaces of containers.
+//! Three hosts form a cluster. The fourth is the client for published ports, and runs only the firewall. The machine's
+//! own tools are run inside the containers' network namespaces.
 
 mod cable;
 pub(crate) mod calls;
@@ -24,7 +24,7 @@ use crate::report::{Bar, Figure, Measure, Report};
 use crate::stats::{median, quantile};
 use crate::{Settings, engine_api, hosts};
 
-/// The measurements that can run alone, in their order.
+/// The measurements that can run individually, in execution order.
 pub(crate) const MEASUREMENTS: &[&str] = &["mesh", "resolver", "ports", "propagation", "restart", "cable", "firewall"];
 
 const JACO: &str = "deployment: bench
@@ -63,19 +63,19 @@ fn measure(name: &str, settings: &Settings, report: &mut Report, lab: &Lab) -> a
         "restart" => mesh::restart(settings, report, &web(1)?, &web(2)?),
         "cable" => cable::measure(settings, report, lab),
         "firewall" => firewall::measure(settings, report, outside),
-        _ => anyhow::bail!("there is no such measurement"),
+        _ => anyhow::bail!("unknown measurement"),
     }
 }
 
-/// The deployment for measurements without published ports.
+/// Returns the deployment for measurements without published ports.
 fn web_alone() -> anyhow::Result<Project> {
     let compose = format!("services: {{web: {{image: '{WEB_IMAGE}', stop_grace_period: 0s}}}}");
     Project::new("deployment: bench\nservices: [{name: web, placement: global}]", &compose)
 }
 
-/// The measured deployment. Each version has an alias and a published port of its own.
+/// Returns the measured deployment. Each version has its own alias and published port.
 ///
-/// A new alias needs a new container. Its trial is no part of a figure, so it is short.
+/// A new alias requires a new container. Its health verification is not measured, so it is kept short.
 fn project(version: u16) -> anyhow::Result<Project> {
     let (base, port) = (format!("image: '{WEB_IMAGE}', stop_grace_period: 0s"), port_of_version(version));
     let compose = format!(
@@ -103,7 +103,7 @@ struct Container<'a> {
 }
 
 impl<'a> Container<'a> {
-    /// The one container of a service that runs on a host.
+    /// Returns the only container of a service on a host.
     fn of_service(host: &'a Host, service: &str) -> anyhow::Result<Self> {
         let mut running = engine_api::list(host, "/containers/json")?;
         running.retain(|container| container["Labels"][label::SERVICE] == service);
@@ -130,7 +130,7 @@ impl<'a> Container<'a> {
         Ok(Container { host, namespace, address: address("IPAddress")?, gateway: address("Gateway")? })
     }
 
-    /// The command line that runs a command in the container's network.
+    /// Returns a command line that runs `command` in the container's network namespace.
     fn enter(&self, command: &str) -> String {
         format!("nsenter --net={} {command}", self.namespace)
     }
@@ -144,17 +144,17 @@ pub(crate) fn shell(host: &Host, script: &str) -> anyhow::Result<String> {
     host.run(&["sh", "-ec", script])?.ok()
 }
 
-/// Starts a server, which ends when the result is dropped.
+/// Starts a server, which is stopped when the result is dropped.
 pub(crate) fn serve(host: &Host, command: &str) -> anyhow::Result<Process> {
     host.spawn(&["sh", "-c", &format!("exec {command}")])
 }
 
-/// Repeats a step that fails until its server listens.
+/// Retries a step that fails until its server is listening.
 pub(crate) fn when_ready<T>(mut step: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
-    eventually(Duration::from_secs(15), "the server answers", || step().map_err(|error| format!("{error:#}")))
+    eventually(Duration::from_secs(15), "the server responds", || step().map_err(|error| format!("{error:#}")))
 }
 
-/// Runs a client command of iperf3. Returns Gbit/s.
+/// Runs an iperf3 client command. Returns the throughput in Gbit/s.
 fn iperf(settings: &Settings, host: &Host, command: &str) -> anyhow::Result<f64> {
     let command = format!("{command} --json --connect-timeout 3000 --time {}", settings.seconds(2.0, 1.0).as_secs());
     when_ready(|| {
@@ -164,7 +164,7 @@ fn iperf(settings: &Settings, host: &Host, command: &str) -> anyhow::Result<f64>
     })
 }
 
-/// A figure for the quantile `share` of some durations.
+/// Returns the result for the quantile `share` of some durations.
 fn duration(name: &str, rounds: &[Duration], share: f64, most_ms: f64) -> Figure {
     let times: Vec<f64> = rounds.iter().map(|took| took.as_secs_f64() * 1e3).collect();
     let ours =

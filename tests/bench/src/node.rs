@@ -1,4 +1,4 @@
-//! Runs the released `jacod` as a user would run it, in a folder of its own.
+//! Runs the release build of `jacod` as a user would, in its own directory.
 
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
@@ -12,18 +12,19 @@ use serde_json::Value;
 
 use crate::process::Process;
 
-/// A cluster of one node. It does not use the default pool of subnets, so that the bridges of other tests on this machine get none of its
-/// traffic.
+/// A single-node cluster. It does not use the default address pool, so that none of its traffic reaches the bridges of
+/// other tests on this machine.
 pub(crate) struct Node {
     process: Process,
     http: SocketAddr,
     pub(crate) https: SocketAddr,
-    // The last field, as the daemon must end before its folder is removed.
+    // Must be the last field, so that the daemon exits before its directory is removed.
     folder: tempfile::TempDir,
 }
 
 impl Node {
-    /// Starts the daemon and makes it a cluster. Settings are the defaults, except those that two daemons on one machine cannot share.
+    /// Starts the daemon and initializes a cluster. Uses the default settings, except those that two daemons on one
+    /// machine cannot share.
     pub(crate) fn start(engine_socket: &Path) -> anyhow::Result<Node> {
         let folder = tempfile::Builder::new().prefix("node-").tempdir()?;
         let ports = free_addresses::<5>()?;
@@ -44,14 +45,14 @@ impl Node {
         Ok(node)
     }
 
-    /// Ends the daemon, and starts this `jacod` on its data.
+    /// Kills the daemon, and starts this `jacod` binary on the same data directory.
     pub(crate) fn restart_as(&mut self, jacod: &Path) -> anyhow::Result<()> {
         self.process.kill()?;
         self.process = start_daemon(jacod, self.folder.path())?;
         self.wait_until_up()
     }
 
-    /// Ends the daemon, and starts it with one more line in its configuration.
+    /// Restarts the daemon with one more line in its configuration.
     pub(crate) fn restart_with(&mut self, line: &str) -> anyhow::Result<()> {
         let path = self.folder.path().join("jacod.yaml");
         std::fs::write(&path, format!("{}{line}\n", std::fs::read_to_string(&path)?))?;
@@ -63,22 +64,22 @@ impl Node {
     }
 
     fn wait_until_up(&mut self) -> anyhow::Result<()> {
-        let answered = eventually(Duration::from_secs(20), "jacod answers", || {
+        let answered = eventually(Duration::from_secs(20), "jacod responds", || {
             self.jaco(&["cluster", "status"]).map_err(|error| format!("{error:#}"))
         });
         if let Err(error) = answered {
-            let ended = if self.process.has_ended() { "it has ended" } else { "it runs" };
+            let ended = if self.process.has_ended() { "it exited" } else { "it is running" };
             bail!("{error:#}; {ended}; {}", self.log_tail());
         }
         Ok(())
     }
 
-    /// Starts the daemon without an engine, for measurements without containers.
+    /// Starts the daemon without Docker, for measurements that need no containers.
     pub(crate) fn start_without_engine() -> anyhow::Result<Node> {
         Node::start(Path::new("/nonexistent/docker.sock"))
     }
 
-    /// A `jaco` command for this daemon, not started yet.
+    /// Builds a `jaco` command for this daemon, without starting it.
     pub(crate) fn jaco_command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(program("jaco"));
         command.arg("--socket").arg(self.socket()).args(arguments).stdin(Stdio::null());
@@ -95,22 +96,22 @@ impl Node {
         Ok(serde_json::from_str(&self.jaco(&[&["-o", "json"], arguments].concat())?)?)
     }
 
-    /// A new connection to the daemon.
+    /// Opens a new connection to the daemon.
     pub(crate) async fn client(&self) -> anyhow::Result<Client> {
         Client::connect(Endpoint::Socket(self.socket())).await.map_err(|error| anyhow::anyhow!("{}", error.message))
     }
 
-    /// The ingress.
+    /// Returns the HTTP address of the ingress.
     pub(crate) fn http(&self) -> SocketAddr {
         self.http
     }
 
-    /// Process id.
+    /// Returns the daemon's PID.
     pub(crate) fn pid(&self) -> u32 {
         self.process.id()
     }
 
-    /// Writes a project into the node's folder. Returns the path of its `jaco.yaml`.
+    /// Writes a project to the node's directory. Returns the path of its `jaco.yaml`.
     pub(crate) fn project(&self, jaco_yaml: &str, compose_yaml: &str) -> anyhow::Result<String> {
         let folder = self.folder.path().join("project");
         std::fs::create_dir_all(&folder)?;
@@ -119,7 +120,7 @@ impl Node {
         Ok(folder.join("jaco.yaml").display().to_string())
     }
 
-    /// Index of the last entry of the replicated log.
+    /// Returns the index of the last entry in the replicated log.
     pub(crate) fn raft_index(&self) -> anyhow::Result<u64> {
         let status = self.jaco_json(&["cluster", "status"])?;
         status["raft_index"].as_u64().with_context(|| format!("no raft_index in {status}"))
@@ -142,7 +143,7 @@ fn start_daemon(jacod: &Path, folder: &Path) -> anyhow::Result<Process> {
     Process::start(command, &folder.join("jacod.log"))
 }
 
-/// Loopback addresses that were free a moment ago.
+/// Returns loopback addresses that were free a moment ago.
 pub(crate) fn free_addresses<const COUNT: usize>() -> anyhow::Result<[SocketAddr; COUNT]> {
     let listeners = (0..COUNT).map(|_| TcpListener::bind(("127.0.0.1", 0))).collect::<Result<Vec<_>, _>>()?;
     let addresses = listeners.iter().map(TcpListener::local_addr).collect::<Result<Vec<_>, _>>()?;

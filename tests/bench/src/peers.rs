@@ -1,8 +1,11 @@
-//! Runs the peers of the ingress, nginx, haproxy and caddy, as a careful operator would configure them for this benchmark.
+//! Runs nginx, haproxy and caddy for comparison with the ingress, configured as a careful operator would for this
+//! benchmark.
 //!
-//! They have two workers, no access log, kept connections to the upstream, and the three forwarding headers that our ingress sets.
+//! Each has two workers, no access log, keep-alive connections to the upstream, and the three forwarding headers that
+//! JACO's ingress sets.
 //!
-//! Their curves are named. A system's `openssl.cnf` may put P-384 first, and OpenSSL 3.0 takes 4 ms for a key exchange on that curve.
+//! The curves are set explicitly, because a system's `openssl.cnf` may put P-384 first, and OpenSSL 3.0 takes 4 ms for
+//! a key exchange on that curve.
 
 use std::net::SocketAddr;
 use std::os::unix::process::CommandExt;
@@ -13,7 +16,7 @@ use crate::process::Process;
 
 const CURVES: &str = "X25519:prime256v1";
 
-/// nginx in front of an upstream. With `pem` it serves HTTPS.
+/// Starts nginx in front of an upstream. With `pem`, it serves HTTPS.
 pub(crate) fn nginx(
     folder: &Path,
     listen: SocketAddr,
@@ -51,7 +54,7 @@ pub(crate) fn nginx(
     Process::start(command, &folder.join("nginx.log"))
 }
 
-/// haproxy in front of an upstream. With `pem` it serves HTTPS.
+/// Starts haproxy in front of an upstream. With `pem`, it serves HTTPS.
 pub(crate) fn haproxy(
     folder: &Path,
     listen: SocketAddr,
@@ -74,15 +77,15 @@ pub(crate) fn haproxy(
     Process::start(command, &folder.join("haproxy.log"))
 }
 
-/// The floor of a plain HTTP proxy, in front of an upstream.
+/// Starts the baseline HTTP proxy in front of an upstream.
 pub(crate) fn bare_proxy(folder: &Path, listen: SocketAddr, upstream: SocketAddr) -> anyhow::Result<Process> {
     let mut command = Command::new(jaco_lab::program("jaco-floors"));
-    // `tests/bench/run` ends only processes that have its folder in their command line.
+    // `tests/bench/run` kills only processes whose command line contains its scratch directory.
     command.arg0(folder.join("jaco-floors")).args(["proxy", &listen.to_string(), &upstream.to_string()]);
     Process::start(command, &folder.join("floor.log"))
 }
 
-/// caddy with HTTPS in front of an upstream.
+/// Starts caddy with HTTPS in front of an upstream.
 pub(crate) fn caddy(folder: &Path, listen: SocketAddr, upstream: SocketAddr, pem: &str) -> anyhow::Result<Process> {
     let configuration = format!(
         "{{\nadmin off\nauto_https off\n}}\nhttps://localhost:{} {{\nbind 127.0.0.1\ntls {pem} {pem}\n\

@@ -16,18 +16,18 @@ use crate::Settings;
 use crate::report::{Bar, Figure, Measure, Report};
 use crate::stats::{median, quantile};
 
-/// Nodes and replicas.
+/// Node and replica counts.
 const SIZES: [(u64, u32); 3] = [(10, 100), (100, 10_000), (1_000, 100_000)];
 const REPLICAS_PER_DEPLOYMENT: u32 = 100;
 
-/// A cluster whose nodes start and stop each replica at once.
+/// A cluster whose nodes start and stop each replica instantly.
 struct Simulation {
     store: MemoryStore,
     planner: Planner,
 }
 
 impl Simulation {
-    /// The deployments are applied, and nothing is placed yet.
+    /// Creates a cluster whose deployments are applied but not scheduled yet.
     fn new((nodes, replicas): (u64, u32)) -> anyhow::Result<Self> {
         let simulation = Simulation { store: MemoryStore::new(Arc::new(SystemClock::new())), planner: Planner::new() };
         let mut transaction = Transaction::new("bench");
@@ -65,7 +65,7 @@ impl Simulation {
         Ok(self.store.commit(transaction).map(drop)?)
     }
 
-    /// Plans until nothing is left to do. Returns the milliseconds of the slowest pass.
+    /// Plans until nothing is left to do. Returns the duration of the slowest pass in milliseconds.
     fn settle(&mut self) -> anyhow::Result<f64> {
         let mut times = Vec::new();
         loop {
@@ -75,7 +75,7 @@ impl Simulation {
             if plan.transactions.is_empty() {
                 return Ok(quantile(&times, 1.0));
             }
-            ensure!(times.len() < 1_000, "the planner does not come to an end");
+            ensure!(times.len() < 1_000, "the planner does not converge");
             plan.transactions.into_iter().try_for_each(|transaction| self.carry_out(transaction))?;
         }
     }
@@ -94,7 +94,7 @@ impl Simulation {
     }
 }
 
-/// Milliseconds from cold, after one change and after one dead node.
+/// Returns the milliseconds for a cold start, after one change, and after one node failure.
 fn measure(simulation: &mut Simulation, rounds: usize) -> anyhow::Result<[f64; 3]> {
     let (cold, mut changes, mut deaths) = (simulation.settle()?, Vec::new(), Vec::new());
     for round in 1..=rounds {
@@ -111,7 +111,7 @@ fn resident_bytes() -> anyhow::Result<f64> {
 }
 
 pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
-    /// Enough copies of the planner to outweigh the memory that the allocator has to spare.
+    /// Enough copies of the planner to outweigh the free memory that the allocator already holds.
     const COPIES: usize = 200;
     let mut add = |name: &str, unit, ours, bar| {
         report.add(Figure {
@@ -131,9 +131,9 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
     let mut simulation = Simulation::new(SIZES[2])?;
     let large = measure(&mut simulation, rounds)?;
     for (at, (name, bar)) in [
-        ("plan from cold", None),
+        ("plan from a cold start", None),
         ("plan after one change", Some(Bar::AtMost(50.0))),
-        ("plan after one dead node", None),
+        ("plan after one node failure", None),
     ]
     .into_iter()
     .enumerate()

@@ -1,4 +1,4 @@
-//! Starts and ends the processes of a run, and reads the memory and processor time of processes.
+//! Starts and stops the processes of a run, and reads their memory usage and CPU time.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -12,17 +12,17 @@ use jaco_lab::eventually;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-/// Time a process has between SIGTERM and SIGKILL.
+/// Time between SIGTERM and SIGKILL.
 const GRACE: Duration = Duration::from_secs(15);
 
-/// A process of this run.
+/// A child process of this run.
 pub(crate) struct Process {
     child: Child,
 }
 
 impl Process {
-    /// Starts a process with its output in a file. Its id is written to the file that `BENCH_PIDS` names, so that the
-    /// caller of this program can end it if this program is killed.
+    /// Starts a process, with its output redirected to a file. Writes the PID to the file named by `BENCH_PIDS`, so
+    /// that the calling script can stop the process if `jaco-bench` is killed.
     pub(crate) fn start(mut command: Command, log: &Path) -> anyhow::Result<Process> {
         let log = std::fs::OpenOptions::new().create(true).append(true).open(log)?;
         let child = command
@@ -30,7 +30,7 @@ impl Process {
             .stdout(log.try_clone()?)
             .stderr(log)
             .spawn()
-            .with_context(|| format!("{} could not be started", command.get_program().display()))?;
+            .with_context(|| format!("cannot start {}", command.get_program().display()))?;
         if let Some(path) = std::env::var_os("BENCH_PIDS") {
             let mut pids = std::fs::OpenOptions::new().create(true).append(true).open(path)?;
             writeln!(pids, "{}", child.id())?;
@@ -38,19 +38,19 @@ impl Process {
         Ok(Process { child })
     }
 
-    /// Its id.
+    /// Returns the PID.
     pub(crate) fn id(&self) -> u32 {
         self.child.id()
     }
 
-    /// Kills it with SIGKILL, and returns when it has ended.
+    /// Kills the process with SIGKILL, and waits for it to exit.
     pub(crate) fn kill(&mut self) -> anyhow::Result<()> {
         self.child.kill()?;
         self.child.wait()?;
         Ok(())
     }
 
-    /// Whether it has ended by itself.
+    /// Whether the process has exited.
     pub(crate) fn has_ended(&mut self) -> bool {
         !matches!(self.child.try_wait(), Ok(None))
     }
@@ -64,9 +64,9 @@ impl Drop for Process {
         if let Ok(pid) = i32::try_from(self.child.id()) {
             let _ = kill(Pid::from_raw(pid), Signal::SIGTERM);
         }
-        let ended = eventually(GRACE, "the process ends", || match self.child.try_wait() {
+        let ended = eventually(GRACE, "the process exits", || match self.child.try_wait() {
             Ok(Some(_)) => Ok(()),
-            Ok(None) => Err("it still runs".to_owned()),
+            Ok(None) => Err("still running".to_owned()),
             Err(error) => Err(error.to_string()),
         });
         if ended.is_err() {
@@ -76,30 +76,30 @@ impl Drop for Process {
     }
 }
 
-/// Memory of a process, MiB.
+/// Memory usage of a process, in MiB.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Memory {
-    /// Resident, shared pages and pages of the program file included.
+    /// Resident set size (RSS), including shared pages and pages of the binary.
     pub(crate) resident: f64,
-    /// Resident, shared pages counted in part.
+    /// Proportional set size (PSS), which counts only a share of each shared page.
     pub(crate) proportional: f64,
-    /// Resident and backed by no file: the memory that the process has allocated.
+    /// Resident memory that is not backed by a file: what the process has allocated.
     pub(crate) anonymous: f64,
 }
 
-/// The memory of a process now.
+/// Returns the current memory usage of a process.
 pub(crate) fn memory(pid: u32) -> anyhow::Result<Memory> {
     let text = std::fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).context("no memory map of the process")?;
     let of = |key| mebibytes(&text, key);
     Ok(Memory { resident: of("Rss:")?, proportional: of("Pss:")?, anonymous: of("Anonymous:")? })
 }
 
-/// The most resident memory that a process has had since [`reset_peak_memory`], MiB.
+/// Returns the peak RSS of a process since [`reset_peak_memory`], in MiB.
 pub(crate) fn peak_memory(pid: u32) -> anyhow::Result<f64> {
     mebibytes(&std::fs::read_to_string(format!("/proc/{pid}/status")).context("the process is gone")?, "VmHWM:")
 }
 
-/// Lets the kernel forget how much memory a process has had before.
+/// Resets the kernel's peak RSS counter for a process.
 pub(crate) fn reset_peak_memory(pid: u32) -> anyhow::Result<()> {
     std::fs::write(format!("/proc/{pid}/clear_refs"), "5").context("the process is gone")
 }
@@ -110,15 +110,16 @@ fn mebibytes(text: &str, key: &str) -> anyhow::Result<f64> {
     Ok(kibibytes / 1024.0)
 }
 
-/// Processor time a process has used so far, its ended threads included, seconds.
+/// Returns the CPU time that a process has used, in seconds, including threads that have exited.
 ///
-/// The process's clock counts nanoseconds. `/proc/<pid>/stat` has only hundredths of a second, and `schedstat` forgets a thread that ends.
+/// The process's CPU clock counts nanoseconds. `/proc/<pid>/stat` has a resolution of only 10 ms, and `schedstat` omits
+/// threads that have exited.
 #[allow(unsafe_code)]
 pub(crate) fn processor_seconds(pid: u32) -> anyhow::Result<f64> {
     let pid = libc::pid_t::try_from(pid)?;
     let mut clock: libc::clockid_t = 0;
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
-    // Safety: each call writes one value, through a pointer to a variable of that type.
+    // SAFETY: each call writes one value, through a pointer to a variable of that type.
     let is_read = unsafe {
         libc::clock_getcpuclockid(pid, &raw mut clock) == 0 && libc::clock_gettime(clock, &raw mut time) == 0
     };
@@ -126,11 +127,11 @@ pub(crate) fn processor_seconds(pid: u32) -> anyhow::Result<f64> {
     Ok(time.tv_sec as f64 + time.tv_nsec as f64 / 1e9)
 }
 
-/// How often each thread of a process has left a processor so far, by the thread's id.
+/// Returns the number of context switches of each thread of a process, by thread ID.
 pub(crate) fn context_switches(pid: u32) -> anyhow::Result<BTreeMap<OsString, u64>> {
     let threads = std::fs::read_dir(format!("/proc/{pid}/task")).context("the process is gone")?;
     let of_thread = |thread: std::fs::DirEntry| {
-        // A thread may have ended since it was listed.
+        // A thread may have exited since it was listed.
         let status = std::fs::read_to_string(thread.path().join("status")).ok()?;
         let counts = status.lines().filter_map(|line| line.split_once("voluntary_ctxt_switches:"));
         Some((thread.file_name(), counts.filter_map(|(_, count)| count.trim().parse::<u64>().ok()).sum::<u64>()))

@@ -1,4 +1,5 @@
-//! Measures the apply of many small files beside `tar` over ssh, and the pause of a service while its volume moves.
+//! (n) Measures an apply of many small files, compared with `tar` over ssh, and a service's downtime while its volume
+//! is moved.
 
 use std::time::{Duration, Instant};
 
@@ -13,7 +14,7 @@ use crate::rounds::comparison;
 
 const FILES: usize = 1_000;
 const LONG: Duration = Duration::from_secs(600);
-/// 32 files of 64 MiB. One of them changes 20 times a second, and a log has the time of each change.
+/// Uses 32 files of 64 MiB. One of them changes 20 times per second, and a log records the time of each change.
 const WRITER: &str = r"
 services:
   db:
@@ -33,7 +34,7 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
     Ok(())
 }
 
-/// Milliseconds that a script takes, without the way into the host.
+/// Returns the duration of a script in milliseconds, excluding the time to enter the host.
 fn timed(host: &Host, script: &str) -> anyhow::Result<f64> {
     Ok(shell(host, &format!("begin=$(date +%s%N); ({script}) >&2; echo $(($(date +%s%N) - begin))"))?
         .trim()
@@ -90,5 +91,5 @@ fn moves(settings: &Settings, host: &Host) -> anyhow::Result<Figure> {
         pauses.push(when_ready(|| inside(longest_gap))?.trim().parse()?);
         host.jaco_json(&["volume", "remove", "data/data", "--node", &from])?;
     }
-    Ok(comparison("downtime of a move of 2 GB", "s", &pauses, ("the whole copy", &copies), Some(Bar::RatioAtMost(0.1))))
+    Ok(comparison("downtime of a 2 GB move", "s", &pauses, ("the full copy", &copies), Some(Bar::RatioAtMost(0.1))))
 }

@@ -1,6 +1,6 @@
-//! (i) Measures an idle cluster of three members: bytes between them, processor time, and entries written to the log.
+//! (i) Measures an idle three-member cluster: traffic between members, CPU time, and entries written to the Raft log.
 //!
-//! `members` is the store alone, beside etcd. `daemons` is the whole product, beside Swarm.
+//! `members` compares the state store alone with etcd. `daemons` compares the complete daemon with Swarm.
 
 mod daemons;
 
@@ -17,24 +17,24 @@ use crate::process::{memory, processor_seconds};
 use crate::report::{Bar, Figure, Measure, Report};
 use crate::{Settings, say};
 
-/// The measurements that can run alone.
+/// The measurements that can run individually.
 pub(crate) const MEASUREMENTS: &[&str] = &["members", "daemons"];
-const NOTE: &str = "ours: the members' store and port, without the daemon's sessions and loops; bytes as the sockets between members count \
-                    them, TLS included, and with 52 bytes of TCP and IP header per segment";
-/// Header of a segment over IPv4: 20 bytes of IP, 20 of TCP, 12 of timestamps.
+const NOTE: &str = "JACO: state store and cluster port, without sessions and control loops; bytes from the socket \
+                    counters, including TLS, plus 52 bytes of TCP and IP headers per segment";
+/// Header size of a TCP segment over IPv4: 20 bytes for IP, 20 for TCP and 12 for timestamps.
 const HEADER: u64 = 52;
 
-/// The needs of one idle cluster.
+/// The resource usage of one idle cluster.
 struct Quiet {
-    /// Bytes per second between the members, all directions.
+    /// Payload bytes per second between the members, in all directions.
     payload: f64,
-    /// The same with headers.
+    /// Bytes per second including headers.
     on_the_wire: f64,
-    /// Share of one core, per cent, all members together.
+    /// CPU usage of all members together, in percent of one core.
     processor: f64,
-    /// Resident memory of a member, MiB, on average.
+    /// Average resident memory per member, in MiB.
     resident: f64,
-    /// Entries written.
+    /// Number of log entries written.
     entries: u64,
 }
 
@@ -64,7 +64,7 @@ fn members(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
     let etcd = match Etcd::start(runtime.handle())? {
         Some(etcd) => Some(observe(&etcd, length)?),
         None => {
-            report.skip("(i) an idle cluster of etcd", "etcd is not installed");
+            report.skip("(i) an idle etcd cluster", "etcd is not installed");
             None
         }
     };
@@ -73,7 +73,7 @@ fn members(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
 }
 
 fn observe(cluster: &dyn Cluster, length: Duration) -> anyhow::Result<Quiet> {
-    // Earlier work must end first: elections, and threads that are kept for ten seconds after their last work.
+    // Let earlier work finish first: elections, and idle threads, which exit after ten seconds.
     wait(Duration::from_secs(12));
     let pids: Vec<u32> = cluster.processes().iter().map(|process| process.id()).collect();
     let processor = || pids.iter().map(|pid| processor_seconds(*pid)).sum::<anyhow::Result<f64>>();
@@ -84,7 +84,7 @@ fn observe(cluster: &dyn Cluster, length: Duration) -> anyhow::Result<Quiet> {
     let (later, used) = (self::sockets(&pids)?, processor()? - used);
     let mut sent = Sent::default();
     for (connection, now) in &later {
-        // The counters of a new connection began at zero.
+        // The counters of a new connection start at zero.
         let before = sockets.get(connection).copied().unwrap_or_default();
         sent.bytes += now.bytes.saturating_sub(before.bytes);
         sent.segments += now.segments.saturating_sub(before.segments);
@@ -107,7 +107,7 @@ fn observe(cluster: &dyn Cluster, length: Duration) -> anyhow::Result<Quiet> {
     Ok(quiet)
 }
 
-/// The sent data of each connection between these processes, by its two addresses.
+/// Returns the data sent on each connection between these processes, keyed by local and peer address.
 fn sockets(pids: &[u32]) -> anyhow::Result<BTreeMap<(String, String), Sent>> {
     let output = Command::new("ss").args(["-tinpHO", "state", "established"]).output().context("ss (iproute2)")?;
     if !output.status.success() {
@@ -123,11 +123,11 @@ fn between(text: &str, pids: &[u32]) -> BTreeMap<(String, String), Sent> {
     all.into_iter().filter(|((_, peer), _)| ends.contains(peer)).collect()
 }
 
-/// One line of `ss`: two queues, two addresses, then words.
+/// Parses one line of `ss` output: two queue sizes, two addresses, and then more fields.
 fn socket(line: &str) -> Option<((String, String), Sent)> {
     let mut words = line.split_whitespace().skip(2);
     let connection = (words.next()?.to_owned(), words.next()?.to_owned());
-    // `ss` leaves out counters that are zero.
+    // `ss` omits counters that are zero.
     let number = |name: &str| words.clone().find_map(|word| word.strip_prefix(name)?.parse().ok()).unwrap_or(0);
     Some((connection, Sent { bytes: number("bytes_sent:"), segments: number("segs_out:") }))
 }
@@ -159,7 +159,7 @@ fn add_figures(report: &mut Report, ours: &Quiet, etcd: Option<&Quiet>) {
     });
     report.add(Figure {
         part: 'i',
-        name: "idle cluster of 3, processor, all members".to_owned(),
+        name: "idle cluster of 3, CPU, all members".to_owned(),
         unit: "% of a core",
         ours: processor(ours),
         floor: beside(&processor),

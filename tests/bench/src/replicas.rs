@@ -1,4 +1,4 @@
-//! Asks a node of a lab about the replicas of the deployment `bench`, and about the nodes.
+//! Queries a lab node for the replicas of the `bench` deployment, and for the cluster's nodes.
 
 use anyhow::{Context, ensure};
 use jaco_lab::{Host, Lab};
@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::clock::{LONG, LOOK, time_of, until};
 
-/// The state of a replica that serves.
+/// The state of a replica that is serving.
 pub(crate) const RUNNING: &str = "running";
 
 /// A replica, as `jaco get replicas` shows it.
@@ -15,14 +15,14 @@ pub(crate) struct Replica {
     pub(crate) id: String,
     pub(crate) service: String,
     pub(crate) host: String,
-    /// When its container has started.
+    /// When the replica's container started.
     pub(crate) started_at: Option<f64>,
-    /// The oldest first.
+    /// State changes, oldest first.
     pub(crate) history: Vec<StateChange>,
     pub(crate) is_running: bool,
 }
 
-/// A state, with the time at which the replica's node has seen it. The store has it a little later.
+/// A replica state, and when the replica's node observed it. It reaches the cluster state slightly later.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct StateChange {
     pub(crate) state: String,
@@ -43,19 +43,19 @@ impl Replica {
         }
     }
 
-    /// Since when it runs; `None` if it does not.
+    /// Returns when the replica started running, or `None` if it is not running.
     pub(crate) fn running_since(&self) -> Option<f64> {
         self.history.last().filter(|_| self.is_running).map(|change| change.at)
     }
 }
 
-/// The replicas of the deployment.
+/// Returns the replicas of the deployment.
 pub(crate) fn replicas(observer: &Host) -> anyhow::Result<Vec<Replica>> {
     let shown = observer.jaco_json(&["get", "replicas", "--deployment", "bench"])?;
     Ok(shown.as_array().with_context(|| format!("no list of replicas: {shown}"))?.iter().map(Replica::of).collect())
 }
 
-/// The host of the leader.
+/// Returns the leader's host.
 pub(crate) fn leader(lab: &Lab) -> anyhow::Result<&Host> {
     let status = lab.host(1).jaco_json(&["cluster", "status"])?;
     lab.host_named(status["leader"].as_str().context("no leader")?)
@@ -66,7 +66,7 @@ fn nodes(observer: &Host) -> anyhow::Result<Vec<Value>> {
     status["nodes"].as_array().cloned().with_context(|| format!("no nodes: {status}"))
 }
 
-/// Waits until `observer` reports this state of a host's node.
+/// Waits until `observer` reports a host's node in this state.
 pub(crate) fn wait_for_state(observer: &Host, host: &Host, state: &str) -> anyhow::Result<()> {
     until(&format!("{} is {state}", host.name()), LONG, LOOK, || {
         let nodes = nodes(observer)?;
@@ -76,9 +76,10 @@ pub(crate) fn wait_for_state(observer: &Host, host: &Host, state: &str) -> anyho
     })
 }
 
-/// Waits until three nodes are ready and vote. Before that, the cluster does not outlive the loss of any node.
+/// Waits until three nodes are ready and are voters. Until then, the cluster cannot tolerate the loss of an arbitrary
+/// node.
 pub(crate) fn wait_for_three_voters(observer: &Host) -> anyhow::Result<()> {
-    until("three nodes are ready and vote", LONG, LOOK, || {
+    until("three voters are ready", LONG, LOOK, || {
         let nodes = nodes(observer)?;
         let voters = nodes.iter().filter(|node| node["status"] == "ready" && node["suffrage"] == "voter").count();
         ensure!(voters == 3, "{}", Value::from(nodes));
@@ -100,7 +101,7 @@ mod tests {
             Replica::of(&json!({ "state": state, "state_history": [&pending, &running] })).running_since()
         };
         assert_eq!(since("running"), Some(11.5));
-        // The node of this one is down, so its history is out of date.
+        // This replica's node is down, so its history is stale.
         assert_eq!(since("pending"), None);
     }
 }

@@ -1,4 +1,4 @@
-//! Collects the results of a run, and shows them as tables and as JSON. Pure except for [`Report::write`].
+//! Collects the results of a run, and renders them as tables and JSON. Only [`Report::write`] does I/O.
 
 mod figure;
 mod stages;
@@ -11,15 +11,15 @@ use serde_json::{Map, Value, json};
 pub(crate) use figure::{Bar, Figure, Measure, Row};
 pub(crate) use stages::{Mark, Stages};
 
-/// Most characters of a failed round's reason in the table. The result file has all of it.
+/// Maximum length of a failed round's reason in the table, in characters. The result file contains the full text.
 const REASON_WIDTH: usize = 300;
 
-/// A round in which a candidate has failed.
+/// A round in which a candidate failed.
 #[derive(Debug, Clone, Serialize)]
 pub(crate) struct FailedRound {
     /// The measurement.
     pub(crate) what: String,
-    /// From 1 on.
+    /// The round number, starting at 1.
     pub(crate) round: usize,
     /// The candidate's name.
     pub(crate) candidate: &'static str,
@@ -32,7 +32,7 @@ pub(crate) struct FailedRound {
 impl FailedRound {
     fn line(&self) -> String {
         let FailedRound { what, round, candidate, is_ours, reason } = self;
-        let verdict = if *is_ours { "FAILED" } else { "LEFT OUT" };
+        let verdict = if *is_ours { "FAILED" } else { "EXCLUDED" };
         let reason: String = reason.replace('\n', " ").chars().take(REASON_WIDTH).collect();
         format!("{verdict} {what}, round {round} of {candidate}: {reason}\n")
     }
@@ -43,7 +43,7 @@ impl FailedRound {
 pub(crate) struct Report {
     rows: Vec<Row>,
     stages: Vec<Stages>,
-    /// Tables with columns of their own: the text, and the key and value in the result file.
+    /// Tables with custom columns: the rendered text, and the key and value for the result file.
     tables: Vec<(String, &'static str, Value)>,
     /// Measurements that could not run, with the reason.
     skipped: Vec<(String, String)>,
@@ -53,17 +53,17 @@ pub(crate) struct Report {
 }
 
 impl Report {
-    /// Adds a figure.
+    /// Adds a result row.
     pub(crate) fn add(&mut self, row: impl Into<Row>) {
         self.rows.push(row.into());
     }
 
-    /// Adds a table of where the time of an operation goes.
+    /// Adds a table that breaks down the duration of an operation by stage.
     pub(crate) fn add_stages(&mut self, stages: Stages) {
         self.stages.push(stages);
     }
 
-    /// Adds a table whose first line is its header. The result file gets `json` under `key`.
+    /// Adds a table whose first line is the header. `json` is written to the result file under `key`.
     pub(crate) fn add_table<const COLUMNS: usize>(
         &mut self,
         key: &'static str,
@@ -73,27 +73,27 @@ impl Report {
         self.tables.push((aligned(lines), key, json));
     }
 
-    /// Adds a measurement that cannot run here.
+    /// Records a measurement that cannot run on this machine.
     pub(crate) fn skip(&mut self, what: impl Into<String>, reason: impl Into<String>) {
         self.skipped.push((what.into(), reason.into()));
     }
 
-    /// Adds a part that failed.
+    /// Records a failed part.
     pub(crate) fn fail(&mut self, what: impl Into<String>, reason: impl Into<String>) {
         self.failed.push((what.into(), reason.into()));
     }
 
-    /// Adds a round that a candidate has failed.
+    /// Records a round in which a candidate failed.
     pub(crate) fn fail_round(&mut self, round: FailedRound) {
         self.failed_rounds.push(round);
     }
 
-    /// Whether a part has failed, or a round of JACO.
+    /// Whether a part or one of JACO's rounds failed.
     pub(crate) fn has_failures(&self) -> bool {
         !self.failed.is_empty() || self.failed_rounds.iter().any(|round| round.is_ours)
     }
 
-    /// The table of figures with its notes, the tables of stages, and what was skipped or has failed.
+    /// Renders the result table with its notes, the stage tables, and the skipped and failed measurements.
     pub(crate) fn table(&self) -> String {
         let mut text = self.figures();
         for stages in &self.stages {
@@ -128,7 +128,7 @@ impl Report {
         text
     }
 
-    /// Writes the result file. `about` says when and where it was measured.
+    /// Writes the result file. `about` describes when and where the run took place.
     pub(crate) fn write(&self, path: &Path, about: Map<String, Value>) -> std::io::Result<()> {
         let named = |list: &[(String, String)]| -> Vec<Value> {
             list.iter().map(|(what, reason)| json!({ "what": what, "reason": reason })).collect()

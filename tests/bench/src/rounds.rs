@@ -1,19 +1,19 @@
-//! Measures JACO, its peers and its floor in paired rounds. Pure except for the progress that it prints.
+//! Measures JACO, its peers and its baseline in paired rounds. Does no I/O except for printing progress.
 //!
-//! In each round every candidate has one turn, and the order rotates from round to round, so that no candidate always follows the start
-//! of a round. A turn that fails is recorded and leaves a hole: the values of one round keep the same position in every [`Series`].
+//! Each round samples every candidate once. The order rotates between rounds, so that no candidate always goes first. A
+//! failed sample is recorded and leaves a gap, so the values of one round have the same index in every [`Series`].
 
 use serde_json::json;
 
 use crate::report::{Bar, FailedRound, Figure, Measure, Report, Row};
 use crate::say;
 
-/// Rounds for a bar within a fifth of the peer, which is as much as the speed of a shared machine varies.
+/// Number of rounds for a threshold within 20% of the peer, which is how much the speed of a shared machine varies.
 pub(crate) const MANY: usize = 9;
-/// Rounds for any other bar.
+/// Number of rounds for any other threshold.
 pub(crate) const FEW: usize = 5;
 
-/// The number of rounds that a measurement with these bars needs.
+/// Returns the number of rounds that a measurement with these thresholds requires.
 pub(crate) fn needed(bars: &[Bar]) -> usize {
     let is_close = |bar: &Bar| match *bar {
         Bar::RatioAtLeast(ratio) | Bar::RatioAtMost(ratio) | Bar::RatioOrFloorAtMost { ratio, .. } => {
@@ -24,12 +24,12 @@ pub(crate) fn needed(bars: &[Bar]) -> usize {
     if bars.iter().any(is_close) { MANY } else { FEW }
 }
 
-/// The positions of `count` candidates in the order of their turns in a round.
+/// Returns the indexes of `count` candidates in the order in which this round samples them.
 pub(crate) fn order(round: usize, count: usize) -> impl Iterator<Item = usize> {
     (0..count).map(move |turn| (turn + round) % count)
 }
 
-/// One of the things that are compared. Its subject tells the measurement what to measure, such as a port.
+/// One of the systems being compared. Its subject identifies what to measure, such as a port.
 pub(crate) struct Candidate<C> {
     name: &'static str,
     /// Whether its failure fails the run.
@@ -38,17 +38,17 @@ pub(crate) struct Candidate<C> {
 }
 
 impl<C> Candidate<C> {
-    /// JACO.
+    /// Creates a JACO candidate.
     pub(crate) fn ours(name: &'static str, subject: C) -> Self {
         Candidate { name, is_ours: true, subject: Some(subject) }
     }
 
-    /// A peer or a floor.
+    /// Creates a peer or baseline candidate.
     pub(crate) fn other(name: &'static str, subject: C) -> Self {
         Candidate::optional(name, Some(subject))
     }
 
-    /// A peer that a machine may lack. Without a subject it has no turns.
+    /// Creates a peer that may not be installed. Without a subject, it is never sampled.
     pub(crate) fn optional(name: &'static str, subject: Option<C>) -> Self {
         Candidate { name, is_ours: false, subject }
     }
@@ -64,19 +64,19 @@ pub(crate) struct Series<V> {
 }
 
 impl<V> Series<V> {
-    /// The values of the rounds that have one.
+    /// Returns the values of the rounds that have one.
     pub(crate) fn values(&self) -> impl Iterator<Item = &V> {
         self.rounds.iter().flatten()
     }
 
-    /// One number of the values: its median and its rounds.
+    /// Extracts one number from each value, and returns the median with the per-round numbers.
     pub(crate) fn measure(&self, number: impl Fn(&V) -> f64) -> Measure {
         let measure = Measure::over(self.rounds.iter().map(|round| round.as_ref().map(&number)).collect());
         let rounds = measure.values();
         measure.numbers(json!({ "rounds": rounds }))
     }
 
-    /// What `both` makes of the two values of each round. It has a hole where either series has one.
+    /// Combines the two values of each round with `both`. The result has a gap wherever either series has one.
     pub(crate) fn paired<W>(&self, other: &Series<V>, both: impl Fn(&V, &V) -> W) -> Series<W> {
         let pairs = self.rounds.iter().zip(&other.rounds);
         let rounds = pairs.map(|(own, theirs)| Some(both(own.as_ref()?, theirs.as_ref()?))).collect();
@@ -85,18 +85,18 @@ impl<V> Series<V> {
 }
 
 impl Series<f64> {
-    /// A series without holes.
+    /// Creates a series without gaps.
     pub(crate) fn whole(name: &'static str, values: &[f64]) -> Self {
         Series { name, rounds: values.iter().copied().map(Some).collect() }
     }
 
-    /// The median and the rounds.
+    /// Returns the median with the per-round values.
     pub(crate) fn plain(&self) -> Measure {
         self.measure(|value| *value)
     }
 }
 
-/// Gives the candidates their turns, round after round. Failed turns go into the report under the name `what`.
+/// Samples every candidate in each round. Failed samples are reported under the name `what`.
 pub(crate) fn alternate<C, V, const COUNT: usize>(
     report: &mut Report,
     what: &str,
@@ -111,7 +111,7 @@ pub(crate) fn alternate<C, V, const COUNT: usize>(
             let Candidate { name, is_ours, subject } = &candidates[position];
             let value = subject.as_ref().map(&mut turn).transpose().unwrap_or_else(|error| {
                 let reason = format!("{error:#}");
-                say(&format!("  {name} has failed: {reason}"));
+                say(&format!("  {name} failed: {reason}"));
                 let (what, round) = (what.to_owned(), round + 1);
                 report.fail_round(FailedRound { what, round, candidate: name, is_ours: *is_ours, reason });
                 None
@@ -122,7 +122,7 @@ pub(crate) fn alternate<C, V, const COUNT: usize>(
     all
 }
 
-/// The figure of a part that pairs its rounds itself. The caller sets [`Figure::part`].
+/// Returns the result for a part that pairs its rounds itself. The caller sets [`Figure::part`].
 pub(crate) fn comparison(
     name: &str,
     unit: &'static str,
@@ -146,7 +146,7 @@ mod tests {
         [Candidate::ours("jaco", 'j'), Candidate::other("peer", 'p'), Candidate::other("floor", 'f')]
     }
 
-    /// Three rounds whose values count the turns, and in which one turn fails.
+    /// Runs three rounds whose values number the samples, and in which one sample fails.
     fn with_failed_turn(report: &mut Report, failed: u32) -> [Series<f64>; 3] {
         let mut turns = 0_u32;
         alternate(report, "(p) start", 3, &three(), |_| {
@@ -182,7 +182,7 @@ mod tests {
         assert_eq!(peer.rounds, [Some(2.0), None, Some(9.0)]);
         assert_eq!(floor.rounds, [Some(3.0), Some(5.0), Some(7.0)]);
         assert_eq!(ours.paired(&peer, |own, theirs| theirs - own).rounds, [Some(1.0), None, Some(1.0)]);
-        assert_eq!(report.table().lines().last(), Some("LEFT OUT (p) start, round 2 of peer: no answer"));
+        assert_eq!(report.table().lines().last(), Some("EXCLUDED (p) start, round 2 of peer: no answer"));
         assert!(!report.has_failures());
     }
 

@@ -1,4 +1,5 @@
-//! (y) Measures sandboxes through E2B's SDK and HTTPS on three hosts of the lab, beside `docker run` and `docker exec` on one of them.
+//! (y) Measures sandboxes through the E2B SDK over HTTPS on three lab hosts, compared with `docker run` and
+//! `docker exec` on one of them.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -36,12 +37,12 @@ YAML
     until curl --silent --noproxy '*' --cacert root.crt https://api.boxes.test/; do sleep 0.2; done
 "#;
 
-/// The resident memory of each agent on a host, in KiB.
+/// Prints the resident memory of each agent on a host, in KiB.
 const AGENTS: &str = "ps -eo rss=,args= | awk '$2 == \"/.jaco-agent\" { print $1 }'";
 
 pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
     if !Path::new(PYTHON).exists() {
-        report.skip(TITLE, "it needs E2B's SDK, which .ci/install gets from PyPI");
+        report.skip(TITLE, "requires the E2B SDK, which .ci/install gets from PyPI");
         return Ok(());
     }
     measure(settings, report, false)?;
@@ -51,7 +52,7 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
     Ok(())
 }
 
-/// A cold start is mostly the engine's work, so it is measured with the oldest and the newest.
+/// A cold start is mostly Docker's work, so it is measured with both the oldest and the newest Docker version.
 fn measure(settings: &Settings, report: &mut Report, is_newest: bool) -> anyhow::Result<()> {
     let Some(lab) = start_lab(TITLE, 3, report)? else { return Ok(()) };
     if is_newest {
@@ -82,7 +83,7 @@ fn measure(settings: &Settings, report: &mut Report, is_newest: bool) -> anyhow:
             ratio: Some(paired_ratio(of(ours)?, of(floor)?)),
             ..Figure::with_bar(
                 'y',
-                &format!("{name}, engine {}", engine.trim()),
+                &format!("{name}, Docker {}", engine.trim()),
                 "ms",
                 with_spread(of(ours)?),
                 Bar::RatioAtMost(bar),
@@ -94,7 +95,7 @@ fn measure(settings: &Settings, report: &mut Report, is_newest: bool) -> anyhow:
         floor: Some(("docker run --network".to_owned(), with_spread(on_own_network))),
         ratio: Some(paired_ratio(cold, on_own_network)),
         bar: None,
-        note: "on any network but its default one the engine sets up a resolver in the container".to_owned(),
+        note: "on any network except the default one, Docker sets up a resolver in the container".to_owned(),
         ..Figure::with_bar('y', "the same cold start", "ms", with_spread(cold), Bar::RatioAtMost(1.3))
     });
     if live == 0 {

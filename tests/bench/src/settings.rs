@@ -1,4 +1,4 @@
-//! Reads what a run is to measure, and in how many rounds. Pure except for [`Settings::from_environment`].
+//! Reads which measurements to run, and for how many rounds. Only [`Settings::from_environment`] does I/O.
 
 use std::num::NonZeroUsize;
 use std::time::Duration;
@@ -12,12 +12,12 @@ pub(crate) struct Settings {
     pub(crate) quick: bool,
     /// `BENCH_ROUNDS`: the number of paired rounds.
     pairs: Option<NonZeroUsize>,
-    /// The measurements of the part that are to run; empty for all.
+    /// The selected measurements of the part; empty to run all.
     chosen: Vec<String>,
 }
 
 impl Settings {
-    /// The settings that all parts share.
+    /// Reads the settings that all parts share.
     pub(crate) fn from_environment() -> anyhow::Result<Settings> {
         let pairs = std::env::var("BENCH_ROUNDS").ok().map(|text| text.parse::<NonZeroUsize>()).transpose();
         Ok(Settings {
@@ -27,7 +27,7 @@ impl Settings {
         })
     }
 
-    /// The settings of a part; `None` when the arguments leave the part out.
+    /// Returns the settings for a part, or `None` if the arguments do not select it.
     pub(crate) fn of_part(&self, part: char, arguments: &[String]) -> Option<Settings> {
         if arguments.is_empty() || arguments.contains(&part.to_string()) {
             return Some(self.clone());
@@ -38,36 +38,36 @@ impl Settings {
         (!chosen.is_empty()).then(|| Settings { chosen, ..self.clone() })
     }
 
-    /// Whether this measurement of the part is to run.
+    /// Whether this measurement of the part is selected.
     pub(crate) fn wants(&self, measurement: &str) -> bool {
         self.chosen.is_empty() || self.chosen.iter().any(|chosen| chosen == measurement)
     }
 
-    /// A count, or a smaller one in a quick run.
+    /// Returns `full`, or `quick` in a quick run.
     pub(crate) fn rounds(&self, full: usize, quick: usize) -> usize {
         if self.quick { quick } else { full }
     }
 
-    /// The same for paired rounds, whose number `BENCH_ROUNDS` overrides.
+    /// Like [`Settings::rounds`], but for paired rounds, whose number `BENCH_ROUNDS` overrides.
     pub(crate) fn pairs(&self, full: usize, quick: usize) -> usize {
         self.pairs.map_or(self.rounds(full, quick), NonZeroUsize::get)
     }
 
-    /// A length in seconds, or a shorter one in a quick run.
+    /// Returns a duration of `full` seconds, or `quick` seconds in a quick run.
     pub(crate) fn seconds(&self, full: f64, quick: f64) -> Duration {
         Duration::from_secs_f64(if self.quick { quick } else { full })
     }
 }
 
-/// Refuses an argument that names neither one of the `parts`, nor one of the `measurements` of a part.
+/// Rejects an argument that names neither one of the `parts` nor one of a part's `measurements`.
 pub(crate) fn check_argument(argument: &str, parts: &[char], measurements: &[(char, &[&str])]) -> anyhow::Result<()> {
     let letter = argument.split(':').next().unwrap_or_default();
     let part = parts.iter().find(|part| part.to_string() == letter);
-    let part = part.with_context(|| format!("there is no part {letter}: the parts are a to z"))?;
+    let part = part.with_context(|| format!("unknown part {letter}: the parts are a to z"))?;
     let Some((_, name)) = argument.split_once(':') else { return Ok(()) };
     let known = measurements.iter().find(|(of, _)| of == part).map(|(_, names)| *names);
-    let known = known.with_context(|| format!("there is no {argument}: part {part} runs only as a whole"))?;
-    ensure!(known.contains(&name), "there is no {argument}: part {part} has {}", known.join(", "));
+    let known = known.with_context(|| format!("unknown measurement {argument}: part {part} runs only as a whole"))?;
+    ensure!(known.contains(&name), "unknown measurement {argument}: part {part} has {}", known.join(", "));
     Ok(())
 }
 
@@ -92,9 +92,9 @@ mod tests {
         let measurements: &[(char, &[&str])] = &[('p', &["start", "one"])];
         let check = |argument| check_argument(argument, &['c', 'p'], measurements).map_err(|error| error.to_string());
         assert_eq!(["c", "p", "p:one"].map(check), [Ok(()), Ok(()), Ok(())]);
-        assert_eq!(check("z:one").unwrap_err(), "there is no part z: the parts are a to z");
-        assert_eq!(check("c:one").unwrap_err(), "there is no c:one: part c runs only as a whole");
-        assert_eq!(check("p:").unwrap_err(), "there is no p:: part p has start, one");
+        assert_eq!(check("z:one").unwrap_err(), "unknown part z: the parts are a to z");
+        assert_eq!(check("c:one").unwrap_err(), "unknown measurement c:one: part c runs only as a whole");
+        assert_eq!(check("p:").unwrap_err(), "unknown measurement p:: part p has start, one");
     }
 
     #[test]

@@ -1,6 +1,6 @@
-//! (z) Measures how the leader's work and the times of commands grow with the size of a cluster.
+//! (z) Measures how the leader's load and command latencies scale with the cluster size.
 //!
-//! Each size is a lab of real daemons, whose engines are stand-ins that run nothing. `BENCH_NODES=5,50` sets the sizes.
+//! Each size is a lab of real daemons with fake Docker daemons that run nothing. `BENCH_NODES=5,50` sets the sizes.
 
 mod engine;
 mod figures;
@@ -23,14 +23,14 @@ use figures::{Measured, Quantity};
 use site::{Site, insist};
 use workload::{REPLICAS_PER_NODE, SMALL};
 
-/// The daemon samples its containers once in this time.
+/// The daemon samples its containers once per window.
 const WINDOW: Duration = Duration::from_secs(10);
-/// The work for a change goes on for a moment after the command has ended.
+/// The work for a change continues briefly after the command exits.
 const AFTER_CHANGE: Duration = Duration::from_millis(500);
 
-/// The processor time of the daemons during some work, in seconds.
+/// The CPU time that the daemons used during some work, in seconds.
 struct Used {
-    /// How long the work took.
+    /// The duration of the work.
     length: f64,
     leader: f64,
     followers: Vec<f64>,
@@ -40,7 +40,7 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
     let default = if settings.quick { "3,6" } else { "5,50" };
     let sizes = read_sizes(&std::env::var("BENCH_NODES").unwrap_or_else(|_| default.to_owned()))?;
     if let Err(error) = need(&[]) {
-        report.skip("(z) the size of a cluster", format!("{error:#}"));
+        report.skip("(z) cluster size", format!("{error:#}"));
         return Ok(());
     }
     let mut all = Vec::new();
@@ -64,7 +64,7 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
     Ok(())
 }
 
-/// The numbers of nodes in a text, the smallest first.
+/// Parses a comma-separated list of node counts, and sorts it in ascending order.
 fn read_sizes(text: &str) -> anyhow::Result<Vec<usize>> {
     let read = |word: &str| word.trim().parse::<usize>().ok().filter(|nodes| (2..=64).contains(nodes));
     let sizes: Option<Vec<usize>> = text.split(',').map(read).collect();
@@ -75,7 +75,7 @@ fn read_sizes(text: &str) -> anyhow::Result<Vec<usize>> {
 
 fn measure(settings: &Settings, site: &Site, measured: &mut Measured) -> anyhow::Result<()> {
     site.start_daemons().context("starting the daemons")?;
-    say("  the daemons run");
+    say("  the daemons are running");
     let forming = site.form().context("forming the cluster")?;
     say(&format!("  formed in {forming:.1} s"));
     measured.add(Quantity::Forming, forming);
@@ -83,13 +83,13 @@ fn measure(settings: &Settings, site: &Site, measured: &mut Measured) -> anyhow:
     stay_idle(settings, site, measured).context("while idle")?;
     let follower = site.follower()?;
     change(settings, site, follower, measured).context("changing a replica")?;
-    ask(settings, follower, measured).context("asking for the status")
+    ask(settings, follower, measured).context("querying the status")
 }
 
 fn start_replicas(settings: &Settings, site: &Site, measured: &mut Measured) -> anyhow::Result<()> {
-    // Earlier work must end first: the daemon keeps a thread for ten seconds after its last work.
+    // Let earlier work finish first: the daemon's idle threads exit after ten seconds.
     let settling = settings.seconds(12.0, 2.0);
-    // Any node may be the leader afterwards.
+    // Read all daemons, because any node may be the leader afterwards.
     let memories = || of_daemons(site, |pid| Ok(memory(pid)?.anonymous));
     let (projects, replicas) = (workload::large(measured.nodes)?, measured.nodes * REPLICAS_PER_NODE);
     wait(settling);
@@ -106,7 +106,7 @@ fn start_replicas(settings: &Settings, site: &Site, measured: &mut Measured) -> 
     wait(settling);
     let (after, leader) = (memories()?, site.leader()?);
     if leader.number() != first_leader.number() {
-        say(&format!("  {} has become the leader during the starts", leader.name()));
+        say(&format!("  {} became the leader during the starts", leader.name()));
     }
     measured.add(Quantity::MemoryOfDaemons, after.iter().sum());
     let (before, after) = (before[leader.number() - 1], after[leader.number() - 1]);
@@ -134,9 +134,9 @@ fn stay_idle(settings: &Settings, site: &Site, measured: &mut Measured) -> anyho
     Ok(())
 }
 
-/// The replica and the command are on a follower, so the leader's time is only that of leading.
+/// The replica and the command run on a follower, so the leader's CPU time covers only its work as the leader.
 fn change(settings: &Settings, site: &Site, follower: &Host, measured: &mut Measured) -> anyhow::Result<()> {
-    let idle_share = measured.mean(Quantity::IdleLeader).context("no leader has lasted for an idle window")? / 100.0;
+    let idle_share = measured.mean(Quantity::IdleLeader).context("the leader changed in every idle window")? / 100.0;
     let apply = |value: usize| -> anyhow::Result<f64> {
         let project = workload::small(follower.name(), value)?;
         let span = timed(follower, &format!("jaco apply {} --wait --timeout 1m", project.jaco()))?;
@@ -152,11 +152,11 @@ fn change(settings: &Settings, site: &Site, follower: &Host, measured: &mut Meas
         };
         let Some(used) = during(site, work)? else { continue };
         let leader = (used.leader - idle_share * used.length) * 1e3;
-        say(&format!("  change {round}: {took:.0} ms, and {leader:.1} ms of the leader's processor"));
+        say(&format!("  change {round}: {took:.0} ms, and {leader:.1} ms of leader CPU time"));
         measured.add(Quantity::Apply, took);
         measured.add(Quantity::LeaderPerChange, leader);
     }
-    ensure!(measured.mean(Quantity::Apply).is_some(), "no leader has lasted for a change");
+    ensure!(measured.mean(Quantity::Apply).is_some(), "the leader changed in every round");
     Ok(())
 }
 
@@ -175,7 +175,7 @@ fn ask(settings: &Settings, follower: &Host, measured: &mut Measured) -> anyhow:
     Ok(())
 }
 
-/// Does some work, and returns what the daemons have used meanwhile; `None` if another node leads afterwards.
+/// Runs `work`, and returns the CPU time that the daemons used meanwhile; `None` if the leader changed.
 fn during(site: &Site, work: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<Option<Used>> {
     let leader = site.leader()?;
     let before = of_daemons(site, processor_seconds)?;
@@ -184,7 +184,7 @@ fn during(site: &Site, work: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Res
     let after = of_daemons(site, processor_seconds)?;
     let length = begun.elapsed().as_secs_f64();
     if site.leader()?.number() != leader.number() {
-        say(&format!("  a round is left out: {} has lost the lead in it", leader.name()));
+        say(&format!("  round excluded: {} lost leadership", leader.name()));
         return Ok(None);
     }
     let mut followers: Vec<f64> = after.iter().zip(&before).map(|(after, before)| after - before).collect();
@@ -192,7 +192,7 @@ fn during(site: &Site, work: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Res
     Ok(Some(Used { length, leader, followers }))
 }
 
-/// Reads a number of each daemon's process, in the order of the hosts.
+/// Reads a metric of each daemon's process, in host order.
 fn of_daemons(site: &Site, read: impl Fn(u32) -> anyhow::Result<f64>) -> anyhow::Result<Vec<f64>> {
     site.hosts().iter().map(|host| read(host.jacod().pid()?)).collect()
 }

@@ -1,7 +1,8 @@
-//! (p) Measures starts, scaling, rollouts and the death of the leader beside Docker Swarm, and beside the engines alone.
+//! (p) Measures starts, scaling, rollouts and leader failover, compared with Docker Swarm and with direct Docker API
+//! calls.
 //!
-//! JACO and Swarm have a lab of three hosts each. Both labs are up at once, and take turns. Each side gets the same compose file through
-//! its own command line. The floor uses the engines of JACO's lab.
+//! JACO and Swarm each have a lab of three hosts. Both labs run at the same time, and are sampled alternately. Each
+//! orchestrator gets the same compose file through its own CLI. The baseline uses the Docker daemons of JACO's lab.
 
 mod engines;
 mod peer;
@@ -22,37 +23,37 @@ pub(crate) use service::{Order, Service};
 use site::{Contender, Side, Site};
 use stages::Trace;
 
-/// The measurements that can run alone, in their order.
+/// The measurements that can run individually, in execution order.
 pub(crate) const MEASUREMENTS: &[&str] = &["one", "start", "scale", "start-first", "stop-first", "failover"];
 const FEW_REPLICAS: u32 = 3;
 const MANY_REPLICAS: u32 = 30;
 const ROLLED_REPLICAS: u32 = 6;
 
-const START_NOTE: &str = "JACO until `apply --wait` ends, which includes 1 s in which the last container must run; \
-                          Swarm until the time that it notes for its last running task, and it keeps the record of \
-                          its network between rounds; floor: a bridge and 10 containers on each host, 8 at a time";
-const SCALE_NOTE: &str = "the sum of both directions; up ends as a start does; down ends for all three with the last \
-                          `die` event of the 27 containers, whose removals run meanwhile";
-const ROLLOUT_NOTE: &str = "JACO until `apply --wait` ends; Swarm until the time that it notes for the completion of \
-                            this update; JACO and the floor wait the monitor's 1 s after each start, Swarm only after \
-                            the last; floor: six times create, start and 1 s, for stop-first after a stop";
+const START_NOTE: &str = "JACO until `apply --wait` exits, including 1 s of uptime for the last container; \
+                          Swarm until the timestamp of its last running task, and it keeps the record of \
+                          its network between rounds; baseline: a bridge and 10 containers per host, 8 at a time";
+const SCALE_NOTE: &str = "scale-up plus scale-down; up is timed like a start; down ends for all three with the last \
+                          `die` event of the 27 containers, which are removed concurrently";
+const ROLLOUT_NOTE: &str = "JACO until `apply --wait` exits; Swarm until the completion timestamp of the update; \
+                            JACO and the baseline wait for the 1 s monitor period after each start, Swarm only after \
+                            the last; baseline: 6 x (create, start, wait 1 s), each after a stop for stop-first";
 const FAILOVER_NOTE: &str = "a new cluster for each round; JACO's write is one command that waits for a leader; Swarm \
-                             gets a new write every 100 ms; replicas run from the time that their node notes";
+                             gets a new write every 100 ms; replica start times are those recorded by their nodes";
 
-/// A way to do what is measured.
+/// What performs the measured operation.
 #[derive(Debug, Clone, Copy)]
 enum Way {
     Cluster(Side),
     Engines,
 }
 
-/// Both sides.
+/// Both orchestrators.
 struct Contenders {
     jaco: Contender,
     swarm: Contender,
 }
 
-/// Seconds from the death of the leader's host.
+/// Seconds since the leader's host was killed.
 #[derive(Debug, Clone, Copy)]
 struct Failover {
     until_write: f64,
@@ -60,7 +61,7 @@ struct Failover {
 }
 
 pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
-    let Some(lab) = start_lab("(p) beside Docker Swarm", 3, report)? else { return Ok(()) };
+    let Some(lab) = start_lab("(p) comparison with Docker Swarm", 3, report)? else { return Ok(()) };
     let mut jaco = Contender::with(Site::form(Side::Jaco, lab)?);
     if settings.wants("one") {
         single::measure(settings, report, &mut jaco);
@@ -91,7 +92,7 @@ impl Contenders {
         }
     }
 
-    /// Measures seconds of JACO, Swarm and the floor in paired rounds, and makes a row of them.
+    /// Times JACO, Swarm and the baseline in paired rounds, and returns the result row.
     fn compare(
         &mut self,
         report: &mut Report,
@@ -103,9 +104,10 @@ impl Contenders {
         let ways = [
             Candidate::ours("jaco", Way::Cluster(Side::Jaco)),
             Candidate::other("Swarm", Way::Cluster(Side::Swarm)),
-            Candidate::other("the engines", Way::Engines),
+            Candidate::other("Docker API", Way::Engines),
         ];
-        // Swarm's idle load must be there in JACO's first turn, too. If its start fails, its own turn tries again and reports that.
+        // Swarm's idle load must also be present during JACO's first sample. If Swarm fails to start, its own sample
+        // retries and reports the error.
         let _reported_later = self.swarm.turn(|_| Ok(()));
         let [ours, swarm, floor] = alternate(report, &format!("(p) {name}"), rounds, &ways, |way| {
             let seconds = match *way {
@@ -124,7 +126,7 @@ fn start(settings: &Settings, report: &mut Report, both: &mut Contenders) {
     let of_cluster = |site: &mut Site| -> anyhow::Result<f64> {
         site.clear()?;
         let took = site.apply(Service::first(MANY_REPLICAS, Order::StopFirst))?;
-        // The other candidates are not to run beside thirty containers.
+        // The other candidates must not run alongside thirty containers.
         site.clear()?;
         Ok(took.seconds())
     };
@@ -147,12 +149,12 @@ fn scale(settings: &Settings, report: &mut Report, both: &mut Contenders) {
     report.add(row.bar(bar).note(SCALE_NOTE));
 }
 
-/// When the last container has stopped that a scaling down since this time has made surplus.
+/// Returns when the last surplus container stopped, for a scale-down that began at `since`.
 fn surplus_stopped(lab: &Lab, since: f64) -> anyhow::Result<f64> {
     let events = engine_api::events(lab.hosts(), since)?;
     let ends: Vec<f64> = events.iter().filter(|event| event.action == "die").map(|event| event.at).collect();
     let surplus = (MANY_REPLICAS - FEW_REPLICAS) as usize;
-    ensure!(ends.len() >= surplus, "the engines report the end of {} containers instead of {surplus}", ends.len());
+    ensure!(ends.len() >= surplus, "Docker reports {} stopped containers instead of {surplus}", ends.len());
     ends.last().copied().context("no container has stopped")
 }
 
@@ -178,17 +180,18 @@ fn rollout(settings: &Settings, report: &mut Report, both: &mut Contenders, orde
         marks: traces.iter().flat_map(Trace::since_command).collect(),
     });
     report.add_stages(Stages {
-        title: format!("(p) {name}: from the end of one step's monitor time to the next step's start"),
+        title: format!("(p) {name}: from the end of one step's monitor period to the next start"),
         marks: traces.iter().flat_map(Trace::between_steps).collect(),
     });
 }
 
 fn failover(settings: &Settings, report: &mut Report, both: &mut Contenders) {
     let sides = [Candidate::ours("jaco", Side::Jaco), Candidate::other("Swarm", Side::Swarm)];
-    let [ours, swarm] = alternate(report, "(p) the leader is killed", settings.pairs(FEW, 1), &sides, |side| {
+    let [ours, swarm] = alternate(report, "(p) leader failover", settings.pairs(FEW, 1), &sides, |side| {
         let contender = both.of(*side);
         let took = contender.turn(kill_leader)?;
-        // A cluster remembers a death, in its placement and in how far it trusts the node. So the next round gets a new one.
+        // A node failure affects later placement and how stable the cluster considers the node, so the next round gets
+        // a new cluster.
         contender.discard();
         say(&format!("    {side:?}: {took:.2?}"));
         Ok(took)
@@ -215,7 +218,7 @@ fn kill_leader(site: &mut Site) -> anyhow::Result<Failover> {
     Ok(Failover { until_write: written - begun, until_replicas: replaced - begun })
 }
 
-/// Waits until this many replicas run on other hosts than the dead one. Returns since when the last of them does.
+/// Waits until this many replicas run on hosts other than the dead one. Returns when the last of them started running.
 pub(crate) fn running_without(side: Side, witness: &Host, dead: &Host, replicas: u32) -> anyhow::Result<f64> {
     until("the replicas run elsewhere", LONG, LOOK, || {
         let mut running = side.running(witness)?;

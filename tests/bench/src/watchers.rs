@@ -1,4 +1,4 @@
-//! (e) Measures the time from a commit until a thousand watchers have it, in process and over a daemon's socket.
+//! (e) Measures the time until a commit reaches a thousand watchers, in process and over a daemon's socket.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -22,9 +22,9 @@ use crate::stats::{median, quantile};
 use crate::{Settings, say};
 
 const WATCHERS: usize = 1_000;
-/// Connections that carry the streams; an HTTP/2 server allows some hundred streams on one.
+/// Number of connections that carry the streams. An HTTP/2 server allows a few hundred streams per connection.
 const CONNECTIONS: usize = 20;
-/// Longest wait for all watchers.
+/// Timeout for a commit to reach all watchers.
 const DEADLINE: Duration = Duration::from_secs(30);
 
 pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
@@ -33,12 +33,12 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
     runtime.block_on(over_the_socket(settings, report, &in_process))
 }
 
-/// The times of all commits, milliseconds.
+/// The latencies of all commits, in milliseconds.
 #[derive(Default)]
 struct Times {
-    /// From the moment when the proposer or the first watcher knew of the commit until the last watcher had it.
+    /// From when the proposer or the first watcher learned of the commit until the last watcher received it.
     spread: Vec<f64>,
-    /// From the call that proposed the commit until the last watcher had it, with the sync to disk.
+    /// From the propose call until the last watcher received the commit, including the disk sync.
     whole: Vec<f64>,
 }
 
@@ -61,14 +61,14 @@ fn millis(micros: u64) -> f64 {
     micros as f64 / 1_000.0
 }
 
-/// When the first and the last watcher had a commit, microseconds after the beginning.
+/// When the first and the last watcher received a commit, in microseconds since the start of the measurement.
 #[derive(Debug, Clone, Copy)]
 struct Arrival {
     first: u64,
     last: u64,
 }
 
-/// Records when one commit arrives at all watchers, without a lock.
+/// Records when one commit reaches all watchers, without a lock.
 struct Arrivals {
     epoch: Instant,
     begun: AtomicU64,
@@ -94,7 +94,7 @@ impl Arrivals {
         u64::try_from(self.epoch.elapsed().as_micros()).unwrap_or(u64::MAX)
     }
 
-    /// Starts a new measurement. Must be called while no watcher still waits for an earlier commit.
+    /// Starts a new measurement. Must not be called while a watcher is still waiting for an earlier commit.
     fn begin(&self) {
         self.first.store(u64::MAX, Ordering::SeqCst);
         self.last.store(0, Ordering::SeqCst);
@@ -113,14 +113,14 @@ impl Arrivals {
 
     async fn everywhere(&self) -> anyhow::Result<Arrival> {
         if timeout(DEADLINE, self.all.notified()).await.is_err() {
-            bail!("after {DEADLINE:?} only {} of {WATCHERS} watchers had it", self.count.load(Ordering::SeqCst));
+            bail!("after {DEADLINE:?} only {} of {WATCHERS} watchers received it", self.count.load(Ordering::SeqCst));
         }
         let begun = self.begun.load(Ordering::SeqCst);
         let since = |moment: &AtomicU64| moment.load(Ordering::SeqCst).saturating_sub(begun);
         Ok(Arrival { first: since(&self.first), last: since(&self.last) })
     }
 
-    /// Microseconds since the beginning.
+    /// Returns the microseconds since the start of the measurement.
     fn elapsed(&self) -> u64 {
         self.now().saturating_sub(self.begun.load(Ordering::SeqCst))
     }
@@ -170,20 +170,20 @@ async fn in_process(settings: &Settings, report: &mut Report) -> anyhow::Result<
     say(&format!("  in process: {:.2} ms, bare wake-ups {:.2} ms", measure.value, median(&floor.spread)));
     report.add(Figure {
         part: 'e',
-        name: "a commit at 1,000 watchers, in process".to_owned(),
+        name: "commit fan-out to 1,000 watchers, in process".to_owned(),
         unit: "ms",
         ours: measure.clone(),
         floor: Some(("1,000 bare wake-ups".to_owned(), Measure::of(median(&floor.spread)))),
         ratio: Some(measure.value / median(&floor.spread).max(f64::MIN_POSITIVE)),
         bar: Some(Bar::AtMost(5.0)),
-        note: "from the moment the commit is known to its proposer or to the first watcher, whichever is earlier, \
-               until the last watcher has it; median over commits"
+        note: "from when the proposer or the first watcher learns of the commit, whichever is earlier, \
+               until the last watcher receives it; median over commits"
             .to_owned(),
     });
     Ok(measure)
 }
 
-/// Records arrivals by log index, as streams also receive other commits.
+/// Records arrivals by log index, because the streams also receive other commits.
 #[derive(Default)]
 struct ByIndex {
     arrivals: Mutex<BTreeMap<u64, (Instant, Instant, usize)>>,
@@ -217,9 +217,7 @@ impl ByIndex {
                 some.await;
             }
         };
-        timeout(DEADLINE, wait)
-            .await
-            .with_context(|| format!("not all streams had the commit {index} after {DEADLINE:?}"))
+        timeout(DEADLINE, wait).await.with_context(|| format!("not all streams got commit {index} after {DEADLINE:?}"))
     }
 }
 
@@ -247,21 +245,21 @@ async fn over_the_socket(settings: &Settings, report: &mut Report, in_process: &
     say(&format!("  over the socket: {:.2} ms", measure.value));
     report.add(Figure {
         part: 'e',
-        name: "a commit at 1,000 streams over the socket".to_owned(),
+        name: "commit fan-out to 1,000 streams, over the socket".to_owned(),
         unit: "ms",
         ratio: Some(measure.value / in_process.value.max(f64::MIN_POSITIVE)),
         ours: measure,
         floor: Some(("in process".to_owned(), in_process.clone())),
         bar: None,
         note: format!(
-            "{WATCHERS} Subscribe streams over {CONNECTIONS} connections, all received by this one program, which \
+            "{WATCHERS} Subscribe streams over {CONNECTIONS} connections, all received by this one process, which \
              shares the cores with the daemon"
         ),
     });
     Ok(())
 }
 
-/// Opens all streams, and returns when each has received its first state.
+/// Opens all streams, and waits until each has received its initial state.
 async fn subscribe(
     node: &Node,
     arrivals: &Arc<ByIndex>,
@@ -277,9 +275,9 @@ async fn subscribe(
             let arrivals = Arc::clone(arrivals);
             tasks.spawn(async move {
                 while let Some(event) = events.next().await.map_err(|error| anyhow::anyhow!("{}", error.message))? {
-                    arrivals.arrived(event.cursor.context("an event without its place")?.index);
+                    arrivals.arrived(event.cursor.context("an event has no cursor")?.index);
                 }
-                bail!("the daemon ended a stream")
+                bail!("the daemon closed a stream")
             });
         }
     }

@@ -1,6 +1,6 @@
-//! (g) Measures writes to a cluster of three members, at the leader and at a follower.
+//! (g) Measures writes to a three-member cluster, at the leader and at a follower.
 //!
-//! Each client has a connection of its own, and sends one write after the other.
+//! Each client has its own connection, and sends its writes sequentially.
 
 use std::time::{Duration, Instant};
 
@@ -17,12 +17,12 @@ use crate::report::{Bar, Measure, Report, Row};
 use crate::rounds::{Candidate, Series, alternate, needed};
 use crate::stats::{Load, median};
 
-/// The names of the [`cases`], in their order.
+/// The names of the [`cases`], in the same order.
 pub(crate) const MEASUREMENTS: &[&str] = &["leader1", "leader16", "leader64", "follower1", "follower16", "follower64"];
 const CLIENTS: [usize; 3] = [1, 16, 64];
 const RATE_BAR: Bar = Bar::RatioAtLeast(1.5);
 const TAIL_BAR: Bar = Bar::RatioAtMost(1.0);
-/// Long enough for hundreds of syncs.
+/// Duration of a baseline sample, which is long enough for hundreds of syncs.
 const FLOOR_LENGTH: Duration = Duration::from_millis(500);
 
 /// The member that the clients write to.
@@ -45,9 +45,9 @@ impl At {
 #[derive(Clone, Copy)]
 pub(crate) struct Round {
     pub(crate) load: Load,
-    /// Processor time that the three members took per write, microseconds.
+    /// CPU time that the three members used per write, in microseconds.
     members_micros: f64,
-    /// The same for the clients, which run on the same machine.
+    /// CPU time that the clients, which run on the same machine, used per write, in microseconds.
     clients_micros: f64,
 }
 
@@ -63,12 +63,12 @@ impl Case {
     }
 }
 
-/// All cases.
+/// Returns all cases.
 pub(crate) fn cases() -> Vec<Case> {
     [At::Leader, At::Follower].into_iter().flat_map(|at| CLIENTS.map(|clients| Case { at, clients })).collect()
 }
 
-/// What is written to.
+/// The destination of the writes.
 enum Target<'a> {
     Cluster(&'a dyn Cluster),
     Disk,
@@ -115,7 +115,7 @@ pub(crate) fn measure(
     let members =
         || -> anyhow::Result<f64> { cluster.processes().iter().map(|process| processor_seconds(process.id())).sum() };
     let clients = || processor_seconds(std::process::id());
-    // Every connection is open and has carried a write before the measurement begins.
+    // Open every connection and send one write on it before the measurement starts.
     let writers = (0..case.clients).map(|_| cluster.writer(which)).collect::<anyhow::Result<Vec<_>>>()?;
     runtime.block_on(async {
         for writer in &writers {
@@ -140,7 +140,7 @@ pub(crate) fn measure(
         }
         let mut latencies = Vec::new();
         while let Some(client) = tasks.join_next().await {
-            latencies.extend(client.context("a client ended early")??);
+            latencies.extend(client.context("a client exited early")??);
         }
         anyhow::Ok(Load::of(&latencies, begun.elapsed()))
     });
@@ -171,9 +171,9 @@ fn throughput(series: &Series<Round>) -> Measure {
 
 fn add_figures(report: &mut Report, case: &Case, [ours, etcd, disk]: &[Series<Round>; 3]) {
     let note = format!(
-        "{MEMBERS} members and their clients on this machine, {VALUE} bytes a write, client and peer TLS, one \
-         connection per client, data on one disk; cpu: processor time per write of the members, and of the \
-         clients; floor: one thread appends as many bytes to a file on that disk, and syncs each write"
+        "{MEMBERS} members and their clients on this machine, {VALUE} bytes per write, client and peer TLS, one \
+         connection per client, data on one disk; cpu: CPU time per write of the members, and of the \
+         clients; baseline: one thread appends as many bytes to a file on that disk, and syncs each write"
     );
     let rates = Row::new('g', &format!("writes, {}", case.name()), "/s", throughput(ours))
         .beside(etcd.name, throughput(etcd))

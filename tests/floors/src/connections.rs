@@ -1,14 +1,14 @@
-//! Accepts connections on two threads, and opens one to the upstream for each.
+//! Accepts connections on two threads, and opens an upstream connection for each.
 
 use std::net::SocketAddr;
 
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::task::JoinSet;
 
-/// As many as the peers have.
+/// The same number of workers as the compared proxies.
 const THREADS: usize = 2;
 
-/// Serves each pair of a client and its upstream with `join`. Returns when a thread has failed.
+/// Serves each client and its upstream connection with `join`. Returns when a thread fails.
 pub(crate) fn serve<F>(
     listen: SocketAddr,
     upstream: SocketAddr,
@@ -36,7 +36,7 @@ where
     let mut connections = JoinSet::new();
     loop {
         let (client, _) = listener.accept().await?;
-        // The load generator reports a connection that has failed.
+        // Ignore the results, because the load generator reports failed connections.
         while connections.try_join_next().is_some() {}
         connections.spawn(async move {
             let upstream = TcpStream::connect(upstream).await?;

@@ -1,7 +1,8 @@
-//! Runs a bare server for a measured job, whose rate the benchmark shows as the floor.
+//! Runs minimal servers whose throughput the benchmark shows as baselines.
 //!
-//! The proxy and the relay use the daemon's libraries in the daemon's way, without routes, limits, timeouts, retries or counters. So
-//! they are floors of that design, not of every possible one. The resolver only makes the system calls. Each runs until a signal ends it.
+//! The proxy and the relay use the same libraries in the same way as the daemon, but without routes, limits, timeouts,
+//! retries or counters. They are therefore baselines for that design, not for every possible one. The resolver only
+//! makes the system calls. Each server runs until a signal terminates it.
 
 mod connections;
 mod proxy;
@@ -11,11 +12,11 @@ use std::net::UdpSocket;
 
 use tokio::net::TcpStream;
 
-/// The allocator of the daemon.
+/// The same allocator as the daemon's.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// As in the daemon's relay.
+/// The same buffer size as in the daemon's relay.
 const RELAY_BYTES: usize = 32 * 1024;
 
 fn main() -> anyhow::Result<()> {

@@ -1,4 +1,5 @@
-//! Passes HTTP/1 requests from hyper's server to hyper's client, with the three forwarding fields that the peers set.
+//! Forwards HTTP/1 requests from hyper's server to hyper's client, adding the three forwarding headers that the
+//! compared proxies set.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -25,7 +26,8 @@ pub(crate) async fn join(client: TcpStream, upstream: TcpStream) -> anyhow::Resu
     let sender = Mutex::new(sender);
     let forward = service_fn(|mut request: Request<Incoming>| {
         request.headers_mut().extend(FORWARDED.iter().cloned());
-        // The sender is ready: its task runs on this thread, and has read the last answer before the client asks again.
+        // The sender is always ready: its task runs on this thread, and reads each response before the client sends the
+        // next request.
         sender.lock().unwrap_or_else(PoisonError::into_inner).send_request(request)
     });
     Ok(hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(client), forward).await?)

@@ -1,4 +1,5 @@
-//! Answers every query with the same three addresses, without reading its question. It has one thread and batches, as the daemon's has.
+//! Responds to every DNS query with the same three addresses, without parsing the question. Like the daemon's resolver,
+//! it uses one thread and batched I/O.
 
 use std::io::{IoSlice, IoSliceMut};
 use std::net::UdpSocket;
@@ -7,12 +8,13 @@ use std::os::fd::AsRawFd;
 use nix::sys::socket::{MsgFlags, MultiHeaders, SockaddrIn, recvmmsg, sendmmsg};
 
 const BATCH: usize = 16;
-/// Bytes 2 to 7 of an answer: its flags, one question and three records (RFC 1035, 4.1.1).
+/// Bytes 2 to 7 of a response: the flags, one question and three records (RFC 1035, 4.1.1).
 const FLAGS_AND_COUNTS: [u8; 6] = [0x85, 0x80, 0, 1, 0, 3];
-/// A record without its data: a pointer to the question's name, type A, class IN, 5 s to live, and 4 bytes.
+/// A record without its data: a pointer to the question's name, type A, class IN, a TTL of 5 s, and a length of 4
+/// bytes.
 const RECORD: [u8; 12] = [0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 5, 0, 4];
 
-/// Serves queries that end with their question, so have no EDNS.
+/// Serves queries that end with their question, which means that they must not use EDNS.
 pub(crate) fn serve(socket: &UdpSocket) -> anyhow::Result<()> {
     let records = [1, 2, 3].map(|last| [&RECORD[..], &[10, 0, 0, last]].concat()).concat();
     let mut buffers = [[0; 512]; BATCH];

@@ -1,6 +1,6 @@
-//! Runs a property under libFuzzer, which ends the process. `tests/fuzz/run` sets the variables.
+//! Runs a property under libFuzzer, which exits the process. `tests/fuzz/run` sets the environment variables.
 
-#![allow(unsafe_code)] // libfuzzer-sys has no entry point for a program with its own `main`.
+#![allow(unsafe_code)] // libfuzzer-sys has no entry point for a binary with its own `main`.
 
 use std::ffi::{CString, c_char, c_int};
 use std::sync::OnceLock;

@@ -1,8 +1,8 @@
-//! Checks the seeds of a fuzz target and mutations of them, without coverage.
+//! Checks the seeds of a fuzz target and mutations of them, without coverage guidance.
 
 use std::time::{Duration, Instant};
 
-/// A small random generator with a fixed seed, so that a failure can be repeated (xorshift64, Marsaglia 2003).
+/// A small random number generator with a fixed seed, so that failures are reproducible (xorshift64, Marsaglia 2003).
 struct Random(u64);
 
 impl Random {
@@ -14,7 +14,7 @@ impl Random {
     }
 }
 
-/// Cuts, doubles, replaces and mixes pieces of two seeds.
+/// Mutates seed `a` by deleting ranges, and by splicing in pieces of seed `b` and special bytes.
 fn mutate(random: &mut Random, a: &[u8], b: &[u8]) -> Vec<u8> {
     let mut data = a.to_vec();
     for _ in 0..=random.below(4) {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context, bail, ensure};
 
-/// Every test case, in the order of execution.
+/// All test cases, in execution order.
 #[derive(Debug, Default)]
 pub struct Catalogue {
     /// Seconds that each argument of `.ci/install` adds to a run on a fresh machine.
@@ -20,22 +20,22 @@ pub struct Catalogue {
 pub struct Suite {
     /// The name of its steps and logs.
     pub name: String,
-    /// A shell command that runs the cases in `$JACO_CASES`.
+    /// A shell command that runs the cases listed in `$JACO_CASES`.
     pub command: String,
     /// Seconds to set up and tear down the environment.
     pub setup: u64,
-    /// Fixtures that all its cases need.
+    /// Fixtures that all cases of the suite need.
     pub needs: Vec<String>,
 }
 
 /// When a case runs. Each phase ends before the next one starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Phase {
-    /// Needs no root. These run first.
+    /// Does not need root. These cases run first.
     InProcess,
-    /// Beside other suites.
+    /// Runs concurrently with other suites.
     Parallel,
-    /// Alone on the machine.
+    /// Runs alone on the machine.
     Serial,
 }
 
@@ -46,24 +46,24 @@ pub struct Case {
     pub name: String,
     /// Index into [`Catalogue::suites`].
     pub suite: usize,
-    /// Seconds in `make test` and `make test-full`, if it runs there.
+    /// Duration in seconds in `make test` and `make test-full`, if the case runs there.
     pub cost: Option<u64>,
-    /// Seconds in `make soak`, if it runs there.
+    /// Duration in seconds in `make soak`, if the case runs there.
     pub soak_cost: Option<u64>,
-    /// When it runs.
+    /// When the case runs.
     pub phase: Phase,
-    /// Whether every `make test` runs it.
+    /// Whether every `make test` runs the case.
     pub is_smoke: bool,
-    /// Index of the earlier case whose state it builds on.
+    /// Index of the earlier case whose state this case depends on.
     pub after: Option<usize>,
-    /// Its fixtures, including those of its suite.
+    /// The required fixtures, including those of the suite.
     pub needs: Vec<String>,
-    /// Prefixes of the paths whose change selects it.
+    /// Path prefixes. A change to a matching path selects the case.
     pub covers: Vec<String>,
 }
 
 impl Catalogue {
-    /// Fails with the number of the first invalid line.
+    /// Parses a catalogue. The error includes the number of the first invalid line.
     pub fn parse(text: &str) -> anyhow::Result<Catalogue> {
         let mut catalogue = Catalogue::default();
         let mut covers = Vec::new();

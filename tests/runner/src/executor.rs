@@ -13,7 +13,8 @@ use jaco_runner::plan::{Step, Tier};
 
 use crate::git;
 
-/// Every command names the whole workspace. Fewer members would resolve other features, and compile the dependencies again.
+/// Every command selects the whole workspace. A subset would resolve different features, and recompile the
+/// dependencies.
 const CARGO_TEST: &str = "test --locked --workspace --quiet";
 
 /// The settings that all steps of a run share.
@@ -22,10 +23,11 @@ pub(crate) struct Executor {
     tier: Tier,
     pub(crate) seed: u64,
     revision: String,
-    /// Set once the working tree has differed from `revision`. From then on the built programs may be of other code.
+    /// Set once the working tree has differed from `revision`. From then on, the binaries may have been built from
+    /// other code.
     was_edited: AtomicBool,
     allowed_skips: String,
-    /// Whether an unlisted skip fails its step.
+    /// Whether a skip that is not in `tests/allowed-skips` fails its step.
     pub(crate) is_strict: bool,
     pub(crate) started: Instant,
 }
@@ -49,7 +51,7 @@ impl Executor {
         self.logs.join(format!("{}.log", step.name))
     }
 
-    /// Empty for a step that has not started.
+    /// Returns the step's log, which is empty if the step has not started.
     pub(crate) fn log(&self, step: &Step) -> String {
         String::from_utf8_lossy(&std::fs::read(self.log_path(step)).unwrap_or_default()).into_owned()
     }
@@ -71,7 +73,7 @@ impl Executor {
             let lane = || {
                 while let Some(step) = phase.get(next.fetch_add(1, Ordering::Relaxed)) {
                     if self.is_complete(step) {
-                        println!("{}: has already passed on this commit", step.name);
+                        println!("{}: already passed on this commit", step.name);
                     } else {
                         self.run(step);
                     }
@@ -81,7 +83,7 @@ impl Executor {
         }
     }
 
-    /// Returns whether the step has passed.
+    /// Runs a step, and returns whether it passed.
     pub(crate) fn run(&self, step: &Step) -> bool {
         println!("{} {}: started", clock(self.started.elapsed().as_secs()), step.name);
         if let Err(error) = self.run_to_log(step) {
@@ -97,7 +99,8 @@ impl Executor {
         let started = Instant::now();
         std::fs::create_dir_all(&self.logs)?;
         let mut log = File::create(self.log_path(step))?;
-        // `timeout` signals a whole process group, which Ctrl-C does not reach. So it gets a signal when the runner ends.
+        // `timeout` runs its own process group, which Ctrl-C does not reach, so `setpriv` signals it when the runner
+        // exits.
         let status = self
             .command("setpriv", step)
             .args(["--pdeathsig", "TERM", "timeout", "--verbose", "--kill-after=1m"])
@@ -115,7 +118,7 @@ impl Executor {
         Ok(log.write_all(footer(status.success(), started.elapsed().as_secs(), revision).as_bytes())?)
     }
 
-    /// Runs a step without a log or a timeout. Returns whether its command has succeeded.
+    /// Runs a step without a log or a timeout. Returns whether its command succeeded.
     pub(crate) fn run_on_terminal(&self, step: &Step) -> anyhow::Result<bool> {
         Ok(self.command("sh", step).args(["-c", &step.command]).status()?.success())
     }
@@ -137,7 +140,7 @@ impl Executor {
     }
 }
 
-/// Minutes and seconds.
+/// Formats seconds as `minutes:seconds`.
 pub(crate) fn clock(seconds: u64) -> String {
     format!("{}:{:02}", seconds / 60, seconds % 60)
 }

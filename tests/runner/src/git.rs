@@ -6,10 +6,10 @@ use std::process::Command;
 use anyhow::{Context, ensure};
 use jaco_runner::plan::Change;
 
-/// CI tests only the last commit of a push, so changes are taken from about one push.
+/// CI tests only the last commit of a push, so changes are taken from roughly one push's worth of commits.
 const RECENT_COMMITS: &str = "--max-count=20";
 
-/// Ends the name of a revision that has uncommitted changes.
+/// Suffix for a revision that has uncommitted changes.
 pub(crate) const DIRTY: &str = "-dirty";
 
 fn git(arguments: &[&str]) -> anyhow::Result<String> {
@@ -18,13 +18,13 @@ fn git(arguments: &[&str]) -> anyhow::Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// The abbreviated commit, with [`DIRTY`] if the working tree differs from it.
+/// Returns the abbreviated commit hash, followed by [`DIRTY`] if the working tree differs from the commit.
 pub(crate) fn revision() -> anyhow::Result<String> {
     let suffix = if git(&["status", "--porcelain"])?.is_empty() { "" } else { DIRTY };
     Ok(format!("{:.12}{suffix}", git(&["rev-parse", "HEAD"])?))
 }
 
-/// `JACO_SEED`, or a number from the commit's hash.
+/// Returns `JACO_SEED`, or a number derived from the commit hash.
 pub(crate) fn seed() -> anyhow::Result<u64> {
     match std::env::var("JACO_SEED") {
         Ok(text) => text.parse().with_context(|| format!("JACO_SEED must be a number, not {text:?}")),
@@ -32,7 +32,7 @@ pub(crate) fn seed() -> anyhow::Result<u64> {
     }
 }
 
-/// Uncommitted changes, then those of the recent commits, newest first.
+/// Returns the uncommitted changes, followed by those of the recent commits, newest first.
 pub(crate) fn changes() -> anyhow::Result<Vec<Change>> {
     let paths = git(&["ls-files", "--others", "--exclude-standard"])?
         + &git(&["diff", "--name-only", "--no-renames", "HEAD"])?

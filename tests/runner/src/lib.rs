@@ -1,4 +1,4 @@
-//! Plans test runs and evaluates their logs. Pure: the program beside this library runs the commands.
+//! Plans test runs and evaluates their logs. The library does no I/O; this crate's binary runs the commands.
 
 pub mod catalogue;
 pub mod outcome;

@@ -1,8 +1,8 @@
-//! Runs the tests of `tests/catalogue`. `tests/run` builds this program, and starts it at the top of the repository.
+//! Runs the tests listed in `tests/catalogue`. `tests/run` builds this binary, and starts it in the repository root.
 
-#![allow(clippy::print_stderr)] // It reports on the terminal.
+#![allow(clippy::print_stderr)] // The runner reports to the terminal.
 
-/// Replaces the standard macro, which panics when the reader has gone, as in `tests/run status | head`.
+/// Replaces the standard macro, which panics on a closed pipe, as in `tests/run status | head`.
 macro_rules! println {
     ($($argument:tt)*) => {{
         use std::io::Write as _;
@@ -25,10 +25,10 @@ use executor::{Executor, clock};
 
 const USAGE: &str = "usage: tests/run [test | full [SHARD] | soak [SHARD] | case WORD… | plan [full|soak] | status]";
 const LOGS: &str = "target/test-logs";
-const DIRTY_TREE: &str = "The working tree has uncommitted changes, so the results count for no commit.";
+const DIRTY_TREE: &str = "The working tree has uncommitted changes, so the results are not valid for any commit.";
 const BUILD: &str = "$CARGO build --locked --workspace --bin jacod --bin jaco --bin jaco-lab";
 
-/// Variables that shorten a case. A shard that ran with them would not be a complete pass.
+/// Prefixes of the environment variables that shorten a case. A shard that ran with them would not be a complete pass.
 const SHORTCUTS: [&str; 4] = ["JACO_SOAK_", "JACO_CRASH_ROUNDS", "JACO_SIM_SEEDS", "JACO_RELEASE"];
 
 fn main() -> ExitCode {
@@ -43,7 +43,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Returns whether everything has passed.
+/// Returns whether everything passed.
 fn run(arguments: &[&str]) -> anyhow::Result<bool> {
     let catalogue = &Catalogue::parse(&std::fs::read_to_string("tests/catalogue").context("tests/catalogue")?)?;
     let tier = |name| if name == "soak" { Tier::Soak } else { Tier::Full };
@@ -65,7 +65,7 @@ fn run(arguments: &[&str]) -> anyhow::Result<bool> {
     }
 }
 
-/// Fails with the reason why this machine cannot run the cases on hosts.
+/// Fails with the reason if this machine cannot run the cases that need lab hosts.
 fn require_hosts() -> anyhow::Result<()> {
     let output = Command::new(".ci/install").arg("--check").output().context(".ci/install")?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout).trim());
@@ -73,7 +73,7 @@ fn require_hosts() -> anyhow::Result<()> {
 }
 
 fn preparation(name: &str, command: &str) -> Step {
-    // The cost only sets the timeout, which must allow for a build without a cache.
+    // The cost only sets the timeout, which must allow for an uncached build.
     Step { name: name.to_owned(), command: command.to_owned(), phase: Phase::Serial, cases: Vec::new(), cost: 20 * 60 }
 }
 
@@ -81,17 +81,17 @@ fn install(plan: &Plan<'_>, options: &str) -> Step {
     preparation("install", &format!(".ci/install {options} {}", Vec::from_iter(plan.fixtures()).join(" ")))
 }
 
-/// The steps that precede the tests, beside the installation.
+/// Returns the steps that run before the tests, concurrently with the installation.
 fn build_steps() -> [Step; 2] {
     [preparation("lints", "tests/check-rust"), preparation("build", &format!("{BUILD} --tests"))]
 }
 
-/// Installs and builds, and then runs the plan. Nothing is compiled beside a test.
+/// Installs and builds, and then runs the plan. Nothing is compiled while a test runs.
 fn run_plan(executor: &Executor, plan: &Plan<'_>, install: &Step) -> bool {
     println!("The logs are in {}", executor.logs.display());
     let mut steps = vec![install.clone()];
     let is_prepared = std::thread::scope(|scope| {
-        // Downloads mostly wait, so they run beside the compiler.
+        // Downloads mostly wait for I/O, so they run concurrently with the compiler.
         let installed = scope.spawn(|| executor.run(install));
         let is_built = build_steps().iter().inspect(|&step| steps.push(step.clone())).all(|step| executor.run(step));
         installed.join().unwrap_or(false) && is_built
@@ -131,7 +131,7 @@ fn run_within_budget(catalogue: &Catalogue) -> anyhow::Result<bool> {
 }
 
 struct Shard<'a> {
-    /// The command that runs it.
+    /// The command that runs this shard.
     command: String,
     plan: Plan<'a>,
     executor: Executor,
@@ -189,7 +189,7 @@ fn run_shards(mut shards: Vec<Shard<'_>>, only: Option<&str>) -> anyhow::Result<
     Ok(has_passed)
 }
 
-/// Returns whether every shard has passed on this commit.
+/// Prints the status of each shard. Returns whether every shard has passed on this commit.
 fn print_status(shards: &[Shard<'_>]) -> bool {
     for shard in shards {
         match shard.incomplete_steps().join(", ").as_str() {

@@ -1,13 +1,14 @@
-//! Reads the result of a step from its log.
+//! Parses the result of a step from its log.
 //!
-//! A step passes only if its command has succeeded and each planned case has reported. A skipped test never counts as passed.
+//! A step passes only if its command succeeded and each planned case reported a result. A skipped test never counts as
+//! passed.
 
 #[cfg(test)]
 mod tests;
 
 const FOOTER: &str = "step ended:";
 
-/// The last line of a log. Without it the step was interrupted.
+/// Returns the last line of a log. A log without this line belongs to an interrupted step.
 pub fn footer(has_succeeded: bool, seconds: u64, revision: &str) -> String {
     format!("\n{FOOTER} {} {seconds} s {revision}\n", if has_succeeded { "ok" } else { "FAILED" })
 }
@@ -21,16 +22,16 @@ pub struct Outcome {
     pub failed: usize,
     /// `name: reason` of each skipped test.
     pub skips: Vec<String>,
-    /// The duration.
+    /// The duration in seconds.
     pub seconds: u64,
     /// The revision that was tested.
     pub revision: String,
-    /// Why the step has failed. Empty if it has passed.
+    /// Why the step failed. Empty if it passed.
     pub errors: Vec<String>,
 }
 
 impl Outcome {
-    /// Evaluates a log. With the text of `tests/allowed-skips`, any other skip is an error.
+    /// Evaluates a log. If the content of `tests/allowed-skips` is given, any unlisted skip is an error.
     pub fn of(log: &str, cases: &[String], allowed_skips: Option<&str>) -> Outcome {
         // Tests print concurrently, so a skip may follow other output on its line.
         let skips = log.lines().flat_map(|line| line.split("SKIPPED ").skip(1)).map(str::to_owned).collect();
@@ -56,7 +57,7 @@ impl Outcome {
     fn read_footer(&mut self, log: &str) {
         let footer = log.lines().rev().find_map(|line| line.strip_prefix(FOOTER)).unwrap_or_default();
         let [result, seconds, _, revision] = Vec::from_iter(footer.split_whitespace())[..] else {
-            return self.errors.push("it has not run to its end".to_owned());
+            return self.errors.push("it did not finish".to_owned());
         };
         self.seconds = seconds.parse().unwrap_or_default();
         revision.clone_into(&mut self.revision);
@@ -79,7 +80,7 @@ impl Outcome {
 
     fn count_libtest(&mut self, summaries: &[Summary]) {
         let passed: usize = summaries.iter().map(|summary| summary.passed).sum();
-        // For libtest, a test that has skipped itself has passed.
+        // libtest counts a test that skips itself as passed.
         self.passed = passed.saturating_sub(self.skips.len());
         self.failed = summaries.iter().map(|summary| summary.failed).sum();
         if passed + self.failed == 0 {

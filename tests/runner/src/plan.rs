@@ -1,6 +1,7 @@
-//! Selects the cases of a run, and groups them into steps and shards.
+//! Selects the cases for a run, and groups them into steps and shards.
 //!
-//! A plan depends on recorded costs and never on a clock, so a commit has the same plan on every machine. Times are in seconds.
+//! A plan depends only on recorded costs, never on a clock, so a commit has the same plan on every machine. Times are
+//! in seconds.
 
 #[cfg(test)]
 mod tests;
@@ -10,16 +11,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::catalogue::{Case, Catalogue, Phase};
 
-/// The budget of `make test` for fixtures and tests. Lints and the build come on top.
+/// The time budget of `make test` for fixtures and tests. It excludes lints and the build.
 pub const BUDGET: u64 = 20 * 60;
 
-/// Shards are filled to this time, so that a machine that takes 1.5 times the recorded costs keeps their limit of 40 minutes.
+/// Shards are filled up to this duration, so that a machine that takes 1.5 times the recorded costs stays within the
+/// 40-minute limit.
 const SHARD_TARGET: u64 = 26 * 60;
 
-/// A case this long gets its own step, so that it can go to another shard than the rest of its suite.
+/// A case of at least this duration gets its own step, so that it can be in a different shard than the rest of its
+/// suite.
 const LONG_CASE: u64 = 10 * 60;
 
-/// The column of the catalogue that applies.
+/// Selects the cost column of the catalogue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Tier {
     /// `make test` and `make test-full`.
@@ -29,7 +32,8 @@ pub enum Tier {
 }
 
 impl Tier {
-    /// How many steps run at once. Suites mostly wait, so three fill two cores; in the soak a fuzzer needs a whole core.
+    /// Returns how many steps run concurrently. Suites mostly wait, so three saturate two cores; in the soak, a fuzzer
+    /// needs a whole core.
     pub fn lanes(self, phase: Phase) -> usize {
         match (self, phase) {
             (_, Phase::Serial) => 1,
@@ -38,7 +42,7 @@ impl Tier {
         }
     }
 
-    /// The cost of a case, if it belongs to this tier.
+    /// Returns the cost of a case, if it belongs to this tier.
     pub fn cost(self, case: &Case) -> Option<u64> {
         match self {
             Tier::Full => case.cost,
@@ -50,52 +54,54 @@ impl Tier {
 /// A recently changed file.
 #[derive(Debug)]
 pub struct Change {
-    /// Relative to the repository.
+    /// The path relative to the repository root.
     pub path: String,
-    /// Its current text, which shows whether it defines a case.
+    /// The file's current content, which shows whether it defines a case.
     pub text: String,
 }
 
 /// One command with its own log.
 #[derive(Debug, Clone)]
 pub struct Step {
-    /// Unique within a plan.
+    /// The name, which is unique within a plan.
     pub name: String,
-    /// One simple command of the shell.
+    /// A single, simple shell command.
     pub command: String,
-    /// When it runs.
+    /// When the step runs.
     pub phase: Phase,
     /// The cases that must report a result.
     pub cases: Vec<String>,
-    /// Its expected duration.
+    /// The expected duration.
     pub cost: u64,
 }
 
-/// A selection of cases, which includes the cases that they build on.
+/// A selection of cases, including the cases that they depend on.
 #[derive(Debug, Clone)]
 pub struct Plan<'a> {
     catalogue: &'a Catalogue,
-    /// The costs that apply.
+    /// The tier whose costs apply.
     pub tier: Tier,
     selected: BTreeSet<usize>,
 }
 
 impl<'a> Plan<'a> {
-    /// The cases that match, from either tier.
+    /// Selects the matching cases from both tiers.
     pub fn matching(catalogue: &'a Catalogue, tier: Tier, matches: impl Fn(&Case) -> bool) -> Self {
         let indexes = (0..catalogue.cases.len()).filter(|&index| matches(&catalogue.cases[index]));
         Plan { catalogue, tier, selected: BTreeSet::new() }.with(indexes)
     }
 
-    /// The fixed part of `make test`.
+    /// Selects the smoke tests, which every `make test` runs.
     pub fn smoke(catalogue: &'a Catalogue) -> Self {
         Plan::matching(catalogue, Tier::Full, |case| case.is_smoke)
     }
 
-    /// The smoke set, and the share of other cases that fits [`BUDGET`]. `changes` has the most recent change first.
+    /// Selects the smoke tests, plus as many other cases as fit into [`BUDGET`]. `changes` must list the most recent
+    /// change first.
     pub fn within_budget(catalogue: &'a Catalogue, changes: &[Change], seed: u64) -> Self {
         let cases = &catalogue.cases;
-        // Neighbours in the catalogue share their setup, so a contiguous range runs more cases than a random sample.
+        // Adjacent cases in the catalogue share their setup, so a contiguous range fits more cases than a random
+        // sample.
         let mut rotation = Vec::from_iter((0..cases.len()).filter(|&index| cases[index].cost.is_some()));
         let start = seed % rotation.len().max(1) as u64;
         rotation.rotate_left(start as usize);
@@ -108,7 +114,8 @@ impl<'a> Plan<'a> {
         smoke.fill(&affected, BUDGET - reserved_for_rotation).fill(&rotation, BUDGET)
     }
 
-    /// Every case of a tier. A step is never split, because later cases also check what earlier ones have deployed.
+    /// Divides all cases of a tier into shards. A step is never split, because later cases also check what earlier ones
+    /// deployed.
     pub fn shards(catalogue: &'a Catalogue, tier: Tier) -> Vec<Self> {
         let empty = Plan::matching(catalogue, tier, |_| false);
         let mut shards: Vec<Self> = Vec::new();
@@ -122,17 +129,17 @@ impl<'a> Plan<'a> {
         shards
     }
 
-    /// The selected cases, in the order of the catalogue.
+    /// Returns the selected cases in catalogue order.
     pub fn cases(&self) -> impl Iterator<Item = &'a Case> {
         self.selected.iter().map(|&index| &self.catalogue.cases[index])
     }
 
-    /// The arguments for `.ci/install`.
+    /// Returns the arguments for `.ci/install`.
     pub fn fixtures(&self) -> BTreeSet<&'a str> {
         self.cases().flat_map(|case| &case.needs).map(String::as_str).collect()
     }
 
-    /// The steps in the order in which they start.
+    /// Returns the steps in the order in which they start.
     pub fn steps(&self) -> Vec<Step> {
         let step = |group: Vec<usize>| {
             let first = &self.catalogue.cases[group[0]];
@@ -148,7 +155,7 @@ impl<'a> Plan<'a> {
         self.groups().into_iter().map(step).collect()
     }
 
-    /// The expected duration of the steps, each of which takes the first free lane of its phase.
+    /// Returns the expected duration, given that each step runs on the first free worker of its phase.
     pub fn cost(&self) -> u64 {
         let mut phases: BTreeMap<Phase, Vec<u64>> = BTreeMap::new();
         for group in self.groups() {
@@ -160,7 +167,7 @@ impl<'a> Plan<'a> {
         phases.values().filter_map(|lanes| lanes.iter().max()).sum()
     }
 
-    /// The expected duration on a machine that has none of the fixtures.
+    /// Returns the expected duration on a machine that has none of the fixtures installed.
     pub fn cost_with_fixtures(&self) -> u64 {
         self.cost() + self.fixtures().into_iter().map(|name| self.catalogue.fixtures[name]).sum::<u64>()
     }
@@ -180,7 +187,7 @@ impl<'a> Plan<'a> {
         })
     }
 
-    /// The cases of each step. The longest parallel steps come first, so that the lanes end together.
+    /// Returns the cases of each step. The longest parallel steps come first, so that the workers finish together.
     fn groups(&self) -> Vec<Vec<usize>> {
         let mut groups: BTreeMap<_, Vec<usize>> = BTreeMap::new();
         for (&index, case) in self.selected.iter().zip(self.cases()) {
@@ -203,13 +210,15 @@ impl<'a> Plan<'a> {
         suites[cases[group[0]].suite].setup + group.iter().map(|&index| self.case_cost(&cases[index])).sum::<u64>()
     }
 
-    /// A case of the other tier runs when it is named, or when another case builds on it.
+    /// Falls back to the other tier's cost, because such a case runs when it is named or when another case depends on
+    /// it.
     fn case_cost(&self, case: &Case) -> u64 {
         self.tier.cost(case).or(case.cost).or(case.soak_cost).unwrap_or_default()
     }
 }
 
-/// Lower is more urgent: first the cases whose own file has changed, then those whose suite or covered paths have, each by recency.
+/// Returns a case's priority, where lower is more urgent. Cases whose own file changed come first, then those whose
+/// suite or covered paths changed, each ordered by recency.
 fn priority(case: &Case, changes: &[Change]) -> Option<usize> {
     let (suite, function) = case.name.split_once("::")?;
     let (definition, suite_files) = (format!("{function}("), format!("tests/lab/tests/{suite}"));

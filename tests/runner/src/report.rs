@@ -14,7 +14,7 @@ pub(crate) fn print_plan(title: &str, plan: &Plan<'_>) {
     }
 }
 
-/// Prints the logs of failed steps, the skips and the table. Returns whether all steps have passed.
+/// Prints the logs of failed steps, the skipped tests and the summary table. Returns whether all steps passed.
 pub(crate) fn print_results(executor: &Executor, steps: &[Step]) -> bool {
     let outcomes = Vec::from_iter(steps.iter().map(|step| (step, executor.outcome(step))));
     let mut total = Outcome { seconds: executor.started.elapsed().as_secs(), ..Outcome::default() };

@@ -1,6 +1,6 @@
-//! Runs the runner in a small repository, whose cases only record that they ran.
+//! Tests the runner in a small repository whose cases only record that they ran.
 
-#![allow(clippy::unwrap_used)] // For the helpers of the tests.
+#![allow(clippy::unwrap_used)] // Test helpers may panic.
 
 use std::process::Command;
 

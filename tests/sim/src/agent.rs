@@ -1,8 +1,9 @@
-//! Stands in for a node's runtime without an engine: starts and stops simulated containers, and reports them.
+//! Models a node's runtime without Docker: starts and stops simulated containers, and reports their state.
 //!
-//! An exclusive container is started only while the node has a lease, and only after a read during that lease has shown that the node owns
-//! the replica's slot. A migration takes seconds, and goes on without the daemon. A new container has a trial, which a bad version fails.
-//! The database starts as a node would start it: by the record of its volume, and after a move by a leader's word.
+//! An exclusive container starts only while the node holds a lease, and only after a read during that lease has
+//! confirmed that the node owns the replica's slot. A migration takes seconds, and keeps running without the daemon. A
+//! new container goes through health verification, which a bad version fails. The database starts as it would on a real
+//! node: based on its volume record and, after a move, on the leader's confirmation.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,7 +25,7 @@ use crate::sabotage::Sabotage;
 use crate::versions::Program;
 use crate::world::{Container, World};
 
-/// The image that no registry has.
+/// An image that does not exist in any registry.
 pub(crate) const MISSING_IMAGE: &str = "missing";
 
 pub(crate) struct Agent {
@@ -41,7 +42,7 @@ fn service_of<'a>(view: &'a View, desired: &ReplicaDesired) -> Option<&'a Servic
     view.spec(&desired.deployment, desired.revision)?.services.get(&desired.service)
 }
 
-/// Whether this node has reported that a run has done its work.
+/// Whether this node has reported that a job run completed.
 fn has_completed(view: &View, desired: &ReplicaDesired) -> bool {
     view.get::<ReplicaObserved>(desired.id.as_str()).is_some_and(|seen| seen.node == desired.node && seen.has_ended())
 }
@@ -61,7 +62,7 @@ impl Agent {
             }
             let trouble = self.world.trouble(self.node);
             self.report_trouble(&view, trouble).await;
-            // The containers go on without the engine, as with `live-restore`.
+            // Containers keep running while Docker is down, as with `live-restore`.
             if trouble == Some(ENGINE_DETAIL) {
                 continue;
             }
@@ -78,7 +79,8 @@ impl Agent {
         view.list::<ReplicaDesired>().filter(move |desired| desired.node == node)
     }
 
-    /// After a power cut the view may be older than what this node has reported. So a run starts only once the store has caught up.
+    /// Reconciles the containers. After a power failure, the view may be older than what this node has reported, so a
+    /// job run starts only once the store has caught up.
     async fn act(&self, view: &View, is_caught_up: bool) {
         let running = self.world.containers(self.node);
         let wanted: BTreeSet<(&ReplicaId, u64)> = self
@@ -116,14 +118,14 @@ impl Agent {
             return;
         }
         self.world.trace.note(format_args!("node {} starts {} ({})", self.node, desired.id, desired.generation));
-        // Some migrations outlast the time after which a silent node is down.
+        // Some migrations outlast the timeout after which an unresponsive node is marked down.
         let longest_ms = if desired.is_run() && self.random.percent(40) { 9_000 } else { 800 };
         let done_at = Instant::now() + self.random.millis(100, longest_ms);
         let container = Container { generation: desired.generation, exclusive, program, done_at, gone_at: None };
         self.world.start_container(self.node, &desired.id, container);
     }
 
-    /// Whether the database may start on this node's volume, which is made if it is missing.
+    /// Returns whether the database may start on this node's volume, and creates the volume if it is missing.
     async fn provide_volume(&self, view: &View, desired: &ReplicaDesired) -> bool {
         let phase = || self.world.database.lock().volumes.get(&self.node).map(|volume| volume.phase);
         let (before, mut view) = (phase(), view.clone());
@@ -147,7 +149,7 @@ impl Agent {
         if !self.guard.may_start(self.clock.monotonic()) {
             return false;
         }
-        // The node's own view may be old, if the node is cut off.
+        // The node's local view may be stale if the node is partitioned.
         let Ok(view) = self.store.linearizable_view().await else { return false };
         let key = desired.id.as_str();
         let is_owner = view.get::<ExclusiveSlot>(key).is_some_and(|slot| slot.owner == self.node && !slot.released);
@@ -167,7 +169,7 @@ impl Agent {
         if status != *before {
             let mut transaction = Transaction::new("runtime");
             transaction.check_unchanged::<NodeStatus>(key.clone(), view.version::<NodeStatus>(&key)).put(status);
-            // The next pass repeats it.
+            // On failure, the next pass retries.
             drop(self.store.propose(transaction).await);
         }
     }
@@ -208,7 +210,7 @@ impl Agent {
             return;
         }
         if let Err(error) = self.store.propose(transaction).await {
-            self.world.trace.note(format_args!("a report of node {}: {error}", self.node));
+            self.world.trace.note(format_args!("node {} cannot report: {error}", self.node));
         }
     }
 

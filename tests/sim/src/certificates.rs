@@ -1,7 +1,7 @@
-//! Simulates the certificates of nodes: their renewal, and their check at each new connection.
+//! Simulates node certificates: their renewal, and their verification on each new connection.
 //!
-//! They are renewed by the real rule. The other end of a connection checks them by its own calendar and its own store. A day passes in a
-//! fraction of a second here, so that a run sees several renewals of every node.
+//! Renewal uses the real policy. The other end of a connection verifies a certificate against its own date and its own
+//! store. A day passes in a fraction of a second, so that every node renews several times per run.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -24,12 +24,12 @@ use crate::sabotage::Sabotage;
 use crate::world::World;
 
 const DAY_MS: u64 = 24 * 3600 * 1000;
-/// Days that pass in a simulated second.
+/// Days that pass per simulated second.
 const DAYS_PER_SECOND: u64 = 4;
-/// The first day of every calendar. It is far from zero, so that earlier dates are possible.
+/// The initial date of every node, in days. It is far from zero, so that earlier dates are possible.
 const FIRST_DAY: u64 = 20_000;
 
-/// The certificate that a node shows in a handshake.
+/// The certificate that a node presents in a handshake.
 #[derive(Debug, Clone)]
 struct Certificate {
     public_key: String,
@@ -37,11 +37,11 @@ struct Certificate {
     not_after_ms: u64,
 }
 
-/// The certificates on the nodes' disks, and how far each calendar is off.
+/// The certificates on the nodes' disks, and each node's date offset.
 pub(crate) struct Certificates {
     begun: Instant,
     held: Mutex<BTreeMap<NodeId, Certificate>>,
-    /// The nodes that the answers to joins named.
+    /// The nodes listed in each node's join response.
     named: Mutex<BTreeMap<NodeId, Vec<JoinedNode>>>,
     off_by_days: Mutex<BTreeMap<NodeId, i64>>,
 }
@@ -56,17 +56,17 @@ impl Certificates {
         }
     }
 
-    /// Sets a node's calendar this many days off the right date.
+    /// Offsets a node's date from the true date by this many days.
     pub(crate) fn set_calendar(&self, node: NodeId, off_by_days: i64) {
         self.off_by_days.lock().unwrap_or_else(PoisonError::into_inner).insert(node, off_by_days);
     }
 
-    /// Sets every calendar to the right date.
+    /// Resets every node's date to the true date.
     pub(crate) fn correct_calendars(&self) {
         self.off_by_days.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
 
-    /// The right date.
+    /// Returns the true date.
     fn date_ms(&self) -> u64 {
         let passed = self.begun.elapsed().as_millis() * u128::from(DAYS_PER_SECOND * DAY_MS) / 1000;
         FIRST_DAY * DAY_MS + u64::try_from(passed).unwrap_or(u64::MAX)
@@ -86,7 +86,7 @@ impl Certificates {
         self.named.lock().unwrap_or_else(PoisonError::into_inner).get(&joiner).cloned().unwrap_or_default()
     }
 
-    /// Signs like the authority: the certificate begins as early as it may.
+    /// Signs a certificate like the CA does, backdating it as far as allowed.
     fn sign(&self, node: NodeId, public_key: String, now_ms: u64) {
         let ms = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
         let certificate = Certificate {
@@ -102,11 +102,12 @@ impl Certificates {
     }
 }
 
-/// Renews a node's certificate as the daemon's loop does: with the node's own store, and without help of other nodes.
+/// Renews a node's certificate like the daemon's control loop: using the node's own store, without help from other
+/// nodes.
 pub(crate) async fn keep(world: Arc<World>, node: NodeId, store: SeededStore, random: Random) {
     let certificates = &world.certificates;
     loop {
-        // A join is repeated with the same token until its answer arrives.
+        // A join is retried with the same token until its response arrives.
         let key = node.to_string();
         let views = || world.members().into_iter().map(|(_, member)| member.store.view());
         if (certificates.of(node).is_none() || store.view().get::<Node>(&key).is_none())
@@ -115,8 +116,9 @@ pub(crate) async fn keep(world: Arc<World>, node: NodeId, store: SeededStore, ra
             let mut named = certificates.named.lock().unwrap_or_else(PoisonError::into_inner);
             named.entry(node).or_insert_with(|| nodes_for_joiner(&answering, node));
             drop(named);
-            // A node cannot renew before its store has its record. A real one has it within ten minutes or is removed, but here its 90
-            // days pass in 23 seconds. So until then its certificate stays fresh, by the right date.
+            // A node cannot renew until its store contains its node record. A real node has the record within ten
+            // minutes or is removed, but here the 90 days of validity pass in 23 seconds. Until then, keep the
+            // certificate fresh, using the true date.
             certificates.sign(node, key_of(node), certificates.date_ms());
         }
         let held = certificates.of(node);
@@ -136,7 +138,7 @@ pub(crate) async fn keep(world: Arc<World>, node: NodeId, store: SeededStore, ra
     }
 }
 
-/// Whether `judge` lets `caller` open a connection for consensus.
+/// Whether `verifier` allows `caller` to open a consensus connection.
 async fn accepts(world: &World, judge: NodeId, caller: NodeId) -> bool {
     let Some(certificate) = world.certificates.of(caller) else { return false };
     if !world.certificates.is_valid(&certificate, judge) {
@@ -160,7 +162,7 @@ async fn accepts(world: &World, judge: NodeId, caller: NodeId) -> bool {
     }
 }
 
-/// Whether one of these nodes knows the caller; `None` if none responds to the judge.
+/// Whether one of these nodes knows the caller; `None` if none of them responds to the verifier.
 async fn ask(
     world: &World,
     witnesses: &BTreeMap<NodeId, String>,
@@ -185,7 +187,8 @@ async fn ask(
     verdict
 }
 
-/// Whether both ends of a new connection for sessions accept each other. A removed node is accepted, as it learns of its removal there.
+/// Whether both ends of a new session connection accept each other. A removed node is accepted, because the session is
+/// how it learns of its removal.
 pub(crate) fn may_open_session(world: &World, from: NodeId, to: NodeId) -> bool {
     let certificates = &world.certificates;
     let valid =
@@ -195,7 +198,7 @@ pub(crate) fn may_open_session(world: &World, from: NodeId, to: NodeId) -> bool 
     valid(from, to) && valid(to, from) && matches!(judged, MembershipStatus::Known | MembershipStatus::Removed)
 }
 
-/// A node's transport to the other nodes, over connections that both ends must accept.
+/// A node's transport to the other nodes. Both ends must accept each other's certificate.
 pub(crate) struct Certified {
     pub(crate) world: Arc<World>,
     pub(crate) node: NodeId,

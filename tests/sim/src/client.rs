@@ -1,4 +1,4 @@
-//! Simulates clients, which read and write through random nodes and record the answers.
+//! Simulates clients, which read and write through random nodes and record the responses.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,11 +18,11 @@ use crate::random::Random;
 use crate::sabotage::Sabotage;
 use crate::world::World;
 
-/// Registers that clients work on.
+/// Number of registers that clients operate on.
 const REGISTERS: u64 = 3;
-/// How often a request is sent until its outcome is known.
+/// Maximum number of times that a request is sent while its outcome is unknown.
 const ATTEMPTS: u64 = 4;
-/// Number of names, ports and paths that clients' deployments compete for.
+/// Number of names, ports and paths that the clients' deployments compete for.
 const DEPLOYMENTS: u64 = 3;
 
 /// One client.
@@ -36,7 +36,7 @@ pub(crate) struct Client {
 enum Outcome {
     Committed,
     Refused,
-    /// Certainly not written.
+    /// Definitely not written.
     NotWritten,
     Unknown,
 }
@@ -55,7 +55,7 @@ fn held(view: &View, number: u64) -> Value {
 }
 
 impl Client {
-    /// Works until it is dropped.
+    /// Sends operations until the future is dropped.
     pub(crate) async fn run(self) {
         let mut count = 0;
         loop {
@@ -103,7 +103,7 @@ impl Client {
     async fn swap(&self, value: u64) {
         let number = self.random.below(REGISTERS);
         let Some(store) = self.world.any_store(&self.random) else { return };
-        // This view may be old, which the check of the transaction must notice.
+        // This view may be stale, which the transaction's version check must detect.
         let view = store.view();
         let expected = held(&view, number);
         let key = register(number, 0).key();
@@ -113,7 +113,7 @@ impl Client {
         self.change(number, Action::Swapped(expected, value), refused, transaction).await;
     }
 
-    /// Sends a change of a register. `refused` is the action to record after a refusal.
+    /// Sends a register update. `rejected` is the action to record if the update is rejected.
     async fn change(&self, number: u64, action: Action, refused: Option<Action>, transaction: Transaction) {
         let begun = Operation { action, called: self.world.moment(), returned: None };
         let place = self.world.begin(number, begun);
@@ -125,7 +125,7 @@ impl Client {
             Outcome::NotWritten => None,
             Outcome::Refused => {
                 if refused.is_none() {
-                    self.world.fail(Failure::unexpected("a transaction without checks was refused by one"));
+                    self.world.fail(Failure::unexpected("a transaction without checks failed a check"));
                 }
                 refused.map(|action| Operation { action, returned, ..begun })
             }
@@ -136,7 +136,7 @@ impl Client {
         self.world.settle(number, place, operation);
     }
 
-    /// Sends a transaction with one request id until its outcome is known, each time to a random node.
+    /// Sends a transaction with the same request ID until its outcome is known, each time to a random node.
     async fn request(&self, mut transaction: Transaction) -> Outcome {
         let mut token = self.random.token();
         let Some(store) = self.world.any_store(&self.random) else { return Outcome::NotWritten };
@@ -154,7 +154,7 @@ impl Client {
             }
             let Some(store) = self.world.any_store(&self.random) else { continue };
             let proposed = store.propose(transaction.clone());
-            // Some clients give up soon.
+            // Some clients time out early.
             let deadline = if self.random.percent(10) { self.random.millis(0, 40) } else { Duration::from_secs(60) };
             let proposed = tokio::time::timeout(deadline, proposed).await;
             match proposed.unwrap_or(Err(ProposeError::OutcomeUnknown)) {
@@ -178,7 +178,7 @@ impl Client {
                     | ProposeError::QuotaExceeded { .. }
                     | ProposeError::Unencodable { .. }),
                 ) => {
-                    self.world.fail(Failure::unexpected(format!("a client was told: {error}")));
+                    self.world.fail(Failure::unexpected(format!("a client received: {error}")));
                 }
             }
         }
@@ -189,7 +189,7 @@ impl Client {
         if commit.reply.as_ref() != token {
             self.world.fail(
                 Invariant::CommittedOnce
-                    .violated(format!("a request got the answer of another one, index {}", commit.index)),
+                    .violated(format!("a request got another request's response, index {}", commit.index)),
             );
         }
         self.world.acknowledge(token, commit.index);
@@ -251,7 +251,7 @@ impl Client {
             placement: if random.percent(30) { Placement::Global } else { Placement::Spread },
             ..service("img", 1 + u32::try_from(random.below(3)).unwrap_or(0))
         };
-        // Sometimes another image, so that the container is replaced.
+        // Sometimes use a different image, so that the container is replaced.
         let image = if random.percent(70) { "solo:1" } else { "solo:2" };
         let solo = ServiceSpec { exclusive: true, ..service(image, 1) };
         let mut spec = deployment_spec(name, [("web", web), ("solo", solo)]);

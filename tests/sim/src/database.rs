@@ -1,4 +1,5 @@
-//! Simulates a database that writes rows to its volume all the time, and an operator who moves that volume from node to node.
+//! Simulates a database that continuously writes rows to its volume, and an operator who moves that volume between
+//! nodes.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,26 +17,26 @@ use crate::random::Random;
 use crate::versions::Program;
 use crate::world::World;
 
-/// The name of its volume in the engines.
+/// The name of the database's Docker volume.
 pub(crate) const VOLUME: &str = "jaco_bank_data";
 
-/// What a node's ledger says of its volume.
+/// The state of a volume, as its node records it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Phase {
     InUse,
     Receiving,
-    /// It is the old or the new end of a move.
+    /// The volume is the source or the destination of a move.
     Moved,
 }
 
-/// The volume on one host. It outlives the daemon and a power cut.
+/// The volume on one host. It survives daemon restarts and power failures.
 pub(crate) struct Volume {
-    /// One byte for each row.
+    /// One byte per row.
     pub(crate) rows: Vec<u8>,
     pub(crate) phase: Phase,
 }
 
-/// The volumes of all hosts, and what they must hold.
+/// The volumes of all hosts, and the rows that they must contain.
 #[derive(Default)]
 pub(crate) struct Database(Mutex<Data>);
 
@@ -43,7 +44,7 @@ pub(crate) struct Database(Mutex<Data>);
 pub(crate) struct Data {
     pub(crate) volumes: BTreeMap<NodeId, Volume>,
     acknowledged: Vec<u8>,
-    /// Moves that were reported as done.
+    /// Number of moves that were reported as completed.
     pub(crate) moves: u64,
 }
 
@@ -53,7 +54,7 @@ impl Database {
     }
 }
 
-/// Lets each container of the database write a row, until it has stopped. It must find all rows before that one.
+/// Makes each database container that has not stopped yet write a row. Fails if its volume lacks any earlier row.
 pub(crate) fn write_rows(world: &World) -> Result<(), Failure> {
     for node in world.hosts_running(Program::Database) {
         let Data { volumes, acknowledged, .. } = &mut *world.database.lock();
@@ -69,7 +70,7 @@ pub(crate) fn write_rows(world: &World) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Whether the database runs, unless the node with its valid copy has been removed.
+/// Whether the database is running. Also true if the node with the valid copy has been removed.
 pub(crate) fn is_back(view: &View, world: &World) -> bool {
     let home = view.copies_of(VOLUME).find(|copy| !copy.writers.is_empty()).map(|copy| copy.node);
     home.filter(|home| view.version::<jaco_types::Node>(&home.to_string()).is_some() && !world.is_given_up(*home))
@@ -89,7 +90,7 @@ pub(crate) fn spec() -> DeploymentSpec {
     DeploymentSpec { volumes, ..deployment_spec("bank", [("db", db)]) }
 }
 
-/// Applies the database once the cluster has records of volumes, and then moves it until it is dropped.
+/// Applies the database once the cluster tracks volumes, and then keeps moving it until the future is dropped.
 pub(crate) async fn operator(world: Arc<World>, random: Random) {
     let request = ApplyRequest {
         spec: Arc::new(spec()),
@@ -115,7 +116,7 @@ pub(crate) async fn operator(world: Arc<World>, random: Random) {
     }
 }
 
-/// The operator's view may be old, and some operators give up before the answer.
+/// The operator's view may be stale, and some operators time out before the response arrives.
 async fn move_volume(world: &World, random: &Random, view: &View) {
     let from = view.copies_of(VOLUME).find(|copy| !copy.writers.is_empty()).and_then(|copy| world.member(copy.node));
     let (Some(from), Some((to, _))) = (from, random.pick(&world.members())) else { return };

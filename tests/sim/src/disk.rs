@@ -1,4 +1,5 @@
-//! Gives the real code of a move the database's volume on a simulated host, and a way to the other hosts.
+//! Provides the real volume move code with the database volume on a simulated host, and with connections to the other
+//! hosts.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,13 +19,13 @@ use crate::sabotage::Sabotage;
 use crate::versions::Program;
 use crate::world::World;
 
-/// Rows in one message.
+/// Rows per message.
 const PIECE: usize = 128;
 
-/// What one daemon knows of its volume, and forgets when it ends.
+/// One daemon's in-memory volume state, which is lost when the daemon exits.
 #[derive(Default)]
 pub(crate) struct Daemon {
-    /// The tasks of its commands outlive a simulated daemon, but must have no effect any more.
+    /// Command tasks outlive a simulated daemon, but must have no effect after it exits.
     has_ended: AtomicBool,
     is_open: AtomicBool,
     is_held: AtomicBool,
@@ -35,7 +36,7 @@ impl Daemon {
         self.has_ended.store(true, Ordering::Relaxed);
     }
 
-    /// Whether a command keeps the database stopped.
+    /// Whether a command holds the lock that keeps the database stopped.
     pub(crate) fn is_held(&self) -> bool {
         self.is_held.load(Ordering::Relaxed)
     }
@@ -55,14 +56,14 @@ pub(crate) struct HostDisk {
 }
 
 fn refused<'a, T>(code: ErrorCode) -> Call<'a, T> {
-    Box::pin(async move { Err(UserError::new(code, "the simulated disk refuses that")) })
+    Box::pin(async move { Err(UserError::new(code, "not supported by the simulated disk")) })
 }
 
 impl HostDisk {
-    /// Takes a moment, and fails once the daemon has ended.
+    /// Simulates I/O latency, and fails once the daemon has exited.
     async fn work(&self) -> Result<(), UserError> {
         tokio::time::sleep(self.random.millis(1, 60)).await;
-        if self.daemon.runs() { Ok(()) } else { Err(interrupted("the daemon has ended")) }
+        if self.daemon.runs() { Ok(()) } else { Err(interrupted("the daemon exited")) }
     }
 
     async fn with_volume<T>(&self, act: impl FnOnce(&mut Volume) -> T) -> Result<T, UserError> {
@@ -73,12 +74,12 @@ impl HostDisk {
 
     fn lock(&self) -> Result<Box<dyn OpenVolume>, UserError> {
         if self.daemon.is_open.swap(true, Ordering::Relaxed) {
-            return Err(UserError::new(ErrorCode::Conflict, "another command has the volume"));
+            return Err(UserError::new(ErrorCode::Conflict, "another command locks the volume"));
         }
         Ok(Box::new(Opened { disk: self.clone(), sent: 0 }))
     }
 
-    /// The messages as they arrive. The stream ends where one is lost, or either daemon has ended.
+    /// Delivers messages over the simulated network. The stream ends when a message is lost or either daemon exits.
     fn carry<T: Send + 'static>(
         &self,
         (from, to): (NodeId, NodeId),
@@ -186,7 +187,7 @@ impl Disk for HostDisk {
 
 struct Opened {
     disk: HostDisk,
-    /// The database only appends, so the changes are the rows from here on.
+    /// Number of rows sent. The database only appends, so the changes are all later rows.
     sent: usize,
 }
 
@@ -259,7 +260,7 @@ impl Peers for HostDisk {
         messages: BoxStream<'static, v1::ReceiveVolumeRequest>,
     ) -> Call<'a, CallResponses<v1::ReceiveVolumeResponse>> {
         Box::pin(async {
-            let other = self.world.member(node.id).ok_or_else(|| interrupted("the node is not there"))?;
+            let other = self.world.member(node.id).ok_or_else(|| interrupted("the node is not running"))?;
             let answers = other.volumes.receive(self.carry((self.node, node.id), messages));
             Ok(self.carry((node.id, self.node), answers))
         })

@@ -1,7 +1,7 @@
-//! Replaces the operating system's random numbers in this process by numbers that follow from the seed.
+//! Replaces the operating system's random numbers in this process with numbers derived from the seed.
 //!
-//! Tokio's `select!` and the standard library's hash maps use them directly, so there is no other place to make their choices repeatable.
-//! Each thread has a sequence of its own.
+//! Tokio's `select!` and the standard library's hash maps use OS randomness directly, so this is the only place to make
+//! them deterministic. Each thread has its own sequence.
 
 #![allow(unsafe_code)] // The symbol below must have the C library's name and signature.
 
@@ -11,7 +11,8 @@ thread_local! {
     static STATE: Cell<u64> = const { Cell::new(0) };
 }
 
-/// Starts this thread's sequence from the seed. Must be called on a new thread, as code keeps the numbers that it got before.
+/// Seeds this thread's sequence. Must be called on a new thread, because libraries cache the random numbers that they
+/// obtained earlier.
 pub(crate) fn seed(seed: u64) {
     STATE.set(seed);
 }

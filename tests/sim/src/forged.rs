@@ -1,4 +1,5 @@
-//! Forges what sabotage needs: answers of nodes that never got the request, and a store without checks of terms.
+//! Forges what the sabotage modes need: responses from nodes that never received the request, and a store without term
+//! checks.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use jaco_consensus::{LogEntry, LogId, PeerRequest, Vote};
@@ -7,10 +8,10 @@ use jaco_testkit::{SeededStore, StoreWrapper};
 use jaco_types::NodeId;
 use prost::Message;
 
-/// Magic, format version and incarnation come before the body.
+/// Length of the magic, format version and incarnation that precede the body.
 const PREFIX: usize = 4 + 2 + 8;
 
-/// The parts of a request that its answer needs. The field numbers are those of the real messages.
+/// The parts of a request that are needed to build its response. The field numbers match the real messages.
 #[derive(Clone, PartialEq, Message)]
 struct Request {
     #[prost(message, optional, tag = "4")]
@@ -69,7 +70,7 @@ struct Flushed {
     upto: Option<LogId>,
 }
 
-/// The answer that a node has all these entries on disk; `None` for other requests.
+/// Forges a response in which a node claims to have all these entries on disk. Returns `None` for other requests.
 pub(crate) fn all_written(node: NodeId, request: &PeerRequest) -> Option<Bytes> {
     let request = request.encode();
     let append = Request::decode(request.get(PREFIX..)?).ok()?.append?;
@@ -78,7 +79,7 @@ pub(crate) fn all_written(node: NodeId, request: &PeerRequest) -> Option<Bytes> 
     response(&request, &Response { from: node.0, append, vote: None })
 }
 
-/// The answer that a node grants its vote; `None` for other requests.
+/// Forges a response in which a node grants its vote. Returns `None` for other requests.
 pub(crate) fn vote_granted(node: NodeId, request: &PeerRequest) -> Option<Bytes> {
     let request = request.encode();
     let read = Request::decode(request.get(PREFIX..)?).ok()?;
@@ -94,7 +95,7 @@ fn response(request: &Bytes, response: &Response) -> Option<Bytes> {
     Some(bytes.freeze())
 }
 
-/// A store that proposes without the check of the term.
+/// A store that strips the term check from its proposals.
 pub(crate) struct WithoutTerms(pub(crate) SeededStore);
 
 impl StoreWrapper for WithoutTerms {

@@ -1,4 +1,4 @@
-//! Simulates a host with its disk, clock, containers and guard, and runs the real parts of a daemon on it.
+//! Simulates a host with its disk, clock, containers and guard, and runs the real daemon components on it.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -29,37 +29,39 @@ use crate::random::Random;
 use crate::sabotage::Sabotage;
 use crate::world::{Member, World};
 
-/// Times for fencing. They are shorter than in a real cluster, as a run is short.
+/// Fencing durations. They are shorter than in a real cluster, because a run is short.
 pub(crate) const TERMS: LeaseTerms = LeaseTerms { lease: Duration::from_secs(4), grace: Duration::from_secs(2) };
-/// Duration of a sync on a disk that reports writes as durable too early. It is long, so that a power cut hits unsynced writes.
+/// Sync duration of a disk that reports writes as durable too early. It is long, so that a power failure hits unsynced
+/// writes.
 const LYING_SYNC: std::ops::Range<Duration> = Duration::from_millis(100)..Duration::from_millis(400);
-/// The largest drift of a machine's clock, parts per million. Two clocks differ by less than the one percent that leases allow.
+/// Maximum drift of a machine's clock, in parts per million. Any two clocks differ by less than the 1% that leases
+/// allow.
 const DRIFT_PPM: u32 = 4_500;
-/// Time between two passes of the scheduler without a change.
+/// Interval between scheduler passes while nothing changes.
 const SCHEDULING_TICK: Duration = Duration::from_secs(2);
 
-/// Time between two marks of a disk. It is short, as a run is short.
+/// Interval at which a node writes a new sequence number to its disk. It is short, because a run is short.
 const MARK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// How a daemon ends.
+/// How a daemon exits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum End {
-    /// Stopped in order: leadership is handed over, and everything is written.
+    /// Graceful shutdown: leadership is transferred, and everything is written to disk.
     Stopped,
-    /// Killed: written data reaches the disk, and containers and their guard go on.
+    /// Killed: written data reaches the disk, and the containers and their guard keep running.
     Killed,
-    /// The host loses power, and with it unsynced data and all containers.
+    /// Power failure: unsynced data and all containers are lost.
     PowerCut,
 }
 
-/// The guard of a host's exclusive containers. It goes on when the daemon ends.
+/// The guard of a host's exclusive containers. It keeps running when the daemon exits.
 #[derive(Default)]
 pub(crate) struct Guard(Mutex<Guarded>);
 
 #[derive(Default, Clone, Copy)]
 struct Guarded {
     lease: Option<Lease>,
-    /// Whether the lease comes from a session of the present daemon.
+    /// Whether the lease was granted in a session of the current daemon.
     is_current: bool,
 }
 
@@ -77,7 +79,7 @@ impl Guard {
         })
     }
 
-    /// Whether an exclusive container may be started. That needs a lease from a session of the present daemon.
+    /// Whether an exclusive container may be started, which requires a lease from a session of the current daemon.
     pub(crate) fn may_start(&self, now: Duration) -> bool {
         self.with(|guarded| guarded.is_current && guarded.lease.is_some_and(|lease| now < lease.until))
     }
@@ -85,16 +87,16 @@ impl Guard {
 
 /// A host that belongs to the cluster, or will join it.
 pub(crate) struct Host {
-    /// The id of its node.
+    /// The node ID.
     pub(crate) id: NodeId,
-    /// Its id in the network: that of its node, unless it is a copy.
+    /// The host's ID in the simulated network. It equals the node ID, unless the host is a clone.
     machine: NodeId,
-    /// Its wall clock and boot-time clock.
+    /// The host's wall clock and boot-time clock.
     pub(crate) clock: Arc<JumpingClock>,
-    /// Its log.
+    /// The Raft log.
     pub(crate) log: Arc<VolatileLog>,
     snapshots: Arc<MemorySnapshots>,
-    /// The mark of its disk.
+    /// The sequence number on the host's disk.
     pub(crate) mark: Arc<MemorySequenceFile>,
     guard: Arc<Guard>,
     random: Random,
@@ -108,23 +110,23 @@ struct Running {
     _tasks: JoinSet<()>,
 }
 
-/// The name of a host.
+/// Returns the hostname of a node.
 pub(crate) fn hostname(id: NodeId) -> Hostname {
     jaco_testkit::hostname(&format!("host-{}", id.0))
 }
 
-/// Stands for the hash of a node's public key.
+/// Returns a placeholder for the hash of a node's public key.
 pub(crate) fn key_of(id: NodeId) -> String {
     format!("key of {}", id.0)
 }
 
-/// The record of a node as it joins.
+/// Returns the record of a joining node.
 pub(crate) fn node_record(id: NodeId) -> Node {
     Node { public_keys: vec![key_of(id)], ..ready_node(id.0, hostname(id).as_str()).node }
 }
 
 impl Host {
-    /// A host with an empty disk.
+    /// Creates a host with an empty disk.
     pub(crate) fn new(id: NodeId, random: Random) -> Self {
         let sync = Duration::from_micros(500)..Duration::from_millis(4);
         let gains_ppm = i32::try_from(random.around_zero(DRIFT_PPM)).unwrap_or(0);
@@ -141,7 +143,8 @@ impl Host {
         }
     }
 
-    /// A host that is off, with the durable content of this one's disk. With another id than its node's it has another address.
+    /// Creates a powered-off host with the durable content of this host's disk. If `machine` differs from the node ID,
+    /// the new host has a different address.
     pub(crate) fn image(&self, machine: NodeId) -> std::io::Result<Host> {
         let snapshots = MemorySnapshots::clone(&self.snapshots);
         snapshots.crash();
@@ -155,12 +158,12 @@ impl Host {
         })
     }
 
-    /// What its daemon has found out about its disk, while it runs.
+    /// Returns the result of the daemon's check of its own disk, while the daemon is running.
     pub(crate) fn self_check(&self) -> Option<SelfCheck> {
         self.store().map(|store| store.self_check().borrow().clone())
     }
 
-    /// Its store, while its daemon runs.
+    /// Returns the store, while the daemon is running.
     pub(crate) fn store(&self) -> Option<&SeededStore> {
         self.running.as_ref().map(|running| &running.store)
     }
@@ -213,7 +216,7 @@ impl Host {
         let store = SeededStore::open_on(self.options(world)).await?;
         world.network.attach(self.machine, Arc::new(store.clone()));
         let daemon = Arc::new(Daemon::default());
-        // A daemon starts nothing else on a copy. The run fails if the store does not find out that it is one.
+        // A daemon starts nothing else on a clone. The run fails if the store does not detect that it is a clone.
         if self.machine != self.id {
             self.running = Some(Running { store, daemon, _supervisor: Supervisor::new(), _tasks: tasks });
             return Ok(());
@@ -277,7 +280,7 @@ impl Host {
         client.with_jitter(move || jitter.fraction())
     }
 
-    /// Ends the daemon, if it runs.
+    /// Stops the daemon, if it is running.
     pub(crate) async fn end(&mut self, world: &World, how: End) {
         let Some(running) = self.running.take() else { return };
         running.daemon.end();
@@ -309,7 +312,7 @@ impl Host {
         }
     }
 
-    /// Does the work of the guard, which needs no daemon: stops exclusive containers when there is no lease.
+    /// Runs the guard, which needs no daemon: stops exclusive containers when there is no lease.
     pub(crate) fn guard(&self, world: &World) {
         if world.is_broken(Sabotage::NoGuard) {
             return;
@@ -376,7 +379,7 @@ struct Dialer {
     node: NodeId,
 }
 
-/// The messages of a stream as they arrive. After a lost message no more arrive.
+/// Delivers a stream's messages over the simulated network. After a lost message, no more arrive.
 fn arriving<T: Send + 'static>(
     world: Arc<World>,
     from: NodeId,
@@ -402,7 +405,7 @@ impl SessionDialer for Dialer {
         messages: SessionStream<v1::SessionRequest>,
     ) -> BoxFuture<'a, Result<SessionStream<Result<v1::SessionResponse, DialError>>, DialError>> {
         Box::pin(async move {
-            let absent = || DialError(format!("node {node} is not there"));
+            let absent = || DialError(format!("node {node} is not running"));
             let member = self.world.member(node).ok_or_else(absent)?;
             if node != self.node && !certificates::may_open_session(&self.world, self.node, node) {
                 return Err(DialError("the handshake failed".to_owned()));

@@ -1,4 +1,4 @@
-//! Names the invariants that a run checks, so that a failure says which of them was violated.
+//! Lists the invariants that a run checks, so that a failure can name the one that was violated.
 
 use std::fmt;
 
@@ -7,35 +7,37 @@ use clap::ValueEnum;
 /// A rule that holds in every run of a correct cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Invariant {
-    /// No term has two leaders, and every entry comes from an elected one.
+    /// No term has two leaders, and every entry comes from an elected leader.
     OneLeaderPerTerm,
     /// All nodes have the same committed history, and the same state at the same index.
     OneHistory,
-    /// Cluster time and the versions of records only grow.
+    /// Cluster time and record versions only increase.
     TimeAndVersionsGrow,
-    /// Every acknowledged transaction is in the history exactly once, at the index that its client was told.
+    /// Every acknowledged transaction is in the history exactly once, at the index reported to its client.
     CommittedOnce,
-    /// A decision of a leader names its term, and is committed in that term.
+    /// A leader's decision carries its term, and is committed in that term.
     DecidedInTerm,
     /// Watchers miss no change.
     NoMissedChange,
     /// No join token admits two nodes, and no port or route has two owners.
     OneOwner,
-    /// No exclusive replica runs on two nodes at a time.
+    /// No exclusive replica runs on two nodes at the same time.
     ExclusiveRunsOnce,
-    /// No two migrations run at a time, and no container of a version starts before its migration has ended.
+    /// No two migrations run at the same time, and no container of a version starts before its migration has completed.
     MigratedOnceAndFirst,
-    /// No version whose containers crash becomes the baseline.
+    /// No version whose containers crash becomes the last stable revision.
     BaselineHasRun,
     /// Wherever the database runs, it has every row that it has written.
     NoRowLost,
-    /// No replica moves for a short or a shared fault, or back and forth, and neither data nor an exclusive replica leaves a node without its engine.
+    /// No replica is evicted for a brief or cluster-wide fault, or moved back and forth. Stateful and exclusive
+    /// replicas never leave a node whose Docker daemon is down.
     NoHarmfulEviction,
     /// No node leaves unless it was removed.
     NoUnaskedLeave,
-    /// A server that was put back or copied finds that out before it starts anything, and a copy takes no vote and no entry.
+    /// A server that was restored from a snapshot or cloned detects that before it starts anything, and a clone neither
+    /// votes nor accepts entries.
     OldDiskIsNoticed,
-    /// No other server takes itself for put back or a copy.
+    /// No other server considers itself restored from a snapshot or cloned.
     NoFalseAlarm,
     /// Without faults, the nodes form a cluster that accepts writes, and a good version replaces all others.
     Available,
@@ -44,7 +46,7 @@ pub enum Invariant {
 }
 
 impl Invariant {
-    /// The failure of a run that violates this invariant.
+    /// Returns the failure for a violation of this invariant.
     pub(crate) fn violated(self, what: impl Into<String>) -> Failure {
         Failure { invariant: Some(self), what: what.into() }
     }
@@ -59,14 +61,14 @@ impl fmt::Display for Invariant {
 /// Why a run failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure {
-    /// `None` for a failure that no check looks for: a panic, or an error that the simulation does not expect.
+    /// The violated invariant; `None` for a panic or an error that the simulation does not expect.
     pub invariant: Option<Invariant>,
-    /// What was found.
+    /// A description of the failure.
     pub what: String,
 }
 
 impl Failure {
-    /// A failure that violates no named invariant.
+    /// Returns a failure that violates no named invariant.
     pub(crate) fn unexpected(what: impl fmt::Display) -> Self {
         Failure { invariant: None, what: what.to_string() }
     }

@@ -1,11 +1,11 @@
-//! Simulates whole clusters in one process, with faults that follow from a seed.
+//! Simulates entire clusters in one process, with faults derived from a seed.
 //!
-//! Stores over raft, sessions, membership, the scheduler and the moves of volumes are the real code. Time (tokio's, paused), the network and the disks of
-//! [`jaco_testkit`], and the nodes' engines are simulated. [`run`] makes one run. Its choices follow from the seed alone, so the same seed
-//! gives the same trace in the same [`Scenario`].
+//! The Raft-backed stores, sessions, membership, the scheduler and volume moves use the real code. Time (tokio's paused
+//! clock), the network and disks (from [`jaco_testkit`]), and Docker are simulated. [`run`] performs one run. All its
+//! choices derive from the seed, so the same seed and [`Scenario`] produce the same trace.
 //!
-//! [`Invariant`] lists what is checked. Availability and linearizability are checked at the end of a run, the others
-//! after each step.
+//! [`Invariant`] lists what is checked. Availability and linearizability are checked at the end of a run, and the other
+//! invariants after each step.
 
 mod agent;
 mod certificates;

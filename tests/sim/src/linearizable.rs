@@ -1,8 +1,9 @@
-//! Checks that concurrent operations on one register could have happened one at a time.
+//! Checks that a history of concurrent operations on one register is linearizable.
 //!
-//! This is the search of Wing and Gong ("Testing and verifying concurrent objects", 1993) with Lowe's memory of tried states ("Testing for
-//! linearizability", 2017). Take as the next operation one that no other operation wholly precedes. If its result fits the value, go on;
-//! otherwise try another one. A pair of (operations taken, value) that failed is not tried twice.
+//! This is the search by Wing and Gong ("Testing and verifying concurrent objects", 1993) with Lowe's memoization of
+//! visited states ("Testing for linearizability", 2017). It picks a next operation that no other remaining operation
+//! entirely precedes. If the operation's result matches the value, the search continues; otherwise it tries another
+//! operation. A failed pair of (operations taken, value) is never tried twice.
 //!
 //! An operation with an unknown outcome may have taken effect at any time after its call, or never.
 
@@ -21,9 +22,9 @@ pub enum Action {
     Read(Value),
     /// A write of this value.
     Write(u64),
-    /// A swap from the first value to the second.
+    /// A successful compare-and-swap from the first value to the second.
     Swapped(Value, u64),
-    /// A swap that was refused, as the register did not have this value.
+    /// A compare-and-swap that was rejected, because the register did not hold this value.
     NotSwapped(Value),
 }
 
@@ -32,29 +33,29 @@ pub enum Action {
 pub struct Operation {
     /// The action and its result.
     pub action: Action,
-    /// When it was called; all times of a history are different.
+    /// When the operation was called. All times in a history are distinct.
     pub called: u64,
-    /// When it returned; `None` when its outcome is not known.
+    /// When the operation returned; `None` if its outcome is unknown.
     pub returned: Option<u64>,
 }
 
 /// The result of the search.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// There is an order.
+    /// A valid order exists.
     Linearizable,
-    /// There is no order. The longest attempt ended before this operation, with this value.
+    /// No valid order exists. The longest attempt stopped before this operation, with this value.
     NotLinearizable {
         /// The operation.
         stuck: Option<Operation>,
         /// The value of the register at that point.
         value: Value,
     },
-    /// The search has used up its steps.
+    /// The search reached its step limit.
     Undecided,
 }
 
-/// The value after an action, if its result fits.
+/// Returns the value after an action, or `None` if the action's result contradicts the current value.
 fn apply(action: Action, value: Value) -> Option<Value> {
     match action {
         Action::Read(seen) => (seen == value).then_some(value),
@@ -64,7 +65,7 @@ fn apply(action: Action, value: Value) -> Option<Value> {
     }
 }
 
-/// Operations taken so far, as bits.
+/// A bit set of the operations taken so far.
 type Taken = Vec<u64>;
 
 fn is_taken(taken: &Taken, operation: usize) -> bool {
@@ -83,10 +84,10 @@ struct Choice {
     before: Value,
 }
 
-/// Searches for an order, in at most this many steps.
+/// Searches for a valid order, in at most this many steps.
 pub fn check(operations: &[Operation], steps: u64) -> Verdict {
     let mut operations = operations.to_vec();
-    // By the time of the return, then of the call: this tries the likeliest order first.
+    // Sort by return time, then by call time, so that the most likely order is tried first.
     operations.sort_by_key(|operation| (operation.returned.unwrap_or(u64::MAX), operation.called));
     let known = operations.iter().filter(|operation| operation.returned.is_some()).count();
     let mut taken: Taken = vec![0; operations.len().div_ceil(64)];
@@ -98,7 +99,8 @@ pub fn check(operations: &[Operation], steps: u64) -> Verdict {
         if left == 0 {
             return Verdict::Linearizable;
         }
-        // Of the remaining operations, the first to return sets a bound: operations that were called after its return come after it.
+        // The first remaining operation to return sets a bound: operations that were called after that return must come
+        // after it.
         let mut waiting = operations.iter().enumerate().filter(|(place, _)| !is_taken(&taken, *place));
         let first = waiting.next().map(|(_, first)| *first);
         let bound = first.and_then(|first| first.returned).unwrap_or(u64::MAX);

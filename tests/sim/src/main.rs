@@ -17,35 +17,39 @@ use tracing_subscriber::fmt::time::FormatTime;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
-/// Runs simulated clusters and breaks them.
+/// Run simulated clusters and inject faults.
 #[derive(Parser)]
 struct Arguments {
-    /// How many seeds.
+    /// Number of seeds to run.
     #[arg(long, default_value_t = 100)]
     seeds: u64,
-    /// The first of them.
+    /// First seed.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Threads; by default one for each processor.
+    /// Number of threads (default: one per CPU).
     #[arg(long)]
     threads: Option<usize>,
-    /// What happens to the clusters.
+    /// Scenario to run.
     #[arg(long, value_enum, default_value_t = Scenario::RandomFaults)]
     scenario: Scenario,
-    /// Break this, to see that it is noticed.
+    /// Break this mechanism to verify that the checks detect it.
     #[arg(long, value_enum)]
     sabotage: Option<Sabotage>,
-    /// Run the one seed in this process: each has one of its own, since tokio counts the runtimes of a process and its choices follow from
-    /// the count.
+    /// Run a single seed in this process.
+    ///
+    /// Each seed needs its own process, because tokio counts the runtimes in a process and derives its random choices
+    /// from that count.
     #[arg(long, hide = true)]
     here: bool,
-    /// Print the random faults, each with its weight, and run nothing.
+    /// List the random faults with their weights, and exit.
     #[arg(long)]
     faults: bool,
-    /// Print what each seed did.
+    /// Print the statistics of each seed.
     #[arg(long)]
     verbose: bool,
-    /// With `--here`: have the nodes say on standard error what they do, in simulated time, e.g. `openraft=debug,jaco_controlplane=info`.
+    /// With `--here`: print node logs to stderr, in simulated time.
+    ///
+    /// Example: `openraft=debug,jaco_controlplane=info`
     #[arg(long)]
     log: Option<Targets>,
 }
@@ -65,12 +69,12 @@ struct Totals {
     volume_moves: u64,
     put_back: u64,
     copied: u64,
-    /// The report of each seed that failed, by its position in the order of the seeds.
+    /// The report of each failed seed, keyed by its offset from the first seed.
     failed: BTreeMap<u64, String>,
 }
 
 impl Totals {
-    /// Adds what a seed printed: numbers with their names.
+    /// Adds the `name=number` statistics that a seed printed.
     fn add(&mut self, printed: &str) {
         let number = |name: &str| {
             let found = printed.split_whitespace().find_map(|word| word.strip_prefix(name)?.strip_prefix('='));
@@ -92,7 +96,7 @@ impl Totals {
     }
 }
 
-/// The time of a run, as its trace has it.
+/// Formats log timestamps as the simulated time, like the trace.
 struct SimulatedTime;
 
 impl FormatTime for SimulatedTime {
@@ -101,7 +105,7 @@ impl FormatTime for SimulatedTime {
     }
 }
 
-/// Sends the log of everything in this process to standard error.
+/// Sends all log output of this process to stderr.
 fn log_to_standard_error(targets: Targets) {
     let lines =
         tracing_subscriber::fmt::layer().with_timer(SimulatedTime).with_ansi(false).with_writer(std::io::stderr);
@@ -114,12 +118,12 @@ fn here(seed: u64, scenario: Scenario, sabotage: Option<Sabotage>) -> ExitCode {
         Ok(passed) => (passed.to_string(), ExitCode::SUCCESS),
         Err(failed) => (failed.to_string(), ExitCode::FAILURE),
     };
-    // A closed output is no failure of the simulation.
+    // A closed pipe is not a simulation failure.
     let _ = writeln!(std::io::stdout().lock(), "{text}");
     code
 }
 
-/// The arguments that choose this scenario and sabotage. A default needs none.
+/// Returns the arguments that select this scenario and sabotage. Defaults are omitted.
 fn options(scenario: Scenario, sabotage: Option<Sabotage>) -> Vec<String> {
     let mut options = Vec::new();
     if let Some(value) = scenario.to_possible_value().filter(|_| scenario != Scenario::RandomFaults) {
@@ -131,9 +135,9 @@ fn options(scenario: Scenario, sabotage: Option<Sabotage>) -> Vec<String> {
     options
 }
 
-/// Runs one seed in a process of its own. Returns its output, or how it failed.
+/// Runs one seed in a child process. Returns its output, or the failure report.
 fn apart(seed: u64, scenario: Scenario, sabotage: Option<Sabotage>) -> Result<String, String> {
-    let failed = |error: std::io::Error| format!("seed {seed} cannot be run: {error}");
+    let failed = |error: std::io::Error| format!("cannot run seed {seed}: {error}");
     let program = std::env::current_exe().map_err(failed)?;
     let options = options(scenario, sabotage);
     let again = if options.is_empty() {
@@ -145,12 +149,12 @@ fn apart(seed: u64, scenario: Scenario, sabotage: Option<Sabotage>) -> Result<St
     let output = command.args(["--here", "--seed", &seed.to_string()]).args(&options).output().map_err(failed)?;
     let text = String::from_utf8_lossy(&output.stdout).trim_end().to_owned();
     let errors = String::from_utf8_lossy(&output.stderr);
-    // tokio catches the panic of a task, and the run goes on. Only the message on standard error shows it.
+    // tokio catches a task's panic and the run continues, so only the message on stderr reveals it.
     if !errors.is_empty() {
-        return Err(format!("{text}\n{errors}seed {seed} crashed; again: {again}"));
+        return Err(format!("{text}\n{errors}seed {seed} crashed; reproduce with: {again}"));
     }
     if !output.status.success() {
-        return Err(format!("{text}\nseed {seed} ended with {}; again: {again}", output.status));
+        return Err(format!("{text}\nseed {seed} exited with {}; reproduce with: {again}", output.status));
     }
     Ok(text)
 }
@@ -158,7 +162,7 @@ fn apart(seed: u64, scenario: Scenario, sabotage: Option<Sabotage>) -> Result<St
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     if arguments.faults {
-        // A closed output is no failure of the simulation.
+        // A closed pipe is not a simulation failure.
         let _ = write!(std::io::stdout().lock(), "{}", jaco_sim::faults());
         return ExitCode::SUCCESS;
     }
@@ -206,7 +210,7 @@ fn main() -> ExitCode {
         say("\n");
     }
     let totals = totals.into_inner().unwrap_or_else(PoisonError::into_inner);
-    // Every earlier seed has run to its end, so the first failure does not depend on which thread was faster.
+    // Every earlier seed has finished, so the first failure does not depend on which thread was faster.
     if let Some(failed) = totals.failed.values().next() {
         say(&format!("{failed}\n"));
         return ExitCode::FAILURE;
@@ -228,19 +232,19 @@ fn main() -> ExitCode {
         failed: _,
     } = totals;
     let mut out = std::io::stdout().lock();
-    // A closed output is no failure of the simulation.
+    // A closed pipe is not a simulation failure.
     let _ = writeln!(
         out,
         "{passed} seeds passed in {:.0} s: {entries} entries, {operations} operations on registers ({undecided} histories undecided), \
          {watched} watched changes, {exclusive_starts} starts of exclusive containers, {migrations} migrations, \
-         {aborts} aborted changeovers, {spares} spares, {moves} moves of replicas, {volume_moves} of volumes, \
-         {put_back} servers put back, {copied} copied",
+         {aborts} aborted updates, {spares} standbys, {moves} reschedules, {volume_moves} volume moves, \
+         {put_back} servers restored from snapshots, {copied} cloned",
         begun.elapsed().as_secs_f64()
     );
     ExitCode::SUCCESS
 }
 
 fn say(text: &str) {
-    // A closed output is no failure of the simulation.
+    // A closed pipe is not a simulation failure.
     let _ = std::io::stderr().write_all(text.as_bytes());
 }

@@ -1,4 +1,4 @@
-//! Simulates operators, who let hosts join and remove nodes.
+//! Simulates operators who join and remove nodes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,10 +12,10 @@ use crate::invariant::Failure;
 use crate::random::Random;
 use crate::world::World;
 
-/// How often an operator tries.
+/// Maximum number of attempts for an operator's change.
 const TRIES: u64 = 12;
 
-/// Issues a join token and has these hosts join with it at the same time. Only one of them can succeed.
+/// Issues a join token, and makes these hosts join with it concurrently. Only one of them can succeed.
 pub(crate) async fn join(world: Arc<World>, random: Random, joiners: Vec<NodeId>) {
     let hash = format!("{:016x}", random.next());
     let issue = |view: &View| {
@@ -42,7 +42,8 @@ async fn use_token(world: Arc<World>, random: Random, hash: String, id: NodeId) 
                 key
             });
             let mut join = intent::join(view, &joining, format!("certificate of {id}"), copies.collect());
-            // As in the daemon, only the leader writes a join: an attempt on a follower fails, and is repeated on another node.
+            // As in the daemon, only the leader writes a join. An attempt on a follower fails, and is retried on
+            // another node.
             join.check_term(view.term());
             Ok(Some(join))
         }
@@ -61,7 +62,7 @@ pub(crate) async fn remove(world: Arc<World>, random: Random, node: NodeId) {
     persist(&world, &random, &format!("removes node {node} (force: {force})"), plan).await;
 }
 
-/// Tries a change on random nodes until it is committed or refused. Returns whether it was committed.
+/// Retries a change on random nodes until it is committed or rejected. Returns whether it was committed.
 pub(crate) async fn persist<F>(world: &World, random: &Random, what: &str, plan: F) -> bool
 where
     F: Fn(&View) -> Result<Option<jaco_state::Transaction>, UserError>,

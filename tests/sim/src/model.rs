@@ -1,7 +1,7 @@
-//! Keeps the committed history that all nodes must share, and checks its rules.
+//! Tracks the committed history that all nodes must share, and checks its invariants.
 //!
-//! Entries are read from the logs of nodes as soon as one node has applied them, and applied to the model's own state machine. So the state
-//! of every node is compared, at its index, with a state that never went through a crash.
+//! Entries are read from the nodes' logs as soon as one node has applied them, and are applied to the model's own state
+//! machine. Each node's state is therefore compared, at its index, with a state that never went through a crash.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -52,22 +52,22 @@ impl Default for Model {
 }
 
 impl Model {
-    /// The last index of the history.
+    /// Returns the last index of the history.
     pub(crate) fn tip(&self) -> u64 {
         self.machine.view().index()
     }
 
-    /// The state at the end of the history.
+    /// Returns the state at the end of the history.
     pub(crate) fn view(&self) -> View {
         self.machine.view()
     }
 
-    /// The state at an index of the history.
+    /// Returns the state at an index of the history.
     pub(crate) fn view_at(&self, index: u64) -> Option<&View> {
         self.views.get(&index)
     }
 
-    /// Forgets how far a node's log was compared, as the node starts again.
+    /// Resets how far a node's log was compared, because the node is restarting.
     pub(crate) fn forget(&mut self, node: NodeId) {
         self.compared.remove(&node);
     }
@@ -84,7 +84,7 @@ impl Model {
         }
     }
 
-    /// How many elections were won.
+    /// Returns the number of elections that were won.
     pub(crate) fn elections(&self) -> u64 {
         self.leaders.len() as u64
     }
@@ -92,7 +92,7 @@ impl Model {
     /// Compares the entries that a node has applied with the history, and adds new ones.
     ///
     /// # Errors
-    /// The node differs from the history, or a new entry breaks a rule.
+    /// The node differs from the history, or a new entry violates an invariant.
     pub(crate) fn follow(&mut self, node: NodeId, log: &dyn LogStorage, view: &View) -> Result<(), Failure> {
         let from = self.compared.get(&node).copied().unwrap_or(0) + 1;
         if view.index() < from {
@@ -108,7 +108,7 @@ impl Model {
                         "index {index} was committed as {known:?}, and node {node} applied {entry:?}"
                     )));
                 }
-                // This node has dropped the entries before this one. They come from another node.
+                // This node has already compacted the preceding entries. Another node will supply them.
                 None if index != self.tip() + 1 => break,
                 None => self.commit(entry)?,
             }
@@ -116,7 +116,7 @@ impl Model {
         if let Some(expected) = self.views.get(&view.index()) {
             if let Some(change) = view.changes_since(expected).first() {
                 return Err(Invariant::OneHistory
-                    .violated(format!("node {node} at index {} has another state: {change:?}", view.index())));
+                    .violated(format!("node {node} at index {} has a different state: {change:?}", view.index())));
             }
             self.compared.insert(node, view.index());
         }
@@ -133,7 +133,7 @@ impl Model {
         // The very first entry belongs to no leader.
         if id.index > 0 && !self.leaders.contains_key(&id.term) {
             return Err(Invariant::OneLeaderPerTerm
-                .violated(format!("index {} is of term {}, which nobody was elected in", id.index, id.term)));
+                .violated(format!("index {} is from term {}, which has no elected leader", id.index, id.term)));
         }
         match &entry.payload {
             Some(Payload::Command(bytes)) => {
@@ -238,14 +238,14 @@ impl Model {
     }
 }
 
-/// Checks that the decisions of a leader name the term in which they were made, and are committed in it.
+/// Checks that a leader's decisions carry the term in which they were made, and are committed in that term.
 fn leader_only(entry: &Entry, term: u64, batch: &Batch) -> Result<(), Failure> {
     let checked_terms = entry.command.checks().filter_map(|check| match check {
         Check::Term(term) => Some(term),
         Check::Absent { .. } | Check::Version { .. } => None,
     });
     let checked_terms: Vec<u64> = checked_terms.collect();
-    // Clients may delete such a record, too, so a deletion is no decision.
+    // Clients may also delete such a record, so a deletion is not a leader decision.
     let is_decision = batch.changes.iter().any(|change| change.after::<ReplicaDesired>().is_some());
     if checked_terms.iter().any(|checked| *checked != term) || (is_decision && checked_terms.is_empty()) {
         return Err(Invariant::DecidedInTerm.violated(format!(
@@ -264,7 +264,7 @@ fn exclusive_claims(view: &View) -> Result<(), Failure> {
         let name: Arc<str> = deployment.name.as_str().into();
         let key = DeploymentRevision::key_of(&deployment.name, deployment.active_revision);
         let Some(revision) = view.get::<DeploymentRevision>(&key) else {
-            return Err(Failure::unexpected(format!("the active revision of {name} is not there")));
+            return Err(Failure::unexpected(format!("the active revision of {name} is missing")));
         };
         for port in revision.spec.services.values().flat_map(|service| &service.ports) {
             if let Some(other) = ports.insert((port.protocol, port.host_port), name.clone())

@@ -1,15 +1,15 @@
-//! Describes how a run ended.
+//! Describes the outcome of a run.
 
 use crate::invariant::Failure;
 
-/// A run without a failure.
+/// The statistics of a run that passed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Passed {
-    /// A hash of everything that happened.
+    /// A hash of the entire trace.
     pub trace_hash: u64,
-    /// Events of the trace.
+    /// Events in the trace.
     pub events: u64,
-    /// Entries of the committed history.
+    /// Entries in the committed history.
     pub entries: u64,
     /// Operations on registers.
     pub operations: u64,
@@ -19,19 +19,19 @@ pub struct Passed {
     pub watched: u64,
     /// Starts of exclusive containers.
     pub exclusive_starts: u64,
-    /// Migrations that have ended.
+    /// Migrations that completed.
     pub migrations: u64,
-    /// Changeovers that were aborted.
+    /// Deployment updates that were aborted.
     pub aborts: u64,
-    /// Spares that were started.
+    /// Standby replicas that were started.
     pub spares: u64,
-    /// Replicas that have moved to another node.
+    /// Replicas that were rescheduled to another node.
     pub moves: u64,
-    /// Moves of a volume that were reported as done.
+    /// Volume moves that were reported as completed.
     pub volume_moves: u64,
-    /// Servers that were put back to a snapshot.
+    /// Servers that were restored from a snapshot.
     pub put_back: u64,
-    /// Servers that were copied.
+    /// Servers that were cloned.
     pub copied: u64,
     /// Nodes that have ever belonged to the cluster.
     pub joined: u64,
@@ -54,14 +54,14 @@ impl std::fmt::Display for Passed {
     }
 }
 
-/// A run with a failure.
+/// A run that failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failed {
-    /// The seed, which repeats the run.
+    /// The seed, which reproduces the run.
     pub seed: u64,
-    /// The first fault that was found.
+    /// The first failure that was detected.
     pub failure: Failure,
-    /// A hash of everything that happened.
+    /// A hash of the entire trace.
     pub trace_hash: u64,
     /// The last events, oldest first.
     pub trace: Vec<String>,

@@ -1,4 +1,4 @@
-//! Runs one seed: a cluster with clients and faults, checked after each step.
+//! Runs one seed: simulates a cluster with clients and faults, and checks it after each step.
 
 mod failing_nodes;
 mod faults;
@@ -37,32 +37,33 @@ use crate::versions;
 use crate::watching::Watch;
 use crate::world::World;
 
-/// Time between two checks of everything.
+/// Interval between invariant checks.
 const STEP: Duration = Duration::from_millis(25);
-/// Duration of the time with faults and clients.
+/// Duration of the phase with faults and clients.
 const TROUBLE: Duration = Duration::from_secs(30);
-/// Deadline for the cluster to form before the faults, and to recover after them.
+/// Timeout for the cluster to form before the faults, and to recover after them.
 const SETTLED: Duration = Duration::from_secs(90);
 /// Maximum number of hosts at a time.
 const MEMBERS: usize = 5;
 const CLIENTS: u64 = 4;
 const WATCHERS: usize = 3;
-/// Maximum number of steps of the search for an order of one register's history.
+/// Maximum number of steps for the linearizability check of one register's history.
 const SEARCH: u64 = 400_000;
 
 thread_local! {
     static BEGUN: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
-/// Simulated time since the run of this thread began; `None` on a thread without a run.
+/// Returns the simulated time since this thread's run began, or `None` on a thread without a run.
 pub fn elapsed() -> Option<Duration> {
     BEGUN.get().map(|begun| begun.elapsed())
 }
 
-/// Runs a seed on a new thread, so that no state of an earlier run is left. A sabotage breaks one part of the cluster.
+/// Runs a seed on a new thread, so that no state is left from an earlier run. A sabotage breaks one part of the
+/// cluster.
 ///
 /// # Errors
-/// The fault that was found, with the trace.
+/// The failure that was detected, with the trace.
 pub fn run(seed: u64, scenario: Scenario, sabotage: Option<Sabotage>) -> Result<Passed, Box<Failed>> {
     let ended = std::thread::scope(|scope| {
         let builder = std::thread::Builder::new().stack_size(8 << 20).name(format!("seed-{seed}"));
@@ -74,9 +75,9 @@ pub fn run(seed: u64, scenario: Scenario, sabotage: Option<Sabotage>) -> Result<
         Ok(Err(panic)) => {
             let text = panic.downcast_ref::<String>().cloned();
             let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
-            Err(without_trace(seed, &format!("a panic: {}", text.unwrap_or_default())))
+            Err(without_trace(seed, &format!("panicked: {}", text.unwrap_or_default())))
         }
-        Err(error) => Err(without_trace(seed, &format!("no thread: {error}"))),
+        Err(error) => Err(without_trace(seed, &format!("cannot spawn: {error}"))),
     }
 }
 
@@ -107,9 +108,9 @@ struct Run {
     hosts: BTreeMap<NodeId, Host>,
     model: Model,
     watches: Vec<Watch>,
-    /// When a host that is down starts again.
+    /// When each stopped host starts again.
     starts: BTreeMap<NodeId, Instant>,
-    /// Daemons that a fault ends now.
+    /// Daemons that the current fault stops.
     ends: Vec<(NodeId, End)>,
     servers: servers::Servers,
     /// Clients and operators.
@@ -175,11 +176,11 @@ impl Run {
         }
     }
 
-    /// Forms a cluster of one node, and lets others join before the first fault.
+    /// Initializes a single-node cluster, and joins the other nodes before the first fault.
     async fn found(&mut self) -> Result<(), Failure> {
         let first = self.new_host();
         self.step().await?;
-        let store = self.store(first).ok_or_else(|| Failure::unexpected("the first node does not run"))?;
+        let store = self.store(first).ok_or_else(|| Failure::unexpected("the first node is not running"))?;
         let meta = ClusterMeta { node_down_after_ms: 5_000, ..cluster_meta() };
         let init = intent::init(&View::empty(), meta.clone(), node_record(first), "local");
         let mut transaction = init.map_err(Failure::unexpected)?;
@@ -191,10 +192,10 @@ impl Run {
             let joining = membership::join(self.world.clone(), self.random.split(), vec![node]);
             self.meanwhile(joining).await?;
         }
-        self.until("the cluster comes together", |run| run.is_together()).await
+        self.until("the cluster converges", |run| run.is_together()).await
     }
 
-    /// Makes steps until this work is done.
+    /// Runs simulation steps until this future completes.
     async fn meanwhile(&mut self, what: impl Future<Output = ()> + Send + 'static) -> Result<(), Failure> {
         let mut tasks = JoinSet::new();
         tasks.spawn(what);
@@ -209,7 +210,7 @@ impl Run {
         while !holds(self) {
             if Instant::now() >= deadline {
                 return Err(Invariant::Available.violated(format!(
-                    "in {} s this did not happen: {what}; {}",
+                    "timed out after {} s waiting until {what}; {}",
                     SETTLED.as_secs(),
                     self.describe()
                 )));
@@ -219,7 +220,7 @@ impl Run {
         Ok(())
     }
 
-    /// The state of all nodes, for the report of a failure.
+    /// Describes the state of all nodes, for a failure report.
     fn describe(&self) -> String {
         let known: Vec<NodeId> = self.model.view().list::<Node>().map(|node| node.id).collect();
         let mut text = format!("history to {}, nodes {known:?}", self.model.tip());
@@ -246,9 +247,7 @@ impl Run {
         let Some(host) = self.hosts.get_mut(&node) else { return Ok(()) };
         self.world.trace.note(format_args!("node {node} starts"));
         self.model.forget(node);
-        host.start(&self.world)
-            .await
-            .map_err(|error| Failure::unexpected(format!("node {node} does not start: {error}")))
+        host.start(&self.world).await.map_err(|error| Failure::unexpected(format!("node {node} cannot start: {error}")))
     }
 
     async fn stop(&mut self, node: NodeId, how: End) {
@@ -261,7 +260,7 @@ impl Run {
         }
     }
 
-    /// Lets a little time pass, and checks everything.
+    /// Advances the time by one step, and checks all invariants.
     async fn step(&mut self) -> Result<(), Failure> {
         tokio::time::sleep(STEP).await;
         self.world.end_containers(Instant::now());
@@ -273,8 +272,9 @@ impl Run {
         self.check_servers()?;
         for node in self.world.take_removed() {
             if self.model.view().get::<Tombstone>(&node.to_string()).is_none() {
-                return Err(Invariant::NoUnaskedLeave
-                    .violated(format!("node {node} leaves the cluster, and nobody has removed it")));
+                return Err(
+                    Invariant::NoUnaskedLeave.violated(format!("node {node} left the cluster without being removed"))
+                );
             }
             if self.hosts.contains_key(&node) {
                 self.world.trace.note(format_args!("node {node} learns that it was removed"));
@@ -298,7 +298,7 @@ impl Run {
             self.model.elected(vote)?;
         }
         for _round in 0..2 {
-            // Twice, as entries that one node has dropped already may still be in the log of the next one.
+            // Two passes, because entries that one node has already compacted may still be in the next node's log.
             for (node, host) in &self.hosts {
                 let Some(store) = host.store() else { continue };
                 self.model.follow(*node, &*host.log, &store.view())?;
@@ -315,7 +315,7 @@ impl Run {
         Ok(())
     }
 
-    /// Runs clients and operators while faults happen.
+    /// Runs clients and operators while injecting faults.
     async fn trouble(&mut self) -> Result<(), Failure> {
         if self.world.is_broken(Sabotage::MinorityCommits) {
             self.forge(forged::all_written);
@@ -342,7 +342,7 @@ impl Run {
         Ok(())
     }
 
-    /// Answers the requests of one node to all others with this forger.
+    /// Uses this forger to respond to the requests that one node sends to all others.
     fn forge(&self, forger: impl Fn(NodeId, &PeerRequest) -> Option<Bytes> + Send + Sync + 'static) {
         let nodes: Vec<NodeId> = self.hosts.keys().copied().collect();
         if let Some(deceived) = self.random.pick(&nodes) {
@@ -356,9 +356,9 @@ impl Run {
         self.hosts.iter().filter(|(_, host)| host.store().is_some()).map(|(node, _)| *node).collect()
     }
 
-    /// Ends all faults. The remaining nodes must form a cluster again and accept writes.
+    /// Clears all faults. The remaining nodes must form a cluster again and accept writes.
     async fn recover(&mut self) -> Result<(), Failure> {
-        self.world.trace.note("the trouble is over");
+        self.world.trace.note("all faults are cleared");
         self.world.network.heal();
         self.world.certificates.correct_calendars();
         self.world.network.set_conditions(NetworkConditions::default());
@@ -369,7 +369,7 @@ impl Run {
         for node in std::mem::take(&mut self.starts).into_keys() {
             self.start(node).await?;
         }
-        self.until("the cluster comes together again", Run::is_together).await?;
+        self.until("the cluster converges again", Run::is_together).await?;
         for node in self.up() {
             let is_member = self.model.view().get::<Node>(&node.to_string()).is_some();
             let Some(store) = self.store(node).filter(|_| is_member) else { continue };
@@ -378,25 +378,25 @@ impl Run {
             let deadline = Instant::now() + SETTLED;
             while let Err(error) = store.propose(transaction.clone()).await {
                 if Instant::now() >= deadline {
-                    let what = format!("node {node} takes no write after all was well again: {error}");
+                    let what = format!("node {node} accepts no write after recovery: {error}");
                     return Err(Invariant::Available.violated(format!("{what}; {}", self.describe())));
                 }
                 self.step().await?;
-                // A removal that began during the faults may end only now.
+                // A removal that began during the faults may complete only now.
                 if self.store(node).is_none() {
                     break;
                 }
             }
         }
         self.meanwhile(versions::last_version(self.world.clone(), self.random.split())).await?;
-        self.until("the last version arrives", |run| versions::has_arrived(&run.model.view(), &run.world)).await?;
+        self.until("the last version runs", |run| versions::has_arrived(&run.model.view(), &run.world)).await?;
         self.until("the database runs again", |run| database::is_back(&run.model.view(), &run.world)).await?;
-        self.until("all nodes have the same", Run::is_together).await?;
+        self.until("all nodes are in sync", Run::is_together).await?;
         self.joined = self.model.view().count::<Node>() as u64 + self.model.view().count::<Tombstone>() as u64;
         self.model.complete()
     }
 
-    /// Whether there is a leader, and every node has the whole history and belongs to raft's membership.
+    /// Whether there is a leader, and every node has the complete history and is a Raft member.
     fn is_together(&self) -> bool {
         let members = self.world.members();
         let leads = |store: &jaco_testkit::SeededStore| matches!(store.leadership(), Leadership::Leader { .. });
@@ -429,7 +429,7 @@ impl Run {
                     }
                     self.world.trace.note(format_args!("stuck at {stuck:?}, where it holds {value:?}"));
                     return Err(Invariant::Linearizable
-                        .violated(format!("the history of register {register} cannot have happened in any order")));
+                        .violated(format!("the history of register {register} is not linearizable")));
                 }
             }
         }

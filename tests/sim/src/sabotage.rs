@@ -1,36 +1,42 @@
-//! Lists the ways to break a simulated cluster on purpose, which show that the checks can fail.
+//! Lists the ways to deliberately break a simulated cluster, which prove that the checks can fail.
 
-/// What is broken in a run.
+/// The mechanism that is broken in a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Sabotage {
-    /// Disks say that a write is durable before it is.
+    /// Disks report writes as durable too early.
     EarlySync,
-    /// Candidates are told that others vote for them who were not asked.
+    /// Candidates receive votes that no node cast.
     UncastVotes,
-    /// Leaders are told that others have entries that never reached them: they commit with less than a majority.
+    /// Leaders commit without a quorum.
+    ///
+    /// They receive acknowledgments for entries that never reached the followers.
     MinorityCommits,
-    /// What only the leader of a term may do does not say of which term.
+    /// Leader decisions do not carry their term.
     NoTerms,
-    /// Reads are of a node's own view, however old.
+    /// Reads use the node's local, possibly stale view.
     StaleReads,
-    /// A request is sent again under another request id.
+    /// Retries use a new request ID.
     NewRequestIds,
-    /// Watchers lose a change now and then.
+    /// Watchers occasionally lose a change.
     LostChanges,
-    /// Nothing stops exclusive containers when the lease ends.
+    /// Exclusive containers outlive their lease.
     NoGuard,
-    /// Exclusive containers are started by a node's own view, however old, and without a lease.
+    /// Exclusive containers start without a lease.
+    ///
+    /// They start based on the node's local view, however stale it is.
     NoLease,
-    /// A migration is reported as completed while it still runs.
+    /// Running migrations are reported as completed.
     EarlyResults,
-    /// A container that crashes passes its trial.
+    /// Crashing containers pass health verification.
     BlindTrials,
-    /// A move of a volume does not stop its database for the last round.
+    /// A volume move does not stop the database.
+    ///
+    /// The database keeps writing during the final sync pass.
     NoHold,
-    /// A renewed certificate has a new key, which the other nodes have yet to learn.
+    /// Renewed certificates use a key unknown to other nodes.
     NewKeys,
-    /// A restart loses the mark of the disk.
+    /// A restart loses the disk's sequence number.
     LostMarks,
-    /// A server that is put back keeps its newest mark.
+    /// A restored server keeps its latest sequence number.
     KeptMarks,
 }

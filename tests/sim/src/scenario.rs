@@ -1,14 +1,20 @@
-//! Lists what can happen to a simulated cluster between its founding and its recovery.
+//! Lists the scenarios that a simulated cluster can run between its bootstrap and its recovery.
 
-/// What happens in a run. A situation that random faults seldom reach gets a scenario of its own.
+/// What happens in a run. A situation that random faults rarely produce gets its own scenario.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Scenario {
-    /// Clients and operators work while random faults happen.
+    /// Run clients and operators under random faults.
     RandomFaults,
-    /// A node with an exclusive replica is cut off until another node runs that replica.
+    /// Partition a node that runs an exclusive replica.
+    ///
+    /// The partition lasts until another node runs that replica.
     LongPartition,
-    /// The daemon of a node with an exclusive replica is killed, and stays down until another node runs that replica.
+    /// Kill the daemon of a node with an exclusive replica.
+    ///
+    /// The daemon stays down until another node runs that replica.
     DeadDaemon,
-    /// Nodes keep sending heartbeats while they lose their engine or the mesh: briefly, all at once, for long, and again and again.
+    /// Break Docker or the mesh, but not the heartbeats.
+    ///
+    /// The outages are brief, cluster-wide, long, and flapping.
     FailingNodes,
 }

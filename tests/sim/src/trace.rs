@@ -1,4 +1,4 @@
-//! Records the events of a run, for the report of a failure and for comparing runs.
+//! Records the events of a run, for failure reports and for comparing runs.
 
 use std::collections::VecDeque;
 use std::fmt::Display;
@@ -6,10 +6,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use tokio::time::Instant;
 
-/// Events that are kept for the report of a failure.
+/// Number of events kept for a failure report.
 const KEPT: usize = 300;
 
-/// A ring of the last events, and a hash of all of them.
+/// A ring buffer of the latest events, and a hash of all events.
 #[derive(Debug)]
 pub(crate) struct Trace {
     begun: Instant,
@@ -24,7 +24,7 @@ struct Inner {
 }
 
 impl Trace {
-    /// An empty trace whose times count from now.
+    /// Creates an empty trace whose timestamps are relative to now.
     pub(crate) fn new() -> Self {
         // The offset basis of FNV-1a.
         let inner = Inner { events: VecDeque::new(), hash: 0xcbf2_9ce4_8422_2325, count: 0 };
@@ -35,7 +35,7 @@ impl Trace {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes an event at the present simulated time.
+    /// Records an event at the current simulated time.
     pub(crate) fn note(&self, event: impl Display) {
         let event = format!("{:>10.3} {event}", self.begun.elapsed().as_secs_f64());
         let mut inner = self.lock();
@@ -49,17 +49,17 @@ impl Trace {
         inner.events.push_back(event);
     }
 
-    /// A hash of all events and their times.
+    /// Returns a hash of all events and their timestamps.
     pub(crate) fn hash(&self) -> u64 {
         self.lock().hash
     }
 
-    /// How many events there were.
+    /// Returns the total number of events.
     pub(crate) fn count(&self) -> u64 {
         self.lock().count
     }
 
-    /// The last events, oldest first.
+    /// Returns the latest events, oldest first.
     pub(crate) fn last(&self) -> Vec<String> {
         self.lock().events.iter().cloned().collect()
     }

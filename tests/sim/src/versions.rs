@@ -1,6 +1,7 @@
-//! Simulates a team that deploys a shop again and again, rolls back, and drains nodes.
+//! Simulates a team that repeatedly deploys a shop, rolls it back, and drains nodes.
 //!
-//! The shop has a migration, and a service with a route. So it meets rollouts, aborts, jobs, spares and moves.
+//! The shop has a migration and a service with a route, so it exercises rollouts, aborts, jobs, standby replicas and
+//! rescheduling.
 
 use std::sync::Arc;
 
@@ -18,19 +19,19 @@ use crate::random::Random;
 use crate::world::World;
 
 const SHOP: &str = "shop";
-/// The version that is applied when the faults are over.
+/// The version that is applied after the faults have ended.
 const LAST_VERSION: u64 = 1_000_000;
 
-/// What a container does. Its image tells.
+/// What a container does, as determined by its image.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Program {
-    /// It is not of the shop, and simply runs.
+    /// Is not part of the shop, and simply runs.
     Other,
-    /// It writes to the volume of [`crate::database`].
+    /// Writes to the volume of [`crate::database`].
     Database,
-    /// It migrates to this version, and ends.
+    /// Migrates to this version, and exits.
     Migration(u64),
-    /// It needs the migration of its version.
+    /// Requires the migration of its version.
     Web { version: u64, crashes: bool },
 }
 
@@ -82,7 +83,7 @@ async fn apply(world: &World, random: &Random, version: u64, crashes: bool) -> b
 }
 
 async fn uncordon_all(world: &World, random: &Random) {
-    // A host whose join was cut off knows no nodes.
+    // A host whose join was interrupted knows no nodes.
     let views = world.members().into_iter().map(|(_, member)| jaco_state::Store::view(&member.store));
     let Some(view) = views.max_by_key(View::index) else { return };
     for node in view.list::<Node>() {
@@ -93,7 +94,7 @@ async fn uncordon_all(world: &World, random: &Random) {
     }
 }
 
-/// Works until it is dropped.
+/// Runs the team's operations until the future is dropped.
 pub(crate) async fn team(world: Arc<World>, random: Random) {
     for version in 1.. {
         match random.below(10) {
@@ -120,15 +121,15 @@ pub(crate) async fn team(world: Arc<World>, random: Random) {
     }
 }
 
-/// Ends all drains, and applies a good version.
+/// Uncordons all nodes, and applies a good version.
 pub(crate) async fn last_version(world: Arc<World>, random: Random) {
     uncordon_all(&world, &random).await;
     if !apply(&world, &random, LAST_VERSION, false).await {
-        world.fail(Invariant::Available.violated("a version is refused after all was well again"));
+        world.fail(Invariant::Available.violated("a version was rejected after recovery"));
     }
 }
 
-/// Whether the last version is active, and its containers run on the hosts.
+/// Whether the last version is active, and its containers are running on the hosts.
 pub(crate) fn has_arrived(view: &View, world: &World) -> bool {
     let (name, last) = (deployment_name(SHOP), Program::Web { version: LAST_VERSION, crashes: false });
     let is_active = view.get::<Deployment>(SHOP).is_some_and(|shop| shop.status == DeploymentStatus::Active);
@@ -139,18 +140,18 @@ pub(crate) fn has_arrived(view: &View, world: &World) -> bool {
         })
 }
 
-/// Checks that an abort would return to a version that works.
+/// Checks that an aborted update would roll back to a working version.
 pub(crate) fn check_baseline(view: &View) -> Result<(), Failure> {
     let Some(shop) = view.get::<Deployment>(SHOP) else { return Ok(()) };
     let baseline = shop.outcomes.baseline.and_then(|revision| view.spec(&shop.name, revision));
     match baseline.and_then(|spec| spec.services.get("web")).map(Program::of) {
         Some(Program::Web { version, crashes: true }) => Err(Invariant::BaselineHasRun
-            .violated(format!("version {version} crashes, and is the baseline at index {}", view.index()))),
+            .violated(format!("version {version} crashes, but is marked stable at index {}", view.index()))),
         Some(Program::Web { .. } | Program::Migration(_) | Program::Database | Program::Other) | None => Ok(()),
     }
 }
 
-/// The state of the shop, for the report of a failure.
+/// Describes the state of the shop, for a failure report.
 pub(crate) fn describe(view: &View) -> String {
     let name = deployment_name(SHOP);
     let replicas: Vec<_> =

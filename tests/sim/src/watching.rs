@@ -1,4 +1,4 @@
-//! Checks that watchers miss no change when they take their cursor from node to node.
+//! Checks that watchers miss no change when they resume from their cursor on another node.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::world::World;
 
 type Key = (u32, Arc<str>);
 
-/// One watcher, with the state that follows from all its events.
+/// One watcher, with the state built from all its events.
 pub(crate) struct Watch {
     number: usize,
     on: Option<(NodeId, Watcher)>,
@@ -33,29 +33,29 @@ fn contents(view: &View) -> BTreeMap<Key, (u64, Bytes)> {
 }
 
 impl Watch {
-    /// A watcher that follows no node yet.
+    /// Creates a watcher that is not attached to a node yet.
     pub(crate) fn new(number: usize) -> Self {
         Watch { number, on: None, place: None, known: BTreeMap::new(), batches: 0, compared: 0 }
     }
 
-    /// Leaves the present node, and keeps the cursor.
+    /// Detaches from the current node, and keeps the cursor.
     pub(crate) fn detach(&mut self) {
         if let Some((_, watcher)) = self.on.take() {
             self.place = Some(watcher.cursor());
         }
     }
 
-    /// The node that it follows.
+    /// Returns the node that the watcher is attached to.
     pub(crate) fn node(&self) -> Option<NodeId> {
         self.on.as_ref().map(|(node, _)| *node)
     }
 
-    /// Number of batches that it has received.
+    /// Returns the number of batches received.
     pub(crate) fn batches(&self) -> u64 {
         self.batches
     }
 
-    /// Takes all waiting events, and compares the resulting state with the history.
+    /// Applies all pending events, and compares the resulting state with the history.
     ///
     /// # Errors
     /// A change is missing, or the state differs.
@@ -99,7 +99,7 @@ impl Watch {
         self.compared = index;
         if contents(view) != self.known {
             return Err(Invariant::NoMissedChange
-                .violated(format!("watcher {} does not know the state at its place {index}", self.number)));
+                .violated(format!("watcher {} has the wrong state at index {index}", self.number)));
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! Holds the state that all parts of a run share: nodes, containers, clients' operations, and the first fault.
+//! Holds the state that all components of a run share: nodes, containers, client operations, and the first failure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -19,11 +19,11 @@ use crate::versions::Program;
 /// A running node.
 #[derive(Clone)]
 pub(crate) struct Member {
-    /// Its store.
+    /// The node's store.
     pub(crate) store: SeededStore,
-    /// Its sessions with other nodes, while it leads.
+    /// The node's sessions with other nodes, while it is the leader.
     pub(crate) sessions: SessionTable,
-    /// Its commands on volumes.
+    /// The node's volume command handler.
     pub(crate) volumes: jaco_volumes::Volumes,
 }
 
@@ -35,16 +35,16 @@ pub(crate) struct Container {
     /// Whether its replica is exclusive.
     pub(crate) exclusive: bool,
     pub(crate) program: Program,
-    /// Simulated time at which its migration ends, or its trial.
+    /// Simulated time at which its migration or health verification ends.
     pub(crate) done_at: tokio::time::Instant,
-    /// Simulated time at which it will have stopped, once it is being stopped.
+    /// Simulated time at which it will have stopped, once a stop has been requested.
     pub(crate) gone_at: Option<tokio::time::Instant>,
 }
 
 /// A transaction that was acknowledged to a client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Acknowledged {
-    /// The token of its request id.
+    /// The token of its request ID.
     pub(crate) token: [u8; 16],
     /// The index at which it was committed.
     pub(crate) index: u64,
@@ -56,11 +56,11 @@ pub(crate) struct World {
     pub(crate) trace: Trace,
     /// The network between the nodes.
     pub(crate) network: MemoryNetwork,
-    /// The certificates of the nodes.
+    /// The node certificates.
     pub(crate) certificates: Certificates,
-    /// The volumes of the database.
+    /// The database volumes.
     pub(crate) database: Database,
-    /// The part of the cluster that is broken on purpose.
+    /// The part of the cluster that is deliberately broken.
     pub(crate) sabotage: Option<Sabotage>,
     inner: Mutex<Inner>,
 }
@@ -69,23 +69,23 @@ pub(crate) struct World {
 struct Inner {
     members: BTreeMap<NodeId, Member>,
     containers: BTreeMap<NodeId, BTreeMap<ReplicaId, Container>>,
-    /// Nodes that have learnt of their removal.
+    /// Nodes that have learned of their removal.
     removed: Vec<NodeId>,
     acknowledged: Vec<Acknowledged>,
     registers: BTreeMap<u64, Vec<Option<Operation>>>,
     moment: u64,
     failure: Option<Failure>,
     starts: u64,
-    /// The versions whose migration has ended.
+    /// The versions whose migration has completed.
     migrated: BTreeSet<u64>,
-    /// Nodes that an operator has asked to remove. That says that their containers do not count.
+    /// Nodes whose removal an operator has requested. Their containers no longer count.
     given_up: BTreeSet<NodeId>,
-    /// The detail with which a host reports that it cannot serve.
+    /// The status detail with which each impaired host reports that it cannot serve.
     troubles: BTreeMap<NodeId, &'static str>,
 }
 
 impl World {
-    /// A world without nodes.
+    /// Creates a world without nodes.
     pub(crate) fn new(random: &Random, sabotage: Option<Sabotage>) -> Self {
         World {
             trace: Trace::new(),
@@ -101,56 +101,56 @@ impl World {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether this part is broken on purpose.
+    /// Whether this part is deliberately broken.
     pub(crate) fn is_broken(&self, by: Sabotage) -> bool {
         self.sabotage == Some(by)
     }
 
-    /// Records a fault. Only the first one is kept.
+    /// Records a failure. Only the first one is kept.
     pub(crate) fn fail(&self, failure: Failure) {
-        self.trace.note(format_args!("WRONG: {}", failure.what));
+        self.trace.note(format_args!("FAILURE: {}", failure.what));
         self.lock().failure.get_or_insert(failure);
     }
 
-    /// The first fault.
+    /// Returns the first failure.
     pub(crate) fn failure(&self) -> Option<Failure> {
         self.lock().failure.clone()
     }
 
-    /// Adds a node that starts.
+    /// Adds a node that is starting.
     pub(crate) fn enter(&self, node: NodeId, member: Member) {
         self.lock().members.insert(node, member);
     }
 
-    /// Removes a node that stops.
+    /// Removes a node that is stopping.
     pub(crate) fn leave(&self, node: NodeId) {
         self.lock().members.remove(&node);
     }
 
-    /// This node, if it runs.
+    /// Returns this node, if it is running.
     pub(crate) fn member(&self, node: NodeId) -> Option<Member> {
         self.lock().members.get(&node).cloned()
     }
 
-    /// All running nodes.
+    /// Returns all running nodes.
     pub(crate) fn members(&self) -> Vec<(NodeId, Member)> {
         self.lock().members.iter().map(|(node, member)| (*node, member.clone())).collect()
     }
 
-    /// The store of a random running node.
+    /// Returns the store of a random running node.
     pub(crate) fn any_store(&self, random: &Random) -> Option<SeededStore> {
         random.pick(&self.members()).map(|(_, member)| member.store)
     }
 
-    /// A time for an event of a history. No other event has the same.
+    /// Returns a unique logical timestamp for an event in a history.
     pub(crate) fn moment(&self) -> u64 {
         let mut inner = self.lock();
         inner.moment += 1;
         inner.moment
     }
 
-    /// Records the begin of an operation on a register, which may take effect from now on even if the client goes away. Returns its place
-    /// in the history.
+    /// Records the start of an operation on a register. It may take effect from now on, even if the client goes away.
+    /// Returns its position in the history.
     pub(crate) fn begin(&self, register: u64, operation: Operation) -> usize {
         let mut inner = self.lock();
         let history = inner.registers.entry(register).or_default();
@@ -158,7 +158,7 @@ impl World {
         history.len() - 1
     }
 
-    /// Records the result of an operation; `None` when it certainly had no effect.
+    /// Records the result of an operation; `None` if it definitely had no effect.
     pub(crate) fn settle(&self, register: u64, place: usize, operation: Option<Operation>) {
         let mut inner = self.lock();
         if let Some(known) = inner.registers.get_mut(&register).and_then(|history| history.get_mut(place)) {
@@ -166,7 +166,7 @@ impl World {
         }
     }
 
-    /// The history of each register.
+    /// Returns the history of each register.
     pub(crate) fn registers(&self) -> BTreeMap<u64, Vec<Operation>> {
         let inner = self.lock();
         inner
@@ -181,12 +181,12 @@ impl World {
         self.lock().acknowledged.push(Acknowledged { token, index });
     }
 
-    /// The transactions that were acknowledged since the last call.
+    /// Returns the transactions that were acknowledged since the last call.
     pub(crate) fn take_acknowledged(&self) -> Vec<Acknowledged> {
         std::mem::take(&mut self.lock().acknowledged)
     }
 
-    /// Records that a node has learnt of its removal.
+    /// Records that a node has learned of its removal.
     pub(crate) fn note_removed(&self, node: NodeId) {
         let mut inner = self.lock();
         if !inner.removed.contains(&node) {
@@ -194,38 +194,38 @@ impl World {
         }
     }
 
-    /// Nodes that have learnt of their removal since the last call.
+    /// Returns the nodes that have learned of their removal since the last call.
     pub(crate) fn take_removed(&self) -> Vec<NodeId> {
         std::mem::take(&mut self.lock().removed)
     }
 
-    /// The containers of a host.
+    /// Returns the containers of a host.
     pub(crate) fn containers(&self, node: NodeId) -> BTreeMap<ReplicaId, Container> {
         self.lock().containers.get(&node).cloned().unwrap_or_default()
     }
 
-    /// Gives these hosts, and no others, the fault that this detail of a status stands for.
+    /// Impairs exactly these hosts with the fault that this status detail represents.
     pub(crate) fn set_trouble(&self, nodes: &[NodeId], detail: &'static str) {
         self.trace.note(format_args!("nodes with {detail}: {nodes:?}"));
         self.lock().troubles = nodes.iter().map(|node| (*node, detail)).collect();
     }
 
-    /// The detail with which a host reports that it cannot serve.
+    /// Returns the status detail with which an impaired host reports that it cannot serve.
     pub(crate) fn trouble(&self, node: NodeId) -> Option<&'static str> {
         self.lock().troubles.get(&node).copied()
     }
 
-    /// Records that an operator asks to remove a node.
+    /// Records that an operator requested a node's removal.
     pub(crate) fn give_up(&self, node: NodeId) {
         self.lock().given_up.insert(node);
     }
 
-    /// Whether an operator has asked to remove a node.
+    /// Whether an operator has requested a node's removal.
     pub(crate) fn is_given_up(&self, node: NodeId) -> bool {
         self.lock().given_up.contains(&node)
     }
 
-    /// The hosts with a container of this program, also one that is stopping.
+    /// Returns the hosts that have a container with this workload, including stopping containers.
     pub(crate) fn hosts_running(&self, program: Program) -> Vec<NodeId> {
         let inner = self.lock();
         let hosts =
@@ -233,18 +233,18 @@ impl World {
         hosts.map(|(node, _)| *node).collect()
     }
 
-    /// Number of versions whose migration has ended.
+    /// Returns the number of versions whose migration has completed.
     pub(crate) fn migrations(&self) -> u64 {
         self.lock().migrated.len() as u64
     }
 
-    /// Why a program must not start on this node now.
+    /// Returns the reason why a workload must not start on this node now, if there is one.
     fn objection(&self, node: NodeId, program: Program) -> Option<String> {
         let (inner, now) = (self.lock(), tokio::time::Instant::now());
         match program {
             Program::Other | Program::Database => None,
             Program::Web { version, .. } => {
-                // `migrated` follows the clock in steps, and a node may have reported the end before the next one.
+                // `migrated` is updated once per step, and a node may report the completion before the next step.
                 let mut all = inner.containers.values().flat_map(BTreeMap::values);
                 let has_ended = inner.migrated.contains(&version)
                     || all.any(|other| other.program == Program::Migration(version) && other.done_at <= now);
@@ -262,7 +262,8 @@ impl World {
         }
     }
 
-    /// Starts a container. It is a fault if an exclusive replica runs on another node, too, or if a migration is in the way.
+    /// Starts a container. Fails the run if an exclusive replica also runs on another node, or if a migration blocks
+    /// the start.
     pub(crate) fn start_container(&self, node: NodeId, replica: &ReplicaId, container: Container) {
         if let Some(objection) = self.objection(node, container.program) {
             self.fail(
@@ -287,12 +288,12 @@ impl World {
         }
     }
 
-    /// Number of exclusive containers that were ever started.
+    /// Returns the total number of exclusive containers started.
     pub(crate) fn exclusive_starts(&self) -> u64 {
         self.lock().starts
     }
 
-    /// Begins to stop a container, unless that has begun already.
+    /// Starts stopping a container, unless it is already stopping.
     pub(crate) fn stop_container(&self, node: NodeId, replica: &ReplicaId, gone_at: tokio::time::Instant) {
         let mut inner = self.lock();
         let container = inner.containers.get_mut(&node).and_then(|containers| containers.get_mut(replica));
@@ -301,7 +302,7 @@ impl World {
         }
     }
 
-    /// Ends the migrations that are done by now, and removes the containers that have stopped.
+    /// Completes the migrations that are done by now, and removes the containers that have stopped.
     pub(crate) fn end_containers(&self, now: tokio::time::Instant) {
         let Inner { containers, migrated, .. } = &mut *self.lock();
         for containers in containers.values_mut() {

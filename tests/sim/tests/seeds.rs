@@ -1,35 +1,36 @@
-//! Tests some seeds of the simulation, that a seed repeats its run, and that every sabotage is noticed.
+//! Runs some simulation seeds, and tests that a seed reproduces its run and that every sabotage is detected.
 //!
-//! `JACO_SIM_SEEDS` sets how many seeds are run (15, and 300 in `make soak`). The first of them is `JACO_SIM_SEED`, or else `JACO_SEED`, or
-//! else 1. CI derives `JACO_SEED` from the commit's hash, so that every commit meets other seeds.
+//! `JACO_SIM_SEEDS` sets the number of seeds (15 by default, and 300 in `make soak`). The first seed is
+//! `JACO_SIM_SEED`, or else `JACO_SEED`, or else 1. CI derives `JACO_SEED` from the commit hash, so that every commit
+//! is tested with different seeds.
 
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::print_stdout)] // A test ends where it fails.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::print_stdout)] // Tests fail by panicking.
 
 use std::process::{Command, Output};
 
 use clap::ValueEnum;
 use jaco_sim::{Invariant, Sabotage, Scenario};
 
-/// Number of seeds within which every sabotage must be noticed. Most are noticed in the first seeds. An exclusive container without a lease
-/// is noticed only when another node gets its slot meanwhile.
+/// Number of seeds within which every sabotage must be detected. Most are detected in the first few seeds. An exclusive
+/// container without a lease is detected only if another node gets its slot in the meantime.
 const NOTICED_WITHIN: u64 = 120;
 /// The scenarios in which only the guard stops an exclusive container before another node starts the replica.
 const LOST_NODE: [Scenario; 2] = [Scenario::LongPartition, Scenario::DeadDaemon];
-/// Number of seeds that each of those is run with.
+/// Number of seeds to run for each of those scenarios.
 const LOST_NODE_SEEDS: u64 = 4;
 
 fn jaco_sim(arguments: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_jaco-sim")).args(arguments).output().unwrap()
 }
 
-/// The output of a run, which must have succeeded.
+/// Runs the simulation, asserts that it passed, and returns its output.
 fn passed(arguments: &[&str]) -> String {
     let output = jaco_sim(arguments);
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&[output.stdout, output.stderr].concat()));
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// The name of a value on the command line.
+/// Returns the command-line name of a value.
 fn argument(value: &impl ValueEnum) -> String {
     value.to_possible_value().unwrap().get_name().to_owned()
 }
@@ -53,7 +54,7 @@ fn seeds_pass() {
     print!("from seed {first}: {}", passed(&["--seeds", &seeds, "--seed", &first]));
 }
 
-/// Each of these seeds has found a bug. A change of the code changes what happens in a seed, so every bug also has a test of its own.
+/// Each of these seeds found a bug. A code change alters what happens in a seed, so every bug also has its own test.
 #[test]
 fn seeds_that_failed_before_pass() {
     for seed in ["8", "65", "90", "127", "20123", "320895904", "785834117"] {
@@ -93,7 +94,7 @@ fn evictions_move_nothing_for_a_short_or_shared_fault_and_neither_data_nor_back_
     passed(&["--seeds", "2", "--scenario", &argument(&Scenario::FailingNodes)]);
 }
 
-/// The invariant that a sabotage must violate.
+/// Returns the invariant that a sabotage must violate.
 fn violated_by(sabotage: Sabotage) -> Invariant {
     match sabotage {
         Sabotage::EarlySync | Sabotage::MinorityCommits => Invariant::OneHistory,
@@ -111,7 +112,8 @@ fn violated_by(sabotage: Sabotage) -> Invariant {
     }
 }
 
-/// The seed that is tried first. It only saves time: a change of the code changes what happens in a seed, and then the others are tried.
+/// Returns the seed to try first. This only saves time: if a code change alters what happens in that seed, the other
+/// seeds are tried.
 fn likely_seed(sabotage: Sabotage) -> u64 {
     match sabotage {
         Sabotage::KeptMarks => 12,
@@ -142,8 +144,8 @@ fn violation(seed: u64, scenario: Scenario, sabotage: Sabotage) -> Option<String
     let report = String::from_utf8_lossy(&output.stderr);
     let panics: Vec<&str> = report.lines().filter(|line| line.contains(" panicked at ")).collect();
     if !panics.is_empty() {
-        // These sabotages break what raft assumes, so openraft's own assertions may stop a node first. Such a seed
-        // says nothing about the checks of the simulation.
+        // These sabotages break Raft's assumptions, so openraft's own assertions may stop a node first. Such a seed
+        // says nothing about the simulation's checks.
         let breaks_raft = matches!(sabotage, Sabotage::EarlySync | Sabotage::UncastVotes | Sabotage::MinorityCommits);
         let is_in_raft = panics.iter().all(|line| line.contains("/openraft-"));
         assert!(breaks_raft && is_in_raft, "{name} causes a panic:\n{report}");
@@ -158,11 +160,11 @@ fn violation(seed: u64, scenario: Scenario, sabotage: Sabotage) -> Option<String
 fn every_sabotage_violates_its_invariant() {
     for &sabotage in Sabotage::value_variants() {
         let invariant = violated_by(sabotage);
-        // Random faults need the guard in only about one seed of a hundred.
+        // With random faults, only about one seed in a hundred needs the guard.
         let scenario = if sabotage == Sabotage::NoGuard { Scenario::LongPartition } else { Scenario::RandomFaults };
         let first = likely_seed(sabotage);
         let seeds = std::iter::once(first).chain((1..=NOTICED_WITHIN).filter(|seed| *seed != first));
-        // In some seeds another check sees the damage first.
+        // In some seeds, another check detects the damage first.
         let mut violations = seeds.filter_map(|seed| violation(seed, scenario, sabotage));
         let found = violations.find(|verdict| verdict.contains(&format!(" violates {invariant}: ")));
         let Some(verdict) = found else {

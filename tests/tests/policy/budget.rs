@@ -1,4 +1,5 @@
-//! Checks that `tests/catalogue` is complete, and that the runs planned from it keep their budgets. Times are in seconds.
+//! Checks that `tests/catalogue` is complete, and that the runs planned from it stay within their budgets. Times are in
+//! seconds.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -8,9 +9,9 @@ use jaco_runner::plan::{Change, Plan, Tier};
 
 use crate::workspace::{git_grep, workspace_root};
 
-/// With a build from nothing, this keeps `make test` below 48 minutes on two 2 GHz cores. Never raise it.
+/// Including a clean build, this keeps `make test` under 48 minutes on two 2 GHz cores. Never raise it.
 const MAX_TEST: u64 = 20 * 60;
-/// The rest of `MAX_TEST` is for the share.
+/// The rest of `MAX_TEST` is for the cases selected by recent changes and by rotation.
 const MAX_SMOKE: u64 = 13 * 60;
 const MAX_SHARD: u64 = 40 * 60;
 const MAX_ENDURANCE_SHARD: u64 = 75 * 60;
@@ -67,7 +68,7 @@ fn every_covered_path_exists() {
 #[test]
 fn the_smoke_set_is_capped() {
     let cost = Plan::smoke(&catalogue()).cost_with_fixtures();
-    assert!(cost <= MAX_SMOKE, "the smoke set costs {cost} s. Make a case cheaper, or move it to the share");
+    assert!(cost <= MAX_SMOKE, "the smoke set costs {cost} s. Make a case cheaper, or remove its `smoke`");
 }
 
 #[test]
@@ -82,10 +83,11 @@ fn every_share_keeps_the_budget_and_the_rotation_reaches_every_case() {
     };
     let mut reached = check(&everything, 0);
     for (seed, case) in catalogue.cases.iter().filter(|case| case.cost.is_some()).enumerate() {
-        // Building a release takes longer than the whole share, so only `make test-full` has those cases.
+        // Building a release takes longer than the budget left after the smoke tests, so only `make test-full` runs
+        // those cases.
         if !reached.contains(&case.name) && case.needs.iter().all(|need| need != "last-release") {
             reached.extend(check(&[], seed));
-            assert!(reached.contains(&case.name), "{} fits no share. Split it, or move it to the soak", case.name);
+            assert!(reached.contains(&case.name), "{} is over budget. Split it, or move it to the soak", case.name);
         }
     }
 }

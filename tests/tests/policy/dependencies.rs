@@ -1,4 +1,4 @@
-//! Checks which crates each crate of the workspace depends on.
+//! Checks the dependencies of each workspace crate.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +6,8 @@ use serde_json::Value;
 
 use crate::workspace::{members, metadata, text};
 
-/// Each group of crates, which is a directory of `internal`, and the other groups that it may use. A group uses only earlier ones.
+/// Each crate group, which is a directory in `internal`, and the other groups that it may use. A group uses only groups
+/// listed before it.
 const GROUPS: &[(&str, &[&str])] = &[
     ("base", &[]),
     ("cluster", &["base"]),
@@ -19,13 +20,13 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("interface", &["base", "cluster", "data", "image", "net", "observe", "sandbox"]),
 ];
 
-/// Crates that use no other crate of the workspace. The guard must work when everything else fails, and a build script compiles the
-/// sandbox agent with rustc alone.
+/// Crates that use no other workspace crate. The guard must work when everything else fails, and a build script
+/// compiles the sandbox agent with rustc alone.
 const STANDALONE: &[&str] = &["jaco-guard", "jaco-sandbox-agent"];
 
-/// Dependencies that the groups would allow, but that a crate must not have, not even indirectly.
+/// Dependencies that the groups would allow, but that a crate must not have, even transitively.
 const FORBIDDEN: &[(&str, &[&str])] = &[
-    // Clients of the API. Without the state store, they can see and do only what their user may.
+    // API clients. Without the state store, they can see and do only what their user is permitted to.
     ("jaco", &["jaco-state"]),
     ("jaco-web", &["jaco-state"]),
     ("jaco-upgrade", &["jaco-state"]),
@@ -36,7 +37,7 @@ const FORBIDDEN: &[(&str, &[&str])] = &[
     ("jaco-api", &["jaco-runtime", "jaco-ingress"]),
 ];
 
-/// Crates that only the named crates of the workspace may use.
+/// External crates that only the listed workspace crates may use.
 const CONFINED: &[(&str, &[&str])] = &[
     ("openraft", &["jaco-consensus"]),
     ("bollard", &["jaco-runtime"]),
@@ -62,11 +63,11 @@ const CONFINED: &[(&str, &[&str])] = &[
     ("saphyr-parser", &["jaco-manifest"]),
 ];
 
-/// Crates that must build without an RPC library, a server or an engine's client.
+/// Crates that must build without an RPC library, a server or a Docker client.
 const PURE: &[&str] = &["jaco-types", "jaco-manifest", "jaco-project", "jaco-scheduler"];
 const IMPURE_CRATES: &[&str] = &["tonic", "openraft", "bollard", "hyper"];
 
-/// For each crate of the workspace, the crates of the workspace that it uses outside its tests.
+/// Returns each workspace crate's non-dev dependencies within the workspace.
 fn workspace_dependencies(metadata: &Value) -> BTreeMap<String, Vec<String>> {
     let members = members(metadata);
     let ours = |dependencies: &Vec<(String, String)>| {
@@ -76,7 +77,8 @@ fn workspace_dependencies(metadata: &Value) -> BTreeMap<String, Vec<String>> {
     members.iter().map(|(name, dependencies)| (name.clone(), ours(dependencies))).collect()
 }
 
-/// The group of each crate, by its directory. A crate outside `internal` has the name of its top-level directory.
+/// Returns the group of each crate, based on its directory. For a crate outside `internal`, that is its top-level
+/// directory.
 fn groups(metadata: &Value) -> BTreeMap<&str, &str> {
     let root = format!("{}/", text(&metadata["workspace_root"]));
     let packages = metadata["packages"].as_array().unwrap().iter().filter(|package| package["source"].is_null());
@@ -155,5 +157,5 @@ fn openraft_uses_the_histogram_of_this_workspace() {
         .filter(|package| text(&package["name"]) == "base2histogram")
         .map(|package| &package["source"])
         .collect();
-    assert_eq!(sources, [&Value::Null], "docs/adr/0006: another one is linked than internal/base/base2histogram");
+    assert_eq!(sources, [&Value::Null], "docs/adr/0006: internal/base/base2histogram is not the linked crate");
 }

@@ -1,12 +1,15 @@
-//! Refuses code that rustfmt has given up on.
+//! Rejects code that rustfmt cannot format.
 //!
-//! When rustfmt finds no layout for a statement, it keeps the statement as it is and reports nothing, so `cargo fmt --check` accepts any
-//! layout there. The usual causes are a string that is too long for its line, and a comment in the middle of an expression.
+//! When rustfmt finds no layout for a statement, it silently leaves the statement unchanged, so `cargo fmt --check`
+//! accepts any layout there. The usual causes are a string that is too long for its line, and a comment in the middle
+//! of an expression.
 //!
-//! The test puts a mark before every opening bracket and comma of a copy of each file, and formats the copies. The mark is white space,
-//! so it disappears wherever rustfmt lays the code out. Where it stays, rustfmt has given up, or was told to skip the code.
+//! The test inserts a marker before every opening bracket and comma in a copy of each file, and formats the copies. The
+//! marker is whitespace, so it disappears wherever rustfmt lays out the code. Where it remains, rustfmt gave up, or was
+//! told to skip the code.
 //!
-//! Not checked: attributes, the bodies of other macros than [`FORMATTED_MACROS`], and statements without a bracket or comma.
+//! Not checked: attributes, the bodies of macros other than [`FORMATTED_MACROS`], and statements without a bracket or
+//! comma.
 
 mod tests;
 mod tokens;
@@ -17,10 +20,10 @@ use std::process::Command;
 
 use crate::workspace::{rust_files, workspace_root};
 
-/// A form feed: white space to Rust, and in none of our files.
+/// A form feed, which Rust treats as whitespace and which none of our files contains.
 const MARK: char = '\u{c}';
 
-/// Macros whose arguments are expressions. Others may have a syntax of their own, which rustfmt rightly leaves alone.
+/// Macros whose arguments are expressions. Other macros may have a custom syntax, which rustfmt correctly leaves alone.
 const FORMATTED_MACROS: &[&str] = &[
     "anyhow",
     "assert",
@@ -59,7 +62,7 @@ fn rustfmt_gives_up_on_no_code() {
     );
 }
 
-/// rustup has a proxy named `rustfmt` even without the component, so the program must be tried.
+/// rustup installs a `rustfmt` proxy even without the component, so the only reliable check is to run it.
 #[allow(clippy::print_stdout)] // The test runner counts this line.
 fn has_rustfmt() -> bool {
     let works = Command::new("rustfmt").arg("--version").output().is_ok_and(|output| output.status.success());
@@ -69,14 +72,15 @@ fn has_rustfmt() -> bool {
     works
 }
 
-/// For each source, the first line of every run of lines that rustfmt leaves alone. Lines are counted in the formatted text, from 1.
+/// Returns, for each source, the first line of every block of lines that rustfmt leaves alone. Line numbers refer to
+/// the formatted text, and start at 1.
 fn unformatted_places(sources: &[String]) -> Vec<Vec<usize>> {
     let folder = tempfile::tempdir().unwrap();
     let copies: Vec<PathBuf> = (0..sources.len()).map(|number| folder.path().join(format!("{number}.rs"))).collect();
     for (copy, source) in copies.iter().zip(sources) {
         fs::write(copy, marked(source)).unwrap();
     }
-    // One process for all files, because rustfmt takes longer to start than to format a file.
+    // Use one process for all files, because rustfmt takes longer to start than to format a file.
     let output = Command::new("rustfmt")
         .args(["--edition", "2024", "--config-path", "rustfmt.toml"])
         .args(&copies)
@@ -87,12 +91,13 @@ fn unformatted_places(sources: &[String]) -> Vec<Vec<usize>> {
     copies.iter().map(|copy| first_marked_lines(&fs::read_to_string(copy).unwrap())).collect()
 }
 
-/// The source with its marks. Each `mod name;` becomes `mod name {}`, so that rustfmt looks for no other file.
+/// Returns the source with markers inserted. Each `mod name;` becomes `mod name {}`, so that rustfmt does not look for
+/// other files.
 fn marked(source: &str) -> String {
     let mut marked = String::new();
-    // The tokens so far, without white space and comments.
+    // The tokens so far, without whitespace and comments.
     let mut code: Vec<&str> = Vec::new();
-    // The number of open brackets within an attribute or macro that gets no marks.
+    // The number of open brackets within an attribute or macro that gets no markers.
     let mut unmarked_depth = 0;
     for token in tokens::split(source) {
         match token {
@@ -114,7 +119,7 @@ fn marked(source: &str) -> String {
 fn opens_own_syntax(code: &[&str], bracket: &str) -> bool {
     match code {
         [.., "#"] | [.., "#", "!"] | [.., "macro_rules", "!", _] => true,
-        // Here `!` negates.
+        // Here `!` is a negation.
         [.., "if" | "while" | "match" | "return", "!"] => false,
         [.., name, "!"] if tokens::is_word(name) => bracket == "{" || !FORMATTED_MACROS.contains(name),
         _ => false,

@@ -1,4 +1,5 @@
-//! Checks that the suite `guides` of the lab names every block of commands in the README and the guides, and checks the manual's links and size.
+//! Checks that the lab's `guides` suite references every command block in the README and the guides, and checks the
+//! manual's links and length.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -7,7 +8,7 @@ use crate::workspace::{git_grep, workspace_root};
 
 const GUIDES: [&str; 4] = ["README.md", "docs/tutorial", "docs/guides", "examples"];
 
-/// A line of `tests/guides` that names a block.
+/// A line in `tests/guides` that references a command block.
 struct Step {
     verb: String,
     words: String,
@@ -19,7 +20,7 @@ fn read(file: &str) -> String {
     std::fs::read_to_string(workspace_root().join(file)).unwrap()
 }
 
-/// The text files below these paths, also those that are not committed yet.
+/// Returns the text files under these paths, including uncommitted ones.
 fn files(paths: &[&str]) -> Vec<String> {
     git_grep(&[&["--untracked", "-Il", "", "--"], paths].concat()).lines().map(str::to_owned).collect()
 }
@@ -61,7 +62,7 @@ fn every_block_of_commands_has_its_step() {
             }
         }
     }
-    wrong.extend(steps.keys().map(|page| format!("tests/guides names {page}, which is no guide")));
+    wrong.extend(steps.keys().map(|page| format!("tests/guides names {page}, which is not a guide")));
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
@@ -89,7 +90,7 @@ fn the_path_from_the_readme_to_production_has_at_most_5000_words() {
     assert!(words <= 5000, "it has {words}");
 }
 
-/// The anchors of a page's headings, as GitHub makes them.
+/// Returns the anchors of a page's headings, as GitHub generates them.
 fn anchors(page: &str) -> Vec<String> {
     let prose = page.split("```").step_by(2).flat_map(str::lines);
     let headings = prose.filter(|line| line.starts_with('#')).map(|line| line.trim_start_matches('#').trim());

@@ -1,17 +1,18 @@
-//! Refuses circles of imports between the files of a crate. Files in a circle can only be understood together.
+//! Rejects import cycles between the files of a crate. Files in a cycle can only be understood together.
 //!
-//! A file *imports* another file when its code names an item that the other file defines: in a `use`, or in a path such as
-//! `crate::plan::Step`, also inside a macro call. Re-exports and globs are followed to the file with the definition.
+//! A file *imports* another file when its code names an item that the other file defines: in a `use`, or in a path such
+//! as `crate::plan::Step`, including inside a macro call. Re-exports and globs are followed to the defining file.
 //!
-//! These are no imports:
+//! These do not count as imports:
 //! - `mod`, and a `pub use` of a name that the file does not use itself. They only make names reachable.
-//! - Names that a file above defines, such as a type of `plan.rs` in `plan/memory.rs`. A module that is split into files is still one
-//!   module. But `plan.rs` does import what it uses of `plan/memory.rs`, and the files in `plan/` import each other.
+//! - Names that an ancestor file defines, such as a type from `plan.rs` used in `plan/memory.rs`. A module that is
+//!   split into files is still one module. However, `plan.rs` does import what it uses from `plan/memory.rs`, and the
+//!   files in `plan/` import each other.
 //! - Code under `#[cfg(test)]`, comments, and the crates in `tests/`.
 //!
-//! The test reads names and knows no types, so it does not see the call of a method whose `impl` is in another file.
+//! The test resolves names but not types, so it does not see a call to a method whose `impl` is in another file.
 //!
-//! To untie a circle, move the items that both files need into a file that imports neither.
+//! To break a cycle, move the items that both files need into a file that imports neither.
 
 mod modules;
 mod names;
@@ -23,7 +24,7 @@ use std::path::{Path, PathBuf};
 use crate::workspace::{metadata, text, workspace_root};
 use modules::Modules;
 
-/// For each file the files that it imports, with the names that it takes from them.
+/// For each file, the files that it imports and the names that it uses from them.
 type Imports<'a> = BTreeMap<&'a Path, BTreeMap<&'a Path, BTreeSet<String>>>;
 
 #[test]
@@ -32,10 +33,10 @@ fn the_files_of_a_crate_import_each_other_in_no_circle() {
     assert!(roots.contains(&PathBuf::from("jacod/src/main.rs")), "the crates were not found: {roots:?}");
     let read = |file: &Path| std::fs::read_to_string(workspace_root().join(file)).ok();
     let found: Vec<String> = roots.iter().flat_map(|root| circles(&modules::read_crate(root, &read))).collect();
-    assert!(found.is_empty(), "files import each other in a circle:\n\n{}", found.join("\n\n"));
+    assert!(found.is_empty(), "import cycles between files:\n\n{}", found.join("\n\n"));
 }
 
-/// The first file of each library and program outside of `tests/`, by its path from the root.
+/// Returns the root file of each library and binary outside `tests/`, relative to the workspace root.
 fn crate_roots() -> Vec<PathBuf> {
     let metadata = metadata();
     let ours = metadata["packages"].as_array().unwrap().iter().filter(|package| package["source"].is_null());
@@ -46,7 +47,7 @@ fn crate_roots() -> Vec<PathBuf> {
         .collect()
 }
 
-/// Describes each group of files that are tied by circles, with one line for each import within the group.
+/// Describes each group of files that form a cycle, with one line for each import within the group.
 fn circles(modules: &Modules) -> Vec<String> {
     let imports = imports(modules);
     let reached: BTreeMap<&Path, BTreeSet<&Path>> =
@@ -76,7 +77,7 @@ fn imports(modules: &Modules) -> Imports<'_> {
     imports
 }
 
-/// The files that `start` imports, directly or through others.
+/// Returns the files that `start` imports, directly or transitively.
 fn reached_from<'a>(imports: &Imports<'a>, start: &'a Path) -> BTreeSet<&'a Path> {
     let mut reached = BTreeSet::new();
     let mut pending = vec![start];

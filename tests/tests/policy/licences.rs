@@ -1,8 +1,9 @@
-//! Checks the licences of the crates that are linked into the programs.
+//! Checks the licenses of the crates that are linked into the binaries.
 
 use crate::workspace::{metadata, text};
 
-/// Licences of crates that may be linked into the programs. Where a crate offers alternatives, one allowed licence is enough.
+/// Licenses allowed for crates that are linked into the binaries. If a crate offers alternatives, one allowed license
+/// is enough.
 const LICENCES: &[&str] = &[
     "MIT",
     "Apache-2.0",
@@ -21,7 +22,7 @@ const LICENCES: &[&str] = &[
     "MPL-2.0+",
 ];
 
-/// Whether a licence expression can be met by [`LICENCES`]: every `AND` part needs one allowed `OR` alternative.
+/// Whether [`LICENCES`] satisfies a license expression: every `AND` part needs one allowed `OR` alternative.
 fn licence_allowed(expression: &str) -> bool {
     expression
         .replace(['(', ')'], " ")
@@ -40,7 +41,7 @@ fn every_linked_crate_has_an_allowed_licence() {
         .filter(|package| !licence_allowed(text(&package["license"])))
         .map(|package| format!("{} {}: {:?}", text(&package["name"]), text(&package["version"]), package["license"]))
         .collect();
-    assert!(wrong.is_empty(), "licences outside the policy:\n{}", wrong.join("\n"));
+    assert!(wrong.is_empty(), "licenses outside the policy:\n{}", wrong.join("\n"));
 }
 
 #[test]

@@ -1,6 +1,6 @@
-//! Checks the rules of the workspace that the compiler and clippy do not know. Each module has one subject.
+//! Checks the workspace rules that the compiler and clippy cannot enforce. Each module covers one subject.
 
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)] // A test ends where it fails.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)] // Tests fail by panicking.
 
 mod budget;
 mod dependencies;

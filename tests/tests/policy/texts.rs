@@ -1,4 +1,4 @@
-//! Checks that the docs name every error code and kind of record, and that no text names a path of a build machine.
+//! Checks that the docs cover every error code and record kind, and that no file contains a build machine's path.
 
 use std::collections::BTreeSet;
 

@@ -1,12 +1,12 @@
-//! Checks that TLS is configured in `jaco-identity` alone.
+//! Checks that only `jaco-identity` configures TLS.
 
 use crate::workspace::{git_grep, members, metadata};
 
-/// Crates for TLS configurations and certificates. Only `jaco-identity` may use them, in tests, too, so that every connection verifies its
-/// peer.
+/// Crates for TLS configuration and certificates. Only `jaco-identity` may use them, even in tests, so that every
+/// connection verifies its peer.
 const TLS: &[&str] = &["rcgen", "rustls", "tokio-rustls", "x509-parser"];
-/// Code that only `jaco-identity` may have: TLS configurations, custom verifiers, and the TLS of the RPC library, which does not support
-/// our rules.
+/// Code that only `jaco-identity` may contain: TLS configurations, custom verifiers, and the RPC library's own TLS,
+/// which does not support our verification rules.
 const TLS_TEXTS: &str = "ServerConfig::builder|ClientConfig::builder|\\.dangerous\\(\\)|CertVerified::assertion|ClientTlsConfig|ServerTlsConfig";
 
 #[test]

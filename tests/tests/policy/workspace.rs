@@ -1,4 +1,4 @@
-//! Asks cargo and git about the workspace.
+//! Queries cargo and git about the workspace.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -24,7 +24,7 @@ pub(crate) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-/// Packages of the workspace with their dependencies of the given kinds ("normal", "dev", "build").
+/// Returns the workspace packages with their dependencies, each with its kind ("normal", "dev" or "build").
 pub(crate) fn members(metadata: &Value) -> BTreeMap<String, Vec<(String, String)>> {
     let ids: BTreeSet<&str> = metadata["workspace_members"].as_array().unwrap().iter().map(text).collect();
     metadata["packages"]
@@ -51,16 +51,17 @@ fn git(command: &str, arguments: &[&str]) -> Output {
     Command::new("git").arg(command).args(arguments).current_dir(workspace_root()).output().unwrap()
 }
 
-/// The lines that `git grep` finds. Panics when git fails, since its empty output would pass for a clean workspace.
+/// Returns the lines that `git grep` finds. Panics if git fails, because its empty output would look like a clean
+/// workspace.
 pub(crate) fn git_grep(arguments: &[&str]) -> String {
     let output = git("grep", arguments);
-    // 1 means that no line matches.
+    // Exit code 1 means that no line matches.
     let has_searched = matches!(output.status.code(), Some(0 | 1));
     assert!(has_searched, "git grep: {}: {}", output.status, String::from_utf8_lossy(&output.stderr));
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-/// All Rust files, also those that are not committed yet, by their paths from the root.
+/// Returns all Rust files, including uncommitted ones, relative to the workspace root.
 pub(crate) fn rust_files() -> Vec<PathBuf> {
     let output = git("ls-files", &["-z", "--cached", "--others", "--exclude-standard", "*.rs"]);
     assert!(output.status.success(), "git ls-files: {}: {}", output.status, String::from_utf8_lossy(&output.stderr));

@@ -141,7 +141,7 @@ fn cells(used: &ResourceUsage) -> [String; 4] {
 }
 
 fn unresponsive_cells() -> [String; 4] {
-    ["no response", "-", "-", "-"].map(str::to_owned)
+    ["no answer", "-", "-", "-"].map(str::to_owned)
 }
 
 impl Printable for Usage {

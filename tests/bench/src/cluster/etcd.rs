@@ -1,4 +1,4 @@
-//! Runs a cluster of etcd with its default settings, and TLS with client certificates on all ports.
+//! Runs an etcd cluster with default settings and mutual TLS on all ports.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -26,7 +26,7 @@ mod api {
     tonic::include_proto!("etcdserverpb");
 }
 
-/// Deadline for the status of a member.
+/// Timeout for a member's status request.
 const STATUS_DEADLINE: Duration = Duration::from_secs(2);
 
 struct Member {
@@ -42,19 +42,19 @@ struct Member {
 impl Member {
     fn run(&mut self) -> anyhow::Result<()> {
         let mut command = Command::new("etcd");
-        // etcd also reads settings from the environment, so that is cleared.
+        // Clear the environment, because etcd also reads settings from it.
         command.args(&self.arguments).env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
         self.process = Some(Process::start(command, &self.folder.join("log"))?);
         Ok(())
     }
 }
 
-/// Three members of etcd.
+/// A three-member etcd cluster.
 pub(crate) struct Etcd {
     runtime: tokio::runtime::Handle,
     members: Vec<Member>,
     connector: Connector,
-    // The last field, as the processes must end before their folder is removed.
+    // Must be the last field, so that the processes exit before their directory is removed.
     _folder: tempfile::TempDir,
 }
 
@@ -64,7 +64,7 @@ pub(crate) fn is_installed() -> bool {
 }
 
 impl Etcd {
-    /// Starts the members, and waits until they have a leader. `None` when etcd is not installed.
+    /// Starts the members, and waits until they elect a leader. Returns `None` if etcd is not installed.
     pub(crate) fn start(runtime: &tokio::runtime::Handle) -> anyhow::Result<Option<Etcd>> {
         if !is_installed() {
             return Ok(None);
@@ -109,7 +109,7 @@ impl Etcd {
         let answer = self
             .runtime
             .block_on(async { tokio::time::timeout(STATUS_DEADLINE, client.status(api::StatusRequest {})).await });
-        Ok(answer.context("etcd is silent")??.into_inner())
+        Ok(answer.context("etcd timed out")??.into_inner())
     }
 
     fn statuses(&self) -> impl Iterator<Item = (usize, api::StatusResponse)> {
@@ -144,11 +144,11 @@ fn arguments(number: u64, folder: &std::path::Path, urls: (SocketAddr, SocketAdd
     settings.into_iter().map(|(name, value)| format!("--{name}={value}")).collect()
 }
 
-/// A connection that is opened on first use.
+/// Returns a channel that connects on first use.
 fn channel(connector: &Connector, number: u64, address: SocketAddr) -> anyhow::Result<Channel> {
     let connector = connector.clone();
     let open = tower::service_fn(move |_| open(connector.clone(), number, address));
-    // The connector does the TLS. The windows are those of our own clients.
+    // The connector handles TLS. The window sizes match those of JACO's clients.
     let endpoint = Endpoint::from_shared(format!("http://{address}"))?
         .initial_stream_window_size(1 << 20)
         .initial_connection_window_size(4 << 20);
@@ -175,11 +175,11 @@ impl Cluster for Etcd {
         let statuses: Vec<_> = self.statuses().collect();
         let own = |status: &api::StatusResponse| status.header.as_ref().map_or(0, |header| header.member_id);
         let leads = statuses.iter().find(|(_, status)| status.leader != 0 && status.leader == own(status));
-        leads.map(|(which, _)| *which).context("none of etcd's members leads")
+        leads.map(|(which, _)| *which).context("etcd has no leader")
     }
 
     fn last_index(&self) -> anyhow::Result<u64> {
-        self.statuses().map(|(_, status)| status.raft_index).max().context("none of etcd's members answers")
+        self.statuses().map(|(_, status)| status.raft_index).max().context("no etcd member responds")
     }
 
     fn kill(&mut self, which: usize) -> anyhow::Result<()> {
@@ -190,7 +190,7 @@ impl Cluster for Etcd {
     fn restart(&mut self, which: usize) -> anyhow::Result<()> {
         self.members.get_mut(which).context("no such member")?.run()?;
         let last = self.last_index()?;
-        eventually(STARTED, "the member of etcd catches up", || match self.status(which) {
+        eventually(STARTED, "the etcd member catches up", || match self.status(which) {
             Ok(status) if status.raft_applied_index >= last => Ok(()),
             Ok(status) => Err(format!("it is at {} of {last}", status.raft_applied_index)),
             Err(error) => Err(format!("{error:#}")),
@@ -208,7 +208,7 @@ impl Cluster for Etcd {
     }
 }
 
-/// A client of one of etcd's members.
+/// A client of one etcd member.
 #[derive(Clone)]
 pub(crate) struct Writer(KvClient<Channel>);
 
@@ -217,7 +217,7 @@ impl Writer {
     pub(super) async fn write(&self, value: String) -> anyhow::Result<()> {
         let request = api::PutRequest { key: b"bench".to_vec(), value: value.into_bytes() };
         let mut client = self.0.clone();
-        tokio::time::timeout(WRITE_DEADLINE, client.put(request)).await.context("etcd is silent")??;
+        tokio::time::timeout(WRITE_DEADLINE, client.put(request)).await.context("etcd timed out")??;
         Ok(())
     }
 }

@@ -1,7 +1,8 @@
-//! Runs one member of our cluster as a process: the store and the port for nodes, without the rest of a daemon.
+//! Runs one member of a JACO cluster as a process: only the state store and the cluster port, without the rest of the
+//! daemon.
 //!
-//! Both are opened as the daemon opens them. `jaco-bench member <folder>` receives its orders as lines of JSON over `control.sock` in its
-//! folder.
+//! Both are opened the same way as in the daemon. `jaco-bench member <directory>` receives control requests as JSON
+//! lines on `control.sock` in that directory.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -27,34 +28,34 @@ use tokio_util::sync::CancellationToken;
 use super::sessions::Sessions;
 use super::trust::{HANDSHAKE_TIMEOUT, connector};
 
-/// Records in one transaction of [`Order::Fill`], and transactions at once.
+/// Records per transaction of [`Order::Fill`], and the number of concurrent transactions.
 const RECORDS: usize = 25;
 const FILLERS: u64 = 16;
-/// Body of such a record, bytes.
+/// Body size of each such record, in bytes.
 const FILL_BODY: usize = 1000;
 
-/// An order to a member.
+/// A control request to a member.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Order {
-    /// Only report the condition.
+    /// Only report the status.
     Report,
-    /// Become a cluster of one, with records of these nodes.
+    /// Initialize a single-member cluster with these node records.
     Initialise { nodes: Vec<Node> },
-    /// Add a node to the raft group, without a vote.
+    /// Add a node to the Raft group as a learner.
     AddLearner { node: u64, address: String },
-    /// Make these the voters.
+    /// Replace the voter set.
     ChangeVoters { voters: BTreeSet<u64> },
-    /// Write records of this size in all.
+    /// Write records with this total size.
     Fill { bytes: u64 },
-    /// Make a snapshot, and drop the log before it.
+    /// Take a snapshot, and discard the log entries that it covers.
     Compact,
-    /// Answer when this index is applied.
+    /// Respond once this index is applied.
     Reach { index: u64 },
-    /// Keep a session with the leader from now on, and answer at its next lease.
+    /// Maintain a session with the leader from now on, and respond when the next lease is granted.
     Lease,
 }
 
-/// The condition of a member after an order.
+/// A member's status after a control request.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Condition {
     pub(super) leads: bool,
@@ -64,7 +65,7 @@ pub(super) struct Condition {
     pub(super) snapshot: u64,
 }
 
-/// Runs the member until a signal ends the process. The error is the reason why the store could not go on.
+/// Runs the member until a signal terminates the process. Returns an error if the store fails fatally.
 pub(crate) fn run(folder: &Path) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     runtime.block_on(serve(folder))
@@ -86,7 +87,7 @@ async fn serve(folder: &Path) -> anyhow::Result<()> {
     let listener = TcpListener::bind(&node.cluster_address).await?;
     let store = ReplicatedStore::open(options).await?;
     let sessions = Arc::new(Sessions::new(&store, members.clone()));
-    // On a worker of the runtime, as in a daemon.
+    // Run on a runtime worker thread, as in the daemon.
     let mut tasks = JoinSet::new();
     tasks.spawn(Arc::clone(&sessions).run());
     let api = InternalApi::new(InternalParts {
@@ -110,7 +111,7 @@ async fn serve(folder: &Path) -> anyhow::Result<()> {
 }
 
 async fn obey(socket: &Path, store: &ReplicatedStore, sessions: &Arc<Sessions>) -> anyhow::Result<()> {
-    // A killed process has left its socket behind.
+    // A killed process leaves its socket behind.
     let _ = std::fs::remove_file(socket);
     let listener = UnixListener::bind(socket)?;
     let mut conversations = JoinSet::new();
@@ -139,7 +140,7 @@ async fn converse(stream: UnixStream, store: ReplicatedStore, sessions: Arc<Sess
 fn condition(store: &ReplicatedStore) -> Condition {
     let status = store.status();
     Condition {
-        // A node counts as the leader only when a majority has confirmed it.
+        // A node counts as the leader only once a quorum has acknowledged it.
         leads: status.is_leader && status.quorum_acked.is_some(),
         voters: status.voters.len(),
         applied: status.applied_index,
@@ -204,7 +205,7 @@ fn records(number: u64) -> Transaction {
     transaction
 }
 
-/// Random hexadecimal text, which cannot be compressed to less than half (xorshift64).
+/// Returns random hexadecimal text (xorshift64), which cannot be compressed to less than half its size.
 fn noise(state: &mut u64, length: usize) -> String {
     let mut text = String::with_capacity(length + 16);
     while text.len() < length {

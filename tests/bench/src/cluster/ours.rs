@@ -1,4 +1,4 @@
-//! Starts the members of our cluster, gives them orders, and writes through them.
+//! Starts the members of a JACO cluster, sends them control requests, and writes through them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader, Write};
@@ -23,11 +23,11 @@ use super::{Cluster, MEMBERS, STARTED, WRITE_DEADLINE};
 use crate::node::free_addresses;
 use crate::process::Process;
 
-/// Deadline of an order. The longest one fills a store with 100 MiB.
+/// Timeout for a control request. The slowest one fills a store with 100 MiB.
 const ORDER_DEADLINE: Duration = Duration::from_secs(150);
-/// Node id of the client, which is a node of the cluster without a vote or a store.
+/// Node ID of the client, which is a cluster node without a vote or a store.
 const CLIENT: u64 = 100;
-/// The port of a member on a host of the lab.
+/// The port of a member on a lab host.
 const LAB_PORT: u16 = 7900;
 
 /// One member, with its process and addresses.
@@ -35,7 +35,7 @@ struct Member {
     number: u64,
     address: SocketAddr,
     folder: PathBuf,
-    /// A build of `jaco-bench`.
+    /// Path of the `jaco-bench` binary.
     program: PathBuf,
     process: Option<Process>,
 }
@@ -66,7 +66,7 @@ impl Member {
         let mut command = Command::new(&self.program);
         command.arg("member").arg(&self.folder);
         self.process = Some(Process::start(command, &self.folder.join("log"))?);
-        eventually(STARTED, "our member answers", || {
+        eventually(STARTED, "the JACO member responds", || {
             self.order(&Order::Report).map_err(|error| format!("{error:#}; {}", self.log()))
         })?;
         Ok(())
@@ -82,7 +82,7 @@ impl Member {
         writeln!(stream, "{}", serde_json::to_string(order)?)?;
         let mut line = String::new();
         BufReader::new(stream).read_line(&mut line)?;
-        let answer: Result<Condition, String> = serde_json::from_str(&line).context("the member gave no answer")?;
+        let answer: Result<Condition, String> = serde_json::from_str(&line).context("the member did not respond")?;
         answer.map_err(|reason| anyhow::anyhow!("member {}: {reason}", self.number))
     }
 
@@ -92,33 +92,34 @@ impl Member {
     }
 }
 
-/// Our cluster of three members.
+/// A three-member JACO cluster.
 pub(crate) struct Ours {
     members: Vec<Member>,
     client: NodeId,
     connector: Connector,
-    // The last field, as the processes must end before their folder is removed.
+    // Must be the last field, so that the processes exit before their directory is removed.
     _folder: tempfile::TempDir,
 }
 
 impl Ours {
-    /// Starts the members, and makes them one cluster with three voters.
+    /// Starts the members, and forms a cluster with three voters.
     pub(crate) fn start() -> anyhow::Result<Ours> {
         Ours::start_with(&std::env::current_exe()?)
     }
 
-    /// The same with members that another build of `jaco-bench` runs.
+    /// Like [`Ours::start`], but runs the members from another `jaco-bench` binary.
     pub(crate) fn start_with(program: &Path) -> anyhow::Result<Ours> {
         Ours::start_at(program, free_addresses()?.map(|address| (None, address)))
     }
 
-    /// The same with each member in the network of one host. Such members take orders, but no writes and no restart.
+    /// Like [`Ours::start`], but runs each member in the network namespace of a lab host. These members accept control
+    /// requests, but support neither writes nor restarts.
     pub(crate) fn start_in(lab: &Lab) -> anyhow::Result<Ours> {
         let hosts = std::array::from_fn(|position| lab.host(position + 1));
         Ours::start_at(&std::env::current_exe()?, hosts.map(|host| (Some(host), (host.address(), LAB_PORT).into())))
     }
 
-    /// Has every member keep a session with the leader, and waits for the next lease of each.
+    /// Makes every member maintain a session with the leader, and waits for each member's next lease.
     pub(crate) fn lease(&self) -> anyhow::Result<()> {
         self.members.iter().try_for_each(|member| member.order(&Order::Lease).map(drop))
     }
@@ -147,12 +148,12 @@ impl Ours {
         first.order(&Order::ChangeVoters { voters })?;
         let connector = trust.connector(&client)?;
         let ours = Ours { members, client: client.node.id, connector, _folder: folder };
-        eventually(STARTED, "all our members vote", || {
+        eventually(STARTED, "all JACO members are voters", || {
             let voting = ours
                 .members
                 .iter()
                 .all(|member| member.order(&Order::Report).is_ok_and(|condition| condition.voters == MEMBERS));
-            if voting { Ok(()) } else { Err("not all of them know it yet".to_owned()) }
+            if voting { Ok(()) } else { Err("not all members have applied it".to_owned()) }
         })?;
         Ok(ours)
     }
@@ -174,11 +175,11 @@ impl Cluster for Ours {
 
     fn leader(&self) -> anyhow::Result<usize> {
         let mut leads = self.conditions().filter(|(_, condition)| condition.leads);
-        leads.next().map(|(which, _)| which).context("none of our members leads")
+        leads.next().map(|(which, _)| which).context("JACO has no leader")
     }
 
     fn last_index(&self) -> anyhow::Result<u64> {
-        self.conditions().map(|(_, condition)| condition.last).max().context("none of our members answers")
+        self.conditions().map(|(_, condition)| condition.last).max().context("no JACO member responds")
     }
 
     fn kill(&mut self, which: usize) -> anyhow::Result<()> {
@@ -207,7 +208,7 @@ impl Cluster for Ours {
     }
 }
 
-/// A client of one of our members.
+/// A client of one JACO member.
 #[derive(Clone)]
 pub(crate) struct Writer {
     members: NodeClient,
@@ -217,7 +218,8 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
-    /// Writes a record like an operator on a member's socket. Any member accepts it, and forwards it if it does not lead.
+    /// Writes a record as an operator would through a member's socket. Any member accepts the write, and a follower
+    /// forwards it to the leader.
     pub(super) async fn write(&self, value: String) -> anyhow::Result<()> {
         let mut transaction = Transaction::new("local");
         let details = BTreeMap::from([("bench".to_owned(), value)]);
@@ -232,13 +234,13 @@ impl Writer {
         let answer = self.members.call(self.to, &self.address, request, WRITE_DEADLINE).await?;
         let answer = PeerResponse::decode(answer)?;
         if answer.committed().is_none() {
-            bail!("not written: {:?}", answer.rejection());
+            bail!("write rejected: {:?}", answer.rejection());
         }
         Ok(())
     }
 }
 
-/// A cluster of one member, which gets a learner later.
+/// A single-member cluster to which a learner is added later.
 pub(crate) struct Single {
     trust: Trust,
     first: Member,
@@ -249,9 +251,9 @@ pub(crate) struct Single {
 pub(crate) struct Installed {
     /// Time from adding the learner until it has applied everything.
     pub(crate) took: Duration,
-    /// Processor time of leader and learner meanwhile, seconds.
+    /// CPU time that the leader and the learner used during the transfer, in seconds.
     pub(crate) processor: (f64, f64),
-    /// The snapshot's file on the leader's disk.
+    /// The snapshot file on the leader's disk.
     pub(crate) snapshot: PathBuf,
 }
 
@@ -267,20 +269,20 @@ impl Single {
         Ok(Single { trust, first, folder })
     }
 
-    /// Fills the store, makes a snapshot of it, and drops the log before that.
+    /// Fills the store, takes a snapshot, and discards the log entries that it covers.
     pub(crate) fn fill(&self, bytes: u64) -> anyhow::Result<()> {
         self.first.order(&Order::Fill { bytes })?;
         self.first.order(&Order::Compact).map(|_| ())
     }
 
-    /// Sends the state to a new learner, which ends with this call.
+    /// Sends the state to a new learner, and stops the learner before returning.
     pub(crate) fn install(&self, number: u64) -> anyhow::Result<Installed> {
         let [address] = free_addresses::<1>()?;
         let identity = self.trust.node(number, address)?;
         let learner = Member::start(&self.trust, &identity, address, self.folder.path())?;
         let index = self.first.order(&Order::Report)?.applied;
         let processor = |member: &Member| -> anyhow::Result<f64> {
-            crate::process::processor_seconds(member.process.as_ref().context("it ended")?.id())
+            crate::process::processor_seconds(member.process.as_ref().context("it exited")?.id())
         };
         let before = (processor(&self.first)?, processor(&learner)?);
         let begun = std::time::Instant::now();
@@ -288,7 +290,7 @@ impl Single {
         let condition = learner.order(&Order::Reach { index })?;
         let took = begun.elapsed();
         if condition.snapshot == 0 {
-            bail!("the learner was brought up by entries, not by a snapshot");
+            bail!("the learner caught up from log entries, not from a snapshot");
         }
         let processor = (processor(&self.first)? - before.0, processor(&learner)? - before.1);
         Ok(Installed { took, processor, snapshot: newest_snapshot(&self.first.folder.join("data/raft/snapshots"))? })
@@ -297,6 +299,6 @@ impl Single {
 
 fn newest_snapshot(folder: &Path) -> anyhow::Result<PathBuf> {
     let files = std::fs::read_dir(folder)?.filter_map(|entry| Some(entry.ok()?.path()));
-    // All names have the index with the same number of digits, so the last one in order is the newest.
+    // All file names contain the index with the same number of digits, so the newest one sorts last.
     files.filter(|path| path.extension().is_some_and(|end| end == "snap")).max().context("no snapshot on the disk")
 }

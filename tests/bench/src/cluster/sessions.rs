@@ -1,4 +1,4 @@
-//! Keeps a member's session with the leader as a daemon does, with reports that have no measurements in them.
+//! Maintains a member's session with the leader as the daemon does, but sends reports without metrics.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -19,7 +19,7 @@ use tokio::sync::Notify;
 
 use super::STARTED;
 
-/// Both sides of the sessions on one member.
+/// The server and client sides of the sessions on one member.
 pub(super) struct Sessions {
     pub(super) table: SessionTable,
     client: SessionClient,
@@ -47,7 +47,8 @@ impl Sessions {
         Sessions { table, client, node, wanted: Notify::new() }
     }
 
-    /// Answers the sessions of others, and keeps this member's own from the first [`Sessions::next_lease`] on. Never ends.
+    /// Serves the sessions of other members, and maintains this member's own after the first call to
+    /// [`Sessions::next_lease`]. Never returns.
     pub(super) async fn run(self: Arc<Self>) -> Result<(), Infallible> {
         let context = TaskContext::standalone("sessions");
         let own = async {
@@ -60,7 +61,7 @@ impl Sessions {
     pub(super) async fn next_lease(&self) -> anyhow::Result<()> {
         let leased = self.node.leased.notified();
         self.wanted.notify_one();
-        tokio::time::timeout(STARTED, leased).await.context("the leader gives no lease")
+        tokio::time::timeout(STARTED, leased).await.context("the leader granted no lease")
     }
 }
 

@@ -1,4 +1,4 @@
-//! Makes certificates for members and clients of both clusters, with the product's own authority.
+//! Issues certificates for the members and clients of both clusters, using JACO's CA code.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -15,10 +15,10 @@ use jaco_types::{Hostname, Node};
 
 pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The authority of one cluster.
+/// The CA of one cluster.
 pub(super) struct Trust(Authority);
 
-/// A node's record, with the certificate and key that prove its identity.
+/// A node record, with the node's certificate and private key.
 pub(super) struct Identity {
     pub(super) node: Node,
     pub(super) certificate: Certificate,
@@ -30,7 +30,7 @@ impl Trust {
         Ok(Trust(Authority::generate(CLUSTER_ID, SystemWallClock.now_ms())?))
     }
 
-    /// A node on a loopback address.
+    /// Creates the identity of a node on a loopback address.
     pub(super) fn node(&self, number: u64, address: SocketAddr) -> anyhow::Result<Identity> {
         let key = PrivateKey::generate()?;
         let hostname = Hostname::new(format!("n{number}"))?;
@@ -46,11 +46,11 @@ impl Trust {
         };
         let signed =
             sign_node(&self.0, &request, &node, INCARNATION, (SystemWallClock.now_ms(), NODE_CERTIFICATE_VALIDITY));
-        let certificate = signed.map_err(|error| anyhow::anyhow!("no certificate: {}", error.message))?;
+        let certificate = signed.map_err(|error| anyhow::anyhow!("cannot sign: {}", error.message))?;
         Ok(Identity { node, certificate, key })
     }
 
-    /// Writes `ca.crt`, `node.crt` and `node.key` into a folder that only this user can enter.
+    /// Writes `ca.crt`, `node.crt` and `node.key` to a directory that only this user can access.
     pub(super) fn write(&self, identity: &Identity, folder: &Path) -> anyhow::Result<()> {
         std::fs::write(folder.join("ca.crt"), self.0.certificate().to_pem())?;
         std::fs::write(folder.join("node.crt"), identity.certificate.to_pem())?;
@@ -58,14 +58,14 @@ impl Trust {
         Ok(())
     }
 
-    /// Makes connections as this node.
+    /// Returns a TLS connector that authenticates as this node.
     pub(super) fn connector(&self, identity: &Identity) -> anyhow::Result<Connector> {
         let credential = Credential::new(&identity.certificate, &identity.key, self.0.certificate())?;
         connector(self.0.certificate(), LiveCredential::new(credential))
     }
 }
 
-/// Makes connections with a node's credential.
+/// Returns a TLS connector that authenticates with a node credential.
 pub(super) fn connector(authority: &Certificate, credential: Arc<LiveCredential>) -> anyhow::Result<Connector> {
     Ok(Connector::new(ClientOptions {
         trust: TrustedAuthority::Authority(authority.clone()),

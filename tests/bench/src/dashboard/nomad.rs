@@ -1,4 +1,4 @@
-//! Runs one Nomad agent on loopback, with containers on the given engine.
+//! Runs one Nomad agent on loopback, with its containers on the given Docker daemon.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -16,12 +16,13 @@ pub(super) const NOMAD: &str = "/var/cache/jaco-lab/nomad/bin/nomad";
 pub(super) struct Nomad {
     http: SocketAddr,
     _agent: Process,
-    // The last field, as the agent must end before its folder is removed.
+    // Must be the last field, so that the agent exits before its directory is removed.
     folder: tempfile::TempDir,
 }
 
 impl Nomad {
-    /// It asks no cloud and no other service, and measures no container, which would take the browser's core.
+    /// Starts an agent that contacts no cloud or other service. It collects no container metrics, which would compete
+    /// with the browser for CPU.
     pub(super) fn start(engine_socket: &Path) -> anyhow::Result<Nomad> {
         let folder = tempfile::Builder::new().prefix("nomad-").tempdir()?;
         let [http, rpc, serf] = free_addresses()?;
@@ -59,7 +60,7 @@ impl Nomad {
         format!("http://{}", self.http)
     }
 
-    /// Returns when all its containers run.
+    /// Runs a job, and waits until all its containers are running.
     pub(super) fn run_job(&self, name: &str, count: u32) -> anyhow::Result<()> {
         let task = serde_json::json!({
             "Name": "web",

@@ -1,4 +1,4 @@
-//! Finds the outage in the requests of a trial. Pure.
+//! Computes the outage from the requests of a trial. Does no I/O.
 
 use std::fmt;
 use std::time::{Duration, Instant};
@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 use jaco_lab::pooled::{REQUEST_TIMEOUT, Request};
 use serde::Serialize;
 
-/// A client counts as served again only if no request fails for this long.
+/// The service counts as recovered only if no request fails for this long.
 pub(super) const STEADY: Duration = Duration::from_secs(10);
 
-/// When a client was served again.
+/// When the service recovered, as seen by the client.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub(super) struct Outage {
     /// Seconds from the fault; 0 if no request failed, and `None` if requests failed until the repair.
@@ -22,7 +22,7 @@ pub(super) struct Outage {
 }
 
 impl Outage {
-    /// `requests` are in the order in which they were sent.
+    /// Computes the outage. `requests` must be in the order in which they were sent.
     pub(super) fn of(requests: &[&Request], fault: Instant, repair: Instant) -> Outage {
         let end = requests.last().map_or(repair, |request| request.sent);
         let since = |start: Instant, time: Instant| time.saturating_duration_since(start).as_secs_f64();
@@ -34,14 +34,14 @@ impl Outage {
         };
         Outage {
             after_fault_s: served_after(fault, repair, STEADY),
-            // A trial ends as soon as its client has been served for that long.
+            // A trial ends as soon as requests have succeeded for that long.
             after_repair_s: served_after(repair, end, STEADY - REQUEST_TIMEOUT),
             repair_s: since(fault, repair),
             end_s: since(fault, end),
         }
     }
 
-    /// The length of the first outage. For one that has not ended, the length of the trial.
+    /// Returns the duration of the first outage, or of the whole trial if the outage never ended.
     pub(super) fn seconds(self) -> f64 {
         self.after_fault_s.or(self.after_repair_s.map(|after| self.repair_s + after)).unwrap_or(self.end_s)
     }
@@ -67,7 +67,7 @@ mod tests {
 
     use super::*;
 
-    /// One request a second for 100 s, with the fault at 0 and the repair at 60.
+    /// One request per second for 100 s, with the fault at 0 s and the repair at 60 s.
     fn outage(fails: impl Fn(u64) -> bool) -> (String, f64) {
         let fault = Instant::now();
         let at = |second| fault + Duration::from_secs(second);

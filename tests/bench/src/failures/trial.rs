@@ -1,4 +1,5 @@
-//! Runs one trial: deploys the application on a new cluster, injects a fault under load, and watches client, status and alerts.
+//! Runs one trial: deploys the application on a new cluster, injects a fault under load, and monitors the client, the
+//! status and the alerts.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -20,14 +21,15 @@ use crate::inbox::Inbox;
 use crate::swarm::site::{Side, Site};
 
 const DISK: DataDisk = DataDisk::WithEngine { mib: 1536 };
-/// The time from a fault to its repair. An alert of an impaired node waits for a minute.
+/// Time from a fault to its repair. The alert for an impaired node has a pending period of one minute.
 const FAULT_LASTS: Duration = Duration::from_secs(90);
-/// A trial ends this long after the repair, if the client is not served before.
+/// A trial ends this long after the repair, unless the service recovers earlier.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 const STATUS_INTERVAL: Duration = Duration::from_secs(2);
 const WEBHOOK_PORT: u16 = 9999;
 
-/// The host that gets the fault. It always has Redis, and one replica each of nginx and the application. The worker is with the database.
+/// The host that the fault is injected into. It always runs Redis, and one replica each of nginx and the application.
+/// The worker is co-located with the database.
 #[derive(Debug, Clone, Copy, Serialize)]
 pub(super) struct Target {
     pub(super) is_leader: bool,
@@ -57,16 +59,16 @@ pub(super) struct Outcome {
     pub(super) failed: usize,
     pub(super) sent: usize,
     pub(super) lost_rows: usize,
-    /// Seconds until the status named the cause, and until an alert did.
+    /// Seconds until the status reported the cause, and until an alert did.
     pub(super) status_s: Option<f64>,
     pub(super) alert_s: Option<f64>,
-    /// For each path and reason, the number of failed requests in each second from the fault.
+    /// Failed requests per second since the fault, for each path and reason.
     failures: BTreeMap<String, BTreeMap<u64, usize>>,
-    /// The titles of all messages.
+    /// The titles of all alert notifications.
     alerts: Vec<Value>,
 }
 
-/// Makes the disk from which all hosts boot.
+/// Creates the disk image that all hosts boot from.
 pub(super) fn disk_with_images() -> anyhow::Result<NamedTempFile> {
     let lab = Lab::start(LabOptions { hosts: 1, data_disk: DISK, ..LabOptions::default() })?;
     lab.load_real_images()?;
@@ -75,11 +77,11 @@ pub(super) fn disk_with_images() -> anyhow::Result<NamedTempFile> {
     lab.host(1).save_disk(disk.path()).map(|()| disk)
 }
 
-/// A cluster on which the application runs.
+/// A cluster that runs the application.
 pub(super) struct Trial {
     site: Site,
     target: Target,
-    /// The numbers of hosts.
+    /// Host numbers.
     victim: usize,
     database: usize,
 }
@@ -149,12 +151,12 @@ impl Trial {
         })
     }
 
-    /// Injects and repairs the fault. Returns when it began, and when the status of another host named it.
+    /// Injects and repairs the fault. Returns when the fault began, and when the status on another host reported it.
     fn watch(&self, fault: Fault) -> anyhow::Result<(Instant, Option<Instant>)> {
         let (side, lab, options) = (self.site.side(), self.site.lab(), JacodOptions::default());
         let (host, witness) = (lab.host(self.victim), lab.host(self.victim % lab.hosts().len() + 1));
         let is_leader = side.leader(lab)?.name() == host.name();
-        ensure!(is_leader == self.target.is_leader, "the leader has changed before the fault");
+        ensure!(is_leader == self.target.is_leader, "the leader changed before the fault");
         let victim = match side {
             Side::Jaco => Victim { lab, host, daemon: Some(&options), mesh_port: 51820 },
             Side::Swarm => Victim { lab, host, daemon: None, mesh_port: 4789 },
@@ -165,14 +167,14 @@ impl Trial {
         };
         let began = Instant::now();
         std::thread::scope(|scope| {
-            let status = scope.spawn(|| until("the status names it", FAULT_LASTS, STATUS_INTERVAL, is_named).ok());
+            let status = scope.spawn(|| until("status reports it", FAULT_LASTS, STATUS_INTERVAL, is_named).ok());
             victim.suffer(fault, began + FAULT_LASTS)?;
-            Ok((began, status.join().map_err(|_| anyhow!("the watch of the status has panicked"))?))
+            Ok((began, status.join().map_err(|_| anyhow!("the status watcher panicked"))?))
         })
     }
 }
 
-/// The problems of `jaco status`, or the nodes that Swarm does not call ready in the same form.
+/// Returns the problems from `jaco status`. For Swarm, returns the nodes that are not ready, in the same format.
 fn problems(side: Side, witness: &Host) -> anyhow::Result<Value> {
     if side == Side::Jaco {
         return Ok(witness.jaco_json(&["status"])?["problems"].take());
@@ -182,7 +184,8 @@ fn problems(side: Side, witness: &Host) -> anyhow::Result<Value> {
     Ok(not_ready.map(problem).collect())
 }
 
-/// Whether one of these problems or alerts is about the host, and has a word that would lead an operator to the fault.
+/// Whether one of these problems or alerts is about the host and contains a keyword that points an operator to the
+/// fault.
 fn names_cause(problems: &Value, host: &str, fault: Fault) -> bool {
     let words: &[&str] = match fault {
         Fault::PowerCut | Fault::Reboot | Fault::DaemonKilled | Fault::DaemonFrozen => &["down"],
@@ -201,7 +204,7 @@ fn names_cause(problems: &Value, host: &str, fault: Fault) -> bool {
     about_host.filter_map(|problem| problem["what"].as_str()).any(|what| words.iter().any(|word| what.contains(word)))
 }
 
-/// Puts the services where [`pooled::deploy`] puts them.
+/// Places the services on the same hosts as [`pooled::deploy`].
 fn deploy_on_swarm(lab: &Lab, database: &Host, single: &Host) -> anyhow::Result<()> {
     let first = lab.host(1);
     let deploy = format!(

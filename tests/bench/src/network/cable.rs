@@ -1,4 +1,4 @@
-//! Measures how soon all names are right again when the cable of a node that is down is plugged in.
+//! Measures how soon DNS converges after the network cable of a down node is plugged back in.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -19,27 +19,27 @@ use crate::{Settings, say};
 /// The global service.
 const SERVICE: &str = "web";
 const DEADLINE: Duration = Duration::from_secs(60);
-/// Time between two questions to the resolvers.
+/// Interval between DNS queries.
 const PAUSE: Duration = Duration::from_millis(10);
-const NOTE: &str = "a follower's cable is out until the node is down and its replica of a global service has left the \
-                    names; from plugging in until all three containers resolve the service to exactly these three";
+const NOTE: &str = "a follower is unplugged until the node is down and its replica of a global service is removed from \
+                    DNS; from reconnecting until all three containers resolve the service to exactly these three";
 
-/// One pull of a cable.
+/// One disconnection of a node.
 struct Pull {
-    /// Seconds for which the cable was out.
+    /// Seconds that the cable was unplugged.
     out: f64,
-    /// Seconds from plugging in until the names were right.
+    /// Seconds from reconnecting until DNS converged.
     until_right: f64,
     marks: Vec<Mark>,
 }
 
 pub(super) fn measure(settings: &Settings, report: &mut Report, lab: &Lab) -> anyhow::Result<()> {
-    // The pauses between attempts to reach a node grow while it is away, so the figure depends on this time.
+    // The reconnect backoff grows while a node is unreachable, so the result depends on this duration.
     let least_out = std::env::var("BENCH_CABLE_OUT").map_or(Ok(0), |seconds| seconds.parse::<u64>());
     let least_out = Duration::from_secs(least_out.context("BENCH_CABLE_OUT must be a number of seconds")?);
     let mut pulls = 0;
     let [ours] =
-        alternate(report, "(l) a cable is out", settings.pairs(FEW, 1), &[Candidate::ours("jaco", ())], |_| {
+        alternate(report, "(l) cable unplugged", settings.pairs(FEW, 1), &[Candidate::ours("jaco", ())], |_| {
             pulls += 1;
             let pulled = pull(lab, pulls, least_out);
             if pulled.is_err() {
@@ -48,26 +48,26 @@ pub(super) fn measure(settings: &Settings, report: &mut Report, lab: &Lab) -> an
             pulled
         });
     let out = ours.measure(|pull| pull.out).value;
-    let until_right = ours.measure(|pull| pull.until_right).detail(format!("out for {out:.0} s"));
-    let row = Row::new('l', "names are right after a cable was out", "s", until_right);
+    let until_right = ours.measure(|pull| pull.until_right).detail(format!("unplugged for {out:.0} s"));
+    let row = Row::new('l', "DNS convergence after reconnecting", "s", until_right);
     report.add(row.bar(Bar::AtMost(2.0)).note(NOTE));
     let marks = ours.values().flat_map(|pull| pull.marks.iter().copied()).collect();
-    report.add_stages(Stages { title: "(l) a cable was out, from plugging it in".to_owned(), marks });
+    report.add_stages(Stages { title: "(l) cable unplugged, since reconnecting".to_owned(), marks });
     Ok(())
 }
 
-/// The two followers take turns by the `number` of the pull.
+/// Disconnects and reconnects a follower. `number` alternates between the two followers.
 fn pull(lab: &Lab, number: usize, least_out: Duration) -> anyhow::Result<Pull> {
     wait_for_three_voters(lab.host(1))?;
     let leader = leader(lab)?;
     let [victim, other] = [number, number + 1].map(|turn| lab.host((leader.number() + turn % 2) % 3 + 1));
     let staying = [Container::of_service(leader, SERVICE)?, Container::of_service(other, SERVICE)?];
-    until("the names are right before", DEADLINE, LOOK, || are_right_with(&staying, victim))?;
+    until("DNS is initially correct", DEADLINE, LOOK, || are_right_with(&staying, victim))?;
 
     let pulled = Instant::now();
     lab.network().isolate(victim)?;
     wait_for_state(leader, victim, "down")?;
-    until("its replica has left the names", DEADLINE, LOOK, || are_right(&staying))?;
+    until("its replica is removed from DNS", DEADLINE, LOOK, || are_right(&staying))?;
     wait(least_out.saturating_sub(pulled.elapsed()));
     let out = pulled.elapsed().as_secs_f64();
     lab.network().plug_in(victim)?;
@@ -75,15 +75,15 @@ fn pull(lab: &Lab, number: usize, least_out: Duration) -> anyhow::Result<Pull> {
 
     let (right, ready) = std::thread::scope(|scope| {
         let ready = scope.spawn(|| wait_for_state(leader, victim, "ready").map(|()| now()));
-        let right = until("the names are right", DEADLINE, PAUSE, || are_right_with(&staying, victim));
+        let right = until("DNS converges", DEADLINE, PAUSE, || are_right_with(&staying, victim));
         (right.map(|()| now()), ready.join())
     });
-    let (right, ready) = (right?, ready.map_err(|_| anyhow!("the wait for the node has panicked"))??);
+    let (right, ready) = (right?, ready.map_err(|_| anyhow!("the node watcher panicked"))??);
     let mut marks =
-        vec![Mark { stage: "node ready, to about 0.1 s", at: ready }, Mark { stage: "names right", at: right }];
+        vec![Mark { stage: "node ready, to about 0.1 s", at: ready }, Mark { stage: "DNS converged", at: right }];
     match noted_marks(leader, victim) {
         Ok(noted) => marks.extend(noted),
-        Err(error) => say(&format!("    the stages cannot be read: {error:#}")),
+        Err(error) => say(&format!("    cannot read the stages: {error:#}")),
     }
     marks.retain(|mark| mark.at >= plugged);
     marks.iter_mut().for_each(|mark| mark.at -= plugged);
@@ -91,7 +91,7 @@ fn pull(lab: &Lab, number: usize, least_out: Duration) -> anyhow::Result<Pull> {
     Ok(Pull { out, until_right: right - plugged, marks })
 }
 
-/// Fails unless each of these containers resolves the service to exactly these.
+/// Fails unless each of these containers resolves the service to exactly these containers.
 fn are_right(containers: &[Container<'_>]) -> anyhow::Result<()> {
     let wanted: BTreeSet<Ipv4Addr> = containers.iter().map(|container| container.address).collect();
     for container in containers {
@@ -101,22 +101,23 @@ fn are_right(containers: &[Container<'_>]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The same with the present container of a third host, which may have replaced its container since the last look.
+/// Like [`are_right`], including the current container of a third host, which may have been replaced since the last
+/// check.
 fn are_right_with<'a>([one, other]: &[Container<'a>; 2], third: &'a Host) -> anyhow::Result<()> {
-    // The engine is asked only when the names may be right, as it is busy with the start.
+    // Query Docker only once DNS may have converged, because Docker is busy starting the container.
     let found = addresses(one, RESOLVER_PORT, SERVICE)?;
     ensure!(found.len() == 3, "the container on {} gets {found:?}", one.host.name());
     are_right(&[one.clone(), other.clone(), Container::of_service(third, SERVICE)?])
 }
 
-/// The last times that the cluster has noted of the node's return.
+/// Returns the latest timestamps that the cluster recorded for the node's recovery.
 fn noted_marks(leader: &Host, victim: &Host) -> anyhow::Result<Vec<Mark>> {
     let audit = leader.jaco_json(&["audit", "--type", "node_recovered"])?;
     let heard = audit.as_array().and_then(|events| events.last()).and_then(|event| time_of(&event["ts"]));
     let all = replicas(leader)?;
     let replica = all.iter().find(|replica| replica.service == SERVICE && replica.host == victim.name());
     let times = [
-        ("node heard by the leader", heard),
+        ("heartbeat reached the leader", heard),
         ("its container started", replica.and_then(|replica| replica.started_at)),
         ("its replica running", replica.and_then(Replica::running_since)),
     ];

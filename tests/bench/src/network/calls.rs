@@ -1,4 +1,4 @@
-//! (t) Measures what redirects cost calls between containers, and uploads over a link of 50 ms.
+//! (t) Measures the overhead of redirects on calls between containers, and uploads over a link with 50 ms latency.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
@@ -15,7 +15,8 @@ use crate::{Settings, hosts};
 const PORT: u16 = 9000;
 const UPLOAD_BYTES: u64 = 256 << 20;
 const SERVICES: [&str; 5] = ["callee", "caller", "plain", "stale", "both"];
-/// The ways take turns this often within a round: the speed of a shared machine changes by more than the bar from second to second.
+/// How often the variants alternate within a round. The speed of a shared machine varies by more than the threshold
+/// from second to second.
 const SLICES: usize = 40;
 
 fn apply(host: &Host, routes: &str) -> anyhow::Result<()> {
@@ -43,7 +44,7 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
     ensure!(callee.address != retired, "the new container has the old address");
     shell(host, &plain.enter("nft delete table inet jaco"))?;
     let listener = callee.inside(|| TcpListener::bind((Ipv4Addr::UNSPECIFIED, PORT)))?;
-    // It ends with the process.
+    // The thread runs until the process exits.
     std::thread::spawn(move || listener.incoming().flatten().for_each(|stream| drop(answer(&stream))));
 
     let slice = settings.seconds(1.0, 0.3) / SLICES as u32;
@@ -84,12 +85,12 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
         let curl = format!("curl -sSf --noproxy '*' {version} {fields} -T /run/upload {}/", long_link::FAR_END);
         Ok(shell(client, &curl)?.trim().parse::<f64>()? * 8.0 / 1e6)
     });
-    let row = Row::new('t', "an upload over HTTP/2 at 50 ms", "Mbit/s", new.plain());
+    let row = Row::new('t', "HTTP/2 upload at 50 ms latency", "Mbit/s", new.plain());
     report.add(row.beside(old.name, old.plain()).bar(bar));
     Ok(())
 }
 
-/// Reads one request with its body, and answers it.
+/// Reads one request with its body, and responds to it.
 fn answer(mut stream: &TcpStream) -> io::Result<()> {
     let (mut reader, mut length) = (BufReader::with_capacity(1 << 16, stream), 0);
     for line in reader.by_ref().lines().map_while(Result::ok).take_while(|line| !line.is_empty()) {
@@ -99,7 +100,7 @@ fn answer(mut stream: &TcpStream) -> io::Result<()> {
     stream.write_all(b"HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 0\r\n\r\n")
 }
 
-/// Each call has a connection of its own, as only the first packet of a connection passes the rules.
+/// Opens a new connection for each call, because only the first packet of a connection traverses the rules.
 fn count_calls(addresses: &[Ipv4Addr], length: Duration) -> io::Result<(u32, Duration)> {
     let (begun, mut calls) = (Instant::now(), 0);
     for address in addresses.iter().cycle().take_while(|_| begun.elapsed() < length) {

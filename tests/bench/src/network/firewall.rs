@@ -1,4 +1,4 @@
-//! Measures the cost of the firewall with one scope and with a thousand: for each packet, and for each change.
+//! Measures the firewall's cost per packet and per change, with one network and with a thousand.
 
 use std::net::{Ipv4Addr, UdpSocket};
 use std::time::{Duration, Instant};
@@ -11,7 +11,7 @@ use crate::Settings;
 use crate::report::{Bar, Report, Row};
 use crate::rounds::{Candidate, alternate};
 
-/// Two namespaces behind interfaces that are named like a bridge and like the mesh.
+/// Sets up two namespaces behind interfaces that are named like a bridge and like the mesh interface.
 const WIRING: &str = "iptables -w -P FORWARD ACCEPT
     wire() {
         ip netns add $1; ip link add $1 up type veth peer eth0 netns $1; ip address add $2.1/26 dev $1
@@ -26,8 +26,8 @@ pub(super) fn measure(settings: &Settings, report: &mut Report, host: &Host) -> 
     let receiver = host.inside_container("/run/netns/jaco0", || UdpSocket::bind("10.244.0.2:0"))??;
     receiver.set_read_timeout(Some(Duration::from_secs(3)))?;
     sender.connect(receiver.local_addr()?)?;
-    let sizes = [Candidate::ours("1,000 scopes", 1000_u32), Candidate::ours("1 scope", 1)];
-    // A turn takes a fraction of a second, so there are more rounds than usual.
+    let sizes = [Candidate::ours("1,000 networks", 1000_u32), Candidate::ours("1 network", 1)];
+    // A sample takes a fraction of a second, so this uses more rounds than usual.
     let [many, one] = alternate(report, "(l) firewall", settings.pairs(21, 3), &sizes, |scopes| {
         const PACKETS: u32 = 30_000;
         firewall.apply(policy(*scopes)?)?;
@@ -38,7 +38,7 @@ pub(super) fn measure(settings: &Settings, report: &mut Report, host: &Host) -> 
         }
         Ok(f64::from(PACKETS) / begun.elapsed().as_secs_f64())
     });
-    let row = Row::new('l', "forwarded with 1,000 scopes", "packets/s", many.plain());
+    let row = Row::new('l', "forwarded with 1,000 networks", "packets/s", many.plain());
     report.add(row.beside(one.name, one.plain()).bar(Bar::RatioAtLeast(0.95)));
 
     let smaller = policy(1000)?;
@@ -51,7 +51,7 @@ pub(super) fn measure(settings: &Settings, report: &mut Report, host: &Host) -> 
         firewall.apply(policy)?;
         changes.push(begun.elapsed());
     }
-    report.add(duration("one changed element among 1,000 scopes", &changes, 0.5, 1.0));
+    report.add(duration("one changed element among 1,000 networks", &changes, 0.5, 1.0));
     Ok(())
 }
 

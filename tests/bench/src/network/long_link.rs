@@ -1,4 +1,4 @@
-//! Joins two hosts by a link that delays every packet. Many kernels of virtual machines have no netem.
+//! Connects two hosts by a link that delays every packet, because many VM kernels lack netem.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -12,12 +12,12 @@ use jaco_lab::Host;
 use super::shell;
 
 const DEVICE: &str = "far0";
-/// As on the internet. With a larger one the kernel widens its own window at another pace.
+/// The usual MTU on the internet. With a larger one, the kernel grows its TCP window at a different rate.
 const MTU: usize = 1500;
 /// The address of the second host on the link.
 pub(super) const FAR_END: &str = "192.0.2.2";
 
-/// Makes the link. Its threads end with the process.
+/// Creates the link. Its threads run until the process exits.
 pub(super) fn join(near: &Host, far: &Host, one_way: Duration) -> anyhow::Result<()> {
     let open = |host: &Host, address: &str| {
         let device = host.inside(open_device)??;
@@ -40,7 +40,7 @@ fn open_device() -> io::Result<File> {
     let mut request = [0_u8; size_of::<libc::ifreq>()];
     request[..DEVICE.len()].copy_from_slice(DEVICE.as_bytes());
     request[libc::IFNAMSIZ..][..2].copy_from_slice(&((libc::IFF_TUN | libc::IFF_NO_PI) as u16).to_ne_bytes());
-    // Safety: the kernel reads and writes no more than one `ifreq`, which the array holds.
+    // SAFETY: the kernel reads and writes at most one `ifreq`, which fits in the array.
     if unsafe { libc::ioctl(device.as_raw_fd(), libc::TUNSETIFF, request.as_mut_ptr()) } < 0 {
         return Err(io::Error::last_os_error());
     }

@@ -1,4 +1,4 @@
-//! Measures the throughput between containers of two hosts, and the pause when a daemon restarts.
+//! Measures the throughput between containers on two hosts, and the mesh outage during a daemon restart.
 
 use std::net::UdpSocket;
 use std::path::Path;
@@ -28,7 +28,7 @@ pub(super) fn throughput<'a>(
 ) -> anyhow::Result<()> {
     let current = Some(format!("{NEWEST_PROGRAMS}/wireguard-go")).filter(|program| Path::new(program).exists());
     if current.is_none() {
-        report.skip("(l) wireguard-go of sid", "it could not be installed");
+        report.skip("(l) wireguard-go from sid", "it could not be installed");
     }
     let (near, far) = (from.host, to.host);
     let mut servers = vec![serve(far, &to.enter("iperf3 --server"))?];
@@ -43,8 +43,8 @@ pub(super) fn throughput<'a>(
     let links = [
         Candidate::ours("jaco", Link { from: from.clone(), to: to.clone() }),
         Candidate::other("plain veth", link(0, None)?),
-        Candidate::other("wireguard-go of Debian 12", link(1, Some("wireguard-go"))?),
-        Candidate::optional("wireguard-go of sid", current.as_deref().map(|path| link(2, Some(path))).transpose()?),
+        Candidate::other("wireguard-go from Debian 12", link(1, Some("wireguard-go"))?),
+        Candidate::optional("wireguard-go from sid", current.as_deref().map(|path| link(2, Some(path))).transpose()?),
     ];
     let rounds = settings.pairs(needed(&[OLD_BAR, CURRENT_BAR]), 1);
     for (streams, name) in [(1, "between containers, 1 stream"), (8, "between containers, 8 streams")] {
@@ -67,7 +67,7 @@ fn subnet(host: &Host, number: usize) -> String {
     format!("10.90.{}.0/24", host.number() * 10 + number)
 }
 
-/// A container behind a bridge like ours, with a plain route to its counterpart on the other host.
+/// Starts a container behind a bridge like JACO's, with a plain route to its counterpart on the other host.
 fn routed_container<'a>(host: &'a Host, other: &Host, number: usize) -> anyhow::Result<Container<'a>> {
     let script = format!(
         "docker network create peer{number} --subnet {} -o com.docker.network.driver.mtu=1420 \
@@ -82,7 +82,7 @@ fn routed_container<'a>(host: &'a Host, other: &Host, number: usize) -> anyhow::
     Container::start(host, &format!("--network peer{number}"))
 }
 
-/// Moves the route of [`routed_container`] into a tunnel of wireguard-go.
+/// Moves the route of [`routed_container`] into a wireguard-go tunnel.
 fn tunnel(host: &Host, other: &Host, number: usize, program: &str) -> anyhow::Result<Process> {
     let process = serve(host, &format!("{program} --foreground wg{number}"))?;
     let key = |host: &Host| format!("printf %-32s {} | base64", host.name());
@@ -99,7 +99,8 @@ fn tunnel(host: &Host, other: &Host, number: usize, program: &str) -> anyhow::Re
     Ok(process)
 }
 
-/// The time from the stop signal until a packet passes again. That is an upper bound: packets still pass while the daemon stops.
+/// Measures the time from the stop signal until a packet passes again. This is an upper bound, because packets still
+/// pass while the daemon is stopping.
 pub(super) fn restart(
     settings: &Settings,
     report: &mut Report,
@@ -120,6 +121,6 @@ pub(super) fn restart(
         pauses.push(begun.elapsed());
         daemon.wait_until_up(Duration::from_secs(30))?;
     }
-    report.add(duration("jacod restarts, longest pause of the mesh", &pauses, 1.0, 1000.0));
+    report.add(duration("jacod restart, longest mesh outage", &pauses, 1.0, 1000.0));
     Ok(())
 }

@@ -1,4 +1,5 @@
-//! Measures the resolver beside unbound and dnsmasq, and the time until a change is in force on every node.
+//! Measures the DNS resolver, compared with unbound and dnsmasq, and the time until a change takes effect on every
+//! node.
 
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
@@ -16,14 +17,14 @@ const UNBOUND_BAR: Bar = Bar::RatioAtLeast(1.0);
 const DNSMASQ_BAR: Bar = Bar::RatioAtLeast(1.1);
 const TAIL_BAR: Bar = Bar::RatioAtMost(1.0);
 
-/// One turn of a server.
+/// One sample of a DNS server.
 struct Answers {
     per_second: f64,
-    /// Milliseconds.
+    /// The p99 latency in milliseconds.
     p99: f64,
 }
 
-/// All servers listen on the container's gateway, and answer one name with three addresses.
+/// All servers listen on the container's gateway, and resolve one name to three addresses.
 pub(super) fn queries(settings: &Settings, report: &mut Report, client: &Container<'_>) -> anyhow::Result<()> {
     let Container { host, gateway, .. } = client;
     let records = |each: fn(u8) -> String| [1, 2, 3].map(each).concat();
@@ -41,7 +42,7 @@ pub(super) fn queries(settings: &Settings, report: &mut Report, client: &Contain
     let _servers = [serve(host, "unbound -d -c /run/unbound.conf")?, serve(host, &dnsmasq)?, serve(host, &bare)?];
 
     let ports = [
-        Candidate::other("a fixed answer", 5303),
+        Candidate::other("fixed response", 5303),
         Candidate::ours("jaco", RESOLVER_PORT),
         Candidate::other("dnsmasq", 5302),
         Candidate::other("unbound", 5301),
@@ -59,7 +60,7 @@ pub(super) fn queries(settings: &Settings, report: &mut Report, client: &Contain
     Ok(())
 }
 
-/// Runs dnsperf twice, because printing each latency lowers its rate.
+/// Runs dnsperf twice, because printing each latency lowers its query rate.
 fn load(client: &Container<'_>, port: u16) -> anyhow::Result<Answers> {
     when_ready(|| resolves(client, port, "web")?.then_some(()).context("no address"))?;
     let dnsperf = |options: &str| {
@@ -69,11 +70,11 @@ fn load(client: &Container<'_>, port: u16) -> anyhow::Result<Answers> {
     let text = dnsperf("-l 2")?;
     let rate = last_numbers(&text, "Queries per second").first().copied();
     let latencies = last_numbers(&dnsperf("-n 30000 -v >/run/latencies; cat /run/latencies")?, "> NOERROR");
-    ensure!(latencies.len() > 29_700, "only {} answers", latencies.len());
+    ensure!(latencies.len() > 29_700, "only {} responses", latencies.len());
     Ok(Answers { per_second: rate.context(text)?, p99: quantile(&latencies, 0.99) * 1e3 })
 }
 
-/// The numbers at the ends of the lines that contain a text.
+/// Returns the last number of each line that contains `text`.
 fn last_numbers(output: &str, text: &str) -> Vec<f64> {
     output
         .lines()
@@ -82,12 +83,13 @@ fn last_numbers(output: &str, text: &str) -> Vec<f64> {
         .collect()
 }
 
-/// Whether a name of one label is answered with an address within 20 ms.
+/// Whether a single-label name resolves to an address within 20 ms.
 fn resolves(client: &Container<'_>, port: u16, name: &str) -> anyhow::Result<bool> {
     Ok(!addresses(client, port, name)?.is_empty())
 }
 
-/// Counts from the start of `jaco apply`, which is before the commit. The pass that sets the names also sets peers and rules.
+/// Measures from the start of `jaco apply`, which is before the commit. The sync pass that updates DNS also updates the
+/// mesh peers and firewall rules.
 pub(super) fn propagation(
     settings: &Settings,
     report: &mut Report,
@@ -101,12 +103,12 @@ pub(super) fn propagation(
             let listens =
                 || client.host.inside(|| TcpStream::connect((client.host.address(), port_of_version(version))).is_ok());
             while !(resolves(client, RESOLVER_PORT, &format!("version{version}"))? && listens()?) {
-                ensure!(begun.elapsed() < Duration::from_secs(30), "{} never has the change", client.host.name());
+                ensure!(begun.elapsed() < Duration::from_secs(30), "the change never reached {}", client.host.name());
             }
         }
         times.push(begun.elapsed());
         clients[0].host.jaco_json(&["apply", &project.jaco(), "--wait"])?;
     }
-    report.add(duration("apply until name and port are on 3 nodes, p99", &times, 0.99, 500.0));
+    report.add(duration("apply until DNS and port are on 3 nodes, p99", &times, 0.99, 500.0));
     Ok(())
 }

@@ -1,4 +1,5 @@
-//! Measures published ports from another host: the listener beside haproxy, and the kernel's path beside the engine's own.
+//! Measures published ports from another host: the userspace listener compared with haproxy, and kernel forwarding
+//! compared with `docker -p`.
 
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -12,10 +13,10 @@ use crate::{Settings, image, ingress};
 const STREAM_BAR: Bar = Bar::RatioAtLeast(0.9);
 const REQUESTS_BAR: Bar = Bar::RatioAtLeast(1.0);
 const KERNEL_BAR: Bar = Bar::RatioAtLeast(0.95);
-const NOTE: &str = "the client is on another host; for the floor of keep_client_address it is on the container's host \
-                    and uses the container's address, so it also saves the link between the hosts";
+const NOTE: &str = "the client is on another host; for the keep_client_address baseline it is on the container's host \
+                    and uses the container's address, so it also skips the link between the hosts";
 
-/// A way to the servers in a container.
+/// One path to the servers in a container.
 struct Way<'a> {
     client: &'a Host,
     address: Ipv4Addr,
@@ -27,9 +28,9 @@ pub(super) fn measure(settings: &Settings, report: &mut Report, host: &Host, cli
     let _servers = start_servers(host)?;
     let published = |stream_port: u16, http_port: u16| Way { client, address: host.address(), stream_port, http_port };
     let address = Container::of_service(host, "listener")?.address;
-    // Each of ours is next to its peer, so that the turns of a pair are close in time in most rounds.
+    // Each JACO variant is listed next to its peer, so that the samples of a pair are close in time in most rounds.
     let ways = [
-        Candidate::other("a bare relay", published(9005, 9015)),
+        Candidate::other("minimal relay", published(9005, 9015)),
         Candidate::ours("published port", published(9001, 9011)),
         Candidate::other("haproxy", published(9003, 9013)),
         Candidate::ours("keep_client_address", published(9002, 9012)),

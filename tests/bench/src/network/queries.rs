@@ -1,4 +1,4 @@
-//! Asks a resolver for the addresses of a name, from the network of a container.
+//! Sends DNS queries from a container's network namespace.
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, UdpSocket};
@@ -10,11 +10,12 @@ use super::Container;
 
 /// The port at which a container reaches the cluster's resolver.
 pub(super) const RESOLVER_PORT: u16 = 53;
-/// The header of a query with one question, and the end of a question for IPv4 addresses (RFC 1035, 4.1).
+/// The header of a query with one question, and the end of a question for A records (RFC 1035, 4.1).
 const HEADER: [u8; 12] = [0, 1, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0];
 const ROOT_TYPE_AND_CLASS: [u8; 5] = [0, 0, 1, 0, 1];
 
-/// The addresses of a name of one label, from the server on the container's gateway. Empty without an answer within 20 ms.
+/// Resolves a single-label name with the server on the container's gateway. Returns an empty set if there is no
+/// response within 20 ms.
 pub(super) fn addresses(client: &Container<'_>, port: u16, name: &str) -> anyhow::Result<BTreeSet<Ipv4Addr>> {
     let socket = client.inside(|| UdpSocket::bind("0.0.0.0:0"))?;
     socket.set_read_timeout(Some(Duration::from_millis(20)))?;
@@ -22,15 +23,15 @@ pub(super) fn addresses(client: &Container<'_>, port: u16, name: &str) -> anyhow
     socket.send_to(&query, (client.gateway, port))?;
     let mut answer = [0; 512];
     let Ok(length) = socket.recv(&mut answer) else { return Ok(BTreeSet::new()) };
-    addresses_in(&answer[..length], query.len()).context("the resolver's answer is cut short")
+    addresses_in(&answer[..length], query.len()).context("the DNS response is truncated")
 }
 
-/// An answer repeats its query, and then has its records.
+/// Parses the A records of a response, which follow a copy of the query.
 fn addresses_in(answer: &[u8], query_length: usize) -> Option<BTreeSet<Ipv4Addr>> {
     let number = |at: usize| Some(usize::from(u16::from_be_bytes([*answer.get(at)?, *answer.get(at + 1)?])));
     let (mut at, mut found) = (query_length, BTreeSet::new());
     for _ in 0..number(6)? {
-        // After its name a record has type, class, time to live, and the length of its data.
+        // The record name is followed by the type, class, TTL and data length.
         at = end_of_name(answer, at)?;
         let data = answer.get(at + 10..at + 10 + number(at + 8)?)?;
         if let (1, &[a, b, c, d]) = (number(at)?, data) {
@@ -41,7 +42,7 @@ fn addresses_in(answer: &[u8], query_length: usize) -> Option<BTreeSet<Ipv4Addr>
     Some(found)
 }
 
-/// A name ends with an empty label, or with a pointer of two bytes.
+/// Returns the offset after a name, which ends with an empty label or a two-byte pointer.
 fn end_of_name(answer: &[u8], mut at: usize) -> Option<usize> {
     loop {
         match *answer.get(at)? {

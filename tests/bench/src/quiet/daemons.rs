@@ -1,6 +1,8 @@
-//! Measures the processor time of an idle cluster of three real daemons, beside the engines of three idle managers of Swarm.
+//! Measures the CPU time of an idle cluster of three real daemons, compared with the Docker daemons of three idle Swarm
+//! managers.
 //!
-//! The floor is three members that run only the store and the sessions, on the daemons' network. They send the same heartbeats and leases.
+//! The baseline is three members that run only the state store and the sessions, on the same network as the daemons.
+//! They send the same heartbeats and leases.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -20,13 +22,14 @@ use crate::{Settings, engine_api, say};
 
 const TITLE: &str = "(i) idle daemons";
 const WINDOW: Duration = Duration::from_secs(5);
-/// Earlier work must end first: joins, and the threads and connections that are kept for up to 20 s after their last use.
+/// Lets earlier work finish first: joins, and the threads and connections that stay open for up to 20 s after their
+/// last use.
 const SETTLING: Duration = Duration::from_secs(22);
 const OURS: &str = "jaco";
 const PEER: &str = "Swarm's dockerd";
 const FLOOR: &str = "JACO's store and sessions alone";
-const NOTE: &str = "three hosts of the lab without replicas, in windows of 5 s; a follower is the mean of both; jacod \
-                    alone, while Swarm's figure has the whole idle engine in it; the switches of a thread that ends \
+const NOTE: &str = "three lab hosts without replicas, in 5 s windows; a follower is the mean of both; jacod \
+                    alone, while Swarm includes the whole idle dockerd; context switches of a thread that exits \
                     within a window are not counted";
 
 /// The counters of a process.
@@ -36,29 +39,29 @@ struct Counters {
     switches: BTreeMap<OsString, u64>,
 }
 
-/// What a process has used in one window.
+/// The resource usage of a process in one window.
 #[derive(Debug, Clone, Copy, PartialEq)]
 struct Usage {
-    /// Share of one core, per cent.
+    /// CPU usage, in percent of one core.
     processor: f64,
-    /// Context switches a second.
+    /// Context switches per second.
     switches: f64,
 }
 
-/// What a cluster has used in one window.
+/// The resource usage of a cluster in one window.
 #[derive(Debug, Clone, Copy)]
 struct Window {
     leader: Usage,
     follower: Usage,
 }
 
-/// The windows of one cluster. One that could not be started has none.
+/// The windows of one cluster. A cluster that failed to start has none.
 struct Observation {
     cluster: Option<Watched>,
     series: Series<Window>,
 }
 
-/// The measured processes of a cluster, the leader's first.
+/// The PIDs of a cluster's measured processes, leader first.
 #[derive(Clone, Copy, PartialEq)]
 struct Watched([u32; MEMBERS]);
 
@@ -90,10 +93,10 @@ pub(super) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
         }
     }
     add_figures(report, all.each_ref().map(|observation| &observation.series));
-    ensure!(Watched::of_site(Side::Jaco, &jaco)? == ours, "the idle cluster has changed its leader");
+    ensure!(Watched::of_site(Side::Jaco, &jaco)? == ours, "the idle cluster changed its leader");
     let [.., floor] = all;
     if let (Ok(store), Some(before)) = (&store, floor.cluster) {
-        ensure!(Watched::of_members(store)? == before, "the idle floor has changed its leader");
+        ensure!(Watched::of_members(store)? == before, "the idle baseline changed its leader");
         store.lease()?;
     }
     Ok(())
@@ -109,7 +112,7 @@ fn add_figures(report: &mut Report, [ours, theirs, floor]: [&Series<Window>; 3])
                 .floor(floor.name, measure(floor))
                 .note(NOTE)
         };
-        report.add(row("processor", "% of a core", |usage| usage.processor).bar(Bar::AtMost(most)));
+        report.add(row("CPU", "% of a core", |usage| usage.processor).bar(Bar::AtMost(most)));
         report.add(row("context switches", "/s", |usage| usage.switches));
     };
     add("the leader", |window| window.leader, 0.4);
@@ -117,7 +120,7 @@ fn add_figures(report: &mut Report, [ours, theirs, floor]: [&Series<Window>; 3])
 }
 
 impl Observation {
-    /// Of the peer or the floor, whose failure is only reported.
+    /// Creates the observation for the peer or the baseline. If its cluster failed to start, that is only reported.
     fn of_other<C>(
         report: &mut Report,
         name: &'static str,
@@ -145,7 +148,7 @@ impl Watched {
     }
 
     fn of_members(members: &Ours) -> anyhow::Result<Watched> {
-        let [one, two, three] = *members.processes() else { anyhow::bail!("a member has ended") };
+        let [one, two, three] = *members.processes() else { anyhow::bail!("a member exited") };
         let mut pids = [one.id(), two.id(), three.id()];
         pids.rotate_left(members.leader()?);
         Ok(Watched(pids))
@@ -182,11 +185,12 @@ impl Counters {
     }
 }
 
-/// The id of a host's engine as the machine sees it. Its pid file has the id within the host.
+/// Returns the PID of a host's Docker daemon as seen from the machine. Its PID file contains the PID within the host's
+/// namespace.
 fn engine_pid(host: &Host) -> anyhow::Result<u32> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let stream = runtime.block_on(tokio::net::UnixStream::connect(engine_api::socket(host)?))?;
-    Ok(u32::try_from(stream.peer_cred()?.pid().context("the engine's socket names no process")?)?)
+    Ok(u32::try_from(stream.peer_cred()?.pid().context("the Docker socket has no peer PID")?)?)
 }
 
 #[cfg(test)]

@@ -1,32 +1,33 @@
-//! Holds a figure with its peer, its floor and its bar, judges it, and shows it as lines of the table and as JSON. Pure.
+//! Holds a result with its peer, baseline and threshold, evaluates it, and renders it as table lines and JSON. Does no
+//! I/O.
 
 use serde_json::{Value, json};
 
 use crate::stats::{Spread, pair_ratios};
 
 /// The columns of the table.
-pub(super) const HEADER: [&str; 6] = ["figure", "ours", "floor or peer", "ratio", "bar", "verdict"];
+pub(super) const HEADER: [&str; 6] = ["metric", "JACO", "baseline or peer", "ratio", "threshold", "result"];
 
 /// A measured value, with its details.
 #[derive(Debug, Clone)]
 pub(crate) struct Measure {
-    /// The value, in the figure's unit; not a number when no round has one.
+    /// The value, in the result's unit; NaN if no round has a value.
     pub(crate) value: f64,
-    /// More text for the table, such as latencies.
+    /// Extra text for the table, such as latencies.
     pub(crate) detail: String,
-    /// More numbers for the result file.
+    /// Extra numbers for the result file.
     pub(crate) numbers: Value,
-    /// The values whose median it is, by round; empty for any other value.
+    /// The per-round values if `value` is their median; otherwise empty.
     rounds: Vec<Option<f64>>,
 }
 
 impl Measure {
-    /// A value without details.
+    /// Creates a measure without details.
     pub(crate) fn of(value: f64) -> Self {
         Measure { value, detail: String::new(), numbers: Value::Null, rounds: Vec::new() }
     }
 
-    /// The median of the rounds that have a value.
+    /// Creates a measure from the median of the rounds that have a value.
     pub(crate) fn over(rounds: Vec<Option<f64>>) -> Self {
         let measure = Measure { rounds, ..Measure::of(f64::NAN) };
         Measure { value: measure.spread().map_or(f64::NAN, |spread| spread.median), ..measure }
@@ -44,7 +45,7 @@ impl Measure {
         self
     }
 
-    /// The values of the rounds that have one.
+    /// Returns the values of the rounds that have one.
     pub(crate) fn values(&self) -> Vec<f64> {
         self.rounds.iter().flatten().copied().collect()
     }
@@ -70,16 +71,16 @@ impl Measure {
     }
 }
 
-/// The limit that a figure must meet.
+/// The limit that a result must meet.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum Bar {
-    /// At least this many times the floor or peer.
+    /// At least this multiple of the baseline or peer.
     RatioAtLeast(f64),
-    /// At most this many times the floor or peer.
+    /// At most this multiple of the baseline or peer.
     RatioAtMost(f64),
-    /// At most `ratio` times the peer, or at most `floor` times the floor beside it.
+    /// At most `ratio` times the peer, or at most `baseline` times the row's extra baseline.
     RatioOrFloorAtMost { ratio: f64, floor: f64 },
-    /// At most this, in the figure's unit.
+    /// At most this value, in the result's unit.
     AtMost(f64),
 }
 
@@ -88,7 +89,7 @@ impl Bar {
         match self {
             Bar::RatioAtLeast(least) => format!(">= {least} x"),
             Bar::RatioAtMost(most) => format!("<= {most} x"),
-            Bar::RatioOrFloorAtMost { ratio, floor } => format!("<= {ratio} x, or {floor} x floor"),
+            Bar::RatioOrFloorAtMost { ratio, floor } => format!("<= {ratio} x, or {floor} x baseline"),
             Bar::AtMost(most) => format!("<= {most} {unit}"),
         }
     }
@@ -105,7 +106,7 @@ impl Bar {
     }
 }
 
-/// A value of ours, beside that of one floor or peer.
+/// A JACO result, compared with one baseline or peer.
 #[derive(Debug, Clone)]
 pub(crate) struct Figure {
     /// Part of the benchmark, `a` to `z`.
@@ -114,29 +115,29 @@ pub(crate) struct Figure {
     pub(crate) name: String,
     /// Unit of all its values.
     pub(crate) unit: &'static str,
-    /// Our value.
+    /// JACO's value.
     pub(crate) ours: Measure,
-    /// Name and value of the floor or peer.
+    /// Name and value of the baseline or peer.
     pub(crate) floor: Option<(String, Measure)>,
-    /// Our value divided by that of the floor or peer. If rounds were paired, the median of their ratios.
+    /// JACO's value divided by that of the baseline or peer. For paired rounds, the median of the per-round ratios.
     pub(crate) ratio: Option<f64>,
-    /// The limit, if there is one.
+    /// The threshold, if there is one.
     pub(crate) bar: Option<Bar>,
-    /// Information that a reader needs to understand the figure.
+    /// Context that a reader needs to interpret the result.
     pub(crate) note: String,
 }
 
 impl Figure {
-    /// One with a bar, and without a floor or a note.
+    /// Creates a result with a threshold, but without a baseline or a note.
     pub(crate) fn with_bar(part: char, name: &str, unit: &'static str, ours: Measure, bar: Bar) -> Figure {
         Row::new(part, name, unit, ours).bar(bar).figure
     }
 }
 
-/// A figure in the table. One that is compared with a peer may have a floor as well.
+/// A result in the table. A result that is compared with a peer may also have a baseline.
 #[derive(Debug, Clone)]
 pub(crate) struct Row {
-    /// Our value and the peer's.
+    /// JACO's value and the peer's.
     pub(crate) figure: Figure,
     floor_beside_peer: Option<(String, Measure)>,
 }
@@ -148,26 +149,26 @@ impl From<Figure> for Row {
 }
 
 impl Row {
-    /// Our value alone.
+    /// Creates a row with only JACO's value.
     pub(crate) fn new(part: char, name: &str, unit: &'static str, ours: Measure) -> Row {
         let (name, note) = (name.to_owned(), String::new());
         Row::from(Figure { part, name, unit, ours, floor: None, ratio: None, bar: None, note })
     }
 
-    /// Adds the peer or floor that the bar refers to. Its rounds are paired with ours.
+    /// Adds the peer or baseline that the threshold refers to. Its rounds are paired with JACO's.
     pub(crate) fn beside(mut self, name: &str, other: Measure) -> Row {
         self.figure.ratio = self.figure.ours.ratios_to(&other).map(|ratios| ratios.median);
         self.figure.floor = Some((name.to_owned(), other));
         self
     }
 
-    /// Adds a floor beside the peer.
+    /// Adds a baseline in addition to the peer.
     pub(crate) fn floor(mut self, name: &str, floor: Measure) -> Row {
         self.floor_beside_peer = Some((name.to_owned(), floor));
         self
     }
 
-    /// Sets the bar.
+    /// Sets the threshold.
     pub(crate) fn bar(mut self, bar: impl Into<Option<Bar>>) -> Row {
         self.figure.bar = bar.into();
         self
@@ -187,7 +188,7 @@ impl Row {
         self.figure.ours.ratios_to(&self.floor_beside_peer.as_ref()?.1)
     }
 
-    /// Whether the bar is met; `None` without one, or without the values that decide it.
+    /// Whether the threshold is met; `None` if there is no threshold, or the required values are missing.
     fn is_met(&self) -> Option<bool> {
         let Figure { ours, ratio: to_peer, bar, .. } = &self.figure;
         match (*bar)? {
@@ -202,7 +203,8 @@ impl Row {
         }
     }
 
-    /// Its lines of the table: the medians, and below them the spreads and the floor. `note` is the number of its note.
+    /// Returns the row's table lines: the medians, followed by the spreads and the baseline. `note` is the number of
+    /// its footnote.
     pub(super) fn lines(&self, note: Option<usize>) -> Vec<[String; 6]> {
         let Figure { part, name, unit, ours, floor: peer, ratio, bar, .. } = &self.figure;
         let verdict = match self.is_met() {
@@ -240,7 +242,7 @@ impl Row {
         };
         let ratios = self.floor_ratios();
         Some([
-            format!("      floor, pairs: {}", ratios.map_or(0, |ratios| ratios.count)),
+            format!("      baseline, pairs: {}", ratios.map_or(0, |ratios| ratios.count)),
             String::new(),
             format!("{name}: {}{}", floor.shown(self.figure.unit), ranged(floor.spread())),
             ratios.map(|found| format!("{:.2}{}", found.median, ranged(ratios))).unwrap_or_default(),
@@ -249,7 +251,7 @@ impl Row {
         ])
     }
 
-    /// Its entry in the result file.
+    /// Returns the row's entry for the result file.
     pub(super) fn json(&self) -> Value {
         let Figure { part, name, unit, ours, floor: peer, ratio, bar, note } = &self.figure;
         let floor = self
@@ -327,7 +329,7 @@ mod tests {
         let expected = [
             ["(p) start [1]", "6.00 s", "Swarm: 7.00 s", "0.75", "", ""],
             ["      spread, pairs: 2", "4.00 to 9.00", "6.00 to 8.00", "0.50 to 1.00", "", ""],
-            ["      floor, pairs: 3", "", "engines: 3.00 s, 2.00 to 4.00", "2.00, 1.50 to 3.00", "", ""],
+            ["      baseline, pairs: 3", "", "engines: 3.00 s, 2.00 to 4.00", "2.00, 1.50 to 3.00", "", ""],
         ];
         assert_eq!(row.lines(Some(1)), expected);
         assert_eq!(row.json()["ratios"], json!({ "median": 0.75, "least": 0.5, "greatest": 1.0, "count": 2 }));

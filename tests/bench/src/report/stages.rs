@@ -1,29 +1,29 @@
-//! Shows where the time of an operation goes: the median time at which it reaches each stage. Pure.
+//! Breaks down the duration of an operation by the median time at which it reaches each stage. Does no I/O.
 
 use serde_json::{Value, json};
 
 use crate::stats::Spread;
 
-/// The time at which one operation has reached a stage.
+/// The time at which one operation reached a stage.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct Mark {
-    /// What has happened.
+    /// The name of the stage.
     pub(crate) stage: &'static str,
-    /// Seconds after an origin.
+    /// Seconds since a reference time.
     pub(crate) at: f64,
 }
 
-/// The marks of many operations of one kind.
+/// The milestones of many operations of the same kind.
 #[derive(Debug, Clone)]
 pub(crate) struct Stages {
-    /// Names the operation, and the origin of the times.
+    /// Describes the operation and the reference time.
     pub(crate) title: String,
-    /// In any order.
+    /// The milestones, in any order.
     pub(crate) marks: Vec<Mark>,
 }
 
 impl Stages {
-    /// The milliseconds of each stage, in the order of their medians.
+    /// Returns the spread of each stage in milliseconds, sorted by median.
     fn spreads(&self) -> Vec<(&'static str, Spread)> {
         let mut spreads: Vec<(&'static str, Spread)> = Vec::new();
         for Mark { stage, .. } in &self.marks {
@@ -38,9 +38,9 @@ impl Stages {
         spreads
     }
 
-    /// Its table, with the header.
+    /// Returns the table lines, including the header.
     pub(super) fn lines(&self) -> Vec<[String; 5]> {
-        let mut lines = vec![["stage", "median, ms", "since the row above", "spread", "samples"].map(str::to_owned)];
+        let mut lines = vec![["stage", "median, ms", "since previous stage", "spread", "samples"].map(str::to_owned)];
         let mut above = 0.0;
         for (stage, Spread { median, least, greatest, count }) in self.spreads() {
             let (at, since) = (format!("{median:.0}"), format!("{:+.0}", median - above));
@@ -50,7 +50,7 @@ impl Stages {
         lines
     }
 
-    /// Its entry in the result file.
+    /// Returns the entry for the result file.
     pub(super) fn json(&self) -> Value {
         let stages: Vec<Value> =
             self.spreads().iter().map(|(stage, spread)| json!({ "stage": stage, "ms": spread })).collect();

@@ -1,7 +1,7 @@
-//! Answers the daemon's calls of an engine from containers and networks in memory. Pure.
+//! Implements a fake Docker API with in-memory containers and networks. Does no I/O.
 //!
-//! It knows only the calls that the workload of this part needs. It has every image. A container starts and stops at once, is healthy
-//! from its start, prints one line, and has the addresses that the daemon has asked for.
+//! It supports only the calls that this part's workload needs, and has every image. A container starts and stops
+//! instantly, is healthy from the start, prints one line, and has the addresses that the daemon requested.
 
 mod container;
 #[cfg(test)]
@@ -14,22 +14,23 @@ use serde_json::{Map, Value, json};
 
 use container::{Container, Run};
 
-/// Network namespaces that a host has for its containers, in `/run/netns` and named by their numbers from 0 on. The daemon writes rules
-/// into the namespace of each container and reads them back, so two running containers should not share one.
+/// Number of network namespaces that a host has for its containers. They are in `/run/netns`, numbered from 0. The
+/// daemon writes rules to each container's namespace and reads them back, so two running containers should not share
+/// one.
 pub(super) const NAMESPACES: usize = 32;
 
-/// A request to the engine.
+/// A Docker API request.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Call {
     method: String,
-    /// Without the version of the API, and without the first slash.
+    /// The path without the API version and the leading slash.
     path: String,
     query: BTreeMap<String, String>,
     body: Value,
 }
 
 impl Call {
-    /// Reads the first line of a request, and its body.
+    /// Parses a request line and body.
     pub(super) fn new(line: &str, body: &[u8]) -> Call {
         let mut words = line.split_whitespace();
         let (method, target) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
@@ -43,7 +44,7 @@ impl Call {
         }
     }
 
-    /// Its method and path, which are the same for all containers.
+    /// Returns the method and path, with container IDs replaced by `ID`.
     pub(super) fn kind(&self) -> String {
         let parts: Vec<&str> = self.path.split('/').map(|part| if part.len() == 64 { "ID" } else { part }).collect();
         format!("{} /{}", self.method, parts.join("/"))
@@ -53,7 +54,7 @@ impl Call {
         self.query.get(name).map_or("", String::as_str)
     }
 
-    /// Whether an object with these labels passes the filters. No object has a volume.
+    /// Whether an object with these labels matches the filters. No object has a volume.
     fn selects(&self, labels: &Value) -> bool {
         let filters: BTreeMap<String, Vec<String>> =
             serde_json::from_str(self.parameter("filters")).unwrap_or_default();
@@ -65,20 +66,20 @@ impl Call {
     }
 }
 
-/// The answer to a call.
+/// A Docker API response.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Answer {
-    /// A document.
+    /// A JSON body.
     Found(Value),
-    /// A success without a document.
+    /// A success without a body.
     Done,
-    /// An error of the engine.
+    /// A Docker error.
     Refused { status: u16, message: String },
-    /// All events so far, and then each new one.
+    /// All past events, followed by each new one.
     Events,
-    /// These bytes. If `followed` has the id of a container, the answer ends when that container has ended.
+    /// A stream of these bytes. If `followed` is a container ID, the response ends when that container stops.
     Stream { bytes: Vec<u8>, followed: Option<String> },
-    /// The stand-in does not know the call.
+    /// The fake does not support the request.
     Unknown,
 }
 
@@ -90,42 +91,42 @@ fn taken(name: &str) -> Answer {
     Answer::Refused { status: 409, message: format!("the name {name} is already in use") }
 }
 
-/// The state of one host's stand-in.
+/// The state of one host's fake Docker daemon.
 #[derive(Debug, Default)]
 pub(super) struct Engine {
-    /// The host's number, which makes ids unique in the cluster.
+    /// The host number, which makes IDs unique in the cluster.
     host: usize,
-    /// The number of ids so far.
+    /// The number of IDs generated so far.
     ids: usize,
     containers: Vec<Container>,
-    /// The requests that have made them, each with its `Id`.
+    /// The request that created each network, with its `Id` added.
     networks: Vec<Value>,
-    /// Lines of JSON.
+    /// The events, as JSON lines.
     events: Vec<String>,
 }
 
 impl Engine {
-    /// The empty engine of the host with this number.
+    /// Creates an empty engine for the host with this number.
     pub(super) fn new(host: usize) -> Engine {
         Engine { host, ..Engine::default() }
     }
 
-    /// The number of containers that run.
+    /// Returns the number of running containers.
     pub(super) fn running(&self) -> usize {
         self.containers.iter().filter(|container| container.is_running()).count()
     }
 
-    /// Whether the container with this id runs.
+    /// Whether the container with this ID is running.
     pub(super) fn runs(&self, id: &str) -> bool {
         self.containers.iter().any(|container| container.id == id && container.is_running())
     }
 
-    /// All events so far, as lines of JSON.
+    /// Returns all past events as JSON lines.
     pub(super) fn events(&self) -> &[String] {
         &self.events
     }
 
-    /// Carries out a call.
+    /// Handles a request.
     pub(super) fn answer(&mut self, call: &Call, now: SystemTime) -> Answer {
         let parts: Vec<&str> = call.path.split('/').collect();
         match (call.method.as_str(), parts.as_slice()) {
@@ -134,7 +135,7 @@ impl Engine {
             ("GET", ["info"]) => Answer::Found(json!({ "DockerRootDir": "/var/lib/docker" })),
             ("GET", ["volumes"]) => Answer::Found(json!({ "Volumes": [] })),
             ("GET", ["images", .., "json"]) => Answer::Found(json!({ "Id": image_id(), "Config": {} })),
-            // The daemon asks the past only for signals, and the stand-in sends none.
+            // The daemon queries past events only for signals, and the fake sends none.
             ("GET", ["events"]) if call.query.contains_key("until") => {
                 Answer::Stream { bytes: Vec::new(), followed: None }
             }
@@ -198,7 +199,7 @@ impl Engine {
         self.networks.iter().position(|found| found["Id"] == name || found["Name"] == name)
     }
 
-    /// The first twelve digits, which commands show, are unique as well.
+    /// Generates an ID. Its first twelve digits, which commands display, are also unique.
     fn new_id(&mut self) -> String {
         self.ids += 1;
         format!("{:04x}{:08x}{}", self.host, self.ids, "e".repeat(52))

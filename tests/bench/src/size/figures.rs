@@ -1,20 +1,20 @@
-//! Collects the values of each size, and compares the larger sizes with the smallest. Pure.
+//! Collects the values for each cluster size, and compares the larger sizes with the smallest. Does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::report::{Bar, Measure, Row};
 
-const SHARED: &str = "real daemons with stand-ins for their engines, all on the processors and the disk of one \
-                      machine, so a time includes the work of all nodes; 20 replicas for each node, in services of 5 \
+const SHARED: &str = "real daemons with a fake Docker API, all sharing the CPUs and the disk of one \
+                      machine, so a time includes the work of all nodes; 20 replicas per node, in services of 5 \
                       with a route and a health check; commands go to a follower; node_down_after is 2 minutes";
-const IDLE: &str = "with the replicas; the mean of windows of 10 s, as some work is done only every 30 s; a follower \
-                    is the median of all; the leader has replicas of its own, like every node";
-const CHANGE: &str = "one replica on a follower is replaced start-first, by a container that is healthy at once; \
-                      from the apply until half a second after its end, less the idle leader's mean for that time";
+const IDLE: &str = "with replicas; the mean of 10 s windows, because some work runs only every 30 s; a follower \
+                    is the median of all; the leader also runs replicas, like every node";
+const CHANGE: &str = "one replica on a follower is replaced start-first, by a container that is healthy immediately; \
+                      from the apply until half a second after it exits, minus the idle leader's mean for that time";
 const MEMORY: &str = "anonymous memory, the same time after the joins and after the starts; it includes the cost of \
-                      the leader's own containers, which counts for more in a small cluster";
+                      the leader's own containers, which weighs more in a small cluster";
 
-/// What is measured, in the order of the table.
+/// The measured quantities, in table order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Quantity {
     Forming,
@@ -34,18 +34,18 @@ pub(super) enum Quantity {
     Client,
 }
 
-/// How much a quantity may grow with the cluster.
+/// How much a quantity may grow with the cluster size.
 #[derive(Debug, Clone, Copy)]
 enum Growth {
-    /// It has no bar.
+    /// There is no threshold.
     Any,
-    /// It is divided by the size already.
+    /// Not at all, because the quantity is already divided by the size.
     Flat,
-    /// By the same factor as the nodes.
+    /// By the same factor as the node count.
     Linear,
 }
 
-/// How a quantity stands in the table.
+/// How a quantity is shown in the table.
 struct Heading {
     name: &'static str,
     unit: &'static str,
@@ -54,7 +54,8 @@ struct Heading {
 }
 
 impl Quantity {
-    /// The median of these would leave out the work that falls into only one window of three.
+    /// Whether the quantity is sampled in idle windows. Their median would omit work that occurs in only one of three
+    /// windows.
     fn is_of_idle_windows(self) -> bool {
         [Quantity::IdleLeader, Quantity::IdleLeaderPerNode, Quantity::IdleFollower, Quantity::IdleDaemons]
             .contains(&self)
@@ -66,24 +67,24 @@ impl Quantity {
         match self {
             Quantity::Forming => of("from `cluster init` until all are ready", "s", Growth::Any, SHARED),
             Quantity::Starting => of("from the first apply until all replicas run", "s", Growth::Any, SHARED),
-            Quantity::IdleLeader => of("processor of the idle leader", CORE, Growth::Any, IDLE),
-            Quantity::IdleLeaderPerNode => of("processor of the idle leader for each node", CORE, Growth::Flat, IDLE),
-            Quantity::IdleFollower => of("processor of an idle follower", CORE, Growth::Any, IDLE),
-            Quantity::IdleDaemons => of("processor of all idle daemons", CORE, Growth::Any, IDLE),
-            Quantity::LeaderPerChange => of("processor of the leader for each change", "ms", Growth::Linear, CHANGE),
+            Quantity::IdleLeader => of("CPU of the idle leader", CORE, Growth::Any, IDLE),
+            Quantity::IdleLeaderPerNode => of("CPU of the idle leader, per node", CORE, Growth::Flat, IDLE),
+            Quantity::IdleFollower => of("CPU of an idle follower", CORE, Growth::Any, IDLE),
+            Quantity::IdleDaemons => of("CPU of all idle daemons", CORE, Growth::Any, IDLE),
+            Quantity::LeaderPerChange => of("CPU of the leader, per change", "ms", Growth::Linear, CHANGE),
             Quantity::MemoryBefore => of("memory of the leader without replicas", "MiB", Growth::Any, MEMORY),
             Quantity::MemoryAfter => of("memory of the leader with replicas", "MiB", Growth::Any, MEMORY),
-            Quantity::MemoryPerReplica => of("memory of the leader for each replica", "KiB", Growth::Flat, MEMORY),
+            Quantity::MemoryPerReplica => of("memory of the leader, per replica", "KiB", Growth::Flat, MEMORY),
             Quantity::MemoryOfDaemons => of("memory of all daemons with replicas", "MiB", Growth::Any, MEMORY),
             Quantity::Apply => of("`apply --wait` that changes one replica", "ms", Growth::Linear, SHARED),
             Quantity::StatusOfAll => of("`status` of everything", "ms", Growth::Linear, SHARED),
-            Quantity::StatusOfSmall => of("`status` of a deployment of one replica", "ms", Growth::Any, SHARED),
-            Quantity::Client => of("`jaco --version`, the floor of a command", "ms", Growth::Any, SHARED),
+            Quantity::StatusOfSmall => of("`status` of a one-replica deployment", "ms", Growth::Any, SHARED),
+            Quantity::Client => of("`jaco --version`, the CLI baseline", "ms", Growth::Any, SHARED),
         }
     }
 }
 
-/// The values of one size. After a failure it has those that were measured before.
+/// The values for one cluster size. After a failure, it holds those measured up to that point.
 #[derive(Debug)]
 pub(super) struct Measured {
     pub(super) nodes: usize,
@@ -100,7 +101,7 @@ impl Measured {
         self.values.entry(quantity).or_default().push(value);
     }
 
-    /// `None` without a value.
+    /// Returns the mean, or `None` if there are no values.
     pub(super) fn mean(&self, quantity: Quantity) -> Option<f64> {
         self.values.get(&quantity).map(|values| values.iter().sum::<f64>() / values.len() as f64)
     }
@@ -114,7 +115,8 @@ impl Measured {
     }
 }
 
-/// The figures of these sizes, of which the first is the smallest. That has rows of its own only where no larger size has a value.
+/// Returns the rows for these sizes, of which the first is the smallest. The smallest size gets its own row only where
+/// no larger size has a value.
 pub(super) fn rows(sizes: &[Measured]) -> Vec<Row> {
     let Some((small, larger)) = sizes.split_first() else { return Vec::new() };
     let quantities: BTreeSet<Quantity> = sizes.iter().flat_map(|size| size.values.keys().copied()).collect();
@@ -144,7 +146,7 @@ fn compare(quantity: Quantity, large: &Measured, small: &Measured) -> Option<Row
         Growth::Linear => Some((large.nodes as f64 / small.nodes as f64 * 100.0).round() / 100.0),
     };
     let mut row = row.beside(&format!("{} nodes", small.nodes), other).bar(most.map(Bar::RatioAtMost));
-    // The sizes run one after the other, so their rounds are no pairs.
+    // The sizes run sequentially, so their rounds are not paired.
     row.figure.ratio = ratio;
     Some(row)
 }

@@ -1,6 +1,7 @@
-//! Forms a cluster of real daemons with stand-ins for their engines, waits for its states, and explains its failures.
+//! Forms a cluster of real daemons with fake Docker daemons, waits for its states, and prints diagnostics on failure.
 //!
-//! The hosts of its lab have no engine. A stand-in has the default socket in the host's own `/run`, so a daemon can reach no other.
+//! The lab hosts do not run Docker. Each fake listens on the default socket in the host's own `/run`, so a daemon
+//! cannot reach any other Docker daemon.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -15,49 +16,49 @@ use crate::clock::{LONG, LOOK, until};
 use crate::replicas::{RUNNING, leader};
 use crate::{engine_api, say};
 
-/// Daemons that start or join at a time.
+/// Number of daemons that start or join concurrently.
 const AT_ONCE: usize = 4;
-/// How long a command is repeated while it fails. The cluster may be electing a leader.
+/// How long a failing command is retried. The cluster may be electing a leader.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Time between two commands that wait for a state. Each takes processor time from the daemons.
+/// Interval between status commands. Each one takes CPU time from the daemons.
 const PAUSE: Duration = Duration::from_millis(250);
-/// Deadline of a command that explains a failure.
+/// Timeout for a diagnostic command.
 const EXPLAINING: Duration = Duration::from_secs(20);
-/// Most replicas and hosts that the explanation of a failure shows.
+/// Maximum number of replicas and hosts shown in the diagnostics.
 const SHOWN: usize = 3;
 
-/// The hosts of one size, with their stand-ins. Everything ends when this value is dropped.
+/// The hosts of one cluster size, with their fake Docker daemons. Dropping this value stops everything.
 pub(super) struct Site {
     lab: Lab,
     stand_ins: StandIns,
 }
 
 impl Site {
-    /// Boots the hosts, and serves their stand-ins.
+    /// Boots the hosts, and starts their fake Docker daemons.
     pub(super) fn boot(nodes: usize) -> anyhow::Result<Site> {
         let lab = Lab::start(LabOptions { hosts: nodes, docker: false, ..LabOptions::default() })?;
         let sockets = lab.hosts().iter().map(engine_api::socket).collect::<anyhow::Result<Vec<_>>>()?;
         Ok(Site { stand_ins: StandIns::start(&sockets)?, lab })
     }
 
-    /// All hosts.
+    /// Returns all hosts.
     pub(super) fn hosts(&self) -> &[Host] {
         self.lab.hosts()
     }
 
-    /// Starts the daemons, and makes the namespaces of the containers. Only the network helper enters those.
+    /// Starts the daemons, and creates the containers' network namespaces. Only the network helper enters them.
     pub(super) fn start_daemons(&self) -> anyhow::Result<()> {
-        // A daemon that waits for a shared processor must not lose its replicas.
+        // A daemon that is waiting for a shared CPU must not lose its replicas.
         let options = JacodOptions::default().set("node_down_after", "2m");
         let script = format!("seq -f 'netns add %g' 0 {} | ip -batch -", NAMESPACES - 1);
         in_turns(self.hosts(), |host| {
             host.start_jacod(&options)?;
-            host.run(&["sh", "-ec", &script])?.ok().context("the namespaces of its containers")?;
+            host.run(&["sh", "-ec", &script])?.ok().context("creating container namespaces")?;
             Ok(())
         })
     }
 
-    /// Makes a cluster of all hosts. Returns the seconds until all were ready, and the voters were chosen.
+    /// Forms a cluster from all hosts. Returns the seconds until all nodes were ready and the voters were chosen.
     pub(super) fn form(&self) -> anyhow::Result<f64> {
         let (first, others) = self.hosts().split_first().context("no host")?;
         let begun = Instant::now();
@@ -75,20 +76,20 @@ impl Site {
         Ok(begun.elapsed().as_secs_f64())
     }
 
-    /// The host of the leader.
+    /// Returns the leader's host.
     pub(super) fn leader(&self) -> anyhow::Result<&Host> {
         until("the cluster has a leader", PATIENCE, PAUSE, || leader(&self.lab))
     }
 
-    /// The last host that does not lead.
+    /// Returns the last host that is not the leader.
     pub(super) fn follower(&self) -> anyhow::Result<&Host> {
         let leader = self.leader()?.number();
         self.hosts().iter().rfind(|host| host.number() != leader).context("no follower")
     }
 
-    /// Waits until `observer` reports this many replicas as running. Spares do not count.
+    /// Waits until `observer` reports this many running replicas, not counting standby replicas.
     pub(super) fn wait_for_replicas(&self, observer: &Host, wanted: usize) -> anyhow::Result<()> {
-        // The stand-ins are asked first, which costs the daemons nothing.
+        // Poll the fake Docker daemons first, which puts no load on `jacod`.
         until(&format!("{wanted} containers run"), LONG, LOOK, || {
             let running = self.stand_ins.running();
             ensure!(running.iter().sum::<usize>() >= wanted, "the hosts run {running:?}");
@@ -107,7 +108,7 @@ impl Site {
         Ok(())
     }
 
-    /// Prints the nodes, the replicas that do not run, and the logs of the leader and of the hosts that have a fault.
+    /// Prints the nodes, the replicas that are not running, and the logs of the leader and of faulty hosts.
     pub(super) fn explain(&self) {
         let first = self.lab.host(1);
         let ask = |command: &[&str]| -> Value {
@@ -134,13 +135,13 @@ impl Site {
         say_problems(&status);
         suspects.truncate(SHOWN);
         suspects.push(cluster["leader"].as_str().unwrap_or(first.name()));
-        // The small deployment runs on the last host, unless that leads.
+        // The small deployment runs on the last host, unless that host is the leader.
         suspects.extend(self.hosts().last().map(Host::name));
         self.hosts().iter().filter(|host| suspects.contains(&host.name())).for_each(|host| say(&logs(host)));
     }
 }
 
-/// Runs `jaco` until it succeeds, and prints each failure.
+/// Retries a `jaco` command until it succeeds, and prints each failure.
 pub(super) fn insist(host: &Host, arguments: &[&str]) -> anyhow::Result<Value> {
     until("a command succeeds", PATIENCE, PAUSE * 4, || {
         host.jaco_json(arguments).inspect_err(|error| say(&format!("  failed: {error:#}")))
@@ -155,13 +156,13 @@ fn join(first: &Host, host: &Host) -> anyhow::Result<()> {
         let joined = host.jaco_json(&["node", "join", "--no-systemd-enable", "--peer", &peer, "--token", token]);
         let Err(error) = joined else { return Ok(()) };
         say(&format!("  failed: {error:#}"));
-        // The command may have given up on a join that has taken effect.
+        // The command may have timed out on a join that succeeded.
         let is_node = host.jaco_json(&["cluster", "status"])?["initialized"] == true;
         if is_node { Ok(()) } else { Err(error) }
     })
 }
 
-/// Does `work` for each host, for [`AT_ONCE`] at a time. After a failure no further host gets its turn.
+/// Runs `work` for each host, [`AT_ONCE`] at a time. After a failure, no further host is started.
 fn in_turns(hosts: &[Host], work: impl Fn(&Host) -> anyhow::Result<()> + Sync) -> anyhow::Result<()> {
     let next = AtomicUsize::new(0);
     let take_turns = || -> anyhow::Result<()> {

@@ -1,6 +1,6 @@
-//! Serves the stand-ins for the engines over HTTP, each on a unix socket, from threads of this process.
+//! Serves the fake Docker daemons over HTTP, each on a Unix socket, from threads of this process.
 //!
-//! The daemon opens a connection for each call. So every answer closes its connection, which also ends a stream.
+//! `jacod` opens a connection for each request, so every response closes its connection. That also ends a stream.
 
 use std::collections::BTreeSet;
 use std::fs::Permissions;
@@ -24,24 +24,24 @@ use crate::say;
 const STREAM: &[u8] = b"HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n";
 const DONE: &[u8] = b"HTTP/1.1 204 No Content\r\nConnection: close\r\n\r\n";
 
-/// The stand-ins of all hosts. They end when this value is dropped.
+/// The fake Docker daemons of all hosts. Dropping this value stops them.
 pub(super) struct StandIns {
     /// Owns all their tasks.
     _runtime: Runtime,
     engines: Vec<watch::Sender<Engine>>,
 }
 
-/// One stand-in.
+/// One fake Docker daemon.
 #[derive(Clone)]
 struct Server {
-    /// Its receivers are woken by each event.
+    /// Each event wakes this channel's receivers.
     engine: watch::Sender<Engine>,
-    /// The kinds of unknown calls that any stand-in has printed.
+    /// The kinds of unsupported requests that any fake has already logged.
     unknown: Arc<Mutex<BTreeSet<String>>>,
 }
 
 impl StandIns {
-    /// Serves an empty engine on each of these sockets, none of which may exist.
+    /// Serves an empty fake on each of these sockets, which must not exist yet.
     pub(super) fn start(sockets: &[PathBuf]) -> anyhow::Result<StandIns> {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
         let unknown: Arc<Mutex<BTreeSet<String>>> = Arc::default();
@@ -58,7 +58,7 @@ impl StandIns {
         Ok(StandIns { _runtime: runtime, engines })
     }
 
-    /// The number of running containers of each.
+    /// Returns the number of running containers on each fake.
     pub(super) fn running(&self) -> Vec<usize> {
         self.engines.iter().map(|engine| engine.borrow().running()).collect()
     }
@@ -74,10 +74,10 @@ impl Server {
                 }
                 Err(error) => break error,
             }
-            // An exchange fails only when the daemon has abandoned its call.
+            // An exchange fails only if the daemon canceled its request.
             while connections.try_join_next().is_some() {}
         };
-        say(&format!("  a stand-in has ended: {error}; `ulimit -n` must allow about 50 files for each node"));
+        say(&format!("  a fake Docker daemon stopped: {error}; `ulimit -n` must allow about 50 files per node"));
     }
 
     async fn exchange(self, mut stream: UnixStream) -> io::Result<()> {
@@ -114,16 +114,17 @@ impl Server {
         answer
     }
 
-    /// Prints the first call of a kind, and returns the message for the daemon.
+    /// Logs the first unsupported request of each kind, and returns the error message for the daemon.
     fn note_unknown(&self, call: &Call) -> String {
-        let message = format!("the stand-in does not know {}", call.kind());
+        let message = format!("the fake Docker daemon does not support {}", call.kind());
         if self.unknown.lock().unwrap_or_else(PoisonError::into_inner).insert(call.kind()) {
             say(&format!("  UNKNOWN CALL: {message}"));
         }
         message
     }
 
-    /// Begins with the first event, whatever time the daemon has asked for. An old event only makes it inspect a container again.
+    /// Streams all events from the first one, regardless of the requested start time. An old event only makes the
+    /// daemon inspect a container again.
     async fn send_events(&self, stream: &mut UnixStream) -> io::Result<()> {
         stream.write_all(STREAM).await?;
         let mut changes = self.engine.subscribe();

@@ -1,29 +1,30 @@
-//! Writes the projects that a cluster of any size runs.
+//! Writes the projects that run on a cluster of a given size.
 //!
-//! Services, routes and replicas grow with the nodes. The number of deployments does not, so a node has the same number of networks and
-//! replicas at every size.
+//! Services, routes and replicas scale with the node count. The number of deployments is fixed, so a node has the same
+//! number of networks and replicas at every size.
 
 use jaco_lab::Project;
 
 /// The name of the deployment that is changed.
 pub(super) const SMALL: &str = "small";
-/// Replicas of the large deployments for each node.
+/// Replicas of the large deployments per node.
 pub(super) const REPLICAS_PER_NODE: usize = DEPLOYMENTS * REPLICAS_PER_SERVICE;
 const DEPLOYMENTS: usize = 4;
 const REPLICAS_PER_SERVICE: usize = 5;
 
-/// The large deployments. Each has as many services as the cluster has nodes.
+/// Returns the large deployments. Each has as many services as the cluster has nodes.
 pub(super) fn large(nodes: usize) -> anyhow::Result<Vec<Project>> {
     let settings = format!("replicas: {REPLICAS_PER_SERVICE}");
     (1..=DEPLOYMENTS).map(|number| project(&format!("large{number}"), nodes, &settings, 0)).collect()
 }
 
-/// The small deployment, with one replica on this host. Another `value` replaces its container.
+/// Returns the small deployment, with one replica on this host. A different `value` replaces its container.
 pub(super) fn small(host: &str, value: usize) -> anyhow::Result<Project> {
     project(SMALL, 1, &format!("replicas: 1, placement: hosts, hosts: [{host}]"), value)
 }
 
-/// With a health check the daemon takes the engine's word that a container serves, and neither waits nor connects to it.
+/// With a health check, the daemon trusts Docker's health status, and neither waits for the container nor connects to
+/// it.
 fn project(deployment: &str, services: usize, settings: &str, value: usize) -> anyhow::Result<Project> {
     let (mut entries, mut routes, mut compose) = (String::new(), String::new(), "services:\n".to_owned());
     for number in 1..=services {

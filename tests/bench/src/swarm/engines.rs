@@ -1,6 +1,7 @@
-//! Measures the floors of part p: the work that the three engines must do in any case, through their API.
+//! Measures the baselines of part (p): the minimum work that the three Docker daemons must do, requested through their
+//! API.
 //!
-//! Times are in seconds. A measurement leaves nothing behind unless it fails.
+//! Times are in seconds. A measurement cleans up after itself unless it fails.
 
 use futures_util::future::try_join_all;
 use jaco_lab::Lab;
@@ -15,24 +16,24 @@ use crate::idle::wait;
 
 const HOSTS: u32 = 3;
 
-/// The engines of all hosts.
+/// The Docker daemons of all hosts.
 struct Engines {
     floors: Vec<Floor>,
     runtime: Runtime,
 }
 
-/// A container, with its engine.
+/// A container, with its Docker daemon.
 struct Container<'a> {
     floor: &'a Floor,
     id: String,
 }
 
-/// Seconds from the beginning of a change of one replica.
+/// Seconds since the start of a single-replica update.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Change {
-    /// Until the new container has answered a request; for the floor, until it may get one.
+    /// Until the new container responded to a request; for the baseline, until it could receive one.
     pub(super) until_request: f64,
-    /// Until the old container is gone, and the command has ended.
+    /// Until the old container is removed and the command has exited.
     pub(super) until_the_end: f64,
 }
 
@@ -51,7 +52,7 @@ impl Engines {
         self.runtime.block_on(try_join_all(self.floors.iter().map(Floor::create_network))).map(drop)
     }
 
-    /// Starts the same share of these containers on each host, on all hosts at once.
+    /// Starts the containers on all hosts concurrently, divided evenly among the hosts.
     fn start(&self, count: u32) -> anyhow::Result<Vec<Container<'_>>> {
         let ids = self.runtime.block_on(try_join_all(self.floors.iter().map(|floor| floor.start(count / HOSTS))))?;
         let by_floor = self.floors.iter().zip(ids);
@@ -63,7 +64,7 @@ impl Engines {
     }
 }
 
-/// A network and ten containers on each host.
+/// Times the creation of a network and ten containers on each host.
 pub(super) fn start(lab: &Lab) -> anyhow::Result<f64> {
     let engines = Engines::connect(lab)?;
     let begun = now();
@@ -73,7 +74,8 @@ pub(super) fn start(lab: &Lab) -> anyhow::Result<f64> {
     engines.clear().map(|()| took)
 }
 
-/// 27 more containers, and then their stop and removal. The daemon also stops all of them at once.
+/// Times starting 27 more containers, and then stopping and removing them. The daemon also stops all of them
+/// concurrently.
 pub(super) fn scale(lab: &Lab) -> anyhow::Result<f64> {
     let engines = Engines::connect(lab)?;
     engines.create_networks()?;
@@ -88,7 +90,8 @@ pub(super) fn scale(lab: &Lab) -> anyhow::Result<f64> {
     engines.clear().map(|()| up + down)
 }
 
-/// Six times in a row a new container and its monitor time. Start-first, the stop of the old one need delay nothing, so it is left out.
+/// Times six consecutive container starts, each followed by the monitor period. With start-first, stopping the old
+/// container need not delay anything, so it is omitted.
 pub(super) fn rollout(lab: &Lab, order: Order) -> anyhow::Result<f64> {
     let engines = Engines::connect(lab)?;
     engines.create_networks()?;
@@ -106,7 +109,8 @@ pub(super) fn rollout(lab: &Lab, order: Order) -> anyhow::Result<f64> {
     engines.clear().map(|()| took)
 }
 
-/// A new container beside an old one on the first host, its monitor time, and the stop and removal of the old one.
+/// Times starting a new container alongside an old one on the first host, the monitor period, and the stop and removal
+/// of the old container.
 pub(super) fn change(lab: &Lab) -> anyhow::Result<Change> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let compose = Service::first(1, Order::StartFirst).compose();

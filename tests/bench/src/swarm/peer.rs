@@ -1,6 +1,6 @@
-//! Drives Docker Swarm: commands go through its command line, and its state is read from the engine's API.
+//! Drives Docker Swarm: runs commands through the CLI, and reads the state from the Docker API.
 //!
-//! An operation ends at the time that Swarm itself has noted. So the looks add nothing to a figure, and can be rare.
+//! An operation ends at the timestamp that Swarm recorded, so polling adds nothing to a result and can be infrequent.
 
 use std::sync::mpsc;
 use std::time::Duration;
@@ -13,12 +13,12 @@ use super::service::{Running, Service};
 use crate::clock::{LONG, LOOK, Span, now, time_of, timed, until};
 use crate::engine_api::{get, list, post};
 
-/// Time between two looks while Swarm is measured.
+/// Polling interval while Swarm is being measured.
 const RARELY: Duration = Duration::from_millis(250);
-/// Time between two writes while Swarm has no leader.
+/// Interval between writes while Swarm has no leader.
 const WRITE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Makes three managers of the hosts.
+/// Forms a swarm in which all three hosts are managers.
 pub(super) fn form(lab: &Lab) -> anyhow::Result<()> {
     let first = lab.host(1);
     let address = first.address().to_string();
@@ -36,14 +36,14 @@ pub(super) fn form(lab: &Lab) -> anyhow::Result<()> {
     })
 }
 
-/// The host of the leader.
+/// Returns the leader's host.
 pub(super) fn leader(lab: &Lab) -> anyhow::Result<&Host> {
     let nodes = list(lab.host(1), "/nodes")?;
     let leader = nodes.iter().find(|node| node["ManagerStatus"]["Leader"] == true).context("no leader")?;
     lab.host_named(leader["Description"]["Hostname"].as_str().unwrap_or_default())
 }
 
-/// Deploys the service. The span ends with the completion of a rollout, or else when all its tasks run.
+/// Deploys the service. The span ends when a rollout completes, or otherwise when all tasks are running.
 pub(super) fn deploy(host: &Host, service: Service, is_rollout: bool) -> anyhow::Result<Span> {
     let project = Project::new("", &service.stack())?;
     let file = project.path("compose.yml");
@@ -68,7 +68,8 @@ fn completed(host: &Host, begun: f64) -> anyhow::Result<f64> {
     })?
 }
 
-/// When an update that has begun after this time has completed, or why it never will. `None` until then.
+/// Returns the completion time of an update that started after `begun`, or the reason why it will never complete.
+/// Returns `None` until either is known.
 fn end_of_update(update: &Value, begun: f64) -> Option<anyhow::Result<f64>> {
     if time_of(&update["StartedAt"])? < begun {
         return None;
@@ -80,7 +81,7 @@ fn end_of_update(update: &Value, begun: f64) -> Option<anyhow::Result<f64>> {
     }
 }
 
-/// The tasks that run, and are meant to.
+/// Returns the tasks whose current and desired states are both running.
 pub(super) fn running(observer: &Host) -> anyhow::Result<Vec<Running>> {
     Ok(running_of(&list(observer, "/tasks")?, &list(observer, "/nodes")?))
 }
@@ -95,7 +96,8 @@ fn running_of(tasks: &[Value], nodes: &[Value]) -> Vec<Running> {
     running.filter_map(located).collect()
 }
 
-/// When a write was first accepted, from now on. No write waits for an earlier one, which may hang on its way to the dead leader.
+/// Keeps sending writes, and returns when the first one was accepted. No write waits for an earlier one, which may hang
+/// while it is forwarded to the dead leader.
 pub(super) fn first_write(witness: &Host) -> anyhow::Result<f64> {
     let (sender, accepted) = mpsc::channel();
     std::thread::scope(|scope| {

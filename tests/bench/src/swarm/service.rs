@@ -1,4 +1,4 @@
-//! Describes the one service that JACO, Swarm and the floor run.
+//! Describes the service that JACO, Swarm and the baseline run.
 
 use std::time::Duration;
 
@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 
 use crate::idle::wait;
 
-/// The `monitor` of its rollouts. A replica without a health check also counts as running only after this time.
+/// The `monitor` period of the service's rollouts. A replica without a health check also counts as running only after
+/// this time.
 pub(super) const MONITOR: Duration = Duration::from_secs(1);
 
 /// Whether a new container starts before the old one stops.
@@ -18,7 +19,7 @@ pub(crate) enum Order {
 }
 
 impl Order {
-    /// Its word in a compose file.
+    /// Returns the value used in a compose file.
     pub(super) fn word(self) -> &'static str {
         match self {
             Order::StartFirst => "start-first",
@@ -32,30 +33,30 @@ impl Order {
 pub(crate) struct Service {
     pub(crate) replicas: u32,
     pub(crate) order: Order,
-    /// The text of its page. Another one needs other containers.
+    /// The content of the service's web page. Changing it requires new containers.
     pub(crate) version: u32,
 }
 
-/// A replica or a task that runs.
+/// A running replica or Swarm task.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Running {
     pub(super) host: String,
-    /// The time that its node has noted.
+    /// The start time that its node recorded.
     pub(super) since: f64,
 }
 
 impl Service {
-    /// Its first version.
+    /// Returns the first version of the service.
     pub(crate) fn first(replicas: u32, order: Order) -> Service {
         Service { replicas, order, version: 1 }
     }
 
-    /// Its next version.
+    /// Returns the next version of the service.
     pub(super) fn changed(self) -> Service {
         Service { version: self.version + 1, ..self }
     }
 
-    /// The page is a plain file, so that a client can ask for it often at little cost.
+    /// The page is a static file, so that a client can poll it cheaply.
     fn common(self) -> Value {
         let command = format!("echo {} >/www/index.html; exec /bin/start", self.version);
         let update = json!({ "monitor": format!("{}s", MONITOR.as_secs()), "order": self.order.word() });
@@ -63,14 +64,15 @@ impl Service {
         json!({ "image": WEB_IMAGE, "command": ["sh", "-c", command], "deploy": deploy })
     }
 
-    /// The compose file for JACO and the floor.
+    /// Returns the compose file for JACO and the baseline.
     pub(super) fn compose(self) -> String {
         let mut web = self.common();
         web["pull_policy"] = "never".into();
         format!("{:#}\n", json!({ "services": { "web": web } }))
     }
 
-    /// The compose file for Swarm. Its virtual addresses would need IPVS, which not every kernel has.
+    /// Returns the compose file for Swarm. It avoids virtual IPs, which require IPVS, because not every kernel has
+    /// that.
     pub(super) fn stack(self) -> String {
         let mut web = self.common();
         web["deploy"]["endpoint_mode"] = "dnsrr".into();
@@ -78,8 +80,8 @@ impl Service {
     }
 }
 
-/// Waits between a start and a stop, outside of the measured time. Process 1 ignores a stop signal that comes before it has set its
-/// handler, and the stop then takes the whole grace period.
+/// Waits between a start and a stop, outside the measured time. PID 1 ignores a stop signal that arrives before it has
+/// installed its handler, and the stop then takes the whole grace period.
 pub(super) fn let_handlers_be_set() {
     wait(Duration::from_millis(300));
 }

@@ -1,4 +1,5 @@
-//! Measures what JACO adds to the start-first change of one replica, and where the time of that change and of a first start goes.
+//! Measures JACO's overhead on a start-first update of one replica, and breaks down that update and a first start by
+//! stage.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -17,18 +18,18 @@ use crate::rounds::{Candidate, MANY, Series, alternate};
 use crate::{Settings, say};
 
 const BAR: Bar = Bar::AtMost(150.0);
-/// Time between two requests.
+/// Interval between requests.
 const PAUSE: Duration = Duration::from_millis(5);
-/// How long a new container may take to answer.
+/// Timeout for a new container to respond.
 const DEADLINE: Duration = Duration::from_secs(30);
 const NOTE: &str = "start-first, with a route and `monitor: 1s`; a request every 5 ms, of which the old container gets \
-                    about half while both serve; floor: create, start and 1 s, and for the end also the stop and \
-                    removal of the old container; what is beyond the floor is the difference within each round";
+                    about half while both serve; baseline: create, start, wait 1 s, and until exit also the stop and \
+                    removal of the old container; the overhead is the difference within each round";
 
 pub(super) fn measure(settings: &Settings, report: &mut Report, jaco: &mut Contender) {
-    let ways = [Candidate::ours("jaco", Way::Cluster(Side::Jaco)), Candidate::other("the engine", Way::Engines)];
+    let ways = [Candidate::ours("jaco", Way::Cluster(Side::Jaco)), Candidate::other("Docker API", Way::Engines)];
     let (mut starts, mut changes) = (Vec::new(), Vec::new());
-    // The engine's own time varies by a good part of the bar, so this takes as many rounds as a close bar does.
+    // Docker's own time varies by a large part of the threshold, so this uses as many rounds as a tight threshold does.
     let [ours, floor] = alternate(report, "(p) one replica", settings.pairs(MANY, 2), &ways, |way| {
         let took = jaco.turn(|site| match way {
             Way::Cluster(_) => start_and_change(site, &mut starts, &mut changes),
@@ -41,17 +42,17 @@ pub(super) fn measure(settings: &Settings, report: &mut Report, jaco: &mut Conte
         let millis = |series: &Series<Change>| series.measure(|change| seconds(change) * 1e3);
         report.add(Row::new('p', name, "ms", millis(&ours)).beside(floor.name, millis(&floor)).note(NOTE));
         let beyond = ours.paired(&floor, |own, bare| (seconds(own) - seconds(bare)) * 1e3);
-        report.add(Row::new('p', &format!("{name}, beyond the floor"), "ms", beyond.plain()).bar(BAR).note(NOTE));
+        report.add(Row::new('p', &format!("{name}, overhead"), "ms", beyond.plain()).bar(BAR).note(NOTE));
     };
-    add("change of one, first request", |change| change.until_request);
-    add("change of one, command's end", |change| change.until_the_end);
-    for (name, traces) in [("start of one replica of a new deployment", starts), ("change of one replica", changes)] {
+    add("single update, first response", |change| change.until_request);
+    add("single update, command exit", |change| change.until_the_end);
+    for (name, traces) in [("start of one replica of a new deployment", starts), ("update of one replica", changes)] {
         let marks = traces.iter().flat_map(Trace::since_command).collect();
         report.add_stages(Stages { title: format!("(p) {name}, from the start of the command"), marks });
     }
 }
 
-/// Starts a new deployment of one replica, and changes it. Adds the trace of each to its list.
+/// Starts a new single-replica deployment, and then updates it. Appends a trace of each operation to its list.
 fn start_and_change(site: &mut Site, starts: &mut Vec<Trace>, changes: &mut Vec<Trace>) -> anyhow::Result<Change> {
     site.clear()?;
     let first = Service::first(1, Order::StartFirst);
@@ -62,7 +63,8 @@ fn start_and_change(site: &mut Site, starts: &mut Vec<Trace>, changes: &mut Vec<
     Ok(Change { until_request: answered - command.begun, until_the_end: command.seconds() })
 }
 
-/// Applies the service while a client outside the cluster asks the ingress. Also returns when this version has first answered.
+/// Applies the service while a client outside the cluster polls the ingress. Also returns when this version first
+/// responded.
 fn apply_under_requests(site: &mut Site, service: Service) -> anyhow::Result<(Span, f64)> {
     site.note_deployed(service);
     let (network, host) = (site.lab().network(), site.lab().host(1));
@@ -70,14 +72,14 @@ fn apply_under_requests(site: &mut Site, service: Service) -> anyhow::Result<(Sp
     std::thread::scope(|scope| {
         let client = scope.spawn(|| network.inside(|| first_answer(ingress, service.version)));
         let command = apply_jaco(host, service);
-        let answered = client.join().map_err(|_| anyhow!("the client has panicked"))?;
+        let answered = client.join().map_err(|_| anyhow!("the client panicked"))?;
         Ok((command?, answered??))
     })
 }
 
 fn first_answer(ingress: SocketAddr, version: u32) -> anyhow::Result<f64> {
     let page = format!("{version}\n");
-    until("the new container answers", DEADLINE, PAUSE, || {
+    until("the new container responds", DEADLINE, PAUSE, || {
         let reply = get(ingress, "bench.test", "/")?;
         ensure!(reply.status == 200 && reply.body == page, "status {}: {}", reply.status, reply.body);
         Ok(now())

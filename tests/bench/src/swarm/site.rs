@@ -1,6 +1,7 @@
-//! Keeps a cluster of JACO or of Swarm on a lab of its own, and brings it to the state that a measurement needs.
+//! Runs a JACO or Swarm cluster in its own lab, and brings it into the state that a measurement requires.
 //!
-//! After a failure the state of a cluster is unknown. It is not repaired: its lab is removed, and the next turn starts a new one.
+//! After a failure, the state of a cluster is unknown. It is not repaired: its lab is removed, and the next sample
+//! starts a new one.
 
 use std::time::Duration;
 
@@ -12,9 +13,10 @@ use super::service::{Order, Running, Service, let_handlers_be_set};
 use crate::clock::{LONG, LOOK, Span, now, timed, until};
 use crate::{engine_api, hosts, replicas, say};
 
-/// A side whose cluster has not come up this many times in a row is given up, as each attempt can take minutes.
+/// An orchestrator is abandoned after its cluster fails to start this many times in a row, because each attempt can
+/// take minutes.
 const MOST_FAILED_STARTS: usize = 3;
-/// How long the removal of stopped containers and of networks is waited for.
+/// Timeout for the removal of stopped containers and networks.
 const TIDYING: Duration = Duration::from_secs(10);
 
 /// The orchestrator of a cluster.
@@ -25,7 +27,7 @@ pub(crate) enum Side {
 }
 
 impl Side {
-    /// The host of the leader.
+    /// Returns the leader's host.
     pub(crate) fn leader(self, lab: &Lab) -> anyhow::Result<&Host> {
         match self {
             Side::Jaco => replicas::leader(lab),
@@ -33,7 +35,7 @@ impl Side {
         }
     }
 
-    /// The replicas that a host reports as running.
+    /// Returns the replicas that a host reports as running.
     pub(super) fn running(self, observer: &Host) -> anyhow::Result<Vec<Running>> {
         if self == Side::Swarm {
             return peer::running(observer);
@@ -42,7 +44,7 @@ impl Side {
         Ok(all.filter_map(|replica| Some(Running { since: replica.running_since()?, host: replica.host })).collect())
     }
 
-    /// When a write at this host was first accepted, from now on.
+    /// Keeps sending writes to this host, and returns when the first one was accepted.
     pub(super) fn first_write(self, witness: &Host) -> anyhow::Result<f64> {
         if self == Side::Swarm {
             return peer::first_write(witness);
@@ -60,8 +62,8 @@ pub(crate) struct Site {
 }
 
 impl Site {
-    /// Starts a lab and forms the cluster. Labs of different names share no lock, no control group and no network namespace, so the
-    /// hosts of both sides can have the same addresses.
+    /// Starts a lab and forms the cluster. Labs with different names share no lock, cgroup or network namespace, so the
+    /// hosts of both orchestrators can have the same addresses.
     pub(crate) fn start(side: Side) -> anyhow::Result<Site> {
         let name = match side {
             Side::Jaco => lab_name(),
@@ -89,7 +91,8 @@ impl Site {
         &self.lab
     }
 
-    /// Deploys the service at the first host. The span ends when all replicas run as it says; the call, when the cluster is at rest.
+    /// Deploys the service through the first host. The span ends when all replicas run as specified; the call returns
+    /// once the cluster is idle.
     pub(super) fn apply(&mut self, service: Service) -> anyhow::Result<Span> {
         let before = self.deployed.replace(service);
         if self.side == Side::Jaco {
@@ -109,7 +112,7 @@ impl Site {
         self.deployed = Some(service);
     }
 
-    /// Makes the cluster run any version of a service with these settings, and returns that.
+    /// Ensures that the cluster runs some version of the service with these settings, and returns that version.
     pub(super) fn provide(&mut self, replicas: u32, order: Order) -> anyhow::Result<Service> {
         if let Some(deployed) = self.deployed.filter(|found| found.replicas == replicas && found.order == order) {
             return Ok(deployed);
@@ -121,7 +124,7 @@ impl Site {
         Ok(service)
     }
 
-    /// Removes the service, and returns when the engines are done with that.
+    /// Removes the service, and waits until Docker has finished removing it.
     pub(super) fn clear(&mut self) -> anyhow::Result<()> {
         if self.deployed.take().is_none() {
             return Ok(());
@@ -137,7 +140,7 @@ impl Site {
         Ok(())
     }
 
-    /// Waits until this many containers run on all hosts together.
+    /// Waits until this many containers are running across all hosts.
     fn wait_for_containers(&self, count: u32) -> anyhow::Result<()> {
         until(&format!("{count} containers run"), LONG, LOOK, || {
             let running = self.count("/containers/json", |_| true)?;
@@ -146,10 +149,10 @@ impl Site {
         })
     }
 
-    /// Waits until only this many containers exist, and without any also no bridge of JACO. Those removals would take from the next
-    /// candidate's turn. What an engine keeps for longer is at rest, and no failure.
+    /// Waits until only this many containers exist and, if `count` is 0, JACO's bridge is gone too. Pending removals
+    /// would slow down the next candidate's sample. Anything that Docker keeps for longer is idle, and is not an error.
     fn wait_for_removals(&self, count: u32) {
-        let tidy = until("the engines have tidied up", TIDYING, LOOK, || {
+        let tidy = until("Docker has cleaned up", TIDYING, LOOK, || {
             let containers = self.count("/containers/json?all=1", |_| true)?;
             ensure!(containers <= count as usize, "{containers} containers exist");
             let networks = self.count("/networks", |network| network["Name"] == "jaco_bench__default")?;
@@ -161,7 +164,7 @@ impl Site {
         }
     }
 
-    /// How many objects of a listing count, on all engines together.
+    /// Counts the matching objects in a listing, across all Docker daemons.
     fn count(&self, listing: &str, counts: fn(&serde_json::Value) -> bool) -> anyhow::Result<usize> {
         let mut count = 0;
         for host in self.lab.hosts() {
@@ -177,7 +180,7 @@ pub(crate) fn apply_jaco(host: &Host, service: Service) -> anyhow::Result<Span> 
     timed(host, &format!("jaco apply {} --wait --timeout 2m", project.jaco()))
 }
 
-/// A side, with its cluster while that is sound.
+/// An orchestrator, with its cluster while that is healthy.
 pub(super) struct Contender {
     side: Side,
     site: Option<Site>,
@@ -185,7 +188,7 @@ pub(super) struct Contender {
 }
 
 impl Contender {
-    /// A side whose cluster is started for its first turn.
+    /// Creates a contender whose cluster is started for its first sample.
     pub(super) fn without_site(side: Side) -> Contender {
         Contender { side, site: None, failed_starts: 0 }
     }
@@ -194,7 +197,7 @@ impl Contender {
         Contender { side: site.side, site: Some(site), failed_starts: 0 }
     }
 
-    /// Does work on the cluster, which is started first if there is none. A failure removes the cluster.
+    /// Runs `work` on the cluster, starting the cluster first if there is none. A failure removes the cluster.
     pub(super) fn turn<T>(&mut self, work: impl FnOnce(&mut Site) -> anyhow::Result<T>) -> anyhow::Result<T> {
         let mut site = match self.site.take() {
             Some(site) => site,
@@ -215,9 +218,9 @@ impl Contender {
     }
 
     fn start(&mut self) -> anyhow::Result<Site> {
-        ensure!(self.failed_starts < MOST_FAILED_STARTS, "given up: its cluster did not come up");
+        ensure!(self.failed_starts < MOST_FAILED_STARTS, "abandoned after repeated failed starts");
         let started = Site::start(self.side);
         self.failed_starts = if started.is_ok() { 0 } else { self.failed_starts + 1 };
-        started.context("its cluster did not come up")
+        started.context("the cluster failed to start")
     }
 }

@@ -1,6 +1,8 @@
-//! Finds where the time of an apply has gone, from the times that the engines and the cluster have noted. Pure except for [`Trace::read`].
+//! Breaks down the duration of an apply, using the timestamps that Docker and the cluster recorded. Only
+//! [`Trace::read`] does I/O.
 //!
-//! A step is the work for one replica. An engine notes an event when it has done the work, so a stage is the end of a call.
+//! A step is the work for one replica. Docker records an event after it has done the work, so a stage marks the end of
+//! an API call.
 
 use jaco_lab::Lab;
 
@@ -11,19 +13,19 @@ use crate::replicas::{RUNNING, Replica, replicas};
 use crate::report::Mark;
 use crate::say;
 
-/// What is known of one `jaco apply --wait`.
+/// The recorded timestamps of one `jaco apply --wait`.
 pub(super) struct Trace {
     command: Span,
-    /// The time in its revision, which is taken before the commit.
+    /// The revision's timestamp, which is taken before the commit.
     revision_at: Option<f64>,
-    /// When a new container has first answered, if a client was asking.
+    /// When a new container first responded, if a client was polling.
     answered_at: Option<f64>,
-    /// Since the start of the command, the oldest first.
+    /// The Docker events since the start of the command, oldest first.
     events: Vec<Event>,
     replicas: Vec<Replica>,
 }
 
-/// The work for one replica. Its times are those of the clock.
+/// The work for one replica. Its times are wall-clock times.
 struct Step {
     first_event_at: f64,
     started_at: f64,
@@ -31,7 +33,8 @@ struct Step {
 }
 
 impl Trace {
-    /// Reads the trace of a command that has just ended. A failure is only printed, because the round's figure does not depend on it.
+    /// Reads the trace of a command that has just exited. An error is only printed, because the round's result does not
+    /// depend on the trace.
     pub(super) fn read(lab: &Lab, command: Span, answered_at: Option<f64>) -> Option<Trace> {
         let read = || -> anyhow::Result<Trace> {
             let events = events(lab.hosts(), command.begun)?;
@@ -39,21 +42,22 @@ impl Trace {
             let revision_at = time_of(&history["revisions"][0]["applied_at"]);
             Ok(Trace { command, revision_at, answered_at, events, replicas: replicas(lab.host(1))? })
         };
-        read().inspect_err(|error| say(&format!("    the stages cannot be read: {error:#}"))).ok()
+        read().inspect_err(|error| say(&format!("    cannot read the stages: {error:#}"))).ok()
     }
 
-    /// The stages of the command and of its first step, counted from the start of the command.
+    /// Returns the stages of the command and of its first step, relative to the start of the command.
     pub(super) fn since_command(&self) -> Vec<Mark> {
         let mut marks = known(&[
-            ("revision made, before its commit", self.revision_at),
-            ("first request answered", self.answered_at),
-            ("command ended", Some(self.command.ended)),
+            ("revision created, before commit", self.revision_at),
+            ("first response", self.answered_at),
+            ("command exited", Some(self.command.ended)),
         ]);
         marks.extend(self.steps().into_iter().take(1).flat_map(|step| step.marks));
         since(self.command.begun, &marks)
     }
 
-    /// What lies between the starts of two steps, counted from the end of the earlier one's monitor time.
+    /// Returns the stages between the container starts of two steps, relative to the end of the earlier step's monitor
+    /// period.
     pub(super) fn between_steps(&self) -> Vec<Mark> {
         let steps = self.steps();
         let mut all = Vec::new();
@@ -61,23 +65,23 @@ impl Trace {
             let mut marks: Vec<Mark> = step.marks.iter().filter(|mark| mark.at > step.started_at).copied().collect();
             if let Some(next) = steps.get(position + 1) {
                 marks.extend(next.marks.iter().filter(|mark| mark.at <= next.started_at).copied());
-                marks.push(Mark { stage: "the next step's first call of the engine", at: next.first_event_at });
+                marks.push(Mark { stage: "first Docker call of the next step", at: next.first_event_at });
             } else {
-                marks.push(Mark { stage: "command ended, after the last step", at: self.command.ended });
+                marks.push(Mark { stage: "command exited, after the last step", at: self.command.ended });
             }
             all.extend(since(step.started_at + MONITOR.as_secs_f64(), &marks));
         }
         all
     }
 
-    /// In the order of their starts.
+    /// Returns the steps, sorted by container start time.
     fn steps(&self) -> Vec<Step> {
         let mut steps: Vec<Step> = self.replicas.iter().filter_map(|replica| self.step_of(replica)).collect();
         steps.sort_by(|one, other| one.started_at.total_cmp(&other.started_at));
         steps
     }
 
-    /// `None` for a replica that has got no new container.
+    /// Returns `None` for a replica that got no new container.
     fn step_of(&self, replica: &Replica) -> Option<Step> {
         let events: Vec<&Event> = self.events.iter().filter(|event| event.replica == replica.id).collect();
         let created = events.iter().find(|event| event.action == "create")?;
@@ -89,14 +93,14 @@ impl Trace {
         let began = replica.history.iter().find(|change| change.at >= self.command.begun);
         let running = replica.history.iter().find(|change| change.state == RUNNING && change.at >= created.at);
         let marks = known(&[
-            ("the node began", began.map(|change| change.at)),
-            ("old one renamed", first("rename", false)),
+            ("node began the step", began.map(|change| change.at)),
+            ("old container renamed", first("rename", false)),
             ("created", Some(created.at)),
             ("started", Some(started_at)),
             ("running, before the node's report", running.map(|change| change.at)),
-            ("old one signalled", first("kill", false)),
-            ("old one stopped", first("die", false)),
-            ("old one removed", first("destroy", false)),
+            ("old container signaled", first("kill", false)),
+            ("old container stopped", first("die", false)),
+            ("old container removed", first("destroy", false)),
         ]);
         Some(Step { first_event_at: events.first()?.at, started_at, marks })
     }
@@ -163,21 +167,21 @@ mod tests {
     #[test]
     fn the_first_step_counts_from_the_start_of_the_command() {
         let marks = rollout_of_two().since_command();
-        assert_eq!(times(&marks, "revision made, before its commit"), [0.125]);
-        assert_eq!(times(&marks, "the node began"), [0.25]);
+        assert_eq!(times(&marks, "revision created, before commit"), [0.125]);
+        assert_eq!(times(&marks, "node began the step"), [0.25]);
         assert_eq!(times(&marks, "started"), [0.75]);
         assert_eq!(times(&marks, "running, before the node's report"), [1.75]);
-        assert_eq!(times(&marks, "old one removed"), [2.125]);
-        assert_eq!(times(&marks, "command ended"), [4.5]);
-        assert!(times(&marks, "first request answered").is_empty());
+        assert_eq!(times(&marks, "old container removed"), [2.125]);
+        assert_eq!(times(&marks, "command exited"), [4.5]);
+        assert!(times(&marks, "first response").is_empty());
     }
 
     #[test]
     fn later_stages_count_from_the_end_of_the_monitor_time_before() {
         let marks = rollout_of_two().between_steps();
-        assert_eq!(times(&marks, "old one signalled"), [0.125, 0.125]);
-        assert_eq!(times(&marks, "the next step's first call of the engine"), [0.625]);
+        assert_eq!(times(&marks, "old container signaled"), [0.125, 0.125]);
+        assert_eq!(times(&marks, "first Docker call of the next step"), [0.625]);
         assert_eq!(times(&marks, "started"), [1.0]);
-        assert_eq!(times(&marks, "command ended, after the last step"), [0.75]);
+        assert_eq!(times(&marks, "command exited, after the last step"), [0.75]);
     }
 }

@@ -31,6 +31,6 @@ fn a_successful_command_is_not_enough() {
 #[test]
 fn passed_tests_are_not_enough() {
     let log = "test result: ok. 3 passed; 0 failed".to_owned();
-    assert_eq!(Outcome::of(&log, &[], None).errors, ["it has not run to its end"]);
+    assert_eq!(Outcome::of(&log, &[], None).errors, ["it did not finish"]);
     assert_eq!(Outcome::of(&(log + &footer(false, 1, "abc")), &[], None).errors, ["its command failed"]);
 }

@@ -1,6 +1,6 @@
 use super::*;
 
-/// A smoke case, and nine serial cases of which exactly three fit beside it.
+/// One smoke test, and nine serial cases of which exactly three fit into the remaining budget.
 fn crowded() -> Catalogue {
     let cases = (1..=9).map(|number| format!("covers src/{number}/\n{} - a::case{number} serial\n", BUDGET / 4));
     Catalogue::parse(&format!("suite a 0\n{}{} - a::main serial smoke", String::from_iter(cases), BUDGET / 4)).unwrap()

@@ -93,7 +93,8 @@ fn an_operation_with_an_unknown_outcome_may_take_effect_late_or_never() {
     assert_eq!(verdict(&refused), Verdict::Linearizable, "the write without an answer explains it");
 }
 
-/// The histories come from operations that ran one at a time, each with a random span around its moment.
+/// The histories come from operations that ran sequentially, each with a random interval around the time at which it
+/// took effect.
 #[test]
 fn histories_of_a_real_register_pass_and_with_one_wrong_read_they_do_not() {
     let random = crate::random::Random::new(5);

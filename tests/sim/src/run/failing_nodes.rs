@@ -1,6 +1,7 @@
-//! Lets nodes lose their engine or the mesh while they keep sending heartbeats, and checks what the evictions move.
+//! Makes nodes lose Docker or the mesh while they keep sending heartbeats, and checks which replicas are evicted.
 //!
-//! Random faults end too soon for an eviction. The checks of exclusive replicas and of the database's rows run after each step here too.
+//! Random faults end too soon to trigger an eviction. The checks for exclusive replicas and database rows also run
+//! after each step here.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,11 +17,11 @@ use crate::invariant::{Failure, Invariant};
 use crate::versions::Program;
 use crate::{database, membership};
 
-/// The deployment without data. Each node gets one of its replicas.
+/// The stateless deployment. Each node gets one of its replicas.
 const SITE: &str = "site";
-/// Longer than the wait before any eviction, and than the interval between two.
+/// Longer than every eviction delay, and than the interval between two evictions.
 const LONG: Duration = Duration::from_secs(40);
-/// Shorter than the wait for an engine.
+/// Shorter than the eviction delay for a Docker outage.
 const ENGINE_RESTART: Duration = Duration::from_secs(8);
 const FLAPS: usize = 4;
 
@@ -41,15 +42,15 @@ impl Run {
 
         let before = self.assignments();
         let moved = self.suffer(&[victim], ENGINE_DETAIL, ENGINE_RESTART).await?;
-        ensure(moved.is_empty(), "a restart of an engine", &moved)?;
+        ensure(moved.is_empty(), "a Docker restart", &moved)?;
         let moved = self.suffer(&all, MESH_ISOLATED_DETAIL, LONG).await?;
-        ensure(moved.is_empty(), "a fault of all nodes", &moved)?;
+        ensure(moved.is_empty(), "a cluster-wide fault", &moved)?;
         self.suffer(&[], ENGINE_DETAIL, ENGINE_RESTART).await?;
 
         let moved = self.suffer(&[victim], ENGINE_DETAIL, LONG).await?;
-        ensure(moved.iter().all(is_of_site), "a lost engine", &moved)?;
+        ensure(moved.iter().all(is_of_site), "a Docker outage", &moved)?;
         if self.has_site(victim) || !before.iter().any(|(id, node)| is_of_site(id) && *node == victim) {
-            return Err(Invariant::Available.violated(format!("no replica has left node {victim} without its engine")));
+            return Err(Invariant::Available.violated(format!("no replica left node {victim} while Docker was down")));
         }
 
         let mut moved = BTreeSet::new();
@@ -63,13 +64,13 @@ impl Run {
         self.deploy_bad_image().await
     }
 
-    /// Grows the cluster until two nodes are a minority.
+    /// Grows the cluster until two nodes are a minority, and then impairs two nodes.
     async fn fail_two_nodes(&mut self) -> Result<(), Failure> {
         for _ in self.up().len()..MEMBERS {
             let node = self.new_host();
             self.meanwhile(membership::join(self.world.clone(), self.random.split(), vec![node])).await?;
         }
-        self.until("the cluster comes together", |run| run.is_together()).await?;
+        self.until("the cluster converges", |run| run.is_together()).await?;
         let two = Vec::from_iter(self.up().into_iter().take(2));
         for (length, expected) in [(ENGINE_RESTART * 3, 1), (LONG, 2)] {
             self.suffer(&two, MESH_ISOLATED_DETAIL, length).await?;
@@ -89,14 +90,14 @@ impl Run {
         };
         let bad = deploy_image(self, MISSING_IMAGE);
         self.meanwhile(bad).await?;
-        self.until("it has a node", |run| run.assignments().keys().any(|id| id.as_str().starts_with("typo"))).await?;
+        self.until("it is placed", |run| run.assignments().keys().any(|id| id.as_str().starts_with("typo"))).await?;
         let moved = self.suffer(&[], ENGINE_DETAIL, ENGINE_RESTART).await?;
         ensure(moved.is_empty(), "a bad image", &moved)?;
         let good = deploy_image(self, "plain");
         self.meanwhile(good).await
     }
 
-    /// Gives only these nodes a fault, and lets time pass. Returns the replicas that have left their node meanwhile.
+    /// Impairs only these nodes for the given duration. Returns the replicas that left their node meanwhile.
     async fn suffer(
         &mut self,
         nodes: &[NodeId],

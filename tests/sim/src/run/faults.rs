@@ -1,4 +1,4 @@
-//! Lists everything that happens to a simulated cluster, and lets it happen.
+//! Lists the faults and other events of a simulated cluster, and injects them.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -15,22 +15,22 @@ use crate::invariant::Failure;
 use crate::membership;
 use crate::watching::Watch;
 
-/// Something that happens to a cluster.
+/// A fault or other event that can be injected.
 struct Fault {
     name: &'static str,
     /// How often it is chosen, relative to the others.
     weight: u64,
     when: When,
-    /// Lets it happen, to this node if it happens to one. Returns the details for the trace.
+    /// Injects the fault, on this node if it targets one. Returns the details for the trace.
     act: fn(&mut Run, NodeId) -> String,
 }
 
-/// The clusters to which something may happen.
+/// The precondition of a fault.
 enum When {
     Always,
     FewerHostsThan(usize),
     MoreNodesThan(usize),
-    /// In the runs that have snapshots of servers.
+    /// Only in runs that use server snapshots.
     WithSnapshots,
 }
 
@@ -38,7 +38,7 @@ const fn fault(name: &'static str, weight: u64, when: When, act: fn(&mut Run, No
     Fault { name, weight, when, act }
 }
 
-/// Everything that happens. A new fault gets its row here.
+/// All faults. Add a row here for a new one.
 const FAULTS: &[Fault] = &[
     fault("all hosts lose power", 2, Always, |run, _| {
         let ended = run.up().into_iter().map(|node| run.end_for_a_while(node, End::PowerCut, 3_000));
@@ -47,21 +47,21 @@ const FAULTS: &[Fault] = &[
     fault("a host loses power", 12, Always, |run, node| run.end_for_a_while(node, End::PowerCut, 9_000)),
     fault("a daemon is killed", 6, Always, |run, node| run.end_for_a_while(node, End::Killed, 9_000)),
     fault("a daemon is stopped", 5, Always, |run, node| run.end_for_a_while(node, End::Stopped, 9_000)),
-    fault("a node is cut off", 15, Always, |run, node| {
+    fault("a node is partitioned", 15, Always, |run, node| {
         run.world.network.isolate(node, run.hosts.keys().copied());
         format!("node {node}")
     }),
-    fault("a node is not heard by another one", 12, Always, |run, node| {
+    fault("messages from one node to another are dropped", 12, Always, |run, node| {
         let hosts: Vec<NodeId> = run.hosts.keys().copied().collect();
         let other = run.random.pick(&hosts).unwrap_or(node);
         run.world.network.cut(node, other);
-        format!("node {node}, by node {other}")
+        format!("node {node} to node {other}")
     }),
-    fault("a node is heard by no other", 5, Always, |run, node| {
+    fault("all messages from a node are dropped", 5, Always, |run, node| {
         run.hosts.keys().filter(|other| **other != node).for_each(|other| run.world.network.cut(node, *other));
         format!("node {node}")
     }),
-    fault("all links work again, and all calendars are right", 17, Always, |run, _| {
+    fault("all links are restored, and all dates are reset", 17, Always, |run, _| {
         run.world.network.heal();
         run.world.certificates.correct_calendars();
         String::new()
@@ -75,7 +75,7 @@ const FAULTS: &[Fault] = &[
         let loss_chance = run.random.below(100);
         run.set_weather(NetworkConditions { loss_chance, duplicate_chance: 200, ..NetworkConditions::default() })
     }),
-    fault("messages are slow, late, lost and doubled", 2, Always, |run, _| {
+    fault("messages are slow, late, lost and duplicated", 2, Always, |run, _| {
         run.set_weather(NetworkConditions {
             delay: Duration::from_millis(1)..run.random.millis(5, 120),
             late_chance: 20,
@@ -84,7 +84,7 @@ const FAULTS: &[Fault] = &[
             duplicate_chance: run.random.below(300),
         })
     }),
-    fault("a calendar is wrong by up to 400 days", 2, Always, |run, node| {
+    fault("a node's date is off by up to 400 days", 2, Always, |run, node| {
         let days = run.random.around_zero(400);
         run.world.certificates.set_calendar(node, days);
         format!("node {node}, {days} days")
@@ -106,17 +106,17 @@ const FAULTS: &[Fault] = &[
         format!("node {node}")
     }),
     fault("a snapshot of a server is taken", 2, WithSnapshots, |run, node| run.schedule(Event::Snapshot, node)),
-    fault("a server is put back to its snapshot", 8, WithSnapshots, |run, node| run.schedule(Event::PutBack, node)),
-    fault("a copy of a server starts at another address", 5, WithSnapshots, |run, node| {
+    fault("a server is restored from a snapshot", 8, WithSnapshots, |run, node| run.schedule(Event::PutBack, node)),
+    fault("a clone of a server starts at another address", 5, WithSnapshots, |run, node| {
         run.schedule(Event::Copy, node)
     }),
-    fault("the watchers go to other nodes", 5, Always, |run, _| {
+    fault("the watchers switch nodes", 5, Always, |run, _| {
         run.watches.iter_mut().for_each(Watch::detach);
         String::new()
     }),
 ];
 
-/// Prints the table of all that happens: how often, relative to the rest; what; and on which condition.
+/// Returns the fault table as text: the weight, description and precondition of each fault.
 pub fn faults() -> String {
     let mut text = String::new();
     for Fault { name, weight, when, .. } in FAULTS {
@@ -126,17 +126,17 @@ pub fn faults() -> String {
             MoreNodesThan(nodes) => format!(", while there are more than {nodes} nodes"),
             WithSnapshots => ", in one of three runs".to_owned(),
         };
-        // Writing to a string does not fail.
+        // Writing to a string cannot fail.
         let _ = writeln!(text, "{weight:>3}  {name}{when}");
     }
     text
 }
 
 impl Run {
-    /// Lets one thing of the table happen.
+    /// Injects one random fault from the table.
     pub(super) async fn fault(&mut self) -> Result<(), Failure> {
         let leader = self.world.members().into_iter().find(|(_, member)| member.store.status().is_leader);
-        // Faults of the leader can do the most harm, so they are more frequent.
+        // Faults on the leader can do the most harm, so they are more frequent.
         let chosen = leader.map(|(node, _)| node).filter(|_| self.random.percent(40));
         let Some(node) = chosen.or_else(|| self.random.pick(&self.up())) else { return Ok(()) };
         let Some(fault) = self.choose() else { return Ok(()) };
@@ -173,7 +173,7 @@ impl Run {
         })
     }
 
-    /// Ends a daemon, which starts again within this time.
+    /// Stops a daemon, and schedules its restart within this time.
     fn end_for_a_while(&mut self, node: NodeId, how: End, most_ms: u64) -> String {
         self.ends.push((node, how));
         self.starts.insert(node, Instant::now() + self.random.millis(50, most_ms));
@@ -186,7 +186,7 @@ impl Run {
         details
     }
 
-    /// Has so many hosts join with the same token, which admits one of them.
+    /// Makes this many hosts join with the same token, which admits only one of them.
     fn join(&mut self, hosts: usize) -> String {
         let joiners: Vec<NodeId> = (0..hosts).map(|_| self.new_host()).collect();
         let details = format!("{joiners:?}");

@@ -1,7 +1,8 @@
-//! Lets the cluster lose a node with an exclusive replica, until another node runs that replica.
+//! Makes the cluster lose a node with an exclusive replica until another node runs that replica.
 //!
-//! The lost host keeps its power and gets no orders, so only its guard can stop the old container in time. Random faults seldom get there:
-//! the loss must outlast the lease and the grace, while the other nodes keep a majority and the replica stays deployed.
+//! The lost host stays powered on and receives no instructions, so only its guard can stop the old container in time.
+//! Random faults rarely produce this situation: the loss must outlast the lease and the grace period, while the other
+//! nodes keep a quorum and the replica stays deployed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,9 +21,10 @@ use crate::membership::persist;
 use crate::random::Random;
 use crate::world::World;
 
-/// Number of exclusive replicas. They spread over the nodes, so the seed decides whether the leader or a follower is lost.
+/// Number of exclusive replicas. They are spread over the nodes, so the seed decides whether the leader or a follower
+/// is lost.
 const REPLICAS: u32 = 3;
-/// The fewest voters that keep a majority without one of them.
+/// Minimum number of voters that keeps a quorum after losing one.
 const VOTERS: usize = 3;
 
 /// How the node is lost.
@@ -33,7 +35,8 @@ pub(super) enum Loss {
 }
 
 impl Run {
-    /// Deploys exclusive replicas, loses a node that runs some, and waits until they run elsewhere. The recovery brings the node back.
+    /// Deploys exclusive replicas, loses a node that runs some of them, and waits until they run elsewhere. The
+    /// recovery phase brings the node back.
     pub(super) async fn lose_node(&mut self, loss: Loss) -> Result<(), Failure> {
         self.until("the cluster can lose a node", Run::can_lose_node).await?;
         self.meanwhile(deploy(self.world.clone(), self.random.split(), exclusive_spec())).await?;
@@ -54,7 +57,8 @@ impl Run {
         Ok(())
     }
 
-    /// Whether the cluster has finished forming: it has enough voters and its last feature level, and every node takes replicas.
+    /// Whether the cluster has finished forming: it has enough voters and the latest feature level, and every node is
+    /// schedulable.
     pub(super) fn can_lose_node(&self) -> bool {
         let view = self.model.view();
         let knows_voters = |node: &Node| {
@@ -67,7 +71,7 @@ impl Run {
         has_last_level && view.list::<Node>().all(|node| knows_voters(node) && takes_replicas(node))
     }
 
-    /// The replicas that have a container on another host than the lost one.
+    /// Returns the replicas that have a container on a host other than the lost one.
     fn replicas_outside(&self, lost: Option<NodeId>) -> BTreeSet<ReplicaId> {
         let others = self.hosts.keys().copied().filter(|node| Some(*node) != lost);
         others.flat_map(|node| self.world.containers(node).into_keys()).collect()
@@ -90,6 +94,6 @@ pub(super) async fn deploy(world: Arc<World>, random: Random, spec: DeploymentSp
     };
     let plan = |view: &View| intent::apply(view, &request).map(|applied| Some(applied.transaction));
     if !persist(&world, &random, "deploys", plan).await {
-        world.fail(Invariant::Available.violated("a deployment is refused by a cluster without faults"));
+        world.fail(Invariant::Available.violated("a cluster without faults rejected a deployment"));
     }
 }

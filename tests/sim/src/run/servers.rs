@@ -1,7 +1,9 @@
-//! Takes snapshots of servers, puts servers back to them and starts copies, and checks what each server finds out about itself.
+//! Takes server snapshots, restores servers from them and starts clones, and checks what each server detects about
+//! itself.
 //!
-//! A node can notice these faults only through a machine that knows better and answers. So the network is whole while such a server
-//! starts. The other faults go on as soon as it has noticed, while it catches up or runs as a copy.
+//! A node can detect these faults only if a machine with newer information responds, so the network is healed while
+//! such a server starts. Other faults resume as soon as the server has detected its situation, while it catches up or
+//! runs as a clone.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,14 +20,15 @@ use crate::invariant::{Failure, Invariant};
 use crate::random::Random;
 use crate::sabotage::Sabotage;
 
-/// The machine of the copy. No node has this id.
+/// The machine ID of the clone. No node has this ID.
 const COPY: NodeId = NodeId(200);
-/// Time for certificates from a wrong calendar to be renewed, and for elections to end. A provider takes far longer for a server.
+/// Time for certificates with a wrong date to be renewed, and for elections to finish. A cloud provider takes far
+/// longer to restore or clone a server.
 const PAUSE: Duration = Duration::from_millis(1_500);
-/// Deadline for a server to find out what it is.
+/// Timeout for a server to detect that it was restored or cloned.
 const NOTICED: Duration = Duration::from_secs(5);
 
-/// What happens to a server.
+/// A server-level event.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Event {
     Snapshot,
@@ -33,18 +36,19 @@ pub(super) enum Event {
     Copy,
 }
 
-/// The snapshots and the copy of a run.
+/// The snapshots and the clone of a run.
 #[derive(Default)]
 pub(super) struct Servers {
-    /// Whether these faults happen in the run. Each heals the network first, so a run with them seldom has a long partition.
+    /// Whether this run injects these faults. Each of them heals the network first, so such a run rarely has a long
+    /// partition.
     pub(super) has_snapshots: bool,
-    /// What a fault lets happen now.
+    /// The event that the current fault triggers.
     pub(super) due: Option<(Event, NodeId)>,
-    /// The disk of each node at its last snapshot, with its view then.
+    /// Each node's disk at its last snapshot, with its view at that time.
     snapshots: BTreeMap<NodeId, (Host, View)>,
-    /// Nodes that were put back, and were not seen to have caught up.
+    /// Nodes that were restored from a snapshot, and have not been seen to catch up.
     behind: BTreeSet<NodeId>,
-    /// The copy, with the state of its log at its start.
+    /// The clone, with the state of its log when it started.
     copy: Option<(Host, LogState)>,
     pub(super) put_back: u64,
     pub(super) copied: u64,
@@ -78,14 +82,15 @@ impl Run {
 
     fn take_snapshot(&mut self, node: NodeId) -> Result<(), Failure> {
         let Some((host, store)) = self.hosts.get(&node).zip(self.store(node)) else { return Ok(()) };
-        // The second mark follows the first on the disk, with the index up to which the log is committed.
+        // The second sequence number follows the first on the disk, with the index up to which the log is committed.
         if marks(&store.view(), node) > 1 && !self.servers.behind.contains(&node) {
             self.servers.snapshots.insert(node, (host.image(node).map_err(Failure::unexpected)?, store.view()));
         }
         Ok(())
     }
 
-    /// Ends the faults of the network. Returns whether every node runs then, under a leader, and none is leaving or catching up.
+    /// Clears the network faults. Returns whether there is then a leader, every node is running, and no node is leaving
+    /// or catching up.
     async fn calm(&mut self) -> Result<bool, Failure> {
         self.world.network.heal();
         self.world.certificates.correct_calendars();
@@ -112,7 +117,8 @@ impl Run {
             return Ok(());
         }
         let Some((mut old, then)) = self.servers.snapshots.remove(&node) else { return Ok(()) };
-        // The snapshot may have one mark more than its view. The only voter would lose commits, which no cluster can prevent.
+        // The snapshot may contain one more sequence number than its view. A sole voter would lose commits, which no
+        // cluster can prevent.
         let is_witness = |other: &Node| {
             self.store(other.id).is_some_and(|store| {
                 let status = store.status();
@@ -133,21 +139,22 @@ impl Run {
             old.mark = host.mark.clone();
         }
         *host = old;
-        self.world.trace.note(format_args!("node {node} is put back to index {}", then.index()));
+        self.world.trace.note(format_args!("node {node} is restored to index {}", then.index()));
         self.servers.behind.insert(node);
         self.servers.put_back += 1;
         self.start(node).await?;
         match self.outcome(|run| run.hosts.get(&node)).await? {
-            // A node that was removed meanwhile gets no answers.
+            // A node that was removed in the meantime gets no responses.
             _ if self.model.view().get::<Node>(&node.to_string()).is_none() => Ok(()),
             Some(SelfCheck::Restored | SelfCheck::CaughtUp) => Ok(()),
             check => {
-                Err(Invariant::OldDiskIsNoticed.violated(format!("node {node} was put back, and finds {check:?}")))
+                Err(Invariant::OldDiskIsNoticed.violated(format!("node {node} was restored, but reports {check:?}")))
             }
         }
     }
 
-    /// Starts a copy from the node's snapshot or from its present disk. A copy that exists is restarted, whatever its original does.
+    /// Starts a clone from the node's snapshot or its current disk. An existing clone is restarted, regardless of the
+    /// state of its original.
     async fn start_copy(&mut self, node: NodeId) -> Result<(), Failure> {
         let mut copy = match self.servers.copy.take() {
             Some((mut copy, _)) => {
@@ -168,40 +175,40 @@ impl Run {
                 snapshot.image(COPY).map_err(Failure::unexpected)?
             }
         };
-        self.world.trace.note(format_args!("a copy of node {} starts", copy.id));
+        self.world.trace.note(format_args!("a clone of node {} starts", copy.id));
         copy.start(&self.world).await.map_err(Failure::unexpected)?;
         let log = copy.log.state();
         self.servers.copy = Some((copy, log));
         match self.outcome(|run| run.servers.copy.as_ref().map(|(copy, _)| copy)).await? {
             Some(SelfCheck::Cloned { .. }) => Ok(()),
-            check => Err(Invariant::OldDiskIsNoticed.violated(format!("a copy finds {check:?}"))),
+            check => Err(Invariant::OldDiskIsNoticed.violated(format!("a clone reports {check:?}"))),
         }
     }
 
-    /// The first outcome of a host's check of its disk.
+    /// Waits for the first result of a host's check of its own disk.
     async fn outcome(&mut self, host: impl Fn(&Run) -> Option<&Host>) -> Result<Option<SelfCheck>, Failure> {
         let deadline = Instant::now() + NOTICED;
         while host(self).and_then(Host::self_check) == Some(SelfCheck::Pending) && Instant::now() < deadline {
             self.step().await?;
         }
         let check = host(self).and_then(Host::self_check);
-        // The outcome reaches the disk in the same step.
+        // The result is written to the disk in the same step.
         self.step().await.map(|()| check)
     }
 
-    /// Checks what every server takes itself for.
+    /// Checks that no server misjudges whether it was restored or cloned.
     pub(super) fn check_servers(&mut self) -> Result<(), Failure> {
         if let Some((copy, before)) = &self.servers.copy {
             let now = copy.log.state();
             if (now.vote, now.last) != (before.vote, before.last) {
-                let what = format!("the log of a copy of node {} was {before:?}, and is {now:?}", copy.id);
+                let what = format!("the log of a clone of node {} was {before:?}, and is {now:?}", copy.id);
                 return Err(Invariant::OldDiskIsNoticed.violated(what));
             }
         }
         self.servers
             .behind
             .retain(|node| self.hosts.get(node).is_some_and(|host| host.self_check() != Some(SelfCheck::CaughtUp)));
-        // With these, nodes do lack entries that they have acknowledged.
+        // With these sabotages, nodes really do lack entries that they acknowledged.
         let loses_entries =
             self.world.is_broken(Sabotage::EarlySync) || self.world.is_broken(Sabotage::MinorityCommits);
         for (node, host) in &self.hosts {
@@ -209,14 +216,14 @@ impl Run {
                 None | Some(SelfCheck::Pending | SelfCheck::Passed | SelfCheck::CaughtUp) => {}
                 Some(SelfCheck::Restored) if loses_entries || self.servers.behind.contains(node) => {}
                 Some(check @ (SelfCheck::Restored | SelfCheck::Unconfirmed | SelfCheck::Cloned { .. })) => {
-                    return Err(Invariant::NoFalseAlarm.violated(format!("node {node} finds {check:?}")));
+                    return Err(Invariant::NoFalseAlarm.violated(format!("node {node} reports {check:?}")));
                 }
             }
         }
         Ok(())
     }
 
-    /// Whether every node that was put back has caught up. It may have done so unseen, just before its daemon ended.
+    /// Whether every restored node has caught up. It may have done so unobserved, just before its daemon exited.
     pub(super) fn have_caught_up(&self) -> bool {
         let is_member = |node: &&NodeId| self.model.view().get::<Node>(&node.to_string()).is_some();
         let mut behind = self.servers.behind.iter().filter(is_member);

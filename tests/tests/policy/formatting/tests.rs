@@ -1,9 +1,10 @@
-//! Checks on small sources that the test finds what rustfmt gives up on, and nothing else.
+//! Uses small sources to check that the test finds exactly the code that rustfmt cannot format.
 
 use super::tokens::split;
 use super::{has_rustfmt, unformatted_places};
 
-/// Checks the places in a function with this body, which begins in line 2. `LONG` stands for a text that fits no line.
+/// Asserts the unformatted lines of a function with this body, which starts on line 2. `LONG` is replaced with text
+/// that is too long for any line.
 #[track_caller]
 fn assert_places(body: &str, expected: &[usize]) {
     let body = body.replace("LONG", &"word ".repeat(30));

@@ -1,4 +1,5 @@
-//! Splits Rust source far enough to tell code from comments and literals. Unlike a parser, it keeps every character.
+//! Tokenizes Rust source just enough to distinguish code from comments and literals. Unlike a parser, it keeps every
+//! character.
 
 /// Splits valid source into comments, string and character literals, words, and single characters.
 pub(super) fn split(source: &str) -> Vec<&str> {
@@ -12,7 +13,7 @@ pub(super) fn split(source: &str) -> Vec<&str> {
     tokens
 }
 
-/// Whether a token is neither white space nor a comment.
+/// Whether a token is neither whitespace nor a comment.
 pub(super) fn is_code(token: &str) -> bool {
     !token.starts_with(char::is_whitespace) && !token.starts_with("//") && !token.starts_with("/*")
 }
@@ -25,14 +26,14 @@ fn is_word_character(character: char) -> bool {
     character.is_alphanumeric() || character == '_'
 }
 
-/// In bytes, like all lengths here.
+/// Returns the length of the first token. All lengths in this module are in bytes.
 fn first_token_length(text: &str) -> usize {
     let mut characters = text.chars();
     let first = characters.next().unwrap();
     match (first, characters.next(), characters.next()) {
         ('/', Some('/'), _) => text.find('\n').unwrap_or(text.len()),
         ('/', Some('*'), _) => block_comment_length(text),
-        // The quote of a lifetime has no partner.
+        // A lifetime has no closing quote.
         ('"', _, _) | ('\'', Some('\\'), _) | ('\'', _, Some('\'')) => quoted_length(text, first),
         _ if is_word_character(first) => raw_string_length(text)
             .unwrap_or_else(|| text.find(|character| !is_word_character(character)).unwrap_or(text.len())),
@@ -71,7 +72,7 @@ fn quoted_length(text: &str, quote: char) -> usize {
     text.len()
 }
 
-/// `None` unless the text begins with a raw string.
+/// Returns `None` unless the text starts with a raw string.
 fn raw_string_length(text: &str) -> Option<usize> {
     let after_prefix = ["r", "br", "cr"].iter().find_map(|prefix| text.strip_prefix(prefix))?;
     let after_hashes = after_prefix.trim_start_matches('#');

@@ -1,4 +1,4 @@
-//! Reads the modules of a crate: the names that each one defines and imports, and the paths in its code.
+//! Parses the modules of a crate: the names that each one defines and imports, and the paths in its code.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -7,19 +7,19 @@ use proc_macro2::{TokenStream, TokenTree};
 use syn::visit::{self, Visit};
 use syn::{Attribute, Ident, ImplItem, Item, ItemMod, UseTree, Visibility};
 
-/// The parts of a path such as `super::plan::Step`.
+/// The segments of a path such as `super::plan::Step`.
 pub(super) type Segments = Vec<String>;
-/// The modules of a crate by their paths. That of the root is empty.
+/// The modules of a crate, keyed by path. The root's path is empty.
 pub(super) type Modules = BTreeMap<Segments, Module>;
 
-/// One module, without its tests. Items and `use` inside a function count as those of the module.
+/// One module, without its tests. Items and `use` declarations inside a function count as the module's own.
 #[derive(Default)]
 pub(super) struct Module {
     pub(super) file: PathBuf,
-    /// The module that the whole file is: this one, unless it is written as `mod name { … }`.
+    /// The file's top-level module: this one, unless this is an inline `mod name { … }`.
     pub(super) module_of_file: Segments,
     pub(super) definitions: BTreeSet<String>,
-    /// The names that `use` brings in, public or not, and the paths that they stand for.
+    /// The names that `use` brings into scope, public or not, and the paths that they refer to.
     pub(super) aliases: BTreeMap<String, Segments>,
     /// The paths before `::*`.
     pub(super) globs: Vec<Segments>,
@@ -29,15 +29,15 @@ pub(super) struct Module {
 }
 
 impl Module {
-    /// The paths by which the module refers to items.
+    /// Returns the paths by which the module refers to items.
     pub(super) fn used_paths(&self) -> impl Iterator<Item = &Segments> {
-        // A variable may have the name of a function that a glob brings in.
+        // A variable may have the same name as a glob-imported function.
         let is_variable = |path: &Segments| matches!(path.as_slice(), [name] if self.variables.contains(name));
         self.private_uses.iter().chain(self.paths_in_code.iter().filter(move |path| !is_variable(path)))
     }
 }
 
-/// Reads the crate that begins with the file `root`. `read` returns the text of a file, if it exists.
+/// Parses the crate whose root file is `root`. `read` returns the content of a file, if it exists.
 pub(super) fn read_crate(root: &Path, read: &dyn Fn(&Path) -> Option<String>) -> Modules {
     let mut reader = Reader { read, modules: Modules::new(), path: Vec::new(), folder: root.with_file_name("") };
     reader.read_file(&[root.to_owned()]);
@@ -49,7 +49,7 @@ struct Reader<'a> {
     modules: Modules,
     /// The module that is being read.
     path: Segments,
-    /// The folder with the files of its children.
+    /// The directory that contains the files of its submodules.
     folder: PathBuf,
 }
 
@@ -58,7 +58,7 @@ impl Reader<'_> {
         self.modules.get_mut(&self.path).unwrap()
     }
 
-    /// Reads the present module from the first of these files that exists.
+    /// Reads the current module from the first of these files that exists.
     fn read_file(&mut self, candidates: &[PathBuf]) {
         let found = candidates.iter().find_map(|file| Some((file, (self.read)(file)?)));
         let (file, text) = found.unwrap_or_else(|| panic!("none of {candidates:?} can be read"));
@@ -111,7 +111,7 @@ impl Reader<'_> {
                     self.module().paths_in_code.insert(path);
                 }
                 TokenTree::Punct(punct) => {
-                    // The name of a field or method is no path, unlike the name after `..`.
+                    // An identifier after `.` is a field or method, not a path, unlike an identifier after `..`.
                     if punct.as_char() == '.' && matches!(rest, [TokenTree::Ident(_) | TokenTree::Punct(_), ..]) {
                         rest = &rest[1..];
                     }
@@ -170,11 +170,11 @@ impl<'ast> Visit<'ast> for Reader<'_> {
         visit::visit_macro(self, call);
     }
 
-    /// The `doc` and `derive` of attributes are no names of the crate.
+    /// Skips attributes, because names such as `doc` and `derive` are not items of the crate.
     fn visit_attribute(&mut self, _: &'ast Attribute) {}
 }
 
-/// The attributes of an item, and the name that it defines. Modules have a table of their own.
+/// Returns the attributes of an item, and the name that it defines. Modules are tracked separately.
 fn attributes_and_name(item: &Item) -> (&[Attribute], Option<&Ident>) {
     match item {
         Item::Const(item) => (&item.attrs, Some(&item.ident)),

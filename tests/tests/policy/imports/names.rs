@@ -1,4 +1,4 @@
-//! Follows a path through modules, re-exports and globs to the definition of its item.
+//! Resolves a path through modules, re-exports and globs to the definition of its item.
 
 use super::modules::{Modules, Segments};
 
@@ -8,7 +8,7 @@ pub(super) struct Definition {
     pub(super) name: String,
 }
 
-/// The item that `path` names in the module `from`. `None` for a module, and for anything that is not of this crate.
+/// Resolves `path` in the module `from`. Returns `None` for a module, and for anything outside this crate.
 pub(super) fn definition(modules: &Modules, from: &Segments, path: &Segments) -> Option<Definition> {
     let mut search = Search { modules, under_way: Vec::new() };
     match search.follow(from, path, Prefer::Item) {
@@ -23,7 +23,7 @@ enum Meaning {
     Foreign,
 }
 
-/// A module and a function may have the same name. Before `::` it means the module.
+/// A module and a function may have the same name. Before `::`, the name refers to the module.
 #[derive(Clone, Copy, PartialEq)]
 enum Prefer {
     Module,
@@ -32,7 +32,7 @@ enum Prefer {
 
 struct Search<'a> {
     modules: &'a Modules,
-    /// The look-ups that wait for the present one. Globs may lead back to them, and so does `use anyhow::anyhow`.
+    /// The stack of lookups in progress. Globs can recurse into them, and so does `use anyhow::anyhow`.
     under_way: Vec<(Segments, String, Prefer)>,
 }
 
@@ -46,7 +46,7 @@ impl Search<'_> {
                 // The rest of the path is a variant or a method.
                 Some(item_or_foreign) => return item_or_foreign,
                 None if position == 0 => return Meaning::Foreign,
-                // The code compiles, so a macro defines the name in that module.
+                // The code compiles, so a macro must define the name in that module.
                 None => return Meaning::Item(Definition { module, name: name.clone() }),
             }
         }

@@ -1,4 +1,4 @@
-//! Checks the search for circles on small crates.
+//! Tests the cycle detection on small crates.
 
 use std::path::Path;
 
@@ -13,7 +13,7 @@ fn circles_of(files: &[(&str, &str)]) -> Vec<String> {
     circles(&read_crate(Path::new("lib.rs"), &read))
 }
 
-/// The circles of a crate in which `a.rs` imports `b.rs`, and `b.rs` has this code.
+/// Returns the cycles of a crate in which `a.rs` imports `b.rs`, and `b.rs` contains this code.
 fn circles_with_b(code: &str) -> Vec<String> {
     circles_of(&[
         ("lib.rs", "mod a; mod b; pub use a::A as Renamed; pub use a::*;"),

@@ -1,4 +1,4 @@
-//! Describes a container of the stand-in as an engine would. Pure.
+//! Describes a fake container in the format of the Docker API. Does no I/O.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -6,22 +6,22 @@ use serde_json::{Map, Value, json};
 
 use super::image_id;
 
-/// The engine's time for an event that has not happened.
+/// Docker's timestamp for an event that has not happened.
 const NEVER: &str = "0001-01-01T00:00:00Z";
 
-/// A container, which has no process.
+/// A fake container, which has no process.
 #[derive(Debug)]
 pub(super) struct Container {
     pub(super) id: String,
     pub(super) name: String,
-    /// The request that has made it.
+    /// The request that created the container.
     pub(super) request: Value,
     pub(super) created_at: SystemTime,
     /// The latest run.
     pub(super) run: Option<Run>,
 }
 
-/// The time from a container's start to its end.
+/// One run of a container, from start to stop.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Run {
     pub(super) started_at: SystemTime,
@@ -43,7 +43,7 @@ impl Container {
         self.present_run().is_some()
     }
 
-    /// The number of its network namespace while it runs.
+    /// Returns the number of the container's network namespace while it is running.
     pub(super) fn namespace(&self) -> Option<usize> {
         self.present_run().map(|run| run.namespace)
     }
@@ -52,12 +52,12 @@ impl Container {
         self.request["Healthcheck"].is_object()
     }
 
-    /// Its entry in a list.
+    /// Returns the container's entry in a container list.
     pub(super) fn summary(&self) -> Value {
         json!({ "Id": self.id, "ImageID": image_id(), "Labels": self.request["Labels"] })
     }
 
-    /// The answer to an inspection.
+    /// Returns the response to an inspect request.
     pub(super) fn description(&self) -> Value {
         let mut config: Map<String, Value> = self.request.as_object().cloned().unwrap_or_default();
         let host = config.remove("HostConfig").unwrap_or_default();
@@ -85,7 +85,7 @@ impl Container {
         })
     }
 
-    /// It names no process, so the daemon does not ask the kernel about one.
+    /// Omits the PID, so that the daemon does not query the kernel about a process.
     fn state(&self) -> Value {
         let Some(run) = self.run else {
             return json!({ "Status": "created", "Running": false, "StartedAt": NEVER, "FinishedAt": NEVER });
@@ -100,17 +100,17 @@ impl Container {
         json!({ "Status": "running", "Running": true, "StartedAt": started, "FinishedAt": NEVER, "Health": health })
     }
 
-    /// Its counters: a thousandth of a processor and 32 MiB while it runs.
+    /// Returns the container's stats: 0.1% of a CPU and 32 MiB while it is running.
     pub(super) fn counters(&self, now: SystemTime) -> Value {
         let Some(run) = self.present_run() else { return json!({}) };
-        // The daemon takes a container without any processor time for one that does not run.
+        // The daemon treats a container without any CPU time as not running.
         let busy = 1 + now.duration_since(run.started_at).unwrap_or_default().as_micros() as u64;
         let (usage, limit) = (32_u64 << 20, 1_u64 << 30);
         let processor = json!({ "cpu_usage": { "total_usage": busy } });
         json!({ "cpu_stats": processor, "memory_stats": { "usage": usage, "limit": limit } })
     }
 
-    /// Its log from this second of the Unix epoch on: one line at its start, in a frame of standard output.
+    /// Returns the log since this Unix timestamp: one line from the container's start, in a stdout frame.
     pub(super) fn log(&self, since: u64) -> Vec<u8> {
         let is_wanted = |run: &Run| run.started_at >= UNIX_EPOCH + Duration::from_secs(since);
         let Some(run) = self.run.filter(is_wanted) else { return Vec::new() };

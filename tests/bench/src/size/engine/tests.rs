@@ -17,7 +17,7 @@ fn document(answer: Answer) -> Value {
     }
 }
 
-/// Creates and starts a container, and returns its id.
+/// Creates and starts a container, and returns its ID.
 fn run(engine: &mut Engine, name: &str, body: &Value) -> String {
     let created = document(ask(engine, &format!("POST /v1.47/containers/create?name={name} HTTP/1.1"), body));
     assert_eq!(send(engine, &format!("POST /v1.47/containers/{name}/start")), Answer::Done);
