@@ -19,7 +19,7 @@ help:
 	@echo "make case      CASE=name: the cases that match; without CASE, their names"
 	@echo "make sim       SEEDS=100 simulated clusters, from SEED=1 on"
 	@echo "make lab       HOSTS=3 hosts on this machine to play with"
-	@echo "make bench     the figures, each beside its floor or peer"
+	@echo "make bench     the benchmarks, each beside its baseline or peer"
 	@echo "make docs      the manual as a website with search, in target/book"
 
 build:

@@ -117,7 +117,7 @@ fn results_fit_the_terminal_and_lose_no_word() {
         }
     }
     assert_fits(&shown(jaco_at(&fake.socket(), &["status"]), 200), 80);
-    assert!(run(&mut jaco_at(&fake.socket(), &["status"])).stdout.contains(&format!("\n  to do: {REASON}\n")));
+    assert!(run(&mut jaco_at(&fake.socket(), &["status"])).stdout.contains(&format!("\n  fix: {REASON}\n")));
 }
 
 #[test]

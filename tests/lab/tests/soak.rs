@@ -50,5 +50,5 @@ impl Shared for Rig {
 pub(crate) const CASES: &[Case<Rig>] = cases![
     exclusive::an_overlap_is_measured_when_nobody_guards,
     exclusive::an_exclusive_service_never_runs_twice,
-    load::load_elects_nobody,
+    load::load_causes_no_election,
 ];

@@ -13,7 +13,7 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 use url::{Position, Url};
 
-use crate::connection::{connect, connect_in_turn, server_name, socket_uri, url_credentials, within};
+use crate::connection::{connect, connect_sequentially, server_name, socket_uri, url_credentials, within};
 use crate::exchange::{Connection, Stream};
 use crate::proxy::{Proxies, proxy_error, tunnel};
 use crate::retry::retry_after;
@@ -133,7 +133,7 @@ impl Client {
         let (proxy, is_plain) = (self.proxies.select(url), url.scheme() == "http");
         let stream: Box<dyn Stream> = match (&proxy, address_timeout) {
             (None, None) => Box::new(connect(url).await?),
-            (None, Some(timeout)) => Box::new(connect_in_turn(url, timeout).await?),
+            (None, Some(timeout)) => Box::new(connect_sequentially(url, timeout).await?),
             (Some(proxy), _) => {
                 let opened = Box::pin(async {
                     let address = Url::parse(&proxy.uri().to_string()).map_err(io::Error::other)?;

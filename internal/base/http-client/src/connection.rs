@@ -78,7 +78,7 @@ pub async fn connect(url: &Url) -> io::Result<TcpStream> {
 }
 
 /// Tries the addresses of a URL's host one after another, each for `limit`.
-pub(crate) async fn connect_in_turn(url: &Url, limit: Duration) -> io::Result<TcpStream> {
+pub(crate) async fn connect_sequentially(url: &Url, limit: Duration) -> io::Result<TcpStream> {
     let mut last_error = io::ErrorKind::NotFound.into();
     for address in tokio::net::lookup_host((server_name(url), url.port_or_known_default().unwrap_or_default())).await? {
         match within(limit, TcpStream::connect(address)).await {

@@ -1,10 +1,11 @@
-//! Sends requests to servers outside the cluster that an admin has named, such as the target of alerts.
+//! Sends HTTP requests to servers outside the cluster: alert targets, log collectors, registries and ACME CAs.
 //!
-//! - A redirect is an answer like any other, and is never followed.
-//! - No error contains more of a URL than its host, as the rest may be a secret.
-//! - Every wait, and the size of every answer, has a limit.
+//! - Redirects are returned like any other response, and are never followed.
+//! - Errors contain only the host of a URL, because the rest may be a secret.
+//! - Every operation has a timeout, and every response has a size limit.
 //!
-//! [`Client`] sends small requests. The registry and ACME clients open a [`Connection`] through it, and apply their own timeouts and limits.
+//! [`Client`] sends small requests. The registry and ACME clients open a [`Connection`] through it, and apply their own
+//! timeouts and limits.
 //! There is no support for client certificates.
 
 mod client;

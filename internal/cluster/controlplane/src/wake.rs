@@ -87,7 +87,7 @@ mod tests {
         cluster.network.heal();
         cluster
             .network
-            .judge(|from, _to, _request| if from == NodeId(1) { Delivery::Delivered } else { Delivery::Lost });
+            .filter(|from, _to, _request| if from == NodeId(1) { Delivery::Delivered } else { Delivery::Lost });
         assert_eq!(timeout(Duration::from_secs(5), passes.recv()).await, Ok(Some((NodeId(1), term))));
     }
 }

@@ -375,7 +375,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             attempt: self.input.deployment.attempt,
             order: self.replace_order(),
             waiting_on: self.waiting_on(replica),
-            trial: self.remaining_trial(replica),
+            trial: self.remaining_verification(replica),
             ..replica.record.clone()
         };
         if record == *replica.record && self.changed_exclusive_slot(&record).is_none() {
@@ -387,7 +387,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
 
     /// Returns the health verification request for a container that is kept. A container without one never gets one,
     /// and a container that has passed loses it when the rollout ends.
-    fn remaining_trial(&self, replica: &ExistingReplica<'a>) -> Option<HealthVerification> {
+    fn remaining_verification(&self, replica: &ExistingReplica<'a>) -> Option<HealthVerification> {
         let own = replica.record.trial?;
         match self.verification() {
             Some(of_rollout) => Some(of_rollout),

@@ -66,7 +66,7 @@ pub fn text(problems: &[Problem], screen: Option<&Screen>) -> String {
         if symptoms.len() > named {
             text += &format!("  and {} more\n", symptoms.len() - named);
         }
-        text += &hanging(&one_line(&format!("  to do: {}", root.advice)), 4, screen);
+        text += &hanging(&one_line(&format!("  fix: {}", root.advice)), 4, screen);
     }
     text
 }
@@ -94,7 +94,7 @@ mod tests {
         assert_eq!(
             text(&problems, Some(&Screen::plain(80, 24))),
             "✗ c is down (warning, for 1m)\n  symptom: s0 lacks\n  symptom: s1 lacks\n  symptom: s2 lacks\n  \
-             and 2 more\n  to do: start it\n"
+             and 2 more\n  fix: start it\n"
         );
         let piped = text(&problems, None);
         assert!(

@@ -73,5 +73,5 @@ fn send_request(socket: &Path, request: &str, extra_time: Duration) -> io::Resul
     let mut head = [0_u8; 12];
     stream.read_exact(&mut head)?;
     let status = head.get(9..).and_then(|digits| std::str::from_utf8(digits).ok()?.parse().ok());
-    status.ok_or_else(|| io::Error::other("the engine's answer is no HTTP"))
+    status.ok_or_else(|| io::Error::other("the Docker daemon's response is not HTTP"))
 }

@@ -70,7 +70,7 @@ impl Notice {
         if self.stage != Stage::Resolved {
             lines.extend(self.alert.effects.values().map(|symptom| format!("  symptom: {symptom}")));
             lines.extend((self.alert.more_effects > 0).then(|| format!("  and {} more", self.alert.more_effects)));
-            lines.push(format!("  to do: {}", self.alert.advice));
+            lines.push(format!("  fix: {}", self.alert.advice));
         }
         lines
     }

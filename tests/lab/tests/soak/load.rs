@@ -41,7 +41,7 @@ struct Leadership {
 }
 
 /// Fails if the term changes during `JACO_SOAK_MINUTES` minutes of load.
-pub(crate) fn load_elects_nobody(rig: &mut Rig) -> anyhow::Result<()> {
+pub(crate) fn load_causes_no_election(rig: &mut Rig) -> anyhow::Result<()> {
     let minutes: u64 = setting("JACO_SOAK_MINUTES", 60)?;
     let cluster = Cluster::form(rig.lab(), MEMBERS.len())?;
     let hosts = cluster.hosts(&MEMBERS);

@@ -195,7 +195,7 @@ mod tests {
             "state": "open", "kind": "node_down", "subject": "c", "deployment": null, "severity": "critical", "what": "c is down",
             "advice": "start it", "since": "1970-01-01T00:00:01Z", "until": null, "effects": ["db lacks"],
         });
-        let text = "CRITICAL: c is down (since 1970-01-01T00:00:01Z)\n  symptom: db lacks\n  to do: start it";
+        let text = "CRITICAL: c is down (since 1970-01-01T00:00:01Z)\n  symptom: db lacks\n  fix: start it";
         let expected =
             json!({"cluster": "prod", "sender": "a", "title": "[prod] c is down", "message": text, "alerts": [alert]});
         assert_eq!(sent("webhook", "http://a.test/", &message("c is down", 1)).1, expected);
