@@ -7,7 +7,7 @@ a_database_with_backups() {
     cp "${repository:?}/tests/backups/s3.env" .
     soon curl -sS "http://$outside:8333"
     page docs/guides/database.md
-    tested_by 'jaco backup init' backups_and_the_ways_back
+    tested_by 'jaco backup init' backups_and_disaster_recovery
     follow 'jaco secret set' < <(printf sesame)
     block 'stop_grace_period' 'volumes: {db: {}}' '  cache: {image: "redis:7", volumes: ["cache:/data"]}
 volumes: {db: {}, cache: {}}' >compose.yaml
@@ -87,8 +87,8 @@ what_other_suites_run() {
     not_run '--drop-old' 'it needs a fourth node that is off'
     not_run 'jaco.old' 'it needs systemd on that node'
     page docs/guides/server-snapshots.md
-    tested_by 'jaco node reset' a_server_is_copied_and_put_back
-    tested_by 'accept-data' a_server_is_copied_and_put_back
+    tested_by 'jaco node reset' a_node_is_cloned_and_restored_from_a_snapshot
+    tested_by 'accept-data' a_node_is_cloned_and_restored_from_a_snapshot
     page docs/guides/install.md
     tested_by 'install.sh' three_bare_hosts_become_a_cluster
     tested_by 'jaco cluster upgrade' three_nodes_are_upgraded_under_load

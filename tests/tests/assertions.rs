@@ -16,7 +16,7 @@ fn passes(script: &str) -> bool {
 }
 
 #[test]
-fn a_failed_command_has_not_printed_the_expected_output() {
+fn output_assertions_fail_if_the_command_fails() {
     assert!(passes("prints one echo one; prints_nothing true"));
     for script in
         ["prints '' false", "prints one sh -c 'echo one; false'", "prints_nothing false", "prints_nothing echo one"]
@@ -26,7 +26,7 @@ fn a_failed_command_has_not_printed_the_expected_output() {
 }
 
 #[test]
-fn a_refusal_needs_its_message() {
+fn an_expected_error_must_match_its_message() {
     assert!(passes("refuses denied sh -c 'echo denied; false'"));
     for script in ["refuses '' no-such-program", "refuses denied false", "refuses denied echo denied"] {
         assert!(!passes(script), "{script}");
@@ -34,7 +34,7 @@ fn a_refusal_needs_its_message() {
 }
 
 #[test]
-fn a_command_that_follows_must_print_and_keep_running() {
+fn a_streaming_command_must_print_and_keep_running() {
     assert!(passes("says line for_a_moment sh -c 'echo line; exec sleep 60'"));
     for script in ["soon_timeout=1 for_a_moment sleep 60", "for_a_moment sh -c 'echo error; false'"] {
         assert!(!passes(script), "{script}");

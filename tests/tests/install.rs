@@ -14,7 +14,7 @@ fn root() -> &'static Path {
 }
 
 /// Writes an executable script that prints this text.
-fn program(path: &Path, text: &str) {
+fn fake_binary(path: &Path, text: &str) {
     fs::create_dir_all(path.parent().unwrap()).unwrap();
     fs::write(path, format!("#!/bin/sh\necho '{text}'\n")).unwrap();
     fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();
@@ -42,21 +42,21 @@ fn text_of(output: &Output) -> String {
 }
 
 /// Collects every file under this directory, by its path on the host.
-fn files(folder: &Path, below: &Path, found: &mut BTreeSet<String>) {
+fn files(dir: &Path, below: &Path, found: &mut BTreeSet<String>) {
     for entry in fs::read_dir(below).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() {
-            files(folder, &path, found);
+            files(dir, &path, found);
         } else {
-            found.insert(format!("/{}", path.strip_prefix(folder).unwrap().display()));
+            found.insert(format!("/{}", path.strip_prefix(dir).unwrap().display()));
         }
     }
 }
 
 /// Installs with this prefix, and checks that the systemd units match the installed binaries.
 fn install(prefix: &str, libraries: &str) {
-    let folder = tempfile::tempdir().unwrap();
-    let (built, tree) = (folder.path().join("built"), folder.path().join("tree"));
+    let dir = tempfile::tempdir().unwrap();
+    let (built, tree) = (dir.path().join("built"), dir.path().join("tree"));
     fake_binaries(&built);
     let variables =
         [format!("PREFIX={prefix}"), format!("DESTDIR={}", tree.display()), format!("PROGRAMS={}", built.display())];
@@ -78,7 +78,7 @@ fn install(prefix: &str, libraries: &str) {
     let mut expected: BTreeSet<String> =
         units.iter().map(|unit| format!("{libraries}/systemd/system/{unit}")).collect();
     expected.insert(format!("{libraries}/sysusers.d/jaco.conf"));
-    expected.extend(["jaco", "jacod"].map(|program| format!("{prefix}/bin/{program}")));
+    expected.extend(["jaco", "jacod"].map(|fake_binary| format!("{prefix}/bin/{fake_binary}")));
     expected.extend(["jaco", "jacod"].map(|name| format!("{prefix}/share/man/man1/{name}.1.gz")));
     expected.extend(COMPLETIONS.map(|(_, file)| format!("{prefix}/{file}")));
     assert_eq!(
@@ -132,7 +132,7 @@ fn native_binaries_generate_world_readable_help_and_other_man_pages_stay_unchang
     let [foreign, native, tree] = ["foreign", "native", "tree"].map(|name| directory.path().join(name));
     fake_binaries(&native);
     for name in ["jaco", "jacod"] {
-        program(&foreign.join(name), "wrong architecture");
+        fake_binary(&foreign.join(name), "wrong architecture");
     }
     let prefix = tree.join("usr/local");
     let pages = prefix.join("share/man/man1");
@@ -162,31 +162,31 @@ fn native_binaries_generate_world_readable_help_and_other_man_pages_stay_unchang
 
 /// Returns the output of `.ci/install build` with only these directories in `PATH`.
 fn without_compiler(path: &str) -> String {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let mut command = Command::new(root().join(".ci/install"));
-    command.arg("build").env("PATH", path).env("HOME", folder.path()).env_remove("CARGO");
+    command.arg("build").env("PATH", path).env("HOME", dir.path()).env_remove("CARGO");
     let output = command.output().unwrap();
     assert_eq!(output.status.code(), Some(1), "{}", text_of(&output));
     text_of(&output)
 }
 
 #[test]
-fn a_missing_or_old_compiler_is_reported_with_the_way_to_a_newer_one() {
-    let folder = tempfile::tempdir().unwrap();
+fn a_missing_or_old_compiler_is_reported_with_install_instructions() {
+    let dir = tempfile::tempdir().unwrap();
     for tool in ["sh", "bash", "env", "sed", "sort", "head", "dirname"] {
         let found =
-            ["/usr/bin", "/bin"].map(|place| Path::new(place).join(tool)).into_iter().find(|path| path.exists());
-        std::os::unix::fs::symlink(found.unwrap(), folder.path().join(tool)).unwrap();
+            ["/usr/bin", "/bin"].map(|bin_dir| Path::new(bin_dir).join(tool)).into_iter().find(|path| path.exists());
+        std::os::unix::fs::symlink(found.unwrap(), dir.path().join(tool)).unwrap();
     }
-    let path = folder.path().display().to_string();
+    let path = dir.path().display().to_string();
     let missing = without_compiler(&path);
     assert!(missing.contains("there is no cargo") && missing.contains("https://sh.rustup.rs"), "{missing}");
 
-    program(&folder.path().join("cargo"), "cargo 0.66.0");
+    fake_binary(&dir.path().join("cargo"), "cargo 0.66.0");
     let old = without_compiler(&path);
     assert!(old.contains("0.66.0") && old.contains("https://sh.rustup.rs"), "{old}");
 
-    program(&folder.path().join("rustup"), "");
+    fake_binary(&dir.path().join("rustup"), "");
     assert!(without_compiler(&path).contains("rustup update stable"));
 }
 
@@ -194,11 +194,11 @@ fn a_missing_or_old_compiler_is_reported_with_the_way_to_a_newer_one() {
 #[test]
 fn the_network_helper_stays_in_the_mount_namespace_of_the_host() {
     let unit = fs::read_to_string(root().join("systemd/jaco-network.service")).unwrap();
-    let makes_one = |line: &&str| {
+    let creates_namespace = |line: &&str| {
         ["Protect", "Private", "ReadOnly", "ReadWrite", "Bind"].iter().any(|start| line.starts_with(start))
     };
     assert_eq!(
-        unit.lines().filter(makes_one).collect::<Vec<_>>(),
+        unit.lines().filter(creates_namespace).collect::<Vec<_>>(),
         ["ProtectClock=yes"],
         "only this one needs no mounts"
     );

@@ -13,15 +13,15 @@ use serde_json::Value;
 use crate::hosts::{form, start_lab};
 use crate::inbox::{Inbox, Message};
 use crate::network::serve;
-use crate::report::{Bar, Figure, Measure, Report};
+use crate::report::{Figure, Measure, Report, Threshold};
 use crate::rounds::comparison;
-use crate::{Settings, say};
+use crate::{Settings, progress};
 
 const TITLE: &str = "(w) alerts";
 const PEER: &str = "Alertmanager";
 const MONITORING: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../packaging/monitoring");
 const SENDERS: [&str; 2] = ["/jaco", "/peer"];
-const LONG: Duration = Duration::from_secs(600);
+const LONG_TIMEOUT: Duration = Duration::from_secs(600);
 const ALERTMANAGER: &str =
     "route: {receiver: hook}\nreceivers: [{name: hook, webhook_configs: [{url: 'http://127.0.0.1:9999/peer'}]}]";
 
@@ -32,11 +32,11 @@ fn counts(inbox: &Inbox) -> [f64; 2] {
 }
 
 /// Waits for each sender's first firing or resolved notification, and returns the seconds since `began`.
-fn wait_for(inbox: &Inbox, is_all_clear: bool, began: Instant) -> anyhow::Result<[f64; 2]> {
+fn wait_for(inbox: &Inbox, is_resolved: bool, began: Instant) -> anyhow::Result<[f64; 2]> {
     let resolves = |body: &Value| body["status"] == "resolved" || body["alerts"][0]["state"] == "resolved";
-    eventually(LONG, "both send a notification", || {
+    eventually(LONG_TIMEOUT, "both send a notification", || {
         let received = inbox.messages();
-        let fits = |message: &&Message| message.at > began && resolves(&message.body) == is_all_clear;
+        let fits = |message: &&Message| message.at > began && resolves(&message.body) == is_resolved;
         let first = |sender| received.iter().filter(fits).find(|message| message.path == sender);
         match SENDERS.map(first) {
             [Some(ours), Some(theirs)] => Ok([ours, theirs].map(|message| (message.at - began).as_secs_f64())),
@@ -59,11 +59,11 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
 }
 
 fn start_peers(lab: &Lab, project: &Project) -> anyhow::Result<[Process; 2]> {
-    let (first, folder) = (lab.host(1), project.folder().display());
+    let (first, dir) = (lab.host(1), project.dir().display());
     project.write("alertmanager.yml", ALERTMANAGER)?;
     let address = first.address();
     let setup = format!(
-        "cd {folder}; cp {MONITORING}/* .; sed -i s/192.0.2.1/{address}/ prometheus.yml; \
+        "cd {dir}; cp {MONITORING}/* .; sed -i s/192.0.2.1/{address}/ prometheus.yml; \
          echo \"alerting: {{alertmanagers: [{{static_configs: [{{targets: ['127.0.0.1:9093']}}]}}]}}\" >>prometheus.yml; \
          echo 'global: {{evaluation_interval: 15s}}' >>prometheus.yml; \
          jaco token issue --name prometheus --role viewer -q >jaco.token; cp /var/lib/jaco/node/ca.crt jaco-ca.crt; \
@@ -71,9 +71,9 @@ fn start_peers(lab: &Lab, project: &Project) -> anyhow::Result<[Process; 2]> {
     );
     first.run(&["sh", "-ec", &setup])?.ok()?;
     let alertmanager =
-        format!("--config.file {folder}/alertmanager.yml --storage.path {folder}/told --cluster.listen-address=");
+        format!("--config.file {dir}/alertmanager.yml --storage.path {dir}/told --cluster.listen-address=");
     Ok([
-        serve(first, &format!("prometheus --config.file {folder}/prometheus.yml --storage.tsdb.path {folder}/series"))?,
+        serve(first, &format!("prometheus --config.file {dir}/prometheus.yml --storage.tsdb.path {dir}/series"))?,
         serve(first, &format!("prometheus-alertmanager {alertmanager}"))?,
     ])
 }
@@ -82,40 +82,41 @@ fn measure(settings: &Settings, lab: &Lab, inbox: &Inbox) -> anyhow::Result<[Fig
     let pinned = web_compose("pinned") + "    deploy: {placement: {constraints: ['node.hostname == host3']}}\n";
     let pinned = Project::new(&web_jaco("pinned", 30), &pinned.replace("interval: 1s", "interval: 10s"))?;
     let _peers = start_peers(lab, &pinned)?;
-    let apply = |project: &Project| lab.host(1).jaco_within(LONG, &["apply", &project.jaco(), "--wait"])?.ok();
+    let apply = |project: &Project| lab.host(1).jaco_within(LONG_TIMEOUT, &["apply", &project.jaco(), "--wait"])?.ok();
     apply(&pinned)?;
     for release in 0..=settings.rounds(20, 2) {
         apply(&Project::new(&web_jaco("rolled", 3), &web_compose(&format!("v{release}")))?)?;
     }
     let in_rollouts = counts(inbox);
-    say(&format!("  notifications during the rollouts: {in_rollouts:?}"));
+    progress(&format!("  notifications during the rollouts: {in_rollouts:?}"));
 
     let killed_at = Instant::now();
     lab.host(3).kill()?;
-    let told = wait_for(inbox, false, killed_at)?;
-    say(&format!("  fired after {told:.0?} s"));
+    let fired = wait_for(inbox, false, killed_at)?;
+    progress(&format!("  fired after {fired:.0?} s"));
     let booted_at = Instant::now();
     lab.host(3).boot()?;
     lab.host(3).start_jacod(&JacodOptions::default())?;
-    let cleared = wait_for(inbox, true, booted_at)?;
+    let resolved = wait_for(inbox, true, booted_at)?;
     let ([ours, theirs], [ours_before, theirs_before]) = (counts(inbox), in_rollouts);
 
-    let count = |name: &str, [ours, theirs]: [f64; 2], most| Figure {
+    let count = |name: &str, [ours, theirs]: [f64; 2], max| Figure {
         part: 'w',
         name: name.to_owned(),
         unit: "messages",
         ours: Measure::of(ours),
-        floor: Some((PEER.to_owned(), Measure::of(theirs))),
+        baseline: Some((PEER.to_owned(), Measure::of(theirs))),
         ratio: None,
-        bar: Some(Bar::AtMost(most)),
+        threshold: Some(Threshold::AtMost(max)),
         note: String::new(),
     };
-    let time =
-        |name, [ours, theirs]: [f64; 2]| comparison(name, "s", &[ours], (PEER, &[theirs]), Some(Bar::RatioAtMost(1.0)));
+    let time = |name, [ours, theirs]: [f64; 2]| {
+        comparison(name, "s", &[ours], (PEER, &[theirs]), Some(Threshold::RatioAtMost(1.0)))
+    };
     Ok([
         count("20 successful rollouts", in_rollouts, 0.0),
         count("a node with 30 replicas fails and recovers", [ours - ours_before, theirs - theirs_before], 2.0),
-        time("node failure to firing notification", told),
-        time("node boot to resolved notification", cleared),
+        time("node failure to firing notification", fired),
+        time("node boot to resolved notification", resolved),
     ])
 }

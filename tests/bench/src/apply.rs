@@ -11,33 +11,33 @@ use jaco_lab::WEB_IMAGE;
 use jaco_runtime::DockerEngine;
 use jaco_runtime::engine::EngineContainers;
 
-use crate::engine::{Engine, build_web_image, need_engine};
-use crate::floor::Floor;
+use crate::baseline::Baseline;
+use crate::engine::{Engine, build_web_image, require_docker};
 use crate::node::Node;
-use crate::report::{Bar, Report, Row};
-use crate::rounds::{Candidate, alternate, needed};
-use crate::{Settings, clock, say};
+use crate::report::{Report, Row, Threshold};
+use crate::rounds::{Candidate, alternate, rounds_for};
+use crate::{Settings, clock, progress};
 
 /// Number of containers per round.
 pub(crate) const REPLICAS: u32 = 30;
 /// Seconds that a replica without a health check must stay up to count as running. This delay is documented behavior,
 /// not overhead.
 const UPTIME: f64 = 1.0;
-const BAR: Bar = Bar::RatioAtMost(1.25);
+const THRESHOLD: Threshold = Threshold::RatioAtMost(1.25);
 const NOTE: &str = "a replica without a health check counts as running after 1 s of uptime, so the first result \
                     includes one second of waiting; the baseline does not wait after the last start; \
                     both create one bridge network, 8 containers at a time, same image and settings";
 
 #[derive(Clone, Copy)]
-enum Way {
+enum Variant {
     Apply,
     Direct,
 }
 
 /// Seconds since the start of one sample.
 #[derive(Clone, Copy)]
-struct Took {
-    until_the_end: f64,
+struct Timing {
+    total: f64,
     until_last_start: f64,
 }
 
@@ -50,7 +50,7 @@ pub(crate) fn manifests(deployment: &str, replicas: u32) -> (String, String) {
 }
 
 pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
-    if need_engine().is_err() {
+    if require_docker().is_err() {
         report.skip("(b) apply --wait of 30 replicas", "requires root, dockerd and busybox");
         return Ok(());
     }
@@ -58,35 +58,38 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
     build_web_image(&engine)?;
     let node = Node::start(&engine.socket())?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-    let candidates =
-        [Candidate::ours("jaco", Way::Apply), Candidate::other("create + start of 30 via the Docker API", Way::Direct)];
-    let turn = |way: &Way| match way {
-        Way::Apply => applied(&node, &engine),
-        Way::Direct => runtime.block_on(direct(&engine.socket())),
+    let candidates = [
+        Candidate::ours("jaco", Variant::Apply),
+        Candidate::other("create + start of 30 via the Docker API", Variant::Direct),
+    ];
+    let sample = |variant: &Variant| match variant {
+        Variant::Apply => time_apply(&node, &engine),
+        Variant::Direct => runtime.block_on(time_direct(&engine.socket())),
     };
-    alternate(report, "(b) warming up Docker", 1, &candidates, turn);
-    let [ours, floor] = alternate(report, "(b) 30 replicas", settings.pairs(needed(&[BAR]), 1), &candidates, turn);
+    alternate(report, "(b) warming up Docker", 1, &candidates, sample);
+    let [ours, baseline] =
+        alternate(report, "(b) 30 replicas", settings.pairs(rounds_for(&[THRESHOLD]), 1), &candidates, sample);
     let rows = [
-        ("apply --wait of 30 replicas, end to end", ours.measure(|took| took.until_the_end), Some(BAR)),
-        ("the same, minus 1 s of required uptime", ours.measure(|took| took.until_the_end - UPTIME), Some(BAR)),
+        ("apply --wait of 30 replicas, end to end", ours.measure(|took| took.total), Some(THRESHOLD)),
+        ("the same, minus 1 s of required uptime", ours.measure(|took| took.total - UPTIME), Some(THRESHOLD)),
         ("until the last container starts", ours.measure(|took| took.until_last_start), None),
     ];
-    for (name, measure, bar) in rows {
-        let row = Row::new('b', name, "s", measure).beside(floor.name, floor.measure(|took| took.until_the_end));
-        report.add(row.bar(bar).note(NOTE));
+    for (name, measure, threshold) in rows {
+        let row = Row::new('b', name, "s", measure).versus(baseline.name, baseline.measure(|took| took.total));
+        report.add(row.threshold(threshold).note(NOTE));
     }
     Ok(())
 }
 
 /// Times the apply, and then deletes the deployment.
-fn applied(node: &Node, engine: &Engine) -> anyhow::Result<Took> {
+fn time_apply(node: &Node, engine: &Engine) -> anyhow::Result<Timing> {
     let (jaco_yaml, compose_yaml) = manifests("bench", REPLICAS);
     let project = node.project(&jaco_yaml, &compose_yaml)?;
     let begun = clock::now();
     let took = node.jaco(&["apply", &project, "--wait", "--timeout", "5m"]).and_then(|_| {
-        let until_the_end = clock::now() - begun;
-        say(&format!("    apply --wait: {until_the_end:.2} s"));
-        Ok(Took { until_the_end, until_last_start: last_start(engine)? - begun })
+        let total = clock::now() - begun;
+        progress(&format!("    apply --wait: {total:.2} s"));
+        Ok(Timing { total, until_last_start: last_start(engine)? - begun })
     });
     let deleted = node.jaco(&["delete", "bench", "--wait", "--timeout", "5m"]);
     took.and_then(|took| deleted.map(|_| took))
@@ -109,14 +112,14 @@ fn last_start(engine: &Engine) -> anyhow::Result<f64> {
 }
 
 /// Times the creation of one network and the start of its containers, and then removes them.
-async fn direct(socket: &Path) -> anyhow::Result<Took> {
-    let floor = Floor::connect(socket, &manifests("floor", REPLICAS).1).await?;
-    floor.clear().await?;
+async fn time_direct(socket: &Path) -> anyhow::Result<Timing> {
+    let baseline = Baseline::connect(socket, &manifests("floor", REPLICAS).1).await?;
+    baseline.clear().await?;
     let begun = Instant::now();
-    floor.create_network().await?;
-    floor.start(REPLICAS).await?;
+    baseline.create_network().await?;
+    baseline.start(REPLICAS).await?;
     let seconds = begun.elapsed().as_secs_f64();
-    say(&format!("    Docker API: {seconds:.2} s"));
-    floor.clear().await?;
-    Ok(Took { until_the_end: seconds, until_last_start: seconds })
+    progress(&format!("    Docker API: {seconds:.2} s"));
+    baseline.clear().await?;
+    Ok(Timing { total: seconds, until_last_start: seconds })
 }

@@ -10,14 +10,14 @@ use serde_json::Value;
 
 use crate::hosts::{form_with, start_lab};
 use crate::network::serve;
-use crate::report::{Bar, Figure, Report};
+use crate::report::{Figure, Report, Threshold};
 use crate::rounds::comparison;
-use crate::{Settings, say};
+use crate::{Settings, progress};
 
 const TITLE: &str = "(u) backups";
 const TESTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 const S3_SERVER: &str = "/var/cache/jaco-lab/conda/bin/weed";
-const LONG: Duration = Duration::from_secs(900);
+const LONG_TIMEOUT: Duration = Duration::from_secs(900);
 /// The pgbench scale factor. Each unit creates 100,000 rows of 150 bytes, including the index.
 const SCALE: u32 = 130;
 /// Each request inserts a row.
@@ -54,7 +54,7 @@ const REQUEST: &str = "curl --silent --fail --max-time 120 --output /dev/null 12
 
 struct Bench<'a> {
     lab: &'a Lab,
-    folder: String,
+    dir: String,
     /// The database host, and the host that the database will be restored to.
     hosts: [&'a Host; 2],
 }
@@ -72,9 +72,9 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
     lab.host(1).jaco_json(&["apply", &project.jaco(), "--wait"])?;
     let is_on_2 = lab.host(1).jaco_json(&["volume", "inspect", "shop/data"])?["host"] == "host2";
     let hosts = if is_on_2 { [2, 3] } else { [3, 2] }.map(|number| lab.host(number));
-    let bench = Bench { lab: &lab, folder: project.folder().display().to_string(), hosts };
+    let bench = Bench { lab: &lab, dir: project.dir().display().to_string(), hosts };
     bench.fill(settings.rounds(SCALE as usize, 5))?;
-    for figure in bench.backups(settings)?.into_iter().chain([bench.dead_server()?]) {
+    for figure in bench.backups(settings)?.into_iter().chain([bench.restore_after_failure()?]) {
         report.add(Figure { part: 'u', ..figure });
     }
     Ok(())
@@ -87,11 +87,11 @@ impl Bench<'_> {
         let script = format!(
             "cd {}; set -a; . {TESTS}/backups/s3.env; S3=s3:http://{}:8333; RESTIC_REPOSITORY=$S3/plain; \
              RESTIC_PASSWORD_FILE=recovery.key; RESTIC_CACHE_DIR=/var/lib/restic; {script}",
-            self.folder,
+            self.dir,
             self.lab.host(4).address()
         );
         let began = Instant::now();
-        let output = host.run_within(LONG, &["sh", "-ec", &script])?.ok()?;
+        let output = host.run_within(LONG_TIMEOUT, &["sh", "-ec", &script])?.ok()?;
         Ok((output, began.elapsed().as_secs_f64()))
     }
 
@@ -118,31 +118,31 @@ impl Bench<'_> {
              restic init --from-repo $S3/jaco --from-password-file recovery.key --copy-chunker-params"
         ))?;
         let (first, plain) = (self.on_first("jaco backup now")?, self.plain_backup()?.0);
-        say(&format!("  first backup: {:.1} s, restic {plain:.1} s. {}", first.1, first.0));
+        progress(&format!("  first backup: {:.1} s, restic {plain:.1} s. {}", first.1, first.0));
         Ok(())
     }
 
     /// Runs `work` under a load of 10 requests per second. Also returns the longest gap between two responses, and the
     /// number of failed requests.
-    fn under_requests<T>(&self, work: impl FnOnce() -> anyhow::Result<T>) -> anyhow::Result<(T, f64, usize)> {
-        let ask =
-            format!("while sleep 0.1; do {REQUEST} && cat /proc/uptime || echo failed; done >{}/answers", self.folder);
-        let client = self.lab.host(1).spawn(&["sh", "-c", &ask])?;
+    fn under_load<T>(&self, work: impl FnOnce() -> anyhow::Result<T>) -> anyhow::Result<(T, f64, usize)> {
+        let request_loop =
+            format!("while sleep 0.1; do {REQUEST} && cat /proc/uptime || echo failed; done >{}/answers", self.dir);
+        let client = self.lab.host(1).spawn(&["sh", "-c", &request_loop])?;
         let one_more = "lines=$(grep -c '^[0-9]' answers || true); until test $(grep -c '^[0-9]' answers) -gt $((lines + 2)); do sleep 0.1; done";
         self.on_first(one_more)?;
         let result = work()?;
         self.on_first(one_more)?;
         drop(client);
-        let answers = std::fs::read_to_string(format!("{}/answers", self.folder))?;
-        let times = Vec::from_iter(answers.lines().filter_map(|line| line.split(' ').next()?.parse::<f64>().ok()));
+        let responses = std::fs::read_to_string(format!("{}/answers", self.dir))?;
+        let times = Vec::from_iter(responses.lines().filter_map(|line| line.split(' ').next()?.parse::<f64>().ok()));
         let longest = times.windows(2).map(|pair| pair[1] - pair[0]).fold(0.0, f64::max);
-        Ok((result, longest, answers.matches("failed").count()))
+        Ok((result, longest, responses.matches("failed").count()))
     }
 
     fn backups(&self, settings: &Settings) -> anyhow::Result<[Figure; 3]> {
         let [mut waits, mut outages, mut times, mut plain_times, mut bytes, mut plain_bytes] =
             [const { Vec::new() }; 6];
-        let outage = self.under_requests(|| self.on_first("jaco volume backup shop/data old.tar.gz; rm old.tar.gz"))?.1;
+        let outage = self.under_load(|| self.on_first("jaco volume backup shop/data old.tar.gz; rm old.tar.gz"))?.1;
         // Stopping the database modified files. Back them up first, so that they count in neither measurement.
         self.on_first("jaco backup now")?;
         self.plain_backup()?;
@@ -154,13 +154,13 @@ impl Bench<'_> {
             self.on_first(&format!(
                 "jaco exec shop/db psql --username postgres --command '{change}' --command CHECKPOINT"
             ))?;
-            let ((said, seconds), wait, failed) = self.under_requests(|| self.on_first("jaco backup now"))?;
+            let ((output, seconds), wait, failed) = self.under_load(|| self.on_first("jaco backup now"))?;
             ensure!(failed == 0, "{failed} requests failed during a backup");
             let status = self.lab.host(1).jaco_json(&["backup", "status"])?;
             let added: f64 =
                 status["tasks"].as_array().into_iter().flatten().filter_map(|task| task["added_bytes"].as_f64()).sum();
-            let (plain_seconds, plain_added) = self.under_requests(|| self.plain_backup())?.0;
-            say(&format!("  {seconds:.1} s, restic {plain_seconds:.1} s. {said}"));
+            let (plain_seconds, plain_added) = self.under_load(|| self.plain_backup())?.0;
+            progress(&format!("  {seconds:.1} s, restic {plain_seconds:.1} s. {output}"));
             waits.push(wait);
             outages.push(outage);
             times.push(seconds);
@@ -174,19 +174,25 @@ impl Bench<'_> {
                 "s",
                 &waits,
                 ("an offline backup", &outages),
-                Some(Bar::RatioAtMost(0.25)),
+                Some(Threshold::RatioAtMost(0.25)),
             ),
-            comparison("backup after a 1 % change", "s", &times, ("restic", &plain_times), Some(Bar::RatioAtMost(2.5))),
-            comparison("bytes added", "MB", &bytes, ("restic", &plain_bytes), Some(Bar::RatioAtMost(1.2))),
+            comparison(
+                "backup after a 1 % change",
+                "s",
+                &times,
+                ("restic", &plain_times),
+                Some(Threshold::RatioAtMost(2.5)),
+            ),
+            comparison("bytes added", "MB", &bytes, ("restic", &plain_bytes), Some(Threshold::RatioAtMost(1.2))),
         ])
     }
 
-    fn dead_server(&self) -> anyhow::Result<Figure> {
-        let [dead, heir] = self.hosts;
-        let plain = self.timed(heir, "restic restore latest --quiet --target /var/lib/docker/plain")?.1;
-        self.timed(heir, "rm -r /var/lib/docker/plain; sync")?;
+    fn restore_after_failure(&self) -> anyhow::Result<Figure> {
+        let [dead, target] = self.hosts;
+        let plain = self.timed(target, "restic restore latest --quiet --target /var/lib/docker/plain")?.1;
+        self.timed(target, "rm -r /var/lib/docker/plain; sync")?;
         dead.kill()?;
-        eventually(LONG, "the node is down", || match self.on_first("jaco node list") {
+        eventually(LONG_TIMEOUT, "the node is down", || match self.on_first("jaco node list") {
             Ok((nodes, _)) if nodes.contains("DOWN") => Ok(()),
             other => Err(format!("{other:?}")),
         })?;
@@ -195,13 +201,13 @@ impl Bench<'_> {
             dead.name()
         );
         let seconds = self.on_first(&restore)?.1;
-        let bar = Some(Bar::AtMost((12.0 * plain).floor() / 10.0 + 15.0));
+        let threshold = Some(Threshold::AtMost((12.0 * plain).floor() / 10.0 + 15.0));
         Ok(comparison(
             "failed server: restore command to first response",
             "s",
             &[seconds],
             ("restic restore", &[plain]),
-            bar,
+            threshold,
         ))
     }
 }

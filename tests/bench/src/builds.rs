@@ -4,22 +4,22 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use jaco_lab::{JacodOptions, Lab, LabOptions, lab_name, program};
+use jaco_lab::{JacodOptions, Lab, LabOptions, binary_path, lab_name};
 
 use crate::cluster::Ours;
 use crate::engine::Engine;
 use crate::idle::wait;
 use crate::node::Node;
-use crate::process::processor_seconds;
-use crate::report::{Bar, Report, Row};
-use crate::rounds::{Candidate, alternate, needed};
+use crate::process::cpu_seconds;
+use crate::report::{Report, Row, Threshold};
+use crate::rounds::{Candidate, alternate, rounds_for};
 use crate::swarm::service::{Order, Service};
-use crate::swarm::site::apply_jaco;
+use crate::swarm::test_cluster::apply_jaco;
 use crate::{Settings, hosts, image, ingress, writes};
 
 /// The measurements that can run individually.
 pub(crate) const MEASUREMENTS: &[&str] = &["ingress", "writes", "idle"];
-const RATE_BAR: Bar = Bar::RatioAtLeast(0.95);
+const RATE_THRESHOLD: Threshold = Threshold::RatioAtLeast(0.95);
 const NOTE: &str =
     "the builds alternate, and swap their order in each pair; the ratio is the median of the per-pair ratios";
 
@@ -45,12 +45,12 @@ fn compare_ingress(settings: &Settings, other: &Path, report: &mut Report) -> an
     let mut node = Node::start(&engine.socket())?;
     ingress::publish(&node, &engine, "off")?;
     let url = format!("http://{}/", node.http());
-    compare(settings, report, "ingress", "req/s", RATE_BAR, |build| {
+    compare(settings, report, "ingress", "req/s", RATE_THRESHOLD, |build| {
         node.restart_as(&match build {
-            Build::This => program("jacod"),
+            Build::This => binary_path("jacod"),
             Build::Other => other.join("jacod"),
         })?;
-        ingress::answers("jaco", node.http())?;
+        ingress::wait_for_upstream("jaco", node.http())?;
         // Warm-up: opens the upstream connections.
         ingress::wrk(&url, Duration::from_secs(1))?;
         Ok(ingress::wrk(&url, settings.seconds(4.0, 1.0))?.per_second)
@@ -62,7 +62,7 @@ fn compare_writes(settings: &Settings, other: &Path, report: &mut Report) -> any
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let (ours, others) = (Ours::start()?, Ours::start_with(&other.join("jaco-bench"))?);
     for case in writes::cases() {
-        compare(settings, report, &format!("writes, {}", case.name()), "/s", RATE_BAR, |build| {
+        compare(settings, report, &format!("writes, {}", case.name()), "/s", RATE_THRESHOLD, |build| {
             let cluster = match build {
                 Build::This => &ours,
                 Build::Other => &others,
@@ -78,18 +78,18 @@ fn compare_idle(settings: &Settings, other: &Path, report: &mut Report) -> anyho
     let start = |name: String, jacod: &Path| {
         let lab = Lab::start(LabOptions { name, ..LabOptions::default() })?;
         lab.build_web_image()?;
-        hosts::form_with(&lab, &JacodOptions::default().program(&jacod.to_string_lossy()))?;
+        hosts::form_with(&lab, &JacodOptions::default().binary(&jacod.to_string_lossy()))?;
         apply_jaco(lab.host(1), Service::first(3, Order::StartFirst)).map(|_| lab)
     };
-    let ours = start(lab_name(), &program("jacod"))?;
+    let ours = start(lab_name(), &binary_path("jacod"))?;
     let others = start(format!("{}-other", lab_name()), &other.join("jacod"))?;
     wait(settings.seconds(60.0, 10.0));
-    compare(settings, report, "CPU of three idle daemons", "% of a core", Bar::RatioAtMost(1.1), |build| {
+    compare(settings, report, "CPU of three idle daemons", "% of a core", Threshold::RatioAtMost(1.1), |build| {
         let hosts = match build {
             Build::This => ours.hosts(),
             Build::Other => others.hosts(),
         };
-        let used = || hosts.iter().map(|host| processor_seconds(host.jacod().pid()?)).sum::<anyhow::Result<f64>>();
+        let used = || hosts.iter().map(|host| cpu_seconds(host.jacod().pid()?)).sum::<anyhow::Result<f64>>();
         let (before, began) = (used()?, Instant::now());
         // Most periodic tasks run at this interval or more often.
         wait(settings.seconds(10.0, 5.0));
@@ -104,11 +104,12 @@ fn compare(
     report: &mut Report,
     name: &str,
     unit: &'static str,
-    bar: Bar,
+    threshold: Threshold,
     mut rate: impl FnMut(Build) -> anyhow::Result<f64>,
 ) {
     let builds = [Candidate::ours("this build", Build::This), Candidate::other("the other build", Build::Other)];
-    let rounds = settings.pairs(needed(&[bar]), 2);
+    let rounds = settings.pairs(rounds_for(&[threshold]), 2);
     let [ours, other] = alternate(report, &format!("(r) {name}"), rounds, &builds, |build| rate(*build));
-    report.add(Row::new('r', name, unit, ours.plain()).beside(other.name, other.plain()).bar(bar).note(NOTE));
+    report
+        .add(Row::new('r', name, unit, ours.plain()).versus(other.name, other.plain()).threshold(threshold).note(NOTE));
 }

@@ -12,9 +12,9 @@ use serde_json::Value;
 use crate::idle::wait;
 
 /// Timeout for a cluster operation.
-pub(crate) const LONG: Duration = Duration::from_secs(180);
+pub(crate) const LONG_TIMEOUT: Duration = Duration::from_secs(180);
 /// Polling interval for waits that do not affect a result.
-pub(crate) const LOOK: Duration = Duration::from_millis(100);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The start and end time of an operation.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -40,7 +40,7 @@ pub(crate) fn now() -> f64 {
 }
 
 /// Parses a timestamp in the JSON output of `jaco` or Docker: RFC 3339, in UTC.
-pub(crate) fn time_of(text: &Value) -> Option<f64> {
+pub(crate) fn parse_time(text: &Value) -> Option<f64> {
     humantime::parse_rfc3339(text.as_str()?).ok().map(since_epoch)
 }
 
@@ -48,7 +48,7 @@ pub(crate) fn time_of(text: &Value) -> Option<f64> {
 /// of milliseconds.
 pub(crate) fn timed(host: &Host, command: &str) -> anyhow::Result<Span> {
     let script = format!("date +%s.%N; {command} >&2; date +%s.%N");
-    let output = host.run_within(LONG, &["sh", "-ec", &script])?.ok().with_context(|| command.to_owned())?;
+    let output = host.run_within(LONG_TIMEOUT, &["sh", "-ec", &script])?.ok().with_context(|| command.to_owned())?;
     let (begun, ended) =
         output.trim().split_once('\n').with_context(|| format!("expected two timestamps in {output:?}"))?;
     Ok(Span { begun: begun.parse()?, ended: ended.parse()? })
@@ -57,17 +57,17 @@ pub(crate) fn timed(host: &Host, command: &str) -> anyhow::Result<Span> {
 /// Retries `check` at a fixed interval until it succeeds. Returns the last error after the timeout.
 pub(crate) fn until<T>(
     what: &str,
-    deadline: Duration,
-    pause: Duration,
-    mut look: impl FnMut() -> anyhow::Result<T>,
+    timeout: Duration,
+    interval: Duration,
+    mut check: impl FnMut() -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
     let begun = Instant::now();
     loop {
-        let found = look();
-        if found.is_ok() || begun.elapsed() > deadline {
-            return found.with_context(|| format!("{what}: timed out after {deadline:?}; last error"));
+        let found = check();
+        if found.is_ok() || begun.elapsed() > timeout {
+            return found.with_context(|| format!("{what}: timed out after {timeout:?}; last error"));
         }
-        wait(pause);
+        wait(interval);
     }
 }
 
@@ -78,10 +78,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_of_jaco_and_of_an_engine_are_read() {
-        assert_eq!(time_of(&json!("2023-11-14T22:13:20Z")), Some(1_700_000_000.0));
-        assert_eq!(time_of(&json!("2023-11-14T22:13:20.125Z")), Some(1_700_000_000.125));
-        assert_eq!(time_of(&json!("2023-11-14T22:13:20.001953125Z")), Some(1_700_000_000.0 + 1.0 / 512.0));
-        assert_eq!(time_of(&Value::Null), None);
+    fn parses_jaco_and_docker_timestamps() {
+        assert_eq!(parse_time(&json!("2023-11-14T22:13:20Z")), Some(1_700_000_000.0));
+        assert_eq!(parse_time(&json!("2023-11-14T22:13:20.125Z")), Some(1_700_000_000.125));
+        assert_eq!(parse_time(&json!("2023-11-14T22:13:20.001953125Z")), Some(1_700_000_000.0 + 1.0 / 512.0));
+        assert_eq!(parse_time(&Value::Null), None);
     }
 }

@@ -22,9 +22,9 @@ pub(crate) const VALUE: usize = 256;
 /// Number of members in a cluster.
 pub(crate) const MEMBERS: usize = 3;
 /// Timeout for a cluster to start, or for a member to catch up.
-pub(crate) const STARTED: Duration = Duration::from_secs(40);
+pub(crate) const START_TIMEOUT: Duration = Duration::from_secs(40);
 /// Timeout for a write. It is longer than the internal timeouts of both JACO and etcd.
-const WRITE_DEADLINE: Duration = Duration::from_secs(15);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A cluster of three members, which are identified by their index, 0 to 2.
 pub(crate) trait Cluster {

@@ -18,10 +18,10 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
 use crate::node::Node;
-use crate::process::processor_seconds;
-use crate::report::{Bar, Figure, Measure, Report};
+use crate::process::cpu_seconds;
+use crate::report::{Figure, Measure, Report, Threshold};
 use crate::stats::{Load, paired_ratio};
-use crate::{Settings, say};
+use crate::{Settings, progress};
 
 const WRITERS: [usize; 3] = [1, 16, 64];
 /// Body size of the record that a transaction writes, in bytes.
@@ -38,18 +38,18 @@ struct Rounds(Vec<Load>);
 
 /// The syncs and CPU time that commits used.
 #[derive(Default)]
-struct Effort {
+struct Overhead {
     commits: f64,
     syncs: f64,
-    processor_seconds: f64,
+    cpu_seconds: f64,
 }
 
-impl Effort {
+impl Overhead {
     /// Explains why throughput does not scale with the writers: the CPU time per commit does not shrink when commits
     /// share a sync.
     fn note(&self) -> String {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        let micros = self.processor_seconds / self.commits.max(1.0) * 1e6;
+        let micros = self.cpu_seconds / self.commits.max(1.0) * 1e6;
         format!(
             "{:.0} commits share a sync, and each takes {micros:.1} us of CPU time, including the writers: on {cores} \
              cores at most {:.0} /s, regardless of the disk",
@@ -88,31 +88,31 @@ fn in_process(
 ) -> anyhow::Result<Vec<Rounds>> {
     let length = settings.seconds(3.0, 0.5);
     let store = runtime.block_on(open(&scratch.join("store")))?;
-    let bytes = runtime.block_on(bytes_of_a_commit(&store))?;
+    let bytes = runtime.block_on(bytes_per_commit(&store))?;
     let mut file = PreallocatedFile::new(&scratch.join("preallocated"))?;
     let (mut growing, mut preallocated) = (Rounds::default(), Rounds::default());
     let mut ours: Vec<Rounds> = WRITERS.iter().map(|_| Rounds::default()).collect();
-    let mut efforts: Vec<Effort> = WRITERS.iter().map(|_| Effort::default()).collect();
+    let mut overheads: Vec<Overhead> = WRITERS.iter().map(|_| Overhead::default()).collect();
     for round in 0..settings.rounds(7, 2) {
-        growing.0.push(growing_floor(&scratch.join("growing"), bytes, length)?);
+        growing.0.push(append_baseline(&scratch.join("growing"), bytes, length)?);
         preallocated.0.push(file.append(bytes, length)?);
-        for ((writers, rounds), effort) in WRITERS.into_iter().zip(&mut ours).zip(&mut efforts) {
-            let (syncs, processor) = (store.status().log.syncs, processor_seconds(std::process::id())?);
+        for ((writers, rounds), overhead) in WRITERS.into_iter().zip(&mut ours).zip(&mut overheads) {
+            let (syncs, cpu) = (store.status().log.syncs, cpu_seconds(std::process::id())?);
             let load = runtime.block_on(commits(&store, writers, length))?;
-            effort.commits += load.per_second * length.as_secs_f64();
-            effort.syncs += (store.status().log.syncs - syncs) as f64;
-            effort.processor_seconds += processor_seconds(std::process::id())? - processor;
+            overhead.commits += load.per_second * length.as_secs_f64();
+            overhead.syncs += (store.status().log.syncs - syncs) as f64;
+            overhead.cpu_seconds += cpu_seconds(std::process::id())? - cpu;
             rounds.0.push(load);
         }
         let latest: Vec<u64> = ours.iter().filter_map(|r| r.0.last()).map(|load| load.per_second as u64).collect();
-        say(&format!("  round {}: commits/s with {WRITERS:?} writers: {latest:?}", round + 1));
+        progress(&format!("  round {}: commits/s with {WRITERS:?} writers: {latest:?}", round + 1));
     }
     runtime.block_on(store.shutdown());
     let name = "append + fdatasync, 1 writer";
-    for ((writers, rounds), effort) in WRITERS.into_iter().zip(&ours).zip(&efforts) {
-        let bar = match writers {
-            1 => Some(Bar::RatioAtLeast(0.5)),
-            64 => Some(Bar::RatioAtLeast(8.0)),
+    for ((writers, rounds), overhead) in WRITERS.into_iter().zip(&ours).zip(&overheads) {
+        let threshold = match writers {
+            1 => Some(Threshold::RatioAtLeast(0.5)),
+            64 => Some(Threshold::RatioAtLeast(8.0)),
             _ => None,
         };
         report.add(Figure {
@@ -120,12 +120,12 @@ fn in_process(
             name: format!("commits, {writers} writer{}, in process", if writers == 1 { "" } else { "s" }),
             unit: "/s",
             ours: rounds.measure(),
-            floor: Some((name.to_owned(), growing.measure())),
+            baseline: Some((name.to_owned(), growing.measure())),
             ratio: Some(paired_ratio(&rounds.rates(), &growing.rates())),
-            bar,
+            threshold,
             note: match writers {
                 1 => format!("{NOTE}; {bytes} bytes per commit"),
-                _ => effort.note(),
+                _ => overhead.note(),
             },
         });
     }
@@ -135,9 +135,9 @@ fn in_process(
             name: format!("commits, {writers} writer{}, vs. a preallocated file", if writers == 1 { "" } else { "s" }),
             unit: "/s",
             ours: rounds.measure(),
-            floor: Some(("append + fdatasync, preallocated, 1 writer".to_owned(), preallocated.measure())),
+            baseline: Some(("append + fdatasync, preallocated, 1 writer".to_owned(), preallocated.measure())),
             ratio: Some(paired_ratio(&rounds.rates(), &preallocated.rates())),
-            bar: None,
+            threshold: None,
             note: if writers == 1 { PREALLOCATED_NOTE.to_owned() } else { String::new() },
         });
     }
@@ -154,21 +154,21 @@ fn over_the_socket(
 ) -> anyhow::Result<()> {
     let node = Node::start_without_engine()?;
     let length = settings.seconds(5.0, 1.0);
-    for (writers, floor) in WRITERS.into_iter().zip(in_process) {
+    for (writers, baseline) in WRITERS.into_iter().zip(in_process) {
         let mut rounds = Rounds::default();
         for round in 0..settings.rounds(3, 1) {
             rounds.0.push(runtime.block_on(applies(&node, writers, round, length))?);
         }
-        let (ours, beside) = (Load::over(&rounds.0), Load::over(&floor.0));
-        say(&format!("  applies/s with {writers} writers over the socket: {:.0}", ours.per_second));
+        let (ours, reference) = (Load::over(&rounds.0), Load::over(&baseline.0));
+        progress(&format!("  applies/s with {writers} writers over the socket: {:.0}", ours.per_second));
         report.add(Figure {
             part: 'a',
             name: format!("applies, {writers} writer{}, over the socket", if writers == 1 { "" } else { "s" }),
             unit: "/s",
             ours: rounds.measure(),
-            floor: Some(("commits in process".to_owned(), floor.measure())),
-            ratio: Some(ours.per_second / beside.per_second.max(f64::MIN_POSITIVE)),
-            bar: None,
+            baseline: Some(("commits in process".to_owned(), baseline.measure())),
+            ratio: Some(ours.per_second / reference.per_second.max(f64::MIN_POSITIVE)),
+            threshold: None,
             note: "an apply is two calls: one gets the request ID, one parses the manifests, diffs and commits; \
                    the scheduler then commits separately"
                 .to_owned(),
@@ -201,7 +201,7 @@ impl PreallocatedFile {
 }
 
 /// Repeatedly appends this many bytes to a new file and syncs them.
-pub(crate) fn growing_floor(path: &Path, bytes: usize, length: Duration) -> anyhow::Result<Load> {
+pub(crate) fn append_baseline(path: &Path, bytes: usize, length: Duration) -> anyhow::Result<Load> {
     let file = File::create(path)?;
     let (load, _) = append(&file, 0, u64::MAX, bytes, length)?;
     drop(file);
@@ -241,7 +241,7 @@ pub(crate) fn transaction(writer: usize, sequence: u64) -> Transaction {
     transaction
 }
 
-async fn bytes_of_a_commit(store: &ReplicatedStore) -> anyhow::Result<usize> {
+async fn bytes_per_commit(store: &ReplicatedStore) -> anyhow::Result<usize> {
     const COMMITS: u64 = 200;
     let before = store.status().log.appended_bytes;
     for sequence in 0..COMMITS {

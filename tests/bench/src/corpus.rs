@@ -10,7 +10,7 @@ use std::process::{Command, Stdio};
 use std::time::Instant;
 
 use anyhow::Context;
-use jaco_lab::program;
+use jaco_lab::binary_path;
 use jaco_manifest::model::Options;
 use jaco_manifest::yaml::{Budget, load};
 use jaco_manifest::{Disk, ProjectRequest, check};
@@ -18,9 +18,9 @@ use serde_json::json;
 
 use crate::report::{Figure, Measure, Report};
 use crate::stats::{median, paired_ratio};
-use crate::{Settings, say};
+use crate::{Settings, progress};
 
-const WHAT: &str = "(f) validate over the corpus";
+const TITLE: &str = "(f) validate over the corpus";
 
 /// A compose file: its project directory and its path within that directory.
 struct File {
@@ -34,13 +34,13 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
         PathBuf::from,
     );
     let Ok(index) = std::fs::read_to_string(root.join("INDEX.tsv")) else {
-        report.skip(WHAT, format!("no compose files at {} (set JACO_COMPOSE_CORPUS)", root.display()));
+        report.skip(TITLE, format!("no compose files at {} (set JACO_COMPOSE_CORPUS)", root.display()));
         return Ok(());
     };
     let files = files(&root, &index);
     anyhow::ensure!(!files.is_empty(), "{} lists no files", root.display());
     in_process(settings, report, &files)?;
-    by_program(settings, report, &files)
+    via_cli(settings, report, &files)
 }
 
 /// Returns the files of complete, real projects.
@@ -55,14 +55,14 @@ fn files(root: &Path, index: &str) -> Vec<File> {
 }
 
 fn in_process(settings: &Settings, report: &mut Report, files: &[File]) -> anyhow::Result<()> {
-    let (mut ours, mut floor) = (Vec::new(), Vec::new());
+    let (mut ours, mut baseline) = (Vec::new(), Vec::new());
     for _ in 0..settings.rounds(7, 2) {
         let begun = Instant::now();
         for file in files {
             let bytes = std::fs::read(file.directory.join(&file.path)).with_context(|| file.path.clone())?;
             let _loaded = std::hint::black_box(load(&file.path, &bytes, Budget::default()));
         }
-        floor.push(begun.elapsed().as_secs_f64());
+        baseline.push(begun.elapsed().as_secs_f64());
         let begun = Instant::now();
         for file in files {
             let request = ProjectRequest {
@@ -76,16 +76,16 @@ fn in_process(settings: &Settings, report: &mut Report, files: &[File]) -> anyho
     }
     add_figure(
         report,
-        &Over { files: files.len(), name: "in process", floor_name: "read + load the YAML" },
+        &Pass { files: files.len(), name: "in process", baseline_name: "read + load the YAML" },
         &ours,
-        &floor,
+        &baseline,
     );
     Ok(())
 }
 
-fn by_program(settings: &Settings, report: &mut Report, files: &[File]) -> anyhow::Result<()> {
-    let (mut ours, mut floor) = (Vec::new(), Vec::new());
-    let silent = |command: &mut Command| -> anyhow::Result<()> {
+fn via_cli(settings: &Settings, report: &mut Report, files: &[File]) -> anyhow::Result<()> {
+    let (mut ours, mut baseline) = (Vec::new(), Vec::new());
+    let run_quietly = |command: &mut Command| -> anyhow::Result<()> {
         // Ignore the exit code, because some files in the corpus fail validation.
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).status()?;
         Ok(())
@@ -93,50 +93,50 @@ fn by_program(settings: &Settings, report: &mut Report, files: &[File]) -> anyho
     for _ in 0..settings.rounds(3, 1) {
         let begun = Instant::now();
         for _ in files {
-            silent(&mut Command::new("/bin/true"))?;
+            run_quietly(&mut Command::new("/bin/true"))?;
         }
-        floor.push(begun.elapsed().as_secs_f64());
+        baseline.push(begun.elapsed().as_secs_f64());
         let begun = Instant::now();
         for file in files {
-            let mut command = Command::new(program("jaco"));
+            let mut command = Command::new(binary_path("jaco"));
             command.current_dir(&file.directory).args(["validate", "--profile", "*", "--compose", &file.path]);
-            silent(&mut command).context("jaco validate")?;
+            run_quietly(&mut command).context("jaco validate")?;
         }
         ours.push(begun.elapsed().as_secs_f64());
     }
     add_figure(
         report,
-        &Over { files: files.len(), name: "with jaco validate", floor_name: "as many runs of /bin/true" },
+        &Pass { files: files.len(), name: "with jaco validate", baseline_name: "as many runs of /bin/true" },
         &ours,
-        &floor,
+        &baseline,
     );
     Ok(())
 }
 
 /// Describes one pass over all files.
-struct Over {
+struct Pass {
     files: usize,
     name: &'static str,
-    floor_name: &'static str,
+    baseline_name: &'static str,
 }
 
-fn add_figure(report: &mut Report, over: &Over, ours: &[f64], floor: &[f64]) {
+fn add_figure(report: &mut Report, pass: &Pass, ours: &[f64], baseline: &[f64]) {
     let measure = |seconds: &[f64]| {
         let total = median(seconds);
-        Measure::of(over.files as f64 / total.max(f64::MIN_POSITIVE))
+        Measure::of(pass.files as f64 / total.max(f64::MIN_POSITIVE))
             .detail(format!("{total:.3} s in total"))
-            .numbers(json!({ "files": over.files, "total_seconds": total, "rounds": seconds }))
+            .numbers(json!({ "files": pass.files, "total_seconds": total, "rounds": seconds }))
     };
-    say(&format!("  {} files {}: {:.3} s", over.files, over.name, median(ours)));
+    progress(&format!("  {} files {}: {:.3} s", pass.files, pass.name, median(ours)));
     report.add(Figure {
         part: 'f',
-        name: format!("validate {} files, {}", over.files, over.name),
+        name: format!("validate {} files, {}", pass.files, pass.name),
         unit: "files/s",
         ours: measure(ours),
-        floor: Some((over.floor_name.to_owned(), measure(floor))),
+        baseline: Some((pass.baseline_name.to_owned(), measure(baseline))),
         // Rates are the inverse of times.
-        ratio: Some(paired_ratio(floor, ours)),
-        bar: None,
+        ratio: Some(paired_ratio(baseline, ours)),
+        threshold: None,
         note: String::new(),
     });
 }

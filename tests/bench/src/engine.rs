@@ -15,27 +15,27 @@ use nix::unistd::Pid;
 /// A real `dockerd` with its own data root, socket, containerd and default bridge. It does not modify the machine's
 /// firewall. Without its own bridge, it would remove the bridge of the machine's Docker daemon.
 pub(crate) struct Engine {
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
     bridge: String,
     child: Option<Child>,
 }
 
 impl Engine {
     pub(crate) fn start() -> anyhow::Result<Engine> {
-        let folder = tempfile::Builder::new().prefix("jaco-engine-").tempdir()?;
-        let bridge = make_bridge(folder.path())?;
-        let mut engine = Engine { folder, bridge, child: None };
+        let dir = tempfile::Builder::new().prefix("jaco-engine-").tempdir()?;
+        let bridge = create_bridge(dir.path())?;
+        let mut engine = Engine { dir, bridge, child: None };
         engine.boot()?;
         Ok(engine)
     }
 
     /// Returns the path of the Docker socket.
     pub(crate) fn socket(&self) -> PathBuf {
-        self.folder.path().join("docker.sock")
+        self.dir.path().join("docker.sock")
     }
 
     fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.dir.path().join(name)
     }
 
     fn boot(&mut self) -> anyhow::Result<()> {
@@ -146,7 +146,7 @@ impl Engine {
     /// Unmounts whatever a killed Docker daemon left mounted in its directory, so that the directory can be removed.
     fn unmount(&self) {
         let mounts = std::fs::read_to_string("/proc/self/mounts").unwrap_or_default();
-        let prefix = self.folder.path().display().to_string();
+        let prefix = self.dir.path().display().to_string();
         for target in
             mounts.lines().filter_map(|line| line.split(' ').nth(1)).filter(|target| target.starts_with(&prefix))
         {
@@ -156,20 +156,20 @@ impl Engine {
 }
 
 /// Fails unless this machine can run Docker and build the web image.
-pub(crate) fn need_engine() -> anyhow::Result<()> {
+pub(crate) fn require_docker() -> anyhow::Result<()> {
     need(&[Capability::Docker, Capability::Busybox])
 }
 
 /// Builds [`WEB_IMAGE`] on this Docker daemon.
 pub(crate) fn build_web_image(engine: &Engine) -> anyhow::Result<()> {
-    let folder = tempfile::tempdir()?;
-    engine.import(&pack_web_image(folder.path())?, WEB_IMAGE, WEB_IMAGE_CHANGES)
+    let dir = tempfile::tempdir()?;
+    engine.import(&pack_web_image(dir.path())?, WEB_IMAGE, WEB_IMAGE_CHANGES)
 }
 
 /// Creates the bridge for one Docker daemon. It is named after the daemon's directory, and uses the first free subnet
 /// of 10.255.0.0/16.
-fn make_bridge(folder: &Path) -> anyhow::Result<String> {
-    let unique = folder.file_name().and_then(|name| name.to_str()).and_then(|name| name.rsplit('-').next());
+fn create_bridge(dir: &Path) -> anyhow::Result<String> {
+    let unique = dir.file_name().and_then(|name| name.to_str()).and_then(|name| name.rsplit('-').next());
     let name = format!("jt-{}", unique.context("the Docker directory has no name")?);
     run_ip(&["link", "add", "name", &name, "type", "bridge"])?;
     let addresses = run_ip(&["-4", "-oneline", "address", "show"])?;

@@ -14,7 +14,7 @@ use serde_json::Value;
 use crate::clock::now;
 
 /// Read timeout for a Docker response.
-const PATIENCE: Duration = Duration::from_secs(5);
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns the path of the host's Docker socket, as seen from the machine.
 pub(crate) fn socket(host: &Host) -> anyhow::Result<PathBuf> {
@@ -40,19 +40,19 @@ pub(crate) fn post(host: &Host, path: &str, body: &Value) -> anyhow::Result<Valu
 fn call(host: &Host, request: &str, body: &str) -> anyhow::Result<Value> {
     let exchange = || -> anyhow::Result<Value> {
         let mut stream = UnixStream::connect(socket(host)?)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(READ_TIMEOUT))?;
         // With HTTP/1.0, the response is not chunked and ends when the connection closes.
         let fields = format!("Host: docker\r\nContent-Type: application/json\r\nContent-Length: {}", body.len());
         stream.write_all(format!("{request} HTTP/1.0\r\n{fields}\r\n\r\n{body}").as_bytes())?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer)?;
-        body_of(&answer)
+        let mut response = String::new();
+        stream.read_to_string(&mut response)?;
+        parse_body(&response)
     };
     exchange().with_context(|| format!("{request} to Docker on {}", host.name()))
 }
 
-fn body_of(answer: &str) -> anyhow::Result<Value> {
-    let (head, body) = answer.split_once("\r\n\r\n").context("the response headers are incomplete")?;
+fn parse_body(response: &str) -> anyhow::Result<Value> {
+    let (head, body) = response.split_once("\r\n\r\n").context("the response headers are incomplete")?;
     let status = head.split(' ').nth(1).unwrap_or_default();
     ensure!(status.starts_with('2'), "status {status}: {}", body.trim());
     Ok(serde_json::from_str(body)?)
@@ -78,14 +78,14 @@ pub(crate) fn events(hosts: &[Host], since: f64) -> anyhow::Result<Vec<Event>> {
     for host in hosts {
         let text = host.docker(&["events", &since, &until, "--filter=type=container", "--format={{json .}}"])?;
         for line in text.lines() {
-            events.push(event_of(line).with_context(|| format!("invalid event: {line}"))?);
+            events.push(parse_event(line).with_context(|| format!("invalid event: {line}"))?);
         }
     }
     events.sort_by(|one, other| one.at.total_cmp(&other.at));
     Ok(events)
 }
 
-fn event_of(line: &str) -> Option<Event> {
+fn parse_event(line: &str) -> Option<Event> {
     let event: Value = serde_json::from_str(line).ok()?;
     let actor = &event["Actor"];
     Some(Event {
@@ -103,18 +103,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_an_answer_of_success_has_a_body() {
-        assert_eq!(body_of("HTTP/1.0 201 Created\r\nServer: Docker\r\n\r\n[1]\n").unwrap(), json!([1]));
-        let refused = body_of("HTTP/1.0 503 Service Unavailable\r\n\r\nno leader\n");
-        assert_eq!(refused.unwrap_err().to_string(), "status 503: no leader");
-        assert!(body_of("").is_err());
+    fn only_a_successful_response_has_a_body() {
+        assert_eq!(parse_body("HTTP/1.0 201 Created\r\nServer: Docker\r\n\r\n[1]\n").unwrap(), json!([1]));
+        let rejected = parse_body("HTTP/1.0 503 Service Unavailable\r\n\r\nno leader\n");
+        assert_eq!(rejected.unwrap_err().to_string(), "status 503: no leader");
+        assert!(parse_body("").is_err());
     }
 
     #[test]
     fn an_event_is_read_with_its_replica() {
         let actor = json!({ "ID": "c1", "Attributes": { "jaco.replica_id": "bench-web-0" } });
         let line = json!({ "Action": "die", "Actor": actor, "timeNano": 1_700_000_000_250_000_000_u64 });
-        let event = event_of(&line.to_string()).unwrap();
+        let event = parse_event(&line.to_string()).unwrap();
         assert_eq!(event.at, 1_700_000_000.25);
         assert_eq!([event.action, event.container, event.replica], ["die", "c1", "bench-web-0"]);
     }

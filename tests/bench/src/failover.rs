@@ -11,10 +11,10 @@ use serde_json::json;
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 
-use crate::cluster::{Cluster, Etcd, MEMBERS, Ours, STARTED, Writer};
-use crate::report::{Bar, Figure, Measure, Report};
+use crate::cluster::{Cluster, Etcd, MEMBERS, Ours, START_TIMEOUT, Writer};
+use crate::report::{Figure, Measure, Report, Threshold};
 use crate::stats::{median, quantile};
-use crate::{Settings, say};
+use crate::{Settings, progress};
 
 /// Interval between writes to the same member. This is also the resolution of the measurement.
 const PROBE_INTERVAL: Duration = Duration::from_millis(10);
@@ -34,14 +34,14 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
             peer_gaps.push(gap(&runtime, etcd)?);
         }
         let latest = |gaps: &[f64]| gaps.last().copied().unwrap_or_default();
-        say(&format!("  kill {}: {:.2} s, etcd {:.2} s", round + 1, latest(&gaps), latest(&peer_gaps)));
+        progress(&format!("  kill {}: {:.2} s, etcd {:.2} s", round + 1, latest(&gaps), latest(&peer_gaps)));
     }
     let measure = |gaps: &[f64], value: f64| {
-        let most = quantile(gaps, 1.0);
-        Measure::of(value).detail(format!("longest {most:.2} s")).numbers(json!({ "gaps_s": gaps }))
+        let max = quantile(gaps, 1.0);
+        Measure::of(value).detail(format!("longest {max:.2} s")).numbers(json!({ "gaps_s": gaps }))
     };
     let rows = [("median", 1.0, 0.5), ("p95", 2.0, 0.95)];
-    for (name, most, share) in rows {
+    for (name, max, share) in rows {
         let of = |gaps: &[f64]| if share == 0.5 { median(gaps) } else { quantile(gaps, share) };
         let peer = (!peer_gaps.is_empty()).then(|| of(&peer_gaps));
         report.add(Figure {
@@ -49,9 +49,9 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
             name: format!("leader killed, next accepted write, {name} of {}", gaps.len()),
             unit: "s",
             ours: measure(&gaps, of(&gaps)),
-            floor: peer.map(|peer| ("etcd".to_owned(), measure(&peer_gaps, peer))),
+            baseline: peer.map(|peer| ("etcd".to_owned(), measure(&peer_gaps, peer))),
             ratio: peer.map(|peer| of(&gaps) / peer.max(f64::MIN_POSITIVE)),
-            bar: Some(Bar::AtMost(most)),
+            threshold: Some(Threshold::AtMost(max)),
             note: NOTE.to_owned(),
         });
     }
@@ -60,7 +60,8 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
 
 /// Kills the leader once, and restarts it. Returns the write outage in seconds.
 fn gap(runtime: &Runtime, cluster: &mut dyn Cluster) -> anyhow::Result<f64> {
-    let leader = jaco_lab::eventually(STARTED, "a leader", || cluster.leader().map_err(|error| error.to_string()))?;
+    let leader =
+        jaco_lab::eventually(START_TIMEOUT, "a leader", || cluster.leader().map_err(|error| error.to_string()))?;
     let others: Vec<usize> = (0..MEMBERS).filter(|which| *which != leader).collect();
     let writers = others.iter().map(|which| cluster.writer(*which)).collect::<anyhow::Result<Vec<_>>>()?;
     // These writes open the connections, and verify that the cluster works before the kill.
@@ -85,7 +86,7 @@ async fn first_accepted(writers: &[Writer]) -> anyhow::Result<Instant> {
     let mut probes = JoinSet::new();
     let mut ticks = tokio::time::interval(PROBE_INTERVAL);
     let (mut sequence, mut last_failure) = (0, None);
-    let end = Instant::now() + STARTED;
+    let end = Instant::now() + START_TIMEOUT;
     loop {
         tokio::select! {
             _ = ticks.tick() => {
@@ -101,7 +102,7 @@ async fn first_accepted(writers: &[Writer]) -> anyhow::Result<Instant> {
             },
         }
         if Instant::now() > end {
-            bail!("no write was accepted within {STARTED:?}: {last_failure:?}");
+            bail!("no write was accepted within {START_TIMEOUT:?}: {last_failure:?}");
         }
     }
 }

@@ -16,16 +16,16 @@ use jaco_lab::{Capability, Fault, need};
 use serde_json::json;
 
 use self::trial::{Outcome, Target, Trial};
-use crate::report::{Bar, FailedRound, Measure, Report, Row};
-use crate::swarm::site::Side;
-use crate::{Settings, say};
+use crate::report::{FailedRound, Measure, Report, Row, Threshold};
+use crate::swarm::test_cluster::Side;
+use crate::{Settings, progress};
 
 const TITLE: &str = "(k) client impact of failures";
 const SIDES: [(Side, &str); 2] = [(Side::Jaco, "jaco"), (Side::Swarm, "swarm")];
 /// Whether the faulty host is the leader.
 const ROLES: [(bool, &str); 2] = [(false, "follower"), (true, "leader")];
 /// Delay between the faults of concurrent trials, so that their recoveries compete less for the CPU.
-const STAGGER: Duration = Duration::from_secs(4);
+const STAGGER_DELAY: Duration = Duration::from_secs(4);
 const HEADER: [&str; 10] = [
     "fault",
     "on",
@@ -59,7 +59,7 @@ struct Finished {
 }
 
 /// Returns the entries that the arguments name, or all entries if the arguments name none.
-fn chosen<T: Copy>(settings: &Settings, all: &[(T, &'static str)]) -> Vec<(T, &'static str)> {
+fn selected<T: Copy>(settings: &Settings, all: &[(T, &'static str)]) -> Vec<(T, &'static str)> {
     let named = Vec::from_iter(all.iter().copied().filter(|(_, name)| settings.wants(name)));
     if named.is_empty() { all.to_vec() } else { named }
 }
@@ -70,22 +70,22 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
         return Ok(());
     }
     let disk = trial::disk_with_images()?;
-    let roles = chosen(settings, &ROLES);
+    let roles = selected(settings, &ROLES);
     let targets = Target::ALL.into_iter().filter(|target| roles.iter().any(|(leads, _)| *leads == target.is_leader));
     let targets = Vec::from_iter(targets.take(settings.rounds(Target::ALL.len(), 1)));
     let mut finished = Vec::new();
-    for (fault, fault_name) in chosen(settings, &Fault::ALL) {
-        for (side, side_name) in chosen(settings, &SIDES) {
+    for (fault, fault_name) in selected(settings, &Fault::ALL) {
+        for (side, side_name) in selected(settings, &SIDES) {
             // Swarm runs inside the Docker daemon, which has its own faults.
             if side == Side::Swarm && matches!(fault, Fault::DaemonKilled | Fault::DaemonFrozen) {
                 continue;
             }
             let trials = Vec::from_iter(targets.iter().map(|target| Trial::prepare(side, *target, disk.path())));
-            for (target, result) in targets.iter().zip(run_at_once(trials, fault)) {
+            for (target, result) in targets.iter().zip(run_concurrently(trials, fault)) {
                 match result {
                     Ok(outcome) => {
                         let trial = Finished { fault: fault_name, side: side_name, target: *target, outcome };
-                        say(&format!("  {}", trial.line().join(" | ")));
+                        progress(&format!("  {}", trial.line().join(" | ")));
                         finished.push(trial);
                     }
                     Err(error) => report.fail_round(FailedRound {
@@ -103,10 +103,11 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
     Ok(())
 }
 
-fn run_at_once(trials: Vec<anyhow::Result<Trial>>, fault: Fault) -> Vec<anyhow::Result<Outcome>> {
+fn run_concurrently(trials: Vec<anyhow::Result<Trial>>, fault: Fault) -> Vec<anyhow::Result<Outcome>> {
     std::thread::scope(|scope| {
-        let start =
-            |(trial, number): (anyhow::Result<Trial>, u32)| scope.spawn(move || trial?.run(fault, STAGGER * number));
+        let start = |(trial, number): (anyhow::Result<Trial>, u32)| {
+            scope.spawn(move || trial?.run(fault, STAGGER_DELAY * number))
+        };
         let running = Vec::from_iter(trials.into_iter().zip(0..).map(start));
         running.into_iter().map(|trial| trial.join().unwrap_or_else(|_| Err(anyhow!("trial panicked")))).collect()
     })
@@ -135,12 +136,12 @@ fn add_results(report: &mut Report, finished: &[Finished]) {
     let lines = Vec::from_iter([HEADER.map(str::to_owned)].into_iter().chain(finished.iter().map(Finished::line)));
     let json = |trial: &Finished| json!({ "fault": trial.fault, "side": trial.side, "target": trial.target, "outcome": trial.outcome });
     report.add_table("failures", &lines, finished.iter().map(json).collect());
-    let mut add_worst = |name: &str, unit, most: f64, value: &dyn Fn(&Finished) -> Option<f64>| {
+    let mut add_worst = |name: &str, unit, max: f64, value: &dyn Fn(&Finished) -> Option<f64>| {
         let [ours, theirs] = SIDES.map(|(_, side)| {
             let values = finished.iter().filter(|trial| trial.side == side).filter_map(value);
             Measure::of(values.fold(f64::NAN, f64::max))
         });
-        report.add(Row::new('k', name, unit, ours).beside("Swarm", theirs).bar(Bar::AtMost(most)));
+        report.add(Row::new('k', name, unit, ours).versus("Swarm", theirs).threshold(Threshold::AtMost(max)));
     };
     add_worst("longest outage of single replicas", "s", 30.0, &|trial| {
         (!trial.target.has_database).then(|| trial.outcome.orders.seconds())

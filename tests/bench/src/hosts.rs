@@ -8,7 +8,7 @@ use jaco_lab::{Capability, Host, JacodOptions, Lab, LabOptions, LockError, event
 use crate::report::Report;
 
 const HOSTS: usize = 3;
-const LONG: Duration = Duration::from_secs(90);
+const READY_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Starts hosts that have the web image. Returns `None` if the part is skipped.
 pub(crate) fn start_lab(title: &str, hosts: usize, report: &mut Report) -> anyhow::Result<Option<Lab>> {
@@ -42,7 +42,7 @@ pub(crate) fn form(lab: &Lab) -> anyhow::Result<()> {
 pub(crate) fn form_with(lab: &Lab, options: &JacodOptions) -> anyhow::Result<String> {
     let first = lab.host(1);
     first.start_jacod(options)?;
-    let founded = first.jaco_json(&["cluster", "init", "--no-systemd-enable"])?;
+    let initialized = first.jaco_json(&["cluster", "init", "--no-systemd-enable"])?;
     let peer = format!("{}:7000", first.address());
     for number in 2..=HOSTS {
         let host = lab.host(number);
@@ -50,14 +50,14 @@ pub(crate) fn form_with(lab: &Lab, options: &JacodOptions) -> anyhow::Result<Str
         let issued = first.jaco_json(&["node", "issue-join-token"])?;
         let token = issued["token"].as_str().context("no token was issued")?;
         host.jaco_json(&["node", "join", "--no-systemd-enable", "--peer", &peer, "--token", token])?;
-        ready(first, host)?;
+        wait_until_ready(first, host)?;
     }
-    Ok(founded["recovery_key"].as_str().context("no recovery key")?.to_owned())
+    Ok(initialized["recovery_key"].as_str().context("no recovery key")?.to_owned())
 }
 
 /// Waits until `observer` reports a host as ready.
-fn ready(observer: &Host, host: &Host) -> anyhow::Result<()> {
-    eventually(LONG, &format!("{} is ready", host.name()), || {
+fn wait_until_ready(observer: &Host, host: &Host) -> anyhow::Result<()> {
+    eventually(READY_TIMEOUT, &format!("{} is ready", host.name()), || {
         let status = observer.jaco_json(&["cluster", "status"]).map_err(|error| format!("{error:#}"))?;
         let nodes = status["nodes"].as_array().cloned().unwrap_or_default();
         let is_ready = nodes.iter().any(|node| node["hostname"] == host.name() && node["status"] == "ready");

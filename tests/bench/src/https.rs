@@ -9,23 +9,23 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use jaco_lab::program;
+use jaco_lab::binary_path;
 
-use crate::engine::{Engine, need_engine};
-use crate::ingress::{publish, tail, wrk};
+use crate::engine::{Engine, require_docker};
+use crate::ingress::{p99_latency, publish, wrk};
 use crate::network::when_ready;
 use crate::node::{Node, free_addresses};
-use crate::process::{Process, memory, processor_seconds};
-use crate::report::{Bar, Measure, Report, Row};
-use crate::rounds::{Candidate, Series, alternate, needed};
+use crate::process::{Process, cpu_seconds, memory};
+use crate::report::{Measure, Report, Row, Threshold};
+use crate::rounds::{Candidate, Series, alternate, rounds_for};
 use crate::stats::Load;
-use crate::{Settings, image, peers, say};
+use crate::{Settings, image, peers, progress};
 
 /// The measurements that can run individually.
 pub(crate) const MEASUREMENTS: &[&str] = &["requests", "handshakes", "idle"];
 const PEERS: [&str; 3] = ["nginx", "haproxy", "caddy"];
 const HANDSHAKES: u32 = 1000;
-const IDLE: u32 = 10_000;
+const IDLE_CONNECTIONS: u32 = 10_000;
 const HANDSHAKES_NOTE: &str =
     "connections with one request each, per second of server CPU time, because the client is the bottleneck";
 const TAIL_NOTE: &str = "each sample starts with 64 handshakes; requests queued behind them are included";
@@ -47,7 +47,7 @@ struct Proxies {
     upstream: SocketAddr,
     pem: String,
     // Must be the last field, so that the peers exit before their directory is removed.
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
 }
 
 struct Peer {
@@ -61,20 +61,20 @@ struct Server {
 }
 
 pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
-    if need_engine().is_err() || PEERS.iter().any(|peer| Command::new(peer).arg("-v").output().is_err()) {
+    if require_docker().is_err() || PEERS.iter().any(|peer| Command::new(peer).arg("-v").output().is_err()) {
         report.skip("(m) HTTPS", "requires root, dockerd and the peers; run `make bench`");
         return Ok(());
     }
     let engine = Engine::start()?;
     image::build(&engine)?;
-    let (node, folder) = (Node::start(&engine.socket())?, tempfile::tempdir()?);
-    let pem = folder.path().join("tls.pem").display().to_string();
+    let (node, dir) = (Node::start(&engine.socket())?, tempfile::tempdir()?);
+    let pem = dir.path().join("tls.pem").display().to_string();
     let request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost \
                    -addext subjectAltName=DNS:localhost -keyout -";
     std::fs::write(&pem, Command::new("openssl").args(request.split(' ')).output()?.stdout)?;
     node.jaco(&["certificate", "add", &pem])?;
     let upstream = publish(&node, &engine, "auto")?;
-    let mut proxies = Proxies { peers: BTreeMap::new(), node, upstream, pem, folder };
+    let mut proxies = Proxies { peers: BTreeMap::new(), node, upstream, pem, dir };
     if settings.wants("requests") {
         requests(settings, report, &mut proxies);
     }
@@ -103,67 +103,70 @@ fn rows<V>(
     [ours, peers @ ..]: &[Series<V>; 4],
     measure: impl Fn(&Series<V>) -> Measure,
 ) -> [Row; 3] {
-    peers.each_ref().map(|peer| Row::new('m', name, unit, measure(ours)).beside(peer.name, measure(peer)))
+    peers.each_ref().map(|peer| Row::new('m', name, unit, measure(ours)).versus(peer.name, measure(peer)))
 }
 
 fn requests(settings: &Settings, report: &mut Report, proxies: &mut Proxies) {
-    let (nginx_bar, caddy_bar) = (Bar::RatioAtLeast(1.0), Bar::RatioAtLeast(3.0));
-    let ways = [
+    let (nginx_threshold, caddy_threshold) = (Threshold::RatioAtLeast(1.0), Threshold::RatioAtLeast(3.0));
+    let variants = [
         Candidate::ours("jaco", Some(Proxy::Jaco)),
         Candidate::other("nginx", Some(Proxy::Nginx)),
         Candidate::other("haproxy", Some(Proxy::Haproxy)),
         Candidate::other("caddy", Some(Proxy::Caddy)),
         Candidate::other("direct, without TLS", None),
     ];
-    let mut load = |way: Option<Proxy>, length: Duration| -> anyhow::Result<Load> {
-        let Some(proxy) = way else { return wrk(&format!("http://{}/", proxies.upstream), length) };
+    let mut load = |variant: Option<Proxy>, length: Duration| -> anyhow::Result<Load> {
+        let Some(proxy) = variant else { return wrk(&format!("http://{}/", proxies.upstream), length) };
         wrk(&format!("https://localhost:{}/", proxies.ready(proxy)?.address.port()), length)
     };
     // Warm-up: opens the upstream connections and fills caches.
-    alternate(report, "(m) warming up", 1, &ways, |way| load(*way, Duration::from_secs(1)));
-    let (rounds, length) = (settings.pairs(needed(&[nginx_bar, caddy_bar]), 2), settings.seconds(2.0, 1.0));
-    let [loads @ .., direct] = alternate(report, "(m) requests", rounds, &ways, |way| load(*way, length));
-    let rate = |way: &Series<Load>| way.measure(|load| load.per_second);
-    let bars = [Some(nginx_bar), None, Some(caddy_bar)];
-    for (row, bar) in rows("HTTPS keep-alive", "req/s", &loads, rate).into_iter().zip(bars) {
-        report.add(row.floor(direct.name, rate(&direct)).bar(bar));
+    alternate(report, "(m) warming up", 1, &variants, |variant| load(*variant, Duration::from_secs(1)));
+    let (rounds, length) =
+        (settings.pairs(rounds_for(&[nginx_threshold, caddy_threshold]), 2), settings.seconds(2.0, 1.0));
+    let [loads @ .., direct] = alternate(report, "(m) requests", rounds, &variants, |variant| load(*variant, length));
+    let rate = |variant: &Series<Load>| variant.measure(|load| load.per_second);
+    let thresholds = [Some(nginx_threshold), None, Some(caddy_threshold)];
+    for (row, threshold) in rows("HTTPS keep-alive", "req/s", &loads, rate).into_iter().zip(thresholds) {
+        report.add(row.baseline(direct.name, rate(&direct)).threshold(threshold));
     }
-    for row in rows("HTTPS keep-alive, p99", "ms", &loads, tail) {
-        report.add(row.floor(direct.name, tail(&direct)).note(TAIL_NOTE));
+    for row in rows("HTTPS keep-alive, p99", "ms", &loads, p99_latency) {
+        report.add(row.baseline(direct.name, p99_latency(&direct)).note(TAIL_NOTE));
     }
 }
 
 fn handshakes(settings: &Settings, report: &mut Report, proxies: &mut Proxies) {
-    for (mode, nginx_bar) in [("full", Some(Bar::RatioAtLeast(0.9))), ("resumed", None)] {
-        let (name, rounds) = (format!("{mode} handshakes"), settings.pairs(needed(nginx_bar.as_slice()), 1));
+    for (mode, nginx_threshold) in [("full", Some(Threshold::RatioAtLeast(0.9))), ("resumed", None)] {
+        let (name, rounds) = (format!("{mode} handshakes"), settings.pairs(rounds_for(nginx_threshold.as_slice()), 1));
         let rates = alternate(report, &format!("(m) {name}"), rounds, &candidates(), |proxy| {
-            Ok(f64::from(HANDSHAKES) / proxies.ready(*proxy)?.growth(HANDSHAKES, mode, processor_seconds)?)
+            Ok(f64::from(HANDSHAKES) / proxies.ready(*proxy)?.growth(HANDSHAKES, mode, cpu_seconds)?)
         });
-        let bars = [nginx_bar, None, None];
-        for (row, bar) in rows(&name, "per core-second", &rates, Series::plain).into_iter().zip(bars) {
-            report.add(row.bar(bar).note(HANDSHAKES_NOTE));
+        let thresholds = [nginx_threshold, None, None];
+        for (row, threshold) in rows(&name, "per core-second", &rates, Series::plain).into_iter().zip(thresholds) {
+            report.add(row.threshold(threshold).note(HANDSHAKES_NOTE));
         }
     }
 }
 
 fn idle(settings: &Settings, report: &mut Report, proxies: &mut Proxies) {
-    let nginx_bar = Bar::RatioAtMost(1.0);
-    let rounds = settings.pairs(needed(&[nginx_bar]), 1);
-    let mut turn = |proxy: &Proxy| -> anyhow::Result<f64> {
+    let nginx_threshold = Threshold::RatioAtMost(1.0);
+    let rounds = settings.pairs(rounds_for(&[nginx_threshold]), 1);
+    let mut sample = |proxy: &Proxy| -> anyhow::Result<f64> {
         // Restart the server, because it would reuse memory that it allocated earlier.
-        proxies.renew(*proxy)?;
-        let growth = proxies.ready(*proxy)?.growth(IDLE, "idle", |pid| Ok(memory(pid)?.anonymous))?;
-        say(&format!("    {proxy:?}: {growth:.1} MiB"));
+        proxies.reset(*proxy)?;
+        let growth = proxies.ready(*proxy)?.growth(IDLE_CONNECTIONS, "idle", |pid| Ok(memory(pid)?.anonymous))?;
+        progress(&format!("    {proxy:?}: {growth:.1} MiB"));
         Ok(growth)
     };
     let [jaco, nginx, haproxy, caddy] = candidates();
-    let [jaco, nginx] = alternate(report, "(m) idle connections", rounds, &[jaco, nginx], &mut turn);
+    let [jaco, nginx] = alternate(report, "(m) idle connections", rounds, &[jaco, nginx], &mut sample);
     // The handshakes of one sample take half a minute, so peers without a threshold are sampled only once.
-    let [haproxy, caddy] = alternate(report, "(m) idle connections, other peers", 1, &[haproxy, caddy], &mut turn);
+    let [haproxy, caddy] = alternate(report, "(m) idle connections, other peers", 1, &[haproxy, caddy], &mut sample);
     let growths = [jaco, nginx, haproxy, caddy];
-    let bars = [Some(nginx_bar), None, None];
-    for (row, bar) in rows("10,000 idle TLS connections", "MiB", &growths, Series::plain).into_iter().zip(bars) {
-        report.add(row.bar(bar).note(IDLE_NOTE));
+    let thresholds = [Some(nginx_threshold), None, None];
+    for (row, threshold) in
+        rows("10,000 idle TLS connections", "MiB", &growths, Series::plain).into_iter().zip(thresholds)
+    {
+        report.add(row.threshold(threshold).note(IDLE_NOTE));
     }
 }
 
@@ -171,22 +174,22 @@ impl Proxies {
     /// Returns a proxy's server once it has responded to a request.
     fn ready(&mut self, proxy: Proxy) -> anyhow::Result<Server> {
         let server = self.server(proxy)?;
-        when_ready(|| server.growth(1, "full", processor_seconds))?;
+        when_ready(|| server.growth(1, "full", cpu_seconds))?;
         Ok(server)
     }
 
     fn server(&mut self, proxy: Proxy) -> anyhow::Result<Server> {
-        self.peers.retain(|_, peer| !peer.process.has_ended());
+        self.peers.retain(|_, peer| !peer.process.has_exited());
         let peer = match self.peers.entry(proxy) {
             Entry::Occupied(running) => running.into_mut(),
             Entry::Vacant(missing) => {
                 let [address] = free_addresses::<1>()?;
-                let (folder, upstream, pem) = (self.folder.path(), self.upstream, self.pem.as_str());
+                let (dir, upstream, pem) = (self.dir.path(), self.upstream, self.pem.as_str());
                 let process = match proxy {
                     Proxy::Jaco => return Ok(Server { address: self.node.https, pid: self.node.pid() }),
-                    Proxy::Nginx => peers::nginx(folder, address, upstream, Some(pem))?,
-                    Proxy::Haproxy => peers::haproxy(folder, address, upstream, Some(pem))?,
-                    Proxy::Caddy => peers::caddy(folder, address, upstream, pem)?,
+                    Proxy::Nginx => peers::nginx(dir, address, upstream, Some(pem))?,
+                    Proxy::Haproxy => peers::haproxy(dir, address, upstream, Some(pem))?,
+                    Proxy::Caddy => peers::caddy(dir, address, upstream, pem)?,
                 };
                 missing.insert(Peer { address, process })
             }
@@ -195,9 +198,9 @@ impl Proxies {
     }
 
     /// Stops a proxy's processes, so that its next sample uses new ones.
-    fn renew(&mut self, proxy: Proxy) -> anyhow::Result<()> {
+    fn reset(&mut self, proxy: Proxy) -> anyhow::Result<()> {
         if proxy == Proxy::Jaco {
-            return self.node.restart_as(&program("jacod"));
+            return self.node.restart_as(&binary_path("jacod"));
         }
         self.peers.remove(&proxy);
         Ok(())
@@ -206,14 +209,14 @@ impl Proxies {
 
 impl Server {
     /// Returns how much a metric of the server's processes grows while the client opens its connections.
-    fn growth(&self, count: u32, mode: &str, figure: fn(u32) -> anyhow::Result<f64>) -> anyhow::Result<f64> {
+    fn growth(&self, count: u32, mode: &str, metric: fn(u32) -> anyhow::Result<f64>) -> anyhow::Result<f64> {
         let workers = std::fs::read_to_string(format!("/proc/{0}/task/{0}/children", self.pid))?;
         let sum = || {
             workers
                 .split_whitespace()
                 .filter_map(|pid| pid.parse().ok())
                 .chain([self.pid])
-                .map(figure)
+                .map(metric)
                 .sum::<anyhow::Result<f64>>()
         };
         let before = sum()?;

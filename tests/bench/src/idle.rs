@@ -7,11 +7,11 @@ use anyhow::Context;
 use serde_json::json;
 
 use crate::apply::{REPLICAS, manifests};
-use crate::engine::{Engine, build_web_image, need_engine};
+use crate::engine::{Engine, build_web_image, require_docker};
 use crate::node::Node;
-use crate::process::{Memory, memory, processor_seconds};
-use crate::report::{Bar, Figure, Measure, Report};
-use crate::{Settings, say};
+use crate::process::{Memory, cpu_seconds, memory};
+use crate::report::{Figure, Measure, Report, Threshold};
+use crate::{Settings, progress};
 
 const NOTE: &str = "an idle daemon has no baseline; it is compared with its Docker daemon over the same period";
 
@@ -19,11 +19,11 @@ const NOTE: &str = "an idle daemon has no baseline; it is compared with its Dock
 struct Idle {
     memory: Memory,
     /// CPU usage, in percent of one core.
-    processor: f64,
+    cpu: f64,
 }
 
 pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
-    if need_engine().is_err() {
+    if require_docker().is_err() {
         report.skip("(d) an idle daemon", "requires root, dockerd and busybox");
         return Ok(());
     }
@@ -49,18 +49,18 @@ fn observe(
     let docker = engine_pid(engine)?;
     let before = node.raft_index()?;
     let length = settings.seconds(60.0, 5.0);
-    let at_begin = (processor_seconds(node.pid())?, processor_seconds(docker)?);
+    let at_begin = (cpu_seconds(node.pid())?, cpu_seconds(docker)?);
     let begun = Instant::now();
     wait(length);
     let took = begun.elapsed().as_secs_f64();
     let idle = |pid: u32, begin: f64| -> anyhow::Result<Idle> {
-        Ok(Idle { memory: memory(pid)?, processor: (processor_seconds(pid)? - begin) / took * 100.0 })
+        Ok(Idle { memory: memory(pid)?, cpu: (cpu_seconds(pid)? - begin) / took * 100.0 })
     };
     let (ours, peer) = (idle(node.pid(), at_begin.0)?, idle(docker, at_begin.1)?);
     let written = node.raft_index()? - before;
-    say(&format!(
+    progress(&format!(
         "  {replicas} replicas: {:.1} MiB resident, {:.2} % of a core, {written} log entries in {took:.0} s",
-        ours.memory.resident, ours.processor
+        ours.memory.resident, ours.cpu
     ));
     add_figures(report, replicas, &ours, &peer, written);
     Ok(())
@@ -78,19 +78,19 @@ fn add_figures(report: &mut Report, replicas: u32, ours: &Idle, peer: &Idle, wri
         name: format!("idle jacod, {replicas} replicas, resident memory"),
         unit: "MiB",
         ours: memory(&ours.memory),
-        floor: Some((name.to_owned(), memory(&peer.memory))),
+        baseline: Some((name.to_owned(), memory(&peer.memory))),
         ratio: Some(ours.memory.resident / peer.memory.resident),
-        bar: Some(Bar::AtMost(if replicas == 0 { 40.0 } else { 45.0 })),
+        threshold: Some(Threshold::AtMost(if replicas == 0 { 40.0 } else { 45.0 })),
         note: NOTE.to_owned(),
     });
     report.add(Figure {
         part: 'd',
         name: format!("idle jacod, {replicas} replicas, CPU"),
         unit: "% of a core",
-        ours: Measure::of(ours.processor),
-        floor: Some((name.to_owned(), Measure::of(peer.processor))),
+        ours: Measure::of(ours.cpu),
+        baseline: Some((name.to_owned(), Measure::of(peer.cpu))),
         ratio: None,
-        bar: Some(Bar::AtMost(if replicas == 0 { 0.2 } else { 0.5 })),
+        threshold: Some(Threshold::AtMost(if replicas == 0 { 0.2 } else { 0.5 })),
         note: String::new(),
     });
     report.add(Figure {
@@ -98,17 +98,17 @@ fn add_figures(report: &mut Report, replicas: u32, ours: &Idle, peer: &Idle, wri
         name: format!("idle jacod, {replicas} replicas, log entries written"),
         unit: "entries",
         ours: Measure::of(written as f64),
-        floor: None,
+        baseline: None,
         ratio: None,
-        bar: Some(Bar::AtMost(0.0)),
+        threshold: Some(Threshold::AtMost(0.0)),
         note: String::new(),
     });
 }
 
 fn engine_pid(engine: &Engine) -> anyhow::Result<u32> {
     let socket = engine.socket();
-    let folder = socket.parent().unwrap_or(Path::new("/"));
-    let text = std::fs::read_to_string(folder.join("dockerd.pid")).context("the dockerd PID file")?;
+    let dir = socket.parent().unwrap_or(Path::new("/"));
+    let text = std::fs::read_to_string(dir.join("dockerd.pid")).context("the dockerd PID file")?;
     Ok(text.trim().parse()?)
 }
 

@@ -7,18 +7,18 @@ use std::path::Path;
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::ensure;
-use jaco_lab::{Host, Lab, LabOptions, NEWEST_PROGRAMS, Project, WEB_IMAGE};
+use jaco_lab::{Host, Lab, LabOptions, NEWEST_BIN_DIR, Project, WEB_IMAGE};
 
 use crate::Settings;
 use crate::hosts::{form, start_lab_with};
 use crate::network::{serve, when_ready};
 use crate::process::{memory, peak_memory, reset_peak_memory};
-use crate::report::{Bar, Figure, Measure, Report};
+use crate::report::{Figure, Measure, Report, Threshold};
 use crate::rounds::comparison;
 use crate::stats::quantile;
 
 const TITLE: &str = "(s) images and builds";
-const LONG: Duration = Duration::from_secs(900);
+const LONG_TIMEOUT: Duration = Duration::from_secs(900);
 /// Number of layers of random bytes that make up the gigabyte. One more layer contains the file that changes.
 const LAYERS: usize = 4;
 /// Compose has no health verification, so JACO's is kept as short as possible. Compose also stops the old container
@@ -26,7 +26,7 @@ const LAYERS: usize = 4;
 const SERVICE: &str = "stop_signal: SIGKILL, deploy: {update_config: {monitor: 10ms, order: stop-first}}";
 
 /// The hosts, and a project with the compose files for both JACO and Compose.
-struct Scene<'a> {
+struct Fixture<'a> {
     lab: &'a Lab,
     project: Project,
     /// The image in the registry.
@@ -36,7 +36,7 @@ struct Scene<'a> {
 }
 
 pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
-    if !Path::new(NEWEST_PROGRAMS).join("docker-compose").exists() {
+    if !Path::new(NEWEST_BIN_DIR).join("docker-compose").exists() {
         report.skip(TITLE, "requires Docker and Compose from Debian sid");
         return Ok(());
     }
@@ -45,33 +45,33 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
     let Some(lab) = start_lab_with(TITLE, options, report)? else { return Ok(()) };
     lab.each(Host::upgrade_docker)?;
     form(&lab)?;
-    let scene = Scene::new(&lab, settings.rounds(250, 25))?;
+    let fixture = Fixture::new(&lab, settings.rounds(250, 25))?;
     let _registry =
-        serve(scene.client(), &format!("docker-registry serve {}", scene.project.path("registry.yml").display()))?;
-    when_ready(|| scene.shell(scene.client(), "curl --fail --silent localhost:5000/v2/"))?;
-    scene.shell(scene.client(), "docker compose -f peer.yml build --push")?;
-    let figures = scene.pulls()?.into_iter().chain(scene.builds(settings)?);
+        serve(fixture.client(), &format!("docker-registry serve {}", fixture.project.path("registry.yml").display()))?;
+    when_ready(|| fixture.shell(fixture.client(), "curl --fail --silent localhost:5000/v2/"))?;
+    fixture.shell(fixture.client(), "docker compose -f peer.yml build --push")?;
+    let figures = fixture.pulls()?.into_iter().chain(fixture.builds(settings)?);
     figures.for_each(|figure| report.add(Figure { part: 's', ..figure }));
     Ok(())
 }
 
-impl<'a> Scene<'a> {
+impl<'a> Fixture<'a> {
     fn new(lab: &'a Lab, layer_mb: usize) -> anyhow::Result<Self> {
         let image = format!("{}:5000/app", lab.host(4).address());
         let project = Project::new(
             "{deployment: built, services: [{name: web, placement: hosts, hosts: [host3]}]}",
             &format!("services: {{web: {{build: app, {SERVICE}}}}}"),
         )?;
-        let folder = project.folder().display();
+        let dir = project.dir().display();
         let registry = format!(
-            "{{version: 0.1, storage: {{filesystem: {{rootdirectory: {folder}/registry}}}}, http: {{addr: ':5000'}}}}"
+            "{{version: 0.1, storage: {{filesystem: {{rootdirectory: {dir}/registry}}}}, http: {{addr: ':5000'}}}}"
         );
         project.write("registry.yml", &registry)?;
         project.write(
             "peer.yml",
             &format!("{{name: peer, services: {{web: {{image: '{image}', build: app, {SERVICE}}}}}}}"),
         )?;
-        project.write("config.json", &format!(r#"{{"cliPluginsExtraDirs": ["{NEWEST_PROGRAMS}"]}}"#))?;
+        project.write("config.json", &format!(r#"{{"cliPluginsExtraDirs": ["{NEWEST_BIN_DIR}"]}}"#))?;
         let copies = String::from_iter((1..=LAYERS).map(|layer| format!("COPY large{layer} /\n")));
         std::fs::create_dir(project.path("app"))?;
         project.write("app/Dockerfile", &format!("FROM {WEB_IMAGE}\n{copies}COPY small /\n"))?;
@@ -80,14 +80,14 @@ impl<'a> Scene<'a> {
         project.write("token", token.trim())?;
         std::fs::copy(first.path("/var/lib/jaco/node/ca.crt")?, project.path("ca.crt"))?;
         let prelude = format!(
-            "cd {folder}; export PATH={NEWEST_PROGRAMS}:$PATH DOCKER_CONFIG=$PWD XDG_CACHE_HOME=$PWD/cache \
+            "cd {dir}; export PATH={NEWEST_BIN_DIR}:$PATH DOCKER_CONFIG=$PWD XDG_CACHE_HOME=$PWD/cache \
              JACO_SERVER={}:7000 JACO_CA_CERT=$PWD/ca.crt JACO_TOKEN=$(cat token)",
             first.address()
         );
-        let scene = Scene { lab, project, image, prelude };
+        let fixture = Fixture { lab, project, image, prelude };
         let fill = format!("for n in $(seq {LAYERS}); do head -c {layer_mb}MB /dev/urandom >app/large$n; done");
-        scene.shell(scene.client(), &fill)?;
-        scene.change().map(|()| scene)
+        fixture.shell(fixture.client(), &fill)?;
+        fixture.change().map(|()| fixture)
     }
 
     fn client(&self) -> &Host {
@@ -99,7 +99,7 @@ impl<'a> Scene<'a> {
     }
 
     fn shell(&self, host: &Host, script: &str) -> anyhow::Result<String> {
-        host.run_within(LONG, &["sh", "-ec", &format!("{}; {script}", self.prelude)])?.ok()
+        host.run_within(LONG_TIMEOUT, &["sh", "-ec", &format!("{}; {script}", self.prelude)])?.ok()
     }
 
     /// Rewrites the 1 MB file. Also syncs, so that pending writes of the previous step do not slow the next one.
@@ -148,14 +148,14 @@ impl<'a> Scene<'a> {
                 "s",
                 &[took],
                 ("three direct pulls", &[direct]),
-                Some(Bar::RatioAtMost(0.5)),
+                Some(Threshold::RatioAtMost(0.5)),
             ),
             comparison(
                 "sent by the registry",
                 "MB",
                 &[sent],
                 ("one direct pull", &[three_copies / 3.0]),
-                Some(Bar::RatioAtMost(1.05)),
+                Some(Threshold::RatioAtMost(1.05)),
             ),
             largest("jacod memory growth meanwhile", "MiB", &growths, 30.0),
         ])
@@ -171,21 +171,21 @@ impl<'a> Scene<'a> {
         };
         self.shell(client, "jaco node label host2 builder=true")?;
         apply().and_then(|()| compose())?;
-        let [mut ours, mut theirs, mut our_whole, mut their_whole]: [Vec<f64>; 4] = Default::default();
+        let [mut ours, mut theirs, mut our_total, mut their_total]: [Vec<f64>; 4] = Default::default();
         let [mut sent, mut unchanged, mut cached]: [Vec<f64>; 3] = Default::default();
         for _ in 0..settings.rounds(5, 2) {
             self.change()?;
             let (begun, (took, megabytes)) = (SystemTime::now(), self.measure(apply)?);
             self.check_change("jaco exec built busybox md5sum /small", client)?;
             ours.push(self.started_after(begun, self.lab.host(3))?);
-            our_whole.push(took);
+            our_total.push(took);
             sent.push(megabytes);
             unchanged.push(self.measure(apply)?.0);
             self.change()?;
             let (begun, (took, _)) = (SystemTime::now(), self.measure(compose)?);
             self.check_change("docker exec peer-web-1 busybox md5sum /small", server)?;
             theirs.push(self.started_after(begun, server)?);
-            their_whole.push(took);
+            their_total.push(took);
             cached.push(self.measure(|| self.shell(client, "docker compose -f peer.yml build").map(drop))?.0);
         }
         Ok([
@@ -194,13 +194,19 @@ impl<'a> Scene<'a> {
                 "s",
                 &ours,
                 ("build, push, pull, up", &theirs),
-                Some(Bar::RatioAtMost(1.0)),
+                Some(Threshold::RatioAtMost(1.0)),
             ),
             // JACO monitors a new container for one second before it counts as running. Compose exits as soon as the
             // container starts.
-            comparison("until command exit", "s", &our_whole, ("build, push, pull, up", &their_whole), None),
+            comparison("until command exit", "s", &our_total, ("build, push, pull, up", &their_total), None),
             largest("uploaded by the client", "MB", &sent, 2.0),
-            comparison("an unchanged apply", "s", &unchanged, ("compose build", &cached), Some(Bar::RatioAtMost(1.2))),
+            comparison(
+                "an unchanged apply",
+                "s",
+                &unchanged,
+                ("compose build", &cached),
+                Some(Threshold::RatioAtMost(1.2)),
+            ),
         ])
     }
 
@@ -219,8 +225,8 @@ impl<'a> Scene<'a> {
     }
 }
 
-fn largest(name: &str, unit: &'static str, values: &[f64], most: f64) -> Figure {
+fn largest(name: &str, unit: &'static str, values: &[f64], max: f64) -> Figure {
     let ours = Measure::of(quantile(values, 1.0)).detail(format!("max of {values:.1?}"));
-    let bar = Some(Bar::AtMost(most));
-    Figure { part: 's', name: name.to_owned(), unit, ours, floor: None, ratio: None, bar, note: String::new() }
+    let threshold = Some(Threshold::AtMost(max));
+    Figure { part: 's', name: name.to_owned(), unit, ours, baseline: None, ratio: None, threshold, note: String::new() }
 }

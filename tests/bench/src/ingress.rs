@@ -9,15 +9,15 @@ use anyhow::{Context, bail, ensure};
 use jaco_lab::{eventually, try_get};
 use serde_json::{Value, json};
 
-use crate::engine::{Engine, need_engine};
-use crate::image::{ANSWER, UPSTREAM_IMAGE, UPSTREAM_PORT};
+use crate::engine::{Engine, require_docker};
+use crate::image::{RESPONSE_BYTES, UPSTREAM_IMAGE, UPSTREAM_PORT};
 use crate::node::{Node, free_addresses};
-use crate::report::{Bar, Measure, Report, Row};
-use crate::rounds::{Candidate, Series, alternate, needed};
+use crate::report::{Measure, Report, Row, Threshold};
+use crate::rounds::{Candidate, Series, alternate, rounds_for};
 use crate::stats::{Load, micros};
 use crate::{Settings, image, peers};
 
-const BAR: Bar = Bar::RatioAtLeast(1.05);
+const THRESHOLD: Threshold = Threshold::RatioAtLeast(1.05);
 const CONNECTIONS: &str = "64";
 const DOMAIN: &str = "localhost";
 const NOTE: &str = "the ingress of a jacod release build with a route to the upstream container; wrk with 2 threads and 64 \
@@ -25,7 +25,7 @@ const NOTE: &str = "the ingress of a jacod release build with a route to the ups
                     the load generator and the upstream share the cores with the measured proxy";
 
 pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
-    if need_engine().is_err() {
+    if require_docker().is_err() {
         report.skip("(c) ingress", "requires root and dockerd");
         return Ok(());
     }
@@ -39,12 +39,12 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
     image::build(&engine)?;
     let node = Node::start(&engine.socket())?;
     let upstream = publish(&node, &engine, "off")?;
-    let folder = tempfile::Builder::new().prefix("peers-").tempdir()?;
+    let dir = tempfile::Builder::new().prefix("peers-").tempdir()?;
     let [nginx_address, haproxy_address, bare_address] = free_addresses::<3>()?;
-    let _nginx = peers::nginx(folder.path(), nginx_address, upstream, None)?;
-    let _haproxy = peers::haproxy(folder.path(), haproxy_address, upstream, None)?;
-    let _bare = peers::bare_proxy(folder.path(), bare_address, upstream)?;
-    let ways = [
+    let _nginx = peers::nginx(dir.path(), nginx_address, upstream, None)?;
+    let _haproxy = peers::haproxy(dir.path(), haproxy_address, upstream, None)?;
+    let _bare = peers::baseline_proxy(dir.path(), bare_address, upstream)?;
+    let variants = [
         Candidate::ours("jaco", node.http()),
         Candidate::other("nginx", nginx_address),
         Candidate::other("hyper alone", bare_address),
@@ -52,13 +52,13 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
         Candidate::other("direct", upstream),
     ];
     let load = |address: &SocketAddr, length: Duration| {
-        answers("the upstream responds", *address)?;
+        wait_for_upstream("the upstream responds", *address)?;
         wrk(&format!("http://{address}/"), length)
     };
     // Warm-up: opens the upstream connections and fills caches.
-    alternate(report, "(c) warming up", 1, &ways, |address| load(address, Duration::from_secs(1)));
-    let (rounds, length) = (settings.pairs(needed(&[BAR]), 2), settings.seconds(2.0, 1.0));
-    let loads = alternate(report, "(c) requests", rounds, &ways, |address| load(address, length));
+    alternate(report, "(c) warming up", 1, &variants, |address| load(address, Duration::from_secs(1)));
+    let (rounds, length) = (settings.pairs(rounds_for(&[THRESHOLD]), 2), settings.seconds(2.0, 1.0));
+    let loads = alternate(report, "(c) requests", rounds, &variants, |address| load(address, length));
     add_figures(report, &loads);
     Ok(())
 }
@@ -80,9 +80,9 @@ pub(crate) fn publish(node: &Node, engine: &Engine, tls: &str) -> anyhow::Result
 }
 
 /// Waits until requests to this address reach the upstream, and checks the response.
-pub(crate) fn answers(name: &str, address: SocketAddr) -> anyhow::Result<()> {
+pub(crate) fn wait_for_upstream(name: &str, address: SocketAddr) -> anyhow::Result<()> {
     let reply = eventually(Duration::from_secs(15), name, || try_get(address, DOMAIN, "/", 200))?;
-    ensure!(reply.body.len() == ANSWER, "{name} responded with {} bytes", reply.body.len());
+    ensure!(reply.body.len() == RESPONSE_BYTES, "{name} responded with {} bytes", reply.body.len());
     Ok(())
 }
 
@@ -99,15 +99,15 @@ pub(crate) fn wrk(url: &str, length: Duration) -> anyhow::Result<Load> {
         .output()?;
     let text = String::from_utf8_lossy(&output.stdout);
     ensure!(output.status.success(), "wrk: {text}{}", String::from_utf8_lossy(&output.stderr));
-    load_of(&text)
+    parse_wrk(&text)
 }
 
 /// Parses wrk's report. Fails if wrk counted errors, or responses other than 2xx and 3xx.
-pub(crate) fn load_of(text: &str) -> anyhow::Result<Load> {
+pub(crate) fn parse_wrk(text: &str) -> anyhow::Result<Load> {
     let after = |key: &str| text.lines().find_map(|line| line.trim().strip_prefix(key)).map(str::trim);
-    for spoiled in ["Non-2xx or 3xx responses:", "Socket errors:"] {
-        if let Some(rest) = after(spoiled) {
-            bail!("wrk counted errors: {spoiled} {rest}");
+    for error_line in ["Non-2xx or 3xx responses:", "Socket errors:"] {
+        if let Some(rest) = after(error_line) {
+            bail!("wrk counted errors: {error_line} {rest}");
         }
     }
     let field = |key: &str| after(key).with_context(|| format!("wrk printed no {key}: {text}"));
@@ -128,31 +128,32 @@ fn wrk_micros(text: &str) -> anyhow::Result<f64> {
 }
 
 fn add_figures(report: &mut Report, [jaco, nginx, bare, haproxy, direct]: &[Series<Load>; 5]) {
-    let rate_beside = |other: &Series<Load>| {
+    let rate_versus = |other: &Series<Load>| {
         let row = Row::new('c', &format!("ingress, vs. {}", other.name), "req/s", rate(jaco));
-        row.beside(other.name, rate(other)).note(NOTE)
+        row.versus(other.name, rate(other)).note(NOTE)
     };
-    report.add(rate_beside(nginx).floor(bare.name, rate(bare)).bar(BAR));
-    report.add(rate_beside(haproxy).floor(bare.name, rate(bare)));
-    report.add(rate_beside(direct));
+    report.add(rate_versus(nginx).baseline(bare.name, rate(bare)).threshold(THRESHOLD));
+    report.add(rate_versus(haproxy).baseline(bare.name, rate(bare)));
+    report.add(rate_versus(direct));
     for peer in [nginx, haproxy] {
-        let row = Row::new('c', &format!("ingress p99, vs. {}", peer.name), "ms", tail(jaco));
-        report.add(row.beside(peer.name, tail(peer)).floor(bare.name, tail(bare)));
+        let row = Row::new('c', &format!("ingress p99, vs. {}", peer.name), "ms", p99_latency(jaco));
+        report.add(row.versus(peer.name, p99_latency(peer)).baseline(bare.name, p99_latency(bare)));
     }
 }
 
-fn rate(way: &Series<Load>) -> Measure {
-    let loads: Vec<Load> = way.values().copied().collect();
+fn rate(variant: &Series<Load>) -> Measure {
+    let loads: Vec<Load> = variant.values().copied().collect();
     let over = Load::over(&loads);
     let rounds: Vec<Value> = loads.iter().map(Load::json).collect();
-    way.measure(|load| load.per_second)
+    variant
+        .measure(|load| load.per_second)
         .detail(format!("p99 {}", micros(over.p99)))
         .numbers(json!({ "p50_us": over.p50, "p99_us": over.p99, "rounds": rounds }))
 }
 
 /// Returns the p99 latency in milliseconds.
-pub(crate) fn tail(way: &Series<Load>) -> Measure {
-    way.measure(|load| load.p99 / 1e3)
+pub(crate) fn p99_latency(variant: &Series<Load>) -> Measure {
+    variant.measure(|load| load.p99 / 1e3)
 }
 
 #[cfg(test)]
@@ -163,7 +164,7 @@ mod tests {
 
     #[test]
     fn a_report_of_wrk_is_read() {
-        let load = load_of(GOOD).unwrap();
+        let load = parse_wrk(GOOD).unwrap();
         assert_eq!((load.per_second, load.p50, load.p99), (62012.34, 642.0, 3540.0));
         assert_eq!(wrk_micros("1.50s").unwrap(), 1.5e6);
     }
@@ -171,8 +172,8 @@ mod tests {
     #[test]
     fn a_round_with_errors_does_not_count() {
         for line in ["  Non-2xx or 3xx responses: 12\n", "  Socket errors: connect 0, read 3, write 0, timeout 0\n"] {
-            assert!(load_of(&format!("{GOOD}{line}")).is_err());
+            assert!(parse_wrk(&format!("{GOOD}{line}")).is_err());
         }
-        assert!(load_of("unable to connect").is_err());
+        assert!(parse_wrk("unable to connect").is_err());
     }
 }

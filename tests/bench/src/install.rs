@@ -9,9 +9,9 @@ use serde_json::json;
 use crate::cluster::{Installed, Single};
 use crate::report::{Figure, Measure, Report};
 use crate::stats::{median, paired_ratio};
-use crate::{Settings, say};
+use crate::{Settings, progress};
 
-const STATE: u64 = 100 << 20;
+const STATE_BYTES: u64 = 100 << 20;
 const NOTE: &str = "JACO: from adding the learner until it has caught up: reading the file, TLS on loopback, checksums, \
                     writing, syncing and decoding; baseline: the same file copied and synced in the same round";
 
@@ -20,22 +20,22 @@ struct Round {
     ours: f64,
     copy: f64,
     mebibytes: f64,
-    processor: (f64, f64),
+    cpu: (f64, f64),
 }
 
 pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
     let single = Single::start()?;
-    single.fill(STATE)?;
+    single.fill(STATE_BYTES)?;
     let mut rounds = Vec::new();
     for number in 0..settings.rounds(5, 2) {
-        let Installed { took, processor, snapshot } = single.install(2 + number as u64)?;
+        let Installed { took, cpu, snapshot } = single.install(2 + number as u64)?;
         let round = Round {
             ours: took.as_secs_f64(),
             copy: copy(&snapshot)?.as_secs_f64(),
             mebibytes: std::fs::metadata(&snapshot)?.len() as f64 / f64::from(1 << 20),
-            processor,
+            cpu,
         };
-        say(&format!(
+        progress(&format!(
             "  round {}: {:.0} MiB in {:.2} s, copy {:.2} s",
             number + 1,
             round.mebibytes,
@@ -54,15 +54,15 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
             .numbers(json!({ "mib_per_second": rate, "rounds_s": times }))
     };
     let (ours, copies) = (all(|round| round.ours), all(|round| round.copy));
-    let (leader, learner) = (median(&all(|round| round.processor.0)), median(&all(|round| round.processor.1)));
+    let (leader, learner) = (median(&all(|round| round.cpu.0)), median(&all(|round| round.cpu.1)));
     report.add(Figure {
         part: 'j',
         name: format!("snapshot of {mebibytes:.0} MiB to a new member"),
         unit: "s",
         ours: measure(&ours),
-        floor: Some(("copy + fsync".to_owned(), measure(&copies))),
+        baseline: Some(("copy + fsync".to_owned(), measure(&copies))),
         ratio: Some(paired_ratio(&ours, &copies)),
-        bar: None,
+        threshold: None,
         note: format!("{NOTE}; CPU time: leader {leader:.2} s, learner {learner:.2} s"),
     });
     Ok(())

@@ -13,14 +13,14 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use jaco_lab::{WEB_IMAGE, eventually};
 
-use crate::engine::{Engine, build_web_image, need_engine};
+use crate::engine::{Engine, build_web_image, require_docker};
 use crate::idle::wait;
 use crate::node::{Node, free_addresses};
 use crate::process::{Process, peak_memory, reset_peak_memory};
-use crate::report::{Bar, Figure, Measure, Report};
+use crate::report::{Figure, Measure, Report, Threshold};
 use crate::rounds::comparison;
 use crate::stats::median;
-use crate::{Settings, say};
+use crate::{Settings, progress};
 
 const TITLE: &str = "(v) stored logs";
 /// See `.ci/install`.
@@ -32,50 +32,65 @@ const PAIRED_ROUNDS: usize = 5;
 const OURS: &str = "bench-talk-0";
 /// The search term. One line per round contains it inside a word.
 const NEEDLE: &str = "zq7needle";
-const LONG: Duration = Duration::from_secs(900);
+const LONG_TIMEOUT: Duration = Duration::from_secs(900);
 
 pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
-    if need_engine().is_err() || !Path::new(VICTORIA_LOGS).exists() {
+    if require_docker().is_err() || !Path::new(VICTORIA_LOGS).exists() {
         report.skip(TITLE, "requires root, dockerd, busybox and VictoriaLogs");
         return Ok(());
     }
-    let (engine, folder) = (Engine::start()?, tempfile::tempdir()?);
+    let (engine, dir) = (Engine::start()?, tempfile::tempdir()?);
     build_web_image(&engine)?;
     let mut node = Node::start(&engine.socket())?;
     let lines = settings.rounds(1_000_000, 20_000);
     reset_peak_memory(node.pid())?;
-    let mut figures = vec![store(&engine, &node, &folder.path().join("lines"), lines)?];
+    let mut figures = vec![store(&engine, &node, &dir.path().join("lines"), lines)?];
     let (stored, peak) =
         (count_lines(node.jaco_command(&["logs", "bench", "--since", "1d"]), usize::MAX)?, peak_memory(node.pid())?);
     figures.push(plain("lost or duplicated lines", "lines", stored.abs_diff(ROUNDS * lines) as f64, 0.0));
 
-    let peer = Peer::start(&folder.path().join("victoria"))?;
+    let peer = Peer::start(&dir.path().join("victoria"))?;
     // An empty cursor exports all stored logs.
     std::fs::write(node.data_dir().join("logs/export.json"), "{}")?;
     let began = Instant::now();
     node.restart_with(&format!("log_export: {{url: 'http://{}/insert/opentelemetry/v1/logs'}}", peer.address))?;
     peer.wait_for(stored)?;
-    say(&format!("  exported {:.0} lines/s", stored as f64 / began.elapsed().as_secs_f64()));
+    progress(&format!("  exported {:.0} lines/s", stored as f64 / began.elapsed().as_secs_f64()));
     figures.extend(search(&node, &peer)?);
 
-    let room = [mebibytes(&node.data_dir().join("logs"))?, mebibytes(&folder.path().join("victoria"))?];
-    figures.push(comparison("disk usage", "MiB", &room[..1], (PEER, &room[1..]), Some(Bar::RatioAtMost(1.25))));
+    let disk_usage = [mebibytes(&node.data_dir().join("logs"))?, mebibytes(&dir.path().join("victoria"))?];
+    figures.push(comparison(
+        "disk usage",
+        "MiB",
+        &disk_usage[..1],
+        (PEER, &disk_usage[1..]),
+        Some(Threshold::RatioAtMost(1.25)),
+    ));
     let peaks = [peak.max(peak_memory(node.pid())?), peak_memory(peer.process.id())?];
     figures.push(comparison(
         "peak memory of the whole daemon",
         "MiB",
         &peaks[..1],
         (PEER, &peaks[1..]),
-        Some(Bar::RatioAtMost(0.25)),
+        Some(Threshold::RatioAtMost(0.25)),
     ));
     figures.into_iter().for_each(|figure| report.add(Figure { part: 'v', ..figure }));
     Ok(())
 }
 
-fn plain(name: &str, unit: &'static str, value: f64, most: f64) -> Figure {
-    say(&format!("  {name}: {value:.1} {unit}"));
-    let (name, bar) = (name.to_owned(), Some(Bar::AtMost(most)));
-    Figure { part: 'v', name, unit, ours: Measure::of(value), floor: None, ratio: None, bar, note: String::new() }
+fn plain(name: &str, unit: &'static str, value: f64, max: f64) -> Figure {
+    progress(&format!("  {name}: {value:.1} {unit}"));
+    let (name, threshold) = (name.to_owned(), Some(Threshold::AtMost(max)));
+    Figure {
+        part: 'v',
+        name,
+        unit,
+        ours: Measure::of(value),
+        baseline: None,
+        ratio: None,
+        threshold,
+        note: String::new(),
+    }
 }
 
 /// Writes typical web service output: an access log, JSON with incompressible IDs, and plain sentences.
@@ -106,11 +121,11 @@ fn write_lines(path: &Path, round: usize, lines: usize) -> anyhow::Result<()> {
 }
 
 /// Counts up to `max` lines of a command's output, and then kills the command.
-fn count_lines(mut command: Command, most: usize) -> anyhow::Result<usize> {
+fn count_lines(mut command: Command, max: usize) -> anyhow::Result<usize> {
     let mut child = command.stdout(Stdio::piped()).spawn()?;
     let mut output = BufReader::with_capacity(1 << 16, child.stdout.take().context("no output")?);
     let mut count = 0;
-    while count < most && output.skip_until(b'\n')? > 0 {
+    while count < max && output.skip_until(b'\n')? > 0 {
         count += 1;
     }
     child.kill()?;
@@ -144,18 +159,18 @@ fn store(engine: &Engine, node: &Node, file: &Path, lines: usize) -> anyhow::Res
         engine.docker(&["cp", &file.display().to_string(), &format!("{OURS}:/lines")])?;
         let began = Instant::now();
         print(engine, OURS)?;
-        eventually(LONG, "the last line is stored", || {
+        eventually(LONG_TIMEOUT, "the last line is stored", || {
             let last = node.jaco(&["logs", "bench", "--tail", "1"]).unwrap_or_default();
             if last.contains(&format!("end of round {round}")) { Ok(()) } else { Err(last) }
         })?;
         let rate = lines as f64 / began.elapsed().as_secs_f64();
-        say(&format!("  round {}: {rate:.0} lines/s", round + 1));
+        progress(&format!("  round {}: {rate:.0} lines/s", round + 1));
         if round < PAIRED_ROUNDS {
             ours.push(rate);
             theirs.push(follow(engine, file, lines)?);
         }
     }
-    Ok(comparison("lines stored", "/s", &ours, ("docker logs -f", &theirs), Some(Bar::RatioAtLeast(0.9))))
+    Ok(comparison("lines stored", "/s", &ours, ("docker logs -f", &theirs), Some(Threshold::RatioAtLeast(0.9))))
 }
 
 /// Returns the throughput of `docker logs -f` in lines per second.
@@ -186,9 +201,9 @@ fn follow(engine: &Engine, file: &Path, lines: usize) -> anyhow::Result<f64> {
 }
 
 fn search(node: &Node, peer: &Peer) -> anyhow::Result<[Figure; 2]> {
-    let timed = |expected: usize, ask: &dyn Fn() -> anyhow::Result<String>| {
+    let timed = |expected: usize, request: &dyn Fn() -> anyhow::Result<String>| {
         let began = Instant::now();
-        let found = ask()?.lines().count();
+        let found = request()?.lines().count();
         ensure!(found == expected, "found {found} lines, expected {expected}");
         Ok(began.elapsed().as_secs_f64() * 1e3)
     };
@@ -199,13 +214,13 @@ fn search(node: &Node, peer: &Peer) -> anyhow::Result<[Figure; 2]> {
         tails.push(timed(100, &|| node.jaco(&["logs", "bench", "--tail", "100"]))?);
     }
     Ok([
-        comparison("substring search", "ms", &ours, (PEER, &theirs), Some(Bar::RatioAtMost(1.5))),
+        comparison("substring search", "ms", &ours, (PEER, &theirs), Some(Threshold::RatioAtMost(1.5))),
         plain("the last 100 lines", "ms", median(&tails), 50.0),
     ])
 }
 
-fn mebibytes(folder: &Path) -> anyhow::Result<f64> {
-    let output = Command::new("du").args(["--summarize", "--block-size=1K"]).arg(folder).output()?;
+fn mebibytes(dir: &Path) -> anyhow::Result<f64> {
+    let output = Command::new("du").args(["--summarize", "--block-size=1K"]).arg(dir).output()?;
     let kibibytes: f64 = String::from_utf8_lossy(&output.stdout).split('\t').next().unwrap_or_default().parse()?;
     Ok(kibibytes / 1024.0)
 }
@@ -217,14 +232,14 @@ struct Peer {
 }
 
 impl Peer {
-    fn start(folder: &Path) -> anyhow::Result<Peer> {
+    fn start(dir: &Path) -> anyhow::Result<Peer> {
         let [address] = free_addresses()?;
         let mut command = Command::new(VICTORIA_LOGS);
-        command.arg(format!("-httpListenAddr={address}")).arg("-storageDataPath").arg(folder);
-        Ok(Peer { process: Process::start(command, &folder.with_extension("log"))?, address })
+        command.arg(format!("-httpListenAddr={address}")).arg("-storageDataPath").arg(dir);
+        Ok(Peer { process: Process::start(command, &dir.with_extension("log"))?, address })
     }
 
-    fn ask(&self, path: &str, form: &str) -> anyhow::Result<String> {
+    fn request(&self, path: &str, form: &str) -> anyhow::Result<String> {
         let url = format!("http://{}{path}", self.address);
         let output = Command::new("curl").args(["--silent", "--fail", "--data-urlencode", form, &url]).output()?;
         ensure!(output.status.success(), "{PEER} rejected {path} {form}");
@@ -232,20 +247,20 @@ impl Peer {
     }
 
     fn query(&self, query: &str) -> anyhow::Result<String> {
-        self.ask("/select/logsql/query", &format!("query={query}"))
+        self.request("/select/logsql/query", &format!("query={query}"))
     }
 
     /// Waits until VictoriaLogs has this many lines, and forces the merge that it would eventually run.
     fn wait_for(&self, lines: usize) -> anyhow::Result<()> {
-        eventually(LONG, "all lines are exported", || {
+        eventually(LONG_TIMEOUT, "all lines are exported", || {
             wait(Duration::from_secs(1));
             let counted = self.query("* | stats count() lines").map_err(|error| error.to_string())?;
             if counted.contains(&format!("\"{lines}\"")) { Ok(()) } else { Err(counted) }
         })?;
-        self.ask("/internal/force_merge", "partition_prefix=")?;
-        eventually(LONG, "the merge ends", || {
+        self.request("/internal/force_merge", "partition_prefix=")?;
+        eventually(LONG_TIMEOUT, "the merge ends", || {
             wait(Duration::from_secs(1));
-            let metrics = self.ask("/metrics", "").map_err(|error| error.to_string())?;
+            let metrics = self.request("/metrics", "").map_err(|error| error.to_string())?;
             let is_busy = metrics
                 .lines()
                 .any(|line| line.starts_with("vl_active_") && line.contains("merges") && !line.ends_with(" 0"));

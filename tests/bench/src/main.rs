@@ -16,6 +16,7 @@ mod about;
 mod alerts;
 mod apply;
 mod backups;
+mod baseline;
 mod builds;
 mod clock;
 mod cluster;
@@ -26,10 +27,10 @@ mod engine;
 mod engine_api;
 mod failover;
 mod failures;
-mod floor;
 mod hosts;
 mod https;
 mod idle;
+mod idle_cluster;
 mod image;
 mod images;
 mod inbox;
@@ -42,7 +43,6 @@ mod peers;
 mod planner;
 mod process;
 mod projects;
-mod quiet;
 mod replicas;
 mod report;
 mod rollouts;
@@ -76,7 +76,7 @@ const PARTS: &[(char, &str, Part)] = &[
     ('f', "validate over the corpus", corpus::run),
     ('g', "writes on three members", writes::run),
     ('h', "leader failover", failover::run),
-    ('i', "an idle cluster", quiet::run),
+    ('i', "an idle cluster", idle_cluster::run),
     ('j', "snapshot transfer to a new member", install::run),
     ('k', "client impact of failures", failures::run),
     ('l', "the network", network::run),
@@ -99,7 +99,7 @@ const PARTS: &[(char, &str, Part)] = &[
 /// The parts whose measurements can run individually, with the measurement names.
 const MEASUREMENTS: &[(char, &[&str])] = &[
     ('g', writes::MEASUREMENTS),
-    ('i', quiet::MEASUREMENTS),
+    ('i', idle_cluster::MEASUREMENTS),
     ('r', builds::MEASUREMENTS),
     ('k', failures::MEASUREMENTS),
     ('l', network::MEASUREMENTS),
@@ -109,45 +109,45 @@ const MEASUREMENTS: &[(char, &[&str])] = &[
 
 fn main() -> ExitCode {
     let wanted: Vec<String> = std::env::args().skip(1).collect();
-    if let [member, folder] = wanted.as_slice()
+    if let [member, dir] = wanted.as_slice()
         && member == "member"
     {
-        return run_member(Path::new(folder));
+        return run_member(Path::new(dir));
     }
     let parts: Vec<char> = PARTS.iter().map(|(part, ..)| *part).collect();
     let checked = wanted.iter().try_for_each(|argument| check_argument(argument, &parts, MEASUREMENTS));
     let settings = match checked.and_then(|()| Settings::from_environment()) {
         Ok(settings) => settings,
         Err(error) => {
-            say(&format!("{error:#}"));
+            progress(&format!("{error:#}"));
             return ExitCode::from(2);
         }
     };
     let about = about::begin(settings.quick);
     let mut report = Report::default();
     for (part, title, run) in PARTS {
-        let Some(settings) = settings.of_part(*part, &wanted) else { continue };
-        say(&format!("== ({part}) {title}"));
+        let Some(settings) = settings.for_part(*part, &wanted) else { continue };
+        progress(&format!("== ({part}) {title}"));
         if let Err(error) = run(&settings, &mut report) {
             report.fail(format!("({part}) {title}"), format!("{error:#}"));
         }
     }
-    show(&report.table());
+    print_table(&report.table());
     let path = std::env::var_os("BENCH_JSON").map_or_else(|| PathBuf::from("target/bench.json"), PathBuf::from);
     if let Err(error) = report.write(&path, about::end(about)) {
-        say(&format!("cannot write {}: {error}", path.display()));
+        progress(&format!("cannot write {}: {error}", path.display()));
         return ExitCode::FAILURE;
     }
-    say(&format!("written to {}", path.display()));
+    progress(&format!("written to {}", path.display()));
     if report.has_failures() { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
 
 /// Runs this binary as one member of a cluster that another `jaco-bench` process measures.
-fn run_member(folder: &Path) -> ExitCode {
-    match cluster::run_member(folder) {
+fn run_member(dir: &Path) -> ExitCode {
+    match cluster::run_member(dir) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            say(&format!("the member failed: {error:#}"));
+            progress(&format!("the member failed: {error:#}"));
             ExitCode::FAILURE
         }
     }
@@ -155,11 +155,11 @@ fn run_member(folder: &Path) -> ExitCode {
 
 /// Prints a progress line to stderr.
 #[allow(clippy::print_stderr)] // Progress output for the user.
-pub(crate) fn say(text: &str) {
+pub(crate) fn progress(text: &str) {
     eprintln!("{text}");
 }
 
 #[allow(clippy::print_stdout)] // The table is this binary's main output.
-fn show(text: &str) {
+fn print_table(text: &str) {
     println!("\n{text}");
 }

@@ -5,10 +5,10 @@
 
 mod cable;
 pub(crate) mod calls;
+mod delayed_link;
+mod dns;
 mod firewall;
-mod long_link;
 mod mesh;
-mod names;
 mod ports;
 mod queries;
 
@@ -20,7 +20,7 @@ use jaco_lab::{Host, Lab, Process, Project, WEB_IMAGE, eventually};
 use jaco_types::label;
 use serde_json::Value;
 
-use crate::report::{Bar, Figure, Measure, Report};
+use crate::report::{Figure, Measure, Report, Threshold};
 use crate::stats::{median, quantile};
 use crate::{Settings, engine_api, hosts};
 
@@ -41,7 +41,7 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
     let Some(lab) = hosts::start_lab("(l) the network", count, report)? else { return Ok(()) };
     if has_cluster {
         hosts::form(&lab)?;
-        let project = if wants_any(&["ports", "propagation"]) { project(0)? } else { web_alone()? };
+        let project = if wants_any(&["ports", "propagation"]) { project(0)? } else { web_only_project()? };
         lab.host(1).jaco_json(&["apply", &project.jaco(), "--wait"])?;
     }
     for name in MEASUREMENTS.iter().filter(|name| settings.wants(name)) {
@@ -57,9 +57,9 @@ fn measure(name: &str, settings: &Settings, report: &mut Report, lab: &Lab) -> a
     let outside = lab.host(lab.hosts().len());
     match name {
         "mesh" => mesh::throughput(settings, report, &web(1)?, &web(2)?),
-        "resolver" => names::queries(settings, report, &web(1)?),
+        "resolver" => dns::queries(settings, report, &web(1)?),
         "ports" => ports::measure(settings, report, lab.host(1), outside),
-        "propagation" => names::propagation(settings, report, &[web(1)?, web(2)?, web(3)?]),
+        "propagation" => dns::propagation(settings, report, &[web(1)?, web(2)?, web(3)?]),
         "restart" => mesh::restart(settings, report, &web(1)?, &web(2)?),
         "cable" => cable::measure(settings, report, lab),
         "firewall" => firewall::measure(settings, report, outside),
@@ -68,7 +68,7 @@ fn measure(name: &str, settings: &Settings, report: &mut Report, lab: &Lab) -> a
 }
 
 /// Returns the deployment for measurements without published ports.
-fn web_alone() -> anyhow::Result<Project> {
+fn web_only_project() -> anyhow::Result<Project> {
     let compose = format!("services: {{web: {{image: '{WEB_IMAGE}', stop_grace_period: 0s}}}}");
     Project::new("deployment: bench\nservices: [{name: web, placement: global}]", &compose)
 }
@@ -165,7 +165,7 @@ fn iperf(settings: &Settings, host: &Host, command: &str) -> anyhow::Result<f64>
 }
 
 /// Returns the result for the quantile `share` of some durations.
-fn duration(name: &str, rounds: &[Duration], share: f64, most_ms: f64) -> Figure {
+fn duration(name: &str, rounds: &[Duration], share: f64, max_ms: f64) -> Figure {
     let times: Vec<f64> = rounds.iter().map(|took| took.as_secs_f64() * 1e3).collect();
     let ours =
         Measure::of(quantile(&times, share)).detail(format!("median {:.2}, {} rounds", median(&times), times.len()));
@@ -174,9 +174,9 @@ fn duration(name: &str, rounds: &[Duration], share: f64, most_ms: f64) -> Figure
         name: name.to_owned(),
         unit: "ms",
         ours,
-        floor: None,
+        baseline: None,
         ratio: None,
-        bar: Some(Bar::AtMost(most_ms)),
+        threshold: Some(Threshold::AtMost(max_ms)),
         note: String::new(),
     }
 }

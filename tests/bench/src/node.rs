@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use jaco_client::{Client, Endpoint};
-use jaco_lab::{eventually, program, run_command};
+use jaco_lab::{binary_path, eventually, run_command};
 use serde_json::Value;
 
 use crate::process::Process;
@@ -19,17 +19,17 @@ pub(crate) struct Node {
     http: SocketAddr,
     pub(crate) https: SocketAddr,
     // Must be the last field, so that the daemon exits before its directory is removed.
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
 }
 
 impl Node {
     /// Starts the daemon and initializes a cluster. Uses the default settings, except those that two daemons on one
     /// machine cannot share.
     pub(crate) fn start(engine_socket: &Path) -> anyhow::Result<Node> {
-        let folder = tempfile::Builder::new().prefix("node-").tempdir()?;
+        let dir = tempfile::Builder::new().prefix("node-").tempdir()?;
         let ports = free_addresses::<5>()?;
         let [listen, cluster, http, https, metrics] = ports;
-        let path = |name: &str| folder.path().join(name);
+        let path = |name: &str| dir.path().join(name);
         let config = format!(
             "data_dir: {}\nunix_socket: {}\ndocker_socket: {}\nhostname: bench-node\nlisten_addr: {listen}\n\
              cluster_addr: {cluster}\nhttp_addr: {http}\nhttps_addr: {https}\nmetrics_addr: {metrics}\nipam_pool: 10.199.0.0/16\n",
@@ -38,8 +38,8 @@ impl Node {
             engine_socket.display(),
         );
         std::fs::write(path("jacod.yaml"), config)?;
-        let process = start_daemon(&program("jacod"), folder.path())?;
-        let mut node = Node { process, http, https, folder };
+        let process = start_daemon(&binary_path("jacod"), dir.path())?;
+        let mut node = Node { process, http, https, dir };
         node.wait_until_up()?;
         node.jaco(&["cluster", "init", "--no-systemd-enable"])?;
         Ok(node)
@@ -48,27 +48,27 @@ impl Node {
     /// Kills the daemon, and starts this `jacod` binary on the same data directory.
     pub(crate) fn restart_as(&mut self, jacod: &Path) -> anyhow::Result<()> {
         self.process.kill()?;
-        self.process = start_daemon(jacod, self.folder.path())?;
+        self.process = start_daemon(jacod, self.dir.path())?;
         self.wait_until_up()
     }
 
     /// Restarts the daemon with one more line in its configuration.
     pub(crate) fn restart_with(&mut self, line: &str) -> anyhow::Result<()> {
-        let path = self.folder.path().join("jacod.yaml");
+        let path = self.dir.path().join("jacod.yaml");
         std::fs::write(&path, format!("{}{line}\n", std::fs::read_to_string(&path)?))?;
-        self.restart_as(&program("jacod"))
+        self.restart_as(&binary_path("jacod"))
     }
 
     pub(crate) fn data_dir(&self) -> PathBuf {
-        self.folder.path().join("data")
+        self.dir.path().join("data")
     }
 
     fn wait_until_up(&mut self) -> anyhow::Result<()> {
-        let answered = eventually(Duration::from_secs(20), "jacod responds", || {
+        let responded = eventually(Duration::from_secs(20), "jacod responds", || {
             self.jaco(&["cluster", "status"]).map_err(|error| format!("{error:#}"))
         });
-        if let Err(error) = answered {
-            let ended = if self.process.has_ended() { "it exited" } else { "it is running" };
+        if let Err(error) = responded {
+            let ended = if self.process.has_exited() { "it exited" } else { "it is running" };
             bail!("{error:#}; {ended}; {}", self.log_tail());
         }
         Ok(())
@@ -81,7 +81,7 @@ impl Node {
 
     /// Builds a `jaco` command for this daemon, without starting it.
     pub(crate) fn jaco_command(&self, arguments: &[&str]) -> Command {
-        let mut command = Command::new(program("jaco"));
+        let mut command = Command::new(binary_path("jaco"));
         command.arg("--socket").arg(self.socket()).args(arguments).stdin(Stdio::null());
         command
     }
@@ -113,11 +113,11 @@ impl Node {
 
     /// Writes a project to the node's directory. Returns the path of its `jaco.yaml`.
     pub(crate) fn project(&self, jaco_yaml: &str, compose_yaml: &str) -> anyhow::Result<String> {
-        let folder = self.folder.path().join("project");
-        std::fs::create_dir_all(&folder)?;
-        std::fs::write(folder.join("compose.yaml"), compose_yaml)?;
-        std::fs::write(folder.join("jaco.yaml"), jaco_yaml)?;
-        Ok(folder.join("jaco.yaml").display().to_string())
+        let dir = self.dir.path().join("project");
+        std::fs::create_dir_all(&dir)?;
+        std::fs::write(dir.join("compose.yaml"), compose_yaml)?;
+        std::fs::write(dir.join("jaco.yaml"), jaco_yaml)?;
+        Ok(dir.join("jaco.yaml").display().to_string())
     }
 
     /// Returns the index of the last entry in the replicated log.
@@ -127,20 +127,20 @@ impl Node {
     }
 
     pub(crate) fn socket(&self) -> PathBuf {
-        self.folder.path().join("jaco.sock")
+        self.dir.path().join("jaco.sock")
     }
 
     fn log_tail(&self) -> String {
-        let text = std::fs::read_to_string(self.folder.path().join("jacod.log")).unwrap_or_default();
+        let text = std::fs::read_to_string(self.dir.path().join("jacod.log")).unwrap_or_default();
         let lines: Vec<&str> = text.lines().rev().take(10).collect();
         format!("jacod's log ends with: {}", lines.into_iter().rev().collect::<Vec<_>>().join(" | "))
     }
 }
 
-fn start_daemon(jacod: &Path, folder: &Path) -> anyhow::Result<Process> {
+fn start_daemon(jacod: &Path, dir: &Path) -> anyhow::Result<Process> {
     let mut command = Command::new(jacod);
-    command.arg("--config").arg(folder.join("jacod.yaml")).env_remove("JACO_LOG");
-    Process::start(command, &folder.join("jacod.log"))
+    command.arg("--config").arg(dir.join("jacod.yaml")).env_remove("JACO_LOG");
+    Process::start(command, &dir.join("jacod.log"))
 }
 
 /// Returns loopback addresses that were free a moment ago.

@@ -18,7 +18,7 @@ const CURVES: &str = "X25519:prime256v1";
 
 /// Starts nginx in front of an upstream. With `pem`, it serves HTTPS.
 pub(crate) fn nginx(
-    folder: &Path,
+    dir: &Path,
     listen: SocketAddr,
     upstream: SocketAddr,
     pem: Option<&str>,
@@ -30,7 +30,7 @@ pub(crate) fn nginx(
             )
         })
         .unwrap_or_default();
-    let path = |name: &str| folder.join(name).display().to_string();
+    let path = |name: &str| dir.join(name).display().to_string();
     let configuration = format!(
         "user root;\ndaemon off;\nworker_processes 2;\nerror_log {error} warn;\npid {pid};\n\
          events {{ worker_connections 16384; }}\n\
@@ -48,15 +48,15 @@ pub(crate) fn nginx(
         proxy = path("nginx-proxy"),
         other = path("nginx-other"),
     );
-    std::fs::write(folder.join("nginx.conf"), configuration)?;
+    std::fs::write(dir.join("nginx.conf"), configuration)?;
     let mut command = Command::new("nginx");
-    command.arg("-p").arg(folder).arg("-c").arg(folder.join("nginx.conf"));
-    Process::start(command, &folder.join("nginx.log"))
+    command.arg("-p").arg(dir).arg("-c").arg(dir.join("nginx.conf"));
+    Process::start(command, &dir.join("nginx.log"))
 }
 
 /// Starts haproxy in front of an upstream. With `pem`, it serves HTTPS.
 pub(crate) fn haproxy(
-    folder: &Path,
+    dir: &Path,
     listen: SocketAddr,
     upstream: SocketAddr,
     pem: Option<&str>,
@@ -71,34 +71,29 @@ pub(crate) fn haproxy(
          default_backend back\n\
          backend back\n  server upstream {upstream}\n"
     );
-    std::fs::write(folder.join("haproxy.cfg"), configuration)?;
+    std::fs::write(dir.join("haproxy.cfg"), configuration)?;
     let mut command = Command::new("haproxy");
-    command.args(["-db", "-q", "-f"]).arg(folder.join("haproxy.cfg"));
-    Process::start(command, &folder.join("haproxy.log"))
+    command.args(["-db", "-q", "-f"]).arg(dir.join("haproxy.cfg"));
+    Process::start(command, &dir.join("haproxy.log"))
 }
 
 /// Starts the baseline HTTP proxy in front of an upstream.
-pub(crate) fn bare_proxy(folder: &Path, listen: SocketAddr, upstream: SocketAddr) -> anyhow::Result<Process> {
-    let mut command = Command::new(jaco_lab::program("jaco-floors"));
+pub(crate) fn baseline_proxy(dir: &Path, listen: SocketAddr, upstream: SocketAddr) -> anyhow::Result<Process> {
+    let mut command = Command::new(jaco_lab::binary_path("jaco-floors"));
     // `tests/bench/run` kills only processes whose command line contains its scratch directory.
-    command.arg0(folder.join("jaco-floors")).args(["proxy", &listen.to_string(), &upstream.to_string()]);
-    Process::start(command, &folder.join("floor.log"))
+    command.arg0(dir.join("jaco-floors")).args(["proxy", &listen.to_string(), &upstream.to_string()]);
+    Process::start(command, &dir.join("floor.log"))
 }
 
 /// Starts caddy with HTTPS in front of an upstream.
-pub(crate) fn caddy(folder: &Path, listen: SocketAddr, upstream: SocketAddr, pem: &str) -> anyhow::Result<Process> {
+pub(crate) fn caddy(dir: &Path, listen: SocketAddr, upstream: SocketAddr, pem: &str) -> anyhow::Result<Process> {
     let configuration = format!(
         "{{\nadmin off\nauto_https off\n}}\nhttps://localhost:{} {{\nbind 127.0.0.1\ntls {pem} {pem}\n\
          reverse_proxy {upstream} {{\ntransport http {{\nkeepalive_idle_conns_per_host 128\n}}\n}}\n}}\n",
         listen.port()
     );
-    std::fs::write(folder.join("Caddyfile"), configuration)?;
+    std::fs::write(dir.join("Caddyfile"), configuration)?;
     let mut command = Command::new("caddy");
-    command
-        .args(["run", "--config"])
-        .arg(folder.join("Caddyfile"))
-        .env_clear()
-        .env("HOME", folder)
-        .env("GOMAXPROCS", "2");
-    Process::start(command, &folder.join("caddy.log"))
+    command.args(["run", "--config"]).arg(dir.join("Caddyfile")).env_clear().env("HOME", dir).env("GOMAXPROCS", "2");
+    Process::start(command, &dir.join("caddy.log"))
 }

@@ -13,7 +13,7 @@ use jaco_types::{
 };
 
 use crate::Settings;
-use crate::report::{Bar, Figure, Measure, Report};
+use crate::report::{Figure, Measure, Report, Threshold};
 use crate::stats::{median, quantile};
 
 /// Node and replica counts.
@@ -76,11 +76,11 @@ impl Simulation {
                 return Ok(quantile(&times, 1.0));
             }
             ensure!(times.len() < 1_000, "the planner does not converge");
-            plan.transactions.into_iter().try_for_each(|transaction| self.carry_out(transaction))?;
+            plan.transactions.into_iter().try_for_each(|transaction| self.execute(transaction))?;
         }
     }
 
-    fn carry_out(&self, transaction: Transaction) -> anyhow::Result<()> {
+    fn execute(&self, transaction: Transaction) -> anyhow::Result<()> {
         let (before, mut reports) = (self.store.view(), Transaction::new("bench"));
         self.store.commit(transaction)?;
         for change in self.store.view().changes_since(&before) {
@@ -96,14 +96,14 @@ impl Simulation {
 
 /// Returns the milliseconds for a cold start, after one change, and after one node failure.
 fn measure(simulation: &mut Simulation, rounds: usize) -> anyhow::Result<[f64; 3]> {
-    let (cold, mut changes, mut deaths) = (simulation.settle()?, Vec::new(), Vec::new());
+    let (cold, mut changes, mut failures) = (simulation.settle()?, Vec::new(), Vec::new());
     for round in 1..=rounds {
         simulation.release(0, round)?;
         changes.push(simulation.settle()?);
         simulation.set_node(round as u64, NodeState::Down)?;
-        deaths.push(simulation.settle()?);
+        failures.push(simulation.settle()?);
     }
-    Ok([cold, median(&changes), median(&deaths)])
+    Ok([cold, median(&changes), median(&failures)])
 }
 
 fn resident_bytes() -> anyhow::Result<f64> {
@@ -113,15 +113,15 @@ fn resident_bytes() -> anyhow::Result<f64> {
 pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
     /// Enough copies of the planner to outweigh the free memory that the allocator already holds.
     const COPIES: usize = 200;
-    let mut add = |name: &str, unit, ours, bar| {
+    let mut add = |name: &str, unit, ours, threshold| {
         report.add(Figure {
             part: 'o',
             name: name.to_owned(),
             unit,
             ours,
-            floor: None,
+            baseline: None,
             ratio: None,
-            bar,
+            threshold,
             note: "1,000 nodes, 100,000 replicas".to_owned(),
         });
     };
@@ -130,9 +130,9 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
         (measure(&mut Simulation::new(SIZES[0])?, rounds)?, measure(&mut Simulation::new(SIZES[1])?, rounds)?);
     let mut simulation = Simulation::new(SIZES[2])?;
     let large = measure(&mut simulation, rounds)?;
-    for (at, (name, bar)) in [
+    for (at, (name, threshold)) in [
         ("plan from a cold start", None),
-        ("plan after one change", Some(Bar::AtMost(50.0))),
+        ("plan after one change", Some(Threshold::AtMost(50.0))),
         ("plan after one node failure", None),
     ]
     .into_iter()
@@ -144,7 +144,7 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
             middle[at],
             (large[at] / middle[at]).log10()
         );
-        add(name, "ms", Measure::of(large[at]).detail(detail), bar);
+        add(name, "ms", Measure::of(large[at]).detail(detail), threshold);
     }
     for (version, deployments) in [(100, 10), (200, 100)] {
         (0..deployments).try_for_each(|deployment| simulation.release(deployment, version))?;
@@ -156,11 +156,11 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
         "planner's memory per replica",
         "B",
         Measure::of((resident_bytes()? - before) / COPIES as f64 / replicas),
-        Some(Bar::AtMost(1024.0)),
+        Some(Threshold::AtMost(1024.0)),
     );
     let stored = Measure::of(simulation.store.view().record_bytes() as f64 / replicas)
         .detail(format!("whole process {:.0} B", before / replicas));
-    add("stored records per replica", "B", stored, Some(Bar::AtMost(1024.0)));
+    add("stored records per replica", "B", stored, Some(Threshold::AtMost(1024.0)));
     Ok(())
 }
 
@@ -175,18 +175,18 @@ mod tests {
         let (nodes, replicas) = jaco_lab::repeats(SIZES[1], SIZES[2]);
         let mut simulation = Simulation::new((nodes, replicas)).unwrap();
         simulation.settle().unwrap();
-        let (apart, at_once) = (nodes * 3 / 10, jaco_lab::repeats(1, 3));
+        let (stride, per_round) = (nodes * 3 / 10, jaco_lab::repeats(1, 3));
         for round in 1..=3 {
-            (0..at_once).for_each(|node| simulation.set_node(round * apart + node, NodeState::Down).unwrap());
+            (0..per_round).for_each(|node| simulation.set_node(round * stride + node, NodeState::Down).unwrap());
             simulation.release(round as u32, 1).unwrap();
             simulation.settle().unwrap();
         }
-        simulation.set_node(apart, NodeState::Ready).unwrap();
+        simulation.set_node(stride, NodeState::Ready).unwrap();
         simulation.settle().unwrap();
         let view = simulation.store.view();
         assert_eq!(view.count::<ReplicaDesired>(), replicas as usize);
         assert!(view.list::<Deployment>().all(|deployment| deployment.status == DeploymentStatus::Active));
-        let share = u64::from(replicas).div_ceil(nodes - 3 * at_once) as usize;
+        let share = u64::from(replicas).div_ceil(nodes - 3 * per_round) as usize;
         for node in view.list::<NodeStatus>() {
             assert!(
                 view.on_node::<ReplicaDesired>(node.id).count() <= if node.is_unresponsive() { 0 } else { share + 2 }

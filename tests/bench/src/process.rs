@@ -13,7 +13,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 /// Time between SIGTERM and SIGKILL.
-const GRACE: Duration = Duration::from_secs(15);
+const GRACE_PERIOD: Duration = Duration::from_secs(15);
 
 /// A child process of this run.
 pub(crate) struct Process {
@@ -51,20 +51,20 @@ impl Process {
     }
 
     /// Whether the process has exited.
-    pub(crate) fn has_ended(&mut self) -> bool {
+    pub(crate) fn has_exited(&mut self) -> bool {
         !matches!(self.child.try_wait(), Ok(None))
     }
 }
 
 impl Drop for Process {
     fn drop(&mut self) {
-        if self.has_ended() {
+        if self.has_exited() {
             return;
         }
         if let Ok(pid) = i32::try_from(self.child.id()) {
             let _ = kill(Pid::from_raw(pid), Signal::SIGTERM);
         }
-        let ended = eventually(GRACE, "the process exits", || match self.child.try_wait() {
+        let ended = eventually(GRACE_PERIOD, "the process exits", || match self.child.try_wait() {
             Ok(Some(_)) => Ok(()),
             Ok(None) => Err("still running".to_owned()),
             Err(error) => Err(error.to_string()),
@@ -115,7 +115,7 @@ fn mebibytes(text: &str, key: &str) -> anyhow::Result<f64> {
 /// The process's CPU clock counts nanoseconds. `/proc/<pid>/stat` has a resolution of only 10 ms, and `schedstat` omits
 /// threads that have exited.
 #[allow(unsafe_code)]
-pub(crate) fn processor_seconds(pid: u32) -> anyhow::Result<f64> {
+pub(crate) fn cpu_seconds(pid: u32) -> anyhow::Result<f64> {
     let pid = libc::pid_t::try_from(pid)?;
     let mut clock: libc::clockid_t = 0;
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
@@ -148,20 +148,20 @@ mod tests {
         let own = std::process::id();
         let memory = memory(own).unwrap();
         assert!(memory.resident >= memory.anonymous && memory.anonymous > 0.0);
-        assert!(processor_seconds(own).unwrap() > 0.0);
+        assert!(cpu_seconds(own).unwrap() > 0.0);
         assert!(context_switches(own).unwrap().contains_key(&OsString::from(own.to_string())));
-        assert!(processor_seconds(u32::MAX).is_err());
+        assert!(cpu_seconds(u32::MAX).is_err());
     }
 
     #[test]
-    fn a_process_ends_with_its_owner() {
-        let folder = tempfile::tempdir().unwrap();
+    fn dropping_a_process_stops_it() {
+        let dir = tempfile::tempdir().unwrap();
         let mut command = Command::new("sleep");
         command.arg("600");
-        let process = Process::start(command, &folder.path().join("log")).unwrap();
+        let process = Process::start(command, &dir.path().join("log")).unwrap();
         let id = process.id();
         drop(process);
         assert!(!Path::new(&format!("/proc/{id}")).exists());
-        assert!(processor_seconds(id).is_err());
+        assert!(cpu_seconds(id).is_err());
     }
 }

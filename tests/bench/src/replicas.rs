@@ -4,7 +4,7 @@ use anyhow::{Context, ensure};
 use jaco_lab::{Host, Lab};
 use serde_json::Value;
 
-use crate::clock::{LONG, LOOK, time_of, until};
+use crate::clock::{LONG_TIMEOUT, POLL_INTERVAL, parse_time, until};
 
 /// The state of a replica that is serving.
 pub(crate) const RUNNING: &str = "running";
@@ -32,12 +32,13 @@ pub(crate) struct StateChange {
 impl Replica {
     fn of(shown: &Value) -> Replica {
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-        let change = |change: &Value| Some(StateChange { state: text(&change["state"]), at: time_of(&change["at"])? });
+        let change =
+            |change: &Value| Some(StateChange { state: text(&change["state"]), at: parse_time(&change["at"])? });
         Replica {
             id: text(&shown["id"]),
             service: text(&shown["service"]),
             host: text(&shown["host"]),
-            started_at: time_of(&shown["started_at"]),
+            started_at: parse_time(&shown["started_at"]),
             history: shown["state_history"].as_array().into_iter().flatten().filter_map(change).collect(),
             is_running: shown["state"] == RUNNING,
         }
@@ -68,7 +69,7 @@ fn nodes(observer: &Host) -> anyhow::Result<Vec<Value>> {
 
 /// Waits until `observer` reports a host's node in this state.
 pub(crate) fn wait_for_state(observer: &Host, host: &Host, state: &str) -> anyhow::Result<()> {
-    until(&format!("{} is {state}", host.name()), LONG, LOOK, || {
+    until(&format!("{} is {state}", host.name()), LONG_TIMEOUT, POLL_INTERVAL, || {
         let nodes = nodes(observer)?;
         let has_state = nodes.iter().any(|node| node["hostname"] == host.name() && node["status"] == state);
         ensure!(has_state, "{}", Value::from(nodes));
@@ -79,7 +80,7 @@ pub(crate) fn wait_for_state(observer: &Host, host: &Host, state: &str) -> anyho
 /// Waits until three nodes are ready and are voters. Until then, the cluster cannot tolerate the loss of an arbitrary
 /// node.
 pub(crate) fn wait_for_three_voters(observer: &Host) -> anyhow::Result<()> {
-    until("three voters are ready", LONG, LOOK, || {
+    until("three voters are ready", LONG_TIMEOUT, POLL_INTERVAL, || {
         let nodes = nodes(observer)?;
         let voters = nodes.iter().filter(|node| node["status"] == "ready" && node["suffrage"] == "voter").count();
         ensure!(voters == 3, "{}", Value::from(nodes));

@@ -8,11 +8,11 @@ use std::path::Path;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
-pub(crate) use figure::{Bar, Figure, Measure, Row};
-pub(crate) use stages::{Mark, Stages};
+pub(crate) use figure::{Figure, Measure, Row, Threshold};
+pub(crate) use stages::{Milestone, Stages};
 
 /// Maximum length of a failed round's reason in the table, in characters. The result file contains the full text.
-const REASON_WIDTH: usize = 300;
+const MAX_REASON_WIDTH: usize = 300;
 
 /// A round in which a candidate failed.
 #[derive(Debug, Clone, Serialize)]
@@ -32,9 +32,9 @@ pub(crate) struct FailedRound {
 impl FailedRound {
     fn line(&self) -> String {
         let FailedRound { what, round, candidate, is_ours, reason } = self;
-        let verdict = if *is_ours { "FAILED" } else { "EXCLUDED" };
-        let reason: String = reason.replace('\n', " ").chars().take(REASON_WIDTH).collect();
-        format!("{verdict} {what}, round {round} of {candidate}: {reason}\n")
+        let label = if *is_ours { "FAILED" } else { "EXCLUDED" };
+        let reason: String = reason.replace('\n', " ").chars().take(MAX_REASON_WIDTH).collect();
+        format!("{label} {what}, round {round} of {candidate}: {reason}\n")
     }
 }
 
@@ -168,7 +168,9 @@ mod tests {
     fn the_table_names_misses_skips_and_failures_and_has_each_note_once() {
         let mut report = Report::default();
         for _ in 0..2 {
-            report.add(Row::new('a', "commits", "ms", Measure::of(70.0)).bar(Bar::AtMost(50.0)).note("same disk"));
+            report.add(
+                Row::new('a', "commits", "ms", Measure::of(70.0)).threshold(Threshold::AtMost(50.0)).note("same disk"),
+            );
         }
         report.skip("f", "no corpus");
         report.fail("b", "no engine");

@@ -5,28 +5,28 @@
 
 use serde_json::json;
 
-use crate::report::{Bar, FailedRound, Figure, Measure, Report, Row};
-use crate::say;
+use crate::progress;
+use crate::report::{FailedRound, Figure, Measure, Report, Row, Threshold};
 
 /// Number of rounds for a threshold within 20% of the peer, which is how much the speed of a shared machine varies.
-pub(crate) const MANY: usize = 9;
+pub(crate) const MANY_ROUNDS: usize = 9;
 /// Number of rounds for any other threshold.
-pub(crate) const FEW: usize = 5;
+pub(crate) const FEW_ROUNDS: usize = 5;
 
 /// Returns the number of rounds that a measurement with these thresholds requires.
-pub(crate) fn needed(bars: &[Bar]) -> usize {
-    let is_close = |bar: &Bar| match *bar {
-        Bar::RatioAtLeast(ratio) | Bar::RatioAtMost(ratio) | Bar::RatioOrFloorAtMost { ratio, .. } => {
-            (0.8..=1.2).contains(&ratio)
-        }
-        Bar::AtMost(_) => false,
+pub(crate) fn rounds_for(thresholds: &[Threshold]) -> usize {
+    let is_close = |threshold: &Threshold| match *threshold {
+        Threshold::RatioAtLeast(ratio)
+        | Threshold::RatioAtMost(ratio)
+        | Threshold::RatioOrBaselineAtMost { ratio, .. } => (0.8..=1.2).contains(&ratio),
+        Threshold::AtMost(_) => false,
     };
-    if bars.iter().any(is_close) { MANY } else { FEW }
+    if thresholds.iter().any(is_close) { MANY_ROUNDS } else { FEW_ROUNDS }
 }
 
 /// Returns the indexes of `count` candidates in the order in which this round samples them.
 pub(crate) fn order(round: usize, count: usize) -> impl Iterator<Item = usize> {
-    (0..count).map(move |turn| (turn + round) % count)
+    (0..count).map(move |sample| (sample + round) % count)
 }
 
 /// One of the systems being compared. Its subject identifies what to measure, such as a port.
@@ -86,7 +86,7 @@ impl<V> Series<V> {
 
 impl Series<f64> {
     /// Creates a series without gaps.
-    pub(crate) fn whole(name: &'static str, values: &[f64]) -> Self {
+    pub(crate) fn complete(name: &'static str, values: &[f64]) -> Self {
         Series { name, rounds: values.iter().copied().map(Some).collect() }
     }
 
@@ -102,16 +102,16 @@ pub(crate) fn alternate<C, V, const COUNT: usize>(
     what: &str,
     rounds: usize,
     candidates: &[Candidate<C>; COUNT],
-    mut turn: impl FnMut(&C) -> anyhow::Result<V>,
+    mut sample: impl FnMut(&C) -> anyhow::Result<V>,
 ) -> [Series<V>; COUNT] {
     let mut all = candidates.each_ref().map(|candidate| Series { name: candidate.name, rounds: Vec::new() });
     for round in 0..rounds {
-        say(&format!("  {what}: round {} of {rounds}", round + 1));
+        progress(&format!("  {what}: round {} of {rounds}", round + 1));
         for position in order(round, COUNT) {
             let Candidate { name, is_ours, subject } = &candidates[position];
-            let value = subject.as_ref().map(&mut turn).transpose().unwrap_or_else(|error| {
+            let value = subject.as_ref().map(&mut sample).transpose().unwrap_or_else(|error| {
                 let reason = format!("{error:#}");
-                say(&format!("  {name} failed: {reason}"));
+                progress(&format!("  {name} failed: {reason}"));
                 let (what, round) = (what.to_owned(), round + 1);
                 report.fail_round(FailedRound { what, round, candidate: name, is_ours: *is_ours, reason });
                 None
@@ -128,11 +128,11 @@ pub(crate) fn comparison(
     unit: &'static str,
     ours: &[f64],
     (peer, theirs): (&'static str, &[f64]),
-    bar: Option<Bar>,
+    threshold: Option<Threshold>,
 ) -> Figure {
-    let [ours, theirs] = [ours, theirs].map(|values| Series::whole("", values).plain());
-    let figure = Row::new('?', name, unit, ours).beside(peer, theirs).bar(bar).figure;
-    say(&format!("  {name}: {:.2} x {peer}", figure.ratio.unwrap_or(f64::NAN)));
+    let [ours, theirs] = [ours, theirs].map(|values| Series::complete("", values).plain());
+    let figure = Row::new('?', name, unit, ours).versus(peer, theirs).threshold(threshold).figure;
+    progress(&format!("  {name}: {:.2} x {peer}", figure.ratio.unwrap_or(f64::NAN)));
     figure
 }
 
@@ -147,49 +147,49 @@ mod tests {
     }
 
     /// Runs three rounds whose values number the samples, and in which one sample fails.
-    fn with_failed_turn(report: &mut Report, failed: u32) -> [Series<f64>; 3] {
-        let mut turns = 0_u32;
+    fn with_failed_sample(report: &mut Report, failed: u32) -> [Series<f64>; 3] {
+        let mut samples = 0_u32;
         alternate(report, "(p) start", 3, &three(), |_| {
-            turns += 1;
-            ensure!(turns != failed, "no answer");
-            Ok(f64::from(turns))
+            samples += 1;
+            ensure!(samples != failed, "no answer");
+            Ok(f64::from(samples))
         })
     }
 
     #[test]
-    fn a_bar_within_a_fifth_of_the_peer_needs_nine_rounds() {
-        let rounds = [0.6, 0.8, 1.05, 1.2, 1.25].map(|ratio| needed(&[Bar::RatioAtMost(ratio)]));
+    fn a_threshold_within_20_percent_of_the_peer_needs_nine_rounds() {
+        let rounds = [0.6, 0.8, 1.05, 1.2, 1.25].map(|ratio| rounds_for(&[Threshold::RatioAtMost(ratio)]));
         assert_eq!(rounds, [5, 9, 9, 9, 5]);
-        assert_eq!(needed(&[Bar::RatioAtLeast(1.5), Bar::RatioAtMost(1.0)]), 9);
-        assert_eq!(needed(&[Bar::AtMost(1.0)]), 5);
+        assert_eq!(rounds_for(&[Threshold::RatioAtLeast(1.5), Threshold::RatioAtMost(1.0)]), 9);
+        assert_eq!(rounds_for(&[Threshold::AtMost(1.0)]), 5);
     }
 
     #[test]
     fn the_order_rotates_with_each_round() {
-        let mut turns = String::new();
+        let mut samples = String::new();
         alternate(&mut Report::default(), "", 4, &three(), |letter| {
-            turns.push(*letter);
+            samples.push(*letter);
             Ok(())
         });
-        assert_eq!(turns, ["jpf", "pfj", "fjp", "jpf"].concat());
+        assert_eq!(samples, ["jpf", "pfj", "fjp", "jpf"].concat());
     }
 
     #[test]
-    fn a_failed_turn_of_a_peer_is_left_out_of_the_pairs_and_fails_nothing() {
+    fn a_failed_peer_sample_is_excluded_and_does_not_fail_the_run() {
         let mut report = Report::default();
-        let [ours, peer, floor] = with_failed_turn(&mut report, 4);
+        let [ours, peer, baseline] = with_failed_sample(&mut report, 4);
         assert_eq!(ours.rounds, [Some(1.0), Some(6.0), Some(8.0)]);
         assert_eq!(peer.rounds, [Some(2.0), None, Some(9.0)]);
-        assert_eq!(floor.rounds, [Some(3.0), Some(5.0), Some(7.0)]);
+        assert_eq!(baseline.rounds, [Some(3.0), Some(5.0), Some(7.0)]);
         assert_eq!(ours.paired(&peer, |own, theirs| theirs - own).rounds, [Some(1.0), None, Some(1.0)]);
         assert_eq!(report.table().lines().last(), Some("EXCLUDED (p) start, round 2 of peer: no answer"));
         assert!(!report.has_failures());
     }
 
     #[test]
-    fn a_failed_turn_of_ours_fails_the_run_and_keeps_the_other_rounds() {
+    fn a_failed_jaco_sample_fails_the_run_and_keeps_the_other_rounds() {
         let mut report = Report::default();
-        let [ours, ..] = with_failed_turn(&mut report, 1);
+        let [ours, ..] = with_failed_sample(&mut report, 1);
         assert_eq!(ours.rounds, [None, Some(6.0), Some(8.0)]);
         assert_eq!(ours.plain().value, 7.0);
         assert_eq!(report.table().lines().last(), Some("FAILED (p) start, round 1 of jaco: no answer"));
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_that_is_not_installed_has_no_turns() {
+    fn a_peer_that_is_not_installed_is_not_sampled() {
         let candidates = [Candidate::ours("jaco", 1), Candidate::optional("peer", None)];
         let [ours, peer] = alternate(&mut Report::default(), "", 2, &candidates, |subject| Ok(*subject));
         assert_eq!((ours.rounds, peer.rounds), (vec![Some(1), Some(1)], vec![None, None]));

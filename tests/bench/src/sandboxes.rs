@@ -6,11 +6,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context;
-use jaco_lab::{Host, NEWEST_PROGRAMS};
+use jaco_lab::{Host, NEWEST_BIN_DIR};
 
 use crate::Settings;
 use crate::hosts::{form, start_lab};
-use crate::report::{Bar, Figure, Measure, Report};
+use crate::report::{Figure, Measure, Report, Threshold};
 use crate::stats::{median, paired_ratio, quantile};
 
 const TITLE: &str = "(y) sandboxes";
@@ -46,7 +46,7 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
         return Ok(());
     }
     measure(settings, report, false)?;
-    if Path::new(NEWEST_PROGRAMS).exists() {
+    if Path::new(NEWEST_BIN_DIR).exists() {
         measure(settings, report, true)?;
     }
     Ok(())
@@ -64,39 +64,39 @@ fn measure(settings: &Settings, report: &mut Report, is_newest: bool) -> anyhow:
     let shell =
         |host: usize, script: &str| lab.host(host).run_within(Duration::from_secs(900), &["bash", "-ec", script])?.ok();
     let scratch = tempfile::tempdir()?;
-    let folder = scratch.path().display();
-    shell(1, &format!("cd {folder}; {SET_UP}"))?;
-    let variables = "no_proxy='*' E2B_DOMAIN=boxes.test E2B_API_KEY=$(cat token) SSL_CERT_FILE=$PWD/root.crt";
+    let dir = scratch.path().display();
+    shell(1, &format!("cd {dir}; {SET_UP}"))?;
+    let env_vars = "no_proxy='*' E2B_DOMAIN=boxes.test E2B_API_KEY=$(cat token) SSL_CERT_FILE=$PWD/root.crt";
     let (rounds, live) = (settings.rounds(21, 4), if is_newest { 0 } else { settings.rounds(LIVE, 12) });
-    let path = if is_newest { NEWEST_PROGRAMS } else { "/usr/bin" };
-    let measured = shell(1, &format!("cd {folder}; PATH={path}:$PATH {variables} {PYTHON} {SCRIPT} {rounds} {live}"))?;
+    let path = if is_newest { NEWEST_BIN_DIR } else { "/usr/bin" };
+    let measured = shell(1, &format!("cd {dir}; PATH={path}:$PATH {env_vars} {PYTHON} {SCRIPT} {rounds} {live}"))?;
     let measured: BTreeMap<String, Vec<f64>> = serde_json::from_str(&measured)?;
     let of = |name: &str| measured.get(name).with_context(|| format!("{name} was not measured"));
     let with_spread = |values: &[f64]| Measure::of(median(values)).detail(format!("p90 {:.0}", quantile(values, 0.9)));
-    for (name, ours, floor, bar) in [
+    for (name, ours, baseline, threshold) in [
         ("create to first output, from the pool", "warm", "docker run", 0.25),
         ("create to first output, cold", "cold", "docker run", 1.3),
         ("a command", "command", "docker exec", 0.5),
     ] {
         report.add(Figure {
-            floor: Some((floor.to_owned(), with_spread(of(floor)?))),
-            ratio: Some(paired_ratio(of(ours)?, of(floor)?)),
-            ..Figure::with_bar(
+            baseline: Some((baseline.to_owned(), with_spread(of(baseline)?))),
+            ratio: Some(paired_ratio(of(ours)?, of(baseline)?)),
+            ..Figure::with_threshold(
                 'y',
                 &format!("{name}, Docker {}", engine.trim()),
                 "ms",
                 with_spread(of(ours)?),
-                Bar::RatioAtMost(bar),
+                Threshold::RatioAtMost(threshold),
             )
         });
     }
     let (cold, on_own_network) = (of("cold")?, of("docker run --network")?);
     report.add(Figure {
-        floor: Some(("docker run --network".to_owned(), with_spread(on_own_network))),
+        baseline: Some(("docker run --network".to_owned(), with_spread(on_own_network))),
         ratio: Some(paired_ratio(cold, on_own_network)),
-        bar: None,
+        threshold: None,
         note: "on any network except the default one, Docker sets up a resolver in the container".to_owned(),
-        ..Figure::with_bar('y', "the same cold start", "ms", with_spread(cold), Bar::RatioAtMost(1.3))
+        ..Figure::with_threshold('y', "the same cold start", "ms", with_spread(cold), Threshold::RatioAtMost(1.3))
     });
     if live == 0 {
         return Ok(());
@@ -107,12 +107,12 @@ fn measure(settings: &Settings, report: &mut Report, is_newest: bool) -> anyhow:
     }
     anyhow::ensure!(agents.len() >= live, "only {} agents run", agents.len());
     let largest = Measure::of(quantile(&agents, 1.0)).detail(format!("median {:.2}", median(&agents)));
-    report.add(Figure::with_bar(
+    report.add(Figure::with_threshold(
         'y',
         &format!("largest agent of {live} live sandboxes"),
         "MiB",
         largest,
-        Bar::AtMost(3.0),
+        Threshold::AtMost(3.0),
     ));
     Ok(())
 }

@@ -13,7 +13,7 @@ pub(crate) struct Settings {
     /// `BENCH_ROUNDS`: the number of paired rounds.
     pairs: Option<NonZeroUsize>,
     /// The selected measurements of the part; empty to run all.
-    chosen: Vec<String>,
+    selected: Vec<String>,
 }
 
 impl Settings {
@@ -23,24 +23,24 @@ impl Settings {
         Ok(Settings {
             quick: std::env::var_os("BENCH_QUICK").is_some_and(|value| value != "0"),
             pairs: pairs.context("BENCH_ROUNDS must be a number of at least 1")?,
-            chosen: Vec::new(),
+            selected: Vec::new(),
         })
     }
 
     /// Returns the settings for a part, or `None` if the arguments do not select it.
-    pub(crate) fn of_part(&self, part: char, arguments: &[String]) -> Option<Settings> {
+    pub(crate) fn for_part(&self, part: char, arguments: &[String]) -> Option<Settings> {
         if arguments.is_empty() || arguments.contains(&part.to_string()) {
             return Some(self.clone());
         }
         let prefix = format!("{part}:");
-        let chosen: Vec<String> =
+        let selected: Vec<String> =
             arguments.iter().filter_map(|argument| argument.strip_prefix(&prefix)).map(str::to_owned).collect();
-        (!chosen.is_empty()).then(|| Settings { chosen, ..self.clone() })
+        (!selected.is_empty()).then(|| Settings { selected, ..self.clone() })
     }
 
     /// Whether this measurement of the part is selected.
     pub(crate) fn wants(&self, measurement: &str) -> bool {
-        self.chosen.is_empty() || self.chosen.iter().any(|chosen| chosen == measurement)
+        self.selected.is_empty() || self.selected.iter().any(|selected| selected == measurement)
     }
 
     /// Returns `full`, or `quick` in a quick run.
@@ -78,17 +78,17 @@ mod tests {
     #[test]
     fn arguments_choose_parts_and_single_measurements() {
         let arguments = ["c", "p:start", "p:one", "l:ports", "l"].map(str::to_owned);
-        let of = |part| Settings::default().of_part(part, &arguments);
+        let of = |part| Settings::default().for_part(part, &arguments);
         assert!(of('a').is_none());
         assert!(of('c').is_some());
         assert!(of('l').unwrap().wants("resolver"));
         let swarm = of('p').unwrap();
         assert_eq!(["start", "start-first", "one"].map(|name| swarm.wants(name)), [true, false, true]);
-        assert!(Settings::default().of_part('a', &[]).is_some());
+        assert!(Settings::default().for_part('a', &[]).is_some());
     }
 
     #[test]
-    fn an_unknown_part_or_measurement_is_refused() {
+    fn an_unknown_part_or_measurement_is_rejected() {
         let measurements: &[(char, &[&str])] = &[('p', &["start", "one"])];
         let check = |argument| check_argument(argument, &['c', 'p'], measurements).map_err(|error| error.to_string());
         assert_eq!(["c", "p", "p:one"].map(check), [Ok(()), Ok(()), Ok(())]);
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn a_given_number_of_rounds_counts_for_pairs_alone() {
+    fn bench_rounds_applies_only_to_paired_rounds() {
         let quick = Settings { quick: true, ..Settings::default() };
         assert_eq!([Settings::default().pairs(9, 1), quick.pairs(9, 1)], [9, 1]);
         let given = Settings { pairs: NonZeroUsize::new(3), ..quick };

@@ -3,9 +3,9 @@
 //! Each size is a lab of real daemons with fake Docker daemons that run nothing. `BENCH_NODES=5,50` sets the sizes.
 
 mod engine;
+mod fake_docker;
 mod figures;
-mod site;
-mod stand_ins;
+mod test_cluster;
 mod workload;
 
 use std::time::{Duration, Instant};
@@ -15,21 +15,21 @@ use jaco_lab::{Host, LockError, need};
 
 use crate::clock::timed;
 use crate::idle::wait;
-use crate::process::{memory, processor_seconds};
+use crate::process::{cpu_seconds, memory};
 use crate::report::Report;
 use crate::stats::median;
-use crate::{Settings, say};
+use crate::{Settings, progress};
 use figures::{Measured, Quantity};
-use site::{Site, insist};
+use test_cluster::{TestCluster, retry_jaco};
 use workload::{REPLICAS_PER_NODE, SMALL};
 
 /// The daemon samples its containers once per window.
 const WINDOW: Duration = Duration::from_secs(10);
 /// The work for a change continues briefly after the command exits.
-const AFTER_CHANGE: Duration = Duration::from_millis(500);
+const AFTER_CHANGE_DELAY: Duration = Duration::from_millis(500);
 
 /// The CPU time that the daemons used during some work, in seconds.
-struct Used {
+struct CpuUsage {
     /// The duration of the work.
     length: f64,
     leader: f64,
@@ -38,7 +38,7 @@ struct Used {
 
 pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
     let default = if settings.quick { "3,6" } else { "5,50" };
-    let sizes = read_sizes(&std::env::var("BENCH_NODES").unwrap_or_else(|_| default.to_owned()))?;
+    let sizes = parse_sizes(&std::env::var("BENCH_NODES").unwrap_or_else(|_| default.to_owned()))?;
     if let Err(error) = need(&[]) {
         report.skip("(z) cluster size", format!("{error:#}"));
         return Ok(());
@@ -46,11 +46,11 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
     let mut all = Vec::new();
     for nodes in sizes {
         let (title, mut measured) = (format!("(z) a cluster of {nodes} nodes"), Measured::new(nodes));
-        say(&format!("  {nodes} nodes"));
-        let outcome = Site::boot(nodes).and_then(|site| {
+        progress(&format!("  {nodes} nodes"));
+        let outcome = TestCluster::boot(nodes).and_then(|site| {
             measure(settings, &site, &mut measured).inspect_err(|error| {
-                say(&format!("  FAILED: {error:#}"));
-                site.explain();
+                progress(&format!("  FAILED: {error:#}"));
+                site.print_diagnostics();
             })
         });
         match outcome {
@@ -65,7 +65,7 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
 }
 
 /// Parses a comma-separated list of node counts, and sorts it in ascending order.
-fn read_sizes(text: &str) -> anyhow::Result<Vec<usize>> {
+fn parse_sizes(text: &str) -> anyhow::Result<Vec<usize>> {
     let read = |word: &str| word.trim().parse::<usize>().ok().filter(|nodes| (2..=64).contains(nodes));
     let sizes: Option<Vec<usize>> = text.split(',').map(read).collect();
     let mut sizes = sizes.context("BENCH_NODES must be numbers from 2 to 64, such as 5,50")?;
@@ -73,40 +73,40 @@ fn read_sizes(text: &str) -> anyhow::Result<Vec<usize>> {
     Ok(sizes)
 }
 
-fn measure(settings: &Settings, site: &Site, measured: &mut Measured) -> anyhow::Result<()> {
+fn measure(settings: &Settings, site: &TestCluster, measured: &mut Measured) -> anyhow::Result<()> {
     site.start_daemons().context("starting the daemons")?;
-    say("  the daemons are running");
+    progress("  the daemons are running");
     let forming = site.form().context("forming the cluster")?;
-    say(&format!("  formed in {forming:.1} s"));
+    progress(&format!("  formed in {forming:.1} s"));
     measured.add(Quantity::Forming, forming);
     start_replicas(settings, site, measured).context("starting the replicas")?;
     stay_idle(settings, site, measured).context("while idle")?;
     let follower = site.follower()?;
     change(settings, site, follower, measured).context("changing a replica")?;
-    ask(settings, follower, measured).context("querying the status")
+    time_commands(settings, follower, measured).context("querying the status")
 }
 
-fn start_replicas(settings: &Settings, site: &Site, measured: &mut Measured) -> anyhow::Result<()> {
+fn start_replicas(settings: &Settings, site: &TestCluster, measured: &mut Measured) -> anyhow::Result<()> {
     // Let earlier work finish first: the daemon's idle threads exit after ten seconds.
     let settling = settings.seconds(12.0, 2.0);
     // Read all daemons, because any node may be the leader afterwards.
-    let memories = || of_daemons(site, |pid| Ok(memory(pid)?.anonymous));
+    let memories = || read_daemons(site, |pid| Ok(memory(pid)?.anonymous));
     let (projects, replicas) = (workload::large(measured.nodes)?, measured.nodes * REPLICAS_PER_NODE);
     wait(settling);
     let before = memories()?;
     let (first_leader, follower) = (site.leader()?, site.follower()?);
     let begun = Instant::now();
     for project in &projects {
-        insist(follower, &["apply", &project.jaco()])?;
+        retry_jaco(follower, &["apply", &project.jaco()])?;
     }
     site.wait_for_replicas(follower, replicas)?;
     let starting = begun.elapsed().as_secs_f64();
-    say(&format!("  {replicas} replicas run after {starting:.1} s"));
+    progress(&format!("  {replicas} replicas run after {starting:.1} s"));
     measured.add(Quantity::Starting, starting);
     wait(settling);
     let (after, leader) = (memories()?, site.leader()?);
     if leader.number() != first_leader.number() {
-        say(&format!("  {} became the leader during the starts", leader.name()));
+        progress(&format!("  {} became the leader during the starts", leader.name()));
     }
     measured.add(Quantity::MemoryOfDaemons, after.iter().sum());
     let (before, after) = (before[leader.number() - 1], after[leader.number() - 1]);
@@ -116,16 +116,16 @@ fn start_replicas(settings: &Settings, site: &Site, measured: &mut Measured) -> 
     Ok(())
 }
 
-fn stay_idle(settings: &Settings, site: &Site, measured: &mut Measured) -> anyhow::Result<()> {
+fn stay_idle(settings: &Settings, site: &TestCluster, measured: &mut Measured) -> anyhow::Result<()> {
     for _ in 0..settings.rounds(3, 1) {
         let idle = || {
             wait(WINDOW);
             Ok(())
         };
-        let Some(used) = during(site, idle)? else { continue };
+        let Some(used) = cpu_during(site, idle)? else { continue };
         let percent = |seconds: f64| seconds / used.length * 100.0;
         let (leader, follower) = (percent(used.leader), percent(median(&used.followers)));
-        say(&format!("  idle: the leader {leader:.2} % of a core, a follower {follower:.2} %"));
+        progress(&format!("  idle: the leader {leader:.2} % of a core, a follower {follower:.2} %"));
         measured.add(Quantity::IdleLeader, leader);
         measured.add(Quantity::IdleLeaderPerNode, leader / measured.nodes as f64);
         measured.add(Quantity::IdleFollower, follower);
@@ -135,12 +135,12 @@ fn stay_idle(settings: &Settings, site: &Site, measured: &mut Measured) -> anyho
 }
 
 /// The replica and the command run on a follower, so the leader's CPU time covers only its work as the leader.
-fn change(settings: &Settings, site: &Site, follower: &Host, measured: &mut Measured) -> anyhow::Result<()> {
+fn change(settings: &Settings, site: &TestCluster, follower: &Host, measured: &mut Measured) -> anyhow::Result<()> {
     let idle_share = measured.mean(Quantity::IdleLeader).context("the leader changed in every idle window")? / 100.0;
     let apply = |value: usize| -> anyhow::Result<f64> {
         let project = workload::small(follower.name(), value)?;
         let span = timed(follower, &format!("jaco apply {} --wait --timeout 1m", project.jaco()))?;
-        wait(AFTER_CHANGE);
+        wait(AFTER_CHANGE_DELAY);
         Ok(span.seconds() * 1e3)
     };
     apply(0)?;
@@ -150,9 +150,9 @@ fn change(settings: &Settings, site: &Site, follower: &Host, measured: &mut Meas
             took = apply(round)?;
             Ok(())
         };
-        let Some(used) = during(site, work)? else { continue };
+        let Some(used) = cpu_during(site, work)? else { continue };
         let leader = (used.leader - idle_share * used.length) * 1e3;
-        say(&format!("  change {round}: {took:.0} ms, and {leader:.1} ms of leader CPU time"));
+        progress(&format!("  change {round}: {took:.0} ms, and {leader:.1} ms of leader CPU time"));
         measured.add(Quantity::Apply, took);
         measured.add(Quantity::LeaderPerChange, leader);
     }
@@ -160,7 +160,7 @@ fn change(settings: &Settings, site: &Site, follower: &Host, measured: &mut Meas
     Ok(())
 }
 
-fn ask(settings: &Settings, follower: &Host, measured: &mut Measured) -> anyhow::Result<()> {
+fn time_commands(settings: &Settings, follower: &Host, measured: &mut Measured) -> anyhow::Result<()> {
     let of_small = format!("jaco status {SMALL}");
     let commands = [
         (Quantity::StatusOfAll, "jaco status"),
@@ -176,24 +176,24 @@ fn ask(settings: &Settings, follower: &Host, measured: &mut Measured) -> anyhow:
 }
 
 /// Runs `work`, and returns the CPU time that the daemons used meanwhile; `None` if the leader changed.
-fn during(site: &Site, work: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<Option<Used>> {
+fn cpu_during(site: &TestCluster, work: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<Option<CpuUsage>> {
     let leader = site.leader()?;
-    let before = of_daemons(site, processor_seconds)?;
+    let before = read_daemons(site, cpu_seconds)?;
     let begun = Instant::now();
     work()?;
-    let after = of_daemons(site, processor_seconds)?;
+    let after = read_daemons(site, cpu_seconds)?;
     let length = begun.elapsed().as_secs_f64();
     if site.leader()?.number() != leader.number() {
-        say(&format!("  round excluded: {} lost leadership", leader.name()));
+        progress(&format!("  round excluded: {} lost leadership", leader.name()));
         return Ok(None);
     }
     let mut followers: Vec<f64> = after.iter().zip(&before).map(|(after, before)| after - before).collect();
     let leader = followers.remove(leader.number() - 1);
-    Ok(Some(Used { length, leader, followers }))
+    Ok(Some(CpuUsage { length, leader, followers }))
 }
 
 /// Reads a metric of each daemon's process, in host order.
-fn of_daemons(site: &Site, read: impl Fn(u32) -> anyhow::Result<f64>) -> anyhow::Result<Vec<f64>> {
+fn read_daemons(site: &TestCluster, read: impl Fn(u32) -> anyhow::Result<f64>) -> anyhow::Result<Vec<f64>> {
     site.hosts().iter().map(|host| read(host.jacod().pid()?)).collect()
 }
 
@@ -203,9 +203,9 @@ mod tests {
 
     #[test]
     fn sizes_are_sorted_and_must_fit_a_lab() {
-        assert_eq!(read_sizes("50, 5").unwrap(), [5, 50]);
+        assert_eq!(parse_sizes("50, 5").unwrap(), [5, 50]);
         for text in ["", "1", "5,65", "5,many"] {
-            assert!(read_sizes(text).is_err(), "{text}");
+            assert!(parse_sizes(text).is_err(), "{text}");
         }
     }
 }

@@ -26,9 +26,13 @@ pub(crate) fn median(values: &[f64]) -> f64 {
 }
 
 /// Returns the median of the per-round ratios. Noise that lasts a whole round affects both values, so it cancels out.
-pub(crate) fn paired_ratio(ours: &[f64], floor: &[f64]) -> f64 {
-    let ratios: Vec<f64> =
-        ours.iter().zip(floor).filter(|(_, floor)| **floor > 0.0).map(|(ours, floor)| ours / floor).collect();
+pub(crate) fn paired_ratio(ours: &[f64], baseline: &[f64]) -> f64 {
+    let ratios: Vec<f64> = ours
+        .iter()
+        .zip(baseline)
+        .filter(|(_, baseline)| **baseline > 0.0)
+        .map(|(ours, baseline)| ours / baseline)
+        .collect();
     median(&ratios)
 }
 

@@ -17,15 +17,15 @@ use tokio::time::timeout;
 
 use crate::commits::{open, small_apply, transaction};
 use crate::node::Node;
-use crate::report::{Bar, Figure, Measure, Report};
+use crate::report::{Figure, Measure, Report, Threshold};
 use crate::stats::{median, quantile};
-use crate::{Settings, say};
+use crate::{Settings, progress};
 
 const WATCHERS: usize = 1_000;
 /// Number of connections that carry the streams. An HTTP/2 server allows a few hundred streams per connection.
 const CONNECTIONS: usize = 20;
 /// Timeout for a commit to reach all watchers.
-const DEADLINE: Duration = Duration::from_secs(30);
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
@@ -39,21 +39,21 @@ struct Times {
     /// From when the proposer or the first watcher learned of the commit until the last watcher received it.
     spread: Vec<f64>,
     /// From the propose call until the last watcher received the commit, including the disk sync.
-    whole: Vec<f64>,
+    total: Vec<f64>,
 }
 
 impl Times {
-    fn add(&mut self, arrival: Arrival, answered: u64) {
-        self.spread.push(millis(arrival.last.saturating_sub(arrival.first.min(answered))));
-        self.whole.push(millis(arrival.last));
+    fn add(&mut self, arrival: Arrival, responded: u64) {
+        self.spread.push(millis(arrival.last.saturating_sub(arrival.first.min(responded))));
+        self.total.push(millis(arrival.last));
     }
 
     fn measure(&self) -> Measure {
-        let (p99, most) = (quantile(&self.spread, 0.99), quantile(&self.spread, 1.0));
-        let with_write = median(&self.whole);
+        let (p99, max) = (quantile(&self.spread, 0.99), quantile(&self.spread, 1.0));
+        let with_write = median(&self.total);
         Measure::of(median(&self.spread))
-            .detail(format!("p99 {p99:.2}, worst {most:.2}; with its write {with_write:.2}"))
-            .numbers(json!({ "p99": p99, "worst": most, "with_write_p50": with_write, "commits": self.spread.len() }))
+            .detail(format!("p99 {p99:.2}, worst {max:.2}; with its write {with_write:.2}"))
+            .numbers(json!({ "p99": p99, "worst": max, "with_write_p50": with_write, "commits": self.spread.len() }))
     }
 }
 
@@ -111,9 +111,12 @@ impl Arrivals {
         }
     }
 
-    async fn everywhere(&self) -> anyhow::Result<Arrival> {
-        if timeout(DEADLINE, self.all.notified()).await.is_err() {
-            bail!("after {DEADLINE:?} only {} of {WATCHERS} watchers received it", self.count.load(Ordering::SeqCst));
+    async fn wait_for_all(&self) -> anyhow::Result<Arrival> {
+        if timeout(DELIVERY_TIMEOUT, self.all.notified()).await.is_err() {
+            bail!(
+                "after {DELIVERY_TIMEOUT:?} only {} of {WATCHERS} watchers received it",
+                self.count.load(Ordering::SeqCst)
+            );
         }
         let begun = self.begun.load(Ordering::SeqCst);
         let since = |moment: &AtomicU64| moment.load(Ordering::SeqCst).saturating_sub(begun);
@@ -153,29 +156,29 @@ async fn in_process(settings: &Settings, report: &mut Report) -> anyhow::Result<
             }
         });
     }
-    let (mut ours, mut floor) = (Times::default(), Times::default());
+    let (mut ours, mut baseline) = (Times::default(), Times::default());
     for sequence in 0..settings.rounds(400, 50) as u64 {
         arrivals.begin();
         store.propose(transaction(0, sequence)).await?;
-        let answered = arrivals.elapsed();
-        ours.add(arrivals.everywhere().await?, answered);
+        let responded = arrivals.elapsed();
+        ours.add(arrivals.wait_for_all().await?, responded);
         bare.begin();
         sender.send_replace(sequence);
-        let answered = bare.elapsed();
-        floor.add(bare.everywhere().await?, answered);
+        let responded = bare.elapsed();
+        baseline.add(bare.wait_for_all().await?, responded);
     }
     tasks.shutdown().await;
     store.shutdown().await;
     let measure = ours.measure();
-    say(&format!("  in process: {:.2} ms, bare wake-ups {:.2} ms", measure.value, median(&floor.spread)));
+    progress(&format!("  in process: {:.2} ms, bare wake-ups {:.2} ms", measure.value, median(&baseline.spread)));
     report.add(Figure {
         part: 'e',
         name: "commit fan-out to 1,000 watchers, in process".to_owned(),
         unit: "ms",
         ours: measure.clone(),
-        floor: Some(("1,000 bare wake-ups".to_owned(), Measure::of(median(&floor.spread)))),
-        ratio: Some(measure.value / median(&floor.spread).max(f64::MIN_POSITIVE)),
-        bar: Some(Bar::AtMost(5.0)),
+        baseline: Some(("1,000 bare wake-ups".to_owned(), Measure::of(median(&baseline.spread)))),
+        ratio: Some(measure.value / median(&baseline.spread).max(f64::MIN_POSITIVE)),
+        threshold: Some(Threshold::AtMost(5.0)),
         note: "from when the proposer or the first watcher learns of the commit, whichever is earlier, \
                until the last watcher receives it; median over commits"
             .to_owned(),
@@ -207,7 +210,7 @@ impl ByIndex {
         arrivals.get(&index).filter(|(.., count)| *count >= WATCHERS).map(|(first, last, _)| (*first, *last))
     }
 
-    async fn everywhere(&self, index: u64) -> anyhow::Result<(Instant, Instant)> {
+    async fn wait_for_all(&self, index: u64) -> anyhow::Result<(Instant, Instant)> {
         let wait = async {
             loop {
                 let some = self.some.notified();
@@ -217,7 +220,9 @@ impl ByIndex {
                 some.await;
             }
         };
-        timeout(DEADLINE, wait).await.with_context(|| format!("not all streams got commit {index} after {DEADLINE:?}"))
+        timeout(DELIVERY_TIMEOUT, wait)
+            .await
+            .with_context(|| format!("not all streams got commit {index} after {DELIVERY_TIMEOUT:?}"))
     }
 }
 
@@ -231,26 +236,26 @@ async fn over_the_socket(settings: &Settings, report: &mut Report, in_process: &
     for sequence in 0..settings.rounds(100, 20) {
         let begun = Instant::now();
         let request = small_apply("bench", &sequence.to_string());
-        let answer = client.apply(request, Deadline::after(DEADLINE)).await;
-        let index = answer.map_err(|error| anyhow::anyhow!("apply: {}", error.message))?.index;
-        let answered = micros_since(begun, Instant::now());
+        let response = client.apply(request, Deadline::after(DELIVERY_TIMEOUT)).await;
+        let index = response.map_err(|error| anyhow::anyhow!("apply: {}", error.message))?.index;
+        let responded = micros_since(begun, Instant::now());
         let (first, last) = tokio::select! {
-            arrival = arrivals.everywhere(index) => arrival?,
+            arrival = arrivals.wait_for_all(index) => arrival?,
             Some(ended) = tasks.join_next() => { ended??; bail!("a stream ended early") }
         };
-        times.add(Arrival { first: micros_since(begun, first), last: micros_since(begun, last) }, answered);
+        times.add(Arrival { first: micros_since(begun, first), last: micros_since(begun, last) }, responded);
     }
     tasks.shutdown().await;
     let measure = times.measure();
-    say(&format!("  over the socket: {:.2} ms", measure.value));
+    progress(&format!("  over the socket: {:.2} ms", measure.value));
     report.add(Figure {
         part: 'e',
         name: "commit fan-out to 1,000 streams, over the socket".to_owned(),
         unit: "ms",
         ratio: Some(measure.value / in_process.value.max(f64::MIN_POSITIVE)),
         ours: measure,
-        floor: Some(("in process".to_owned(), in_process.clone())),
-        bar: None,
+        baseline: Some(("in process".to_owned(), in_process.clone())),
+        threshold: None,
         note: format!(
             "{WATCHERS} Subscribe streams over {CONNECTIONS} connections, all received by this one process, which \
              shares the cores with the daemon"
@@ -269,7 +274,7 @@ async fn subscribe(
     for _ in 0..CONNECTIONS {
         let client = node.client().await?;
         for _ in 0..WATCHERS / CONNECTIONS {
-            let opened = client.subscribe(request.clone(), Deadline::after(DEADLINE)).await;
+            let opened = client.subscribe(request.clone(), Deadline::after(DELIVERY_TIMEOUT)).await;
             let mut events = opened.map_err(|error| anyhow::anyhow!("subscribe: {}", error.message))?;
             events.next().await.map_err(|error| anyhow::anyhow!("subscribe: {}", error.message))?;
             let arrivals = Arc::clone(arrivals);

@@ -11,32 +11,32 @@ use tokio::task::JoinSet;
 
 use crate::Settings;
 use crate::cluster::{Cluster, Etcd, MEMBERS, Ours, VALUE};
-use crate::commits::growing_floor;
-use crate::process::processor_seconds;
-use crate::report::{Bar, Measure, Report, Row};
-use crate::rounds::{Candidate, Series, alternate, needed};
+use crate::commits::append_baseline;
+use crate::process::cpu_seconds;
+use crate::report::{Measure, Report, Row, Threshold};
+use crate::rounds::{Candidate, Series, alternate, rounds_for};
 use crate::stats::{Load, median};
 
 /// The names of the [`cases`], in the same order.
 pub(crate) const MEASUREMENTS: &[&str] = &["leader1", "leader16", "leader64", "follower1", "follower16", "follower64"];
 const CLIENTS: [usize; 3] = [1, 16, 64];
-const RATE_BAR: Bar = Bar::RatioAtLeast(1.5);
-const TAIL_BAR: Bar = Bar::RatioAtMost(1.0);
+const RATE_THRESHOLD: Threshold = Threshold::RatioAtLeast(1.5);
+const P99_THRESHOLD: Threshold = Threshold::RatioAtMost(1.0);
 /// Duration of a baseline sample, which is long enough for hundreds of syncs.
-const FLOOR_LENGTH: Duration = Duration::from_millis(500);
+const BASELINE_PERIOD: Duration = Duration::from_millis(500);
 
 /// The member that the clients write to.
 #[derive(Debug, Clone, Copy, PartialEq)]
-enum At {
+enum Role {
     Leader,
     Follower,
 }
 
-impl At {
+impl Role {
     fn name(self) -> &'static str {
         match self {
-            At::Leader => "at the leader",
-            At::Follower => "at a follower",
+            Role::Leader => "at the leader",
+            Role::Follower => "at a follower",
         }
     }
 }
@@ -53,19 +53,19 @@ pub(crate) struct Round {
 
 /// How many clients write to which member.
 pub(crate) struct Case {
-    at: At,
+    role: Role,
     clients: usize,
 }
 
 impl Case {
     pub(crate) fn name(&self) -> String {
-        format!("{} client{} {}", self.clients, if self.clients == 1 { "" } else { "s" }, self.at.name())
+        format!("{} client{} {}", self.clients, if self.clients == 1 { "" } else { "s" }, self.role.name())
     }
 }
 
 /// Returns all cases.
 pub(crate) fn cases() -> Vec<Case> {
-    [At::Leader, At::Follower].into_iter().flat_map(|at| CLIENTS.map(|clients| Case { at, clients })).collect()
+    [Role::Leader, Role::Follower].into_iter().flat_map(|role| CLIENTS.map(|clients| Case { role, clients })).collect()
 }
 
 /// The destination of the writes.
@@ -81,18 +81,19 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
     if let Err(error) = &etcd {
         report.skip("(g) etcd's writes", format!("{error:#}"));
     }
-    let folder = tempfile::Builder::new().prefix("floor-").tempdir()?;
+    let dir = tempfile::Builder::new().prefix("floor-").tempdir()?;
     let candidates = [
         Candidate::ours("jaco", Target::Cluster(&ours)),
         Candidate::optional("etcd", etcd.as_ref().ok().map(|etcd| Target::Cluster(etcd))),
         Candidate::other("append + fdatasync", Target::Disk),
     ];
-    let (rounds, length) = (settings.pairs(needed(&[RATE_BAR, TAIL_BAR]), 1), settings.seconds(2.0, 1.0));
+    let (rounds, length) =
+        (settings.pairs(rounds_for(&[RATE_THRESHOLD, P99_THRESHOLD]), 1), settings.seconds(2.0, 1.0));
     for (case, _) in cases().iter().zip(MEASUREMENTS).filter(|(_, name)| settings.wants(name)) {
         let all = alternate(report, &format!("(g) {}", case.name()), rounds, &candidates, |target| match target {
             Target::Cluster(cluster) => measure(&runtime, *cluster, case, length),
             Target::Disk => {
-                let load = growing_floor(&folder.path().join("log"), VALUE, FLOOR_LENGTH)?;
+                let load = append_baseline(&dir.path().join("log"), VALUE, BASELINE_PERIOD)?;
                 Ok(Round { load, members_micros: 0.0, clients_micros: 0.0 })
             }
         });
@@ -108,13 +109,13 @@ pub(crate) fn measure(
     length: Duration,
 ) -> anyhow::Result<Round> {
     let leader = cluster.leader()?;
-    let which = match case.at {
-        At::Leader => leader,
-        At::Follower => (leader + 1) % MEMBERS,
+    let which = match case.role {
+        Role::Leader => leader,
+        Role::Follower => (leader + 1) % MEMBERS,
     };
     let members =
-        || -> anyhow::Result<f64> { cluster.processes().iter().map(|process| processor_seconds(process.id())).sum() };
-    let clients = || processor_seconds(std::process::id());
+        || -> anyhow::Result<f64> { cluster.processes().iter().map(|process| cpu_seconds(process.id())).sum() };
+    let clients = || cpu_seconds(std::process::id());
     // Open every connection and send one write on it before the measurement starts.
     let writers = (0..case.clients).map(|_| cluster.writer(which)).collect::<anyhow::Result<Vec<_>>>()?;
     runtime.block_on(async {
@@ -144,7 +145,7 @@ pub(crate) fn measure(
         }
         anyhow::Ok(Load::of(&latencies, begun.elapsed()))
     });
-    let load = load.with_context(|| format!("{}, {} clients {}", cluster.name(), case.clients, case.at.name()))?;
+    let load = load.with_context(|| format!("{}, {} clients {}", cluster.name(), case.clients, case.role.name()))?;
     let writes = (load.per_second * length.as_secs_f64()).max(1.0);
     Ok(Round {
         load,
@@ -176,12 +177,12 @@ fn add_figures(report: &mut Report, case: &Case, [ours, etcd, disk]: &[Series<Ro
          clients; baseline: one thread appends as many bytes to a file on that disk, and syncs each write"
     );
     let rates = Row::new('g', &format!("writes, {}", case.name()), "/s", throughput(ours))
-        .beside(etcd.name, throughput(etcd))
-        .floor(disk.name, disk.measure(|round| round.load.per_second));
-    report.add(rates.bar(RATE_BAR).note(&note));
+        .versus(etcd.name, throughput(etcd))
+        .baseline(disk.name, disk.measure(|round| round.load.per_second));
+    report.add(rates.threshold(RATE_THRESHOLD).note(&note));
     let p99 = |series: &Series<Round>| series.measure(|round| round.load.p99 / 1e3);
     let tails = Row::new('g', &format!("p99 of writes, {}", case.name()), "ms", p99(ours));
-    report.add(tails.beside(etcd.name, p99(etcd)).floor(disk.name, p99(disk)).bar(TAIL_BAR));
+    report.add(tails.versus(etcd.name, p99(etcd)).baseline(disk.name, p99(disk)).threshold(P99_THRESHOLD));
 }
 
 #[cfg(test)]
@@ -190,7 +191,7 @@ mod tests {
 
     #[test]
     fn each_case_has_its_name_for_the_command_line() {
-        let name = |case: &Case| format!("{:?}{}", case.at, case.clients).to_lowercase();
+        let name = |case: &Case| format!("{:?}{}", case.role, case.clients).to_lowercase();
         assert_eq!(cases().iter().map(name).collect::<Vec<_>>(), MEASUREMENTS);
     }
 }

@@ -21,13 +21,13 @@ pub(crate) fn serve(socket: &UdpSocket) -> anyhow::Result<()> {
     let mut receiving = MultiHeaders::<SockaddrIn>::preallocate(BATCH, None);
     let mut sending = MultiHeaders::<SockaddrIn>::preallocate(BATCH, None);
     loop {
-        let mut room = buffers.each_mut().map(|buffer| [IoSliceMut::new(buffer)]);
-        let queries = recvmmsg(socket.as_raw_fd(), &mut receiving, &mut room, MsgFlags::MSG_WAITFORONE, None)?;
+        let mut slices = buffers.each_mut().map(|buffer| [IoSliceMut::new(buffer)]);
+        let queries = recvmmsg(socket.as_raw_fd(), &mut receiving, &mut slices, MsgFlags::MSG_WAITFORONE, None)?;
         let (clients, lengths): (Vec<_>, Vec<_>) = queries.map(|query| (query.address, query.bytes)).unzip();
-        let answers = Vec::from_iter(buffers.iter_mut().zip(lengths).map(|(buffer, length)| {
+        let responses = Vec::from_iter(buffers.iter_mut().zip(lengths).map(|(buffer, length)| {
             buffer[2..8].copy_from_slice(&FLAGS_AND_COUNTS);
             [IoSlice::new(&buffer[..length]), IoSlice::new(&records)]
         }));
-        sendmmsg(socket.as_raw_fd(), &mut sending, &answers, clients, [], MsgFlags::empty())?;
+        sendmmsg(socket.as_raw_fd(), &mut sending, &responses, clients, [], MsgFlags::empty())?;
     }
 }

@@ -159,21 +159,21 @@ pub(crate) fn check(capability: Capability) -> Result<String, String> {
         Capability::Root if nix::unistd::Uid::effective().is_root() => Ok("running as root".to_owned()),
         Capability::Root => Err("not running as root".to_owned()),
         Capability::Namespaces => {
-            attempt("unshare", &["--mount", "--net", "--uts", "--ipc", "--pid", "--cgroup", "--fork", "true"])
+            probe("unshare", &["--mount", "--net", "--uts", "--ipc", "--pid", "--cgroup", "--fork", "true"])
                 .map(|_| "all kinds".to_owned())
         }
         Capability::Overlay => check_overlay(),
         Capability::Nftables => {
             let script = "nft add table bridge lab && nft 'add chain bridge lab a { type filter hook forward priority 0; }' \
                           && nft add rule bridge lab a numgen random mod 100 '<' 5 drop && ip link add br0 type bridge";
-            attempt("unshare", &["--net", "sh", "-ec", script]).map(|_| "rules on bridges".to_owned())
+            probe("unshare", &["--net", "sh", "-ec", script]).map(|_| "rules on bridges".to_owned())
         }
-        Capability::Docker => attempt("dockerd", &["--version"]).map(|text| text.trim().to_owned()),
+        Capability::Docker => probe("dockerd", &["--version"]).map(|text| text.trim().to_owned()),
         Capability::Busybox => {
             let path = "/bin/busybox";
             if std::path::Path::new(path).exists() { Ok(path.to_owned()) } else { Err(format!("there is no {path}")) }
         }
-        Capability::Ext4 => attempt(
+        Capability::Ext4 => probe(
             "sh",
             &[
                 "-ec",
@@ -182,7 +182,7 @@ pub(crate) fn check(capability: Capability) -> Result<String, String> {
         )
         .map(|_| "mkfs.ext4 and loop devices".to_owned()),
         Capability::Netem => {
-            attempt("unshare", &["--net", "tc", "qdisc", "add", "dev", "lo", "root", "netem", "delay", "1ms"])
+            probe("unshare", &["--net", "tc", "qdisc", "add", "dev", "lo", "root", "netem", "delay", "1ms"])
                 .map(|_| "supported by the kernel".to_owned())
                 .map_err(|text| format!("the kernel has no netem queue ({text})"))
         }
@@ -194,10 +194,10 @@ pub(crate) fn check(capability: Capability) -> Result<String, String> {
 }
 
 fn check_overlay() -> Result<String, String> {
-    let folder = tempfile::Builder::new().prefix("jaco-lab-try-").tempdir().map_err(|error| error.to_string())?;
+    let dir = tempfile::Builder::new().prefix("jaco-lab-try-").tempdir().map_err(|error| error.to_string())?;
     let script = "mkdir a b c; mount -t overlay overlay -o lowerdir=/etc,upperdir=a,workdir=b c";
-    let script = format!("cd {} && {script}", folder.path().display());
-    attempt("unshare", &["--mount", "sh", "-ec", &script]).map(|_| "over the temporary directory".to_owned())
+    let script = format!("cd {} && {script}", dir.path().display());
+    probe("unshare", &["--mount", "sh", "-ec", &script]).map(|_| "over the temporary directory".to_owned())
 }
 
 /// Returns the path of the thread-safe libfaketime library: `JACO_FAKETIME`, or the path that Debian uses.
@@ -205,11 +205,11 @@ pub(crate) fn faketime() -> Option<PathBuf> {
     if let Some(path) = std::env::var_os("JACO_FAKETIME").map(PathBuf::from) {
         return path.exists().then_some(path);
     }
-    let folders = std::fs::read_dir("/usr/lib").ok()?;
-    folders.flatten().map(|entry| entry.path().join("faketime/libfaketimeMT.so.1")).find(|path| path.exists())
+    let dirs = std::fs::read_dir("/usr/lib").ok()?;
+    dirs.flatten().map(|entry| entry.path().join("faketime/libfaketimeMT.so.1")).find(|path| path.exists())
 }
 
-fn attempt(program: &str, arguments: &[&str]) -> Result<String, String> {
+fn probe(program: &str, arguments: &[&str]) -> Result<String, String> {
     let output = Command::new(program)
         .args(arguments)
         .stdin(Stdio::null())

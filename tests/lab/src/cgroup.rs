@@ -93,7 +93,7 @@ fn controllers(options: &str) -> String {
 /// namespaces do not exist yet, this cgroup becomes the root of its cgroup namespace.
 pub(crate) fn join_root(host: &Group) -> anyhow::Result<()> {
     for hierarchy in hierarchies() {
-        let group = make(&hierarchy, host)?;
+        let group = create(&hierarchy, host)?;
         write(&group.join("cgroup.procs"), "0")?;
     }
     Ok(())
@@ -102,7 +102,7 @@ pub(crate) fn join_root(host: &Group) -> anyhow::Result<()> {
 /// Moves the calling process into the cgroups for the host's own processes.
 pub(crate) fn join(host: &Group) -> anyhow::Result<()> {
     for hierarchy in hierarchies() {
-        let group = make(&hierarchy, host)?;
+        let group = create(&hierarchy, host)?;
         match hierarchy.kind {
             Kind::V1(_) => write(&group.join("cgroup.procs"), "0")?,
             Kind::V2 => {
@@ -117,7 +117,7 @@ pub(crate) fn join(host: &Group) -> anyhow::Result<()> {
 }
 
 /// Creates the host's cgroup and returns its path.
-fn make(hierarchy: &Hierarchy, host: &Group) -> anyhow::Result<PathBuf> {
+fn create(hierarchy: &Hierarchy, host: &Group) -> anyhow::Result<PathBuf> {
     let all = hierarchy.lab_path(&host.lab);
     let group = host.path(hierarchy);
     std::fs::create_dir_all(&group).with_context(|| group.display().to_string())?;
@@ -191,7 +191,7 @@ fn freezer(hierarchies: &[Hierarchy], host: &Group, frozen: bool) -> Option<Free
 }
 
 /// Limits a host's memory to its unreclaimable usage plus `headroom` bytes. `None` removes the limit.
-pub(crate) fn squeeze_memory(host: &Group, spare: Option<u64>) -> anyhow::Result<()> {
+pub(crate) fn limit_memory(host: &Group, headroom: Option<u64>) -> anyhow::Result<()> {
     let layouts = [
         ("memory.limit_in_bytes", "-1", "memory.usage_in_bytes", ["total_active_file", "total_inactive_file"]),
         ("memory.max", "max", "memory.current", ["active_file", "inactive_file"]),
@@ -201,13 +201,13 @@ pub(crate) fn squeeze_memory(host: &Group, spare: Option<u64>) -> anyhow::Result
         |layout: (&'static str, _, _, _)| Some((groups.iter().find(|group| group.join(layout.0).exists())?, layout));
     let (group, (limit, unlimited, usage, cached)) =
         layouts.into_iter().find_map(in_group).context("this machine has no memory controller")?;
-    let Some(spare) = spare else { return write(&group.join(limit), unlimited) };
+    let Some(headroom) = headroom else { return write(&group.join(limit), unlimited) };
     let used: u64 = std::fs::read_to_string(group.join(usage))?.trim().parse()?;
     let statistics = std::fs::read_to_string(group.join("memory.stat"))?;
     let counters = statistics.lines().filter_map(|line| line.split_once(' '));
     let cached: u64 =
         counters.filter(|(name, _)| cached.contains(name)).filter_map(|(_, bytes)| bytes.parse::<u64>().ok()).sum();
-    write(&group.join(limit), &(used.saturating_sub(cached) + spare).to_string())
+    write(&group.join(limit), &(used.saturating_sub(cached) + headroom).to_string())
 }
 
 /// Kills the remaining processes in a host's cgroups and removes the cgroups. Waits for processes that were killed
@@ -232,7 +232,7 @@ pub(crate) fn remove(host: &Group) -> anyhow::Result<()> {
 pub(crate) fn hosts(lab: &str) -> Vec<Group> {
     let mut groups: Vec<Group> = hierarchies()
         .iter()
-        .flat_map(|hierarchy| folders(&hierarchy.lab_path(lab)))
+        .flat_map(|hierarchy| subdirs(&hierarchy.lab_path(lab)))
         .filter_map(|path| path.file_name().map(|name| Group::new(lab, &name.to_string_lossy())))
         .collect();
     groups.sort();
@@ -241,8 +241,8 @@ pub(crate) fn hosts(lab: &str) -> Vec<Group> {
 }
 
 fn kill_all(group: &Path) {
-    for folder in folders(group) {
-        kill_all(&folder);
+    for dir in subdirs(group) {
+        kill_all(&dir);
     }
     let processes = std::fs::read_to_string(group.join("cgroup.procs")).unwrap_or_default();
     for pid in processes.lines().filter_map(|line| line.parse().ok()).filter(|pid| *pid != std::process::id()) {
@@ -253,8 +253,8 @@ fn kill_all(group: &Path) {
 }
 
 fn remove_tree(group: &Path) -> std::io::Result<()> {
-    for folder in folders(group) {
-        remove_tree(&folder)?;
+    for dir in subdirs(group) {
+        remove_tree(&dir)?;
     }
     match std::fs::remove_dir(group) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
@@ -262,7 +262,7 @@ fn remove_tree(group: &Path) -> std::io::Result<()> {
     }
 }
 
-fn folders(path: &Path) -> Vec<PathBuf> {
+fn subdirs(path: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(path).into_iter().flatten().flatten();
     entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir())).map(|entry| entry.path()).collect()
 }

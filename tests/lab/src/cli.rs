@@ -130,7 +130,7 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<u8> {
         }
         Task::Exec { host, command } if host == "switch" => return agent::enter_switch(&command),
         Task::Exec { host, command } => {
-            let folder = lab()?.host_named(&host)?.folder().to_owned();
+            let folder = lab()?.host_named(&host)?.dir().to_owned();
             return agent::enter(&folder, false, &command);
         }
         Task::Kill { host } => lab()?.host_named(&host)?.kill()?,
@@ -156,7 +156,7 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<u8> {
         }
         Task::Heal => lab()?.network().heal()?,
         Task::Status => status()?,
-        Task::Capabilities => say(&Capabilities::detect().to_string())?,
+        Task::Capabilities => print_text(&Capabilities::detect().to_string())?,
         Task::Down => down()?,
         Task::Keep { request } => agent::keep(&request)?,
         Task::Launch { folder } => agent::launch(&folder)?,
@@ -176,30 +176,33 @@ fn up(options: &LabOptions, with_jacod: bool) -> anyhow::Result<()> {
     let lab = Lab::start(options.clone())?;
     if options.docker {
         lab.each(|host| host.wait_for_docker(Duration::from_secs(60)))?;
-        say(&format!("Docker is ready after {:.1} s\n", begin.elapsed().as_secs_f64()))?;
+        print_text(&format!("Docker is ready after {:.1} s\n", begin.elapsed().as_secs_f64()))?;
         if std::path::Path::new("/bin/busybox").exists() {
             lab.build_web_image()?;
-            say(&format!("image {} is on every host: a busybox web server on port 8080\n", jaco_lab::WEB_IMAGE))?;
+            print_text(&format!(
+                "image {} is on every host: a busybox web server on port 8080\n",
+                jaco_lab::WEB_IMAGE
+            ))?;
         }
     }
     if with_jacod {
         lab.each(|host| host.start_jacod(&JacodOptions::default()).map(|_| ()))?;
-        say(&format!("jacod is ready on every host after {:.1} s\n", begin.elapsed().as_secs_f64()))?;
+        print_text(&format!("jacod is ready on every host after {:.1} s\n", begin.elapsed().as_secs_f64()))?;
     }
     let program = std::env::current_exe()?.display().to_string();
-    say(&format!(
+    print_text(&format!(
         "\nWhat to try next (as root):\n  {program} exec host1 bash                      # a shell on a host; jaco and docker use its daemons\n  \
          {program} exec host1 jaco cluster init --no-systemd-enable\n  {program} kill host2; {program} boot host2\n  \
          {program} cut host1 host3; {program} heal\n  {program} down\n"
     ))?;
-    status_of(&lab)?;
+    print_status(&lab)?;
     lab.detach()
 }
 
 fn boot(host: &Host) -> anyhow::Result<()> {
     host.boot()?;
     // Start jacod only if it ran before, because `up --no-jacod` starts none.
-    if host.log_folder().join("jacod.log").exists() {
+    if host.log_dir().join("jacod.log").exists() {
         host.start_jacod(&JacodOptions::default())?;
     }
     Ok(())
@@ -207,14 +210,14 @@ fn boot(host: &Host) -> anyhow::Result<()> {
 
 fn status() -> anyhow::Result<()> {
     match Lab::attach()? {
-        Some(lab) => status_of(&lab),
-        None => say("no lab is up\n"),
+        Some(lab) => print_status(&lab),
+        None => print_text("no lab is up\n"),
     }
 }
 
-fn status_of(lab: &Lab) -> anyhow::Result<()> {
+fn print_status(lab: &Lab) -> anyhow::Result<()> {
     let (keeper, owner) = lab.processes();
-    let mut text = format!("lab in {}, kept by process {keeper}, started by process {owner}\n", lab.folder().display());
+    let mut text = format!("lab in {}, kept by process {keeper}, started by process {owner}\n", lab.dir().display());
     for host in lab.hosts() {
         let state = match (host.is_running(), host.jacod().pid()) {
             (false, _) => "off".to_owned(),
@@ -223,17 +226,17 @@ fn status_of(lab: &Lab) -> anyhow::Result<()> {
         };
         text += &format!("{:<8} {:<14} {state}\n", host.name(), host.address().to_string());
     }
-    say(&text)
+    print_text(&text)
 }
 
 fn down() -> anyhow::Result<()> {
     match Lab::attach()? {
         Some(lab) => lab.down(),
-        None => Lab::sweep(),
+        None => Lab::remove_stale(),
     }
 }
 
-fn say(text: &str) -> anyhow::Result<()> {
+fn print_text(text: &str) -> anyhow::Result<()> {
     let mut stdout = std::io::stdout().lock();
     stdout.write_all(text.as_bytes())?;
     stdout.flush().context("standard output")

@@ -10,10 +10,10 @@ use crate::state::DATA_DISK;
 use crate::{Host, JacodOptions, Lab};
 
 /// How long a host stays off during a reboot.
-const REBOOT: Duration = Duration::from_secs(20);
+const REBOOT_DELAY: Duration = Duration::from_secs(20);
 /// How long a flapping link is down and then up. The downtime exceeds the default `node_down_after`.
-const FLAP: [Duration; 2] = [Duration::from_secs(15), Duration::from_secs(10)];
-const SPARE_MEMORY: u64 = 16 << 20;
+const FLAP_PERIODS: [Duration; 2] = [Duration::from_secs(15), Duration::from_secs(10)];
+const MEMORY_HEADROOM: u64 = 16 << 20;
 /// The unit's `RestartSec`.
 const RESTART_DELAY: Duration = Duration::from_millis(500);
 
@@ -21,7 +21,7 @@ const RESTART_DELAY: Duration = Duration::from_millis(500);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
     /// The host stops immediately, without closing any connection.
-    PowerCut,
+    PowerFailure,
     /// The daemons shut down cleanly, and the host boots again after 20 s.
     Reboot,
     /// `jacod` receives SIGKILL and is restarted.
@@ -61,7 +61,7 @@ pub enum Fault {
 impl Fault {
     /// Every fault, with its name.
     pub const ALL: [(Fault, &str); 18] = [
-        (Fault::PowerCut, "power-cut"),
+        (Fault::PowerFailure, "power-cut"),
         (Fault::Reboot, "reboot"),
         (Fault::DaemonKilled, "jacod-killed"),
         (Fault::DaemonFrozen, "jacod-frozen"),
@@ -98,10 +98,10 @@ pub struct Victim<'a> {
 impl Victim<'_> {
     /// Injects a fault and repairs it at `end`. Returns when the repair is complete, or at `end` for a fault that
     /// clears by itself.
-    pub fn suffer(&self, fault: Fault, end: Instant) -> anyhow::Result<()> {
+    pub fn inject_and_repair(&self, fault: Fault, end: Instant) -> anyhow::Result<()> {
         self.inject(fault, end).with_context(|| format!("injecting {fault:?}"))?;
         while Instant::now() < end {
-            pause(RESTART_DELAY, end);
+            sleep_at_most(RESTART_DELAY, end);
             // A start may fail during a disk or memory fault, and systemd would retry it.
             let _ = self.restart_daemons(fault);
         }
@@ -113,14 +113,14 @@ impl Victim<'_> {
     pub fn inject(&self, fault: Fault, end: Instant) -> anyhow::Result<()> {
         let Victim { lab, host, .. } = *self;
         match fault {
-            Fault::PowerCut => host.kill(),
+            Fault::PowerFailure => host.kill(),
             Fault::Reboot => {
                 if self.daemon.is_some() {
                     host.jacod().stop()?;
                 }
                 host.stop_docker()?;
                 host.kill()?;
-                pause(REBOOT, end);
+                sleep_at_most(REBOOT_DELAY, end);
                 host.boot()
             }
             Fault::DaemonKilled => host.jacod().kill9(),
@@ -132,22 +132,22 @@ impl Victim<'_> {
             Fault::DiskReadOnly => self.shell(&format!("mount -o remount,abort {DATA_DISK}")),
             Fault::DiskStalled => self.shell(&format!("fsfreeze --freeze {DATA_DISK}")),
             Fault::NoInodes => {
-                let folder = host.path(DATA_DISK)?.join("small-files");
-                std::fs::create_dir(&folder)?;
-                let failure = (0..u64::MAX).find_map(|name| std::fs::File::create(folder.join(name.to_string())).err());
+                let dir = host.path(DATA_DISK)?.join("small-files");
+                std::fs::create_dir(&dir)?;
+                let failure = (0..u64::MAX).find_map(|name| std::fs::File::create(dir.join(name.to_string())).err());
                 failure
                     .filter(|error| error.kind() != std::io::ErrorKind::StorageFull)
                     .map_or(Ok(()), |error| Err(error.into()))
             }
-            Fault::OutOfMemory => host.squeeze_memory(Some(SPARE_MEMORY)),
+            Fault::OutOfMemory => host.limit_memory(Some(MEMORY_HEADROOM)),
             Fault::MeshOneWay => self.block_mesh("input"),
             Fault::MeshBlocked => self.block_mesh("input").and_then(|()| self.block_mesh("output")),
             Fault::Flapping => {
                 while Instant::now() < end {
                     lab.network().isolate(host)?;
-                    pause(FLAP[0], end);
+                    sleep_at_most(FLAP_PERIODS[0], end);
                     lab.network().plug_in(host)?;
-                    pause(FLAP[1], end);
+                    sleep_at_most(FLAP_PERIODS[1], end);
                 }
                 Ok(())
             }
@@ -162,7 +162,7 @@ impl Victim<'_> {
         let Victim { lab, host, .. } = *self;
         match fault {
             Fault::Reboot | Fault::DaemonKilled | Fault::EngineUpgraded | Fault::Flapping => {}
-            Fault::PowerCut => host.boot()?,
+            Fault::PowerFailure => host.boot()?,
             Fault::DaemonFrozen => host.jacod().resume()?,
             Fault::EngineStopped => host.start_docker()?,
             Fault::EngineFrozen => self.shell("kill -CONT $(cat /run/docker.pid)")?,
@@ -170,7 +170,7 @@ impl Victim<'_> {
             Fault::DiskReadOnly => host.kill().and_then(|()| host.boot())?,
             Fault::DiskStalled => self.shell(&format!("fsfreeze --unfreeze {DATA_DISK}"))?,
             Fault::NoInodes => self.shell(&format!("rm -r {DATA_DISK}/small-files"))?,
-            Fault::OutOfMemory => host.squeeze_memory(None)?,
+            Fault::OutOfMemory => host.limit_memory(None)?,
             Fault::MeshOneWay | Fault::MeshBlocked => self.shell("nft delete table inet provider")?,
             Fault::PacketLoss => lab.network().loss(host, 0)?,
             Fault::ForwardingOff => self.shell("echo 1 >/proc/sys/net/ipv4/ip_forward")?,
@@ -203,6 +203,6 @@ impl Victim<'_> {
 }
 
 #[allow(clippy::disallowed_methods)] // A fault has a fixed duration.
-fn pause(length: Duration, end: Instant) {
+fn sleep_at_most(length: Duration, end: Instant) {
     std::thread::sleep(length.min(end.saturating_duration_since(Instant::now())));
 }

@@ -16,19 +16,19 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use serde_json::Value;
 
-use crate::agent::{Answer, FOREIGN, end_host};
+use crate::agent::{StartResult, UNSET_ENV_VARS, kill_host};
+use crate::binary::binary_path;
 use crate::cgroup;
 use crate::namespace::inside_network;
 use crate::network::Network;
 use crate::process::{Output, PidRecord, Process, read_lossy, run};
-use crate::program::program;
-use crate::state::{HostFolder, HostSpec, host_address, read_json};
+use crate::state::{HostDir, HostSpec, host_address, read_json};
 
-pub use engine::NEWEST_PROGRAMS;
+pub use engine::NEWEST_BIN_DIR;
 pub use jacod::Jacod;
 
 /// Default command timeout.
-const COMMAND: Duration = Duration::from_secs(120);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A host, which may be running or off. Its disks persist while it is off.
 ///
@@ -37,7 +37,7 @@ const COMMAND: Duration = Duration::from_secs(120);
 pub struct Host {
     name: String,
     spec: HostSpec,
-    folder: HostFolder,
+    dir: HostDir,
     /// The launcher, if it is a child of this process.
     launcher: Mutex<Option<Child>>,
     /// Helpers of the processes that run until the host stops. They are kept so that they can be reaped.
@@ -48,12 +48,12 @@ pub struct Host {
 
 impl Host {
     /// Opens the host with this directory, whether or not it is running.
-    pub(crate) fn open(folder: HostFolder) -> anyhow::Result<Host> {
-        let spec: HostSpec = read_json(&folder.spec())?;
+    pub(crate) fn open(dir: HostDir) -> anyhow::Result<Host> {
+        let spec: HostSpec = read_json(&dir.spec())?;
         Ok(Host {
             name: spec.name(),
             spec,
-            folder,
+            dir,
             launcher: Mutex::new(None),
             helpers: Mutex::new(Vec::new()),
             spawned: AtomicUsize::new(0),
@@ -77,7 +77,7 @@ impl Host {
 
     /// Returns the init process (PID 1) of the running host.
     fn init(&self) -> anyhow::Result<PidRecord> {
-        let init = read_json::<PidRecord>(&self.folder.init()).ok().filter(|init| init.is_alive());
+        let init = read_json::<PidRecord>(&self.dir.init()).ok().filter(|init| init.is_alive());
         init.with_context(|| format!("{} is not running", self.name))
     }
 
@@ -93,13 +93,13 @@ impl Host {
     }
 
     /// Returns the directory that contains the host's files.
-    pub fn folder(&self) -> &Path {
-        self.folder.path()
+    pub fn dir(&self) -> &Path {
+        self.dir.path()
     }
 
     /// Returns the directory that contains `jacod.log`, `dockerd.log`, `init.log`, and the logs of spawned processes.
-    pub fn log_folder(&self) -> PathBuf {
-        self.folder.path().join("log")
+    pub fn log_dir(&self) -> PathBuf {
+        self.dir.path().join("log")
     }
 
     /// Boots the host from its current disks, and returns when its network and file systems are ready. Its Docker
@@ -111,23 +111,23 @@ impl Host {
 
     fn start_launcher(&self) -> anyhow::Result<()> {
         // Clean up after a host that this process did not kill. Usually nothing is left.
-        end_host(&self.folder, &self.spec.group())?;
-        let path = self.folder.log("init.log");
+        kill_host(&self.dir, &self.spec.group())?;
+        let path = self.dir.log("init.log");
         let log = std::fs::File::options().create(true).append(true).open(&path)?;
-        let mut launcher = Command::new(program("jaco-lab"))
+        let mut launcher = Command::new(binary_path("jaco-lab"))
             .arg("launch")
-            .arg(self.folder.path())
+            .arg(self.dir.path())
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(log)
             .spawn()
             .context("cannot start jaco-lab")?;
         let stdout = launcher.stdout.take().context("no standard output")?;
-        hold(&self.launcher).replace(launcher);
-        match read_answer(stdout).with_context(|| read_lossy(&path))? {
-            Answer::Host => Ok(()),
-            Answer::Failed(reason) => bail!(reason),
-            Answer::Switch(_) | Answer::Taken(_) => bail!("jaco-lab launch sent an unexpected response"),
+        lock(&self.launcher).replace(launcher);
+        match read_start_result(stdout).with_context(|| read_lossy(&path))? {
+            StartResult::Host => Ok(()),
+            StartResult::Failed(reason) => bail!(reason),
+            StartResult::Switch(_) | StartResult::Taken(_) => bail!("jaco-lab launch sent an unexpected response"),
         }
     }
 
@@ -136,12 +136,12 @@ impl Host {
     pub fn kill(&self) -> anyhow::Result<()> {
         self.init()?;
         Network::unplug(self.spec.keeper, &self.name)?;
-        end_host(&self.folder, &self.spec.group())?;
-        if let Some(mut launcher) = hold(&self.launcher).take() {
+        kill_host(&self.dir, &self.spec.group())?;
+        if let Some(mut launcher) = lock(&self.launcher).take() {
             launcher.wait()?;
         }
-        hold(&self.helpers).retain_mut(Process::is_running);
-        for file in [self.folder.init(), self.folder.launcher(), self.folder.jacod()] {
+        lock(&self.helpers).retain_mut(Process::is_running);
+        for file in [self.dir.init(), self.dir.launcher(), self.dir.jacod()] {
             let _ = std::fs::remove_file(file);
         }
         Network::remove_port(self.spec.keeper, &self.name)
@@ -161,12 +161,12 @@ impl Host {
     }
 
     /// Leaves the host only this many bytes for its page cache and new allocations. `None` removes the limit.
-    pub fn squeeze_memory(&self, spare: Option<u64>) -> anyhow::Result<()> {
-        cgroup::squeeze_memory(&self.spec.group(), spare)
+    pub fn limit_memory(&self, headroom: Option<u64>) -> anyhow::Result<()> {
+        cgroup::limit_memory(&self.spec.group(), headroom)
     }
 
     /// Fails if the host is frozen. A process started there would be frozen too, and could not even be killed.
-    fn ensure_awake(&self) -> anyhow::Result<()> {
+    fn ensure_not_frozen(&self) -> anyhow::Result<()> {
         self.init()?;
         ensure!(!cgroup::is_frozen(&self.spec.group()), "{} is frozen and cannot start processes", self.name);
         Ok(())
@@ -178,21 +178,21 @@ impl Host {
     /// # Errors
     /// Fails if the host is not running, or is frozen.
     pub fn run(&self, command: &[&str]) -> anyhow::Result<Output> {
-        self.run_within(COMMAND, command)
+        self.run_within(COMMAND_TIMEOUT, command)
     }
 
     /// Like [`Host::run`], but with a custom timeout.
-    pub fn run_within(&self, deadline: Duration, command: &[&str]) -> anyhow::Result<Output> {
-        self.ensure_awake()?;
-        run(self.enter(command), &command.join(" "), deadline)
+    pub fn run_within(&self, timeout: Duration, command: &[&str]) -> anyhow::Result<Output> {
+        self.ensure_not_frozen()?;
+        run(self.enter(command), &command.join(" "), timeout)
     }
 
     /// Starts a process on the host. It is killed when the returned value is dropped, or when the host stops.
     pub fn spawn(&self, command: &[&str]) -> anyhow::Result<Process> {
-        self.ensure_awake()?;
+        self.ensure_not_frozen()?;
         let number = self.spawned.fetch_add(1, Ordering::Relaxed);
         let program = Path::new(command.first().unwrap_or(&"")).file_name().unwrap_or_default().to_string_lossy();
-        let log = self.folder.log(&format!("{program}-{}-{number}.log", std::process::id()));
+        let log = self.dir.log(&format!("{program}-{}-{number}.log", std::process::id()));
         Process::start(self.enter(command), &command.join(" "), log)
     }
 
@@ -208,9 +208,9 @@ impl Host {
 
     /// Builds the helper invocation that runs a command on the host through the `jaco-lab` subcommand `task`.
     fn helper(&self, task: &str, command: &[&str]) -> Command {
-        let mut enter = Command::new(program("jaco-lab"));
-        enter.arg(task).arg(self.folder.path()).arg("--").args(command);
-        for variable in FOREIGN {
+        let mut enter = Command::new(binary_path("jaco-lab"));
+        enter.arg(task).arg(self.dir.path()).arg("--").args(command);
+        for variable in UNSET_ENV_VARS {
             enter.env_remove(variable);
         }
         enter
@@ -222,23 +222,23 @@ impl Host {
     /// # Errors
     /// Fails if the host is not running.
     pub fn jaco(&self, arguments: &[&str]) -> anyhow::Result<Output> {
-        self.jaco_within(COMMAND, arguments)
+        self.jaco_within(COMMAND_TIMEOUT, arguments)
     }
 
     /// Like [`Host::jaco`], but with a custom timeout.
-    pub fn jaco_within(&self, deadline: Duration, arguments: &[&str]) -> anyhow::Result<Output> {
-        let client = program("jaco").display().to_string();
+    pub fn jaco_within(&self, timeout: Duration, arguments: &[&str]) -> anyhow::Result<Output> {
+        let client = binary_path("jaco").display().to_string();
         let mut command = vec![client.as_str()];
         command.extend(arguments);
-        self.run_within(deadline, &command)
+        self.run_within(timeout, &command)
     }
 
     /// Builds a `jaco` command for this host's daemon. The client runs outside the host as a direct child process, so
     /// the caller can kill it, or attach pipes or a terminal.
     pub fn jaco_command(&self, arguments: &[&str]) -> anyhow::Result<Command> {
-        let mut command = Command::new(program("jaco"));
+        let mut command = Command::new(binary_path("jaco"));
         command.arg("--socket").arg(self.path("/run/jaco/jaco.sock")?).args(arguments).stdin(Stdio::null());
-        for variable in FOREIGN {
+        for variable in UNSET_ENV_VARS {
             command.env_remove(variable);
         }
         Ok(command)
@@ -258,13 +258,13 @@ impl Host {
 }
 
 /// Reads the start result from a child process. Fails if the process exits without sending one.
-pub(crate) fn read_answer(stdout: impl std::io::Read) -> anyhow::Result<Answer> {
+pub(crate) fn read_start_result(stdout: impl std::io::Read) -> anyhow::Result<StartResult> {
     let mut line = String::new();
     BufReader::new(stdout).read_line(&mut line).context("no response")?;
     serde_json::from_str(&line).with_context(|| format!("the process exited without a response ({line:?})"))
 }
 
 /// Locks a mutex and ignores poisoning, because no update under these locks can be left half done.
-fn hold<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
+fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }

@@ -28,12 +28,12 @@ pub fn get(address: SocketAddr, domain: &str, path: &str) -> anyhow::Result<Repl
     let (head, body) = text.split_once("\r\n\r\n").context("no end of the header")?;
     let status = head.split(' ').nth(1).and_then(|code| code.parse().ok()).context("no status")?;
     let chunked = head.to_ascii_lowercase().contains("transfer-encoding: chunked");
-    let body = if chunked { unchunk(body)? } else { body.to_owned() };
+    let body = if chunked { decode_chunked(body)? } else { body.to_owned() };
     Ok(Reply { status, head: head.to_owned(), body })
 }
 
 /// Decodes a chunked body. Fails if the final chunk is missing.
-fn unchunk(mut rest: &str) -> anyhow::Result<String> {
+fn decode_chunked(mut rest: &str) -> anyhow::Result<String> {
     let mut body = String::new();
     loop {
         let (size, after) = rest.split_once("\r\n").context("a chunk without its size")?;

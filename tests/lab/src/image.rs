@@ -20,8 +20,8 @@ const SLOW: &str = "#!/bin/sh\nsleep 2\nprintf 'Content-Type: text/plain\\r\\n\\
 pub const WEB_IMAGE_CHANGES: &[&str] = &["CMD [\"/bin/start\"]", "ENV PATH=/bin"];
 
 /// Packs the root file system of [`WEB_IMAGE`] into a tar archive in this directory, for `docker import`.
-pub fn pack_web_image(folder: &Path) -> anyhow::Result<PathBuf> {
-    let root = folder.join("root");
+pub fn pack_web_image(dir: &Path) -> anyhow::Result<PathBuf> {
+    let root = dir.join("root");
     for name in ["bin", "tmp", "etc", "www/cgi-bin", "data"] {
         std::fs::create_dir_all(root.join(name))?;
     }
@@ -38,7 +38,7 @@ pub fn pack_web_image(folder: &Path) -> anyhow::Result<PathBuf> {
         std::fs::write(&path, text)?;
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755))?;
     }
-    let tar = folder.join("root.tar");
+    let tar = dir.join("root.tar");
     pack(&root, &tar)?;
     Ok(tar)
 }

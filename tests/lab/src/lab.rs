@@ -6,18 +6,18 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
 
-use crate::agent::{Answer, Request, sweep};
-use crate::host::{Host, read_answer};
+use crate::agent::{Request, StartResult, lock_and_clean_up};
+use crate::binary::binary_path;
+use crate::host::{Host, read_start_result};
 use crate::namespace::call;
 use crate::network::Network;
 use crate::options::{LabOptions, lab_name};
 use crate::process::{PidRecord, wait_child};
-use crate::program::program;
-use crate::state::{HostFolder, Record, current};
+use crate::state::{HostDir, Record, current};
 use crate::{WEB_IMAGE, WEB_IMAGE_CHANGES, announce, pack_web_image};
 
 /// How long to wait for the keeper to clean up.
-const CLEARING: Duration = Duration::from_secs(90);
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The duration of each startup phase.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -54,17 +54,17 @@ impl Lab {
         let mut keeper = start_keeper(options)?;
         let stdin = keeper.stdin.take().context("the keeper's standard input")?;
         let stdout = keeper.stdout.take().context("the keeper's standard output")?;
-        let record = match read_answer(stdout).context("the keeper")? {
-            Answer::Switch(record) => *record,
-            Answer::Taken(taken) => {
+        let record = match read_start_result(stdout).context("the keeper")? {
+            StartResult::Switch(record) => *record,
+            StartResult::Taken(taken) => {
                 keeper.wait()?;
                 return Err(taken.into());
             }
-            Answer::Failed(reason) => {
+            StartResult::Failed(reason) => {
                 keeper.wait()?;
                 bail!("cannot create the lab: {reason}");
             }
-            Answer::Host => bail!("jaco-lab keep sent an unexpected response"),
+            StartResult::Host => bail!("jaco-lab keep sent an unexpected response"),
         };
         let mut lab = Lab::open(record)?;
         lab.keeper = Some((keeper, stdin));
@@ -82,8 +82,7 @@ impl Lab {
 
     fn open(record: Record) -> anyhow::Result<Lab> {
         let numbers = 1..=record.options.hosts;
-        let hosts =
-            numbers.map(|number| Host::open(HostFolder::new(&record.folder, number))).collect::<Result<_, _>>()?;
+        let hosts = numbers.map(|number| Host::open(HostDir::new(&record.folder, number))).collect::<Result<_, _>>()?;
         let network = Network::new(record.keeper, record.subnet, record.options.hosts);
         Ok(Lab { record, hosts, network, timings: Timings::default(), keeper: None })
     }
@@ -105,11 +104,11 @@ impl Lab {
     /// Stops the lab, even if another process started it, and returns when the cleanup is complete.
     pub fn down(mut self) -> anyhow::Result<()> {
         match self.keeper.take() {
-            Some(keeper) => end_keeper(keeper),
+            Some(keeper) => stop_keeper(keeper),
             None => {
                 let keeper = self.record.keeper;
                 keeper.signal(rustix::process::Signal::TERM)?;
-                ensure!(keeper.wait(CLEARING)?, "the lab was not removed within {CLEARING:?}");
+                ensure!(keeper.wait(CLEANUP_TIMEOUT)?, "the lab was not removed within {CLEANUP_TIMEOUT:?}");
                 Ok(())
             }
         }
@@ -119,8 +118,8 @@ impl Lab {
     ///
     /// # Errors
     /// Returns [`crate::LockError`] if that lab is running.
-    pub fn sweep() -> anyhow::Result<()> {
-        sweep(&lab_name()).map(|_| ())
+    pub fn remove_stale() -> anyhow::Result<()> {
+        lock_and_clean_up(&lab_name()).map(|_| ())
     }
 
     /// Returns the host with this number, starting at 1.
@@ -157,7 +156,7 @@ impl Lab {
     }
 
     /// Returns the lab's directory.
-    pub fn folder(&self) -> &std::path::Path {
+    pub fn dir(&self) -> &std::path::Path {
         &self.record.folder
     }
 
@@ -182,8 +181,8 @@ impl Lab {
 
     /// Builds [`WEB_IMAGE`], the small web server image of the end-to-end tests, on every host.
     pub fn build_web_image(&self) -> anyhow::Result<()> {
-        let folder = tempfile::tempdir()?;
-        let tar = pack_web_image(folder.path())?;
+        let dir = tempfile::tempdir()?;
+        let tar = pack_web_image(dir.path())?;
         self.each(|host| host.import_image(&tar, WEB_IMAGE, WEB_IMAGE_CHANGES))
     }
 
@@ -195,7 +194,7 @@ impl Lab {
     }
 
     /// Returns diagnostics for a failure: which hosts are running, the tail of each daemon log, and the switch rules.
-    pub fn evidence(&self) -> String {
+    pub fn diagnostics(&self) -> String {
         let rules = self.network.rules().unwrap_or_else(|error| format!("{error:#}"));
         let hosts: String = self
             .hosts
@@ -212,7 +211,7 @@ impl Lab {
 fn start_keeper(options: LabOptions) -> anyhow::Result<Child> {
     let command: Vec<String> = std::env::args().collect();
     let request = Request { options, owner: PidRecord::of(std::process::id())?, command: command.join(" ") };
-    let path = program("jaco-lab");
+    let path = binary_path("jaco-lab");
     Command::new(&path)
         .arg("keep")
         .arg(serde_json::to_string(&request)?)
@@ -223,9 +222,10 @@ fn start_keeper(options: LabOptions) -> anyhow::Result<Child> {
         .with_context(|| format!("cannot start {}; build it with `cargo build -p jaco-lab`", path.display()))
 }
 
-fn end_keeper((mut keeper, stdin): (Child, ChildStdin)) -> anyhow::Result<()> {
+fn stop_keeper((mut keeper, stdin): (Child, ChildStdin)) -> anyhow::Result<()> {
     drop(stdin);
-    let status = wait_child(&mut keeper, CLEARING)?.with_context(|| format!("not removed within {CLEARING:?}"))?;
+    let status =
+        wait_child(&mut keeper, CLEANUP_TIMEOUT)?.with_context(|| format!("not removed within {CLEANUP_TIMEOUT:?}"))?;
     ensure!(status.success(), "cleanup is incomplete: the keeper failed with {status}");
     Ok(())
 }
@@ -233,7 +233,7 @@ fn end_keeper((mut keeper, stdin): (Child, ChildStdin)) -> anyhow::Result<()> {
 impl Drop for Lab {
     fn drop(&mut self) {
         if let Some(keeper) = self.keeper.take()
-            && let Err(error) = end_keeper(keeper)
+            && let Err(error) = stop_keeper(keeper)
         {
             announce(&format!("lab in {}: {error:#}", self.record.folder.display()));
         }

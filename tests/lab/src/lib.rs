@@ -27,6 +27,7 @@
 //!   ([`Unit`]).
 
 pub mod agent;
+mod binary;
 mod capabilities;
 mod cgroup;
 mod fault;
@@ -40,7 +41,6 @@ mod network;
 mod options;
 pub mod pooled;
 mod process;
-mod program;
 mod project;
 mod settings;
 mod state;
@@ -49,9 +49,10 @@ mod traffic;
 mod unit;
 mod wait;
 
+pub use binary::binary_path;
 pub use capabilities::{Capabilities, Capability, Cgroups, need};
 pub use fault::{Fault, Victim};
-pub use host::{Host, Jacod, NEWEST_PROGRAMS};
+pub use host::{Host, Jacod, NEWEST_BIN_DIR};
 pub use http::{Reply, get, try_get};
 pub use image::{WEB_IMAGE, WEB_IMAGE_CHANGES, pack_web_image};
 pub use lab::{Lab, Timings};
@@ -59,7 +60,6 @@ pub use load::{Requests, change_under_load};
 pub use network::Network;
 pub use options::{DataDisk, JacodOptions, LabOptions, lab_name};
 pub use process::{Output, Process, run as run_command};
-pub use program::program;
 pub use project::{Project, web_compose, web_jaco};
 pub use settings::{repeats, seed, setting};
 pub use state::LockError;

@@ -33,12 +33,12 @@ pub(crate) fn inside_namespace<T: Send>(path: &Path, work: impl FnOnce() -> T + 
 
 /// Runs a batch of `ip` commands in this thread's namespace, and stops at the first failure.
 pub(crate) fn ip(lines: &str) -> anyhow::Result<()> {
-    feed(Command::new("ip").args(["-batch", "-"]), lines)
+    run_with_stdin(Command::new("ip").args(["-batch", "-"]), lines)
 }
 
 /// Runs an `nft` script atomically in this thread's namespace.
 pub(crate) fn nft(script: &str) -> anyhow::Result<()> {
-    feed(Command::new("nft").args(["-f", "-"]), script)
+    run_with_stdin(Command::new("nft").args(["-f", "-"]), script)
 }
 
 /// Runs a command and returns its standard output. On failure, the error contains its standard error.
@@ -50,14 +50,14 @@ pub(crate) fn call(program: &str, arguments: &[&str]) -> anyhow::Result<String> 
 }
 
 /// Sets sysctls in this thread's namespace. The names are paths relative to `/proc/sys/net`.
-pub(crate) fn set_network(settings: &[(&str, &str)]) {
+pub(crate) fn set_net_sysctls(settings: &[(&str, &str)]) {
     for (name, value) in settings {
         // Not every kernel has all of these, and a lab works without them.
         let _ = std::fs::write(format!("/proc/sys/net/{name}"), value);
     }
 }
 
-fn feed(command: &mut Command, text: &str) -> anyhow::Result<()> {
+fn run_with_stdin(command: &mut Command, text: &str) -> anyhow::Result<()> {
     let name = command.get_program().to_string_lossy().into_owned();
     let mut child = command
         .stdin(Stdio::piped())

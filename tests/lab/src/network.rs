@@ -56,8 +56,8 @@ impl Network {
     }
 
     /// Restores the link between two hosts, and leaves other faults in place.
-    pub fn mend(&self, a: &Host, b: &Host) -> anyhow::Result<()> {
-        self.apply(&(rules::mend(a.name(), b.name()) + &rules::mend(b.name(), a.name())))
+    pub fn restore_link(&self, a: &Host, b: &Host) -> anyhow::Result<()> {
+        self.apply(&(rules::restore_link(a.name(), b.name()) + &rules::restore_link(b.name(), a.name())))
     }
 
     /// Disconnects a host from all other hosts and from the switch's address.

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::program::program;
+use crate::binary::binary_path;
 
 /// Options for a lab.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,7 +58,7 @@ pub enum DataDisk {
 pub struct JacodOptions {
     config: Vec<(String, String)>,
     environment: Vec<(String, String)>,
-    program: Option<String>,
+    binary: Option<String>,
     arguments: Vec<String>,
     clock_shift: Option<i64>,
 }
@@ -86,8 +86,8 @@ impl JacodOptions {
 
     /// Runs this binary instead of the `jacod` from the current build.
     #[must_use]
-    pub fn program(mut self, path: &str) -> Self {
-        self.program = Some(path.to_owned());
+    pub fn binary(mut self, path: &str) -> Self {
+        self.binary = Some(path.to_owned());
         self
     }
 
@@ -118,8 +118,8 @@ impl JacodOptions {
 
     /// Returns the daemon's command line.
     pub(crate) fn command(&self) -> Vec<String> {
-        let own = || program("jacod").display().to_string();
-        std::iter::once(self.program.clone().unwrap_or_else(own)).chain(self.arguments.iter().cloned()).collect()
+        let own = || binary_path("jacod").display().to_string();
+        std::iter::once(self.binary.clone().unwrap_or_else(own)).chain(self.arguments.iter().cloned()).collect()
     }
 
     /// Returns the daemon's environment variables.

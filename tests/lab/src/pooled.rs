@@ -66,8 +66,8 @@ pub fn deploy(lab: &Lab, database: &Host, single: &Host) -> anyhow::Result<()> {
 pub fn stored_orders(database: &Host) -> anyhow::Result<BTreeSet<u64>> {
     let script = "docker exec $(docker ps --quiet --filter 'name=pooled.db') \
                   psql --host localhost --username pooled --tuples-only --no-align --command 'SELECT number FROM orders'";
-    let ask = || database.run(&["sh", "-ec", script])?.ok();
-    let rows = eventually(START_TIMEOUT, "the database responds", || ask().map_err(|error| format!("{error:#}")))?;
+    let query = || database.run(&["sh", "-ec", script])?.ok();
+    let rows = eventually(START_TIMEOUT, "the database responds", || query().map_err(|error| format!("{error:#}")))?;
     rows.lines().map(|row| row.parse().with_context(|| format!("no order: {row}"))).collect()
 }
 

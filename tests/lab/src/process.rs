@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::eventually;
 
 /// How long to wait for a killed process to exit.
-const DYING: Duration = Duration::from_secs(20);
+const KILL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A PID and the process's start time in clock ticks since boot. Unlike a PID alone, the pair is never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,15 +50,15 @@ impl PidRecord {
     }
 
     /// Waits for the process to exit. Returns `false` on timeout.
-    pub(crate) fn wait(self, deadline: Duration) -> anyhow::Result<bool> {
+    pub(crate) fn wait(self, timeout: Duration) -> anyhow::Result<bool> {
         let Some(descriptor) = self.open()? else { return Ok(true) };
-        until_readable(&descriptor, deadline)
+        until_readable(&descriptor, timeout)
     }
 
     /// Kills the process and waits for it to exit.
     pub(crate) fn kill(self) -> anyhow::Result<()> {
         if self.signal(Signal::KILL)? {
-            ensure!(self.wait(DYING)?, "process {} did not die within {DYING:?}", self.pid);
+            ensure!(self.wait(KILL_TIMEOUT)?, "process {} did not die within {KILL_TIMEOUT:?}", self.pid);
         }
         Ok(())
     }
@@ -92,8 +92,8 @@ fn parse_stat(text: &str) -> Option<(char, u64)> {
     Some((state, fields.nth(18)?.parse().ok()?))
 }
 
-fn until_readable(descriptor: &OwnedFd, deadline: Duration) -> anyhow::Result<bool> {
-    let end = Instant::now() + deadline;
+fn until_readable(descriptor: &OwnedFd, timeout: Duration) -> anyhow::Result<bool> {
+    let end = Instant::now() + timeout;
     loop {
         let left = end.saturating_duration_since(Instant::now());
         let mut descriptors = [PollFd::new(descriptor, PollFlags::IN)];
@@ -145,7 +145,7 @@ pub struct Process {
     helper: Child,
     command: String,
     log: PathBuf,
-    ends_with_this: bool,
+    kill_on_drop: bool,
 }
 
 impl Process {
@@ -158,7 +158,7 @@ impl Process {
             .stderr(file)
             .spawn()
             .with_context(|| format!("cannot start {command}"))?;
-        Ok(Process { helper, command: command.to_owned(), log, ends_with_this: true })
+        Ok(Process { helper, command: command.to_owned(), log, kill_on_drop: true })
     }
 
     /// Returns the combined standard output and standard error so far.
@@ -205,8 +205,8 @@ impl Process {
     }
 
     /// Waits for the process to exit. Returns its exit code as in [`Output::status`], or `None` on timeout.
-    pub fn wait(&mut self, deadline: Duration) -> anyhow::Result<Option<i32>> {
-        wait_child(&mut self.helper, deadline).map(|status| status.map(exit_code))
+    pub fn wait(&mut self, timeout: Duration) -> anyhow::Result<Option<i32>> {
+        wait_child(&mut self.helper, timeout).map(|status| status.map(exit_code))
     }
 
     /// Kills the process and its process group, and waits for it to exit.
@@ -216,13 +216,13 @@ impl Process {
 
     /// Keeps the process running when this value is dropped.
     pub(crate) fn detach(&mut self) {
-        self.ends_with_this = false;
+        self.kill_on_drop = false;
     }
 }
 
 impl Drop for Process {
     fn drop(&mut self) {
-        if self.ends_with_this {
+        if self.kill_on_drop {
             let _ = kill_helper(&mut self.helper);
         } else {
             let _ = self.helper.try_wait();
@@ -232,7 +232,7 @@ impl Drop for Process {
 
 /// Runs a helper until it exits or times out. Output goes to files, because leftover background processes could keep a
 /// pipe open.
-pub fn run(mut enter: Command, command: &str, deadline: Duration) -> anyhow::Result<Output> {
+pub fn run(mut enter: Command, command: &str, timeout: Duration) -> anyhow::Result<Output> {
     let mut stdout = tempfile::tempfile()?;
     let mut stderr = tempfile::tempfile()?;
     let mut helper = enter
@@ -241,20 +241,20 @@ pub fn run(mut enter: Command, command: &str, deadline: Duration) -> anyhow::Res
         .stderr(stderr.try_clone()?)
         .spawn()
         .with_context(|| format!("cannot start {command}"))?;
-    let ended = wait_child(&mut helper, deadline)?;
-    let mut remark = String::new();
+    let ended = wait_child(&mut helper, timeout)?;
+    let mut note = String::new();
     let status = match ended {
         Some(status) => exit_code(status),
         None => {
             kill_helper(&mut helper)?;
-            remark = format!("\nkilled: timed out after {deadline:?}");
+            note = format!("\nkilled: timed out after {timeout:?}");
             137
         }
     };
-    Ok(Output { status, stdout: rewind(&mut stdout)?, stderr: rewind(&mut stderr)? + &remark })
+    Ok(Output { status, stdout: read_from_start(&mut stdout)?, stderr: read_from_start(&mut stderr)? + &note })
 }
 
-fn rewind(file: &mut File) -> anyhow::Result<String> {
+fn read_from_start(file: &mut File) -> anyhow::Result<String> {
     let mut bytes = Vec::new();
     file.seek(SeekFrom::Start(0))?;
     file.read_to_end(&mut bytes)?;
@@ -262,14 +262,14 @@ fn rewind(file: &mut File) -> anyhow::Result<String> {
 }
 
 /// Waits for a child of this process.
-pub(crate) fn wait_child(child: &mut Child, deadline: Duration) -> anyhow::Result<Option<ExitStatus>> {
+pub(crate) fn wait_child(child: &mut Child, timeout: Duration) -> anyhow::Result<Option<ExitStatus>> {
     if let Some(status) = child.try_wait()? {
         return Ok(Some(status));
     }
     // The child has not been reaped yet, so its PID cannot have been reused.
     let pid = Pid::from_raw(i32::try_from(child.id())?).context("no process id")?;
     let descriptor = pidfd_open(pid, PidfdFlags::empty()).context("the child's descriptor")?;
-    if until_readable(&descriptor, deadline)? { Ok(Some(child.wait()?)) } else { Ok(None) }
+    if until_readable(&descriptor, timeout)? { Ok(Some(child.wait()?)) } else { Ok(None) }
 }
 
 /// Kills a helper's child, which makes the helper exit too. Falls back to killing the helper itself.

@@ -6,13 +6,13 @@ use crate::WEB_IMAGE;
 
 /// A temporary directory with a `jaco.yaml` and a `compose.yml`.
 pub struct Project {
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
 }
 
 impl Project {
     /// Creates a project from the contents of the two files.
     pub fn new(jaco: &str, compose: &str) -> anyhow::Result<Project> {
-        let project = Project { folder: tempfile::Builder::new().prefix("jaco-project-").tempdir()? };
+        let project = Project { dir: tempfile::Builder::new().prefix("jaco-project-").tempdir()? };
         project.write("jaco.yaml", jaco)?;
         project.write("compose.yml", compose)?;
         Ok(project)
@@ -20,22 +20,22 @@ impl Project {
 
     /// Writes or replaces a file in the project directory.
     pub fn write(&self, name: &str, text: &str) -> anyhow::Result<()> {
-        Ok(std::fs::write(self.folder.path().join(name), text)?)
+        Ok(std::fs::write(self.dir.path().join(name), text)?)
     }
 
     /// Returns the path of `jaco.yaml`.
     pub fn jaco(&self) -> String {
-        self.folder.path().join("jaco.yaml").display().to_string()
+        self.dir.path().join("jaco.yaml").display().to_string()
     }
 
     /// Returns the path of a file in the project directory.
     pub fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.dir.path().join(name)
     }
 
     /// Returns the project directory.
-    pub fn folder(&self) -> &Path {
-        self.folder.path()
+    pub fn dir(&self) -> &Path {
+        self.dir.path()
     }
 }
 

@@ -20,7 +20,7 @@ pub fn seed() -> u64 {
 }
 
 /// Returns the environment variable assignments that reproduce the current run, for use on a command line.
-pub(crate) fn variables() -> String {
+pub(crate) fn reproduction_env() -> String {
     let mut words = vec![format!("JACO_SEED={}", seed())];
     for name in ["JACO_SOAK", "JACO_SOAK_CUTS", "JACO_SOAK_MINUTES", "JACO_SOAK_PULLS", "JACO_RELEASE"] {
         if let Ok(value) = std::env::var(name) {

@@ -20,7 +20,7 @@ use crate::process::PidRecord;
 pub(crate) const DATA_DISK: &str = "/run/lab/disk";
 
 /// How long to wait for a keeper to remove its lab after the owner has exited.
-const CLEARING: Duration = Duration::from_secs(30);
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Why the lock could not be acquired.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,12 +38,12 @@ pub enum LockError {
 
 impl std::fmt::Display for LockError {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let LockError::Taken { owner, pid, folder } = self;
+        let LockError::Taken { owner, pid, folder: dir } = self;
         write!(
             formatter,
             "a lab of this name is already up: `{owner}` (process {pid}) started it in {}; \
              wait for it to finish, stop it with `jaco-lab down`, or set JACO_LAB to another name",
-            folder.display()
+            dir.display()
         )
     }
 }
@@ -80,16 +80,16 @@ impl Lock {
     ///
     /// # Errors
     /// Returns [`LockError::Taken`] if another lab with this name is running.
-    pub(crate) fn take(lab: &str) -> anyhow::Result<(Lock, Option<Record>)> {
+    pub(crate) fn acquire(lab: &str) -> anyhow::Result<(Lock, Option<Record>)> {
         let mut file = open_lock(lab)?;
         if file.try_lock().is_err() {
-            eventually(CLEARING, "the lock is free or names its holder", || match read_record(&mut file) {
+            eventually(CLEANUP_TIMEOUT, "the lock is free or names its holder", || match read_record(&mut file) {
                 Some(record) if record.detached || record.owner.is_alive() => Ok(Err(taken(record))),
                 Some(_) | None => file.try_lock().map(Ok).map_err(|error| error.to_string()),
             })??;
         }
-        let left = read_record(&mut file);
-        Ok((Lock { file }, left))
+        let stale = read_record(&mut file);
+        Ok((Lock { file }, stale))
     }
 
     /// Records the lab that holds the lock.
@@ -174,8 +174,8 @@ impl HostSpec {
     }
 
     /// Returns the host's directory.
-    pub(crate) fn folder(&self) -> HostFolder {
-        HostFolder::new(&self.lab, self.number)
+    pub(crate) fn dir(&self) -> HostDir {
+        HostDir::new(&self.lab, self.number)
     }
 }
 
@@ -205,19 +205,19 @@ pub(crate) fn hardware_address(subnet: u8, number: usize) -> String {
 
 /// The directory that contains one host's files.
 #[derive(Debug, Clone)]
-pub(crate) struct HostFolder {
+pub(crate) struct HostDir {
     path: PathBuf,
 }
 
-impl HostFolder {
+impl HostDir {
     /// Returns the directory of a host, given the lab's directory.
     pub(crate) fn new(lab: &Path, number: usize) -> Self {
-        HostFolder { path: lab.join("hosts").join(host_name(number)) }
+        HostDir { path: lab.join("hosts").join(host_name(number)) }
     }
 
     /// Wraps the path of a host directory.
     pub(crate) fn at(path: &Path) -> Self {
-        HostFolder { path: path.to_owned() }
+        HostDir { path: path.to_owned() }
     }
 
     /// Returns the directory's path.
@@ -266,15 +266,15 @@ impl HostFolder {
     }
 
     /// Creates the directories of a new disk.
-    pub(crate) fn make(&self) -> anyhow::Result<()> {
+    pub(crate) fn create(&self) -> anyhow::Result<()> {
         for name in ["etc", "etc.work", "lib", "lib.work", "docker", "jaco", "etc-jaco", "etc-docker"] {
-            make_folder(&self.disk(name))?;
+            create_dir(&self.disk(name))?;
         }
-        make_folder(&self.path.join("log"))
+        create_dir(&self.path.join("log"))
     }
 }
 
-fn make_folder(path: &Path) -> anyhow::Result<()> {
+fn create_dir(path: &Path) -> anyhow::Result<()> {
     std::fs::create_dir_all(path).with_context(|| path.display().to_string())
 }
 
@@ -286,7 +286,7 @@ pub(crate) fn read_json<T: DeserializeOwned>(path: &Path) -> anyhow::Result<T> {
 
 /// Replaces a JSON file atomically, so a reader sees either the old or the new contents.
 pub(crate) fn write_json<T: Serialize>(path: &Path, value: &T) -> anyhow::Result<()> {
-    let fresh = path.with_extension("new");
-    std::fs::write(&fresh, serde_json::to_vec(value)?).with_context(|| fresh.display().to_string())?;
-    std::fs::rename(&fresh, path).with_context(|| path.display().to_string())
+    let temp_path = path.with_extension("new");
+    std::fs::write(&temp_path, serde_json::to_vec(value)?).with_context(|| temp_path.display().to_string())?;
+    std::fs::rename(&temp_path, path).with_context(|| path.display().to_string())
 }

@@ -13,7 +13,7 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use crate::announce;
-use crate::settings::variables;
+use crate::settings::reproduction_env;
 
 /// The environment that the cases of a suite share.
 pub trait Shared: Sized {
@@ -21,7 +21,7 @@ pub trait Shared: Sized {
     fn start() -> anyhow::Result<Self>;
 
     /// Returns text that helps to diagnose a failure, such as the tail of the daemon log.
-    fn evidence(&self) -> String;
+    fn diagnostics(&self) -> String;
 
     /// Removes everything that a case left behind. Also called after a failed case.
     fn clear(&mut self) -> anyhow::Result<()>;
@@ -100,7 +100,7 @@ impl Run {
         let mut run = Run::new(selection, announce);
         suites(&mut run);
         for name in &run.failed {
-            announce(&format!("FAILED {name}; to repeat it: make case CASE={name} {}", variables()));
+            announce(&format!("FAILED {name}; to repeat it: make case CASE={name} {}", reproduction_env()));
         }
         announce(&format!("cases: {} passed, {} failed, {} skipped", run.passed, run.failed.len(), run.skipped));
         if run.failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
@@ -166,7 +166,7 @@ fn run_case<S: Shared>(case: &Case<S>, shared: &mut S) -> Outcome {
         Err(_) => Outcome::Failed("the case panicked, see above".to_owned()),
     };
     if let Outcome::Failed(failure) = &mut outcome {
-        *failure += &format!("\n{}", shared.evidence());
+        *failure += &format!("\n{}", shared.diagnostics());
     }
     let Err(error) = shared.clear() else { return outcome };
     let left = format!("cleanup after the case failed: {error:#}");

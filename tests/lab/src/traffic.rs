@@ -12,17 +12,17 @@ use crate::http::get;
 
 /// The results of one client's requests.
 #[derive(Debug, Default)]
-struct Answers {
+struct Results {
     /// The number of responses with status 200.
     good: usize,
     /// A description of every other response, and of every error.
     bad: Vec<String>,
 }
 
-/// Clients that send requests until [`Traffic::end_without_failure`].
+/// Clients that send requests until [`Traffic::stop_and_check`].
 pub struct Traffic {
     stop: Arc<AtomicBool>,
-    clients: Vec<JoinHandle<Answers>>,
+    clients: Vec<JoinHandle<Results>>,
 }
 
 impl Traffic {
@@ -39,13 +39,13 @@ impl Traffic {
     }
 
     /// Stops the clients and returns the number of requests. Fails if any request failed, or if none was sent.
-    pub fn end_without_failure(self) -> anyhow::Result<usize> {
+    pub fn stop_and_check(self) -> anyhow::Result<usize> {
         self.stop.store(true, Ordering::Release);
-        let mut all = Answers::default();
+        let mut all = Results::default();
         for client in self.clients {
-            let answers = client.join().map_err(|_| anyhow::anyhow!("a client panicked"))?;
-            all.good += answers.good;
-            all.bad.extend(answers.bad);
+            let results = client.join().map_err(|_| anyhow::anyhow!("a client panicked"))?;
+            all.good += results.good;
+            all.bad.extend(results.bad);
         }
         let first = all.bad.first().cloned().unwrap_or_default();
         ensure!(
@@ -60,15 +60,15 @@ impl Traffic {
 }
 
 #[allow(clippy::disallowed_methods)] // The sleep paces the client and does not wait for a condition.
-fn send_requests(stop: &AtomicBool, address: SocketAddr, domain: &str, path: &str) -> Answers {
-    let mut answers = Answers::default();
+fn send_requests(stop: &AtomicBool, address: SocketAddr, domain: &str, path: &str) -> Results {
+    let mut results = Results::default();
     while !stop.load(Ordering::Acquire) {
         match get(address, domain, path) {
-            Ok(reply) if reply.status == 200 => answers.good += 1,
-            Ok(reply) => answers.bad.push(format!("status {}: {}", reply.status, reply.body)),
-            Err(error) => answers.bad.push(format!("{error:#}")),
+            Ok(reply) if reply.status == 200 => results.good += 1,
+            Ok(reply) => results.bad.push(format!("status {}: {}", reply.status, reply.body)),
+            Err(error) => results.bad.push(format!("{error:#}")),
         }
         std::thread::sleep(Duration::from_millis(5));
     }
-    answers
+    results
 }

@@ -8,7 +8,7 @@ const UNIT: &str = include_str!("../../../systemd/jaco.service");
 const USERS: &str = include_str!("../../../systemd/sysusers.conf");
 
 /// Settings that the lab emulates.
-const OWN: &[&str] = &[
+const EMULATED_KEYS: &[&str] = &[
     "AmbientCapabilities",
     "CapabilityBoundingSet",
     "ExecStart",
@@ -30,7 +30,7 @@ const OWN: &[&str] = &[
 ];
 
 /// Settings that require systemd. They have no effect in the lab.
-const LEFT_OUT: &[&str] = &[
+const IGNORED_KEYS: &[&str] = &[
     "LogsDirectory",
     "LogsDirectoryMode",
     "CPUWeight",
@@ -68,7 +68,7 @@ const LEFT_OUT: &[&str] = &[
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Unit {
     /// Path of the installed binary.
-    pub(crate) program: String,
+    pub(crate) binary: String,
     /// The user and group name.
     pub(crate) user: String,
     /// All capabilities that the daemon has or can acquire, in the form `net_admin`.
@@ -80,7 +80,7 @@ pub struct Unit {
     /// The directories that the daemon may write to, with their modes. Everything else is read-only.
     pub(crate) directories: Vec<(String, u32)>,
     /// The delay between the daemon's exit and its restart.
-    pub restart_pause: Duration,
+    pub restart_delay: Duration,
 }
 
 impl Unit {
@@ -98,8 +98,11 @@ impl Unit {
         let lines = section.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
         let settings =
             lines.map(|line| line.split_once('=').context(line.to_owned())).collect::<Result<Vec<_>, _>>()?;
-        let strange = settings.iter().map(|(key, _)| *key).find(|key| !OWN.contains(key) && !LEFT_OUT.contains(key));
-        if let Some(key) = strange {
+        let unknown = settings
+            .iter()
+            .map(|(key, _)| *key)
+            .find(|key| !EMULATED_KEYS.contains(key) && !IGNORED_KEYS.contains(key));
+        if let Some(key) = unknown {
             bail!("the lab does not support {key}= in jaco.service; emulate it here, or add it to IGNORED_KEYS");
         }
         let get = |key: &str| {
@@ -128,13 +131,13 @@ impl Unit {
             anyhow::Ok((format!("{parent}/{}", get(key)?), mode))
         };
         Ok(Unit {
-            program: get("ExecStart")?.to_owned(),
+            binary: get("ExecStart")?.to_owned(),
             user,
             capabilities: capabilities.split(' ').map(|name| name.trim_start_matches("CAP_").to_lowercase()).collect(),
             umask: u32::from_str_radix(get("UMask")?, 8)?,
             files: get("LimitNOFILE")?.parse()?,
             directories: vec![directory("StateDirectory", "/var/lib")?, directory("RuntimeDirectory", "/run")?],
-            restart_pause: seconds(get("RestartSec")?)?,
+            restart_delay: seconds(get("RestartSec")?)?,
         })
     }
 }
@@ -154,14 +157,14 @@ pub(crate) fn add_users(passwd: &mut String, group: &mut String) {
         let mut words = line.split_whitespace();
         let (Some(kind), Some(user), target) = (words.next(), words.next(), words.next()) else { continue };
         let mut groups = vec![user];
-        if kind == "u" && !has(passwd, user) {
+        if kind == "u" && !has_entry(passwd, user) {
             *passwd += &format!("{user}:x:{next}:{next}::/:/usr/sbin/nologin\n");
         }
         if kind == "m" {
             groups = target.into_iter().collect();
         }
         for name in groups {
-            if !has(group, name) {
+            if !has_entry(group, name) {
                 *group += &format!("{name}:x:{next}:\n");
             }
             if kind == "m" {
@@ -172,7 +175,7 @@ pub(crate) fn add_users(passwd: &mut String, group: &mut String) {
     }
 }
 
-fn has(table: &str, name: &str) -> bool {
+fn has_entry(table: &str, name: &str) -> bool {
     table.lines().any(|line| line.split(':').next() == Some(name))
 }
 

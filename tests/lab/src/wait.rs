@@ -2,12 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-const SHORTEST_PAUSE: Duration = Duration::from_millis(50);
-const LONGEST_PAUSE: Duration = Duration::from_millis(300);
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 /// Sleeps briefly between two checks of a condition.
 pub fn pause() {
-    sleep(SHORTEST_PAUSE);
+    sleep(MIN_POLL_INTERVAL);
 }
 
 #[allow(clippy::disallowed_methods)] // No event signals these conditions, and every caller has a condition and a timeout.
@@ -16,22 +16,22 @@ fn sleep(time: Duration) {
 }
 
 /// Calls `check` until it succeeds. On timeout, fails with the last error that `check` returned.
-pub fn eventually<T>(deadline: Duration, what: &str, mut look: impl FnMut() -> Result<T, String>) -> anyhow::Result<T> {
+pub fn eventually<T>(timeout: Duration, what: &str, mut check: impl FnMut() -> Result<T, String>) -> anyhow::Result<T> {
     let begin = Instant::now();
-    let end = begin + deadline;
+    let end = begin + timeout;
     loop {
-        match look() {
+        match check() {
             Ok(found) => return Ok(found),
             Err(last) if Instant::now() > end => {
-                anyhow::bail!("{what}: not within {deadline:?}; last: {last}")
+                anyhow::bail!("{what}: not within {timeout:?}; last: {last}")
             }
             Err(_) => {
                 // Most checks start a process. Back off, so that a long wait does not take CPU from the system under
                 // test.
-                let grown = (begin.elapsed() / 4).min(LONGEST_PAUSE);
+                let backoff = (begin.elapsed() / 4).min(MAX_POLL_INTERVAL);
                 // A long sleep must not give the system under test more time than the timeout allows.
                 let left = end.saturating_duration_since(Instant::now());
-                sleep(grown.min(left).max(SHORTEST_PAUSE));
+                sleep(backoff.min(left).max(MIN_POLL_INTERVAL));
             }
         }
     }

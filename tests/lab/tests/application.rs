@@ -30,8 +30,8 @@ impl Shared for Fixture {
         Ok(Fixture { lab, tree: tempfile::tempdir()? })
     }
 
-    fn evidence(&self) -> String {
-        self.lab.evidence()
+    fn diagnostics(&self) -> String {
+        self.lab.diagnostics()
     }
 
     fn clear(&mut self) -> anyhow::Result<()> {
@@ -54,7 +54,7 @@ impl Fixture {
 
 /// Kills the leader. The volumes are on another node, because they are not replicated.
 fn a_shop_is_updated_under_load_and_survives_a_dead_node(fixture: &mut Fixture) -> anyhow::Result<()> {
-    let victim = Cluster::form_of(&fixture.lab, 3, &JacodOptions::default())?.leader(&[1, 2, 3])?;
+    let victim = Cluster::form_with(&fixture.lab, 3, &JacodOptions::default())?.leader(&[1, 2, 3])?;
     let survivors = [victim % 3 + 1, (victim + 1) % 3 + 1];
     fixture.run(victim, &format!("deploy_with_volumes_on host{}", survivors[0]))?;
 

@@ -43,12 +43,15 @@ impl Shared for Fixture {
         })?;
         lab.build_web_image()?;
         lab.load_real_images()?;
-        let (founded, tree) = (Cluster::form(&lab, 3)?.founded, tempfile::tempdir()?);
-        std::fs::write(tree.path().join("recovery.key"), founded["recovery_key"].as_str().context("no recovery key")?)?;
+        let (init_output, tree) = (Cluster::form(&lab, 3)?.init_output, tempfile::tempdir()?);
+        std::fs::write(
+            tree.path().join("recovery.key"),
+            init_output["recovery_key"].as_str().context("no recovery key")?,
+        )?;
         Ok(Fixture { lab, tree })
     }
 
-    fn evidence(&self) -> String {
+    fn diagnostics(&self) -> String {
         let running = self.lab.hosts().iter().filter(|host| host.is_running());
         let status = |host: &jaco_lab::Host| host.jaco(&["status"]).map(|output| output.stdout).unwrap_or_default();
         running.clone().map(status).find(|text| !text.is_empty()).unwrap_or_default()
@@ -66,11 +69,11 @@ impl Shared for Fixture {
 impl Fixture {
     /// Calls functions from a project's `steps.sh` on a host.
     fn steps(&self, host: usize, project: &str, steps: &str) -> anyhow::Result<()> {
-        let (folder, server) = (self.tree.path().join(project), self.lab.host(4).address());
+        let (dir, server) = (self.tree.path().join(project), self.lab.host(4).address());
         let script = format!(
             "cp -rn '{TESTS}/backups/{project}' '{}'; cd '{}'; server={server}; tests='{TESTS}'; . '{TESTS}/projects/common.sh'; . ./steps.sh; {steps}",
             self.tree.path().display(),
-            folder.display()
+            dir.display()
         );
         self.lab
             .host(host)
@@ -101,12 +104,12 @@ fn dumps_reach_a_directory_and_sftp(fixture: &mut Fixture) -> anyhow::Result<()>
 
 fn the_recipe_for_mariadb_gives_a_dump_that_loads(fixture: &mut Fixture) -> anyhow::Result<()> {
     let root = fixture.tree.path().join("mariadb.tar");
-    let made = std::process::Command::new(format!("{TESTS}/debian-root"))
+    let status = std::process::Command::new(format!("{TESTS}/debian-root"))
         .arg("bookworm")
         .arg(&root)
         .arg("--include=mariadb-server")
         .status()?;
-    anyhow::ensure!(made.success(), "the image of MariaDB cannot be made");
+    anyhow::ensure!(status.success(), "the image of MariaDB cannot be made");
     fixture.lab.host(1).import_image(&root, "mariadb:10.11", &[])?;
     fixture.steps(1, "mariadb", "check")
 }
@@ -126,7 +129,7 @@ fn postgres_has_every_row_after_a_dropped_table_a_dead_server_and_a_lost_cluster
     )?;
 
     lab.host(2).kill()?;
-    Cluster { lab, founded: serde_json::Value::Null }.leader(&[1, 3])?;
+    Cluster { lab, init_output: serde_json::Value::Null }.leader(&[1, 3])?;
     fixture.steps(1, "vault", "replace_the_dead_server")?;
     lab.host(2).boot()?;
     lab.host(2).start_jacod(&options())?;

@@ -14,18 +14,18 @@ use jaco_lab::{Case, cases};
 use crate::support::node::NodeWithoutDocker;
 
 pub(crate) const CASES: &[Case<NodeWithoutDocker>] = cases![
-    start::calls_before_init_are_refused,
-    start::a_wrong_configuration_is_refused_by_key,
-    start::a_second_daemon_is_refused,
+    start::calls_before_init_are_rejected,
+    start::an_invalid_configuration_is_rejected_and_the_key_is_named,
+    start::a_second_daemon_fails_to_start,
     clients::garbage_on_the_control_socket_disturbs_no_other_client,
     clients::disconnected_clients_leave_no_descriptors_open,
     clients::garbage_at_the_ingress_disturbs_no_other_client,
     clients::wrong_command_lines_are_usage_errors,
-    manifests::every_wrong_manifest_is_refused_with_its_place,
+    manifests::invalid_manifests_are_rejected_with_the_error_location,
     manifests::missing_and_unreadable_files_are_named,
-    manifests::too_large_a_manifest_is_refused_quickly,
-    engine::an_engine_that_answers_nonsense_is_reported_and_survived,
+    manifests::an_oversized_manifest_is_rejected_quickly,
+    engine::invalid_docker_responses_are_reported_and_survived,
     observe::metrics_and_readiness_are_served,
     observe::loops_are_shown_and_the_log_level_can_be_changed,
-    disk::a_full_disk_refuses_changes_until_there_is_room,
+    disk::a_full_disk_rejects_changes_until_space_is_freed,
 ];

@@ -8,10 +8,10 @@ mod certificates;
 mod clocks;
 mod debugging;
 mod disks;
+mod exclusive;
 mod failover;
 mod forming;
 mod growth;
-mod guarded;
 mod joining;
 mod leader;
 mod leaving;
@@ -36,7 +36,7 @@ const DATA_DISK_MIB: u32 = 512;
 pub(crate) struct Rig {
     lab: Lab,
     /// The length of each host's daemon log after the previous case, in host order.
-    logged: Vec<usize>,
+    log_lengths: Vec<usize>,
 }
 
 impl Rig {
@@ -53,7 +53,7 @@ impl Rig {
     /// Returns whether a daemon has run on the host since the previous case, or a command has written to its data
     /// directory.
     fn was_used(&self, host: &Host) -> anyhow::Result<bool> {
-        let has_logged = host.jacod().logs().len() != self.logged[host.number() - 1];
+        let has_logged = host.jacod().logs().len() != self.log_lengths[host.number() - 1];
         let has_data = std::fs::read_dir(host.path("/var/lib/jaco")?)?.next().is_some();
         Ok(host.jacod().is_running() || has_logged || has_data)
     }
@@ -66,11 +66,11 @@ impl Shared for Rig {
         let data_disk = if limited { DataDisk::Ext4 { mib: DATA_DISK_MIB } } else { DataDisk::Folder };
         let lab = Lab::start(LabOptions { hosts: HOSTS, data_disk, ..LabOptions::default() })?;
         lab.build_web_image()?;
-        Ok(Rig { lab, logged: vec![0; HOSTS] })
+        Ok(Rig { lab, log_lengths: vec![0; HOSTS] })
     }
 
-    fn evidence(&self) -> String {
-        self.lab.evidence()
+    fn diagnostics(&self) -> String {
+        self.lab.diagnostics()
     }
 
     /// A case may leave behind faults, killed hosts and a partial cluster.
@@ -82,7 +82,7 @@ impl Shared for Rig {
             }
             if self.was_used(host)? { erase(host) } else { Ok(()) }
         })?;
-        self.logged = self.lab.hosts().iter().map(|host| host.jacod().logs().len()).collect();
+        self.log_lengths = self.lab.hosts().iter().map(|host| host.jacod().logs().len()).collect();
         Ok(())
     }
 }
@@ -96,22 +96,22 @@ pub(crate) const CASES: &[Case<Rig>] = cases![
     leader::writes_go_on_when_the_leader_is_killed,
     leader::writes_go_on_when_the_leader_is_paused,
     leader::writes_go_on_when_the_leader_stops,
-    growth::one_three_five_three_under_writes,
-    partition::a_cut_off_leader_serves_reads_and_refuses_writes,
-    partition::a_returning_follower_deposes_nobody,
-    partition::a_cut_one_way_stops_nothing_for_long,
-    joining::a_refused_join_leaves_everything_as_it_was,
-    joining::a_host_name_that_is_taken_is_refused,
-    leaving::a_node_is_drained_and_taken_back,
+    growth::the_cluster_grows_and_shrinks_under_writes,
+    partition::a_partitioned_leader_serves_reads_and_rejects_writes,
+    partition::a_returning_follower_does_not_depose_the_leader,
+    partition::a_one_way_partition_blocks_writes_only_briefly,
+    joining::a_rejected_join_changes_nothing,
+    joining::a_duplicate_hostname_is_rejected,
+    leaving::a_node_is_drained_and_uncordoned,
     leaving::a_node_leaves_and_joins_again,
     leaving::the_leader_can_leave,
     leaving::a_node_joins_after_the_founder_has_left,
     leaving::a_learner_catches_up_after_its_only_known_node_was_replaced,
     leaving::a_dead_node_is_removed_by_force,
-    losses::a_lost_majority_comes_back,
+    losses::the_cluster_recovers_when_the_quorum_returns,
     losses::a_cluster_with_new_addresses_comes_back_by_one_command,
     losses::a_node_that_lost_its_disk_is_replaced,
-    snapshots::a_server_is_copied_and_put_back,
+    snapshots::a_node_is_cloned_and_restored_from_a_snapshot,
     recovery::the_only_survivor_recovers_the_cluster,
     recovery::the_data_key_is_rotated_under_writes,
     disks::writes_go_on_when_a_disk_is_full,
@@ -119,14 +119,14 @@ pub(crate) const CASES: &[Case<Rig>] = cases![
     links::writes_go_on_over_lossy_links,
     links::writes_go_on_over_slow_links,
     links::a_node_moves_to_another_address,
-    clocks::a_clock_that_jumps_moves_nothing,
+    clocks::a_clock_jump_reschedules_no_replica,
     clocks::a_job_runs_when_the_clock_reaches_its_time,
     certificates::certificates_are_renewed_under_writes,
     certificates::a_node_with_old_state_removes_no_other,
-    certificates::the_authority_is_replaced_under_writes,
+    certificates::the_ca_is_rotated_under_writes,
     upgrade::members_are_upgraded_one_after_the_other,
     upgrade::members_are_upgraded_from_the_last_release,
-    guarded::an_exclusive_service_outlives_an_upgrade_and_a_crash,
+    exclusive::an_exclusive_service_outlives_an_upgrade_and_a_crash,
     upgrade::a_cluster_from_before_the_mesh_gets_it,
     debugging::a_bundle_shows_every_node_and_no_secret,
     backups::a_backup_becomes_a_new_cluster,

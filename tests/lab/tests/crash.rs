@@ -2,7 +2,7 @@
 //!
 //! `JACO_CRASH_ROUNDS` sets the number of kills (40 by default, 300 in `make soak`), and `JACO_SEED` their timing.
 
-mod book;
+mod model;
 mod rollout;
 mod writers;
 
@@ -11,12 +11,12 @@ use jaco_lab::{Case, cases, seed};
 use crate::support::node::NodeWithoutDocker;
 
 /// Generates random kill times with xorshift64 (Marsaglia 2003), which is good enough for that and needs no dependency.
-pub(crate) struct Moments(u64);
+pub(crate) struct Xorshift(u64);
 
-impl Moments {
+impl Xorshift {
     pub(crate) fn new() -> Self {
         // The generator would be stuck at 0.
-        Moments(seed().max(1))
+        Xorshift(seed().max(1))
     }
 
     /// Returns a random number below `bound`.

@@ -14,7 +14,7 @@ use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 
-use crate::support::cluster::{Cluster, cluster_status, condition, condition_becomes, options};
+use crate::support::cluster::{Cluster, cluster_status, condition, options, wait_for_condition};
 use crate::support::workload::placement;
 
 pub(crate) const CASES: &[Case<Fixture>] = cases![
@@ -26,12 +26,12 @@ pub(crate) const CASES: &[Case<Fixture>] = cases![
     self::yet_more_random_faults_lose_no_row_and_need_no_operator,
 ];
 
-const STEADY: Duration = Duration::from_secs(3);
+const STEADY_PERIOD: Duration = Duration::from_secs(3);
 /// Far less than the 15 minutes after which Linux times out a connection.
-const TIMEOUT: Duration = Duration::from_secs(120);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
 /// These problems reflect up to the last ten minutes. The application exits if it starts without its database.
-const PAST_PROBLEMS: &[&str] = &["node_flapping", "replicas_loop", "route_errors"];
-const PAST_TIMEOUT: Duration = Duration::from_secs(11 * 60);
+const LINGERING_PROBLEMS: &[&str] = &["node_flapping", "replicas_loop", "route_errors"];
+const LINGERING_TIMEOUT: Duration = Duration::from_secs(11 * 60);
 const MESH_PORT: u16 = 51820;
 
 /// The lab of the current case.
@@ -50,8 +50,8 @@ impl Shared for Fixture {
         need(&[Capability::Docker]).map(|()| Fixture(None))
     }
 
-    fn evidence(&self) -> String {
-        self.0.as_ref().map(Lab::evidence).unwrap_or_default()
+    fn diagnostics(&self) -> String {
+        self.0.as_ref().map(Lab::diagnostics).unwrap_or_default()
     }
 
     fn clear(&mut self) -> anyhow::Result<()> {
@@ -71,18 +71,18 @@ fn pooled_and_idle_connections_leave_a_node_whose_mesh_is_blocked(fixture: &mut 
     client.use_hosts([database, other]);
     let victim = Victim { lab, host, daemon: Some(&options()), mesh_port: MESH_PORT };
     client.during(lab, || {
-        client.wait_until_served(STEADY, TIMEOUT).context("before the fault")?;
+        client.wait_until_served(STEADY_PERIOD, RECOVERY_TIMEOUT).context("before the fault")?;
         let began = Instant::now();
         victim.inject(Fault::MeshOneWay, began)?;
-        condition_becomes(database, 3, "mesh_isolated", true)?;
-        client.wait_until_served(STEADY, TIMEOUT)?;
-        announce(&format!("the client is served again after {:.0?}", began.elapsed() - STEADY));
+        wait_for_condition(database, 3, "mesh_isolated", true)?;
+        client.wait_until_served(STEADY_PERIOD, RECOVERY_TIMEOUT)?;
+        announce(&format!("the client is served again after {:.0?}", began.elapsed() - STEADY_PERIOD));
         Ok(())
     })?;
-    has_every_order(database, &client)?;
+    check_no_lost_orders(database, &client)?;
     victim.repair(Fault::MeshOneWay)?;
     victim.inject(Fault::PacketLoss, Instant::now())?;
-    condition_becomes(database, 3, "packet_loss", true)?;
+    wait_for_condition(database, 3, "packet_loss", true)?;
     let status = cluster_status(database)?;
     ensure!([1, 2].iter().all(|node| condition(&status, *node, "packet_loss").is_none()), "{status}");
     Ok(())
@@ -101,12 +101,14 @@ fn an_idle_client_on_a_node_that_was_down_learns_that_its_server_has_reset_it(
     client.use_hosts(lab.hosts());
     let victim = Victim { lab, host, daemon: Some(&options()), mesh_port: MESH_PORT };
     for fault in [Fault::DaemonFrozen, Fault::Flapping] {
-        victim.suffer(fault, Instant::now() + Duration::from_secs(10))?;
-        client.during(lab, || client.wait_until_served(STEADY, TIMEOUT)).with_context(|| format!("after {fault:?}"))?;
+        victim.inject_and_repair(fault, Instant::now() + Duration::from_secs(10))?;
+        client
+            .during(lab, || client.wait_until_served(STEADY_PERIOD, RECOVERY_TIMEOUT))
+            .with_context(|| format!("after {fault:?}"))?;
     }
     let downs = host.jaco(&["audit", "--type", "node_down"])?.ok()?;
     ensure!(downs.matches(host.name()).count() >= 2, "a fault has ended too soon: {downs}");
-    has_every_order(host, &client)
+    check_no_lost_orders(host, &client)
 }
 
 /// The worker stays with the database, and the old Redis next to it keeps running, because Docker cannot stop it. The
@@ -120,36 +122,36 @@ fn a_client_on_a_node_whose_engine_hangs_follows_its_evicted_server(fixture: &mu
     client.use_hosts([second, third]);
     let victim = Victim { lab, host, daemon: Some(&options()), mesh_port: MESH_PORT };
     client.during(lab, || {
-        client.wait_until_served(STEADY, TIMEOUT).context("before the fault")?;
+        client.wait_until_served(STEADY_PERIOD, RECOVERY_TIMEOUT).context("before the fault")?;
         victim.inject(Fault::EngineFrozen, Instant::now())?;
-        eventually(TIMEOUT, "Redis runs on another node", || {
+        eventually(RECOVERY_TIMEOUT, "Redis runs on another node", || {
             let placed = placement(second, "pooled").map_err(|error| format!("{error:#}"))?;
             let mut elsewhere =
                 placed.iter().filter(|(name, _)| *name != host.name()).flat_map(|(_, replicas)| replicas);
             elsewhere.find(|id| id.contains("cache")).map(drop).ok_or(format!("{placed:?}"))
         })?;
-        client.wait_until_served(STEADY, TIMEOUT)
+        client.wait_until_served(STEADY_PERIOD, RECOVERY_TIMEOUT)
     })?;
     victim.repair(Fault::EngineFrozen)?;
-    has_every_order(host, &client)
+    check_no_lost_orders(host, &client)
 }
 
 fn random_faults_lose_no_row_and_need_no_operator(fixture: &mut Fixture) -> anyhow::Result<()> {
-    suffer_random_faults(fixture, seed())
+    inject_random_faults(fixture, seed())
 }
 
 /// The random faults are split into three cases, because the full hour would not fit into one shard.
 fn more_random_faults_lose_no_row_and_need_no_operator(fixture: &mut Fixture) -> anyhow::Result<()> {
-    suffer_random_faults(fixture, !seed())
+    inject_random_faults(fixture, !seed())
 }
 
 fn yet_more_random_faults_lose_no_row_and_need_no_operator(fixture: &mut Fixture) -> anyhow::Result<()> {
-    suffer_random_faults(fixture, seed().wrapping_add(1))
+    inject_random_faults(fixture, seed().wrapping_add(1))
 }
 
 /// Injects faults one at a time for a third of `JACO_SOAK_MINUTES`, each into a random host for a random duration. Only
 /// the host is repaired; no command is sent to the cluster.
-fn suffer_random_faults(fixture: &mut Fixture, seed: u64) -> anyhow::Result<()> {
+fn inject_random_faults(fixture: &mut Fixture, seed: u64) -> anyhow::Result<()> {
     need(&[Capability::Ext4])?;
     let lab =
         fixture.start_lab(LabOptions { data_disk: DataDisk::WithEngine { mib: 2048 }, ..LabOptions::default() })?;
@@ -165,18 +167,21 @@ fn suffer_random_faults(fixture: &mut Fixture, seed: u64) -> anyhow::Result<()> 
             let (host, seconds) = (lab.host(random.random_range(1..=3)), random.random_range(5..=60));
             let repair = Instant::now() + Duration::from_secs(seconds);
             let what = format!("{name} on {} for {seconds} s", host.name());
-            Victim { lab, host, daemon: Some(&options()), mesh_port: MESH_PORT }.suffer(fault, repair)?;
-            client.wait_until_served(STEADY, TIMEOUT).with_context(|| format!("after {what}"))?;
-            announce(&format!("{what}: served {:.0?} after the repair", repair.elapsed().saturating_sub(STEADY)));
+            Victim { lab, host, daemon: Some(&options()), mesh_port: MESH_PORT }.inject_and_repair(fault, repair)?;
+            client.wait_until_served(STEADY_PERIOD, RECOVERY_TIMEOUT).with_context(|| format!("after {what}"))?;
+            announce(&format!(
+                "{what}: served {:.0?} after the repair",
+                repair.elapsed().saturating_sub(STEADY_PERIOD)
+            ));
         }
-        has_every_order(database, &client)?;
+        check_no_lost_orders(database, &client)?;
         // Keep the client running, because a route's health is evaluated from its most recent requests.
-        problems_end(database, TIMEOUT, PAST_PROBLEMS)?;
-        problems_end(database, PAST_TIMEOUT, &[])
+        wait_for_no_problems(database, RECOVERY_TIMEOUT, LINGERING_PROBLEMS)?;
+        wait_for_no_problems(database, LINGERING_TIMEOUT, &[])
     })
 }
 
-fn problems_end(host: &Host, timeout: Duration, except: &[&str]) -> anyhow::Result<()> {
+fn wait_for_no_problems(host: &Host, timeout: Duration, except: &[&str]) -> anyhow::Result<()> {
     eventually(timeout, "the status has no problem", || {
         let status = host.jaco_json(&["status"]).map_err(|error| format!("{error:#}"))?;
         let mut problems = status["problems"].as_array().into_iter().flatten();
@@ -185,7 +190,7 @@ fn problems_end(host: &Host, timeout: Duration, except: &[&str]) -> anyhow::Resu
     })
 }
 
-fn has_every_order(database: &Host, client: &Client) -> anyhow::Result<()> {
+fn check_no_lost_orders(database: &Host, client: &Client) -> anyhow::Result<()> {
     let lost = pooled::lost_orders(&client.requests(), &pooled::stored_orders(database)?);
     ensure!(lost.is_empty(), "these confirmed orders are not stored: {lost:?}");
     Ok(())

@@ -29,7 +29,7 @@ pub(crate) const CASES: &[Case<Fixture>] = cases![
     self::the_examples_work_as_their_readmes_describe,
     // This case removes a node, so it comes last.
     self::the_examples_work_as_their_readmes_describe,
-    self::backups_and_the_ways_back,
+    self::backups_and_disaster_recovery,
 ];
 
 pub(crate) struct Fixture {
@@ -52,14 +52,14 @@ impl Shared for Fixture {
         lab.each(|host| shell(host, hide).map(drop))?;
         upgrade_engine(lab.host(2))?;
         lab.load_real_images()?;
-        let founded = Cluster::form_of(&lab, 3, &node_options(&lab))?.founded;
-        let recovery_key = founded["recovery_key"].as_str().context("no recovery key")?;
+        let init_output = Cluster::form_with(&lab, 3, &node_options(&lab))?.init_output;
+        let recovery_key = init_output["recovery_key"].as_str().context("no recovery key")?;
         let tree = tempfile::tempdir()?;
         std::fs::write(tree.path().join("recovery.key"), recovery_key)?;
         Ok(Fixture { lab, tree })
     }
 
-    fn evidence(&self) -> String {
+    fn diagnostics(&self) -> String {
         self.lab.host(1).jaco(&["status"]).map(|output| output.stdout).unwrap_or_default()
     }
 
@@ -86,7 +86,7 @@ impl Fixture {
     }
 
     fn cluster(&self) -> Cluster<'_> {
-        Cluster { lab: &self.lab, founded: serde_json::Value::Null }
+        Cluster { lab: &self.lab, init_output: serde_json::Value::Null }
     }
 }
 
@@ -121,10 +121,10 @@ fn traffic_through_a_balancer_outlives_a_daemon(fixture: &mut Fixture) -> anyhow
     fixture.steps(1, "deploying", "offer_a_route")?;
     fixture.steps(OUTSIDE, "deploying", "start_the_balancer")?;
     fixture.lab.host(3).jacod().kill9()?;
-    let answered = fixture.steps(OUTSIDE, "deploying", "each_request_is_answered");
+    let served = fixture.steps(OUTSIDE, "deploying", "each_request_is_answered");
     fixture.lab.host(3).start_jacod(&node_options(&fixture.lab))?;
-    fixture.cluster().settled(&[1, 2, 3])?;
-    answered.map(drop)
+    fixture.cluster().wait_ready(&[1, 2, 3])?;
+    served.map(drop)
 }
 
 fn watching_and_certificates(fixture: &mut Fixture) -> anyhow::Result<()> {
@@ -136,7 +136,7 @@ fn the_examples_work_as_their_readmes_describe(fixture: &mut Fixture) -> anyhow:
     fixture.steps(1, "examples", "all_examples").map(drop)
 }
 
-fn backups_and_the_ways_back(fixture: &mut Fixture) -> anyhow::Result<()> {
+fn backups_and_disaster_recovery(fixture: &mut Fixture) -> anyhow::Result<()> {
     if !Path::new(S3_SERVER).exists() {
         return Err(skip("there is no S3 server: .ci/install gets seaweedfs if micromamba is installed"));
     }

@@ -1,18 +1,18 @@
 //! Tests the lab itself: its hosts, its faults and its cleanup.
 
-mod clear;
+mod cleanup;
+mod daemons;
 mod disks;
 mod faults;
 mod hosts;
 mod network;
-mod programs;
 
 use jaco_lab::{Capabilities, Capability, Case, Lab, LabOptions, Shared, cases, need};
 
-pub(crate) use clear::own;
+pub(crate) use cleanup::run_owner;
 
 /// The argument that makes this binary the owner of a lab, which a case then kills.
-pub(crate) const OWNER: &str = "--own-a-lab";
+pub(crate) const OWNER_FLAG: &str = "--own-a-lab";
 
 /// A lab of two hosts with Docker, used by most cases. Some cases replace it with a different lab.
 pub(crate) struct Rig {
@@ -44,8 +44,8 @@ impl Shared for Rig {
         Ok(rig)
     }
 
-    fn evidence(&self) -> String {
-        self.lab.as_ref().map(Lab::evidence).unwrap_or_default()
+    fn diagnostics(&self) -> String {
+        self.lab.as_ref().map(Lab::diagnostics).unwrap_or_default()
     }
 
     /// A case may leave behind faults and killed hosts.
@@ -61,23 +61,23 @@ pub(crate) const CASES: &[Case<Rig>] = cases![
     hosts::a_command_has_a_deadline_and_an_exit_code,
     hosts::no_client_gets_the_port_of_a_server,
     network::a_cut_stalls_connections_and_healing_lets_them_go_on,
-    network::a_cut_one_way_leaves_the_way_back,
+    network::a_one_way_cut_leaves_the_reverse_direction_open,
     network::an_isolated_host_reaches_nobody,
     network::loss_drops_some_frames_and_not_all,
     network::delay_holds_frames_back,
     faults::a_killed_host_is_dead_at_once_and_keeps_its_disks,
-    faults::a_frozen_host_stands_still,
-    faults::a_host_freezes_while_it_starts_programs,
-    programs::two_engines_run_containers_of_the_same_name,
-    programs::an_image_is_loaded_from_a_file,
-    programs::an_engine_is_stopped_killed_and_started_again,
-    programs::jacod_runs_on_default_paths_in_each_host,
-    programs::jacod_has_the_rights_of_its_unit,
-    programs::a_shifted_clock_is_one_daemons_own,
-    clear::a_second_lab_is_refused,
-    clear::labs_with_different_names_run_side_by_side,
-    clear::what_a_killed_owner_leaves_is_removed,
-    clear::what_a_killed_keeper_leaves_is_removed_by_the_next_start,
+    faults::a_frozen_host_suspends_its_processes,
+    faults::a_host_can_be_frozen_while_it_spawns_processes,
+    daemons::two_engines_run_containers_of_the_same_name,
+    daemons::an_image_is_loaded_from_a_file,
+    daemons::an_engine_is_stopped_killed_and_started_again,
+    daemons::jacod_runs_on_default_paths_in_each_host,
+    daemons::jacod_has_the_privileges_of_its_unit,
+    daemons::a_shifted_clock_affects_only_one_daemon,
+    cleanup::a_second_lab_with_the_same_name_is_rejected,
+    cleanup::labs_with_different_names_run_side_by_side,
+    cleanup::what_a_killed_owner_leaves_is_removed,
+    cleanup::what_a_killed_keeper_leaves_is_removed_by_the_next_start,
     disks::a_disk_fills_up_and_survives_its_host,
     disks::a_memory_disk_fills_up,
 ];

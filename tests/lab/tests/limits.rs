@@ -44,13 +44,13 @@ impl Shared for Fixture {
             host.start_jacod(&options())?;
             host.wait_for_docker(Duration::from_secs(60))
         })?;
-        cluster.settled()?;
+        cluster.wait_ready()?;
         cluster.lab.build_web_image()?;
         Ok(Fixture(cluster))
     }
 
-    fn evidence(&self) -> String {
-        self.0.evidence()
+    fn diagnostics(&self) -> String {
+        self.0.diagnostics()
     }
 
     fn clear(&mut self) -> anyhow::Result<()> {
@@ -63,7 +63,7 @@ impl Fixture {
     fn registry(&self) -> anyhow::Result<(impl Sized + use<>, String)> {
         let config = format!("{{version: 0.1, storage: {{inmemory: {{}}}}, http: {{addr: ':{MIRROR_PORT}'}}}}");
         self.0.script(1, "mirror", &format!("echo \"{config}\" >registry.yml"))?;
-        let (host, config) = (self.0.lab.host(1), self.0.folder("mirror").join("registry.yml"));
+        let (host, config) = (self.0.lab.host(1), self.0.dir("mirror").join("registry.yml"));
         let server = host.spawn(&["docker-registry", "serve", &config.display().to_string()])?;
         Ok((server, format!("{}:{MIRROR_PORT}", host.address())))
     }

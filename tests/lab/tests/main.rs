@@ -27,8 +27,8 @@ use std::process::ExitCode;
 use jaco_lab::Run;
 
 fn main() -> ExitCode {
-    if std::env::args().any(|argument| argument == harness::OWNER) {
-        return harness::own();
+    if std::env::args().any(|argument| argument == harness::OWNER_FLAG) {
+        return harness::run_owner();
     }
     if let Some(commit) = std::env::args().skip_while(|argument| argument != released::MAKE_FIXTURE).nth(1) {
         return released::make_fixture(&commit);

@@ -4,10 +4,10 @@
 //! iptables-legacy until it is upgraded.
 
 mod compose;
+mod dns;
 mod faults;
 mod fixture;
 mod matrix;
-mod names;
 mod serving;
 mod wire;
 
@@ -17,9 +17,9 @@ use fixture::Fixture;
 
 pub(crate) const CASES: &[Case<Fixture>] = cases![
     faults::the_hosts_have_the_oldest_and_the_newest_engine,
-    matrix::only_containers_of_one_scope_reach_each_other,
-    names::outside_names_are_forwarded_except_from_internal_networks,
-    wire::nothing_passes_between_hosts_in_clear,
+    matrix::only_containers_in_the_same_network_reach_each_other,
+    dns::outside_names_are_forwarded_except_from_internal_networks,
+    wire::no_plaintext_passes_between_hosts,
     wire::forged_sources_are_dropped,
     wire::tailscale_finds_no_path_through_the_mesh,
     wire::the_mtu_follows_a_path_that_drops_large_packets,
@@ -30,14 +30,14 @@ pub(crate) const CASES: &[Case<Fixture>] = cases![
     compose::an_external_network_joins_two_deployments,
     compose::a_fixed_subnet_is_on_one_node_and_served_by_all,
     compose::network_modes_work,
-    compose::many_scopes_come_and_go_beside_a_busy_one,
+    compose::many_networks_are_created_and_deleted_beside_a_busy_one,
     faults::a_stopped_daemon_leaves_its_containers_isolated,
     faults::a_restart_of_the_daemon_breaks_no_connection,
     faults::rules_and_device_come_back_when_they_are_deleted,
     faults::a_node_without_its_table_starts_nothing_and_recovers,
     faults::a_route_of_one_host_takes_its_addresses_out_of_use,
     faults::a_container_with_an_address_of_an_earlier_subnet_starts,
-    faults::a_pulled_cable_leaves_no_stale_name,
+    faults::a_pulled_cable_leaves_no_stale_dns_record,
     faults::engines_restart_and_are_upgraded,
     faults::a_host_reboots,
     faults::ufw_is_switched_on,

@@ -12,9 +12,9 @@ use jaco_lab::{Case, cases};
 use crate::support::node::Node;
 
 pub(crate) const CASES: &[Case<Node>] = cases![
-    cluster::init_twice_is_refused,
-    cluster::json_answers_have_the_promised_fields,
-    cluster::lookups_of_missing_objects_are_refused,
+    cluster::a_second_init_is_rejected,
+    cluster::json_output_has_the_documented_fields,
+    cluster::lookups_of_missing_objects_fail,
     manifest::apply_becomes_healthy_containers_behind_the_ingress,
     manifest::values_of_the_environment_are_not_readable_on_disk,
     manifest::scale_to_zero_three_and_one,
@@ -28,12 +28,12 @@ pub(crate) const CASES: &[Case<Node>] = cases![
     replicas::a_killed_container_comes_back,
     replicas::a_removed_container_comes_back,
     replicas::an_unhealthy_replica_leaves_routing_and_is_restarted,
-    replicas::a_crash_loop_is_shown_and_tried_again,
-    replicas::an_image_that_is_not_there_is_told,
+    replicas::a_crash_loop_is_reported_and_retried,
+    replicas::a_missing_image_is_reported,
     replicas::a_dependency_holds_the_start_back,
     replicas::a_named_volume_survives_a_replacement,
     network::published_ports_carry_tcp_and_udp,
-    network::a_port_that_another_program_has_is_named,
+    network::a_port_in_use_by_another_process_is_reported,
     network::networks_isolate_names,
     network::routes_choose_by_host_and_path,
     streams::logs_are_read_and_followed_over_a_replacement,

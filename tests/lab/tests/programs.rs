@@ -20,8 +20,8 @@ pub(crate) const CASES: &[Case<Fixture>] = cases![
     self::a_shop_keeps_its_orders,
     self::a_preview_has_data_of_its_own_and_leaves_nothing,
     self::nginx_follows_the_replicas_behind_it_without_a_failed_request,
-    self::a_probe_and_the_share_of_errors_judge_a_release,
-    self::a_project_moves_in_from_compose_and_keeps_all_its_data,
+    self::a_probe_and_the_error_rate_verify_a_release,
+    self::a_project_migrates_from_compose_and_keeps_all_its_data,
     self::a_backup_stops_no_service_and_its_freeze_ends_without_the_daemon,
     self::a_traceback_of_the_first_revision_is_found_after_five_deploys_and_the_death_of_its_node,
     self::ntfy_and_a_mail_server_hear_once_of_a_dead_node_and_victorialogs_gets_the_lines,
@@ -39,9 +39,9 @@ impl Shared for Fixture {
         Ok(Fixture(cluster))
     }
 
-    fn evidence(&self) -> String {
+    fn diagnostics(&self) -> String {
         let status = self.0.lab.host(1).jaco(&["status"]).map(|output| output.stdout).unwrap_or_default();
-        status + &self.0.evidence()
+        status + &self.0.diagnostics()
     }
 
     fn clear(&mut self) -> anyhow::Result<()> {
@@ -67,17 +67,17 @@ fn a_browser_uses_each_page_and_action_of_the_dashboard(fixture: &mut Fixture) -
     );
     std::thread::scope(|scope| {
         let browser = scope.spawn(|| cluster.script(1, "dashboard", &check));
-        let is_asked = || cluster.folder("dashboard").join("kill").exists();
+        let is_kill_requested = || cluster.dir("dashboard").join("kill").exists();
         eventually(Duration::from_secs(310), "the browser waits for a death", || {
-            if is_asked() || browser.is_finished() { Ok(()) } else { Err("it is busy".to_owned()) }
+            if is_kill_requested() || browser.is_finished() { Ok(()) } else { Err("it is busy".to_owned()) }
         })?;
-        if is_asked() {
+        if is_kill_requested() {
             victim.kill()?;
         }
         let checked = browser.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-        if is_asked() {
+        if is_kill_requested() {
             cluster.boot(3)?;
-            cluster.settled()?;
+            cluster.wait_ready()?;
         }
         cluster.script(1, "dashboard", "for target in $(jaco alert list -q); do jaco alert remove $target; done")?;
         checked
@@ -99,7 +99,7 @@ fn a_preview_has_data_of_its_own_and_leaves_nothing(fixture: &mut Fixture) -> an
         host.jacod().kill9()?;
         host.start_jacod(&options())?;
     }
-    fixture.0.settled()?;
+    fixture.0.wait_ready()?;
     (1..=3).try_for_each(|host| steps(host, "nothing_is_left_here"))?;
     steps(1, "the_original_is_untouched")
 }
@@ -108,7 +108,7 @@ fn nginx_follows_the_replicas_behind_it_without_a_failed_request(fixture: &mut F
     fixture.check("front")
 }
 
-fn a_probe_and_the_share_of_errors_judge_a_release(fixture: &mut Fixture) -> anyhow::Result<()> {
+fn a_probe_and_the_error_rate_verify_a_release(fixture: &mut Fixture) -> anyhow::Result<()> {
     fixture.check("probed")
 }
 
@@ -116,7 +116,7 @@ fn a_database_never_starts_empty_by_surprise(fixture: &mut Fixture) -> anyhow::R
     fixture.check("ledger")
 }
 
-fn a_project_moves_in_from_compose_and_keeps_all_its_data(fixture: &mut Fixture) -> anyhow::Result<()> {
+fn a_project_migrates_from_compose_and_keeps_all_its_data(fixture: &mut Fixture) -> anyhow::Result<()> {
     fixture.check("moving-in")
 }
 
@@ -133,20 +133,20 @@ fn a_traceback_of_the_first_revision_is_found_after_five_deploys_and_the_death_o
         lab.host(number).jacod().resume()?;
         counted?;
     }
-    fixture.0.settled()?;
+    fixture.0.wait_ready()?;
     steps("count_on")?;
     for host in [lab.host(1), lab.host(2)] {
         host.jacod().kill9()?;
         host.start_jacod(&options())?;
     }
-    fixture.0.settled()?;
+    fixture.0.wait_ready()?;
     steps("each_number_is_there_once")?;
 
     lab.host(3).kill()?;
     let found = steps("soon jaco logs diary/app; the_first_traceback_is_found");
     fixture.0.boot(3)?;
     found?;
-    fixture.0.settled()?;
+    fixture.0.wait_ready()?;
     steps("the_secret_is_purged")
 }
 
@@ -162,16 +162,16 @@ fn a_backup_stops_no_service_and_its_freeze_ends_without_the_daemon(fixture: &mu
     };
     let until_thawed = || script(&format!("timeout 20 sh -c 'while {IS_FROZEN}; do sleep 0.1; done'"));
 
-    let has_no_staged_copy = "soon lacks jaco-staged docker volume ls";
-    fixture.0.script(2, "steady", has_no_staged_copy)?;
+    let has_no_staging_copy = "soon lacks jaco-staged docker volume ls";
+    fixture.0.script(2, "steady", has_no_staging_copy)?;
 
     until_frozen("5s")?;
     host.jacod().pause()?;
     let thawed = script(IS_FROZEN).and_then(|()| until_thawed());
     host.jacod().resume()?;
     thawed?;
-    script(&format!("soon grep --quiet 'the copy was aborted' said; {has_no_staged_copy}"))?;
-    fixture.0.settled()?;
+    script(&format!("soon grep --quiet 'the copy was aborted' said; {has_no_staging_copy}"))?;
+    fixture.0.wait_ready()?;
 
     until_frozen("50s")?;
     host.jacod().pause()?;
@@ -180,8 +180,8 @@ fn a_backup_stops_no_service_and_its_freeze_ends_without_the_daemon(fixture: &mu
     let thawed = was_frozen.and_then(|()| until_thawed());
     host.start_jacod(&options())?;
     thawed?;
-    fixture.0.settled()?;
-    script(&format!("{has_no_staged_copy}; test ! -e left.tar"))?;
+    fixture.0.wait_ready()?;
+    script(&format!("{has_no_staging_copy}; test ! -e left.tar"))?;
     script(
         "jaco status steady/twin -o json | jq --exit-status '.replicas[0] | .state == \"running\" and (.restart_count // 0) == 0'",
     )
@@ -195,16 +195,16 @@ fn ntfy_and_a_mail_server_hear_once_of_a_dead_node_and_victorialogs_gets_the_lin
             "ntfy, mailpit or VictoriaLogs is missing: .ci/install gets them if micromamba and Go are installed",
         ));
     }
-    let (lab, folder) = (&fixture.0.lab, fixture.0.folder("watched"));
-    let (server, folder) = (lab.host(1).address(), folder.display());
+    let (lab, dir) = (&fixture.0.lab, fixture.0.dir("watched"));
+    let (server, dir) = (lab.host(1).address(), dir.display());
     let steps = |steps: &str| fixture.0.script(1, "watched", &format!("server={server}; . ./steps.sh; {steps}"));
     let restart = |number: usize, options: &JacodOptions| {
         lab.host(number).jacod().kill9()?;
         lab.host(number).start_jacod(options)?;
-        fixture.0.settled()
+        fixture.0.wait_ready()
     };
     fixture.0.script(1, "watched", &format!("cp -r '{SOURCES}/watched/.' ."))?;
-    let _servers = lab.host(1).spawn(&["sh", "-ec", &format!("cd '{folder}'; exec ./serve {server} {WATCHERS}")])?;
+    let _servers = lab.host(1).spawn(&["sh", "-ec", &format!("cd '{dir}'; exec ./serve {server} {WATCHERS}")])?;
     let url = format!("https://{server}:9428/insert/opentelemetry/v1/logs");
     let exporting = options().set(
         "log_export",
@@ -219,9 +219,9 @@ fn ntfy_and_a_mail_server_hear_once_of_a_dead_node_and_victorialogs_gets_the_lin
         restart(1, &exporting)?;
         steps("serve_a_request; logs_wait_for_the_right_password; the_history_has_everything")?;
         lab.host(3).kill()?;
-        let told = steps("the_death_is_told_once");
+        let notified = steps("the_death_is_told_once");
         fixture.0.boot(3)?;
-        told.and_then(|()| steps("the_end_is_told_once"))
+        notified.and_then(|()| steps("the_end_is_told_once"))
     };
     let watched = watched();
     steps("for target in $(jaco alert list -q); do jaco alert remove $target; done")?;

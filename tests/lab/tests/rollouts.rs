@@ -11,8 +11,8 @@ pub(crate) const CASES: &[Case<fixture::Fixture>] = cases![
     changes::releases_jobs_autoscaling_and_placeholders,
     changes::placement_explains_itself_and_a_drain_names_what_stays,
     changes::no_request_fails_during_changes,
-    changes::two_applies_meet_a_drain_and_a_new_leader,
-    changes::a_power_cut_brings_a_spare_and_keeps_the_start_order,
-    engines::a_stalled_or_restarted_engine_makes_no_success,
-    changes::packet_loss_moves_nothing_back_and_forth,
+    changes::concurrent_applies_converge_during_a_drain_and_a_leader_change,
+    changes::a_power_failure_starts_a_standby_and_keeps_the_start_order,
+    engines::a_stalled_or_restarted_engine_causes_no_false_success,
+    changes::packet_loss_does_not_cause_repeated_rescheduling,
 ];

@@ -50,9 +50,9 @@ impl Shared for Fixture {
         Ok(fixture)
     }
 
-    fn evidence(&self) -> String {
-        let said = |words: &[&str]| self.0.lab.host(1).jaco(words).map(|output| output.stdout).unwrap_or_default();
-        said(&["status"]) + &said(&["sandbox", "list"]) + &self.0.evidence()
+    fn diagnostics(&self) -> String {
+        let stdout_of = |words: &[&str]| self.0.lab.host(1).jaco(words).map(|output| output.stdout).unwrap_or_default();
+        stdout_of(&["status"]) + &stdout_of(&["sandbox", "list"]) + &self.0.diagnostics()
     }
 
     fn clear(&mut self) -> anyhow::Result<()> {
@@ -107,17 +107,17 @@ fn sandboxes_end_on_time_without_a_leader_and_leave_nothing(fixture: &mut Fixtur
     lab.host(3).kill()?;
     fixture.steps(1, "a_restart_keeps_it_and_a_dead_node_is_named")?;
     fixture.0.boot(3)?;
-    fixture.0.settled()?;
+    fixture.0.wait_ready()?;
     fixture.steps(1, "that_of_the_dead_node_has_stopped; remove_all; one_on_each_node 1h; let_them_expire")?;
 
-    let leader = Cluster { lab, founded: serde_json::Value::Null }.leader(&[1, 2, 3])?;
+    let leader = Cluster { lab, init_output: serde_json::Value::Null }.leader(&[1, 2, 3])?;
     let (second, survivor) = (leader % 3 + 1, (leader + 1) % 3 + 1);
     [leader, second].iter().try_for_each(|host| lab.host(*host).jacod().kill9())?;
     fixture.steps(survivor, "it_ends_here_all_the_same")?;
     for host in [leader, second] {
         lab.host(host).start_jacod(&crate::support::cluster::options())?;
     }
-    fixture.0.settled()?;
+    fixture.0.wait_ready()?;
     (1..=3)
         .try_for_each(|host| fixture.steps(host, "soon no_used_container_is_here; soon prints_nothing box list -q"))?;
     fixture.steps(1, "jaco delete boxes --wait")?;

@@ -3,9 +3,9 @@
 //! `JACO_SOAK_CUTS` sets the number of faults (2 by default, 50 in `make soak`), `JACO_SEED` their order, and
 //! `JACO_SOAK_MINUTES` the time under load (60). All measurements are printed.
 
-mod beats;
 mod exclusive;
 mod faults;
+mod heartbeats;
 mod load;
 
 use jaco_lab::{Capability, Case, Lab, LabOptions, Shared, cases, need};
@@ -35,10 +35,10 @@ impl Shared for Rig {
         Ok(rig)
     }
 
-    fn evidence(&self) -> String {
+    fn diagnostics(&self) -> String {
         let containers = |number| self.lab.host(number).docker(&["ps", "--all", "--no-trunc"]);
         let containers = MEMBERS.map(|number| containers(number).unwrap_or_else(|error| format!("{error:#}")));
-        format!("{}\n{}", containers.join("\n"), self.lab.evidence())
+        format!("{}\n{}", containers.join("\n"), self.lab.diagnostics())
     }
 
     fn clear(&mut self) -> anyhow::Result<()> {
@@ -48,7 +48,7 @@ impl Shared for Rig {
 }
 
 pub(crate) const CASES: &[Case<Rig>] = cases![
-    exclusive::an_overlap_is_measured_when_nobody_guards,
+    exclusive::an_overlap_is_detected_when_the_guard_is_killed,
     exclusive::an_exclusive_service_never_runs_twice,
     load::load_causes_no_election,
 ];

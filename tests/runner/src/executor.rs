@@ -70,7 +70,7 @@ impl Executor {
     pub(crate) fn run_all(&self, steps: &[Step]) {
         for phase in steps.chunk_by(|first, second| first.phase == second.phase) {
             let next = AtomicUsize::new(0);
-            let lane = || {
+            let worker = || {
                 while let Some(step) = phase.get(next.fetch_add(1, Ordering::Relaxed)) {
                     if self.is_complete(step) {
                         println!("{}: already passed on this commit", step.name);
@@ -79,19 +79,19 @@ impl Executor {
                     }
                 }
             };
-            std::thread::scope(|scope| (0..self.tier.lanes(phase[0].phase)).for_each(|_| drop(scope.spawn(lane))));
+            std::thread::scope(|scope| (0..self.tier.workers(phase[0].phase)).for_each(|_| drop(scope.spawn(worker))));
         }
     }
 
     /// Runs a step, and returns whether it passed.
     pub(crate) fn run(&self, step: &Step) -> bool {
-        println!("{} {}: started", clock(self.started.elapsed().as_secs()), step.name);
+        println!("{} {}: started", format_duration(self.started.elapsed().as_secs()), step.name);
         if let Err(error) = self.run_to_log(step) {
             println!("{}: {error:#}", step.name);
         }
         let has_passed = self.outcome(step).errors.is_empty();
         let result = if has_passed { "ok" } else { "FAILED" };
-        println!("{} {}: {result}", clock(self.started.elapsed().as_secs()), step.name);
+        println!("{} {}: {result}", format_duration(self.started.elapsed().as_secs()), step.name);
         has_passed
     }
 
@@ -141,6 +141,6 @@ impl Executor {
 }
 
 /// Formats seconds as `minutes:seconds`.
-pub(crate) fn clock(seconds: u64) -> String {
+pub(crate) fn format_duration(seconds: u64) -> String {
     format!("{}:{:02}", seconds / 60, seconds % 60)
 }

@@ -21,7 +21,7 @@ use anyhow::{Context, bail, ensure};
 use jaco_runner::catalogue::{Catalogue, Phase};
 use jaco_runner::plan::{Plan, Step, Tier};
 
-use executor::{Executor, clock};
+use executor::{Executor, format_duration};
 
 const USAGE: &str = "usage: tests/run [test | full [SHARD] | soak [SHARD] | case WORD… | plan [full|soak] | status]";
 const LOGS: &str = "target/test-logs";
@@ -175,7 +175,7 @@ fn run_shards(mut shards: Vec<Shard<'_>>, only: Option<&str>) -> anyhow::Result<
     }
     let mut has_passed = true;
     for shard in shards[range].iter_mut().filter(|shard| !shard.incomplete_steps().is_empty()) {
-        println!("== {}: about {} after the build", shard.command, clock(shard.plan.cost()));
+        println!("== {}: about {} after the build", shard.command, format_duration(shard.plan.cost()));
         println!("After an interruption, the same command resumes it.");
         shard.executor.started = std::time::Instant::now();
         shard.executor.run_on_terminal(&install(&shard.plan, "--list"))?;

@@ -34,7 +34,7 @@ pub enum Tier {
 impl Tier {
     /// Returns how many steps run concurrently. Suites mostly wait, so three saturate two cores; in the soak, a fuzzer
     /// needs a whole core.
-    pub fn lanes(self, phase: Phase) -> usize {
+    pub fn workers(self, phase: Phase) -> usize {
         match (self, phase) {
             (_, Phase::Serial) => 1,
             (Tier::Full, Phase::InProcess | Phase::Parallel) => 3,
@@ -160,11 +160,11 @@ impl<'a> Plan<'a> {
         let mut phases: BTreeMap<Phase, Vec<u64>> = BTreeMap::new();
         for group in self.groups() {
             let phase = self.catalogue.cases[group[0]].phase;
-            let lanes = phases.entry(phase).or_insert_with(|| vec![0; self.tier.lanes(phase)]);
-            lanes.sort_unstable();
-            lanes[0] += self.group_cost(&group);
+            let workers = phases.entry(phase).or_insert_with(|| vec![0; self.tier.workers(phase)]);
+            workers.sort_unstable();
+            workers[0] += self.group_cost(&group);
         }
-        phases.values().filter_map(|lanes| lanes.iter().max()).sum()
+        phases.values().filter_map(|workers| workers.iter().max()).sum()
     }
 
     /// Returns the expected duration on a machine that has none of the fixtures installed.

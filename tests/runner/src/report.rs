@@ -3,14 +3,18 @@
 use jaco_runner::outcome::Outcome;
 use jaco_runner::plan::{Plan, Step};
 
-use crate::executor::{Executor, clock};
+use crate::executor::{Executor, format_duration};
 
 const MAX_LOG_LINES: usize = 300;
 
 pub(crate) fn print_plan(title: &str, plan: &Plan<'_>) {
-    println!("{title}: {}, or {} with its fixtures", clock(plan.cost()), clock(plan.cost_with_fixtures()));
+    println!(
+        "{title}: {}, or {} with its fixtures",
+        format_duration(plan.cost()),
+        format_duration(plan.cost_with_fixtures())
+    );
     for step in plan.steps() {
-        println!("  {} ({})\n    {}", step.name, clock(step.cost), step.cases.join("\n    "));
+        println!("  {} ({})\n    {}", step.name, format_duration(step.cost), step.cases.join("\n    "));
     }
 }
 
@@ -36,7 +40,7 @@ pub(crate) fn print_results(executor: &Executor, steps: &[Step]) -> bool {
     println!("\nJACO_SEED={}, logs in {}", executor.seed, executor.logs.display());
     println!("STEP                      PLANNED    TIME  PASSED  FAILED SKIPPED  RESULT");
     for (step, outcome) in &outcomes {
-        print_row(&step.name, &if step.cases.is_empty() { String::new() } else { clock(step.cost) }, outcome);
+        print_row(&step.name, &if step.cases.is_empty() { String::new() } else { format_duration(step.cost) }, outcome);
     }
     print_row("all", "", &total);
     println!("{} passed, {} failed, {} skipped", total.passed, total.failed, total.skips.len());
@@ -46,5 +50,9 @@ pub(crate) fn print_results(executor: &Executor, steps: &[Step]) -> bool {
 fn print_row(name: &str, planned: &str, outcome: &Outcome) {
     let Outcome { passed, failed, skips, seconds, errors, .. } = outcome;
     let result = if errors.is_empty() { "ok" } else { "FAILED" };
-    println!("{name:<25.25} {planned:>7} {:>7} {passed:>7} {failed:>7} {:>7}  {result}", clock(*seconds), skips.len());
+    println!(
+        "{name:<25.25} {planned:>7} {:>7} {passed:>7} {failed:>7} {:>7}  {result}",
+        format_duration(*seconds),
+        skips.len()
+    );
 }

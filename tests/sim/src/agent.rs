@@ -22,7 +22,7 @@ use crate::disk::Daemon;
 use crate::host::Guard;
 use crate::random::Random;
 use crate::sabotage::Sabotage;
-use crate::versions::Program;
+use crate::versions::Workload;
 use crate::world::{Container, World};
 
 /// An image that does not exist in any registry.
@@ -54,19 +54,19 @@ impl Agent {
             tokio::time::sleep(self.random.millis(100, 300)).await;
             let view = self.store.view();
             if view.get::<Tombstone>(&self.node.to_string()).is_some() {
-                self.world.note_removed(self.node);
+                self.world.record_removed(self.node);
                 return;
             }
             if view.get::<Node>(&self.node.to_string()).is_none() {
                 continue;
             }
-            let trouble = self.world.trouble(self.node);
-            self.report_trouble(&view, trouble).await;
+            let impairment = self.world.impairment(self.node);
+            self.report_impairment(&view, impairment).await;
             // Containers keep running while Docker is down, as with `live-restore`.
-            if trouble == Some(ENGINE_DETAIL) {
+            if impairment == Some(ENGINE_DETAIL) {
                 continue;
             }
-            self.act(&view, is_caught_up).await;
+            self.reconcile(&view, is_caught_up).await;
             self.report(&view).await;
             if !is_caught_up && self.desired(&view).any(ReplicaDesired::is_run) {
                 is_caught_up = self.store.linearizable_view().await.is_ok();
@@ -81,7 +81,7 @@ impl Agent {
 
     /// Reconciles the containers. After a power failure, the view may be older than what this node has reported, so a
     /// job run starts only once the store has caught up.
-    async fn act(&self, view: &View, is_caught_up: bool) {
+    async fn reconcile(&self, view: &View, is_caught_up: bool) {
         let running = self.world.containers(self.node);
         let wanted: BTreeSet<(&ReplicaId, u64)> = self
             .desired(view)
@@ -89,11 +89,11 @@ impl Agent {
             .map(|desired| (&desired.id, desired.generation))
             .collect();
         for (replica, container) in &running {
-            let is_held = container.program == Program::Database && self.daemon.is_held();
-            if (is_held || !wanted.contains(&(replica, container.generation))) && container.gone_at.is_none() {
+            let is_locked = container.workload == Workload::Database && self.daemon.is_locked();
+            if (is_locked || !wanted.contains(&(replica, container.generation))) && container.gone_at.is_none() {
                 self.world.trace.note(format_args!("node {} stops {replica}", self.node));
-                let longest_ms = if is_held { 300 } else { 3_000 };
-                self.world.stop_container(self.node, replica, Instant::now() + self.random.millis(0, longest_ms));
+                let max_ms = if is_locked { 300 } else { 3_000 };
+                self.world.stop_container(self.node, replica, Instant::now() + self.random.millis(0, max_ms));
             }
         }
         for desired in self.desired(view) {
@@ -107,26 +107,27 @@ impl Agent {
 
     async fn start(&self, view: &View, desired: &ReplicaDesired) {
         let Some(service) = service_of(view, desired) else { return };
-        let (exclusive, program) = (service.exclusive, Program::of(service));
+        let (exclusive, program) = (service.exclusive, Workload::of(service));
         if service.container.image == MISSING_IMAGE {
             return;
         }
-        if exclusive && !self.world.is_broken(Sabotage::NoLease) && !self.has_right(desired).await {
+        if exclusive && !self.world.is_broken(Sabotage::NoLease) && !self.may_start_exclusive(desired).await {
             return;
         }
-        if program == Program::Database && !self.provide_volume(view, desired).await {
+        if program == Workload::Database && !self.ensure_volume(view, desired).await {
             return;
         }
         self.world.trace.note(format_args!("node {} starts {} ({})", self.node, desired.id, desired.generation));
         // Some migrations outlast the timeout after which an unresponsive node is marked down.
-        let longest_ms = if desired.is_run() && self.random.percent(40) { 9_000 } else { 800 };
-        let done_at = Instant::now() + self.random.millis(100, longest_ms);
-        let container = Container { generation: desired.generation, exclusive, program, done_at, gone_at: None };
+        let max_ms = if desired.is_run() && self.random.percent(40) { 9_000 } else { 800 };
+        let done_at = Instant::now() + self.random.millis(100, max_ms);
+        let container =
+            Container { generation: desired.generation, exclusive, workload: program, done_at, gone_at: None };
         self.world.start_container(self.node, &desired.id, container);
     }
 
     /// Returns whether the database may start on this node's volume, and creates the volume if it is missing.
-    async fn provide_volume(&self, view: &View, desired: &ReplicaDesired) -> bool {
+    async fn ensure_volume(&self, view: &View, desired: &ReplicaDesired) -> bool {
         let phase = || self.world.database.lock().volumes.get(&self.node).map(|volume| volume.phase);
         let (before, mut view) = (phase(), view.clone());
         if before == Some(Phase::Moved) {
@@ -136,7 +137,7 @@ impl Agent {
         let is_wanted = self.desired(&view).any(|wanted| wanted.id == desired.id);
         let is_valid =
             view.copy_on(VOLUME, self.node).is_none_or(|copy| copy.unusable_reason(before.is_some()).is_none());
-        if !is_wanted || !is_valid || before == Some(Phase::Receiving) || phase() != before || self.daemon.is_held() {
+        if !is_wanted || !is_valid || before == Some(Phase::Receiving) || phase() != before || self.daemon.is_locked() {
             return false;
         }
         let mut data = self.world.database.lock();
@@ -145,7 +146,7 @@ impl Agent {
     }
 
     /// Whether this node may start an exclusive replica now.
-    async fn has_right(&self, desired: &ReplicaDesired) -> bool {
+    async fn may_start_exclusive(&self, desired: &ReplicaDesired) -> bool {
         if !self.guard.may_start(self.clock.monotonic()) {
             return false;
         }
@@ -157,13 +158,13 @@ impl Agent {
         is_owner && is_wanted && self.guard.may_start(self.clock.monotonic())
     }
 
-    async fn report_trouble(&self, view: &View, trouble: Option<&str>) {
+    async fn report_impairment(&self, view: &View, impairment: Option<&str>) {
         let key = self.node.to_string();
         let Some(before) = view.get::<NodeStatus>(&key) else { return };
         let mut status = before.clone();
         status.details.retain(|detail, _| ![ENGINE_DETAIL, MESH_ISOLATED_DETAIL].contains(&detail.as_str()));
-        status.details.extend(trouble.map(|detail| (detail.to_owned(), String::new())));
-        if trouble == Some(ENGINE_DETAIL) && status.state == NodeState::Ready {
+        status.details.extend(impairment.map(|detail| (detail.to_owned(), String::new())));
+        if impairment == Some(ENGINE_DETAIL) && status.state == NodeState::Ready {
             status.state = NodeState::Joining;
         }
         if status != *before {
@@ -201,7 +202,7 @@ impl Agent {
                 transaction.put(ExclusiveSlot { released: true, ..slot.clone() });
             }
         }
-        let has_rows = self.world.hosts_running(Program::Database).contains(&self.node);
+        let has_rows = self.world.hosts_running(Workload::Database).contains(&self.node);
         if let Some(copy) = view.copy_on(VOLUME, self.node).filter(|copy| has_rows && !copy.is_written) {
             transaction.check_unchanged::<VolumeCopy>(copy.key(), view.version::<VolumeCopy>(&copy.key()));
             transaction.put(VolumeCopy { is_written: true, ..copy.clone() });
@@ -216,7 +217,7 @@ impl Agent {
 
     fn observe(&self, view: &View, desired: &ReplicaDesired, container: Option<&Container>) -> ReplicaObserved {
         let plain = |state| replica_observed(desired, state);
-        let on_trial = |state, trial| ReplicaObserved { trial: desired.trial.map(|_| trial), ..plain(state) };
+        let verifying = |state, trial| ReplicaObserved { trial: desired.trial.map(|_| trial), ..plain(state) };
         if has_completed(view, desired) {
             return plain(ReplicaState::Completed);
         }
@@ -230,21 +231,21 @@ impl Agent {
         }
         let current =
             container.filter(|container| container.generation == desired.generation && container.gone_at.is_none());
-        let Some(container) = current else { return on_trial(ReplicaState::Pending, VerificationState::Open) };
+        let Some(container) = current else { return verifying(ReplicaState::Pending, VerificationState::Open) };
         let is_done = container.done_at <= Instant::now();
-        match container.program {
-            Program::Migration(_) if is_done || self.world.is_broken(Sabotage::EarlyResults) => {
+        match container.workload {
+            Workload::Migration(_) if is_done || self.world.is_broken(Sabotage::EarlyResults) => {
                 plain(ReplicaState::Completed)
             }
-            Program::Web { crashes: true, .. } if !self.world.is_broken(Sabotage::BlindTrials) => ReplicaObserved {
+            Workload::Web { crashes: true, .. } if !self.world.is_broken(Sabotage::BlindTrials) => ReplicaObserved {
                 code: Some(ErrorCode::ContainerExited),
                 failures: 1,
-                ..on_trial(ReplicaState::Failed, VerificationState::Failed)
+                ..verifying(ReplicaState::Failed, VerificationState::Failed)
             },
-            Program::Migration(_) | Program::Web { .. } if !is_done => {
-                on_trial(ReplicaState::Running, VerificationState::Open)
+            Workload::Migration(_) | Workload::Web { .. } if !is_done => {
+                verifying(ReplicaState::Running, VerificationState::Open)
             }
-            Program::Migration(_) | Program::Web { .. } | Program::Database | Program::Other => {
+            Workload::Migration(_) | Workload::Web { .. } | Workload::Database | Workload::Other => {
                 plain(ReplicaState::Running)
             }
         }

@@ -43,7 +43,7 @@ pub(crate) struct Certificates {
     held: Mutex<BTreeMap<NodeId, Certificate>>,
     /// The nodes listed in each node's join response.
     named: Mutex<BTreeMap<NodeId, Vec<JoinedNode>>>,
-    off_by_days: Mutex<BTreeMap<NodeId, i64>>,
+    offset_days: Mutex<BTreeMap<NodeId, i64>>,
 }
 
 impl Certificates {
@@ -52,18 +52,18 @@ impl Certificates {
             begun: Instant::now(),
             held: Mutex::default(),
             named: Mutex::default(),
-            off_by_days: Mutex::default(),
+            offset_days: Mutex::default(),
         }
     }
 
     /// Offsets a node's date from the true date by this many days.
-    pub(crate) fn set_calendar(&self, node: NodeId, off_by_days: i64) {
-        self.off_by_days.lock().unwrap_or_else(PoisonError::into_inner).insert(node, off_by_days);
+    pub(crate) fn set_date_offset(&self, node: NodeId, offset_days: i64) {
+        self.offset_days.lock().unwrap_or_else(PoisonError::into_inner).insert(node, offset_days);
     }
 
     /// Resets every node's date to the true date.
-    pub(crate) fn correct_calendars(&self) {
-        self.off_by_days.lock().unwrap_or_else(PoisonError::into_inner).clear();
+    pub(crate) fn reset_dates(&self) {
+        self.offset_days.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
 
     /// Returns the true date.
@@ -74,7 +74,7 @@ impl Certificates {
 
     fn now_ms(&self, node: NodeId) -> u64 {
         let right = self.date_ms();
-        let off = self.off_by_days.lock().unwrap_or_else(PoisonError::into_inner).get(&node).copied().unwrap_or(0);
+        let off = self.offset_days.lock().unwrap_or_else(PoisonError::into_inner).get(&node).copied().unwrap_or(0);
         right.saturating_add_signed(off.saturating_mul(DAY_MS.cast_signed()))
     }
 
@@ -97,24 +97,24 @@ impl Certificates {
         self.held.lock().unwrap_or_else(PoisonError::into_inner).insert(node, certificate);
     }
 
-    fn is_valid(&self, certificate: &Certificate, judge: NodeId) -> bool {
-        (certificate.not_before_ms..=certificate.not_after_ms).contains(&self.now_ms(judge))
+    fn is_valid(&self, certificate: &Certificate, verifier: NodeId) -> bool {
+        (certificate.not_before_ms..=certificate.not_after_ms).contains(&self.now_ms(verifier))
     }
 }
 
 /// Renews a node's certificate like the daemon's control loop: using the node's own store, without help from other
 /// nodes.
-pub(crate) async fn keep(world: Arc<World>, node: NodeId, store: SeededStore, random: Random) {
+pub(crate) async fn renewal_loop(world: Arc<World>, node: NodeId, store: SeededStore, random: Random) {
     let certificates = &world.certificates;
     loop {
         // A join is retried with the same token until its response arrives.
         let key = node.to_string();
         let views = || world.members().into_iter().map(|(_, member)| member.store.view());
         if (certificates.of(node).is_none() || store.view().get::<Node>(&key).is_none())
-            && let Some(answering) = views().find(|view| view.get::<Node>(&key).is_some())
+            && let Some(responder) = views().find(|view| view.get::<Node>(&key).is_some())
         {
             let mut named = certificates.named.lock().unwrap_or_else(PoisonError::into_inner);
-            named.entry(node).or_insert_with(|| nodes_for_joiner(&answering, node));
+            named.entry(node).or_insert_with(|| nodes_for_joiner(&responder, node));
             drop(named);
             // A node cannot renew until its store contains its node record. A real node has the record within ten
             // minutes or is removed, but here the 90 days of validity pass in 23 seconds. Until then, keep the
@@ -139,52 +139,52 @@ pub(crate) async fn keep(world: Arc<World>, node: NodeId, store: SeededStore, ra
 }
 
 /// Whether `verifier` allows `caller` to open a consensus connection.
-async fn accepts(world: &World, judge: NodeId, caller: NodeId) -> bool {
+async fn accepts(world: &World, verifier: NodeId, caller: NodeId) -> bool {
     let Some(certificate) = world.certificates.of(caller) else { return false };
-    if !world.certificates.is_valid(&certificate, judge) {
+    if !world.certificates.is_valid(&certificate, verifier) {
         return false;
     }
-    let Some(member) = world.member(judge) else { return true };
+    let Some(member) = world.member(verifier) else { return true };
     let view = member.store.view();
     match membership_status(&view, caller, &certificate.public_key, INCARNATION) {
         MembershipStatus::Known => true,
         MembershipStatus::Removed | MembershipStatus::OtherIncarnation => false,
         MembershipStatus::Unknown(_) => {
-            let named = world.certificates.named_to(judge);
-            if is_listed_at_join(&view, judge, &named, caller, &certificate.public_key) {
+            let named = world.certificates.named_to(verifier);
+            if is_listed_at_join(&view, verifier, &named, caller, &certificate.public_key) {
                 return true;
             }
             let mut witnesses = nodes_to_query(&view, &named);
-            witnesses.retain(|witness, _| *witness != judge && *witness != caller);
-            let confirmed = ask(world, &witnesses, judge, caller, &certificate.public_key).await;
+            witnesses.retain(|witness, _| *witness != verifier && *witness != caller);
+            let confirmed = query_witnesses(world, &witnesses, verifier, caller, &certificate.public_key).await;
             confirmed.unwrap_or_else(|| witnesses.len() == 1 && trusts_certificates(&view, caller))
         }
     }
 }
 
 /// Whether one of these nodes knows the caller; `None` if none of them responds to the verifier.
-async fn ask(
+async fn query_witnesses(
     world: &World,
     witnesses: &BTreeMap<NodeId, String>,
-    judge: NodeId,
+    verifier: NodeId,
     caller: NodeId,
     public_key: &str,
 ) -> Option<bool> {
-    let mut verdict = None;
+    let mut result = None;
     for witness in witnesses.keys().copied() {
         let Some(member) = world.member(witness) else { continue };
         let request = tokio::time::timeout(Duration::from_secs(1), async {
-            world.network.pass(judge, witness).await && world.network.pass(witness, judge).await
+            world.network.pass(verifier, witness).await && world.network.pass(witness, verifier).await
         });
         let knows = membership_status(&member.store.view(), caller, public_key, INCARNATION) == MembershipStatus::Known;
         if request.await == Ok(true) {
             if knows {
                 return Some(true);
             }
-            verdict = Some(false);
+            result = Some(false);
         }
     }
-    verdict
+    result
 }
 
 /// Whether both ends of a new session connection accept each other. A removed node is accepted, because the session is
@@ -192,30 +192,30 @@ async fn ask(
 pub(crate) fn may_open_session(world: &World, from: NodeId, to: NodeId) -> bool {
     let certificates = &world.certificates;
     let valid =
-        |node, judge| certificates.of(node).is_some_and(|certificate| certificates.is_valid(&certificate, judge));
+        |node, verifier| certificates.of(node).is_some_and(|certificate| certificates.is_valid(&certificate, verifier));
     let Some((member, certificate)) = world.member(to).zip(certificates.of(from)) else { return false };
-    let judged = membership_status(&member.store.view(), from, &certificate.public_key, INCARNATION);
-    valid(from, to) && valid(to, from) && matches!(judged, MembershipStatus::Known | MembershipStatus::Removed)
+    let status = membership_status(&member.store.view(), from, &certificate.public_key, INCARNATION);
+    valid(from, to) && valid(to, from) && matches!(status, MembershipStatus::Known | MembershipStatus::Removed)
 }
 
 /// A node's transport to the other nodes. Both ends must accept each other's certificate.
-pub(crate) struct Certified {
+pub(crate) struct TlsTransport {
     pub(crate) world: Arc<World>,
     pub(crate) node: NodeId,
     pub(crate) inner: Arc<dyn Transport>,
 }
 
-fn refused() -> TransportError {
+fn handshake_error() -> TransportError {
     TransportError::Unreachable { reason: "the handshake failed".to_owned() }
 }
 
 async fn handshake(world: &World, from: NodeId, to: NodeId) -> Result<(), TransportError> {
     let certificate = world.certificates.of(to);
     let valid = certificate.is_some_and(|certificate| world.certificates.is_valid(&certificate, from));
-    if valid && accepts(world, to, from).await { Ok(()) } else { Err(refused()) }
+    if valid && accepts(world, to, from).await { Ok(()) } else { Err(handshake_error()) }
 }
 
-impl Transport for Certified {
+impl Transport for TlsTransport {
     fn call(
         &self,
         target: RaftTarget,

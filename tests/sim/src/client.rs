@@ -21,7 +21,7 @@ use crate::world::World;
 /// Number of registers that clients operate on.
 const REGISTERS: u64 = 3;
 /// Maximum number of times that a request is sent while its outcome is unknown.
-const ATTEMPTS: u64 = 4;
+const MAX_ATTEMPTS: u64 = 4;
 /// Number of names, ports and paths that the clients' deployments compete for.
 const DEPLOYMENTS: u64 = 3;
 
@@ -35,7 +35,7 @@ pub(crate) struct Client {
 /// The outcome of a request after all its attempts.
 enum Outcome {
     Committed,
-    Refused,
+    Rejected,
     /// Definitely not written.
     NotWritten,
     Unknown,
@@ -50,7 +50,7 @@ fn register(number: u64, value: u64) -> Claim {
     }
 }
 
-fn held(view: &View, number: u64) -> Value {
+fn read_register(view: &View, number: u64) -> Value {
     view.get::<Claim>(&register(number, 0).key()).and_then(|claim| claim.detail.parse().ok())
 }
 
@@ -80,14 +80,14 @@ impl Client {
     async fn read(&self) {
         let number = self.random.below(REGISTERS);
         let Some(store) = self.world.any_store(&self.random) else { return };
-        let called = self.world.moment();
+        let called = self.world.tick();
         let read = match self.world.is_broken(Sabotage::StaleReads) {
             true => Ok(store.view()),
             false => store.linearizable_view().await,
         };
         if let Ok(view) = read {
-            let action = Action::Read(held(&view, number));
-            let operation = Operation { action, called, returned: Some(self.world.moment()) };
+            let action = Action::Read(read_register(&view, number));
+            let operation = Operation { action, called, returned: Some(self.world.tick()) };
             self.note(number, &operation);
             self.world.begin(number, operation);
         }
@@ -105,35 +105,35 @@ impl Client {
         let Some(store) = self.world.any_store(&self.random) else { return };
         // This view may be stale, which the transaction's version check must detect.
         let view = store.view();
-        let expected = held(&view, number);
+        let expected = read_register(&view, number);
         let key = register(number, 0).key();
         let mut transaction = Transaction::new("local");
         transaction.check_unchanged::<Claim>(key.clone(), view.version::<Claim>(&key)).put(register(number, value));
-        let refused = Some(Action::NotSwapped(expected));
-        self.change(number, Action::Swapped(expected, value), refused, transaction).await;
+        let rejected = Some(Action::NotSwapped(expected));
+        self.change(number, Action::Swapped(expected, value), rejected, transaction).await;
     }
 
     /// Sends a register update. `rejected` is the action to record if the update is rejected.
-    async fn change(&self, number: u64, action: Action, refused: Option<Action>, transaction: Transaction) {
-        let begun = Operation { action, called: self.world.moment(), returned: None };
-        let place = self.world.begin(number, begun);
+    async fn change(&self, number: u64, action: Action, rejected: Option<Action>, transaction: Transaction) {
+        let begun = Operation { action, called: self.world.tick(), returned: None };
+        let position = self.world.begin(number, begun);
         let outcome = self.request(transaction).await;
-        let returned = Some(self.world.moment());
+        let returned = Some(self.world.tick());
         let operation = match outcome {
             Outcome::Committed => Some(Operation { returned, ..begun }),
             Outcome::Unknown => Some(begun),
             Outcome::NotWritten => None,
-            Outcome::Refused => {
-                if refused.is_none() {
+            Outcome::Rejected => {
+                if rejected.is_none() {
                     self.world.fail(Failure::unexpected("a transaction without checks failed a check"));
                 }
-                refused.map(|action| Operation { action, returned, ..begun })
+                rejected.map(|action| Operation { action, returned, ..begun })
             }
         };
         if let Some(operation) = &operation {
             self.note(number, operation);
         }
-        self.world.settle(number, place, operation);
+        self.world.finish(number, position, operation);
     }
 
     /// Sends a transaction with the same request ID until its outcome is known, each time to a random node.
@@ -144,7 +144,7 @@ impl Client {
         transaction.request_id(RequestId { base_index, token });
         transaction.reply(token.to_vec());
         let mut outcome = Outcome::NotWritten;
-        for attempt in 0..ATTEMPTS {
+        for attempt in 0..MAX_ATTEMPTS {
             if attempt > 0 {
                 tokio::time::sleep(self.random.millis(1, 400)).await;
                 if self.world.is_broken(Sabotage::NewRequestIds) {
@@ -162,7 +162,7 @@ impl Client {
                     self.acknowledged(token, &commit);
                     return Outcome::Committed;
                 }
-                Err(ProposeError::CheckFailed { .. }) => return Outcome::Refused,
+                Err(ProposeError::CheckFailed { .. }) => return Outcome::Rejected,
                 Err(ProposeError::OutcomeUnknown | ProposeError::Stopped) => outcome = Outcome::Unknown,
                 // This attempt wrote nothing, but an earlier one may have.
                 Err(
@@ -231,7 +231,7 @@ impl Client {
         let done = update(&store, Retry::seeded(self.random.next()), plan).await;
         let result = match &done {
             Ok(commit) => format!("index {:?}", commit.as_ref().map(|commit| commit.index)),
-            Err(UpdateError::Plan(refused)) => refused.code.to_string(),
+            Err(UpdateError::Plan(rejected)) => rejected.code.to_string(),
             Err(UpdateError::Propose(error)) => error.to_string(),
         };
         self.world.trace.note(format_args!("client {} {what}: {result}", self.number));

@@ -12,9 +12,9 @@ use jaco_types::{DeploymentSpec, Mount, NodeId, Requester, RevisionKind, VolumeN
 use jaco_volumes::{Command, Verb};
 
 use crate::invariant::{Failure, Invariant};
-use crate::membership::persist;
+use crate::membership::commit_with_retry;
 use crate::random::Random;
-use crate::versions::Program;
+use crate::versions::Workload;
 use crate::world::World;
 
 /// The name of the database's Docker volume.
@@ -56,7 +56,7 @@ impl Database {
 
 /// Makes each database container that has not stopped yet write a row. Fails if its volume lacks any earlier row.
 pub(crate) fn write_rows(world: &World) -> Result<(), Failure> {
-    for node in world.hosts_running(Program::Database) {
+    for node in world.hosts_running(Workload::Database) {
         let Data { volumes, acknowledged, .. } = &mut *world.database.lock();
         let Some(volume) = volumes.get_mut(&node).filter(|volume| volume.rows == *acknowledged) else {
             let found = volumes.get(&node).map_or(0, |volume| volume.rows.len());
@@ -71,10 +71,10 @@ pub(crate) fn write_rows(world: &World) -> Result<(), Failure> {
 }
 
 /// Whether the database is running. Also true if the node with the valid copy has been removed.
-pub(crate) fn is_back(view: &View, world: &World) -> bool {
+pub(crate) fn has_recovered(view: &View, world: &World) -> bool {
     let home = view.copies_of(VOLUME).find(|copy| !copy.writers.is_empty()).map(|copy| copy.node);
-    home.filter(|home| view.version::<jaco_types::Node>(&home.to_string()).is_some() && !world.is_given_up(*home))
-        .is_none_or(|home| world.hosts_running(Program::Database) == [home])
+    home.filter(|home| view.version::<jaco_types::Node>(&home.to_string()).is_some() && !world.is_abandoned(*home))
+        .is_none_or(|home| world.hosts_running(Workload::Database) == [home])
 }
 
 pub(crate) fn spec() -> DeploymentSpec {
@@ -110,7 +110,7 @@ pub(crate) async fn operator(world: Arc<World>, random: Random) {
             move_volume(&world, &random, &view).await;
         } else {
             let plan = |view: &View| intent::apply(view, &request).map(|applied| Some(applied.transaction));
-            persist(&world, &random, "applies the database", plan).await;
+            commit_with_retry(&world, &random, "applies the database", plan).await;
         }
         tokio::time::sleep(random.millis(200, 2_000)).await;
     }
@@ -121,9 +121,9 @@ async fn move_volume(world: &World, random: &Random, view: &View) {
     let from = view.copies_of(VOLUME).find(|copy| !copy.writers.is_empty()).and_then(|copy| world.member(copy.node));
     let (Some(from), Some((to, _))) = (from, random.pick(&world.members())) else { return };
     let (volume, verb) = (VOLUME.to_owned(), Verb::Move(crate::host::hostname(to)));
-    let answers = from.volumes.start(Command { volume, verb, identity: "local".to_owned() }, stream::empty().boxed());
-    let patience = if random.percent(20) { random.millis(0, 600) } else { random.millis(5_000, 10_000) };
-    let ended = tokio::time::timeout(patience, answers.try_for_each(|_| async { Ok(()) })).await;
+    let responses = from.volumes.start(Command { volume, verb, identity: "local".to_owned() }, stream::empty().boxed());
+    let max_wait = if random.percent(20) { random.millis(0, 600) } else { random.millis(5_000, 10_000) };
+    let ended = tokio::time::timeout(max_wait, responses.try_for_each(|_| async { Ok(()) })).await;
     world.database.lock().moves += u64::from(matches!(ended, Ok(Ok(()))));
     let result = ended.map(|ended| ended.map_err(|error| error.code)).ok();
     world.trace.note(format_args!("an operator moves the database to node {to}: {result:?}"));

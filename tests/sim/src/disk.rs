@@ -16,33 +16,33 @@ use jaco_volumes::{
 use crate::database::{Phase, Volume};
 use crate::random::Random;
 use crate::sabotage::Sabotage;
-use crate::versions::Program;
+use crate::versions::Workload;
 use crate::world::World;
 
 /// Rows per message.
-const PIECE: usize = 128;
+const CHUNK_ROWS: usize = 128;
 
 /// One daemon's in-memory volume state, which is lost when the daemon exits.
 #[derive(Default)]
 pub(crate) struct Daemon {
     /// Command tasks outlive a simulated daemon, but must have no effect after it exits.
-    has_ended: AtomicBool,
+    has_exited: AtomicBool,
     is_open: AtomicBool,
-    is_held: AtomicBool,
+    is_locked: AtomicBool,
 }
 
 impl Daemon {
     pub(crate) fn end(&self) {
-        self.has_ended.store(true, Ordering::Relaxed);
+        self.has_exited.store(true, Ordering::Relaxed);
     }
 
     /// Whether a command holds the lock that keeps the database stopped.
-    pub(crate) fn is_held(&self) -> bool {
-        self.is_held.load(Ordering::Relaxed)
+    pub(crate) fn is_locked(&self) -> bool {
+        self.is_locked.load(Ordering::Relaxed)
     }
 
-    fn runs(&self) -> bool {
-        !self.has_ended.load(Ordering::Relaxed)
+    fn is_running(&self) -> bool {
+        !self.has_exited.load(Ordering::Relaxed)
     }
 }
 
@@ -55,7 +55,7 @@ pub(crate) struct HostDisk {
     pub(crate) random: Arc<Random>,
 }
 
-fn refused<'a, T>(code: ErrorCode) -> Call<'a, T> {
+fn unsupported<'a, T>(code: ErrorCode) -> Call<'a, T> {
     Box::pin(async move { Err(UserError::new(code, "not supported by the simulated disk")) })
 }
 
@@ -63,7 +63,7 @@ impl HostDisk {
     /// Simulates I/O latency, and fails once the daemon has exited.
     async fn work(&self) -> Result<(), UserError> {
         tokio::time::sleep(self.random.millis(1, 60)).await;
-        if self.daemon.runs() { Ok(()) } else { Err(interrupted("the daemon exited")) }
+        if self.daemon.is_running() { Ok(()) } else { Err(interrupted("the daemon exited")) }
     }
 
     async fn with_volume<T>(&self, act: impl FnOnce(&mut Volume) -> T) -> Result<T, UserError> {
@@ -80,7 +80,7 @@ impl HostDisk {
     }
 
     /// Delivers messages over the simulated network. The stream ends when a message is lost or either daemon exits.
-    fn carry<T: Send + 'static>(
+    fn deliver<T: Send + 'static>(
         &self,
         (from, to): (NodeId, NodeId),
         messages: BoxStream<'static, T>,
@@ -88,17 +88,17 @@ impl HostDisk {
         let disk = self.clone();
         let arrives = move |_: &T| {
             let disk = disk.clone();
-            async move { disk.world.network.pass(from, to).await && disk.daemon.runs() }
+            async move { disk.world.network.pass(from, to).await && disk.daemon.is_running() }
         };
         messages.take_while(arrives).boxed()
     }
 }
 
-struct Held(Arc<Daemon>);
+struct LockGuard(Arc<Daemon>);
 
-impl Drop for Held {
+impl Drop for LockGuard {
     fn drop(&mut self) {
-        self.0.is_held.store(false, Ordering::Relaxed);
+        self.0.is_locked.store(false, Ordering::Relaxed);
     }
 }
 
@@ -125,23 +125,23 @@ impl Disk for HostDisk {
 
     fn lock_volumes<'a>(&'a self, _: &'a [String], _: &'a (dyn Fn(&str) + Sync)) -> Call<'a, VolumeLock> {
         Box::pin(async {
-            self.daemon.is_held.store(!self.world.is_broken(Sabotage::NoHold), Ordering::Relaxed);
-            let held: VolumeLock = Box::new(Held(self.daemon.clone()));
-            while self.daemon.is_held() && self.world.hosts_running(Program::Database).contains(&self.node) {
+            self.daemon.is_locked.store(!self.world.is_broken(Sabotage::NoHold), Ordering::Relaxed);
+            let guard: VolumeLock = Box::new(LockGuard(self.daemon.clone()));
+            while self.daemon.is_locked() && self.world.hosts_running(Workload::Database).contains(&self.node) {
                 self.work().await?;
             }
-            Ok(held)
+            Ok(guard)
         })
     }
 
     // The operator only moves the volume.
 
     fn list(&self) -> Call<'_, Vec<v1::Volume>> {
-        refused(ErrorCode::Internal)
+        unsupported(ErrorCode::Internal)
     }
 
     fn compose_volumes<'a>(&'a self, _: &'a str) -> Call<'a, Vec<v1::ComposeVolume>> {
-        refused(ErrorCode::Internal)
+        unsupported(ErrorCode::Internal)
     }
 
     fn compose_project_of<'a>(&'a self, _: &'a str) -> Call<'a, Option<String>> {
@@ -149,39 +149,39 @@ impl Disk for HostDisk {
     }
 
     fn compose_projects_from<'a>(&'a self, _: &'a str) -> Call<'a, std::collections::BTreeSet<String>> {
-        refused(ErrorCode::Internal)
+        unsupported(ErrorCode::Internal)
     }
 
     fn compose_volumes_with_key<'a>(&'a self, _: &'a str) -> Call<'a, Vec<v1::ComposeVolume>> {
-        refused(ErrorCode::Internal)
+        unsupported(ErrorCode::Internal)
     }
 
     fn copy_from_compose<'a>(&'a self, _: &'a v1::ComposeVolume, _: &'a str) -> Call<'a, ()> {
-        refused(ErrorCode::Internal)
+        unsupported(ErrorCode::Internal)
     }
 
     fn open_for_restore<'a>(&'a self, _: &'a DeploymentSpec, _: &'a str) -> Call<'a, Box<dyn OpenVolume>> {
-        refused(ErrorCode::Internal)
+        unsupported(ErrorCode::Internal)
     }
 
     fn remove<'a>(&'a self, _: &'a str) -> Call<'a, ()> {
-        refused(ErrorCode::Internal)
+        unsupported(ErrorCode::Internal)
     }
 
     fn scratch<'a>(&'a self, _: &'a str) -> Call<'a, Box<dyn Staged>> {
-        refused(ErrorCode::Internal)
+        unsupported(ErrorCode::Internal)
     }
 
     fn stage<'a>(&'a self, _: &'a str) -> Call<'a, Box<dyn Staged>> {
-        refused(ErrorCode::Internal)
+        unsupported(ErrorCode::Internal)
     }
 
     fn settle<'a>(&'a self, _: &'a [String], _: &'a (dyn Fn(&str) + Sync)) -> Call<'a, Box<dyn Settled>> {
-        refused(ErrorCode::Internal)
+        unsupported(ErrorCode::Internal)
     }
 
     fn run_pre_backup<'a>(&'a self, _: &'a [String]) -> Call<'a, bool> {
-        refused(ErrorCode::Internal)
+        unsupported(ErrorCode::Internal)
     }
 }
 
@@ -199,19 +199,20 @@ impl Drop for Opened {
 
 impl OpenVolume for Opened {
     fn measure(&mut self) -> Call<'_, DiskUsage> {
-        let room = |volume: &mut Volume| DiskUsage {
+        let usage = |volume: &mut Volume| DiskUsage {
             used_bytes: volume.rows.len() as u64,
             free_bytes: 1 << 30,
             is_empty: false,
         };
-        Box::pin(self.disk.with_volume(room))
+        Box::pin(self.disk.with_volume(usage))
     }
 
     fn changes(&mut self) -> Call<'_, ChunkStream<'_>> {
         Box::pin(async {
             let rows = self.disk.with_volume(|volume| volume.rows.clone()).await?;
             let new = rows.get(std::mem::replace(&mut self.sent, rows.len())..).unwrap_or_default();
-            Ok(stream::iter(Vec::from_iter(new.chunks(PIECE).map(|piece| Ok(Bytes::copy_from_slice(piece))))).boxed())
+            Ok(stream::iter(Vec::from_iter(new.chunks(CHUNK_ROWS).map(|piece| Ok(Bytes::copy_from_slice(piece)))))
+                .boxed())
         })
     }
 
@@ -233,7 +234,7 @@ impl OpenVolume for Opened {
     }
 
     fn pack(&mut self) -> Call<'_, ChunkStream<'_>> {
-        refused(ErrorCode::Internal)
+        unsupported(ErrorCode::Internal)
     }
 
     fn begin_fill(&mut self) -> Call<'_, bool> {
@@ -245,11 +246,11 @@ impl OpenVolume for Opened {
     }
 
     fn save_content(&mut self) -> Call<'_, ()> {
-        refused(ErrorCode::Internal)
+        unsupported(ErrorCode::Internal)
     }
 
     fn restore<'a>(&'a mut self, _: ChunkStream<'a>) -> Call<'a, ()> {
-        refused(ErrorCode::Internal)
+        unsupported(ErrorCode::Internal)
     }
 }
 
@@ -261,8 +262,8 @@ impl Peers for HostDisk {
     ) -> Call<'a, CallResponses<v1::ReceiveVolumeResponse>> {
         Box::pin(async {
             let other = self.world.member(node.id).ok_or_else(|| interrupted("the node is not running"))?;
-            let answers = other.volumes.receive(self.carry((self.node, node.id), messages));
-            Ok(self.carry((node.id, self.node), answers))
+            let responses = other.volumes.receive(self.deliver((self.node, node.id), messages));
+            Ok(self.deliver((node.id, self.node), responses))
         })
     }
 }

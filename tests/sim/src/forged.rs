@@ -43,7 +43,7 @@ struct Response {
     #[prost(uint64, tag = "1")]
     from: u64,
     #[prost(message, optional, tag = "4")]
-    append: Option<Answer>,
+    append: Option<AppendResponse>,
     #[prost(message, optional, tag = "5")]
     vote: Option<Granted>,
 }
@@ -59,7 +59,7 @@ struct Granted {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Answer {
+struct AppendResponse {
     #[prost(message, optional, tag = "1")]
     flushed: Option<Flushed>,
 }
@@ -75,7 +75,7 @@ pub(crate) fn all_written(node: NodeId, request: &PeerRequest) -> Option<Bytes> 
     let request = request.encode();
     let append = Request::decode(request.get(PREFIX..)?).ok()?.append?;
     let upto = append.entries.last().map(|entry| entry.id).or(append.previous);
-    let append = Some(Answer { flushed: Some(Flushed { upto }) });
+    let append = Some(AppendResponse { flushed: Some(Flushed { upto }) });
     response(&request, &Response { from: node.0, append, vote: None })
 }
 

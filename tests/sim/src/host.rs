@@ -21,7 +21,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::agent::Agent;
-use crate::certificates::{self, Certified};
+use crate::certificates::{self, TlsTransport};
 use crate::disk::{Daemon, HostDisk};
 use crate::forged::WithoutTerms;
 use crate::invariant::Failure;
@@ -30,52 +30,52 @@ use crate::sabotage::Sabotage;
 use crate::world::{Member, World};
 
 /// Fencing durations. They are shorter than in a real cluster, because a run is short.
-pub(crate) const TERMS: LeaseTerms = LeaseTerms { lease: Duration::from_secs(4), grace: Duration::from_secs(2) };
+pub(crate) const LEASE_TERMS: LeaseTerms = LeaseTerms { lease: Duration::from_secs(4), grace: Duration::from_secs(2) };
 /// Sync duration of a disk that reports writes as durable too early. It is long, so that a power failure hits unsynced
 /// writes.
 const LYING_SYNC: std::ops::Range<Duration> = Duration::from_millis(100)..Duration::from_millis(400);
 /// Maximum drift of a machine's clock, in parts per million. Any two clocks differ by less than the 1% that leases
 /// allow.
-const DRIFT_PPM: u32 = 4_500;
+const MAX_DRIFT_PPM: u32 = 4_500;
 /// Interval between scheduler passes while nothing changes.
-const SCHEDULING_TICK: Duration = Duration::from_secs(2);
+const SCHEDULING_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Interval at which a node writes a new sequence number to its disk. It is short, because a run is short.
 const MARK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// How a daemon exits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum End {
+pub(crate) enum StopMode {
     /// Graceful shutdown: leadership is transferred, and everything is written to disk.
     Stopped,
     /// Killed: written data reaches the disk, and the containers and their guard keep running.
     Killed,
     /// Power failure: unsynced data and all containers are lost.
-    PowerCut,
+    PowerFailure,
 }
 
 /// The guard of a host's exclusive containers. It keeps running when the daemon exits.
 #[derive(Default)]
-pub(crate) struct Guard(Mutex<Guarded>);
+pub(crate) struct Guard(Mutex<GuardState>);
 
 #[derive(Default, Clone, Copy)]
-struct Guarded {
+struct GuardState {
     lease: Option<Lease>,
     /// Whether the lease was granted in a session of the current daemon.
     is_current: bool,
 }
 
 impl Guard {
-    fn with<T>(&self, act: impl FnOnce(&mut Guarded) -> T) -> T {
+    fn with<T>(&self, act: impl FnOnce(&mut GuardState) -> T) -> T {
         act(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Succeeds while exclusive containers may run. The error is the time within which they must be stopped.
-    fn holds(&self, now: Duration) -> Result<(), Duration> {
+    fn check_lease(&self, now: Duration) -> Result<(), Duration> {
         self.with(|guarded| match guarded.lease {
             Some(lease) if now < lease.until => Ok(()),
             Some(lease) => Err(lease.stop_within),
-            None => Err(TERMS.grace),
+            None => Err(LEASE_TERMS.grace),
         })
     }
 
@@ -129,7 +129,7 @@ impl Host {
     /// Creates a host with an empty disk.
     pub(crate) fn new(id: NodeId, random: Random) -> Self {
         let sync = Duration::from_micros(500)..Duration::from_millis(4);
-        let gains_ppm = i32::try_from(random.around_zero(DRIFT_PPM)).unwrap_or(0);
+        let gains_ppm = i32::try_from(random.around_zero(MAX_DRIFT_PPM)).unwrap_or(0);
         Host {
             id,
             machine: id,
@@ -179,7 +179,7 @@ impl Host {
         Options {
             clock: self.clock.clone(),
             randomness: Arc::new(SeededRandomness::new(self.random.next())),
-            transport: Arc::new(Certified {
+            transport: Arc::new(TlsTransport {
                 world: world.clone(),
                 node: self.id,
                 inner: world.network.transport(self.machine),
@@ -230,7 +230,7 @@ impl Host {
             predecessor: Arc::new(store.clone()),
             own: self.id,
             clock: self.clock.clone(),
-            terms: TERMS,
+            terms: LEASE_TERMS,
         });
         let random = Arc::new(self.random.split());
         let disk = Arc::new(HostDisk { world: world.clone(), node: self.id, daemon: daemon.clone(), random });
@@ -240,7 +240,7 @@ impl Host {
         let supervisor = Supervisor::with_jitter(move || jitter.fraction());
         LeaderLoops::new(shared.clone(), table.clone(), Arc::new(store.clone())).spawn(&supervisor);
         let scheduling = Scheduling::new(shared.clone()).with_sessions(table.clone());
-        scheduling.spawn(&supervisor, LoopSpec::new("scheduler", SCHEDULING_TICK));
+        scheduling.spawn(&supervisor, LoopSpec::new("scheduler", SCHEDULING_INTERVAL));
         self.guard.with(|guarded| guarded.is_current = false);
         let session = Arc::new(self.session(world, shared, table));
         let checked = store.clone();
@@ -265,7 +265,7 @@ impl Host {
             let _closed = checks.wait_for(SelfCheck::may_run_workloads).await.is_err();
             agent.run().await;
         });
-        tasks.spawn(certificates::keep(world.clone(), self.id, store.clone(), self.random.split()));
+        tasks.spawn(certificates::renewal_loop(world.clone(), self.id, store.clone(), self.random.split()));
         self.running = Some(Running { store, daemon, _supervisor: supervisor, _tasks: tasks });
         Ok(())
     }
@@ -281,7 +281,7 @@ impl Host {
     }
 
     /// Stops the daemon, if it is running.
-    pub(crate) async fn end(&mut self, world: &World, how: End) {
+    pub(crate) async fn stop(&mut self, world: &World, how: StopMode) {
         let Some(running) = self.running.take() else { return };
         running.daemon.end();
         if self.machine != self.id {
@@ -290,25 +290,25 @@ impl Host {
             return running.store.halt().await;
         }
         match how {
-            End::Stopped => {
+            StopMode::Stopped => {
                 running.store.shutdown().await;
                 world.network.detach(self.id);
                 world.leave(self.id);
                 // All queued writes reach the disk.
                 self.log.power_off(1000);
             }
-            End::Killed | End::PowerCut => {
+            StopMode::Killed | StopMode::PowerFailure => {
                 world.network.detach(self.id);
                 world.leave(self.id);
-                let share = if how == End::Killed { 1000 } else { self.random.below(1001) };
+                let share = if how == StopMode::Killed { 1000 } else { self.random.below(1001) };
                 self.log.power_off(share);
                 running.store.halt().await;
             }
         }
-        if how == End::PowerCut {
+        if how == StopMode::PowerFailure {
             self.snapshots.crash();
             world.kill_containers(self.id);
-            self.guard.with(|guarded| *guarded = Guarded::default());
+            self.guard.with(|guarded| *guarded = GuardState::default());
         }
     }
 
@@ -317,7 +317,7 @@ impl Host {
         if world.is_broken(Sabotage::NoGuard) {
             return;
         }
-        let Err(within) = self.guard.holds(self.clock.monotonic()) else { return };
+        let Err(within) = self.guard.check_lease(self.clock.monotonic()) else { return };
         for (replica, container) in world.containers(self.id) {
             if container.exclusive && container.gone_at.is_none() {
                 let takes = within.mul_f64(self.random.fraction());
@@ -366,11 +366,11 @@ struct Events {
 
 impl SessionEvents for Events {
     fn lease(&self, lease: Lease) {
-        self.guard.with(|guarded| *guarded = Guarded { lease: Some(lease), is_current: true });
+        self.guard.with(|guarded| *guarded = GuardState { lease: Some(lease), is_current: true });
     }
 
     fn removed(&self) {
-        self.world.note_removed(self.node);
+        self.world.record_removed(self.node);
     }
 }
 
@@ -380,7 +380,7 @@ struct Dialer {
 }
 
 /// Delivers a stream's messages over the simulated network. After a lost message, no more arrive.
-fn arriving<T: Send + 'static>(
+fn deliver<T: Send + 'static>(
     world: Arc<World>,
     from: NodeId,
     to: NodeId,
@@ -410,11 +410,11 @@ impl SessionDialer for Dialer {
             if node != self.node && !certificates::may_open_session(&self.world, self.node, node) {
                 return Err(DialError("the handshake failed".to_owned()));
             }
-            let sent = arriving(self.world.clone(), self.node, node, messages);
-            let answers = member.sessions.serve(self.node, sent);
-            let answers = arriving(self.world.clone(), node, self.node, answers).map(Ok);
-            let answers: SessionStream<Result<v1::SessionResponse, DialError>> = Box::pin(answers);
-            Ok(answers)
+            let sent = deliver(self.world.clone(), self.node, node, messages);
+            let responses = member.sessions.serve(self.node, sent);
+            let responses = deliver(self.world.clone(), node, self.node, responses).map(Ok);
+            let responses: SessionStream<Result<v1::SessionResponse, DialError>> = Box::pin(responses);
+            Ok(responses)
         })
     }
 }

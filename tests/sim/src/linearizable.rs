@@ -41,7 +41,7 @@ pub struct Operation {
 
 /// The result of the search.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict {
+pub enum SearchResult {
     /// A valid order exists.
     Linearizable,
     /// No valid order exists. The longest attempt stopped before this operation, with this value.
@@ -85,7 +85,7 @@ struct Choice {
 }
 
 /// Searches for a valid order, in at most this many steps.
-pub fn check(operations: &[Operation], steps: u64) -> Verdict {
+pub fn check(operations: &[Operation], steps: u64) -> SearchResult {
     let mut operations = operations.to_vec();
     // Sort by return time, then by call time, so that the most likely order is tried first.
     operations.sort_by_key(|operation| (operation.returned.unwrap_or(u64::MAX), operation.called));
@@ -97,34 +97,34 @@ pub fn check(operations: &[Operation], steps: u64) -> Verdict {
     let mut deepest: (usize, Option<Operation>, Value) = (usize::MAX, None, None);
     for _ in 0..steps {
         if left == 0 {
-            return Verdict::Linearizable;
+            return SearchResult::Linearizable;
         }
         // The first remaining operation to return sets a bound: operations that were called after that return must come
         // after it.
-        let mut waiting = operations.iter().enumerate().filter(|(place, _)| !is_taken(&taken, *place));
+        let mut waiting = operations.iter().enumerate().filter(|(index, _)| !is_taken(&taken, *index));
         let first = waiting.next().map(|(_, first)| *first);
         let bound = first.and_then(|first| first.returned).unwrap_or(u64::MAX);
         if left < deepest.0 {
             deepest = (left, first, value);
         }
-        let next = (from..operations.len()).find_map(|place| {
-            let operation = operations.get(place).filter(|_| !is_taken(&taken, place))?;
+        let next = (from..operations.len()).find_map(|index| {
+            let operation = operations.get(index).filter(|_| !is_taken(&taken, index))?;
             let after = apply(operation.action, value).filter(|_| operation.called < bound)?;
-            toggle(&mut taken, place);
+            toggle(&mut taken, index);
             let is_new = tried.insert((taken.clone(), after));
-            toggle(&mut taken, place);
-            is_new.then_some((place, operation.returned.is_some(), after))
+            toggle(&mut taken, index);
+            is_new.then_some((index, operation.returned.is_some(), after))
         });
         match next {
-            Some((place, is_known, after)) => {
-                choices.push(Choice { operation: place, before: value });
-                toggle(&mut taken, place);
+            Some((index, is_known, after)) => {
+                choices.push(Choice { operation: index, before: value });
+                toggle(&mut taken, index);
                 left -= usize::from(is_known);
                 (value, from) = (after, 0);
             }
             None => {
                 let Some(last) = choices.pop() else {
-                    return Verdict::NotLinearizable { stuck: deepest.1, value: deepest.2 };
+                    return SearchResult::NotLinearizable { stuck: deepest.1, value: deepest.2 };
                 };
                 toggle(&mut taken, last.operation);
                 let undone = operations.get(last.operation);
@@ -133,5 +133,5 @@ pub fn check(operations: &[Operation], steps: u64) -> Verdict {
             }
         }
     }
-    Verdict::Undecided
+    SearchResult::Undecided
 }

@@ -106,7 +106,7 @@ impl FormatTime for SimulatedTime {
 }
 
 /// Sends all log output of this process to stderr.
-fn log_to_standard_error(targets: Targets) {
+fn log_to_stderr(targets: Targets) {
     let lines =
         tracing_subscriber::fmt::layer().with_timer(SimulatedTime).with_ansi(false).with_writer(std::io::stderr);
     tracing_subscriber::registry().with(targets).with(lines).init();
@@ -136,16 +136,16 @@ fn options(scenario: Scenario, sabotage: Option<Sabotage>) -> Vec<String> {
 }
 
 /// Runs one seed in a child process. Returns its output, or the failure report.
-fn apart(seed: u64, scenario: Scenario, sabotage: Option<Sabotage>) -> Result<String, String> {
+fn run_in_child(seed: u64, scenario: Scenario, sabotage: Option<Sabotage>) -> Result<String, String> {
     let failed = |error: std::io::Error| format!("cannot run seed {seed}: {error}");
-    let program = std::env::current_exe().map_err(failed)?;
+    let binary = std::env::current_exe().map_err(failed)?;
     let options = options(scenario, sabotage);
     let again = if options.is_empty() {
         format!("make sim SEEDS=1 SEED={seed}")
     } else {
-        format!("{} --seeds 1 --seed {seed} {}", program.display(), options.join(" "))
+        format!("{} --seeds 1 --seed {seed} {}", binary.display(), options.join(" "))
     };
-    let mut command = std::process::Command::new(&program);
+    let mut command = std::process::Command::new(&binary);
     let output = command.args(["--here", "--seed", &seed.to_string()]).args(&options).output().map_err(failed)?;
     let text = String::from_utf8_lossy(&output.stdout).trim_end().to_owned();
     let errors = String::from_utf8_lossy(&output.stderr);
@@ -168,7 +168,7 @@ fn main() -> ExitCode {
     }
     if arguments.here {
         if let Some(targets) = arguments.log {
-            log_to_standard_error(targets);
+            log_to_stderr(targets);
         }
         return here(arguments.seed, arguments.scenario, arguments.sabotage);
     }
@@ -185,13 +185,13 @@ fn main() -> ExitCode {
                         return;
                     }
                     let seed = arguments.seed.wrapping_add(count);
-                    let ended = apart(seed, arguments.scenario, arguments.sabotage);
+                    let ended = run_in_child(seed, arguments.scenario, arguments.sabotage);
                     let mut totals = totals.lock().unwrap_or_else(PoisonError::into_inner);
                     match ended {
                         Ok(passed) => {
                             totals.add(&passed);
                             if arguments.verbose {
-                                say(&format!("seed {seed}: {passed}\n"));
+                                progress(&format!("seed {seed}: {passed}\n"));
                             }
                         }
                         Err(failed) => {
@@ -200,19 +200,19 @@ fn main() -> ExitCode {
                         }
                     }
                     if is_terminal {
-                        say(&format!("\r{} of {} seeds passed", totals.passed, arguments.seeds));
+                        progress(&format!("\r{} of {} seeds passed", totals.passed, arguments.seeds));
                     }
                 }
             });
         }
     });
     if is_terminal {
-        say("\n");
+        progress("\n");
     }
     let totals = totals.into_inner().unwrap_or_else(PoisonError::into_inner);
     // Every earlier seed has finished, so the first failure does not depend on which thread was faster.
     if let Some(failed) = totals.failed.values().next() {
-        say(&format!("{failed}\n"));
+        progress(&format!("{failed}\n"));
         return ExitCode::FAILURE;
     }
     let Totals {
@@ -244,7 +244,7 @@ fn main() -> ExitCode {
     ExitCode::SUCCESS
 }
 
-fn say(text: &str) {
+fn progress(text: &str) {
     // A closed pipe is not a simulation failure.
     let _ = std::io::stderr().write_all(text.as_bytes());
 }

@@ -13,7 +13,7 @@ use crate::random::Random;
 use crate::world::World;
 
 /// Maximum number of attempts for an operator's change.
-const TRIES: u64 = 12;
+const MAX_ATTEMPTS: u64 = 12;
 
 /// Issues a join token, and makes these hosts join with it concurrently. Only one of them can succeed.
 pub(crate) async fn join(world: Arc<World>, random: Random, joiners: Vec<NodeId>) {
@@ -25,7 +25,7 @@ pub(crate) async fn join(world: Arc<World>, random: Random, joiners: Vec<NodeId>
         let validity = Duration::from_secs(3600);
         intent::issue_join_token(view, hash.clone(), validity, view.now_ms(), "local").map(|(issued, _)| Some(issued))
     };
-    if !persist(&world, &random, "issues a join token", issue).await {
+    if !commit_with_retry(&world, &random, "issues a join token", issue).await {
         return;
     }
     let uses = joiners.into_iter().map(|node| use_token(world.clone(), random.split(), hash.clone(), node));
@@ -48,26 +48,26 @@ async fn use_token(world: Arc<World>, random: Random, hash: String, id: NodeId) 
             Ok(Some(join))
         }
     };
-    persist(&world, &random, &format!("lets node {id} join"), plan).await;
+    commit_with_retry(&world, &random, &format!("lets node {id} join"), plan).await;
 }
 
 /// Removes a node.
 pub(crate) async fn remove(world: Arc<World>, random: Random, node: NodeId) {
     let force = random.percent(50);
-    world.give_up(node);
+    world.abandon(node);
     let plan = |view: &View| {
         intent::request_node_operation(view, &hostname(node), NodeOperationKind::Remove, force, view.now_ms(), "local")
             .map(Some)
     };
-    persist(&world, &random, &format!("removes node {node} (force: {force})"), plan).await;
+    commit_with_retry(&world, &random, &format!("removes node {node} (force: {force})"), plan).await;
 }
 
 /// Retries a change on random nodes until it is committed or rejected. Returns whether it was committed.
-pub(crate) async fn persist<F>(world: &World, random: &Random, what: &str, plan: F) -> bool
+pub(crate) async fn commit_with_retry<F>(world: &World, random: &Random, what: &str, plan: F) -> bool
 where
     F: Fn(&View) -> Result<Option<jaco_state::Transaction>, UserError>,
 {
-    for _ in 0..TRIES {
+    for _ in 0..MAX_ATTEMPTS {
         let Some(store) = world.any_store(random) else {
             tokio::time::sleep(Duration::from_millis(500)).await;
             continue;
@@ -77,10 +77,10 @@ where
                 world.trace.note(format_args!("an operator {what}"));
                 return true;
             }
-            Err(UpdateError::Plan(refused)) => {
-                world.trace.note(format_args!("an operator {what}: {}", refused.code));
-                if refused.code == ErrorCode::Internal {
-                    world.fail(Failure::unexpected(refused.message));
+            Err(UpdateError::Plan(rejection)) => {
+                world.trace.note(format_args!("an operator {what}: {}", rejection.code));
+                if rejection.code == ErrorCode::Internal {
+                    world.fail(Failure::unexpected(rejection.message));
                 }
                 return false;
             }

@@ -53,7 +53,7 @@ impl Default for Model {
 
 impl Model {
     /// Returns the last index of the history.
-    pub(crate) fn tip(&self) -> u64 {
+    pub(crate) fn last_index(&self) -> u64 {
         self.machine.view().index()
     }
 
@@ -109,7 +109,7 @@ impl Model {
                     )));
                 }
                 // This node has already compacted the preceding entries. Another node will supply them.
-                None if index != self.tip() + 1 => break,
+                None if index != self.last_index() + 1 => break,
                 None => self.commit(entry)?,
             }
         }
@@ -144,7 +144,7 @@ impl Model {
                 let outcome = self.machine.apply(meta, &read.command);
                 if let Outcome::Committed { commit, batch } = outcome {
                     if let Some(batch) = &batch {
-                        leader_only(&read, id.term, batch)?;
+                        check_leader_term(&read, id.term, batch)?;
                     }
                     self.committed(&read, commit.index)?;
                     if commit.time_ms < self.time_ms {
@@ -196,8 +196,8 @@ impl Model {
             }
         }
         if batch.touches(Kind::Deployment) || batch.touches(Kind::DeploymentRevision) {
-            exclusive_claims(&self.machine.view())?;
-            crate::versions::check_baseline(&self.machine.view())?;
+            check_claims(&self.machine.view())?;
+            crate::versions::check_stable_revision(&self.machine.view())?;
         }
         Ok(())
     }
@@ -208,8 +208,9 @@ impl Model {
     /// A transaction is not at the index that was acknowledged.
     pub(crate) fn acknowledged(&mut self, new: Vec<Acknowledged>) -> Result<(), Failure> {
         self.acknowledged.extend(new);
-        let tip = self.tip();
-        let (due, waiting) = std::mem::take(&mut self.acknowledged).into_iter().partition(|ack| ack.index <= tip);
+        let last_index = self.last_index();
+        let (due, waiting) =
+            std::mem::take(&mut self.acknowledged).into_iter().partition(|ack| ack.index <= last_index);
         self.acknowledged = waiting;
         let due: Vec<Acknowledged> = due;
         match due.iter().find(|ack| self.requests.get(&ack.token) != Some(&ack.index)) {
@@ -232,14 +233,14 @@ impl Model {
             Some(ack) => Err(Invariant::CommittedOnce.violated(format!(
                 "a transaction was acknowledged at index {}, and the history ends at {}",
                 ack.index,
-                self.tip()
+                self.last_index()
             ))),
         }
     }
 }
 
 /// Checks that a leader's decisions carry the term in which they were made, and are committed in that term.
-fn leader_only(entry: &Entry, term: u64, batch: &Batch) -> Result<(), Failure> {
+fn check_leader_term(entry: &Entry, term: u64, batch: &Batch) -> Result<(), Failure> {
     let checked_terms = entry.command.checks().filter_map(|check| match check {
         Check::Term(term) => Some(term),
         Check::Absent { .. } | Check::Version { .. } => None,
@@ -257,7 +258,7 @@ fn leader_only(entry: &Entry, term: u64, batch: &Batch) -> Result<(), Failure> {
 }
 
 /// Checks that no two active revisions have the same port or route.
-fn exclusive_claims(view: &View) -> Result<(), Failure> {
+fn check_claims(view: &View) -> Result<(), Failure> {
     let mut ports: BTreeMap<(Protocol, u16), Arc<str>> = BTreeMap::new();
     let mut routes: BTreeMap<String, Arc<str>> = BTreeMap::new();
     for deployment in view.list::<Deployment>() {

@@ -38,18 +38,18 @@ impl Random {
 
     /// Returns a random element, or `None` if the slice is empty.
     pub(crate) fn pick<T: Clone>(&self, from: &[T]) -> Option<T> {
-        let place = usize::try_from(self.below(from.len() as u64)).ok()?;
-        from.get(place).cloned()
+        let index = usize::try_from(self.below(from.len() as u64)).ok()?;
+        from.get(index).cloned()
     }
 
     /// Returns a duration from `min` to `max` milliseconds.
-    pub(crate) fn millis(&self, least: u64, most: u64) -> Duration {
-        Duration::from_millis(least + self.below(most.saturating_sub(least) + 1))
+    pub(crate) fn millis(&self, min: u64, max: u64) -> Duration {
+        Duration::from_millis(min + self.below(max.saturating_sub(min) + 1))
     }
 
     /// Returns a number from `-max` to `max`.
-    pub(crate) fn around_zero(&self, most: u32) -> i64 {
-        self.below(2 * u64::from(most) + 1).cast_signed() - i64::from(most)
+    pub(crate) fn around_zero(&self, max: u32) -> i64 {
+        self.below(2 * u64::from(max) + 1).cast_signed() - i64::from(max)
     }
 
     /// Returns a uniformly distributed number in `0.0..1.0`.

@@ -24,9 +24,9 @@ use self::lost_node::Loss;
 use crate::client::Client;
 use crate::database;
 use crate::forged;
-use crate::host::{End, Host, node_record};
+use crate::host::{Host, StopMode, node_record};
 use crate::invariant::{Failure, Invariant};
-use crate::linearizable::{self, Verdict};
+use crate::linearizable::{self, SearchResult};
 use crate::membership;
 use crate::model::Model;
 use crate::outcome::{Failed, Passed};
@@ -38,17 +38,17 @@ use crate::watching::Watch;
 use crate::world::World;
 
 /// Interval between invariant checks.
-const STEP: Duration = Duration::from_millis(25);
+const STEP_INTERVAL: Duration = Duration::from_millis(25);
 /// Duration of the phase with faults and clients.
-const TROUBLE: Duration = Duration::from_secs(30);
+const FAULT_PERIOD: Duration = Duration::from_secs(30);
 /// Timeout for the cluster to form before the faults, and to recover after them.
-const SETTLED: Duration = Duration::from_secs(90);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(90);
 /// Maximum number of hosts at a time.
-const MEMBERS: usize = 5;
+const MAX_HOSTS: usize = 5;
 const CLIENTS: u64 = 4;
 const WATCHERS: usize = 3;
 /// Maximum number of steps for the linearizability check of one register's history.
-const SEARCH: u64 = 400_000;
+const MAX_SEARCH_STEPS: u64 = 400_000;
 
 thread_local! {
     static BEGUN: Cell<Option<Instant>> = const { Cell::new(None) };
@@ -94,10 +94,10 @@ fn on_this_thread(seed: u64, scenario: Scenario, sabotage: Option<Sabotage>) -> 
         let random = Random::new(seed);
         let world = Arc::new(World::new(&random, sabotage));
         let mut run = Run::new(world.clone(), random);
-        let ended = run.all(scenario).await;
+        let ended = run.run_scenario(scenario).await;
         let failed = |failure| Failed { seed, failure, trace_hash: world.trace.hash(), trace: world.trace.last() };
         let ended = ended.map_err(|failure| Box::new(failed(world.failure().unwrap_or(failure))));
-        run.end().await;
+        run.finish().await;
         ended
     })
 }
@@ -111,7 +111,7 @@ struct Run {
     /// When each stopped host starts again.
     starts: BTreeMap<NodeId, Instant>,
     /// Daemons that the current fault stops.
-    ends: Vec<(NodeId, End)>,
+    stops: Vec<(NodeId, StopMode)>,
     servers: servers::Servers,
     /// Clients and operators.
     tasks: JoinSet<()>,
@@ -129,7 +129,7 @@ impl Run {
             model: Model::default(),
             watches: (0..WATCHERS).map(Watch::new).collect(),
             starts: BTreeMap::new(),
-            ends: Vec::new(),
+            stops: Vec::new(),
             servers,
             tasks: JoinSet::new(),
             next_id: 1,
@@ -137,16 +137,16 @@ impl Run {
         }
     }
 
-    async fn all(&mut self, scenario: Scenario) -> Result<Passed, Failure> {
-        self.found().await?;
+    async fn run_scenario(&mut self, scenario: Scenario) -> Result<Passed, Failure> {
+        self.bootstrap().await?;
         match scenario {
-            Scenario::RandomFaults => self.trouble().await?,
-            Scenario::LongPartition => self.lose_node(Loss::CutOff).await?,
+            Scenario::RandomFaults => self.run_with_faults().await?,
+            Scenario::LongPartition => self.lose_node(Loss::Partitioned).await?,
             Scenario::DeadDaemon => self.lose_node(Loss::DaemonKilled).await?,
             Scenario::FailingNodes => self.fail_nodes().await?,
         }
         self.recover().await?;
-        let (operations, undecided) = self.judge()?;
+        let (operations, undecided) = self.check_linearizability()?;
         let view = self.model.view();
         let audited = |event: &str| view.audit().filter(|record| record.event == event).count() as u64;
         Ok(Passed {
@@ -162,22 +162,22 @@ impl Run {
             spares: audited("spare_started"),
             moves: audited("replica_rescheduled") + audited("rebalance_moved"),
             volume_moves: self.world.database.lock().moves,
-            put_back: self.servers.put_back,
+            put_back: self.servers.restore,
             copied: self.servers.copied,
             joined: self.joined,
             terms: self.model.elections(),
         })
     }
 
-    async fn end(&mut self) {
-        self.end_copy().await;
+    async fn finish(&mut self) {
+        self.stop_clone().await;
         for host in self.hosts.values_mut() {
-            host.end(&self.world, End::PowerCut).await;
+            host.stop(&self.world, StopMode::PowerFailure).await;
         }
     }
 
     /// Initializes a single-node cluster, and joins the other nodes before the first fault.
-    async fn found(&mut self) -> Result<(), Failure> {
+    async fn bootstrap(&mut self) -> Result<(), Failure> {
         let first = self.new_host();
         self.step().await?;
         let store = self.store(first).ok_or_else(|| Failure::unexpected("the first node is not running"))?;
@@ -190,13 +190,13 @@ impl Run {
         for _ in 1..size {
             let node = self.new_host();
             let joining = membership::join(self.world.clone(), self.random.split(), vec![node]);
-            self.meanwhile(joining).await?;
+            self.step_while(joining).await?;
         }
-        self.until("the cluster converges", |run| run.is_together()).await
+        self.until("the cluster converges", |run| run.has_converged()).await
     }
 
     /// Runs simulation steps until this future completes.
-    async fn meanwhile(&mut self, what: impl Future<Output = ()> + Send + 'static) -> Result<(), Failure> {
+    async fn step_while(&mut self, what: impl Future<Output = ()> + Send + 'static) -> Result<(), Failure> {
         let mut tasks = JoinSet::new();
         tasks.spawn(what);
         while tasks.try_join_next().is_none() {
@@ -206,12 +206,12 @@ impl Run {
     }
 
     async fn until(&mut self, what: &str, mut holds: impl FnMut(&Self) -> bool) -> Result<(), Failure> {
-        let deadline = Instant::now() + SETTLED;
+        let deadline = Instant::now() + SETTLE_TIMEOUT;
         while !holds(self) {
             if Instant::now() >= deadline {
                 return Err(Invariant::Available.violated(format!(
                     "timed out after {} s waiting until {what}; {}",
-                    SETTLED.as_secs(),
+                    SETTLE_TIMEOUT.as_secs(),
                     self.describe()
                 )));
             }
@@ -223,7 +223,7 @@ impl Run {
     /// Describes the state of all nodes, for a failure report.
     fn describe(&self) -> String {
         let known: Vec<NodeId> = self.model.view().list::<Node>().map(|node| node.id).collect();
-        let mut text = format!("history to {}, nodes {known:?}", self.model.tip());
+        let mut text = format!("history to {}, nodes {known:?}", self.model.last_index());
         for (node, member) in self.world.members() {
             text += &format!("\nnode {node}: {:?}, {:?}", member.store.leadership(), member.store.status());
         }
@@ -250,20 +250,20 @@ impl Run {
         host.start(&self.world).await.map_err(|error| Failure::unexpected(format!("node {node} cannot start: {error}")))
     }
 
-    async fn stop(&mut self, node: NodeId, how: End) {
+    async fn stop(&mut self, node: NodeId, how: StopMode) {
         self.world.trace.note(format_args!("node {node}: {how:?}"));
         for watch in self.watches.iter_mut().filter(|watch| watch.node() == Some(node)) {
             watch.detach();
         }
         if let Some(host) = self.hosts.get_mut(&node) {
-            host.end(&self.world, how).await;
+            host.stop(&self.world, how).await;
         }
     }
 
     /// Advances the time by one step, and checks all invariants.
     async fn step(&mut self) -> Result<(), Failure> {
-        tokio::time::sleep(STEP).await;
-        self.world.end_containers(Instant::now());
+        tokio::time::sleep(STEP_INTERVAL).await;
+        self.world.reap_containers(Instant::now());
         for host in self.hosts.values() {
             host.guard(&self.world);
         }
@@ -278,7 +278,7 @@ impl Run {
             }
             if self.hosts.contains_key(&node) {
                 self.world.trace.note(format_args!("node {node} learns that it was removed"));
-                self.stop(node, End::PowerCut).await;
+                self.stop(node, StopMode::PowerFailure).await;
                 self.hosts.remove(&node);
                 self.starts.remove(&node);
             }
@@ -293,7 +293,7 @@ impl Run {
     }
 
     fn check(&mut self) -> Result<(), Failure> {
-        let before = self.model.tip();
+        let before = self.model.last_index();
         for vote in self.hosts.values().flat_map(|host| host.log.take_elected()) {
             self.model.elected(vote)?;
         }
@@ -304,7 +304,7 @@ impl Run {
                 self.model.follow(*node, &*host.log, &store.view())?;
             }
         }
-        if self.model.tip() > before {
+        if self.model.last_index() > before {
             let view = self.model.view();
             self.world.trace.note(format_args!("committed: {} in term {}", view.index(), view.term()));
         }
@@ -316,7 +316,7 @@ impl Run {
     }
 
     /// Runs clients and operators while injecting faults.
-    async fn trouble(&mut self) -> Result<(), Failure> {
+    async fn run_with_faults(&mut self) -> Result<(), Failure> {
         if self.world.is_broken(Sabotage::MinorityCommits) {
             self.forge(forged::all_written);
         }
@@ -328,9 +328,9 @@ impl Run {
         }
         self.tasks.spawn(versions::team(self.world.clone(), self.random.split()));
         self.tasks.spawn(database::operator(self.world.clone(), self.random.split()));
-        let end = Instant::now() + TROUBLE;
+        let finish = Instant::now() + FAULT_PERIOD;
         let mut next = Instant::now() + self.random.millis(200, 1_500);
-        while Instant::now() < end {
+        while Instant::now() < finish {
             self.step().await?;
             if Instant::now() >= next {
                 self.take_first_snapshots()?;
@@ -352,7 +352,7 @@ impl Run {
         }
     }
 
-    fn up(&self) -> Vec<NodeId> {
+    fn running_nodes(&self) -> Vec<NodeId> {
         self.hosts.iter().filter(|(_, host)| host.store().is_some()).map(|(node, _)| *node).collect()
     }
 
@@ -360,7 +360,7 @@ impl Run {
     async fn recover(&mut self) -> Result<(), Failure> {
         self.world.trace.note("all faults are cleared");
         self.world.network.heal();
-        self.world.certificates.correct_calendars();
+        self.world.certificates.reset_dates();
         self.world.network.set_conditions(NetworkConditions::default());
         self.world.network.forge([], |_to, _request| None);
         for host in self.hosts.values() {
@@ -369,13 +369,13 @@ impl Run {
         for node in std::mem::take(&mut self.starts).into_keys() {
             self.start(node).await?;
         }
-        self.until("the cluster converges again", Run::is_together).await?;
-        for node in self.up() {
+        self.until("the cluster converges again", Run::has_converged).await?;
+        for node in self.running_nodes() {
             let is_member = self.model.view().get::<Node>(&node.to_string()).is_some();
             let Some(store) = self.store(node).filter(|_| is_member) else { continue };
             let mut transaction = Transaction::new("local");
             transaction.audit("recovered", [("node", node.to_string())]);
-            let deadline = Instant::now() + SETTLED;
+            let deadline = Instant::now() + SETTLE_TIMEOUT;
             while let Err(error) = store.propose(transaction.clone()).await {
                 if Instant::now() >= deadline {
                     let what = format!("node {node} accepts no write after recovery: {error}");
@@ -388,16 +388,16 @@ impl Run {
                 }
             }
         }
-        self.meanwhile(versions::last_version(self.world.clone(), self.random.split())).await?;
-        self.until("the last version runs", |run| versions::has_arrived(&run.model.view(), &run.world)).await?;
-        self.until("the database runs again", |run| database::is_back(&run.model.view(), &run.world)).await?;
-        self.until("all nodes are in sync", Run::is_together).await?;
+        self.step_while(versions::deploy_last_version(self.world.clone(), self.random.split())).await?;
+        self.until("the last version runs", |run| versions::is_rolled_out(&run.model.view(), &run.world)).await?;
+        self.until("the database runs again", |run| database::has_recovered(&run.model.view(), &run.world)).await?;
+        self.until("all nodes are in sync", Run::has_converged).await?;
         self.joined = self.model.view().count::<Node>() as u64 + self.model.view().count::<Tombstone>() as u64;
         self.model.complete()
     }
 
     /// Whether there is a leader, and every node has the complete history and is a Raft member.
-    fn is_together(&self) -> bool {
+    fn has_converged(&self) -> bool {
         let members = self.world.members();
         let leads = |store: &jaco_testkit::SeededStore| matches!(store.leadership(), Leadership::Leader { .. });
         let Some((_, leader)) = members.iter().find(|(_, member)| leads(&member.store)) else { return false };
@@ -410,18 +410,18 @@ impl Run {
         known.len() == in_raft.len()
             && known.iter().all(|node| in_raft.contains(node))
             && known.iter().all(caught_up)
-            && view.index() == self.model.tip()
+            && view.index() == self.model.last_index()
             && self.have_caught_up()
     }
 
-    fn judge(&self) -> Result<(u64, u64), Failure> {
+    fn check_linearizability(&self) -> Result<(u64, u64), Failure> {
         let (mut operations, mut undecided) = (0, 0);
         for (register, history) in self.world.registers() {
             operations += history.len() as u64;
-            match linearizable::check(&history, SEARCH) {
-                Verdict::Linearizable => {}
-                Verdict::Undecided => undecided += 1,
-                Verdict::NotLinearizable { stuck, value } => {
+            match linearizable::check(&history, MAX_SEARCH_STEPS) {
+                SearchResult::Linearizable => {}
+                SearchResult::Undecided => undecided += 1,
+                SearchResult::NotLinearizable { stuck, value } => {
                     let around = stuck.map_or(0, |stuck| stuck.called);
                     let near = |operation: &&linearizable::Operation| operation.called.abs_diff(around) < 80;
                     for operation in history.iter().filter(near) {

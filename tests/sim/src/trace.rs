@@ -7,7 +7,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::time::Instant;
 
 /// Number of events kept for a failure report.
-const KEPT: usize = 300;
+const MAX_EVENTS: usize = 300;
 
 /// A ring buffer of the latest events, and a hash of all events.
 #[derive(Debug)]
@@ -43,7 +43,7 @@ impl Trace {
             inner.hash = (inner.hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
         }
         inner.count += 1;
-        if inner.events.len() == KEPT {
+        if inner.events.len() == MAX_EVENTS {
             inner.events.pop_front();
         }
         inner.events.push_back(event);

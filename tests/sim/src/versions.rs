@@ -14,7 +14,7 @@ use jaco_types::{
 };
 
 use crate::invariant::{Failure, Invariant};
-use crate::membership::persist;
+use crate::membership::commit_with_retry;
 use crate::random::Random;
 use crate::world::World;
 
@@ -24,7 +24,7 @@ const LAST_VERSION: u64 = 1_000_000;
 
 /// What a container does, as determined by its image.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Program {
+pub(crate) enum Workload {
     /// Is not part of the shop, and simply runs.
     Other,
     /// Writes to the volume of [`crate::database`].
@@ -35,14 +35,14 @@ pub(crate) enum Program {
     Web { version: u64, crashes: bool },
 }
 
-impl Program {
-    pub(crate) fn of(service: &ServiceSpec) -> Program {
+impl Workload {
+    pub(crate) fn of(service: &ServiceSpec) -> Workload {
         let parts = service.container.image.split_once(':');
         match parts.and_then(|(name, version)| Some((name, version.parse().ok()?))) {
-            Some(("migration", version)) => Program::Migration(version),
-            Some((name @ ("good" | "bad"), version)) => Program::Web { version, crashes: name == "bad" },
-            None if service.container.image == "database" => Program::Database,
-            Some(_) | None => Program::Other,
+            Some(("migration", version)) => Workload::Migration(version),
+            Some((name @ ("good" | "bad"), version)) => Workload::Web { version, crashes: name == "bad" },
+            None if service.container.image == "database" => Workload::Database,
+            Some(_) | None => Workload::Other,
         }
     }
 }
@@ -79,7 +79,7 @@ async fn apply(world: &World, random: &Random, version: u64, crashes: bool) -> b
         nodes_without_data: Default::default(),
     };
     let plan = |view: &View| intent::apply(view, &request).map(|applied| Some(applied.transaction));
-    persist(world, random, &format!("deploys {version} (crashes: {crashes})"), plan).await
+    commit_with_retry(world, random, &format!("deploys {version} (crashes: {crashes})"), plan).await
 }
 
 async fn uncordon_all(world: &World, random: &Random) {
@@ -90,7 +90,7 @@ async fn uncordon_all(world: &World, random: &Random) {
         let plan = |view: &View| {
             intent::uncordon(view, &node.hostname, "local").map(|change| (!change.is_empty()).then_some(change))
         };
-        persist(world, random, &format!("uncordons node {}", node.id), plan).await;
+        commit_with_retry(world, random, &format!("uncordons node {}", node.id), plan).await;
     }
 }
 
@@ -104,7 +104,7 @@ pub(crate) async fn team(world: Arc<World>, random: Random) {
                 let (name, by) = (deployment_name(SHOP), Requester::local());
                 let plan =
                     |view: &View| intent::rollback(view, &name, None, &by, 1).map(|rolled| Some(rolled.transaction));
-                persist(&world, &random, "rolls back", plan).await;
+                commit_with_retry(&world, &random, "rolls back", plan).await;
             }
             7 | 8 => {
                 let Some((node, _)) = random.pick(&world.members()) else { continue };
@@ -113,7 +113,7 @@ pub(crate) async fn team(world: Arc<World>, random: Random) {
                     intent::request_node_operation(view, &host, NodeOperationKind::Drain, false, view.now_ms(), "local")
                         .map(Some)
                 };
-                persist(&world, &random, &format!("drains node {node}"), plan).await;
+                commit_with_retry(&world, &random, &format!("drains node {node}"), plan).await;
             }
             _ => uncordon_all(&world, &random).await,
         }
@@ -122,7 +122,7 @@ pub(crate) async fn team(world: Arc<World>, random: Random) {
 }
 
 /// Uncordons all nodes, and applies a good version.
-pub(crate) async fn last_version(world: Arc<World>, random: Random) {
+pub(crate) async fn deploy_last_version(world: Arc<World>, random: Random) {
     uncordon_all(&world, &random).await;
     if !apply(&world, &random, LAST_VERSION, false).await {
         world.fail(Invariant::Available.violated("a version was rejected after recovery"));
@@ -130,24 +130,24 @@ pub(crate) async fn last_version(world: Arc<World>, random: Random) {
 }
 
 /// Whether the last version is active, and its containers are running on the hosts.
-pub(crate) fn has_arrived(view: &View, world: &World) -> bool {
-    let (name, last) = (deployment_name(SHOP), Program::Web { version: LAST_VERSION, crashes: false });
+pub(crate) fn is_rolled_out(view: &View, world: &World) -> bool {
+    let (name, last) = (deployment_name(SHOP), Workload::Web { version: LAST_VERSION, crashes: false });
     let is_active = view.get::<Deployment>(SHOP).is_some_and(|shop| shop.status == DeploymentStatus::Active);
     let mut replicas = view.replicas_of(&name).filter(|replica| !replica.is_run());
     is_active
         && replicas.all(|replica| {
-            world.containers(replica.node).get(&replica.id).is_some_and(|container| container.program == last)
+            world.containers(replica.node).get(&replica.id).is_some_and(|container| container.workload == last)
         })
 }
 
 /// Checks that an aborted update would roll back to a working version.
-pub(crate) fn check_baseline(view: &View) -> Result<(), Failure> {
+pub(crate) fn check_stable_revision(view: &View) -> Result<(), Failure> {
     let Some(shop) = view.get::<Deployment>(SHOP) else { return Ok(()) };
-    let baseline = shop.outcomes.baseline.and_then(|revision| view.spec(&shop.name, revision));
-    match baseline.and_then(|spec| spec.services.get("web")).map(Program::of) {
-        Some(Program::Web { version, crashes: true }) => Err(Invariant::BaselineHasRun
+    let stable = shop.outcomes.baseline.and_then(|revision| view.spec(&shop.name, revision));
+    match stable.and_then(|spec| spec.services.get("web")).map(Workload::of) {
+        Some(Workload::Web { version, crashes: true }) => Err(Invariant::BaselineHasRun
             .violated(format!("version {version} crashes, but is marked stable at index {}", view.index()))),
-        Some(Program::Web { .. } | Program::Migration(_) | Program::Database | Program::Other) | None => Ok(()),
+        Some(Workload::Web { .. } | Workload::Migration(_) | Workload::Database | Workload::Other) | None => Ok(()),
     }
 }
 

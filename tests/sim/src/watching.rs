@@ -19,7 +19,7 @@ type Key = (u32, Arc<str>);
 pub(crate) struct Watch {
     number: usize,
     on: Option<(NodeId, Watcher)>,
-    place: Option<Cursor>,
+    cursor: Option<Cursor>,
     known: BTreeMap<Key, (u64, Bytes)>,
     batches: u64,
     /// The index at which its state was last compared.
@@ -35,13 +35,13 @@ fn contents(view: &View) -> BTreeMap<Key, (u64, Bytes)> {
 impl Watch {
     /// Creates a watcher that is not attached to a node yet.
     pub(crate) fn new(number: usize) -> Self {
-        Watch { number, on: None, place: None, known: BTreeMap::new(), batches: 0, compared: 0 }
+        Watch { number, on: None, cursor: None, known: BTreeMap::new(), batches: 0, compared: 0 }
     }
 
     /// Detaches from the current node, and keeps the cursor.
     pub(crate) fn detach(&mut self) {
         if let Some((_, watcher)) = self.on.take() {
-            self.place = Some(watcher.cursor());
+            self.cursor = Some(watcher.cursor());
         }
     }
 
@@ -62,7 +62,7 @@ impl Watch {
     pub(crate) fn follow(&mut self, world: &World, model: &Model, random: &Random) -> Result<(), Failure> {
         if self.on.is_none() {
             let Some((node, member)) = random.pick(&world.members()) else { return Ok(()) };
-            let from = self.place.filter(|place| place.index > 0).map_or(WatchFrom::Now, WatchFrom::After);
+            let from = self.cursor.filter(|cursor| cursor.index > 0).map_or(WatchFrom::Now, WatchFrom::After);
             world.trace.note(format_args!("watcher {} goes to node {node} from {from:?}", self.number));
             self.on = Some((node, member.store.watch(from)));
         }

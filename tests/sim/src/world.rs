@@ -14,7 +14,7 @@ use crate::linearizable::Operation;
 use crate::random::Random;
 use crate::sabotage::Sabotage;
 use crate::trace::Trace;
-use crate::versions::Program;
+use crate::versions::Workload;
 
 /// A running node.
 #[derive(Clone)]
@@ -34,7 +34,7 @@ pub(crate) struct Container {
     pub(crate) generation: u64,
     /// Whether its replica is exclusive.
     pub(crate) exclusive: bool,
-    pub(crate) program: Program,
+    pub(crate) workload: Workload,
     /// Simulated time at which its migration or health verification ends.
     pub(crate) done_at: tokio::time::Instant,
     /// Simulated time at which it will have stopped, once a stop has been requested.
@@ -73,15 +73,15 @@ struct Inner {
     removed: Vec<NodeId>,
     acknowledged: Vec<Acknowledged>,
     registers: BTreeMap<u64, Vec<Option<Operation>>>,
-    moment: u64,
+    tick: u64,
     failure: Option<Failure>,
     starts: u64,
     /// The versions whose migration has completed.
     migrated: BTreeSet<u64>,
     /// Nodes whose removal an operator has requested. Their containers no longer count.
-    given_up: BTreeSet<NodeId>,
+    abandoned: BTreeSet<NodeId>,
     /// The status detail with which each impaired host reports that it cannot serve.
-    troubles: BTreeMap<NodeId, &'static str>,
+    impairments: BTreeMap<NodeId, &'static str>,
 }
 
 impl World {
@@ -143,10 +143,10 @@ impl World {
     }
 
     /// Returns a unique logical timestamp for an event in a history.
-    pub(crate) fn moment(&self) -> u64 {
+    pub(crate) fn tick(&self) -> u64 {
         let mut inner = self.lock();
-        inner.moment += 1;
-        inner.moment
+        inner.tick += 1;
+        inner.tick
     }
 
     /// Records the start of an operation on a register. It may take effect from now on, even if the client goes away.
@@ -159,9 +159,9 @@ impl World {
     }
 
     /// Records the result of an operation; `None` if it definitely had no effect.
-    pub(crate) fn settle(&self, register: u64, place: usize, operation: Option<Operation>) {
+    pub(crate) fn finish(&self, register: u64, position: usize, operation: Option<Operation>) {
         let mut inner = self.lock();
-        if let Some(known) = inner.registers.get_mut(&register).and_then(|history| history.get_mut(place)) {
+        if let Some(known) = inner.registers.get_mut(&register).and_then(|history| history.get_mut(position)) {
             *known = operation;
         }
     }
@@ -187,7 +187,7 @@ impl World {
     }
 
     /// Records that a node has learned of its removal.
-    pub(crate) fn note_removed(&self, node: NodeId) {
+    pub(crate) fn record_removed(&self, node: NodeId) {
         let mut inner = self.lock();
         if !inner.removed.contains(&node) {
             inner.removed.push(node);
@@ -205,31 +205,31 @@ impl World {
     }
 
     /// Impairs exactly these hosts with the fault that this status detail represents.
-    pub(crate) fn set_trouble(&self, nodes: &[NodeId], detail: &'static str) {
+    pub(crate) fn set_impairment(&self, nodes: &[NodeId], detail: &'static str) {
         self.trace.note(format_args!("nodes with {detail}: {nodes:?}"));
-        self.lock().troubles = nodes.iter().map(|node| (*node, detail)).collect();
+        self.lock().impairments = nodes.iter().map(|node| (*node, detail)).collect();
     }
 
     /// Returns the status detail with which an impaired host reports that it cannot serve.
-    pub(crate) fn trouble(&self, node: NodeId) -> Option<&'static str> {
-        self.lock().troubles.get(&node).copied()
+    pub(crate) fn impairment(&self, node: NodeId) -> Option<&'static str> {
+        self.lock().impairments.get(&node).copied()
     }
 
     /// Records that an operator requested a node's removal.
-    pub(crate) fn give_up(&self, node: NodeId) {
-        self.lock().given_up.insert(node);
+    pub(crate) fn abandon(&self, node: NodeId) {
+        self.lock().abandoned.insert(node);
     }
 
     /// Whether an operator has requested a node's removal.
-    pub(crate) fn is_given_up(&self, node: NodeId) -> bool {
-        self.lock().given_up.contains(&node)
+    pub(crate) fn is_abandoned(&self, node: NodeId) -> bool {
+        self.lock().abandoned.contains(&node)
     }
 
     /// Returns the hosts that have a container with this workload, including stopping containers.
-    pub(crate) fn hosts_running(&self, program: Program) -> Vec<NodeId> {
+    pub(crate) fn hosts_running(&self, workload: Workload) -> Vec<NodeId> {
         let inner = self.lock();
         let hosts =
-            inner.containers.iter().filter(|(_, all)| all.values().any(|container| container.program == program));
+            inner.containers.iter().filter(|(_, all)| all.values().any(|container| container.workload == workload));
         hosts.map(|(node, _)| *node).collect()
     }
 
@@ -239,24 +239,24 @@ impl World {
     }
 
     /// Returns the reason why a workload must not start on this node now, if there is one.
-    fn objection(&self, node: NodeId, program: Program) -> Option<String> {
+    fn start_blocker(&self, node: NodeId, workload: Workload) -> Option<String> {
         let (inner, now) = (self.lock(), tokio::time::Instant::now());
-        match program {
-            Program::Other | Program::Database => None,
-            Program::Web { version, .. } => {
+        match workload {
+            Workload::Other | Workload::Database => None,
+            Workload::Web { version, .. } => {
                 // `migrated` is updated once per step, and a node may report the completion before the next step.
                 let mut all = inner.containers.values().flat_map(BTreeMap::values);
                 let has_ended = inner.migrated.contains(&version)
-                    || all.any(|other| other.program == Program::Migration(version) && other.done_at <= now);
+                    || all.any(|other| other.workload == Workload::Migration(version) && other.done_at <= now);
                 (!has_ended).then(|| format!("the migration of version {version} has not ended"))
             }
-            Program::Migration(_) if inner.given_up.contains(&node) => None,
-            Program::Migration(_) => {
-                let counted = inner.containers.iter().filter(|(node, _)| !inner.given_up.contains(node));
+            Workload::Migration(_) if inner.abandoned.contains(&node) => None,
+            Workload::Migration(_) => {
+                let counted = inner.containers.iter().filter(|(node, _)| !inner.abandoned.contains(node));
                 let mut all =
                     counted.flat_map(|(node, containers)| containers.iter().map(move |container| (node, container)));
-                let (other_node, (other, _)) =
-                    all.find(|(_, (_, other))| matches!(other.program, Program::Migration(_)) && now < other.done_at)?;
+                let (other_node, (other, _)) = all
+                    .find(|(_, (_, other))| matches!(other.workload, Workload::Migration(_)) && now < other.done_at)?;
                 Some(format!("{other} still migrates on node {other_node}"))
             }
         }
@@ -265,10 +265,10 @@ impl World {
     /// Starts a container. Fails the run if an exclusive replica also runs on another node, or if a migration blocks
     /// the start.
     pub(crate) fn start_container(&self, node: NodeId, replica: &ReplicaId, container: Container) {
-        if let Some(objection) = self.objection(node, container.program) {
+        if let Some(start_blocker) = self.start_blocker(node, container.workload) {
             self.fail(
                 Invariant::MigratedOnceAndFirst
-                    .violated(format!("{replica} is started on node {node}, and {objection}")),
+                    .violated(format!("{replica} is started on node {node}, and {start_blocker}")),
             );
         }
         let other = {
@@ -303,12 +303,12 @@ impl World {
     }
 
     /// Completes the migrations that are done by now, and removes the containers that have stopped.
-    pub(crate) fn end_containers(&self, now: tokio::time::Instant) {
+    pub(crate) fn reap_containers(&self, now: tokio::time::Instant) {
         let Inner { containers, migrated, .. } = &mut *self.lock();
         for containers in containers.values_mut() {
-            migrated.extend(containers.values().filter_map(|container| match container.program {
-                Program::Migration(version) if container.done_at <= now => Some(version),
-                Program::Migration(_) | Program::Web { .. } | Program::Database | Program::Other => None,
+            migrated.extend(containers.values().filter_map(|container| match container.workload {
+                Workload::Migration(version) if container.done_at <= now => Some(version),
+                Workload::Migration(_) | Workload::Web { .. } | Workload::Database | Workload::Other => None,
             }));
             containers.retain(|_, container| container.gone_at.is_none_or(|gone_at| now < gone_at));
         }

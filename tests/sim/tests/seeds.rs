@@ -13,7 +13,7 @@ use jaco_sim::{Invariant, Sabotage, Scenario};
 
 /// Number of seeds within which every sabotage must be detected. Most are detected in the first few seeds. An exclusive
 /// container without a lease is detected only if another node gets its slot in the meantime.
-const NOTICED_WITHIN: u64 = 120;
+const MAX_DETECTION_SEEDS: u64 = 120;
 /// The scenarios in which only the guard stops an exclusive container before another node starts the replica.
 const LOST_NODE: [Scenario; 2] = [Scenario::LongPartition, Scenario::DeadDaemon];
 /// Number of seeds to run for each of those scenarios.
@@ -63,7 +63,7 @@ fn seeds_that_failed_before_pass() {
 }
 
 #[test]
-fn the_same_seed_gives_the_same_trace_and_another_one_another() {
+fn the_seed_determines_the_trace() {
     let run = |seed| passed(&["--here", "--seed", seed]);
     let first = run("3");
     assert_eq!(first, run("3"), "the same seed, another trace");
@@ -90,7 +90,7 @@ fn without_its_guard_a_lost_node_overlaps_in_every_seed() {
 }
 
 #[test]
-fn evictions_move_nothing_for_a_short_or_shared_fault_and_neither_data_nor_back_and_forth() {
+fn failing_nodes_cause_no_harmful_eviction() {
     passed(&["--seeds", "2", "--scenario", &argument(&Scenario::FailingNodes)]);
 }
 
@@ -151,9 +151,9 @@ fn violation(seed: u64, scenario: Scenario, sabotage: Sabotage) -> Option<String
         assert!(breaks_raft && is_in_raft, "{name} causes a panic:\n{report}");
         return None;
     }
-    let verdict = report.lines().find(|line| line.starts_with(&format!("seed {seed} violates ")));
-    assert!(verdict.is_some(), "{name} fails without violating an invariant:\n{report}");
-    verdict.map(str::to_owned)
+    let summary = report.lines().find(|line| line.starts_with(&format!("seed {seed} violates ")));
+    assert!(summary.is_some(), "{name} fails without violating an invariant:\n{report}");
+    summary.map(str::to_owned)
 }
 
 #[test]
@@ -163,13 +163,13 @@ fn every_sabotage_violates_its_invariant() {
         // With random faults, only about one seed in a hundred needs the guard.
         let scenario = if sabotage == Sabotage::NoGuard { Scenario::LongPartition } else { Scenario::RandomFaults };
         let first = likely_seed(sabotage);
-        let seeds = std::iter::once(first).chain((1..=NOTICED_WITHIN).filter(|seed| *seed != first));
+        let seeds = std::iter::once(first).chain((1..=MAX_DETECTION_SEEDS).filter(|seed| *seed != first));
         // In some seeds, another check detects the damage first.
         let mut violations = seeds.filter_map(|seed| violation(seed, scenario, sabotage));
-        let found = violations.find(|verdict| verdict.contains(&format!(" violates {invariant}: ")));
-        let Some(verdict) = found else {
-            panic!("{sabotage:?} does not violate {invariant} in {NOTICED_WITHIN} seeds")
+        let found = violations.find(|summary| summary.contains(&format!(" violates {invariant}: ")));
+        let Some(summary) = found else {
+            panic!("{sabotage:?} does not violate {invariant} in {MAX_DETECTION_SEEDS} seeds")
         };
-        println!("{sabotage:?}: {verdict}");
+        println!("{sabotage:?}: {summary}");
     }
 }

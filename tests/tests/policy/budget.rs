@@ -72,7 +72,7 @@ fn the_smoke_set_is_capped() {
 }
 
 #[test]
-fn every_share_keeps_the_budget_and_the_rotation_reaches_every_case() {
+fn every_plan_keeps_the_budget_and_the_rotation_reaches_every_case() {
     let catalogue = catalogue();
     let everything = [Change { path: "tests/all".to_owned(), text: git_grep(&["-h", "fn ", "--", "tests/lab/tests"]) }];
     let check = |changes: &[Change], seed: usize| {

@@ -95,7 +95,7 @@ fn groups(metadata: &Value) -> BTreeMap<&str, &str> {
 fn groups_depend_only_in_the_allowed_directions() {
     let metadata = metadata();
     let groups = groups(&metadata);
-    let mut wrong = Vec::new();
+    let mut violations = Vec::new();
     for (name, dependencies) in workspace_dependencies(&metadata) {
         let group = groups[name.as_str()];
         if group == "tests" || name == "jaco-testkit" {
@@ -110,9 +110,10 @@ fn groups_depend_only_in_the_allowed_directions() {
             let is_allowed = allowed.contains(&groups[dependency.as_str()]) && dependency != "jaco-testkit";
             !is_allowed || STANDALONE.contains(&name.as_str())
         };
-        wrong.extend(dependencies.into_iter().filter(is_wrong).map(|used| format!("{name} may not depend on {used}")));
+        violations
+            .extend(dependencies.into_iter().filter(is_wrong).map(|used| format!("{name} may not depend on {used}")));
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(violations.is_empty(), "{}", violations.join("\n"));
 }
 
 #[test]
@@ -131,20 +132,20 @@ fn no_crate_reaches_a_forbidden_one() {
 }
 
 #[test]
-fn confined_crates_stay_where_they_are() {
-    let mut wrong = Vec::new();
+fn confined_crates_are_used_only_where_allowed() {
+    let mut violations = Vec::new();
     for (name, dependencies) in members(&metadata()) {
         for (dependency, kind) in &dependencies {
-            let place = CONFINED.iter().find(|(confined, _)| confined == dependency);
-            if kind == "normal" && place.is_some_and(|(_, places)| !places.contains(&name.as_str())) {
-                wrong.push(format!("{name} uses {dependency}, which is confined to {:?}", place.unwrap().1));
+            let entry = CONFINED.iter().find(|(confined, _)| confined == dependency);
+            if kind == "normal" && entry.is_some_and(|(_, users)| !users.contains(&name.as_str())) {
+                violations.push(format!("{name} uses {dependency}, which is confined to {:?}", entry.unwrap().1));
             }
             if PURE.contains(&name.as_str()) && kind == "normal" && IMPURE_CRATES.contains(&dependency.as_str()) {
-                wrong.push(format!("{name} is pure and may not use {dependency}"));
+                violations.push(format!("{name} is pure and may not use {dependency}"));
             }
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(violations.is_empty(), "{}", violations.join("\n"));
 }
 
 #[test]

@@ -21,7 +21,7 @@ use std::process::Command;
 use crate::workspace::{rust_files, workspace_root};
 
 /// A form feed, which Rust treats as whitespace and which none of our files contains.
-const MARK: char = '\u{c}';
+const MARKER: char = '\u{c}';
 
 /// Macros whose arguments are expressions. Other macros may have a custom syntax, which rustfmt correctly leaves alone.
 const FORMATTED_MACROS: &[&str] = &[
@@ -50,15 +50,15 @@ fn rustfmt_gives_up_on_no_code() {
     assert!(files.contains(&PathBuf::from(file!())), "the files were not found: {files:?}");
     let sources: Vec<String> =
         files.iter().map(|file| fs::read_to_string(workspace_root().join(file)).unwrap()).collect();
-    let mut places = Vec::new();
-    for (file, lines) in files.iter().zip(unformatted_places(&sources)) {
-        places.extend(lines.iter().map(|line| format!("{}:{line}", file.display())));
+    let mut locations = Vec::new();
+    for (file, lines) in files.iter().zip(unformatted_lines(&sources)) {
+        locations.extend(lines.iter().map(|line| format!("{}:{line}", file.display())));
     }
     assert!(
-        places.is_empty(),
+        locations.is_empty(),
         "rustfmt leaves these statements as they are. Wrap their long strings with `\\`, or move their comments above \
          them; then run `cargo fmt`:\n{}",
-        places.join("\n")
+        locations.join("\n")
     );
 }
 
@@ -74,9 +74,9 @@ fn has_rustfmt() -> bool {
 
 /// Returns, for each source, the first line of every block of lines that rustfmt leaves alone. Line numbers refer to
 /// the formatted text, and start at 1.
-fn unformatted_places(sources: &[String]) -> Vec<Vec<usize>> {
-    let folder = tempfile::tempdir().unwrap();
-    let copies: Vec<PathBuf> = (0..sources.len()).map(|number| folder.path().join(format!("{number}.rs"))).collect();
+fn unformatted_lines(sources: &[String]) -> Vec<Vec<usize>> {
+    let dir = tempfile::tempdir().unwrap();
+    let copies: Vec<PathBuf> = (0..sources.len()).map(|number| dir.path().join(format!("{number}.rs"))).collect();
     for (copy, source) in copies.iter().zip(sources) {
         fs::write(copy, marked(source)).unwrap();
     }
@@ -101,9 +101,9 @@ fn marked(source: &str) -> String {
     let mut unmarked_depth = 0;
     for token in tokens::split(source) {
         match token {
-            "(" | "[" | "{" if unmarked_depth > 0 || opens_own_syntax(&code, token) => unmarked_depth += 1,
+            "(" | "[" | "{" if unmarked_depth > 0 || opens_custom_syntax(&code, token) => unmarked_depth += 1,
             ")" | "]" | "}" if unmarked_depth > 0 => unmarked_depth -= 1,
-            "(" | "[" | "{" | "," if unmarked_depth == 0 => marked.push(MARK),
+            "(" | "[" | "{" | "," if unmarked_depth == 0 => marked.push(MARKER),
             _ => {}
         }
         let ends_module = token == ";" && matches!(code.as_slice(), [.., "mod", _]);
@@ -116,7 +116,7 @@ fn marked(source: &str) -> String {
 }
 
 /// Whether a bracket after this code opens an attribute, or the body of a macro that rustfmt need not format.
-fn opens_own_syntax(code: &[&str], bracket: &str) -> bool {
+fn opens_custom_syntax(code: &[&str], bracket: &str) -> bool {
     match code {
         [.., "#"] | [.., "#", "!"] | [.., "macro_rules", "!", _] => true,
         // Here `!` is a negation.
@@ -130,7 +130,7 @@ fn first_marked_lines(formatted: &str) -> Vec<usize> {
     let mut first_lines = Vec::new();
     let mut follows_mark = false;
     for (number, line) in (1..).zip(formatted.lines()) {
-        let has_mark = line.contains(MARK);
+        let has_mark = line.contains(MARKER);
         if has_mark && !follows_mark {
             first_lines.push(number);
         }

@@ -25,7 +25,7 @@ fn files(paths: &[&str]) -> Vec<String> {
     git_grep(&[&["--untracked", "-Il", "", "--"], paths].concat()).lines().map(str::to_owned).collect()
 }
 
-fn blocks_of_commands(page: &str) -> Vec<&str> {
+fn command_blocks(page: &str) -> Vec<&str> {
     let fenced = page.split("```").skip(1).step_by(2);
     fenced.filter(|block| block.starts_with("sh\n") || block.starts_with("\n$ ")).collect()
 }
@@ -52,22 +52,22 @@ fn steps_by_page() -> BTreeMap<String, Vec<Step>> {
 #[test]
 fn every_block_of_commands_has_its_step() {
     let mut steps = steps_by_page();
-    let mut wrong = Vec::new();
+    let mut violations = Vec::new();
     for page in files(&GUIDES) {
         let text = read(&page);
         let steps = steps.remove(&page).unwrap_or_default();
-        for block in blocks_of_commands(&text) {
+        for block in command_blocks(&text) {
             if !steps.iter().any(|step| block.contains(&step.words)) {
-                wrong.push(format!("{page}: no script of tests/guides names this block:\n{block}"));
+                violations.push(format!("{page}: no script of tests/guides names this block:\n{block}"));
             }
         }
     }
-    wrong.extend(steps.keys().map(|page| format!("tests/guides names {page}, which is not a guide")));
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    violations.extend(steps.keys().map(|page| format!("tests/guides names {page}, which is not a guide")));
+    assert!(violations.is_empty(), "{}", violations.join("\n"));
 }
 
 #[test]
-fn a_case_that_stands_in_for_a_step_exists() {
+fn every_tested_by_case_exists() {
     for step in steps_by_page().values().flatten().filter(|step| step.verb == "tested_by") {
         let definitions = git_grep(&["-lE", &format!("^(pub.* )?(fn )?{}\\(", step.rest), "--", "tests"]);
         assert!(!definitions.is_empty(), "there is no case {}", step.rest);
@@ -102,7 +102,7 @@ fn anchors(page: &str) -> Vec<String> {
 }
 
 #[test]
-fn every_link_leads_to_a_page_and_a_heading() {
+fn every_link_resolves_to_a_page_and_a_heading() {
     let mut broken = Vec::new();
     for page in files(&["*.md"]) {
         let text = read(&page);

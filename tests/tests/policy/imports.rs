@@ -28,11 +28,11 @@ use modules::Modules;
 type Imports<'a> = BTreeMap<&'a Path, BTreeMap<&'a Path, BTreeSet<String>>>;
 
 #[test]
-fn the_files_of_a_crate_import_each_other_in_no_circle() {
+fn no_crate_has_an_import_cycle() {
     let roots = crate_roots();
     assert!(roots.contains(&PathBuf::from("jacod/src/main.rs")), "the crates were not found: {roots:?}");
     let read = |file: &Path| std::fs::read_to_string(workspace_root().join(file)).ok();
-    let found: Vec<String> = roots.iter().flat_map(|root| circles(&modules::read_crate(root, &read))).collect();
+    let found: Vec<String> = roots.iter().flat_map(|root| cycles(&modules::read_crate(root, &read))).collect();
     assert!(found.is_empty(), "import cycles between files:\n\n{}", found.join("\n\n"));
 }
 
@@ -48,7 +48,7 @@ fn crate_roots() -> Vec<PathBuf> {
 }
 
 /// Describes each group of files that form a cycle, with one line for each import within the group.
-fn circles(modules: &Modules) -> Vec<String> {
+fn cycles(modules: &Modules) -> Vec<String> {
     let imports = imports(modules);
     let reached: BTreeMap<&Path, BTreeSet<&Path>> =
         imports.keys().map(|file| (*file, reached_from(&imports, file))).collect();

@@ -7,7 +7,7 @@ mod dependencies;
 mod formatting;
 mod guides;
 mod imports;
-mod licences;
+mod licenses;
 mod texts;
 mod tls;
 mod workspace;

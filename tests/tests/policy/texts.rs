@@ -8,8 +8,8 @@ use crate::workspace::{git_grep, workspace_root};
 
 #[test]
 fn every_error_code_has_its_page_and_every_page_its_code() {
-    let folder = workspace_root().join("docs/reference/errors");
-    let pages: BTreeSet<String> = std::fs::read_dir(&folder)
+    let dir = workspace_root().join("docs/reference/errors");
+    let pages: BTreeSet<String> = std::fs::read_dir(&dir)
         .unwrap()
         .map(|entry| entry.unwrap().file_name().into_string().unwrap())
         .filter(|name| name != "README.md")
@@ -23,7 +23,7 @@ fn every_error_code_has_its_page_and_every_page_its_code() {
         "codes without a page: {missing:?}; pages without a code: {stray:?}"
     );
     for code in ErrorCode::ALL {
-        let page = std::fs::read_to_string(folder.join(format!("{code}.md"))).unwrap();
+        let page = std::fs::read_to_string(dir.join(format!("{code}.md"))).unwrap();
         let exit = format!("Exit code: {}", code.exit_code());
         assert!(page.contains(&exit), "docs/reference/errors/{code}.md does not say `{exit}`");
     }

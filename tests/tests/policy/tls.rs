@@ -4,23 +4,23 @@ use crate::workspace::{git_grep, members, metadata};
 
 /// Crates for TLS configuration and certificates. Only `jaco-identity` may use them, even in tests, so that every
 /// connection verifies its peer.
-const TLS: &[&str] = &["rcgen", "rustls", "tokio-rustls", "x509-parser"];
+const TLS_CRATES: &[&str] = &["rcgen", "rustls", "tokio-rustls", "x509-parser"];
 /// Code that only `jaco-identity` may contain: TLS configurations, custom verifiers, and the RPC library's own TLS,
 /// which does not support our verification rules.
-const TLS_TEXTS: &str = "ServerConfig::builder|ClientConfig::builder|\\.dangerous\\(\\)|CertVerified::assertion|ClientTlsConfig|ServerTlsConfig";
+const TLS_PATTERNS: &str = "ServerConfig::builder|ClientConfig::builder|\\.dangerous\\(\\)|CertVerified::assertion|ClientTlsConfig|ServerTlsConfig";
 
 #[test]
 fn only_identity_uses_tls_crates() {
-    let mut wrong = Vec::new();
+    let mut violations = Vec::new();
     for (name, dependencies) in members(&metadata()) {
         for (dependency, kind) in &dependencies {
-            if TLS.contains(&dependency.as_str()) && name != "jaco-identity" {
-                wrong
+            if TLS_CRATES.contains(&dependency.as_str()) && name != "jaco-identity" {
+                violations
                     .push(format!("{name} has {dependency} as a {kind} dependency: it belongs to jaco-identity alone"));
             }
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(violations.is_empty(), "{}", violations.join("\n"));
 }
 
 #[test]
@@ -28,7 +28,7 @@ fn tls_is_configured_in_one_place() {
     let found = git_grep(&[
         "--untracked",
         "-nE",
-        TLS_TEXTS,
+        TLS_PATTERNS,
         "--",
         "*.rs",
         ":!internal/base/identity/src/tls*",

@@ -13,8 +13,8 @@ use jaco_types::NodeId;
 use tokio::net::TcpStream;
 use tonic::transport::{Channel, Endpoint};
 
-use super::trust::Trust;
-use super::{Cluster, MEMBERS, STARTED, WRITE_DEADLINE};
+use super::trust::ClusterCa;
+use super::{Cluster, MEMBERS, START_TIMEOUT, WRITE_TIMEOUT};
 use crate::node::free_addresses;
 use crate::process::Process;
 
@@ -27,13 +27,13 @@ mod api {
 }
 
 /// Timeout for a member's status request.
-const STATUS_DEADLINE: Duration = Duration::from_secs(2);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
 struct Member {
     number: u64,
     client: SocketAddr,
     arguments: Vec<String>,
-    folder: PathBuf,
+    dir: PathBuf,
     process: Option<Process>,
     /// The connection for status requests. Writers have their own.
     channel: Channel,
@@ -44,7 +44,7 @@ impl Member {
         let mut command = Command::new("etcd");
         // Clear the environment, because etcd also reads settings from it.
         command.args(&self.arguments).env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
-        self.process = Some(Process::start(command, &self.folder.join("log"))?);
+        self.process = Some(Process::start(command, &self.dir.join("log"))?);
         Ok(())
     }
 }
@@ -55,7 +55,7 @@ pub(crate) struct Etcd {
     members: Vec<Member>,
     connector: Connector,
     // Must be the last field, so that the processes exit before their directory is removed.
-    _folder: tempfile::TempDir,
+    _dir: tempfile::TempDir,
 }
 
 /// Whether etcd is installed.
@@ -69,35 +69,35 @@ impl Etcd {
         if !is_installed() {
             return Ok(None);
         }
-        let folder = tempfile::Builder::new().prefix("etcd-").tempdir()?;
-        let trust = Trust::new()?;
+        let dir = tempfile::Builder::new().prefix("etcd-").tempdir()?;
+        let trust = ClusterCa::new()?;
         let (clients, peers) = (free_addresses::<MEMBERS>()?, free_addresses::<MEMBERS>()?);
         let named: Vec<String> =
             (1..).zip(peers).map(|(number, peer): (u64, _)| format!("m{number}=https://{peer}")).collect();
         let connector = trust.connector(&trust.node(100, ([127, 0, 0, 1], 0).into())?)?;
         let mut members = Vec::new();
         for ((number, client), peer) in (1..).zip(clients).zip(peers) {
-            let folder = folder.path().join(format!("m{number}"));
-            std::fs::create_dir(&folder)?;
-            trust.write(&trust.node(number, client)?, &folder)?;
-            let arguments = arguments(number, &folder, (client, peer), &named.join(","));
+            let dir = dir.path().join(format!("m{number}"));
+            std::fs::create_dir(&dir)?;
+            trust.write(&trust.node(number, client)?, &dir)?;
+            let arguments = arguments(number, &dir, (client, peer), &named.join(","));
             let channel = {
                 let _entered = runtime.enter();
                 channel(&connector, number, client)?
             };
-            let mut member = Member { number, client, arguments, folder, process: None, channel };
+            let mut member = Member { number, client, arguments, dir, process: None, channel };
             member.run()?;
             members.push(member);
         }
-        let etcd = Etcd { runtime: runtime.clone(), members, connector, _folder: folder };
-        eventually(STARTED, "etcd has a leader", || {
+        let etcd = Etcd { runtime: runtime.clone(), members, connector, _dir: dir };
+        eventually(START_TIMEOUT, "etcd has a leader", || {
             etcd.leader().map_err(|error| format!("{error:#}; {}", etcd.log_tail()))
         })?;
         Ok(Some(etcd))
     }
 
     fn log_tail(&self) -> String {
-        let log = self.members.first().map(|member| std::fs::read_to_string(member.folder.join("log")));
+        let log = self.members.first().map(|member| std::fs::read_to_string(member.dir.join("log")));
         let text = log.and_then(Result::ok).unwrap_or_default();
         let lines: Vec<&str> = text.lines().rev().take(3).collect();
         format!("its log ends with: {}", lines.join(" | "))
@@ -106,10 +106,10 @@ impl Etcd {
     fn status(&self, which: usize) -> anyhow::Result<api::StatusResponse> {
         let member = self.members.get(which).context("no such member")?;
         let mut client = MaintenanceClient::new(member.channel.clone());
-        let answer = self
+        let response = self
             .runtime
-            .block_on(async { tokio::time::timeout(STATUS_DEADLINE, client.status(api::StatusRequest {})).await });
-        Ok(answer.context("etcd timed out")??.into_inner())
+            .block_on(async { tokio::time::timeout(STATUS_TIMEOUT, client.status(api::StatusRequest {})).await });
+        Ok(response.context("etcd timed out")??.into_inner())
     }
 
     fn statuses(&self) -> impl Iterator<Item = (usize, api::StatusResponse)> {
@@ -118,8 +118,8 @@ impl Etcd {
     }
 }
 
-fn arguments(number: u64, folder: &std::path::Path, urls: (SocketAddr, SocketAddr), all: &str) -> Vec<String> {
-    let path = |name: &str| folder.join(name).display().to_string();
+fn arguments(number: u64, dir: &std::path::Path, urls: (SocketAddr, SocketAddr), all: &str) -> Vec<String> {
+    let path = |name: &str| dir.join(name).display().to_string();
     let (client, peer) = (format!("https://{}", urls.0), format!("https://{}", urls.1));
     let settings = [
         ("name", format!("m{number}")),
@@ -190,7 +190,7 @@ impl Cluster for Etcd {
     fn restart(&mut self, which: usize) -> anyhow::Result<()> {
         self.members.get_mut(which).context("no such member")?.run()?;
         let last = self.last_index()?;
-        eventually(STARTED, "the etcd member catches up", || match self.status(which) {
+        eventually(START_TIMEOUT, "the etcd member catches up", || match self.status(which) {
             Ok(status) if status.raft_applied_index >= last => Ok(()),
             Ok(status) => Err(format!("it is at {} of {last}", status.raft_applied_index)),
             Err(error) => Err(format!("{error:#}")),
@@ -217,7 +217,7 @@ impl Writer {
     pub(super) async fn write(&self, value: String) -> anyhow::Result<()> {
         let request = api::PutRequest { key: b"bench".to_vec(), value: value.into_bytes() };
         let mut client = self.0.clone();
-        tokio::time::timeout(WRITE_DEADLINE, client.put(request)).await.context("etcd timed out")??;
+        tokio::time::timeout(WRITE_TIMEOUT, client.put(request)).await.context("etcd timed out")??;
         Ok(())
     }
 }

@@ -28,7 +28,7 @@ use tokio_util::sync::CancellationToken;
 use super::sessions::Sessions;
 use super::trust::{HANDSHAKE_TIMEOUT, connector};
 
-/// Records per transaction of [`Order::Fill`], and the number of concurrent transactions.
+/// Records per transaction of [`ControlRequest::Fill`], and the number of concurrent transactions.
 const RECORDS: usize = 25;
 const FILLERS: u64 = 16;
 /// Body size of each such record, in bytes.
@@ -36,7 +36,7 @@ const FILL_BODY: usize = 1000;
 
 /// A control request to a member.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum Order {
+pub(super) enum ControlRequest {
     /// Only report the status.
     Report,
     /// Initialize a single-member cluster with these node records.
@@ -57,7 +57,7 @@ pub(super) enum Order {
 
 /// A member's status after a control request.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Condition {
+pub(super) struct MemberStatus {
     pub(super) leads: bool,
     pub(super) voters: usize,
     pub(super) applied: u64,
@@ -66,20 +66,20 @@ pub(super) struct Condition {
 }
 
 /// Runs the member until a signal terminates the process. Returns an error if the store fails fatally.
-pub(crate) fn run(folder: &Path) -> anyhow::Result<()> {
+pub(crate) fn run(dir: &Path) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-    runtime.block_on(serve(folder))
+    runtime.block_on(serve(dir))
 }
 
-async fn serve(folder: &Path) -> anyhow::Result<()> {
-    let read = |name: &str| std::fs::read_to_string(folder.join(name)).with_context(|| format!("no {name}"));
+async fn serve(dir: &Path) -> anyhow::Result<()> {
+    let read = |name: &str| std::fs::read_to_string(dir.join(name)).with_context(|| format!("no {name}"));
     let node: Node = serde_json::from_str(&read("node.json")?)?;
-    let authority = Certificate::from_pem(&read("ca.crt")?)?;
+    let ca = Certificate::from_pem(&read("ca.crt")?)?;
     let certificate = Certificate::from_pem(&read("node.crt")?)?;
     let key = PrivateKey::from_pem(&read("node.key")?)?;
-    let credential = LiveCredential::new(Credential::new(&certificate, &key, &authority)?);
-    let mut options = Options::new(folder.join("data"), node.id);
-    let members = NodeClient::new(connector(&authority, Arc::clone(&credential))?);
+    let credential = LiveCredential::new(Credential::new(&certificate, &key, &ca)?);
+    let mut options = Options::new(dir.join("data"), node.id);
+    let members = NodeClient::new(connector(&ca, Arc::clone(&credential))?);
     options.transport = Arc::new(PeerTransport(members.clone()));
     options.forwarded_writes = Arc::new(ClusterWrites);
     options.address.clone_from(&node.cluster_address);
@@ -97,49 +97,49 @@ async fn serve(folder: &Path) -> anyhow::Result<()> {
     })
     .with_sessions(sessions.table.clone());
     let acceptor = Acceptor::nodes(ServerOptions {
-        authorities: LiveAuthorities::new(&[authority])?,
+        authorities: LiveAuthorities::new(&[ca])?,
         credential,
         clock: Arc::new(SystemWallClock),
         handshake_timeout: HANDSHAKE_TIMEOUT,
     })?;
-    let (fatal, socket) = (store.fatal(), folder.join("control.sock"));
+    let (fatal, socket) = (store.fatal(), dir.join("control.sock"));
     tokio::select! {
         served = serve_nodes(api, listener, acceptor, PortLimits::default(), CancellationToken::new()) => Ok(served?),
-        obeyed = obey(&socket, &store, &sessions) => obeyed,
+        result = serve_control(&socket, &store, &sessions) => result,
         fatal = fatal => anyhow::bail!("{}", fatal.reason),
     }
 }
 
-async fn obey(socket: &Path, store: &ReplicatedStore, sessions: &Arc<Sessions>) -> anyhow::Result<()> {
+async fn serve_control(socket: &Path, store: &ReplicatedStore, sessions: &Arc<Sessions>) -> anyhow::Result<()> {
     // A killed process leaves its socket behind.
     let _ = std::fs::remove_file(socket);
     let listener = UnixListener::bind(socket)?;
-    let mut conversations = JoinSet::new();
+    let mut connections = JoinSet::new();
     loop {
         tokio::select! {
             accepted = listener.accept() => {
-                conversations.spawn(converse(accepted?.0, store.clone(), Arc::clone(sessions)));
+                connections.spawn(handle_connection(accepted?.0, store.clone(), Arc::clone(sessions)));
             }
-            Some(_ended) = conversations.join_next() => {}
+            Some(_ended) = connections.join_next() => {}
         }
     }
 }
 
-async fn converse(stream: UnixStream, store: ReplicatedStore, sessions: Arc<Sessions>) -> anyhow::Result<()> {
+async fn handle_connection(stream: UnixStream, store: ReplicatedStore, sessions: Arc<Sessions>) -> anyhow::Result<()> {
     let (reader, mut writer) = stream.into_split();
     let mut lines = BufReader::new(reader).lines();
     while let Some(line) = lines.next_line().await? {
-        let order: Order = serde_json::from_str(&line)?;
-        let carried_out = carry_out(&store, &sessions, order).await.map_err(|error| format!("{error:#}"));
-        let answer = carried_out.map(|()| condition(&store));
-        writer.write_all(format!("{}\n", serde_json::to_string(&answer)?).as_bytes()).await?;
+        let request: ControlRequest = serde_json::from_str(&line)?;
+        let result = execute(&store, &sessions, request).await.map_err(|error| format!("{error:#}"));
+        let response = result.map(|()| member_status(&store));
+        writer.write_all(format!("{}\n", serde_json::to_string(&response)?).as_bytes()).await?;
     }
     Ok(())
 }
 
-fn condition(store: &ReplicatedStore) -> Condition {
+fn member_status(store: &ReplicatedStore) -> MemberStatus {
     let status = store.status();
-    Condition {
+    MemberStatus {
         // A node counts as the leader only once a quorum has acknowledged it.
         leads: status.is_leader && status.quorum_acked.is_some(),
         voters: status.voters.len(),
@@ -149,26 +149,26 @@ fn condition(store: &ReplicatedStore) -> Condition {
     }
 }
 
-async fn carry_out(store: &ReplicatedStore, sessions: &Sessions, order: Order) -> anyhow::Result<()> {
-    match order {
-        Order::Report => {}
-        Order::Initialise { nodes } => {
+async fn execute(store: &ReplicatedStore, sessions: &Sessions, request: ControlRequest) -> anyhow::Result<()> {
+    match request {
+        ControlRequest::Report => {}
+        ControlRequest::Initialise { nodes } => {
             let mut transaction = Transaction::new("bench");
             for node in nodes {
                 transaction.put(node);
             }
             store.initialize(cluster_meta(), transaction).await?;
         }
-        Order::AddLearner { node, address } => {
+        ControlRequest::AddLearner { node, address } => {
             store.add_learner(RaftTarget { node_id: NodeId(node), address }).await?;
         }
-        Order::ChangeVoters { voters } => {
+        ControlRequest::ChangeVoters { voters } => {
             store.change_voters(voters.into_iter().map(NodeId).collect()).await?;
         }
-        Order::Fill { bytes } => fill(store, bytes).await?,
-        Order::Lease => sessions.next_lease().await?,
-        Order::Compact => store.compact().await?,
-        Order::Reach { index } => {
+        ControlRequest::Fill { bytes } => fill(store, bytes).await?,
+        ControlRequest::Lease => sessions.next_lease().await?,
+        ControlRequest::Compact => store.compact().await?,
+        ControlRequest::Reach { index } => {
             store.reached(index).await?;
         }
     }
@@ -199,14 +199,14 @@ fn records(number: u64) -> Transaction {
     let mut transaction = Transaction::new("bench");
     let mut state = number.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
     for record in 0..RECORDS {
-        let detail = noise(&mut state, FILL_BODY);
+        let detail = random_hex(&mut state, FILL_BODY);
         transaction.put(Claim { detail, ..claim(ClaimKind::Port, &format!("{number}/{record}"), "bench") });
     }
     transaction
 }
 
 /// Returns random hexadecimal text (xorshift64), which cannot be compressed to less than half its size.
-fn noise(state: &mut u64, length: usize) -> String {
+fn random_hex(state: &mut u64, length: usize) -> String {
     let mut text = String::with_capacity(length + 16);
     while text.len() < length {
         *state ^= *state << 13;

@@ -17,14 +17,14 @@ use jaco_state::{Command as StoreCommand, Transaction};
 use jaco_testkit::INCARNATION;
 use jaco_types::{NodeId, NodeState, NodeStatus};
 
-use super::member::{Condition, Order};
-use super::trust::{Identity, Trust};
-use super::{Cluster, MEMBERS, STARTED, WRITE_DEADLINE};
+use super::member::{ControlRequest, MemberStatus};
+use super::trust::{ClusterCa, Identity};
+use super::{Cluster, MEMBERS, START_TIMEOUT, WRITE_TIMEOUT};
 use crate::node::free_addresses;
 use crate::process::Process;
 
 /// Timeout for a control request. The slowest one fills a store with 100 MiB.
-const ORDER_DEADLINE: Duration = Duration::from_secs(150);
+const CONTROL_TIMEOUT: Duration = Duration::from_secs(150);
 /// Node ID of the client, which is a cluster node without a vote or a store.
 const CLIENT: u64 = 100;
 /// The port of a member on a lab host.
@@ -34,61 +34,62 @@ const LAB_PORT: u16 = 7900;
 struct Member {
     number: u64,
     address: SocketAddr,
-    folder: PathBuf,
+    dir: PathBuf,
     /// Path of the `jaco-bench` binary.
-    program: PathBuf,
+    binary: PathBuf,
     process: Option<Process>,
 }
 
 impl Member {
-    fn start(trust: &Trust, identity: &Identity, address: SocketAddr, parent: &Path) -> anyhow::Result<Member> {
+    fn start(trust: &ClusterCa, identity: &Identity, address: SocketAddr, parent: &Path) -> anyhow::Result<Member> {
         Member::start_with(&std::env::current_exe()?, trust, identity, address, parent)
     }
 
     fn start_with(
-        program: &Path,
-        trust: &Trust,
+        binary: &Path,
+        trust: &ClusterCa,
         identity: &Identity,
         address: SocketAddr,
         parent: &Path,
     ) -> anyhow::Result<Member> {
         let number = identity.node.id.0;
-        let folder = parent.join(format!("m{number}"));
-        std::fs::create_dir(&folder)?;
-        trust.write(identity, &folder)?;
-        std::fs::write(folder.join("node.json"), serde_json::to_string(&identity.node)?)?;
-        let mut member = Member { number, address, folder, program: program.to_owned(), process: None };
+        let dir = parent.join(format!("m{number}"));
+        std::fs::create_dir(&dir)?;
+        trust.write(identity, &dir)?;
+        std::fs::write(dir.join("node.json"), serde_json::to_string(&identity.node)?)?;
+        let mut member = Member { number, address, dir, binary: binary.to_owned(), process: None };
         member.run()?;
         Ok(member)
     }
 
     fn run(&mut self) -> anyhow::Result<()> {
-        let mut command = Command::new(&self.program);
-        command.arg("member").arg(&self.folder);
-        self.process = Some(Process::start(command, &self.folder.join("log"))?);
-        eventually(STARTED, "the JACO member responds", || {
-            self.order(&Order::Report).map_err(|error| format!("{error:#}; {}", self.log()))
+        let mut command = Command::new(&self.binary);
+        command.arg("member").arg(&self.dir);
+        self.process = Some(Process::start(command, &self.dir.join("log"))?);
+        eventually(START_TIMEOUT, "the JACO member responds", || {
+            self.request(&ControlRequest::Report).map_err(|error| format!("{error:#}; {}", self.log()))
         })?;
         Ok(())
     }
 
     fn log(&self) -> String {
-        std::fs::read_to_string(self.folder.join("log")).unwrap_or_default()
+        std::fs::read_to_string(self.dir.join("log")).unwrap_or_default()
     }
 
-    fn order(&self, order: &Order) -> anyhow::Result<Condition> {
-        let mut stream = UnixStream::connect(self.folder.join("control.sock"))?;
-        stream.set_read_timeout(Some(ORDER_DEADLINE))?;
-        writeln!(stream, "{}", serde_json::to_string(order)?)?;
+    fn request(&self, request: &ControlRequest) -> anyhow::Result<MemberStatus> {
+        let mut stream = UnixStream::connect(self.dir.join("control.sock"))?;
+        stream.set_read_timeout(Some(CONTROL_TIMEOUT))?;
+        writeln!(stream, "{}", serde_json::to_string(request)?)?;
         let mut line = String::new();
         BufReader::new(stream).read_line(&mut line)?;
-        let answer: Result<Condition, String> = serde_json::from_str(&line).context("the member did not respond")?;
-        answer.map_err(|reason| anyhow::anyhow!("member {}: {reason}", self.number))
+        let response: Result<MemberStatus, String> =
+            serde_json::from_str(&line).context("the member did not respond")?;
+        response.map_err(|reason| anyhow::anyhow!("member {}: {reason}", self.number))
     }
 
     fn add(&self, learner: &Member) -> anyhow::Result<()> {
-        let order = Order::AddLearner { node: learner.number, address: learner.address.to_string() };
-        self.order(&order).map(|_| ())
+        let request = ControlRequest::AddLearner { node: learner.number, address: learner.address.to_string() };
+        self.request(&request).map(|_| ())
     }
 }
 
@@ -98,7 +99,7 @@ pub(crate) struct Ours {
     client: NodeId,
     connector: Connector,
     // Must be the last field, so that the processes exit before their directory is removed.
-    _folder: tempfile::TempDir,
+    _dir: tempfile::TempDir,
 }
 
 impl Ours {
@@ -108,8 +109,8 @@ impl Ours {
     }
 
     /// Like [`Ours::start`], but runs the members from another `jaco-bench` binary.
-    pub(crate) fn start_with(program: &Path) -> anyhow::Result<Ours> {
-        Ours::start_at(program, free_addresses()?.map(|address| (None, address)))
+    pub(crate) fn start_with(binary: &Path) -> anyhow::Result<Ours> {
+        Ours::start_at(binary, free_addresses()?.map(|address| (None, address)))
     }
 
     /// Like [`Ours::start`], but runs each member in the network namespace of a lab host. These members accept control
@@ -121,16 +122,16 @@ impl Ours {
 
     /// Makes every member maintain a session with the leader, and waits for each member's next lease.
     pub(crate) fn lease(&self) -> anyhow::Result<()> {
-        self.members.iter().try_for_each(|member| member.order(&Order::Lease).map(drop))
+        self.members.iter().try_for_each(|member| member.request(&ControlRequest::Lease).map(drop))
     }
 
-    fn start_at(program: &Path, places: [(Option<&Host>, SocketAddr); MEMBERS]) -> anyhow::Result<Ours> {
-        let folder = tempfile::Builder::new().prefix("ours-").tempdir()?;
-        let trust = Trust::new()?;
+    fn start_at(binary: &Path, endpoints: [(Option<&Host>, SocketAddr); MEMBERS]) -> anyhow::Result<Ours> {
+        let dir = tempfile::Builder::new().prefix("ours-").tempdir()?;
+        let trust = ClusterCa::new()?;
         let (mut members, mut nodes) = (Vec::new(), Vec::new());
-        for (number, (host, address)) in (1..).zip(places) {
+        for (number, (host, address)) in (1..).zip(endpoints) {
             let identity = trust.node(number, address)?;
-            let start = || Member::start_with(program, &trust, &identity, address, folder.path());
+            let start = || Member::start_with(binary, &trust, &identity, address, dir.path());
             members.push(match host {
                 Some(host) => host.inside(start)??,
                 None => start()?,
@@ -140,19 +141,19 @@ impl Ours {
         let [first, others @ ..] = members.as_slice() else { bail!("no members") };
         let client = trust.node(CLIENT, first.address)?;
         nodes.push(client.node.clone());
-        first.order(&Order::Initialise { nodes })?;
+        first.request(&ControlRequest::Initialise { nodes })?;
         for other in others {
             first.add(other)?;
         }
         let voters: BTreeSet<u64> = members.iter().map(|member| member.number).collect();
-        first.order(&Order::ChangeVoters { voters })?;
+        first.request(&ControlRequest::ChangeVoters { voters })?;
         let connector = trust.connector(&client)?;
-        let ours = Ours { members, client: client.node.id, connector, _folder: folder };
-        eventually(STARTED, "all JACO members are voters", || {
+        let ours = Ours { members, client: client.node.id, connector, _dir: dir };
+        eventually(START_TIMEOUT, "all JACO members are voters", || {
             let voting = ours
                 .members
                 .iter()
-                .all(|member| member.order(&Order::Report).is_ok_and(|condition| condition.voters == MEMBERS));
+                .all(|member| member.request(&ControlRequest::Report).is_ok_and(|status| status.voters == MEMBERS));
             if voting { Ok(()) } else { Err("not all members have applied it".to_owned()) }
         })?;
         Ok(ours)
@@ -162,9 +163,9 @@ impl Ours {
         self.members.get(which).context("no such member")
     }
 
-    fn conditions(&self) -> impl Iterator<Item = (usize, Condition)> {
+    fn statuses(&self) -> impl Iterator<Item = (usize, MemberStatus)> {
         let running = self.members.iter().enumerate().filter(|(_, member)| member.process.is_some());
-        running.filter_map(|(which, member)| Some((which, member.order(&Order::Report).ok()?)))
+        running.filter_map(|(which, member)| Some((which, member.request(&ControlRequest::Report).ok()?)))
     }
 }
 
@@ -174,12 +175,12 @@ impl Cluster for Ours {
     }
 
     fn leader(&self) -> anyhow::Result<usize> {
-        let mut leads = self.conditions().filter(|(_, condition)| condition.leads);
+        let mut leads = self.statuses().filter(|(_, status)| status.leads);
         leads.next().map(|(which, _)| which).context("JACO has no leader")
     }
 
     fn last_index(&self) -> anyhow::Result<u64> {
-        self.conditions().map(|(_, condition)| condition.last).max().context("no JACO member responds")
+        self.statuses().map(|(_, status)| status.last).max().context("no JACO member responds")
     }
 
     fn kill(&mut self, which: usize) -> anyhow::Result<()> {
@@ -190,7 +191,7 @@ impl Cluster for Ours {
     fn restart(&mut self, which: usize) -> anyhow::Result<()> {
         self.members.get_mut(which).context("no such member")?.run()?;
         let last = self.last_index()?;
-        self.member(which)?.order(&Order::Reach { index: last }).map(|_| ())
+        self.member(which)?.request(&ControlRequest::Reach { index: last }).map(|_| ())
     }
 
     fn writer(&self, which: usize) -> anyhow::Result<super::Writer> {
@@ -231,10 +232,10 @@ impl Writer {
         });
         let command = StoreCommand::new(transaction)?;
         let request = PeerRequest::propose(INCARNATION, self.from, self.to, &command).encode();
-        let answer = self.members.call(self.to, &self.address, request, WRITE_DEADLINE).await?;
-        let answer = PeerResponse::decode(answer)?;
-        if answer.committed().is_none() {
-            bail!("write rejected: {:?}", answer.rejection());
+        let response = self.members.call(self.to, &self.address, request, WRITE_TIMEOUT).await?;
+        let response = PeerResponse::decode(response)?;
+        if response.committed().is_none() {
+            bail!("write rejected: {:?}", response.rejection());
         }
         Ok(())
     }
@@ -242,9 +243,9 @@ impl Writer {
 
 /// A single-member cluster to which a learner is added later.
 pub(crate) struct Single {
-    trust: Trust,
+    trust: ClusterCa,
     first: Member,
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
 }
 
 /// The result of installing a snapshot on a learner.
@@ -252,7 +253,7 @@ pub(crate) struct Installed {
     /// Time from adding the learner until it has applied everything.
     pub(crate) took: Duration,
     /// CPU time that the leader and the learner used during the transfer, in seconds.
-    pub(crate) processor: (f64, f64),
+    pub(crate) cpu: (f64, f64),
     /// The snapshot file on the leader's disk.
     pub(crate) snapshot: PathBuf,
 }
@@ -260,45 +261,45 @@ pub(crate) struct Installed {
 impl Single {
     /// Starts the cluster.
     pub(crate) fn start() -> anyhow::Result<Single> {
-        let folder = tempfile::Builder::new().prefix("single-").tempdir()?;
-        let trust = Trust::new()?;
+        let dir = tempfile::Builder::new().prefix("single-").tempdir()?;
+        let trust = ClusterCa::new()?;
         let [address] = free_addresses::<1>()?;
         let identity = trust.node(1, address)?;
-        let first = Member::start(&trust, &identity, address, folder.path())?;
-        first.order(&Order::Initialise { nodes: vec![identity.node] })?;
-        Ok(Single { trust, first, folder })
+        let first = Member::start(&trust, &identity, address, dir.path())?;
+        first.request(&ControlRequest::Initialise { nodes: vec![identity.node] })?;
+        Ok(Single { trust, first, dir })
     }
 
     /// Fills the store, takes a snapshot, and discards the log entries that it covers.
     pub(crate) fn fill(&self, bytes: u64) -> anyhow::Result<()> {
-        self.first.order(&Order::Fill { bytes })?;
-        self.first.order(&Order::Compact).map(|_| ())
+        self.first.request(&ControlRequest::Fill { bytes })?;
+        self.first.request(&ControlRequest::Compact).map(|_| ())
     }
 
     /// Sends the state to a new learner, and stops the learner before returning.
     pub(crate) fn install(&self, number: u64) -> anyhow::Result<Installed> {
         let [address] = free_addresses::<1>()?;
         let identity = self.trust.node(number, address)?;
-        let learner = Member::start(&self.trust, &identity, address, self.folder.path())?;
-        let index = self.first.order(&Order::Report)?.applied;
-        let processor = |member: &Member| -> anyhow::Result<f64> {
-            crate::process::processor_seconds(member.process.as_ref().context("it exited")?.id())
+        let learner = Member::start(&self.trust, &identity, address, self.dir.path())?;
+        let index = self.first.request(&ControlRequest::Report)?.applied;
+        let cpu = |member: &Member| -> anyhow::Result<f64> {
+            crate::process::cpu_seconds(member.process.as_ref().context("it exited")?.id())
         };
-        let before = (processor(&self.first)?, processor(&learner)?);
+        let before = (cpu(&self.first)?, cpu(&learner)?);
         let begun = std::time::Instant::now();
         self.first.add(&learner)?;
-        let condition = learner.order(&Order::Reach { index })?;
+        let status = learner.request(&ControlRequest::Reach { index })?;
         let took = begun.elapsed();
-        if condition.snapshot == 0 {
+        if status.snapshot == 0 {
             bail!("the learner caught up from log entries, not from a snapshot");
         }
-        let processor = (processor(&self.first)? - before.0, processor(&learner)? - before.1);
-        Ok(Installed { took, processor, snapshot: newest_snapshot(&self.first.folder.join("data/raft/snapshots"))? })
+        let cpu = (cpu(&self.first)? - before.0, cpu(&learner)? - before.1);
+        Ok(Installed { took, cpu, snapshot: newest_snapshot(&self.first.dir.join("data/raft/snapshots"))? })
     }
 }
 
-fn newest_snapshot(folder: &Path) -> anyhow::Result<PathBuf> {
-    let files = std::fs::read_dir(folder)?.filter_map(|entry| Some(entry.ok()?.path()));
+fn newest_snapshot(dir: &Path) -> anyhow::Result<PathBuf> {
+    let files = std::fs::read_dir(dir)?.filter_map(|entry| Some(entry.ok()?.path()));
     // All file names contain the index with the same number of digits, so the newest one sorts last.
     files.filter(|path| path.extension().is_some_and(|end| end == "snap")).max().context("no snapshot on the disk")
 }

@@ -17,7 +17,7 @@ use jaco_task::TaskContext;
 use jaco_types::Amounts;
 use tokio::sync::Notify;
 
-use super::STARTED;
+use super::START_TIMEOUT;
 
 /// The server and client sides of the sessions on one member.
 pub(super) struct Sessions {
@@ -61,7 +61,7 @@ impl Sessions {
     pub(super) async fn next_lease(&self) -> anyhow::Result<()> {
         let leased = self.node.leased.notified();
         self.wanted.notify_one();
-        tokio::time::timeout(STARTED, leased).await.context("the leader granted no lease")
+        tokio::time::timeout(START_TIMEOUT, leased).await.context("the leader granted no lease")
     }
 }
 

@@ -16,7 +16,7 @@ use jaco_types::{Hostname, Node};
 pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The CA of one cluster.
-pub(super) struct Trust(Authority);
+pub(super) struct ClusterCa(Authority);
 
 /// A node record, with the node's certificate and private key.
 pub(super) struct Identity {
@@ -25,9 +25,9 @@ pub(super) struct Identity {
     pub(super) key: PrivateKey,
 }
 
-impl Trust {
-    pub(super) fn new() -> anyhow::Result<Trust> {
-        Ok(Trust(Authority::generate(CLUSTER_ID, SystemWallClock.now_ms())?))
+impl ClusterCa {
+    pub(super) fn new() -> anyhow::Result<ClusterCa> {
+        Ok(ClusterCa(Authority::generate(CLUSTER_ID, SystemWallClock.now_ms())?))
     }
 
     /// Creates the identity of a node on a loopback address.
@@ -51,10 +51,10 @@ impl Trust {
     }
 
     /// Writes `ca.crt`, `node.crt` and `node.key` to a directory that only this user can access.
-    pub(super) fn write(&self, identity: &Identity, folder: &Path) -> anyhow::Result<()> {
-        std::fs::write(folder.join("ca.crt"), self.0.certificate().to_pem())?;
-        std::fs::write(folder.join("node.crt"), identity.certificate.to_pem())?;
-        std::fs::write(folder.join("node.key"), identity.key.to_pem().as_bytes())?;
+    pub(super) fn write(&self, identity: &Identity, dir: &Path) -> anyhow::Result<()> {
+        std::fs::write(dir.join("ca.crt"), self.0.certificate().to_pem())?;
+        std::fs::write(dir.join("node.crt"), identity.certificate.to_pem())?;
+        std::fs::write(dir.join("node.key"), identity.key.to_pem().as_bytes())?;
         Ok(())
     }
 
@@ -66,9 +66,9 @@ impl Trust {
 }
 
 /// Returns a TLS connector that authenticates with a node credential.
-pub(super) fn connector(authority: &Certificate, credential: Arc<LiveCredential>) -> anyhow::Result<Connector> {
+pub(super) fn connector(ca: &Certificate, credential: Arc<LiveCredential>) -> anyhow::Result<Connector> {
     Ok(Connector::new(ClientOptions {
-        trust: TrustedAuthority::Authority(authority.clone()),
+        trust: TrustedAuthority::Authority(ca.clone()),
         credential: Some(credential),
         clock: Arc::new(SystemWallClock),
         handshake_timeout: HANDSHAKE_TIMEOUT,

@@ -17,14 +17,14 @@ pub(super) struct Nomad {
     http: SocketAddr,
     _agent: Process,
     // Must be the last field, so that the agent exits before its directory is removed.
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
 }
 
 impl Nomad {
     /// Starts an agent that contacts no cloud or other service. It collects no container metrics, which would compete
     /// with the browser for CPU.
     pub(super) fn start(engine_socket: &Path) -> anyhow::Result<Nomad> {
-        let folder = tempfile::Builder::new().prefix("nomad-").tempdir()?;
+        let dir = tempfile::Builder::new().prefix("nomad-").tempdir()?;
         let [http, rpc, serf] = free_addresses()?;
         let ports = serde_json::json!({ "http": http.port(), "rpc": rpc.port(), "serf": serf.port() });
         let docker = serde_json::json!({
@@ -44,14 +44,14 @@ impl Nomad {
             "client": { "cpu_total_compute": 10_000, "gc_max_allocs": 1000, "options": options },
             "plugin": [{ "docker": { "config": docker } }],
         });
-        let path = folder.path().join("agent.json");
+        let path = dir.path().join("agent.json");
         std::fs::write(&path, config.to_string())?;
         let mut command = Command::new(NOMAD);
         command.args(["agent", "-dev", "-log-level", "warn", "-config"]).arg(path);
-        let nomad = Nomad { http, _agent: Process::start(command, &folder.path().join("agent.log"))?, folder };
-        eventually(Duration::from_secs(60), "Nomad's node is ready", || match nomad.ask(&["node", "status"]) {
+        let nomad = Nomad { http, _agent: Process::start(command, &dir.path().join("agent.log"))?, dir };
+        eventually(Duration::from_secs(60), "Nomad's node is ready", || match nomad.cli(&["node", "status"]) {
             Ok(nodes) if nodes.contains("ready") => Ok(()),
-            other => Err(format!("{other:?} {:?}", std::fs::read_to_string(nomad.folder.path().join("agent.log")))),
+            other => Err(format!("{other:?} {:?}", std::fs::read_to_string(nomad.dir.path().join("agent.log")))),
         })?;
         Ok(nomad)
     }
@@ -73,12 +73,12 @@ impl Nomad {
         let group = serde_json::json!({
             "Name": "web", "Count": count, "Tasks": [task], "Update": update, "EphemeralDisk": { "SizeMB": 101 },
         });
-        let path = self.folder.path().join("job.json");
+        let path = self.dir.path().join("job.json");
         std::fs::write(&path, serde_json::json!({ "Job": { "ID": name, "TaskGroups": [group] } }).to_string())?;
-        self.ask(&["job", "run", "-json", &path.display().to_string()]).map(drop)
+        self.cli(&["job", "run", "-json", &path.display().to_string()]).map(drop)
     }
 
-    fn ask(&self, arguments: &[&str]) -> anyhow::Result<String> {
+    fn cli(&self, arguments: &[&str]) -> anyhow::Result<String> {
         let output = Command::new(NOMAD).args(arguments).env("NOMAD_ADDR", self.url()).output()?;
         let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
         ensure!(output.status.success(), "nomad {arguments:?}: {text}");

@@ -7,7 +7,7 @@ use jaco_lab::pooled::{REQUEST_TIMEOUT, Request};
 use serde::Serialize;
 
 /// The service counts as recovered only if no request fails for this long.
-pub(super) const STEADY: Duration = Duration::from_secs(10);
+pub(super) const STABLE_PERIOD: Duration = Duration::from_secs(10);
 
 /// When the service recovered, as seen by the client.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
@@ -26,16 +26,16 @@ impl Outage {
     pub(super) fn of(requests: &[&Request], fault: Instant, repair: Instant) -> Outage {
         let end = requests.last().map_or(repair, |request| request.sent);
         let since = |start: Instant, time: Instant| time.saturating_duration_since(start).as_secs_f64();
-        let served_after = |start: Instant, limit: Instant, steady: Duration| {
+        let served_after = |start: Instant, limit: Instant, stable: Duration| {
             let in_span = || requests.iter().filter(move |request| request.ended > start && request.sent <= limit);
             let Some(failed) = in_span().rfind(|request| request.failure.is_some()) else { return Some(0.0) };
             let served = in_span().filter(|request| request.sent > failed.sent).map(|request| request.ended).min()?;
-            (failed.sent + steady <= limit).then(|| since(start, served))
+            (failed.sent + stable <= limit).then(|| since(start, served))
         };
         Outage {
-            after_fault_s: served_after(fault, repair, STEADY),
+            after_fault_s: served_after(fault, repair, STABLE_PERIOD),
             // A trial ends as soon as requests have succeeded for that long.
-            after_repair_s: served_after(repair, end, STEADY - REQUEST_TIMEOUT),
+            after_repair_s: served_after(repair, end, STABLE_PERIOD - REQUEST_TIMEOUT),
             repair_s: since(fault, repair),
             end_s: since(fault, end),
         }
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn an_outage_that_only_the_repair_ends_or_that_the_repair_causes_is_told_apart() {
+    fn outages_ended_or_caused_by_the_repair_are_reported_separately() {
         assert_eq!(outage(|second| second % 7 == 0 && second < 65), ("repair + 4".to_owned(), 64.0));
         assert_eq!(outage(|second| second < 5 || second == 62), ("5; repair + 3".to_owned(), 5.0));
         assert_eq!(outage(|_| true), ("repair + >40".to_owned(), 100.0));

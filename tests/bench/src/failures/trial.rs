@@ -13,16 +13,16 @@ use serde::Serialize;
 use serde_json::Value;
 use tempfile::NamedTempFile;
 
-use super::outage::{Outage, STEADY};
-use crate::clock::{LONG, LOOK, until};
+use super::outage::{Outage, STABLE_PERIOD};
+use crate::clock::{LONG_TIMEOUT, POLL_INTERVAL, until};
 use crate::engine_api;
 use crate::idle::wait;
 use crate::inbox::Inbox;
-use crate::swarm::site::{Side, Site};
+use crate::swarm::test_cluster::{Side, TestCluster};
 
 const DISK: DataDisk = DataDisk::WithEngine { mib: 1536 };
 /// Time from a fault to its repair. The alert for an impaired node has a pending period of one minute.
-const FAULT_LASTS: Duration = Duration::from_secs(90);
+const FAULT_PERIOD: Duration = Duration::from_secs(90);
 /// A trial ends this long after the repair, unless the service recovers earlier.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 const STATUS_INTERVAL: Duration = Duration::from_secs(2);
@@ -79,7 +79,7 @@ pub(super) fn disk_with_images() -> anyhow::Result<NamedTempFile> {
 
 /// A cluster that runs the application.
 pub(super) struct Trial {
-    site: Site,
+    site: TestCluster,
     target: Target,
     /// Host numbers.
     victim: usize,
@@ -91,7 +91,7 @@ impl Trial {
         let name = format!("{}-{}", lab_name(), target.to_string().replace(' ', "-"));
         let lab = Lab::start(LabOptions { name, data_disk: DISK, ..LabOptions::default() })?;
         lab.each(|host| host.boot_from(disk))?;
-        let site = Site::form(side, lab)?;
+        let site = TestCluster::form(side, lab)?;
         let lab = site.lab();
         let next = |host: usize| host % lab.hosts().len() + 1;
         let leader = side.leader(lab)?.number();
@@ -115,10 +115,10 @@ impl Trial {
         let listener = lab.network().inside(|| TcpListener::bind(("0.0.0.0", WEBHOOK_PORT)))??;
         Inbox::during(&listener, |inbox| {
             let (began, status_at) = client.during(lab, || {
-                client.wait_until_served(Duration::from_secs(3), LONG).context("before the fault")?;
+                client.wait_until_served(Duration::from_secs(3), LONG_TIMEOUT).context("before the fault")?;
                 wait(delay);
                 let watched = self.watch(fault)?;
-                let _shown_in_the_table = client.wait_until_served(STEADY, RECOVERY_TIMEOUT);
+                let _shown_in_the_table = client.wait_until_served(STABLE_PERIOD, RECOVERY_TIMEOUT);
                 Ok(watched)
             })?;
             let mut requests = client.requests();
@@ -126,7 +126,7 @@ impl Trial {
             requests.retain(|request| request.ended > began);
             let outage = |path| {
                 let own = Vec::from_iter(requests.iter().filter(|request| request.path == path));
-                Outage::of(&own, began, began + FAULT_LASTS)
+                Outage::of(&own, began, began + FAULT_PERIOD)
             };
             let mut failures = BTreeMap::<_, BTreeMap<_, _>>::new();
             for request in &requests {
@@ -135,7 +135,7 @@ impl Trial {
                 *failures.entry(format!("{:?}: {failure}", request.path)).or_default().entry(second).or_default() += 1;
             }
             let messages = inbox.messages();
-            let alert = messages.iter().find(|message| names_cause(&message.body["alerts"], host.name(), fault));
+            let alert = messages.iter().find(|message| mentions_cause(&message.body["alerts"], host.name(), fault));
             let seconds = |at: Instant| at.saturating_duration_since(began).as_secs_f64();
             Ok(Outcome {
                 orders: outage(Path::Order),
@@ -154,7 +154,7 @@ impl Trial {
     /// Injects and repairs the fault. Returns when the fault began, and when the status on another host reported it.
     fn watch(&self, fault: Fault) -> anyhow::Result<(Instant, Option<Instant>)> {
         let (side, lab, options) = (self.site.side(), self.site.lab(), JacodOptions::default());
-        let (host, witness) = (lab.host(self.victim), lab.host(self.victim % lab.hosts().len() + 1));
+        let (host, observer) = (lab.host(self.victim), lab.host(self.victim % lab.hosts().len() + 1));
         let is_leader = side.leader(lab)?.name() == host.name();
         ensure!(is_leader == self.target.is_leader, "the leader changed before the fault");
         let victim = match side {
@@ -162,33 +162,33 @@ impl Trial {
             Side::Swarm => Victim { lab, host, daemon: None, mesh_port: 4789 },
         };
         let is_named = || {
-            ensure!(names_cause(&problems(side, witness)?, host.name(), fault));
+            ensure!(mentions_cause(&problems(side, observer)?, host.name(), fault));
             Ok(Instant::now())
         };
         let began = Instant::now();
         std::thread::scope(|scope| {
-            let status = scope.spawn(|| until("status reports it", FAULT_LASTS, STATUS_INTERVAL, is_named).ok());
-            victim.suffer(fault, began + FAULT_LASTS)?;
+            let status = scope.spawn(|| until("status reports it", FAULT_PERIOD, STATUS_INTERVAL, is_named).ok());
+            victim.inject_and_repair(fault, began + FAULT_PERIOD)?;
             Ok((began, status.join().map_err(|_| anyhow!("the status watcher panicked"))?))
         })
     }
 }
 
 /// Returns the problems from `jaco status`. For Swarm, returns the nodes that are not ready, in the same format.
-fn problems(side: Side, witness: &Host) -> anyhow::Result<Value> {
+fn problems(side: Side, observer: &Host) -> anyhow::Result<Value> {
     if side == Side::Jaco {
-        return Ok(witness.jaco_json(&["status"])?["problems"].take());
+        return Ok(observer.jaco_json(&["status"])?["problems"].take());
     }
-    let not_ready = engine_api::list(witness, "/nodes")?.into_iter().filter(|node| node["Status"]["State"] != "ready");
+    let not_ready = engine_api::list(observer, "/nodes")?.into_iter().filter(|node| node["Status"]["State"] != "ready");
     let problem = |node: Value| serde_json::json!({ "subject": node["Description"]["Hostname"], "what": node["Status"]["State"] });
     Ok(not_ready.map(problem).collect())
 }
 
 /// Whether one of these problems or alerts is about the host and contains a keyword that points an operator to the
 /// fault.
-fn names_cause(problems: &Value, host: &str, fault: Fault) -> bool {
+fn mentions_cause(problems: &Value, host: &str, fault: Fault) -> bool {
     let words: &[&str] = match fault {
-        Fault::PowerCut | Fault::Reboot | Fault::DaemonKilled | Fault::DaemonFrozen => &["down"],
+        Fault::PowerFailure | Fault::Reboot | Fault::DaemonKilled | Fault::DaemonFrozen => &["down"],
         Fault::EngineStopped | Fault::EngineFrozen | Fault::EngineUpgraded => &["docker", "engine"],
         Fault::DiskFull | Fault::DiskStalled => &["disk"],
         Fault::DiskReadOnly => &["read-only"],
@@ -221,7 +221,7 @@ fn deploy_on_swarm(lab: &Lab, database: &Host, single: &Host) -> anyhow::Result<
     };
     let scale = |service: &str, replicas: usize| {
         first.docker(&["service", "scale", "--detach", &format!("pooled_{service}={replicas}")])?;
-        until(&format!("{service} runs"), LONG, LOOK, || {
+        until(&format!("{service} runs"), LONG_TIMEOUT, POLL_INTERVAL, || {
             let id = engine_api::get(first, &format!("/services/pooled_{service}"))?["ID"].take();
             let tasks = engine_api::list(first, "/tasks")?;
             let running = tasks.iter().filter(|task| task["ServiceID"] == id && task["Status"]["State"] == "running");

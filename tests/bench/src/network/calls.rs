@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use jaco_lab::{Host, Project, WEB_IMAGE};
 
-use super::{Container, long_link, shell};
-use crate::report::{Bar, Report, Row};
-use crate::rounds::{Candidate, Series, alternate, needed, order};
+use super::{Container, delayed_link, shell};
+use crate::report::{Report, Row, Threshold};
+use crate::rounds::{Candidate, Series, alternate, order, rounds_for};
 use crate::{Settings, hosts};
 
 const PORT: u16 = 9000;
@@ -45,21 +45,21 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
     shell(host, &plain.enter("nft delete table inet jaco"))?;
     let listener = callee.inside(|| TcpListener::bind((Ipv4Addr::UNSPECIFIED, PORT)))?;
     // The thread runs until the process exits.
-    std::thread::spawn(move || listener.incoming().flatten().for_each(|stream| drop(answer(&stream))));
+    std::thread::spawn(move || listener.incoming().flatten().for_each(|stream| drop(respond(&stream))));
 
     let slice = settings.seconds(1.0, 0.3) / SLICES as u32;
-    let ways = [
+    let variants = [
         ("without rules", &plain, vec![callee.address]),
         ("calls between containers", &caller, vec![callee.address]),
         ("calls to a retired address", &stale, vec![retired]),
         ("calls to a retired address and its successor", &both, vec![retired, callee.address]),
     ];
-    let bar = Bar::RatioAtLeast(0.95);
-    let mut rates = ways.each_ref().map(|way| Series { name: way.0, rounds: Vec::new() });
-    for _ in 0..settings.pairs(needed(&[bar]), 1) {
+    let threshold = Threshold::RatioAtLeast(0.95);
+    let mut rates = variants.each_ref().map(|variant| Series { name: variant.0, rounds: Vec::new() });
+    for _ in 0..settings.pairs(rounds_for(&[threshold]), 1) {
         let (mut calls, mut times) = ([0_u32; 4], [Duration::ZERO; 4]);
-        for position in (0..SLICES).flat_map(|number| order(number, ways.len())) {
-            let (_, from, to) = &ways[position];
+        for position in (0..SLICES).flat_map(|number| order(number, variants.len())) {
+            let (_, from, to) = &variants[position];
             let (count, took) = from.inside(|| count_calls(to, slice))?;
             calls[position] += count;
             times[position] += took;
@@ -71,27 +71,28 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
     let [without_rules, with_rules @ ..] = &rates;
     for ours in with_rules {
         let row = Row::new('t', ours.name, "calls/s", ours.plain());
-        report.add(row.beside(without_rules.name, without_rules.plain()).bar(bar));
+        report.add(row.versus(without_rules.name, without_rules.plain()).threshold(threshold));
     }
 
     apply(host, &format!("{{domain: upload.test, service: callee, port: {PORT}, tls: off}}"))?;
     let client = lab.host(2);
-    long_link::join(client, host, Duration::from_millis(25))?;
+    delayed_link::join(client, host, Duration::from_millis(25))?;
     shell(client, &format!("truncate --size {UPLOAD_BYTES} /run/upload"))?;
-    let bar = Bar::RatioAtLeast(0.8);
+    let threshold = Threshold::RatioAtLeast(0.8);
     let versions = [Candidate::ours("HTTP/2", "--http2-prior-knowledge"), Candidate::ours("HTTP/1.1", "--http1.1")];
-    let [new, old] = alternate(report, "(t) uploads", settings.pairs(needed(&[bar]), 1), &versions, |version| {
-        let fields = "-H 'Host: upload.test' -H Expect: --write-out '%{speed_upload}'";
-        let curl = format!("curl -sSf --noproxy '*' {version} {fields} -T /run/upload {}/", long_link::FAR_END);
-        Ok(shell(client, &curl)?.trim().parse::<f64>()? * 8.0 / 1e6)
-    });
+    let [new, old] =
+        alternate(report, "(t) uploads", settings.pairs(rounds_for(&[threshold]), 1), &versions, |version| {
+            let fields = "-H 'Host: upload.test' -H Expect: --write-out '%{speed_upload}'";
+            let curl = format!("curl -sSf --noproxy '*' {version} {fields} -T /run/upload {}/", delayed_link::FAR_END);
+            Ok(shell(client, &curl)?.trim().parse::<f64>()? * 8.0 / 1e6)
+        });
     let row = Row::new('t', "HTTP/2 upload at 50 ms latency", "Mbit/s", new.plain());
-    report.add(row.beside(old.name, old.plain()).bar(bar));
+    report.add(row.versus(old.name, old.plain()).threshold(threshold));
     Ok(())
 }
 
 /// Reads one request with its body, and responds to it.
-fn answer(mut stream: &TcpStream) -> io::Result<()> {
+fn respond(mut stream: &TcpStream) -> io::Result<()> {
     let (mut reader, mut length) = (BufReader::with_capacity(1 << 16, stream), 0);
     for line in reader.by_ref().lines().map_while(Result::ok).take_while(|line| !line.is_empty()) {
         length = line.strip_prefix("content-length: ").and_then(|number| number.parse().ok()).unwrap_or(length);

@@ -8,7 +8,7 @@ use jaco_network::{Bridge, Firewall, Policy};
 
 use super::{duration, shell};
 use crate::Settings;
-use crate::report::{Bar, Report, Row};
+use crate::report::{Report, Row, Threshold};
 use crate::rounds::{Candidate, alternate};
 
 /// Sets up two namespaces behind interfaces that are named like a bridge and like the mesh interface.
@@ -28,9 +28,9 @@ pub(super) fn measure(settings: &Settings, report: &mut Report, host: &Host) -> 
     sender.connect(receiver.local_addr()?)?;
     let sizes = [Candidate::ours("1,000 networks", 1000_u32), Candidate::ours("1 network", 1)];
     // A sample takes a fraction of a second, so this uses more rounds than usual.
-    let [many, one] = alternate(report, "(l) firewall", settings.pairs(21, 3), &sizes, |scopes| {
+    let [many, one] = alternate(report, "(l) firewall", settings.pairs(21, 3), &sizes, |networks| {
         const PACKETS: u32 = 30_000;
-        firewall.apply(policy(*scopes)?)?;
+        firewall.apply(policy(*networks)?)?;
         let begun = Instant::now();
         for _ in 0..PACKETS {
             sender.send(&[0])?;
@@ -39,7 +39,7 @@ pub(super) fn measure(settings: &Settings, report: &mut Report, host: &Host) -> 
         Ok(f64::from(PACKETS) / begun.elapsed().as_secs_f64())
     });
     let row = Row::new('l', "forwarded with 1,000 networks", "packets/s", many.plain());
-    report.add(row.beside(one.name, one.plain()).bar(Bar::RatioAtLeast(0.95)));
+    report.add(row.versus(one.name, one.plain()).threshold(Threshold::RatioAtLeast(0.95)));
 
     let smaller = policy(1000)?;
     let mut larger = smaller.clone();
@@ -55,12 +55,12 @@ pub(super) fn measure(settings: &Settings, report: &mut Report, host: &Host) -> 
     Ok(())
 }
 
-fn policy(scopes: u32) -> anyhow::Result<Policy> {
+fn policy(networks: u32) -> anyhow::Result<Policy> {
     let bridge = |number| {
         let subnet = Ipv4Addr::from(Ipv4Addr::new(10, 244, 0, 0).to_bits() + number * 64);
         (format!("jaco-{number}"), Bridge { remote_subnets: [subnet].into(), ..Bridge::default() })
     };
-    let bridges = (0..scopes).map(bridge).collect();
+    let bridges = (0..networks).map(bridge).collect();
     Ok(Policy {
         resets_unknown: false,
         sandboxes: Default::default(),

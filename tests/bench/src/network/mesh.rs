@@ -4,15 +4,15 @@ use std::net::UdpSocket;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use jaco_lab::{Host, JacodOptions, NEWEST_PROGRAMS, Process};
+use jaco_lab::{Host, JacodOptions, NEWEST_BIN_DIR, Process};
 
 use super::{Container, duration, iperf, serve, shell, when_ready};
 use crate::Settings;
-use crate::report::{Bar, Report, Row};
-use crate::rounds::{Candidate, alternate, needed};
+use crate::report::{Report, Row, Threshold};
+use crate::rounds::{Candidate, alternate, rounds_for};
 
-const OLD_BAR: Bar = Bar::RatioAtLeast(1.5);
-const CURRENT_BAR: Bar = Bar::RatioAtLeast(1.0);
+const OLD_THRESHOLD: Threshold = Threshold::RatioAtLeast(1.5);
+const CURRENT_THRESHOLD: Threshold = Threshold::RatioAtLeast(1.0);
 
 /// Two containers on different hosts.
 struct Link<'a> {
@@ -26,16 +26,16 @@ pub(super) fn throughput<'a>(
     from: &Container<'a>,
     to: &Container<'a>,
 ) -> anyhow::Result<()> {
-    let current = Some(format!("{NEWEST_PROGRAMS}/wireguard-go")).filter(|program| Path::new(program).exists());
+    let current = Some(format!("{NEWEST_BIN_DIR}/wireguard-go")).filter(|binary| Path::new(binary).exists());
     if current.is_none() {
         report.skip("(l) wireguard-go from sid", "it could not be installed");
     }
     let (near, far) = (from.host, to.host);
     let mut servers = vec![serve(far, &to.enter("iperf3 --server"))?];
-    let mut link = |number: usize, program: Option<&str>| -> anyhow::Result<Link<'a>> {
+    let mut link = |number: usize, binary: Option<&str>| -> anyhow::Result<Link<'a>> {
         let link = Link { from: routed_container(near, far, number)?, to: routed_container(far, near, number)? };
-        if let Some(program) = program {
-            servers.extend([tunnel(near, far, number, program)?, tunnel(far, near, number, program)?]);
+        if let Some(binary) = binary {
+            servers.extend([tunnel(near, far, number, binary)?, tunnel(far, near, number, binary)?]);
         }
         servers.push(serve(far, &link.to.enter("iperf3 --server"))?);
         Ok(link)
@@ -46,18 +46,18 @@ pub(super) fn throughput<'a>(
         Candidate::other("wireguard-go from Debian 12", link(1, Some("wireguard-go"))?),
         Candidate::optional("wireguard-go from sid", current.as_deref().map(|path| link(2, Some(path))).transpose()?),
     ];
-    let rounds = settings.pairs(needed(&[OLD_BAR, CURRENT_BAR]), 1);
+    let rounds = settings.pairs(rounds_for(&[OLD_THRESHOLD, CURRENT_THRESHOLD]), 1);
     for (streams, name) in [(1, "between containers, 1 stream"), (8, "between containers, 8 streams")] {
         let [ours, veth, old, new] = alternate(report, &format!("(l) {name}"), rounds, &links, |link| {
             let client = format!("iperf3 --client {} --parallel {streams}", link.to.address);
             iperf(settings, near, &link.from.enter(&client))
         });
         let row = Row::new('l', name, "Gbit/s", ours.plain());
-        report.add(row.clone().beside(veth.name, veth.plain()));
-        let row = row.floor(veth.name, veth.plain());
-        report.add(row.clone().beside(old.name, old.plain()).bar(OLD_BAR));
+        report.add(row.clone().versus(veth.name, veth.plain()));
+        let row = row.baseline(veth.name, veth.plain());
+        report.add(row.clone().versus(old.name, old.plain()).threshold(OLD_THRESHOLD));
         if current.is_some() {
-            report.add(row.beside(new.name, new.plain()).bar(CURRENT_BAR));
+            report.add(row.versus(new.name, new.plain()).threshold(CURRENT_THRESHOLD));
         }
     }
     Ok(())
@@ -83,8 +83,8 @@ fn routed_container<'a>(host: &'a Host, other: &Host, number: usize) -> anyhow::
 }
 
 /// Moves the route of [`routed_container`] into a wireguard-go tunnel.
-fn tunnel(host: &Host, other: &Host, number: usize, program: &str) -> anyhow::Result<Process> {
-    let process = serve(host, &format!("{program} --foreground wg{number}"))?;
+fn tunnel(host: &Host, other: &Host, number: usize, binary: &str) -> anyhow::Result<Process> {
+    let process = serve(host, &format!("{binary} --foreground wg{number}"))?;
     let key = |host: &Host| format!("printf %-32s {} | base64", host.name());
     let script = format!(
         "{} | wg set wg{number} private-key /dev/stdin listen-port 5190{number} \
@@ -108,7 +108,7 @@ pub(super) fn restart(
     to: &Container<'_>,
 ) -> anyhow::Result<()> {
     let sender = from.inside(|| UdpSocket::bind("0.0.0.0:0"))?;
-    let mut pauses = Vec::new();
+    let mut outages = Vec::new();
     for _ in 0..settings.rounds(5, 1) {
         let receiver = to.inside(|| UdpSocket::bind((to.address, 0)))?;
         receiver.set_read_timeout(Some(Duration::from_millis(5)))?;
@@ -118,9 +118,9 @@ pub(super) fn restart(
         while receiver.recv(&mut [0]).is_err() && begun.elapsed() < Duration::from_secs(30) {
             sender.send_to(&[0], receiver.local_addr()?)?;
         }
-        pauses.push(begun.elapsed());
+        outages.push(begun.elapsed());
         daemon.wait_until_up(Duration::from_secs(30))?;
     }
-    report.add(duration("jacod restart, longest mesh outage", &pauses, 1.0, 1000.0));
+    report.add(duration("jacod restart, longest mesh outage", &outages, 1.0, 1000.0));
     Ok(())
 }

@@ -6,18 +6,18 @@ use std::net::{Ipv4Addr, SocketAddr};
 use jaco_lab::{Host, Process, get};
 
 use super::{Container, iperf, serve, shell, when_ready};
-use crate::report::{Bar, Report, Row};
-use crate::rounds::{Candidate, Series, alternate, needed};
+use crate::report::{Report, Row, Threshold};
+use crate::rounds::{Candidate, Series, alternate, rounds_for};
 use crate::{Settings, image, ingress};
 
-const STREAM_BAR: Bar = Bar::RatioAtLeast(0.9);
-const REQUESTS_BAR: Bar = Bar::RatioAtLeast(1.0);
-const KERNEL_BAR: Bar = Bar::RatioAtLeast(0.95);
+const STREAM_THRESHOLD: Threshold = Threshold::RatioAtLeast(0.9);
+const REQUESTS_THRESHOLD: Threshold = Threshold::RatioAtLeast(1.0);
+const KERNEL_THRESHOLD: Threshold = Threshold::RatioAtLeast(0.95);
 const NOTE: &str = "the client is on another host; for the keep_client_address baseline it is on the container's host \
                     and uses the container's address, so it also skips the link between the hosts";
 
 /// One path to the servers in a container.
-struct Way<'a> {
+struct Variant<'a> {
     client: &'a Host,
     address: Ipv4Addr,
     stream_port: u16,
@@ -26,37 +26,40 @@ struct Way<'a> {
 
 pub(super) fn measure(settings: &Settings, report: &mut Report, host: &Host, client: &Host) -> anyhow::Result<()> {
     let _servers = start_servers(host)?;
-    let published = |stream_port: u16, http_port: u16| Way { client, address: host.address(), stream_port, http_port };
+    let published =
+        |stream_port: u16, http_port: u16| Variant { client, address: host.address(), stream_port, http_port };
     let address = Container::of_service(host, "listener")?.address;
     // Each JACO variant is listed next to its peer, so that the samples of a pair are close in time in most rounds.
-    let ways = [
+    let variants = [
         Candidate::other("minimal relay", published(9005, 9015)),
         Candidate::ours("published port", published(9001, 9011)),
         Candidate::other("haproxy", published(9003, 9013)),
         Candidate::ours("keep_client_address", published(9002, 9012)),
         Candidate::other("docker -p", published(9004, 9014)),
-        Candidate::other("direct", Way { client: host, address, stream_port: 5201, http_port: 80 }),
+        Candidate::other("direct", Variant { client: host, address, stream_port: 5201, http_port: 80 }),
     ];
-    let rounds = settings.pairs(needed(&[STREAM_BAR, REQUESTS_BAR, KERNEL_BAR]), 1);
-    let streams = alternate(report, "(l) ports, one stream", rounds, &ways, |way| {
-        iperf(settings, way.client, &format!("iperf3 --client {} --port {}", way.address, way.stream_port))
+    let rounds = settings.pairs(rounds_for(&[STREAM_THRESHOLD, REQUESTS_THRESHOLD, KERNEL_THRESHOLD]), 1);
+    let streams = alternate(report, "(l) ports, one stream", rounds, &variants, |variant| {
+        iperf(settings, variant.client, &format!("iperf3 --client {} --port {}", variant.address, variant.stream_port))
     });
-    add_figures(report, "Gbit/s", &streams, STREAM_BAR);
-    let requests = alternate(report, "(l) ports, requests", rounds, &ways, |way| {
-        let server = SocketAddr::from((way.address, way.http_port));
-        when_ready(|| way.client.inside(|| get(server, "localhost", "/"))?)?;
+    add_figures(report, "Gbit/s", &streams, STREAM_THRESHOLD);
+    let requests = alternate(report, "(l) ports, requests", rounds, &variants, |variant| {
+        let server = SocketAddr::from((variant.address, variant.http_port));
+        when_ready(|| variant.client.inside(|| get(server, "localhost", "/"))?)?;
         let wrk = format!("wrk --latency -t1 -c64 -d{}s http://{server}/", settings.seconds(2.0, 1.0).as_secs());
-        Ok(ingress::load_of(&shell(way.client, &wrk)?)?.per_second)
+        Ok(ingress::parse_wrk(&shell(variant.client, &wrk)?)?.per_second)
     });
-    add_figures(report, "req/s", &requests, REQUESTS_BAR);
+    add_figures(report, "req/s", &requests, REQUESTS_THRESHOLD);
     Ok(())
 }
 
-fn add_figures(report: &mut Report, unit: &'static str, all: &[Series<f64>; 6], listener_bar: Bar) {
+fn add_figures(report: &mut Report, unit: &'static str, all: &[Series<f64>; 6], listener_threshold: Threshold) {
     let [bare, listener, haproxy, kernel, engine, direct] = all;
-    for (ours, peer, floor, bar) in [(listener, haproxy, bare, listener_bar), (kernel, engine, direct, KERNEL_BAR)] {
-        let row = Row::new('l', ours.name, unit, ours.plain()).beside(peer.name, peer.plain());
-        report.add(row.floor(floor.name, floor.plain()).bar(bar).note(NOTE));
+    for (ours, peer, baseline, threshold) in
+        [(listener, haproxy, bare, listener_threshold), (kernel, engine, direct, KERNEL_THRESHOLD)]
+    {
+        let row = Row::new('l', ours.name, unit, ours.plain()).versus(peer.name, peer.plain());
+        report.add(row.baseline(baseline.name, baseline.plain()).threshold(threshold).note(NOTE));
     }
 }
 

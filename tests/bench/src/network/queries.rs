@@ -21,19 +21,19 @@ pub(super) fn addresses(client: &Container<'_>, port: u16, name: &str) -> anyhow
     socket.set_read_timeout(Some(Duration::from_millis(20)))?;
     let query = [&HEADER[..], &[u8::try_from(name.len())?], name.as_bytes(), &ROOT_TYPE_AND_CLASS].concat();
     socket.send_to(&query, (client.gateway, port))?;
-    let mut answer = [0; 512];
-    let Ok(length) = socket.recv(&mut answer) else { return Ok(BTreeSet::new()) };
-    addresses_in(&answer[..length], query.len()).context("the DNS response is truncated")
+    let mut response = [0; 512];
+    let Ok(length) = socket.recv(&mut response) else { return Ok(BTreeSet::new()) };
+    parse_addresses(&response[..length], query.len()).context("the DNS response is truncated")
 }
 
 /// Parses the A records of a response, which follow a copy of the query.
-fn addresses_in(answer: &[u8], query_length: usize) -> Option<BTreeSet<Ipv4Addr>> {
-    let number = |at: usize| Some(usize::from(u16::from_be_bytes([*answer.get(at)?, *answer.get(at + 1)?])));
+fn parse_addresses(response: &[u8], query_length: usize) -> Option<BTreeSet<Ipv4Addr>> {
+    let number = |at: usize| Some(usize::from(u16::from_be_bytes([*response.get(at)?, *response.get(at + 1)?])));
     let (mut at, mut found) = (query_length, BTreeSet::new());
     for _ in 0..number(6)? {
         // The record name is followed by the type, class, TTL and data length.
-        at = end_of_name(answer, at)?;
-        let data = answer.get(at + 10..at + 10 + number(at + 8)?)?;
+        at = end_of_name(response, at)?;
+        let data = response.get(at + 10..at + 10 + number(at + 8)?)?;
         if let (1, &[a, b, c, d]) = (number(at)?, data) {
             found.insert(Ipv4Addr::new(a, b, c, d));
         }
@@ -43,9 +43,9 @@ fn addresses_in(answer: &[u8], query_length: usize) -> Option<BTreeSet<Ipv4Addr>
 }
 
 /// Returns the offset after a name, which ends with an empty label or a two-byte pointer.
-fn end_of_name(answer: &[u8], mut at: usize) -> Option<usize> {
+fn end_of_name(response: &[u8], mut at: usize) -> Option<usize> {
     loop {
-        match *answer.get(at)? {
+        match *response.get(at)? {
             0 => return Some(at + 1),
             0xc0.. => return Some(at + 2),
             length => at += 1 + usize::from(length),
@@ -61,12 +61,12 @@ mod tests {
     fn records_are_read_with_names_in_full_and_as_pointers() {
         let query = [&HEADER[..], b"\x03web", &ROOT_TYPE_AND_CLASS].concat();
         let fields: [u8; 10] = [0, 1, 0, 1, 0, 0, 0, 5, 0, 4];
-        let mut answer =
+        let mut response =
             [&query[..], b"\xc0\x0c", &fields, &[10, 0, 0, 1], b"\x03web\0", &fields, &[10, 0, 0, 2]].concat();
-        answer[7] = 2;
+        response[7] = 2;
         let expected = BTreeSet::from([Ipv4Addr::new(10, 0, 0, 1), Ipv4Addr::new(10, 0, 0, 2)]);
-        assert_eq!(addresses_in(&answer, query.len()), Some(expected));
-        assert_eq!(addresses_in(&answer[..answer.len() - 1], query.len()), None);
-        assert_eq!(addresses_in(&query, query.len()), Some(BTreeSet::new()));
+        assert_eq!(parse_addresses(&response, query.len()), Some(expected));
+        assert_eq!(parse_addresses(&response[..response.len() - 1], query.len()), None);
+        assert_eq!(parse_addresses(&query, query.len()), Some(BTreeSet::new()));
     }
 }

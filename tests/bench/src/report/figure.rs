@@ -58,7 +58,7 @@ impl Measure {
         Spread::of(&pair_ratios(&self.rounds, &other.rounds))
     }
 
-    fn shown(&self, unit: &str) -> String {
+    fn render(&self, unit: &str) -> String {
         if self.value.is_nan() {
             return "no value".to_owned();
         }
@@ -73,35 +73,35 @@ impl Measure {
 
 /// The limit that a result must meet.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) enum Bar {
+pub(crate) enum Threshold {
     /// At least this multiple of the baseline or peer.
     RatioAtLeast(f64),
     /// At most this multiple of the baseline or peer.
     RatioAtMost(f64),
     /// At most `ratio` times the peer, or at most `baseline` times the row's extra baseline.
-    RatioOrFloorAtMost { ratio: f64, floor: f64 },
+    RatioOrBaselineAtMost { ratio: f64, baseline: f64 },
     /// At most this value, in the result's unit.
     AtMost(f64),
 }
 
-impl Bar {
-    fn shown(self, unit: &str) -> String {
+impl Threshold {
+    fn render(self, unit: &str) -> String {
         match self {
-            Bar::RatioAtLeast(least) => format!(">= {least} x"),
-            Bar::RatioAtMost(most) => format!("<= {most} x"),
-            Bar::RatioOrFloorAtMost { ratio, floor } => format!("<= {ratio} x, or {floor} x baseline"),
-            Bar::AtMost(most) => format!("<= {most} {unit}"),
+            Threshold::RatioAtLeast(min) => format!(">= {min} x"),
+            Threshold::RatioAtMost(max) => format!("<= {max} x"),
+            Threshold::RatioOrBaselineAtMost { ratio, baseline } => format!("<= {ratio} x, or {baseline} x baseline"),
+            Threshold::AtMost(max) => format!("<= {max} {unit}"),
         }
     }
 
     fn json(self) -> Value {
         match self {
-            Bar::RatioAtLeast(least) => json!({ "ratio_at_least": least }),
-            Bar::RatioAtMost(most) => json!({ "ratio_at_most": most }),
-            Bar::RatioOrFloorAtMost { ratio, floor } => {
-                json!({ "ratio_at_most": ratio, "or_floor_ratio_at_most": floor })
+            Threshold::RatioAtLeast(min) => json!({ "ratio_at_least": min }),
+            Threshold::RatioAtMost(max) => json!({ "ratio_at_most": max }),
+            Threshold::RatioOrBaselineAtMost { ratio, baseline } => {
+                json!({ "ratio_at_most": ratio, "or_floor_ratio_at_most": baseline })
             }
-            Bar::AtMost(most) => json!({ "at_most": most }),
+            Threshold::AtMost(max) => json!({ "at_most": max }),
         }
     }
 }
@@ -118,19 +118,25 @@ pub(crate) struct Figure {
     /// JACO's value.
     pub(crate) ours: Measure,
     /// Name and value of the baseline or peer.
-    pub(crate) floor: Option<(String, Measure)>,
+    pub(crate) baseline: Option<(String, Measure)>,
     /// JACO's value divided by that of the baseline or peer. For paired rounds, the median of the per-round ratios.
     pub(crate) ratio: Option<f64>,
     /// The threshold, if there is one.
-    pub(crate) bar: Option<Bar>,
+    pub(crate) threshold: Option<Threshold>,
     /// Context that a reader needs to interpret the result.
     pub(crate) note: String,
 }
 
 impl Figure {
     /// Creates a result with a threshold, but without a baseline or a note.
-    pub(crate) fn with_bar(part: char, name: &str, unit: &'static str, ours: Measure, bar: Bar) -> Figure {
-        Row::new(part, name, unit, ours).bar(bar).figure
+    pub(crate) fn with_threshold(
+        part: char,
+        name: &str,
+        unit: &'static str,
+        ours: Measure,
+        threshold: Threshold,
+    ) -> Figure {
+        Row::new(part, name, unit, ours).threshold(threshold).figure
     }
 }
 
@@ -139,12 +145,12 @@ impl Figure {
 pub(crate) struct Row {
     /// JACO's value and the peer's.
     pub(crate) figure: Figure,
-    floor_beside_peer: Option<(String, Measure)>,
+    extra_baseline: Option<(String, Measure)>,
 }
 
 impl From<Figure> for Row {
     fn from(figure: Figure) -> Row {
-        Row { figure, floor_beside_peer: None }
+        Row { figure, extra_baseline: None }
     }
 }
 
@@ -152,25 +158,25 @@ impl Row {
     /// Creates a row with only JACO's value.
     pub(crate) fn new(part: char, name: &str, unit: &'static str, ours: Measure) -> Row {
         let (name, note) = (name.to_owned(), String::new());
-        Row::from(Figure { part, name, unit, ours, floor: None, ratio: None, bar: None, note })
+        Row::from(Figure { part, name, unit, ours, baseline: None, ratio: None, threshold: None, note })
     }
 
     /// Adds the peer or baseline that the threshold refers to. Its rounds are paired with JACO's.
-    pub(crate) fn beside(mut self, name: &str, other: Measure) -> Row {
+    pub(crate) fn versus(mut self, name: &str, other: Measure) -> Row {
         self.figure.ratio = self.figure.ours.ratios_to(&other).map(|ratios| ratios.median);
-        self.figure.floor = Some((name.to_owned(), other));
+        self.figure.baseline = Some((name.to_owned(), other));
         self
     }
 
     /// Adds a baseline in addition to the peer.
-    pub(crate) fn floor(mut self, name: &str, floor: Measure) -> Row {
-        self.floor_beside_peer = Some((name.to_owned(), floor));
+    pub(crate) fn baseline(mut self, name: &str, baseline: Measure) -> Row {
+        self.extra_baseline = Some((name.to_owned(), baseline));
         self
     }
 
     /// Sets the threshold.
-    pub(crate) fn bar(mut self, bar: impl Into<Option<Bar>>) -> Row {
-        self.figure.bar = bar.into();
+    pub(crate) fn threshold(mut self, threshold: impl Into<Option<Threshold>>) -> Row {
+        self.figure.threshold = threshold.into();
         self
     }
 
@@ -181,51 +187,51 @@ impl Row {
     }
 
     fn ratios(&self) -> Option<Spread> {
-        self.figure.ours.ratios_to(&self.figure.floor.as_ref()?.1)
+        self.figure.ours.ratios_to(&self.figure.baseline.as_ref()?.1)
     }
 
-    fn floor_ratios(&self) -> Option<Spread> {
-        self.figure.ours.ratios_to(&self.floor_beside_peer.as_ref()?.1)
+    fn baseline_ratios(&self) -> Option<Spread> {
+        self.figure.ours.ratios_to(&self.extra_baseline.as_ref()?.1)
     }
 
     /// Whether the threshold is met; `None` if there is no threshold, or the required values are missing.
     fn is_met(&self) -> Option<bool> {
-        let Figure { ours, ratio: to_peer, bar, .. } = &self.figure;
-        match (*bar)? {
-            Bar::RatioAtLeast(least) => to_peer.map(|ratio| ratio >= least),
-            Bar::RatioAtMost(most) => to_peer.map(|ratio| ratio <= most),
-            Bar::RatioOrFloorAtMost { ratio, floor } => {
+        let Figure { ours, ratio: to_peer, threshold, .. } = &self.figure;
+        match (*threshold)? {
+            Threshold::RatioAtLeast(min) => to_peer.map(|ratio| ratio >= min),
+            Threshold::RatioAtMost(max) => to_peer.map(|ratio| ratio <= max),
+            Threshold::RatioOrBaselineAtMost { ratio, baseline } => {
                 let by_peer = to_peer.map(|found| found <= ratio);
-                let by_floor = self.floor_ratios().map(|found| found.median <= floor);
-                if [by_peer, by_floor].contains(&Some(true)) { Some(true) } else { by_peer.and(by_floor) }
+                let by_baseline = self.baseline_ratios().map(|found| found.median <= baseline);
+                if [by_peer, by_baseline].contains(&Some(true)) { Some(true) } else { by_peer.and(by_baseline) }
             }
-            Bar::AtMost(most) => (!ours.value.is_nan()).then_some(ours.value <= most),
+            Threshold::AtMost(max) => (!ours.value.is_nan()).then_some(ours.value <= max),
         }
     }
 
     /// Returns the row's table lines: the medians, followed by the spreads and the baseline. `note` is the number of
     /// its footnote.
     pub(super) fn lines(&self, note: Option<usize>) -> Vec<[String; 6]> {
-        let Figure { part, name, unit, ours, floor: peer, ratio, bar, .. } = &self.figure;
-        let verdict = match self.is_met() {
+        let Figure { part, name, unit, ours, baseline: peer, ratio, threshold, .. } = &self.figure;
+        let result = match self.is_met() {
             None => "",
             Some(true) => "met",
             Some(false) => "MISSED",
         };
-        let mark = note.map(|number| format!(" [{number}]")).unwrap_or_default();
+        let footnote = note.map(|number| format!(" [{number}]")).unwrap_or_default();
         let medians = [
-            format!("({part}) {name}{mark}"),
-            ours.shown(unit),
-            peer.as_ref().map(|(name, peer)| format!("{name}: {}", peer.shown(unit))).unwrap_or_default(),
+            format!("({part}) {name}{footnote}"),
+            ours.render(unit),
+            peer.as_ref().map(|(name, peer)| format!("{name}: {}", peer.render(unit))).unwrap_or_default(),
             ratio.map(|ratio| format!("{ratio:.2}")).unwrap_or_default(),
-            bar.map(|bar| bar.shown(unit)).unwrap_or_default(),
-            verdict.to_owned(),
+            threshold.map(|threshold| threshold.render(unit)).unwrap_or_default(),
+            result.to_owned(),
         ];
-        [Some(medians), self.line_of_spreads(), self.line_of_floor()].into_iter().flatten().collect()
+        [Some(medians), self.spread_line(), self.baseline_line()].into_iter().flatten().collect()
     }
 
-    fn line_of_spreads(&self) -> Option<[String; 6]> {
-        let Figure { ours, floor: peer, .. } = &self.figure;
+    fn spread_line(&self) -> Option<[String; 6]> {
+        let Figure { ours, baseline: peer, .. } = &self.figure;
         let own = ours.spread().filter(|_| ours.rounds.len() > 1)?;
         let theirs = peer.as_ref().and_then(|(_, peer)| peer.spread()).map(range).unwrap_or_default();
         let (title, ratios) = match self.ratios() {
@@ -235,16 +241,16 @@ impl Row {
         Some([format!("      {title}"), range(own), theirs, ratios, String::new(), String::new()])
     }
 
-    fn line_of_floor(&self) -> Option<[String; 6]> {
-        let (name, floor) = self.floor_beside_peer.as_ref()?;
+    fn baseline_line(&self) -> Option<[String; 6]> {
+        let (name, baseline) = self.extra_baseline.as_ref()?;
         let ranged = |spread: Option<Spread>| {
             spread.filter(|spread| spread.count > 1).map(|spread| format!(", {}", range(spread))).unwrap_or_default()
         };
-        let ratios = self.floor_ratios();
+        let ratios = self.baseline_ratios();
         Some([
             format!("      baseline, pairs: {}", ratios.map_or(0, |ratios| ratios.count)),
             String::new(),
-            format!("{name}: {}{}", floor.shown(self.figure.unit), ranged(floor.spread())),
+            format!("{name}: {}{}", baseline.render(self.figure.unit), ranged(baseline.spread())),
             ratios.map(|found| format!("{:.2}{}", found.median, ranged(ratios))).unwrap_or_default(),
             String::new(),
             String::new(),
@@ -253,11 +259,10 @@ impl Row {
 
     /// Returns the row's entry for the result file.
     pub(super) fn json(&self) -> Value {
-        let Figure { part, name, unit, ours, floor: peer, ratio, bar, note } = &self.figure;
-        let floor = self
-            .floor_beside_peer
-            .as_ref()
-            .map(|(name, floor)| json!({ "name": name, "measured": floor.json(), "ratios": self.floor_ratios() }));
+        let Figure { part, name, unit, ours, baseline: peer, ratio, threshold, note } = &self.figure;
+        let baseline = self.extra_baseline.as_ref().map(
+            |(name, baseline)| json!({ "name": name, "measured": baseline.json(), "ratios": self.baseline_ratios() }),
+        );
         json!({
             "part": part.to_string(),
             "name": name,
@@ -266,8 +271,8 @@ impl Row {
             "floor": peer.as_ref().map(|(name, peer)| json!({ "name": name, "measured": peer.json() })),
             "ratio": ratio,
             "ratios": self.ratios(),
-            "floor_beside_peer": floor,
-            "bar": bar.map(Bar::json),
+            "floor_beside_peer": baseline,
+            "bar": threshold.map(Threshold::json),
             "met": self.is_met(),
             "note": note,
         })
@@ -292,20 +297,22 @@ mod tests {
     }
 
     #[test]
-    fn each_kind_of_bar_is_compared_in_its_direction() {
-        let row = || Row::new('a', "commits", "/s", once(Some(70.0))).beside("append", once(Some(100.0)));
+    fn each_threshold_kind_compares_in_its_direction() {
+        let row = || Row::new('a', "commits", "/s", once(Some(70.0))).versus("append", once(Some(100.0)));
         assert_eq!(row().is_met(), None);
-        let met = [Bar::RatioAtLeast(0.5), Bar::RatioAtMost(0.75), Bar::AtMost(70.0)];
-        assert_eq!(met.map(|bar| row().bar(bar).is_met()), [Some(true); 3]);
-        let missed = [Bar::RatioAtLeast(0.75), Bar::RatioAtMost(0.5), Bar::AtMost(69.0)];
-        assert_eq!(missed.map(|bar| row().bar(bar).is_met()), [Some(false); 3]);
+        let met = [Threshold::RatioAtLeast(0.5), Threshold::RatioAtMost(0.75), Threshold::AtMost(70.0)];
+        assert_eq!(met.map(|threshold| row().threshold(threshold).is_met()), [Some(true); 3]);
+        let missed = [Threshold::RatioAtLeast(0.75), Threshold::RatioAtMost(0.5), Threshold::AtMost(69.0)];
+        assert_eq!(missed.map(|threshold| row().threshold(threshold).is_met()), [Some(false); 3]);
     }
 
     #[test]
-    fn a_bar_with_a_floor_is_met_by_either_and_missed_by_both() {
-        let is_met = |peer, floor| {
-            let row = Row::new('p', "start", "s", once(Some(10.0))).beside("Swarm", once(peer));
-            row.floor("engines", once(floor)).bar(Bar::RatioOrFloorAtMost { ratio: 0.8, floor: 1.05 }).is_met()
+    fn a_combined_threshold_is_met_by_either_peer_or_baseline() {
+        let is_met = |peer, baseline| {
+            let row = Row::new('p', "start", "s", once(Some(10.0))).versus("Swarm", once(peer));
+            row.baseline("engines", once(baseline))
+                .threshold(Threshold::RatioOrBaselineAtMost { ratio: 0.8, baseline: 1.05 })
+                .is_met()
         };
         assert_eq!(is_met(Some(20.0), Some(5.0)), Some(true));
         assert_eq!(is_met(Some(10.0), Some(9.9)), Some(true));
@@ -315,17 +322,17 @@ mod tests {
     }
 
     #[test]
-    fn a_figure_without_a_value_has_no_verdict() {
-        let row = Row::new('p', "one", "ms", once(None)).bar(Bar::AtMost(150.0));
+    fn a_row_without_a_value_is_neither_met_nor_missed() {
+        let row = Row::new('p', "one", "ms", once(None)).threshold(Threshold::AtMost(150.0));
         assert_eq!(row.lines(None), [["(p) one", "no value", "", "", "<= 150 ms", ""]]);
         assert_eq!(row.json()["ours"]["value"], Value::Null);
     }
 
     #[test]
-    fn spreads_and_the_floor_stand_below_the_medians() {
+    fn spreads_and_the_baseline_follow_the_medians() {
         let row = Row::new('p', "start", "s", Measure::over(vec![Some(4.0), Some(9.0), Some(6.0)]))
-            .beside("Swarm", Measure::over(vec![Some(8.0), None, Some(6.0)]))
-            .floor("engines", Measure::over(vec![Some(2.0), Some(3.0), Some(4.0)]));
+            .versus("Swarm", Measure::over(vec![Some(8.0), None, Some(6.0)]))
+            .baseline("engines", Measure::over(vec![Some(2.0), Some(3.0), Some(4.0)]));
         let expected = [
             ["(p) start [1]", "6.00 s", "Swarm: 7.00 s", "0.75", "", ""],
             ["      spread, pairs: 2", "4.00 to 9.00", "6.00 to 8.00", "0.50 to 1.00", "", ""],

@@ -6,7 +6,7 @@ use crate::stats::Spread;
 
 /// The time at which one operation reached a stage.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) struct Mark {
+pub(crate) struct Milestone {
     /// The name of the stage.
     pub(crate) stage: &'static str,
     /// Seconds since a reference time.
@@ -19,19 +19,19 @@ pub(crate) struct Stages {
     /// Describes the operation and the reference time.
     pub(crate) title: String,
     /// The milestones, in any order.
-    pub(crate) marks: Vec<Mark>,
+    pub(crate) milestones: Vec<Milestone>,
 }
 
 impl Stages {
     /// Returns the spread of each stage in milliseconds, sorted by median.
     fn spreads(&self) -> Vec<(&'static str, Spread)> {
         let mut spreads: Vec<(&'static str, Spread)> = Vec::new();
-        for Mark { stage, .. } in &self.marks {
+        for Milestone { stage, .. } in &self.milestones {
             if spreads.iter().any(|(known, _)| known == stage) {
                 continue;
             }
-            let of_stage = self.marks.iter().filter(|mark| mark.stage == *stage);
-            let times: Vec<f64> = of_stage.map(|mark| mark.at * 1e3).collect();
+            let of_stage = self.milestones.iter().filter(|milestone| milestone.stage == *stage);
+            let times: Vec<f64> = of_stage.map(|milestone| milestone.at * 1e3).collect();
             spreads.extend(Spread::of(&times).map(|spread| (*stage, spread)));
         }
         spreads.sort_by(|(_, one), (_, other)| one.median.total_cmp(&other.median));
@@ -64,8 +64,9 @@ mod tests {
 
     #[test]
     fn stages_are_listed_in_the_order_of_their_medians() {
-        let marks = [("started", 0.5), ("created", 0.125), ("started", 0.25), ("started", 1.0)];
-        let stages = Stages { title: String::new(), marks: marks.map(|(stage, at)| Mark { stage, at }).to_vec() };
+        let milestones = [("started", 0.5), ("created", 0.125), ("started", 0.25), ("started", 1.0)];
+        let stages =
+            Stages { title: String::new(), milestones: milestones.map(|(stage, at)| Milestone { stage, at }).to_vec() };
         let expected = [["created", "125", "+125", "125 to 125", "1"], ["started", "500", "+375", "250 to 1000", "3"]];
         assert_eq!(stages.lines()[1..], expected);
     }

@@ -21,7 +21,7 @@ pub(super) const NAMESPACES: usize = 32;
 
 /// A Docker API request.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct Call {
+pub(super) struct ApiRequest {
     method: String,
     /// The path without the API version and the leading slash.
     path: String,
@@ -29,14 +29,14 @@ pub(super) struct Call {
     body: Value,
 }
 
-impl Call {
+impl ApiRequest {
     /// Parses a request line and body.
-    pub(super) fn new(line: &str, body: &[u8]) -> Call {
+    pub(super) fn new(line: &str, body: &[u8]) -> ApiRequest {
         let mut words = line.split_whitespace();
         let (method, target) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         let versioned = path.strip_prefix("/v1.").and_then(|rest| rest.split_once('/'));
-        Call {
+        ApiRequest {
             method: method.to_owned(),
             path: versioned.map_or(path.trim_start_matches('/'), |(_, path)| path).to_owned(),
             query: form_urlencoded::parse(query.as_bytes()).into_owned().collect(),
@@ -68,13 +68,13 @@ impl Call {
 
 /// A Docker API response.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) enum Answer {
+pub(super) enum ApiResponse {
     /// A JSON body.
     Found(Value),
     /// A success without a body.
     Done,
     /// A Docker error.
-    Refused { status: u16, message: String },
+    Rejected { status: u16, message: String },
     /// All past events, followed by each new one.
     Events,
     /// A stream of these bytes. If `followed` is a container ID, the response ends when that container stops.
@@ -83,12 +83,12 @@ pub(super) enum Answer {
     Unknown,
 }
 
-fn missing(kind: &str, name: &str) -> Answer {
-    Answer::Refused { status: 404, message: format!("No such {kind}: {name}") }
+fn not_found(kind: &str, name: &str) -> ApiResponse {
+    ApiResponse::Rejected { status: 404, message: format!("No such {kind}: {name}") }
 }
 
-fn taken(name: &str) -> Answer {
-    Answer::Refused { status: 409, message: format!("the name {name} is already in use") }
+fn name_conflict(name: &str) -> ApiResponse {
+    ApiResponse::Rejected { status: 409, message: format!("the name {name} is already in use") }
 }
 
 /// The state of one host's fake Docker daemon.
@@ -117,7 +117,7 @@ impl Engine {
     }
 
     /// Whether the container with this ID is running.
-    pub(super) fn runs(&self, id: &str) -> bool {
+    pub(super) fn is_running(&self, id: &str) -> bool {
         self.containers.iter().any(|container| container.id == id && container.is_running())
     }
 
@@ -127,68 +127,68 @@ impl Engine {
     }
 
     /// Handles a request.
-    pub(super) fn answer(&mut self, call: &Call, now: SystemTime) -> Answer {
+    pub(super) fn reply(&mut self, call: &ApiRequest, now: SystemTime) -> ApiResponse {
         let parts: Vec<&str> = call.path.split('/').collect();
         match (call.method.as_str(), parts.as_slice()) {
-            ("GET", ["_ping"]) => Answer::Found(json!("OK")),
-            ("GET", ["version"]) => Answer::Found(json!({ "Version": "27.5.1", "ApiVersion": "1.47" })),
-            ("GET", ["info"]) => Answer::Found(json!({ "DockerRootDir": "/var/lib/docker" })),
-            ("GET", ["volumes"]) => Answer::Found(json!({ "Volumes": [] })),
-            ("GET", ["images", .., "json"]) => Answer::Found(json!({ "Id": image_id(), "Config": {} })),
+            ("GET", ["_ping"]) => ApiResponse::Found(json!("OK")),
+            ("GET", ["version"]) => ApiResponse::Found(json!({ "Version": "27.5.1", "ApiVersion": "1.47" })),
+            ("GET", ["info"]) => ApiResponse::Found(json!({ "DockerRootDir": "/var/lib/docker" })),
+            ("GET", ["volumes"]) => ApiResponse::Found(json!({ "Volumes": [] })),
+            ("GET", ["images", .., "json"]) => ApiResponse::Found(json!({ "Id": image_id(), "Config": {} })),
             // The daemon queries past events only for signals, and the fake sends none.
             ("GET", ["events"]) if call.query.contains_key("until") => {
-                Answer::Stream { bytes: Vec::new(), followed: None }
+                ApiResponse::Stream { bytes: Vec::new(), followed: None }
             }
-            ("GET", ["events"]) => Answer::Events,
-            ("GET", ["networks"]) => {
-                Answer::Found(self.networks.iter().filter(|found| call.selects(&found["Labels"])).cloned().collect())
-            }
+            ("GET", ["events"]) => ApiResponse::Events,
+            ("GET", ["networks"]) => ApiResponse::Found(
+                self.networks.iter().filter(|found| call.selects(&found["Labels"])).cloned().collect(),
+            ),
             ("POST", ["networks", "create"]) => self.create_network(call),
             ("GET", ["networks", name]) => match self.network(name) {
-                Some(position) => Answer::Found(self.networks[position].clone()),
-                None => missing("network", name),
+                Some(position) => ApiResponse::Found(self.networks[position].clone()),
+                None => not_found("network", name),
             },
             ("DELETE", ["networks", name]) => self.remove_network(name),
             ("GET", ["containers", "json"]) => {
                 let selected = self.containers.iter().filter(|found| call.selects(&found.request["Labels"]));
-                Answer::Found(selected.map(Container::summary).collect())
+                ApiResponse::Found(selected.map(Container::summary).collect())
             }
             ("POST", ["containers", "create"]) => self.create_container(call, now),
-            (_, ["containers", name]) => self.answer_for(name, "", call, now),
-            (_, ["containers", name, action]) => self.answer_for(name, action, call, now),
-            _ => Answer::Unknown,
+            (_, ["containers", name]) => self.reply_for_container(name, "", call, now),
+            (_, ["containers", name, action]) => self.reply_for_container(name, action, call, now),
+            _ => ApiResponse::Unknown,
         }
     }
 
-    fn answer_for(&mut self, name: &str, action: &str, call: &Call, now: SystemTime) -> Answer {
-        let Some(position) = self.container(name) else { return missing("container", name) };
+    fn reply_for_container(&mut self, name: &str, action: &str, call: &ApiRequest, now: SystemTime) -> ApiResponse {
+        let Some(position) = self.container(name) else { return not_found("container", name) };
         let container = &self.containers[position];
         match (call.method.as_str(), action) {
-            ("GET", "json") => return Answer::Found(container.description()),
-            ("GET", "stats") => return Answer::Found(container.counters(now)),
+            ("GET", "json") => return ApiResponse::Found(container.description()),
+            ("GET", "stats") => return ApiResponse::Found(container.counters(now)),
             ("GET", "logs") => {
                 let bytes = container.log(call.parameter("since").parse().unwrap_or(0));
                 let followed = (call.parameter("follow") == "true").then(|| container.id.clone());
-                return Answer::Stream { bytes, followed };
+                return ApiResponse::Stream { bytes, followed };
             }
             ("POST", "start") => self.start(position, now),
             ("POST", "stop") => self.stop(position, now),
             ("POST", "rename") => {
                 let name = call.parameter("name");
                 if self.container(name).is_some() {
-                    return taken(name);
+                    return name_conflict(name);
                 }
                 self.containers[position].name = name.to_owned();
-                self.announce(position, "rename", now);
+                self.emit_event(position, "rename", now);
             }
             ("DELETE", "") => {
                 self.stop(position, now);
-                self.announce(position, "destroy", now);
+                self.emit_event(position, "destroy", now);
                 self.containers.remove(position);
             }
-            _ => return Answer::Unknown,
+            _ => return ApiResponse::Unknown,
         }
-        Answer::Done
+        ApiResponse::Done
     }
 
     fn container(&self, name: &str) -> Option<usize> {
@@ -205,35 +205,35 @@ impl Engine {
         format!("{:04x}{:08x}{}", self.host, self.ids, "e".repeat(52))
     }
 
-    fn create_network(&mut self, call: &Call) -> Answer {
+    fn create_network(&mut self, call: &ApiRequest) -> ApiResponse {
         let name = call.body["Name"].as_str().unwrap_or_default();
         if self.network(name).is_some() {
-            return taken(name);
+            return name_conflict(name);
         }
         let id = self.new_id();
         let mut network: Map<String, Value> = call.body.as_object().cloned().unwrap_or_default();
         network.insert("Id".to_owned(), json!(id));
         self.networks.push(Value::Object(network));
-        Answer::Found(json!({ "Id": id, "Warning": "" }))
+        ApiResponse::Found(json!({ "Id": id, "Warning": "" }))
     }
 
-    fn remove_network(&mut self, name: &str) -> Answer {
-        let Some(position) = self.network(name) else { return missing("network", name) };
+    fn remove_network(&mut self, name: &str) -> ApiResponse {
+        let Some(position) = self.network(name) else { return not_found("network", name) };
         self.networks.remove(position);
-        Answer::Done
+        ApiResponse::Done
     }
 
-    fn create_container(&mut self, call: &Call, now: SystemTime) -> Answer {
+    fn create_container(&mut self, call: &ApiRequest, now: SystemTime) -> ApiResponse {
         let name = call.parameter("name");
         if self.container(name).is_some() {
-            return taken(name);
+            return name_conflict(name);
         }
         let id = self.new_id();
-        let answer = json!({ "Id": id, "Warnings": [] });
+        let reply = json!({ "Id": id, "Warnings": [] });
         let request = call.body.clone();
         self.containers.push(Container { id, name: name.to_owned(), request, created_at: now, run: None });
-        self.announce(self.containers.len() - 1, "create", now);
-        Answer::Found(answer)
+        self.emit_event(self.containers.len() - 1, "create", now);
+        ApiResponse::Found(reply)
     }
 
     fn start(&mut self, position: usize, now: SystemTime) {
@@ -243,20 +243,20 @@ impl Engine {
         let users = |number: &usize| self.containers.iter().filter(|found| found.namespace() == Some(*number)).count();
         let namespace = (0..NAMESPACES).min_by_key(users).unwrap_or_default();
         self.containers[position].run = Some(Run { started_at: now, ended_at: None, namespace });
-        self.announce(position, "start", now);
+        self.emit_event(position, "start", now);
         if self.containers[position].has_health_check() {
-            self.announce(position, "health_status: healthy", now);
+            self.emit_event(position, "health_status: healthy", now);
         }
     }
 
     fn stop(&mut self, position: usize, now: SystemTime) {
         let Some(run) = self.containers[position].run.as_mut().filter(|run| run.ended_at.is_none()) else { return };
         run.ended_at = Some(now);
-        self.announce(position, "die", now);
-        self.announce(position, "stop", now);
+        self.emit_event(position, "die", now);
+        self.emit_event(position, "stop", now);
     }
 
-    fn announce(&mut self, position: usize, action: &str, now: SystemTime) {
+    fn emit_event(&mut self, position: usize, action: &str, now: SystemTime) {
         let nanoseconds = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos() as u64;
         let actor = json!({ "ID": self.containers[position].id });
         let event = json!({ "Type": "container", "Action": action, "Actor": actor, "timeNano": nanoseconds });

@@ -2,16 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::report::{Bar, Measure, Row};
+use crate::report::{Measure, Row, Threshold};
 
-const SHARED: &str = "real daemons with a fake Docker API, all sharing the CPUs and the disk of one \
+const SHARED_NOTE: &str = "real daemons with a fake Docker API, all sharing the CPUs and the disk of one \
                       machine, so a time includes the work of all nodes; 20 replicas per node, in services of 5 \
                       with a route and a health check; commands go to a follower; node_down_after is 2 minutes";
-const IDLE: &str = "with replicas; the mean of 10 s windows, because some work runs only every 30 s; a follower \
+const IDLE_NOTE: &str = "with replicas; the mean of 10 s windows, because some work runs only every 30 s; a follower \
                     is the median of all; the leader also runs replicas, like every node";
-const CHANGE: &str = "one replica on a follower is replaced start-first, by a container that is healthy immediately; \
+const CHANGE_NOTE: &str = "one replica on a follower is replaced start-first, by a container that is healthy immediately; \
                       from the apply until half a second after it exits, minus the idle leader's mean for that time";
-const MEMORY: &str = "anonymous memory, the same time after the joins and after the starts; it includes the cost of \
+const MEMORY_NOTE: &str = "anonymous memory, the same time after the joins and after the starts; it includes the cost of \
                       the leader's own containers, which weighs more in a small cluster";
 
 /// The measured quantities, in table order.
@@ -56,7 +56,7 @@ struct Heading {
 impl Quantity {
     /// Whether the quantity is sampled in idle windows. Their median would omit work that occurs in only one of three
     /// windows.
-    fn is_of_idle_windows(self) -> bool {
+    fn uses_idle_windows(self) -> bool {
         [Quantity::IdleLeader, Quantity::IdleLeaderPerNode, Quantity::IdleFollower, Quantity::IdleDaemons]
             .contains(&self)
     }
@@ -65,21 +65,21 @@ impl Quantity {
         const CORE: &str = "% of a core";
         let of = |name, unit, growth, note| Heading { name, unit, growth, note };
         match self {
-            Quantity::Forming => of("from `cluster init` until all are ready", "s", Growth::Any, SHARED),
-            Quantity::Starting => of("from the first apply until all replicas run", "s", Growth::Any, SHARED),
-            Quantity::IdleLeader => of("CPU of the idle leader", CORE, Growth::Any, IDLE),
-            Quantity::IdleLeaderPerNode => of("CPU of the idle leader, per node", CORE, Growth::Flat, IDLE),
-            Quantity::IdleFollower => of("CPU of an idle follower", CORE, Growth::Any, IDLE),
-            Quantity::IdleDaemons => of("CPU of all idle daemons", CORE, Growth::Any, IDLE),
-            Quantity::LeaderPerChange => of("CPU of the leader, per change", "ms", Growth::Linear, CHANGE),
-            Quantity::MemoryBefore => of("memory of the leader without replicas", "MiB", Growth::Any, MEMORY),
-            Quantity::MemoryAfter => of("memory of the leader with replicas", "MiB", Growth::Any, MEMORY),
-            Quantity::MemoryPerReplica => of("memory of the leader, per replica", "KiB", Growth::Flat, MEMORY),
-            Quantity::MemoryOfDaemons => of("memory of all daemons with replicas", "MiB", Growth::Any, MEMORY),
-            Quantity::Apply => of("`apply --wait` that changes one replica", "ms", Growth::Linear, SHARED),
-            Quantity::StatusOfAll => of("`status` of everything", "ms", Growth::Linear, SHARED),
-            Quantity::StatusOfSmall => of("`status` of a one-replica deployment", "ms", Growth::Any, SHARED),
-            Quantity::Client => of("`jaco --version`, the CLI baseline", "ms", Growth::Any, SHARED),
+            Quantity::Forming => of("from `cluster init` until all are ready", "s", Growth::Any, SHARED_NOTE),
+            Quantity::Starting => of("from the first apply until all replicas run", "s", Growth::Any, SHARED_NOTE),
+            Quantity::IdleLeader => of("CPU of the idle leader", CORE, Growth::Any, IDLE_NOTE),
+            Quantity::IdleLeaderPerNode => of("CPU of the idle leader, per node", CORE, Growth::Flat, IDLE_NOTE),
+            Quantity::IdleFollower => of("CPU of an idle follower", CORE, Growth::Any, IDLE_NOTE),
+            Quantity::IdleDaemons => of("CPU of all idle daemons", CORE, Growth::Any, IDLE_NOTE),
+            Quantity::LeaderPerChange => of("CPU of the leader, per change", "ms", Growth::Linear, CHANGE_NOTE),
+            Quantity::MemoryBefore => of("memory of the leader without replicas", "MiB", Growth::Any, MEMORY_NOTE),
+            Quantity::MemoryAfter => of("memory of the leader with replicas", "MiB", Growth::Any, MEMORY_NOTE),
+            Quantity::MemoryPerReplica => of("memory of the leader, per replica", "KiB", Growth::Flat, MEMORY_NOTE),
+            Quantity::MemoryOfDaemons => of("memory of all daemons with replicas", "MiB", Growth::Any, MEMORY_NOTE),
+            Quantity::Apply => of("`apply --wait` that changes one replica", "ms", Growth::Linear, SHARED_NOTE),
+            Quantity::StatusOfAll => of("`status` of everything", "ms", Growth::Linear, SHARED_NOTE),
+            Quantity::StatusOfSmall => of("`status` of a one-replica deployment", "ms", Growth::Any, SHARED_NOTE),
+            Quantity::Client => of("`jaco --version`, the CLI baseline", "ms", Growth::Any, SHARED_NOTE),
         }
     }
 }
@@ -108,7 +108,7 @@ impl Measured {
 
     fn measure(&self, quantity: Quantity) -> Option<Measure> {
         let mut measure = Measure::over(self.values.get(&quantity)?.iter().copied().map(Some).collect());
-        if quantity.is_of_idle_windows() {
+        if quantity.uses_idle_windows() {
             measure.value = self.mean(quantity)?;
         }
         Some(measure)
@@ -140,12 +140,12 @@ fn compare(quantity: Quantity, large: &Measured, small: &Measured) -> Option<Row
     let row = row(quantity, large)?;
     let Some(other) = small.measure(quantity) else { return Some(row) };
     let ratio = (other.value > 0.0).then_some(row.figure.ours.value / other.value);
-    let most = match quantity.heading().growth {
+    let max = match quantity.heading().growth {
         Growth::Any => None,
         Growth::Flat => Some(1.0),
         Growth::Linear => Some((large.nodes as f64 / small.nodes as f64 * 100.0).round() / 100.0),
     };
-    let mut row = row.beside(&format!("{} nodes", small.nodes), other).bar(most.map(Bar::RatioAtMost));
+    let mut row = row.versus(&format!("{} nodes", small.nodes), other).threshold(max.map(Threshold::RatioAtMost));
     // The sizes run sequentially, so their rounds are not paired.
     row.figure.ratio = ratio;
     Some(row)
@@ -166,9 +166,12 @@ mod tests {
             large.add(Quantity::Apply, value * 300.0);
         }
         let rows = rows(&[small, large]);
-        let found: Vec<_> = rows.iter().map(|row| (row.figure.ratio, row.figure.bar)).collect();
-        let expected =
-            [(Some(0.5), Some(Bar::RatioAtMost(1.0))), (Some(3.0), Some(Bar::RatioAtMost(10.0))), (None, None)];
+        let found: Vec<_> = rows.iter().map(|row| (row.figure.ratio, row.figure.threshold)).collect();
+        let expected = [
+            (Some(0.5), Some(Threshold::RatioAtMost(1.0))),
+            (Some(3.0), Some(Threshold::RatioAtMost(10.0))),
+            (None, None),
+        ];
         assert_eq!(found, expected);
         assert_eq!(rows[2].figure.name, "5 nodes: `status` of everything");
     }

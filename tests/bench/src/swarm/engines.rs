@@ -7,24 +7,24 @@ use futures_util::future::try_join_all;
 use jaco_lab::Lab;
 use tokio::runtime::Runtime;
 
-use super::service::{MONITOR, Order, Service, let_handlers_be_set};
+use super::service::{MONITOR_PERIOD, Order, Service, wait_for_signal_handlers};
 use super::{FEW_REPLICAS, MANY_REPLICAS, ROLLED_REPLICAS, surplus_stopped};
+use crate::baseline::Baseline;
 use crate::clock::now;
 use crate::engine_api::socket;
-use crate::floor::Floor;
 use crate::idle::wait;
 
 const HOSTS: u32 = 3;
 
 /// The Docker daemons of all hosts.
 struct Engines {
-    floors: Vec<Floor>,
+    baselines: Vec<Baseline>,
     runtime: Runtime,
 }
 
 /// A container, with its Docker daemon.
 struct Container<'a> {
-    floor: &'a Floor,
+    baseline: &'a Baseline,
     id: String,
 }
 
@@ -34,33 +34,34 @@ pub(super) struct Change {
     /// Until the new container responded to a request; for the baseline, until it could receive one.
     pub(super) until_request: f64,
     /// Until the old container is removed and the command has exited.
-    pub(super) until_the_end: f64,
+    pub(super) total: f64,
 }
 
 impl Engines {
     fn connect(lab: &Lab) -> anyhow::Result<Engines> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let compose = Service::first(1, Order::StartFirst).compose();
-        let mut floors = Vec::new();
+        let mut baselines = Vec::new();
         for host in lab.hosts() {
-            floors.push(runtime.block_on(Floor::connect(&socket(host)?, &compose))?);
+            baselines.push(runtime.block_on(Baseline::connect(&socket(host)?, &compose))?);
         }
-        Ok(Engines { floors, runtime })
+        Ok(Engines { baselines, runtime })
     }
 
     fn create_networks(&self) -> anyhow::Result<()> {
-        self.runtime.block_on(try_join_all(self.floors.iter().map(Floor::create_network))).map(drop)
+        self.runtime.block_on(try_join_all(self.baselines.iter().map(Baseline::create_network))).map(drop)
     }
 
     /// Starts the containers on all hosts concurrently, divided evenly among the hosts.
     fn start(&self, count: u32) -> anyhow::Result<Vec<Container<'_>>> {
-        let ids = self.runtime.block_on(try_join_all(self.floors.iter().map(|floor| floor.start(count / HOSTS))))?;
-        let by_floor = self.floors.iter().zip(ids);
-        Ok(by_floor.flat_map(|(floor, ids)| ids.into_iter().map(move |id| Container { floor, id })).collect())
+        let ids =
+            self.runtime.block_on(try_join_all(self.baselines.iter().map(|baseline| baseline.start(count / HOSTS))))?;
+        let by_host = self.baselines.iter().zip(ids);
+        Ok(by_host.flat_map(|(baseline, ids)| ids.into_iter().map(move |id| Container { baseline, id })).collect())
     }
 
     fn clear(&self) -> anyhow::Result<()> {
-        self.runtime.block_on(try_join_all(self.floors.iter().map(Floor::clear))).map(drop)
+        self.runtime.block_on(try_join_all(self.baselines.iter().map(Baseline::clear))).map(drop)
     }
 }
 
@@ -83,9 +84,9 @@ pub(super) fn scale(lab: &Lab) -> anyhow::Result<f64> {
     let begun = now();
     let surplus = engines.start(MANY_REPLICAS - FEW_REPLICAS)?;
     let up = now() - begun;
-    let_handlers_be_set();
+    wait_for_signal_handlers();
     let begun = now();
-    engines.runtime.block_on(try_join_all(surplus.iter().map(|old| old.floor.retire(&old.id))))?;
+    engines.runtime.block_on(try_join_all(surplus.iter().map(|old| old.baseline.stop_and_remove(&old.id))))?;
     let down = surplus_stopped(lab, begun)? - begun;
     engines.clear().map(|()| up + down)
 }
@@ -96,14 +97,14 @@ pub(super) fn rollout(lab: &Lab, order: Order) -> anyhow::Result<f64> {
     let engines = Engines::connect(lab)?;
     engines.create_networks()?;
     let old_ones = engines.start(ROLLED_REPLICAS)?;
-    let_handlers_be_set();
+    wait_for_signal_handlers();
     let begun = now();
     for old in &old_ones {
         if order == Order::StopFirst {
-            engines.runtime.block_on(old.floor.stop(&old.id))?;
+            engines.runtime.block_on(old.baseline.stop(&old.id))?;
         }
-        engines.runtime.block_on(old.floor.start_one())?;
-        wait(MONITOR);
+        engines.runtime.block_on(old.baseline.start_one())?;
+        wait(MONITOR_PERIOD);
     }
     let took = now() - begun;
     engines.clear().map(|()| took)
@@ -114,16 +115,16 @@ pub(super) fn rollout(lab: &Lab, order: Order) -> anyhow::Result<f64> {
 pub(super) fn change(lab: &Lab) -> anyhow::Result<Change> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let compose = Service::first(1, Order::StartFirst).compose();
-    let floor = runtime.block_on(Floor::connect(&socket(lab.host(1))?, &compose))?;
-    runtime.block_on(floor.create_network())?;
-    let old = runtime.block_on(floor.start_one())?;
-    let_handlers_be_set();
+    let baseline = runtime.block_on(Baseline::connect(&socket(lab.host(1))?, &compose))?;
+    runtime.block_on(baseline.create_network())?;
+    let old = runtime.block_on(baseline.start_one())?;
+    wait_for_signal_handlers();
     let begun = now();
-    runtime.block_on(floor.start_one())?;
-    wait(MONITOR);
+    runtime.block_on(baseline.start_one())?;
+    wait(MONITOR_PERIOD);
     let until_request = now() - begun;
-    runtime.block_on(floor.retire(&old))?;
-    let until_the_end = now() - begun;
-    runtime.block_on(floor.clear())?;
-    Ok(Change { until_request, until_the_end })
+    runtime.block_on(baseline.stop_and_remove(&old))?;
+    let total = now() - begun;
+    runtime.block_on(baseline.clear())?;
+    Ok(Change { until_request, total })
 }

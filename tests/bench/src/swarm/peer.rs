@@ -10,11 +10,11 @@ use jaco_lab::{Host, Lab, Project};
 use serde_json::{Value, json};
 
 use super::service::{Running, Service};
-use crate::clock::{LONG, LOOK, Span, now, time_of, timed, until};
+use crate::clock::{LONG_TIMEOUT, POLL_INTERVAL, Span, now, parse_time, timed, until};
 use crate::engine_api::{get, list, post};
 
 /// Polling interval while Swarm is being measured.
-const RARELY: Duration = Duration::from_millis(250);
+const SLOW_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Interval between writes while Swarm has no leader.
 const WRITE_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -27,7 +27,7 @@ pub(super) fn form(lab: &Lab) -> anyhow::Result<()> {
     for host in lab.hosts().iter().skip(1) {
         host.docker(&["swarm", "join", "--token", &token, "--advertise-addr", &host.address().to_string(), &address])?;
     }
-    until("three managers are ready", LONG, LOOK, || {
+    until("three managers are ready", LONG_TIMEOUT, POLL_INTERVAL, || {
         let is_ready =
             |node: &Value| node["Status"]["State"] == "ready" && node["ManagerStatus"]["Reachability"] == "reachable";
         let ready = list(first, "/nodes")?.into_iter().filter(is_ready).count();
@@ -53,7 +53,7 @@ pub(super) fn deploy(host: &Host, service: Service, is_rollout: bool) -> anyhow:
 }
 
 fn all_running(host: &Host, replicas: u32) -> anyhow::Result<f64> {
-    until("all tasks run", LONG, RARELY, || {
+    until("all tasks run", LONG_TIMEOUT, SLOW_POLL_INTERVAL, || {
         let running = running(host)?;
         ensure!(running.len() == replicas as usize, "{} of {replicas} run", running.len());
         Ok(running.iter().map(|task| task.since).fold(0.0, f64::max))
@@ -61,7 +61,7 @@ fn all_running(host: &Host, replicas: u32) -> anyhow::Result<f64> {
 }
 
 fn completed(host: &Host, begun: f64) -> anyhow::Result<f64> {
-    until("the update ends", LONG, RARELY, || {
+    until("the update ends", LONG_TIMEOUT, SLOW_POLL_INTERVAL, || {
         let service = get(host, "/services/bench_web")?;
         let update = &service["UpdateStatus"];
         end_of_update(update, begun).with_context(|| update.to_string())
@@ -71,12 +71,12 @@ fn completed(host: &Host, begun: f64) -> anyhow::Result<f64> {
 /// Returns the completion time of an update that started after `begun`, or the reason why it will never complete.
 /// Returns `None` until either is known.
 fn end_of_update(update: &Value, begun: f64) -> Option<anyhow::Result<f64>> {
-    if time_of(&update["StartedAt"])? < begun {
+    if parse_time(&update["StartedAt"])? < begun {
         return None;
     }
     match update["State"].as_str()? {
         "updating" => None,
-        "completed" => time_of(&update["CompletedAt"]).map(Ok),
+        "completed" => parse_time(&update["CompletedAt"]).map(Ok),
         state => Some(Err(anyhow::anyhow!("the update is {state}: {}", update["Message"]))),
     }
 }
@@ -90,7 +90,7 @@ fn running_of(tasks: &[Value], nodes: &[Value]) -> Vec<Running> {
     let located = |task: &Value| {
         let node = nodes.iter().find(|node| node["ID"] == task["NodeID"])?;
         let host = node["Description"]["Hostname"].as_str()?.to_owned();
-        Some(Running { host, since: time_of(&task["Status"]["Timestamp"])? })
+        Some(Running { host, since: parse_time(&task["Status"]["Timestamp"])? })
     };
     let running = tasks.iter().filter(|task| task["DesiredState"] == "running" && task["Status"]["State"] == "running");
     running.filter_map(located).collect()
@@ -98,14 +98,14 @@ fn running_of(tasks: &[Value], nodes: &[Value]) -> Vec<Running> {
 
 /// Keeps sending writes, and returns when the first one was accepted. No write waits for an earlier one, which may hang
 /// while it is forwarded to the dead leader.
-pub(super) fn first_write(witness: &Host) -> anyhow::Result<f64> {
+pub(super) fn first_write(observer: &Host) -> anyhow::Result<f64> {
     let (sender, accepted) = mpsc::channel();
     std::thread::scope(|scope| {
-        for number in 0..LONG.as_millis() / WRITE_INTERVAL.as_millis() {
+        for number in 0..LONG_TIMEOUT.as_millis() / WRITE_INTERVAL.as_millis() {
             let sender = sender.clone();
             scope.spawn(move || {
                 let config = json!({ "Name": format!("write-{number}"), "Data": "eA==" });
-                if post(witness, "/configs/create", &config).is_ok() {
+                if post(observer, "/configs/create", &config).is_ok() {
                     let _may_be_late = sender.send(now());
                 }
             });
@@ -113,7 +113,7 @@ pub(super) fn first_write(witness: &Host) -> anyhow::Result<f64> {
                 return Ok(at);
             }
         }
-        bail!("no write was accepted within {LONG:?}")
+        bail!("no write was accepted within {LONG_TIMEOUT:?}")
     })
 }
 
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_counts_when_it_runs_and_is_meant_to() {
+    fn a_task_counts_only_if_its_current_and_desired_states_are_running() {
         let task = |desired: &str, state: &str| {
             let status = json!({ "State": state, "Timestamp": "1970-01-01T00:00:10Z" });
             json!({ "NodeID": "n1", "DesiredState": desired, "Status": status })

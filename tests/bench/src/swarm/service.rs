@@ -9,7 +9,7 @@ use crate::idle::wait;
 
 /// The `monitor` period of the service's rollouts. A replica without a health check also counts as running only after
 /// this time.
-pub(super) const MONITOR: Duration = Duration::from_secs(1);
+pub(super) const MONITOR_PERIOD: Duration = Duration::from_secs(1);
 
 /// Whether a new container starts before the old one stops.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -20,7 +20,7 @@ pub(crate) enum Order {
 
 impl Order {
     /// Returns the value used in a compose file.
-    pub(super) fn word(self) -> &'static str {
+    pub(super) fn as_str(self) -> &'static str {
         match self {
             Order::StartFirst => "start-first",
             Order::StopFirst => "stop-first",
@@ -59,7 +59,7 @@ impl Service {
     /// The page is a static file, so that a client can poll it cheaply.
     fn common(self) -> Value {
         let command = format!("echo {} >/www/index.html; exec /bin/start", self.version);
-        let update = json!({ "monitor": format!("{}s", MONITOR.as_secs()), "order": self.order.word() });
+        let update = json!({ "monitor": format!("{}s", MONITOR_PERIOD.as_secs()), "order": self.order.as_str() });
         let deploy = json!({ "replicas": self.replicas, "update_config": update });
         json!({ "image": WEB_IMAGE, "command": ["sh", "-c", command], "deploy": deploy })
     }
@@ -82,7 +82,7 @@ impl Service {
 
 /// Waits between a start and a stop, outside the measured time. PID 1 ignores a stop signal that arrives before it has
 /// installed its handler, and the stop then takes the whole grace period.
-pub(super) fn let_handlers_be_set() {
+pub(super) fn wait_for_signal_handlers() {
     wait(Duration::from_millis(300));
 }
 
@@ -91,7 +91,7 @@ mod tests {
     use jaco_testkit::service_name;
 
     use super::*;
-    use crate::floor::revision;
+    use crate::baseline::revision;
 
     #[test]
     fn only_a_new_version_needs_new_containers() {

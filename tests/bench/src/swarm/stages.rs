@@ -6,12 +6,12 @@
 
 use jaco_lab::Lab;
 
-use super::service::MONITOR;
-use crate::clock::{Span, time_of};
+use super::service::MONITOR_PERIOD;
+use crate::clock::{Span, parse_time};
 use crate::engine_api::{Event, events};
+use crate::progress;
 use crate::replicas::{RUNNING, Replica, replicas};
-use crate::report::Mark;
-use crate::say;
+use crate::report::Milestone;
 
 /// The recorded timestamps of one `jaco apply --wait`.
 pub(super) struct Trace {
@@ -19,7 +19,7 @@ pub(super) struct Trace {
     /// The revision's timestamp, which is taken before the commit.
     revision_at: Option<f64>,
     /// When a new container first responded, if a client was polling.
-    answered_at: Option<f64>,
+    responded_at: Option<f64>,
     /// The Docker events since the start of the command, oldest first.
     events: Vec<Event>,
     replicas: Vec<Replica>,
@@ -29,47 +29,48 @@ pub(super) struct Trace {
 struct Step {
     first_event_at: f64,
     started_at: f64,
-    marks: Vec<Mark>,
+    milestones: Vec<Milestone>,
 }
 
 impl Trace {
     /// Reads the trace of a command that has just exited. An error is only printed, because the round's result does not
     /// depend on the trace.
-    pub(super) fn read(lab: &Lab, command: Span, answered_at: Option<f64>) -> Option<Trace> {
+    pub(super) fn read(lab: &Lab, command: Span, responded_at: Option<f64>) -> Option<Trace> {
         let read = || -> anyhow::Result<Trace> {
             let events = events(lab.hosts(), command.begun)?;
             let history = lab.host(1).jaco_json(&["history", "bench"])?;
-            let revision_at = time_of(&history["revisions"][0]["applied_at"]);
-            Ok(Trace { command, revision_at, answered_at, events, replicas: replicas(lab.host(1))? })
+            let revision_at = parse_time(&history["revisions"][0]["applied_at"]);
+            Ok(Trace { command, revision_at, responded_at, events, replicas: replicas(lab.host(1))? })
         };
-        read().inspect_err(|error| say(&format!("    cannot read the stages: {error:#}"))).ok()
+        read().inspect_err(|error| progress(&format!("    cannot read the stages: {error:#}"))).ok()
     }
 
     /// Returns the stages of the command and of its first step, relative to the start of the command.
-    pub(super) fn since_command(&self) -> Vec<Mark> {
-        let mut marks = known(&[
+    pub(super) fn since_command(&self) -> Vec<Milestone> {
+        let mut milestones = known(&[
             ("revision created, before commit", self.revision_at),
-            ("first response", self.answered_at),
+            ("first response", self.responded_at),
             ("command exited", Some(self.command.ended)),
         ]);
-        marks.extend(self.steps().into_iter().take(1).flat_map(|step| step.marks));
-        since(self.command.begun, &marks)
+        milestones.extend(self.steps().into_iter().take(1).flat_map(|step| step.milestones));
+        since(self.command.begun, &milestones)
     }
 
     /// Returns the stages between the container starts of two steps, relative to the end of the earlier step's monitor
     /// period.
-    pub(super) fn between_steps(&self) -> Vec<Mark> {
+    pub(super) fn between_steps(&self) -> Vec<Milestone> {
         let steps = self.steps();
         let mut all = Vec::new();
         for (position, step) in steps.iter().enumerate() {
-            let mut marks: Vec<Mark> = step.marks.iter().filter(|mark| mark.at > step.started_at).copied().collect();
+            let mut milestones: Vec<Milestone> =
+                step.milestones.iter().filter(|milestone| milestone.at > step.started_at).copied().collect();
             if let Some(next) = steps.get(position + 1) {
-                marks.extend(next.marks.iter().filter(|mark| mark.at <= next.started_at).copied());
-                marks.push(Mark { stage: "first Docker call of the next step", at: next.first_event_at });
+                milestones.extend(next.milestones.iter().filter(|milestone| milestone.at <= next.started_at).copied());
+                milestones.push(Milestone { stage: "first Docker call of the next step", at: next.first_event_at });
             } else {
-                marks.push(Mark { stage: "command exited, after the last step", at: self.command.ended });
+                milestones.push(Milestone { stage: "command exited, after the last step", at: self.command.ended });
             }
-            all.extend(since(step.started_at + MONITOR.as_secs_f64(), &marks));
+            all.extend(since(step.started_at + MONITOR_PERIOD.as_secs_f64(), &milestones));
         }
         all
     }
@@ -92,7 +93,7 @@ impl Trace {
         let started_at = first("start", true)?;
         let began = replica.history.iter().find(|change| change.at >= self.command.begun);
         let running = replica.history.iter().find(|change| change.state == RUNNING && change.at >= created.at);
-        let marks = known(&[
+        let milestones = known(&[
             ("node began the step", began.map(|change| change.at)),
             ("old container renamed", first("rename", false)),
             ("created", Some(created.at)),
@@ -102,16 +103,16 @@ impl Trace {
             ("old container stopped", first("die", false)),
             ("old container removed", first("destroy", false)),
         ]);
-        Some(Step { first_event_at: events.first()?.at, started_at, marks })
+        Some(Step { first_event_at: events.first()?.at, started_at, milestones })
     }
 }
 
-fn known(times: &[(&'static str, Option<f64>)]) -> Vec<Mark> {
-    times.iter().filter_map(|&(stage, at)| Some(Mark { stage, at: at? })).collect()
+fn known(times: &[(&'static str, Option<f64>)]) -> Vec<Milestone> {
+    times.iter().filter_map(|&(stage, at)| Some(Milestone { stage, at: at? })).collect()
 }
 
-fn since(origin: f64, marks: &[Mark]) -> Vec<Mark> {
-    marks.iter().map(|mark| Mark { at: mark.at - origin, ..*mark }).collect()
+fn since(origin: f64, milestones: &[Milestone]) -> Vec<Milestone> {
+    milestones.iter().map(|milestone| Milestone { at: milestone.at - origin, ..*milestone }).collect()
 }
 
 #[cfg(test)]
@@ -151,7 +152,7 @@ mod tests {
         let mut trace = Trace {
             command: Span { begun: 100.0, ended: 104.5 },
             revision_at: Some(100.125),
-            answered_at: None,
+            responded_at: None,
             events: Vec::new(),
             replicas: Vec::new(),
         };
@@ -160,28 +161,28 @@ mod tests {
         trace
     }
 
-    fn times(marks: &[Mark], stage: &str) -> Vec<f64> {
-        marks.iter().filter(|mark| mark.stage == stage).map(|mark| mark.at).collect()
+    fn times(milestones: &[Milestone], stage: &str) -> Vec<f64> {
+        milestones.iter().filter(|milestone| milestone.stage == stage).map(|milestone| milestone.at).collect()
     }
 
     #[test]
     fn the_first_step_counts_from_the_start_of_the_command() {
-        let marks = rollout_of_two().since_command();
-        assert_eq!(times(&marks, "revision created, before commit"), [0.125]);
-        assert_eq!(times(&marks, "node began the step"), [0.25]);
-        assert_eq!(times(&marks, "started"), [0.75]);
-        assert_eq!(times(&marks, "running, before the node's report"), [1.75]);
-        assert_eq!(times(&marks, "old container removed"), [2.125]);
-        assert_eq!(times(&marks, "command exited"), [4.5]);
-        assert!(times(&marks, "first response").is_empty());
+        let milestones = rollout_of_two().since_command();
+        assert_eq!(times(&milestones, "revision created, before commit"), [0.125]);
+        assert_eq!(times(&milestones, "node began the step"), [0.25]);
+        assert_eq!(times(&milestones, "started"), [0.75]);
+        assert_eq!(times(&milestones, "running, before the node's report"), [1.75]);
+        assert_eq!(times(&milestones, "old container removed"), [2.125]);
+        assert_eq!(times(&milestones, "command exited"), [4.5]);
+        assert!(times(&milestones, "first response").is_empty());
     }
 
     #[test]
     fn later_stages_count_from_the_end_of_the_monitor_time_before() {
-        let marks = rollout_of_two().between_steps();
-        assert_eq!(times(&marks, "old container signaled"), [0.125, 0.125]);
-        assert_eq!(times(&marks, "first Docker call of the next step"), [0.625]);
-        assert_eq!(times(&marks, "started"), [1.0]);
-        assert_eq!(times(&marks, "command exited, after the last step"), [0.75]);
+        let milestones = rollout_of_two().between_steps();
+        assert_eq!(times(&milestones, "old container signaled"), [0.125, 0.125]);
+        assert_eq!(times(&milestones, "first Docker call of the next step"), [0.625]);
+        assert_eq!(times(&milestones, "started"), [1.0]);
+        assert_eq!(times(&milestones, "command exited, after the last step"), [0.75]);
     }
 }

@@ -8,15 +8,15 @@ use std::process::Command;
 use anyhow::Context;
 use nix::sched::{CloneFlags, setns};
 
+use crate::binary::binary_path;
 use crate::cgroup;
 use crate::options::lab_name;
 use crate::process::{PidRecord, exit_code};
-use crate::program::program;
-use crate::state::{HostFolder, HostSpec, current, read_json};
+use crate::state::{HostDir, HostSpec, current, read_json};
 
 /// Environment variables of the machine that would misdirect commands on a host. The process that starts this helper
 /// removes them, because it may then set one of them for the command.
-pub(crate) const FOREIGN: [&str; 16] = [
+pub(crate) const UNSET_ENV_VARS: [&str; 16] = [
     "DOCKER_HOST",
     "DOCKER_CONTEXT",
     "JACO_CONFIG",
@@ -40,20 +40,20 @@ pub(crate) const FOREIGN: [&str; 16] = [
 ///
 /// # Errors
 /// Fails if the host is not running, or the command cannot be started.
-pub fn enter(folder: &Path, apart: bool, command: &[OsString]) -> anyhow::Result<u8> {
-    let path = move_into(folder, apart)?;
-    run(command, apart, &path)
+pub fn enter(dir: &Path, detached: bool, command: &[OsString]) -> anyhow::Result<u8> {
+    let path = join_host(dir, detached)?;
+    run(command, detached, &path)
 }
 
 /// Moves this process into the namespaces and cgroups of the host with this directory, and returns the `PATH` to use
 /// there.
-pub(super) fn move_into(folder: &Path, apart: bool) -> anyhow::Result<OsString> {
-    let folder = HostFolder::at(folder);
-    let spec: HostSpec = read_json(&folder.spec())?;
+pub(super) fn join_host(dir: &Path, detached: bool) -> anyhow::Result<OsString> {
+    let dir = HostDir::at(dir);
+    let spec: HostSpec = read_json(&dir.spec())?;
     let name = spec.name();
-    let init = read_json::<PidRecord>(&folder.init()).ok().map(PidRecord::open).transpose()?.flatten();
+    let init = read_json::<PidRecord>(&dir.init()).ok().map(PidRecord::open).transpose()?.flatten();
     let init = init.with_context(|| format!("{name} is not running"))?;
-    if apart {
+    if detached {
         nix::unistd::setsid().context("cannot create a session")?;
     }
     cgroup::join(&spec.group())?;
@@ -81,22 +81,22 @@ pub fn enter_switch(command: &[OsString]) -> anyhow::Result<u8> {
 
 /// Returns a `PATH` in which the binaries under test come before those installed on the machine.
 fn search_path() -> OsString {
-    let mut path = program("jaco").parent().unwrap_or(Path::new("/")).as_os_str().to_owned();
+    let mut path = binary_path("jaco").parent().unwrap_or(Path::new("/")).as_os_str().to_owned();
     path.push(":");
     path.push(std::env::var_os("PATH").unwrap_or_default());
     path
 }
 
-pub(super) fn run(command: &[OsString], apart: bool, path: &OsString) -> anyhow::Result<u8> {
+pub(super) fn run(command: &[OsString], detached: bool, path: &OsString) -> anyhow::Result<u8> {
     let (name, arguments) = command.split_first().context("no command")?;
     let mut child = Command::new(name);
     child.args(arguments).env("PATH", path);
-    if !apart {
-        for variable in FOREIGN {
+    if !detached {
+        for variable in UNSET_ENV_VARS {
             child.env_remove(variable);
         }
     }
-    if apart {
+    if detached {
         child.process_group(0);
     }
     let mut child = child.spawn().with_context(|| name.display().to_string())?;

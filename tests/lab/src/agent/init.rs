@@ -12,30 +12,31 @@ use nix::sys::signal::{SigSet, Signal};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
 
-use super::{Answer, answer};
+use super::{StartResult, send_result};
 use crate::cgroup::{self, Hierarchy, Kind};
 use crate::namespace::call;
 use crate::options::DataDisk;
-use crate::state::{DATA_DISK, HostFolder, HostSpec, host_address, host_name, read_json, switch_address};
+use crate::state::{DATA_DISK, HostDir, HostSpec, host_address, host_name, read_json, switch_address};
 use crate::unit::add_users;
 
 /// Symlink to the directory of a host's Docker binaries, if the host does not use the machine's.
-pub(crate) const OWN_ENGINE: &str = "/etc/docker/programs";
+pub(crate) const ENGINE_BIN_LINK: &str = "/etc/docker/programs";
 
 /// Mounts under these directories belong to other processes on the machine. A host that inherited them would keep them
 /// busy after the machine unmounts them.
-const FOREIGN: [&str; 6] = ["/run/", "/tmp/", "/var/tmp/", "/var/lib/docker/", "/var/lib/containerd/", "/mnt/"];
+const FOREIGN_MOUNT_PREFIXES: [&str; 6] =
+    ["/run/", "/tmp/", "/var/tmp/", "/var/lib/docker/", "/var/lib/containerd/", "/mnt/"];
 
 /// Sets up the host with this directory, and returns only on error. The calling process must be PID 1 of its namespace.
 ///
 /// # Errors
 /// Fails if the host cannot be set up. The reason is also written to standard output.
-pub fn init(folder: &Path) -> anyhow::Result<()> {
-    let prepared = read_json(&HostFolder::at(folder).spec()).and_then(|spec: HostSpec| prepare(&spec));
+pub fn init(dir: &Path) -> anyhow::Result<()> {
+    let prepared = read_json(&HostDir::at(dir).spec()).and_then(|spec: HostSpec| prepare(&spec));
     match prepared {
-        Ok(()) => answer(&Answer::Host),
+        Ok(()) => send_result(&StartResult::Host),
         Err(error) => {
-            answer(&Answer::Failed(format!("{error:#}")));
+            send_result(&StartResult::Failed(format!("{error:#}")));
             return Err(error);
         }
     }
@@ -55,25 +56,25 @@ fn prepare(spec: &HostSpec) -> anyhow::Result<()> {
     mount_cgroups(&hierarchies)?;
     mount_fs("tmpfs", Path::new("/run"), "tmpfs", "mode=755")?;
     for name in ["lock", "lab", "lab/disk"] {
-        make_folder(&Path::new("/run").join(name))?;
+        create_dir(&Path::new("/run").join(name))?;
     }
     // This device is world-accessible on a server, but not on every test machine.
-    make_folder(Path::new("/dev/net"))?;
+    create_dir(Path::new("/dev/net"))?;
     mount_fs("tmpfs", Path::new("/dev/net"), "tmpfs", "mode=755")?;
     call("mknod", &["-m", "666", "/dev/net/tun", "c", "10", "200"])?;
-    let folder = spec.folder();
-    overlay(&folder, "etc", "/etc")?;
-    overlay(&folder, "lib", "/var/lib")?;
-    mount_disks(spec, &folder)?;
+    let dir = spec.dir();
+    overlay(&dir, "etc", "/etc")?;
+    overlay(&dir, "lib", "/var/lib")?;
+    mount_disks(spec, &dir)?;
     write_etc(spec)?;
-    if spec.docker { start_engine(spec, &folder) } else { Ok(()) }
+    if spec.docker { start_engine(spec, &dir) } else { Ok(()) }
 }
 
 /// Unmounts, inside the host, the mounts that belong to other processes on the machine, innermost first.
 fn detach_foreign(lab: &Path) -> anyhow::Result<()> {
     let mounts = std::fs::read_to_string("/proc/self/mountinfo")?;
-    let program = std::env::current_exe()?;
-    for target in foreign(&mounts, &[lab, &program]).iter().rev() {
+    let binary = std::env::current_exe()?;
+    for target in foreign_mounts(&mounts, &[lab, &binary]).iter().rev() {
         // Fails if the machine has already unmounted it.
         let _ = umount2(target, MntFlags::MNT_DETACH);
     }
@@ -82,11 +83,12 @@ fn detach_foreign(lab: &Path) -> anyhow::Result<()> {
 
 /// Returns the mount points of other processes from text in proc_pid_mountinfo(5) format. Omits mounts that contain a
 /// `needed` path.
-fn foreign(mounts: &str, needed: &[&Path]) -> Vec<PathBuf> {
+fn foreign_mounts(mounts: &str, needed: &[&Path]) -> Vec<PathBuf> {
     let is_foreign = |line: &&str| {
         let target = line.split(' ').nth(4).unwrap_or_default();
         let source = line.split(" - ").nth(1).and_then(|rest| rest.split(' ').nth(1)).unwrap_or_default();
-        let elsewhere = FOREIGN.iter().any(|folder| target.starts_with(folder)) || source.starts_with("/dev/loop");
+        let elsewhere =
+            FOREIGN_MOUNT_PREFIXES.iter().any(|dir| target.starts_with(dir)) || source.starts_with("/dev/loop");
         elsewhere && !needed.iter().any(|path| path.starts_with(target))
     };
     let lines = mounts.lines().filter(is_foreign);
@@ -98,7 +100,7 @@ fn mount_cgroups(hierarchies: &[Hierarchy]) -> anyhow::Result<()> {
         mount_fs("cgroup", Path::new("/sys/fs/cgroup"), "tmpfs", "mode=755")?;
     }
     for hierarchy in hierarchies {
-        make_folder(&hierarchy.mount)?;
+        create_dir(&hierarchy.mount)?;
         match &hierarchy.kind {
             Kind::V1(controllers) => {
                 mount_fs("cgroup", &hierarchy.mount, "cgroup", controllers)?;
@@ -113,11 +115,11 @@ fn mount_cgroups(hierarchies: &[Hierarchy]) -> anyhow::Result<()> {
 /// Creates a symlink for each controller of a co-mounted hierarchy (`cpu,cpuacct`), because tools look up each
 /// controller by its own name.
 fn link_controllers(mount: &Path, controllers: &str) -> anyhow::Result<()> {
-    let (Some(folder), Some(name)) = (mount.parent(), mount.file_name()) else { return Ok(()) };
+    let (Some(dir), Some(name)) = (mount.parent(), mount.file_name()) else { return Ok(()) };
     for controller in
         controllers.split(',').filter(|name| controllers.contains(',') && !name.contains(['=']) && *name != "none")
     {
-        let link = folder.join(controller);
+        let link = dir.join(controller);
         if !link.exists() {
             std::os::unix::fs::symlink(name, &link).with_context(|| link.display().to_string())?;
         }
@@ -127,18 +129,18 @@ fn link_controllers(mount: &Path, controllers: &str) -> anyhow::Result<()> {
 
 /// Overlays a directory of the machine with one on the host's disk: reads see the machine's files, and writes go to the
 /// host's disk.
-fn overlay(folder: &HostFolder, name: &str, target: &str) -> anyhow::Result<()> {
-    let (upper, work) = (folder.disk(name), folder.disk(&format!("{name}.work")));
+fn overlay(dir: &HostDir, name: &str, target: &str) -> anyhow::Result<()> {
+    let (upper, work) = (dir.disk(name), dir.disk(&format!("{name}.work")));
     let options = format!("lowerdir={target},upperdir={},workdir={}", upper.display(), work.display());
     mount_fs("overlay", Path::new(target), "overlay", &options)
 }
 
-fn mount_disks(spec: &HostSpec, folder: &HostFolder) -> anyhow::Result<()> {
+fn mount_disks(spec: &HostSpec, dir: &HostDir) -> anyhow::Result<()> {
     let disk = PathBuf::from(DATA_DISK);
     let data = match spec.data_disk {
-        DataDisk::Folder => folder.disk("jaco"),
+        DataDisk::Folder => dir.disk("jaco"),
         DataDisk::Ext4 { .. } | DataDisk::WithEngine { .. } => {
-            let (image, target) = (folder.image().display().to_string(), disk.display().to_string());
+            let (image, target) = (dir.image().display().to_string(), disk.display().to_string());
             call("mount", &["-t", "ext4", "-o", "loop", &image, &target])?;
             disk.join("jaco")
         }
@@ -147,14 +149,14 @@ fn mount_disks(spec: &HostSpec, folder: &HostFolder) -> anyhow::Result<()> {
             disk.join("jaco")
         }
     };
-    make_folder(&data)?;
+    create_dir(&data)?;
     bind(&data, "/var/lib/jaco")?;
     let is_shared = matches!(spec.data_disk, DataDisk::WithEngine { .. });
-    let engine = if is_shared { disk.join("docker") } else { folder.disk("docker") };
-    make_folder(&engine)?;
+    let engine = if is_shared { disk.join("docker") } else { dir.disk("docker") };
+    create_dir(&engine)?;
     bind(&engine, "/var/lib/docker")?;
-    bind(&folder.disk("etc-jaco"), "/etc/jaco")?;
-    bind(&folder.disk("etc-docker"), "/etc/docker")
+    bind(&dir.disk("etc-jaco"), "/etc/jaco")?;
+    bind(&dir.disk("etc-docker"), "/etc/docker")
 }
 
 /// Writes the host-specific files in `/etc`.
@@ -184,8 +186,8 @@ fn write_etc(spec: &HostSpec) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn start_engine(spec: &HostSpec, folder: &HostFolder) -> anyhow::Result<()> {
-    let path = folder.log("dockerd.log");
+fn start_engine(spec: &HostSpec, dir: &HostDir) -> anyhow::Result<()> {
+    let path = dir.log("dockerd.log");
     let log = File::options().create(true).append(true).open(&path).with_context(|| path.display().to_string())?;
     // `reap` collects this process along with all others.
     Command::new("env")
@@ -202,7 +204,7 @@ fn start_engine(spec: &HostSpec, folder: &HostFolder) -> anyhow::Result<()> {
 
 /// Returns the `env` arguments that start a host's Docker daemon. All other settings keep their defaults.
 pub(crate) fn engine_arguments(spec: &HostSpec) -> Vec<String> {
-    let path = format!("PATH={OWN_ENGINE}:{}", std::env::var("PATH").unwrap_or_default());
+    let path = format!("PATH={ENGINE_BIN_LINK}:{}", std::env::var("PATH").unwrap_or_default());
     let mut arguments = vec![
         path,
         // Docker and its helpers are written in Go. Less frequent garbage collection leaves more CPU for the other
@@ -235,13 +237,13 @@ pub(super) fn mount_fs(source: &str, target: &Path, kind: &str, options: &str) -
 }
 
 pub(super) fn bind(source: &Path, target: &str) -> anyhow::Result<()> {
-    make_folder(Path::new(target))?;
+    create_dir(Path::new(target))?;
     let nothing: Option<&str> = None;
     mount(Some(source), target, nothing, MsFlags::MS_BIND, nothing)
         .with_context(|| format!("binding {} to {target}", source.display()))
 }
 
-fn make_folder(path: &Path) -> anyhow::Result<()> {
+fn create_dir(path: &Path) -> anyhow::Result<()> {
     std::fs::create_dir_all(path).with_context(|| path.display().to_string())
 }
 

@@ -15,15 +15,15 @@ use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::SignalFd;
 use serde::{Deserialize, Serialize};
 
-use super::{Answer, answer};
+use super::{StartResult, send_result};
 use crate::cgroup::{self, Group};
 use crate::eventually;
-use crate::namespace::{call, ip, nft, set_network};
+use crate::namespace::{call, ip, nft, set_net_sysctls};
 use crate::network::table;
 use crate::options::LabOptions;
 use crate::process::PidRecord;
 use crate::state::{
-    DATA_DISK, HostFolder, HostSpec, Lock, LockError, Record, SWITCH, hardware_address, host_name, read_json,
+    DATA_DISK, HostDir, HostSpec, Lock, LockError, Record, SWITCH, hardware_address, host_name, read_json,
     switch_address, write_json,
 };
 
@@ -49,16 +49,16 @@ pub fn keep(request: &str) -> anyhow::Result<()> {
     let signals = block_signals()?;
     match prepare(&request) {
         Ok((mut lock, mut record)) => {
-            answer(&Answer::Switch(Box::new(record.clone())));
-            let waited = wait_for_end(&signals, &mut lock, &mut record);
+            send_result(&StartResult::Switch(Box::new(record.clone())));
+            let waited = wait_for_shutdown(&signals, &mut lock, &mut record);
             clear(&record)?;
             lock.clear()?;
             waited
         }
         Err(error) => {
             match error.downcast_ref::<LockError>() {
-                Some(taken) => answer(&Answer::Taken(taken.clone())),
-                None => answer(&Answer::Failed(format!("{error:#}"))),
+                Some(taken) => send_result(&StartResult::Taken(taken.clone())),
+                None => send_result(&StartResult::Failed(format!("{error:#}"))),
             }
             Ok(())
         }
@@ -75,10 +75,10 @@ fn block_signals() -> anyhow::Result<SignalFd> {
 }
 
 fn prepare(request: &Request) -> anyhow::Result<(Lock, Record)> {
-    let mut lock = sweep(&request.options.name)?;
-    let folder = tempfile::Builder::new().prefix("jaco-lab-").tempdir()?.keep();
+    let mut lock = lock_and_clean_up(&request.options.name)?;
+    let dir = tempfile::Builder::new().prefix("jaco-lab-").tempdir()?.keep();
     let record = Record {
-        folder,
+        folder: dir,
         owner: request.owner,
         command: request.command.clone(),
         keeper: PidRecord::of(std::process::id())?,
@@ -87,7 +87,7 @@ fn prepare(request: &Request) -> anyhow::Result<(Lock, Record)> {
         detached: false,
     };
     lock.record(&record)?;
-    match write_specs(&record).and_then(|()| make_switch(&record)) {
+    match write_specs(&record).and_then(|()| create_switch(&record)) {
         Ok(()) => Ok((lock, record)),
         Err(error) => {
             clear(&record)?;
@@ -99,10 +99,10 @@ fn prepare(request: &Request) -> anyhow::Result<(Lock, Record)> {
 
 /// Acquires the lock and removes the leftovers of an earlier lab with this name: the lab recorded in the lock file, and
 /// all processes in its cgroups.
-pub(crate) fn sweep(lab: &str) -> anyhow::Result<Lock> {
-    let (mut lock, left) = Lock::take(lab)?;
-    if let Some(left) = left {
-        clear(&left).context("cannot remove the leftovers of an earlier lab")?;
+pub(crate) fn lock_and_clean_up(lab: &str) -> anyhow::Result<Lock> {
+    let (mut lock, stale) = Lock::acquire(lab)?;
+    if let Some(stale) = stale {
+        clear(&stale).context("cannot remove the leftovers of an earlier lab")?;
         lock.clear()?;
     }
     for host in cgroup::hosts(lab) {
@@ -114,8 +114,8 @@ pub(crate) fn sweep(lab: &str) -> anyhow::Result<Lock> {
 
 fn write_specs(record: &Record) -> anyhow::Result<()> {
     for number in 1..=record.options.hosts {
-        let folder = HostFolder::new(&record.folder, number);
-        folder.make()?;
+        let dir = HostDir::new(&record.folder, number);
+        dir.create()?;
         let spec = HostSpec {
             number,
             hosts: record.options.hosts,
@@ -127,7 +127,7 @@ fn write_specs(record: &Record) -> anyhow::Result<()> {
             docker_args: record.options.docker_args.clone(),
             data_disk: record.options.data_disk,
         };
-        write_json(&folder.spec(), &spec)?;
+        write_json(&dir.spec(), &spec)?;
     }
     Ok(())
 }
@@ -140,13 +140,13 @@ fn free_subnet() -> anyhow::Result<u8> {
     (0..=255).find(is_free).context("no free subnet in 10.99.0.0/16")
 }
 
-fn make_switch(record: &Record) -> anyhow::Result<()> {
+fn create_switch(record: &Record) -> anyhow::Result<()> {
     unshare(CloneFlags::CLONE_NEWNET).context("cannot create the switch's network namespace")?;
     let (address, hardware) = (switch_address(record.subnet), hardware_address(record.subnet, SWITCH));
     ip(&format!(
         "link set lo up\nlink add br0 address {hardware} type bridge\naddress add {address}/24 dev br0\nlink set br0 up\n"
     ))?;
-    set_network(&[
+    set_net_sysctls(&[
         // Bridged frames must not pass through the packet filter for routed traffic.
         ("bridge/bridge-nf-call-iptables", "0"),
         ("bridge/bridge-nf-call-ip6tables", "0"),
@@ -162,7 +162,7 @@ fn make_switch(record: &Record) -> anyhow::Result<()> {
     nft(&table(record.options.hosts))
 }
 
-fn wait_for_end(signals: &SignalFd, lock: &mut Lock, record: &mut Record) -> anyhow::Result<()> {
+fn wait_for_shutdown(signals: &SignalFd, lock: &mut Lock, record: &mut Record) -> anyhow::Result<()> {
     let stdin = std::io::stdin();
     loop {
         let mut descriptors = vec![PollFd::new(signals.as_fd(), PollFlags::POLLIN)];
@@ -195,24 +195,24 @@ fn clear(record: &Record) -> anyhow::Result<()> {
     let mut first = Ok(());
     for number in 1..=record.options.hosts {
         let group = Group::new(&record.options.name, &host_name(number));
-        let ended = end_host(&HostFolder::new(&record.folder, number), &group);
+        let ended = kill_host(&HostDir::new(&record.folder, number), &group);
         first = first.and(ended.with_context(|| host_name(number)));
     }
-    first.and(remove_folder(&record.folder))
+    first.and(remove_dir(&record.folder))
 }
 
 /// Kills a host, using the PID records in its directory.
-pub(crate) fn end_host(folder: &HostFolder, group: &Group) -> anyhow::Result<()> {
+pub(crate) fn kill_host(dir: &HostDir, group: &Group) -> anyhow::Result<()> {
     // With cgroup v1, a frozen process cannot be killed. This fails if the host has no cgroups yet.
     let _ = cgroup::set_frozen(group, false);
     // A process that is blocked on a stalled disk cannot be killed either.
-    if let Ok(init) = read_json::<PidRecord>(&folder.init())
+    if let Ok(init) = read_json::<PidRecord>(&dir.init())
         && init.is_alive()
-        && folder.image().exists()
+        && dir.image().exists()
     {
         let _ = call("fsfreeze", &["--unfreeze", &format!("/proc/{}/root{DATA_DISK}", init.pid)]);
     }
-    for file in [folder.init(), folder.launcher()] {
+    for file in [dir.init(), dir.launcher()] {
         if let Ok(record) = read_json::<PidRecord>(&file) {
             record.kill()?;
         }
@@ -220,10 +220,10 @@ pub(crate) fn end_host(folder: &HostFolder, group: &Group) -> anyhow::Result<()>
     cgroup::remove(group)
 }
 
-fn remove_folder(folder: &Path) -> anyhow::Result<()> {
+fn remove_dir(dir: &Path) -> anyhow::Result<()> {
     // The kernel may still be removing the mounts of a killed host.
-    eventually(Duration::from_secs(20), &format!("{} is removed", folder.display()), || {
-        match std::fs::remove_dir_all(folder) {
+    eventually(Duration::from_secs(20), &format!("{} is removed", dir.display()), || {
+        match std::fs::remove_dir_all(dir) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error.to_string()),
             Ok(()) | Err(_) => Ok(()),
         }

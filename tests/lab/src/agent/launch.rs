@@ -8,61 +8,59 @@ use std::time::Duration;
 use anyhow::Context;
 use nix::sched::{CloneFlags, unshare};
 
-use super::{Answer, answer};
-use crate::namespace::{call, inside_network, ip, set_network};
+use super::{StartResult, send_result};
+use crate::namespace::{call, inside_network, ip, set_net_sysctls};
 use crate::options::DataDisk;
 use crate::process::PidRecord;
-use crate::state::{
-    HostFolder, HostSpec, SWITCH, hardware_address, host_address, read_json, switch_address, write_json,
-};
+use crate::state::{HostDir, HostSpec, SWITCH, hardware_address, host_address, read_json, switch_address, write_json};
 use crate::{cgroup, eventually};
 
 /// Boots the host with this directory, and returns when its init has exited.
 ///
 /// # Errors
 /// Fails if the host cannot be booted. The reason is also written to standard output.
-pub fn launch(folder: &Path) -> anyhow::Result<()> {
-    let folder = HostFolder::at(folder);
-    let result = boot(&folder);
+pub fn launch(dir: &Path) -> anyhow::Result<()> {
+    let dir = HostDir::at(dir);
+    let result = boot(&dir);
     if let Err(error) = &result {
-        answer(&Answer::Failed(format!("{error:#}")));
+        send_result(&StartResult::Failed(format!("{error:#}")));
     }
     result
 }
 
-fn boot(folder: &HostFolder) -> anyhow::Result<()> {
+fn boot(dir: &HostDir) -> anyhow::Result<()> {
     nix::unistd::setsid().context("cannot create a session")?;
-    let spec: HostSpec = read_json(&folder.spec())?;
+    let spec: HostSpec = read_json(&dir.spec())?;
     let group = spec.group();
     // Join first, so that a cleanup finds this process in the host's cgroups.
     cgroup::join_root(&group)?;
     let own = PidRecord::of(std::process::id())?;
-    write_json(&folder.launcher(), &own)?;
-    prepare_disk(&spec, folder)?;
+    write_json(&dir.launcher(), &own)?;
+    prepare_disk(&spec, dir)?;
     // The init creates the mount namespace, because this process still needs the machine's /proc.
     let kinds =
         CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWUTS | CloneFlags::CLONE_NEWIPC | CloneFlags::CLONE_NEWCGROUP;
     unshare(kinds).context("cannot create the host's namespaces")?;
     cgroup::join(&group)?;
-    plug(&spec, own)?;
+    connect_to_switch(&spec, own)?;
     // The PID namespace comes last: the next child becomes its PID 1, and from here on the kernel rejects new threads.
     unshare(CloneFlags::CLONE_NEWPID).context("cannot create the host's PID namespace")?;
     let mut init = Command::new(std::env::current_exe()?)
         .arg("init")
-        .arg(folder.path())
+        .arg(dir.path())
         .stdin(Stdio::null())
         .spawn()
         .context("cannot start the host's init")?;
-    write_json(&folder.init(), &PidRecord::of(init.id())?)?;
+    write_json(&dir.init(), &PidRecord::of(init.id())?)?;
     init.wait()?;
     Ok(())
 }
 
 /// Creates the image of a new data disk. If the image exists, waits until the kernel has released it from the killed
 /// host, because mounting one image twice would corrupt it.
-fn prepare_disk(spec: &HostSpec, folder: &HostFolder) -> anyhow::Result<()> {
+fn prepare_disk(spec: &HostSpec, dir: &HostDir) -> anyhow::Result<()> {
     let (DataDisk::Ext4 { mib } | DataDisk::WithEngine { mib }) = spec.data_disk else { return Ok(()) };
-    let image = folder.image();
+    let image = dir.image();
     let path = image.display().to_string();
     if image.exists() {
         return eventually(Duration::from_secs(20), &format!("{path} is free"), || match loop_device_of(&image) {
@@ -85,7 +83,7 @@ fn loop_device_of(image: &Path) -> Option<PathBuf> {
 
 /// Connects the host to the switch. Every host has static ARP entries for all others. Without them, a link that is cut
 /// in one direction would soon fail in both, because the ARP replies would be lost.
-fn plug(spec: &HostSpec, own: PidRecord) -> anyhow::Result<()> {
+fn connect_to_switch(spec: &HostSpec, own: PidRecord) -> anyhow::Result<()> {
     let (name, number, subnet) = (spec.name(), spec.number, spec.subnet);
     inside_network(spec.keeper, || {
         ip(&format!(
@@ -108,7 +106,7 @@ fn plug(spec: &HostSpec, own: PidRecord) -> anyhow::Result<()> {
         lines += &format!("neighbour replace {address} lladdr {hardware} nud permanent dev eth0\n");
     }
     ip(&lines)?;
-    set_network(&[
+    set_net_sysctls(&[
         ("ipv4/ip_forward", "1"),
         // Otherwise, clients that open a connection per request would exhaust the ephemeral ports.
         ("ipv4/tcp_tw_reuse", "1"),

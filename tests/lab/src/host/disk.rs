@@ -64,7 +64,7 @@ impl Host {
     /// Copies the data disk image, for use with [`Host::boot_from`].
     pub fn save_disk(&self, to: &Path) -> anyhow::Result<()> {
         self.run(&["fsfreeze", "--freeze", DATA_DISK])?.ok()?;
-        let copied = copy_image(&self.folder.image(), to);
+        let copied = copy_image(&self.dir.image(), to);
         self.run(&["fsfreeze", "--unfreeze", DATA_DISK])?.ok().and(copied)
     }
 
@@ -72,17 +72,17 @@ impl Host {
     /// to load its images.
     pub fn boot_from(&self, saved: &Path) -> anyhow::Result<()> {
         self.kill()?;
-        std::fs::remove_file(self.folder.image())?;
-        copy_image(saved, &self.folder.image())?;
+        std::fs::remove_file(self.dir.image())?;
+        copy_image(saved, &self.dir.image())?;
         self.boot()
     }
 
     /// Erases all disks of a stopped host. It next boots as a fresh machine with the same name and address.
     pub fn wipe_disk(&self) -> anyhow::Result<()> {
         ensure!(!self.is_running(), "{} is running", self.name());
-        let disks = self.folder.path().join("disk");
+        let disks = self.dir.path().join("disk");
         std::fs::remove_dir_all(&disks).with_context(|| disks.display().to_string())?;
-        self.folder.make()
+        self.dir.create()
     }
 }
 

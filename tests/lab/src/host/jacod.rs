@@ -6,17 +6,17 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use rustix::process::Signal;
 
-use super::{Host, hold};
+use super::{Host, lock};
 use crate::eventually;
 use crate::options::JacodOptions;
 use crate::process::{PidRecord, Process, read_lossy};
 use crate::state::{read_json, write_json};
 
 /// How long to wait for a daemon to respond.
-const STARTING: Duration = Duration::from_secs(40);
+const START_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// How long to wait for a daemon to exit.
-const STOPPING: Duration = Duration::from_secs(90);
+const STOP_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// A handle to a host's daemon, which may or may not be running.
 #[derive(Debug, Clone, Copy)]
@@ -29,13 +29,13 @@ impl Host {
     /// privileges of its systemd unit. Returns when the daemon responds on its socket.
     pub fn start_jacod(&self, options: &JacodOptions) -> anyhow::Result<Jacod<'_>> {
         let daemon = self.spawn_jacod(options)?;
-        daemon.wait_until_up(STARTING)?;
+        daemon.wait_until_up(START_TIMEOUT)?;
         Ok(daemon)
     }
 
     /// Like [`Host::start_jacod`], but does not wait for the daemon to respond.
     pub fn spawn_jacod(&self, options: &JacodOptions) -> anyhow::Result<Jacod<'_>> {
-        self.ensure_awake()?;
+        self.ensure_not_frozen()?;
         ensure!(!self.jacod().is_running(), "jacod is already running on {}", self.name());
         std::fs::write(self.path("/etc/jaco/jacod.yaml")?, options.to_yaml())?;
         self.start_network_helper()?;
@@ -47,24 +47,24 @@ impl Host {
         if let Some(seconds) = options.clock_shift() {
             self.prepare_clock(&mut command, seconds)?;
         }
-        let mut process = Process::start(command, "jacod", self.log_folder().join("jacod.log"))?;
+        let mut process = Process::start(command, "jacod", self.log_dir().join("jacod.log"))?;
         // The daemon runs as long as the host does, even if this process exits first.
         process.detach();
-        write_json(&self.folder.jacod(), &PidRecord::of(process.pid_promptly()?)?)?;
-        hold(&self.helpers).push(process);
+        write_json(&self.dir.jacod(), &PidRecord::of(process.pid_promptly()?)?)?;
+        lock(&self.helpers).push(process);
         Ok(self.jacod())
     }
 
     /// Restarts the network helper as root. On a server, its systemd units do this.
     fn start_network_helper(&self) -> anyhow::Result<()> {
-        if let Ok(earlier) = read_json::<PidRecord>(&self.folder.network_helper()) {
+        if let Ok(earlier) = read_json::<PidRecord>(&self.dir.network_helper()) {
             earlier.kill()?;
         }
         let command = self.enter(&["jacod", "--config", "/dev/null", "network-helper"]);
-        let mut process = Process::start(command, "the network helper", self.log_folder().join("network-helper.log"))?;
+        let mut process = Process::start(command, "the network helper", self.log_dir().join("network-helper.log"))?;
         process.detach();
-        write_json(&self.folder.network_helper(), &PidRecord::of(process.pid()?)?)?;
-        hold(&self.helpers).push(process);
+        write_json(&self.dir.network_helper(), &PidRecord::of(process.pid()?)?)?;
+        lock(&self.helpers).push(process);
         Ok(())
     }
 
@@ -76,7 +76,7 @@ impl Host {
 
 impl Jacod<'_> {
     fn record(&self) -> anyhow::Result<PidRecord> {
-        let record = read_json::<PidRecord>(&self.host.folder.jacod()).ok().filter(|record| record.is_alive());
+        let record = read_json::<PidRecord>(&self.host.dir.jacod()).ok().filter(|record| record.is_alive());
         record.with_context(|| format!("jacod is not running on {}", self.host.name()))
     }
 
@@ -101,13 +101,13 @@ impl Jacod<'_> {
     pub fn stop(&self) -> anyhow::Result<Duration> {
         let (record, begin) = (self.record()?, Instant::now());
         record.signal(Signal::TERM)?;
-        ensure!(record.wait(STOPPING)?, "jacod on {} did not stop\n{}", self.host.name(), self.log_tail(30));
+        ensure!(record.wait(STOP_TIMEOUT)?, "jacod on {} did not stop\n{}", self.host.name(), self.log_tail(30));
         self.reap();
         Ok(begin.elapsed())
     }
 
     fn reap(&self) {
-        hold(&self.host.helpers).retain_mut(Process::is_running);
+        lock(&self.host.helpers).retain_mut(Process::is_running);
     }
 
     /// Suspends the daemon with SIGSTOP.
@@ -121,17 +121,17 @@ impl Jacod<'_> {
     }
 
     /// Waits until the daemon responds on its socket.
-    pub fn wait_until_up(&self, deadline: Duration) -> anyhow::Result<()> {
+    pub fn wait_until_up(&self, timeout: Duration) -> anyhow::Result<()> {
         let name = self.host.name();
-        eventually(deadline, &format!("jacod on {name} responds"), || {
+        eventually(timeout, &format!("jacod on {name} responds"), || {
             if !self.is_running() {
                 return Ok(Err(anyhow::anyhow!("jacod on {name} exited")));
             }
             // Try a plain connection first, because starting a client is more expensive.
             let socket = self.host.path("/run/jaco/jaco.sock").map_err(|error| error.to_string())?;
             UnixStream::connect(socket).map_err(|error| error.to_string())?;
-            let answer = self.host.jaco(&["cluster", "status"]).map_err(|error| error.to_string())?;
-            if answer.is_success() { Ok(Ok(())) } else { Err(answer.stderr) }
+            let output = self.host.jaco(&["cluster", "status"]).map_err(|error| error.to_string())?;
+            if output.is_success() { Ok(Ok(())) } else { Err(output.stderr) }
         })
         .and_then(|ended| ended)
         .with_context(|| self.log_tail(30))
@@ -139,7 +139,7 @@ impl Jacod<'_> {
 
     /// Returns the concatenated logs of all daemons that ran on this host.
     pub fn logs(&self) -> String {
-        read_lossy(&self.host.log_folder().join("jacod.log"))
+        read_lossy(&self.host.log_dir().join("jacod.log"))
     }
 
     /// Returns the last lines of [`Jacod::logs`], under a heading with the host name.

@@ -18,8 +18,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use crate::{Host, Lab};
 
 pub(super) const PUBLISHED_PORT: u16 = 9080;
-const PAUSE: Duration = Duration::from_millis(40);
-const PATIENCE: Duration = Duration::from_secs(15);
+const REQUEST_INTERVAL: Duration = Duration::from_millis(40);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 const UPLOAD_BYTES: usize = 128 << 10;
 
 /// The results of all requests in one measurement period.
@@ -36,7 +36,7 @@ pub struct Requests {
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Kind {
     NewConnections,
-    KeptConnection,
+    KeepAlive,
     Http2,
     Upload,
     WebSocket,
@@ -71,31 +71,32 @@ async fn send(client: &Client<Connector, Full<Bytes>>, kind: Kind) -> anyhow::Re
         for message in 0..20 {
             socket.write_u8(message).await?;
             ensure!(socket.read_u8().await? == message);
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(REQUEST_INTERVAL).await;
         }
         return Ok(());
     }
     let size = if kind == Kind::Upload { UPLOAD_BYTES } else { 1 };
-    let answer = client
+    let response = client
         .request(Request::post("http://load.test/").body(vec![0; size].into())?)
         .await?
         .collect()
         .await?
         .to_bytes();
-    ensure!(answer == format!("{size:8}"), "{answer:?}");
+    ensure!(response == format!("{size:8}"), "{response:?}");
     Ok(())
 }
 
 /// Runs the clients while `work` runs. `work` can pause the clients of one host by storing that host's number.
 pub(super) fn during(lab: &Lab, work: impl FnOnce(&AtomicUsize) -> anyhow::Result<()>) -> anyhow::Result<Requests> {
-    let (is_over, resting, start) = (AtomicBool::new(false), AtomicUsize::new(0), Instant::now());
+    let (is_over, paused_host, start) = (AtomicBool::new(false), AtomicUsize::new(0), Instant::now());
     let keep_sending = async |host: &Host, kind, requests: &RefCell<Requests>| {
         let client = client(host, kind);
         while !is_over.load(SeqCst) {
-            if resting.load(SeqCst) != host.number() {
+            if paused_host.load(SeqCst) != host.number() {
                 let begun = Instant::now();
-                let result =
-                    tokio::time::timeout(PATIENCE, send(&client, kind)).await.unwrap_or_else(|late| Err(late.into()));
+                let result = tokio::time::timeout(REQUEST_TIMEOUT, send(&client, kind))
+                    .await
+                    .unwrap_or_else(|late| Err(late.into()));
                 let mut requests = requests.borrow_mut();
                 requests.sent += 1;
                 requests.latencies.extend((kind != Kind::WebSocket).then(|| begun.elapsed().as_secs_f64() * 1e3));
@@ -105,19 +106,13 @@ pub(super) fn during(lab: &Lab, work: impl FnOnce(&AtomicUsize) -> anyhow::Resul
                         .map(|error| format!("{kind:?} at {} after {:.1?}: {error:#}", host.name(), start.elapsed())),
                 );
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(REQUEST_INTERVAL).await;
         }
     };
     let run_all = || {
         let requests = RefCell::default();
-        let kinds = [
-            Kind::NewConnections,
-            Kind::KeptConnection,
-            Kind::Http2,
-            Kind::Upload,
-            Kind::WebSocket,
-            Kind::PublishedPort,
-        ];
+        let kinds =
+            [Kind::NewConnections, Kind::KeepAlive, Kind::Http2, Kind::Upload, Kind::WebSocket, Kind::PublishedPort];
         let clients = lab.hosts().iter().flat_map(|host| kinds.map(|kind| keep_sending(host, kind, &requests)));
         tokio::runtime::Builder::new_current_thread()
             .enable_all()
@@ -127,7 +122,7 @@ pub(super) fn during(lab: &Lab, work: impl FnOnce(&AtomicUsize) -> anyhow::Resul
     };
     std::thread::scope(|scope| {
         let clients = scope.spawn(|| lab.network().inside(run_all));
-        let worked = work(&resting);
+        let worked = work(&paused_host);
         is_over.store(true, SeqCst);
         worked.and(clients.join().map_err(|_| anyhow::anyhow!("a client has panicked"))??)
     })

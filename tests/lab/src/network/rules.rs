@@ -35,7 +35,7 @@ pub(crate) fn cut(from: &str, to: &str) -> String {
 
 /// Reverts [`cut`], and succeeds even if the link is not cut. Adds the element first, because `nft` cannot delete a
 /// missing one.
-pub(crate) fn mend(from: &str, to: &str) -> String {
+pub(crate) fn restore_link(from: &str, to: &str) -> String {
     cut(from, to) + &format!("delete element bridge {TABLE} cut {{ \"{from}\" . \"{to}\" }}\n")
 }
 

@@ -1,14 +1,14 @@
 use super::*;
 
 #[test]
-fn a_program_with_parentheses_in_its_name_is_read() {
+fn a_process_name_with_parentheses_is_parsed() {
     let text = "42 (a) b (c) S 1 42 42 0 -1 4194560 100 0 0 0 1 2 0 0 20 0 1 0 987654 1000 10";
     assert_eq!(parse_stat(text), Some(('S', 987_654)));
     assert_eq!(parse_stat("42 (cut off) S 1"), None);
 }
 
 #[test]
-fn a_record_of_another_start_is_not_the_process() {
+fn a_record_with_another_start_time_does_not_match_the_process() {
     let own = PidRecord::of(std::process::id()).unwrap();
     assert!(own.is_alive());
     let other = PidRecord { started: own.started + 1, ..own };
@@ -37,7 +37,7 @@ fn a_command_that_takes_too_long_is_killed() {
 }
 
 #[test]
-fn a_process_whose_id_has_gone_to_a_thread_is_gone() {
+fn a_pid_reused_by_a_thread_counts_as_exited() {
     std::thread::spawn(|| {
         let link = std::fs::read_link("/proc/thread-self").unwrap();
         let pid = link.file_name().unwrap().to_str().unwrap().parse().unwrap();

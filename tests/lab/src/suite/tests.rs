@@ -16,7 +16,7 @@ impl<const START: u8> Shared for Fake<START> {
         }
     }
 
-    fn evidence(&self) -> String {
+    fn diagnostics(&self) -> String {
         String::new()
     }
 
@@ -58,7 +58,7 @@ fn only_a_full_name_selects_a_case() {
 }
 
 #[test]
-fn the_cases_of_a_suite_that_does_not_start_end_as_its_start_does() {
+fn a_skipped_or_failed_setup_applies_to_all_cases_of_the_suite() {
     assert_eq!(counts::<1>("fake::passes fake::fails"), (0, 2, String::new()));
     assert_eq!(counts::<2>("fake::passes fake::skips"), (0, 0, "fake::passes fake::skips".to_owned()));
 }

@@ -1,7 +1,7 @@
 use super::*;
 
 /// The lease of exclusive containers. The restart delay and the startup itself must fit within it.
-const LEASE: Duration = Duration::from_secs(6);
+const LEASE_TTL: Duration = Duration::from_secs(6);
 
 #[test]
 fn the_unit_is_read_and_restarts_the_daemon_well_within_a_lease() {
@@ -9,12 +9,12 @@ fn the_unit_is_read_and_restarts_the_daemon_well_within_a_lease() {
     assert_eq!(unit.capabilities, ["net_admin", "net_bind_service", "net_raw", "kill"]);
     assert_eq!((unit.user.as_str(), unit.umask), ("jaco", 0o077));
     assert_eq!(unit.directories, [("/var/lib/jaco".to_owned(), 0o750), ("/run/jaco".to_owned(), 0o750)]);
-    assert!(unit.restart_pause <= LEASE / 6, "{:?}", unit.restart_pause);
+    assert!(unit.restart_delay <= LEASE_TTL / 6, "{:?}", unit.restart_delay);
     assert!(UNIT.contains("\nStartLimitIntervalSec=0\n"), "systemd gives up after some starts");
 }
 
 #[test]
-fn an_unknown_setting_is_refused() {
+fn an_unknown_unit_setting_is_rejected() {
     let error = Unit::parse(&UNIT.replace("UMask=", "PrivateUsers=yes\nUMask=")).unwrap_err();
     assert!(error.to_string().contains("PrivateUsers"), "{error}");
     Unit::parse(&UNIT.replace("ProtectSystem=strict", "ProtectSystem=full")).unwrap_err();

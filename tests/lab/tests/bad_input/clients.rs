@@ -22,7 +22,7 @@ fn noise(length: usize) -> Vec<u8> {
 }
 
 /// Returns initial payloads that no real client would send.
-fn openings() -> Vec<Vec<u8>> {
+fn garbage_payloads() -> Vec<Vec<u8>> {
     let preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
     let mut half_way = preface.to_vec();
     half_way.extend([0, 0, 0, 4, 0, 0, 0, 0, 0]);
@@ -44,14 +44,14 @@ fn openings() -> Vec<Vec<u8>> {
     ]
 }
 
-fn descriptors(node: &NodeWithoutDocker) -> anyhow::Result<usize> {
+fn count_descriptors(node: &NodeWithoutDocker) -> anyhow::Result<usize> {
     Ok(std::fs::read_dir(format!("/proc/{}/fd", node.host().jacod().pid()?))?.count())
 }
 
 /// Waits until the daemon has closed the file descriptors of disconnected clients.
-fn until_descriptors_are_closed(node: &NodeWithoutDocker, before: usize) -> anyhow::Result<()> {
+fn wait_for_closed_descriptors(node: &NodeWithoutDocker, before: usize) -> anyhow::Result<()> {
     eventually(Duration::from_secs(20), "descriptors are given back", || {
-        let now = descriptors(node).map_err(|error| error.to_string())?;
+        let now = count_descriptors(node).map_err(|error| error.to_string())?;
         // The daemon may have opened a few for its own work.
         if now <= before + 5 { Ok(()) } else { Err(format!("{now} are open, {before} were")) }
     })
@@ -60,27 +60,27 @@ fn until_descriptors_are_closed(node: &NodeWithoutDocker, before: usize) -> anyh
 pub(crate) fn garbage_on_the_control_socket_disturbs_no_other_client(
     node: &mut NodeWithoutDocker,
 ) -> anyhow::Result<()> {
-    let before = descriptors(node)?;
+    let before = count_descriptors(node)?;
     for round in 0..20 {
-        for opening in openings() {
+        for payload in garbage_payloads() {
             let mut stream = UnixStream::connect(node.host().path("/run/jaco/jaco.sock")?)?;
             stream.set_write_timeout(Some(Duration::from_secs(5)))?;
             stream.set_read_timeout(Some(Duration::from_millis(20)))?;
             // The daemon may close the connection before everything is written.
-            let _ = stream.write_all(&opening);
+            let _ = stream.write_all(&payload);
             if round % 2 == 0 {
                 let _ = stream.read(&mut [0; 1024]);
             }
         }
     }
     ensure!(node.json(&["cluster", "status"])?["initialized"] == true);
-    until_descriptors_are_closed(node, before)
+    wait_for_closed_descriptors(node, before)
 }
 
 pub(crate) fn disconnected_clients_leave_no_descriptors_open(node: &mut NodeWithoutDocker) -> anyhow::Result<()> {
     let project = Project::new(&web_jaco("hangup", 1), &web_compose("one"))?;
     node.run(&["apply", &project.jaco()])?;
-    let before = descriptors(node)?;
+    let before = count_descriptors(node)?;
     let path = project.jaco();
     let commands: &[&[&str]] = &[
         &["status", "-w"],
@@ -105,7 +105,7 @@ pub(crate) fn disconnected_clients_leave_no_descriptors_open(node: &mut NodeWith
     let deployment = node.json(&["get", "deployment", "hangup"])?;
     let history = node.json(&["history", "hangup"])?;
     ensure!(history["revisions"][0]["revision"] == deployment["applied_revision"], "{history} {deployment}");
-    until_descriptors_are_closed(node, before)
+    wait_for_closed_descriptors(node, before)
 }
 
 pub(crate) fn garbage_at_the_ingress_disturbs_no_other_client(node: &mut NodeWithoutDocker) -> anyhow::Result<()> {
@@ -113,20 +113,20 @@ pub(crate) fn garbage_at_the_ingress_disturbs_no_other_client(node: &mut NodeWit
 }
 
 fn send_garbage() -> anyhow::Result<()> {
-    for opening in openings() {
+    for payload in garbage_payloads() {
         let mut stream = TcpStream::connect_timeout(&INGRESS, Duration::from_secs(5))?;
         stream.set_write_timeout(Some(Duration::from_secs(5)))?;
         stream.set_read_timeout(Some(Duration::from_millis(100)))?;
-        let _ = stream.write_all(&opening);
+        let _ = stream.write_all(&payload);
         let _ = stream.read(&mut [0; 4096]);
     }
     let long = "x".repeat(200_000);
     let mut stream = TcpStream::connect_timeout(&INGRESS, Duration::from_secs(5))?;
     stream.set_read_timeout(Some(Duration::from_secs(10)))?;
     let _ = write!(stream, "GET / HTTP/1.1\r\nHost: a.test\r\nX-Long: {long}\r\n\r\n");
-    let mut answer = [0; 64];
-    let length = stream.read(&mut answer).unwrap_or(0);
-    let status = String::from_utf8_lossy(answer.get(..length).unwrap_or_default()).into_owned();
+    let mut response = [0; 64];
+    let length = stream.read(&mut response).unwrap_or(0);
+    let status = String::from_utf8_lossy(response.get(..length).unwrap_or_default()).into_owned();
     ensure!(length == 0 || status.starts_with("HTTP/1.1 4"), "a header of 200 kB was answered with {status:?}");
     ensure!(get(INGRESS, "nobody.test", "/")?.status == 404);
     let mut metrics = TcpStream::connect_timeout(&METRICS_ADDRESS, Duration::from_secs(5))?;
@@ -146,12 +146,12 @@ pub(crate) fn wrong_command_lines_are_usage_errors(node: &mut NodeWithoutDocker)
         &["apply", "x", "--exit-code"],
         &["status", "--timeout", "soon"],
     ] {
-        node.refused(arguments, 2, "usage")?;
+        node.expect_error(arguments, 2, "usage")?;
     }
     let format = node.host().jaco(&["-o", "xml", "status"])?;
     ensure!(format.status == 2 && format.stderr.contains("xml"), "{format:?}");
-    let answer = node.refused(&["--socket", "/nonexistent/jaco.sock", "status"], 6, "unreachable")?;
-    ensure!(answer["message"].as_str().is_some_and(|text| text.contains("/nonexistent/jaco.sock")), "{answer}");
+    let response = node.expect_error(&["--socket", "/nonexistent/jaco.sock", "status"], 6, "unreachable")?;
+    ensure!(response["message"].as_str().is_some_and(|text| text.contains("/nonexistent/jaco.sock")), "{response}");
     let without = node.host().jaco(&["--server", "127.0.0.1:1", "status"])?;
     ensure!(without.status == 5 && without.stderr.contains("token_invalid"), "{without:?}");
     let token = "0".repeat(64);

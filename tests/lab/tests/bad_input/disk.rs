@@ -6,7 +6,7 @@ use jaco_lab::{DataDisk, LabOptions, Project, web_compose, web_jaco};
 use crate::support::hosts::within;
 use crate::support::node::{NodeWithoutDocker, extra_lab, start_cluster};
 
-pub(crate) fn a_full_disk_refuses_changes_until_there_is_room(_node: &mut NodeWithoutDocker) -> anyhow::Result<()> {
+pub(crate) fn a_full_disk_rejects_changes_until_space_is_freed(_node: &mut NodeWithoutDocker) -> anyhow::Result<()> {
     NodeWithoutDocker::with_lab(LabOptions { data_disk: DataDisk::Tmpfs { mib: 128 }, ..extra_lab(1) }, fill_and_free)
 }
 
@@ -18,15 +18,15 @@ fn fill_and_free(node: &mut NodeWithoutDocker) -> anyhow::Result<()> {
     node.run(&["apply", &path])?;
     host.fill_disk(0)?;
     let mut accepted = 1_u64;
-    let refused = within(30, "a full disk is told", || {
-        let answer = host.jaco(&["-o", "json", "apply", &path])?;
-        if answer.status == 0 {
+    let rejected = within(30, "a full disk is told", || {
+        let output = host.jaco(&["-o", "json", "apply", &path])?;
+        if output.status == 0 {
             accepted += 1;
             bail!("still accepted");
         }
-        Ok(answer)
+        Ok(output)
     })?;
-    ensure!(refused.status == 6 && refused.stderr.contains("disk_full"), "{refused:?}");
+    ensure!(rejected.status == 6 && rejected.stderr.contains("disk_full"), "{rejected:?}");
     ensure!(daemon.is_running(), "a full disk ended the daemon");
     ensure!(node.json(&["get", "deployment", "full"])?["applied_revision"] == accepted, "a refused change was made");
     ensure!(node.json(&["node", "status"])?["hostname"] == "node-a");

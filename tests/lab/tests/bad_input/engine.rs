@@ -22,7 +22,7 @@ fn reply(status: &str, body: &str) -> Vec<u8> {
 }
 
 /// Returns the response for a request path, and whether the connection then stays open without further data.
-type Behaviour = fn(path: &str) -> (Vec<u8>, bool);
+type Behavior = fn(path: &str) -> (Vec<u8>, bool);
 
 /// Responds correctly to version and ping requests, and with `rest` to all others.
 fn with_version(path: &str, rest: Vec<u8>) -> (Vec<u8>, bool) {
@@ -35,7 +35,7 @@ fn with_version(path: &str, rest: Vec<u8>) -> (Vec<u8>, bool) {
     }
 }
 
-const BEHAVIOURS: &[(&str, Behaviour)] = &[
+const BEHAVIORS: &[(&str, Behavior)] = &[
     ("noise", |_| (vec![0x16, 0x03, 0x01, 0xff, 0x00, 0x80, 0x0a, 0x0d], false)),
     ("an error", |_| (reply("500 Internal Server Error", "{\"message\":\"out of luck\"}"), false)),
     ("an error without JSON", |_| (reply("502 Bad Gateway", "<html>no</html>"), false)),
@@ -62,45 +62,45 @@ const BEHAVIOURS: &[(&str, Behaviour)] = &[
 ];
 
 struct FakeEngine {
-    silent: Arc<AtomicUsize>,
+    stalled: Arc<AtomicUsize>,
     requests: Arc<AtomicUsize>,
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl FakeEngine {
-    fn start(host: &Host, behaviour: Behaviour) -> anyhow::Result<FakeEngine> {
+    fn start(host: &Host, behavior: Behavior) -> anyhow::Result<FakeEngine> {
         let listener = bind_socket(host, "/run/docker.sock", UnixListener::bind)?;
         listener.set_nonblocking(true)?;
         let count = || Arc::new(AtomicUsize::new(0));
-        let (silent, requests, stop) = (count(), count(), Arc::new(AtomicBool::new(false)));
-        let shared = (Arc::clone(&silent), Arc::clone(&requests), Arc::clone(&stop));
+        let (stalled, requests, stop) = (count(), count(), Arc::new(AtomicBool::new(false)));
+        let shared = (Arc::clone(&stalled), Arc::clone(&requests), Arc::clone(&stop));
         let thread = std::thread::spawn(move || {
-            let (silent, requests, stop) = shared;
+            let (stalled, requests, stop) = shared;
             let mut open = Vec::new();
             while !stop.load(Ordering::Acquire) {
                 let Ok((stream, _)) = listener.accept() else {
                     jaco_lab::pause();
                     continue;
                 };
-                open.extend(answer(stream, behaviour));
-                silent.store(open.len(), Ordering::Relaxed);
+                open.extend(respond(stream, behavior));
+                stalled.store(open.len(), Ordering::Relaxed);
                 requests.fetch_add(1, Ordering::Relaxed);
             }
         });
-        Ok(FakeEngine { silent, requests, stop, thread: Some(thread) })
+        Ok(FakeEngine { stalled, requests, stop, thread: Some(thread) })
     }
 }
 
 /// Responds to one request. Then closes the connection, or returns it to be kept open.
-fn answer(mut stream: UnixStream, behaviour: Behaviour) -> Option<UnixStream> {
+fn respond(mut stream: UnixStream, behavior: Behavior) -> Option<UnixStream> {
     stream.set_nonblocking(false).ok()?;
     stream.set_read_timeout(Some(Duration::from_millis(500))).ok()?;
     let mut bytes = [0; 8192];
     let length = stream.read(&mut bytes).ok()?;
     let head = String::from_utf8_lossy(bytes.get(..length).unwrap_or_default()).into_owned();
     let path = head.split(' ').nth(1).unwrap_or_default();
-    let (response, keep) = behaviour(path);
+    let (response, keep) = behavior(path);
     let _ = stream.write_all(&response);
     keep.then_some(stream)
 }
@@ -115,13 +115,11 @@ impl Drop for FakeEngine {
 }
 
 /// Runs one daemon per behavior, all in parallel, because each of them waits between retries.
-pub(crate) fn an_engine_that_answers_nonsense_is_reported_and_survived(
-    _node: &mut NodeWithoutDocker,
-) -> anyhow::Result<()> {
-    Lab::start(extra_lab(BEHAVIOURS.len()))?.each(|host| {
-        let (name, behaviour) = BEHAVIOURS[host.number() - 1];
-        let engine = FakeEngine::start(host, behaviour)?;
-        let reported = survive(&engine, host)
+pub(crate) fn invalid_docker_responses_are_reported_and_survived(_node: &mut NodeWithoutDocker) -> anyhow::Result<()> {
+    Lab::start(extra_lab(BEHAVIORS.len()))?.each(|host| {
+        let (name, behavior) = BEHAVIORS[host.number() - 1];
+        let engine = FakeEngine::start(host, behavior)?;
+        let reported = check_survival(&engine, host)
             .with_context(|| format!("an engine that says {name}: {}", host.jacod().log_tail(30)))?;
         announce(&format!("  {name}: {reported}"));
         Ok(())
@@ -129,7 +127,7 @@ pub(crate) fn an_engine_that_answers_nonsense_is_reported_and_survived(
 }
 
 /// Checks that the daemon survives this fake Docker daemon. Returns what the node status reports about it.
-fn survive(engine: &FakeEngine, host: &Host) -> anyhow::Result<String> {
+fn check_survival(engine: &FakeEngine, host: &Host) -> anyhow::Result<String> {
     start_cluster(host)?;
     let daemon = host.jacod();
     let project = Project::new(&web_jaco("nonsense", 2), &web_compose("one"))?;
@@ -137,7 +135,7 @@ fn survive(engine: &FakeEngine, host: &Host) -> anyhow::Result<String> {
     // Wait until the daemon has made a few attempts, or is blocked on an unresponsive Docker daemon.
     eventually(Duration::from_secs(60), "the daemon tries the engine", || {
         let requests = engine.requests.load(Ordering::Relaxed);
-        if requests >= 3 || engine.silent.load(Ordering::Relaxed) > 0 {
+        if requests >= 3 || engine.stalled.load(Ordering::Relaxed) > 0 {
             Ok(())
         } else {
             Err(format!("asked {requests} times"))

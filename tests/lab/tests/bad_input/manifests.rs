@@ -9,7 +9,7 @@ use crate::support::node::{INGRESS, NodeWithoutDocker};
 
 /// An invalid manifest: a description, the two files, the expected error code and exit code, and words that the error
 /// must contain.
-struct Wrong {
+struct InvalidManifest {
     what: &'static str,
     jaco: String,
     compose: String,
@@ -18,9 +18,15 @@ struct Wrong {
     named: &'static [&'static str],
 }
 
-fn wrong(what: &'static str, jaco: &str, compose: &str, code: &'static str, named: &'static [&'static str]) -> Wrong {
+fn invalid(
+    what: &'static str,
+    jaco: &str,
+    compose: &str,
+    code: &'static str,
+    named: &'static [&'static str],
+) -> InvalidManifest {
     let exit = if code == "port_conflict" { 7 } else { 3 };
-    Wrong { what, jaco: jaco.to_owned(), compose: compose.to_owned(), code, exit, named }
+    InvalidManifest { what, jaco: jaco.to_owned(), compose: compose.to_owned(), code, exit, named }
 }
 
 /// Returns the compose file for `web` with extra service keys.
@@ -28,7 +34,7 @@ fn web_with(keys: &str) -> String {
     web_compose("one") + keys
 }
 
-fn list() -> Vec<Wrong> {
+fn invalid_manifests() -> Vec<InvalidManifest> {
     let jaco = web_jaco("wrong", 1);
     let compose = web_compose("one");
     let own_port = web_with(&format!("    ports: [\"{}:8080\"]\n", INGRESS.port()));
@@ -38,69 +44,69 @@ fn list() -> Vec<Wrong> {
     let route = "  - domain: wrong.test\n    service: web\n    port: 81\n    tls: off\n";
     let cycle = "services:\n  web: {image: a, depends_on: [b]}\n  b: {image: a, depends_on: [web]}\n";
     vec![
-        wrong(
+        invalid(
             "an unknown key of jaco.yaml",
             &(jaco.clone() + "colour: red\n"),
             &compose,
             "validation_failed",
             &["colour"],
         ),
-        wrong("an unknown key of a route", &jaco.replace("tls:", "tsl:"), &compose, "validation_failed", &["tsl"]),
-        wrong("a key twice", &(jaco.clone() + "deployment: again\n"), &compose, "validation_failed", &["deployment"]),
-        wrong(
+        invalid("an unknown key of a route", &jaco.replace("tls:", "tsl:"), &compose, "validation_failed", &["tsl"]),
+        invalid("a key twice", &(jaco.clone() + "deployment: again\n"), &compose, "validation_failed", &["deployment"]),
+        invalid(
             "a wrong type",
             &jaco.replace("replicas: 1", "replicas: many"),
             &compose,
             "validation_failed",
             &["replicas", "many"],
         ),
-        wrong(
+        invalid(
             "a negative number",
             &jaco.replace("replicas: 1", "replicas: -1"),
             &compose,
             "validation_failed",
             &["replicas"],
         ),
-        wrong(
+        invalid(
             "a bad name",
             &jaco.replace("deployment: wrong", "deployment: \"../up\""),
             &compose,
             "validation_failed",
             &["deployment"],
         ),
-        wrong("no YAML", "deployment: [\n", &compose, "parse_failed", &["jaco.yaml"]),
-        wrong("binary garbage", "\u{1}\u{2}\u{7f}", &compose, "parse_failed", &["jaco.yaml"]),
-        wrong(
+        invalid("no YAML", "deployment: [\n", &compose, "parse_failed", &["jaco.yaml"]),
+        invalid("binary garbage", "\u{1}\u{2}\u{7f}", &compose, "parse_failed", &["jaco.yaml"]),
+        invalid(
             "an unknown key of compose",
             &jaco,
             &web_with("    imagee: x\n"),
             "validation_failed",
             &["imagee", "web"],
         ),
-        wrong(
+        invalid(
             "a compose key of another age",
             &jaco,
             &web_with("    log_driver: none\n"),
             "legacy_compose_field",
             &["log_driver"],
         ),
-        wrong("compose that is no YAML", &jaco, "services: {web: [}\n", "parse_failed", &["compose.yml"]),
-        wrong("no services", &jaco, "{}\n", "validation_failed", &["compose.yml", "web"]),
-        wrong("an unknown service", &unknown_service, &compose, "unknown_service", &["nobody"]),
-        wrong("an unknown host", &unknown_host, &compose, "unknown_host", &["nowhere"]),
-        wrong("an unknown network", &jaco, &unknown_network, "unknown_network", &["missing"]),
-        wrong("the daemon's own port", &jaco, &own_port, "reserved_port", &[]),
-        wrong("a port twice", &jaco, &web_with("    ports: [\"7777:1\", \"7777:2\"]\n"), "port_conflict", &["7777"]),
-        wrong("a path twice", &(jaco.clone() + route), &compose, "route_multiple_catchall", &["wrong.test"]),
-        wrong("a cycle", &jaco, cycle, "invalid_depends_on", &["web"]),
-        wrong(
+        invalid("compose that is no YAML", &jaco, "services: {web: [}\n", "parse_failed", &["compose.yml"]),
+        invalid("no services", &jaco, "{}\n", "validation_failed", &["compose.yml", "web"]),
+        invalid("an unknown service", &unknown_service, &compose, "unknown_service", &["nobody"]),
+        invalid("an unknown host", &unknown_host, &compose, "unknown_host", &["nowhere"]),
+        invalid("an unknown network", &jaco, &unknown_network, "unknown_network", &["missing"]),
+        invalid("the daemon's own port", &jaco, &own_port, "reserved_port", &[]),
+        invalid("a port twice", &jaco, &web_with("    ports: [\"7777:1\", \"7777:2\"]\n"), "port_conflict", &["7777"]),
+        invalid("a path twice", &(jaco.clone() + route), &compose, "route_multiple_catchall", &["wrong.test"]),
+        invalid("a cycle", &jaco, cycle, "invalid_depends_on", &["web"]),
+        invalid(
             "a dependency on nobody",
             &jaco,
             &web_with("    depends_on: [ghost]\n"),
             "unknown_depends_on_service",
             &["ghost"],
         ),
-        wrong(
+        invalid(
             "a required variable",
             &jaco,
             &compose.replace("VALUE: one", "VALUE: ${NEEDED:?set it}"),
@@ -110,7 +116,9 @@ fn list() -> Vec<Wrong> {
     ]
 }
 
-pub(crate) fn every_wrong_manifest_is_refused_with_its_place(node: &mut NodeWithoutDocker) -> anyhow::Result<()> {
+pub(crate) fn invalid_manifests_are_rejected_with_the_error_location(
+    node: &mut NodeWithoutDocker,
+) -> anyhow::Result<()> {
     let index =
         || -> anyhow::Result<u64> { node.json(&["cluster", "status"])?["raft_index"].as_u64().context("no index") };
     // The node reports once that Docker is unavailable. After that, an idle cluster writes nothing.
@@ -119,24 +127,24 @@ pub(crate) fn every_wrong_manifest_is_refused_with_its_place(node: &mut NodeWith
         if status["status_details"]["docker"].is_string() { Ok(()) } else { Err(status.to_string()) }
     })?;
     let mut misses = Vec::new();
-    for wrong in list() {
-        let project = Project::new(&wrong.jaco, &wrong.compose)?;
+    for invalid in invalid_manifests() {
+        let project = Project::new(&invalid.jaco, &invalid.compose)?;
         for more in [&[][..], &["--dry-run"]] {
             let path = project.jaco();
             let mut arguments = vec!["apply", path.as_str()];
             arguments.extend(more);
             let before = index()?;
-            let refused = node.refused(&arguments, wrong.exit, wrong.code);
+            let rejected = node.expect_error(&arguments, invalid.exit, invalid.code);
             if index()? != before {
-                misses.push(format!("{}: the refusal wrote to the log", wrong.what));
+                misses.push(format!("{}: the refusal wrote to the log", invalid.what));
             }
-            match refused {
-                Err(error) => misses.push(format!("{}: {error:#}", wrong.what)),
+            match rejected {
+                Err(error) => misses.push(format!("{}: {error:#}", invalid.what)),
                 Ok(error) => {
                     let text = error.to_string();
-                    let missing: Vec<_> = wrong.named.iter().filter(|word| !text.contains(**word)).collect();
+                    let missing: Vec<_> = invalid.named.iter().filter(|word| !text.contains(**word)).collect();
                     if !missing.is_empty() {
-                        misses.push(format!("{}: {missing:?} is not in {text}", wrong.what));
+                        misses.push(format!("{}: {missing:?} is not in {text}", invalid.what));
                     }
                 }
             }
@@ -149,8 +157,8 @@ pub(crate) fn every_wrong_manifest_is_refused_with_its_place(node: &mut NodeWith
 
 pub(crate) fn missing_and_unreadable_files_are_named(node: &mut NodeWithoutDocker) -> anyhow::Result<()> {
     let named = |arguments: &[&str], word: &str| -> anyhow::Result<()> {
-        let answer = node.host().jaco(arguments)?;
-        ensure!(answer.status == 3 && answer.stderr.contains(word), "{word} in {answer:?}");
+        let output = node.host().jaco(arguments)?;
+        ensure!(output.status == 3 && output.stderr.contains(word), "{word} in {output:?}");
         Ok(())
     };
     named(&["apply", "/nonexistent/jaco.yaml"], "/nonexistent/jaco.yaml")?;
@@ -173,7 +181,7 @@ pub(crate) fn missing_and_unreadable_files_are_named(node: &mut NodeWithoutDocke
     Ok(())
 }
 
-pub(crate) fn too_large_a_manifest_is_refused_quickly(node: &mut NodeWithoutDocker) -> anyhow::Result<()> {
+pub(crate) fn an_oversized_manifest_is_rejected_quickly(node: &mut NodeWithoutDocker) -> anyhow::Result<()> {
     let mut aliases = "x-a0: &a0 [1, 1]\n".to_owned();
     for level in 1..40 {
         let before = level - 1;
@@ -185,17 +193,17 @@ pub(crate) fn too_large_a_manifest_is_refused_quickly(node: &mut NodeWithoutDock
     for (what, compose) in [("aliases", aliases), ("size", large), ("huge", "#".repeat(20 << 20))] {
         let project = Project::new(&web_jaco("large", 1), &compose)?;
         let begin = Instant::now();
-        let answer = node.host().jaco(&["apply", &project.jaco()])?;
+        let output = node.host().jaco(&["apply", &project.jaco()])?;
         ensure!(
-            answer.status == 3,
+            output.status == 3,
             "{what}: code {} {}",
-            answer.status,
-            answer.stderr.chars().take(400).collect::<String>()
+            output.status,
+            output.stderr.chars().take(400).collect::<String>()
         );
         ensure!(begin.elapsed() < Duration::from_secs(10), "{what} took {:?}", begin.elapsed());
     }
     let many = Project::new(&web_jaco("many", 1).replace("replicas: 1", "replicas: 100000"), &web_compose("one"))?;
-    let error = node.refused(&["apply", &many.jaco()], 3, "request_too_large")?;
+    let error = node.expect_error(&["apply", &many.jaco()], 3, "request_too_large")?;
     ensure!(error["details"]["limit"].is_string(), "{error}");
     ensure!(node.json(&["get", "deployments"])? == serde_json::json!([]));
     Ok(())

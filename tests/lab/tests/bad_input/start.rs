@@ -8,7 +8,7 @@ use jaco_lab::{Project, web_compose, web_jaco};
 
 use crate::support::node::{INGRESS, METRICS_ADDRESS, NodeWithoutDocker, extra_lab};
 
-pub(crate) fn calls_before_init_are_refused(_node: &mut NodeWithoutDocker) -> anyhow::Result<()> {
+pub(crate) fn calls_before_init_are_rejected(_node: &mut NodeWithoutDocker) -> anyhow::Result<()> {
     NodeWithoutDocker::with_lab(extra_lab(1), call_before_init)
 }
 
@@ -21,7 +21,7 @@ fn call_before_init(node: &mut NodeWithoutDocker) -> anyhow::Result<()> {
     for arguments in
         [&["apply", &project.jaco()][..], &["status"], &["get", "deployments"], &["delete", "x"], &["history", "x"]]
     {
-        node.refused(arguments, 6, "cluster_uninitialized")?;
+        node.expect_error(arguments, 6, "cluster_uninitialized")?;
     }
     Ok(())
 }
@@ -37,7 +37,7 @@ fn second_config(directory: &Path) -> String {
 }
 
 /// Runs a daemon that must promptly exit with code 1, and returns its standard error.
-fn failed_start(node: &NodeWithoutDocker, directory: &Path, config: &[u8]) -> anyhow::Result<String> {
+fn expect_start_failure(node: &NodeWithoutDocker, directory: &Path, config: &[u8]) -> anyhow::Result<String> {
     let path = directory.join("jacod.yaml");
     std::fs::write(&path, config)?;
     let output = node.host().run_within(Duration::from_secs(20), &["jacod", "--config", &path.to_string_lossy()])?;
@@ -46,7 +46,9 @@ fn failed_start(node: &NodeWithoutDocker, directory: &Path, config: &[u8]) -> an
     Ok(output.stderr)
 }
 
-pub(crate) fn a_wrong_configuration_is_refused_by_key(node: &mut NodeWithoutDocker) -> anyhow::Result<()> {
+pub(crate) fn an_invalid_configuration_is_rejected_and_the_key_is_named(
+    node: &mut NodeWithoutDocker,
+) -> anyhow::Result<()> {
     let directory = tempfile::tempdir()?;
     let good = second_config(directory.path());
     let wrong: &[(&str, &[&str])] = &[
@@ -64,19 +66,19 @@ pub(crate) fn a_wrong_configuration_is_refused_by_key(node: &mut NodeWithoutDock
         } else {
             good.clone() + addition
         };
-        let errors = failed_start(node, directory.path(), text.as_bytes())?;
+        let errors = expect_start_failure(node, directory.path(), text.as_bytes())?;
         for name in *named {
             ensure!(errors.contains(name), "{addition:?}: {name} is not named in {errors}");
         }
         ensure!(errors.contains("jacod.yaml"), "{addition:?}: the file is not named in {errors}");
     }
-    failed_start(node, directory.path(), &[0xff, 0xfe, 0x00, 0x9f, 0x92, 0x96])?;
+    expect_start_failure(node, directory.path(), &[0xff, 0xfe, 0x00, 0x9f, 0x92, 0x96])?;
     let exists = |name| directory.path().join(name).exists();
     ensure!(!exists("data") && !exists("jaco.sock"), "a refused start left something behind");
     Ok(())
 }
 
-pub(crate) fn a_second_daemon_is_refused(node: &mut NodeWithoutDocker) -> anyhow::Result<()> {
+pub(crate) fn a_second_daemon_fails_to_start(node: &mut NodeWithoutDocker) -> anyhow::Result<()> {
     let address = node.host().address();
     for (shared, value, word) in [
         ("data_dir:", "/var/lib/jaco".to_owned(), "in use"),
@@ -90,7 +92,7 @@ pub(crate) fn a_second_daemon_is_refused(node: &mut NodeWithoutDocker) -> anyhow
         let own = second_config(directory.path());
         let others = String::from_iter(own.split_inclusive('\n').filter(|line| !line.starts_with(shared)));
         let config = format!("{others}{shared} {value}\n");
-        let errors = failed_start(node, directory.path(), config.as_bytes())?;
+        let errors = expect_start_failure(node, directory.path(), config.as_bytes())?;
         ensure!(errors.contains(word), "the same {shared} is refused with {errors}");
         ensure!(node.host().jaco(&["cluster", "status"])?.is_success(), "the first daemon was disturbed by {shared}");
     }

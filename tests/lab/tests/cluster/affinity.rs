@@ -8,9 +8,9 @@ use serde_json::{Value, json};
 
 use super::Rig;
 use crate::support::cluster::{Cluster, DOWN_AFTER, options};
-use crate::support::workload::{answers, apply, placement};
+use crate::support::workload::{apply, placement, wait_for_ingress};
 
-const LONG: Duration = Duration::from_secs(60);
+const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Returns a project with three `web` replicas that read the volume of a `db` service.
 fn shop(name: &str) -> anyhow::Result<Project> {
@@ -26,7 +26,7 @@ pub(crate) fn services_with_one_volume_stay_together(rig: &mut Rig) -> anyhow::R
     let host = cluster.host(leader);
     apply(host, &shop("one")?)?;
     apply(host, &shop("two")?)?;
-    let (one, two) = (home(&cluster, leader, "one")?, home(&cluster, leader, "two")?);
+    let (one, two) = (common_host(&cluster, leader, "one")?, common_host(&cluster, leader, "two")?);
     ensure!(one != two, "both run on host{one}");
 
     // The leader serves the commands below, so kill the host of a project that is not on the leader.
@@ -36,11 +36,11 @@ pub(crate) fn services_with_one_volume_stay_together(rig: &mut Rig) -> anyhow::R
     let domain = format!("{name}.test");
     let route = host.jaco_json(&["get", "route", &domain])?;
     ensure!(route["routes"][0]["hosts"] == json!([format!("host{victim}")]), "{route}");
-    answers(rig.lab(), cluster.host(victim), name, LONG)?;
-    answers(rig.lab(), host, name, LONG)?;
+    wait_for_ingress(rig.lab(), cluster.host(victim), name, STEP_TIMEOUT)?;
+    wait_for_ingress(rig.lab(), host, name, STEP_TIMEOUT)?;
 
     cluster.host(victim).kill()?;
-    eventually(DOWN_AFTER + LONG, "every replica waits for its dead host", || {
+    eventually(DOWN_AFTER + STEP_TIMEOUT, "every replica waits for its dead host", || {
         let status = host.jaco_json(&["status", name]).map_err(|error| format!("{error:#}"))?;
         let waits = |replica: &Value| replica["state"] == "pending" && replica["code"] == "node_down";
         let replicas = status["replicas"].as_array().cloned().unwrap_or_default();
@@ -49,14 +49,14 @@ pub(crate) fn services_with_one_volume_stay_together(rig: &mut Rig) -> anyhow::R
     })?;
     cluster.host(victim).boot()?;
     cluster.host(victim).start_jacod(&options())?;
-    answers(rig.lab(), cluster.host(victim), name, LONG)?;
-    ensure!(home(&cluster, leader, name)? == victim, "it has moved");
-    cluster.settled(&[1, 2, 3])
+    wait_for_ingress(rig.lab(), cluster.host(victim), name, STEP_TIMEOUT)?;
+    ensure!(common_host(&cluster, leader, name)? == victim, "it has moved");
+    cluster.wait_ready(&[1, 2, 3])
 }
 
 /// Returns the host that runs all four replicas of a project.
-fn home(cluster: &Cluster<'_>, observer: usize, name: &str) -> anyhow::Result<usize> {
-    eventually(LONG, &format!("all of {name} runs on one host"), || {
+fn common_host(cluster: &Cluster<'_>, observer: usize, name: &str) -> anyhow::Result<usize> {
+    eventually(STEP_TIMEOUT, &format!("all of {name} runs on one host"), || {
         let placed = placement(cluster.host(observer), name).map_err(|error| format!("{error:#}"))?;
         let is_home = |number: &usize| placed.get(&format!("host{number}")).is_some_and(|ids| ids.len() == 4);
         (1..=3).find(is_home).ok_or_else(|| format!("{placed:?}"))

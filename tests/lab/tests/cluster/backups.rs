@@ -6,11 +6,11 @@ use anyhow::{Context, ensure};
 use jaco_lab::{Host, Project};
 
 use super::Rig;
-use crate::support::cluster::{Cluster, cluster_status, erase, join, options, owned_by_the_service, refused};
+use crate::support::cluster::{Cluster, check_ownership, cluster_status, erase, expect_error, join, options};
 use crate::support::hosts::{project, shell, within};
-use crate::support::workload::{apply, deploy, idle_project, spread};
+use crate::support::workload::{apply, deploy, idle_project, wait_for_spread};
 
-const LONG: Duration = Duration::from_secs(60);
+const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The backup is taken on a follower and restored on a fresh host. Then another fresh host joins.
 pub(crate) fn a_backup_becomes_a_new_cluster(rig: &mut Rig) -> anyhow::Result<()> {
@@ -25,7 +25,7 @@ pub(crate) fn a_backup_becomes_a_new_cluster(rig: &mut Rig) -> anyhow::Result<()
     let path = archive.path().join("backup.tar.gz");
     let path = path.display().to_string();
     let written = follower.jaco_json(&["backup", "--file", &path])?;
-    ensure!(written["cluster_id"] == cluster.founded["cluster_id"], "{written}");
+    ensure!(written["cluster_id"] == cluster.init_output["cluster_id"], "{written}");
     let mode = std::os::unix::fs::MetadataExt::mode(&std::fs::metadata(&path)?) & 0o777;
     ensure!(mode == 0o600, "a backup with mode {mode:o}");
     // This deployment is created after the backup, so the restore loses it.
@@ -36,34 +36,37 @@ pub(crate) fn a_backup_becomes_a_new_cluster(rig: &mut Rig) -> anyhow::Result<()
     restore(rig, &cluster, archive.path(), &path)
 }
 
-fn restore(rig: &Rig, cluster: &Cluster<'_>, folder: &std::path::Path, archive: &str) -> anyhow::Result<()> {
+fn restore(rig: &Rig, cluster: &Cluster<'_>, dir: &std::path::Path, archive: &str) -> anyhow::Result<()> {
     let fresh = rig.lab().host(4);
-    let key = folder.join("recovery");
-    std::fs::write(&key, cluster.founded["recovery_key"].as_str().context("no recovery key")?)?;
+    let key = dir.join("recovery");
+    std::fs::write(&key, cluster.init_output["recovery_key"].as_str().context("no recovery key")?)?;
     let key = key.display().to_string();
     let arguments =
         ["restore", "--input", archive, "--name", "host4", "--recovery-key-file", &key, "--old-nodes-are-off"];
     let restored = fresh.jaco_json(&arguments)?;
-    ensure!(restored["cluster_id"] == cluster.founded["cluster_id"] && restored["hostname"] == "host4", "{restored}");
-    refused(fresh, &arguments, 7, &["restore_not_empty"])?;
+    ensure!(
+        restored["cluster_id"] == cluster.init_output["cluster_id"] && restored["hostname"] == "host4",
+        "{restored}"
+    );
+    expect_error(fresh, &arguments, 7, &["restore_not_empty"])?;
     shell(fresh, "mkdir -p /var/lib/rows; echo brought >/var/lib/rows/row")?;
     fresh.start_jacod(&options())?;
-    owned_by_the_service(fresh)?;
-    cluster.settled(&[4])?;
+    check_ownership(fresh)?;
+    cluster.wait_ready(&[4])?;
     let status = cluster_status(fresh)?;
-    ensure!(status["cluster_id"] == cluster.founded["cluster_id"], "{status}");
+    ensure!(status["cluster_id"] == cluster.init_output["cluster_id"], "{status}");
     fresh.jaco_json(&["get", "deployment", "kept"])?;
-    refused(fresh, &["get", "deployment", "late"], 4, &["deployment_not_found"])?;
-    spread(fresh, "web", 2, &[4], LONG)?;
-    a_path_of_the_same_name_counts_once_it_is_chosen(fresh)?;
+    expect_error(fresh, &["get", "deployment", "late"], 4, &["deployment_not_found"])?;
+    wait_for_spread(fresh, "web", 2, &[4], STEP_TIMEOUT)?;
+    check_host_path_requires_volume_use(fresh)?;
 
     let joiner = rig.lab().host(5);
     joiner.start_jacod(&options())?;
     let token = cluster.token(4, &[])?;
     join(joiner, fresh, &token)?.ok()?;
-    cluster.settled(&[4, 5])?;
-    a_first_apply_finds_a_restored_volume(fresh)?;
-    spread(fresh, "web", 2, &[4, 5], LONG).map(|_| ())
+    cluster.wait_ready(&[4, 5])?;
+    check_first_apply_uses_restored_volume(fresh)?;
+    wait_for_spread(fresh, "web", 2, &[4, 5], STEP_TIMEOUT).map(|_| ())
 }
 
 fn with_mount(name: &str, mount: &str) -> anyhow::Result<Project> {
@@ -71,7 +74,7 @@ fn with_mount(name: &str, mount: &str) -> anyhow::Result<Project> {
     project(name, "", &format!("services:\n  db: {{$, init: true, tmpfs: [/tmp], volumes: ['{mount}']}}\n{volumes}"))
 }
 
-fn has_the_row(host: &Host, deployment: &str) -> anyhow::Result<()> {
+fn wait_for_row(host: &Host, deployment: &str) -> anyhow::Result<()> {
     within(60, "the replica runs on the data that was brought", || {
         let row = host.jaco(&["exec", &format!("{deployment}/db"), "--", "cat", "/data/row"])?.ok()?;
         ensure!(row.trim() == "brought", "{row}");
@@ -79,19 +82,19 @@ fn has_the_row(host: &Host, deployment: &str) -> anyhow::Result<()> {
     })
 }
 
-fn a_path_of_the_same_name_counts_once_it_is_chosen(host: &Host) -> anyhow::Result<()> {
+fn check_host_path_requires_volume_use(host: &Host) -> anyhow::Result<()> {
     within(60, "the replica waits for its path", || {
         let status = host.jaco_json(&["status", "rows"])?;
         ensure!(status["deployments"][0]["status_details"]["reason"] == "data_missing", "{status}");
         Ok(())
     })?;
     host.jaco_json(&["volume", "use", "/var/lib/rows", "--node", host.name()])?;
-    has_the_row(host, "rows")
+    wait_for_row(host, "rows")
 }
 
-fn a_first_apply_finds_a_restored_volume(host: &Host) -> anyhow::Result<()> {
+fn check_first_apply_uses_restored_volume(host: &Host) -> anyhow::Result<()> {
     shell(host, "tar -C /var/lib/rows -cf /var/lib/rows.tar .")?;
-    refused(
+    expect_error(
         host,
         &["volume", "restore", "rows/data", "/var/lib/rows.tar", "--node", "host5"],
         4,
@@ -99,5 +102,5 @@ fn a_first_apply_finds_a_restored_volume(host: &Host) -> anyhow::Result<()> {
     )?;
     host.jaco_json(&["volume", "restore", "early/data", "/var/lib/rows.tar", "--node", "host5"])?;
     apply(host, &with_mount("early", "data:/data:ro")?)?;
-    has_the_row(host, "early")
+    wait_for_row(host, "early")
 }

@@ -7,19 +7,19 @@ use jaco_lab::{Capability, announce, need};
 use serde_json::Value;
 
 use super::Rig;
-use crate::support::cluster::{Cluster, condition_becomes, options};
+use crate::support::cluster::{Cluster, options, wait_for_condition};
 use crate::support::hosts::{project, within};
 use crate::support::workload::{apply, deploy, placement};
-use crate::support::writers::{time_passes, while_writing};
+use crate::support::writers::{sleep_for, while_writing};
 
 /// The maximum time for which a clock jump may block writes.
-const BAR: Duration = Duration::from_secs(2);
+const MAX_WRITE_GAP: Duration = Duration::from_secs(2);
 
 /// A follower's clock, and then the leader's, jumps by 40 minutes and back, in both directions. The `clock_skew`
 /// condition is set and cleared, no replica is rescheduled, no node is marked down, and cluster time advances normally.
-pub(crate) fn a_clock_that_jumps_moves_nothing(rig: &mut Rig) -> anyhow::Result<()> {
+pub(crate) fn a_clock_jump_reschedules_no_replica(rig: &mut Rig) -> anyhow::Result<()> {
     need(&[Capability::Faketime])?;
-    let cluster = Cluster::form_of(rig.lab(), 3, &options().with_own_clock())?;
+    let cluster = Cluster::form_with(rig.lab(), 3, &options().with_own_clock())?;
     let witness = cluster.host(1);
     deploy(witness, "web", 3)?;
     let before = placement(witness, "web")?;
@@ -35,21 +35,21 @@ pub(crate) fn a_clock_that_jumps_moves_nothing(rig: &mut Rig) -> anyhow::Result<
             (leader, follower, -40 * 60),
         ] {
             cluster.host(jumping).shift_clock(seconds)?;
-            took.push(condition_becomes(witness, reported, "clock_skew", true)?);
-            time_passes(Duration::from_secs(1));
+            took.push(wait_for_condition(witness, reported, "clock_skew", true)?);
+            sleep_for(Duration::from_secs(1));
             cluster.host(jumping).shift_clock(0)?;
-            took.push(condition_becomes(witness, reported, "clock_skew", false)?);
+            took.push(wait_for_condition(witness, reported, "clock_skew", false)?);
         }
         Ok(took)
     })?;
     announce(&format!("jumps were told after {took:.2?}; {}", report.summary()));
     ensure!(cluster.leader(&[1, 2, 3])? == leader, "another one leads");
     ensure!(placement(witness, "web")? == before, "replicas moved");
-    cluster.settled(&[1, 2, 3])?;
+    cluster.wait_ready(&[1, 2, 3])?;
     report.check(&cluster.hosts(&[1, 2, 3]))?;
     let gap = report.longest_gap();
-    ensure!(gap <= BAR, "no write was accepted for {gap:.2?}");
-    times_go_on(&witness.jaco_json(&["audit", "--since", "2h"])?)
+    ensure!(gap <= MAX_WRITE_GAP, "no write was accepted for {gap:.2?}");
+    check_timestamps(&witness.jaco_json(&["audit", "--since", "2h"])?)
 }
 
 /// The job is due at 09:00 in Tokyo, which is midnight UTC. The daemon's clock starts at noon, and is then set to just
@@ -57,7 +57,7 @@ pub(crate) fn a_clock_that_jumps_moves_nothing(rig: &mut Rig) -> anyhow::Result<
 pub(crate) fn a_job_runs_when_the_clock_reaches_its_time(rig: &mut Rig) -> anyhow::Result<()> {
     const DAY: i64 = 86_400;
     need(&[Capability::Faketime])?;
-    let cluster = Cluster::form_of(rig.lab(), 1, &options().with_own_clock())?;
+    let cluster = Cluster::form_with(rig.lab(), 1, &options().with_own_clock())?;
     let host = cluster.host(1);
     let now = || anyhow::Ok(i64::try_from(SystemTime::UNIX_EPOCH.elapsed()?.as_secs())?);
     let due = (now()? / DAY + 2) * DAY;
@@ -83,7 +83,7 @@ pub(crate) fn a_job_runs_when_the_clock_reaches_its_time(rig: &mut Rig) -> anyho
 }
 
 /// Checks that audit log timestamps never go backward and never jump.
-fn times_go_on(events: &Value) -> anyhow::Result<()> {
+fn check_timestamps(events: &Value) -> anyhow::Result<()> {
     let mut stamps = Vec::new();
     for event in events.as_array().context("no events")? {
         let text = event["ts"].as_str().context("an event without a time")?;

@@ -6,12 +6,16 @@ use anyhow::{Context, ensure};
 use jaco_lab::{Host, Project, announce, eventually, web_compose, web_jaco};
 
 use super::Rig;
-use crate::support::cluster::{Cluster, refused};
+use crate::support::cluster::{Cluster, expect_error};
 use crate::support::workload::apply;
 
 /// Returns the secrets that must not appear in a bundle, each with the place where it was planted.
-fn planted(cluster: &Cluster<'_>, join_token: &str, operator: &str) -> anyhow::Result<Vec<(&'static str, String)>> {
-    let founded = |field: &str| cluster.founded[field].as_str().map(str::to_owned).context("init tells it");
+fn planted_secrets(
+    cluster: &Cluster<'_>,
+    join_token: &str,
+    operator: &str,
+) -> anyhow::Result<Vec<(&'static str, String)>> {
+    let init_field = |field: &str| cluster.init_output[field].as_str().map(str::to_owned).context("init tells it");
     let (secret, _) = join_token.split_once('.').context("a join token")?;
     let mut texts = vec![
         ("an environment variable", "planted-plain".to_owned()),
@@ -19,8 +23,8 @@ fn planted(cluster: &Cluster<'_>, join_token: &str, operator: &str) -> anyhow::R
         ("the environment file", "planted-file".to_owned()),
         ("a label", "planted-label".to_owned()),
         ("a command", "planted-argument".to_owned()),
-        ("the first operator's token", founded("operator_token")?),
-        ("the recovery key", founded("recovery_key")?),
+        ("the first operator's token", init_field("operator_token")?),
+        ("the recovery key", init_field("recovery_key")?),
         ("another operator's token", operator.to_owned()),
         ("a join token", secret.to_owned()),
     ];
@@ -37,7 +41,7 @@ fn planted(cluster: &Cluster<'_>, join_token: &str, operator: &str) -> anyhow::R
     Ok(texts)
 }
 
-fn secretive_project() -> anyhow::Result<Project> {
+fn project_with_secrets() -> anyhow::Result<Project> {
     let more =
         "      DB_PASSWORD: planted-password\n      FROM_FILE: ${FROM_FILE}\n    labels: {note: planted-label}\n";
     let value = "      VALUE: planted-plain\n";
@@ -50,7 +54,7 @@ fn secretive_project() -> anyhow::Result<Project> {
 }
 
 /// Returns the concatenated files of a bundle, each preceded by its name.
-fn unpacked(host: &Host, path: &str) -> anyhow::Result<String> {
+fn read_bundle(host: &Host, path: &str) -> anyhow::Result<String> {
     host.run(&["sh", "-ec", &format!("tar -xzf {path} --to-command='echo \"== $TAR_REALNAME\"; cat'")])?.ok()
 }
 
@@ -61,7 +65,7 @@ pub(crate) fn a_bundle_shows_every_node_and_no_secret(rig: &mut Rig) -> anyhow::
     let join_token = cluster.token(2, &[])?;
     let operator = host.jaco_json(&["token", "issue", "--name", "ci"])?;
     let operator = operator["token"].as_str().context("a token")?.to_owned();
-    let project = secretive_project()?;
+    let project = project_with_secrets()?;
     apply(host, &project)?;
 
     for number in 1..=3 {
@@ -81,8 +85,8 @@ pub(crate) fn a_bundle_shows_every_node_and_no_secret(rig: &mut Rig) -> anyhow::
     let all = bundle("all");
     let output = host.jaco(&["debug", "--file", &all])?.ok()?;
     announce(&format!("a bundle of three nodes took {:.2?}: {}", begin.elapsed(), output.trim()));
-    let text = unpacked(host, &all)?;
-    for (place, secret) in planted(&cluster, &join_token, &operator)? {
+    let text = read_bundle(host, &all)?;
+    for (place, secret) in planted_secrets(&cluster, &join_token, &operator)? {
         ensure!(!text.contains(&secret), "{place} is in the bundle");
     }
     for number in 1..=3 {
@@ -100,22 +104,22 @@ pub(crate) fn a_bundle_shows_every_node_and_no_secret(rig: &mut Rig) -> anyhow::
     }
 
     cluster.host(3).jacod().kill9()?;
-    refused(host, &["node", "status", "host3"], 6, &["unreachable"])?;
+    expect_error(host, &["node", "status", "host3"], 6, &["unreachable"])?;
     let two = bundle("two");
-    let answer = host.jaco_json(&["debug", "--file", &two])?;
+    let response = host.jaco_json(&["debug", "--file", &two])?;
     let collected: Vec<bool> =
-        answer["nodes"].as_array().into_iter().flatten().map(|node| node["collected"] == true).collect();
-    ensure!(collected == [true, true, false], "{answer}");
-    let text = unpacked(host, &two)?;
+        response["nodes"].as_array().into_iter().flatten().map(|node| node["collected"] == true).collect();
+    ensure!(collected == [true, true, false], "{response}");
+    let text = read_bundle(host, &two)?;
     ensure!(text.contains("host3 is not responding"), "about.json does not say why");
 
     cluster.host(2).jacod().kill9()?;
-    alone(host, &bundle("one"))
+    check_without_quorum(host, &bundle("one"))
 }
 
 /// On the last of three nodes, reads are marked stale, changes are rejected immediately, and a bundle can still be
 /// created.
-fn alone(host: &Host, bundle: &str) -> anyhow::Result<()> {
+fn check_without_quorum(host: &Host, bundle: &str) -> anyhow::Result<()> {
     let begin = Instant::now();
     eventually(Duration::from_secs(15), "reads are marked as old", || {
         let read = host.jaco(&["-o", "json", "status"]).map_err(|error| format!("{error:#}"))?;
@@ -124,12 +128,12 @@ fn alone(host: &Host, bundle: &str) -> anyhow::Result<()> {
     })?;
     announce(&format!("reads are marked {:.2?} after the majority was lost", begin.elapsed()));
     let begin = Instant::now();
-    refused(host, &["delete", "secretive"], 6, &["quorum_lost"])?;
-    refused(host, &["token", "issue", "--name", "late"], 6, &["quorum_lost"])?;
+    expect_error(host, &["delete", "secretive"], 6, &["quorum_lost"])?;
+    expect_error(host, &["token", "issue", "--name", "late"], 6, &["quorum_lost"])?;
     ensure!(begin.elapsed() < Duration::from_secs(2), "two refusals took {:.2?}", begin.elapsed());
     let status = host.jaco_json(&["cluster", "status"])?;
     ensure!(status["quorum"] == false && status["leader"].is_null(), "{status}");
-    let answer = host.jaco_json(&["debug", "--file", bundle])?;
-    ensure!(answer["nodes"][0]["collected"] == true, "{answer}");
+    let response = host.jaco_json(&["debug", "--file", bundle])?;
+    ensure!(response["nodes"][0]["collected"] == true, "{response}");
     Ok(())
 }

@@ -6,32 +6,32 @@ use anyhow::ensure;
 use jaco_lab::announce;
 
 use super::Rig;
-use crate::support::cluster::{Cluster, cluster_status, nodes, options, refused};
+use crate::support::cluster::{Cluster, cluster_status, expect_error, nodes, options};
 
 /// The second host joins through the first, and the third through the second. Every node then reports the same cluster.
 pub(crate) fn three_hosts_become_one_cluster(rig: &mut Rig) -> anyhow::Result<()> {
     let lab = rig.lab();
     let before = lab.host(2).start_jacod(&options()).and_then(|_| cluster_status(lab.host(2)))?;
     ensure!(before["initialized"] == false, "{before}");
-    refused(lab.host(2), &["node", "list"], 6, &["cluster_uninitialized"])?;
+    expect_error(lab.host(2), &["node", "list"], 6, &["cluster_uninitialized"])?;
 
-    let cluster = Cluster::found(lab, &["--name", "first"])?;
+    let cluster = Cluster::init(lab, &["--name", "first"])?;
     for field in ["cluster_id", "operator_token", "recovery_key", "ca_fingerprint"] {
         ensure!(
-            cluster.founded[field].as_str().is_some_and(|text| text.len() >= 32),
+            cluster.init_output[field].as_str().is_some_and(|text| text.len() >= 32),
             "no {field}: {}",
-            cluster.founded
+            cluster.init_output
         );
     }
     let mut joins = Vec::new();
     for (number, peer) in [(2, 1), (3, 2)] {
         let begin = Instant::now();
         cluster.add(number, peer)?;
-        cluster.node_becomes(1, number, &["ready"], Duration::from_secs(20))?;
+        cluster.wait_for_node(1, number, &["ready"], Duration::from_secs(20))?;
         joins.push(begin.elapsed());
     }
     let begin = Instant::now();
-    cluster.settled(&[1, 2, 3])?;
+    cluster.wait_ready(&[1, 2, 3])?;
     announce(&format!("joined and ready after {joins:.2?}, three voters {:.2?} later", begin.elapsed()));
 
     let mut reports = Vec::new();
@@ -53,6 +53,6 @@ pub(crate) fn three_hosts_become_one_cluster(rig: &mut Rig) -> anyhow::Result<()
     }
     reports.dedup();
     ensure!(reports.len() == 1, "the nodes disagree: {reports:?}");
-    refused(cluster.host(3), &["cluster", "init", "--no-systemd-enable"], 7, &["cluster_already_initialized"])?;
+    expect_error(cluster.host(3), &["cluster", "init", "--no-systemd-enable"], 7, &["cluster_already_initialized"])?;
     Ok(())
 }

@@ -8,8 +8,8 @@ use anyhow::{Context, ensure};
 use jaco_lab::Host;
 
 use super::Rig;
-use crate::support::cluster::{Cluster, cluster_status, join, nodes, options, refusal, refused};
-use crate::support::writers::time_passes;
+use crate::support::cluster::{Cluster, check_error, cluster_status, expect_error, join, nodes, options};
+use crate::support::writers::sleep_for;
 
 /// Changes the first digit of a token's secret, and keeps its fingerprint.
 fn other_secret(token: &str) -> String {
@@ -24,52 +24,52 @@ fn other_fingerprint(token: &str) -> String {
 }
 
 /// One host attempts every kind of invalid join. Finally it joins with the token, which is still valid.
-pub(crate) fn a_refused_join_leaves_everything_as_it_was(rig: &mut Rig) -> anyhow::Result<()> {
+pub(crate) fn a_rejected_join_changes_nothing(rig: &mut Rig) -> anyhow::Result<()> {
     let cluster = rig.cluster(1)?;
     let (member, joiner, third) = (cluster.host(1), cluster.host(2), cluster.host(3));
     for host in [joiner, third] {
         host.start_jacod(&options())?;
     }
     let token = cluster.token(1, &[])?;
-    let wrong = |token: &str, codes: &[&str]| -> anyhow::Result<()> {
-        refusal(&join(joiner, member, token)?, 5, codes).with_context(|| format!("with the token {token}"))?;
-        untouched(&cluster, joiner)
+    let expect_rejection = |token: &str, codes: &[&str]| -> anyhow::Result<()> {
+        check_error(&join(joiner, member, token)?, 5, codes).with_context(|| format!("with the token {token}"))?;
+        check_unchanged(&cluster, joiner)
     };
-    wrong(&other_secret(&token), &["join_token_invalid"])?;
-    wrong(&other_fingerprint(&token), &["ca_fingerprint_mismatch"])?;
-    wrong(token.get(..100).context("a short token")?, &["join_token_invalid"])?;
-    wrong(token.split_once('.').context("a token in one part")?.0, &["join_token_invalid"])?;
-    wrong("", &["join_token_invalid", "usage"]).or_else(|_| usage(joiner, member))?;
+    expect_rejection(&other_secret(&token), &["join_token_invalid"])?;
+    expect_rejection(&other_fingerprint(&token), &["ca_fingerprint_mismatch"])?;
+    expect_rejection(token.get(..100).context("a short token")?, &["join_token_invalid"])?;
+    expect_rejection(token.split_once('.').context("a token in one part")?.0, &["join_token_invalid"])?;
+    expect_rejection("", &["join_token_invalid", "usage"]).or_else(|_| expect_usage_error(joiner, member))?;
 
     let short = cluster.token(1, &["--ttl", "1s"])?;
-    time_passes(Duration::from_millis(1200));
-    wrong(&short, &["join_token_expired"])?;
+    sleep_for(Duration::from_millis(1200));
+    expect_rejection(&short, &["join_token_expired"])?;
 
     unreachable(&cluster, joiner, &token)?;
-    nothing_secret_is_sent(&cluster, joiner, &token)?;
-    untouched(&cluster, joiner)?;
+    check_token_is_not_leaked(&cluster, joiner, &token)?;
+    check_unchanged(&cluster, joiner)?;
 
     // None of these attempts has consumed the token.
     join(joiner, member, &token)?.ok()?;
-    cluster.settled(&[1, 2])?;
+    cluster.wait_ready(&[1, 2])?;
     // A consumed token is rejected for a different key, and a cluster member cannot join again.
-    refusal(&join(third, member, &token)?, 5, &["join_token_consumed"])?;
-    untouched_of(&cluster, third, &["host1", "host2"])?;
+    check_error(&join(third, member, &token)?, 5, &["join_token_consumed"])?;
+    check_members_unchanged(&cluster, third, &["host1", "host2"])?;
     let fresh = cluster.token(2, &[])?;
-    refusal(&join(joiner, member, &fresh)?, 7, &["cluster_already_initialized"])?;
+    check_error(&join(joiner, member, &fresh)?, 7, &["cluster_already_initialized"])?;
     join(third, joiner, &fresh)?.ok()?;
-    cluster.settled(&[1, 2, 3])
+    cluster.wait_ready(&[1, 2, 3])
 }
 
-fn usage(joiner: &Host, member: &Host) -> anyhow::Result<()> {
-    refusal(&join(joiner, member, "")?, 2, &["usage"]).map(|_| ())
+fn expect_usage_error(joiner: &Host, member: &Host) -> anyhow::Result<()> {
+    check_error(&join(joiner, member, "")?, 2, &["usage"]).map(|_| ())
 }
 
-fn untouched(cluster: &Cluster<'_>, joiner: &Host) -> anyhow::Result<()> {
-    untouched_of(cluster, joiner, &["host1"])
+fn check_unchanged(cluster: &Cluster<'_>, joiner: &Host) -> anyhow::Result<()> {
+    check_members_unchanged(cluster, joiner, &["host1"])
 }
 
-fn untouched_of(cluster: &Cluster<'_>, joiner: &Host, members: &[&str]) -> anyhow::Result<()> {
+fn check_members_unchanged(cluster: &Cluster<'_>, joiner: &Host, members: &[&str]) -> anyhow::Result<()> {
     let own = cluster_status(joiner)?;
     ensure!(own["initialized"] == false, "the joiner is no longer uninitialised: {own}");
     let status = cluster_status(cluster.host(1))?;
@@ -82,18 +82,18 @@ fn untouched_of(cluster: &Cluster<'_>, joiner: &Host, members: &[&str]) -> anyho
 /// The peer first refuses connections, and then accepts them but never responds.
 fn unreachable(cluster: &Cluster<'_>, joiner: &Host, token: &str) -> anyhow::Result<()> {
     let peer = cluster.host(4);
-    refusal(&join(joiner, peer, token)?, 6, &["unreachable"]).context("a peer that refuses connections")?;
-    let silent = peer.inside(|| TcpListener::bind((peer.address(), 7000)))??;
+    check_error(&join(joiner, peer, token)?, 6, &["unreachable"]).context("a peer that refuses connections")?;
+    let unresponsive = peer.inside(|| TcpListener::bind((peer.address(), 7000)))??;
     let begin = std::time::Instant::now();
-    refusal(&join(joiner, peer, token)?, 6, &["unreachable"]).context("a peer that says nothing")?;
+    check_error(&join(joiner, peer, token)?, 6, &["unreachable"]).context("a peer that says nothing")?;
     ensure!(begin.elapsed() < Duration::from_secs(30), "a silent peer held the join up for {:?}", begin.elapsed());
-    drop(silent);
-    untouched(cluster, joiner)
+    drop(unresponsive);
+    check_unchanged(cluster, joiner)
 }
 
 /// A peer that cannot present a certificate from the cluster CA, here a plain TCP listener, receives no part of the
 /// token.
-fn nothing_secret_is_sent(cluster: &Cluster<'_>, joiner: &Host, token: &str) -> anyhow::Result<()> {
+fn check_token_is_not_leaked(cluster: &Cluster<'_>, joiner: &Host, token: &str) -> anyhow::Result<()> {
     let peer = cluster.host(4);
     let listener = peer.inside(|| TcpListener::bind((peer.address(), 7000)))??;
     let listener_end = listener.try_clone()?;
@@ -106,9 +106,9 @@ fn nothing_secret_is_sent(cluster: &Cluster<'_>, joiner: &Host, token: &str) -> 
             received.truncate(length);
             Ok(received)
         });
-        let answer = join(joiner, peer, token);
+        let output = join(joiner, peer, token);
         let received = server.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-        answer.and_then(|answer| refusal(&answer, 6, &["unreachable"])).and(Ok(received?))
+        output.and_then(|output| check_error(&output, 6, &["unreachable"])).and(Ok(received?))
     })?;
     drop(listener);
     let (secret, _) = token.split_once('.').unwrap_or_default();
@@ -120,20 +120,20 @@ fn nothing_secret_is_sent(cluster: &Cluster<'_>, joiner: &Host, token: &str) -> 
 }
 
 /// The node that already has the name is unaffected, and the token still works for the same host under another name.
-pub(crate) fn a_host_name_that_is_taken_is_refused(rig: &mut Rig) -> anyhow::Result<()> {
+pub(crate) fn a_duplicate_hostname_is_rejected(rig: &mut Rig) -> anyhow::Result<()> {
     let cluster = rig.cluster(2)?;
     let (member, joiner) = (cluster.host(1), cluster.host(3));
     let before = member.jaco_json(&["node", "list"])?;
     joiner.start_jacod(&options().set("hostname", "host2"))?;
     let token = cluster.token(1, &[])?;
-    refusal(&join(joiner, member, &token)?, 7, &["node_already_member"])?;
+    check_error(&join(joiner, member, &token)?, 7, &["node_already_member"])?;
     let after = member.jaco_json(&["node", "list"])?;
     for field in ["hostname", "address", "status"] {
         ensure!(before["nodes"][1][field] == after["nodes"][1][field], "the record changed: {before} {after}");
     }
-    refused(joiner, &["node", "list"], 6, &["cluster_uninitialized"])?;
+    expect_error(joiner, &["node", "list"], 6, &["cluster_uninitialized"])?;
     joiner.jacod().stop()?;
     joiner.start_jacod(&options())?;
     join(joiner, member, &token)?.ok()?;
-    cluster.settled(&[1, 2, 3])
+    cluster.wait_ready(&[1, 2, 3])
 }

@@ -7,27 +7,27 @@ use jaco_lab::{Host, announce, repeats};
 
 use super::Rig;
 use crate::support::cluster::{Cluster, options};
-use crate::support::writers::{Report, time_passes, while_writing};
+use crate::support::writers::{Report, sleep_for, while_writing};
 
 /// Writes must be accepted again within this time.
-const BAR: Duration = Duration::from_secs(2);
+const MAX_WRITE_GAP: Duration = Duration::from_secs(2);
 
 /// How long clients keep writing after the leader is lost. They write for half as long before that.
-const AROUND: Duration = Duration::from_secs(4);
+const WRITE_PERIOD: Duration = Duration::from_secs(4);
 
 /// Takes the leader down while clients write on the other hosts. Returns the old leader, the writers' report, and the
 /// longest subsequent gap between writes.
 fn without_leader(
     cluster: &Cluster<'_>,
-    end_leader: impl FnOnce(&Host) -> anyhow::Result<()>,
+    stop_leader: impl FnOnce(&Host) -> anyhow::Result<()>,
 ) -> anyhow::Result<(usize, Report, Duration)> {
     let leader = cluster.leader(&[1, 2, 3])?;
     let others: Vec<usize> = (1..=3).filter(|number| *number != leader).collect();
     let (moment, report) = while_writing(&cluster.hosts(&others), || {
-        time_passes(AROUND / 2);
+        sleep_for(WRITE_PERIOD / 2);
         let moment = Instant::now();
-        end_leader(cluster.host(leader))?;
-        time_passes(AROUND);
+        stop_leader(cluster.host(leader))?;
+        sleep_for(WRITE_PERIOD);
         Ok(moment)
     })?;
     let gap = report.gap_after(moment);
@@ -40,7 +40,7 @@ fn print_gaps(what: &str, gaps: &[Duration]) {
     let mut sorted = gaps.to_vec();
     sorted.sort_unstable();
     let median = sorted.get(sorted.len() / 2).copied().unwrap_or_default();
-    announce(&format!("leader {what}: no write for {gaps:.2?}, median {median:.2?} (bar {BAR:?})"));
+    announce(&format!("leader {what}: no write for {gaps:.2?}, median {median:.2?} (bar {MAX_WRITE_GAP:?})"));
 }
 
 /// Kills the current leader with SIGKILL, several times.
@@ -51,12 +51,12 @@ pub(crate) fn writes_go_on_when_the_leader_is_killed(rig: &mut Rig) -> anyhow::R
         let (leader, report, gap) = without_leader(&cluster, |host| host.jacod().kill9())?;
         announce(&format!("kill {round}: {}", report.summary()));
         cluster.host(leader).start_jacod(&options())?;
-        cluster.settled(&[1, 2, 3])?;
+        cluster.wait_ready(&[1, 2, 3])?;
         report.check(&cluster.hosts(&[1, 2, 3]))?;
         gaps.push(gap);
     }
     print_gaps("killed", &gaps);
-    ensure!(gaps.iter().all(|gap| *gap <= BAR), "no write was accepted for {gaps:.2?}");
+    ensure!(gaps.iter().all(|gap| *gap <= MAX_WRITE_GAP), "no write was accepted for {gaps:.2?}");
     Ok(())
 }
 
@@ -68,11 +68,11 @@ pub(crate) fn writes_go_on_when_the_leader_is_paused(rig: &mut Rig) -> anyhow::R
     let others: Vec<usize> = (1..=3).filter(|number| *number != leader).collect();
     let successor = cluster.leader(&others)?;
     cluster.host(leader).jacod().resume()?;
-    cluster.settled(&[1, 2, 3])?;
+    cluster.wait_ready(&[1, 2, 3])?;
     ensure!(cluster.leader(&[1, 2, 3])? == successor, "the one that was paused deposed its successor");
     report.check(&cluster.hosts(&[1, 2, 3]))?;
     print_gaps("paused", &[gap]);
-    ensure!(gap <= BAR, "no write was accepted for {gap:.2?}");
+    ensure!(gap <= MAX_WRITE_GAP, "no write was accepted for {gap:.2?}");
     Ok(())
 }
 
@@ -84,9 +84,9 @@ pub(crate) fn writes_go_on_when_the_leader_stops(rig: &mut Rig) -> anyhow::Resul
     let log = cluster.host(leader).jacod().log_tail(200);
     ensure!(log.contains("transferred leadership"), "it left the others to find out: {log}");
     cluster.host(leader).start_jacod(&options())?;
-    cluster.settled(&[1, 2, 3])?;
+    cluster.wait_ready(&[1, 2, 3])?;
     report.check(&cluster.hosts(&[1, 2, 3]))?;
     print_gaps("stopped", &[gap]);
-    ensure!(gap <= BAR, "no write was accepted for {gap:.2?}");
+    ensure!(gap <= MAX_WRITE_GAP, "no write was accepted for {gap:.2?}");
     Ok(())
 }

@@ -9,22 +9,22 @@ use jaco_lab::{Capability, Host, JacodOptions, announce, eventually, need};
 use super::Rig;
 use crate::support::cluster::{Cluster, cluster_status, nodes, options};
 use crate::support::workload::{apply, idle_project};
-use crate::support::writers::{time_passes, while_writing};
+use crate::support::writers::{sleep_for, while_writing};
 
 /// The percentage of frames dropped at each end of a link.
-const LOSS: u8 = 3;
+const LOSS_PERCENT: u8 = 3;
 
 /// How long the links stay degraded.
-const BAD: Duration = Duration::from_secs(10);
+const FAULT_PERIOD: Duration = Duration::from_secs(10);
 
 /// The maximum time for which degraded links may block writes.
-const BAR: Duration = Duration::from_secs(5);
+const MAX_WRITE_GAP: Duration = Duration::from_secs(5);
 
 /// All links drop frames. No acknowledged write is lost, and no node is marked down.
 pub(crate) fn writes_go_on_over_lossy_links(rig: &mut Rig) -> anyhow::Result<()> {
     let cluster = rig.cluster(3)?;
-    bad_links(&cluster, &format!("{LOSS} % lost at each end"), || {
-        cluster.hosts(&[1, 2, 3]).iter().try_for_each(|host| rig.lab().network().loss(host, LOSS))
+    check_degraded_links(&cluster, &format!("{LOSS_PERCENT} % lost at each end"), || {
+        cluster.hosts(&[1, 2, 3]).iter().try_for_each(|host| rig.lab().network().loss(host, LOSS_PERCENT))
     })
 }
 
@@ -33,24 +33,28 @@ pub(crate) fn writes_go_on_over_slow_links(rig: &mut Rig) -> anyhow::Result<()> 
     need(&[Capability::Netem])?;
     let cluster = rig.cluster(3)?;
     let delay = Duration::from_millis(20);
-    bad_links(&cluster, "20 ms at each end", || {
+    check_degraded_links(&cluster, "20 ms at each end", || {
         cluster.hosts(&[1, 2, 3]).iter().try_for_each(|host| rig.lab().network().delay(host, delay))
     })
 }
 
-fn bad_links(cluster: &Cluster<'_>, what: &str, spoil: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
+fn check_degraded_links(
+    cluster: &Cluster<'_>,
+    what: &str,
+    degrade: impl FnOnce() -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
     let before = cluster.leader(&[1, 2, 3])?;
     let downs = count_downs(cluster)?;
     let (after, report) = while_writing(&cluster.hosts(&[1, 2, 3]), || {
-        spoil()?;
-        time_passes(BAD);
+        degrade()?;
+        sleep_for(FAULT_PERIOD);
         cluster.leader(&[1, 2, 3])
     })?;
     announce(&format!("{what}: led by host{before}, then host{after}; {}", report.summary()));
     ensure!(count_downs(cluster)? == downs, "{what}: a node was called down");
     report.check(&cluster.hosts(&[1, 2, 3]))?;
     let gap = report.longest_gap();
-    ensure!(gap <= BAR, "{what}: no write was accepted for {gap:.2?}");
+    ensure!(gap <= MAX_WRITE_GAP, "{what}: no write was accepted for {gap:.2?}");
     Ok(())
 }
 
@@ -66,20 +70,20 @@ pub(crate) fn a_node_moves_to_another_address(rig: &mut Rig) -> anyhow::Result<(
     let leader = cluster.leader(&[1, 2, 3])?;
     let (moving, third) = (leader % 3 + 1, (leader + 1) % 3 + 1);
     let ((), report) = while_writing(&cluster.hosts(&[leader, third]), || {
-        time_passes(Duration::from_secs(1));
+        sleep_for(Duration::from_secs(1));
         let begin = Instant::now();
-        let address = move_away(cluster.host(moving), &options())?;
+        let address = change_address(cluster.host(moving), &options())?;
         for number in 1..=3 {
-            knows_address(cluster.host(number), moving, address)?;
+            wait_for_address(cluster.host(number), moving, address)?;
         }
-        cluster.settled(&[1, 2, 3])?;
+        cluster.wait_ready(&[1, 2, 3])?;
         announce(&format!("found at its new address {:.2?} after it was stopped", begin.elapsed()));
         Ok(())
     })?;
     announce(&report.summary());
     report.check(&cluster.hosts(&[1, 2, 3]))?;
     let gap = report.longest_gap();
-    ensure!(gap <= BAR, "no write was accepted for {gap:.2?}");
+    ensure!(gap <= MAX_WRITE_GAP, "no write was accepted for {gap:.2?}");
 
     // Without the leader, the quorum depends on the readdressed node.
     let begin = Instant::now();
@@ -87,14 +91,14 @@ pub(crate) fn a_node_moves_to_another_address(rig: &mut Rig) -> anyhow::Result<(
     apply(cluster.host(moving), &idle_project("moved")?)?;
     announce(&format!("without the old leader it serves a write after {:.2?}", begin.elapsed()));
     cluster.host(leader).start_jacod(&options())?;
-    cluster.settled(&[1, 2, 3])?;
+    cluster.wait_ready(&[1, 2, 3])?;
     // A new node joins through the readdressed node, at its new address.
     let joiner = rig.lab().host(4);
     joiner.start_jacod(&options())?;
     let peer = format!("{}:7000", other_address(cluster.host(moving)));
     let token = cluster.token(moving, &[])?;
     joiner.jaco(&["node", "join", "--no-systemd-enable", "--peer", &peer, "--token", &token])?.ok()?;
-    cluster.settled(&[1, 2, 3, 4])
+    cluster.wait_ready(&[1, 2, 3, 4])
 }
 
 /// Returns an unused address in the switch's subnet.
@@ -104,7 +108,7 @@ fn other_address(host: &Host) -> Ipv4Addr {
 }
 
 /// Restarts a host's daemon, bound to a different address.
-pub(crate) fn move_away(host: &Host, options: &JacodOptions) -> anyhow::Result<Ipv4Addr> {
+pub(crate) fn change_address(host: &Host, options: &JacodOptions) -> anyhow::Result<Ipv4Addr> {
     let address = other_address(host);
     host.jacod().stop()?;
     host.run(&["ip", "address", "add", &format!("{address}/24"), "dev", "eth0"])?.ok()?;
@@ -114,7 +118,7 @@ pub(crate) fn move_away(host: &Host, options: &JacodOptions) -> anyhow::Result<I
 }
 
 /// Waits until a host knows a node's new address.
-pub(crate) fn knows_address(observer: &Host, moved: usize, address: Ipv4Addr) -> anyhow::Result<()> {
+pub(crate) fn wait_for_address(observer: &Host, moved: usize, address: Ipv4Addr) -> anyhow::Result<()> {
     let (name, wanted) = (format!("host{moved}"), address.to_string());
     eventually(Duration::from_secs(20), &format!("{} knows {name} at {address}", observer.name()), || {
         let status = cluster_status(observer).map_err(|error| format!("{error:#}"))?;

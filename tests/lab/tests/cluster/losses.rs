@@ -6,31 +6,33 @@ use anyhow::ensure;
 use jaco_lab::announce;
 
 use super::Rig;
-use crate::support::cluster::{cluster_status, join, options, refused};
+use crate::support::cluster::{cluster_status, expect_error, join, options};
 use crate::support::hosts::shell;
-use crate::support::workload::{answers, apply, containers, deploy, engines_agree, idle_project, spread};
+use crate::support::workload::{
+    apply, containers, deploy, idle_project, wait_for_containers, wait_for_ingress, wait_for_spread,
+};
 
-const LONG: Duration = Duration::from_secs(60);
+const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Two of three hosts are killed. The third host's containers keep running, and the cluster recovers when the others
 /// return.
-pub(crate) fn a_lost_majority_comes_back(rig: &mut Rig) -> anyhow::Result<()> {
+pub(crate) fn the_cluster_recovers_when_the_quorum_returns(rig: &mut Rig) -> anyhow::Result<()> {
     let cluster = rig.cluster(3)?;
     let left = cluster.host(1);
     deploy(left, "web", 3)?;
-    spread(left, "web", 3, &[1, 2, 3], LONG)?;
+    wait_for_spread(left, "web", 3, &[1, 2, 3], STEP_TIMEOUT)?;
     let before = containers(left, "web")?;
     for number in [2, 3] {
         cluster.host(number).kill()?;
     }
     let project = idle_project("refused")?;
-    refused(left, &["apply", &project.jaco(), "--timeout", "30s"], 6, &["quorum_lost", "no_leader"])?;
+    expect_error(left, &["apply", &project.jaco(), "--timeout", "30s"], 6, &["quorum_lost", "no_leader"])?;
     let status = cluster_status(left)?;
     ensure!(status["quorum"] == false, "{status}");
     // A daemon that starts without a quorum keeps its containers running.
     left.jacod().kill9()?;
     left.start_jacod(&options())?;
-    answers(rig.lab(), left, "web", Duration::from_secs(10))?;
+    wait_for_ingress(rig.lab(), left, "web", Duration::from_secs(10))?;
     ensure!(containers(left, "web")? == before, "{before:?} ran, now {:?}", containers(left, "web")?);
 
     let begin = Instant::now();
@@ -41,12 +43,12 @@ pub(crate) fn a_lost_majority_comes_back(rig: &mut Rig) -> anyhow::Result<()> {
         host.boot()?;
         host.start_jacod(&options()).map(|_| ())
     })?;
-    cluster.settled(&[1, 2, 3])?;
+    cluster.wait_ready(&[1, 2, 3])?;
     apply(left, &idle_project("accepted")?)?;
     announce(&format!("whole and writing {:.2?} after the majority was booted", begin.elapsed()));
-    refused(left, &["get", "deployment", "refused"], 4, &["deployment_not_found"])?;
-    spread(left, "web", 3, &[1, 2, 3], LONG)?;
-    engines_agree(left, &cluster.hosts(&[1, 2, 3]), "web", LONG)
+    expect_error(left, &["get", "deployment", "refused"], 4, &["deployment_not_found"])?;
+    wait_for_spread(left, "web", 3, &[1, 2, 3], STEP_TIMEOUT)?;
+    wait_for_containers(left, &cluster.hosts(&[1, 2, 3]), "web", STEP_TIMEOUT)
 }
 
 /// All nodes restart at new addresses, and a single command on one of them reconnects the cluster.
@@ -68,13 +70,13 @@ pub(crate) fn a_cluster_with_new_addresses_comes_back_by_one_command(rig: &mut R
         host.spawn_jacod(&options().set("cluster_addr", &format!("{address}:7001")))?;
     }
     for host in cluster.hosts(&[1, 2, 3]) {
-        host.jacod().wait_until_up(LONG)?;
+        host.jacod().wait_until_up(STEP_TIMEOUT)?;
     }
     let nobody = cluster.host(2).address().to_string();
-    refused(cluster.host(3), &["cluster", "readdress", &nobody], 6, &["unreachable"])?;
-    let answer = cluster.host(3).jaco_json(&["cluster", "readdress", &moved(2), &moved(3), &moved(1)])?;
-    ensure!(answer["found"]["host1"] == format!("{}:7001", moved(1)), "{answer}");
-    cluster.settled(&[1, 2, 3])?;
+    expect_error(cluster.host(3), &["cluster", "readdress", &nobody], 6, &["unreachable"])?;
+    let response = cluster.host(3).jaco_json(&["cluster", "readdress", &moved(2), &moved(3), &moved(1)])?;
+    ensure!(response["found"]["host1"] == format!("{}:7001", moved(1)), "{response}");
+    cluster.wait_ready(&[1, 2, 3])?;
     apply(cluster.host(1), &idle_project("accepted")?).map(drop)
 }
 
@@ -89,14 +91,14 @@ pub(crate) fn a_node_that_lost_its_disk_is_replaced(rig: &mut Rig) -> anyhow::Re
     lost.start_jacod(&options())?;
     // The name stays in use until the old record is removed.
     let token = cluster.token(1, &[])?;
-    crate::support::cluster::refusal(&join(lost, first, &token)?, 7, &["node_already_member"])?;
-    cluster.node_becomes(1, 3, &["down"], Duration::from_secs(20))?;
+    crate::support::cluster::check_error(&join(lost, first, &token)?, 7, &["node_already_member"])?;
+    cluster.wait_for_node(1, 3, &["down"], Duration::from_secs(20))?;
     first.jaco(&["node", "remove", "host3", "--force"])?.ok()?;
     // The host's images were on the lost disk.
     rig.lab().build_web_image()?;
     let begin = Instant::now();
     join(lost, first, &token)?.ok()?;
-    cluster.settled(&[1, 2, 3])?;
+    cluster.wait_ready(&[1, 2, 3])?;
     announce(&format!("replaced after {:.2?}", begin.elapsed()));
-    spread(first, "web", 3, &[1, 2, 3], LONG).map(|_| ())
+    wait_for_spread(first, "web", 3, &[1, 2, 3], STEP_TIMEOUT).map(|_| ())
 }

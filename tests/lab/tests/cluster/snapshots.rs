@@ -6,11 +6,11 @@ use anyhow::{Context, ensure};
 use jaco_lab::{Host, Project, eventually};
 
 use super::Rig;
-use crate::support::cluster::{cluster_status, condition_becomes, options, refused};
+use crate::support::cluster::{cluster_status, expect_error, options, wait_for_condition};
 use crate::support::hosts::shell;
-use crate::support::workload::{answers, apply, ask, containers, placement};
+use crate::support::workload::{apply, containers, placement, send_request, wait_for_ingress};
 
-const SOON: Duration = Duration::from_secs(30);
+const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Replaces the data directory of a host whose daemon is stopped.
 fn copy_data(from: &std::path::Path, to: &std::path::Path) -> anyhow::Result<()> {
@@ -27,9 +27,9 @@ fn start_from(host: &Host, snapshot: &std::path::Path) -> anyhow::Result<()> {
 
 /// The clone starts no containers, receives no traffic, and joins as a new node. The restored node catches up, and its
 /// database waits for an operator.
-pub(crate) fn a_server_is_copied_and_put_back(rig: &mut Rig) -> anyhow::Result<()> {
+pub(crate) fn a_node_is_cloned_and_restored_from_a_snapshot(rig: &mut Rig) -> anyhow::Result<()> {
     let cluster = rig.cluster(3)?;
-    let (first, original, copy) = (cluster.host(1), cluster.host(2), cluster.host(4));
+    let (first, original, clone) = (cluster.host(1), cluster.host(2), cluster.host(4));
     let jaco = "{deployment: shop, services: [{name: db, placement: hosts, hosts: [host2]}], \
                 routes: [{domain: shop.test, service: db, port: 8080, tls: 'off'}]}";
     let compose = "{services: {db: {image: 'jaco.test/web:1', pull_policy: never, tmpfs: [/tmp], volumes: ['data:/data']}}, \
@@ -39,40 +39,40 @@ pub(crate) fn a_server_is_copied_and_put_back(rig: &mut Rig) -> anyhow::Result<(
     original.jacod().stop()?;
     copy_data(&original.path("/var/lib/jaco")?, snapshot.path())?;
     original.start_jacod(&options())?;
-    cluster.settled(&[1, 2, 3])?;
-    answers(cluster.lab, first, "shop", SOON)?;
+    cluster.wait_ready(&[1, 2, 3])?;
+    wait_for_ingress(cluster.lab, first, "shop", STEP_TIMEOUT)?;
 
-    start_from(copy, snapshot.path())?;
-    condition_becomes(first, 2, "copy", true)?;
-    refused(copy, &["cluster", "status"], 7, &["node_is_copy"])?;
-    ensure!(copy.docker(&["ps", "--all", "--quiet"])?.trim().is_empty(), "the copy has made a container");
+    start_from(clone, snapshot.path())?;
+    wait_for_condition(first, 2, "copy", true)?;
+    expect_error(clone, &["cluster", "status"], 7, &["node_is_copy"])?;
+    ensure!(clone.docker(&["ps", "--all", "--quiet"])?.trim().is_empty(), "the copy has made a container");
     // With the node's key on a second interface, the mesh would send traffic to whichever machine sent last.
-    ensure!(!shell(copy, "ls /sys/class/net")?.contains("jaco0"), "the copy has joined the mesh");
+    ensure!(!shell(clone, "ls /sys/class/net")?.contains("jaco0"), "the copy has joined the mesh");
     ensure!(shell(original, "ls /sys/class/net")?.contains("jaco0"), "the node has left the mesh");
     for _ in 0..20 {
-        let reply = ask(cluster.lab, first, "shop")?;
+        let reply = send_request(cluster.lab, first, "shop")?;
         ensure!(reply.status == 200, "a request has not reached the node: {reply:?}");
     }
-    refused(original, &["node", "reset"], 7, &["conflict"])?;
-    copy.jaco(&["node", "reset"])?.ok()?;
+    expect_error(original, &["node", "reset"], 7, &["conflict"])?;
+    clone.jaco(&["node", "reset"])?.ok()?;
     cluster.add(4, 1)?;
-    cluster.settled(&[1, 2, 3, 4])?;
+    cluster.wait_ready(&[1, 2, 3, 4])?;
 
     // The node's container keeps running, like one that started before any other node responded.
     original.jacod().kill9()?;
     start_from(original, snapshot.path())?;
-    condition_becomes(first, 2, "data_waits", true)?;
-    eventually(SOON, "the database waits", || {
+    wait_for_condition(first, 2, "data_waits", true)?;
+    eventually(STEP_TIMEOUT, "the database waits", || {
         let status = first.jaco_json(&["status", "shop"]).map_err(|error| format!("{error:#}"))?;
         if status["replicas"][0]["code"] == "data_missing" { Ok(()) } else { Err(status.to_string()) }
     })?;
     ensure!(containers(original, "shop")?.is_empty(), "the database runs: {}", cluster_status(first)?);
-    let incomplete = refused(first, &["backup", "--dir", "/var/lib/sets"], 1, &["copy_failed"])?.to_string();
+    let incomplete = expect_error(first, &["backup", "--dir", "/var/lib/sets"], 1, &["copy_failed"])?.to_string();
     ensure!(incomplete.contains("missing shop/data on host2: host2 was restored from a snapshot"), "{incomplete}");
     cluster.host(3).jaco(&["node", "accept-data", "host2"])?.ok().context("the data is accepted")?;
-    eventually(SOON, "the database runs", || match placement(first, "shop") {
+    eventually(STEP_TIMEOUT, "the database runs", || match placement(first, "shop") {
         Ok(placed) if placed.contains_key("host2") => Ok(()),
         other => Err(format!("{other:?}")),
     })?;
-    cluster.settled(&[1, 2, 3, 4])
+    cluster.wait_ready(&[1, 2, 3, 4])
 }

@@ -9,7 +9,7 @@ use jaco_lab::{Project, announce, pause};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::fixture::Fixture;
-use crate::support::cluster::{Cluster, DOWN_AFTER, refused};
+use crate::support::cluster::{Cluster, DOWN_AFTER, expect_error};
 use crate::support::workload::{apply, idle_project};
 
 /// The ports that are exposed to the network.
@@ -20,10 +20,10 @@ const PORTS: [u16; 2] = [7000, 7001];
 const INGRESS: u16 = 80;
 
 /// The server must close the connection of a client that sends nothing valid within this time.
-const CLOSED: Duration = Duration::from_secs(30);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Checks that the leader is unchanged, all nodes are ready, and a write is accepted quickly.
-fn unharmed(cluster: &Cluster<'_>, leader: usize) -> anyhow::Result<()> {
+fn check_healthy(cluster: &Cluster<'_>, leader: usize) -> anyhow::Result<()> {
     let begin = Instant::now();
     apply(cluster.host(2), &idle_project("unharmed")?)?;
     ensure!(begin.elapsed() < Duration::from_secs(5), "a write took {:?}", begin.elapsed());
@@ -33,24 +33,24 @@ fn unharmed(cluster: &Cluster<'_>, leader: usize) -> anyhow::Result<()> {
         let log = cluster.host(number).jacod().logs();
         ensure!(!log.contains("panicked"), "{}", cluster.host(number).jacod().log_tail(50));
     }
-    cluster.settled(&[1, 2, 3])
+    cluster.wait_ready(&[1, 2, 3])
 }
 
 /// Sends `text`, one byte at a time if `slowly` is set, and waits until the server closes the connection.
-fn is_closed(address: SocketAddr, text: &[u8], slowly: bool) -> anyhow::Result<Duration> {
+fn wait_for_close(address: SocketAddr, text: &[u8], slowly: bool) -> anyhow::Result<Duration> {
     let begin = Instant::now();
     let mut stream = TcpStream::connect_timeout(&address, Duration::from_secs(5))?;
     let mut rest = text;
-    let mut answer = [0; 1024];
+    let mut response = [0; 1024];
     loop {
-        ensure!(begin.elapsed() < CLOSED, "{address} still listens after {CLOSED:?}");
+        ensure!(begin.elapsed() < CLOSE_TIMEOUT, "{address} still listens after {CLOSE_TIMEOUT:?}");
         let length = if slowly { rest.len().min(1) } else { rest.len() };
         if length > 0 && stream.write_all(&rest[..length]).is_err() {
             return Ok(begin.elapsed());
         }
         rest = &rest[length..];
         stream.set_read_timeout(Some(Duration::from_millis(500)))?;
-        match stream.read(&mut answer) {
+        match stream.read(&mut response) {
             Ok(0) => return Ok(begin.elapsed()),
             Ok(_) => {}
             Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {}
@@ -88,7 +88,8 @@ pub(crate) fn garbage_and_slow_clients_harm_nobody(fixture: &mut Fixture) -> any
             for port in PORTS.into_iter().chain([INGRESS]) {
                 for (what, text, slowly) in clients_of(port) {
                     let address = SocketAddr::from((target, port));
-                    let work = move || is_closed(address, text, *slowly).with_context(|| format!("{what} on {port}"));
+                    let work =
+                        move || wait_for_close(address, text, *slowly).with_context(|| format!("{what} on {port}"));
                     // The new threads inherit this thread's network namespace.
                     waits.push(scope.spawn(work));
                 }
@@ -100,7 +101,7 @@ pub(crate) fn garbage_and_slow_clients_harm_nobody(fixture: &mut Fixture) -> any
         })
     })??;
     announce(&format!("all were closed within {longest:.1?}"));
-    unharmed(&cluster, leader)
+    check_healthy(&cluster, leader)
 }
 
 /// Opens 10,000 connections to each port of the leader, and holds them for longer than `node_down_after`.
@@ -124,7 +125,7 @@ pub(crate) fn ten_thousand_connections_harm_nobody(fixture: &mut Fixture) -> any
         }
         ensure!(cluster.leader(&[1, 2, 3])? == leader, "another one leads");
         drop(held);
-        unharmed(&cluster, leader)?;
+        check_healthy(&cluster, leader)?;
     }
     Ok(())
 }
@@ -152,12 +153,12 @@ fn flood(address: SocketAddr, count: usize) -> Vec<TcpStream> {
 
 /// An apply that exceeds the transaction size limit is rejected with a specific error, both on a follower's socket and
 /// over TLS, and leaves no trace.
-pub(crate) fn a_request_that_is_too_large_is_refused(fixture: &mut Fixture) -> anyhow::Result<()> {
+pub(crate) fn an_oversized_request_is_rejected(fixture: &mut Fixture) -> anyhow::Result<()> {
     let cluster = fixture.cluster();
     let leader = cluster.leader(&[1, 2, 3])?;
     let follower = cluster.host(leader % 3 + 1);
     let server = format!("{}:7000", cluster.host(leader).address());
-    let text = |field: &str| cluster.founded[field].as_str().unwrap_or_default().to_owned();
+    let text = |field: &str| cluster.init_output[field].as_str().unwrap_or_default().to_owned();
     let (token, fingerprint) = (text("operator_token"), text("ca_fingerprint"));
     let remote = ["--server", &server, "--token", &token, "--ca-fingerprint", &fingerprint];
     for mebibytes in [2, 20] {
@@ -165,13 +166,14 @@ pub(crate) fn a_request_that_is_too_large_is_refused(fixture: &mut Fixture) -> a
         let compose =
             format!("services:\n  none:\n    image: jaco.test/web:1\n    environment:\n      LARGE: {value}\n");
         let project = Project::new("deployment: large\nservices:\n  - name: none\n    replicas: 0\n", &compose)?;
-        for way in [&[][..], &remote] {
-            let mut arguments = way.to_vec();
+        for connection_args in [&[][..], &remote] {
+            let mut arguments = connection_args.to_vec();
             let path = project.jaco();
             arguments.extend(["apply", &path]);
-            refused(follower, &arguments, 3, &["request_too_large"]).with_context(|| format!("{mebibytes} MiB"))?;
+            expect_error(follower, &arguments, 3, &["request_too_large"])
+                .with_context(|| format!("{mebibytes} MiB"))?;
         }
     }
-    refused(follower, &["get", "deployment", "large"], 4, &["deployment_not_found"])?;
-    unharmed(&cluster, leader)
+    expect_error(follower, &["get", "deployment", "large"], 4, &["deployment_not_found"])?;
+    check_healthy(&cluster, leader)
 }

@@ -12,12 +12,12 @@ pub(crate) const CONTEXT_FILE: &str = "/run/context.yaml";
 
 pub(crate) struct Fixture {
     pub(crate) lab: Lab,
-    founded: Value,
+    init_output: Value,
 }
 
 impl Fixture {
     pub(crate) fn cluster(&self) -> Cluster<'_> {
-        Cluster { lab: &self.lab, founded: self.founded.clone() }
+        Cluster { lab: &self.lab, init_output: self.init_output.clone() }
     }
 }
 
@@ -26,16 +26,16 @@ impl Shared for Fixture {
         need(&[Capability::Docker, Capability::Busybox])?;
         let lab = Lab::start(LabOptions::default())?;
         lab.build_web_image()?;
-        let cluster = Cluster::found(&lab, &["--context-file", CONTEXT_FILE, "--name", CLUSTER_NAME])?;
+        let cluster = Cluster::init(&lab, &["--context-file", CONTEXT_FILE, "--name", CLUSTER_NAME])?;
         cluster.add(2, 1)?;
         cluster.add(3, 1)?;
-        cluster.settled(&[1, 2, 3])?;
-        let founded = cluster.founded;
-        Ok(Fixture { lab, founded })
+        cluster.wait_ready(&[1, 2, 3])?;
+        let init_output = cluster.init_output;
+        Ok(Fixture { lab, init_output })
     }
 
-    fn evidence(&self) -> String {
-        self.lab.evidence()
+    fn diagnostics(&self) -> String {
+        self.lab.diagnostics()
     }
 
     fn clear(&mut self) -> anyhow::Result<()> {
@@ -43,6 +43,6 @@ impl Shared for Fixture {
         for name in host.jaco(&["get", "deployments", "--quiet"])?.ok()?.lines() {
             host.jaco_json(&["delete", name, "--wait", "--timeout", "60s"])?;
         }
-        self.cluster().settled(&[1, 2, 3])
+        self.cluster().wait_ready(&[1, 2, 3])
     }
 }

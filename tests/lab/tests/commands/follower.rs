@@ -7,7 +7,7 @@ use jaco_lab::{Project, eventually};
 use serde_json::Value;
 
 use super::fixture::Fixture;
-use crate::support::cluster::{Cluster, refused};
+use crate::support::cluster::{Cluster, expect_error};
 use crate::support::workload::{apply, deploy, only_host};
 
 /// Runs every command on a follower. Each command sees the changes made by the previous ones.
@@ -22,7 +22,7 @@ pub(crate) fn a_follower_serves_every_command(fixture: &mut Fixture) -> anyhow::
     ensure!(follower.jaco_json(&["get", "deployment", "web"])?["applied_revision"] == 1);
     let dry = follower.jaco_json(&["apply", &project.jaco(), "--dry-run"])?;
     ensure!(dry["changed"] == false, "{dry}");
-    refused(
+    expect_error(
         follower,
         &["apply", &bad_manifest()?.jaco()],
         3,
@@ -53,11 +53,11 @@ pub(crate) fn a_follower_serves_every_command(fixture: &mut Fixture) -> anyhow::
         let found = other.jaco_json(&["get", "deployment", "web"]).map_err(|error| format!("{error:#}"))?;
         if found["applied_revision"] == 1 { Ok(()) } else { Err(found.to_string()) }
     })?;
-    tokens(&cluster, others[0], others[1])?;
-    logs(&cluster, others[0])?;
-    commands(&cluster)?;
+    check_tokens(&cluster, others[0], others[1])?;
+    check_logs(&cluster, others[0])?;
+    check_exec(&cluster)?;
     follower.jaco_json(&["delete", "web", "--wait", "--timeout", "60s"])?;
-    refused(other, &["get", "deployment", "web"], 4, &["deployment_not_found"])?;
+    expect_error(other, &["get", "deployment", "web"], 4, &["deployment_not_found"])?;
     Ok(())
 }
 
@@ -65,21 +65,21 @@ fn bad_manifest() -> anyhow::Result<Project> {
     Project::new("deployment: bad\nservices:\n  - name: nobody\n", "services:\n  web:\n    image: x\n")
 }
 
-fn tokens(cluster: &Cluster<'_>, follower: usize, other: usize) -> anyhow::Result<()> {
+fn check_tokens(cluster: &Cluster<'_>, follower: usize, other: usize) -> anyhow::Result<()> {
     let (follower, other) = (cluster.host(follower), cluster.host(other));
     let issued = follower.jaco_json(&["token", "issue", "--name", "alice"])?;
     ensure!(issued["token"].as_str().is_some_and(|token| token.len() == 64), "{issued}");
-    refused(other, &["token", "issue", "--name", "alice"], 7, &["identity_exists"])?;
+    expect_error(other, &["token", "issue", "--name", "alice"], 7, &["identity_exists"])?;
     follower.jaco_json(&["token", "revoke", "alice"])?;
     let list = follower.jaco_json(&["token", "list"])?;
     let alice = list["tokens"].as_array().into_iter().flatten().find(|token| token["identity"] == "alice");
     ensure!(alice.is_some_and(|alice| alice["revoked_at"].is_string()), "{list}");
-    refused(other, &["token", "revoke", "nobody"], 4, &["identity_not_found"])?;
+    expect_error(other, &["token", "revoke", "nobody"], 4, &["identity_not_found"])?;
     Ok(())
 }
 
 /// Checks that `jaco exec` works from every node, wherever the container runs.
-fn commands(cluster: &Cluster<'_>) -> anyhow::Result<()> {
+fn check_exec(cluster: &Cluster<'_>) -> anyhow::Result<()> {
     deploy(cluster.host(1), "inside", 1)?;
     let owner = only_host(cluster.host(1), "inside")?;
     for number in 1..=3 {
@@ -94,7 +94,7 @@ fn commands(cluster: &Cluster<'_>) -> anyhow::Result<()> {
 }
 
 /// Checks that a node also shows the logs, health and resource usage of containers on other nodes.
-fn logs(cluster: &Cluster<'_>, number: usize) -> anyhow::Result<()> {
+fn check_logs(cluster: &Cluster<'_>, number: usize) -> anyhow::Result<()> {
     let follower = cluster.host(number);
     let jaco = "deployment: talk\nservices:\n  - name: web\n    replicas: 3\n";
     let compose = "services:\n  web:\n    image: jaco.test/web:1\n    pull_policy: never\n    \

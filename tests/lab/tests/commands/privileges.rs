@@ -4,13 +4,13 @@ use anyhow::Context;
 use jaco_lab::Project;
 
 use super::fixture::Fixture;
-use crate::support::cluster::refusal;
+use crate::support::cluster::check_error;
 
 /// Settings that grant host access are rejected with a specific error. A harmless bind mount is accepted.
 pub(crate) fn a_deployer_gets_no_access_to_the_host(fixture: &mut Fixture) -> anyhow::Result<()> {
     let cluster = fixture.cluster();
     let host = cluster.host(1);
-    let fingerprint = cluster.founded["ca_fingerprint"].as_str().context("no fingerprint")?.to_owned();
+    let fingerprint = cluster.init_output["ca_fingerprint"].as_str().context("no fingerprint")?.to_owned();
     let issued = host.jaco_json(&["token", "issue", "--name", "ci", "--role", "deployer"])?;
     let token = issued["token"].as_str().context("no token")?.to_owned();
     let server = format!("{}:7000", host.address());
@@ -29,7 +29,7 @@ pub(crate) fn a_deployer_gets_no_access_to_the_host(fixture: &mut Fixture) -> an
         ("device", "devices: [\"/dev/kmsg:/dev/kmsg\"]", 5, "privilege_denied"),
         ("namespace", "network_mode: host", 5, "privilege_denied"),
     ] {
-        refusal(&apply(name, line)?, exit, &[code]).with_context(|| format!("{line} by a deployer"))?;
+        check_error(&apply(name, line)?, exit, &[code]).with_context(|| format!("{line} by a deployer"))?;
     }
     apply("clock", "volumes: [\"/etc/localtime:/etc/localtime:ro\"]")?.ok()?;
     Ok(())

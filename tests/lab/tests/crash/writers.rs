@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use jaco_lab::{announce, repeats, setting};
 
-use super::Moments;
-use super::book::Book;
+use super::Xorshift;
+use super::model::Model;
 use crate::support::node::{NodeWithoutDocker, daemon_options};
 
 /// The number of deployments, each with its own writer.
@@ -16,14 +16,14 @@ const WRITERS: usize = 3;
 
 pub(crate) fn acknowledged_changes_survive_kills(node: &mut NodeWithoutDocker) -> anyhow::Result<()> {
     let rounds: u64 = setting("JACO_CRASH_ROUNDS", repeats(40, 300))?;
-    let mut books: Vec<Book> =
-        (0..WRITERS).map(|number| Book::new(&format!("crash{number}"))).collect::<Result<_, _>>()?;
-    let mut moments = Moments::new();
+    let mut models: Vec<Model> =
+        (0..WRITERS).map(|number| Model::new(&format!("crash{number}"))).collect::<Result<_, _>>()?;
+    let mut rng = Xorshift::new();
     let begin = Instant::now();
     for round in 1..=rounds {
-        one_round(node, &mut books, &mut moments).with_context(|| format!("round {round}"))?;
+        run_round(node, &mut models, &mut rng).with_context(|| format!("round {round}"))?;
     }
-    let acknowledged: usize = books.iter().map(|book| book.acknowledged).sum();
+    let acknowledged: usize = models.iter().map(|model| model.acknowledged).sum();
     ensure!(acknowledged > 0, "nothing was ever acknowledged: the test tested nothing");
     let took = begin.elapsed().as_secs_f64();
     announce(&format!("{rounds} kills, {acknowledged} acknowledged changes, none lost, in {took:.0} s"));
@@ -31,11 +31,11 @@ pub(crate) fn acknowledged_changes_survive_kills(node: &mut NodeWithoutDocker) -
 }
 
 #[allow(clippy::disallowed_methods)] // The sleep randomizes the kill time and does not wait for a condition.
-fn one_round(node: &NodeWithoutDocker, books: &mut [Book], moments: &mut Moments) -> anyhow::Result<()> {
+fn run_round(node: &NodeWithoutDocker, models: &mut [Model], rng: &mut Xorshift) -> anyhow::Result<()> {
     let stop = AtomicBool::new(false);
-    let uptime = Duration::from_millis(moments.below(250));
+    let uptime = Duration::from_millis(rng.below(250));
     let written = std::thread::scope(|scope| {
-        let writers: Vec<_> = books.iter_mut().map(|book| scope.spawn(|| write(node, book, &stop))).collect();
+        let writers: Vec<_> = models.iter_mut().map(|model| scope.spawn(|| write(node, model, &stop))).collect();
         std::thread::sleep(uptime);
         let killed = node.host().jacod().kill9();
         stop.store(true, Ordering::Release);
@@ -47,24 +47,24 @@ fn one_round(node: &NodeWithoutDocker, books: &mut [Book], moments: &mut Moments
     });
     written?;
     // Sometimes kill the daemon again during its startup.
-    for _ in 0..moments.below(3) {
+    for _ in 0..rng.below(3) {
         node.host().spawn_jacod(&daemon_options())?;
-        std::thread::sleep(Duration::from_millis(moments.below(120)));
+        std::thread::sleep(Duration::from_millis(rng.below(120)));
         node.host().jacod().kill9()?;
     }
     node.start_daemon().context("it does not start after a kill")?;
     let routes = node.json(&["get", "routes"])?;
-    for book in books {
-        book.check(node, &routes)?;
+    for model in models {
+        model.check(node, &routes)?;
     }
     Ok(())
 }
 
 /// Changes one deployment until `stop` is set. A client that has no response by then is killed, and its change stays
 /// pending.
-fn write(node: &NodeWithoutDocker, book: &mut Book, stop: &AtomicBool) -> anyhow::Result<()> {
+fn write(node: &NodeWithoutDocker, model: &mut Model, stop: &AtomicBool) -> anyhow::Result<()> {
     while !stop.load(Ordering::Acquire) {
-        let arguments = book.begin()?;
+        let arguments = model.begin()?;
         let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
         let mut client = node
             .host()
@@ -81,19 +81,19 @@ fn write(node: &NodeWithoutDocker, book: &mut Book, stop: &AtomicBool) -> anyhow
                 let _ = client.kill();
                 break;
             }
-            yield_a_little();
+            sleep_briefly();
         }
         let output = client.wait_with_output()?;
         if !output.status.success() {
             // The outcome is unknown until the check after the restart.
             return Ok(());
         }
-        book.acknowledge(&String::from_utf8_lossy(&output.stdout))?;
+        model.acknowledge(&String::from_utf8_lossy(&output.stdout))?;
     }
     Ok(())
 }
 
 #[allow(clippy::disallowed_methods)] // The poll interval for the client process.
-fn yield_a_little() {
+fn sleep_briefly() {
     std::thread::sleep(Duration::from_millis(1));
 }

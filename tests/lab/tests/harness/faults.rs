@@ -55,7 +55,7 @@ pub(crate) fn a_killed_host_is_dead_at_once_and_keeps_its_disks(rig: &mut Rig) -
 
 /// The processes of a frozen host are suspended, and resume after a thaw. A frozen host cannot start processes, but can
 /// be killed.
-pub(crate) fn a_frozen_host_stands_still(rig: &mut Rig) -> anyhow::Result<()> {
+pub(crate) fn a_frozen_host_suspends_its_processes(rig: &mut Rig) -> anyhow::Result<()> {
     let host = rig.lab()?.host(1);
     let count = || host.path("/run/count").and_then(|path| Ok(std::fs::metadata(path)?.len()));
     let _counter = host.spawn(&["sh", "-c", "while echo -n x >>/run/count; do sleep 0.01; done"])?;
@@ -80,7 +80,7 @@ pub(crate) fn a_frozen_host_stands_still(rig: &mut Rig) -> anyhow::Result<()> {
     host.boot()
 }
 
-pub(crate) fn a_host_freezes_while_it_starts_programs(rig: &mut Rig) -> anyhow::Result<()> {
+pub(crate) fn a_host_can_be_frozen_while_it_spawns_processes(rig: &mut Rig) -> anyhow::Result<()> {
     let host = rig.lab()?.host(1);
     let starter = || host.spawn(&["sh", "-c", "while :; do /bin/true; done"]);
     let _starters = [starter()?, starter()?, starter()?];

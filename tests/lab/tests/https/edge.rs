@@ -4,14 +4,14 @@ use anyhow::ensure;
 use jaco_lab::Traffic;
 
 use super::fixture::{Fixture, NODES, options};
-use crate::support::cluster::refused;
+use crate::support::cluster::expect_error;
 use crate::support::hosts::{project, shell};
 use crate::support::workload::apply;
 
 /// The bcrypt hash of `secret`.
 const HASH: &str = "$2y$04$abcdefghijklmnopqrstuu2r9OfJnfCsdneAXAGHnS4UpFFP8WIrW";
 
-pub(crate) fn a_protected_route_survives_a_new_data_key_and_a_restart_without_majority(
+pub(crate) fn a_protected_route_survives_key_rotation_and_a_restart_without_quorum(
     fixture: &mut Fixture,
 ) -> anyhow::Result<()> {
     let [first, second, host] = fixture.nodes();
@@ -24,23 +24,23 @@ pub(crate) fn a_protected_route_survives_a_new_data_key_and_a_restart_without_ma
         ),
     )?;
     fixture.deploy("wiki", "domain: wiki.lan, tls: internal")?;
-    fixture.serve(&NODES, "wiki.lan")?;
+    fixture.check_certificate(&NODES, "wiki.lan")?;
     let shown =
         fixture.jaco(&["rollback", "wiki"])?.to_string() + &fixture.jaco(&["get", "route", "wiki.lan"])?.to_string();
     ensure!(shown.contains(r#""basic_auth":"u""#) && !shown.contains(HASH) && !shown.contains("hunter2"), "{shown}");
     fixture.jaco(&["cluster", "rotate-key"])?;
     let is_protected = || {
-        fixture.answers(host, "https://wiki.lan", "HTTP/2 401")?;
-        fixture.answers(host, "-u u:secret https://wiki.lan", "hello from jaco")
+        fixture.wait_for_response(host, "https://wiki.lan", "HTTP/2 401")?;
+        fixture.wait_for_response(host, "-u u:secret https://wiki.lan", "hello from jaco")
     };
     is_protected()?;
-    let in_clear = shell(
+    let plaintext_files = shell(
         host,
         &format!(
             "cd /var/lib/jaco; grep -rlF -e '{HASH}' -e hunter2 -e 'PRIVATE KEY' --exclude-dir node . || [ $? = 1 ]"
         ),
     )?;
-    ensure!(in_clear.is_empty(), "{in_clear}");
+    ensure!(plaintext_files.is_empty(), "{plaintext_files}");
     [host, first, second].iter().try_for_each(|host| host.jacod().stop().map(drop))?;
     host.spawn_jacod(&options())?;
     is_protected()
@@ -48,11 +48,11 @@ pub(crate) fn a_protected_route_survives_a_new_data_key_and_a_restart_without_ma
 
 /// The volume makes the update stop-first, and the server only starts listening after a second.
 pub(crate) fn the_only_replica_is_replaced_without_a_failed_request(fixture: &mut Fixture) -> anyhow::Result<()> {
-    for place in ["host1", "host2"] {
-        let domain = format!("{place}.test");
+    for hostname in ["host1", "host2"] {
+        let domain = format!("{hostname}.test");
         let jaco = format!(
             "routes: [{{domain: {domain}, service: web, port: 8080, tls: off}}]\n\
-             services: [{{name: web, placement: hosts, hosts: [{place}]}}]"
+             services: [{{name: web, placement: hosts, hosts: [{hostname}]}}]"
         );
         let deploy = |value: &str| {
             let web = format!(
@@ -60,9 +60,12 @@ pub(crate) fn the_only_replica_is_replaced_without_a_failed_request(fixture: &mu
             );
             apply(
                 fixture.lab.host(1),
-                &project(place, &jaco, &format!("services: {{web: {{{web}}}}}\nvolumes: {{data: }}"))?,
+                &project(hostname, &jaco, &format!("services: {{web: {{{web}}}}}\nvolumes: {{data: }}"))?,
             )?;
-            fixture.nodes().iter().try_for_each(|host| fixture.answers(host, &format!("{domain}/cgi-bin/show"), value))
+            fixture
+                .nodes()
+                .iter()
+                .try_for_each(|host| fixture.wait_for_response(host, &format!("{domain}/cgi-bin/show"), value))
         };
         deploy("before")?;
         let clients = fixture
@@ -70,7 +73,7 @@ pub(crate) fn the_only_replica_is_replaced_without_a_failed_request(fixture: &mu
             .network()
             .inside(|| fixture.nodes().map(|host| Traffic::start(2, (host.address(), 80).into(), &domain, "/")))?;
         let replaced = deploy("after");
-        clients.map(Traffic::end_without_failure).into_iter().try_for_each(|requests| requests.map(drop))?;
+        clients.map(Traffic::stop_and_check).into_iter().try_for_each(|requests| requests.map(drop))?;
         replaced?;
     }
     Ok(())
@@ -80,12 +83,12 @@ pub(crate) fn a_service_publishes_80_and_443_beside_the_routes(fixture: &mut Fix
     let compose = "services: {proxy: {$, ports: ['80:8080', '443:8080'], environment: [VALUE=fallback]}}";
     let host = fixture.lab.host(1);
     apply(host, &project("rest", "services: [{name: proxy, keep_client_address: true}]", compose)?)?;
-    refused(host, &["apply", &project("late", "", compose)?.jaco()], 7, &["port_conflict"])?;
+    expect_error(host, &["apply", &project("late", "", compose)?.jaco()], 7, &["port_conflict"])?;
     for host in fixture.nodes() {
-        fixture.answers(host, "http://any.test/cgi-bin/show", "fallback")?;
-        fixture.answers(host, "http://any.test:443/cgi-bin/show", "fallback")?;
+        fixture.wait_for_response(host, "http://any.test/cgi-bin/show", "fallback")?;
+        fixture.wait_for_response(host, "http://any.test:443/cgi-bin/show", "fallback")?;
     }
-    fixture.serve(&NODES, "shop.test")?;
+    fixture.check_certificate(&NODES, "shop.test")?;
     fixture.jaco(&["delete", "rest", "--wait"])?;
-    fixture.answers(host, "http://any.test", " 404 ")
+    fixture.wait_for_response(host, "http://any.test", " 404 ")
 }

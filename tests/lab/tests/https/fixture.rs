@@ -38,7 +38,7 @@ impl Shared for Fixture {
             )
             .map(drop)
         })?;
-        Cluster::form_of(&lab, 3, &options())?;
+        Cluster::form_with(&lab, 3, &options())?;
         let (outside, address) = (lab.host(4), lab.host(4).address());
         let request = "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=ca -addext \
              basicConstraints=CA:FALSE -keyout /run/key -out /run/tls";
@@ -60,11 +60,11 @@ impl Shared for Fixture {
         fixture.clear()?;
         fixture.deploy("shop", "domain: shop.test")?;
         // Any case may run first, and none expects an order to be in progress.
-        fixture.serve(&NODES, "shop.test")?;
+        fixture.check_certificate(&NODES, "shop.test")?;
         Ok(fixture)
     }
 
-    fn evidence(&self) -> String {
+    fn diagnostics(&self) -> String {
         let of_node = |host: &Host| {
             let log = host.jacod().logs();
             // Failed handshakes push these lines out of the log tail.
@@ -81,7 +81,7 @@ impl Shared for Fixture {
         if self.ca.is_none() {
             self.start_ca()?;
         }
-        self.rotate(&NODES)?;
+        self.route_ca_to(&NODES)?;
         within(30, "all nodes are ready", || {
             let status = crate::support::cluster::cluster_status(self.lab.host(1))?;
             ensure!(crate::support::cluster::nodes(&status).iter().all(|node| node["status"] == "ready"), "{status}");
@@ -96,7 +96,7 @@ impl Fixture {
     }
 
     pub(crate) fn cluster(&self) -> Cluster<'_> {
-        Cluster { lab: &self.lab, founded: Value::Null }
+        Cluster { lab: &self.lab, init_output: Value::Null }
     }
 
     pub(crate) fn jaco(&self, arguments: &[&str]) -> anyhow::Result<Value> {
@@ -118,20 +118,20 @@ impl Fixture {
     }
 
     /// Returns how often this text occurs in the CA's log.
-    pub(crate) fn logged(&self, text: &str) -> usize {
+    pub(crate) fn count_in_ca_log(&self, text: &str) -> usize {
         self.ca.as_ref().map_or(0, |ca| ca.output().matches(text).count())
     }
 
     /// Distributes the CA's connections round-robin across these hosts. If the list is empty, the connections hang.
-    pub(crate) fn rotate(&self, hosts: &[usize]) -> anyhow::Result<()> {
-        let turns: Vec<_> = hosts
+    pub(crate) fn route_ca_to(&self, hosts: &[usize]) -> anyhow::Result<()> {
+        let targets: Vec<_> = hosts
             .iter()
             .enumerate()
-            .map(|(turn, host)| format!("{turn}: {}", self.lab.host(*host).address()))
+            .map(|(index, host)| format!("{index}: {}", self.lab.host(*host).address()))
             .collect();
-        let verdict = match turns.len() {
+        let verdict = match targets.len() {
             0 => "drop".to_owned(),
-            count => format!("dnat to numgen inc mod {count} map {{ {} }}", turns.join(", ")),
+            count => format!("dnat to numgen inc mod {count} map {{ {} }}", targets.join(", ")),
         };
         let chain = "add table ca; add chain ca out { type nat hook output priority -100; }; flush chain ca out";
         self.outside(&format!("nft '{chain}; add rule ca out ip daddr {SHARED_ADDRESS} {verdict}'")).map(drop)
@@ -151,13 +151,13 @@ impl Fixture {
     }
 
     /// Waits until a curl request to this host prints `text`.
-    pub(crate) fn answers(&self, host: &Host, arguments: &str, text: &str) -> anyhow::Result<()> {
+    pub(crate) fn wait_for_response(&self, host: &Host, arguments: &str, text: &str) -> anyhow::Result<()> {
         within(60, arguments, || {
-            let answer = self.outside(&format!(
+            let response = self.outside(&format!(
                 "curl -isS -m 5 --noproxy '*' --cacert /run/roots --connect-to ::{}: {arguments}",
                 host.address()
             ))?;
-            ensure!(answer.contains(text), "{}: {answer}", host.name());
+            ensure!(response.contains(text), "{}: {response}", host.name());
             Ok(())
         })
     }
@@ -176,18 +176,18 @@ impl Fixture {
     }
 
     /// Returns the output of `openssl s_client` with these extra arguments.
-    pub(crate) fn handshake(&self, host: &Host, domain: &str, more: &str) -> anyhow::Result<String> {
+    pub(crate) fn handshake(&self, host: &Host, domain: &str, extra_args: &str) -> anyhow::Result<String> {
         self.outside(&format!(
-            r"printf 'GET / HTTP/1.0\r\n\r\n' | openssl s_client -ign_eof -connect {}:443 -servername {domain} {more}",
+            r"printf 'GET / HTTP/1.0\r\n\r\n' | openssl s_client -ign_eof -connect {}:443 -servername {domain} {extra_args}",
             host.address()
         ))
     }
 
     /// Checks that these hosts all serve the domain with the same trusted certificate.
-    pub(crate) fn serve(&self, hosts: &[usize], domain: &str) -> anyhow::Result<()> {
+    pub(crate) fn check_certificate(&self, hosts: &[usize], domain: &str) -> anyhow::Result<()> {
         let mut serials = Vec::new();
         for host in self.cluster().hosts(hosts) {
-            self.answers(host, &format!("https://{domain}"), "hello from jaco")?;
+            self.wait_for_response(host, &format!("https://{domain}"), "hello from jaco")?;
             serials.push(self.handshake(host, domain, "| openssl x509 -noout -serial")?);
         }
         serials.dedup();

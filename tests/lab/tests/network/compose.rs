@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use jaco_lab::{Traffic, announce, get, repeats};
 
+use super::dns::look_up;
 use super::fixture::Fixture;
-use super::names::look_up;
-use super::serving::{all_answer, route};
-use crate::support::cluster::refused;
+use super::serving::{route, wait_for_all_ingresses};
+use crate::support::cluster::expect_error;
 use crate::support::hosts::{project, shell, within};
 
 pub(crate) fn an_external_network_joins_two_deployments(fixture: &mut Fixture) -> anyhow::Result<()> {
@@ -17,17 +17,17 @@ pub(crate) fn an_external_network_joins_two_deployments(fixture: &mut Fixture) -
         "services: {web: {$, networks: [default, common]}}\nnetworks: {common: {external: true, name: proxy}}";
     let on = |host| format!("services: [{{name: web, placement: hosts, hosts: [{host}]}}]");
     let host = fixture.host(3);
-    refused(host, &["apply", &project("one", "", compose)?.jaco()], 3, &["unknown_network"])?;
+    expect_error(host, &["apply", &project("one", "", compose)?.jaco()], 3, &["unknown_network"])?;
     host.jaco_json(&["network", "create", "proxy"])?;
     fixture.deploy("one", &on("host1"), compose)?;
     fixture.deploy("two", &on("host2"), compose)?;
     let [one, two] = fixture.named(["one-web-0", "two-web-0"])?;
-    for (name, answerer) in [("web.two", &two), ("web", &one)] {
-        ensure!(one.fetch(name)?.starts_with(&answerer.id[..12]), "{name}");
+    for (name, responder) in [("web.two", &two), ("web", &one)] {
+        ensure!(one.fetch(name)?.starts_with(&responder.id[..12]), "{name}");
     }
     let network = host.jaco_json(&["network", "inspect", "proxy"])?;
     ensure!(network["subnets"][1]["replicas"]["two-web-0"] == two.addresses["jaco__proxy"].to_string(), "{network}");
-    refused(host, &["network", "remove", "proxy"], 7, &["name_conflict"])?;
+    expect_error(host, &["network", "remove", "proxy"], 7, &["name_conflict"])?;
     for arguments in [["delete", "one", "--wait"], ["delete", "two", "--wait"], ["network", "remove", "proxy"]] {
         host.jaco_json(&arguments)?;
     }
@@ -41,16 +41,16 @@ services:
   db: {$, networks: {default: {ipv4_address: 172.28.0.10}}}
 networks: {default: {ipam: {config: [{subnet: 172.28.0.0/24, gateway: 172.28.0.254}]}}}";
     fixture.deploy("fixed", &route("fixed", "web"), compose)?;
-    all_answer(fixture, "fixed")?;
+    wait_for_all_ingresses(fixture, "fixed")?;
     let [db, webs @ ..] = fixture.named(["fixed-db-0", "fixed-web-0", "fixed-web-1"])?;
     for web in webs {
         ensure!(web.host.number() == db.host.number() && look_up(&web, "db")?.1 == [Ipv4Addr::new(172, 28, 0, 10)]);
         web.fetch("db")?;
     }
-    super::matrix::by_address(fixture, None)?;
+    super::matrix::check_addresses(fixture, None)?;
     // The first prefix is the subnet above, and the second is the subnet of docker0.
     for taken in ["172.28.", "172.17."] {
-        refused(
+        expect_error(
             fixture.host(1),
             &["apply", &project("second", "", &compose.replace("172.28.", taken))?.jaco()],
             7,
@@ -76,22 +76,22 @@ services:
 }
 
 /// Each container is attached to five networks. `make soak` creates 200 networks.
-pub(crate) fn many_scopes_come_and_go_beside_a_busy_one(fixture: &mut Fixture) -> anyhow::Result<()> {
-    let scopes = repeats(30, 200);
+pub(crate) fn many_networks_are_created_and_deleted_beside_a_busy_one(fixture: &mut Fixture) -> anyhow::Result<()> {
+    let network_count = repeats(30, 200);
     let [client, server] = fixture.named(["blog-web-host1", "blog-web-host2"])?;
     let traffic = client.inside(|| Ok(Traffic::start(1, (server.address(), 8080).into(), "any", "/")))?;
-    let names: Vec<String> = (0..scopes).map(|number| format!("n{number}")).collect();
+    let names: Vec<String> = (0..network_count).map(|number| format!("n{number}")).collect();
     let services: String =
         names.chunks(5).map(|own| format!("  {}: {{$, networks: [{}]}}\n", own[0], own.join(", "))).collect();
     let many = project("many", "", &format!("services:\n{services}networks: {{{}}}", names.join(", ")))?;
     let began = Instant::now();
     fixture.host(1).jaco_within(Duration::from_secs(600), &["apply", &many.jaco(), "--wait"])?.ok()?;
-    announce(&format!("{scopes} scopes after {:.1?}", began.elapsed()));
-    traffic.end_without_failure()?;
+    announce(&format!("{network_count} scopes after {:.1?}", began.elapsed()));
+    traffic.stop_and_check()?;
     let [first] = fixture.named(["many-n0-0"])?;
     ensure!(first.fetch("n0").is_ok() && look_up(&first, "n5")?.1.is_empty());
     fixture.host(1).jaco_json(&["delete", "many"])?;
-    within(scopes * 2, "bridges, subnets and blocks are freed", || {
+    within(network_count * 2, "bridges, subnets and blocks are freed", || {
         let list = fixture.host(1).jaco_json(&["network", "list"])?;
         ensure!(list["networks"].as_array().map(Vec::len) == Some(3) && list["used_blocks"] == 3, "{list}");
         fixture.lab.each(|host| shell(host, "[ $(ip -brief link | grep -c ^jaco-) = 3 ]").map(drop))

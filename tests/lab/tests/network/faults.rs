@@ -8,8 +8,8 @@ use jaco_lab::{announce, pause, repeats, seed, setting, skip};
 
 use super::fixture::Fixture;
 use super::wire::{connect, transfer};
-use super::{matrix, names};
-use crate::support::cluster::{cluster_status, condition_becomes, options};
+use super::{dns, matrix};
+use crate::support::cluster::{cluster_status, options, wait_for_condition};
 use crate::support::hosts::{engine_version, has_newest_engine, shell, upgrade_engine, within};
 
 /// Returns the names, IDs and addresses of the cluster's containers.
@@ -39,9 +39,9 @@ pub(crate) fn a_stopped_daemon_leaves_its_containers_isolated(fixture: &mut Fixt
     let host = fixture.host(1);
     let is_userspace = host.path("/sys/class/net/jaco0/tun_flags")?.exists();
     host.jacod().stop()?;
-    matrix::by_address(fixture, is_userspace.then_some(1))?;
+    matrix::check_addresses(fixture, is_userspace.then_some(1))?;
     host.start_jacod(&options())?;
-    matrix::holds(fixture)
+    matrix::check_all(fixture)
 }
 
 /// The interruption is printed but has no limit here, because these binaries are not optimized. `make bench` checks it
@@ -61,7 +61,7 @@ pub(crate) fn a_restart_of_the_daemon_breaks_no_connection(fixture: &mut Fixture
         announce(&format!("the connection goes on after {:.2?}", ended.elapsed()));
         daemon.wait_until_up(Duration::from_secs(30))?;
     }
-    matrix::holds(fixture)
+    matrix::check_all(fixture)
 }
 
 /// Reproduces the result of a race: a container that was created for the subnet that its network had just before.
@@ -82,7 +82,7 @@ pub(crate) fn a_container_with_an_address_of_an_earlier_subnet_starts(fixture: &
         host.jacod().stop()?;
         shell(host, script)?;
         host.start_jacod(&options())?;
-        fixture.settled()?;
+        fixture.wait_ready()?;
     }
     Ok(())
 }
@@ -107,7 +107,7 @@ pub(crate) fn rules_and_device_come_back_when_they_are_deleted(fixture: &mut Fix
     within(5, "both repairs are in the audit log", || {
         repairs().and_then(|count| (count == 2).then_some(()).ok_or(anyhow::anyhow!("{count}")))
     })?;
-    matrix::holds(fixture)
+    matrix::check_all(fixture)
 }
 
 pub(crate) fn a_node_without_its_table_starts_nothing_and_recovers(fixture: &mut Fixture) -> anyhow::Result<()> {
@@ -116,7 +116,7 @@ pub(crate) fn a_node_without_its_table_starts_nothing_and_recovers(fixture: &mut
     let script = "(echo 'delete table inet jaco; add table inet jaco { flags owner; }'; \
          until [ -e /run/free ]; do sleep 0.1; done) | nft -i";
     let _owner = host.spawn(&["sh", "-c", script])?;
-    let held = condition_becomes(fixture.host(1), 2, "isolation", true).and_then(|_| {
+    let held = wait_for_condition(fixture.host(1), 2, "isolation", true).and_then(|_| {
         // Each node responds from its own copy of the cluster state, and this node may lag behind host 1.
         within(15, "the node shows its state", || {
             let status = cluster_status(host)?;
@@ -131,7 +131,7 @@ pub(crate) fn a_node_without_its_table_starts_nothing_and_recovers(fixture: &mut
         Ok(())
     });
     shell(host, "touch /run/free")?;
-    held.and_then(|()| matrix::holds(fixture))
+    held.and_then(|()| matrix::check_all(fixture))
 }
 
 /// The other node replaces its subnets while their containers keep running.
@@ -163,33 +163,33 @@ pub(crate) fn a_route_of_one_host_takes_its_addresses_out_of_use(fixture: &mut F
         ensure!(addresses == 18, "{addresses} addresses");
         Ok(())
     })?;
-    matrix::holds(fixture)?;
+    matrix::check_all(fixture)?;
     ensure!(ids()? == before, "containers were replaced");
     fixture.host(3).docker(&["network", "rm", "foreign0", "foreign1"]).map(drop)
 }
 
-pub(crate) fn a_pulled_cable_leaves_no_stale_name(fixture: &mut Fixture) -> anyhow::Result<()> {
+pub(crate) fn a_pulled_cable_leaves_no_stale_dns_record(fixture: &mut Fixture) -> anyhow::Result<()> {
     let length = Duration::from_secs(repeats(12, 30));
     for round in 0..setting("JACO_SOAK_PULLS", repeats(1, 50))? {
         let host = fixture.host((seed() + round) as usize % 3 + 1);
         let all = fixture.containers()?;
         let others: Vec<_> = all.iter().filter(|container| container.host.number() != host.number()).cloned().collect();
-        let [cut_off] = fixture.named([&format!("shop-web-{}", host.name())])?;
+        let [isolated] = fixture.named([&format!("shop-web-{}", host.name())])?;
         let pulled = Instant::now();
         fixture.lab.network().isolate(host)?;
-        within(length.as_secs(), "the others name none of its replicas", || names::are_right(&others))?;
+        within(length.as_secs(), "the others name none of its replicas", || dns::check_records(&others))?;
         while pulled.elapsed() < length {
             pause();
         }
-        cut_off.fetch("api")?;
+        isolated.fetch("api")?;
         fixture.lab.network().heal()?;
-        let mended = Instant::now();
+        let healed = Instant::now();
         within(30, "all names are back", || {
-            names::are_right(&all)
-                .or_else(|_| fixture.settled().and_then(|()| names::are_right(&fixture.containers()?)))
+            dns::check_records(&all)
+                .or_else(|_| fixture.wait_ready().and_then(|()| dns::check_records(&fixture.containers()?)))
         })?;
-        announce(&format!("{} is back: all names are checked after {:.1?}", host.name(), mended.elapsed()));
-        matrix::holds(fixture)?;
+        announce(&format!("{} is back: all names are checked after {:.1?}", host.name(), healed.elapsed()));
+        matrix::check_all(fixture)?;
     }
     Ok(())
 }
@@ -199,7 +199,7 @@ pub(crate) fn engines_restart_and_are_upgraded(fixture: &mut Fixture) -> anyhow:
     fixture.lab.each(|host| {
         if host.number() == 3 { upgrade_engine(host) } else { host.stop_docker().and_then(|()| host.start_docker()) }
     })?;
-    matrix::holds(fixture)?;
+    matrix::check_all(fixture)?;
     ensure!(identities(fixture)? == before, "containers or addresses have changed");
     Ok(())
 }
@@ -211,18 +211,18 @@ pub(crate) fn a_host_reboots(fixture: &mut Fixture) -> anyhow::Result<()> {
     host.boot()?;
     let [dns, mesh] = host.inside(|| [653, 51820].map(|port| UdpSocket::bind(("0.0.0.0", port))))?;
     host.start_jacod(&options())?;
-    condition_becomes(fixture.host(1), 2, "isolation", true)?;
+    wait_for_condition(fixture.host(1), 2, "isolation", true)?;
     ensure!(
         host.docker(&["ps", "--quiet", "--filter", "label=jaco.service"])?.is_empty(),
         "a container runs before the table"
     );
     drop(dns?);
-    condition_becomes(fixture.host(1), 2, "mesh", true)?;
+    wait_for_condition(fixture.host(1), 2, "mesh", true)?;
     within(20, "the status names the fault", || {
         shell(fixture.host(1), "jaco -o json status shop | grep 'failing on.*host2'")
     })?;
     drop(mesh?);
-    matrix::holds(fixture)
+    matrix::check_all(fixture)
 }
 
 /// Host 3 gets the same policy manually, because with iptables-legacy, ufw needs kernel modules that some test machines
@@ -237,5 +237,5 @@ pub(crate) fn ufw_is_switched_on(fixture: &mut Fixture) -> anyhow::Result<()> {
         shell(host, if host.number() == 3 { by_hand } else { ufw })?;
         shell(host, "iptables -w -S INPUT | grep 'INPUT DROP'").map(drop)
     })?;
-    matrix::holds(fixture)
+    matrix::check_all(fixture)
 }

@@ -7,7 +7,7 @@ use anyhow::{Context, ensure};
 use jaco_lab::{Capability, Host, Lab, LabOptions, Shared, WEB_IMAGE, need};
 use serde_json::Value;
 
-use crate::support::cluster::{Cluster, cluster_status, join, nodes, options, refusal, refused};
+use crate::support::cluster::{Cluster, check_error, cluster_status, expect_error, join, nodes, options};
 use crate::support::hosts::{project, shell, upgrade_engine, within};
 use crate::support::workload::apply;
 
@@ -69,11 +69,11 @@ impl Shared for Fixture {
     fn start() -> anyhow::Result<Self> {
         need(&[Capability::Docker, Capability::Busybox])?;
         let fixture = Fixture { lab: Lab::start(LabOptions::default())? };
-        fixture.form().with_context(|| fixture.evidence())?;
+        fixture.form().with_context(|| fixture.diagnostics())?;
         Ok(fixture)
     }
 
-    fn evidence(&self) -> String {
+    fn diagnostics(&self) -> String {
         self.lab.hosts().iter().map(|host| host.jacod().log_tail(6) + "\n").collect()
     }
 
@@ -86,7 +86,7 @@ impl Shared for Fixture {
         for name in names.lines().filter(|name| !["shop", "blog"].contains(name)) {
             self.host(1).jaco_json(&["delete", name, "--wait", "--timeout", "110s"])?;
         }
-        self.settled()
+        self.wait_ready()
     }
 }
 
@@ -111,22 +111,24 @@ impl Fixture {
             shell(host, "ip route add 10.240.0.0/12 dev eth0")?;
             host.start_jacod(&options()).map(drop)
         })?;
-        let founding = refused(self.host(1), &["cluster", "init", "--no-systemd-enable"], 3, &["validation_failed"])?;
+        let init_error =
+            expect_error(self.host(1), &["cluster", "init", "--no-systemd-enable"], 3, &["validation_failed"])?;
         shell(self.host(1), "ip route delete 10.240.0.0/12")?;
-        let cluster = Cluster::found(&self.lab, &[])?;
-        let joining = refusal(&join(self.host(2), self.host(1), &cluster.token(1, &[])?)?, 3, &["validation_failed"])?;
+        let cluster = Cluster::init(&self.lab, &[])?;
+        let join_error =
+            check_error(&join(self.host(2), self.host(1), &cluster.token(1, &[])?)?, 3, &["validation_failed"])?;
         ensure!(
-            [founding, joining].iter().all(|error| error["details"]["route"] == "10.240.0.0/12"),
+            [init_error, join_error].iter().all(|error| error["details"]["route"] == "10.240.0.0/12"),
             "the wide route is not named"
         );
         for number in [2, 3] {
             shell(self.host(number), "ip route delete 10.240.0.0/12")?;
             cluster.add(number, 1)?;
         }
-        cluster.settled(&[1, 2, 3])?;
+        cluster.wait_ready(&[1, 2, 3])?;
         self.deploy("shop", "", SHOP)?;
         self.deploy("blog", "", BLOG)?;
-        self.settled()
+        self.wait_ready()
     }
 
     pub(crate) fn deploy(&self, name: &str, jaco: &str, compose: &str) -> anyhow::Result<()> {
@@ -134,7 +136,7 @@ impl Fixture {
     }
 
     /// Waits until all nodes are ready and the replicas of the shared deployments are running.
-    pub(crate) fn settled(&self) -> anyhow::Result<()> {
+    pub(crate) fn wait_ready(&self) -> anyhow::Result<()> {
         within(60, "the cluster is whole", || {
             let cluster = cluster_status(self.host(1))?;
             ensure!(nodes(&cluster).iter().all(|node| node["status"] == "ready"), "{cluster}");

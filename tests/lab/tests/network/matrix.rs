@@ -13,72 +13,74 @@ use anyhow::ensure;
 use jaco_lab::{announce, pause};
 use socket2::{Domain, Protocol, Socket, Type};
 
+use super::dns;
 use super::fixture::{Container, Fixture};
-use super::names;
 use crate::support::hosts::{shell, within};
 
 const PORT: u16 = 7777;
 const TRANSPORTS: [&str; 3] = ["TCP", "UDP", "ICMP"];
 /// The minimum time to wait for forbidden packets, and the maximum time to wait for allowed ones.
-const WAIT: (Duration, Duration) = (Duration::from_millis(200), Duration::from_millis(1500));
+const WAIT_BOUNDS: (Duration, Duration) = (Duration::from_millis(200), Duration::from_millis(1500));
 
 #[derive(Clone, Copy)]
-enum Place<'a> {
+enum Endpoint<'a> {
     Container(&'a Container<'a>),
     Host(usize),
-    Neighbour,
+    Neighbor,
 }
 
 struct Target<'a> {
-    place: Place<'a>,
+    endpoint: Endpoint<'a>,
     network: &'a str,
     address: Ipv4Addr,
 }
 
-impl Place<'_> {
+impl Endpoint<'_> {
     fn inside<T: Send>(self, fixture: &Fixture, work: impl FnOnce() -> io::Result<T> + Send) -> anyhow::Result<T> {
         match self {
-            Place::Container(container) => container.inside(work),
-            Place::Host(number) => Ok(fixture.host(number).inside(work)??),
-            Place::Neighbour => Ok(fixture.lab.network().inside(work)??),
+            Endpoint::Container(container) => container.inside(work),
+            Endpoint::Host(number) => Ok(fixture.host(number).inside(work)??),
+            Endpoint::Neighbor => Ok(fixture.lab.network().inside(work)??),
         }
     }
 
     fn host(self) -> Option<usize> {
         match self {
-            Place::Container(container) => Some(container.host.number()),
-            Place::Host(number) => Some(number),
-            Place::Neighbour => None,
+            Endpoint::Container(container) => Some(container.host.number()),
+            Endpoint::Host(number) => Some(number),
+            Endpoint::Neighbor => None,
         }
     }
 
     fn name(self) -> String {
         match self {
-            Place::Container(container) => format!("{} on {}", container.name, container.host.name()),
-            Place::Host(number) => format!("host{number}"),
-            Place::Neighbour => "the neighbour".to_owned(),
+            Endpoint::Container(container) => format!("{} on {}", container.name, container.host.name()),
+            Endpoint::Host(number) => format!("host{number}"),
+            Endpoint::Neighbor => "the neighbour".to_owned(),
         }
     }
 }
 
 /// Returns whether a packet must arrive, or `None` if there is no guarantee either way. `partitioned` is a host whose
 /// mesh is down.
-fn expected(from: Place<'_>, to: &Target<'_>, cut_off: Option<usize>) -> Option<bool> {
-    let is_near = from.host() == to.place.host();
-    let has_way = is_near || ![from.host(), to.place.host()].contains(&cut_off);
-    match (from, to.place) {
-        (Place::Container(from), _) => Some(has_way && from.addresses.contains_key(to.network)),
-        (Place::Host(_), Place::Container(target)) => (is_near || target.address() == to.address).then_some(has_way),
-        (Place::Host(_), Place::Host(_) | Place::Neighbour) => None,
-        (Place::Neighbour, _) => Some(false),
+fn expected(from: Endpoint<'_>, to: &Target<'_>, partitioned: Option<usize>) -> Option<bool> {
+    let is_same_host = from.host() == to.endpoint.host();
+    let has_route = is_same_host || ![from.host(), to.endpoint.host()].contains(&partitioned);
+    match (from, to.endpoint) {
+        (Endpoint::Container(from), _) => Some(has_route && from.addresses.contains_key(to.network)),
+        (Endpoint::Host(_), Endpoint::Container(target)) => {
+            (is_same_host || target.address() == to.address).then_some(has_route)
+        }
+        (Endpoint::Host(_), Endpoint::Host(_) | Endpoint::Neighbor) => None,
+        (Endpoint::Neighbor, _) => Some(false),
     }
 }
 
 /// Returns whether a container's own rules redirect an address. The container may still hold the address of a removed
 /// replica whose subnet now belongs to another network. Its packets then reach the replacement, which the matrix probes
 /// under its own address.
-fn is_redirected(from: Place<'_>, address: Ipv4Addr) -> bool {
-    let Place::Container(container) = from else { return false };
+fn is_redirected(from: Endpoint<'_>, address: Ipv4Addr) -> bool {
+    let Endpoint::Container(container) = from else { return false };
     let listed = container.inside(|| Command::new("nft").args(["list", "chain", "inet", "jaco", "output"]).output());
     listed.is_ok_and(|listed| String::from_utf8_lossy(&listed.stdout).contains(&format!("daddr {address} dnat ")))
 }
@@ -138,45 +140,49 @@ fn targets<'a>(fixture: &Fixture, containers: &'a [Container<'a>]) -> anyhow::Re
     let mut targets = Vec::new();
     for container in containers.iter().filter(|container| container.service.is_some()) {
         targets.extend(container.addresses.iter().map(|(network, address)| Target {
-            place: Place::Container(container),
+            endpoint: Endpoint::Container(container),
             network,
             address: *address,
         }));
     }
     for host in fixture.lab.hosts() {
         let address = shell(host, "ip -4 -brief address show jaco0 | grep -o '10[.0-9]*'")?.trim().parse()?;
-        targets.push(Target { place: Place::Host(host.number()), network: "the mesh", address });
+        targets.push(Target { endpoint: Endpoint::Host(host.number()), network: "the mesh", address });
     }
     let route = |target: &Target<'_>| {
-        Some(format!("ip route replace {} via {}\n", target.address, fixture.host(target.place.host()?).address()))
+        Some(format!("ip route replace {} via {}\n", target.address, fixture.host(target.endpoint.host()?).address()))
     };
     let routes: String = targets.iter().filter_map(route).collect();
-    ensure!(Place::Neighbour.inside(fixture, || Command::new("sh").args(["-ec", &routes]).status())?.success());
+    ensure!(Endpoint::Neighbor.inside(fixture, || Command::new("sh").args(["-ec", &routes]).status())?.success());
     Ok(targets)
 }
 
 /// Probes all pairs once. Returns the number of checks, the forbidden packets that arrived, and the allowed packets
 /// that did not.
-fn try_all(fixture: &Fixture, cut_off: Option<usize>) -> anyhow::Result<(usize, Vec<String>, Vec<String>)> {
+fn probe_all(fixture: &Fixture, partitioned: Option<usize>) -> anyhow::Result<(usize, Vec<String>, Vec<String>)> {
     let containers = fixture.containers()?;
     let targets = targets(fixture, &containers)?;
-    let places: Vec<Place<'_>> =
-        containers.iter().map(Place::Container).chain((1..=3).map(Place::Host)).chain([Place::Neighbour]).collect();
-    let sockets = places
+    let endpoints: Vec<Endpoint<'_>> = containers
         .iter()
-        .map(|place| place.inside(fixture, || Sockets::open(targets.len())))
+        .map(Endpoint::Container)
+        .chain((1..=3).map(Endpoint::Host))
+        .chain([Endpoint::Neighbor])
+        .collect();
+    let sockets = endpoints
+        .iter()
+        .map(|endpoint| endpoint.inside(fixture, || Sockets::open(targets.len())))
         .collect::<anyhow::Result<Vec<_>>>()?;
     let (mut allowed, mut arrived, mut checks) = (BTreeSet::new(), BTreeSet::new(), 0);
-    for (from, place) in places.iter().enumerate() {
+    for (from, endpoint) in endpoints.iter().enumerate() {
         for (to, target) in targets.iter().enumerate() {
-            let Some(is_allowed) = expected(*place, target, cut_off) else { continue };
+            let Some(is_allowed) = expected(*endpoint, target, partitioned) else { continue };
             sockets[from].send(from, to, target.address);
             allowed.extend((0..TRANSPORTS.len()).filter(|_| is_allowed).map(|transport| (from, to, transport)));
             checks += TRANSPORTS.len();
         }
     }
     let sent = Instant::now();
-    while sent.elapsed() < if arrived.is_superset(&allowed) { WAIT.0 } else { WAIT.1 } {
+    while sent.elapsed() < if arrived.is_superset(&allowed) { WAIT_BOUNDS.0 } else { WAIT_BOUNDS.1 } {
         pause();
         sockets.iter().enumerate().for_each(|(own, sockets)| sockets.collect(own, &mut arrived));
     }
@@ -184,20 +190,20 @@ fn try_all(fixture: &Fixture, cut_off: Option<usize>) -> anyhow::Result<(usize, 
         format!(
             "{} from {} to {} in {}",
             TRANSPORTS[transport],
-            places[from].name(),
-            targets[to].place.name(),
+            endpoints[from].name(),
+            targets[to].endpoint.name(),
             targets[to].network
         )
     };
     let leaks =
-        arrived.difference(&allowed).filter(|(from, to, _)| !is_redirected(places[*from], targets[*to].address));
+        arrived.difference(&allowed).filter(|(from, to, _)| !is_redirected(endpoints[*from], targets[*to].address));
     Ok((checks, leaks.take(12).map(describe).collect(), allowed.difference(&arrived).take(12).map(describe).collect()))
 }
 
 /// Waits until every allowed packet arrives. A forbidden packet fails the test immediately.
-pub(crate) fn by_address(fixture: &Fixture, cut_off: Option<usize>) -> anyhow::Result<usize> {
+pub(crate) fn check_addresses(fixture: &Fixture, partitioned: Option<usize>) -> anyhow::Result<usize> {
     let (checks, leaks) = within(10, "all allowed packets arrive", || {
-        let (checks, leaks, missing) = try_all(fixture, cut_off)?;
+        let (checks, leaks, missing) = probe_all(fixture, partitioned)?;
         ensure!(missing.is_empty() || !leaks.is_empty(), "missing: {missing:#?}");
         Ok((checks, leaks))
     })?;
@@ -206,15 +212,15 @@ pub(crate) fn by_address(fixture: &Fixture, cut_off: Option<usize>) -> anyhow::R
 }
 
 /// Checks the whole matrix, by address and by DNS name.
-pub(crate) fn holds(fixture: &Fixture) -> anyhow::Result<()> {
-    fixture.settled()?;
-    by_address(fixture, None)?;
-    within(10, "the names are right", || names::are_right(&fixture.containers()?))
+pub(crate) fn check_all(fixture: &Fixture) -> anyhow::Result<()> {
+    fixture.wait_ready()?;
+    check_addresses(fixture, None)?;
+    within(10, "the names are right", || dns::check_records(&fixture.containers()?))
 }
 
-pub(crate) fn only_containers_of_one_scope_reach_each_other(fixture: &mut Fixture) -> anyhow::Result<()> {
-    announce(&format!("the matrix has {} checks by address", by_address(fixture, None)?));
-    holds(fixture)?;
+pub(crate) fn only_containers_in_the_same_network_reach_each_other(fixture: &mut Fixture) -> anyhow::Result<()> {
+    announce(&format!("the matrix has {} checks by address", check_addresses(fixture, None)?));
+    check_all(fixture)?;
     for (to, port, allowed, result) in [
         ("shop-api-host3", "8080", true, "answered"),
         ("shop-web-host1", "1", true, "refused"),

@@ -8,15 +8,15 @@ use jaco_lab::{Host, Traffic, get};
 
 use super::fixture::{Container, Fixture};
 use crate::support::hosts::within;
-use crate::support::workload::answers;
+use crate::support::workload::wait_for_ingress;
 
 /// Returns the `routes` section of a jaco.yaml for one service.
 pub(crate) fn route(deployment: &str, service: &str) -> String {
     format!("routes: [{{domain: {deployment}.test, service: {service}, port: 8080, tls: off}}]\n")
 }
 
-pub(crate) fn all_answer(fixture: &Fixture, deployment: &str) -> anyhow::Result<()> {
-    fixture.lab.each(|host| answers(&fixture.lab, host, deployment, Duration::from_secs(5)))
+pub(crate) fn wait_for_all_ingresses(fixture: &Fixture, deployment: &str) -> anyhow::Result<()> {
+    fixture.lab.each(|host| wait_for_ingress(&fixture.lab, host, deployment, Duration::from_secs(5)))
 }
 
 /// Sends a datagram to port 9001 of a host, and replies from port 7 of a container. Returns the source address that the
@@ -48,7 +48,7 @@ services:
   worker: {$, networks: {default: {aliases: [jobs]}}}
 volumes: {data: {}}";
     fixture.deploy("app", &route("app", "worker"), compose)?;
-    all_answer(fixture, "app")?;
+    wait_for_all_ingresses(fixture, "app")?;
     let [cache, webs @ ..] = fixture.named(["memory", "app-web-0", "app-web-1", "app-web-2"])?;
     ensure!(
         fixture.lab.hosts().iter().all(|host| webs.iter().any(|web| web.host.number() == host.number())),
@@ -71,7 +71,7 @@ volumes: {data: {}}";
 pub(crate) fn a_new_cluster_serves_routes_and_ports_over_ipv6(fixture: &mut Fixture) -> anyhow::Result<()> {
     let compose = "services: {web: {$, ports: ['9000:8080', '9001:7/udp']}}";
     fixture.deploy("six", &route("six", "web"), compose)?;
-    all_answer(fixture, "six")?;
+    wait_for_all_ingresses(fixture, "six")?;
     let [web] = fixture.named(["six-web-0"])?;
     let (server, client) = (fixture.host(1), fixture.host(2));
     let addresses = [(server, "fd00::1"), (server, "fd00::11"), (client, "fd00::2")];
@@ -106,7 +106,7 @@ pub(crate) fn a_rollout_fails_no_request_on_any_node(fixture: &mut Fixture) -> a
         fixture.deploy("roll", &route("roll", "web"), &compose)
     };
     deploy(1)?;
-    all_answer(fixture, "roll")?;
+    wait_for_all_ingresses(fixture, "roll")?;
     let [old] = fixture.named(["roll-web-0"])?;
     let others = fixture.lab.hosts().iter().filter(|host| host.number() != old.host.number());
     let start = |host: &Host| {
@@ -117,7 +117,7 @@ pub(crate) fn a_rollout_fails_no_request_on_any_node(fixture: &mut Fixture) -> a
     within(20, "the old container is gone", || {
         old.host.docker(&["inspect", &old.id]).err().ok_or(anyhow::anyhow!("it is there"))
     })?;
-    traffic.into_iter().try_for_each(|traffic| traffic.end_without_failure().map(drop))
+    traffic.into_iter().try_for_each(|traffic| traffic.stop_and_check().map(drop))
 }
 
 pub(crate) fn the_kernel_path_keeps_the_address_of_the_client(fixture: &mut Fixture) -> anyhow::Result<()> {

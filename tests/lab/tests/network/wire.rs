@@ -12,7 +12,7 @@ use super::fixture::{Container, Fixture};
 use crate::support::cluster::options;
 use crate::support::hosts::{shell, within};
 
-const PATIENCE: Option<Duration> = Some(Duration::from_secs(10));
+const IO_TIMEOUT: Option<Duration> = Some(Duration::from_secs(10));
 
 /// Opens a TCP connection and returns both ends. The server must see the client's own address.
 pub(crate) fn connect(from: &Container<'_>, to: &Container<'_>) -> anyhow::Result<(TcpStream, TcpStream)> {
@@ -20,8 +20,8 @@ pub(crate) fn connect(from: &Container<'_>, to: &Container<'_>) -> anyhow::Resul
     let client = from.inside(|| TcpStream::connect_timeout(&listener.local_addr()?, Duration::from_secs(5)))?;
     let (server, source) = listener.accept()?;
     ensure!(source.ip() == from.address(), "the source is {source}");
-    client.set_write_timeout(PATIENCE)?;
-    server.set_read_timeout(PATIENCE)?;
+    client.set_write_timeout(IO_TIMEOUT)?;
+    server.set_read_timeout(IO_TIMEOUT)?;
     Ok((client, server))
 }
 
@@ -35,7 +35,7 @@ pub(crate) fn transfer((client, server): &mut (TcpStream, TcpStream), data: &[u8
     Ok(())
 }
 
-pub(crate) fn nothing_passes_between_hosts_in_clear(fixture: &mut Fixture) -> anyhow::Result<()> {
+pub(crate) fn no_plaintext_passes_between_hosts(fixture: &mut Fixture) -> anyhow::Result<()> {
     const SECRET: &[u8] = b"a secret between containers";
     let [from, to] = fixture.named(["shop-web-host1", "shop-web-host2"])?;
     let every_protocol = Some(i32::from(3_u16.to_be()).into());
@@ -66,7 +66,7 @@ pub(crate) fn nothing_passes_between_hosts_in_clear(fixture: &mut Fixture) -> an
 pub(crate) fn forged_sources_are_dropped(fixture: &mut Fixture) -> anyhow::Result<()> {
     let [near, far, foreign] = fixture.named(["shop-web-host1", "shop-web-host2", "blog-web-host1"])?;
     let receiver = far.inside(|| UdpSocket::bind("0.0.0.0:7778"))?;
-    receiver.set_read_timeout(PATIENCE)?;
+    receiver.set_read_timeout(IO_TIMEOUT)?;
     let send = |sender: &Container<'_>, source: Ipv4Addr, tag: u8| {
         // The kernel fills in the length and the checksum of the IP header.
         let ip = [&[0x45, 0, 0, 0, 0, 0, 0, 0, 64, 17, 0, 0], &source.octets()[..], &far.address().octets()].concat();
@@ -76,9 +76,9 @@ pub(crate) fn forged_sources_are_dropped(fixture: &mut Fixture) -> anyhow::Resul
                 .send_to(&packet, (far.address(), 0))
         })
     };
-    let [neighbour] = fixture.named(["shop-api-host2"])?;
+    let [neighbor] = fixture.named(["shop-api-host2"])?;
     send(&foreign, near.address(), 1)?;
-    for source in [neighbour.address(), foreign.address(), [10, 243, 0, 1].into(), [192, 0, 2, 1].into()] {
+    for source in [neighbor.address(), foreign.address(), [10, 243, 0, 1].into(), [192, 0, 2, 1].into()] {
         send(&near, source, 2)?;
     }
     send(&near, near.address(), 3)?;
@@ -94,7 +94,7 @@ pub(crate) fn tailscale_finds_no_path_through_the_mesh(fixture: &mut Fixture) ->
     let [near, far] = fixture.named(["shop-web-host1", "shop-web-host2"])?;
     let listen = |port: u16| far.host.inside(|| UdpSocket::bind(("0.0.0.0", port)));
     let (tailscale, control) = (listen(41641)??, listen(7779)??);
-    control.set_read_timeout(PATIENCE)?;
+    control.set_read_timeout(IO_TIMEOUT)?;
     tailscale.set_nonblocking(true)?;
     // The source addresses of these routes are the mesh address and a bridge gateway.
     for peer in [near.address(), far.address()] {

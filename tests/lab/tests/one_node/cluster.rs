@@ -6,15 +6,15 @@ use serde_json::Value;
 
 use crate::support::node::Node;
 
-pub(crate) fn init_twice_is_refused(node: &mut Node) -> anyhow::Result<()> {
+pub(crate) fn a_second_init_is_rejected(node: &mut Node) -> anyhow::Result<()> {
     let before = node.cluster_id()?;
-    node.refused(&["cluster", "init", "--no-systemd-enable"], 7, "cluster_already_initialized")?;
+    node.expect_error(&["cluster", "init", "--no-systemd-enable"], 7, "cluster_already_initialized")?;
     ensure!(node.cluster_id()? == before, "a refused init changed the cluster");
     Ok(())
 }
 
 /// Checks that the value has all of these fields.
-fn has(value: &Value, what: &str, names: &[&str]) -> anyhow::Result<()> {
+fn check_fields(value: &Value, what: &str, names: &[&str]) -> anyhow::Result<()> {
     let missing: Vec<&&str> = names.iter().filter(|name| value.get(name).is_none()).collect();
     ensure!(missing.is_empty(), "{what} lacks {missing:?}: {value}");
     Ok(())
@@ -25,7 +25,7 @@ fn first<'a>(value: &'a Value, what: &str) -> anyhow::Result<&'a Value> {
     value.get(0).ok_or_else(|| anyhow::anyhow!("{what} is no list with an element: {value}"))
 }
 
-const REPLICA: &[&str] = &[
+const REPLICA_FIELDS: &[&str] = &[
     "id",
     "deployment",
     "service",
@@ -39,9 +39,9 @@ const REPLICA: &[&str] = &[
     "started_at",
     "state_history",
 ];
-const ROUTE: &[&str] = &["domain", "path", "deployment", "service", "port", "tls", "strip_path"];
+const ROUTE_FIELDS: &[&str] = &["domain", "path", "deployment", "service", "port", "tls", "strip_path"];
 
-pub(crate) fn json_answers_have_the_promised_fields(node: &mut Node) -> anyhow::Result<()> {
+pub(crate) fn json_output_has_the_documented_fields(node: &mut Node) -> anyhow::Result<()> {
     let status = node.json(&["status"])?;
     for name in ["deployments", "replicas", "routes", "rollouts"] {
         ensure!(
@@ -51,7 +51,7 @@ pub(crate) fn json_answers_have_the_promised_fields(node: &mut Node) -> anyhow::
     }
     let project = Project::new(&web_jaco("shapes", 1), &web_compose("one"))?;
     let applied = node.apply(&project)?;
-    has(&applied, "apply", &["deployment", "applied_revision", "changed", "diff", "waited", "result"])?;
+    check_fields(&applied, "apply", &["deployment", "applied_revision", "changed", "diff", "waited", "result"])?;
     ensure!(
         applied["applied_revision"] == 1 && applied["result"] == "active" && applied["waited"] == true,
         "{applied}"
@@ -59,23 +59,23 @@ pub(crate) fn json_answers_have_the_promised_fields(node: &mut Node) -> anyhow::
     node.apply(&project)?;
 
     let cluster = node.json(&["cluster", "status"])?;
-    has(
+    check_fields(
         &cluster,
         "cluster status",
         &["initialized", "cluster_id", "cluster_name", "leader", "leader_addr", "raft_index", "quorum", "nodes"],
     )?;
     let member = first(&cluster["nodes"], "nodes")?;
-    has(member, "a node", &["hostname", "address", "grpc_address", "status", "suffrage", "version"])?;
+    check_fields(member, "a node", &["hostname", "address", "grpc_address", "status", "suffrage", "version"])?;
     ensure!(member["hostname"] == "node-a" && member["status"] == "ready" && member["suffrage"] == "voter", "{member}");
 
     let status = node.json(&["status", "shapes/web"])?;
-    has(
+    check_fields(
         first(&status["deployments"], "deployments")?,
         "a deployment",
         &["name", "applied_revision", "previous_revision", "status"],
     )?;
     let replica = first(&status["replicas"], "replicas")?;
-    has(
+    check_fields(
         replica,
         "a replica",
         &["id", "state", "host", "container_id", "deployment", "service", "revision", "spec_current"],
@@ -84,28 +84,36 @@ pub(crate) fn json_answers_have_the_promised_fields(node: &mut Node) -> anyhow::
         replica["state"] == "running" && replica["spec_current"] == true && replica["host"] == "node-a",
         "{replica}"
     );
-    has(first(&status["routes"], "routes")?, "a route", ROUTE)?;
+    check_fields(first(&status["routes"], "routes")?, "a route", ROUTE_FIELDS)?;
 
     let deployment = node.json(&["get", "deployment", "shapes"])?;
-    has(
+    check_fields(
         &deployment,
         "get deployment",
         &["name", "applied_revision", "previous_revision", "status", "services", "jaco_yaml", "compose_yaml"],
     )?;
-    has(first(&deployment["services"], "services")?, "a service", &["name", "replicas", "placement"])?;
+    check_fields(first(&deployment["services"], "services")?, "a service", &["name", "replicas", "placement"])?;
     let list = node.json(&["get", "deployments"])?;
     ensure!(first(&list, "get deployments")?["services"] == serde_json::json!(["web"]), "{list}");
-    has(first(&node.json(&["get", "replicas", "--deployment", "shapes"])?, "get replicas")?, "a replica", REPLICA)?;
-    has(&node.replica("shapes-web-0")?, "get replica", REPLICA)?;
-    has(first(&node.json(&["get", "routes", "--domain", "shapes.test"])?, "get routes")?, "a route", ROUTE)?;
+    check_fields(
+        first(&node.json(&["get", "replicas", "--deployment", "shapes"])?, "get replicas")?,
+        "a replica",
+        REPLICA_FIELDS,
+    )?;
+    check_fields(&node.replica("shapes-web-0")?, "get replica", REPLICA_FIELDS)?;
+    check_fields(
+        first(&node.json(&["get", "routes", "--domain", "shapes.test"])?, "get routes")?,
+        "a route",
+        ROUTE_FIELDS,
+    )?;
     let route = node.json(&["get", "route", "shapes.test"])?;
     let row = first(&route["routes"], "get route")?;
-    has(row, "a row", &["path", "catch_all", "deployment", "service", "port", "tls", "strip_path"])?;
+    check_fields(row, "a row", &["path", "catch_all", "deployment", "service", "port", "tls", "strip_path"])?;
     ensure!(row["ready_replicas"] == 1 && row["total_replicas"] == 1, "{row}");
     ensure!(row["hosts"].as_array().is_some_and(|hosts| hosts.len() == 1), "{row}");
 
     let history = node.json(&["history", "shapes"])?;
-    has(
+    check_fields(
         first(&history["revisions"], "history")?,
         "a revision",
         &["revision", "applied_at", "identity", "kind", "active", "result"],
@@ -125,21 +133,21 @@ pub(crate) fn json_answers_have_the_promised_fields(node: &mut Node) -> anyhow::
     Ok(())
 }
 
-pub(crate) fn lookups_of_missing_objects_are_refused(node: &mut Node) -> anyhow::Result<()> {
-    node.refused(&["get", "deployment", "nobody"], 4, "deployment_not_found")?;
-    node.refused(&["status", "nobody"], 4, "deployment_not_found")?;
-    node.refused(&["history", "nobody"], 4, "deployment_not_found")?;
-    node.refused(&["rollback", "nobody"], 4, "deployment_not_found")?;
-    node.refused(&["delete", "nobody"], 4, "deployment_not_found")?;
-    node.refused(&["logs", "nobody/web"], 4, "deployment_not_found")?;
-    node.refused(&["get", "replica", "nobody-web-0"], 4, "replica_not_found")?;
-    node.refused(&["get", "route", "nobody.test"], 4, "route_not_found")?;
-    node.refused(&["node", "status", "nobody"], 4, "node_not_found")?;
+pub(crate) fn lookups_of_missing_objects_fail(node: &mut Node) -> anyhow::Result<()> {
+    node.expect_error(&["get", "deployment", "nobody"], 4, "deployment_not_found")?;
+    node.expect_error(&["status", "nobody"], 4, "deployment_not_found")?;
+    node.expect_error(&["history", "nobody"], 4, "deployment_not_found")?;
+    node.expect_error(&["rollback", "nobody"], 4, "deployment_not_found")?;
+    node.expect_error(&["delete", "nobody"], 4, "deployment_not_found")?;
+    node.expect_error(&["logs", "nobody/web"], 4, "deployment_not_found")?;
+    node.expect_error(&["get", "replica", "nobody-web-0"], 4, "replica_not_found")?;
+    node.expect_error(&["get", "route", "nobody.test"], 4, "route_not_found")?;
+    node.expect_error(&["node", "status", "nobody"], 4, "node_not_found")?;
     let project = Project::new(&web_jaco("lookups", 0), &web_compose("one"))?;
     node.apply(&project)?;
-    node.refused(&["get", "deployment", "lookups", "--revision", "9"], 4, "revision_not_found")?;
-    node.refused(&["rollback", "lookups", "--to", "9"], 4, "revision_not_found")?;
-    node.refused(&["rollback", "lookups"], 7, "no_previous_revision")?;
-    node.refused(&["logs", "lookups/nobody"], 3, "unknown_service")?;
+    node.expect_error(&["get", "deployment", "lookups", "--revision", "9"], 4, "revision_not_found")?;
+    node.expect_error(&["rollback", "lookups", "--to", "9"], 4, "revision_not_found")?;
+    node.expect_error(&["rollback", "lookups"], 7, "no_previous_revision")?;
+    node.expect_error(&["logs", "lookups/nobody"], 3, "unknown_service")?;
     Ok(())
 }

@@ -18,11 +18,11 @@ pub(crate) fn commands_run_in_containers(node: &mut Node) -> anyhow::Result<()> 
     let project = Project::new(&web_jaco("inside", 2), &web_compose("one"))?;
     node.apply(&project)?;
     let command = |arguments: &[&str]| node.host().jaco_command(&[&["exec"], arguments].concat());
-    exit_codes(&command)?;
-    input_and_output(&command)?;
+    check_exit_codes(&command)?;
+    check_piped_io(&command)?;
     terminal(&command)?;
-    a_killed_client_ends_its_command(&command)?;
-    node.refused(&["exec", "inside-web-9", "true"], 4, "replica_not_found")?;
+    check_killed_client_stops_command(&command)?;
+    node.expect_error(&["exec", "inside-web-9", "true"], 4, "replica_not_found")?;
     let events = node.json(&["audit", "--type", "exec"])?;
     let payload = &events[0]["payload"];
     ensure!(payload["program"] == "sh" && payload["replica_id"] == "inside-web-0", "{events}");
@@ -38,7 +38,7 @@ fn text(output: &Output) -> (Option<i32>, String, String) {
     (output.status.code(), text(&output.stdout), text(&output.stderr))
 }
 
-fn exit_codes(exec: Exec<'_>) -> anyhow::Result<()> {
+fn check_exit_codes(exec: Exec<'_>) -> anyhow::Result<()> {
     let output = text(&exec(&["inside", "sh", "-c", "echo $VALUE; echo secret >&2; exit 3"])?.output()?);
     ensure!(output == (Some(3), "one\n".to_owned(), "secret\n".to_owned()), "{output:?}");
     let settings = ["-e", "VALUE=two", "-w", "/www", "-u", "7:8", "inside-web-1", "sh", "-c"];
@@ -51,8 +51,8 @@ fn exit_codes(exec: Exec<'_>) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn input_and_output(exec: Exec<'_>) -> anyhow::Result<()> {
-    let sent: Vec<u8> = (0..MIB).map(|place| (place * 7 / 3) as u8).collect();
+fn check_piped_io(exec: Exec<'_>) -> anyhow::Result<()> {
+    let sent: Vec<u8> = (0..MIB).map(|index| (index * 7 / 3) as u8).collect();
     let mut child = exec(&["-i", "inside/web", "cat"])?.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
     let mut input = child.stdin.take().context("no input")?;
     let writer = std::thread::spawn({
@@ -99,7 +99,7 @@ fn terminal(exec: Exec<'_>) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn a_killed_client_ends_its_command(exec: Exec<'_>) -> anyhow::Result<()> {
+fn check_killed_client_stops_command(exec: Exec<'_>) -> anyhow::Result<()> {
     let processes = || -> anyhow::Result<String> { Ok(text(&exec(&["inside-web-0", "busybox", "ps"])?.output()?).1) };
     let mut child = exec(&["-i", "inside-web-0", "sh", "-c", "sleep 7654; true"])?.stdin(Stdio::piped()).spawn()?;
     eventually(Duration::from_secs(10), "the command runs", || match processes() {

@@ -62,7 +62,7 @@ pub(crate) fn services_are_restarted_stopped_and_started(node: &mut Node) -> any
     let before = node.container_id("everyday-web-0")?;
     let traffic = node.traffic(1, "everyday.test", "/")?;
     node.run(&["restart", "everyday/web", "--wait"])?;
-    traffic.end_without_failure()?;
+    traffic.stop_and_check()?;
     let after = node.container_id("everyday-web-0")?;
     ensure!(after != before, "the container is the same");
 
@@ -78,9 +78,9 @@ pub(crate) fn services_are_restarted_stopped_and_started(node: &mut Node) -> any
     Ok(())
 }
 
-fn files_below(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
+fn files_below(dir: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
-    for entry in std::fs::read_dir(folder)? {
+    for entry in std::fs::read_dir(dir)? {
         let entry = entry?;
         let kind = entry.file_type()?;
         if kind.is_dir() {
@@ -96,7 +96,7 @@ pub(crate) fn scale_to_zero_three_and_one(node: &mut Node) -> anyhow::Result<()>
     let project = Project::new(&web_jaco("scale", 0), &web_compose("one"))?;
     node.apply(&project)?;
     ensure!(node.containers()?.is_empty(), "{:?}", node.containers()?);
-    let nobody = node.get_when("scale.test", "/", 503)?;
+    let nobody = node.wait_for_status("scale.test", "/", 503)?;
     ensure!(nobody.head.to_lowercase().contains("server: jaco"), "{nobody:?}");
     project.write("jaco.yaml", &web_jaco("scale", 3))?;
     node.apply(&project)?;
@@ -129,7 +129,7 @@ pub(crate) fn a_change_replaces_containers_without_failed_requests(node: &mut No
         Ok(found) if found == names => Ok(()),
         other => Err(format!("{other:?}")),
     })?;
-    let requests = traffic.end_without_failure()?;
+    let requests = traffic.stop_and_check()?;
     let after = node.container_ids(&names)?;
     ensure!(before.iter().all(|id| !after.contains(id)), "not every container was replaced: {before:?} {after:?}");
     for _ in 0..6 {
@@ -152,7 +152,7 @@ pub(crate) fn an_equal_apply_restarts_nothing(node: &mut Node) -> anyhow::Result
     project.write("jaco.yaml", &more)?;
     let changed = node.apply(&project)?;
     ensure!(changed["changed"] == true && changed["diff"]["restarts"] == serde_json::json!([]), "{changed}");
-    ensure!(node.get_when("other.test", "/", 200)?.status == 200);
+    ensure!(node.wait_for_status("other.test", "/", 200)?.status == 200);
     ensure!(node.container_ids(&names)? == before, "a container was replaced without need");
     let replica = node.replica("equal-web-0")?;
     ensure!(replica["restart_count"] == 0, "{replica}");
@@ -206,12 +206,12 @@ pub(crate) fn a_service_removed_from_the_manifest_is_torn_down(node: &mut Node) 
     let jaco = web_jaco("fewer", 1) + "  - domain: extra.test\n    service: extra\n    port: 8080\n    tls: off\n";
     let project = Project::new(&jaco, &(web_compose("one") + extra))?;
     node.apply(&project)?;
-    ensure!(node.get_when("extra.test", "/", 200)?.status == 200);
+    ensure!(node.wait_for_status("extra.test", "/", 200)?.status == 200);
     let kept = node.container_id("fewer-web-0")?;
     project.write("jaco.yaml", &web_jaco("fewer", 1))?;
     project.write("compose.yml", &web_compose("one"))?;
     node.apply(&project)?;
-    node.get_when("extra.test", "/", 404)?;
+    node.wait_for_status("extra.test", "/", 404)?;
     eventually(Duration::from_secs(20), "the other service's container is gone", || match node.containers() {
         Ok(names) if names == ["fewer-web-0"] => Ok(()),
         other => Err(format!("{other:?}")),

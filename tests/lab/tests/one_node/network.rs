@@ -14,7 +14,7 @@ fn connect(node: &Node, port: u16) -> anyhow::Result<std::io::Result<TcpStream>>
     node.host().inside(|| TcpStream::connect_timeout(&(Ipv4Addr::LOCALHOST, port).into(), Duration::from_secs(5)))
 }
 
-fn ask_tcp(node: &Node, port: u16) -> anyhow::Result<String> {
+fn request_tcp(node: &Node, port: u16) -> anyhow::Result<String> {
     let mut stream = connect(node, port)??;
     stream.set_read_timeout(Some(Duration::from_secs(5)))?;
     stream.write_all(b"GET / HTTP/1.0\r\n\r\n")?;
@@ -25,7 +25,7 @@ fn ask_tcp(node: &Node, port: u16) -> anyhow::Result<String> {
 
 /// Sends a datagram to a published port, and echoes it from port 9000 in the container's network namespace, because the
 /// image has no UDP server.
-fn ask_udp(node: &Node, container: &str, port: u16, text: &str) -> anyhow::Result<String> {
+fn request_udp(node: &Node, container: &str, port: u16, text: &str) -> anyhow::Result<String> {
     let receive = |socket: &UdpSocket| {
         let mut bytes = [0_u8; 2048];
         socket.set_read_timeout(Some(Duration::from_millis(500)))?;
@@ -46,15 +46,15 @@ pub(crate) fn published_ports_carry_tcp_and_udp(node: &mut Node) -> anyhow::Resu
     let with_ports = web_compose("one") + &format!("    ports:\n      - \"{tcp}:8080\"\n      - \"{udp}:9000/udp\"\n");
     let project = Project::new(&web_jaco("ports", 1), &with_ports)?;
     node.apply(&project)?;
-    let answer = within(10, "the published TCP port answers", || ask_tcp(node, tcp))?;
-    ensure!(answer.contains("hello from jaco"), "{answer}");
-    let answer = within(10, "the published UDP port answers", || ask_udp(node, "ports-web-0", udp, "hello"))?;
-    ensure!(answer == "echo hello", "{answer}");
+    let response = within(10, "the published TCP port answers", || request_tcp(node, tcp))?;
+    ensure!(response.contains("hello from jaco"), "{response}");
+    let response = within(10, "the published UDP port answers", || request_udp(node, "ports-web-0", udp, "hello"))?;
+    ensure!(response == "echo hello", "{response}");
     let bindings = node.inspect("ports-web-0", "{{json .HostConfig.PortBindings}}")?;
     ensure!(matches!(bindings.as_str(), "{}" | "null"), "the engine publishes the port itself: {bindings}");
 
     let other = Project::new(&web_jaco("thief", 1), &with_ports)?;
-    let error = node.refused(&["apply", &other.jaco()], 7, "port_conflict")?;
+    let error = node.expect_error(&["apply", &other.jaco()], 7, "port_conflict")?;
     ensure!(error.to_string().contains(&tcp.to_string()), "{error}");
     ensure!(node.deployments()? == ["ports"], "a refused apply left something behind");
 
@@ -67,25 +67,25 @@ pub(crate) fn published_ports_carry_tcp_and_udp(node: &mut Node) -> anyhow::Resu
     Ok(())
 }
 
-pub(crate) fn a_port_that_another_program_has_is_named(node: &mut Node) -> anyhow::Result<()> {
+pub(crate) fn a_port_in_use_by_another_process_is_reported(node: &mut Node) -> anyhow::Result<()> {
     let other = node.host().inside(|| TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0)))??;
     let port = other.local_addr()?.port();
     let compose = web_compose("one") + &format!("    ports: [\"{port}:8080\"]\n");
     let project = Project::new(&web_jaco("taken", 1), &compose)?;
-    let error = node.refused(&["apply", &project.jaco(), "--wait", "--timeout", "60s"], 9, "rollout_aborted")?;
+    let error = node.expect_error(&["apply", &project.jaco(), "--wait", "--timeout", "60s"], 9, "rollout_aborted")?;
     ensure!(error["details"]["cause"] == "port_conflict", "{error}");
     ensure!(
         error["message"].as_str().is_some_and(|text| text.contains(&format!("cannot open port tcp/{port} on "))),
         "{error}"
     );
     drop(other);
-    let answer = within(10, "the port is opened once it is free", || ask_tcp(node, port))?;
-    ensure!(answer.contains("hello from jaco"), "{answer}");
+    let response = within(10, "the port is opened once it is free", || request_tcp(node, port))?;
+    ensure!(response.contains("hello from jaco"), "{response}");
     eventually(Duration::from_secs(10), "the deployment has no complaint", || {
         let status = node.json(&["status", "taken"]).map_err(|error| format!("{error:#}"))?;
         let deployment = &status["deployments"][0];
-        let is_well = deployment["status"] == "active" && deployment["status_details"].is_null();
-        if is_well { Ok(()) } else { Err(status.to_string()) }
+        let is_healthy = deployment["status"] == "active" && deployment["status_details"].is_null();
+        if is_healthy { Ok(()) } else { Err(status.to_string()) }
     })
 }
 
@@ -117,14 +117,17 @@ pub(crate) fn networks_isolate_names(node: &mut Node) -> anyhow::Result<()> {
         ("nets-db-0", "middle"),
         ("nets-middle-0", "storage"),
     ] {
-        let answer = resolve(node, from, name);
-        ensure!(answer.as_ref().is_ok_and(|text| text.contains("Address")), "{from} does not find {name}: {answer:?}");
+        let response = resolve(node, from, name);
+        ensure!(
+            response.as_ref().is_ok_and(|text| text.contains("Address")),
+            "{from} does not find {name}: {response:?}"
+        );
     }
     for (from, name) in
         [("nets-web-0", "db"), ("nets-db-0", "web"), ("apart-web-0", "middle"), ("nets-web-0", "apart-web-0")]
     {
-        let answer = resolve(node, from, name);
-        ensure!(answer.is_err(), "{from} finds {name}: {answer:?}");
+        let response = resolve(node, from, name);
+        ensure!(response.is_err(), "{from} finds {name}: {response:?}");
     }
     Ok(())
 }
@@ -145,7 +148,7 @@ pub(crate) fn routes_choose_by_host_and_path(node: &mut Node) -> anyhow::Result<
     let beside = node.get("paths.test", "/apix/cgi-bin/show")?;
     ensure!(beside.status == 404 && !beside.head.to_lowercase().contains("server: jaco"), "{beside:?}");
     let thief = Project::new(&web_jaco("thief", 1).replace("thief.test", "PATHS.test"), &web_compose("one"))?;
-    node.refused(&["apply", &thief.jaco()], 7, "route_conflict")?;
+    node.expect_error(&["apply", &thief.jaco()], 7, "route_conflict")?;
     ensure!(node.deployments()? == ["paths"], "a refused apply left something behind");
     Ok(())
 }

@@ -30,7 +30,7 @@ fn wait_for(
     })
 }
 
-fn talker(value: &str) -> String {
+fn logging_compose(value: &str) -> String {
     format!(
         "services:\n  web:\n    image: {WEB_IMAGE}\n    pull_policy: never\n    environment:\n      VALUE: {value}\n    \
          command:\n      - sh\n      - -c\n      - trap 'exit 0' TERM; echo begin $$VALUE; echo oops >&2; while true; do usleep 100000; done\n"
@@ -38,7 +38,7 @@ fn talker(value: &str) -> String {
 }
 
 pub(crate) fn logs_are_read_and_followed_over_a_replacement(node: &mut Node) -> anyhow::Result<()> {
-    let project = Project::new("deployment: talk\n", &talker("one"))?;
+    let project = Project::new("deployment: talk\n", &logging_compose("one"))?;
     node.apply(&project)?;
     let text = node.run(&["logs", "talk/web"])?;
     ensure!(text.lines().any(|line| line == "[talk-web-0@node-a] begin one"), "{text}");
@@ -55,7 +55,7 @@ pub(crate) fn logs_are_read_and_followed_over_a_replacement(node: &mut Node) -> 
 
     let follow = stream(node, "logs -f talk/web")?;
     wait_for(node, &follow, 10, "logs -f shows what was there", |text| text.contains("begin one"))?;
-    project.write("compose.yml", &talker("two"))?;
+    project.write("compose.yml", &logging_compose("two"))?;
     node.apply(&project)?;
     let text = wait_for(node, &follow, 15, "logs -f shows the replacement", |text| text.contains("begin two"))?;
     ensure!(

@@ -11,12 +11,14 @@ use crate::support::cluster::{erase, options};
 /// Enough free space for the log, but not for the project.
 const NEARLY_FULL: u64 = 20 << 20;
 
-pub(crate) fn files_need_a_majority_of_disks_and_are_made_up_later(fixture: &mut Fixture) -> anyhow::Result<()> {
+pub(crate) fn files_need_a_quorum_of_disks_and_missing_copies_are_repaired(
+    fixture: &mut Fixture,
+) -> anyhow::Result<()> {
     fixture.write_project("full", "volumes: [./large.bin:/large:ro], deploy: {replicas: 0}", "")?;
     let [second, third] = [2, 3].map(|number| fixture.lab.host(number));
     second.fill_disk(NEARLY_FULL)?;
     third.fill_disk(NEARLY_FULL)?;
-    let refused =
+    let rejected =
         fixture.script(2, "full", "head -c 12M /dev/urandom >large.bin; refuses disk_full apply").and_then(|()| {
             fixture.script(
                 1,
@@ -28,7 +30,7 @@ pub(crate) fn files_need_a_majority_of_disks_and_are_made_up_later(fixture: &mut
     second.free_disk()?;
     let applied = fixture.script(1, "full", "apply");
     third.free_disk()?;
-    refused.and(applied)?;
+    rejected.and(applied)?;
     let large = "find /var/lib/jaco/blobs -size 13M ! -name '*.part'";
     fixture.script(3, "full", &format!("soon says blobs {large}; echo rot | dd conv=notrunc seek=9 of=$({large})"))?;
     fixture.write_project("full", "volumes: [./large.bin:/large:ro], deploy: {mode: global}", "")?;
@@ -80,7 +82,7 @@ pub(crate) fn a_node_loses_power_during_an_upload_and_a_move(fixture: &mut Fixtu
     fixture.boot(3)?;
     survived?;
     ensure!(moving.output().contains("nothing was moved"), "{}", moving.output());
-    fixture.settled()?;
+    fixture.wait_ready()?;
     fixture.script(
         3,
         "upload",
@@ -105,17 +107,17 @@ pub(crate) fn secrets_are_on_no_disk_and_come_back_without_a_leader(fixture: &mu
     )?;
     // No file may disappear during the search, because grep treats that as an error.
     fixture.lab.each(Host::freeze)?;
-    let searched = fixture.lab.each(has_no_secret);
+    let searched = fixture.lab.each(check_no_secret);
     fixture.lab.each(Host::kill)?;
     fixture.boot(2)?;
     let alone = fixture.script(2, "vault", "soon says classified docker exec vault-web-host2 cat /run/secrets/key");
     fixture.boot(1)?;
     fixture.boot(3)?;
-    searched.and(alone).and(fixture.settled())
+    searched.and(alone).and(fixture.wait_ready())
 }
 
 /// Checks from outside that the disk and the log of a frozen host contain no secret.
-fn has_no_secret(host: &Host) -> anyhow::Result<()> {
+fn check_no_secret(host: &Host) -> anyhow::Result<()> {
     let found = Command::new("grep")
         .args(["-rlD", "skip", "-e", "classified", "-e", "Y2xhc3NpZmll"])
         .args(["jaco", "docker/containers", "docker/volumes"])
@@ -159,13 +161,13 @@ pub(crate) fn a_built_image_outlives_its_builder(fixture: &mut Fixture) -> anyho
         jaco delete orphan",
     );
     fixture.boot(3)?;
-    result.and(fixture.settled())
+    result.and(fixture.wait_ready())
 }
 
 pub(crate) fn a_restored_cluster_has_the_files_and_the_images(fixture: &mut Fixture) -> anyhow::Result<()> {
     let build = r#"build: {dockerfile_inline: "FROM jaco.test/web:1\nRUN echo built >/built"}"#;
     fixture.write_project("saved", &format!("{build}, volumes: [./note.txt:/note:ro], deploy: {{replicas: 0}}"), "")?;
-    std::fs::write(fixture.folder("saved/key"), fixture.founded["recovery_key"].as_str().context("no recovery key")?)?;
+    std::fs::write(fixture.dir("saved/key"), fixture.init_output["recovery_key"].as_str().context("no recovery key")?)?;
     fixture.script(
         1,
         "saved",

@@ -13,7 +13,7 @@ const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../projects");
 
 pub(crate) struct Fixture {
     pub(crate) lab: Lab,
-    pub(crate) founded: Value,
+    pub(crate) init_output: Value,
     /// A git working tree that is visible to all hosts, with a directory for each project.
     tree: tempfile::TempDir,
 }
@@ -32,7 +32,7 @@ impl Shared for Fixture {
         Fixture::form(lab)
     }
 
-    fn evidence(&self) -> String {
+    fn diagnostics(&self) -> String {
         self.lab.hosts().iter().take(3).map(|host| host.jacod().log_tail(5) + "\n").collect()
     }
 
@@ -44,19 +44,19 @@ impl Shared for Fixture {
 impl Fixture {
     /// Forms a cluster of the first three hosts.
     pub(crate) fn form(lab: Lab) -> anyhow::Result<Self> {
-        let (founded, tree) = (Cluster::form(&lab, 3)?.founded, tempfile::tempdir()?);
+        let (init_output, tree) = (Cluster::form(&lab, 3)?.init_output, tempfile::tempdir()?);
         std::fs::create_dir(tree.path().join(".git"))?;
-        Ok(Fixture { lab, founded, tree })
+        Ok(Fixture { lab, init_output, tree })
     }
 
-    pub(crate) fn folder(&self, project: &str) -> PathBuf {
+    pub(crate) fn dir(&self, project: &str) -> PathBuf {
         self.tree.path().join(project)
     }
 
     /// Runs a script on a host, with the functions from `common.sh`.
     pub(crate) fn script(&self, host: usize, project: &str, script: &str) -> anyhow::Result<()> {
-        std::fs::create_dir_all(self.folder(project))?;
-        let script = format!("cd '{}'; . '{SOURCES}/common.sh'; {script}", self.folder(project).display());
+        std::fs::create_dir_all(self.dir(project))?;
+        let script = format!("cd '{}'; . '{SOURCES}/common.sh'; {script}", self.dir(project).display());
         self.lab.host(host).run_within(Duration::from_secs(300), &["bash", "-c", &script])?.ok().map(drop)
     }
 
@@ -66,9 +66,9 @@ impl Fixture {
 
     /// Writes a compose file whose only service, `web`, has these extra keys.
     pub(crate) fn write_project(&self, project: &str, keys: &str, top: &str) -> anyhow::Result<()> {
-        std::fs::create_dir_all(self.folder(project))?;
+        std::fs::create_dir_all(self.dir(project))?;
         let compose = format!("services: {{web: {{image: 'jaco.test/web:1', pull_policy: never, {keys}}}}}\n{top}");
-        Ok(std::fs::write(self.folder(project).join("compose.yml"), compose)?)
+        Ok(std::fs::write(self.dir(project).join("compose.yml"), compose)?)
     }
 
     pub(crate) fn boot(&self, number: usize) -> anyhow::Result<()> {
@@ -76,7 +76,7 @@ impl Fixture {
         self.lab.host(number).start_jacod(&options()).map(drop)
     }
 
-    pub(crate) fn settled(&self) -> anyhow::Result<()> {
-        Cluster { lab: &self.lab, founded: Value::Null }.settled(&[1, 2, 3])
+    pub(crate) fn wait_ready(&self) -> anyhow::Result<()> {
+        Cluster { lab: &self.lab, init_output: Value::Null }.wait_ready(&[1, 2, 3])
     }
 }

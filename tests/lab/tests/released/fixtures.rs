@@ -6,7 +6,7 @@ use std::time::SystemTime;
 use anyhow::Context;
 use jaco_lab::{Shared, announce};
 
-use super::stage::{Hosts, NODES, SPARE, Stage};
+use super::stage::{EXTRA_HOST, Hosts, NODES, Stage};
 use crate::support::releases::{RELEASED, Release};
 
 /// With this argument and a commit, the lab's test binary creates a fixture instead of running tests.
@@ -23,7 +23,7 @@ fn archive(stage: &Stage<'_>) -> String {
 }
 
 pub(crate) fn make_fixture(commit: &str) -> ExitCode {
-    match make(commit) {
+    match create(commit) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             announce(&format!("{error:#}"));
@@ -32,11 +32,11 @@ pub(crate) fn make_fixture(commit: &str) -> ExitCode {
     }
 }
 
-fn make(commit: &str) -> anyhow::Result<()> {
+fn create(commit: &str) -> anyhow::Result<()> {
     let release = Release::named(commit)?;
     let hosts = Hosts::start()?;
     let stage = hosts.stage(release)?;
-    let programs = stage.use_the_release().inspect_err(|_| announce(&hosts.evidence()))?;
+    let bin_dir = stage.exercise_release().inspect_err(|_| announce(&hosts.diagnostics()))?;
     for number in NODES {
         stage.lab.host(number).jacod().stop()?;
     }
@@ -44,11 +44,11 @@ fn make(commit: &str) -> anyhow::Result<()> {
         stage.run(number, &format!("cp -a /var/lib/jaco host{number}"))?;
     }
     // A cluster this small never writes a snapshot by itself, but a restored cluster starts from one.
-    stage.run_with(&programs, SPARE, "restore")?;
-    stage.start(&[SPARE], |options| options.program(&programs.join("jacod").display().to_string()))?;
-    stage.cluster().settled(&[SPARE])?;
-    stage.lab.host(SPARE).jacod().stop()?;
-    stage.run(SPARE, "cp -a /var/lib/jaco restored; ls restored/raft/snapshots/*.snap")?;
+    stage.run_with(&bin_dir, EXTRA_HOST, "restore")?;
+    stage.start(&[EXTRA_HOST], |options| options.binary(&bin_dir.join("jacod").display().to_string()))?;
+    stage.cluster().wait_ready(&[EXTRA_HOST])?;
+    stage.lab.host(EXTRA_HOST).jacod().stop()?;
+    stage.run(EXTRA_HOST, "cp -a /var/lib/jaco restored; ls restored/raft/snapshots/*.snap")?;
     // These directories contain the agent binary, and the daemon recreates them.
     stage.run(1, "rm -rf {host?,restored}/sandboxes")?;
     stage.run(1, &format!("date +%s >made; tar --owner=0 --group=0 --sort=name -cJf '{}' .", archive(&stage)))
@@ -58,63 +58,65 @@ fn make(commit: &str) -> anyhow::Result<()> {
 /// offset from the file `shift`.
 fn unpack(stage: &Stage<'_>, age: i64) -> anyhow::Result<i64> {
     stage.run(1, &format!("tar -xf '{}'", archive(stage))).context("tests/released/make-fixture makes it")?;
-    let made: i64 = std::fs::read_to_string(stage.folder().join("made"))?.trim().parse()?;
-    let shift = made + age - i64::try_from(SystemTime::UNIX_EPOCH.elapsed()?.as_secs())?;
-    std::fs::write(stage.folder().join("shift"), format!("{shift:+}"))?;
+    let created_at: i64 = std::fs::read_to_string(stage.dir().join("made"))?.trim().parse()?;
+    let shift = created_at + age - i64::try_from(SystemTime::UNIX_EPOCH.elapsed()?.as_secs())?;
+    std::fs::write(stage.dir().join("shift"), format!("{shift:+}"))?;
     Ok(shift)
 }
 
 /// All three nodes start one minute after they were stopped, on hosts without containers. A fourth node joins with a
 /// token that the release issued.
-pub(super) fn the_data_directories_of_each_release_open_whole(hosts: &mut Hosts) -> anyhow::Result<()> {
+pub(super) fn the_data_directories_of_each_release_open_intact(hosts: &mut Hosts) -> anyhow::Result<()> {
     hosts.for_each_release(|stage| {
         let shift = unpack(stage, MINUTE)?;
         for number in NODES {
             stage.run(number, &format!("cp -a host{number}/. /var/lib/jaco"))?;
         }
         stage.run(1, "place_the_repository_and_the_volume")?;
-        stage.start(&[1, 2, 3, SPARE], |options| options.with_clock_shifted_by(shift).set("default_monitor", "1s"))?;
-        stage.cluster().settled(&NODES)?;
+        stage.start(&[1, 2, 3, EXTRA_HOST], |options| {
+            options.with_clock_shifted_by(shift).set("default_monitor", "1s")
+        })?;
+        stage.cluster().wait_ready(&NODES)?;
         stage.run(1, "serves; admits_operators")?;
         for number in NODES {
             stage.run(number, "shows_the_same")?;
         }
         stage.run(1, "has_what_level_7_stores; has_a_way_back")?;
-        stage.run(SPARE, "join_cluster")
+        stage.run(EXTRA_HOST, "join_cluster")
     })
 }
 
 /// The node starts after 100 days, so it must renew its certificate first.
-pub(super) fn the_snapshot_of_each_release_opens_whole(hosts: &mut Hosts) -> anyhow::Result<()> {
+pub(super) fn the_snapshot_of_each_release_opens_intact(hosts: &mut Hosts) -> anyhow::Result<()> {
     hosts.for_each_release(|stage| {
         let shift = unpack(stage, 100 * DAY)?;
-        stage.run(SPARE, "cp -a restored/. /var/lib/jaco")?;
-        stage.start(&[SPARE], |options| options.with_clock_shifted_by(shift))?;
-        stage.run(SPARE, "starts_its_database; shows_the_same_on_other_nodes; admits_operators")
+        stage.run(EXTRA_HOST, "cp -a restored/. /var/lib/jaco")?;
+        stage.start(&[EXTRA_HOST], |options| options.with_clock_shifted_by(shift))?;
+        stage.run(EXTRA_HOST, "starts_its_database; shows_the_same_on_other_nodes; admits_operators")
     })
 }
 
 /// The backup is restored after 100 days, on a host without data.
-pub(super) fn the_backup_of_each_release_is_restored_whole(hosts: &mut Hosts) -> anyhow::Result<()> {
+pub(super) fn the_backup_of_each_release_is_restored_intact(hosts: &mut Hosts) -> anyhow::Result<()> {
     hosts.for_each_release(|stage| {
         let shift = unpack(stage, 100 * DAY)?;
-        stage.run(SPARE, "verify_backups; restore")?;
-        stage.start(&[SPARE], |options| options.with_clock_shifted_by(shift))?;
-        stage.cluster().settled(&[SPARE])?;
-        stage.run(SPARE, "restores_the_volume; serves; shows_the_same_on_other_nodes; admits_operators")
+        stage.run(EXTRA_HOST, "verify_backups; restore")?;
+        stage.start(&[EXTRA_HOST], |options| options.with_clock_shifted_by(shift))?;
+        stage.cluster().wait_ready(&[EXTRA_HOST])?;
+        stage.run(EXTRA_HOST, "restores_the_volume; serves; shows_the_same_on_other_nodes; admits_operators")
     })
 }
 
 /// The cluster is restored after 100 days, on a host that has only the restic repository and the recovery key.
-pub(super) fn the_repository_of_each_release_is_restored_whole(hosts: &mut Hosts) -> anyhow::Result<()> {
+pub(super) fn the_repository_of_each_release_is_restored_intact(hosts: &mut Hosts) -> anyhow::Result<()> {
     hosts.for_each_release(|stage| {
         if stage.release.level < REPOSITORY_LEVEL {
             return Ok(());
         }
         let shift = unpack(stage, 100 * DAY)?;
-        stage.run(SPARE, "restore_from_the_repository")?;
-        stage.start(&[SPARE], |options| options.with_clock_shifted_by(shift))?;
-        stage.cluster().settled(&[SPARE])?;
-        stage.run(SPARE, "restores_volumes_and_images_from_the_repository; serves; admits_operators")
+        stage.run(EXTRA_HOST, "restore_from_the_repository")?;
+        stage.start(&[EXTRA_HOST], |options| options.with_clock_shifted_by(shift))?;
+        stage.cluster().wait_ready(&[EXTRA_HOST])?;
+        stage.run(EXTRA_HOST, "restores_volumes_and_images_from_the_repository; serves; admits_operators")
     })
 }

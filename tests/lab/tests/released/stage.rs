@@ -14,10 +14,10 @@ use crate::support::releases::{RELEASED, Release};
 /// The hosts that form a release's cluster.
 pub(super) const NODES: [usize; 3] = [1, 2, 3];
 /// The host that joins, leaves, and restores the backup.
-pub(super) const SPARE: usize = 4;
+pub(super) const EXTRA_HOST: usize = 4;
 
-const STARTED: Duration = Duration::from_secs(60);
-const SCRIPT: Duration = Duration::from_secs(300);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+const SCRIPT_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Returns a host's fixed secondary address. A data directory stores its peers' addresses, but each lab has a different
 /// subnet.
@@ -32,15 +32,15 @@ pub(crate) struct Hosts {
 impl Shared for Hosts {
     fn start() -> anyhow::Result<Hosts> {
         need(&[Capability::Docker, Capability::Busybox, Capability::Faketime])?;
-        let lab = Lab::start(LabOptions { hosts: SPARE, ..LabOptions::default() })?;
+        let lab = Lab::start(LabOptions { hosts: EXTRA_HOST, ..LabOptions::default() })?;
         lab.each(|host| shell(host, &format!("ip address add {}/24 dev eth0", address(host))).map(drop))?;
         lab.build_web_image()?;
         upgrade_engine(lab.host(2))?;
         Ok(Hosts { lab })
     }
 
-    fn evidence(&self) -> String {
-        self.lab.evidence()
+    fn diagnostics(&self) -> String {
+        self.lab.diagnostics()
     }
 
     fn clear(&mut self) -> anyhow::Result<()> {
@@ -76,7 +76,7 @@ impl Hosts {
     }
 
     pub(super) fn stage(&self, release: Release) -> anyhow::Result<Stage<'_>> {
-        Ok(Stage { lab: &self.lab, release, folder: tempfile::tempdir()? })
+        Ok(Stage { lab: &self.lab, release, dir: tempfile::tempdir()? })
     }
 }
 
@@ -86,16 +86,16 @@ pub(super) struct Stage<'a> {
     pub(super) release: Release,
     /// A directory that is visible to all hosts. It contains what the cluster's users keep: projects, keys, backups and
     /// command output.
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
 }
 
 impl<'a> Stage<'a> {
-    pub(super) fn folder(&self) -> &Path {
-        self.folder.path()
+    pub(super) fn dir(&self) -> &Path {
+        self.dir.path()
     }
 
     pub(super) fn cluster(&self) -> Cluster<'a> {
-        Cluster { lab: self.lab, founded: Value::Null }
+        Cluster { lab: self.lab, init_output: Value::Null }
     }
 
     /// Returns the options for a host's daemon. Every release supports these keys.
@@ -111,41 +111,41 @@ impl<'a> Stage<'a> {
         for number in hosts {
             self.lab.host(*number).spawn_jacod(&change(self.options(*number)))?;
         }
-        hosts.iter().try_for_each(|number| self.lab.host(*number).jacod().wait_until_up(STARTED))
+        hosts.iter().try_for_each(|number| self.lab.host(*number).jacod().wait_until_up(START_TIMEOUT))
     }
 
     /// Runs a script on a host, with the current binaries.
     pub(super) fn run(&self, host: usize, script: &str) -> anyhow::Result<()> {
-        let (folder, level) = (self.folder().display(), self.release.level);
+        let (dir, level) = (self.dir().display(), self.release.level);
         let parts = ["../projects/common", "../rollouts/common", "cluster/use", "cluster/record", "cluster/check"];
         let sources = parts.map(|part| format!(". '{RELEASED}/{part}.sh'; ")).concat();
-        let whole = format!("cd '{folder}'; LEVEL={level}; {sources}{script}");
-        let output = self.lab.host(host).run_within(SCRIPT, &["bash", "-Ec", &whole])?;
+        let full_script = format!("cd '{dir}'; LEVEL={level}; {sources}{script}");
+        let output = self.lab.host(host).run_within(SCRIPT_TIMEOUT, &["bash", "-Ec", &full_script])?;
         output.ok().map(drop).with_context(|| format!("{script} on host{host}"))
     }
 
     /// Like [`Stage::run`], but with the binaries in this directory.
-    pub(super) fn run_with(&self, programs: &Path, host: usize, script: &str) -> anyhow::Result<()> {
-        self.run(host, &format!("PATH='{}':$PATH; {script}", programs.display()))
+    pub(super) fn run_with(&self, bin_dir: &Path, host: usize, script: &str) -> anyhow::Result<()> {
+        self.run(host, &format!("PATH='{}':$PATH; {script}", bin_dir.display()))
     }
 
     /// Forms a cluster of [`NODES`] with the release's binaries, exercises it, and records their output. Returns the
     /// directory of the binaries.
-    pub(super) fn use_the_release(&self) -> anyhow::Result<PathBuf> {
-        let programs = self.release.programs()?;
-        let run = |host, script| self.run_with(&programs, host, script);
-        let daemon = programs.join("jacod").display().to_string();
-        self.start(&[1, 2, 3, SPARE], |options| options.program(&daemon))?;
+    pub(super) fn exercise_release(&self) -> anyhow::Result<PathBuf> {
+        let bin_dir = self.release.build()?;
+        let run = |host, script| self.run_with(&bin_dir, host, script);
+        let daemon = bin_dir.join("jacod").display().to_string();
+        self.start(&[1, 2, 3, EXTRA_HOST], |options| options.binary(&daemon))?;
         run(1, "found_cluster")?;
-        for host in [2, 3, SPARE] {
+        for host in [2, 3, EXTRA_HOST] {
             run(1, "jaco node issue-join-token -q >join.token")?;
             run(host, "join_cluster")?;
         }
-        self.cluster().settled(&[1, 2, 3, SPARE])?;
+        self.cluster().wait_ready(&[1, 2, 3, EXTRA_HOST])?;
         run(1, "jaco node remove host4")?;
-        erase(self.lab.host(SPARE))?;
-        self.cluster().settled(&NODES)?;
+        erase(self.lab.host(EXTRA_HOST))?;
+        self.cluster().wait_ready(&NODES)?;
         run(1, "use_cluster; record; back_up")?;
-        Ok(programs)
+        Ok(bin_dir)
     }
 }

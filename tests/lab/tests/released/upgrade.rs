@@ -10,15 +10,15 @@ use jaco_lab::{Host, Lab, announce};
 use super::stage::{Hosts, NODES, Stage};
 use crate::support::hosts::{shell, within};
 use crate::support::releases::Release;
-use crate::support::workload::{answers, ask};
-use crate::support::writers::{time_passes, while_writing_with};
+use crate::support::workload::{send_request, wait_for_ingress};
+use crate::support::writers::{sleep_for, while_writing_with};
 
 /// The maximum time for which the restart of one node may block writes.
-const WRITES_BAR: Duration = Duration::from_secs(5);
+const MAX_WRITE_GAP: Duration = Duration::from_secs(5);
 /// The feature level that introduces the mesh. Reaching it replaces the bridges, which breaks open connections.
 const MESH_LEVEL: u64 = 3;
 /// The length of the single window in which requests may fail for that reason.
-const NEW_BRIDGES: Duration = Duration::from_secs(5);
+const BRIDGE_OUTAGE_WINDOW: Duration = Duration::from_secs(5);
 
 pub(super) fn a_cluster_of_the_last_release_is_upgraded_under_load(hosts: &mut Hosts) -> anyhow::Result<()> {
     upgrade(&hosts.stage(Release::last()?)?)
@@ -30,21 +30,21 @@ pub(super) fn a_cluster_of_each_earlier_release_is_upgraded_under_load(hosts: &m
 
 /// The writers use the release's own `jaco`, both before and after the upgrade.
 fn upgrade(stage: &Stage<'_>) -> anyhow::Result<()> {
-    let client = stage.use_the_release()?.join("jaco");
+    let client = stage.exercise_release()?.join("jaco");
     let nodes = stage.cluster().hosts(&NODES);
     let before = containers(&nodes)?;
-    let resting = AtomicUsize::new(0);
-    let ((last_started, visits), writes) = while_writing_with(&client, &nodes, || {
-        while_visiting(stage.lab, &nodes, &resting, || replace_daemons(stage, &resting))
+    let paused_host = AtomicUsize::new(0);
+    let ((last_started, requests), writes) = while_writing_with(&client, &nodes, || {
+        while_requesting(stage.lab, &nodes, &paused_host, || replace_daemons(stage, &paused_host))
     })?;
-    announce(&format!("{}; {} visits, {} failed", writes.summary(), visits.sent, visits.failures.len()));
+    announce(&format!("{}; {} visits, {} failed", writes.summary(), requests.sent, requests.failures.len()));
     writes.check(&nodes)?;
-    ensure!(writes.longest_gap() <= WRITES_BAR, "no write was accepted for {:.2?}", writes.longest_gap());
+    ensure!(writes.longest_gap() <= MAX_WRITE_GAP, "no write was accepted for {:.2?}", writes.longest_gap());
     let gets_the_mesh = stage.release.level < MESH_LEVEL;
-    let first = visits.failures.first().map_or(last_started, |(at, _)| *at);
-    let is_expected = |at: Instant| gets_the_mesh && at >= last_started && at <= first + NEW_BRIDGES;
-    let unexpected = Vec::from_iter(visits.failures.iter().filter(|(at, _)| !is_expected(*at)));
-    ensure!(visits.sent > 100 && unexpected.is_empty(), "of {} visits these failed: {unexpected:#?}", visits.sent);
+    let first = requests.failures.first().map_or(last_started, |(at, _)| *at);
+    let is_expected = |at: Instant| gets_the_mesh && at >= last_started && at <= first + BRIDGE_OUTAGE_WINDOW;
+    let unexpected = Vec::from_iter(requests.failures.iter().filter(|(at, _)| !is_expected(*at)));
+    ensure!(requests.sent > 100 && unexpected.is_empty(), "of {} visits these failed: {unexpected:#?}", requests.sent);
     ensure!(
         containers(&nodes)? == before,
         "containers were replaced or restarted: {before:#?} {:#?}",
@@ -61,21 +61,21 @@ fn upgrade(stage: &Stage<'_>) -> anyhow::Result<()> {
 
 /// Replaces each node's daemon, the leader's last, and waits for the effects of the new feature level. Returns the time
 /// at which the last daemon was started.
-fn replace_daemons(stage: &Stage<'_>, resting: &AtomicUsize) -> anyhow::Result<Instant> {
+fn replace_daemons(stage: &Stage<'_>, paused_host: &AtomicUsize) -> anyhow::Result<Instant> {
     let cluster = stage.cluster();
     let leader = cluster.leader(&NODES)?;
     let mut last_started = Instant::now();
     for number in [leader % 3 + 1, (leader + 1) % 3 + 1, leader] {
         // The lab has no systemd to keep port 80 open, so pause the requests to this node.
-        resting.store(number, SeqCst);
-        time_passes(Duration::from_secs(1));
+        paused_host.store(number, SeqCst);
+        sleep_for(Duration::from_secs(1));
         cluster.host(number).jacod().stop()?;
         last_started = Instant::now();
         cluster.host(number).start_jacod(&stage.options(number).set("default_monitor", "1s"))?;
-        resting.store(0, SeqCst);
-        cluster.settled(&NODES)?;
+        paused_host.store(0, SeqCst);
+        cluster.wait_ready(&NODES)?;
         // Let each mix of versions run for a while.
-        time_passes(Duration::from_secs(3));
+        sleep_for(Duration::from_secs(3));
     }
     stage.run(1, "has_todays_level")?;
     within(60, "each node has its block of the mesh", || {
@@ -83,9 +83,9 @@ fn replace_daemons(stage: &Stage<'_>, resting: &AtomicUsize) -> anyhow::Result<I
         ensure!(list["used_blocks"] == NODES.len(), "{list}");
         Ok(())
     })?;
-    time_passes(Duration::from_secs(5));
+    sleep_for(Duration::from_secs(5));
     for host in cluster.hosts(&NODES) {
-        answers(stage.lab, host, "shop", Duration::from_secs(20))?;
+        wait_for_ingress(stage.lab, host, "shop", Duration::from_secs(20))?;
     }
     Ok(last_started)
 }
@@ -98,7 +98,7 @@ fn containers(hosts: &[&Host]) -> anyhow::Result<Vec<String>> {
 }
 
 #[derive(Default)]
-struct Visits {
+struct Requests {
     sent: usize,
     /// The completion time and the error of each failed request.
     failures: Vec<(Instant, String)>,
@@ -106,32 +106,32 @@ struct Visits {
 
 /// Runs `work` while a client sends requests to each host's ingress in turn, skipping the host whose number is in
 /// `paused_host`.
-fn while_visiting<T>(
+fn while_requesting<T>(
     lab: &Lab,
     hosts: &[&Host],
-    resting: &AtomicUsize,
+    paused_host: &AtomicUsize,
     work: impl FnOnce() -> anyhow::Result<T>,
-) -> anyhow::Result<(T, Visits)> {
+) -> anyhow::Result<(T, Requests)> {
     let is_over = AtomicBool::new(false);
-    let visit = || {
-        let mut visits = Visits::default();
+    let send_requests = || {
+        let mut requests = Requests::default();
         while !is_over.load(SeqCst) {
-            for host in hosts.iter().filter(|host| host.number() != resting.load(SeqCst)) {
-                visits.sent += 1;
-                match ask(lab, host, "shop") {
+            for host in hosts.iter().filter(|host| host.number() != paused_host.load(SeqCst)) {
+                requests.sent += 1;
+                match send_request(lab, host, "shop") {
                     Ok(reply) if reply.status == 200 => {}
-                    other => visits.failures.push((Instant::now(), format!("{}: {other:?}", host.name()))),
+                    other => requests.failures.push((Instant::now(), format!("{}: {other:?}", host.name()))),
                 }
             }
             jaco_lab::pause();
         }
-        visits
+        requests
     };
     std::thread::scope(|scope| {
-        let visitor = scope.spawn(visit);
+        let client_thread = scope.spawn(send_requests);
         let done = work();
         is_over.store(true, SeqCst);
-        let visits = visitor.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-        Ok((done?, visits))
+        let requests = client_thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        Ok((done?, requests))
     })
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use jaco_lab::{Project, WEB_IMAGE, eventually, get, try_get, web_compose, web_jaco};
 
-use super::until_ready;
+use super::wait_until_ready;
 use crate::support::node::{INGRESS, Node};
 
 pub(crate) fn the_daemon_restarts_under_running_replicas(node: &mut Node) -> anyhow::Result<()> {
@@ -29,7 +29,7 @@ pub(crate) fn the_daemon_restarts_under_running_replicas(node: &mut Node) -> any
         let reply =
             node.host().inside(|| eventually(Duration::from_secs(2), "the ingress serves at once", request))??;
         ensure!(reply.body.ends_with("one\n"), "{reply:?} after {:?}", up.elapsed());
-        until_ready(node)?;
+        wait_until_ready(node)?;
         node.apply(&project)?;
         ensure!(node.container_ids(&names)? == ids, "containers were replaced after {signal}");
         let replica = node.replica("stays-web-0")?;
@@ -54,7 +54,7 @@ pub(crate) fn containers_lost_while_the_daemon_was_stopped_are_restored(node: &m
             let state = node.inspect(id, "{{.State.Running}}").map_err(|error| error.to_string())?;
             if state == "true" { Ok(()) } else { Err(state) }
         })?;
-        node.replica_when(id, "runs", |replica| replica["state"] == "running")?;
+        node.wait_for_replica(id, "runs", |replica| replica["state"] == "running")?;
     }
     ensure!(node.container_id("away-web-2")? == untouched);
     Ok(())
@@ -117,16 +117,16 @@ pub(crate) fn a_foreign_container_with_a_needed_name_is_reported_and_kept(node: 
     let project = Project::new(&web_jaco("taken", 1), &web_compose("one"))?;
     node.run(&["apply", &project.jaco()])?;
     let replica =
-        node.replica_when("taken-web-0", "tells of the name that is taken", |r| r["code"] == "docker_error")?;
+        node.wait_for_replica("taken-web-0", "tells of the name that is taken", |r| r["code"] == "docker_error")?;
     ensure!(replica["message"].as_str().is_some_and(|text| text.contains("taken-web-0")), "{replica}");
     ensure!(node.container_id("taken-web-0")? == foreign, "the foreign container was removed");
     node.host().docker(&["rm", "--force", "taken-web-0"])?;
     node.apply(&project)?;
-    ensure!(node.get_when("taken.test", "/", 200)?.status == 200);
+    ensure!(node.wait_for_status("taken.test", "/", 200)?.status == 200);
     Ok(())
 }
 
-pub(crate) fn a_request_in_flight_ends_when_its_replica_is_replaced(node: &mut Node) -> anyhow::Result<()> {
+pub(crate) fn a_request_in_flight_completes_when_its_replica_is_replaced(node: &mut Node) -> anyhow::Result<()> {
     let project = Project::new(&web_jaco("slow", 1), &web_compose("one"))?;
     node.apply(&project)?;
     let old = node.container_id("slow-web-0")?;
@@ -135,11 +135,11 @@ pub(crate) fn a_request_in_flight_ends_when_its_replica_is_replaced(node: &mut N
     let start_client = |_| {
         let stop = std::sync::Arc::clone(&stop);
         std::thread::spawn(move || {
-            let mut answers = Vec::new();
+            let mut responses = Vec::new();
             while !stop.load(std::sync::atomic::Ordering::Acquire) {
-                answers.push(get(INGRESS, "slow.test", "/cgi-bin/slow").map_err(|error| format!("{error:#}")));
+                responses.push(get(INGRESS, "slow.test", "/cgi-bin/slow").map_err(|error| format!("{error:#}")));
             }
-            answers
+            responses
         })
     };
     let clients = node.host().inside(|| Vec::from_iter((0..4).map(start_client)))?;
@@ -152,8 +152,8 @@ pub(crate) fn a_request_in_flight_ends_when_its_replica_is_replaced(node: &mut N
     stop.store(true, std::sync::atomic::Ordering::Release);
     let mut bodies = Vec::new();
     for client in clients {
-        for answer in client.join().map_err(|_| anyhow::anyhow!("a client panicked"))? {
-            let reply = answer.map_err(anyhow::Error::msg)?;
+        for response in client.join().map_err(|_| anyhow::anyhow!("a client panicked"))? {
+            let reply = response.map_err(anyhow::Error::msg)?;
             ensure!(reply.status == 200, "{reply:?}");
             bodies.push(reply.body);
         }

@@ -5,11 +5,11 @@ use std::time::Duration;
 use anyhow::ensure;
 use jaco_lab::{Project, eventually, web_compose, web_jaco};
 
-use super::until_ready;
+use super::wait_until_ready;
 use crate::support::node::{Node, extra_lab, start_cluster};
 
 /// Waits until the node reports that Docker is not responding.
-fn until_missing_engine_is_reported(node: &Node) -> anyhow::Result<()> {
+fn wait_for_docker_error(node: &Node) -> anyhow::Result<()> {
     eventually(Duration::from_secs(30), "the node tells of its engine", || {
         let status = node.json(&["node", "status"]).map_err(|error| format!("{error:#}"))?;
         let is_reported = status["status"] != "ready" && status["status_details"]["docker"].is_string();
@@ -21,7 +21,7 @@ fn ids_and_processes(node: &Node, names: &[&str]) -> anyhow::Result<Vec<String>>
     names.iter().map(|name| node.inspect(name, "{{.Id}} {{.State.Pid}} {{.State.StartedAt}}")).collect()
 }
 
-fn engine_restarts(node: &mut Node, kill: bool) -> anyhow::Result<()> {
+fn check_engine_restart(node: &mut Node, kill: bool) -> anyhow::Result<()> {
     let project = Project::new(&web_jaco("live", 2), &web_compose("one"))?;
     node.apply(&project)?;
     let names = ["live-web-0", "live-web-1"];
@@ -32,14 +32,14 @@ fn engine_restarts(node: &mut Node, kill: bool) -> anyhow::Result<()> {
     } else {
         node.host().stop_docker()?;
     }
-    until_missing_engine_is_reported(node)?;
+    wait_for_docker_error(node)?;
     node.start_docker()?;
-    until_ready(node)?;
-    let requests = traffic.end_without_failure()?;
+    wait_until_ready(node)?;
+    let requests = traffic.stop_and_check()?;
     ensure!(requests > 10, "only {requests} requests were made meanwhile");
     ensure!(ids_and_processes(node, &names)? == before, "the containers did not live on");
     for name in names {
-        node.replica_when(name, "runs", |replica| replica["state"] == "running" && replica["restart_count"] == 0)?;
+        node.wait_for_replica(name, "runs", |replica| replica["state"] == "running" && replica["restart_count"] == 0)?;
     }
     // The daemon has reconnected to Docker, so a new replica starts.
     project.write("jaco.yaml", &web_jaco("live", 3))?;
@@ -50,30 +50,30 @@ fn engine_restarts(node: &mut Node, kill: bool) -> anyhow::Result<()> {
 }
 
 pub(crate) fn the_engine_restarts_and_keeps_its_containers(node: &mut Node) -> anyhow::Result<()> {
-    engine_restarts(node, false)
+    check_engine_restart(node, false)
 }
 
 pub(crate) fn the_engine_is_killed_and_comes_back(node: &mut Node) -> anyhow::Result<()> {
-    engine_restarts(node, true)
+    check_engine_restart(node, true)
 }
 
 pub(crate) fn the_engine_restarts_without_live_restore(_node: &mut Node) -> anyhow::Result<()> {
-    Node::with_lab(extra_lab(1), replicas_run_again)
+    Node::with_lab(extra_lab(1), check_replicas_restart)
 }
 
-fn replicas_run_again(node: &mut Node) -> anyhow::Result<()> {
+fn check_replicas_restart(node: &mut Node) -> anyhow::Result<()> {
     start_cluster(node.host())?;
     let project = Project::new(&web_jaco("again", 2), &web_compose("one"))?;
     node.apply(&project)?;
     let ids = node.container_ids(&["again-web-0", "again-web-1"])?;
     node.host().stop_docker()?;
-    until_missing_engine_is_reported(node)?;
+    wait_for_docker_error(node)?;
     node.start_docker()?;
-    until_ready(node)?;
+    wait_until_ready(node)?;
     for id in ["again-web-0", "again-web-1"] {
-        node.replica_when(id, "runs again", |replica| replica["state"] == "running")?;
+        node.wait_for_replica(id, "runs again", |replica| replica["state"] == "running")?;
     }
-    ensure!(node.get_when("again.test", "/cgi-bin/show", 200)?.body.ends_with("one\n"));
+    ensure!(node.wait_for_status("again.test", "/cgi-bin/show", 200)?.body.ends_with("one\n"));
     ensure!(node.container_ids(&["again-web-0", "again-web-1"])? == ids, "made anew instead of started again");
     eventually(Duration::from_secs(20), "the deployment is active again", || {
         let status = node.json(&["status", "again"]).map_err(|error| format!("{error:#}"))?;
@@ -87,15 +87,15 @@ pub(crate) fn the_engine_is_absent_when_the_daemon_starts(node: &mut Node) -> an
     node.host().jacod().stop()?;
     node.host().stop_docker()?;
     node.start_daemon()?;
-    until_missing_engine_is_reported(node)?;
+    wait_for_docker_error(node)?;
     let project = Project::new(&web_jaco("later", 1), &web_compose("one"))?;
     node.run(&["apply", &project.jaco()])?;
     let status = node.json(&["status", "later"])?;
     ensure!(status["deployments"][0]["status"] == "pending", "{status}");
     node.start_docker()?;
-    until_ready(node)?;
-    node.replica_when("later-web-0", "runs", |replica| replica["state"] == "running")?;
-    ensure!(node.get_when("later.test", "/", 200)?.status == 200);
+    wait_until_ready(node)?;
+    node.wait_for_replica("later-web-0", "runs", |replica| replica["state"] == "running")?;
+    ensure!(node.wait_for_status("later.test", "/", 200)?.status == 200);
     node.run(&["delete", "later", "--wait", "--timeout", "60s"])?;
     Ok(())
 }

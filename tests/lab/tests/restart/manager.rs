@@ -17,13 +17,13 @@ use crate::support::hosts::bind_socket;
 const NOTIFY_SOCKET: &str = "/run/notify.sock";
 
 /// The lowest number for duplicated descriptors, so that they do not collide with the numbers that the child uses.
-const SPARE: i32 = 100;
+const MIN_DUPLICATE_FD: i32 = 100;
 
 /// The stand-in for systemd.
 pub(super) struct Manager {
     notify: UnixDatagram,
     control: UnixListener,
-    kept: Vec<(String, OwnedFd)>,
+    stored: Vec<(String, OwnedFd)>,
     notifications: Vec<String>,
 }
 
@@ -33,7 +33,7 @@ impl Manager {
         let notify = bind_socket(host, NOTIFY_SOCKET, UnixDatagram::bind)?;
         let control = bind_socket(host, "/run/jaco/jaco.sock", UnixListener::bind)?;
         notify.set_nonblocking(true)?;
-        Ok(Manager { notify, control, kept: Vec::new(), notifications: Vec::new() })
+        Ok(Manager { notify, control, stored: Vec::new(), notifications: Vec::new() })
     }
 
     /// Returns options that start the daemon with the control socket and all stored descriptors, as systemd would.
@@ -41,17 +41,17 @@ impl Manager {
     /// A shell renumbers the descriptors, sets LISTEN_PID to its own PID, and then execs the daemon, so this process
     /// needs no code between fork and exec. Keep the returned duplicates open until the daemon has started.
     pub(super) fn pass_sockets(&self, options: JacodOptions) -> anyhow::Result<(JacodOptions, Vec<OwnedFd>)> {
-        let mut spare = Vec::new();
+        let mut duplicates = Vec::new();
         let mut names = Vec::new();
         let control = [("jaco.socket", self.control.as_fd())];
-        let kept = self.kept.iter().map(|(name, descriptor)| (name.as_str(), descriptor.as_fd()));
-        for (name, descriptor) in control.into_iter().chain(kept) {
-            let copy = rustix::io::fcntl_dupfd_cloexec(descriptor, SPARE)?;
+        let stored = self.stored.iter().map(|(name, descriptor)| (name.as_str(), descriptor.as_fd()));
+        for (name, descriptor) in control.into_iter().chain(stored) {
+            let copy = rustix::io::fcntl_dupfd_cloexec(descriptor, MIN_DUPLICATE_FD)?;
             rustix::io::fcntl_setfd(&copy, rustix::io::FdFlags::empty())?;
-            spare.push(copy);
+            duplicates.push(copy);
             names.push(name);
         }
-        let moves: String = spare
+        let moves: String = duplicates
             .iter()
             .enumerate()
             .map(|(index, descriptor)| format!("{}<&{1} {1}<&- ", index + 3, descriptor.as_raw_fd()))
@@ -61,13 +61,13 @@ impl Manager {
             .env("LISTEN_FDS", &names.len().to_string())
             .env("LISTEN_FDNAMES", &names.join(":"))
             .env("NOTIFY_SOCKET", NOTIFY_SOCKET);
-        Ok((options, spare))
+        Ok((options, duplicates))
     }
 
     /// Waits until the unit has sent this line, such as `READY=1`. Stores any descriptors that it sends meanwhile.
-    pub(super) fn wait_for(&mut self, line: &str, deadline: Duration) -> anyhow::Result<()> {
-        eventually(deadline, &format!("the unit says {line}"), || {
-            self.take().map_err(|error| error.to_string())?;
+    pub(super) fn wait_for(&mut self, line: &str, timeout: Duration) -> anyhow::Result<()> {
+        eventually(timeout, &format!("the unit says {line}"), || {
+            self.receive().map_err(|error| error.to_string())?;
             match self.notifications.iter().any(|notification| notification == line) {
                 true => Ok(()),
                 false => Err(format!("it said {:?}", self.notifications)),
@@ -76,16 +76,16 @@ impl Manager {
     }
 
     /// Clears all notifications, in preparation for the next start.
-    pub(super) fn forget(&mut self) {
+    pub(super) fn clear_notifications(&mut self) {
         self.notifications.clear();
     }
 
     /// Returns the names of the stored descriptors.
-    pub(super) fn kept(&self) -> Vec<&str> {
-        self.kept.iter().map(|(name, _)| name.as_str()).collect()
+    pub(super) fn stored(&self) -> Vec<&str> {
+        self.stored.iter().map(|(name, _)| name.as_str()).collect()
     }
 
-    fn take(&mut self) -> anyhow::Result<()> {
+    fn receive(&mut self) -> anyhow::Result<()> {
         loop {
             let mut bytes = [0_u8; 4096];
             let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(32))];
@@ -106,7 +106,7 @@ impl Manager {
             let stores = lines.iter().any(|line| line == "FDSTORE=1");
             for part in control.drain() {
                 if let (RecvAncillaryMessage::ScmRights(descriptors), true) = (part, stores) {
-                    self.keep(&name, descriptors);
+                    self.store(&name, descriptors);
                 }
             }
             self.notifications.extend(lines);
@@ -114,14 +114,14 @@ impl Manager {
     }
 
     /// Stores these descriptors. Like systemd, drops a second descriptor for the same open file.
-    fn keep(&mut self, name: &str, descriptors: impl Iterator<Item = OwnedFd>) {
+    fn store(&mut self, name: &str, descriptors: impl Iterator<Item = OwnedFd>) {
         for descriptor in descriptors {
-            let same = |kept: &OwnedFd| match (rustix::fs::fstat(kept), rustix::fs::fstat(&descriptor)) {
+            let same = |stored: &OwnedFd| match (rustix::fs::fstat(stored), rustix::fs::fstat(&descriptor)) {
                 (Ok(a), Ok(b)) => (a.st_dev, a.st_ino) == (b.st_dev, b.st_ino),
                 (Ok(_) | Err(_), _) => false,
             };
-            if !self.kept.iter().any(|(_, kept)| same(kept)) {
-                self.kept.push((name.to_owned(), descriptor));
+            if !self.stored.iter().any(|(_, stored)| same(stored)) {
+                self.stored.push((name.to_owned(), descriptor));
             }
         }
     }

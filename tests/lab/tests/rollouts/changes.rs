@@ -53,8 +53,10 @@ pub(crate) fn no_request_fails_during_changes(fixture: &mut Fixture) -> anyhow::
     Ok(())
 }
 
-pub(crate) fn two_applies_meet_a_drain_and_a_new_leader(fixture: &mut Fixture) -> anyhow::Result<()> {
-    let (leader, other) = fixture.roles()?;
+pub(crate) fn concurrent_applies_converge_during_a_drain_and_a_leader_change(
+    fixture: &mut Fixture,
+) -> anyhow::Result<()> {
+    let (leader, other) = fixture.leader_and_follower()?;
     let start = "web 'environment: [VALUE=$V], deploy: {replicas: 3, update_config: {monitor: 1s}}'; apply -e V=old";
     fixture.script(other, "race", &format!("{start}; jaco node drain host{other} --no-wait"))?;
     fixture.lab.host(leader).jacod().kill9()?;
@@ -69,8 +71,8 @@ pub(crate) fn two_applies_meet_a_drain_and_a_new_leader(fixture: &mut Fixture) -
     )
 }
 
-pub(crate) fn a_power_cut_brings_a_spare_and_keeps_the_start_order(fixture: &mut Fixture) -> anyhow::Result<()> {
-    let (leader, victim) = fixture.roles()?;
+pub(crate) fn a_power_failure_starts_a_standby_and_keeps_the_start_order(fixture: &mut Fixture) -> anyhow::Result<()> {
+    let (leader, victim) = fixture.leader_and_follower()?;
     let pinned = format!("$image, deploy: {{placement: {{constraints: [node.hostname == host{victim}]}}}}");
     let services = format!(
         "web: {{$image, deploy: {{replicas: 3}}}}, worker: {{$image, deploy: {{replicas: 3}}}}, \
@@ -86,14 +88,14 @@ pub(crate) fn a_power_cut_brings_a_spare_and_keeps_the_start_order(fixture: &mut
     )?;
     let host = fixture.lab.host(victim);
     host.kill()?;
-    let spared = fixture.script(
+    let standby_started = fixture.script(
         leader,
         "cut",
         "soon says cut-web jaco audit --type spare_started; lacks cut-worker jaco audit --type spare_started",
     );
     host.boot()?;
     host.start_jacod(&JacodOptions::default())?;
-    spared?;
+    standby_started?;
     fixture.script(
         victim,
         "cut",
@@ -103,9 +105,9 @@ pub(crate) fn a_power_cut_brings_a_spare_and_keeps_the_start_order(fixture: &mut
 }
 
 #[allow(clippy::disallowed_methods)] // The fault lasts a fixed time.
-pub(crate) fn packet_loss_moves_nothing_back_and_forth(fixture: &mut Fixture) -> anyhow::Result<()> {
+pub(crate) fn packet_loss_does_not_cause_repeated_rescheduling(fixture: &mut Fixture) -> anyhow::Result<()> {
     let minutes = setting("JACO_SOAK_LOSS_MINUTES", 10)?;
-    let (leader, victim) = fixture.roles()?;
+    let (leader, victim) = fixture.leader_and_follower()?;
     fixture.script(leader, "lossy", "settings \"$route\"; web 'deploy: {replicas: 3}'; apply")?;
     fixture.lab.network().loss(fixture.lab.host(victim), 20)?;
     std::thread::sleep(Duration::from_mins(minutes));

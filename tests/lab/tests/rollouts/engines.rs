@@ -2,7 +2,7 @@
 
 use super::fixture::Fixture;
 
-pub(crate) fn a_stalled_or_restarted_engine_makes_no_success(fixture: &mut Fixture) -> anyhow::Result<()> {
+pub(crate) fn a_stalled_or_restarted_engine_causes_no_false_success(fixture: &mut Fixture) -> anyhow::Result<()> {
     let fixture = &*fixture;
     std::thread::scope(|scope| {
         let checks = [1, 2].map(|number| scope.spawn(move || disturb(fixture, number)));

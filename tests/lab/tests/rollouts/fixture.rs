@@ -12,7 +12,7 @@ const TESTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
 pub(crate) struct Fixture {
     pub(crate) lab: Lab,
-    folders: tempfile::TempDir,
+    work_dir: tempfile::TempDir,
 }
 
 impl Shared for Fixture {
@@ -21,14 +21,14 @@ impl Shared for Fixture {
         let lab = Lab::start(LabOptions::default())?;
         lab.build_web_image()?;
         upgrade_engine(lab.host(2))?;
-        let cluster = Cluster::form_of(&lab, 3, &JacodOptions::default())?;
+        let cluster = Cluster::form_with(&lab, 3, &JacodOptions::default())?;
         lab.host(3).jacod().stop()?;
         lab.host(3).start_jacod(&JacodOptions::default().set("resources", "{gpu: 1}"))?;
-        cluster.settled(&[1, 2, 3])?;
-        Ok(Fixture { lab, folders: tempfile::tempdir()? })
+        cluster.wait_ready(&[1, 2, 3])?;
+        Ok(Fixture { lab, work_dir: tempfile::tempdir()? })
     }
 
-    fn evidence(&self) -> String {
+    fn diagnostics(&self) -> String {
         self.lab.host(1).jaco(&["status"]).map(|output| output.stdout).unwrap_or_default()
     }
 
@@ -39,23 +39,21 @@ impl Shared for Fixture {
             "for old in $(jaco ls -q); do jaco delete $old --wait & done; wait; \
              for n in 1 2 3; do jaco node uncordon host$n; done",
         )?;
-        self.cluster().settled(&[1, 2, 3])
+        self.cluster().wait_ready(&[1, 2, 3])
     }
 }
 
 impl Fixture {
     fn cluster(&self) -> Cluster<'_> {
-        Cluster { lab: &self.lab, founded: serde_json::Value::Null }
+        Cluster { lab: &self.lab, init_output: serde_json::Value::Null }
     }
 
     /// Runs a script on a host, in a directory named after the deployment.
     pub(crate) fn script(&self, host: usize, deployment: &str, script: &str) -> anyhow::Result<()> {
-        let folder = self.folders.path().join(deployment);
-        std::fs::create_dir_all(&folder)?;
-        let script = format!(
-            "cd '{}'; . '{TESTS}/projects/common.sh'; . '{TESTS}/rollouts/common.sh'; {script}",
-            folder.display()
-        );
+        let dir = self.work_dir.path().join(deployment);
+        std::fs::create_dir_all(&dir)?;
+        let script =
+            format!("cd '{}'; . '{TESTS}/projects/common.sh'; . '{TESTS}/rollouts/common.sh'; {script}", dir.display());
         self.lab
             .host(host)
             .run_within(Duration::from_secs(300), &["bash", "-c", &script])?
@@ -74,7 +72,7 @@ impl Fixture {
     }
 
     /// Returns the numbers of the leader and of one other host.
-    pub(crate) fn roles(&self) -> anyhow::Result<(usize, usize)> {
+    pub(crate) fn leader_and_follower(&self) -> anyhow::Result<(usize, usize)> {
         self.cluster().leader(&[1, 2, 3]).map(|leader| (leader, leader % 3 + 1))
     }
 }

@@ -7,7 +7,7 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 
-use super::{MEMBERS, Rig, beats};
+use super::{MEMBERS, Rig, heartbeats};
 use crate::support::cluster::{Cluster, options};
 
 /// A fault on the node that runs the service.
@@ -58,16 +58,16 @@ pub(crate) fn order(seed: u64, count: usize) -> Vec<Fault> {
 impl Fault {
     /// Returns the service's stop grace period during this fault.
     pub(crate) fn grace(self) -> Duration {
-        if self.container_obeys() { Duration::from_secs(2) } else { Duration::from_secs(4) }
+        if self.handles_sigterm() { Duration::from_secs(2) } else { Duration::from_secs(4) }
     }
 
     /// Returns whether the service's container exits on its stop signal.
-    pub(crate) fn container_obeys(self) -> bool {
+    pub(crate) fn handles_sigterm(self) -> bool {
         self != Fault::SlowStop
     }
 
     /// Returns whether the service must run on the leader.
-    pub(crate) fn strikes_leader(self) -> bool {
+    pub(crate) fn targets_leader(self) -> bool {
         self == Fault::LeaderCut
     }
 
@@ -85,7 +85,7 @@ impl Fault {
     }
 
     /// Injects the fault. Returns the time from which the failover is measured.
-    pub(crate) fn strike(
+    pub(crate) fn inject(
         self,
         rig: &Rig,
         cluster: &Cluster<'_>,
@@ -94,7 +94,7 @@ impl Fault {
     ) -> anyhow::Result<Duration> {
         let (network, host) = (rig.lab().network(), cluster.host(owner));
         let others = || MEMBERS.into_iter().filter(|number| *number != owner).map(|number| cluster.host(number));
-        let begin = beats::now()?;
+        let begin = heartbeats::now()?;
         match self {
             Fault::CutOutwards => others().try_for_each(|other| network.cut_one_way(host, other))?,
             Fault::CutInwards => others().try_for_each(|other| network.cut_one_way(other, host))?,
@@ -104,17 +104,17 @@ impl Fault {
             Fault::LeaderRestarted => {
                 ensure!(owner != leader);
                 network.isolate(host)?;
-                let led = cluster.host(leader);
-                led.jacod().kill9()?;
-                led.start_jacod(&options())?;
-                return beats::now();
+                let leader_host = cluster.host(leader);
+                leader_host.jacod().kill9()?;
+                leader_host.start_jacod(&options())?;
+                return heartbeats::now();
             }
         }
         Ok(begin)
     }
 
     /// Repairs the fault.
-    pub(crate) fn mend(self, rig: &Rig, cluster: &Cluster<'_>, owner: usize) -> anyhow::Result<()> {
+    pub(crate) fn repair(self, rig: &Rig, cluster: &Cluster<'_>, owner: usize) -> anyhow::Result<()> {
         rig.lab().network().heal()?;
         let host = cluster.host(owner);
         match self {

@@ -18,16 +18,16 @@ use crate::support::cluster::{Cluster, cluster_status};
 const CLIENTS: usize = 4;
 
 /// How long the clients write, and then how long they idle.
-const WORK: Duration = Duration::from_secs(45);
-const REST: Duration = Duration::from_secs(15);
+const WRITE_PERIOD: Duration = Duration::from_secs(45);
+const IDLE_PERIOD: Duration = Duration::from_secs(15);
 
 /// One in this many writes is large, so that the log grows enough to trigger a snapshot.
 const LARGE_EVERY: u64 = 4;
-const LARGE: usize = 200 << 10;
+const LARGE_BYTES: usize = 200 << 10;
 
 /// Write statistics for one client, or for all clients.
 #[derive(Default)]
-struct Written {
+struct WriteStats {
     acknowledged: u64,
     failures: Vec<String>,
     longest: Duration,
@@ -50,36 +50,36 @@ pub(crate) fn load_causes_no_election(rig: &mut Rig) -> anyhow::Result<()> {
         host.jacod().stop()?;
         host.start_jacod(&JacodOptions::default().set("node_down_after", "5s"))?;
     }
-    cluster.settled(&MEMBERS)?;
-    let folder = tempfile::Builder::new().prefix("jaco-soak-").tempdir()?;
-    let first = leadership(hosts[0], folder.path())?;
+    cluster.wait_ready(&MEMBERS)?;
+    let dir = tempfile::Builder::new().prefix("jaco-soak-").tempdir()?;
+    let first = leadership(hosts[0], dir.path())?;
     let before = index(hosts[0])?;
     announce(&format!("{minutes} minutes of load under {first:?}"));
     let (begin, end) = (Instant::now(), Instant::now() + Duration::from_secs(60 * minutes));
-    let (mut written, mut working) = (Written::default(), Duration::ZERO);
+    let (mut written, mut working) = (WriteStats::default(), Duration::ZERO);
     let mut snapshots = [const { std::collections::BTreeSet::new() }; MEMBERS.len()];
     while Instant::now() < end {
-        let work = WORK.min(end.saturating_duration_since(Instant::now()));
+        let work = WRITE_PERIOD.min(end.saturating_duration_since(Instant::now()));
         let round = write(&hosts, work)?;
         working += work;
         written.acknowledged += round.acknowledged;
         written.failures.extend(round.failures);
         written.longest = written.longest.max(round.longest);
-        let rest = Instant::now() + REST;
+        let rest = Instant::now() + IDLE_PERIOD;
         while Instant::now() < rest {
             pause();
         }
         for (host, seen) in hosts.iter().zip(&mut snapshots) {
             seen.extend(snapshots_of(host)?);
         }
-        let now = leadership(hosts[0], folder.path())?;
+        let now = leadership(hosts[0], dir.path())?;
         ensure!(now == first, "somebody was elected after {:.0?}: {first:?}, then {now:?}", begin.elapsed());
     }
-    let made: Vec<usize> = snapshots.iter().map(std::collections::BTreeSet::len).collect();
+    let snapshot_counts: Vec<usize> = snapshots.iter().map(std::collections::BTreeSet::len).collect();
     announce(&format!(
         "{:.0} s of load: no election (term {}), {} writes acknowledged ({:.1}/s while writing), {} not, \
          longest {:.2} s, {} log entries, \
-         snapshots on the hosts {made:?}",
+         snapshots on the hosts {snapshot_counts:?}",
         begin.elapsed().as_secs_f64(),
         first.term,
         written.acknowledged,
@@ -90,12 +90,15 @@ pub(crate) fn load_causes_no_election(rig: &mut Rig) -> anyhow::Result<()> {
     ));
     ensure!(written.acknowledged > 10 * minutes, "nothing much was written");
     ensure!(written.failures.is_empty(), "writes failed: {:?}", written.failures);
-    ensure!(minutes < 5 || made.iter().all(|made| *made > 0), "no snapshot was made in {minutes} minutes: {made:?}");
+    ensure!(
+        minutes < 5 || snapshot_counts.iter().all(|snapshot_counts| *snapshot_counts > 0),
+        "no snapshot was made in {minutes} minutes: {snapshot_counts:?}"
+    );
     Ok(())
 }
 
 /// Runs all clients for this duration.
-fn write(hosts: &[&Host], time: Duration) -> anyhow::Result<Written> {
+fn write(hosts: &[&Host], time: Duration) -> anyhow::Result<WriteStats> {
     let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let stop = &stop;
@@ -105,7 +108,7 @@ fn write(hosts: &[&Host], time: Duration) -> anyhow::Result<Written> {
             pause();
         }
         stop.store(true, Ordering::Release);
-        let mut all = Written::default();
+        let mut all = WriteStats::default();
         for client in clients {
             let written = client.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
             all.acknowledged += written.acknowledged;
@@ -117,17 +120,17 @@ fn write(hosts: &[&Host], time: Duration) -> anyhow::Result<Written> {
 }
 
 /// Applies the same deployment repeatedly, so that the cluster state does not grow.
-fn client(hosts: &[&Host], number: usize, stop: &AtomicBool) -> anyhow::Result<Written> {
+fn client(hosts: &[&Host], number: usize, stop: &AtomicBool) -> anyhow::Result<WriteStats> {
     let host = hosts.get(number % hosts.len()).context("no host")?;
     let jaco = format!("deployment: load-{number}\nservices:\n  - name: none\n    replicas: 0\n");
     let project = Project::new(&jaco, "")?;
-    let mut written = Written::default();
+    let mut written = WriteStats::default();
     let mut random = StdRng::seed_from_u64(seed() + number as u64);
     for count in 0_u64.. {
         if stop.load(Ordering::Acquire) {
             break;
         }
-        let size = if count % LARGE_EVERY == 0 { LARGE } else { 16 };
+        let size = if count % LARGE_EVERY == 0 { LARGE_BYTES } else { 16 };
         // Revisions are compressed, so repetitive filler would barely grow the log.
         let filler: String = (0..size / 5).map(|_| format!("{:04x} ", random.next_u32() >> 16)).collect();
         let compose =
@@ -147,8 +150,8 @@ fn client(hosts: &[&Host], number: usize, stop: &AtomicBool) -> anyhow::Result<W
 
 /// Reads the term from a backup, which records the term of its last entry. Every leader starts its term by appending an
 /// entry.
-fn leadership(host: &Host, folder: &Path) -> anyhow::Result<Leadership> {
-    let file = folder.join("backup.tar.gz");
+fn leadership(host: &Host, dir: &Path) -> anyhow::Result<Leadership> {
+    let file = dir.join("backup.tar.gz");
     let path = file.display().to_string();
     let _ = std::fs::remove_file(&file);
     host.jaco_json(&["backup", "--file", &path])?;

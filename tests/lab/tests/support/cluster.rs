@@ -10,10 +10,10 @@ use serde_json::Value;
 pub(crate) const DOWN_AFTER: Duration = Duration::from_secs(5);
 
 /// How long to wait for all nodes to converge after a change.
-const SETTLED: Duration = Duration::from_secs(40);
+const CONVERGE_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// How long to wait for daemons that are started concurrently.
-const STARTED: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Returns the daemon options for these tests.
 pub(crate) fn options() -> JacodOptions {
@@ -24,42 +24,42 @@ pub(crate) fn options() -> JacodOptions {
 pub(crate) struct Cluster<'a> {
     pub(crate) lab: &'a Lab,
     /// The JSON output of `cluster init`.
-    pub(crate) founded: Value,
+    pub(crate) init_output: Value,
 }
 
 impl<'a> Cluster<'a> {
     /// Forms a cluster of hosts 1 to `nodes`. Returns when all nodes are ready and the expected number of them are
     /// voters.
     pub(crate) fn form(lab: &'a Lab, nodes: usize) -> anyhow::Result<Cluster<'a>> {
-        Cluster::form_of(lab, nodes, &options())
+        Cluster::form_with(lab, nodes, &options())
     }
 
     /// Like [`Cluster::form`], but with custom daemon options.
-    pub(crate) fn form_of(lab: &'a Lab, nodes: usize, options: &JacodOptions) -> anyhow::Result<Cluster<'a>> {
+    pub(crate) fn form_with(lab: &'a Lab, nodes: usize, options: &JacodOptions) -> anyhow::Result<Cluster<'a>> {
         for number in 1..=nodes {
             lab.host(number).spawn_jacod(options)?;
         }
         for number in 1..=nodes {
-            lab.host(number).jacod().wait_until_up(STARTED)?;
+            lab.host(number).jacod().wait_until_up(START_TIMEOUT)?;
         }
-        let cluster = Cluster::found(lab, &[])?;
+        let cluster = Cluster::init(lab, &[])?;
         for number in 2..=nodes {
             cluster.add(number, 1)?;
         }
-        cluster.settled(&(1..=nodes).collect::<Vec<_>>())?;
+        cluster.wait_ready(&(1..=nodes).collect::<Vec<_>>())?;
         Ok(cluster)
     }
 
     /// Initializes a single-node cluster on host 1, with extra arguments for `cluster init`.
-    pub(crate) fn found(lab: &'a Lab, arguments: &[&str]) -> anyhow::Result<Cluster<'a>> {
+    pub(crate) fn init(lab: &'a Lab, arguments: &[&str]) -> anyhow::Result<Cluster<'a>> {
         let first = lab.host(1);
         if !first.jacod().is_running() {
             first.start_jacod(&options())?;
         }
         let mut all = vec!["cluster", "init", "--no-systemd-enable"];
         all.extend(arguments);
-        let founded = first.jaco_json(&all)?;
-        Ok(Cluster { lab, founded })
+        let init_output = first.jaco_json(&all)?;
+        Ok(Cluster { lab, init_output })
     }
 
     /// Starts a daemon on a host and joins it to the cluster through the node `peer`.
@@ -77,8 +77,8 @@ impl<'a> Cluster<'a> {
     pub(crate) fn token(&self, number: usize, arguments: &[&str]) -> anyhow::Result<String> {
         let mut all = vec!["node", "issue-join-token"];
         all.extend(arguments);
-        let answer = self.host(number).jaco_json(&all)?;
-        answer["token"].as_str().map(str::to_owned).with_context(|| format!("no token: {answer}"))
+        let response = self.host(number).jaco_json(&all)?;
+        response["token"].as_str().map(str::to_owned).with_context(|| format!("no token: {response}"))
     }
 
     pub(crate) fn host(&self, number: usize) -> &'a Host {
@@ -90,23 +90,23 @@ impl<'a> Cluster<'a> {
     }
 
     /// Waits until each of these hosts reports exactly these nodes, all ready, with a leader and the expected number of voters.
-    pub(crate) fn settled(&self, numbers: &[usize]) -> anyhow::Result<()> {
+    pub(crate) fn wait_ready(&self, numbers: &[usize]) -> anyhow::Result<()> {
         for number in numbers {
-            self.settled_as_seen_by(*number, numbers)?;
+            self.wait_ready_on(*number, numbers)?;
         }
         Ok(())
     }
 
-    fn settled_as_seen_by(&self, number: usize, members: &[usize]) -> anyhow::Result<()> {
+    fn wait_ready_on(&self, number: usize, members: &[usize]) -> anyhow::Result<()> {
         let what = format!("host{number} sees the members {members:?}, ready, with {} voters", voters(members.len()));
-        eventually(SETTLED, &what, || {
+        eventually(CONVERGE_TIMEOUT, &what, || {
             let status = cluster_status(self.host(number)).map_err(|error| format!("{error:#}"))?;
             let mut names: Vec<&str> = nodes(&status).iter().filter_map(|node| node["hostname"].as_str()).collect();
             names.sort_unstable();
             let wanted: Vec<String> = members.iter().map(|member| format!("host{member}")).collect();
             let ready = nodes(&status).iter().all(|node| node["status"] == "ready");
-            let led = status["leader"].as_str().is_some_and(|leader| !leader.is_empty());
-            if names == wanted && ready && led && count_voters(&status) == voters(members.len()) {
+            let has_leader = status["leader"].as_str().is_some_and(|leader| !leader.is_empty());
+            if names == wanted && ready && has_leader && count_voters(&status) == voters(members.len()) {
                 Ok(())
             } else {
                 Err(status.to_string())
@@ -130,16 +130,16 @@ impl<'a> Cluster<'a> {
     }
 
     /// Waits until a host reports a node in one of these states, and returns the elapsed time.
-    pub(crate) fn node_becomes(
+    pub(crate) fn wait_for_node(
         &self,
         observer: usize,
         node: usize,
         states: &[&str],
-        deadline: Duration,
+        timeout: Duration,
     ) -> anyhow::Result<Duration> {
         let begin = std::time::Instant::now();
         let name = format!("host{node}");
-        eventually(deadline, &format!("host{observer} says that {name} is {states:?}"), || {
+        eventually(timeout, &format!("host{observer} says that {name} is {states:?}"), || {
             let status = cluster_status(self.host(observer)).map_err(|error| format!("{error:#}"))?;
             let entry = nodes(&status).iter().find(|node| node["hostname"] == name.as_str());
             let state = entry.and_then(|node| node["status"].as_str()).unwrap_or("no member").to_owned();
@@ -157,12 +157,17 @@ pub(crate) fn condition(status: &Value, node: usize, condition: &str) -> Option<
 }
 
 /// Waits until a host reports that a node has this condition, or no longer has it. Returns the elapsed time.
-pub(crate) fn condition_becomes(observer: &Host, node: usize, name: &str, there: bool) -> anyhow::Result<Duration> {
+pub(crate) fn wait_for_condition(
+    observer: &Host,
+    node: usize,
+    name: &str,
+    is_present: bool,
+) -> anyhow::Result<Duration> {
     let begin = std::time::Instant::now();
-    let what = format!("{} says that host{node} has the condition {name}: {there}", observer.name());
+    let what = format!("{} says that host{node} has the condition {name}: {is_present}", observer.name());
     eventually(Duration::from_secs(20), &what, || {
         let status = cluster_status(observer).map_err(|error| format!("{error:#}"))?;
-        if condition(&status, node, name).is_some() == there { Ok(()) } else { Err(status.to_string()) }
+        if condition(&status, node, name).is_some() == is_present { Ok(()) } else { Err(status.to_string()) }
     })?;
     Ok(begin.elapsed())
 }
@@ -198,7 +203,7 @@ pub(crate) fn join(host: &Host, peer: &Host, token: &str) -> anyhow::Result<Outp
 }
 
 /// Checks that a command failed with this exit code and one of these error codes. Returns the error object.
-pub(crate) fn refusal(output: &Output, exit: i32, codes: &[&str]) -> anyhow::Result<Value> {
+pub(crate) fn check_error(output: &Output, exit: i32, codes: &[&str]) -> anyhow::Result<Value> {
     let text = format!("it ended with {}\nstdout: {}\nstderr: {}", output.status, output.stdout, output.stderr);
     let line = output.stderr.lines().find(|line| line.starts_with("{\"error\""));
     let value: Value = serde_json::from_str(line.with_context(|| format!("no error object; {text}"))?)?;
@@ -207,16 +212,17 @@ pub(crate) fn refusal(output: &Output, exit: i32, codes: &[&str]) -> anyhow::Res
     Ok(value["error"].clone())
 }
 
-/// Runs `jaco -o json` on a host, and checks its error with [`refusal`].
-pub(crate) fn refused(host: &Host, arguments: &[&str], exit: i32, codes: &[&str]) -> anyhow::Result<Value> {
+/// Runs `jaco -o json` on a host, and checks its error with [`check_error`].
+pub(crate) fn expect_error(host: &Host, arguments: &[&str], exit: i32, codes: &[&str]) -> anyhow::Result<Value> {
     let mut all = vec!["-o", "json"];
     all.extend(arguments);
-    refusal(&host.jaco(&all)?, exit, codes).with_context(|| format!("jaco {} on {}", arguments.join(" "), host.name()))
+    check_error(&host.jaco(&all)?, exit, codes)
+        .with_context(|| format!("jaco {} on {}", arguments.join(" "), host.name()))
 }
 
 /// Checks that the service user owns everything in the data directory. A root-owned file left by a command would
 /// prevent the daemon from starting.
-pub(crate) fn owned_by_the_service(host: &Host) -> anyhow::Result<()> {
+pub(crate) fn check_ownership(host: &Host) -> anyhow::Result<()> {
     let foreign = host.run(&["find", "/var/lib/jaco", "!", "-user", "jaco", "-o", "!", "-group", "jaco"])?.ok()?;
     ensure!(foreign.is_empty(), "not the service's own on {}: {foreign}", host.name());
     Ok(())

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context;
-use jaco_lab::{Host, NEWEST_PROGRAMS, Project, WEB_IMAGE, announce, eventually};
+use jaco_lab::{Host, NEWEST_BIN_DIR, Project, WEB_IMAGE, announce, eventually};
 
 /// Creates a project. In its compose file, `$` expands to the test image.
 pub(crate) fn project(name: &str, jaco: &str, compose: &str) -> anyhow::Result<Project> {
@@ -19,8 +19,8 @@ pub(crate) fn shell(host: &Host, script: &str) -> anyhow::Result<String> {
     host.run(&["sh", "-ec", script])?.ok().with_context(|| format!("{script} on {}", host.name()))
 }
 
-pub(crate) fn within<T>(seconds: u64, what: &str, mut look: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
-    eventually(Duration::from_secs(seconds), what, || look().map_err(|error| format!("{error:#}")))
+pub(crate) fn within<T>(seconds: u64, what: &str, mut check: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
+    eventually(Duration::from_secs(seconds), what, || check().map_err(|error| format!("{error:#}")))
 }
 
 /// Binds a Unix socket on a host, replacing any stale one. The daemon's unprivileged user may connect to it.
@@ -33,7 +33,7 @@ pub(crate) fn bind_socket<T>(host: &Host, path: &str, bind: fn(PathBuf) -> std::
 }
 
 pub(crate) fn has_newest_engine() -> bool {
-    Path::new(NEWEST_PROGRAMS).exists()
+    Path::new(NEWEST_BIN_DIR).exists()
 }
 
 pub(crate) fn engine_version(host: &Host) -> anyhow::Result<String> {

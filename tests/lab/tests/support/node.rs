@@ -10,7 +10,7 @@ use jaco_lab::{
 };
 use serde_json::Value;
 
-use super::cluster::refused;
+use super::cluster::expect_error;
 use super::hosts::shell;
 use super::workload::apply;
 
@@ -61,7 +61,7 @@ impl<const HAS_DOCKER: bool> Shared for Node<HAS_DOCKER> {
         Ok(node)
     }
 
-    fn evidence(&self) -> String {
+    fn diagnostics(&self) -> String {
         let state = shell(self.host(), "exec 2>&1; jaco status || true; docker ps --all || true");
         format!("{}\n{}", self.host().jacod().log_tail(40), state.unwrap_or_else(|error| format!("{error:#}")))
     }
@@ -111,7 +111,7 @@ impl<const HAS_DOCKER: bool> Node<HAS_DOCKER> {
         case: impl FnOnce(&mut Self) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
         let mut node = Self::start_lab(options)?;
-        case(&mut node).with_context(|| node.evidence())
+        case(&mut node).with_context(|| node.diagnostics())
     }
 
     pub(crate) fn host(&self) -> &Host {
@@ -139,8 +139,8 @@ impl<const HAS_DOCKER: bool> Node<HAS_DOCKER> {
 
     /// Runs `jaco` and checks that it fails with this exit code and error code. Returns the error object from
     /// `-o json`.
-    pub(crate) fn refused(&self, arguments: &[&str], exit: i32, code: &str) -> anyhow::Result<Value> {
-        let error = refused(self.host(), arguments, exit, &[code])?;
+    pub(crate) fn expect_error(&self, arguments: &[&str], exit: i32, code: &str) -> anyhow::Result<Value> {
+        let error = expect_error(self.host(), arguments, exit, &[code])?;
         ensure!(error["exit_code"] == exit, "exit_code {exit} expected in the object; {error}");
         Ok(error)
     }
@@ -169,7 +169,12 @@ impl<const HAS_DOCKER: bool> Node<HAS_DOCKER> {
     }
 
     /// Waits until a replica satisfies the condition, and returns it.
-    pub(crate) fn replica_when(&self, id: &str, what: &str, wanted: impl Fn(&Value) -> bool) -> anyhow::Result<Value> {
+    pub(crate) fn wait_for_replica(
+        &self,
+        id: &str,
+        what: &str,
+        wanted: impl Fn(&Value) -> bool,
+    ) -> anyhow::Result<Value> {
         eventually(Duration::from_secs(40), &format!("replica {id} {what}"), || {
             let replica = self.replica(id).map_err(|error| format!("{error:#}"))?;
             if wanted(&replica) { Ok(replica) } else { Err(replica.to_string()) }
@@ -182,7 +187,7 @@ impl<const HAS_DOCKER: bool> Node<HAS_DOCKER> {
     }
 
     /// Retries a request to the ingress until the response has this status.
-    pub(crate) fn get_when(&self, domain: &str, path: &str, status: u16) -> anyhow::Result<Reply> {
+    pub(crate) fn wait_for_status(&self, domain: &str, path: &str, status: u16) -> anyhow::Result<Reply> {
         let what = format!("{status} from {domain}{path}");
         self.host().inside(|| eventually(Duration::from_secs(30), &what, || try_get(INGRESS, domain, path, status)))?
     }

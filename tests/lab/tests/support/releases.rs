@@ -40,7 +40,7 @@ impl Release {
 
     /// Returns the directory of the release's `jacod` and `jaco`. The first call on a machine compiles them, which
     /// takes minutes.
-    pub(crate) fn programs(&self) -> anyhow::Result<PathBuf> {
+    pub(crate) fn build(&self) -> anyhow::Result<PathBuf> {
         let built = Command::new(format!("{RELEASED}/build")).arg(&self.name).stderr(Stdio::inherit()).output()?;
         ensure!(built.status.success(), "{} could not be built", self.name);
         Ok(String::from_utf8(built.stdout)?.trim().into())

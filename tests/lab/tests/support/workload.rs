@@ -39,16 +39,16 @@ pub(crate) fn placement(host: &Host, deployment: &str) -> anyhow::Result<BTreeMa
 
 /// Waits until this many replicas are running, spread evenly across these hosts so that their counts differ by at most
 /// one. Returns the elapsed time.
-pub(crate) fn spread(
+pub(crate) fn wait_for_spread(
     observer: &Host,
     deployment: &str,
     replicas: usize,
     over: &[usize],
-    deadline: Duration,
+    timeout: Duration,
 ) -> anyhow::Result<Duration> {
     let begin = Instant::now();
     let what = format!("{replicas} replicas of {deployment} run spread over hosts {over:?}");
-    eventually(deadline, &what, || {
+    eventually(timeout, &what, || {
         let placed = placement(observer, deployment).map_err(|error| format!("{error:#}"))?;
         let counts: Vec<usize> =
             over.iter().map(|number| placed.get(&format!("host{number}")).map_or(0, Vec::len)).collect();
@@ -73,13 +73,13 @@ pub(crate) fn containers(host: &Host, deployment: &str) -> anyhow::Result<Vec<St
 }
 
 /// Waits until Docker on each host runs exactly the containers that the cluster reports, and no replaced ones.
-pub(crate) fn engines_agree(
+pub(crate) fn wait_for_containers(
     observer: &Host,
     hosts: &[&Host],
     deployment: &str,
-    deadline: Duration,
+    timeout: Duration,
 ) -> anyhow::Result<()> {
-    eventually(deadline, &format!("the engines run of {deployment} what the cluster says"), || {
+    eventually(timeout, &format!("the engines run of {deployment} what the cluster says"), || {
         let placed = placement(observer, deployment).map_err(|error| format!("{error:#}"))?;
         for host in hosts {
             let mut wanted = placed.get(host.name()).cloned().unwrap_or_default();
@@ -94,16 +94,16 @@ pub(crate) fn engines_agree(
 }
 
 /// Sends a request to a host's ingress from outside the cluster.
-pub(crate) fn ask(lab: &Lab, host: &Host, deployment: &str) -> anyhow::Result<Reply> {
+pub(crate) fn send_request(lab: &Lab, host: &Host, deployment: &str) -> anyhow::Result<Reply> {
     let address = (host.address(), 80).into();
     let domain = format!("{deployment}.test");
     lab.network().inside(|| jaco_lab::get(address, &domain, "/cgi-bin/show"))?
 }
 
 /// Waits until a host's ingress serves a deployment.
-pub(crate) fn answers(lab: &Lab, host: &Host, deployment: &str, deadline: Duration) -> anyhow::Result<()> {
-    eventually(deadline, &format!("the ingress of {} answers for {deployment}", host.name()), || {
-        let reply = ask(lab, host, deployment).map_err(|error| format!("{error:#}"))?;
+pub(crate) fn wait_for_ingress(lab: &Lab, host: &Host, deployment: &str, timeout: Duration) -> anyhow::Result<()> {
+    eventually(timeout, &format!("the ingress of {} answers for {deployment}", host.name()), || {
+        let reply = send_request(lab, host, deployment).map_err(|error| format!("{error:#}"))?;
         if reply.status == 200 { Ok(()) } else { Err(format!("{reply:?}")) }
     })
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use jaco_lab::{Host, eventually, program};
+use jaco_lab::{Host, binary_path, eventually};
 
 use crate::support::workload::idle_project;
 
@@ -57,12 +57,12 @@ impl Report {
         for host in hosts {
             let what = format!("{} has all {} acknowledged writes", host.name(), self.count());
             eventually(Duration::from_secs(20), &what, || {
-                let there = deployments(host).map_err(|error| format!("{error:#}"))?;
+                let existing = deployments(host).map_err(|error| format!("{error:#}"))?;
                 let lost: Vec<&str> = self
                     .acknowledged
                     .iter()
                     .map(|ack| ack.deployment.as_str())
-                    .filter(|name| !there.contains(*name))
+                    .filter(|name| !existing.contains(*name))
                     .collect();
                 if lost.is_empty() { Ok(()) } else { Err(format!("{} are lost: {lost:?}", lost.len())) }
             })?;
@@ -90,7 +90,7 @@ fn deployments(host: &Host) -> anyhow::Result<BTreeSet<String>> {
 }
 
 /// Sleeps for a duration that is part of a case, such as the length of a fault or the lifetime of a token.
-pub(crate) fn time_passes(time: Duration) {
+pub(crate) fn sleep_for(time: Duration) {
     let end = Instant::now() + time;
     while Instant::now() < end {
         jaco_lab::pause();
@@ -102,7 +102,7 @@ pub(crate) fn while_writing<T>(
     hosts: &[&Host],
     work: impl FnOnce() -> anyhow::Result<T>,
 ) -> anyhow::Result<(T, Report)> {
-    while_writing_with(&program("jaco"), hosts, work)
+    while_writing_with(&binary_path("jaco"), hosts, work)
 }
 
 /// Like [`while_writing`], but with a different `jaco` binary as the client.
@@ -157,7 +157,7 @@ fn write(client: &Path, hosts: &[&Host], number: usize, stop: &AtomicBool) -> an
         match output {
             Ok(output) if output.is_success() => acknowledged.push(Ack { deployment, at: Instant::now() }),
             Ok(output) => {
-                failures.push(code_of(&output.stderr));
+                failures.push(error_code(&output.stderr));
                 at += 1;
             }
             // The host was killed before the client started on it, or while it was starting.
@@ -172,7 +172,7 @@ fn write(client: &Path, hosts: &[&Host], number: usize, stop: &AtomicBool) -> an
 }
 
 /// Extracts the error code from the client's output, such as `no_leader` from `Error: no_leader: …`.
-fn code_of(stderr: &str) -> String {
+fn error_code(stderr: &str) -> String {
     // The host was killed while the client was starting or running.
     if stderr.is_empty() || stderr.starts_with("jaco-lab:") {
         return "host off".to_owned();

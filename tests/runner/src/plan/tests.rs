@@ -15,14 +15,14 @@ fn change(path: &str, text: &str) -> Change {
 }
 
 #[test]
-fn the_seed_rotates_the_share() {
+fn the_seed_rotates_the_selected_cases() {
     let catalogue = crowded();
     assert_eq!(names(&Plan::within_budget(&catalogue, &[], 0)), "case1 case2 case3 main");
     assert_eq!(names(&Plan::within_budget(&catalogue, &[], 17)), "case1 case8 case9 main");
 }
 
 #[test]
-fn recent_changes_come_first_and_leave_room_for_the_rotation() {
+fn recent_changes_come_first_and_leave_budget_for_the_rotation() {
     let catalogue = crowded();
     let mut changes = vec![change("src/8/a.rs", ""), change("src/5/a.rs", ""), change("src/4/a.rs", "")];
     assert_eq!(names(&Plan::within_budget(&catalogue, &changes, 0)), "case1 case5 case8 main");
@@ -43,13 +43,13 @@ fn fixtures_setup_and_prerequisites_count_against_the_budget() {
 }
 
 #[test]
-fn a_case_brings_the_cases_that_it_builds_on() {
+fn a_case_selects_its_prerequisites() {
     let text = "suite a 0\n1 - a::one\n1 - a::other\n1 - a::two after=one\n- 1 a::three after=two";
     assert_eq!(names(&Plan::shards(&Catalogue::parse(text).unwrap(), Tier::Soak)[0]), "one two three");
 }
 
 #[test]
-fn parallel_steps_share_the_lanes_and_serial_steps_add_up() {
+fn parallel_steps_share_the_workers_and_serial_steps_add_up() {
     let text = "suite a 1\n9 - a::one\n4 - a::alone serial\nsuite b 0\n20 - b::one\n7 - b::alone serial
                 suite c 0\n21 - c::one\nsuite d 0\n22 - d::one\nsuite e 0\n100 - e::one in-process";
     let catalogue = Catalogue::parse(text).unwrap();

@@ -11,13 +11,13 @@ fn unknown(action: Action, called: u64) -> Operation {
     Operation { action, called, returned: None }
 }
 
-fn verdict(operations: &[Operation]) -> Verdict {
+fn search(operations: &[Operation]) -> SearchResult {
     check(operations, 1_000_000)
 }
 
 #[test]
 fn sequential_operations_pass() {
-    assert_eq!(verdict(&[]), Verdict::Linearizable);
+    assert_eq!(search(&[]), SearchResult::Linearizable);
     let history = [
         operation(Read(None), 1, 2),
         operation(Write(7), 3, 4),
@@ -26,7 +26,7 @@ fn sequential_operations_pass() {
         operation(NotSwapped(Some(7)), 9, 10),
         operation(Read(Some(8)), 11, 12),
     ];
-    assert_eq!(verdict(&history), Verdict::Linearizable);
+    assert_eq!(search(&history), SearchResult::Linearizable);
 }
 
 #[test]
@@ -68,7 +68,7 @@ fn bad_histories_are_rejected() {
         ),
     ];
     for (what, history) in cases {
-        assert!(matches!(verdict(history), Verdict::NotLinearizable { .. }), "{what}");
+        assert!(matches!(search(history), SearchResult::NotLinearizable { .. }), "{what}");
     }
 }
 
@@ -77,26 +77,26 @@ fn overlapping_operations_may_have_any_order() {
     let writes = [operation(Write(1), 1, 10), operation(Write(2), 2, 11)];
     for seen in [1, 2] {
         let history = [writes[0], writes[1], operation(Read(Some(seen)), 12, 13)];
-        assert_eq!(verdict(&history), Verdict::Linearizable);
+        assert_eq!(search(&history), SearchResult::Linearizable);
     }
     let history = [operation(Write(1), 1, 20), operation(Read(None), 2, 3), operation(Read(Some(1)), 4, 5)];
-    assert_eq!(verdict(&history), Verdict::Linearizable);
+    assert_eq!(search(&history), SearchResult::Linearizable);
 }
 
 #[test]
 fn an_operation_with_an_unknown_outcome_may_take_effect_late_or_never() {
     for seen in [None, Some(1)] {
         let history = [unknown(Write(1), 1), operation(Read(None), 2, 3), operation(Read(seen), 9, 10)];
-        assert_eq!(verdict(&history), Verdict::Linearizable, "{seen:?}");
+        assert_eq!(search(&history), SearchResult::Linearizable, "{seen:?}");
     }
-    let refused = [operation(Write(1), 1, 2), unknown(Write(2), 3), operation(NotSwapped(Some(1)), 4, 5)];
-    assert_eq!(verdict(&refused), Verdict::Linearizable, "the write without an answer explains it");
+    let rejected = [operation(Write(1), 1, 2), unknown(Write(2), 3), operation(NotSwapped(Some(1)), 4, 5)];
+    assert_eq!(search(&rejected), SearchResult::Linearizable, "the write without an answer explains it");
 }
 
 /// The histories come from operations that ran sequentially, each with a random interval around the time at which it
 /// took effect.
 #[test]
-fn histories_of_a_real_register_pass_and_with_one_wrong_read_they_do_not() {
+fn real_histories_pass_and_fail_with_one_wrong_read() {
     let random = crate::random::Random::new(5);
     for _ in 0..100 {
         let mut value = None;
@@ -113,8 +113,8 @@ fn histories_of_a_real_register_pass_and_with_one_wrong_read_they_do_not() {
             let (called, returned) = (at - random.below(250).min(at - 1), at + 1 + random.below(250));
             history.push(operation(action, called * 100 + step, returned * 100 + step));
         }
-        assert_eq!(verdict(&history), Verdict::Linearizable);
+        assert_eq!(search(&history), SearchResult::Linearizable);
         history.push(operation(Read(Some(1_000)), 0, 1_000_000));
-        assert!(matches!(verdict(&history), Verdict::NotLinearizable { .. }));
+        assert!(matches!(search(&history), SearchResult::NotLinearizable { .. }));
     }
 }

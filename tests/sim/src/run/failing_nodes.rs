@@ -11,18 +11,18 @@ use jaco_types::{ENGINE_DETAIL, MESH_ISOLATED_DETAIL, NodeId, NodeStatus, Replic
 use tokio::time::Instant;
 
 use super::lost_node::{deploy, exclusive_spec};
-use super::{MEMBERS, Run};
+use super::{MAX_HOSTS, Run};
 use crate::agent::MISSING_IMAGE;
 use crate::invariant::{Failure, Invariant};
-use crate::versions::Program;
+use crate::versions::Workload;
 use crate::{database, membership};
 
 /// The stateless deployment. Each node gets one of its replicas.
 const SITE: &str = "site";
 /// Longer than every eviction delay, and than the interval between two evictions.
-const LONG: Duration = Duration::from_secs(40);
+const EVICTION_PERIOD: Duration = Duration::from_secs(40);
 /// Shorter than the eviction delay for a Docker outage.
-const ENGINE_RESTART: Duration = Duration::from_secs(8);
+const DOCKER_RESTART_PERIOD: Duration = Duration::from_secs(8);
 const FLAPS: usize = 4;
 
 type Assignments = BTreeMap<ReplicaId, NodeId>;
@@ -30,50 +30,50 @@ type Assignments = BTreeMap<ReplicaId, NodeId>;
 impl Run {
     pub(super) async fn fail_nodes(&mut self) -> Result<(), Failure> {
         self.until("the cluster can lose a node", Run::can_lose_node).await?;
-        let all = self.up();
+        let all = self.running_nodes();
         let site = deployment_spec(SITE, [("web", service("plain", all.len() as u32))]);
         for spec in [site, exclusive_spec(), database::spec()] {
-            self.meanwhile(deploy(self.world.clone(), self.random.split(), spec)).await?;
+            self.step_while(deploy(self.world.clone(), self.random.split(), spec)).await?;
         }
-        self.suffer(&[], ENGINE_DETAIL, ENGINE_RESTART).await?;
-        let [victim] = self.world.hosts_running(Program::Database)[..] else {
+        self.impair(&[], ENGINE_DETAIL, DOCKER_RESTART_PERIOD).await?;
+        let [victim] = self.world.hosts_running(Workload::Database)[..] else {
             return Err(Failure::unexpected("the database does not run"));
         };
 
         let before = self.assignments();
-        let moved = self.suffer(&[victim], ENGINE_DETAIL, ENGINE_RESTART).await?;
+        let moved = self.impair(&[victim], ENGINE_DETAIL, DOCKER_RESTART_PERIOD).await?;
         ensure(moved.is_empty(), "a Docker restart", &moved)?;
-        let moved = self.suffer(&all, MESH_ISOLATED_DETAIL, LONG).await?;
+        let moved = self.impair(&all, MESH_ISOLATED_DETAIL, EVICTION_PERIOD).await?;
         ensure(moved.is_empty(), "a cluster-wide fault", &moved)?;
-        self.suffer(&[], ENGINE_DETAIL, ENGINE_RESTART).await?;
+        self.impair(&[], ENGINE_DETAIL, DOCKER_RESTART_PERIOD).await?;
 
-        let moved = self.suffer(&[victim], ENGINE_DETAIL, LONG).await?;
-        ensure(moved.iter().all(is_of_site), "a Docker outage", &moved)?;
-        if self.has_site(victim) || !before.iter().any(|(id, node)| is_of_site(id) && *node == victim) {
+        let moved = self.impair(&[victim], ENGINE_DETAIL, EVICTION_PERIOD).await?;
+        ensure(moved.iter().all(is_site_replica), "a Docker outage", &moved)?;
+        if self.has_site(victim) || !before.iter().any(|(id, node)| is_site_replica(id) && *node == victim) {
             return Err(Invariant::Available.violated(format!("no replica left node {victim} while Docker was down")));
         }
 
         let mut moved = BTreeSet::new();
         for _ in 0..FLAPS {
-            moved = self.suffer(&[], MESH_ISOLATED_DETAIL, LONG).await?;
-            moved.extend(self.suffer(&[victim], MESH_ISOLATED_DETAIL, ENGINE_RESTART * 2).await?);
+            moved = self.impair(&[], MESH_ISOLATED_DETAIL, EVICTION_PERIOD).await?;
+            moved.extend(self.impair(&[victim], MESH_ISOLATED_DETAIL, DOCKER_RESTART_PERIOD * 2).await?);
         }
         ensure(moved.is_empty(), "the last of several flaps", &moved)?;
-        self.suffer(&[], MESH_ISOLATED_DETAIL, LONG).await?;
+        self.impair(&[], MESH_ISOLATED_DETAIL, EVICTION_PERIOD).await?;
         self.fail_two_nodes().await?;
         self.deploy_bad_image().await
     }
 
     /// Grows the cluster until two nodes are a minority, and then impairs two nodes.
     async fn fail_two_nodes(&mut self) -> Result<(), Failure> {
-        for _ in self.up().len()..MEMBERS {
+        for _ in self.running_nodes().len()..MAX_HOSTS {
             let node = self.new_host();
-            self.meanwhile(membership::join(self.world.clone(), self.random.split(), vec![node])).await?;
+            self.step_while(membership::join(self.world.clone(), self.random.split(), vec![node])).await?;
         }
-        self.until("the cluster converges", |run| run.is_together()).await?;
-        let two = Vec::from_iter(self.up().into_iter().take(2));
-        for (length, expected) in [(ENGINE_RESTART * 3, 1), (LONG, 2)] {
-            self.suffer(&two, MESH_ISOLATED_DETAIL, length).await?;
+        self.until("the cluster converges", |run| run.has_converged()).await?;
+        let two = Vec::from_iter(self.running_nodes().into_iter().take(2));
+        for (length, expected) in [(DOCKER_RESTART_PERIOD * 3, 1), (EVICTION_PERIOD, 2)] {
+            self.impair(&two, MESH_ISOLATED_DETAIL, length).await?;
             let evicted = self.model.view().list::<NodeStatus>().filter(|status| status.is_evicted()).count();
             if evicted != expected {
                 return Err(
@@ -81,7 +81,7 @@ impl Run {
                 );
             }
         }
-        self.suffer(&[], MESH_ISOLATED_DETAIL, LONG).await.map(drop)
+        self.impair(&[], MESH_ISOLATED_DETAIL, EVICTION_PERIOD).await.map(drop)
     }
 
     async fn deploy_bad_image(&mut self) -> Result<(), Failure> {
@@ -89,16 +89,16 @@ impl Run {
             deploy(run.world.clone(), run.random.split(), deployment_spec("typo", [("web", service(image, 1))]))
         };
         let bad = deploy_image(self, MISSING_IMAGE);
-        self.meanwhile(bad).await?;
+        self.step_while(bad).await?;
         self.until("it is placed", |run| run.assignments().keys().any(|id| id.as_str().starts_with("typo"))).await?;
-        let moved = self.suffer(&[], ENGINE_DETAIL, ENGINE_RESTART).await?;
+        let moved = self.impair(&[], ENGINE_DETAIL, DOCKER_RESTART_PERIOD).await?;
         ensure(moved.is_empty(), "a bad image", &moved)?;
         let good = deploy_image(self, "plain");
-        self.meanwhile(good).await
+        self.step_while(good).await
     }
 
     /// Impairs only these nodes for the given duration. Returns the replicas that left their node meanwhile.
-    async fn suffer(
+    async fn impair(
         &mut self,
         nodes: &[NodeId],
         detail: &'static str,
@@ -106,7 +106,7 @@ impl Run {
     ) -> Result<BTreeSet<ReplicaId>, Failure> {
         let (before, end) = (self.assignments(), Instant::now() + length);
         let mut moved = BTreeSet::new();
-        self.world.set_trouble(nodes, detail);
+        self.world.set_impairment(nodes, detail);
         while Instant::now() < end {
             self.step().await?;
             let now = self.assignments();
@@ -122,11 +122,11 @@ impl Run {
     }
 
     fn has_site(&self, node: NodeId) -> bool {
-        self.assignments().iter().any(|(id, own)| is_of_site(id) && *own == node)
+        self.assignments().iter().any(|(id, own)| is_site_replica(id) && *own == node)
     }
 }
 
-fn is_of_site(replica: &ReplicaId) -> bool {
+fn is_site_replica(replica: &ReplicaId) -> bool {
     replica.as_str().starts_with(SITE)
 }
 

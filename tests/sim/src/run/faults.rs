@@ -7,10 +7,10 @@ use jaco_testkit::NetworkConditions;
 use jaco_types::{Node, NodeId};
 use tokio::time::Instant;
 
-use self::When::{Always, FewerHostsThan, MoreNodesThan, WithSnapshots};
+use self::Precondition::{Always, FewerHostsThan, MoreNodesThan, WithSnapshots};
 use super::servers::Event;
-use super::{MEMBERS, Run};
-use crate::host::End;
+use super::{MAX_HOSTS, Run};
+use crate::host::StopMode;
 use crate::invariant::Failure;
 use crate::membership;
 use crate::watching::Watch;
@@ -20,13 +20,13 @@ struct Fault {
     name: &'static str,
     /// How often it is chosen, relative to the others.
     weight: u64,
-    when: When,
+    when: Precondition,
     /// Injects the fault, on this node if it targets one. Returns the details for the trace.
-    act: fn(&mut Run, NodeId) -> String,
+    inject: fn(&mut Run, NodeId) -> String,
 }
 
 /// The precondition of a fault.
-enum When {
+enum Precondition {
     Always,
     FewerHostsThan(usize),
     MoreNodesThan(usize),
@@ -34,19 +34,20 @@ enum When {
     WithSnapshots,
 }
 
-const fn fault(name: &'static str, weight: u64, when: When, act: fn(&mut Run, NodeId) -> String) -> Fault {
-    Fault { name, weight, when, act }
+const fn fault(name: &'static str, weight: u64, when: Precondition, inject: fn(&mut Run, NodeId) -> String) -> Fault {
+    Fault { name, weight, when, inject }
 }
 
 /// All faults. Add a row here for a new one.
 const FAULTS: &[Fault] = &[
     fault("all hosts lose power", 2, Always, |run, _| {
-        let ended = run.up().into_iter().map(|node| run.end_for_a_while(node, End::PowerCut, 3_000));
+        let ended =
+            run.running_nodes().into_iter().map(|node| run.stop_temporarily(node, StopMode::PowerFailure, 3_000));
         ended.collect::<Vec<_>>().join(", ")
     }),
-    fault("a host loses power", 12, Always, |run, node| run.end_for_a_while(node, End::PowerCut, 9_000)),
-    fault("a daemon is killed", 6, Always, |run, node| run.end_for_a_while(node, End::Killed, 9_000)),
-    fault("a daemon is stopped", 5, Always, |run, node| run.end_for_a_while(node, End::Stopped, 9_000)),
+    fault("a host loses power", 12, Always, |run, node| run.stop_temporarily(node, StopMode::PowerFailure, 9_000)),
+    fault("a daemon is killed", 6, Always, |run, node| run.stop_temporarily(node, StopMode::Killed, 9_000)),
+    fault("a daemon is stopped", 5, Always, |run, node| run.stop_temporarily(node, StopMode::Stopped, 9_000)),
     fault("a node is partitioned", 15, Always, |run, node| {
         run.world.network.isolate(node, run.hosts.keys().copied());
         format!("node {node}")
@@ -63,20 +64,20 @@ const FAULTS: &[Fault] = &[
     }),
     fault("all links are restored, and all dates are reset", 17, Always, |run, _| {
         run.world.network.heal();
-        run.world.certificates.correct_calendars();
+        run.world.certificates.reset_dates();
         String::new()
     }),
-    fault("messages are fast, and none is lost", 3, Always, |run, _| run.set_weather(NetworkConditions::default())),
+    fault("messages are fast, and none is lost", 3, Always, |run, _| run.set_conditions(NetworkConditions::default())),
     fault("some messages are late", 3, Always, |run, _| {
         let late = run.random.millis(50, 3_000);
-        run.set_weather(NetworkConditions { late_chance: 50, late, ..NetworkConditions::default() })
+        run.set_conditions(NetworkConditions { late_chance: 50, late, ..NetworkConditions::default() })
     }),
     fault("some messages are lost, others arrive twice", 2, Always, |run, _| {
         let loss_chance = run.random.below(100);
-        run.set_weather(NetworkConditions { loss_chance, duplicate_chance: 200, ..NetworkConditions::default() })
+        run.set_conditions(NetworkConditions { loss_chance, duplicate_chance: 200, ..NetworkConditions::default() })
     }),
     fault("messages are slow, late, lost and duplicated", 2, Always, |run, _| {
-        run.set_weather(NetworkConditions {
+        run.set_conditions(NetworkConditions {
             delay: Duration::from_millis(1)..run.random.millis(5, 120),
             late_chance: 20,
             late: Duration::from_secs(1),
@@ -86,7 +87,7 @@ const FAULTS: &[Fault] = &[
     }),
     fault("a node's date is off by up to 400 days", 2, Always, |run, node| {
         let days = run.random.around_zero(400);
-        run.world.certificates.set_calendar(node, days);
+        run.world.certificates.set_date_offset(node, days);
         format!("node {node}, {days} days")
     }),
     fault("a wall clock jumps by up to a minute", 2, Always, |run, node| {
@@ -99,14 +100,14 @@ const FAULTS: &[Fault] = &[
         run.hosts.get(&node).inspect(|host| host.log.set_sync(takes.clone()));
         format!("node {node}, up to {:?} for a sync", takes.end)
     }),
-    fault("a host joins", 3, FewerHostsThan(MEMBERS), |run, _| run.join(1)),
-    fault("two hosts join with the same token", 2, FewerHostsThan(MEMBERS), |run, _| run.join(2)),
+    fault("a host joins", 3, FewerHostsThan(MAX_HOSTS), |run, _| run.join(1)),
+    fault("two hosts join with the same token", 2, FewerHostsThan(MAX_HOSTS), |run, _| run.join(2)),
     fault("a node is removed", 4, MoreNodesThan(2), |run, node| {
         run.tasks.spawn(membership::remove(run.world.clone(), run.random.split(), node));
         format!("node {node}")
     }),
     fault("a snapshot of a server is taken", 2, WithSnapshots, |run, node| run.schedule(Event::Snapshot, node)),
-    fault("a server is restored from a snapshot", 8, WithSnapshots, |run, node| run.schedule(Event::PutBack, node)),
+    fault("a server is restored from a snapshot", 8, WithSnapshots, |run, node| run.schedule(Event::Restore, node)),
     fault("a clone of a server starts at another address", 5, WithSnapshots, |run, node| {
         run.schedule(Event::Copy, node)
     }),
@@ -138,15 +139,15 @@ impl Run {
         let leader = self.world.members().into_iter().find(|(_, member)| member.store.status().is_leader);
         // Faults on the leader can do the most harm, so they are more frequent.
         let chosen = leader.map(|(node, _)| node).filter(|_| self.random.percent(40));
-        let Some(node) = chosen.or_else(|| self.random.pick(&self.up())) else { return Ok(()) };
+        let Some(node) = chosen.or_else(|| self.random.pick(&self.running_nodes())) else { return Ok(()) };
         let Some(fault) = self.choose() else { return Ok(()) };
-        let details = (fault.act)(self, node);
+        let details = (fault.inject)(self, node);
         self.world.trace.note(format_args!("{}: {details}", fault.name));
-        for (node, how) in std::mem::take(&mut self.ends) {
+        for (node, how) in std::mem::take(&mut self.stops) {
             self.stop(node, how).await;
         }
         match self.servers.due.take() {
-            Some((event, node)) => self.happen(event, node).await,
+            Some((event, node)) => self.inject_event(event, node).await,
             None => Ok(()),
         }
     }
@@ -165,24 +166,24 @@ impl Run {
             WithSnapshots => self.servers.has_snapshots,
         };
         let possible: Vec<&Fault> = FAULTS.iter().filter(is_possible).collect();
-        let mut place = self.random.below(possible.iter().map(|fault| fault.weight).sum());
+        let mut offset = self.random.below(possible.iter().map(|fault| fault.weight).sum());
         possible.into_iter().find(|fault| {
-            let is_here = place < fault.weight;
-            place = place.saturating_sub(fault.weight);
+            let is_here = offset < fault.weight;
+            offset = offset.saturating_sub(fault.weight);
             is_here
         })
     }
 
     /// Stops a daemon, and schedules its restart within this time.
-    fn end_for_a_while(&mut self, node: NodeId, how: End, most_ms: u64) -> String {
-        self.ends.push((node, how));
-        self.starts.insert(node, Instant::now() + self.random.millis(50, most_ms));
+    fn stop_temporarily(&mut self, node: NodeId, how: StopMode, max_ms: u64) -> String {
+        self.stops.push((node, how));
+        self.starts.insert(node, Instant::now() + self.random.millis(50, max_ms));
         format!("node {node}")
     }
 
-    fn set_weather(&self, weather: NetworkConditions) -> String {
-        let details = format!("{weather:?}");
-        self.world.network.set_conditions(weather);
+    fn set_conditions(&self, conditions: NetworkConditions) -> String {
+        let details = format!("{conditions:?}");
+        self.world.network.set_conditions(conditions);
         details
     }
 

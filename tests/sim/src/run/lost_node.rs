@@ -15,9 +15,9 @@ use jaco_types::{DeploymentSpec, Node, NodeId, NodeSchedulability, ReplicaId, Re
 use tokio::time::Instant;
 
 use super::Run;
-use crate::host::End;
+use crate::host::StopMode;
 use crate::invariant::{Failure, Invariant};
-use crate::membership::persist;
+use crate::membership::commit_with_retry;
 use crate::random::Random;
 use crate::world::World;
 
@@ -25,12 +25,12 @@ use crate::world::World;
 /// is lost.
 const REPLICAS: u32 = 3;
 /// Minimum number of voters that keeps a quorum after losing one.
-const VOTERS: usize = 3;
+const MIN_VOTERS: usize = 3;
 
 /// How the node is lost.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Loss {
-    CutOff,
+    Partitioned,
     DaemonKilled,
 }
 
@@ -39,15 +39,15 @@ impl Run {
     /// recovery phase brings the node back.
     pub(super) async fn lose_node(&mut self, loss: Loss) -> Result<(), Failure> {
         self.until("the cluster can lose a node", Run::can_lose_node).await?;
-        self.meanwhile(deploy(self.world.clone(), self.random.split(), exclusive_spec())).await?;
+        self.step_while(deploy(self.world.clone(), self.random.split(), exclusive_spec())).await?;
         self.until("the exclusive replicas run", |run| run.replicas_outside(None).len() == REPLICAS as usize).await?;
-        let mut owners = self.up();
+        let mut owners = self.running_nodes();
         owners.retain(|node| !self.world.containers(*node).is_empty());
         let lost = self.random.pick(&owners).ok_or_else(|| Failure::unexpected("no node has a container"))?;
         self.world.trace.note(format_args!("node {lost} is lost: {loss:?}"));
         match loss {
-            Loss::CutOff => self.world.network.isolate(lost, self.hosts.keys().copied()),
-            Loss::DaemonKilled => self.stop(lost, End::Killed).await,
+            Loss::Partitioned => self.world.network.isolate(lost, self.hosts.keys().copied()),
+            Loss::DaemonKilled => self.stop(lost, StopMode::Killed).await,
         }
         let have_moved = |run: &Run| run.replicas_outside(Some(lost)).len() == REPLICAS as usize;
         self.until("the other nodes run all exclusive replicas", have_moved).await?;
@@ -63,12 +63,12 @@ impl Run {
         let view = self.model.view();
         let knows_voters = |node: &Node| {
             let status = self.store(node.id).map(|store| store.status());
-            status.is_some_and(|status| status.voters.len() >= VOTERS && !status.changing)
+            status.is_some_and(|status| status.voters.len() >= MIN_VOTERS && !status.changing)
         };
-        let takes_replicas =
+        let is_schedulable =
             |node: &Node| view.get::<NodeSchedulability>(&node.id.to_string()).is_some_and(|record| record.schedulable);
         let has_last_level = view.cluster().is_some_and(|cluster| cluster.feature_level == FEATURE_LEVEL);
-        has_last_level && view.list::<Node>().all(|node| knows_voters(node) && takes_replicas(node))
+        has_last_level && view.list::<Node>().all(|node| knows_voters(node) && is_schedulable(node))
     }
 
     /// Returns the replicas that have a container on a host other than the lost one.
@@ -93,7 +93,7 @@ pub(super) async fn deploy(world: Arc<World>, random: Random, spec: DeploymentSp
         nodes_without_data: Default::default(),
     };
     let plan = |view: &View| intent::apply(view, &request).map(|applied| Some(applied.transaction));
-    if !persist(&world, &random, "deploys", plan).await {
+    if !commit_with_retry(&world, &random, "deploys", plan).await {
         world.fail(Invariant::Available.violated("a cluster without faults rejected a deployment"));
     }
 }

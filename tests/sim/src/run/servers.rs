@@ -15,24 +15,24 @@ use jaco_types::{Node, NodeId, NodeMark, NodeOperation};
 use tokio::time::Instant;
 
 use super::Run;
-use crate::host::{End, Host};
+use crate::host::{Host, StopMode};
 use crate::invariant::{Failure, Invariant};
 use crate::random::Random;
 use crate::sabotage::Sabotage;
 
 /// The machine ID of the clone. No node has this ID.
-const COPY: NodeId = NodeId(200);
+const CLONE_ID: NodeId = NodeId(200);
 /// Time for certificates with a wrong date to be renewed, and for elections to finish. A cloud provider takes far
 /// longer to restore or clone a server.
-const PAUSE: Duration = Duration::from_millis(1_500);
+const SETTLE_DELAY: Duration = Duration::from_millis(1_500);
 /// Timeout for a server to detect that it was restored or cloned.
-const NOTICED: Duration = Duration::from_secs(5);
+const DETECTION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A server-level event.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Event {
     Snapshot,
-    PutBack,
+    Restore,
     Copy,
 }
 
@@ -50,7 +50,7 @@ pub(super) struct Servers {
     behind: BTreeSet<NodeId>,
     /// The clone, with the state of its log when it started.
     copy: Option<(Host, LogState)>,
-    pub(super) put_back: u64,
+    pub(super) restore: u64,
     pub(super) copied: u64,
 }
 
@@ -60,22 +60,22 @@ impl Servers {
     }
 }
 
-fn marks(view: &View, node: NodeId) -> u64 {
+fn sequence_number(view: &View, node: NodeId) -> u64 {
     view.get::<NodeMark>(&node.to_string()).map_or(0, |record| record.mark.count)
 }
 
 impl Run {
-    pub(super) async fn happen(&mut self, event: Event, node: NodeId) -> Result<(), Failure> {
+    pub(super) async fn inject_event(&mut self, event: Event, node: NodeId) -> Result<(), Failure> {
         match event {
             Event::Snapshot => self.take_snapshot(node),
-            Event::PutBack => self.put_back(node).await,
-            Event::Copy => self.start_copy(node).await,
+            Event::Restore => self.restore(node).await,
+            Event::Copy => self.start_clone(node).await,
         }
     }
 
     /// Takes a snapshot of every server that has none.
     pub(super) fn take_first_snapshots(&mut self) -> Result<(), Failure> {
-        let mut lacking = self.up();
+        let mut lacking = self.running_nodes();
         lacking.retain(|node| self.servers.has_snapshots && !self.servers.snapshots.contains_key(node));
         lacking.into_iter().try_for_each(|node| self.take_snapshot(node))
     }
@@ -83,7 +83,7 @@ impl Run {
     fn take_snapshot(&mut self, node: NodeId) -> Result<(), Failure> {
         let Some((host, store)) = self.hosts.get(&node).zip(self.store(node)) else { return Ok(()) };
         // The second sequence number follows the first on the disk, with the index up to which the log is committed.
-        if marks(&store.view(), node) > 1 && !self.servers.behind.contains(&node) {
+        if sequence_number(&store.view(), node) > 1 && !self.servers.behind.contains(&node) {
             self.servers.snapshots.insert(node, (host.image(node).map_err(Failure::unexpected)?, store.view()));
         }
         Ok(())
@@ -91,12 +91,12 @@ impl Run {
 
     /// Clears the network faults. Returns whether there is then a leader, every node is running, and no node is leaving
     /// or catching up.
-    async fn calm(&mut self) -> Result<bool, Failure> {
+    async fn stabilize(&mut self) -> Result<bool, Failure> {
         self.world.network.heal();
-        self.world.certificates.correct_calendars();
+        self.world.certificates.reset_dates();
         self.world.network.set_conditions(NetworkConditions::default());
         self.starts.values_mut().for_each(|start| *start = Instant::now());
-        self.meanwhile(tokio::time::sleep(PAUSE)).await?;
+        self.step_while(tokio::time::sleep(SETTLE_DELAY)).await?;
         let view = self.model.view();
         let works = |node: &Node| {
             self.hosts.get(&node.id).and_then(Host::self_check).is_some_and(|check| check.may_run_workloads())
@@ -112,8 +112,8 @@ impl Run {
             && self.servers.behind.is_empty())
     }
 
-    async fn put_back(&mut self, node: NodeId) -> Result<(), Failure> {
-        if !self.servers.snapshots.contains_key(&node) || !self.calm().await? {
+    async fn restore(&mut self, node: NodeId) -> Result<(), Failure> {
+        if !self.servers.snapshots.contains_key(&node) || !self.stabilize().await? {
             return Ok(());
         }
         let Some((mut old, then)) = self.servers.snapshots.remove(&node) else { return Ok(()) };
@@ -123,7 +123,9 @@ impl Run {
             self.store(other.id).is_some_and(|store| {
                 let status = store.status();
                 let has_majority_without = status.voters.len() >= 3 && !status.changing;
-                other.id != node && has_majority_without && marks(&store.view(), node) > marks(&then, node) + 1
+                other.id != node
+                    && has_majority_without
+                    && sequence_number(&store.view(), node) > sequence_number(&then, node) + 1
             })
         };
         let now = self.model.view();
@@ -132,8 +134,8 @@ impl Run {
         if others.peek().is_none() || !others.all(is_witness) {
             return Ok(());
         }
-        self.stop(node, End::PowerCut).await;
-        self.meanwhile(tokio::time::sleep(PAUSE)).await?;
+        self.stop(node, StopMode::PowerFailure).await;
+        self.step_while(tokio::time::sleep(SETTLE_DELAY)).await?;
         let Some(host) = self.hosts.get_mut(&node) else { return Ok(()) };
         if self.world.is_broken(Sabotage::KeptMarks) {
             old.mark = host.mark.clone();
@@ -141,9 +143,9 @@ impl Run {
         *host = old;
         self.world.trace.note(format_args!("node {node} is restored to index {}", then.index()));
         self.servers.behind.insert(node);
-        self.servers.put_back += 1;
+        self.servers.restore += 1;
         self.start(node).await?;
-        match self.outcome(|run| run.hosts.get(&node)).await? {
+        match self.self_check_result(|run| run.hosts.get(&node)).await? {
             // A node that was removed in the meantime gets no responses.
             _ if self.model.view().get::<Node>(&node.to_string()).is_none() => Ok(()),
             Some(SelfCheck::Restored | SelfCheck::CaughtUp) => Ok(()),
@@ -155,14 +157,14 @@ impl Run {
 
     /// Starts a clone from the node's snapshot or its current disk. An existing clone is restarted, regardless of the
     /// state of its original.
-    async fn start_copy(&mut self, node: NodeId) -> Result<(), Failure> {
+    async fn start_clone(&mut self, node: NodeId) -> Result<(), Failure> {
         let mut copy = match self.servers.copy.take() {
             Some((mut copy, _)) => {
-                copy.end(&self.world, End::PowerCut).await;
+                copy.stop(&self.world, StopMode::PowerFailure).await;
                 copy
             }
             None => {
-                if !self.calm().await? {
+                if !self.stabilize().await? {
                     return Ok(());
                 }
                 if self.random.percent(50) {
@@ -170,24 +172,24 @@ impl Run {
                 }
                 let snapshot = self.servers.snapshots.get(&node).filter(|_| self.store(node).is_some());
                 let Some((snapshot, _)) = snapshot else { return Ok(()) };
-                self.world.network.add_machine(COPY, node);
+                self.world.network.add_machine(CLONE_ID, node);
                 self.servers.copied += 1;
-                snapshot.image(COPY).map_err(Failure::unexpected)?
+                snapshot.image(CLONE_ID).map_err(Failure::unexpected)?
             }
         };
         self.world.trace.note(format_args!("a clone of node {} starts", copy.id));
         copy.start(&self.world).await.map_err(Failure::unexpected)?;
         let log = copy.log.state();
         self.servers.copy = Some((copy, log));
-        match self.outcome(|run| run.servers.copy.as_ref().map(|(copy, _)| copy)).await? {
+        match self.self_check_result(|run| run.servers.copy.as_ref().map(|(copy, _)| copy)).await? {
             Some(SelfCheck::Cloned { .. }) => Ok(()),
             check => Err(Invariant::OldDiskIsNoticed.violated(format!("a clone reports {check:?}"))),
         }
     }
 
     /// Waits for the first result of a host's check of its own disk.
-    async fn outcome(&mut self, host: impl Fn(&Run) -> Option<&Host>) -> Result<Option<SelfCheck>, Failure> {
-        let deadline = Instant::now() + NOTICED;
+    async fn self_check_result(&mut self, host: impl Fn(&Run) -> Option<&Host>) -> Result<Option<SelfCheck>, Failure> {
+        let deadline = Instant::now() + DETECTION_TIMEOUT;
         while host(self).and_then(Host::self_check) == Some(SelfCheck::Pending) && Instant::now() < deadline {
             self.step().await?;
         }
@@ -231,9 +233,9 @@ impl Run {
             .all(|node| self.hosts.get(node).and_then(Host::self_check).is_some_and(|check| check.may_run_workloads()))
     }
 
-    pub(super) async fn end_copy(&mut self) {
+    pub(super) async fn stop_clone(&mut self) {
         if let Some((mut copy, _)) = self.servers.copy.take() {
-            copy.end(&self.world, End::PowerCut).await;
+            copy.stop(&self.world, StopMode::PowerFailure).await;
         }
     }
 }

@@ -1,36 +1,36 @@
 //! Uses small sources to check that the test finds exactly the code that rustfmt cannot format.
 
 use super::tokens::split;
-use super::{has_rustfmt, unformatted_places};
+use super::{has_rustfmt, unformatted_lines};
 
 /// Asserts the unformatted lines of a function with this body, which starts on line 2. `LONG` is replaced with text
 /// that is too long for any line.
 #[track_caller]
-fn assert_places(body: &str, expected: &[usize]) {
+fn assert_unformatted(body: &str, expected: &[usize]) {
     let body = body.replace("LONG", &"word ".repeat(30));
     if has_rustfmt() {
-        assert_eq!(unformatted_places(&[format!("fn f() {{\n    {body}\n}}\n")]), [expected]);
+        assert_eq!(unformatted_lines(&[format!("fn f() {{\n    {body}\n}}\n")]), [expected]);
     }
 }
 
 #[test]
 fn a_long_string_in_a_chain_is_found() {
-    assert_places("first();\n    value.ok_or_else(|| error(\"LONG\"))?;", &[3]);
+    assert_unformatted("first();\n    value.ok_or_else(|| error(\"LONG\"))?;", &[3]);
 }
 
 #[test]
 fn a_long_string_in_a_chain_within_a_macro_is_found() {
-    assert_places("assert!(text.lines().any(|line| line == \"LONG\"));", &[2]);
+    assert_unformatted("assert!(text.lines().any(|line| line == \"LONG\"));", &[2]);
 }
 
 #[test]
 fn a_comment_between_operands_is_found() {
-    assert_places("let both = first(1)\n        // Why.\n        && second(2);", &[2, 4]);
+    assert_unformatted("let both = first(1)\n        // Why.\n        && second(2);", &[2, 4]);
 }
 
 #[test]
 fn a_long_string_that_rustfmt_can_place_is_accepted() {
-    assert_places("call(\n        1,\n        \"LONG\",\n    );", &[]);
+    assert_unformatted("call(\n        1,\n        \"LONG\",\n    );", &[]);
 }
 
 #[test]
@@ -45,7 +45,7 @@ fn code_that_rustfmt_need_not_format_is_accepted() {
         let texts = ("a (b,
             c)", r#"d "(e, f)"#, '(', ',');
     "##;
-    assert_places(body, &[0; 0]);
+    assert_unformatted(body, &[0; 0]);
 }
 
 #[test]

@@ -39,7 +39,7 @@ impl Module {
 
 /// Parses the crate whose root file is `root`. `read` returns the content of a file, if it exists.
 pub(super) fn read_crate(root: &Path, read: &dyn Fn(&Path) -> Option<String>) -> Modules {
-    let mut reader = Reader { read, modules: Modules::new(), path: Vec::new(), folder: root.with_file_name("") };
+    let mut reader = Reader { read, modules: Modules::new(), path: Vec::new(), dir: root.with_file_name("") };
     reader.read_file(&[root.to_owned()]);
     reader.modules
 }
@@ -50,7 +50,7 @@ struct Reader<'a> {
     /// The module that is being read.
     path: Segments,
     /// The directory that contains the files of its submodules.
-    folder: PathBuf,
+    dir: PathBuf,
 }
 
 impl Reader<'_> {
@@ -140,14 +140,14 @@ impl<'ast> Visit<'ast> for Reader<'_> {
     fn visit_item_mod(&mut self, child: &'ast ItemMod) {
         let (file, module_of_file) = (self.module().file.clone(), self.module().module_of_file.clone());
         self.path.push(child.ident.to_string());
-        self.folder.push(child.ident.to_string());
+        self.dir.push(child.ident.to_string());
         if child.content.is_some() {
             self.modules.insert(self.path.clone(), Module { file, module_of_file, ..Module::default() });
             visit::visit_item_mod(self, child);
         } else {
-            self.read_file(&[self.folder.with_extension("rs"), self.folder.join("mod.rs")]);
+            self.read_file(&[self.dir.with_extension("rs"), self.dir.join("mod.rs")]);
         }
-        self.folder.pop();
+        self.dir.pop();
         self.path.pop();
     }
 

@@ -10,14 +10,14 @@ pub(super) struct Definition {
 
 /// Resolves `path` in the module `from`. Returns `None` for a module, and for anything outside this crate.
 pub(super) fn definition(modules: &Modules, from: &Segments, path: &Segments) -> Option<Definition> {
-    let mut search = Search { modules, under_way: Vec::new() };
+    let mut search = Search { modules, in_progress: Vec::new() };
     match search.follow(from, path, Prefer::Item) {
-        Meaning::Item(definition) => Some(definition),
-        Meaning::Module(_) | Meaning::Foreign => None,
+        Resolution::Item(definition) => Some(definition),
+        Resolution::Module(_) | Resolution::Foreign => None,
     }
 }
 
-enum Meaning {
+enum Resolution {
     Module(Segments),
     Item(Definition),
     Foreign,
@@ -33,39 +33,39 @@ enum Prefer {
 struct Search<'a> {
     modules: &'a Modules,
     /// The stack of lookups in progress. Globs can recurse into them, and so does `use anyhow::anyhow`.
-    under_way: Vec<(Segments, String, Prefer)>,
+    in_progress: Vec<(Segments, String, Prefer)>,
 }
 
 impl Search<'_> {
-    fn follow(&mut self, from: &Segments, path: &Segments, at_end: Prefer) -> Meaning {
+    fn follow(&mut self, from: &Segments, path: &Segments, at_end: Prefer) -> Resolution {
         let mut module = from.clone();
         for (position, name) in path.iter().enumerate() {
             let prefer = if position + 1 == path.len() { at_end } else { Prefer::Module };
             match self.look_up(&module, name, prefer) {
-                Some(Meaning::Module(next)) => module = next,
+                Some(Resolution::Module(next)) => module = next,
                 // The rest of the path is a variant or a method.
                 Some(item_or_foreign) => return item_or_foreign,
-                None if position == 0 => return Meaning::Foreign,
+                None if position == 0 => return Resolution::Foreign,
                 // The code compiles, so a macro must define the name in that module.
-                None => return Meaning::Item(Definition { module, name: name.clone() }),
+                None => return Resolution::Item(Definition { module, name: name.clone() }),
             }
         }
-        Meaning::Module(module)
+        Resolution::Module(module)
     }
 
-    fn look_up(&mut self, module: &Segments, name: &str, prefer: Prefer) -> Option<Meaning> {
+    fn look_up(&mut self, module: &Segments, name: &str, prefer: Prefer) -> Option<Resolution> {
         match name {
-            "crate" => return Some(Meaning::Module(Vec::new())),
-            "self" => return Some(Meaning::Module(module.clone())),
-            "super" => return Some(Meaning::Module(module.split_last()?.1.to_vec())),
+            "crate" => return Some(Resolution::Module(Vec::new())),
+            "self" => return Some(Resolution::Module(module.clone())),
+            "super" => return Some(Resolution::Module(module.split_last()?.1.to_vec())),
             _ => {}
         }
-        let question = (module.clone(), name.to_owned(), prefer);
-        if self.under_way.contains(&question) {
+        let lookup = (module.clone(), name.to_owned(), prefer);
+        if self.in_progress.contains(&lookup) {
             return None;
         }
-        self.under_way.push(question);
-        let meaning = match prefer {
+        self.in_progress.push(lookup);
+        let resolution = match prefer {
             Prefer::Module => self
                 .child(module, name)
                 .or_else(|| self.aliased(module, name, prefer))
@@ -75,32 +75,32 @@ impl Search<'_> {
                 .or_else(|| self.aliased(module, name, prefer))
                 .or_else(|| self.child(module, name)),
         };
-        let meaning = meaning.or_else(|| self.through_globs(module, name, prefer));
-        self.under_way.pop();
-        meaning
+        let resolution = resolution.or_else(|| self.through_globs(module, name, prefer));
+        self.in_progress.pop();
+        resolution
     }
 
-    fn child(&self, module: &Segments, name: &str) -> Option<Meaning> {
+    fn child(&self, module: &Segments, name: &str) -> Option<Resolution> {
         let mut child = module.clone();
         child.push(name.to_owned());
-        self.modules.contains_key(&child).then_some(Meaning::Module(child))
+        self.modules.contains_key(&child).then_some(Resolution::Module(child))
     }
 
-    fn defined(&self, module: &Segments, name: &str) -> Option<Meaning> {
+    fn defined(&self, module: &Segments, name: &str) -> Option<Resolution> {
         let is_defined = self.modules[module].definitions.contains(name);
-        is_defined.then(|| Meaning::Item(Definition { module: module.clone(), name: name.to_owned() }))
+        is_defined.then(|| Resolution::Item(Definition { module: module.clone(), name: name.to_owned() }))
     }
 
-    fn aliased(&mut self, module: &Segments, name: &str, prefer: Prefer) -> Option<Meaning> {
+    fn aliased(&mut self, module: &Segments, name: &str, prefer: Prefer) -> Option<Resolution> {
         let path = self.modules[module].aliases.get(name)?;
         Some(self.follow(module, path, prefer))
     }
 
-    fn through_globs(&mut self, module: &Segments, name: &str, prefer: Prefer) -> Option<Meaning> {
+    fn through_globs(&mut self, module: &Segments, name: &str, prefer: Prefer) -> Option<Resolution> {
         let globs = &self.modules[module].globs;
         globs.iter().find_map(|glob| match self.follow(module, glob, Prefer::Module) {
-            Meaning::Module(source) => self.look_up(&source, name, prefer),
-            Meaning::Item(_) | Meaning::Foreign => None,
+            Resolution::Module(source) => self.look_up(&source, name, prefer),
+            Resolution::Item(_) | Resolution::Foreign => None,
         })
     }
 }

@@ -2,20 +2,20 @@
 
 use std::path::Path;
 
-use super::circles;
+use super::cycles;
 use super::modules::read_crate;
 
 const A_AND_B: &str = "a.rs -> b.rs: B\nb.rs -> a.rs: A";
 const NONE: [&str; 0] = [];
 
-fn circles_of(files: &[(&str, &str)]) -> Vec<String> {
+fn cycles_of(files: &[(&str, &str)]) -> Vec<String> {
     let read = |file: &Path| files.iter().find(|(name, _)| Path::new(name) == file).map(|(_, text)| (*text).to_owned());
-    circles(&read_crate(Path::new("lib.rs"), &read))
+    cycles(&read_crate(Path::new("lib.rs"), &read))
 }
 
 /// Returns the cycles of a crate in which `a.rs` imports `b.rs`, and `b.rs` contains this code.
-fn circles_with_b(code: &str) -> Vec<String> {
-    circles_of(&[
+fn cycles_with_b(code: &str) -> Vec<String> {
+    cycles_of(&[
         ("lib.rs", "mod a; mod b; pub use a::A as Renamed; pub use a::*;"),
         ("a.rs", "use crate::b::B; pub struct A; pub fn helper() {}"),
         ("b.rs", &format!("pub struct B; {code}")),
@@ -39,12 +39,12 @@ fn every_way_to_name_an_item_is_an_import() {
         "use crate::A;",
         "#[cfg(not(test))] use crate::a::A;",
     ] {
-        assert_eq!(circles_with_b(code), [A_AND_B], "{code}");
+        assert_eq!(cycles_with_b(code), [A_AND_B], "{code}");
     }
 }
 
 #[test]
-fn tests_comments_and_mere_re_exports_are_no_imports() {
+fn tests_comments_and_plain_re_exports_are_not_imports() {
     for code in [
         "",
         "#[cfg(test)] use crate::a::A;",
@@ -57,13 +57,13 @@ fn tests_comments_and_mere_re_exports_are_no_imports() {
         "use crate::a::*; fn f(helper: u8) -> u8 { helper }",
         "use crate::a::*; fn f() { assert!(B.helper()); }",
     ] {
-        assert_eq!(circles_with_b(code), NONE, "{code}");
+        assert_eq!(cycles_with_b(code), NONE, "{code}");
     }
 }
 
 #[test]
-fn a_long_circle_is_reported_without_the_files_around_it() {
-    let found = circles_of(&[
+fn a_long_cycle_is_reported_without_the_files_around_it() {
+    let found = cycles_of(&[
         ("lib.rs", "mod a; mod b; mod c; mod above; mod below;"),
         ("above.rs", "use crate::a::A;"),
         ("a.rs", "use crate::b::B; pub struct A;"),
@@ -76,7 +76,7 @@ fn a_long_circle_is_reported_without_the_files_around_it() {
 
 #[test]
 fn a_file_may_use_what_the_files_above_it_define() {
-    let found = circles_of(&[
+    let found = cycles_of(&[
         ("lib.rs", "mod a; pub struct Root(a::A);"),
         ("a.rs", "mod part; pub struct A(part::Part);"),
         ("a/part.rs", "pub struct Part(super::A, crate::Root);"),
@@ -85,8 +85,8 @@ fn a_file_may_use_what_the_files_above_it_define() {
 }
 
 #[test]
-fn siblings_cannot_hide_a_circle_behind_their_parent() {
-    let found = circles_of(&[
+fn siblings_cannot_hide_a_cycle_behind_their_parent() {
+    let found = cycles_of(&[
         ("lib.rs", "mod a; mod b; use a::A; pub use b::B;"),
         ("a.rs", "use super::*; pub struct A(B);"),
         ("b.rs", "pub struct B(super::A);"),
@@ -95,8 +95,8 @@ fn siblings_cannot_hide_a_circle_behind_their_parent() {
 }
 
 #[test]
-fn a_circle_may_lead_from_a_parent_through_its_child() {
-    let found = circles_of(&[
+fn a_cycle_may_pass_from_a_parent_through_its_child() {
+    let found = cycles_of(&[
         ("lib.rs", "mod a; mod b;"),
         ("a.rs", "mod part; pub struct A(part::Part);"),
         ("a/part.rs", "pub struct Part(crate::b::B);"),
@@ -107,7 +107,7 @@ fn a_circle_may_lead_from_a_parent_through_its_child() {
 
 #[test]
 fn an_item_that_a_macro_defines_belongs_to_the_file_of_the_call() {
-    let found = circles_of(&[
+    let found = cycles_of(&[
         ("lib.rs", "mod a; mod b; pub use a::A;"),
         ("a.rs", "use crate::b::B; name_type!(A);"),
         ("b.rs", "pub struct B(crate::A);"),
@@ -116,8 +116,8 @@ fn an_item_that_a_macro_defines_belongs_to_the_file_of_the_call() {
 }
 
 #[test]
-fn a_function_is_told_from_a_module_of_the_same_name() {
-    let found = circles_of(&[
+fn a_function_is_distinguished_from_a_module_of_the_same_name() {
+    let found = cycles_of(&[
         ("lib.rs", "mod a; mod b; mod read;"),
         ("a.rs", "use crate::read; pub fn read() { read::text(); }"),
         ("b.rs", "pub fn start() { crate::a::read(); }"),

@@ -60,7 +60,7 @@ pub(super) async fn http1(
     let response = connection.sender.try_send_request(request).await;
     match response {
         Ok(response) => Ok(UpstreamResponse {
-            response: response,
+            response,
             borrowed: BorrowedConnection {
                 worker: Arc::clone(worker),
                 target,
@@ -100,7 +100,7 @@ pub(super) async fn http2(
         Ok(response) => {
             let _stream = Some(Box::new((connection, permit)));
             Ok(UpstreamResponse {
-                response: response,
+                response,
                 borrowed: BorrowedConnection {
                     worker: Arc::clone(worker),
                     target,

@@ -30,22 +30,22 @@ pub(super) struct Run {
     pub(super) namespace: usize,
 }
 
-fn text_of(time: SystemTime) -> String {
+fn format_time(time: SystemTime) -> String {
     humantime::format_rfc3339_nanos(time).to_string()
 }
 
 impl Container {
-    fn present_run(&self) -> Option<Run> {
+    fn current_run(&self) -> Option<Run> {
         self.run.filter(|run| run.ended_at.is_none())
     }
 
     pub(super) fn is_running(&self) -> bool {
-        self.present_run().is_some()
+        self.current_run().is_some()
     }
 
     /// Returns the number of the container's network namespace while it is running.
     pub(super) fn namespace(&self) -> Option<usize> {
-        self.present_run().map(|run| run.namespace)
+        self.current_run().map(|run| run.namespace)
     }
 
     pub(super) fn has_health_check(&self) -> bool {
@@ -75,7 +75,7 @@ impl Container {
         json!({
             "Id": self.id,
             "Name": format!("/{}", self.name),
-            "Created": text_of(self.created_at),
+            "Created": format_time(self.created_at),
             "Image": image_id(),
             "State": self.state(),
             "Config": config,
@@ -90,9 +90,9 @@ impl Container {
         let Some(run) = self.run else {
             return json!({ "Status": "created", "Running": false, "StartedAt": NEVER, "FinishedAt": NEVER });
         };
-        let started = text_of(run.started_at);
+        let started = format_time(run.started_at);
         if let Some(ended_at) = run.ended_at {
-            let ended = text_of(ended_at);
+            let ended = format_time(ended_at);
             return json!({ "Status": "exited", "Running": false, "StartedAt": started, "FinishedAt": ended });
         }
         let check = json!({ "Start": started, "End": started, "ExitCode": 0, "Output": "" });
@@ -102,19 +102,19 @@ impl Container {
 
     /// Returns the container's stats: 0.1% of a CPU and 32 MiB while it is running.
     pub(super) fn counters(&self, now: SystemTime) -> Value {
-        let Some(run) = self.present_run() else { return json!({}) };
+        let Some(run) = self.current_run() else { return json!({}) };
         // The daemon treats a container without any CPU time as not running.
         let busy = 1 + now.duration_since(run.started_at).unwrap_or_default().as_micros() as u64;
         let (usage, limit) = (32_u64 << 20, 1_u64 << 30);
-        let processor = json!({ "cpu_usage": { "total_usage": busy } });
-        json!({ "cpu_stats": processor, "memory_stats": { "usage": usage, "limit": limit } })
+        let cpu = json!({ "cpu_usage": { "total_usage": busy } });
+        json!({ "cpu_stats": cpu, "memory_stats": { "usage": usage, "limit": limit } })
     }
 
     /// Returns the log since this Unix timestamp: one line from the container's start, in a stdout frame.
     pub(super) fn log(&self, since: u64) -> Vec<u8> {
         let is_wanted = |run: &Run| run.started_at >= UNIX_EPOCH + Duration::from_secs(since);
         let Some(run) = self.run.filter(is_wanted) else { return Vec::new() };
-        let line = format!("{} listening\n", text_of(run.started_at));
+        let line = format!("{} listening\n", format_time(run.started_at));
         let mut frame = vec![1, 0, 0, 0];
         frame.extend((line.len() as u32).to_be_bytes());
         frame.extend(line.bytes());

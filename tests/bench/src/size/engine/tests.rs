@@ -2,25 +2,26 @@ use std::time::Duration;
 
 use super::*;
 
-fn ask(engine: &mut Engine, line: &str, body: &Value) -> Answer {
-    engine.answer(&Call::new(line, body.to_string().as_bytes()), UNIX_EPOCH + Duration::from_secs(100))
+fn send_with_body(engine: &mut Engine, line: &str, body: &Value) -> ApiResponse {
+    engine.reply(&ApiRequest::new(line, body.to_string().as_bytes()), UNIX_EPOCH + Duration::from_secs(100))
 }
 
-fn send(engine: &mut Engine, line: &str) -> Answer {
-    ask(engine, line, &Value::Null)
+fn send(engine: &mut Engine, line: &str) -> ApiResponse {
+    send_with_body(engine, line, &Value::Null)
 }
 
-fn document(answer: Answer) -> Value {
-    match answer {
-        Answer::Found(found) => found,
+fn document(response: ApiResponse) -> Value {
+    match response {
+        ApiResponse::Found(found) => found,
         other => panic!("no document: {other:?}"),
     }
 }
 
 /// Creates and starts a container, and returns its ID.
 fn run(engine: &mut Engine, name: &str, body: &Value) -> String {
-    let created = document(ask(engine, &format!("POST /v1.47/containers/create?name={name} HTTP/1.1"), body));
-    assert_eq!(send(engine, &format!("POST /v1.47/containers/{name}/start")), Answer::Done);
+    let created =
+        document(send_with_body(engine, &format!("POST /v1.47/containers/create?name={name} HTTP/1.1"), body));
+    assert_eq!(send(engine, &format!("POST /v1.47/containers/{name}/start")), ApiResponse::Done);
     created["Id"].as_str().unwrap().to_owned()
 }
 
@@ -32,13 +33,13 @@ fn a_container_has_its_address_and_an_event_for_each_step_of_its_life() {
     let found = document(send(&mut engine, &format!("GET /containers/{id}/json")));
     assert_eq!(found["NetworkSettings"]["Networks"]["net"]["IPAddress"], "10.244.0.7");
     assert_eq!(found["State"]["Health"]["Status"], "healthy");
-    assert_eq!(ask(&mut engine, "POST /containers/create?name=web", &json!({})), taken("web"));
+    assert_eq!(send_with_body(&mut engine, "POST /containers/create?name=web", &json!({})), name_conflict("web"));
 
-    assert_eq!(send(&mut engine, "POST /containers/web/rename?name=web.old"), Answer::Done);
-    assert_eq!(send(&mut engine, "POST /containers/web.old/stop?t=10"), Answer::Done);
+    assert_eq!(send(&mut engine, "POST /containers/web/rename?name=web.old"), ApiResponse::Done);
+    assert_eq!(send(&mut engine, "POST /containers/web.old/stop?t=10"), ApiResponse::Done);
     assert_eq!(document(send(&mut engine, "GET /containers/web.old/json"))["State"]["Status"], "exited");
-    assert_eq!(send(&mut engine, "DELETE /containers/web.old?force=true"), Answer::Done);
-    assert_eq!(send(&mut engine, "GET /containers/web.old/json"), missing("container", "web.old"));
+    assert_eq!(send(&mut engine, "DELETE /containers/web.old?force=true"), ApiResponse::Done);
+    assert_eq!(send(&mut engine, "GET /containers/web.old/json"), not_found("container", "web.old"));
     let action = |line: &String| serde_json::from_str::<Value>(line).unwrap()["Action"].clone();
     let actions: Value = engine.events().iter().map(action).collect();
     assert_eq!(actions, json!(["create", "start", "health_status: healthy", "rename", "die", "stop", "destroy"]));
@@ -77,6 +78,6 @@ fn a_list_has_only_what_its_filters_select() {
 fn an_unknown_call_has_one_name_for_all_containers() {
     let mut engine = Engine::new(1);
     let line = format!("POST /v1.47/containers/{}/pause HTTP/1.1", run(&mut engine, "a", &json!({})));
-    assert_eq!(send(&mut engine, &line), Answer::Unknown);
-    assert_eq!(Call::new(&line, &[]).kind(), "POST /containers/ID/pause");
+    assert_eq!(send(&mut engine, &line), ApiResponse::Unknown);
+    assert_eq!(ApiRequest::new(&line, &[]).kind(), "POST /containers/ID/pause");
 }

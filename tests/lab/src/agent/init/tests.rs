@@ -9,7 +9,7 @@ fn mounts_of_other_programs_are_found_and_needed_ones_are_not() {
                   24 20 7:3 / /srv/images rw - ext4 /dev/loop3 rw\n\
                   25 20 0:8 / /tmp/build rw - tmpfs tmpfs rw\n";
     let needed = [Path::new("/tmp/build/jaco-lab-x"), Path::new("/usr/bin/jaco-lab")];
-    let found: Vec<PathBuf> = foreign(mounts, &needed);
+    let found: Vec<PathBuf> = foreign_mounts(mounts, &needed);
     let expected = ["/run/user/0", "/var/lib/docker/overlay2/x/merged", "/srv/images"].map(PathBuf::from);
     assert_eq!(found, expected);
 }

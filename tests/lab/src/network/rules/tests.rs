@@ -13,11 +13,11 @@ fn the_table_replaces_itself_and_has_chains_for_every_host() {
 #[test]
 fn a_cut_has_a_direction() {
     assert_eq!(cut("host1", "host2"), "add element bridge lab cut { \"host1\" . \"host2\" }\n");
-    assert_eq!(mend("host1", "host2").lines().count(), 2);
+    assert_eq!(restore_link("host1", "host2").lines().count(), 2);
 }
 
 #[test]
-fn a_loss_replaces_the_one_before_and_zero_ends_it() {
+fn a_loss_rate_replaces_the_previous_one_and_zero_removes_it() {
     assert_eq!(loss("host1", 0).lines().count(), 2);
     let text = loss("host1", 30);
     assert!(text.contains("from_host1 iifname \"host1\" numgen random mod 100 < 30 drop"), "{text}");

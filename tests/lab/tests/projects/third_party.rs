@@ -14,7 +14,7 @@ const REPOSITORY: &str = "https://github.com/vegasbrianc/prometheus";
 /// Starts a registry on host 1 that requires credentials and that all Docker daemons trust. Its files are in the
 /// project directory.
 fn start_registry(fixture: &Fixture, project: &str, port: u16) -> anyhow::Result<impl Sized + use<>> {
-    let (address, folder) = (fixture.lab.host(1).address(), fixture.folder(project).display().to_string());
+    let (address, dir) = (fixture.lab.host(1).address(), fixture.dir(project).display().to_string());
     fixture.script(
         1,
         project,
@@ -28,14 +28,14 @@ fn start_registry(fixture: &Fixture, project: &str, port: u16) -> anyhow::Result
     let config = serde_json::json!({
         "version": "0.1",
         "storage": {"inmemory": {}},
-        "auth": {"htpasswd": {"realm": "test", "path": format!("{folder}/users")}},
+        "auth": {"htpasswd": {"realm": "test", "path": format!("{dir}/users")}},
         "http": {
             "addr": format!(":{port}"),
-            "tls": {"certificate": format!("{folder}/ca.crt"), "key": format!("{folder}/key")},
+            "tls": {"certificate": format!("{dir}/ca.crt"), "key": format!("{dir}/key")},
         },
     });
-    std::fs::write(format!("{folder}/registry.yml"), config.to_string())?;
-    let server = fixture.lab.host(1).spawn(&["docker-registry", "serve", &format!("{folder}/registry.yml")])?;
+    std::fs::write(format!("{dir}/registry.yml"), config.to_string())?;
+    let server = fixture.lab.host(1).spawn(&["docker-registry", "serve", &format!("{dir}/registry.yml")])?;
     (1..=3).try_for_each(|host| {
         fixture.script(host, project, &format!("install -D ca.crt /etc/docker/certs.d/{address}:{port}/ca.crt"))
     })?;
@@ -140,7 +140,7 @@ pub(crate) fn images_outlive_their_registry_and_go_with_their_revisions(fixture:
     )
 }
 
-pub(crate) fn every_node_pulls_with_the_stored_login(fixture: &mut Fixture) -> anyhow::Result<()> {
+pub(crate) fn every_node_pulls_with_the_stored_credentials(fixture: &mut Fixture) -> anyhow::Result<()> {
     let address = fixture.lab.host(1).address();
     let (registry, image) = (format!("{address}:5000"), format!("{address}:5000/team/web:1"));
     let _server = start_registry(fixture, "private", 5000)?;
@@ -169,7 +169,7 @@ pub(crate) fn a_real_repository_starts_with_one_apply(fixture: &mut Fixture) -> 
     let source = std::env::var("JACO_REAL_PROJECT").unwrap_or(REPOSITORY.to_owned());
     let cloned = std::process::Command::new("timeout")
         .args(["120", "git", "clone", "--quiet", "--depth=1", &source])
-        .arg(fixture.folder("real"))
+        .arg(fixture.dir("real"))
         .status()?;
     if !cloned.success() {
         return Err(skip(format!("{source} cannot be cloned")));

@@ -77,8 +77,8 @@ pub(crate) fn jacod_runs_on_default_paths_in_each_host(rig: &mut Rig) -> anyhow:
     let daemon = host.jacod();
     ensure!(host.start_jacod(&JacodOptions::default()).is_err(), "a second jacod in one host");
     daemon.pause()?;
-    let answer = host.jaco_within(Duration::from_secs(1), &["cluster", "status"])?;
-    ensure!(answer.status == 137, "a paused daemon answers: {answer:?}");
+    let output = host.jaco_within(Duration::from_secs(1), &["cluster", "status"])?;
+    ensure!(output.status == 137, "a paused daemon answers: {output:?}");
     daemon.resume()?;
     daemon.wait_until_up(Duration::from_secs(20))?;
 
@@ -96,7 +96,7 @@ pub(crate) fn jacod_runs_on_default_paths_in_each_host(rig: &mut Rig) -> anyhow:
 }
 
 /// The daemon does not run as root and has only the privileges of its unit, as in production.
-pub(crate) fn jacod_has_the_rights_of_its_unit(rig: &mut Rig) -> anyhow::Result<()> {
+pub(crate) fn jacod_has_the_privileges_of_its_unit(rig: &mut Rig) -> anyhow::Result<()> {
     let host = rig.lab()?.host(1);
     let daemon = host.start_jacod(&JacodOptions::default())?;
     let process = format!("/proc/{}", daemon.pid()?);
@@ -127,7 +127,7 @@ pub(crate) fn jacod_has_the_rights_of_its_unit(rig: &mut Rig) -> anyhow::Result<
 }
 
 /// Only the daemon sees the shifted clock, as the timestamps in its log show.
-pub(crate) fn a_shifted_clock_is_one_daemons_own(rig: &mut Rig) -> anyhow::Result<()> {
+pub(crate) fn a_shifted_clock_affects_only_one_daemon(rig: &mut Rig) -> anyhow::Result<()> {
     let host = rig.lab()?.host(1);
     if let Err(skipped) = need(&[Capability::Faketime]) {
         let error = host.shift_clock(3600).err().context("a shifted clock without libfaketime")?;

@@ -8,18 +8,18 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use jaco_lab::{Lab, LabOptions, LockError, eventually, lab_name};
 
-use super::{OWNER, Rig};
+use super::{OWNER_FLAG, Rig};
 
 fn small() -> LabOptions {
     LabOptions { hosts: 2, docker: false, ..LabOptions::default() }
 }
 
 /// The error names the running lab, which is unaffected.
-pub(crate) fn a_second_lab_is_refused(rig: &mut Rig) -> anyhow::Result<()> {
+pub(crate) fn a_second_lab_with_the_same_name_is_rejected(rig: &mut Rig) -> anyhow::Result<()> {
     let lab = rig.lab()?;
     let error = Lab::start(small()).err().context("two labs at once")?;
-    let LockError::Taken { pid, folder, .. } = error.downcast_ref().with_context(|| format!("{error:#}"))?;
-    ensure!(u32::try_from(*pid)? == std::process::id() && folder == lab.folder(), "{error:#}");
+    let LockError::Taken { pid, folder: dir, .. } = error.downcast_ref().with_context(|| format!("{error:#}"))?;
+    ensure!(u32::try_from(*pid)? == std::process::id() && dir == lab.dir(), "{error:#}");
     lab.host(1).run(&["true"])?.ok().map(|_| ())
 }
 
@@ -37,13 +37,13 @@ pub(crate) fn labs_with_different_names_run_side_by_side(rig: &mut Rig) -> anyho
 }
 
 /// Starts a lab, prints its directory and PIDs, and waits to be killed.
-pub(crate) fn own() -> ExitCode {
+pub(crate) fn run_owner() -> ExitCode {
     let Ok(lab) = Lab::start(small()) else { return ExitCode::FAILURE };
     let Ok(mut process) = lab.host(1).spawn(&["sleep", "9874"]) else { return ExitCode::FAILURE };
     let Ok(pid) = process.pid() else { return ExitCode::FAILURE };
     // Standard output is a pipe to the test case.
     use std::io::Write;
-    let _ = writeln!(std::io::stdout(), "{}\n{pid}\n{}", lab.folder().display(), lab.processes().0);
+    let _ = writeln!(std::io::stdout(), "{}\n{pid}\n{}", lab.dir().display(), lab.processes().0);
     let _ = std::io::stdin().read_line(&mut String::new());
     ExitCode::SUCCESS
 }
@@ -52,23 +52,23 @@ pub(crate) fn own() -> ExitCode {
 /// keeper.
 struct ForeignLab {
     owner: std::process::Child,
-    folder: PathBuf,
-    program: i32,
+    dir: PathBuf,
+    process_id: i32,
     keeper: i32,
 }
 
 fn start_foreign_lab() -> anyhow::Result<ForeignLab> {
     let mut owner = Command::new(std::env::current_exe()?)
-        .arg(OWNER)
+        .arg(OWNER_FLAG)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()
         .context("this program, as an owner")?;
     let mut lines = BufReader::new(owner.stdout.take().context("no output")?).lines();
     let mut line = || lines.next().context("the owner ended")?.context("the owner's output");
-    let (folder, program, keeper) = (PathBuf::from(line()?), line()?.parse()?, line()?.parse()?);
-    ensure!(folder.exists() && is_running(program) && is_running(keeper));
-    Ok(ForeignLab { owner, folder, program, keeper })
+    let (dir, process_id, keeper) = (PathBuf::from(line()?), line()?.parse()?, line()?.parse()?);
+    ensure!(dir.exists() && is_running(process_id) && is_running(keeper));
+    Ok(ForeignLab { owner, dir, process_id, keeper })
 }
 
 /// Returns whether a process is running. Zombies do not count, because their parent may be slow to reap them.
@@ -77,11 +77,11 @@ fn is_running(pid: i32) -> bool {
     stat.rsplit_once(") ").is_some_and(|(_, rest)| !rest.starts_with(['Z', 'X']))
 }
 
-fn is_clear(folder: &Path, program: i32) -> Result<(), String> {
+fn check_cleaned_up(dir: &Path, process_id: i32) -> Result<(), String> {
     let groups = ["", "freezer/", "unified/"].map(|tree| format!("/sys/fs/cgroup/{tree}jaco-lab-{}", lab_name()));
     let left: Vec<String> = groups.into_iter().filter(|group| Path::new(group).exists()).collect();
-    if folder.exists() || is_running(program) || !left.is_empty() {
-        return Err(format!("{} exists: {}, {program}, {left:?}", folder.display(), folder.exists()));
+    if dir.exists() || is_running(process_id) || !left.is_empty() {
+        return Err(format!("{} exists: {}, {process_id}, {left:?}", dir.display(), dir.exists()));
     }
     Ok(())
 }
@@ -93,18 +93,18 @@ pub(crate) fn what_a_killed_owner_leaves_is_removed(rig: &mut Rig) -> anyhow::Re
     foreign.owner.kill()?;
     foreign.owner.wait()?;
     let lab = Lab::start(small()).context("right after the owner's death")?;
-    ensure!(!foreign.folder.exists() && !is_running(foreign.program) && !is_running(foreign.keeper));
-    let (folder, keeper) = (lab.folder().to_owned(), lab.processes().0);
+    ensure!(!foreign.dir.exists() && !is_running(foreign.process_id) && !is_running(foreign.keeper));
+    let (dir, keeper) = (lab.dir().to_owned(), lab.processes().0);
     lab.down()?;
     ensure!(!is_running(keeper));
-    is_clear(&folder, keeper).map_err(anyhow::Error::msg)?;
+    check_cleaned_up(&dir, keeper).map_err(anyhow::Error::msg)?;
 
     // The cleanup also happens if no new lab starts.
     let mut foreign = start_foreign_lab()?;
     foreign.owner.kill()?;
     foreign.owner.wait()?;
     eventually(Duration::from_secs(20), "nothing is left of a killed owner's lab", || {
-        is_clear(&foreign.folder, foreign.program)
+        check_cleaned_up(&foreign.dir, foreign.process_id)
     })
 }
 
@@ -116,9 +116,9 @@ pub(crate) fn what_a_killed_keeper_leaves_is_removed_by_the_next_start(rig: &mut
         nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), nix::sys::signal::Signal::SIGKILL)?;
     }
     foreign.owner.wait()?;
-    ensure!(is_running(foreign.program) && foreign.folder.exists(), "the hosts live on, or this case shows nothing");
+    ensure!(is_running(foreign.process_id) && foreign.dir.exists(), "the hosts live on, or this case shows nothing");
     let lab = Lab::start(small())?;
-    ensure!(!is_running(foreign.program) && !foreign.folder.exists(), "what was left is still there");
+    ensure!(!is_running(foreign.process_id) && !foreign.dir.exists(), "what was left is still there");
     lab.host(2).run(&["busybox", "ping", "-c", "1", "-W", "3", "host1"])?.ok()?;
     lab.down()
 }

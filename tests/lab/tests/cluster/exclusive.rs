@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use jaco_lab::{Host, Project, Unit, eventually, pause, program, web_compose};
+use jaco_lab::{Host, Project, Unit, binary_path, eventually, pause, web_compose};
 use serde_json::Value;
 
 use super::Rig;
@@ -11,32 +11,32 @@ use crate::support::cluster::{Cluster, options};
 use crate::support::workload::apply;
 
 /// The lease duration plus a margin, in seconds.
-const LEASE: f64 = 7.0;
+const LEASE_SECONDS: f64 = 7.0;
 
 /// The running binary is deleted, as an upgrade does before it restarts `jacod`. A guard can still be started. Then
 /// `jacod` crashes, and restarts before the lease expires.
 pub(crate) fn an_exclusive_service_outlives_an_upgrade_and_a_crash(rig: &mut Rig) -> anyhow::Result<()> {
     let host = rig.lab().host(1);
     let copy = "/run/lab/jacod";
-    std::fs::copy(program("jacod"), host.path(copy)?)?;
-    host.start_jacod(&options().program(copy))?;
+    std::fs::copy(binary_path("jacod"), host.path(copy)?)?;
+    host.start_jacod(&options().binary(copy))?;
     std::fs::remove_file(host.path(copy)?)?;
-    let cluster = Cluster::found(rig.lab(), &[])?;
-    cluster.settled(&[1])?;
+    let cluster = Cluster::init(rig.lab(), &[])?;
+    cluster.wait_ready(&[1])?;
     let jaco = "deployment: solo\nservices:\n  - name: web\n    replicas: 1\n    exclusive: true\n";
     apply(host, &Project::new(jaco, &web_compose("solo"))?).with_context(|| host.jacod().log_tail(20))?;
 
     let started = started(host)?;
     let killed = uptime()?;
     host.jacod().kill9()?;
-    let restart = Unit::jacod()?.restart_pause.as_secs_f64();
+    let restart = Unit::jacod()?.restart_delay.as_secs_f64();
     while uptime()? < killed + restart {
         pause();
     }
     host.start_jacod(&options())?;
     eventually(Duration::from_secs(20), "the guard knows a newer lease", || {
-        let until = lease_end(host).map_err(|error| format!("{error:#}"))?;
-        if until > killed + LEASE { Ok(()) } else { Err(format!("until {until} s, killed at {killed} s")) }
+        let until = lease_expiry(host).map_err(|error| format!("{error:#}"))?;
+        if until > killed + LEASE_SECONDS { Ok(()) } else { Err(format!("until {until} s, killed at {killed} s")) }
     })?;
     ensure!(self::started(host)? == started, "the container was stopped");
     Ok(())
@@ -55,7 +55,7 @@ fn uptime() -> anyhow::Result<f64> {
 }
 
 /// Returns the expiry time of the newest lease that the guard knows.
-fn lease_end(host: &Host) -> anyhow::Result<f64> {
+fn lease_expiry(host: &Host) -> anyhow::Result<f64> {
     let charge = std::fs::read_to_string(host.path("/run/jaco/guard/charge")?)?;
     let body: Value = serde_json::from_str(charge.lines().nth(1).context("no charge")?)?;
     body["lease_until"]["secs"].as_f64().context("no lease")

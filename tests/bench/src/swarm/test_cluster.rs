@@ -9,15 +9,15 @@ use anyhow::{Context, ensure};
 use jaco_lab::{Host, Lab, LabOptions, Project, lab_name, web_jaco};
 
 use super::peer;
-use super::service::{Order, Running, Service, let_handlers_be_set};
-use crate::clock::{LONG, LOOK, Span, now, timed, until};
-use crate::{engine_api, hosts, replicas, say};
+use super::service::{Order, Running, Service, wait_for_signal_handlers};
+use crate::clock::{LONG_TIMEOUT, POLL_INTERVAL, Span, now, timed, until};
+use crate::{engine_api, hosts, progress, replicas};
 
 /// An orchestrator is abandoned after its cluster fails to start this many times in a row, because each attempt can
 /// take minutes.
-const MOST_FAILED_STARTS: usize = 3;
+const MAX_FAILED_STARTS: usize = 3;
 /// Timeout for the removal of stopped containers and networks.
-const TIDYING: Duration = Duration::from_secs(10);
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The orchestrator of a cluster.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -45,42 +45,42 @@ impl Side {
     }
 
     /// Keeps sending writes to this host, and returns when the first one was accepted.
-    pub(super) fn first_write(self, witness: &Host) -> anyhow::Result<f64> {
+    pub(super) fn first_write(self, observer: &Host) -> anyhow::Result<f64> {
         if self == Side::Swarm {
-            return peer::first_write(witness);
+            return peer::first_write(observer);
         }
-        let label = || witness.jaco(&["node", "label", witness.name(), "written=yes"])?.ok();
-        until("a write is accepted", LONG, LOOK, label).map(|_| now())
+        let label = || observer.jaco(&["node", "label", observer.name(), "written=yes"])?.ok();
+        until("a write is accepted", LONG_TIMEOUT, POLL_INTERVAL, label).map(|_| now())
     }
 }
 
 /// A cluster of three hosts.
-pub(crate) struct Site {
+pub(crate) struct TestCluster {
     side: Side,
     lab: Lab,
     deployed: Option<Service>,
 }
 
-impl Site {
+impl TestCluster {
     /// Starts a lab and forms the cluster. Labs with different names share no lock, cgroup or network namespace, so the
     /// hosts of both orchestrators can have the same addresses.
-    pub(crate) fn start(side: Side) -> anyhow::Result<Site> {
+    pub(crate) fn start(side: Side) -> anyhow::Result<TestCluster> {
         let name = match side {
             Side::Jaco => lab_name(),
             Side::Swarm => format!("{}-swarm", lab_name()),
         };
         let lab = Lab::start(LabOptions { name, ..LabOptions::default() })?;
         lab.build_web_image()?;
-        Site::form(side, lab)
+        TestCluster::form(side, lab)
     }
 
     /// Forms the cluster on a lab whose hosts have the web image.
-    pub(crate) fn form(side: Side, lab: Lab) -> anyhow::Result<Site> {
+    pub(crate) fn form(side: Side, lab: Lab) -> anyhow::Result<TestCluster> {
         match side {
             Side::Jaco => hosts::form(&lab).and_then(|_| replicas::wait_for_three_voters(lab.host(1)))?,
             Side::Swarm => peer::form(&lab)?,
         }
-        Ok(Site { side, lab, deployed: None })
+        Ok(TestCluster { side, lab, deployed: None })
     }
 
     pub(crate) fn side(&self) -> Side {
@@ -108,19 +108,19 @@ impl Site {
     }
 
     /// Records that the caller deploys the service itself.
-    pub(super) fn note_deployed(&mut self, service: Service) {
+    pub(super) fn record_deployed(&mut self, service: Service) {
         self.deployed = Some(service);
     }
 
     /// Ensures that the cluster runs some version of the service with these settings, and returns that version.
-    pub(super) fn provide(&mut self, replicas: u32, order: Order) -> anyhow::Result<Service> {
+    pub(super) fn ensure_running(&mut self, replicas: u32, order: Order) -> anyhow::Result<Service> {
         if let Some(deployed) = self.deployed.filter(|found| found.replicas == replicas && found.order == order) {
             return Ok(deployed);
         }
         self.clear()?;
         let service = Service::first(replicas, order);
         self.apply(service)?;
-        let_handlers_be_set();
+        wait_for_signal_handlers();
         Ok(service)
     }
 
@@ -129,7 +129,7 @@ impl Site {
         if self.deployed.take().is_none() {
             return Ok(());
         }
-        let_handlers_be_set();
+        wait_for_signal_handlers();
         let command = match self.side {
             Side::Jaco => "jaco delete bench --wait",
             Side::Swarm => "docker service rm bench_web",
@@ -142,7 +142,7 @@ impl Site {
 
     /// Waits until this many containers are running across all hosts.
     fn wait_for_containers(&self, count: u32) -> anyhow::Result<()> {
-        until(&format!("{count} containers run"), LONG, LOOK, || {
+        until(&format!("{count} containers run"), LONG_TIMEOUT, POLL_INTERVAL, || {
             let running = self.count("/containers/json", |_| true)?;
             ensure!(running == count as usize, "{running} run");
             Ok(())
@@ -152,15 +152,15 @@ impl Site {
     /// Waits until only this many containers exist and, if `count` is 0, JACO's bridge is gone too. Pending removals
     /// would slow down the next candidate's sample. Anything that Docker keeps for longer is idle, and is not an error.
     fn wait_for_removals(&self, count: u32) {
-        let tidy = until("Docker has cleaned up", TIDYING, LOOK, || {
+        let cleaned_up = until("Docker has cleaned up", CLEANUP_TIMEOUT, POLL_INTERVAL, || {
             let containers = self.count("/containers/json?all=1", |_| true)?;
             ensure!(containers <= count as usize, "{containers} containers exist");
             let networks = self.count("/networks", |network| network["Name"] == "jaco_bench__default")?;
             ensure!(count > 0 || networks == 0, "{networks} networks exist");
             Ok(())
         });
-        if let Err(error) = tidy {
-            say(&format!("    {:?}: {error:#}", self.side));
+        if let Err(error) = cleaned_up {
+            progress(&format!("    {:?}: {error:#}", self.side));
         }
     }
 
@@ -183,22 +183,22 @@ pub(crate) fn apply_jaco(host: &Host, service: Service) -> anyhow::Result<Span> 
 /// An orchestrator, with its cluster while that is healthy.
 pub(super) struct Contender {
     side: Side,
-    site: Option<Site>,
+    site: Option<TestCluster>,
     failed_starts: usize,
 }
 
 impl Contender {
     /// Creates a contender whose cluster is started for its first sample.
-    pub(super) fn without_site(side: Side) -> Contender {
+    pub(super) fn without_cluster(side: Side) -> Contender {
         Contender { side, site: None, failed_starts: 0 }
     }
 
-    pub(super) fn with(site: Site) -> Contender {
+    pub(super) fn with(site: TestCluster) -> Contender {
         Contender { side: site.side, site: Some(site), failed_starts: 0 }
     }
 
     /// Runs `work` on the cluster, starting the cluster first if there is none. A failure removes the cluster.
-    pub(super) fn turn<T>(&mut self, work: impl FnOnce(&mut Site) -> anyhow::Result<T>) -> anyhow::Result<T> {
+    pub(super) fn sample<T>(&mut self, work: impl FnOnce(&mut TestCluster) -> anyhow::Result<T>) -> anyhow::Result<T> {
         let mut site = match self.site.take() {
             Some(site) => site,
             None => self.start()?,
@@ -207,7 +207,7 @@ impl Contender {
         if outcome.is_ok() {
             self.site = Some(site);
         } else if self.side == Side::Jaco {
-            site.lab.hosts().iter().for_each(|host| say(&host.jacod().log_tail(15)));
+            site.lab.hosts().iter().for_each(|host| progress(&host.jacod().log_tail(15)));
         }
         outcome
     }
@@ -217,9 +217,9 @@ impl Contender {
         self.site = None;
     }
 
-    fn start(&mut self) -> anyhow::Result<Site> {
-        ensure!(self.failed_starts < MOST_FAILED_STARTS, "abandoned after repeated failed starts");
-        let started = Site::start(self.side);
+    fn start(&mut self) -> anyhow::Result<TestCluster> {
+        ensure!(self.failed_starts < MAX_FAILED_STARTS, "abandoned after repeated failed starts");
+        let started = TestCluster::start(self.side);
         self.failed_starts = if started.is_ok() { 0 } else { self.failed_starts + 1 };
         started.context("the cluster failed to start")
     }

@@ -21,33 +21,33 @@ pub(crate) fn look_up(container: &Container<'_>, name: &str) -> anyhow::Result<(
     socket.send(&Message::query().add_query(Query::query(name.parse()?, RecordType::A)).to_vec()?)?;
     let mut buffer = [0; 512];
     let length = socket.recv(&mut buffer).with_context(|| format!("{} asks for {name}", container.name))?;
-    let answer = Message::from_vec(&buffer[..length])?;
+    let response = Message::from_vec(&buffer[..length])?;
     Ok((
-        answer.metadata.response_code,
-        answer.answers.iter().filter_map(|record| record.data.to_string().parse().ok()).collect(),
+        response.metadata.response_code,
+        response.answers.iter().filter_map(|record| record.data.to_string().parse().ok()).collect(),
     ))
 }
 
 /// Checks that each container resolves each service to exactly those of `containers` that share a network with it, with
 /// the replica on its own host first.
-pub(crate) fn are_right(containers: &[Container<'_>]) -> anyhow::Result<()> {
+pub(crate) fn check_records(containers: &[Container<'_>]) -> anyhow::Result<()> {
     let services: BTreeSet<&String> = containers.iter().filter_map(|container| container.service.as_ref()).collect();
-    for (asker, service) in containers
+    for (client, service) in containers
         .iter()
-        .filter(|asker| asker.service.is_some())
-        .flat_map(|asker| services.iter().map(move |service| (asker, *service)))
+        .filter(|client| client.service.is_some())
+        .flat_map(|client| services.iter().map(move |service| (client, *service)))
     {
         let shared = |replica: &Container<'_>| {
-            asker.addresses.keys().rev().find_map(|network| replica.addresses.get(network).copied())
+            client.addresses.keys().rev().find_map(|network| replica.addresses.get(network).copied())
         };
         let replicas = || containers.iter().filter(|replica| replica.service.as_ref() == Some(service));
         let wanted: BTreeSet<Ipv4Addr> = replicas().filter_map(shared).collect();
-        let nearest = replicas().filter(|replica| replica.host.number() == asker.host.number()).find_map(shared);
-        let (code, found) = look_up(asker, service)?;
+        let nearest = replicas().filter(|replica| replica.host.number() == client.host.number()).find_map(shared);
+        let (code, found) = look_up(client, service)?;
         let is_right = BTreeSet::from_iter(found.clone()) == wanted
             && found.first() == nearest.as_ref()
             && (code == ResponseCode::NXDomain) == wanted.is_empty();
-        ensure!(is_right, "{} resolves {service} to {found:?} ({code}), not to {wanted:?}", asker.name);
+        ensure!(is_right, "{} resolves {service} to {found:?} ({code}), not to {wanted:?}", client.name);
     }
     Ok(())
 }
@@ -63,9 +63,9 @@ pub(crate) fn outside_names_are_forwarded_except_from_internal_networks(fixture:
         let found = std::thread::scope(|scope| {
             scope.spawn(|| {
                 let (length, from) = upstream.recv_from(&mut buffer)?;
-                let mut answer = Message::from_vec(&buffer[..length])?.into_response();
-                answer.add_answer(Record::from_rdata(answer.queries[0].name.clone(), 60, RData::A(A(outside))));
-                anyhow::Ok(upstream.send_to(&answer.to_vec()?, from)?)
+                let mut response = Message::from_vec(&buffer[..length])?.into_response();
+                response.add_answer(Record::from_rdata(response.queries[0].name.clone(), 60, RData::A(A(outside))));
+                anyhow::Ok(upstream.send_to(&response.to_vec()?, from)?)
             });
             look_up(&api, "outside.example")
         })?;

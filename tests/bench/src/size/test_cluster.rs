@@ -11,34 +11,34 @@ use jaco_lab::{Host, JacodOptions, Lab, LabOptions};
 use serde_json::Value;
 
 use super::engine::NAMESPACES;
-use super::stand_ins::StandIns;
-use crate::clock::{LONG, LOOK, until};
+use super::fake_docker::FakeDockers;
+use crate::clock::{LONG_TIMEOUT, POLL_INTERVAL, until};
 use crate::replicas::{RUNNING, leader};
-use crate::{engine_api, say};
+use crate::{engine_api, progress};
 
 /// Number of daemons that start or join concurrently.
-const AT_ONCE: usize = 4;
+const CONCURRENCY: usize = 4;
 /// How long a failing command is retried. The cluster may be electing a leader.
-const PATIENCE: Duration = Duration::from_secs(60);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval between status commands. Each one takes CPU time from the daemons.
-const PAUSE: Duration = Duration::from_millis(250);
+const STATUS_INTERVAL: Duration = Duration::from_millis(250);
 /// Timeout for a diagnostic command.
-const EXPLAINING: Duration = Duration::from_secs(20);
+const DIAGNOSTICS_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum number of replicas and hosts shown in the diagnostics.
-const SHOWN: usize = 3;
+const MAX_SHOWN: usize = 3;
 
 /// The hosts of one cluster size, with their fake Docker daemons. Dropping this value stops everything.
-pub(super) struct Site {
+pub(super) struct TestCluster {
     lab: Lab,
-    stand_ins: StandIns,
+    fakes: FakeDockers,
 }
 
-impl Site {
+impl TestCluster {
     /// Boots the hosts, and starts their fake Docker daemons.
-    pub(super) fn boot(nodes: usize) -> anyhow::Result<Site> {
+    pub(super) fn boot(nodes: usize) -> anyhow::Result<TestCluster> {
         let lab = Lab::start(LabOptions { hosts: nodes, docker: false, ..LabOptions::default() })?;
         let sockets = lab.hosts().iter().map(engine_api::socket).collect::<anyhow::Result<Vec<_>>>()?;
-        Ok(Site { stand_ins: StandIns::start(&sockets)?, lab })
+        Ok(TestCluster { fakes: FakeDockers::start(&sockets)?, lab })
     }
 
     /// Returns all hosts.
@@ -51,7 +51,7 @@ impl Site {
         // A daemon that is waiting for a shared CPU must not lose its replicas.
         let options = JacodOptions::default().set("node_down_after", "2m");
         let script = format!("seq -f 'netns add %g' 0 {} | ip -batch -", NAMESPACES - 1);
-        in_turns(self.hosts(), |host| {
+        for_each_host(self.hosts(), |host| {
             host.start_jacod(&options)?;
             host.run(&["sh", "-ec", &script])?.ok().context("creating container namespaces")?;
             Ok(())
@@ -63,10 +63,10 @@ impl Site {
         let (first, others) = self.hosts().split_first().context("no host")?;
         let begun = Instant::now();
         first.jaco_json(&["cluster", "init", "--no-systemd-enable"])?;
-        in_turns(others, |host| join(first, host).inspect_err(|_| say(&logs(host))))?;
+        for_each_host(others, |host| join(first, host).inspect_err(|_| progress(&logs(host))))?;
         // The largest odd number, up to seven.
         let voters = (others.len() | 1).min(7);
-        until("all nodes are ready", LONG, PAUSE, || {
+        until("all nodes are ready", LONG_TIMEOUT, STATUS_INTERVAL, || {
             let status = first.jaco_json(&["cluster", "status"])?;
             let count = |key: &str, value: &str| list(&status, "nodes").filter(|node| node[key] == value).count();
             let (ready, voting) = (count("status", "ready"), count("suffrage", "voter"));
@@ -78,7 +78,7 @@ impl Site {
 
     /// Returns the leader's host.
     pub(super) fn leader(&self) -> anyhow::Result<&Host> {
-        until("the cluster has a leader", PATIENCE, PAUSE, || leader(&self.lab))
+        until("the cluster has a leader", RETRY_TIMEOUT, STATUS_INTERVAL, || leader(&self.lab))
     }
 
     /// Returns the last host that is not the leader.
@@ -90,82 +90,86 @@ impl Site {
     /// Waits until `observer` reports this many running replicas, not counting standby replicas.
     pub(super) fn wait_for_replicas(&self, observer: &Host, wanted: usize) -> anyhow::Result<()> {
         // Poll the fake Docker daemons first, which puts no load on `jacod`.
-        until(&format!("{wanted} containers run"), LONG, LOOK, || {
-            let running = self.stand_ins.running();
+        until(&format!("{wanted} containers run"), LONG_TIMEOUT, POLL_INTERVAL, || {
+            let running = self.fakes.running();
             ensure!(running.iter().sum::<usize>() >= wanted, "the hosts run {running:?}");
             Ok(())
         })?;
-        let status = until(&format!("`jaco status` has {wanted} running replicas"), LONG, PAUSE, || {
-            let status = observer.jaco_json(&["status"])?;
-            let is_spare = |replica: &Value| replica["id"].as_str().is_some_and(|id| id.ends_with(".spare"));
-            let counts = |replica: &&Value| replica["state"] == RUNNING && !is_spare(replica);
-            let running = list(&status, "replicas").filter(counts).count();
-            ensure!(running >= wanted, "it has {running}");
-            Ok(status)
-        })?;
-        say(&format!("  containers by host: {:?}", self.stand_ins.running()));
-        say_problems(&status);
+        let status =
+            until(&format!("`jaco status` has {wanted} running replicas"), LONG_TIMEOUT, STATUS_INTERVAL, || {
+                let status = observer.jaco_json(&["status"])?;
+                let is_standby = |replica: &Value| replica["id"].as_str().is_some_and(|id| id.ends_with(".spare"));
+                let counts = |replica: &&Value| replica["state"] == RUNNING && !is_standby(replica);
+                let running = list(&status, "replicas").filter(counts).count();
+                ensure!(running >= wanted, "it has {running}");
+                Ok(status)
+            })?;
+        progress(&format!("  containers by host: {:?}", self.fakes.running()));
+        print_problems(&status);
         Ok(())
     }
 
     /// Prints the nodes, the replicas that are not running, and the logs of the leader and of faulty hosts.
-    pub(super) fn explain(&self) {
+    pub(super) fn print_diagnostics(&self) {
         let first = self.lab.host(1);
-        let ask = |command: &[&str]| -> Value {
-            let answer = first.jaco_within(EXPLAINING, command).and_then(|output| output.ok());
-            let text = answer.inspect_err(|error| say(&format!("jaco {}: {error:#}", command.join(" "))));
+        let query = |command: &[&str]| -> Value {
+            let response = first.jaco_within(DIAGNOSTICS_TIMEOUT, command).and_then(|output| output.ok());
+            let text = response.inspect_err(|error| progress(&format!("jaco {}: {error:#}", command.join(" "))));
             serde_json::from_str(&text.unwrap_or_default()).unwrap_or_default()
         };
-        let (cluster, status) = (ask(&["-o", "json", "cluster", "status"]), ask(&["-o", "json", "status"]));
+        let (cluster, status) = (query(&["-o", "json", "cluster", "status"]), query(&["-o", "json", "status"]));
         let ended = self.hosts().iter().filter(|host| !host.jacod().is_running());
         let mut suspects: Vec<&str> = ended.map(Host::name).collect();
-        say(&format!("leader: {}; hosts without a daemon: {suspects:?}", cluster["leader"]));
-        say(&format!("containers by host: {:?}", self.stand_ins.running()));
+        progress(&format!("leader: {}; hosts without a daemon: {suspects:?}", cluster["leader"]));
+        progress(&format!("containers by host: {:?}", self.fakes.running()));
         for node in list(&cluster, "nodes") {
-            say(&format!("{} {} {} {}", node["hostname"], node["status"], node["suffrage"], node["status_details"]));
+            progress(&format!(
+                "{} {} {} {}",
+                node["hostname"], node["status"], node["suffrage"], node["status_details"]
+            ));
             if node["status"] != "ready" || node["status_details"].is_object() {
                 suspects.extend(node["hostname"].as_str());
             }
         }
-        list(&status, "deployments").for_each(|deployment| say(&format!("deployment: {deployment}")));
-        for replica in list(&status, "replicas").filter(|replica| replica["state"] != RUNNING).take(SHOWN) {
-            say(&format!("replica: {replica}"));
+        list(&status, "deployments").for_each(|deployment| progress(&format!("deployment: {deployment}")));
+        for replica in list(&status, "replicas").filter(|replica| replica["state"] != RUNNING).take(MAX_SHOWN) {
+            progress(&format!("replica: {replica}"));
             suspects.extend(replica["host"].as_str());
         }
-        say_problems(&status);
-        suspects.truncate(SHOWN);
+        print_problems(&status);
+        suspects.truncate(MAX_SHOWN);
         suspects.push(cluster["leader"].as_str().unwrap_or(first.name()));
         // The small deployment runs on the last host, unless that host is the leader.
         suspects.extend(self.hosts().last().map(Host::name));
-        self.hosts().iter().filter(|host| suspects.contains(&host.name())).for_each(|host| say(&logs(host)));
+        self.hosts().iter().filter(|host| suspects.contains(&host.name())).for_each(|host| progress(&logs(host)));
     }
 }
 
 /// Retries a `jaco` command until it succeeds, and prints each failure.
-pub(super) fn insist(host: &Host, arguments: &[&str]) -> anyhow::Result<Value> {
-    until("a command succeeds", PATIENCE, PAUSE * 4, || {
-        host.jaco_json(arguments).inspect_err(|error| say(&format!("  failed: {error:#}")))
+pub(super) fn retry_jaco(host: &Host, arguments: &[&str]) -> anyhow::Result<Value> {
+    until("a command succeeds", RETRY_TIMEOUT, STATUS_INTERVAL * 4, || {
+        host.jaco_json(arguments).inspect_err(|error| progress(&format!("  failed: {error:#}")))
     })
 }
 
 fn join(first: &Host, host: &Host) -> anyhow::Result<()> {
-    let issued = insist(first, &["node", "issue-join-token"])?;
+    let issued = retry_jaco(first, &["node", "issue-join-token"])?;
     let token = issued["token"].as_str().context("no token was issued")?;
     let peer = format!("{}:7000", first.address());
-    until("it joins", PATIENCE, PAUSE * 4, || {
+    until("it joins", RETRY_TIMEOUT, STATUS_INTERVAL * 4, || {
         let joined = host.jaco_json(&["node", "join", "--no-systemd-enable", "--peer", &peer, "--token", token]);
         let Err(error) = joined else { return Ok(()) };
-        say(&format!("  failed: {error:#}"));
+        progress(&format!("  failed: {error:#}"));
         // The command may have timed out on a join that succeeded.
         let is_node = host.jaco_json(&["cluster", "status"])?["initialized"] == true;
         if is_node { Ok(()) } else { Err(error) }
     })
 }
 
-/// Runs `work` for each host, [`AT_ONCE`] at a time. After a failure, no further host is started.
-fn in_turns(hosts: &[Host], work: impl Fn(&Host) -> anyhow::Result<()> + Sync) -> anyhow::Result<()> {
+/// Runs `work` for each host, [`CONCURRENCY`] at a time. After a failure, no further host is started.
+fn for_each_host(hosts: &[Host], work: impl Fn(&Host) -> anyhow::Result<()> + Sync) -> anyhow::Result<()> {
     let next = AtomicUsize::new(0);
-    let take_turns = || -> anyhow::Result<()> {
+    let run_worker = || -> anyhow::Result<()> {
         while let Some(host) = hosts.get(next.fetch_add(1, Ordering::Relaxed)) {
             if let Err(error) = work(host) {
                 next.store(hosts.len(), Ordering::Relaxed);
@@ -175,7 +179,7 @@ fn in_turns(hosts: &[Host], work: impl Fn(&Host) -> anyhow::Result<()> + Sync) -
         Ok(())
     };
     std::thread::scope(|scope| {
-        let workers: Vec<_> = (0..AT_ONCE).map(|_| scope.spawn(take_turns)).collect();
+        let workers: Vec<_> = (0..CONCURRENCY).map(|_| scope.spawn(run_worker)).collect();
         workers
             .into_iter()
             .try_for_each(|worker| worker.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
@@ -186,12 +190,14 @@ fn list<'a>(document: &'a Value, key: &str) -> std::slice::Iter<'a, Value> {
     document[key].as_array().map(Vec::as_slice).unwrap_or_default().iter()
 }
 
-fn say_problems(status: &Value) {
+fn print_problems(status: &Value) {
     let count = list(status, "problems").len();
-    list(status, "problems").take(SHOWN).for_each(|problem| say(&format!("  one of {count} problems: {problem}")));
+    list(status, "problems")
+        .take(MAX_SHOWN)
+        .for_each(|problem| progress(&format!("  one of {count} problems: {problem}")));
 }
 
 fn logs(host: &Host) -> String {
-    let helper = std::fs::read_to_string(host.log_folder().join("network-helper.log")).unwrap_or_default();
+    let helper = std::fs::read_to_string(host.log_dir().join("network-helper.log")).unwrap_or_default();
     format!("{}\nits network helper's last line: {}", host.jacod().log_tail(20), helper.lines().last().unwrap_or(""))
 }

@@ -18,7 +18,7 @@ use jaco_testkit::{ready_node, replica_desired, revision_of, service_name};
 use jaco_types::{DeploymentRevision, NetworkName, NetworkScope, Node, label};
 
 /// Number of containers created concurrently, as in the daemon's runtime.
-const AT_ONCE: usize = 8;
+const CONCURRENCY: usize = 8;
 /// No daemon has this cluster ID, so no daemon touches the containers.
 const CLUSTER_ID: &str = "bench-floor";
 /// If the bridge were named like a JACO bridge, a daemon on the same host would filter its packets and remove it while
@@ -26,7 +26,7 @@ const CLUSTER_ID: &str = "bench-floor";
 const BRIDGE: &str = "bench-floor";
 
 /// One Docker daemon, and the service whose containers are started on it.
-pub(crate) struct Floor {
+pub(crate) struct Baseline {
     engine: DockerEngine,
     api: ApiVersion,
     revision: DeploymentRevision,
@@ -36,14 +36,21 @@ pub(crate) struct Floor {
     next_index: Cell<u32>,
 }
 
-impl Floor {
+impl Baseline {
     /// Connects to a Docker daemon. The compose file must define the service `web`.
-    pub(crate) async fn connect(socket: &Path, compose_yaml: &str) -> anyhow::Result<Floor> {
+    pub(crate) async fn connect(socket: &Path, compose_yaml: &str) -> anyhow::Result<Baseline> {
         let engine = DockerEngine::new(socket.display().to_string());
         let api = engine.version().await?.api;
         let revision = revision(compose_yaml)?;
         let network = NetworkScope::of(&revision.deployment, &NetworkName::new("default")?).engine_name();
-        Ok(Floor { engine, api, revision, node: ready_node(1, "bench-node").node, network, next_index: Cell::new(0) })
+        Ok(Baseline {
+            engine,
+            api,
+            revision,
+            node: ready_node(1, "bench-node").node,
+            network,
+            next_index: Cell::new(0),
+        })
     }
 
     /// Creates the bridge network for the containers.
@@ -56,7 +63,7 @@ impl Floor {
 
     /// Creates and starts containers, eight at a time. Returns their IDs.
     pub(crate) async fn start(&self, count: u32) -> anyhow::Result<Vec<String>> {
-        stream::iter(0..count).map(|_| self.start_one()).buffer_unordered(AT_ONCE).try_collect().await
+        stream::iter(0..count).map(|_| self.start_one()).buffer_unordered(CONCURRENCY).try_collect().await
     }
 
     /// Creates and starts one container. Returns its ID.
@@ -76,7 +83,7 @@ impl Floor {
     }
 
     /// Stops a container and removes it.
-    pub(crate) async fn retire(&self, id: &str) -> anyhow::Result<()> {
+    pub(crate) async fn stop_and_remove(&self, id: &str) -> anyhow::Result<()> {
         self.stop(id).await?;
         self.remove(id).await
     }
@@ -84,7 +91,7 @@ impl Floor {
     /// Removes all containers and the network, including leftovers of a failed round.
     pub(crate) async fn clear(&self) -> anyhow::Result<()> {
         let containers = self.engine.list(label::CLUSTER_ID, CLUSTER_ID).await?;
-        stream::iter(&containers).map(|id| self.remove(id)).buffer_unordered(AT_ONCE).try_collect::<()>().await?;
+        stream::iter(&containers).map(|id| self.remove(id)).buffer_unordered(CONCURRENCY).try_collect::<()>().await?;
         Ok(self.engine.remove_network(&self.network).await?)
     }
 

@@ -9,16 +9,16 @@ use anyhow::{Context, ensure};
 use super::queries::{RESOLVER_PORT, addresses};
 use super::{Container, duration, port_of_version, project, serve, shell, when_ready};
 use crate::Settings;
-use crate::report::{Bar, Report, Row};
-use crate::rounds::{Candidate, Series, alternate, needed};
+use crate::report::{Report, Row, Threshold};
+use crate::rounds::{Candidate, Series, alternate, rounds_for};
 use crate::stats::quantile;
 
-const UNBOUND_BAR: Bar = Bar::RatioAtLeast(1.0);
-const DNSMASQ_BAR: Bar = Bar::RatioAtLeast(1.1);
-const TAIL_BAR: Bar = Bar::RatioAtMost(1.0);
+const UNBOUND_THRESHOLD: Threshold = Threshold::RatioAtLeast(1.0);
+const DNSMASQ_THRESHOLD: Threshold = Threshold::RatioAtLeast(1.1);
+const P99_THRESHOLD: Threshold = Threshold::RatioAtMost(1.0);
 
 /// One sample of a DNS server.
-struct Answers {
+struct DnsSample {
     per_second: f64,
     /// The p99 latency in milliseconds.
     p99: f64,
@@ -47,21 +47,21 @@ pub(super) fn queries(settings: &Settings, report: &mut Report, client: &Contain
         Candidate::other("dnsmasq", 5302),
         Candidate::other("unbound", 5301),
     ];
-    let rounds = settings.pairs(needed(&[UNBOUND_BAR, DNSMASQ_BAR, TAIL_BAR]), 1);
+    let rounds = settings.pairs(rounds_for(&[UNBOUND_THRESHOLD, DNSMASQ_THRESHOLD, P99_THRESHOLD]), 1);
     let [bare, ours, dnsmasq, unbound] = alternate(report, "(l) resolver", rounds, &ports, |port| load(client, *port));
-    let rate = |series: &Series<Answers>| series.measure(|answers| answers.per_second);
-    let tail = |series: &Series<Answers>| series.measure(|answers| answers.p99);
-    for (peer, bar) in [(unbound, UNBOUND_BAR), (dnsmasq, DNSMASQ_BAR)] {
-        let rates = Row::new('l', "resolver", "queries/s", rate(&ours)).beside(peer.name, rate(&peer));
-        report.add(rates.floor(bare.name, rate(&bare)).bar(bar));
-        let tails = Row::new('l', "resolver p99", "ms", tail(&ours)).beside(peer.name, tail(&peer));
-        report.add(tails.floor(bare.name, tail(&bare)).bar(TAIL_BAR));
+    let rate = |series: &Series<DnsSample>| series.measure(|sample| sample.per_second);
+    let tail = |series: &Series<DnsSample>| series.measure(|sample| sample.p99);
+    for (peer, threshold) in [(unbound, UNBOUND_THRESHOLD), (dnsmasq, DNSMASQ_THRESHOLD)] {
+        let rates = Row::new('l', "resolver", "queries/s", rate(&ours)).versus(peer.name, rate(&peer));
+        report.add(rates.baseline(bare.name, rate(&bare)).threshold(threshold));
+        let tails = Row::new('l', "resolver p99", "ms", tail(&ours)).versus(peer.name, tail(&peer));
+        report.add(tails.baseline(bare.name, tail(&bare)).threshold(P99_THRESHOLD));
     }
     Ok(())
 }
 
 /// Runs dnsperf twice, because printing each latency lowers its query rate.
-fn load(client: &Container<'_>, port: u16) -> anyhow::Result<Answers> {
+fn load(client: &Container<'_>, port: u16) -> anyhow::Result<DnsSample> {
     when_ready(|| resolves(client, port, "web")?.then_some(()).context("no address"))?;
     let dnsperf = |options: &str| {
         let command = format!("dnsperf -s {} -p {port} -d /run/queries -c 8 -t 1 {options}", client.gateway);
@@ -71,7 +71,7 @@ fn load(client: &Container<'_>, port: u16) -> anyhow::Result<Answers> {
     let rate = last_numbers(&text, "Queries per second").first().copied();
     let latencies = last_numbers(&dnsperf("-n 30000 -v >/run/latencies; cat /run/latencies")?, "> NOERROR");
     ensure!(latencies.len() > 29_700, "only {} responses", latencies.len());
-    Ok(Answers { per_second: rate.context(text)?, p99: quantile(&latencies, 0.99) * 1e3 })
+    Ok(DnsSample { per_second: rate.context(text)?, p99: quantile(&latencies, 0.99) * 1e3 })
 }
 
 /// Returns the last number of each line that contains `text`.

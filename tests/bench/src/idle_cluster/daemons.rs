@@ -14,20 +14,20 @@ use jaco_lab::Host;
 use crate::cluster::{Cluster, MEMBERS, Ours};
 use crate::hosts::start_lab;
 use crate::idle::wait;
-use crate::process::{context_switches, processor_seconds};
-use crate::report::{Bar, FailedRound, Report, Row};
-use crate::rounds::{MANY, Series};
-use crate::swarm::site::{Side, Site};
-use crate::{Settings, engine_api, say};
+use crate::process::{context_switches, cpu_seconds};
+use crate::report::{FailedRound, Report, Row, Threshold};
+use crate::rounds::{MANY_ROUNDS, Series};
+use crate::swarm::test_cluster::{Side, TestCluster};
+use crate::{Settings, engine_api, progress};
 
 const TITLE: &str = "(i) idle daemons";
 const WINDOW: Duration = Duration::from_secs(5);
 /// Lets earlier work finish first: joins, and the threads and connections that stay open for up to 20 s after their
 /// last use.
-const SETTLING: Duration = Duration::from_secs(22);
+const SETTLE_DELAY: Duration = Duration::from_secs(22);
 const OURS: &str = "jaco";
 const PEER: &str = "Swarm's dockerd";
-const FLOOR: &str = "JACO's store and sessions alone";
+const BASELINE: &str = "JACO's store and sessions alone";
 const NOTE: &str = "three lab hosts without replicas, in 5 s windows; a follower is the mean of both; jacod \
                     alone, while Swarm includes the whole idle dockerd; context switches of a thread that exits \
                     within a window are not counted";
@@ -43,7 +43,7 @@ struct Counters {
 #[derive(Debug, Clone, Copy, PartialEq)]
 struct Usage {
     /// CPU usage, in percent of one core.
-    processor: f64,
+    cpu: f64,
     /// Context switches per second.
     switches: f64,
 }
@@ -67,17 +67,17 @@ struct Watched([u32; MEMBERS]);
 
 pub(super) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
     let Some(lab) = start_lab(TITLE, MEMBERS, report)? else { return Ok(()) };
-    let jaco = Site::form(Side::Jaco, lab)?;
-    let swarm = Site::start(Side::Swarm);
+    let jaco = TestCluster::form(Side::Jaco, lab)?;
+    let swarm = TestCluster::start(Side::Swarm);
     let store = Ours::start_in(jaco.lab()).and_then(|store| store.lease().map(|()| store));
     let ours = Watched::of_site(Side::Jaco, &jaco)?;
     let mut all = [
         Observation { cluster: Some(ours), series: Series { name: OURS, rounds: Vec::new() } },
         Observation::of_other(report, PEER, &swarm, |site| Watched::of_site(Side::Swarm, site)),
-        Observation::of_other(report, FLOOR, &store, Watched::of_members),
+        Observation::of_other(report, BASELINE, &store, Watched::of_members),
     ];
-    wait(SETTLING);
-    for round in 1..=settings.pairs(MANY, 2) {
+    wait(SETTLE_DELAY);
+    for round in 1..=settings.pairs(MANY_ROUNDS, 2) {
         let before = all.each_ref().map(|observation| observation.cluster.as_ref().map(Watched::counters));
         wait(WINDOW);
         for (Observation { cluster, series }, before) in all.iter_mut().zip(before) {
@@ -88,31 +88,31 @@ pub(super) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
                 report.fail_round(FailedRound { what, round, candidate, is_ours: candidate == OURS, reason });
                 None
             });
-            say(&format!("  window {round}, {candidate}: {window:.2?}"));
+            progress(&format!("  window {round}, {candidate}: {window:.2?}"));
             series.rounds.push(window);
         }
     }
     add_figures(report, all.each_ref().map(|observation| &observation.series));
     ensure!(Watched::of_site(Side::Jaco, &jaco)? == ours, "the idle cluster changed its leader");
-    let [.., floor] = all;
-    if let (Ok(store), Some(before)) = (&store, floor.cluster) {
+    let [.., baseline] = all;
+    if let (Ok(store), Some(before)) = (&store, baseline.cluster) {
         ensure!(Watched::of_members(store)? == before, "the idle baseline changed its leader");
         store.lease()?;
     }
     Ok(())
 }
 
-fn add_figures(report: &mut Report, [ours, theirs, floor]: [&Series<Window>; 3]) {
-    let mut add = |role: &str, usage: fn(&Window) -> Usage, most: f64| {
+fn add_figures(report: &mut Report, [ours, theirs, baseline]: [&Series<Window>; 3]) {
+    let mut add = |role: &str, usage: fn(&Window) -> Usage, max: f64| {
         let row = |what: &str, unit: &'static str, number: fn(Usage) -> f64| {
             let measure = |series: &Series<Window>| series.measure(|window| number(usage(window)));
             let name = format!("idle cluster of 3 daemons, {what} of {role}");
             Row::new('i', &name, unit, measure(ours))
-                .beside(theirs.name, measure(theirs))
-                .floor(floor.name, measure(floor))
+                .versus(theirs.name, measure(theirs))
+                .baseline(baseline.name, measure(baseline))
                 .note(NOTE)
         };
-        report.add(row("CPU", "% of a core", |usage| usage.processor).bar(Bar::AtMost(most)));
+        report.add(row("CPU", "% of a core", |usage| usage.cpu).threshold(Threshold::AtMost(max)));
         report.add(row("context switches", "/s", |usage| usage.switches));
     };
     add("the leader", |window| window.leader, 0.4);
@@ -134,7 +134,7 @@ impl Observation {
 }
 
 impl Watched {
-    fn of_site(side: Side, site: &Site) -> anyhow::Result<Watched> {
+    fn of_site(side: Side, site: &TestCluster) -> anyhow::Result<Watched> {
         let lab = site.lab();
         let leader = side.leader(lab)?;
         let pid = |after_leader: usize| {
@@ -162,17 +162,15 @@ impl Watched {
     fn window_since(&self, before: anyhow::Result<[Counters; 3]>) -> anyhow::Result<Window> {
         let (before, after) = (before?, self.counters()?);
         let [leader, one, other] = [0, 1, 2].map(|position: usize| after[position].since(&before[position]));
-        let follower = Usage {
-            processor: f64::midpoint(one.processor, other.processor),
-            switches: f64::midpoint(one.switches, other.switches),
-        };
+        let follower =
+            Usage { cpu: f64::midpoint(one.cpu, other.cpu), switches: f64::midpoint(one.switches, other.switches) };
         Ok(Window { leader, follower })
     }
 }
 
 impl Counters {
     fn of(pid: u32) -> anyhow::Result<Counters> {
-        Ok(Counters { read_at: Instant::now(), seconds: processor_seconds(pid)?, switches: context_switches(pid)? })
+        Ok(Counters { read_at: Instant::now(), seconds: cpu_seconds(pid)?, switches: context_switches(pid)? })
     }
 
     fn since(&self, before: &Counters) -> Usage {
@@ -181,7 +179,7 @@ impl Counters {
         for (thread, count) in &self.switches {
             switches += count.saturating_sub(before.switches.get(thread).copied().unwrap_or(0));
         }
-        Usage { processor: (self.seconds - before.seconds) / length * 100.0, switches: switches as f64 / length }
+        Usage { cpu: (self.seconds - before.seconds) / length * 100.0, switches: switches as f64 / length }
     }
 }
 
@@ -198,7 +196,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn threads_that_end_or_begin_take_nothing_from_the_others() {
+    fn new_and_exited_threads_do_not_distort_the_usage() {
         let begun = Instant::now();
         let counters = |after: u64, seconds: f64, switches: [(&str, u64); 2]| Counters {
             read_at: begun + Duration::from_secs(after),
@@ -206,6 +204,6 @@ mod tests {
             switches: switches.into_iter().map(|(thread, count)| (OsString::from(thread), count)).collect(),
         };
         let (before, after) = (counters(0, 1.0, [("1", 100), ("2", 900)]), counters(4, 1.5, [("1", 130), ("3", 10)]));
-        assert_eq!(after.since(&before), Usage { processor: 12.5, switches: 10.0 });
+        assert_eq!(after.since(&before), Usage { cpu: 12.5, switches: 10.0 });
     }
 }

@@ -18,14 +18,14 @@ use tokio::runtime::Runtime;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::engine::{Answer, Call, Engine};
-use crate::say;
+use super::engine::{ApiRequest, ApiResponse, Engine};
+use crate::progress;
 
 const STREAM: &[u8] = b"HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n";
 const DONE: &[u8] = b"HTTP/1.1 204 No Content\r\nConnection: close\r\n\r\n";
 
 /// The fake Docker daemons of all hosts. Dropping this value stops them.
-pub(super) struct StandIns {
+pub(super) struct FakeDockers {
     /// Owns all their tasks.
     _runtime: Runtime,
     engines: Vec<watch::Sender<Engine>>,
@@ -40,9 +40,9 @@ struct Server {
     unknown: Arc<Mutex<BTreeSet<String>>>,
 }
 
-impl StandIns {
+impl FakeDockers {
     /// Serves an empty fake on each of these sockets, which must not exist yet.
-    pub(super) fn start(sockets: &[PathBuf]) -> anyhow::Result<StandIns> {
+    pub(super) fn start(sockets: &[PathBuf]) -> anyhow::Result<FakeDockers> {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
         let unknown: Arc<Mutex<BTreeSet<String>>> = Arc::default();
         let mut engines = Vec::new();
@@ -55,7 +55,7 @@ impl StandIns {
             engines.push(engine.clone());
             runtime.spawn(Server { engine, unknown: Arc::clone(&unknown) }.serve(listener));
         }
-        Ok(StandIns { _runtime: runtime, engines })
+        Ok(FakeDockers { _runtime: runtime, engines })
     }
 
     /// Returns the number of running containers on each fake.
@@ -77,48 +77,48 @@ impl Server {
             // An exchange fails only if the daemon canceled its request.
             while connections.try_join_next().is_some() {}
         };
-        say(&format!("  a fake Docker daemon stopped: {error}; `ulimit -n` must allow about 50 files per node"));
+        progress(&format!("  a fake Docker daemon stopped: {error}; `ulimit -n` must allow about 50 files per node"));
     }
 
     async fn exchange(self, mut stream: UnixStream) -> io::Result<()> {
-        let call = read_call(&mut stream).await?;
-        match self.answer(&call) {
-            Answer::Found(found) => send_document(&mut stream, 200, &found).await,
-            Answer::Done => stream.write_all(DONE).await,
-            Answer::Refused { status, message } => {
-                send_document(&mut stream, status, &json!({ "message": message })).await
+        let call = read_request(&mut stream).await?;
+        match self.reply(&call) {
+            ApiResponse::Found(found) => send_json(&mut stream, 200, &found).await,
+            ApiResponse::Done => stream.write_all(DONE).await,
+            ApiResponse::Rejected { status, message } => {
+                send_json(&mut stream, status, &json!({ "message": message })).await
             }
-            Answer::Events => self.send_events(&mut stream).await,
-            Answer::Stream { bytes, followed } => {
+            ApiResponse::Events => self.send_events(&mut stream).await,
+            ApiResponse::Stream { bytes, followed } => {
                 stream.write_all(STREAM).await?;
                 stream.write_all(&bytes).await?;
                 let Some(id) = followed else { return Ok(()) };
                 let mut changes = self.engine.subscribe();
-                changes.wait_for(|engine| !engine.runs(&id)).await.map_err(io::Error::other)?;
+                changes.wait_for(|engine| !engine.is_running(&id)).await.map_err(io::Error::other)?;
                 Ok(())
             }
-            Answer::Unknown => {
-                let message = self.note_unknown(&call);
-                send_document(&mut stream, 404, &json!({ "message": message })).await
+            ApiResponse::Unknown => {
+                let message = self.log_unknown(&call);
+                send_json(&mut stream, 404, &json!({ "message": message })).await
             }
         }
     }
 
-    fn answer(&self, call: &Call) -> Answer {
-        let mut answer = Answer::Unknown;
+    fn reply(&self, call: &ApiRequest) -> ApiResponse {
+        let mut reply = ApiResponse::Unknown;
         self.engine.send_if_modified(|engine| {
             let events = engine.events().len();
-            answer = engine.answer(call, SystemTime::now());
+            reply = engine.reply(call, SystemTime::now());
             engine.events().len() > events
         });
-        answer
+        reply
     }
 
     /// Logs the first unsupported request of each kind, and returns the error message for the daemon.
-    fn note_unknown(&self, call: &Call) -> String {
+    fn log_unknown(&self, call: &ApiRequest) -> String {
         let message = format!("the fake Docker daemon does not support {}", call.kind());
         if self.unknown.lock().unwrap_or_else(PoisonError::into_inner).insert(call.kind()) {
-            say(&format!("  UNKNOWN CALL: {message}"));
+            progress(&format!("  UNKNOWN CALL: {message}"));
         }
         message
     }
@@ -138,7 +138,7 @@ impl Server {
     }
 }
 
-async fn read_call(stream: &mut UnixStream) -> io::Result<Call> {
+async fn read_request(stream: &mut UnixStream) -> io::Result<ApiRequest> {
     let mut reader = BufReader::new(stream);
     let mut first = String::new();
     if reader.read_line(&mut first).await? == 0 {
@@ -155,14 +155,14 @@ async fn read_call(stream: &mut UnixStream) -> io::Result<Call> {
     }
     let mut body = vec![0_u8; length];
     reader.read_exact(&mut body).await?;
-    Ok(Call::new(&first, &body))
+    Ok(ApiRequest::new(&first, &body))
 }
 
-async fn send_document(stream: &mut UnixStream, status: u16, document: &Value) -> io::Result<()> {
+async fn send_json(stream: &mut UnixStream, status: u16, document: &Value) -> io::Result<()> {
     let body = format!("{document}\n");
     let fields = format!("Connection: close\r\nContent-Type: application/json\r\nContent-Length: {}", body.len());
-    let answer = format!("HTTP/1.1 {status} -\r\n{fields}\r\n\r\n{body}");
-    stream.write_all(answer.as_bytes()).await
+    let reply = format!("HTTP/1.1 {status} -\r\n{fields}\r\n\r\n{body}");
+    stream.write_all(reply.as_bytes()).await
 }
 
 #[cfg(test)]
@@ -205,10 +205,10 @@ mod tests {
     }
 
     #[test]
-    fn the_daemons_driver_understands_a_stand_in() {
-        let folder = tempfile::tempdir().unwrap();
-        let socket = folder.path().join("engine.sock");
-        let _stand_ins = StandIns::start(std::slice::from_ref(&socket)).unwrap();
+    fn the_docker_driver_works_with_the_fake() {
+        let dir = tempfile::tempdir().unwrap();
+        let socket = dir.path().join("engine.sock");
+        let _fakes = FakeDockers::start(std::slice::from_ref(&socket)).unwrap();
         let engine = DockerEngine::new(socket.display().to_string());
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let used = async { tokio::time::timeout(Duration::from_secs(30), Box::pin(use_engine(&engine))).await };

@@ -10,15 +10,15 @@ use std::time::Duration;
 use anyhow::Context;
 
 /// The heartbeat directory inside a container.
-const INSIDE: &str = "/beats";
+const MOUNT_PATH: &str = "/beats";
 
 /// The container script that writes the heartbeats.
 const SCRIPT: &str = "read id < /proc/sys/kernel/random/uuid; exec 3>> /beats/$$JACO_EPOCH.$$id; \
                       while :; do read up rest < /proc/uptime; echo $$up >&3; sleep 0.02; done";
 
 /// The directory that contains the heartbeat files.
-pub(crate) struct Beats {
-    folder: tempfile::TempDir,
+pub(crate) struct Heartbeats {
+    dir: tempfile::TempDir,
 }
 
 /// One run of a container.
@@ -36,7 +36,7 @@ pub(crate) struct Instance {
 
 /// The result of comparing the heartbeats of all container runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Finding {
+pub(crate) struct OverlapReport {
     /// Number of container runs.
     pub(crate) instances: usize,
     /// The total time during which two containers ran at once.
@@ -55,28 +55,28 @@ fn seconds(line: &str) -> Option<Duration> {
     Duration::try_from_secs_f64(text.parse().ok()?).ok()
 }
 
-impl Beats {
+impl Heartbeats {
     /// Creates an empty heartbeat directory.
-    pub(crate) fn new() -> anyhow::Result<Beats> {
-        Ok(Beats { folder: tempfile::Builder::new().prefix("jaco-beats-").tempdir()? })
+    pub(crate) fn new() -> anyhow::Result<Heartbeats> {
+        Ok(Heartbeats { dir: tempfile::Builder::new().prefix("jaco-beats-").tempdir()? })
     }
 
     /// Returns a compose file for the service `beat`. Its container exits immediately on the stop signal if
     /// `handles_sigterm` is set, and otherwise only on SIGKILL.
-    pub(crate) fn compose(&self, grace: Duration, obeys: bool) -> String {
-        let trap = if obeys { "trap 'exit 0' TERM; " } else { "trap '' TERM; " };
+    pub(crate) fn compose(&self, grace: Duration, handles_sigterm: bool) -> String {
+        let trap = if handles_sigterm { "trap 'exit 0' TERM; " } else { "trap '' TERM; " };
         format!(
             "services:\n  beat:\n    image: jaco.test/web:1\n    pull_policy: never\n    stop_grace_period: {}s\n    \
-             command: [\"/bin/sh\", \"-c\", \"{trap}{SCRIPT}\"]\n    volumes: [\"{}:{INSIDE}\"]\n",
+             command: [\"/bin/sh\", \"-c\", \"{trap}{SCRIPT}\"]\n    volumes: [\"{}:{MOUNT_PATH}\"]\n",
             grace.as_secs(),
-            self.folder.path().display()
+            self.dir.path().display()
         )
     }
 
     /// Returns all container runs so far, ordered by first heartbeat.
     pub(crate) fn instances(&self) -> anyhow::Result<Vec<Instance>> {
         let mut all = Vec::new();
-        for entry in std::fs::read_dir(self.folder.path())? {
+        for entry in std::fs::read_dir(self.dir.path())? {
             all.extend(read(&entry?.path())?);
         }
         all.sort_by_key(|instance| instance.first);
@@ -84,8 +84,8 @@ impl Beats {
     }
 
     /// Compares the heartbeats of all container runs.
-    pub(crate) fn finding(&self) -> anyhow::Result<Finding> {
-        Ok(find(&self.instances()?))
+    pub(crate) fn overlap_report(&self) -> anyhow::Result<OverlapReport> {
+        Ok(measure_overlap(&self.instances()?))
     }
 }
 
@@ -102,7 +102,7 @@ fn read(path: &Path) -> anyhow::Result<Option<Instance>> {
 }
 
 /// Compares container runs, which must be ordered by first heartbeat.
-fn find(all: &[Instance]) -> Finding {
+fn measure_overlap(all: &[Instance]) -> OverlapReport {
     let (mut overlap, mut shortest_gap) = (Duration::ZERO, None::<Duration>);
     let mut before: Option<&Instance> = None;
     for instance in all {
@@ -116,5 +116,5 @@ fn find(all: &[Instance]) -> Finding {
         // The next run may overlap with the container that has the latest heartbeat.
         before = before.into_iter().chain([instance]).max_by_key(|instance| instance.last);
     }
-    Finding { instances: all.len(), overlap, shortest_gap }
+    OverlapReport { instances: all.len(), overlap, shortest_gap }
 }
