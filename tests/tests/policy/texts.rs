@@ -1,4 +1,4 @@
-//! Checks that the docs cover every error code and record kind, and that no file contains a build machine's path.
+//! Checks that the docs cover every error code and record kind, and that texts use standard terms and no build paths.
 
 use std::collections::BTreeSet;
 
@@ -41,5 +41,38 @@ fn every_kind_of_record_is_in_the_architecture() {
 #[test]
 fn no_tracked_text_holds_a_path_of_a_build_machine() {
     let found = git_grep(&["-nIE", "/(work|farm)/(main|shared|\\.library)"]);
+    assert!(found.is_empty(), "{found}");
+}
+
+/// Paraphrases that the project no longer uses, as extended regular expressions, each with the standard term.
+const RETIRED_TERMS: &[(&str, &str)] = &[
+    ("paths? of the host([^'s]|$)", "host path or bind mount"),
+    ("data without a name", "anonymous volumes and writable file mounts"),
+    ("the way back", "rollback"),
+    ("growing pauses?", "exponential backoff"),
+    ("limited tokens?", "scoped token"),
+    ("put-back node", "node restored from a snapshot"),
+    ("changeovers?", "deployment update"),
+    ("probation", "post-upgrade health check"),
+    ("time limits?", "timeout"),
+    ("power cuts?", "power failure"),
+    ("(a|the|its|this|that) (folder|processor|rehearsal|drill|ledger)s?[ .,;:]", "directory, CPU, dry run, etc."),
+];
+
+#[test]
+fn no_text_uses_a_retired_term() {
+    // CONTRIBUTING.md and this file list the terms, and the records of releases must not change.
+    let files = ["--", "*.md", "*.rs", "*.proto", ":!CONTRIBUTING.md", ":!*/policy/texts.rs", ":!tests/released/*.rs"];
+    let mut report = String::new();
+    for (retired, standard) in RETIRED_TERMS {
+        let found = git_grep(&[&["-nIiE", &format!("\\b{retired}")], &files[..]].concat());
+        report.extend(found.lines().map(|line| format!("{line}\n    write instead: {standard}\n")));
+    }
+    assert!(report.is_empty(), "{report}");
+}
+
+#[test]
+fn limits_are_named_max_and_min() {
+    let found = git_grep(&["-nE", "const (MOST|LONGEST|LARGEST|LEAST|SHORTEST|FEWEST)(_|:)", "--", "*.rs", "*.js"]);
     assert!(found.is_empty(), "{found}");
 }
