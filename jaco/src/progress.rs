@@ -204,7 +204,7 @@ mod tests {
         assert!(changes(&mut written, &[pulling("layers 2/3")]).is_empty());
         let running = [step("shop-web-0", "running", StepState::Done)];
         assert_eq!(changes(&mut written, &running), ["shop-web-0: running"]);
-        assert_eq!(changes(&mut written, &[]), ["shop-web-0: gone"]);
+        assert_eq!(changes(&mut written, &[]), ["shop-web-0: removed"]);
     }
 
     #[test]

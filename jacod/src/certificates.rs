@@ -67,7 +67,9 @@ impl Decryptor for NodeKey {
     fn routes(&self, view: &View, deployment: &DeploymentName) -> Option<Vec<RouteSpec>> {
         let active = view.get::<Deployment>(deployment.as_str())?.active_revision;
         let decrypted = self.0.decrypt_revision(view, view.get(&DeploymentRevision::key_of(deployment, active))?);
-        let decrypted = decrypted.inspect_err(|error| tracing::warn!(%deployment, %error, "cannot decrypt the deployment's routes; routes with secrets respond with 503"));
+        if let Err(error) = &decrypted {
+            tracing::warn!(%deployment, %error, "cannot decrypt the routes; those with secrets respond with 503");
+        }
         Some(decrypted.ok()?.spec.routes.clone())
     }
 }

@@ -60,7 +60,7 @@ fn bundle_has_each_nodes_diagnostics_and_lists_unresponsive_nodes() {
     assert_eq!(bytes.permissions().mode() & 0o777, 0o600);
     let found = files(&path);
     assert_eq!(found["nodes/n1/log.jsonl"], "a line\n");
-    assert_eq!(found["nodes/n1/etc/evil"], "x", "nothing leads out of the folder");
+    assert_eq!(found["nodes/n1/etc/evil"], "x", "nothing leads out of the directory");
     for part in [
         "about.json",
         "cluster/cluster.json",

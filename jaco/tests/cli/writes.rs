@@ -119,7 +119,7 @@ fn apply_sends_both_the_resolved_and_the_shells_directory_path() {
     };
     assert_eq!(directories(&link), [real.to_str().unwrap(), link.to_str().unwrap()]);
     assert_eq!(directories(&real), [real.to_str().unwrap()]);
-    assert_eq!(directories(links.path()), [real.to_str().unwrap()], "a program has changed the folder and not PWD");
+    assert_eq!(directories(links.path()), [real.to_str().unwrap()], "a program changed the directory but not PWD");
 }
 
 #[test]

@@ -72,7 +72,7 @@ soon says second redis get key
 
 # The file follows a rename, and takes no archive of a volume. The anonymous volume stays behind until it is pruned.
 sed -i 's/^  notes:/  app:/; s/^  cache:/  redis:/; s|, "/srv/moving-in/logs:/logs"||' compose.yml
-says "no service will mount the data in $cache" apply
+says "no service will mount $cache" apply
 service=app
 says 'in a file' lite 'SELECT * FROM notes'
 file=$name/app-0:./app.db

@@ -25,4 +25,4 @@ soon says 'hello from jaco' curl -sS --noproxy '*' 127.0.0.1:18080
 kill $!
 
 sed -i 's|:/themes|&:ro|' compose.yml
-says 'no service will mount the data in ./themes' jaco apply --dry-run
+says 'no service will mount ./themes' jaco apply --dry-run

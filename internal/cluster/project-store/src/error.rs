@@ -21,9 +21,9 @@ pub(crate) enum BlobError {
     Mismatch(BlobId),
     #[error("the project files are not on any reachable node")]
     Missing(BlobId),
-    /// The blobs did not reach a quorum. `refusals` holds the error from each node that lacks them.
-    #[error("cannot replicate the project files to the required {needed} nodes, so nothing was applied{}", listed(.refusals))]
-    TooFewCopies { needed: usize, refusals: Vec<(Hostname, UserError)> },
+    /// The blobs did not reach a quorum. `errors` holds the error from each node that lacks them.
+    #[error("cannot replicate the project files to the required {needed} nodes, so nothing was applied{}", listed(.errors))]
+    TooFewCopies { needed: usize, errors: Vec<(Hostname, UserError)> },
     #[error("cannot store or read the project files")]
     Io(#[source] io::Error),
 }
@@ -32,8 +32,8 @@ fn mebibytes(bytes: u64) -> u64 {
     bytes.div_ceil(1 << 20)
 }
 
-fn listed(refusals: &[(Hostname, UserError)]) -> String {
-    refusals.iter().map(|(host, error)| format!("; {host}: {}", error.message)).collect()
+fn listed(errors: &[(Hostname, UserError)]) -> String {
+    errors.iter().map(|(host, error)| format!("; {host}: {}", error.message)).collect()
 }
 
 impl From<io::Error> for BlobError {

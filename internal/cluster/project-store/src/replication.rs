@@ -216,12 +216,12 @@ impl Blobs {
             others.map(|node| async move { (node, self.peers.fetch(node, blobs).await) }).collect();
         let mut copies = 1;
         let needed = view.count::<Node>() / 2 + 1;
-        let mut refusals = Vec::new();
+        let mut errors = Vec::new();
         while copies < needed {
             match requests.next().await {
                 Some((_, Ok(()))) => copies += 1,
-                Some((node, Err(error))) => refusals.push((node.hostname.clone(), error)),
-                None => return Err(BlobError::TooFewCopies { needed, refusals }.into()),
+                Some((node, Err(error))) => errors.push((node.hostname.clone(), error)),
+                None => return Err(BlobError::TooFewCopies { needed, errors }.into()),
             }
         }
         Ok(())

@@ -16,16 +16,16 @@ pub(crate) fn diff(view: &View, applied: &Applied) -> v1::Diff {
         .filter(|replica| replica.deployment == *after && !replica.is_run() && diff.restarts.contains(&replica.service))
         .map(|replica| replica.id.to_string())
         .collect();
-    let rehearsal = applied.dry_run.clone().unwrap_or_default();
+    let dry_run = applied.dry_run.clone().unwrap_or_default();
     v1::Diff {
         restarts: if applied.dry_run.is_some() {
-            rehearsal.restarted.into_iter().map(String::from).collect()
+            dry_run.restarted.into_iter().map(String::from).collect()
         } else {
             restarts
         },
-        placements: rehearsal.placed.into_iter().map(|(id, host)| (id.into(), host.into())).collect(),
-        unplaced: rehearsal.unplaced.into_iter().map(|(service, reason)| (service.into(), reason)).collect(),
-        jobs: rehearsal.jobs.into_iter().map(String::from).collect(),
+        placements: dry_run.placed.into_iter().map(|(id, host)| (id.into(), host.into())).collect(),
+        unplaced: dry_run.unplaced.into_iter().map(|(service, reason)| (service.into(), reason)).collect(),
+        jobs: dry_run.jobs.into_iter().map(String::from).collect(),
         ..changed_objects(&diff)
     }
 }

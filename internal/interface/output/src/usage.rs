@@ -99,12 +99,12 @@ impl Usage {
     fn node_table(&self) -> Table {
         let mut table = Table::new(&["NODE", "CPU", "MEMORY", "NET IN", "NET OUT"]);
         for node in &self.nodes {
-            let [processors, memory, received, sent] = node.used.as_ref().map_or_else(unresponsive_cells, cells);
-            let processors = match node.processors_total {
-                Some(total) => format!("{processors} of {total:.0}"),
-                None => processors,
+            let [cpu, memory, received, sent] = node.used.as_ref().map_or_else(unresponsive_cells, cells);
+            let cpu = match node.processors_total {
+                Some(total) => format!("{cpu} of {total:.0}"),
+                None => cpu,
             };
-            table.row([node.hostname.clone(), processors, memory, received, sent]);
+            table.row([node.hostname.clone(), cpu, memory, received, sent]);
         }
         table
     }
@@ -112,8 +112,8 @@ impl Usage {
     fn replica_table(&self) -> Table {
         let mut table = Table::new(&["REPLICA", "CPU", "MEMORY", "NET IN", "NET OUT", "HOST"]);
         for replica in &self.replicas {
-            let [processors, memory, received, sent] = cells(&replica.used);
-            table.row([replica.id.clone(), processors, memory, received, sent, replica.host.clone()]);
+            let [cpu, memory, received, sent] = cells(&replica.used);
+            table.row([replica.id.clone(), cpu, memory, received, sent, replica.host.clone()]);
         }
         table
     }

@@ -1,4 +1,4 @@
-//! Reads a request body with size and time limits, and encodes the request ID that makes a form submission idempotent.
+//! Reads a request body with a size limit and a timeout, and encodes the request ID that makes a form submission idempotent.
 
 use std::time::Duration;
 

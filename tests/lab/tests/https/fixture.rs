@@ -177,10 +177,8 @@ impl Fixture {
 
     /// Returns the output of `openssl s_client` with these extra arguments.
     pub(crate) fn handshake(&self, host: &Host, domain: &str, extra_args: &str) -> anyhow::Result<String> {
-        self.outside(&format!(
-            r"printf 'GET / HTTP/1.0\r\n\r\n' | openssl s_client -ign_eof -connect {}:443 -servername {domain} {extra_args}",
-            host.address()
-        ))
+        let client = format!("openssl s_client -ign_eof -connect {}:443 -servername {domain}", host.address());
+        self.outside(&format!(r"printf 'GET / HTTP/1.0\r\n\r\n' | {client} {extra_args}"))
     }
 
     /// Checks that these hosts all serve the domain with the same trusted certificate.

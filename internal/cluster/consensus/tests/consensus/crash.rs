@@ -81,7 +81,7 @@ fn power_failure_right_after_an_acknowledgment_loses_nothing() {
         disk.restore_power();
         check(&data_dir, acknowledged);
     }
-    println!("{rounds} power cuts, {} transactions", acknowledged.map_or(0, |last| last + 1));
+    println!("{rounds} power failures, {} transactions", acknowledged.map_or(0, |last| last + 1));
     disk.unmount();
 }
 

@@ -68,5 +68,5 @@ fn with_max_5xx_the_rollout_stays_open_and_an_increase_above_it_aborts() {
     let deployment = world.deployment("shop");
     assert_eq!(deployment.active_revision, 1);
     assert!(deployment.outcomes.last_abort.unwrap().reason.ends_with("to 5.1 %, which exceeds its `max_5xx`"));
-    assert_eq!(report(&world, 59, 1000), 0, "the way back is not judged");
+    assert_eq!(report(&world, 59, 1000), 0, "a rollback is not monitored");
 }

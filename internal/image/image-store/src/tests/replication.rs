@@ -79,7 +79,7 @@ async fn cluster_only_image_needs_a_quorum_and_then_reaches_all_voters() {
     let image = push(&fixture.nodes[3], &Sample::new("one")).await;
     fixture.links.down.lock().unwrap().extend([NodeId(2), NodeId(3)]);
     let rejection = fixture.nodes[3].replicate(image.digest).await.unwrap_err().message;
-    assert!(rejection.contains("on 2 of the voters") && rejection.contains("n3: it is down"), "{rejection}");
+    assert!(rejection.contains("to 2 of the voters") && rejection.contains("n3: it is down"), "{rejection}");
     fixture.links.down.lock().unwrap().remove(&NodeId(2));
     fixture.nodes[3].replicate(image.digest).await.unwrap();
     fixture.deploy("shop", &image);

@@ -75,7 +75,7 @@ async fn a_download_that_cannot_be_completed_fails() {
         (breaking(|| Reply::new(200, "0123456789+")).await, "more data than it announced", 2),
         (breaking(|| Reply::new(404, "")).await, "has no blob", 2),
         (breaking(|| part(4, 10).without_last(6)).await, "was interrupted after 4 bytes", 6),
-        (breaking(|| part(4, 10).without_last(5).stalling()).await, "after 5 bytes: no response for 60 s", 2),
+        (breaking(|| part(4, 10).without_last(5).stalling()).await, "after 5 bytes: no response within 60 s", 2),
     ] {
         assert_message_contains(&fixture.blob(&registry.upstream()).await.unwrap_err(), words);
         assert_eq!(registry.requests().len(), requests, "{words}");
@@ -95,7 +95,7 @@ async fn only_a_manifest_has_a_limit() {
     let fixture = Fixture::new();
     let head = || Reply::raw("HTTP/1.1 200 X\r\n\r\n").header("content-length", &SIZE.to_string());
     let registry = Server::plain(move |_| head()).await;
-    assert_message_contains(&fixture.manifest(&registry.upstream()).await.unwrap_err(), "over 4194304 bytes");
+    assert_message_contains(&fixture.manifest(&registry.upstream()).await.unwrap_err(), "larger than 4194304 bytes");
     assert_eq!(fixture.client.blob(&registry.upstream(), DIGEST).await.unwrap().size, Some(SIZE as u64));
 }
 

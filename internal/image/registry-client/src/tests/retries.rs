@@ -106,7 +106,7 @@ async fn unresponsive_registry_is_unreachable() {
     let (fixture, registry) = (Fixture::new(), Server::plain(|_| Reply::raw("").stalling()).await);
     let error = fixture.manifest(&registry.upstream()).await.unwrap_err();
     assert!(error.is_unreachable(), "{error}");
-    assert_message_contains(&error, "no response for 60 s");
+    assert_message_contains(&error, "no response within 60 s");
     assert_eq!(registry.requests().len(), 1);
 }
 

@@ -163,7 +163,7 @@ pub(crate) fn unmounted_data_remarks(view: &View, spec: &DeploymentSpec) -> Vec<
             }
         };
         let text = format!(
-            "no service will mount the data in {source} anymore; the data is kept, and `jaco volume list` shows \
+            "no service will mount {source} anymore; its data is kept, and `jaco volume list` shows \
              where{hint}"
         );
         let error = UserError::new(ErrorCode::ValidationFailed, text).with(detail, source);
@@ -219,7 +219,7 @@ fn anonymous_data_remark(
     }
     let name = copy.name();
     let text = format!(
-        "no service will mount the data in {name} anymore; the data is kept, and a rollback mounts it again. To \
+        "no service will mount {name} anymore; its data is kept, and a rollback mounts it again. To \
          migrate it, run `jaco volume backup {name} FILE` and restore the file into the new volume"
     );
     let error = UserError::new(ErrorCode::ValidationFailed, text).with("volume", &copy.source);

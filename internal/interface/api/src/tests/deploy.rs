@@ -364,7 +364,7 @@ async fn renaming_a_volume_causes_a_warning_whose_advice_keeps_the_data() {
         remarks.into_iter().map(|remark| remark.message).find(|text| text.contains("no service will mount"))
     };
     let text = warning("").await.unwrap();
-    assert!(text.contains("the data in data anymore") && text.ends_with("`name: jaco_shop_data`"), "{text}");
+    assert!(text.contains("mount data anymore") && text.ends_with("`name: jaco_shop_data` on that volume"), "{text}");
     assert_eq!(warning("name: jaco_shop_data").await, None);
     server.shutdown().await;
 }

@@ -51,7 +51,7 @@ fn files(pathspecs: &[&str]) -> BTreeMap<String, String> {
 fn candidates() -> BTreeSet<String> {
     let sources = files(&[
         "internal/interface/manifest/src/jaco_yaml*",
-        "internal/interface/manifest/src/source/reading.rs",
+        "internal/interface/manifest/src/source/parsing_mode.rs",
         "internal/base/types/src/spec/route.rs",
     ]);
     let is_word = |text: &&str| !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');

@@ -268,6 +268,6 @@ async fn replica_fails_on_an_exhausted_pool_and_waits_for_a_missing_subnet_or_fi
     };
     assert_eq!(waits_with(), ErrorCode::Conflict);
     fixture.cluster.allocate(1, &scope("shop/default"), &NetworkSpec::default()).unwrap();
-    std::fs::write(&fixture.bridges.shared.options.data_dir, "a file in the place of the folder").unwrap();
+    std::fs::write(&fixture.bridges.shared.options.data_dir, "a file in place of the directory").unwrap();
     assert_eq!(waits_with(), ErrorCode::Internal);
 }

@@ -137,7 +137,7 @@ mod tests {
         let node = TestNode::isolated();
         let mut pass = pass(&node);
         let data_dir = &node.shared.options.data_dir;
-        std::fs::write(data_dir, "a file in the place of the folder").unwrap();
+        std::fs::write(data_dir, "a file in place of the directory").unwrap();
         assert_eq!(
             failure_of(&mut pass).await.as_deref(),
             Some("internal: cannot load or save the mesh key: Not a directory (os error 20)")

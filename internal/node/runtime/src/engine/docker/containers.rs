@@ -78,7 +78,11 @@ impl EngineContainers for DockerEngine {
     }
 
     fn unpause<'a>(&'a self, container: &'a str) -> Call<'a, ()> {
-        async move { self.with_timeout("unpause", LONG_TIMEOUT, self.client().await?.unpause_container(container)).await }.boxed()
+        async move {
+            let client = self.client().await?;
+            self.with_timeout("unpause", LONG_TIMEOUT, client.unpause_container(container)).await
+        }
+        .boxed()
     }
 
     fn wait<'a>(&'a self, container: &'a str) -> Call<'a, i64> {

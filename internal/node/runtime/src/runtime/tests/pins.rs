@@ -142,6 +142,6 @@ async fn an_unpinned_tag_is_pinned_once_on_its_first_pull() {
     assert_eq!(run(1, 0).await, "app@sha256:1");
     set_tag_digest(&fixture, "sha256:2");
     assert_eq!(run(2, 1).await, "app@sha256:2", "a restart takes the newer image");
-    assert_eq!(run(3, 0).await, "app@sha256:1", "the way back does not");
+    assert_eq!(run(3, 0).await, "app@sha256:1", "a rollback does not");
     assert_eq!(fixture.engine.state().pulled, ["app", "app"]);
 }

@@ -110,7 +110,7 @@ async fn verification_lasts_until_every_route_port_accepts_a_connection() {
         sleep(Duration::from_secs(40)).await;
         assert_eq!(verification_state(&fixture), (Some(VerificationState::Open), true));
         let message = fixture.bench.observed("shop-web-0").unwrap().message.unwrap();
-        assert!(message.contains(&format!("port {port} ")), "{message}");
+        assert!(message.contains(&format!("port {port};")), "{message}");
         open.lock().unwrap().push(port);
     }
     sleep(Duration::from_secs(2)).await;
