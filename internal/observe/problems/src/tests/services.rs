@@ -136,6 +136,14 @@ fn a_replica_without_a_node_is_a_problem_at_once_and_missing_data_is_its_cause()
 }
 
 #[test]
+fn missing_data_is_the_cause_for_a_replica_that_reports_it() {
+    let scene = Scene::new();
+    scene.report("shop-db-0", Pending, Some(ErrorCode::DataMissing));
+    set_reason(&scene, ErrorCode::DataMissing, "db");
+    assert_eq!(scene.summary(), "!data_waits:shop, !replicas_missing:shop/db < data_waits:shop");
+}
+
+#[test]
 fn a_job_has_failed_since_its_first_failure_in_a_row_until_a_run_succeeds() {
     let scene = Scene::new();
     let run = |(number, state): (u32, &RunState)| JobRun {
