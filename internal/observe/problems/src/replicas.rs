@@ -144,7 +144,7 @@ impl<'a> Service<'a> {
     /// Whether the service has no failure of its own, and so may be blocked by another service, a job or its data.
     pub(crate) fn only_waits_for_others(&self) -> bool {
         let has_own_failure = |replica: &Replica<'_>| {
-            replica.failure().is_some_and(|failure| failure != ErrorCode::DataMissing.as_str())
+            replica.failure().is_some_and(|failure| failure != in_words(ErrorCode::DataMissing))
                 || replica.crash_loop_since_ms(self.now_ms).is_some()
         };
         !self.replicas.iter().any(has_own_failure)
