@@ -230,6 +230,17 @@ fn a_domain_cannot_be_released_while_another_deployment_joins_it() {
 }
 
 #[test]
+fn a_duplicate_within_a_spec_is_not_blamed_on_another_deployment() {
+    let world = World::new(&["a"]);
+    let twice = [route("a.test", "/x", RouteTls::Off), route("a.test", "/x", RouteTls::Off)];
+    for duplicate in [shop("one", &[], &[8080, 8080]), shop("one", &twice, &[])] {
+        let message = world.try_apply(duplicate).unwrap_err().message;
+        assert!(message.contains("is used twice in this deployment, the second time by service web"), "{message}");
+        assert!(!message.contains("delete"), "{message}");
+    }
+}
+
+#[test]
 fn a_spec_with_a_duplicate_port_or_route_is_rejected() {
     let world = World::new(&["a"]);
     assert_eq!(code_of(world.try_apply(shop("one", &[], &[8080, 8080]))).0, ErrorCode::PortConflict);
