@@ -8,7 +8,7 @@ pub(crate) enum ClaimError {
     #[error("{}", conflict_message(*kind, key, owner))]
     Taken { kind: ClaimKind, key: String, owner: DeploymentName },
     /// The spec itself uses it twice. The second use is in `service`.
-    #[error("{}", conflict_message(*kind, key, deployment))]
+    #[error("{}", duplicate_message(*kind, key, service))]
     Duplicate { kind: ClaimKind, key: String, deployment: DeploymentName, service: ServiceName },
     #[error(
         "service {0:?} sets `container_name` and has more than one replica, but container names must be unique; \
@@ -33,16 +33,36 @@ pub(crate) enum ClaimError {
     InvalidDomain(#[from] InvalidName),
 }
 
+fn subject_of(kind: ClaimKind) -> &'static str {
+    match kind {
+        ClaimKind::Route | ClaimKind::Domain => "route",
+        ClaimKind::Port => "host port",
+        ClaimKind::ContainerName => "container name",
+        ClaimKind::NetworkName => "network name",
+        ClaimKind::VolumeName => "volume name",
+        ClaimKind::Subnet | ClaimKind::FixedSubnet => "subnet",
+    }
+}
+
 fn conflict_message(kind: ClaimKind, key: &str, owner: &DeploymentName) -> String {
-    let (subject, way_out) = match kind {
-        ClaimKind::Route | ClaimKind::Domain => ("route", "use a different domain or path"),
-        ClaimKind::Port => ("host port", "publish a different host port"),
-        ClaimKind::ContainerName => ("container name", "rename this deployment, the service, or its `container_name`"),
-        ClaimKind::NetworkName => ("network name", "rename this deployment or the network"),
-        ClaimKind::VolumeName => ("volume name", "rename the volume, declare it `external: true` to share it"),
-        ClaimKind::Subnet | ClaimKind::FixedSubnet => ("subnet", "choose a different subnet"),
+    let subject = subject_of(kind);
+    let advice = match kind {
+        ClaimKind::Route | ClaimKind::Domain => "use a different domain or path",
+        ClaimKind::Port => "publish a different host port",
+        ClaimKind::ContainerName => "rename this deployment, the service, or its `container_name`",
+        ClaimKind::NetworkName => "rename this deployment or the network",
+        ClaimKind::VolumeName => "rename the volume, declare it `external: true` to share it",
+        ClaimKind::Subnet | ClaimKind::FixedSubnet => "choose a different subnet",
     };
-    format!("{subject} {key:?} is already used by deployment {owner:?}; {way_out}, or delete that deployment")
+    format!("{subject} {key:?} is already used by deployment {owner:?}; {advice}, or delete that deployment")
+}
+
+fn duplicate_message(kind: ClaimKind, key: &str, service: &ServiceName) -> String {
+    let subject = subject_of(kind);
+    format!(
+        "{subject} {key:?} is used twice in this deployment, the second time by service {service}; change or remove \
+         one of the two"
+    )
 }
 
 fn code_of(kind: ClaimKind) -> ErrorCode {
