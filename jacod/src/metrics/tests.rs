@@ -39,3 +39,26 @@ fn unread_response_bytes_are_reported() {
     let text = text_of(Stats { waiting_bytes: 65_536, ..Stats::default() });
     assert!(text.lines().any(|line| line == "jaco_ingress_waiting_bytes 65536"), "{text}");
 }
+
+/// A series with a host path as its label value, as in the backup metrics.
+#[derive(Debug)]
+struct HostPathMetric(&'static str);
+
+impl Collector for HostPathMetric {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
+        gauges(&mut encoder, "saved", "Saved", [(vec![("volume", self.0.to_owned())], 1.0)].into_iter())
+    }
+}
+
+#[test]
+fn label_values_are_escaped() {
+    let mut registry = Registry::with_prefix("jaco");
+    registry.register_collector(Box::new(HostPathMetric("/a\\b\"c\nd")));
+    let mut text = String::new();
+    encode(&mut text, &registry).unwrap();
+    assert!(text.contains(r#"jaco_saved{volume="/a\\b\"c\nd"}"#), "{text}");
+
+    let routes = [("a.test/b\\c\"d".to_owned(), jaco_ingress::RouteStats::default())].into();
+    let text = text_of(Stats { routes, ..Stats::default() });
+    assert!(text.contains(r#"jaco_route_in_flight{route="a.test/b\\c\"d"} 0"#), "{text}");
+}
