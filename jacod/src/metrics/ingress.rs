@@ -7,7 +7,7 @@ use jaco_ingress::{DURATION_BUCKETS_MICROS, Finished, RouteStats, Stats};
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 
-use super::{Labels, counter, gauge, gauges};
+use super::{Labels, counter, escape_label, gauge, gauges};
 
 pub(super) fn ingress(encoder: &mut DescriptorEncoder<'_>, stats: &Stats) -> Result {
     finished(encoder, "ingress", &[(Vec::new(), &stats.finished)])?;
@@ -26,8 +26,7 @@ pub(super) fn ingress(encoder: &mut DescriptorEncoder<'_>, stats: &Stats) -> Res
 }
 
 fn routes(encoder: &mut DescriptorEncoder<'_>, stats: &Stats) -> Result {
-    // The library does not escape label values, and a path may contain a quote.
-    let labels = |name: &str| vec![("route", name.replace('"', "\\\""))];
+    let labels = |name: &str| vec![("route", escape_label(name))];
     finished(
         encoder,
         "route",

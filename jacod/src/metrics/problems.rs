@@ -11,14 +11,12 @@ pub(super) struct Problems(pub(super) Vec<Problem>);
 
 impl Collector for Problems {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> std::fmt::Result {
-        // The library does not escape label values, and a route path may contain a quote.
-        let escaped = |text: &str| text.replace('\\', "\\\\").replace('"', "\\\"");
         let series = self.0.iter().map(|problem| {
             let labels = vec![
                 ("kind", problem.kind.as_str().to_owned()),
-                ("subject", escaped(&problem.subject)),
+                ("subject", problem.subject.clone()),
                 ("severity", if problem.is_critical { "critical" } else { "warning" }.to_owned()),
-                ("cause", escaped(problem.cause.as_deref().unwrap_or_default())),
+                ("cause", problem.cause.clone().unwrap_or_default()),
             ];
             (labels, 1.0)
         });
