@@ -83,7 +83,7 @@ impl Lab {
     fn open(record: Record) -> anyhow::Result<Lab> {
         let numbers = 1..=record.options.hosts;
         let hosts = numbers.map(|number| Host::open(HostDir::new(&record.folder, number))).collect::<Result<_, _>>()?;
-        let network = Network::new(record.keeper, record.subnet, record.options.hosts);
+        let network = Network::new(record.keeper, record.subnet, record.options.hosts, record.folder.clone());
         Ok(Lab { record, hosts, network, timings: Timings::default(), keeper: None })
     }
 

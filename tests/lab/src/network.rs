@@ -7,6 +7,7 @@
 mod rules;
 
 use std::net::Ipv4Addr;
+use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use crate::capabilities::{Capability, check};
 use crate::host::Host;
 use crate::namespace::{call, inside_network, ip, nft};
 use crate::process::PidRecord;
-use crate::state::{host_name, switch_address};
+use crate::state::{HostDir, host_name, switch_address};
 
 pub(crate) use rules::table;
 
@@ -26,13 +27,15 @@ pub struct Network {
     keeper: PidRecord,
     subnet: u8,
     hosts: usize,
+    /// The lab's directory.
+    directory: PathBuf,
     /// Why netem is unavailable, if it is. Determined on first use, because the probe starts a process.
     no_netem: OnceLock<Option<String>>,
 }
 
 impl Network {
-    pub(crate) fn new(keeper: PidRecord, subnet: u8, hosts: usize) -> Self {
-        Network { keeper, subnet, hosts, no_netem: OnceLock::new() }
+    pub(crate) fn new(keeper: PidRecord, subnet: u8, hosts: usize, directory: PathBuf) -> Self {
+        Network { keeper, subnet, hosts, directory, no_netem: OnceLock::new() }
     }
 
     /// Returns the switch's address, from which clients outside the cluster connect to the hosts.
@@ -103,6 +106,9 @@ impl Network {
                 let port = host_name(number);
                 // A host that is off has no port.
                 let _ = self.inside(|| set_delay(&port, Duration::ZERO))?;
+                let host = Host::open(HostDir::new(&self.directory, number))?;
+                // Fails if the host is off, in which case its interface no longer exists.
+                let _ = host.inside(|| set_delay("eth0", Duration::ZERO));
             }
         }
         Ok(())
