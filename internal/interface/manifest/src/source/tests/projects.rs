@@ -23,6 +23,19 @@ fn the_first_default_file_is_used_with_its_override() {
 }
 
 #[test]
+fn a_second_override_file_is_ignored_with_a_warning() {
+    let case = Case::new(&[
+        ("compose.yml", WEB),
+        ("compose.override.yml", "services: {web: {init: true}}"),
+        ("compose.override.yaml", "services: {web: {user: dev}}"),
+    ]);
+    case.becomes("services: {web: {image: a, init: true}}");
+    let found = warnings(&case.ok());
+    assert_eq!(found.len(), 1, "{found:?}");
+    assert!(found[0].contains("using `compose.override.yml` and ignoring compose.override.yaml"), "{found:?}");
+}
+
+#[test]
 fn compose_files_are_found_next_to_a_jaco_yaml_in_another_directory() {
     let mut case = Case::new(&[("app/jaco.yaml", "deployment: d\nenvironment: ../vars/x.env"), ("vars/x.env", "A=1")]);
     case.files.push(("app/compose.yml".to_owned(), "services: {web: {image: 'x:$A'}}".to_owned()));
