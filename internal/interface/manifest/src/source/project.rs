@@ -181,9 +181,9 @@ fn discover(reader: &mut ProjectReader<'_>, jaco: Option<&Node>, request: &Proje
     if request.reading == ParsingMode::Earlier {
         names.swap(0, 1);
     }
-    let mut found = present(names).into_iter();
+    let found = present(names);
     let overrides = present(OVERRIDE_NAMES);
-    let Some(compose) = found.next() else {
+    if found.is_empty() {
         if sandboxes::templates(jaco).is_some() {
             return Vec::new();
         }
@@ -198,17 +198,22 @@ fn discover(reader: &mut ProjectReader<'_>, jaco: Option<&Node>, request: &Proje
         );
         reader.diagnostics.push(Diagnostic::new(Severity::Error, ErrorCode::ValidationFailed, message));
         return Vec::new();
-    };
-    let others: Vec<String> = found.collect();
+    }
+    [found, overrides].iter().filter_map(|paths| choose_first(reader, paths)).collect()
+}
+
+/// Returns the first of several alternative files, and warns that the others are ignored.
+fn choose_first(reader: &mut ProjectReader<'_>, paths: &[String]) -> Option<String> {
+    let (first, others) = paths.split_first()?;
     if !others.is_empty() {
         let message = format!(
             "using {} and ignoring {}; use --compose to select a different file",
-            quote(&compose),
+            quote(first),
             others.join(", ")
         );
         reader.diagnostics.push(Diagnostic::new(Severity::Warning, ErrorCode::ValidationFailed, message));
     }
-    std::iter::once(compose).chain(overrides.into_iter().take(1)).collect()
+    Some(first.clone())
 }
 
 /// Runs the final steps on the merged tree: applies profiles, inlines `env_file`, and renders the YAML. Returns the
