@@ -74,6 +74,19 @@ pub fn service_key(deployment: &DeploymentName, service: &ServiceName) -> String
 }
 
 impl Rollout {
+    /// The stored reason while the routes' error rates are monitored. Leaders that run other releases compare it, so it
+    /// must not be reworded.
+    pub const ERROR_RATE_REASON: &'static str = "it watches the answers of the routes";
+
+    /// Returns the reason as it is shown to users.
+    pub fn display_reason(&self) -> &str {
+        if self.reason == Rollout::ERROR_RATE_REASON {
+            "it is monitoring the error rates of the routes"
+        } else {
+            &self.reason
+        }
+    }
+
     /// Whether an operator aborted the rollout.
     pub fn is_aborted_manually(&self) -> bool {
         /// Releases up to 0.0.3 record a manual abort only in the reason.

@@ -6,8 +6,6 @@
 use jaco_types::Rollout;
 
 const DELAY_REASON: &str = "it is waiting for its `delay`";
-/// A stored format that other releases compare, so it must not be reworded.
-const ERROR_RATE_REASON: &str = "it watches the answers of the routes";
 
 /// A wait that starts when a batch ends. Times are in milliseconds since the Unix epoch.
 #[derive(Debug, Clone, Copy)]
@@ -22,7 +20,7 @@ impl TimedWait {
     /// Returns the wait whose start is stored in the record.
     pub(super) fn of(rollout: &Rollout) -> Option<Self> {
         let since_ms = rollout.batch_ended_at_ms?;
-        let monitors_errors = rollout.reason == ERROR_RATE_REASON;
+        let monitors_errors = rollout.reason == Rollout::ERROR_RATE_REASON;
         Some(if monitors_errors { TimedWait::ErrorRate { since_ms } } else { TimedWait::Delay { since_ms } })
     }
 
@@ -30,7 +28,7 @@ impl TimedWait {
     pub(super) fn write_to(self, rollout: &mut Rollout) {
         let (since_ms, reason) = match self {
             TimedWait::Delay { since_ms } => (since_ms, DELAY_REASON),
-            TimedWait::ErrorRate { since_ms } => (since_ms, ERROR_RATE_REASON),
+            TimedWait::ErrorRate { since_ms } => (since_ms, Rollout::ERROR_RATE_REASON),
         };
         rollout.batch_ended_at_ms = Some(since_ms);
         reason.clone_into(&mut rollout.reason);

@@ -26,7 +26,7 @@ pub(crate) fn rollouts<'a>(view: &'a View, deployment: &'a Deployment) -> impl I
             target_revision: rollout.target_revision,
             step: rollout.step,
             total: rollout.total,
-            reason: rollout.reason.clone(),
+            reason: rollout.display_reason().to_owned(),
             details: rollout.details.clone(),
             warning: warning(view, deployment, rollout).unwrap_or_default(),
         }
