@@ -168,11 +168,12 @@ fn last_reschedule(view: &View, record: &ReplicaDesired) -> Option<String> {
     };
     let event = view.audit().rfind(concerns).filter(|event| has(event, "dst", record.hostname.as_str()))?;
     let left = event.payload.get("left_behind").map(|names| format!(" It left {names} behind.")).unwrap_or_default();
-    Some(format!(
-        "It was rescheduled from {} ({}).{left}",
-        event.payload.get("src")?,
-        event.payload.get("reason")?.replace('_', " ")
-    ))
+    let reason = match event.payload.get("reason")?.as_str() {
+        "levelling" => "spread rebalancing".to_owned(),
+        "pressure" => "load rebalancing".to_owned(),
+        other => other.replace('_', " "),
+    };
+    Some(format!("It was rescheduled from {} ({reason}).{left}", event.payload.get("src")?))
 }
 
 /// The immediate effects of a change, as predicted by a dry run.

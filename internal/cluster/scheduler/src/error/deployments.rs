@@ -75,8 +75,9 @@ pub(crate) enum ServiceError {
     #[error("cannot scale service {0:?}: it is a global service, which runs one replica on every node")]
     ScalesGlobal(ServiceName),
     #[error(
-        "cannot run {replicas} replicas of {service:?} on {hosts} hosts, because each host runs at most one; add \
-         hosts in jaco.yaml"
+        "cannot run {replicas} replicas of {service:?} on {hosts} {}, because each host runs at most one; add \
+         hosts in jaco.yaml",
+        if *hosts == 1 { "host" } else { "hosts" }
     )]
     TooFewHosts { service: ServiceName, replicas: u32, hosts: usize },
     #[error("service {0} lists its peer replicas, so it can have at most {max} replicas", max = Templates::MAX_PEERS)]

@@ -116,7 +116,11 @@ fn required_permission(is_privileged: bool) -> &'static str {
 }
 
 fn and_more(others: &[DeniedService]) -> String {
-    if others.is_empty() { String::new() } else { format!(" (and {} more services)", others.len()) }
+    match others.len() {
+        0 => String::new(),
+        1 => " (and 1 more service)".to_owned(),
+        count => format!(" (and {count} more services)"),
+    }
 }
 
 /// Formats a denied service, for example `service "web" requests host access through cap_add (ALL), volumes (/)`.

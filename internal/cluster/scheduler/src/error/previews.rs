@@ -57,7 +57,7 @@ pub(crate) enum PreviewError {
     )]
     CleanupPending { name: DeploymentName, hosts: Vec<String> },
     #[error(
-        "{original} can have at most {limit} previews at a time; delete one, or raise `previews.max` and apply \
+        "{original} has reached its preview limit of {limit}; delete a preview, or raise `previews.max` and apply \
          {original}"
     )]
     TooMany { original: DeploymentName, limit: u32 },
