@@ -12,6 +12,9 @@ use std::time::Duration;
 
 use jaco_types::{ErrorCode, UserError};
 
+/// How error messages refer to the calls that count against the `execs` limits.
+pub(crate) const LONG_CALLS: &str = "exec sessions, builds, image pushes, volume commands and backups";
+
 /// The limits of one node's API.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Limits {

@@ -7,8 +7,8 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use crate::Api;
 use crate::caller::{Identity, LOCAL};
-use crate::limits::over_limit;
 use crate::limits::per_identity::IdentityPermit;
+use crate::limits::{LONG_CALLS, over_limit};
 
 /// A call counts against the limits of its caller and of this node until these permits are dropped.
 pub(crate) type Permits = (IdentityPermit, OwnedSemaphorePermit);
@@ -18,7 +18,7 @@ impl Api {
         let identity_permit = self.call_limits().execs.take(caller)?;
         let permit = self.inner.execs.clone().try_acquire_owned().map_err(|_| {
             let limit = self.parts().limits.execs;
-            let text = format!("this node has reached its limit of {limit} exec sessions; close some of them first");
+            let text = format!("this node has reached its limit of {limit} {LONG_CALLS}; retry when one has finished");
             over_limit(text, limit, "exec_sessions")
         })?;
         Ok((identity_permit, permit))
@@ -38,6 +38,7 @@ pub(crate) fn requester(view: &View, identity: &str) -> Result<Requester, UserEr
     {
         return Ok(token.requester());
     }
-    let text = format!("{identity:?} is not permitted to run commands in containers");
+    let text =
+        format!("{identity:?} lacks permission for this operation, which requires a valid deployer or admin token");
     Err(UserError::new(ErrorCode::PermissionDenied, text).with("identity", identity))
 }

@@ -37,7 +37,7 @@ impl CallLimits {
             calls: IdentityLimiter::new(limits.identity.calls, "calls"),
             watches: IdentityLimiter::new(limits.identity.watches, "watches"),
             log_streams: IdentityLimiter::new(limits.identity.log_streams, "log_streams"),
-            execs: IdentityLimiter::new(limits.identity.execs, "exec_sessions"),
+            execs: IdentityLimiter::new(limits.identity.execs, "exec_sessions").described_as(crate::limits::LONG_CALLS),
             limits: limits.clone(),
         }
     }

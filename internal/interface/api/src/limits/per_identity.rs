@@ -14,12 +14,18 @@ pub(crate) struct IdentityLimiter {
     max: usize,
     /// The resource name, as it appears in the error's `details.unit`.
     unit: &'static str,
+    /// The resource name in the error's message, if it differs from the unit.
+    description: Option<&'static str>,
     taken: Arc<Mutex<HashMap<Arc<str>, usize>>>,
 }
 
 impl IdentityLimiter {
     pub(crate) fn new(max: usize, unit: &'static str) -> IdentityLimiter {
-        IdentityLimiter { max, unit, taken: Arc::default() }
+        IdentityLimiter { max, unit, description: None, taken: Arc::default() }
+    }
+
+    pub(crate) fn described_as(self, description: &'static str) -> IdentityLimiter {
+        IdentityLimiter { description: Some(description), ..self }
     }
 
     fn taken(&self) -> MutexGuard<'_, HashMap<Arc<str>, usize>> {
@@ -42,7 +48,7 @@ impl IdentityLimiter {
             let text = format!(
                 "{} already has {max} {} open on this node; close some of them first",
                 identity.name,
-                unit.replace('_', " ")
+                self.description.unwrap_or(unit).replace('_', " ")
             );
             return Err(over_limit(text, max, unit).with("identity", &identity.name));
         }
