@@ -60,6 +60,15 @@ pub enum ReadBackupError {
         /// The newest value that this daemon supports.
         supported: String,
     },
+    /// The snapshot has a field that only a newer version recognizes.
+    #[error(
+        "the backup contains a {what} field that this jacod does not support; restore it with the version that \
+         created it, or a newer one"
+    )]
+    UnknownField {
+        /// The part of the snapshot that has the field.
+        what: &'static str,
+    },
 }
 
 impl ReadBackupError {
@@ -75,6 +84,9 @@ impl ReadBackupError {
                     .with("found", found)
                     .with("supported", supported)
             }
+            ReadBackupError::UnknownField { what } => UserError::new(ErrorCode::BackupIncompatible, self.to_string())
+                .with("found", what)
+                .with("supported", "what this version knows"),
         }
     }
 }
@@ -97,11 +109,7 @@ fn snapshot_error(error: SnapshotError) -> ReadBackupError {
         SnapshotError::NewerFormat { found, supported } => {
             ReadBackupError::Newer { what: "format", found: found.to_string(), supported: supported.to_string() }
         }
-        SnapshotError::Unknown { what } => ReadBackupError::Newer {
-            what: "an unknown type of",
-            found: what.to_owned(),
-            supported: "known types only".to_owned(),
-        },
+        SnapshotError::Unknown { what } => ReadBackupError::UnknownField { what },
         SnapshotError::Io(error) => read_error(error),
         SnapshotError::NotASnapshot | SnapshotError::Truncated | SnapshotError::Corrupt { .. } => {
             corrupt(error.to_string())

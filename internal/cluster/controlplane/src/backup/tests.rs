@@ -134,7 +134,11 @@ fn a_changed_byte_is_rejected_or_changes_nothing() {
             let mut changed = bytes.clone();
             changed[at] ^= bit;
             match read_backup(changed.as_slice(), READER) {
-                Err(ReadBackupError::Corrupt { .. } | ReadBackupError::Newer { .. }) => {}
+                Err(
+                    ReadBackupError::Corrupt { .. }
+                    | ReadBackupError::Newer { .. }
+                    | ReadBackupError::UnknownField { .. },
+                ) => {}
                 Err(error) => panic!("byte {at}: {error:?}"),
                 Ok(backup) => {
                     assert_eq!(state_bytes(&backup.machine), state, "byte {at}");

@@ -110,7 +110,7 @@ impl HostSampler {
     }
 }
 
-/// Parses the first line of `/proc/stat`: user, nice, system, idle, iowait, irq, softirq, steal (proc_pid_stat(5)).
+/// Parses the first line of `/proc/stat`: user, nice, system, idle, iowait, irq, softirq, steal (proc_stat(5)).
 /// Guest time is already included in user.
 fn busy(stat: &str) -> Option<CpuTicks> {
     let ticks: Vec<u64> = stat
