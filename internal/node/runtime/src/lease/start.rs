@@ -24,6 +24,10 @@ pub(crate) struct StartGate {
     exclusive: Option<Exclusive>,
 }
 
+fn epoch_text(epoch: Option<u64>) -> String {
+    epoch.map_or_else(|| "without an epoch".to_owned(), |epoch| format!("for epoch {epoch}"))
+}
+
 /// Why an exclusive container may not be started.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum StartDenied {
@@ -46,7 +50,7 @@ pub(crate) enum StartDenied {
         owner: NodeId,
     },
     /// The container was created for an earlier epoch of the slot.
-    #[error("the exclusive slot is in epoch {held}, but the container was created for epoch {made:?}")]
+    #[error("the exclusive slot is in epoch {held}, but the container was created {}", epoch_text(*made))]
     EpochMismatch {
         /// The slot's epoch.
         held: u64,
