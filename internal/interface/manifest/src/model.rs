@@ -364,7 +364,7 @@ fn services(
     let mut drafts = BTreeMap::new();
     let entries = report.entries(field);
     if entries.len() > MAX_SERVICES {
-        report.too_large(field, "services", MAX_SERVICES);
+        report.deployment_too_large(field, "services", MAX_SERVICES);
         return drafts;
     }
     for entry in entries {

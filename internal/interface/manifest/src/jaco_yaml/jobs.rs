@@ -45,7 +45,7 @@ static JOB: Table = Table {
 pub(super) fn read(report: &mut Report<'_>, field: &Field<'_>) -> Vec<JobEntry> {
     let items = report.items(field);
     if items.len() > MAX_JOBS {
-        report.too_large(field, "jobs", MAX_JOBS);
+        report.deployment_too_large(field, "jobs", MAX_JOBS);
     }
     items.iter().take(MAX_JOBS).filter_map(|item| job(report, item)).collect()
 }

@@ -89,7 +89,7 @@ fn wildcard(report: &mut Report<'_>, field: &Field<'_>) -> Option<Domain> {
 fn templates(report: &mut Report<'_>, field: &Field<'_>) -> Vec<TemplateEntry> {
     let entries = report.entries(field);
     if entries.len() > SandboxTemplate::MAX_TEMPLATES {
-        report.too_large(field, "templates", SandboxTemplate::MAX_TEMPLATES);
+        report.deployment_too_large(field, "templates", SandboxTemplate::MAX_TEMPLATES);
     }
     let mut templates = Vec::new();
     for entry in entries.iter().take(SandboxTemplate::MAX_TEMPLATES) {

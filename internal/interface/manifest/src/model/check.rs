@@ -164,9 +164,10 @@ fn replicas(report: &mut Report<'_>, root: &Field<'_>, services: &BTreeMap<Servi
                 ErrorCode::ReplicasExceedPinnedHosts,
                 &entry.position,
                 format!(
-                    "cannot place {count} replicas on {} hosts, because each host runs only one; add hosts or lower \
+                    "cannot place {count} replicas on {} {}, because each host runs only one; add hosts or lower \
                      `replicas`",
-                    hosts.len()
+                    hosts.len(),
+                    if hosts.len() == 1 { "host" } else { "hosts" }
                 ),
             );
             report.set_service(None);
@@ -174,7 +175,7 @@ fn replicas(report: &mut Report<'_>, root: &Field<'_>, services: &BTreeMap<Servi
         total = total.saturating_add(if entry.placement == Placement::Global { 1 } else { count });
     }
     if total > MAX_REPLICAS {
-        report.too_large(root, "replicas", MAX_REPLICAS);
+        report.deployment_too_large(root, "replicas", MAX_REPLICAS);
     }
 }
 
@@ -233,7 +234,7 @@ fn routes(
     services: &BTreeMap<ServiceName, ServiceWithOverrides>,
 ) {
     if jaco.routes.len() > MAX_ROUTES {
-        report.too_large(root, "routes", MAX_ROUTES);
+        report.deployment_too_large(root, "routes", MAX_ROUTES);
     }
     let backends = jaco.routes.iter().map(|route| (route, &route.spec.service));
     let auth_services =

@@ -23,7 +23,7 @@ pub(crate) fn networks(
     if let Some(field) = field {
         let entries = report.entries(field);
         if entries.len() > MAX_NETWORKS {
-            report.too_large(field, "networks", MAX_NETWORKS);
+            report.deployment_too_large(field, "networks", MAX_NETWORKS);
         }
         for entry in entries {
             let child = field.child(entry);
@@ -131,7 +131,7 @@ pub(crate) fn volumes(
     if let Some(field) = field {
         let entries = report.entries(field);
         if entries.len() > MAX_VOLUMES {
-            report.too_large(field, "volumes", MAX_VOLUMES);
+            report.deployment_too_large(field, "volumes", MAX_VOLUMES);
         }
         for entry in entries {
             let child = field.child(entry);

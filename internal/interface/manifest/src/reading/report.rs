@@ -104,7 +104,7 @@ impl<'d> Report<'d> {
         match self.ports_left.checked_sub(count) {
             Some(left) => self.ports_left = left,
             None => {
-                self.too_large(location, "published host ports", super::MAX_PORTS);
+                self.deployment_too_large(location, "published host ports", super::MAX_PORTS);
                 return false;
             }
         }
@@ -335,9 +335,17 @@ impl<'d> Report<'d> {
         diagnostic
     }
 
-    /// Reports a list or count that exceeds its limit.
+    /// Reports a single list or value that exceeds its limit.
     pub(crate) fn too_large(&mut self, location: &impl Located, what: &str, limit: usize) {
-        let message = format!("exceeds the limit of {limit} {what}; split the deployment");
+        self.over_limit(location, format!("exceeds the limit of {limit} {what}; shorten it"), limit);
+    }
+
+    /// Reports a count that exceeds the limit for a whole deployment.
+    pub(crate) fn deployment_too_large(&mut self, location: &impl Located, what: &str, limit: usize) {
+        self.over_limit(location, format!("exceeds the limit of {limit} {what}; split the deployment"), limit);
+    }
+
+    fn over_limit(&mut self, location: &impl Located, message: String, limit: usize) {
         let mut diagnostic = self.diagnostic(Severity::Error, ErrorCode::RequestTooLarge, None, location, message);
         diagnostic.details.insert("limit".to_owned(), limit.to_string());
         self.add(diagnostic);
