@@ -34,6 +34,8 @@ pub struct Step {
     pub activity: String,
     /// Progress details, if known. They change so often that piped output omits them.
     pub detail: Option<String>,
+    /// The step's key and value in the `details` of a timeout error, if they differ from what is displayed.
+    pub error_detail: Option<(String, String)>,
     /// The state of the step.
     pub state: StepState,
 }
@@ -190,7 +192,7 @@ mod tests {
     use super::*;
 
     fn step(id: &str, activity: &str, state: StepState) -> Step {
-        Step { id: id.into(), activity: activity.into(), detail: None, state }
+        Step { id: id.into(), activity: activity.into(), detail: None, error_detail: None, state }
     }
 
     #[test]

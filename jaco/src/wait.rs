@@ -179,7 +179,7 @@ fn step(wire: &Replica, target: &Target) -> Result<Step, UserError> {
         | ReplicaState::Stopped => StepState::Working,
     };
     let measure = wire.pull.map(|pull| replica::Pull::from(pull).text());
-    Ok(Step { id: wire.id.clone(), activity: doing, detail: measure, state: standing })
+    Ok(Step { id: wire.id.clone(), activity: doing, detail: measure, error_detail: None, state: standing })
 }
 
 /// Returns the dependencies that a replica is waiting for.
@@ -291,7 +291,10 @@ fn timed_out(target: &Target, deadline: Deadline, steps: &[Step]) -> UserError {
     )
     .with("deployment", &target.deployment)
     .with("revision", target.revision);
-    missing.iter().fold(error, |error, step| error.with(&step.id, step.text()))
+    missing.iter().fold(error, |error, step| match &step.error_detail {
+        Some((key, value)) => error.with(key, value),
+        None => error.with(&step.id, step.text()),
+    })
 }
 
 /// Returns the outcome of the change after a wait, or `None` if the error is unrelated to the change itself.

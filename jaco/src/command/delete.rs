@@ -42,10 +42,7 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
         invocation.note("This is a preview, so its volumes are also deleted, unless another deployment mounts them.");
     } else if invocation.is_verbose() {
         // In `docker compose down`, this flag removes the volumes.
-        invocation.note(
-            "Note: -v means --verbose here. Named volumes are kept; remove them with `docker volume rm` on their \
-             nodes",
-        );
+        invocation.note("Note: -v means --verbose here. Named volumes are kept; remove them with `jaco volume remove`");
     }
     if arguments.wait {
         let mut progress = Progress::new(invocation);

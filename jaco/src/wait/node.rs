@@ -101,17 +101,14 @@ fn is_gone(error: &UserError) -> bool {
 
 fn timed_out(hostname: &str, last: &NodeProgressResponse, deadline: Deadline) -> UserError {
     let left = last.remaining.join(", ");
-    UserError::new(
-        ErrorCode::WaitTimeout,
-        format!(
-            "{hostname} still has {} after {}; the operation continues in the cluster, so run the same command to \
-             keep waiting",
-            if left.is_empty() { "its cluster membership" } else { &left },
-            duration(deadline.length())
-        ),
-    )
-    .with("hostname", hostname)
-    .with("remaining", &left)
+    let after = duration(deadline.length());
+    let state = if left.is_empty() {
+        format!("{hostname} is still a cluster member after {after}")
+    } else {
+        format!("{hostname} still has {left} after {after}")
+    };
+    let message = format!("{state}; the operation continues in the cluster, so run the same command to keep waiting");
+    UserError::new(ErrorCode::WaitTimeout, message).with("hostname", hostname).with("remaining", &left)
 }
 
 /// Reads the progress immediately, and again after each change.

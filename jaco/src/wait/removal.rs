@@ -33,14 +33,11 @@ fn is_dead(host: &str, nodes: &[NodeInfo]) -> bool {
 fn held_by_dead_nodes(left: &[Replica], nodes: &[NodeInfo]) -> Option<String> {
     let note = |replica: &Replica| {
         let state = if nodes.iter().any(|node| node.hostname == replica.host) {
-            "is down"
+            "is down; the node will remove the container when it comes back"
         } else {
-            "was removed from the cluster"
+            "was removed from the cluster; the container may remain on that host"
         };
-        format!(
-            "Note: {} is on {}, which {state}; the node will remove it when it comes back\n",
-            replica.id, replica.host
-        )
+        format!("Note: {} is on {}, which {state}\n", replica.id, replica.host)
     };
     left.iter().all(|replica| is_dead(&replica.host, nodes)).then(|| left.iter().map(note).collect())
 }
@@ -56,7 +53,7 @@ pub(super) async fn is_held_by_dead_nodes(client: &Client, left: &[Replica], pro
 /// Returns the progress of a replica whose container is being removed.
 pub fn step(replica: &Replica) -> Step {
     let doing = format!("stopping on {}", replica.host);
-    Step { id: replica.id.clone(), activity: doing, detail: None, state: StepState::Working }
+    Step { id: replica.id.clone(), activity: doing, detail: None, error_detail: None, state: StepState::Working }
 }
 
 /// Waits until a deployment and its containers are removed. Does not wait for containers on dead nodes.
@@ -139,7 +136,7 @@ mod tests {
         assert_eq!(held_by_dead_nodes(&[alive, dead.clone()], &nodes), None);
         assert_eq!(held_by_dead_nodes(&[unresponsive], &nodes), None, "it may be back in a moment");
         let note = held_by_dead_nodes(&[dead, removed], &nodes).unwrap();
-        assert!(note.starts_with("Note: b is on n2, which is down: ") && note.lines().count() == 2, "{note}");
+        assert!(note.starts_with("Note: b is on n2, which is down; ") && note.lines().count() == 2, "{note}");
         assert!(note.contains("d is on n4, which was removed"), "{note}");
     }
 

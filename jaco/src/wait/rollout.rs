@@ -36,7 +36,13 @@ pub(super) fn runs<'a>(status: &'a StatusResponse, target: &Target) -> impl Iter
 
 /// Returns the steps that do not belong to a replica: jobs, waiting rollouts, and unscheduled replicas.
 pub(super) fn steps(status: &StatusResponse, target: &Target) -> Vec<Step> {
-    let step = |id: String, doing: String, standing| Step { id, activity: doing, detail: None, state: standing };
+    let step = |id: String, doing: String, standing| Step {
+        id,
+        activity: doing,
+        detail: None,
+        error_detail: None,
+        state: standing,
+    };
     let runs = runs(status, target).map(|(job, run)| {
         let standing = match RunState::parse(&run.state) {
             Some(RunState::Succeeded) => StepState::Done,
@@ -66,16 +72,17 @@ pub(super) fn steps(status: &StatusResponse, target: &Target) -> Vec<Step> {
             standing,
         )
     });
-    let unplaced =
-        status.deployments.iter().filter(|deployment| deployment.status_details.contains_key("nodes")).filter_map(
-            |deployment| {
-                let service = deployment.status_details.get("service")?;
-                Some(step(
-                    format!("wait of {service} for a node"),
-                    format!("see `jaco explain {}/{service}`", deployment.name),
-                    StepState::Working,
-                ))
-            },
-        );
+    let unplaced = status
+        .deployments
+        .iter()
+        .filter(|deployment| deployment.status_details.contains_key("nodes"))
+        .filter_map(|deployment| {
+            let service = deployment.status_details.get("service")?;
+            let advice = format!("see `jaco explain {}/{service}`", deployment.name);
+            let shown =
+                step(format!("placement of {service}"), format!("waiting for a node; {advice}"), StepState::Working);
+            // Scripts may read this key, so it must not be reworded.
+            Some(Step { error_detail: Some((format!("wait of {service} for a node"), advice)), ..shown })
+        });
     runs.chain(rollouts).chain(unplaced).collect()
 }

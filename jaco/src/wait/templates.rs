@@ -26,8 +26,13 @@ pub(super) async fn until_each_starts(
     let mut steps = steps(status, target)?;
     for template in own.flat_map(|deployment| &deployment.outcome).flat_map(|outcome| &outcome.sandbox_templates) {
         let with_step = |doing: &str, standing| {
-            let step =
-                Step { id: format!("template {template}"), activity: doing.to_owned(), detail: None, state: standing };
+            let step = Step {
+                id: format!("template {template}"),
+                activity: doing.to_owned(),
+                detail: None,
+                error_detail: None,
+                state: standing,
+            };
             Vec::from_iter(steps.iter().cloned().chain([step]))
         };
         let working = with_step("pulling its image and starting a container", StepState::Working);

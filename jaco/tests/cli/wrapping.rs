@@ -77,7 +77,7 @@ fn warnings_and_notes_are_wrapped_and_warnings_in_json_are_not() {
     let note = shown(jaco_at(&fake.socket(), &["down", "-v", "shop"]), 50);
     assert!(
         note.contains(
-            "Note: -v means --verbose here. Named volumes are\n  kept; remove them with `docker volume rm` on\n  their"
+            "Note: -v means --verbose here. Named volumes are\n  kept; remove them with `jaco volume remove`"
         ),
         "{note}"
     );
