@@ -164,8 +164,12 @@ impl Space {
                 }
             }
             if state.disk_full != full_before {
-                let full = state.disk_full;
-                tracing::warn!(full, directory = %options.directory.display(), "disk full state changed for the Raft log");
+                let directory = options.directory.display();
+                if state.disk_full {
+                    tracing::warn!(%directory, "the disk of the Raft log is full");
+                } else {
+                    tracing::info!(%directory, "the disk of the Raft log has free space again");
+                }
             }
             self.changed.notify_all();
             if wanted.is_some() || state.disk_full != full_before || state.failed.is_some() {
