@@ -23,7 +23,7 @@ pub(crate) enum RequestError {
     OtherOwnerDenied { identity: String },
     #[error("invalid owner name: {rule}")]
     InvalidOwner { rule: String },
-    #[error("the {field} of a sandbox must not exceed {} KiB in total", .limit / 1024)]
+    #[error("the {} of a sandbox must not exceed {} KiB in total", field_text(.field), .limit / 1024)]
     TooLarge { field: &'static str, limit: usize },
     #[error("an environment variable must have a non-empty name without `=`, and must not contain NUL bytes")]
     InvalidVariable,
@@ -50,6 +50,11 @@ fn template_hint(known: &[String]) -> String {
     } else {
         format!("available templates: {}", known.join(", "))
     }
+}
+
+/// Returns how a message refers to a request field.
+fn field_text(field: &str) -> &str {
+    if field == "variables" { "environment variables" } else { field }
 }
 
 impl From<RequestError> for UserError {
