@@ -17,8 +17,8 @@
 //!   history.
 //! - Every use of an upstream holds an in-flight guard: a request until its last body byte, a tunnel, a TCP connection,
 //!   or a UDP flow. [`Ingress::withdraw`] first blocks new guards for the upstream, then waits for the existing ones.
-//! - A request is retried only if no byte of the response has arrived, and it either was never written or has no body
-//!   and an idempotent method.
+//! - A request is retried only if no byte of the response has arrived, and it was never written, or has no body and an
+//!   idempotent method, or an h2c replica reported it as unprocessed and its body can be replayed.
 //! - The cached table is used only from startup until the first table is rendered from the cluster state.
 //!
 //! # Tasks
