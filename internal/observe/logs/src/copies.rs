@@ -77,7 +77,7 @@ impl Logs {
     async fn skip_old_lines(&self, copied: &mut Cursor) {
         let journals = self.disk().with(|disk| {
             Ok(Cursor::from_iter(
-                disk.log_stream.iter().map(|(name, log_stream)| (name.to_string(), log_stream.sealed_next())),
+                disk.log_streams.iter().map(|(name, log_stream)| (name.to_string(), log_stream.sealed_next())),
             ))
         });
         for (log_stream, number) in journals.await.unwrap_or_default() {

@@ -82,7 +82,7 @@ pub(crate) struct LineBatch {
 
 pub(crate) struct Disk {
     options: Options,
-    pub(crate) log_stream: BTreeMap<LogStreamId, LogStreamFiles>,
+    pub(crate) log_streams: BTreeMap<LogStreamId, LogStreamFiles>,
     /// The minimum sequence number for a new line: the daemon's start time in microseconds. No number is therefore
     /// reused, even if the disk lost its newest lines while a copy or a reader's cursor still refers to them.
     min_number: u64,
@@ -95,7 +95,7 @@ impl Disk {
         jaco_fs::create_private_directory(&options.dir)?;
         let dirs = std::fs::read_dir(&options.dir)?;
         let mut disk =
-            Disk { options, log_stream: BTreeMap::new(), min_number: now_ms.saturating_mul(1000), had_space: false };
+            Disk { options, log_streams: BTreeMap::new(), min_number: now_ms.saturating_mul(1000), had_space: false };
         for dir in dirs {
             if let Some(name) = dir?.file_name().to_str().and_then(LogStreamId::parse) {
                 disk.log_stream_mut(&name)?;
@@ -106,7 +106,7 @@ impl Disk {
 
     fn log_stream_mut(&mut self, name: &LogStreamId) -> io::Result<&mut LogStreamFiles> {
         let segment_bytes = (self.options.quota_bytes / 1024).clamp(64 << 10, 4 << 20);
-        Ok(match self.log_stream.entry(name.clone()) {
+        Ok(match self.log_streams.entry(name.clone()) {
             Slot::Occupied(known) => known.into_mut(),
             Slot::Vacant(new) => {
                 new.insert(LogStreamFiles::open(self.options.dir.join(name.to_string()), segment_bytes)?)
@@ -116,7 +116,7 @@ impl Disk {
 
     /// Returns the disk space that all log streams use.
     pub(crate) fn bytes(&self) -> u64 {
-        self.log_stream.values().map(LogStreamFiles::bytes).sum()
+        self.log_streams.values().map(LogStreamFiles::bytes).sum()
     }
 
     /// Assigns sequence numbers to this node's lines and stores them.
@@ -136,7 +136,7 @@ impl Disk {
     /// Stores those of another node's lines that are not stored yet. Returns the next sequence number that this node
     /// lacks.
     pub(crate) fn append_copy(&mut self, name: &LogStreamId, mut entries: Vec<Entry>) -> io::Result<u64> {
-        let next = self.log_stream.get(name).map_or(0, LogStreamFiles::next);
+        let next = self.log_streams.get(name).map_or(0, LogStreamFiles::next);
         entries.retain(|entry| entry.number >= next);
         if entries.is_empty() {
             return Ok(next);
@@ -148,7 +148,7 @@ impl Disk {
 
     /// Frees space before a log stream starts a new journal. It grows only a little until the next one.
     fn writable(&mut self, name: &LogStreamId) -> io::Result<&mut LogStreamFiles> {
-        if !self.had_space || self.log_stream.get(name).is_none_or(LogStreamFiles::has_full_journal) {
+        if !self.had_space || self.log_streams.get(name).is_none_or(LogStreamFiles::has_full_journal) {
             self.ensure_space()?;
         }
         self.log_stream_mut(name)
@@ -163,7 +163,7 @@ impl Disk {
         let allowed = self.options.quota_bytes.min(possible.max(MIN_QUOTA_BYTES));
         self.had_space = false;
         while self.bytes() > allowed
-            && let Some(log_stream) = self.next_to_evict().and_then(|name| self.log_stream.get_mut(&name))
+            && let Some(log_stream) = self.next_to_evict().and_then(|name| self.log_streams.get_mut(&name))
         {
             log_stream.evict_oldest()?;
         }
@@ -175,7 +175,7 @@ impl Disk {
     /// share therefore loses no lines.
     fn next_to_evict(&self) -> Option<LogStreamId> {
         let with_lines =
-            || self.log_stream.iter().filter_map(|(name, log_stream)| Some((name, log_stream, log_stream.oldest()?)));
+            || self.log_streams.iter().filter_map(|(name, log_stream)| Some((name, log_stream, log_stream.oldest()?)));
         let mut by_service: BTreeMap<_, u64> = BTreeMap::new();
         for (name, log_stream, _) in with_lines() {
             *by_service.entry((&name.deployment, &name.service)).or_default() += log_stream.bytes();
@@ -194,13 +194,13 @@ impl Disk {
         let due_ns = now_ns.saturating_sub(u64::try_from(self.options.retention.as_nanos()).unwrap_or(u64::MAX));
         // A full disk must not prevent lines from being deleted.
         let closed = self
-            .log_stream
+            .log_streams
             .values_mut()
             .try_for_each(|log_stream| log_stream.close_before(now_ns.saturating_sub(24 * HOUR_NS)));
-        let oldest_ns = self.log_stream.values().filter_map(LogStreamFiles::first_end_ns).min();
+        let oldest_ns = self.log_streams.values().filter_map(LogStreamFiles::first_end_ns).min();
         let before_ns = oldest_ns.map_or(due_ns, |oldest_ns| due_ns.min(oldest_ns.saturating_add(24 * HOUR_NS)));
         let mut unused = Vec::new();
-        for (name, log_stream) in &mut self.log_stream {
+        for (name, log_stream) in &mut self.log_streams {
             log_stream.delete_before(before_ns)?;
             if log_stream.delete_if_unused()? {
                 // Copies and cursors still refer to its sequence numbers.
@@ -208,7 +208,7 @@ impl Disk {
                 unused.push(name.clone());
             }
         }
-        self.log_stream.retain(|name, _| !unused.contains(name));
+        self.log_streams.retain(|name, _| !unused.contains(name));
         closed
     }
 
@@ -216,18 +216,18 @@ impl Disk {
     /// this node's former ID.
     pub(crate) fn position(&mut self, container: &str) -> Option<Position> {
         let known =
-            self.log_stream.values_mut().filter_map(|log_stream| log_stream.positions().get(container).copied());
+            self.log_streams.values_mut().filter_map(|log_stream| log_stream.positions().get(container).copied());
         known.max_by_key(|position| position.latest_ns)
     }
 
     /// See [`LogStreamFiles::positions_lost_at_ns`].
     pub(crate) fn positions_lost_at_ns(&self, name: &LogStreamId) -> u64 {
-        self.log_stream.get(name).map_or(0, LogStreamFiles::positions_lost_at_ns)
+        self.log_streams.get(name).map_or(0, LogStreamFiles::positions_lost_at_ns)
     }
 
     /// Forgets the positions of all other containers.
     pub(crate) fn retain_positions(&mut self, containers: &BTreeSet<String>) {
-        for log_stream in self.log_stream.values_mut() {
+        for log_stream in self.log_streams.values_mut() {
             log_stream.positions().retain(|id, _| containers.contains(id));
         }
     }

@@ -143,7 +143,7 @@ impl Logs {
         let path = self.export_cursor_path();
         let own = self.parts().node;
         let read = self.disk().with(move |disk| {
-            let own_streams = disk.log_stream.iter().filter(|(name, _)| name.origin == own);
+            let own_streams = disk.log_streams.iter().filter(|(name, _)| name.origin == own);
             let ends = Cursor::from_iter(own_streams.map(|(name, log_stream)| (name.to_string(), log_stream.next())));
             let Some(bytes) = if_present(std::fs::read(&path))? else { return Ok(ends) };
             let mut saved: Cursor = serde_json::from_slice(&bytes).unwrap_or_else(|error| {

@@ -182,7 +182,7 @@ fn files_to_search(
 ) -> std::io::Result<(Vec<Unread>, Cursor)> {
     let mut unread = Vec::new();
     let mut cursor = Cursor::new();
-    for (name, log_stream) in &disk.log_stream {
+    for (name, log_stream) in &disk.log_streams {
         if !is_searched(name) || !query.wants_service(name.deployment.as_str(), name.service.as_str()) {
             continue;
         }

@@ -48,7 +48,7 @@ impl Logs {
                 container.has_log && is_selected(container.deployment.as_str(), container.service.as_str())
             })
             .await;
-        let mut names = self.disk().with(|disk| Ok(Vec::from_iter(disk.log_stream.keys().cloned()))).await?;
+        let mut names = self.disk().with(|disk| Ok(Vec::from_iter(disk.log_streams.keys().cloned()))).await?;
         names.retain(|name| is_selected(name.deployment.as_str(), name.service.as_str()));
         let mut purged = v1::PurgedLogs { has_logs: !names.is_empty(), warnings, ..Default::default() };
         for name in names {
@@ -78,7 +78,7 @@ impl Logs {
     ) -> Result<T, UserError> {
         let name = name.clone();
         self.disk()
-            .with(move |disk: &mut Disk| disk.log_stream.get_mut(&name).map_or_else(|| Ok(T::default()), work))
+            .with(move |disk: &mut Disk| disk.log_streams.get_mut(&name).map_or_else(|| Ok(T::default()), work))
             .await
     }
 }

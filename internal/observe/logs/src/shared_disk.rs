@@ -77,7 +77,7 @@ impl SharedDisk {
         blocking(move || {
             let mut behind = shared.locked(|disk| {
                 let mut behind = Vec::new();
-                for (name, log_stream) in disk.log_stream.iter().filter(|(name, _)| wanted(name)) {
+                for (name, log_stream) in disk.log_streams.iter().filter(|(name, _)| wanted(name)) {
                     let number = cursor.get(&name.to_string()).copied().unwrap_or(0);
                     let gap = log_stream.eviction_gap().filter(|gap| gap.number >= number);
                     behind
