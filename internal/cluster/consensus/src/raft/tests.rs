@@ -7,12 +7,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use jaco_state::{Hub, HubLimits, StateMachine};
-use openraft::storage::RaftLogStorage;
+use jaco_state::{Command, Hub, HubLimits, Stamp, StateMachine, Transaction};
+use openraft::storage::{RaftLogStorage, RaftStateMachine};
 use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::{RaftLogReader, StorageError};
 use tempfile::TempDir;
 
+use super::convert::entry_to_raft;
 use super::{LogAdapter, Machine, MachineShared, SnapshotThreshold, Types};
 use crate::log::{
     Completion, FileLog, FileLogOptions, LogEntry, LogId, LogState, LogStorage, LogUsage, LogWrite, MemoryLog, Payload,
@@ -145,4 +146,27 @@ async fn a_committed_index_without_its_entry_is_ignored() {
     write(LogWrite::Committed(Some(id(1, 1))));
     write(LogWrite::Purge(id(1, 2)));
     assert_eq!(adapter.read_committed().await.unwrap().map(|found| found.index), Some(1), "a snapshot holds it");
+}
+
+#[tokio::test]
+async fn a_view_of_a_higher_feature_level_is_never_published() {
+    let directory = tempfile::tempdir().unwrap();
+    let snapshots = SnapshotStore::new(SnapshotStore::directory(directory.path().join("snapshots")).unwrap(), 1);
+    let state = StateMachine::new();
+    let hub = Hub::new(state.view(), HubLimits::default());
+    let after = SnapshotThreshold { entries: 1 << 20, bytes: 1 << 30 };
+    let shared = MachineShared::new(hub, snapshots, after, 1, QuotaMonitor::new(1 << 30));
+    let mut machine = Machine::<Runtime>::new(state, None, shared.clone());
+
+    let mut raise = Transaction::new("system");
+    raise.put(jaco_types::ClusterMeta { feature_level: 2, ..jaco_testkit::cluster_meta() });
+    let raise = Command::new(raise).unwrap().encode_entry(Stamp::default());
+    // More entries follow than are applied in one batch.
+    let entries = (1..=2_000).map(|index| {
+        let payload = if index == 1 { Payload::Command(raise.clone()) } else { Payload::Blank(true) };
+        entry_to_raft(LogEntry { id: LogId { term: 1, index }, payload: Some(payload) }).map(|entry| (entry, None))
+    });
+    let entries = futures_util::stream::iter(Vec::from_iter(entries));
+    assert!(machine.apply(entries).await.is_err());
+    assert!(shared.hub.view().cluster().is_none());
 }
