@@ -140,8 +140,10 @@ impl<R> Machine<R> {
         TooOld::check(&self.machine.view(), self.shared.feature_level).map_err(io::Error::other)
     }
 
-    /// Publishes the new view, then responds to the proposers.
-    fn publish<C: openraft::RaftTypeConfig<R = Reply>>(&self, unpublished: &mut Unpublished<C>) {
+    /// Publishes the new view, then responds to the proposers. Fails without publishing if the view's feature level is
+    /// too high.
+    fn publish<C: openraft::RaftTypeConfig<R = Reply>>(&self, unpublished: &mut Unpublished<C>) -> io::Result<()> {
+        self.check_level()?;
         let view = self.machine.view();
         self.shared.quota_monitor.check(&view);
         self.shared.hub.publish(view.clone(), unpublished.batches.drain(..));
@@ -163,6 +165,7 @@ impl<R> Machine<R> {
         for (responder, reply) in unpublished.replies.drain(..) {
             responder.send(reply);
         }
+        Ok(())
     }
 
     /// Applies one entry. An unreadable entry is an error that stops Raft, because skipping it would make this node's
@@ -235,12 +238,10 @@ impl<R: AsyncRuntime> RaftStateMachine<Types<R>> for Machine<R> {
             unpublished.batches.extend(batch);
             unpublished.replies.extend(responder.map(|responder| (responder, reply)));
             if unpublished.entries as usize >= APPLY_BATCH {
-                self.publish(&mut unpublished);
+                self.publish(&mut unpublished)?;
             }
         }
-        self.check_level()?;
-        self.publish(&mut unpublished);
-        Ok(())
+        self.publish(&mut unpublished)
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder<R> {
