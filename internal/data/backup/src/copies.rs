@@ -260,6 +260,21 @@ fn claimed_after_backup(view: &View, name: &DeploymentName, saved: &SavedVolume)
     are_all_kept && !earlier.any(|revision| spec_creates_volume(&revision.spec, &saved.volume))
 }
 
+/// Explains whether the outdated copy on `host` is newer than a backup. Only the audit log records when a move started,
+/// and it may no longer have the event.
+pub(crate) fn move_time_note(view: &View, copy: &VolumeCopy, host: &str, saved_at_ms: u64) -> String {
+    let saved = crate::time_text(saved_at_ms);
+    let last_move = view.audit().rfind(|event| {
+        let has = |key: &str, value: &str| event.payload.get(key).is_some_and(|found| found == value);
+        event.event == "volume_move" && has("volume", &copy.volume) && has("host", host)
+    });
+    let times = match last_move {
+        Some(event) => format!(", and the last move off {host} started at {}", crate::time_text(event.time_ms)),
+        None => format!("; compare that with when the volume was moved off {host}, which the audit log does not show"),
+    };
+    format!("The backup is from {saved}{times}. If the move finished after the backup, the copy on {host} is newer")
+}
+
 /// Returns a note about the first of these nodes that has a diverged copy.
 pub(crate) fn diverged_note(view: &View, lost: &VolumeCopy, nodes: &[NodeId]) -> Option<String> {
     let (node, writes) =

@@ -6,6 +6,7 @@ use jaco_scheduler::intent::{
     find_node, has_replacement, is_per_host, owning_deployment, replacement_on, restore_targets,
 };
 use jaco_scheduler::node_name;
+use jaco_state::View;
 use jaco_types::{Hostname, Node, NodeId, ReplicaDesired, UserError, VolumeCopy};
 
 use super::Plan;
@@ -68,8 +69,14 @@ impl PlanInputs<'_> {
             && nodes.into_iter().all(|node| self.is_taken(plan, node, copy))
     }
 
-    /// Returns the new node for a lost copy, or advice on how to make one available.
-    pub(super) fn new_node(&self, plan: &Plan, copy: &VolumeCopy) -> Result<Result<NodeId, String>, UserError> {
+    /// Returns the new node for a lost copy, or advice on how to make one available. `saved_at_ms` is the time of
+    /// the backup that is being restored.
+    pub(super) fn new_node(
+        &self,
+        plan: &Plan,
+        copy: &VolumeCopy,
+        saved_at_ms: u64,
+    ) -> Result<Result<NodeId, String>, UserError> {
         let view = self.view;
         let Some(spec) = view.active_spec(owning_deployment(view, copy)) else {
             return Ok(Err("apply its deployment".to_owned()));
@@ -126,7 +133,7 @@ impl PlanInputs<'_> {
                 return format!("add a node. {note}");
             }
             let hosts = Vec::from_iter(blocking.into_iter().map(|node| copies::host_of(view, node)));
-            if let Some(advice) = outdated_copy_advice(copy, &hosts) {
+            if let Some(advice) = outdated_copy_advice(view, copy, &hosts, saved_at_ms) {
                 return advice;
             }
             if homes.pinned_to.is_empty() {
@@ -180,14 +187,14 @@ impl PlanInputs<'_> {
 }
 
 /// Returns advice for when outdated copies on these hosts (newest first) leave no node for a lost copy.
-fn outdated_copy_advice(lost: &VolumeCopy, hosts: &[String]) -> Option<String> {
+fn outdated_copy_advice(view: &View, lost: &VolumeCopy, hosts: &[String], saved_at_ms: u64) -> Option<String> {
     let newest = hosts.first()?;
     let oldest = hosts.last()?;
     let name = lost.name();
+    let times = copies::move_time_note(view, lost, newest, saved_at_ms);
     Some(format!(
         "an outdated copy on {} blocks the restore. Add a node, or delete a copy with `jaco volume remove {name} \
-         --node {oldest}`. If the volume was moved off {newest} after the backup, that copy is newer than the \
-         backup; use it with `jaco volume use {name} --node {newest}`",
+         --node {oldest}`. {times}; use it with `jaco volume use {name} --node {newest}`",
         hosts.join(", ")
     ))
 }

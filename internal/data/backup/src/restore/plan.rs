@@ -402,7 +402,8 @@ impl<'a> PlanInputs<'a> {
             plan.unmet.push(rejection);
             return Ok(());
         }
-        let placed = if self.view.is_lost(copy.node) { self.new_node(plan, copy)? } else { Ok(copy.node) };
+        let saved_at_ms = found.saved.saved_at_ms;
+        let placed = if self.view.is_lost(copy.node) { self.new_node(plan, copy, saved_at_ms)? } else { Ok(copy.node) };
         match placed {
             Ok(node) => {
                 let host = copies::host_of(self.view, node);
@@ -418,10 +419,10 @@ impl<'a> PlanInputs<'a> {
                 } else if let Some(newest) = superseded.first() {
                     let host = copies::host_of(self.view, *newest);
                     let name = copy.name();
+                    let times = copies::move_time_note(self.view, copy, &host, saved_at_ms);
                     plan.notes.push(format!(
-                        "{host} has an outdated copy of {name}. If the volume was moved off {host} after this \
-                         backup, that copy is newer than the backup; to use it instead, run `jaco volume use {name} \
-                         --node {host}`."
+                        "{host} has an outdated copy of {name}. {times}; to use it instead, run `jaco volume use \
+                         {name} --node {host}`."
                     ));
                 }
                 plan.notes.extend(self.ambiguity_note(copy, found));

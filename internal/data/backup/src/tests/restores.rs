@@ -172,16 +172,24 @@ async fn restore_of_lost_data_reports_the_newest_copy_on_a_live_node() {
     leave_on("c", 1);
     let (plan, _) = rig.restore(dry_run).await;
     assert_eq!(plan.volumes[0].host, "a");
-    let note = "c has an outdated copy of shop/db. If the volume was moved off c after this backup, that copy is \
-                newer than the backup; to use it instead, run `jaco volume use shop/db --node c`.";
-    assert!(plan.notes.iter().any(|found| found == note), "{:?}", plan.notes);
+    let saved = jaco_types::time_text(plan.volumes[0].saved_at_ms);
+    let note = format!(
+        "c has an outdated copy of shop/db. The backup is from {saved}; compare that with when the volume was moved \
+         off c, which the audit log does not show. If the move finished after the backup, the copy on c is newer; to \
+         use it instead, run `jaco volume use shop/db --node c`."
+    );
+    assert!(plan.notes.contains(&note), "{:?}", plan.notes);
 
     leave_on("a", 2);
+    rig.cluster.write(|transaction| _ = transaction.audit("volume_move", [("volume", DB), ("host", "a")])).unwrap();
+    let moved = jaco_types::time_text(rig.view().audit().next_back().unwrap().time_ms);
     let error = rig.restore(dry_run).await.1.unwrap_err();
-    let advice = "an outdated copy on a, c blocks the restore. Add a node, or delete a copy with `jaco volume \
-                  remove shop/db --node c`. If the volume was moved off a after the backup, that copy is newer than \
-                  the backup; use it with `jaco volume use shop/db --node a`";
-    assert!(error.code == ErrorCode::DataMissing && error.message.contains(advice), "{error}");
+    let advice = format!(
+        "an outdated copy on a, c blocks the restore. Add a node, or delete a copy with `jaco volume remove shop/db \
+         --node c`. The backup is from {saved}, and the last move off a started at {moved}. If the move finished \
+         after the backup, the copy on a is newer; use it with `jaco volume use shop/db --node a`"
+    );
+    assert!(error.code == ErrorCode::DataMissing && error.message.contains(&advice), "{error}");
 
     // Never suggest deleting a copy whose node could not receive the data anyway.
     let to_a = |request: &mut RestoreBackupRequest| {
