@@ -70,6 +70,6 @@ all_examples() {
     done
     for pid in "${pids[@]}"; do wait "$pid" || failures=$((failures + 1)); done
     ((failures == 0))
-    jaco delete web-app --wait
+    remove_all
     jaco secret remove db_password
 }

@@ -28,7 +28,6 @@ pub(crate) const CASES: &[Case<Fixture>] = cases![
     self::watching_and_certificates,
     self::the_examples_work_as_their_readmes_describe,
     // This case removes a node, so it comes last.
-    self::the_examples_work_as_their_readmes_describe,
     self::backups_and_disaster_recovery,
 ];
 
