@@ -124,7 +124,7 @@ restore() { shifted jaco restore --input backup.tar.gz --name "$HOSTNAME" --reco
 restores_the_volume() {
     soon has_todays_level
     soon says 'data_missing*shop/orders' jaco status shop
-    soon says 'shop/orders is missing on host' jaco volume list
+    soon says 'shop/orders of host* is missing' jaco volume list
     prints '' docker ps --all --quiet --filter name=shop-db
     if ((LEVEL < 5)); then jaco volume start-empty shop/orders; return; fi
     jaco volume restore shop/orders orders.tar.gz --node "$HOSTNAME"

@@ -38,7 +38,7 @@ pub fn list(all: &ListVolumesResponse) -> Listing {
         all.missing.iter().map(|volume| VolumeFacts { state: "missing".to_owned(), ..facts(volume) }).collect();
     let note = |volume: &Volume| {
         let users = if volume.services.is_empty() { "no service".to_owned() } else { listed(&volume.services) };
-        (true, format!("{} is missing on {}; it is used by {users}", name(volume), one_line(&volume.host)))
+        (true, format!("{} of {} is missing; it is used by {users}", name(volume), one_line(&volume.host)))
     };
     let path_note = |path: &Volume| {
         (false, format!("Host path {} on {} is used by {}.", name(path), one_line(&path.host), listed(&path.services)))
