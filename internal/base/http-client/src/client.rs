@@ -137,7 +137,8 @@ impl Client {
             (Some(proxy), _) => {
                 let opened = Box::pin(async {
                     let address = Url::parse(&proxy.uri().to_string()).map_err(io::Error::other)?;
-                    let stream = self.secure(&address, Box::new(connect(&address).await?), extra_roots).await?;
+                    // The destination's CAs must not be able to impersonate the proxy, which receives credentials of its own.
+                    let stream = self.secure(&address, Box::new(connect(&address).await?), "").await?;
                     if is_plain { Ok(stream) } else { tunnel(stream, proxy, socket_uri(url, "https")?).await }
                 });
                 within(PROXY_TIMEOUT, opened).await.map_err(|error| proxy_error(proxy, &error))?

@@ -130,24 +130,16 @@ async fn https_is_tunneled_and_the_server_does_not_receive_the_proxy_credentials
 }
 
 #[tokio::test]
-async fn an_https_proxy_is_verified_and_its_certificate_is_not_accepted_for_the_server() {
+async fn an_https_proxy_is_not_verified_with_the_cas_of_the_destination() {
     let ((listener, address), (root, acceptor)) = (listen().await, certified("localhost"));
-    let proxy = async {
-        let mut stream = accept_tls(&acceptor, listener.accept().await.unwrap().0).await.unwrap();
-        let connect = respond(&mut stream, "HTTP/1.1 200 OK\r\n\r\n").await;
-        assert!(accept_tls(&acceptor, stream).await.is_err());
-        assert!(accept_tls(&acceptor, listener.accept().await.unwrap().0).await.is_err());
-        connect
-    };
+    let proxy = async { accept_tls(&acceptor, listener.accept().await.unwrap().0).await.is_ok() };
     let address = format!("localhost:{}", address.port());
-    let client = async {
-        let trusted = get("https", &address, "https://a.test/", &root).await;
-        (trusted.unwrap_err(), get("https", &address, "https://a.test/", "").await.unwrap_err())
-    };
-    let ((trusted, untrusted), connect) = tokio::join!(client, proxy);
-    assert!(connect.starts_with("CONNECT a.test:443 "), "{connect}");
-    assert!(trusted.contains("not valid for name"), "{trusted}");
-    assert!(untrusted.starts_with(&format!("proxy {address}: ")) && untrusted.contains("UnknownIssuer"), "{untrusted}");
+    let (result, is_trusted) = tokio::join!(get("https", &address, "https://a.test/", &root), proxy);
+    let error = result.unwrap_err();
+    assert!(
+        !is_trusted && error.starts_with(&format!("proxy {address}: ")) && error.contains("UnknownIssuer"),
+        "{error}"
+    );
 }
 
 #[tokio::test]
