@@ -7,9 +7,8 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use bytes::Bytes;
-use http_body_util::{BodyExt, Empty, Limited};
 use hyper::{Request, StatusCode, header};
-use hyper_util::rt::TokioIo;
+use jaco_http_client::Connection;
 use jaco_types::{ErrorCode, UserError};
 use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -59,23 +58,12 @@ impl ReplicaScraper {
 
 async fn get(address: SocketAddr, path: &str) -> anyhow::Result<Bytes> {
     ensure!(path.starts_with('/'), "the metrics path must start with /");
-    let request = Request::get(path)
-        .header(header::HOST, address.to_string())
-        .header(header::ACCEPT, "text/plain;version=0.0.4")
-        .body(Empty::<Bytes>::new())?;
-    let (mut sender, connection) =
-        hyper::client::conn::http1::handshake(TokioIo::new(TcpStream::connect(address).await?)).await?;
-    // The connection closes when this block drops the sender.
-    let reply = async move {
-        let response = sender.send_request(request).await?;
-        ensure!(response.status() == StatusCode::OK, "the replica responded with {}", response.status());
-        let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES)
-            .collect()
-            .await
-            .map_err(anyhow::Error::from_boxed)?;
-        Ok(body.to_bytes())
-    };
-    tokio::join!(reply, connection).0
+    let request = Request::get(format!("http://{address}{path}")).header(header::ACCEPT, "text/plain;version=0.0.4");
+    let connection = Connection::over(TcpStream::connect(address).await?);
+    // The caller's timeout covers the whole request.
+    let mut response = connection.send(request.body(Bytes::new())?, 2 * FETCH_TIMEOUT).await?;
+    ensure!(response.status == StatusCode::OK, "the replica responded with {}", response.status);
+    Ok(response.read(MAX_RESPONSE_BYTES).await?)
 }
 
 #[cfg(test)]
@@ -103,7 +91,7 @@ mod tests {
     #[tokio::test]
     async fn responses_are_limited_in_size_and_total_memory_until_they_are_read() {
         let scraper = ReplicaScraper::new();
-        assert!(fetch_from(&scraper, 200, MAX_RESPONSE_BYTES + 1).await.unwrap_err().message.contains("limit"));
+        assert!(fetch_from(&scraper, 200, MAX_RESPONSE_BYTES + 1).await.unwrap_err().message.contains("larger than"));
         assert!(fetch_from(&scraper, 302, 0).await.unwrap_err().message.contains("302"));
         let mut waiting = Vec::new();
         // Small responses that a scraper never reads must not block others.

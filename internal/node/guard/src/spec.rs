@@ -174,6 +174,7 @@ impl GuardDir {
     pub fn write(&self, spec: &GuardSpec) -> Result<(), GuardDirError> {
         fs::create_dir_all(&self.path).map_err(GuardDirError::file(&self.path))?;
         self.hold_daemon_lock()?;
+        // The guard depends on no other crate of the workspace, so it cannot use `jaco_fs`.
         let next = self.path.join(format!("{SPEC_FILE}.{}", std::process::id()));
         let written = serde_json::to_string(spec).map_err(io::Error::other).and_then(|body| {
             fs::write(&next, format!("{MAGIC} {FORMAT} {}\n{body}", boot_id()?))?;
