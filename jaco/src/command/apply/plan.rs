@@ -1,14 +1,18 @@
 //! Plans an apply: finds out what the client must build, upload and copy before the daemon can commit it.
 
+use std::time::Duration;
+
 use jaco_client::Client;
 use jaco_project::Blob;
 use jaco_proto::v1::{ApplyRequest, ApplyResponse, ComposeData, ComposeVolume, NeededBuild};
 use jaco_types::UserError;
 
 use super::older_daemons;
-use crate::command::NORMAL_TIMEOUT;
 use crate::files::upload::Upload;
 use crate::invocation::Invocation;
+
+/// The daemon may wait for registries and for an unresponsive node in turn.
+const PLAN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The work that precedes an apply, in the order in which it is done.
 pub(super) struct Plan {
@@ -33,7 +37,7 @@ impl Plan {
         if has_work || older_daemons::needs_check(request) {
             // A dry run that only checks the daemon's version need not query the registries.
             let dry_run = ApplyRequest { dry_run: true, pull: request.pull && has_work, ..request.clone() };
-            response = older_daemons::check(request, client.apply(dry_run, invocation.deadline(NORMAL_TIMEOUT)).await)?;
+            response = older_daemons::check(request, client.apply(dry_run, invocation.deadline(PLAN_TIMEOUT)).await)?;
         }
         Ok(Plan { builds: response.needed_builds, upload, copies: response.compose_volumes })
     }
