@@ -228,7 +228,7 @@ async fn request(
     for path in &found.missing {
         // A skipped build step must not replace a site with an empty directory.
         if arguments.files.strict || filled.contains(path) {
-            return Err(missing(path, "; create it, even if it should be empty").into());
+            return Err(missing(path, "; create it (an empty directory is allowed)").into());
         }
         invocation.warn(&missing(path, MOUNTED_EMPTY).message);
         let separator = if texts.compose_yaml.ends_with('\n') { "" } else { "\n" };

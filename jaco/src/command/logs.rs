@@ -218,7 +218,7 @@ pub(super) async fn run_for_sandbox(
         return lines.follow_after(read, &client, invocation, deadline).await;
     }
     if read.is_ok() && lines.has_no_output() {
-        invocation.note("Note: the log is empty; it contains only the output of the template's `command`");
+        invocation.note("Note: the log is empty; only the output of the template's `command` is logged");
     }
     read
 }

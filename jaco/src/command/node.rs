@@ -198,7 +198,7 @@ async fn accept_data(hostname: &str, invocation: &Invocation<'_>) -> Result<(), 
     let request = NodeAcceptDataRequest { hostname: hostname.to_owned(), request_id: None };
     let hostname =
         invocation.connect().await?.node_accept_data(request, invocation.deadline(SHORT_TIMEOUT)).await?.hostname;
-    let text = format!("Replicas on node {hostname} will start with its current data");
+    let text = format!("Replicas on node {hostname} will start with the data now on that node");
     invocation.printer().show(&Sentence::new(text, &hostname, &NamedNode { hostname: hostname.clone() }))
 }
 

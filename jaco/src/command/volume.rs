@@ -220,7 +220,7 @@ async fn start_empty(
     };
     let old_host = client.volume_choose(request, invocation.deadline(NORMAL_TIMEOUT)).await?.instead_of;
     let next = if listed.paths.contains(copy) {
-        "on another node, with whatever that node has at the path"
+        "on another node, with whatever data is at the same host path there"
     } else if copy.has_unknown_path {
         "with the volumes that `jaco volume list` shows for them, or else with empty ones"
     } else {
@@ -229,8 +229,11 @@ async fn start_empty(
     let is_used_elsewhere =
         |other: &Volume| other.host != old_host && other.engine_name == copy.engine_name && !other.services.is_empty();
     let has_other_users = listed.volumes.iter().chain(&listed.paths).any(is_used_elsewhere);
-    let shares =
-        if has_other_users { "\nOn a node where another replica uses the volume, they share that copy." } else { "" };
+    let shares = if has_other_users {
+        "\nIf they start on a node where another replica uses the volume, they share that replica's copy."
+    } else {
+        ""
+    };
     let name = name(copy);
     print_result(
         format!("Abandoned {name} on {old_host}. Its replicas will start {next}.{shares}"),

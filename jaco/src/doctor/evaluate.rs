@@ -293,7 +293,7 @@ fn builds(can_build: bool) -> Check {
     failed(
         name,
         Severity::Warning,
-        "`docker` with buildx not found, so only other nodes can run `build:`",
+        "`docker buildx` not found, so images can be built only on other nodes",
         "install docker-buildx (docker-buildx-plugin if you use Docker's own packages)",
     )
 }

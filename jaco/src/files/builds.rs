@@ -110,7 +110,9 @@ impl Builds {
         for (service, _) in
             self.contexts.iter().filter(|(service, files)| files.context.is_none() && !is_needed(service))
         {
-            invocation.note(&format!("{service} keeps its current image; pass `--build` to fetch its URL again"));
+            invocation.note(&format!(
+                "{service} keeps its current image; pass `--build` to fetch its remote build context again"
+            ));
         }
         // Keyed by fingerprint.
         let mut finished = BTreeMap::new();

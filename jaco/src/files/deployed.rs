@@ -138,9 +138,9 @@ fn kept_warning(compose: &Manifest, earlier: &Manifest) -> String {
             "Docker Compose would name this project {new}, but the deployment keeps its name and data. `--reading \
              compose` would create a second deployment; pass `--reading earlier` to silence this warning"
         ),
-        Some(_) | None => "Docker Compose parses these files differently, but this deployment keeps the earlier \
-                           parsing mode. Use `--reading compose --dry-run` to see what would change, and apply once \
-                           with `--reading compose` to switch permanently"
+        Some(_) | None => "Docker Compose parses these files differently, but this deployment keeps the parsing \
+                           mode of earlier JACO releases. Use `--reading compose --dry-run` to see what would change, \
+                           and apply once with `--reading compose` to switch permanently"
             .to_owned(),
     }
 }

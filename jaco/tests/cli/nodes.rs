@@ -192,5 +192,5 @@ fn drain_ends_with_the_last_replica_or_reports_what_remains() {
 fn the_data_of_a_node_is_accepted() {
     let fake = Fake::start();
     let end = run(&mut jaco_at(&fake.socket(), &["node", "accept-data", "n2"]));
-    assert_eq!((end.code, end.stdout.as_str()), (0, "Replicas on node n2 will start with its current data\n"));
+    assert_eq!((end.code, end.stdout.as_str()), (0, "Replicas on node n2 will start with the data now on that node\n"));
 }

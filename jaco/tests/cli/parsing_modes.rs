@@ -133,7 +133,7 @@ fn differing_shell_values_are_reported_and_used_on_request() {
         "{:?}",
         won.end
     );
-    assert!(shop.apply(&[], &[("WHO", "")]).end.stderr.contains("different values in this shell for WHO"));
+    assert!(shop.apply(&[], &[("WHO", "")]).end.stderr.contains("ignoring this shell's values for WHO"));
     assert!(!shop.apply(&["--shell-variables"], &[("WHO", "")]).compose.contains("file"));
     assert_eq!(shop.jaco(&["validate", "--strict"], &shell).code, 0, "neither this nor reading .env is a finding");
 }

@@ -41,7 +41,7 @@ pub(super) async fn save(
                 names.push(name);
             }
             Some(Piece::Data(data)) => {
-                let blob = open.as_mut().ok_or_else(|| local_error("the node sent data that belongs to no blob"))?;
+                let blob = open.as_mut().ok_or_else(|| local_error("the node sent unexpected image data"))?;
                 blob.file.write_all(&data).map_err(local_error)?;
             }
             None => {}

@@ -54,7 +54,8 @@ pub(super) async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> R
     let texts = [&arguments.name, &arguments.node, &arguments.second, &arguments.to];
     // An empty variable in a script must not turn `--as` into a restore in place.
     if texts.iter().any(|text| text.as_deref() == Some("")) {
-        return Err(UserError::new(ErrorCode::Usage, "names must not be empty").into());
+        let text = "the deployment or volume name, --node, --as and --to must not be empty";
+        return Err(UserError::new(ErrorCode::Usage, text).into());
     }
     let [name, node, second, to] = texts.map(|text| text.clone().unwrap_or_default());
     let mut request = RestoreBackupRequest {

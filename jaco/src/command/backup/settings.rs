@@ -92,7 +92,7 @@ pub(super) async fn set(arguments: &Arguments, invocation: &Invocation<'_>) -> R
     if times.into_iter().chain(arguments.verify.as_deref()).chain(arguments.deployment.as_deref()).any(str::is_empty) {
         return Err(jaco_types::UserError::new(
             jaco_types::ErrorCode::Usage,
-            "schedules and the deployment name must not be empty",
+            "the deployment name, --cron and --verify must not be empty",
         )
         .into());
     }

@@ -18,7 +18,10 @@ pub(super) async fn link(client: &Client, invocation: &Invocation<'_>) -> Result
     if !response.certificate_problem.is_empty() {
         invocation.warn(&format!("{domain} has no certificate yet: {}", one_line(&response.certificate_problem)));
     }
-    invocation.note("This link logs in one browser and expires in a minute. You can also type the code after the #.");
+    invocation.note(
+        "This link logs in one browser and expires in a minute. You can also enter the code that follows the # on \
+         the login page.",
+    );
     let url = format!("https://{domain}/login#{}", code.reveal());
     invocation.printer().show(&Sentence::new(url.clone(), &url, &DashboardLink { url: url.clone() }))
 }

@@ -193,7 +193,11 @@ fn last_replaced<'a>(listed: &'a ListVolumesResponse, volume: &Volume) -> Result
     let of_volume =
         |old: &&Volume| (&old.deployment, &old.source, &old.host) == (&volume.deployment, &volume.source, &volume.host);
     listed.replaced.iter().filter(of_volume).max_by_key(|old| old.replaced_at_ms).ok_or_else(|| {
-        let text = format!("{} has no replaced content for {}; see `jaco volume list`", volume.host, name(volume));
+        let text = format!(
+            "nothing to undo: {} has no data of {} from before a restore; see `jaco volume list`",
+            volume.host,
+            name(volume)
+        );
         UserError::new(ErrorCode::VolumeNotFound, text)
     })
 }

@@ -83,7 +83,7 @@ impl VolumeSelector {
     pub(super) fn find_superseded<'a>(&self, all: &'a ListVolumesResponse) -> Result<&'a Volume, UserError> {
         let is_named = |host: &&String| self.node.as_ref().is_some_and(|node| node.eq_ignore_ascii_case(host));
         if let Some(host) = all.unanswered.keys().find(is_named) {
-            let text = format!("{host} is not responding; open its copy when the node is back");
+            let text = format!("{host} is not responding; run `jaco volume open` again when the node is back");
             return Err(UserError::new(ErrorCode::Unreachable, text));
         }
         let found = self.candidates(&all.volumes);
@@ -216,9 +216,12 @@ impl VolumeSelector {
             missing.retain(|volume| is_on(volume, node));
         }
         match (&missing[..], node) {
-            ([], _) => usage(format!("no copy of {} is missing on that node; see `jaco volume list`", self.volume)),
+            ([], _) => usage(format!(
+                "{} is not missing on the node given with --instead-of; see `jaco volume list`",
+                self.volume
+            )),
             _ if names_copy_in_use => {
-                usage("another replica has its data on that node; choose a different node with --node".to_owned())
+                usage("the node given with --node stores the data of another replica; choose another node".to_owned())
             }
             ([only], Some(node)) => Ok(Some(Replacement { missing: only, host: node })),
             (_, None) => usage(format!(

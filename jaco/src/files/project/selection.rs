@@ -54,7 +54,7 @@ pub struct Selection {
 }
 
 fn parse_reading(word: &str) -> Result<ParsingMode, &'static str> {
-    ParsingMode::parse(word).ok_or("expected compose or earlier")
+    ParsingMode::parse(word).ok_or("expected `compose` or `earlier`")
 }
 
 impl Selection {
