@@ -151,7 +151,7 @@ pub(crate) fn unpack(root: &Path, input: impl Read) -> io::Result<()> {
 pub(crate) fn read(input: impl Read, mut visit: impl FnMut(&Entry, &mut dyn Read) -> io::Result<()>) -> io::Result<()> {
     read_entries(input, |entry, found| {
         if found.header().entry_type().is_gnu_sparse() {
-            return Err(invalid("sparse entries are not supported here"));
+            return Err(invalid("the archive must not contain sparse files"));
         }
         visit(entry, found)
     })

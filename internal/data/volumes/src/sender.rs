@@ -43,7 +43,7 @@ impl Copied {
         let responses = Vec::from_iter(self.transfers.into_iter().map(|transfer| transfer.receiver.responses));
         let closed = stream::iter(responses).flatten().count();
         if tokio::time::timeout(CLOSE_TIMEOUT, closed).await.is_err() {
-            tracing::debug!("the destination node of a volume move did not end its calls in time");
+            tracing::debug!("the destination node of a volume move did not close its streams in time");
         }
     }
 }

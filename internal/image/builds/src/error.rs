@@ -112,9 +112,9 @@ pub(crate) enum EntryProblem {
     Digest,
     #[error("has an invalid path, link target or mode")]
     Invalid,
-    #[error("is out of order")]
+    #[error("is out of order in the client's file list")]
     Order,
-    #[error("has no parent directory in the listing")]
+    #[error("has no parent directory in the client's file list")]
     NoParent,
 }
 

@@ -99,7 +99,7 @@ impl Transfer {
             }
             Progress::Failed(error) => Err(error),
             Progress::Searching | Progress::Writing { .. } | Progress::Stored { .. } => {
-                Err(ImageError::Interrupted("the source failed".to_owned()))
+                Err(ImageError::Interrupted("the transfer from the image source failed".to_owned()))
             }
         }
     }

@@ -23,7 +23,7 @@ pub(crate) enum LogError {
     UnreadableCopy,
     #[error("the node is not responding")]
     NodeUnresponsive,
-    #[error("Docker cannot read its log file")]
+    #[error("Docker cannot read the container's log file")]
     CorruptEngineLog,
     #[error("not enough disk space for logs in the data directory; free up space")]
     DiskFull,

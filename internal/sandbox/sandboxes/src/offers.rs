@@ -28,7 +28,7 @@ impl Sandboxes {
         request: &v1::CreateSandboxRequest,
     ) -> Result<(NodeId, SandboxId), UserError> {
         timeout(START_TIMEOUT, self.request_from_nodes(template, request)).await.unwrap_or_else(|_| {
-            let reason = "no node started one in time; the image pull may still be in progress";
+            let reason = "no node started the sandbox in time; the image pull may still be in progress";
             Err(cannot_start(template, reason).with(PENDING_DETAIL, true))
         })
     }

@@ -134,4 +134,4 @@ pub fn failing_templates(view: &View, node_health: &BTreeMap<NodeId, v1::Vitals>
     offered.filter_map(|template| reason(&template).map(|reason| (template, reason))).collect()
 }
 
-pub(crate) const NO_NODE: &str = "no node is ready, schedulable and matches the template's `constraints`";
+pub(crate) const NO_NODE: &str = "no ready, schedulable node matches the template's `constraints`";

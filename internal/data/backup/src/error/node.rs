@@ -21,8 +21,8 @@ pub(crate) enum PartError {
     #[error("a restore is running; run `jaco backup prune` after it finishes")]
     RestoreRunning,
     #[error(
-        "jobs were always running on at least one of the deployment's nodes; schedule a quieter time with `jaco \
-         backup configure`"
+        "the backup found no moment when none of the deployment's nodes was running a job; schedule a quieter time \
+         with `jaco backup configure`"
     )]
     NeverFreeOfJobs,
     #[error("{}", NodeMark::data_waits_message(.host))]

@@ -36,8 +36,8 @@ pub(crate) enum RestoreError {
     )]
     NodeUnresponsive { name: String, host: String, reason: String },
     #[error(
-        "{host} is not down and has no missing volumes; wait until `jaco node list` shows it as down, or specify a \
-         deployment or volume to restore to an earlier time"
+        "{host} is up and has all its volumes, so there is nothing to restore; wait until `jaco node list` shows it \
+         as down, or specify a deployment or volume to restore to an earlier time"
     )]
     NodeIsUp { host: Hostname },
     /// `node` is empty if the operator did not specify one.
@@ -111,11 +111,11 @@ pub(crate) enum SecondDeploymentError {
     )]
     LeftoverData { name: DeploymentName, volume: String },
     #[error(
-        "service {0} is privileged or uses host devices, the host network or host IPC, which a second deployment \
-         would share"
+        "service {0} is privileged or uses host devices, the host network or host IPC, which the deployment created \
+         by --as would share"
     )]
     SharesHost(ServiceName),
-    #[error("several replicas have their own copy of {volume}, and one node cannot hold them all")]
+    #[error("several replicas have their own copy of {volume}, and the copies would have the same name on one node")]
     CopiesOnOneNode { volume: String },
     #[error(
         "no node can currently run the services that use {volume}; check `jaco node list` and their placement \
@@ -124,7 +124,7 @@ pub(crate) enum SecondDeploymentError {
     NoNode { volume: String },
     #[error("{host} has no diverged, outdated or unused copy of a volume that {name} mounts; see `jaco volume list`")]
     NoCopy { name: DeploymentName, host: jaco_types::Hostname },
-    #[error("a node runs a version that does not support opening a volume copy; upgrade all nodes first")]
+    #[error("a node runs a version that does not support `jaco volume open`; upgrade all nodes first")]
     OlderNodes,
 }
 

@@ -121,8 +121,8 @@ pub(crate) enum SettingsError {
     #[error("volume {0:?} not found; use the name that `jaco volume list` shows, such as shop/uploads")]
     NoVolume(String),
     #[error(
-        "at most {limit} volumes can be excluded, and the same limit applies to deployments with their own backup \
-         settings"
+        "at most {limit} volumes can be excluded from backups, and at most {limit} deployments can have their own \
+         backup settings"
     )]
     TooManyEntries { limit: usize },
     #[error("the freeze limit must be greater than 0 and at most {}s", MAX_FREEZE.as_secs())]

@@ -121,8 +121,8 @@ impl PlanInputs<'_> {
         {
             let host = copies::host_of(view, copy.node);
             return Ok(Err(format!(
-                "more hosts had this data than there are nodes available for it. Choose one with `jaco backup \
-                 restore --node {host} --to NODE`, or add more nodes"
+                "there are more copies of the volume to restore than available nodes. Choose a node for this copy \
+                 with `jaco backup restore --node {host} --to NODE`, or add more nodes"
             )));
         }
         Ok(self.lowest_cost_node(plan, copy, nodes)?.ok_or_else(|| {

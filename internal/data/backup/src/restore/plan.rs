@@ -386,8 +386,8 @@ impl<'a> PlanInputs<'a> {
         let name = copy.name();
         let host = &found.saved.host;
         Some(format!(
-            "The backup of {name} is stored under {other} and has no label. If {other} had its own volume of that \
-             name on {host} at the time, the backup contains that volume's data."
+            "The backup of {name} is stored under {other} and does not record the volume's owner. If {other} had its \
+             own volume of that name on {host} at the time, the backup contains that volume's data."
         ))
     }
 

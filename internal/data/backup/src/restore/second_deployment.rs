@@ -110,9 +110,9 @@ impl SecondDeployment {
         if let Some(node) = source.node.filter(|_| plan.steps.is_empty()) {
             return Err(SecondDeploymentError::NoCopy { name: first.clone(), host: node.hostname.clone() }.into());
         }
-        let lack = source
-            .node
-            .map_or("is not in that backup".to_owned(), |node| format!("has no such copy on {}", node.hostname));
+        let lack = source.node.map_or("is not in that backup".to_owned(), |node| {
+            format!("has no diverged, outdated or unused copy on {}", node.hostname)
+        });
         for key in spec.volumes.keys() {
             if !plan.steps.iter().any(|step| spec.is_volume_of(key, &step.copy.volume)) {
                 plan.notes.push(format!("{name}/{} {lack} and will start empty.", spec.volume_source(key)));

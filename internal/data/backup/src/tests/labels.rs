@@ -361,8 +361,8 @@ async fn the_backup_of_an_earlier_volume_of_another_deployment_is_not_restored()
 #[tokio::test(start_paused = true)]
 async fn plan_notes_that_it_uses_another_deployments_backup() {
     let rig = saved_under_app(false).await;
-    let note = "The backup of shop/db is stored under app and has no label. If app had its own volume of that name \
-                on b at the time, the backup contains that volume's data.";
+    let note = "The backup of shop/db is stored under app and does not record the volume's owner. If app had its \
+                own volume of that name on b at the time, the backup contains that volume's data.";
     assert_eq!(restore(&rig, of("shop/db"), labeled("shop")).await.0.notes, [note]);
 }
 

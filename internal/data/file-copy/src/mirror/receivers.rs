@@ -49,7 +49,7 @@ impl Receiver for Directory<'_> {
     fn apply(&mut self, change: Change) -> io::Result<()> {
         match change {
             Change::Put(entry) => self.put(&entry, &mut io::empty()),
-            Change::Write { .. } => Err(invalid("a block has no data")),
+            Change::Write { .. } => Err(invalid("received a write request without data")),
             Change::Complete(entry) => {
                 let path = self.locate(&entry.path)?;
                 writable(&path)?.set_len(entry.size)?;
@@ -67,7 +67,7 @@ impl Receiver for Directory<'_> {
 
 fn writable(path: &Path) -> io::Result<File> {
     if !path.symlink_metadata()?.is_file() {
-        return Err(invalid("the target of a block is not a regular file"));
+        return Err(invalid("cannot write to a path that is not a regular file"));
     }
     File::options().write(true).open(path)
 }

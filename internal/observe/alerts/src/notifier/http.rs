@@ -91,7 +91,7 @@ pub(super) fn outcome(service: Service, reply: &Reply) -> Result<(), DeliveryErr
     match reply.status.as_u16() {
         // This is how hosted Healthchecks responds for a check that does not exist.
         200 if service == Service::Heartbeat && reply.body.starts_with(b"OK (not found)") => {
-            Err(DeliveryError::Rejected("the service has no check with this URL".to_owned()))
+            Err(DeliveryError::Rejected("the heartbeat service has no check with this URL".to_owned()))
         }
         200..=299 => Ok(()),
         400 if service == Service::Telegram
@@ -231,7 +231,8 @@ mod tests {
         assert_eq!(outcome_of(Service::Discord, 204, None, ""), "Ok(())");
         assert_eq!(outcome_of(Service::Heartbeat, 200, None, "OK"), "Ok(())");
         assert!(
-            outcome_of(Service::Heartbeat, 200, None, "OK (not found)").contains("Rejected(\"the service has no check")
+            outcome_of(Service::Heartbeat, 200, None, "OK (not found)")
+                .contains("Rejected(\"the heartbeat service has no check")
         );
         let moved = r#"{"ok": false, "parameters": {"migrate_to_chat_id": -1001234}}"#;
         assert!(outcome_of(Service::Telegram, 400, None, moved).contains("--chat=-1001234"));

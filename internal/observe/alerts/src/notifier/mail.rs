@@ -49,7 +49,7 @@ fn delivery_error(error: &lettre::transport::smtp::Error) -> DeliveryError {
     let Some(code) = error.status().map(u16::from) else {
         if error.is_client() {
             return DeliveryError::Rejected(
-                "the server does not offer password authentication, or does not support the address".to_owned(),
+                "the server does not offer password authentication, or does not support an email address".to_owned(),
             );
         }
         return DeliveryError::Retryable("the connection was lost, or the server does not speak SMTP".to_owned(), None);
