@@ -82,7 +82,7 @@ async fn run_cycle(process: &mut Process) -> anyhow::Result<End> {
 
 async fn stop_after_failed_check(config: &Config, cluster_id: &str) {
     tracing::warn!(
-        "this host is a clone of its node or was restored from a snapshot; stopping its containers and restarting \
+        "this host is a clone of another host or was restored from a snapshot; stopping its containers and restarting \
          all components"
     );
     let stopped = startup_check::stop_containers(config, cluster_id);

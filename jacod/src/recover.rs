@@ -13,8 +13,8 @@ use crate::config::Config;
 
 /// Printed before the recovery, and as the reason why `--yes` is required.
 const WARNING: &str = "this node becomes the only member of the cluster: anything that only the other nodes have is \
-                       lost, they are rejected until they rejoin, and if they are still running, both sides \
-                       continue independently";
+                       lost, and those nodes are rejected until they rejoin; if they are still running, they and this \
+                       node continue as separate clusters";
 
 /// The flags of `jacod recover`.
 #[derive(Debug, clap::Args)]

@@ -43,7 +43,9 @@ pub(crate) async fn until_cleared(checks: &mut Checks, config: &Config, cluster_
             std::future::pending().await
         }
         StartupAction::StopUntilCaughtUp => {
-            tracing::warn!("this node was restored from a snapshot; it starts nothing until it has caught up");
+            tracing::warn!(
+                "this node was restored from a snapshot; it starts no containers until its cluster state is up to date"
+            );
             stop_containers(config, cluster_id).await;
             let check = until(checks, |check| *check != SelfCheck::Restored).await;
             (check == SelfCheck::CaughtUp).then_some(check)

@@ -110,7 +110,7 @@ impl DeploymentLimit {
 
     /// Returns the [error](Self::denied) for a spec that adds `what` under `field`.
     pub fn denied_to_add(&self, identity: &str, field: &str, what: &str) -> UserError {
-        let what = format!("may not add {what}; an unscoped identity must apply it first");
+        let what = format!("may not add {what}; an unscoped identity must apply this change first");
         self.denied(identity, &what).with("field", field)
     }
 }

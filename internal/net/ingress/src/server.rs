@@ -42,7 +42,7 @@ const LOCAL_TABLE_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// An HTTP address is in use, or a socket is unusable.
-    #[error("the ingress cannot listen for {}", .0.as_str().to_uppercase())]
+    #[error("the ingress cannot listen for {} connections", .0.as_str().to_uppercase())]
     Listen(Scheme, #[source] io::Error),
     /// The access log file cannot be opened.
     #[error("cannot write to the access log")]

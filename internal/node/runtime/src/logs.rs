@@ -31,7 +31,7 @@ pub fn read_log(
 ) -> BoxStream<'static, Result<LogLine, EngineError>> {
     let opened = async move {
         if !belongs_to_cluster(&*engine, &*store, &container).await? {
-            let message = format!("container {container} of this cluster does not exist on this node");
+            let message = format!("this node has no container {container} that belongs to this cluster");
             return Err(EngineError::NotFound { message });
         }
         Ok(lines(engine.logs(&container, options)))

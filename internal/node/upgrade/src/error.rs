@@ -42,7 +42,7 @@ fn describe_rollback(rollback: &Result<String, RollbackError>) -> String {
 /// Why the installed files cannot be used or replaced.
 #[derive(Debug, Error)]
 pub(crate) enum InstallationError {
-    #[error("jacod is not installed in that directory; pass --prefix with the directory that contains the binaries")]
+    #[error("jacod is not in the installation directory; pass --prefix with the directory that contains the binaries")]
     NotInstalled,
     #[error("upgrading requires root; run the command with sudo")]
     NotRoot,
@@ -89,7 +89,7 @@ pub(crate) enum VerificationError {
     WrongSignature { dir: String, cause: minisign_verify::Error },
     #[error("the signature does not belong to a JACO release")]
     NoRelease,
-    #[error("this node requires {needed}, not {named}")]
+    #[error("this node requires the release tarball {needed}, not {named}")]
     WrongTarball { needed: String, named: String },
     #[error("the release does not include {name}")]
     NotListed { name: String },

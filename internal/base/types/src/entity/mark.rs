@@ -61,9 +61,9 @@ impl NodeMark {
     /// Returns the message that explains why a node that is ahead of the only voter is excluded, and how to resolve it.
     pub fn excluded_message(hostname: &str) -> String {
         format!(
-            "{hostname} has changes that the only voter lost when it was restored from a snapshot; to discard them, \
-             run `jaco node remove --force {hostname}` and join the node again; to keep them, run `jaco cluster \
-             recover` on {hostname}"
+            "{hostname} has cluster state changes that were lost when the only voting node was restored from a \
+             snapshot; to discard them, run `jaco node remove --force {hostname}` and join the node again; to keep \
+             them, run `jaco cluster recover` on {hostname}"
         )
     }
 }

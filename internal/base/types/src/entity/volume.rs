@@ -94,8 +94,8 @@ impl Divergence {
     /// Returns the advice for the diverged copy with this name and host. It never suggests deleting the copy.
     pub fn advice(name: &str, host: &str) -> String {
         format!(
-            "`jaco volume open {name} --node {host} --as NAME` runs it as a second deployment, and `jaco volume \
-             backup {name} FILE --node {host}` backs it up"
+            "`jaco volume open {name} --node {host} --as NAME` runs this copy in a separate deployment, and `jaco \
+             volume backup {name} FILE --node {host}` backs it up"
         )
     }
 }
@@ -312,14 +312,14 @@ impl VolumeCopy {
         if self.has_unknown_path() {
             return format!(
                 "the backup records only that the replica had anonymous volumes or modified files; after `jaco \
-                 volume start-empty {name}`, the replica uses those that `jaco volume list` shows for it, and \
-                 starts the others empty"
+                 volume start-empty {name}`, the replica uses the volumes that `jaco volume list` shows for it, and \
+                 any other volumes start empty"
             );
         }
         if self.is_host_path() {
             return format!(
-                "put the data at that path on a node and run `jaco volume use {name} --node NODE`, or run `jaco \
-                 volume start-empty {name}`"
+                "put the data at the same host path on a node and run `jaco volume use {name} --node NODE`, or run \
+                 `jaco volume start-empty {name}`"
             );
         }
         format!(

@@ -62,7 +62,7 @@ impl Failure {
                 .with_advice("add a CAA record for this CA, or choose another CA with `jaco cluster set acme_ca=URL`"),
             "rateLimited" if problem.detail.as_deref().is_some_and(|detail| detail.contains("unpause")) => {
                 reported(FailureClass::RateLimited)
-                    .with_advice("waiting will not help; open the CA's link, then run `jaco certificate retry`")
+                    .with_advice("waiting will not help; open the CA's unpause link, then run `jaco certificate retry`")
             }
             "rateLimited" => {
                 reported(FailureClass::RateLimited).with_advice("the order is retried when the rate limit allows it")

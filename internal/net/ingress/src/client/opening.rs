@@ -105,7 +105,7 @@ fn reject(worker: &Worker, reason: &str) -> io::Error {
 async fn read_more<'a>(stream: &mut Replay, read: &'a mut Vec<u8>) -> io::Result<&'a [u8]> {
     let before = read.len();
     if before >= MAX_BYTES {
-        return Err(io::Error::other("the first message is too large"));
+        return Err(io::Error::other("the client's first message is too large"));
     }
     read.reserve(READ_BYTES);
     if stream.take(READ_BYTES as u64).read_buf(read).await? == 0 {

@@ -7,7 +7,7 @@ use jaco_types::{ErrorCode, NodeMark, PERMANENT_DETAIL, ReplicaId, UserError};
 /// Why an operator's volume command is rejected or aborted.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum VolumeError {
-    #[error("volume {volume} of this cluster does not exist on the node; see `jaco volume list`")]
+    #[error("the node has no volume {volume} that belongs to this cluster; see `jaco volume list`")]
     NotFound { volume: String },
     #[error("volume {volume} is in use by a backup or another command; wait for it to finish")]
     Busy { volume: String },

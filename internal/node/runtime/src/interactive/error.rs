@@ -8,7 +8,7 @@ use crate::engine::EngineError;
 #[derive(Debug, thiserror::Error)]
 pub(super) enum InteractiveError {
     /// Docker has no call to cancel an exec.
-    #[error("{0}; the command may still run")]
+    #[error("{0}; the command may still start or be running")]
     StartTimedOut(EngineError),
     #[error(
         "replica {replica} currently has no IP address of its own; if it uses `network_mode`, specify the service \

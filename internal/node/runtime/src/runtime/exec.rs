@@ -46,7 +46,7 @@ impl Runtime {
     /// hangs fails with [`EngineError::Timeout`].
     pub async fn exec(&self, container: &str, command: ExecCommand) -> Result<Execution, EngineError> {
         if !self.shared.belongs_to_cluster(container).await? {
-            let message = format!("container {container} of this cluster does not exist on this node");
+            let message = format!("this node has no container {container} that belongs to this cluster");
             return Err(EngineError::NotFound { message });
         }
         let engine = Arc::clone(&self.shared.runner.engine);

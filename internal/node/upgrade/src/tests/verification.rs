@@ -85,7 +85,7 @@ async fn the_url_points_to_the_directory_or_to_the_tarball_for_this_host() {
     }
     let url = format!("{RELEASE_URL}/other.tar.gz");
     let error = Node::new().expect_rejection(&Request { url: &url, ..PLAIN }, &Server::good()).await;
-    let message = format!("this node requires {tarball}, not other.tar.gz; nothing was changed");
+    let message = format!("this node requires the release tarball {tarball}, not other.tar.gz; nothing was changed");
     assert_error(&error, ErrorCode::UpgradeVerificationFailed, &message);
 }
 

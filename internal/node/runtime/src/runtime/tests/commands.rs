@@ -74,10 +74,11 @@ async fn only_a_start_that_hangs_warns_that_the_command_may_still_run() {
     let fixture = Fixture::new();
     let own = own_container(&fixture).await;
     let rejected = start(&fixture, "nowhere", "cat", Vec::new()).await.map(drop).unwrap_err();
-    assert_eq!(rejected.message, "container nowhere of this cluster does not exist on this node");
+    assert_eq!(rejected.message, "this node has no container nowhere that belongs to this cluster");
     fixture.engine.state().execs_hang = true;
     let hung = start(&fixture, &own, "cat", Vec::new()).await.map(drop).unwrap_err();
-    assert!(hung.message.ends_with("timed out after 20 s; the command may still run"), "{}", hung.message);
+    let ending = "timed out after 20 s; the command may still start or be running";
+    assert!(hung.message.ends_with(ending), "{}", hung.message);
     assert_eq!([rejected.code, hung.code], [ErrorCode::DockerError; 2]);
 }
 
