@@ -57,8 +57,8 @@ pub(super) fn warning(checked: &Checked, ignored_variables: &[String]) -> Option
     let first = names.first()?;
     let more = if names.len() > MAX_NAMES { " and more" } else { "" };
     let message = format!(
-        "ignoring this shell's values for {}{more}, which differ from the values in use; pass -e {first} to use one \
-         shell value, or --shell-variables to use all",
+        "ignoring this shell's values for {}{more}; pass -e {first} to use one, or --shell-variables to use \
+         all",
         names.get(..MAX_NAMES).unwrap_or(&names).join(", ")
     );
     Some(Remark::plain("warning", message))
