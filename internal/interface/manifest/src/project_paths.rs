@@ -209,8 +209,8 @@ fn project_volume(path: &str, found: &Found, existing: &Existing<'_>) -> Result<
         (Found::Seed(_) | Found::Nothing, None) => {
             match existing.started.iter().find(|outer| relative_to(path, outer).is_some()) {
                 Some(outer) => choose(&format!(
-                    "it would become a separate volume and hide the data that the volume for {outer} has at this \
-                     path"
+                    "this directory would become a separate volume and hide the data that is already stored at this \
+                     path in the volume for {outer}"
                 )),
                 None => new(false, None),
             }

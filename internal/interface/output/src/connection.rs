@@ -51,7 +51,7 @@ impl Connection {
                 .to_owned(),
             (ConnectionResult::NoAnswer, true) => format!("Run `jaco doctor` on {} and on {}.", from.host, to.host),
             (ConnectionResult::NoAnswer, false) => {
-                "Attach both to a common network. For two deployments, use `jaco network create`.".to_owned()
+                "Attach both services to a common network. Across deployments, use `jaco network create`.".to_owned()
             }
             (ConnectionResult::Answered | ConnectionResult::Refused, false) => {
                 format!("Network isolation is not enforced. Run `jaco doctor` on {}.", from.host)

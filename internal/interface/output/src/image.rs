@@ -65,7 +65,7 @@ fn row(image: ClusterImage) -> (ImageFacts, [String; 5]) {
 fn image_note(image: &ClusterImage) -> Option<(bool, String)> {
     let name = &image.image;
     if image.is_only_in_cluster && image.copies.is_empty() {
-        return Some((true, format!("no responding node has {name} {}", short(&image.digest))));
+        return Some((true, format!("image {name} {} is not stored on any reachable node", short(&image.digest))));
     }
     if !image.moved_to.is_empty() {
         return Some((
@@ -77,7 +77,7 @@ fn image_note(image: &ClusterImage) -> Option<(bool, String)> {
 }
 
 fn node_note(node: &ImageStore) -> Option<(bool, String)> {
-    (!node.error.is_empty()).then(|| (true, format!("the copies on {} are not counted: {}", node.hostname, node.error)))
+    (!node.error.is_empty()).then(|| (true, format!("the images on {} are not counted: {}", node.hostname, node.error)))
 }
 
 pub fn pruned(PruneImagesResponse { nodes, tags }: &PruneImagesResponse, dry_run: bool) -> Listing {
@@ -147,7 +147,7 @@ mod tests {
             "nginx:1 bbbbbbbbbbbb amd64 2 shop/web",
             "nginx:1 aaaaaaaaaaaa amd64 2 shop/web (rev 4)",
             "… the tag nginx:1 now points to cccccccccccc; run `jaco apply --pull` to update",
-            "✗ the copies on n3 are not counted: the node is down",
+            "✗ the images on n3 are not counted: the node is down",
         ];
         assert_eq!(lines, expected);
     }

@@ -203,7 +203,8 @@ impl RestorePlan {
                 "will be kept for 7 days; `jaco volume restore VOLUME --undo` restores it"
             };
             texts.push(format!(
-                "After the download, the services stop while the data is put in place. The current content {content}."
+                "After the download, the services stop while the data is restored. The data that is currently in \
+                 the volumes {content}."
             ));
         }
         if self.volumes.is_empty() && self.unmet.is_empty() && self.second.is_empty() {

@@ -152,8 +152,8 @@ impl TaskPolicy {
         let within = age(Duration::from_millis(self.keep_within_ms));
         let freeze = duration(Duration::from_millis(self.freeze_limit_ms));
         format!(
-            "all within {within}, {keep_daily} daily, {keep_weekly} weekly, {keep_monthly} monthly; freeze limit \
-             {freeze}"
+            "all backups from the last {within}, {keep_daily} daily, {keep_weekly} weekly, {keep_monthly} monthly; \
+             freeze limit {freeze}"
         )
     }
 }

@@ -141,8 +141,8 @@ pub fn plan(paths: &[(String, String)]) -> String {
     let mut text = "Project paths:".to_owned();
     text.extend(paths.iter().map(|(path, becomes)| format!("\n  {:<width$}  {}", one_line(path), one_line(becomes))));
     if paths.iter().any(|(_, becomes)| becomes.starts_with("seeded")) {
-        text += "\nA seeded volume is initialized from your files, and ties its replicas to their node.\nIf nothing \
-                 writes to it, add `:ro` so that they can run on any node.";
+        text += "\nA seeded volume is initialized from your files, and pins the replicas that use it to their \
+                 node.\nIf nothing writes to the volume, add `:ro` so that the replicas can run on any node.";
     }
     text
 }

@@ -89,7 +89,7 @@ pub(crate) enum LiveData {
     #[error("Git ignores it")]
     Ignored,
     /// For example, a database next to its configuration file.
-    #[error("Git ignores most of it ({largest}; list files that are not data in .jacoignore)")]
+    #[error("Git ignores most of it ({largest}; if those files are not data, add them to .jacoignore)")]
     MostlyIgnored { largest: String },
     #[error("it is larger than {} MiB ({largest})", .limit_bytes >> 20)]
     TooLarge { limit_bytes: u64, largest: String },

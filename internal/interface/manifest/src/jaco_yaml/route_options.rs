@@ -205,7 +205,7 @@ fn changes<V: Default + From<String>>(report: &mut Report<'_>, field: &Field<'_>
         } else if value == HIDDEN {
             report.invalid(
                 set,
-                format!("{HIDDEN} is what `jaco get deployment` prints instead of a secret; use the actual value"),
+                format!("{HIDDEN} is how `jaco get deployment` masks a secret; replace it with the actual value"),
             );
         }
         changes.set.insert(header_name(report, set, &name), value.into());

@@ -164,8 +164,8 @@ fn replicas(report: &mut Report<'_>, root: &Field<'_>, services: &BTreeMap<Servi
                 ErrorCode::ReplicasExceedPinnedHosts,
                 &entry.position,
                 format!(
-                    "cannot place {count} replicas on {} {}, because each host runs only one; add hosts or lower \
-                     `replicas`",
+                    "cannot place {count} replicas on {} {}, because each host runs only one replica of the service; \
+                     add hosts or lower `replicas`",
                     hosts.len(),
                     if hosts.len() == 1 { "host" } else { "hosts" }
                 ),

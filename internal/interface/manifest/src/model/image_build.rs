@@ -161,7 +161,7 @@ fn dockerfile(path: &str) -> Dockerfile {
 fn key_values(report: &mut Report<'_>, field: &Field<'_>) -> impl Iterator<Item = (String, Option<String>)> + use<> {
     let pairs = read::pairs(report, field);
     if pairs.keys().any(|name| name.contains('=')) {
-        report.invalid(field, "a name must not contain `=`");
+        report.invalid(field, "a build argument or label name must not contain `=`");
     }
     if pairs.iter().any(|(name, value)| name.len() + value.as_ref().map_or(0, String::len) > MAX_VALUE_BYTES) {
         report.too_large(field, "bytes per entry", MAX_VALUE_BYTES);

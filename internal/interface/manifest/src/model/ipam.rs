@@ -70,7 +70,7 @@ fn config(report: &mut Report<'_>, field: &Field<'_>) -> Option<FixedSubnet> {
         keys.get("ip_range").and_then(|value| parsed(report, value, "an IPv4 subnet")).unwrap_or(subnet).trunc();
     if !subnet.network().is_private() || !subnet.broadcast().is_private() || subnet.prefix_len() > MAX_PREFIX_LEN {
         let text = format!(
-            "every node would route {subnet} to this network; use a /30 or larger subnet of 10.0.0.0/8, \
+            "subnet {subnet} is not private or is too small; use a /30 or larger subnet of 10.0.0.0/8, \
              172.16.0.0/12 or 192.168.0.0/16"
         );
         report.reject("network.ipam.public", field, text);

@@ -22,8 +22,8 @@ pub(super) fn warn(report: &mut Report<'_>, services: &BTreeMap<ServiceName, Ser
     }
     let more = if names.len() > MAX_LISTED_SERVICES { " and others" } else { "" };
     let message = format!(
-        "a label-based proxy discovers {}{more} only if they run on its own node; replace it with routes in \
-         jaco.yaml, or run all of them on one node with `placement: hosts`",
+        "this label-based proxy discovers only services on its own node, so it may miss {}{more}; replace the proxy \
+         with routes in jaco.yaml, or run it and those services on one node with `placement: hosts`",
         names.get(..MAX_LISTED_SERVICES).unwrap_or(&names).join(", ")
     );
     report.warn("labels.proxy", &draft.position, message);

@@ -81,7 +81,7 @@ fn add_job(report: &mut Report<'_>, jaco: &JacoFile, entry: &JobEntry, services:
         ),
         (
             shares_with_service || service.exclusive,
-            "a job cannot be exclusive or share the namespaces or mounts of another service",
+            "a job cannot set `exclusive` or share the namespaces or mounts of another service",
         ),
     ]) {
         Some(problem) => report.invalid(&entry.position, problem),
@@ -195,7 +195,7 @@ fn find_templates(
     let lists_peers = all.contains(&Placeholder::Peers);
     service.templates = (!all.is_empty()).then_some(if lists_peers { Templates::Peers } else { Templates::Identity });
     first_problem([
-        (all.len() > Templates::MAX_PLACEHOLDERS, "a service can have at most 128 placeholders"),
+        (all.len() > Templates::MAX_PLACEHOLDERS, "a service can have at most 128 placeholders such as `.Replica.ID`"),
         // An empty peer list, or a service name that consists of dots, could turn a path component into `..`.
         (
             in_paths.contains(&Placeholder::Peers),
@@ -207,7 +207,8 @@ fn find_templates(
         ),
         (
             container.project_mounts().any(|mount| Placeholder::is_in(&mount.source)),
-            "a project path cannot contain placeholders; use a volume with placeholders in its `name`",
+            "a path mounted from the project directory cannot contain placeholders such as `.Replica.ID`; use a \
+             volume with placeholders in its `name`",
         ),
         (
             lists_peers && (service.autoscale.is_some() || service.placement == Placement::Global),

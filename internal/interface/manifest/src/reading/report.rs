@@ -129,7 +129,9 @@ impl<'d> Report<'d> {
     pub(crate) fn wrong_type(&mut self, field: &Field<'_>, expected: &str) {
         let given = match &field.node.value {
             // An interpolated value may be a secret.
-            Value::Scalar(scalar) if scalar.interpolated => "the interpolated value".to_owned(),
+            Value::Scalar(scalar) if scalar.interpolated => {
+                "the value that interpolation produced (hidden because it may be a secret)".to_owned()
+            }
             Value::Scalar(_) if field.is_null() => "null".to_owned(),
             Value::Scalar(scalar) => format!("{:?}", shorten(&scalar.text)),
             Value::List(_) => "a list".to_owned(),

@@ -218,7 +218,7 @@ impl<'a> ProjectReader<'a> {
                 let limit = Budget::default().nodes;
                 self.too_large(
                     Some(at),
-                    &format!("the resolved project exceeds the limit of {limit} values{advice}"),
+                    &format!("the resolved project is too large: more than {limit} YAML values{advice}"),
                     limit,
                 );
                 false

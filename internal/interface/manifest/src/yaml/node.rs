@@ -225,7 +225,11 @@ impl Node {
     /// interpolated value is not shown, because it may be secret.
     pub fn mismatch(&self, expected: &str) -> Diagnostic {
         let message = match self.as_scalar() {
-            Some(scalar) if scalar.interpolated => format!("must be {expected}, not the interpolated value"),
+            Some(scalar) if scalar.interpolated => {
+                format!(
+                    "must be {expected}, not the value that interpolation produced (hidden because it may be a secret)"
+                )
+            }
             Some(scalar) if !scalar.is_null() => {
                 format!("must be {expected}, not {}", super::scalar::quote(&scalar.text))
             }

@@ -97,7 +97,7 @@ fn the_length_of_a_chain_and_the_number_of_values_are_limited() {
         let users: String = (0..users).map(|i| format!("  s{i}: {{extends: base}}\n")).collect();
         let timer = crate::test_cpu_time::CpuTimer::start();
         let errors = one_file(&format!("services:\n  base: {{environment: {{{base}}}}}\n{users}")).errors();
-        assert!(errors[0].contains("the resolved project exceeds the limit of 200000 values"), "{}", errors[0]);
+        assert!(errors[0].contains("the resolved project is too large: more than 200000 YAML values"), "{}", errors[0]);
         timer.elapsed()
     };
     // Both exceed the limit. If work continued after that point, the second would take many times longer.
