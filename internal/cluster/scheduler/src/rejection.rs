@@ -103,7 +103,7 @@ impl PlacementRequest<'_> {
                 "check `jaco volume list`; if there is no such data, the node accepts the preview shortly",
             ),
             Some(Exclusion::PathCheckPending) => {
-                reject("the nodes have not checked the service's host paths yet", "they check them after the apply")
+                reject("the nodes have not checked the service's host paths yet", "the check runs after the apply")
             }
             None => {
                 let (only, by) = self.bound.filter(|(only, _)| *only != node.id)?;
@@ -122,7 +122,7 @@ impl PlacementRequest<'_> {
     fn by_capacity(&self, node: &ClusterNode<'_>) -> Option<NodeRejection> {
         let count = self.counts.get(&node.id).copied().unwrap_or(0);
         if count > 0 && matches!(self.service.placement, Placement::Hosts(_) | Placement::Global) {
-            return reject("it already runs the one replica of the service that each host may have", "add a host");
+            return reject("it already runs a replica of the service (limit: one per host)", "add a host");
         }
         if let Some(max) = self.service.node_rules.max_replicas_per_node.filter(|max| count >= *max as usize) {
             return reject(

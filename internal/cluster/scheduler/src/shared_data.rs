@@ -147,7 +147,7 @@ fn running_apart(view: &View, spec: &DeploymentSpec) -> Vec<String> {
             let [here, there] = [here, there].map(|hosts| Vec::from_iter(hosts).join(", "));
             warnings.push(format!(
                 "{name} runs on {here} and {other_name} runs on {there}, so each has its own {path}; JACO does not \
-                 reschedule them for this, so merge the files on one node and pin both services to it"
+                 co-locate them automatically, so merge the files on one node and pin both services to it"
             ));
         }
     }

@@ -103,8 +103,8 @@ pub(crate) fn rename_remarks(view: &View, spec: &DeploymentSpec) -> Vec<v1::Rema
         names.dedup();
         let text = format!(
             "{name} starts with empty volumes, which is expected for a second environment or a different project. \
-             If it is {other} under a new name, it leaves {} behind; use `jaco volume backup` and `jaco volume \
-             restore` to migrate each volume",
+             If you renamed {other} to {name}, the data in {} is not carried over; use `jaco volume backup` and \
+             `jaco volume restore` to migrate each volume",
             names.join(", ")
         );
         jaco_proto::remark_to_wire(
@@ -253,8 +253,8 @@ mod tests {
     #[test]
     fn the_rename_warning_starts_with_the_harmless_case() {
         let expected = "store starts with empty volumes, which is expected for a second environment or a different \
-                        project. If it is shop under a new name, it leaves shop/data behind; use `jaco volume \
-                        backup` and `jaco volume restore` to migrate each volume";
+                        project. If you renamed shop to store, the data in shop/data is not carried over; use `jaco \
+                        volume backup` and `jaco volume restore` to migrate each volume";
         assert_eq!(warnings_beside(&project("shop", &[], &[]), &project("store", &[], &[])), [expected]);
     }
 

@@ -34,7 +34,7 @@ pub(crate) fn nodes_without_data(
         if view.preview(name).is_none() {
             let text = format!(
                 "an earlier deployment named {name} left the volume {} on {}; remove it with `jaco volume remove`, \
-                 or choose another label",
+                 or choose a different --preview label",
                 left.engine_name, node.hostname
             );
             return Err(UserError::new(ErrorCode::Conflict, text));

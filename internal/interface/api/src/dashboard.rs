@@ -61,7 +61,7 @@ where
         Either::Left(Box::pin(async move {
             // A browser with a client certificate would also send it with cross-site form submissions.
             if request.headers().contains_key(header::ORIGIN) {
-                let text = "this address does not serve browsers; run `jaco ui` to open the dashboard";
+                let text = "the API port does not accept requests from browsers; run `jaco ui` to open the dashboard";
                 return Ok(jaco_web::error_response(
                     request.uri().path(),
                     &UserError::new(ErrorCode::PermissionDenied, text),

@@ -28,7 +28,7 @@ pub(crate) enum ClusterError {
     CaRotationUnsupported,
     #[error(
         "data key {epoch} was created, but the old key is still in use; the leader continues the rotation in the \
-         background; run `jaco node status` on it to check the {loop_name} control loop"
+         background; run `jaco node status` on the leader to check the {loop_name} control loop"
     )]
     RotationUnfinished { epoch: u64, loop_name: &'static str },
 }

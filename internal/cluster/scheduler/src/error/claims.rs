@@ -25,8 +25,8 @@ pub(crate) enum ClaimError {
     #[error("{own} conflicts with {other} of deployment {owner}; sandboxes need a dedicated domain")]
     SandboxDomain { own: Domain, other: Domain, owner: DeploymentName },
     #[error(
-        "the `egress` of template {0} would use the same bridge name as another egress configuration; express it \
-         differently, for example by splitting a range in two"
+        "the `egress` of sandbox template {0} would use the same bridge name as another egress configuration; write \
+         the same rules differently, for example by splitting a range in two"
     )]
     EgressBridgeCollision(ServiceName),
     #[error(transparent)]

@@ -80,7 +80,10 @@ pub(crate) enum ServiceError {
         if *hosts == 1 { "host" } else { "hosts" }
     )]
     TooFewHosts { service: ServiceName, replicas: u32, hosts: usize },
-    #[error("service {0} lists its peer replicas, so it can have at most {max} replicas", max = Templates::MAX_PEERS)]
+    #[error(
+        "service {0} uses a placeholder that lists all its replicas, so it can have at most {max} replicas",
+        max = Templates::MAX_PEERS
+    )]
     TooManyPeers(ServiceName),
     #[error("the deployment would have {total} replicas, which exceeds the limit of {limit}")]
     TooManyReplicas { total: u64, limit: u64 },

@@ -49,11 +49,11 @@ pub(crate) enum ImageError {
 /// The nodes that would have to run an image built for a different architecture.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ArchitectureMismatch {
-    #[error("its nodes are {}", joined(architectures))]
+    #[error("the service's eligible nodes are {}", joined(architectures))]
     AllNodes { architectures: BTreeSet<String> },
-    #[error("it also runs on {hostname}, which is {architecture}")]
+    #[error("the service also runs on {hostname}, which is {architecture}")]
     GlobalServiceNode { hostname: Hostname, architecture: String },
-    #[error("its data is on {hostname}, which is {architecture}")]
+    #[error("the service's data is on {hostname}, which is {architecture}")]
     NodeWithData { hostname: Hostname, architecture: String },
 }
 

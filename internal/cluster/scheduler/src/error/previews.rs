@@ -38,21 +38,21 @@ pub(crate) enum PreviewError {
          requires"
     )]
     VolumeNeedsHostAccess { identity: String, volume: String },
-    #[error("another deployment already serves {0}; choose a different label or a different `previews.domain`")]
+    #[error("another deployment already serves {0}; choose a different --preview label or `previews.domain`")]
     DomainTaken(String),
     #[error("{0} is a preview; apply it with --preview, or choose a different name")]
     NameOfPreview(DeploymentName),
     #[error("the name {name} is reserved for a preview of {original}; choose a different name")]
     NameReserved { name: DeploymentName, original: DeploymentName },
-    #[error("deployment {0} already exists and is not a preview; choose a different label")]
+    #[error("deployment {0} already exists and is not a preview; choose a different --preview label")]
     NameOfDeployment(DeploymentName),
-    #[error("volume {0} was created by another deployment; choose a different label")]
+    #[error("volume {0} was created by another deployment; choose a different --preview label")]
     ForeignVolume(String),
-    #[error("volume {0} is left over from an earlier deployment; remove it, or choose a different label")]
+    #[error("volume {0} is left over from an earlier deployment; remove it, or choose a different --preview label")]
     LeftoverVolume(String),
     #[error(
-        "deletion of an earlier {name} is still waiting for {}; retry in a moment, and if this persists, run `jaco \
-         node status` there to see why; a node that is down must return or be removed",
+        "an earlier preview named {name} is still being deleted, waiting for {}; retry in a moment, and if this \
+         persists, run `jaco node status` there to see why; a node that is down must return or be removed",
         hosts_or_leader(hosts)
     )]
     CleanupPending { name: DeploymentName, hosts: Vec<String> },

@@ -6,8 +6,8 @@ use jaco_types::{DeploymentName, Divergence, ErrorCode, Hostname, NodeMark, Repl
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum MoveError {
     #[error(
-        "no replica stores its data in {volume} on that node; run `jaco volume list` to see where the volume is in \
-         use"
+        "no replica stores its data in {volume} on the source node; run `jaco volume list` to see where the volume \
+         is in use"
     )]
     Unused { volume: String },
     #[error("{0} is not accepting new replicas; see `jaco node list`")]
@@ -44,11 +44,11 @@ pub(crate) enum MoveError {
 pub(crate) enum MoveObstacle {
     #[error("each of its replicas has its own volume; use backup and restore instead")]
     VolumePerReplica,
-    #[error("its placement does not allow that node; first apply a placement that allows both nodes")]
+    #[error("its placement does not allow the destination node; first apply a placement that allows both nodes")]
     Placement,
     #[error("it writes to a host path")]
     WritesToSystem,
-    #[error("a host path that it mounts does not exist on that node")]
+    #[error("a host path that it mounts does not exist on the destination node")]
     MissingPath,
     #[error("it mounts a volume that is external or has driver_opts")]
     SpecialVolume,
@@ -77,9 +77,9 @@ pub(crate) enum CopyError {
          uncordon {host}` first"
     )]
     NodeIsForced { host: String },
-    #[error("no replica is missing {name}; first apply its service with 0 replicas")]
+    #[error("no replica would use this copy of {name}; first apply its service with 0 replicas")]
     NotMissing { name: String },
-    #[error("the copy on {host} is already valid")]
+    #[error("the copy on {host} is already the valid copy")]
     AlreadyValid { host: String },
     #[error(
         "the copy on {host} is not missing, and no replica is waiting for it; to empty it, stop its services and \

@@ -34,7 +34,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         if self.stored_rollout().is_some_and(Rollout::is_open) {
             self.plan.rollout = Some(Rollout {
                 state: RolloutState::Completed,
-                reason: "a rollback does not run it again".to_owned(),
+                reason: "a rollback does not rerun a one-shot service".to_owned(),
                 ..crate::deployment_update::new_rollout(deployment, name, spec, facts.wall_ms)
             });
         }

@@ -218,7 +218,7 @@ fn a_global_service_does_not_lose_a_node_to_a_new_image() {
     let spec = || shop([("agent", with_placement(web(PullPolicy::PreferRemote), Placement::Global))]);
     apply(&world, Pinning::Apply, spec(), &image("old", &["amd64", "arm64"])).unwrap();
     let rejected = apply(&world, Pinning::Pull, spec(), &image("new", &["amd64"])).unwrap_err();
-    assert!(rejected.message.contains("it also runs on b"), "{rejected}");
+    assert!(rejected.message.contains("the service also runs on b"), "{rejected}");
 }
 
 fn mixed_cluster() -> World {
@@ -247,9 +247,8 @@ fn an_image_that_no_node_can_run_is_rejected_unless_platform_is_set() {
     let rejected = |service: &ServiceSpec, architecture| {
         apply(&world, Pinning::Apply, shop([("web", service.clone())]), &image("old", &[architecture])).err()
     };
-    assert!(
-        rejected(&service, "s390x").unwrap().message.contains("is built for s390x, but its nodes are amd64, arm64")
-    );
+    let expected = "is built for s390x, but the service's eligible nodes are amd64, arm64";
+    assert!(rejected(&service, "s390x").unwrap().message.contains(expected));
     assert!(rejected(&with_placement(service.clone(), hosts(&["a"])), "arm64").is_some());
     service.container.platform = Some("linux/s390x".to_owned());
     assert_eq!(rejected(&service, "s390x"), None);
@@ -260,7 +259,7 @@ fn an_image_that_does_not_run_where_the_data_is_does_not_take_the_service_down()
     let (world, db) = (mixed_cluster(), with_volume(web(PullPolicy::PreferRemote)));
     apply(&world, Pinning::Apply, shop([("db", db.clone())]), &image("old", &["arm64"])).unwrap();
     let rejected = apply(&world, Pinning::Pull, shop([("db", db)]), &image("new", &["amd64"])).unwrap_err();
-    assert!(rejected.message.contains("its data is on b"), "{rejected}");
+    assert!(rejected.message.contains("the service's data is on b"), "{rejected}");
     assert_eq!(placed(&world), ["db b"]);
 }
 

@@ -35,7 +35,7 @@ impl Findings {
         const EMPTY: &str = "To start with empty volumes, apply with `--empty-compose-data`";
         if self.is_scoped {
             return Some(format!(
-                "Docker Compose ran this project under a name other than {}, and it has data. A scoped token cannot \
+                "this project has Docker Compose data under a project name other than {}. A scoped token cannot \
                  migrate that data; use an unscoped identity. {EMPTY}",
                 spec.name
             ));

@@ -29,7 +29,7 @@ pub(crate) fn find<'a>(view: &'a View, target: &str) -> Result<(&'a ReplicaObser
     if service.is_none() && view.get::<Deployment>(name).is_none() {
         let advice = match view.list::<ReplicaObserved>().find(|replica| replica.service.as_str() == target) {
             Some(replica) => format!("to select a service, include its deployment: {}/{target}", replica.deployment),
-            None => "run `jaco status` to list them".to_owned(),
+            None => "run `jaco status` to list deployments and replicas".to_owned(),
         };
         let text = format!("no replica or deployment named {target}; {advice}");
         return Err(UserError::new(ErrorCode::ReplicaNotFound, text).with("replica_id", target));
