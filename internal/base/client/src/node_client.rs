@@ -246,8 +246,7 @@ impl NodeClient {
     ) -> Result<ResponseStream<v1::LogsResponse>, NodeCallError> {
         let connection = self.shared(node, address, Purpose::Logs)?;
         let permit = Arc::clone(&connection.logs).try_acquire_owned().map_err(|_| {
-            let text =
-                format!("this node already has {LOGS} log streams open to {address}; close some of them first");
+            let text = format!("this node already has {LOGS} log streams open to {address}; close some of them first");
             NodeCallError::Remote(UserError::new(ErrorCode::RequestTooLarge, text).with("limit", LOGS))
         })?;
         let lines = connection.client().logs(request).await.map_err(|status| failure(address, &status))?;

@@ -36,7 +36,7 @@ impl backups_server::Backups for Api {
         respond(async {
             if !caller.requester().permissions.allows_privileged {
                 let text = format!(
-                    "{} lacks the host access permission, which is required because a backup repository receives \
+                    "{} lacks the privileged permission, which is required because a backup repository receives \
                      the data of every deployment; run this command as root on a node, or issue a token there with \
                      `--allow-privileged`",
                     caller.name

@@ -82,7 +82,7 @@ impl Api {
             && !requester(&view, &command.identity)?.permissions.allows_privileged
         {
             let text = format!(
-                "{} lacks the host access permission, which is required to copy Docker Compose volumes from the host",
+                "{} lacks the privileged permission, which is required to copy Docker Compose volumes from the host",
                 command.identity
             );
             return Err(UserError::new(ErrorCode::PrivilegeDenied, text));
