@@ -250,13 +250,7 @@ fn gauge(encoder: &mut DescriptorEncoder<'_>, name: &str, help: &str, value: u64
 
 type Labels = Vec<(&'static str, String)>;
 
-/// Escapes a label value for the text format, which the library does not do. A route path may contain a quote, and a
-/// host path may contain any character.
-fn escape_label(value: &str) -> String {
-    value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
-}
-
-/// Encodes a gauge with one series per label set, and escapes the label values.
+/// Encodes a gauge with one series per label set.
 fn gauges(
     encoder: &mut DescriptorEncoder<'_>,
     name: &str,
@@ -266,11 +260,7 @@ fn gauges(
     let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
     series.try_for_each(|(labels, value)| match labels.is_empty() {
         true => family.encode_gauge(&value),
-        false => {
-            let escaped: Labels = labels.iter().map(|(label, text)| (*label, escape_label(text))).collect();
-            family.encode_family(&escaped)?.encode_gauge(&value)?;
-            Ok(())
-        }
+        false => family.encode_family(&labels)?.encode_gauge(&value),
     })
 }
 

@@ -7,7 +7,7 @@ use jaco_ingress::{DURATION_BUCKETS_MICROS, Finished, RouteStats, Stats};
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 
-use super::{Labels, counter, escape_label, gauge, gauges};
+use super::{Labels, counter, gauge, gauges};
 
 pub(super) fn ingress(encoder: &mut DescriptorEncoder<'_>, stats: &Stats) -> Result {
     finished(encoder, "ingress", &[(Vec::new(), &stats.finished)])?;
@@ -26,7 +26,7 @@ pub(super) fn ingress(encoder: &mut DescriptorEncoder<'_>, stats: &Stats) -> Res
 }
 
 fn routes(encoder: &mut DescriptorEncoder<'_>, stats: &Stats) -> Result {
-    let labels = |name: &str| vec![("route", escape_label(name))];
+    let labels = |name: &str| vec![("route", name.to_owned())];
     finished(
         encoder,
         "route",
