@@ -154,7 +154,12 @@ fn unexpected_argument(command: &str, word: &str, arguments: &[OsString], usage:
 }
 
 fn missing_arguments(command: &str, missing: &[String], current_deployment: &dyn Fn() -> Option<String>) -> String {
-    let names = missing.join(" and ");
+    // The parser renders a group of alternatives as `<--a <A>|--b <B>>`.
+    let readable = |name: &String| match name.strip_prefix('<').and_then(|name| name.strip_suffix('>')) {
+        Some(group) if group.starts_with("--") => format!("one of {}", group.replace('|', ", ")),
+        _ => name.clone(),
+    };
+    let names = Vec::from_iter(missing.iter().map(readable)).join(" and ");
     let hint = match missing {
         [name] if name.starts_with("<DEPLOYMENT") => match current_deployment() {
             Some(here) => format!("for the project in this directory ({here}), run `{command} {here}`"),

@@ -62,7 +62,7 @@ What to enter for each kind:
   mail        smtp://USER:PASSWORD@HOST (STARTTLS, 587) or smtps://… (465)
   heartbeat   a URL to call every minute while the cluster has a leader")]
 pub struct AddArguments {
-    /// The kind of target.
+    /// The kind of target, from the list below.
     #[arg(value_name = "KIND", hide_possible_values = true)]
     service: Service,
     /// Catches a URL passed as an argument, which the parser's error would otherwise echo.

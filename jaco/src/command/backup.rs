@@ -1,5 +1,5 @@
-//! Implements `backup`, which writes the cluster state to a file, or the state and the volumes to a directory. Its
-//! subcommands operate on a backup repository.
+//! Implements `backup`. Most subcommands operate on a backup repository; `export` writes the cluster state to a file,
+//! or the state and the volumes to a directory.
 //!
 //! The file is renamed to its final name only after it is complete and its checksum is verified.
 
@@ -47,7 +47,7 @@ pub struct Arguments {
 
 #[derive(Debug, Args)]
 struct Export {
-    /// Write the backup to this file (or pass the path to --output).
+    /// Write the cluster state, without volumes, to this file (or pass the path to --output).
     #[arg(long, value_name = "PATH", required_unless_present = "dir", conflicts_with_all = ["dir", "keep", "no_volumes", "freeze"])]
     file: Option<PathBuf>,
     #[command(flatten)]

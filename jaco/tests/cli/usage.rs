@@ -45,6 +45,7 @@ const INVALID_COMMANDS: &[(&str, i32, &[&str])] = &[
     ("apply --frob", 2, &["unknown option --frob", "`jaco apply --help`"]),
     ("restart shop --build", 2, &["only `jaco apply` builds"]),
     ("apply -n prod", 2, &["no namespaces"]),
+    ("backup configure --time-zone UTC", 2, &["requires one of --every <DURATION>, --at <HH:MM>"]),
     ("apply --exit-code", 2, &["requires --dry-run"]),
     ("apply compose.yml pod.yml", 2, &["\"pod.yml\"", "`-f`"]),
     ("apply --timeout 5", 2, &["\"5\" is not a duration", "30s"]),

@@ -46,7 +46,8 @@ pub(super) const LOCK: &str = ".jaco-lock";
 #[derive(Debug, Args)]
 #[command(mut_arg("freeze", |flag| flag.requires("dir").conflicts_with("no_volumes")))]
 pub(super) struct Settings {
-    /// Write the cluster state and volumes to a new subdirectory of DIR.
+    /// Write the cluster state and volumes to a new subdirectory of DIR. Stops services while their volumes are copied,
+    /// unless they have a pre_backup command or you pass --freeze.
     #[arg(long, value_name = "DIR")]
     pub(super) dir: Option<PathBuf>,
     /// Number of backups to keep in the directory.

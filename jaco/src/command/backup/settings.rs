@@ -1,4 +1,4 @@
-//! `backup configure`, `status`, `pause` and `resume`: shows and changes the schedules, which are records of the cluster.
+//! Implements `backup configure`, `status`, `pause` and `resume`, which show and change the backup schedules.
 
 use std::time::Duration;
 

@@ -21,7 +21,7 @@ pub struct Selection {
     /// Use this compose file instead of the one next to jaco.yaml.
     #[arg(long, value_name = "PATH", value_hint = ValueHint::FilePath)]
     pub compose: Vec<String>,
-    /// Create a second deployment with this name.
+    /// Deploy the same files as a separate deployment with this name.
     #[arg(short, long, value_name = "NAME")]
     pub project_name: Option<DeploymentName>,
     /// Enable this compose profile.
@@ -36,7 +36,7 @@ pub struct Selection {
     /// Let shell variables override those from files.
     #[arg(long)]
     pub shell_variables: bool,
-    /// Parsing mode: compose or earlier.
+    /// Parse the files as Docker Compose does (compose), or as earlier JACO versions did (earlier).
     #[arg(long, value_name = "MODE", value_parser = parse_reading)]
     pub reading: Option<ParsingMode>,
     /// Treat notes and warnings as errors.

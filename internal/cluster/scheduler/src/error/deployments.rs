@@ -11,7 +11,7 @@ pub(crate) enum DeploymentError {
     #[error("deployment {0:?} not found; run `jaco status` to list deployments")]
     NotFound(DeploymentName),
     #[error(
-        "deployment {name:?} has no revision before {active} that is known to have run, so nothing was changed; \
+        "deployment {name:?} has no successful revision before revision {active}, so nothing was changed; \
          pass `--to` with a revision from `jaco history {name}`"
     )]
     NoEarlierRevision { name: DeploymentName, active: u64 },
