@@ -1,11 +1,12 @@
-//! Assigns files to the owner of the data directory, so that the daemon can read what a command run as root wrote.
+//! Assigns files to the owner of the data directory, so that the daemon can read files written by a command that ran as
+//! root.
 
 use std::fs::{self, File, Metadata};
 use std::io;
 use std::os::unix::fs::{MetadataExt, fchown, lchown};
 use std::path::Path;
 
-/// A user ID and a group ID. Only root can assign them; for other users, a file keeps its owner without an error.
+/// A user ID and a group ID. Only root can change a file's owner; for other users, the change is silently skipped.
 #[derive(Debug, Clone, Copy)]
 pub struct Owner(u32, u32);
 

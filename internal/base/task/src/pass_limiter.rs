@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 /// The number of passes that may run back to back without a delay.
 const BURST: u32 = 4;
-/// About a hundred times the time that such a pass spends on one replica.
+/// The interval added per replica: about 100 times the time that a pass spends on one replica.
 const INTERVAL_PER_REPLICA: Duration = Duration::from_micros(500);
 
 /// A token bucket that allows one pass per interval, plus a small burst. The interval grows with the cluster size, as

@@ -76,8 +76,8 @@ pub struct TaskContext {
     pub name: Arc<str>,
     /// Canceled when the task must stop. The task then finishes or abandons its current work, and returns.
     pub shutdown: CancellationToken,
-    /// Signals that a service is still making progress. Control loops do not need it, because each completed pass
-    /// signals the same.
+    /// Signals that a service is still making progress. Control loops do not need a heartbeat, because each completed
+    /// pass shows progress.
     pub heartbeat: TaskHeartbeat,
     next_run: Arc<Mutex<Option<Instant>>>,
 }
@@ -169,7 +169,7 @@ pub(crate) type StartService = dyn FnMut(TaskContext) -> Run<'static> + Send;
 pub(crate) type StartWaker = dyn FnMut(Wake) -> BoxFuture<'static, ()> + Send;
 
 /// The shared time grid to which the ticks of all control loops are aligned. Wake-ups dominate an idle process's CPU
-/// usage, so the loops wake it together.
+/// usage, and aligned ticks share one wake-up.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct TickGrid {
     pub(crate) first: Instant,
@@ -178,7 +178,7 @@ pub(crate) struct TickGrid {
 impl TickGrid {
     const INTERVAL: Duration = Duration::from_millis(500);
 
-    /// Returns the last grid point within `time` from now. A time shorter than the grid interval is not aligned.
+    /// Returns the last grid point within `delay` from now. A delay shorter than the grid interval is not aligned.
     fn last_within(self, time: Duration) -> Instant {
         let latest = Instant::now() + time;
         if time < Self::INTERVAL {
@@ -227,8 +227,8 @@ pub(crate) async fn run_loop(
     }
 }
 
-/// Runs the future that wakes a control loop. It is restarted after a panic, and until then the loop relies on its
-/// periodic tick.
+/// Runs the future that wakes a control loop. The future is restarted after a panic, and until then the loop relies on
+/// its periodic tick.
 pub(crate) async fn run_waker(mut start: Box<StartWaker>, wake: Wake, record: Arc<TaskRecord>) {
     loop {
         let outcome = catch_failure(async {

@@ -42,7 +42,7 @@ struct Inner {
     tasks: Mutex<Tasks>,
     fatal: watch::Sender<Option<FatalExit>>,
     jitter: Jitter,
-    /// Initialized by the first control loop, because that runs inside the runtime whose clock applies.
+    /// Initialized when the first control loop starts, so that the grid uses the clock of that loop's tokio runtime.
     tick_grid: OnceLock<run::TickGrid>,
 }
 

@@ -51,8 +51,8 @@ impl Wake {
 
     /// Marks all notifications so far as handled by the run that is starting, and returns the time of the oldest.
     ///
-    /// The notification is cleared before the time. A notification between these two steps causes an unnecessary run at
-    /// worst, and is never lost.
+    /// `notify` is cleared before `since`. A notification between these two steps causes an unnecessary run at worst,
+    /// and is never lost.
     pub(crate) fn take_pending(&self) -> Option<Instant> {
         let _ = self.inner.notify.notified().now_or_never();
         self.inner.since.lock().unwrap_or_else(PoisonError::into_inner).take()

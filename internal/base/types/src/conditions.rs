@@ -1,8 +1,8 @@
-//! Derives a node's conditions from its status: whether it can run containers, and whether other nodes should send them
-//! traffic. Does no I/O.
+//! Derives a node's conditions from its status: whether it can run containers, and whether other nodes should send
+//! traffic to those containers. Does no I/O.
 //!
-//! A heartbeat shows only that the daemon is running. The scheduler, the ingress, DNS and problem detection all rely on
-//! this module for everything else.
+//! A heartbeat shows only that the daemon is running, so the scheduler, the ingress, DNS and problem detection use
+//! these conditions to determine a node's health.
 
 use std::collections::BTreeMap;
 
@@ -22,8 +22,8 @@ pub const DISK_PRESSURE_DETAIL: &str = "disk_pressure";
 pub const ENGINE_FIREWALL_DETAIL: &str = "engine_firewall";
 /// Node status detail: IP forwarding is disabled.
 pub const FORWARDING_DETAIL: &str = "ip_forward";
-/// Node status detail: another firewall dropped the most recent container connections. A single blocked port can look
-/// the same, and only new traffic can clear the detail, so the node keeps its traffic and its replicas.
+/// Node status detail: another firewall dropped the most recent container connections. The node keeps its traffic and
+/// its replicas, because the cause may be a single blocked port, and only new traffic can clear this detail.
 pub const FORWARD_DROPS_DETAIL: &str = "forward_drops";
 /// Node status detail: the node can reach fewer than half of the other nodes over the mesh.
 pub const MESH_ISOLATED_DETAIL: &str = "mesh_isolated";
@@ -89,8 +89,8 @@ impl NodeStatus {
         self.is_evicted() && !self.conditions().can_serve()
     }
 
-    /// Whether the node is suitable for new workloads. An evicted node is not, until it has been able to serve for a
-    /// while.
+    /// Whether the node is suitable for new workloads. An evicted node becomes suitable again once it has been able to
+    /// serve for a while.
     pub fn is_healthy(&self) -> bool {
         let conditions = self.conditions();
         conditions.can_serve() && conditions.can_start && !self.is_evicted()
@@ -108,8 +108,8 @@ impl NodeStatus {
 
     /// Returns the reachability of this node's containers, as seen from a node with the given ping results.
     ///
-    /// They are lost only if the leader and the ping agree: a firewall may drop pings, and containers outlive their
-    /// daemon.
+    /// If there is a ping result, `Lost` requires both a failed ping and a node that is down or evicted. Neither is
+    /// enough alone: a firewall may drop pings, and containers keep running when their daemon stops.
     pub fn reachability(&self, pings: &PingResults) -> Reachability {
         let ping = pings.get(&self.id).copied();
         let is_lost =

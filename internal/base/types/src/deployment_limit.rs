@@ -13,8 +13,7 @@ use crate::{DeploymentName, ErrorCode, UserError, split_preview_name};
 #[serde(try_from = "Vec<String>", into = "Vec<String>")]
 pub struct DeploymentLimit {
     names: BTreeSet<DeploymentName>,
-    /// The deployments whose previews are accessible. The deployments themselves are not, unless they are also in
-    /// `names`.
+    /// The deployments whose previews are accessible. Access to such a deployment itself requires an entry in `names`.
     originals: BTreeSet<DeploymentName>,
 }
 

@@ -1,8 +1,9 @@
 //! Defines the records of the replicated cluster state.
 //!
-//! API handlers write what users request: deployments, revisions, routes, ports and claims. The scheduler on the leader
-//! writes [`ReplicaDesired`] and the deployment status. Each node writes only its own observations ([`NodeStatus`],
-//! [`ReplicaObserved`]) and its addresses ([`MeshPeer`], [`AddressBlock`], [`Subnet`]).
+//! API handlers write what users request: deployments, revisions, routes, ports and claims (cluster-wide reservations
+//! of names and ports). The scheduler on the leader writes [`ReplicaDesired`] and the deployment status. Each node
+//! writes only its own observations ([`NodeStatus`], [`ReplicaObserved`]) and its addresses ([`MeshPeer`],
+//! [`AddressBlock`], [`Subnet`]).
 //!
 //! A record's body is stored as JSON. Fields that have their default value are omitted.
 

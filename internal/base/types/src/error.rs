@@ -188,7 +188,7 @@ codes! {
     NodeRemoved = "node_removed", 5, false;
     /// The responding machine is a clone of a node that runs elsewhere.
     NodeIsCopy = "node_is_copy", 7, false;
-    /// The responding node does not know the calling node, or has a different key for it.
+    /// The responding node has no record of the calling node, or has a different key for it.
     NodeUnknown = "node_unknown", 5, true;
     /// The calling node and the responding node belong to different incarnations of the cluster.
     ClusterIncarnationMismatch = "cluster_incarnation_mismatch", 5, false;

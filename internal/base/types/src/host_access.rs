@@ -50,7 +50,7 @@ impl HostAccess {
         access
     }
 
-    /// Whether the service has no such setting.
+    /// Whether the service has no setting that grants host access.
     pub fn is_empty(&self) -> bool {
         self.host.is_empty() && self.privileged.is_empty()
     }
@@ -149,8 +149,8 @@ impl HostAccess {
             hooks: _,
             // A probe connects only to the container's own address.
             probe: _,
-            // Networks, DNS names and addresses. The process could just as well write names and addresses into its own
-            // files.
+            // Networks, DNS names and addresses. These grant nothing, because the process could write the same names
+            // and addresses into its own files.
             networks,
             links: _,
             expose: _,
@@ -261,12 +261,12 @@ impl HostAccess {
         for mount in mounts {
             match mount {
                 Mount::Volume { source, target: _, read_only: _, nocopy: _, subpath } => {
-                    // A literal name gives no access to another deployment's volume, because the runtime checks the
-                    // volume's owner.
+                    // A literal volume name gives no access to another deployment's volume, because the runtime checks
+                    // the volume's owner.
                     let VolumeSpec { literal_name: _, external, labels: _, driver_opts, bound_path, project: _ } =
                         deployment.volumes.get(source).cloned().unwrap_or_default();
-                    // A preview has only the external volumes that its original shares with it, which itself requires
-                    // host access.
+                    // A preview can mount only the external volumes that its original deployment shares with it, and
+                    // sharing them already requires host access.
                     if external && deployment.preview.is_none() {
                         self.add("volumes", format!("{source} (external)"));
                     }
@@ -298,7 +298,7 @@ impl HostAccess {
 }
 
 impl ContainerSpec {
-    /// Whether the container is privileged but lacks the label with which the manifest's author must confirm that.
+    /// Whether the container is privileged but lacks the opt-in label that privileged containers require.
     pub fn lacks_privileged_label(&self) -> bool {
         let is_privileged =
             self.privileged || self.security_opt.iter().any(|option| !rules::is_no_new_privileges(option));

@@ -53,7 +53,7 @@ pub struct LoggedContainer {
     pub service: ServiceName,
     /// The replica.
     pub replica: ReplicaId,
-    /// The revision that the container belongs to. `None` if the records no longer show it.
+    /// The revision that the container belongs to. `None` if it can no longer be determined from the cluster state.
     pub revision: Option<u64>,
     /// When the container last started, in milliseconds since the Unix epoch.
     pub started_at_ms: u64,

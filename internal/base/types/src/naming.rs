@@ -26,12 +26,13 @@ pub mod label {
     pub const RAFT_INDEX: &str = "jaco.raft_index";
     /// Hash of the container's settings.
     pub const SPEC_HASH: &str = "jaco.spec_hash";
-    /// The exclusive slot's epoch when the container was created. Set only on containers of exclusive replicas.
+    /// The fencing token (the epoch of the replica's exclusive slot) when the container was created. Set only on
+    /// containers of exclusive replicas.
     pub const EPOCH: &str = "jaco.epoch";
     /// On a mount: the volume is anonymous, and was created for an earlier container of the replica.
     pub const ANONYMOUS: &str = "jaco.anonymous";
-    /// On a container: the anonymous volumes of the replica's earlier containers that it does not mount. Each line has
-    /// the Docker volume name and the path at which the earlier container mounted it.
+    /// On a container: anonymous volumes that the replica's earlier containers used and this container does not mount.
+    /// Each line has the Docker volume name and its former mount path.
     pub const LEFT_VOLUMES: &str = "jaco.left-volumes";
     /// On a container: its `pre_stop` hooks as JSON. They must run even when the deployment is deleted.
     pub const PRE_STOP: &str = "jaco.pre-stop";
@@ -129,7 +130,7 @@ pub fn given_volume_name(engine_name: &str) -> &str {
     engine_name.strip_prefix(BESIDE_COMPOSE_PREFIX).unwrap_or(engine_name)
 }
 
-/// Derives a deterministic name, in the format of an anonymous volume's, from `text`.
+/// Derives a deterministic volume name from `text`, in the format that Docker uses for anonymous volumes.
 pub fn derived_volume_name(text: &str) -> String {
     hex::encode(Sha256::digest(text))
 }

@@ -35,7 +35,7 @@ impl PoolUsage {
         PoolUsage { pool, used: Ipv4Net::aggregate(&parts).iter().map(blocks).sum(), total: blocks(&pool) }
     }
 
-    /// Returns a warning at 75% usage or more. Its text changes once more, at 90%.
+    /// Returns a warning once usage reaches 75%. The message names the highest threshold reached: 75% or 90%.
     pub fn warning(&self) -> Option<String> {
         let percent = [90, 75].into_iter().find(|percent| self.used * 100 >= self.total * percent)?;
         Some(format!(

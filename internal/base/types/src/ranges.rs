@@ -21,8 +21,8 @@ pub fn first_host(range: Ipv4Net) -> Ipv4Addr {
     Ipv4Addr::from(u32::from(range.network()).saturating_add(1))
 }
 
-/// Rejects a host that has a route which the cluster's ranges would shadow. A route to only part of the pool is
-/// harmless, because the cluster leaves that part unused.
+/// Checks that the cluster's address ranges would not shadow any of the host's routes. A route to only part of the pool
+/// is allowed, because the cluster leaves that part unused.
 pub fn check_host_routes(cluster: &ClusterMeta, routes: &[Ipv4Net]) -> Result<(), UserError> {
     for route in routes {
         let (field, range) = if route.contains(&cluster.ipam_pool) {

@@ -71,7 +71,7 @@ impl Permissions {
         self.allows_privileged || self.role.allows(Role::Admin)
     }
 
-    /// Whether these permissions include `given`, so that their holder may grant them to another identity.
+    /// Whether these permissions include `granted`. An identity may grant only permissions that it has itself.
     pub fn covers(self, given: Permissions) -> bool {
         self.role.allows(given.role) && (self.allows_privileged || !given.allows_privileged)
     }

@@ -54,8 +54,8 @@ pub fn is_secret_name(name: &str) -> bool {
         })
 }
 
-/// Replaces each secret in `text` with [`HIDDEN`]. If the text is one of several arguments, `before` is the preceding
-/// one.
+/// Replaces each secret in `text` with [`HIDDEN`]. If the text is one of several arguments, `previous_arg` is the
+/// preceding one.
 pub fn hide_secrets(text: &str, before: Option<&str>) -> String {
     let is_option = |word: &str| word.starts_with('-') && word.chars().all(is_name_char) && is_secret_name(word);
     if before.is_some_and(is_option) && !text.starts_with('-') {
@@ -119,8 +119,8 @@ fn hide_named(text: &str) -> String {
         let (between, from) = rest.split_at(begin);
         let (name, after) = from.split_at(from.find(|c| !is_name_char(c)).unwrap_or(from.len()));
         shown.push_str(between);
-        // Only in this position does a colon mark a field name. Elsewhere it is part of a sentence, such as an error
-        // message.
+        // A colon marks a field only if the name starts the text or follows a quote. Elsewhere the colon is ordinary
+        // punctuation, as in an error message.
         let begins_field = !name.starts_with('-') && (shown.is_empty() || shown.ends_with(['"', '\'']));
         shown.push_str(name);
         rest = after;

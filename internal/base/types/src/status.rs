@@ -60,7 +60,7 @@ states! {
         Updating = "updating",
         /// Failed; the error code gives the reason.
         Failed = "failed",
-        /// The cluster no longer wants it to run.
+        /// The replica is no longer desired.
         Stopped = "stopped",
         /// The process exited with code 0, and the restart policy does not restart it.
         Completed = "completed",

@@ -1,4 +1,4 @@
-//! Formats and parses the node status detail that lists the published ports which the node cannot open.
+//! Formats and parses the `ports` node status detail, which lists the published ports that a node cannot open.
 //!
 //! The format is `tcp/8080: reason; udp/53: reason`.
 

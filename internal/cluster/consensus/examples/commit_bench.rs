@@ -1,9 +1,10 @@
-//! Benchmarks the store's commits against the best that the same disk can do.
+//! Benchmarks the store's commits against the raw write and sync rate of the same disk.
 //!
-//! `commit_bench [directory] [seconds per run] [writers,...]` prints one JSON object. It contains the baseline, called
-//! `floor` (one thread that writes and syncs the bytes of a commit, once into a growing file and once into a
-//! preallocated one). For each number of writers (1, 16 and 64), it also contains transactions per second, latencies in
-//! microseconds, the whole process's CPU time per transaction, and the ratio to the faster of the two baselines.
+//! `commit_bench [directory] [seconds per run] [writers,...]` prints one JSON object. The key `"floor"` holds the
+//! baselines: one thread that writes and syncs the bytes of a commit, once into a growing file and once into a
+//! preallocated one. For each number of writers (1, 16 and 64), the object also contains transactions per second,
+//! latencies in microseconds, the whole process's CPU time per transaction, and the ratio to the faster of the two
+//! baselines.
 #![allow(clippy::print_stdout, clippy::unwrap_used, clippy::expect_used)]
 
 use std::fs::File;

@@ -72,7 +72,7 @@ impl DataDirLock {
             #[allow(clippy::disallowed_methods, reason = "`flock` has no timeout, and nothing else is running yet")]
             std::thread::sleep(Duration::from_millis(5));
         }
-        // The PID only informs the next process, so a full disk must not prevent the daemon from starting.
+        // Ignore errors: the PID is only informational, and a full disk must not prevent the daemon from starting.
         let _ = file.set_len(0).and_then(|()| file.write_all(std::process::id().to_string().as_bytes()));
         Ok(DataDirLock { path: data_dir.to_owned(), file })
     }

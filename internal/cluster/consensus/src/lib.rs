@@ -12,10 +12,10 @@
 //!
 //! Invariants:
 //! - An acknowledged transaction is on disk on a quorum.
-//! - A node that is known to have lost votes or entries, or to be a clone, does not count toward a quorum in their
-//!   place ([`SelfCheck`]).
-//! - Raft never encounters a full disk. Log space is preallocated, and without it proposals are rejected before they
-//!   reach Raft.
+//! - A detected clone does not count toward a quorum. A node that is known to have lost votes or entries counts only
+//!   when that loss can no longer affect the result ([`SelfCheck`]).
+//! - Raft never encounters a full disk. Log space is preallocated, and when it runs out, proposals are rejected before
+//!   they reach Raft.
 //! - Any other I/O error is fatal: Raft stops, and [`ReplicatedStore::fatal`] returns the reason.
 
 pub mod data_dir;

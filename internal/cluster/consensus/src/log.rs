@@ -72,7 +72,8 @@ pub enum LogWrite {
 pub enum WriteKind {
     /// An ordinary transaction.
     Ordinary,
-    /// A transaction with only deletes. It may use part of the reserve, so that a full disk can be cleaned up.
+    /// A transaction with only deletes. It may use part of the log's space reserve, so that a full disk can be cleaned
+    /// up.
     DeletesOnly,
 }
 

@@ -54,11 +54,8 @@ pub fn read_state(data_dir: &Path, node: NodeId) -> Result<Option<OfflineState>,
     replayed.map(|()| Some(OfflineState { machine, incarnation }))
 }
 
-/// Returns whether a node with this state has container data that was reverted by a disk snapshot, and has not recorded
-/// that yet.
-///
-/// # Errors
-/// The sequence number file cannot be read.
+/// Returns whether a disk snapshot restore has reverted this node's container data, and the node has not recorded the
+/// restore yet.
 pub fn has_reverted_data(data_dir: &Path, node: NodeId, view: &View) -> Result<bool, OpenError> {
     let path = SequenceFile::path_in(data_dir);
     let stored = SequenceFile::Disk(path.clone()).read().map_err(|source| OpenError::SequenceFile { path, source })?;
@@ -74,7 +71,8 @@ fn replay(machine: &mut StateMachine, log: &FileLog, directory: &Path) -> Result
         let path = directory.join("snapshots");
         return Err(OpenError::SnapshotMissing { path, snapshot: held, purged: purged.index });
     }
-    // Without a snapshot, the log starts at entry 0. `held` is 0 in that case, just as it is after entry 0.
+    // Without a snapshot, the log starts at entry 0. `snapshot_index` is then 0, as it is for a snapshot of entry 0, so
+    // the term distinguishes the two cases.
     let mut next = if machine.view().term() == 0 && held == 0 { 0 } else { held + 1 };
     let end = state.last.map_or(0, |last| last.index + 1);
     while next < end {

@@ -91,8 +91,8 @@ pub struct Limits {
     pub space_check_interval: Duration,
     /// The store's size quota, in bytes of records. Above it, an operator's changes must not grow the store.
     pub store_quota_bytes: u64,
-    /// How often a node writes a new sequence number, while the cluster state is changing or the node holds data. A
-    /// restore that goes back less far may go undetected.
+    /// How often a node writes a new sequence number, while the cluster state is changing or the node stores container
+    /// data. A restore from a disk snapshot that is younger than this interval may go undetected.
     pub sequence_number_interval: Duration,
     /// Limits for watches.
     pub hub: HubLimits,
@@ -139,9 +139,11 @@ impl Timing {
 
 impl Default for Timing {
     /// With these intervals, a lost leader is replaced in about 0.9 s, and a heartbeat may be 345 ms late before the
-    /// lease expires. Heartbeats account for most of an idle node's CPU time. Four intervals last slightly longer than
-    /// a second, so the read that confirms the sessions every second replaces the fourth heartbeat, provided that it
-    /// takes less than 20 ms.
+    /// lease expires.
+    ///
+    /// Heartbeats account for most of an idle node's CPU time. The leader confirms the node sessions every second with
+    /// a linearizable read, which also serves as a heartbeat. Four intervals last slightly longer than a second, so
+    /// that read replaces every fourth heartbeat, provided that it takes less than 20 ms.
     fn default() -> Self {
         Timing {
             heartbeat: Duration::from_millis(255),

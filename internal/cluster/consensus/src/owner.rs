@@ -1,4 +1,5 @@
-//! Checks that a data directory belongs to this node and to the right cluster incarnation.
+//! Checks that a data directory belongs to this node and to the right cluster incarnation. A cluster restore or
+//! recovery starts a new incarnation.
 //!
 //! The node ID and incarnation ID are stored in a small identity file that is created with the directory.
 

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use jaco_state::View;
 use jaco_types::StoreUsage;
 
-/// The usage, in percent of the quota, below which the warning clears. It is raised at a higher usage, so that a store
-/// near the threshold does not warn on every change.
+/// The usage, in percent of the quota, below which the warning clears. The warning fires at a higher usage
+/// (hysteresis), so that a store near the threshold does not warn on every change.
 const WARNING_CLEAR_PERCENT: u64 = 75;
 
 /// The store's size quota, and whether its warning is active.

@@ -81,9 +81,9 @@ struct Inner<R: Runtime> {
     gate: Arc<Gate>,
     address: String,
     feature_level: u32,
-    /// Held while a snapshot chunk from another node is stored, or the snapshot is installed.
+    /// Held while a snapshot chunk from another node is being stored, or the snapshot is being installed.
     installing: tokio::sync::Mutex<()>,
-    /// Notified when such a chunk has been stored.
+    /// Notified when a snapshot chunk has been stored.
     chunk_stored: tokio::sync::Notify,
     log: Arc<dyn LogStorage>,
     machine: Arc<MachineShared>,
@@ -92,7 +92,8 @@ struct Inner<R: Runtime> {
     forwarder: forward::batch::Forwarder,
     last_leader: predecessor::LastLeader,
     lease_alarm: lease_alarm::LeaseAlarm,
-    /// Notified every heartbeat interval while this node hears from no leader, or is an unconfirmed leader.
+    /// Notified every heartbeat interval while no leader contacts this node, or while this node is a leader that no
+    /// quorum has confirmed.
     leader_missed: tokio::sync::Notify,
     last_read: timer::LastRead,
     quorum_contact: quorum_contact::QuorumContact,
@@ -118,12 +119,8 @@ impl ReplicatedStore {
         Box::pin(open::open(options))
     }
 
-    /// Opens the store of a node that belongs to a cluster, with the incarnation ID from its join record. Removes a
-    /// store that predates the join, which has a different incarnation ID and holds no cluster.
-    ///
-    /// # Errors
-    /// Those of [`ReplicatedStore::open`], and [`OpenError::OtherIncarnation`] if the directory holds a different
-    /// cluster incarnation. Nothing was changed in that case.
+    /// Opens the store of a node that belongs to a cluster, with the incarnation ID from its join record. An empty
+    /// store from before the join has a different incarnation ID, and is removed.
     pub fn open_joined(options: Options, record: &JoinRecord) -> BoxFuture<'_, Result<ReplicatedStore, OpenError>> {
         Box::pin(open_joined::open_joined(options, record))
     }
@@ -216,14 +213,14 @@ impl<R: Runtime> ReplicatedStore<R> {
         }
     }
 
-    /// Returns when the Raft task has responded to a request, which shows that it does not hang. Also returns if Raft
-    /// has failed, which [`ReplicatedStore::fatal`] reports.
+    /// Returns when the Raft task has responded to a request, which shows that the task does not hang. Also returns if
+    /// Raft has failed, which [`ReplicatedStore::fatal`] reports.
     pub async fn ping(&self) {
         let _fatal = self.inner.raft.with_raft_state(|_state| ()).await;
     }
 
-    /// Transfers leadership to another voter, if one is alive. Call it while this node still serves requests, because
-    /// it learns from the new leader's requests that it was replaced.
+    /// Transfers leadership to another voter, if one is alive. Call this while the node still serves requests, because
+    /// only the new leader's requests tell the node that it was replaced.
     pub async fn step_down(&self) {
         self.inner.step_down().await;
     }

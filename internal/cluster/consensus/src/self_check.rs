@@ -2,15 +2,16 @@
 //!
 //! Raft assumes that a node remembers its votes and entries, and that it runs on only one machine. A server that is
 //! started from a snapshot violates one of these assumptions. To detect that, a node writes a sequence number to its
-//! disk and then to the cluster state. [`rules`] contains the decisions, [`Gate`] applies them to every request, and
-//! [`SequenceFile`] persists the result across restarts. See `docs/adr/0024-marks.md` for the rationale.
+//! disk and then to the cluster state: a disk that lacks the committed number was restored. [`rules`] contains the
+//! decisions, [`Gate`] applies them to every request, and [`SequenceFile`] persists the result across restarts. See
+//! `docs/adr/0024-marks.md` for the rationale.
 //!
 //! Invariants:
 //! - A node counts as restored only on evidence from a cluster node, and as a clone only if another machine responds
 //!   with its identity. A missing response never proves either.
 //! - A sequence number is on disk, and in the gate, before it is proposed.
-//! - A restored node takes part in Raft only above its [`Floor`], and only after it has recorded on disk that it was
-//!   restored.
+//! - A restored node takes part in Raft only from a minimum term and log position (its [`Floor`]), and only after it
+//!   has recorded on disk that it was restored.
 
 mod file;
 mod gate;
@@ -26,7 +27,7 @@ pub(crate) use rules::Floor;
 pub enum SelfCheck {
     /// The node is querying the other nodes. It must not start anything yet.
     Pending,
-    /// No node that responded knows a newer state of this node than its disk has.
+    /// None of the responding nodes has evidence that this node's disk is outdated.
     Passed,
     /// The node has a new address, and no other node has responded for a long time. It may be a clone, so it starts
     /// nothing until one responds.
@@ -71,7 +72,8 @@ impl SelfCheck {
         }
     }
 
-    /// Returns whether a node that started its workloads with the result `first` must stop them with this result.
+    /// Returns whether this result requires the node to stop its workloads, which it started when the result was
+    /// `initial`.
     pub fn must_stop_workloads(&self, first: &SelfCheck) -> bool {
         // A restored node may have caught up before the caller sees the result.
         let was_restored_since = *self == SelfCheck::CaughtUp && self != first;

@@ -164,8 +164,7 @@ pub(crate) struct SnapshotStore {
     incarnation: u64,
     /// Held while a chunk from another node is stored.
     receiving: Mutex<()>,
-    /// A received snapshot that has been read and is waiting for Raft to install it. It is cached so that it need not
-    /// be read twice.
+    /// A received snapshot that has been read and is waiting for Raft to install it. The cache avoids a second read.
     verified: Mutex<Option<(StateMachine, StoredSnapshot)>>,
 }
 
@@ -183,7 +182,7 @@ impl SnapshotStore {
         SnapshotStore { storage, incarnation, receiving: Mutex::new(()), verified: Mutex::default() }
     }
 
-    /// Returns whether the calls block.
+    /// Returns whether calls to the storage block.
     pub(crate) fn blocks(&self) -> bool {
         self.storage.blocks()
     }

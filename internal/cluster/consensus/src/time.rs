@@ -2,12 +2,12 @@
 //!
 //! Timestamps never move backward, so a single wrong clock could move them forward permanently. Cluster time is
 //! therefore the latest time that the clocks of a majority of the voters have reached. Every response to a leader or
-//! candidate carries its sender's clock, so a new leader knows the clocks as soon as it is elected. When the clocks of
-//! a majority advance, as during a long outage of all nodes, cluster time follows immediately.
+//! candidate carries its sender's clock, so a new leader has these clock readings as soon as it is elected. When the
+//! clocks of a majority advance, as during a long outage of all nodes, cluster time follows immediately.
 //!
-//! A single voter has only its own wall clock. It uses that clock at the start of a term, and then follows it only as
-//! far as the monotonic clock has advanced. The same applies while the clocks of a majority are unknown, as with voters
-//! that run older versions, whose responses carry no clock.
+//! A single voter has only its own wall clock. It reads that clock at the start of a term, and from then on cluster
+//! time advances no faster than the monotonic clock. A leader also uses this fallback while the clocks of a majority
+//! are unknown, as with voters that run older versions, whose responses carry no clock.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};

@@ -1,7 +1,8 @@
 //! Defines how nodes exchange requests and responses, independently of openraft and of the network.
 //!
-//! Both use our own message types ([`PeerRequest`], [`PeerResponse`]), each with a format version and the incarnation
-//! ID. A [`Transport`] carries them without interpreting them. The receiving node passes them to [`PeerService`], which
+//! Requests and responses use our own message types ([`PeerRequest`], [`PeerResponse`]), each with a format version and
+//! the cluster's incarnation ID, which changes with every restore or recovery. A [`Transport`] carries the messages
+//! without interpreting them. The receiving node passes them to [`PeerService`], which
 //! [`ReplicatedStore`](crate::ReplicatedStore) implements. On the network, they are sent as encoded bytes, in unary
 //! calls and in streams.
 
@@ -67,7 +68,7 @@ pub enum TransportError {
 /// request was delivered, an implementation returns [`TransportError::TimedOut`], never
 /// [`TransportError::Unreachable`].
 pub trait Transport: Send + Sync + 'static {
-    /// Sends one request and returns its response. The caller times out after `deadline`, and so should the
+    /// Sends one request and returns its response. The caller stops waiting after `timeout`, and so should the
     /// implementation.
     fn call(
         &self,

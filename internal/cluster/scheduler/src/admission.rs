@@ -18,7 +18,7 @@ pub(crate) enum Exclusion<'a> {
     MissingPath(&'a str),
     /// The node has an outdated copy of the volume with this source.
     OutdatedCopy(&'a str),
-    /// The node was restored from a snapshot, so new data would be blocked there along with the old data.
+    /// The node was restored from a snapshot and awaits `jaco node accept-data`, which would block new data there too.
     DataNotAccepted,
     /// The node has not confirmed that it has no data under this preview's name. Data that the preview created there
     /// would never be deleted.
@@ -58,7 +58,7 @@ pub(crate) fn excluded<'a>(
         excluded.extend(unfit);
         return excluded;
     }
-    // A node that runs an older version has no record.
+    // A node that runs an older version has no `HostPaths` record. Assume that the path exists there.
     let has =
         |node: NodeId, path: &str| view.get::<HostPaths>(&node.to_string()).map_or(Some(true), |known| known.has(path));
     let is_undecided = cluster.eligible().any(|node| paths.iter().any(|path| has(node.id, path).is_none()));

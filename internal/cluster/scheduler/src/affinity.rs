@@ -20,8 +20,7 @@ use crate::resources::Reservation;
 /// A resource that two services can share.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum SharedResource<'a> {
-    /// Each other's container namespaces or volumes. Identified by the first of the services that are connected in this
-    /// way.
+    /// Container namespaces or volumes that services share with each other. Identified by the first of those services.
     Containers(&'a ServiceName),
     /// A volume, by its [`engine_name`].
     Volume(&'a str),
@@ -37,7 +36,7 @@ pub(crate) struct SharedNodes<'a>(BTreeMap<&'a ServiceName, NodeId>);
 
 impl<'a> SharedNodes<'a> {
     /// Chooses a node for each group of services. `existing` lists the deployment's desired replicas. `data` lists the
-    /// service and node of data whose replicas do not exist yet.
+    /// service and data node of each replica that has data but does not exist yet.
     pub(crate) fn choose(
         spec: &'a DeploymentSpec,
         cluster: &Cluster<'_>,

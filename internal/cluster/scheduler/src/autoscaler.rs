@@ -17,7 +17,7 @@ use jaco_types::{
 use crate::service::observed;
 use crate::usage::Usage;
 
-/// Replicas are added above 110% of a target, and removed if the remaining replicas would stay below 90%.
+/// Replicas are added above 110% of a target, and removed if the remaining replicas would stay below 90% of it.
 const TOLERANCE: f64 = 0.1;
 
 /// The autoscaler state for one leader term.

@@ -74,14 +74,14 @@ pub(crate) struct ClusterNode<'a> {
 }
 
 impl ClusterNode<'_> {
-    /// Whether the node is evicted because Docker is unavailable, and therefore cannot report that a container has
+    /// Whether the node is evicted because Docker is unavailable. Such a node cannot report that a container has
     /// exited.
     pub(crate) fn has_lost_engine(&self) -> bool {
         self.is_evicted && !self.can_run
     }
 
-    /// Whether the node may receive replicas merely because its load is low. A node that keeps failing also has a low
-    /// load.
+    /// Whether rebalancing may target the node. A node that keeps failing is excluded, because its failures are what
+    /// keeps its load low.
     pub(crate) fn is_fit_for_balancing(&self) -> bool {
         self.is_healthy && self.unstable_until_ms.is_none() && !self.is_held_down
     }
@@ -164,9 +164,9 @@ impl<'a> Cluster<'a> {
             .is_some_and(|seen| seen.has_anonymous_volumes && seen.node == record.node)
     }
 
-    /// Whether evicting this node separates a replica from the volumes that its image declares. A volume that the
-    /// manifest mounts keeps the replica on the node even with `reschedule: always`, because neither the node nor the
-    /// data is lost.
+    /// Whether an eviction may reschedule a replica off this node without the volumes that its image declares. A volume
+    /// that the manifest mounts keeps the replica on the node even with `reschedule: always`, because neither the node
+    /// nor the data is lost.
     pub(crate) fn evicts_from_image_volumes(&self, service: &ServiceSpec, node: NodeId) -> bool {
         service.reschedule == Reschedule::Always
             && !service.is_stateful()
@@ -219,12 +219,14 @@ impl<'a> Cluster<'a> {
         self.get(id).is_none_or(|node| node.forced == Some(NodeOperationKind::Remove))
     }
 
-    /// Whether a node is down and no operator has abandoned it. Its containers may still be running.
+    /// Whether a node is down and no operator has requested its removal or a forced drain. Its containers may still be
+    /// running.
     pub(crate) fn may_still_run(&self, id: NodeId) -> bool {
         self.get(id).is_some_and(|node| node.availability == Availability::Down && !node.is_abandoned)
     }
 
-    /// Whether an operator has declared that the containers of an unresponsive node no longer count.
+    /// Whether the node's containers are assumed to be stopped: the node is removed, or it is down and an operator has
+    /// requested its removal or a forced drain.
     pub(crate) fn is_presumed_dead(&self, id: NodeId) -> bool {
         self.get(id).is_none_or(|node| node.is_abandoned && node.availability == Availability::Down)
     }
@@ -259,7 +261,7 @@ fn read_node<'a>(
     let state = status.map_or(NodeState::Joining, |status| status.state);
     let is_schedulable = view.get::<NodeSchedulability>(&key).is_some_and(|record| record.schedulable);
     let operation = view.get::<NodeOperation>(&key);
-    // A drain that has timed out reschedules nothing more until an operator requests it again.
+    // After a drain has timed out, no more replicas are rescheduled until an operator requests the drain again.
     let is_drained = operation.is_some_and(|operation| !operation.timed_out);
     let availability = match state {
         NodeState::Down => Availability::Down,

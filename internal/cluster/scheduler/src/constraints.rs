@@ -95,7 +95,7 @@ impl<'a> PlacementConstraints<'a> {
             && self.shared_node.is_none()
     }
 
-    /// Returns the reason why the replica with this index gets no new container, if its data is unavailable.
+    /// Returns why the replica with this index cannot create a container, if its data is unavailable.
     pub(crate) fn missing_data(&self, number: u32) -> Option<&String> {
         self.data.get(&number)?.missing.as_ref()
     }

@@ -62,8 +62,8 @@ pub(crate) fn bind_colocated<'a>(
     }
 }
 
-/// Returns the service and node of data whose replicas do not exist yet. `data` contains the data of each service's
-/// replicas.
+/// Returns the service and data node of each replica that has data but does not exist yet. `data` contains the data of
+/// each service's replicas.
 pub(crate) fn without_replica<'a>(
     spec: &'a DeploymentSpec,
     data: &BTreeMap<&'a ServiceName, BTreeMap<u32, ReplicaData>>,
@@ -113,8 +113,8 @@ pub(crate) fn stopped_services(view: &View, node: NodeId) -> BTreeSet<String> {
     services
 }
 
-/// Whether a replica would wait on its node with its data if this spec's `hosts` exclude that node. It does not wait if
-/// it is removed, or if it takes over the copies of a removed replica.
+/// Whether a replica would stay with its data and wait if this spec's `hosts` excluded its node. Returns `false` if the
+/// spec removes the replica, or if the replica takes over the copies of a removed one.
 pub fn is_kept_by_data(view: &View, spec: &DeploymentSpec, replica: &ReplicaDesired) -> bool {
     let Some(service) = spec.services.get(&replica.service) else { return false };
     let Some(number) = replica.index.number().filter(|number| *number < service.replicas) else { return false };
@@ -130,8 +130,8 @@ pub fn is_kept_by_data(view: &View, spec: &DeploymentSpec, replica: &ReplicaDesi
         && (has_anonymous || data_mounts(spec, service).any(is_kept_by))
 }
 
-/// Returns the written copies that a service of this spec would mount, including those from a former service name or a
-/// deleted deployment.
+/// Returns the volume copies with data that a service of this spec would mount, including those from a former service
+/// name or a deleted deployment.
 pub(crate) fn written_copies<'a>(
     view: &'a View,
     spec: &'a DeploymentSpec,

@@ -69,7 +69,7 @@ pub(crate) fn planning_order(spec: &DeploymentSpec) -> Vec<&ServiceName> {
 /// A dependency is met when one of its replicas runs the active revision in the required state, on a node that is not
 /// lost. A dependency without any replicas never blocks, because the wait would never end.
 ///
-/// `serves` indicates that the service has a running container. That container is kept until the dependency passes
+/// `is_serving` indicates that the service has a running container. That container is kept until the dependency passes
 /// health verification.
 pub(crate) fn unmet(
     spec: &DeploymentSpec,
@@ -93,8 +93,8 @@ pub(crate) fn all_replicas_on_failed_nodes(plan: &ServicePlan<'_>) -> bool {
     !plan.replicas.is_empty() && plan.replicas.iter().all(|replica| replica.node_lost || replica.is_unobserved)
 }
 
-/// Returns the dependencies with `restart: true` whose rollout is open. A service that restarted before their last
-/// replica is replaced would connect to an old replica again.
+/// Returns the dependencies with `restart: true` whose rollout is in progress. A service that restarted before such a
+/// rollout finished would reconnect to an old replica.
 pub(crate) fn still_updating(
     service: &ServiceSpec,
     planned: &BTreeMap<&ServiceName, ServicePlan<'_>>,

@@ -303,7 +303,8 @@ impl<'a> DeploymentPlanner<'a> {
 
     /// Whether the update has completed, so that the active revision becomes the last stable revision.
     fn has_completed(&self, services: &ServicePlans<'_>) -> bool {
-        // A failing repair of a broken service must not cause a later abort to undo the updates of the other services.
+        // A service that was broken before the update may keep failing. Do not wait for it, or a later abort would undo
+        // the updates of the other services too.
         let is_failed_repair = |rollout: &Rollout| {
             !rollout.worked_before && rollout.has_failure() && rollout.state == RolloutState::InProgress
         };
@@ -379,7 +380,7 @@ impl<'a> DeploymentPlanner<'a> {
         let groups = draft::chunks(changes).into_iter().chain(job_changes.iter().map(Vec::as_slice));
         let mut transactions: Vec<Transaction> =
             groups.map(|changes| draft::transaction(view, *term, name, changes)).collect();
-        // With several transactions, one of them may be rejected, so the next pass writes the status.
+        // One of several transactions may be rejected, so leave the status update to the next pass.
         if transactions.len() > 1 {
             return transactions;
         }

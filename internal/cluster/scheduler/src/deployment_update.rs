@@ -53,9 +53,11 @@ impl<'a> DeploymentUpdate<'a> {
     /// Whether a replica that the update removes is kept until the update completes, so that it is still running after
     /// an abort.
     ///
-    /// The replica is removed immediately if a new container may need its name or ports, or its reserved resources
-    /// unless it has anonymous volumes. It is also removed if its node is not active, or if the update repairs a broken
-    /// service and may therefore never complete.
+    /// The replica is removed immediately if:
+    /// - a new container may need its name or ports;
+    /// - it reserves resources and has no anonymous volumes;
+    /// - its node is not active;
+    /// - the update repairs a broken service, and may therefore never complete.
     pub(crate) fn keeps(&self, cluster: &Cluster<'_>, replica: &ReplicaDesired) -> bool {
         let is_harmless = |service: &ServiceSpec| {
             service.overlap_obstacle().is_none()
@@ -147,7 +149,7 @@ impl<'a> DeploymentUpdate<'a> {
         service.ports.iter().filter(move |port| before.is_some_and(|before| !before.ports.contains(port)))
     }
 
-    /// Whether the `pre_deploy` jobs must run. A rollback skips them, because old migrations do not know a newer
+    /// Whether the `pre_deploy` jobs must run. A rollback skips them, because old migrations do not support a newer
     /// schema.
     pub(crate) fn needs_pre_deploy(&self, spec: &DeploymentSpec) -> bool {
         !self.is_last_stable

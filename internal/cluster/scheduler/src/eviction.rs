@@ -10,7 +10,8 @@ use std::time::Duration;
 use jaco_state::{Transaction, View};
 use jaco_types::{Actor, EVICTED_DETAIL, Node, NodeId, NodeStatus};
 
-/// Minimum time between two evictions, which lets a spreading fault reveal itself as affecting most nodes.
+/// Minimum time between two evictions. A spreading fault then has time to reach most nodes, which stops further
+/// evictions.
 const EVICTION_INTERVAL: Duration = Duration::from_secs(30);
 /// How long to wait for Docker to recover, as a multiple of `node_down_after`. A Docker restart takes 10 s to stop the
 /// containers, plus startup time.
@@ -20,7 +21,7 @@ const ENGINE_TIMEOUT_FACTOR: u32 = 2;
 const RECOVERY_PERIOD: Duration = Duration::from_secs(20);
 const EVICTED_MESSAGE: &str = "replicas that can be rescheduled start on other nodes";
 
-/// One leader's knowledge of the nodes that cannot serve. Times are on the leader's own clock.
+/// The leader's in-memory state for nodes that cannot serve. Times are on the leader's own clock.
 #[derive(Debug, Default)]
 pub struct Evictions {
     term: u64,

@@ -1,4 +1,7 @@
-//! Decides which node may run an exclusive replica. Pure. `docs/adr/0009-exclusive-wait.md` describes the rules.
+//! Decides which node may run an exclusive replica, one that must never run twice. Pure.
+//!
+//! Each exclusive replica has a slot: a lock record that names the only node that may run it.
+//! `docs/adr/0009-exclusive-wait.md` describes the rules.
 //!
 //! Invariant: a slot changes owner only after the old owner has confirmed that its container is gone, or after a
 //! fencing delay. After that delay, the container cannot still be running, regardless of the old owner's clock, daemon
@@ -32,8 +35,8 @@ pub(crate) fn free_from(slot: &ExclusiveSlot, facts: &Facts) -> MayStart {
     if slot.released {
         return MayStart::Now;
     }
-    // No leader of this cluster incarnation granted a lease to a node of an earlier incarnation, so that lease's expiry
-    // is unknown.
+    // The owner is a node from before a cluster restore or recovery. No leader since then has granted it a lease, so
+    // the expiry of its lease is unknown.
     if slot.owner == ExclusiveSlot::OLD_INCARNATION {
         return MayStart::WhenReleased;
     }
@@ -56,16 +59,16 @@ pub struct Assignment<'a> {
     pub stop_within: Duration,
     /// Whether the same transaction creates the replica's record.
     pub is_new: bool,
-    /// Whether the node has reported that this container is running and that no earlier container, which might take
-    /// longer to stop, still is.
+    /// Whether the node has reported that this container is running and that all earlier containers, which might take
+    /// longer to stop, have exited.
     pub nothing_older_runs: bool,
 }
 
 /// Returns the slot to store for an assignment, or `None` if the stored slot is already correct.
 ///
 /// The slot may be written only if [`may_start`] allows the assignment, with a check that the slot is unchanged, and in
-/// the same transaction as the replica's record. `index` is the view's index. Epochs grow with it, so that they do not
-/// restart after a slot's record is deleted.
+/// the same transaction as the replica's record. `index` is the view's index. A new epoch (the slot's fencing token) is
+/// at least `index`, so that epochs do not restart after a slot's record is deleted.
 ///
 /// A slot that keeps its owner is rewritten with every new record of the replica. The owner may have released the slot
 /// for the earlier record in a write that is still in flight. That write is then rejected, because it checks the slot's

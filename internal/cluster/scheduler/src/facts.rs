@@ -49,24 +49,25 @@ pub struct Leases {
 pub struct LeaseTerms {
     /// L: how long a node may run exclusive containers after sending a heartbeat that the leader acknowledged.
     pub lease: Duration,
-    /// The maximum G. After the lease expires, a container has its own stop grace period to exit, capped at this value.
+    /// The maximum stop grace period, G. After the lease expires, a container has its own stop grace period to exit,
+    /// capped at this value.
     pub grace: Duration,
 }
 
 impl Default for LeaseTerms {
     /// A 6 s lease outlasts an election and the subsequent reconnects. A 30 s grace period is the longest that a
-    /// replacement should have to wait. With Docker's default grace period of 10 s, W is 17.2 s.
+    /// replacement should have to wait. With Docker's default grace period of 10 s, the fencing delay is 17.2 s.
     fn default() -> Self {
         LeaseTerms { lease: Duration::from_secs(6), grace: Duration::from_secs(30) }
     }
 }
 
 impl LeaseTerms {
-    /// Returns W = (L + G) × 1.01 + 1 s: how long a container may keep running on an unresponsive node after the
-    /// leader's last response.
+    /// Returns the fencing delay W = (L + G) × 1.01 + 1 s: how long a container may keep running on an unresponsive
+    /// node after the leader's last response.
     ///
-    /// G is `stop_within`, or the maximum G if that is shorter or `stop_within` is unknown. The extra 1% allows for
-    /// clock drift.
+    /// G is `stop_within`, capped at the maximum G. If `stop_within` is unknown, G is the maximum. The extra 1% allows
+    /// for clock drift.
     pub fn wait(&self, stop_within: Option<Duration>) -> Duration {
         let grace = stop_within.map_or(self.grace, |stop_within| stop_within.min(self.grace));
         let sum = self.lease.saturating_add(grace);

@@ -22,8 +22,8 @@ use crate::resources::Reservation;
 use crate::service_plan::{Change, ServicePlan};
 use pre_deploy::PreDeploy;
 
-/// A timer that was set this far in the future indicates a wrong clock. Smaller differences are waited out, so that no
-/// run is repeated.
+/// A timer whose `set_at_ms` is more than this far in the future was set by a wrong clock, and is reset. With a smaller
+/// skew, the timer is kept so that no run is repeated.
 const MAX_CLOCK_SKEW_MS: u64 = 3_600_000;
 
 /// The input for planning one deployment's jobs.

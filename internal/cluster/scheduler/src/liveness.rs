@@ -39,8 +39,8 @@ pub struct Sessions {
     pub wall_ms: u64,
 }
 
-/// Returns the transactions that update the state of nodes that have become unresponsive or have recovered. `own` is
-/// the leader, which needs no session.
+/// Returns the transactions that update the state of nodes that have become unresponsive or have recovered. `leader` is
+/// this node, which needs no session.
 pub fn evaluate_liveness(view: &View, term: u64, own: NodeId, sessions: &Sessions) -> Vec<Transaction> {
     let Some(cluster) = view.cluster() else { return Vec::new() };
     let down_after = cluster.node_down_after();
@@ -78,7 +78,8 @@ impl LastContact {
         let without_session = || self.leading_for.saturating_sub(RECONNECT_PERIOD);
         match (self.session, self.as_predecessor) {
             (Some(gap), _) => gap,
-            // Not earlier, because the previous leader may still be connecting to this one.
+            // Wait until `UNREACHABLE_TIMEOUT` after the election, because the previous leader may still be connecting
+            // to this one.
             (None, Some(gap)) if self.leading_for >= UNREACHABLE_TIMEOUT => {
                 gap.min(self.leading_for.saturating_add(MAX_PRE_ELECTION_GAP)).max(without_session())
             }
@@ -123,8 +124,8 @@ fn change(view: &View, term: u64, now_ms: u64, node: &Node, status: &NodeStatus,
     let mut transaction = Transaction::new(Actor::System);
     transaction.check_term(term).check_unchanged::<NodeStatus>(key.clone(), view.version::<NodeStatus>(&key));
     let has_returned = to == NodeState::Joining && view.cluster().is_some_and(|cluster| cluster.has_rollouts());
-    // A node that was down may merely have rebooted. After a recent short outage, the same bad link is the more likely
-    // cause.
+    // A node that was down may merely have rebooted, so its outage does not count as a short one. If it had a recent
+    // short outage, however, an unreliable link is the more likely cause.
     let counts = status.state == NodeState::Unreachable || status.short_silences.has_recent(now_ms);
     let short_silences = match (has_returned, counts) {
         (true, true) => status.short_silences.incremented(now_ms),

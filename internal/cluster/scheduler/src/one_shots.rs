@@ -1,6 +1,6 @@
-//! Decides which one-shot services a rollback skips.
+//! Decides which one-shot services (services that run to completion, such as migrations) a rollback skips.
 //!
-//! An old migration does not know a newer schema. It would fail or cause damage, and the services that wait for it
+//! An old migration does not support a newer schema. It would fail or cause damage, and the services that wait for it
 //! would stay down.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,7 +26,8 @@ pub(crate) fn to_skip(
         outcomes.completed.get(&revision).is_some_and(|names| names.contains(name))
             || (outcomes.ran.contains(&revision) && spec.awaits_completion_of(name))
     };
-    // A service cannot start without the container whose volumes it mounts.
+    // Never skip a service whose volumes or namespaces another service uses, because that service could not start
+    // without its container.
     let providers: BTreeSet<ServiceName> = spec.services.values().flat_map(colocated_services).collect();
     let mut skipped = BTreeMap::new();
     for (name, service) in spec.services.iter().filter(|(name, _)| had_completed(name) && !providers.contains(*name)) {
@@ -35,7 +36,7 @@ pub(crate) fn to_skip(
         // No other version has run since, so the service may run again if a new node or a new volume requires it.
         let is_untouched = replicas.iter().all(|replica| replica.spec_hash == hash)
             && any_seen(view, &replicas, |seen| seen.state == ReplicaState::Completed);
-        // A database that someone stopped looks as if it had completed.
+        // Do not skip a running database that was recorded as completed only because someone had stopped it.
         let serves_data = !spec.awaits_completion_of(name)
             && any_seen(view, &replicas, |seen| seen.has_anonymous_volumes && !seen.has_ended());
         if outcomes.skipped.get(name) == Some(&hash) || !(is_untouched || serves_data) {

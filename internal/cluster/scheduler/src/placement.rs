@@ -150,8 +150,8 @@ impl<'a> Placer<'a> {
         Some(node)
     }
 
-    /// Returns the node whose value of the first label has the fewest replicas. Ties are broken by the following
-    /// labels, then as without labels.
+    /// Spreads over the `spread_over` labels: groups the nodes by the first label's value, and returns a node from the
+    /// group with the fewest replicas. Ties are broken by the following labels, then as in `fewest_replicas`.
     fn fewest_by_labels(&self, cluster: &Cluster<'_>, is_allowed: impl Fn(NodeId) -> bool) -> Option<NodeId> {
         let values = |node: NodeId| -> Vec<Option<&String>> {
             self.rules.spread_over.iter().map(|label| cluster.get(node)?.labels.get(label)).collect()

@@ -21,9 +21,9 @@ use crate::unused_slots::UnusedSlots;
 /// The changes that the leader proposes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Plan {
-    /// Each transaction belongs to one deployment, except the last, which may clean up revision counters or slots. If
-    /// one is rejected, the others therefore remain valid. The next pass does the rest, and its view must have reached
-    /// the index of the rejection. Empty if there is nothing to do.
+    /// Each transaction belongs to one deployment, except the last, which may clean up revision counters or exclusive
+    /// slots. If one is rejected, the others therefore remain valid. The next pass does the rest, and its view must
+    /// have reached the index of the rejection. Empty if there is nothing to do.
     pub transactions: Vec<Transaction>,
     /// When to plan again if nothing changes earlier, on the clock of [`Facts::now`]. A lease or a timer expires at
     /// that point.
@@ -190,7 +190,7 @@ impl Planner {
         self.last_view = view.clone();
     }
 
-    /// Reopens the deployments that mount host paths, because their placement depends on the paths that other
+    /// Marks the deployments that mount host paths as dirty, because their placement depends on the paths that other
     /// deployments write to.
     fn reopen_users_of_paths(&mut self, view: &View) {
         for deployment in view.list::<Deployment>() {
@@ -201,8 +201,8 @@ impl Planner {
         }
     }
 
-    /// Reopens the deployments with replicas on unresponsive nodes. Such nodes offer no new capacity, so no other
-    /// deployment is affected.
+    /// Marks the deployments with replicas on unresponsive nodes as dirty. Such nodes offer no new capacity, so no
+    /// other deployment is affected.
     fn reopen_by_unresponsive_nodes(&mut self, view: &View) {
         for status in view.list::<NodeStatus>().filter(|status| status.is_unresponsive()) {
             self.open.extend(view.on_node::<ReplicaDesired>(status.id).map(|replica| replica.deployment.clone()));
@@ -214,8 +214,8 @@ impl Planner {
         self.open.extend(names.cloned());
     }
 
-    /// Reopens the deployment of a slot's replica. A replica that is waiting for its slot may not exist yet, but its
-    /// deployment is then open anyway.
+    /// Marks the deployment of a slot's replica as dirty. A replica that is waiting for its slot may not exist yet, but
+    /// its deployment is then dirty anyway.
     fn reopen_by_slot(&mut self, change: &Change, view: &View) {
         let slots = [change.before::<ExclusiveSlot>(), change.after::<ExclusiveSlot>()];
         let replicas = slots.into_iter().flatten().filter_map(|slot| view.get::<ReplicaDesired>(slot.replica.as_str()));
@@ -245,7 +245,7 @@ impl Planner {
     }
 }
 
-/// Whether this change activates another revision of, or deletes, a deployment that has written to a host path.
+/// Whether this change deletes a deployment that has written to a host path, or changes its active revision.
 fn changes_writers_of_paths(change: &Change, view: &View) -> bool {
     let revision = |deployment: Option<&Deployment>| deployment.map(|deployment| deployment.active_revision);
     let mut writers = view.list_prefix::<VolumeCopy>(VolumeCopy::HOST_PATH_PREFIX).flat_map(|copy| &copy.writers);

@@ -110,8 +110,8 @@ fn validate_regular(view: &View, spec: &DeploymentSpec, by: &Requester) -> Resul
     Ok(())
 }
 
-/// An external volume can contain any data on a node, so only a requester who could mount it may share it with
-/// previews.
+/// Checks the volumes in `previews.volumes`. An external volume can contain any data on a node, so only a requester who
+/// could mount it may share it with previews.
 fn check_shared_volumes(
     view: &View,
     name: &DeploymentName,

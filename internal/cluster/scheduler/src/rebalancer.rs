@@ -269,8 +269,8 @@ impl Rebalancer {
         let Move { replica, src, dst } = chosen;
         self.moved.insert(replica.id.clone(), now + REPLICA_COOLDOWN);
         self.targets.insert(dst.node.id, now + NODE_COOLDOWN);
-        // The averages would reflect the move only after minutes, and more replicas would be rescheduled in the
-        // meantime.
+        // Update the averages now. Otherwise, they would reflect the move only after minutes, and more replicas would
+        // be rescheduled in the meantime.
         self.nodes.extend([src, dst].map(|end| (end.node.id, Smoothed { utilization: end.after, hot_cycles: 0 })));
         let record = ReplicaDesired {
             node: dst.node.id,

@@ -13,7 +13,7 @@
 //! Three components cooperate, and communicate only through records in the cluster state:
 //!
 //! 1. **The scheduler** on the leader sets the pace. It gives a batch of `parallelism` serving replicas the new spec, a
-//!    new generation and a [`Trial`](jaco_types::Trial), which requests health verification. The next batch starts when
+//!    new generation and a [`HealthVerification`](jaco_types::HealthVerification), which requests health verification. The next batch starts when
 //!    no verification is in progress, `delay` has passed, and the service's dependencies are ready. A replica that is
 //!    not serving is replaced immediately, because that costs no capacity. Neither happens during a pause, or while the
 //!    service waits for a *migration*: a `pre_deploy` job, or a dependency that must complete.

@@ -239,8 +239,8 @@ impl<'a> ServicePlanner<'a, '_, '_> {
     }
 
     /// Returns the generation for a new replica. An observation of an earlier replica with the same id must not be
-    /// mistaken for one of the new replica. The revision number covers the case where that observation has not arrived
-    /// yet, because revision numbers continue after a deletion.
+    /// mistaken for one of the new replica. That observation may not have arrived yet, so the generation is also at
+    /// least the revision number, which keeps increasing after a deployment is deleted.
     fn first_generation(&self, id: &ReplicaId) -> u64 {
         let next_observed =
             self.input.view.get::<ReplicaObserved>(id.as_str()).map_or(0, |observed| observed.generation + 1);
@@ -309,7 +309,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             return true;
         }
         let owner = self.preferred_owner(cluster, instance);
-        // A replica that no longer fits on its node never abandons data for that reason.
+        // A replica that no longer fits on its node is rescheduled only if it has no data there.
         let may_leave = !replica.stays
             || (self.input.spec.reschedule != jaco_types::Reschedule::Never
                 && !cluster.keeps_data(self.input.spec, replica.record));
@@ -385,8 +385,8 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         }
     }
 
-    /// Returns the health verification request for a container that is kept. A container without one never gets one,
-    /// and a container that has passed loses it when the rollout ends.
+    /// Returns the health verification request for a container that is kept. The request is never added to an existing
+    /// container, and is removed once the container has passed and the rollout has ended.
     fn remaining_verification(&self, replica: &ExistingReplica<'a>) -> Option<HealthVerification> {
         let own = replica.record.trial?;
         match self.verification() {
@@ -396,8 +396,8 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         }
     }
 
-    /// Returns the dependencies that an existing replica waits for. They only delay a start: once they are met, the
-    /// container does not wait again unless a new attempt finds it not running.
+    /// Returns the dependencies that an existing replica waits for. Dependencies only delay a start: once they are met,
+    /// the replica waits again only if it is not running when a new attempt begins.
     fn waiting_on(&self, replica: &ExistingReplica<'a>) -> Vec<ServiceName> {
         let runs = replica.observed.is_some_and(|observed| {
             matches!(observed.state, ReplicaState::Running | ReplicaState::Degraded | ReplicaState::Completed)
@@ -435,8 +435,8 @@ impl<'a> ServicePlanner<'a, '_, '_> {
     fn planned(&self, cluster: &Cluster<'_>, record: Cow<'a, ReplicaDesired>, is_settled: bool) -> PlannedReplica<'a> {
         let observed = observed(self.input.view, &record);
         let is_fresh = observed.is_some_and(|observed| observed.attempt == record.attempt);
-        // An unresponsive node counts only as `node_lost`, so that restarting its daemon does not change any
-        // deployment's status.
+        // `is_unobserved` ignores an unresponsive node, which is reported only through `node_lost`, so that restarting
+        // its daemon does not change any deployment's status.
         let is_unobserved = cluster.get(record.node).is_some_and(|node| !node.can_run)
             && observed.is_some_and(|observed| observed.state == ReplicaState::Running);
         let (state, code) = match observed {

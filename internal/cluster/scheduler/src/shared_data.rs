@@ -83,8 +83,8 @@ fn of_files(spec: &DeploymentSpec) -> Vec<(String, String)> {
     warnings
 }
 
-/// Warns about data that is named after its node. It appears to be per-replica, but only until two replicas are placed
-/// on the same node.
+/// Warns about a volume or host path whose name contains the node placeholder but no replica index. Two replicas on the
+/// same node would share it.
 fn shared_by_accident(spec: &DeploymentSpec, (name, service): Service<'_>) -> Option<(String, String)> {
     let has_several = service.replicas > 1 || service.autoscale.is_some();
     if !has_several || !service.placement.is_free() || service.node_rules.max_replicas_per_node == Some(1) {
@@ -107,8 +107,8 @@ fn shared_by_accident(spec: &DeploymentSpec, (name, service): Service<'_>) -> Op
     Some((format!("{name} meets"), text))
 }
 
-/// Warns about each volume that `reschedule: always` affects, because that setting is a choice to start empty. Network
-/// shares are exempt, because they are the same on all nodes.
+/// Warns about each volume that a replica with `reschedule: always` loses when it is rescheduled. Network shares are
+/// exempt, because they are the same on all nodes.
 fn volumes_to_leave(spec: &DeploymentSpec, (name, service): Service<'_>) -> Vec<(String, String)> {
     if service.reschedule != Reschedule::Always || service.placement == Placement::Global {
         return Vec::new();

@@ -100,7 +100,7 @@ fn duplicate_database_mount<'a>(one: &'a ServiceSpec, other: &'a ServiceSpec) ->
     shared_database(one, other).or_else(|| shared_database(other, one))
 }
 
-/// Returns the mount that holds the database of `one`, if `other` runs the same database. A service with a different
+/// Returns the mount that stores the database of `first`, if `other` runs the same database. A service with a different
 /// command may be a client, such as a backup.
 fn shared_database<'a>(one: &'a ServiceSpec, other: &ServiceSpec) -> Option<&'a Mount> {
     let invocation = |service: &ServiceSpec| {
@@ -299,8 +299,8 @@ impl Change<'_> {
     }
 }
 
-/// Whether scaling down has removed all replicas of a copy. A service with 0 replicas counts as stopped, so its first
-/// replica is still wanted.
+/// Whether scaling down has removed all replicas that write to a copy. A service with 0 replicas counts as stopped, so
+/// its first replica is not considered removed.
 pub fn is_scaled_down(view: &View, copy: &VolumeCopy) -> bool {
     let is_removed = |writer: &Writer| {
         let present = view.get::<Deployment>(writer.deployment.as_str()).zip(view.current_writer(writer, copy));
@@ -312,8 +312,8 @@ pub fn is_scaled_down(view: &View, copy: &VolumeCopy) -> bool {
     !copy.writers.is_empty() && copy.writers.iter().all(is_removed)
 }
 
-/// Whether a remaining replica would mount this unused copy in a second deployment. No other replica would mount a
-/// per-replica volume.
+/// Whether `jaco volume open`, which starts a second deployment on this unused copy, would mount it. A per-replica
+/// volume cannot be opened, because no remaining replica mounts it.
 pub fn can_open_unused_copy(spec: &DeploymentSpec, copy: &VolumeCopy) -> bool {
     spec.volumes.keys().any(|key| spec.is_self_contained_volume(key) && spec.engine_volume(key) == copy.volume)
 }

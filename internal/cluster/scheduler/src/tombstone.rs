@@ -26,7 +26,7 @@ pub fn replace_with_tombstone(transaction: &mut Transaction, view: &View, node: 
     if view.version::<HostPaths>(&key).is_some() {
         transaction.delete::<HostPaths>(key.clone());
     }
-    // Delete the marker even if the view has none, because the node's first marker may be in flight.
+    // Delete the `NodeMark` even if the view has none, because the node's first write of it may be in flight.
     if view.cluster().is_some_and(ClusterMeta::has_sequence_numbers) {
         transaction.delete::<NodeMark>(key.clone());
     }

@@ -79,6 +79,6 @@ pub struct ReplicaUsage {
 pub struct Requests {
     /// The rate of recently completed requests.
     pub per_second: f64,
-    /// The requests that are being held or served, including WebSockets.
+    /// The requests that are queued or being served, including WebSockets.
     pub in_flight: u64,
 }

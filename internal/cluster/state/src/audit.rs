@@ -1,8 +1,8 @@
 //! Retains the newest audit log events. They are part of the replicated state, but they are not records.
 //!
-//! When the log is full, the oldest event of the most frequent combination of type and identity is evicted. Thousands
-//! of restarts by one operator therefore evict each other, but neither the event for a new token nor another operator's
-//! restart.
+//! Events are grouped by type and identity. When the log is full, the oldest event of the largest group is evicted.
+//! Thousands of restart events from one operator therefore evict only each other, and not rare events such as a new
+//! token or another operator's restart.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -1,4 +1,5 @@
-//! Finds the deployments that differ between two views, so that a reader can reuse what it has derived from the others.
+//! Finds the deployments that differ between two views, so that a reader can reuse its cached results for the unchanged
+//! ones.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! Determines which image a service runs when its revision alone does not specify that.
+//! Determines which image a service runs when its revision does not specify the image digest: resolves digests that
+//! were pinned on the first pull, and pushed images.
 
 use std::borrow::Cow;
 
@@ -11,7 +12,7 @@ use crate::view::View;
 
 impl View {
     /// Returns whether a service's tag can be pinned to a digest. Docker's classic image store keeps only one platform
-    /// under an index digest, so an image for an emulated platform is not pinned.
+    /// per multi-platform index digest, so an image for an emulated platform is not pinned.
     pub fn can_be_pinned(&self, service: &ServiceSpec) -> bool {
         let is_native = |platform: &String| {
             self.list::<Node>().all(|node| platform.split('/').nth(1) == Some(node.architecture.as_str()))
@@ -22,16 +23,16 @@ impl View {
             && service.container.platform.as_ref().is_none_or(is_native)
     }
 
-    /// Returns whether a service has no pinned digest, and is pinned on its first pull. With the other pull policies,
-    /// nodes may have their own local images.
+    /// Returns whether a service has no pinned digest, and is pinned on its first pull. This applies only to pull
+    /// policies that prefer the registry, because with the others each node may have its own local image.
     pub fn is_pinned_by_pull(&self, service: &ServiceSpec) -> bool {
         service.container.digest.is_none()
             && matches!(service.pull_policy, PullPolicy::PreferRemote | PullPolicy::Always)
             && self.can_be_pinned(service)
     }
 
-    /// Returns a service of a stored revision, with the digest of its [`LatePin`] if it has one. That changes its hash,
-    /// so use the result only to identify the image.
+    /// Returns a service of a stored revision, with the digest of its [`LatePin`] if it has one. Adding the digest
+    /// changes the spec hash, so use the result only to identify the image.
     pub fn with_late_pin<'s>(
         &self,
         (deployment, name): (&DeploymentName, &ServiceName),
@@ -56,7 +57,7 @@ impl View {
         })
     }
 
-    /// Returns whether a retained revision has the settings that the pinned digest applies to.
+    /// Returns whether a retained revision still has the service spec that this pin applies to.
     pub fn needs_late_pin(&self, pin: &LatePin) -> bool {
         let revisions = self.of_deployment::<DeploymentRevision>(&pin.deployment);
         let mut services = revisions.filter_map(|revision| revision.spec.services.get(&pin.service));
@@ -72,8 +73,8 @@ impl View {
         pushes
     }
 
-    /// Returns whether a retained revision runs a pushed image with this tag. Without the record, its next apply would
-    /// look up the tag in a registry.
+    /// Returns whether a retained revision runs a pushed image with this tag. Without the [`PushedImage`] record, the
+    /// deployment's next apply would look up the tag in a registry.
     pub fn uses_tag_of(&self, push: &PushedImage) -> bool {
         let prefix = PushedImage::prefix_of(&push.image);
         let revisions =

@@ -144,8 +144,9 @@ fn deduplicate_request(contents: &Contents, id: RequestId) -> Option<Outcome> {
     if let Some(commit) = contents.requests.find(&id.token) {
         return Some(Outcome::Repeated(commit));
     }
-    // The base index was applied before the request was sent, so it is below this entry. With a higher one, a retry
-    // would still be accepted after the first commit has expired from the table.
+    // A valid base index was applied before the request was sent, so it is lower than this entry's index. With a higher
+    // base index, a retry would still be accepted after its first commit has expired from the table, and would run
+    // twice.
     let known = id.base_index >= horizon(contents.index) && id.base_index < contents.index;
     (!known).then_some(Outcome::RequestTooOld)
 }

@@ -1,4 +1,4 @@
-//! Finds previews and their data in a view.
+//! Finds previews (temporary copies of a deployment) and their data in a view.
 
 use jaco_types::{Deployment, DeploymentName, NodeId, Preview, VolumeCopy, split_preview_name};
 

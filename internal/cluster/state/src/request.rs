@@ -1,9 +1,10 @@
-//! Deduplicates requests, so that a retry returns the original reply and has no second effect.
+//! Makes requests idempotent: a retry returns the original reply and has no second effect.
 //!
-//! At log index `n`, the table holds the commits above the horizon, which is `n - REQUEST_WINDOW`. A request ID's base
-//! index is always lower than the index of its commit. A request whose base index is not below the horizon is therefore
-//! either in the table or was never committed. An older request is rejected, because the store can no longer determine
-//! whether it was committed.
+//! At log index `n`, the table holds the commits above the horizon, which is `n - REQUEST_WINDOW`. A request ID
+//! contains a base index, which the client saw applied before its first attempt, and which is thus always lower than
+//! the index of the commit. A request whose base index is at or above the horizon is therefore either in the table or
+//! was never committed. An older request is rejected, because the store can no longer determine whether it was
+//! committed.
 
 use bytes::Bytes;
 use imbl::OrdMap;

@@ -1,4 +1,4 @@
-//! Filters a view down to what an identity that is scoped to certain deployments may see.
+//! Filters a view for a scoped token, which may see only certain deployments.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,9 +9,9 @@ use crate::record::Record;
 use crate::view::{Contents, View};
 
 impl View {
-    /// Returns this view without the deployments outside the scope, the secrets and external networks that no
-    /// deployment in the scope uses, and the audit log. Use it only for responses, because a decision based on it would
-    /// overlook what other deployments hold.
+    /// Returns this view without the audit log, the deployments outside the scope, and the secrets and external
+    /// networks that no deployment in the scope uses. Use the result only for responses, because a decision based on it
+    /// would overlook resources that other deployments own.
     pub fn scoped_to(&self, limit: &DeploymentLimit) -> View {
         if !limit.is_limited() {
             return self.clone();

@@ -25,8 +25,8 @@ use crate::view::{Contents, View};
 const MAGIC: &[u8; 8] = b"JACOSNAP";
 /// Version of the snapshot format that this code writes, and the newest it reads.
 pub const SNAPSHOT_FORMAT: u32 = 1;
-/// The maximum frame size. A frame's content comes from a single transaction, and the margin covers the fields that
-/// apply adds.
+/// The maximum frame size. A frame's content comes from a single transaction, and the margin covers the fields that the
+/// state machine adds.
 const MAX_FRAME_BYTES: usize = MAX_TRANSACTION_BYTES + 64 * 1024;
 /// The size of the write and read buffers in bytes.
 const BUFFER_BYTES: usize = 64 * 1024;

@@ -46,7 +46,8 @@ pub trait Store: Send + Sync + 'static {
     /// Waits for a view that has applied at least this index. There is no timeout, so the caller must set one.
     fn reached(&self, index: u64) -> BoxFuture<'_, Result<View, ProposeError>>;
 
-    /// Watches the store for a daemon component. Their number is fixed, so this is never rejected.
+    /// Watches the store for a daemon component. The number of components is fixed, so the watcher limit does not
+    /// apply.
     fn watch(&self, from: WatchFrom) -> Watcher;
 
     /// Watches the store on behalf of a client. Rejected if the limit on client watchers is reached.
@@ -56,7 +57,8 @@ pub trait Store: Send + Sync + 'static {
     fn leadership(&self) -> Leadership;
 
     /// Returns a receiver that is notified soon after [`Store::leadership`] becomes [`Leadership::Leader`]: after an
-    /// election, and when a quorum confirms the same leader again. No record changes at those moments.
+    /// election, and when a quorum confirms the same leader again. A watch does not report these events, because they
+    /// change no record.
     fn leadership_gained(&self) -> watch::Receiver<()>;
 }
 

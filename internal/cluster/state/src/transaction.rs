@@ -93,7 +93,8 @@ pub struct Growth {
 /// Checks, and the writes to execute if all of them pass.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Transaction {
-    /// Set if a client may retry the request. Control loops need no ID, because their checks prevent a second effect.
+    /// Set if a client may retry the request. Control loops need no ID, because their checks make their transactions
+    /// idempotent.
     pub request_id: Option<RequestId>,
     /// The operator or daemon component that makes the change.
     pub actor: Actor,

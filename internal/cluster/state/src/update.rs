@@ -80,9 +80,9 @@ impl<E: Into<UserError>> UpdateError<E> {
 /// Computes a transaction from a view, proposes it, and retries if a check fails.
 ///
 /// The first view is linearizable, and each later one has reached the index at which the previous attempt was rejected.
-/// `plan` can therefore rely on the view when it returns an error, or `Ok(None)` because there is nothing to do. It is
-/// called once per attempt and must have no side effects. After the last attempt, the rejection itself is returned,
-/// with the code `conflict`.
+/// `plan` therefore never bases an error, or `Ok(None)` for nothing to do, on a stale view. `plan` is called once per
+/// attempt and must have no side effects. After the last attempt, the rejection itself is returned, with the code
+/// `conflict`.
 ///
 /// Cancel safe: nothing continues in the background, but an in-flight proposal may still commit.
 pub async fn update<S, E, F>(store: &S, retry: Retry, mut plan: F) -> Result<Option<Commit>, UpdateError<E>>

@@ -178,8 +178,8 @@ impl View {
         View(Arc::new(Contents { kinds, by_node, ..Contents::default() }))
     }
 
-    /// Returns whether both views share their records of this type in memory, which implies that they are equal. They
-    /// may still be equal if it returns `false`.
+    /// Returns whether both views share their records of this type in memory, which implies that the records are equal.
+    /// The records may also be equal if this returns `false`.
     pub fn shares<T: Stored>(&self, other: &View) -> bool {
         match (self.0.kinds.get(&(T::KIND as u32)), other.0.kinds.get(&(T::KIND as u32))) {
             (Some(own), Some(theirs)) => own.ptr_eq(theirs),
@@ -303,7 +303,8 @@ impl View {
         all.filter(|copy| copy.is_host_path() && Placeholder::may_expand_to(path, &copy.source)).collect()
     }
 
-    /// Returns the service of a copy's writer, if its active revision still mounts that data.
+    /// Returns the spec of a service that wrote to a volume copy, if the service still mounts that volume in its active
+    /// revision.
     pub fn current_writer(&self, writer: &jaco_types::Writer, copy: &VolumeCopy) -> Option<&jaco_types::ServiceSpec> {
         let spec = self.active_spec(&writer.deployment)?;
         let service = spec.services.get(&writer.service)?;
@@ -320,8 +321,8 @@ impl View {
         self.copy_on(volume, node).is_some_and(|copy| copy.is_superseded())
     }
 
-    /// Returns whether a service that creates a host path on this node would be the first to use it. A removed node may
-    /// have held the data, and after a cluster restore that node may be this same machine.
+    /// Returns whether a service would be the first to use a host path on this node. Use on a removed node counts as
+    /// earlier use, because after a cluster restore the removed node may be this same machine.
     pub fn is_first_use(&self, path: &str, service: &jaco_types::ServiceSpec, node: NodeId) -> bool {
         let member = |node: NodeId| self.get::<Node>(&node.to_string());
         let is_earlier_use = |copy: &VolumeCopy| {
@@ -399,8 +400,8 @@ impl View {
         of_routes.chain(of_dashboard).filter(|(_, tls)| tls.needs_certificate()).collect()
     }
 
-    /// Returns the custom certificate that serves a domain: the most recently added one that covers it. Also returns
-    /// `None` if a managed certificate has replaced it shortly before its expiry.
+    /// Returns the custom certificate that serves a domain: the most recently added one that covers the domain. Returns
+    /// `None` if there is none, or if a managed certificate replaced the custom one shortly before it expired.
     pub fn custom_certificate(&self, domain: &Domain) -> Option<&CustomCertificate> {
         let covering =
             self.list::<CustomCertificate>().filter(|custom| custom.domains.iter().any(|name| name.covers(domain)));
@@ -418,7 +419,7 @@ impl View {
         self.cluster().map_or(0, |cluster| cluster.incarnation)
     }
 
-    /// Returns the commit of this request while it is retained. A retry receives its reply.
+    /// Returns the original commit of this request, if it is still retained. A retry receives the reply of that commit.
     pub fn commit_of(&self, request: &RequestId) -> Option<Commit> {
         self.0.requests.find(&request.token)
     }

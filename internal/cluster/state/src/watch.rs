@@ -2,8 +2,8 @@
 //!
 //! The [`Hub`] keeps the newest view and a ring buffer of recent [`Batch`]es that all watchers share. A [`Watcher`] is
 //! a position in that buffer. Nothing is copied per watcher, so a slow watcher costs no memory. A watcher receives a
-//! new snapshot if it has missed changes: its position has dropped out of the buffer, a snapshot was installed, or the
-//! cluster has a new incarnation.
+//! new snapshot if it has missed changes: its position has dropped out of the buffer, a snapshot was installed, or a
+//! cluster restore or recovery has started a new incarnation.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -106,7 +106,7 @@ struct State {
     view: View,
     /// The incarnation ID of `view`, cached because every watcher needs it for every event.
     incarnation: u64,
-    /// Recent batches with their cost, by ascending index.
+    /// Recent batches with their estimated size in bytes, by ascending index.
     ring: VecDeque<(Arc<Batch>, usize)>,
     ring_cost: usize,
     /// Every batch after this index is in the ring buffer.
@@ -179,8 +179,8 @@ impl Hub {
         self.shared.wake.send_replace(());
     }
 
-    /// Replaces the whole state with an installed snapshot. Every watcher whose position is before it receives the
-    /// snapshot as its next event.
+    /// Replaces the whole state with an installed snapshot. Every watcher at an earlier position receives the snapshot
+    /// as its next event.
     pub fn install(&self, view: View) {
         {
             let mut state = self.shared.write();
@@ -350,7 +350,8 @@ impl Watcher {
     fn has_missed_changes(&self, state: &State) -> bool {
         let other_incarnation =
             self.position.incarnation != 0 && state.incarnation != 0 && self.position.incarnation != state.incarnation;
-        // The floor is also the index of an installed snapshot: a watcher at or after it has missed nothing.
+        // Installing a snapshot sets `floor` to the snapshot's index, so a watcher at or after that index has missed
+        // nothing.
         other_incarnation || self.position.index < state.floor
     }
 }

@@ -1,4 +1,4 @@
-//! Defines the on-disk format of backup sets, and their retention.
+//! Defines the on-disk format and the retention of backup sets: directories that each contain a full backup.
 
 mod error;
 mod names;

@@ -52,7 +52,7 @@ impl Address {
                 return Err(AddressError::ContainsCredentials.into());
             }
             let has_bucket = rest.split_once('/').is_some_and(|(host, bucket)| !host.is_empty() && !bucket.is_empty());
-            // restic would retry for 45 s.
+            // Reject a short bucket name here, because restic would retry it for 45 s.
             if has_bucket && rest.split('/').nth(1).is_some_and(|bucket| bucket.len() < MIN_BUCKET_BYTES) {
                 return Err(AddressError::ShortBucket.into());
             }

@@ -1,8 +1,8 @@
 //! Coordinates one backup: copies the cluster state, has the nodes upload their volumes, and commits those uploads with
 //! the cluster state snapshot.
 //!
-//! The volumes that a deployment's services use reflect the same point in time, even across nodes: no node unfreezes
-//! until all have finished copying. A node that fails is dropped, and the backup continues with the others.
+//! The volumes that a deployment's services use are crash-consistent, even across nodes: no node unfreezes its
+//! containers until all have finished copying. A node that fails is dropped, and the backup continues with the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -123,7 +123,7 @@ pub(crate) async fn back_up(
     let command = Command::SaveCluster(dir.to_owned(), label);
     let sent = backups.write(&access, &command, &|traffic| report("cluster state", "sending", traffic.read)).await;
     if sent.as_ref().is_err_and(|error| failure::has_reason(error, "unread")) {
-        // restic kept the snapshot, although its tags claim that it is complete.
+        // restic could not read every file but kept the snapshot, whose tags claim that it is complete. Delete it.
         let catalog = backups.catalog(view, &access).await?;
         let own = catalog.backups.into_iter().filter(|backup| backup.run == run.tags.run);
         backups.write(&access, &Command::Forget(own.map(|backup| backup.snapshot).collect()), &|_| {}).await?;

@@ -113,8 +113,8 @@ pub(crate) struct Tags {
     pub(crate) run: String,
 }
 
-/// Returns the cluster's identifier in tags. It derives from the public half of the recovery key, because that key is
-/// all that a cluster restore has.
+/// Returns the cluster's identifier in tags. It derives from the public half of the recovery key, because a full
+/// cluster restore has nothing else to identify the cluster by.
 pub(crate) fn cluster_key(public_key: &str) -> String {
     public_key.chars().take(16).collect()
 }
@@ -236,7 +236,7 @@ impl Catalog {
         Some(format!("restic could not list all snapshots ({cause}), so a newer backup may exist."))
     }
 
-    /// Appends that warning to an error, which an unlisted backup may have caused.
+    /// Appends [`Catalog::warning`] to an error, which an unlisted backup may have caused.
     pub(crate) fn add_warning(&self, error: UserError) -> UserError {
         let Some(warning) = self.warning() else { return error };
         UserError { message: format!("{}. Also, {}", error.message, warning.trim_end_matches('.')), ..error }

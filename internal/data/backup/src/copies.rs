@@ -1,4 +1,5 @@
-//! Selects the volume copies that a backup must include, and matches backed-up volumes to copies. Does no I/O.
+//! Selects the volume copies that a backup must include, and matches backed-up volumes to copies. A copy is one node's
+//! instance of a volume. Does no I/O.
 
 use std::collections::BTreeMap;
 
@@ -174,8 +175,8 @@ pub(crate) fn find_in<'c>(
     Some(BackupMatch { deployment, revision: backup.revision, snapshot, saved })
 }
 
-/// Returns the copy's record with its sole claimant as the creator, if the newest backup agrees. Use it only if no
-/// label is known.
+/// Returns the copy's record with its creator changed to the only deployment that claims the volume, if the newest
+/// backup agrees. Use this only if the volume's label is unknown.
 pub(crate) fn corrected_by_backup(view: &View, catalog: &Catalog, copy: &VolumeCopy) -> Option<VolumeCopy> {
     let claimant = sole_claimant(view, copy)?;
     let all = catalog.backups.iter().flat_map(|backup| &backup.deployments);
@@ -192,8 +193,8 @@ pub(crate) fn corrected_by_backup(view: &View, catalog: &Catalog, copy: &VolumeC
 
 /// Finds the newest backup of a copy, no later than `at_ms`.
 ///
-/// A volume may be backed up under a writer other than its creator: one that used it as an external volume at the time,
-/// or one that the backup mistook for the creator because it could not read the label.
+/// A volume may have been backed up under a deployment other than its creator. That deployment either used it as an
+/// external volume at the time, or was mistaken for the creator because the backup could not read the label.
 pub(crate) fn find_newest<'c>(
     view: &View,
     catalog: &'c Catalog,

@@ -1,8 +1,8 @@
 //! Backs up the cluster to a restic repository, and restores from it (docs/adr/0029).
 //!
 //! The leader runs one task at a time: a backup, a restore test or a prune. A restore is coordinated by the node that
-//! the operator called. The coordinator drives each node through its part step by step ([`lockstep`], [`part`]), and
-//! each node accesses the repository directly.
+//! the operator called. Each node's share of the work is a *part*. The coordinator drives all parts step by step
+//! ([`lockstep`], [`part`]), and each node accesses the repository directly.
 //!
 //! restic, the disks and the other nodes are behind traits, so tests can run everything in one process.
 
@@ -70,7 +70,7 @@ pub trait Peers: Send + Sync + 'static {
     ) -> Call<'a, CallResponses<v1::PartAnswer>>;
     /// Calls [`Backups::lead`] on a node.
     fn lead<'a>(&'a self, node: &'a Node, request: v1::BackupTaskRequest) -> Call<'a, CallResponses<v1::BackupEvent>>;
-    /// Calls [`Volumes::list`] on a node, with `deadline` as the timeout.
+    /// Calls [`Volumes::list`] on a node.
     fn volumes<'a>(&'a self, node: &'a Node, deadline: Duration) -> Call<'a, Vec<v1::Volume>>;
 }
 
@@ -112,7 +112,7 @@ struct Inner {
     /// Held while this node coordinates a task.
     task_lock: tokio::sync::Mutex<()>,
     /// Read-locked by each restore that this node coordinates. Restores take no repository lock, so a prune checks this
-    /// lock on every node.
+    /// lock on every node instead.
     restores: tokio::sync::RwLock<()>,
     calls: TaskTracker,
 }

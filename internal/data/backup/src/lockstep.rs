@@ -1,4 +1,4 @@
-//! Drives the nodes through their parts of a backup or restore, one step at a time.
+//! Drives each node through its part (its share of a backup or restore), one step at a time.
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use jaco_proto::v1::part_answer::{Answer, Reached};

@@ -36,7 +36,7 @@ impl LostCluster {
         let secrets = Secrets::from_credentials(&address, login)?;
         let own_secrets = secrets.with_password(&key.repository_password()).to_text()?;
         let access = Access { address, other_node: None, secrets: secrets.with_password(&key.reveal()) };
-        // This times out on an unresponsive server much sooner than the listing would.
+        // Probe first: `Open` times out on an unresponsive server much sooner than the listing would.
         restic(&access, &Command::Open).await?;
         let catalog =
             Catalog::read(restic(&access, &Command::Snapshots).await?, &cluster_key(&key.public().to_string()))?;

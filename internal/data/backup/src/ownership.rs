@@ -118,7 +118,7 @@ impl Labels {
         Some(VolumeCopy { deployment: origin.creator.clone(), source: origin.source.clone(), ..copy.clone() })
     }
 
-    /// Whether the label proves that a copy holds a preview's data, which the owning deployment may not use.
+    /// Whether the label proves that a copy holds a preview's data that the owning deployment is not allowed to use.
     pub(crate) fn belongs_to_preview(&self, view: &View, copy: &VolumeCopy) -> bool {
         let Some(Origin { creator, .. }) = self.origin_of(view, copy) else { return false };
         view.preview(creator).is_some()

@@ -21,7 +21,7 @@ use crate::error::PartError;
 use crate::restic::Command;
 
 /// How long volumes stay settled while another node copies or waits for a job. It is short because no container can
-/// start or stop on settled volumes.
+/// start or stop while its volumes are settled.
 pub(crate) const SETTLED_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The node's end of the streaming call for a part.

@@ -1,9 +1,9 @@
-//! Coordinates a volume restore in a running cluster: to an earlier time, onto other nodes, or into a second
-//! deployment.
+//! Coordinates a volume restore in a running cluster: to an earlier time, onto other nodes, or into a second deployment
+//! (a new one next to the original, created with `--as`).
 //!
 //! All of a deployment's volumes are downloaded before any of its services stops. No volume is replaced until all
-//! services that use them have stopped and all volumes are unpacked. A lost copy stays the valid one until its
-//! replacement is complete, so its replicas wait until then.
+//! services that use them have stopped and all volumes are unpacked. A lost copy stays recorded as the valid one until
+//! its replacement is complete, so its replicas wait until then.
 
 mod new_node;
 mod plan;

@@ -25,10 +25,10 @@ pub(crate) fn newest_volumes(view: &View, now: &[SavedVolume], before: &[SavedVo
     newest
 }
 
-/// Records backups that the cluster does not know about. A restored cluster state dates from the start of its backup,
-/// and a reused repository contains earlier backups.
+/// Records backups that are in the repository but not in the cluster state. This happens because a restored cluster
+/// state dates from the start of its backup, and because a reused repository contains earlier backups.
 ///
-/// `read_in` is the view whose repository the catalog was read from.
+/// `catalog_view` is the view whose repository settings were used to read the catalog.
 pub(crate) async fn import_from_catalog(backups: &Backups, read_in: &View, catalog: &Catalog) -> Result<(), UserError> {
     let version = read_in.version::<BackupSettings>(CLUSTER_KEY);
     let plan = |view: &View| -> Result<_, UserError> {

@@ -16,8 +16,8 @@ use jiff::tz::TimeZone;
 use crate::catalog::Catalog;
 use crate::copies;
 
-/// A part without a cluster state snapshot may belong to a run that is still in progress, such as one of a restored
-/// cluster.
+/// How long a part without a cluster state snapshot is kept. It may belong to a run that is still in progress, for
+/// example in a restored cluster.
 const UNCONFIRMED_TTL_MS: u64 = 2 * 24 * 3600 * 1000;
 
 /// The properties of a backup that the retention policy considers.

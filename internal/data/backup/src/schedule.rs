@@ -102,8 +102,8 @@ pub(crate) fn due(view: &View, settings: &BackupSettings, now_ms: u64) -> Vec<Ba
     };
     let is_backup = |timing: &&Timing<'_>| matches!(timing.subject, BackupSubject::Store | BackupSubject::Volumes(_));
     let (backups, others): (Vec<_>, Vec<_>) = all.iter().filter(is_due).partition(is_backup);
-    // Backups that take as long as their interval are always due. Once one has started since another task became due,
-    // that task goes first.
+    // Prevent starvation: backups that take as long as their interval are always due. Another task therefore goes first
+    // if a backup has started since that task became due.
     let last_backup_ms =
         all.iter().filter(is_backup).filter_map(|timing| timing.result).map(|result| result.started_at_ms).max();
     let has_waited = |timing: &Timing<'_>| timing.next_after(timing.last_ms()) < last_backup_ms;

@@ -69,7 +69,7 @@ pub(crate) async fn run_for_operator(
     };
     let mut labels = Labels::default();
     if is_backup {
-        // The creators determine which deployments have data.
+        // Correct the records first, because a volume's creating deployment determines which deployments have data.
         labels = creators::correct_records(backups).await?;
         view = backups.current_view().await?;
     }
@@ -122,7 +122,8 @@ pub(crate) async fn run_due(backups: &Backups) -> Result<(), UserError> {
     backups.current_view().await?;
     record(backups, term, Actor::System, mark_interrupted).await?;
     let is_backup = matches!(due_subjects(backups)?.first(), Some(BackupSubject::Store | BackupSubject::Volumes(_)));
-    // The creators determine which deployments have data, and therefore which are due.
+    // Correct the records first, because a volume's creating deployment determines which deployments have data, and
+    // therefore which are due.
     let labels = if is_backup { creators::correct_records(backups).await? } else { Labels::default() };
     let due = due_subjects(backups)?;
     let task = match due.first() {
@@ -177,8 +178,8 @@ async fn run(
     let writes = !matches!(task, Task::RestoreTest(_));
     let result = tokio::select! {
         result = Box::pin(work(backups, &view, task, report)) => {
-            // Skipped after an interruption, when restic may still be reading the directory and would upload the
-            // remains. The next task empties it then.
+            // Skipped after an interruption, because restic may still be reading the directory and would upload a
+            // partly deleted one. The next task empties it instead.
             drop(tokio::fs::remove_dir_all(&backups.parts().work_dir).await);
             result
         }

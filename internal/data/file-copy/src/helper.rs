@@ -30,7 +30,8 @@ pub enum Operation {
     Clear,
     /// Deletes the directory's content, and unpacks the body into it.
     Fill,
-    /// Updates the directory from the body. Contains the previous result, unless the directory is new.
+    /// Updates the directory from the project files in the body. Contains the previous result, unless the directory is
+    /// new.
     Seed(Option<Seeded>),
     /// Writes the secrets in the body. Files directly in the root keep their inode, because containers mount them
     /// individually, so writing them is not atomic.
@@ -101,8 +102,9 @@ fn perform(
     sender: &mut mirror::Sender,
 ) -> io::Result<Seeded> {
     let mut seeded = Seeded::default();
-    // The lock waits for a helper left over from a dead daemon. Other operations skip it, because a running container
-    // may hold it. Errors are ignored, because network file systems cannot lock a directory.
+    // Taking the lock waits for any helper left over from a dead daemon. Non-exclusive operations skip the lock,
+    // because a running container may hold it. Errors are ignored, because network file systems cannot lock a
+    // directory.
     let is_exclusive = matches!(
         operation,
         Operation::Fill

@@ -49,7 +49,8 @@ fn swap_content(root: &Path, archive: impl Read, check: impl FnOnce(&Path) -> io
     let dir = root.join(UNPACKING);
     fs::create_dir(&dir)?;
     let unpacked = unpack_into(root, &dir, archive, check);
-    // This deletes the old content only if the directory was renamed to `UNPACKED`. Otherwise it deletes the directory.
+    // `finish` deletes the old content only if the directory was renamed to `UNPACKED`. Otherwise it deletes the partly
+    // unpacked directory.
     let finished = finish(root);
     unpacked.and(finished)
 }
@@ -70,12 +71,12 @@ fn unpack_into(
     fs::rename(dir, root.join(UNPACKED))
 }
 
-/// Removes directories with these names that a container or an archive created, because they would mislead [`finish`].
+/// Removes any marker directories that a container or an archive created, because they would mislead [`finish`].
 fn remove_markers(dir: &Path) -> io::Result<()> {
     [UNPACKING, UNPACKED, MOVING].iter().try_for_each(|name| remove(&dir.join(name)))
 }
 
-/// Rolls back a swap whose new content is incomplete, and completes any other. Safe to interrupt and retry.
+/// Rolls back a swap whose new content is incomplete, and completes any other. Idempotent, and safe to interrupt.
 pub(crate) fn finish(root: &Path) -> io::Result<()> {
     let has = |name| root.join(name).symlink_metadata().is_ok_and(|found| found.is_dir());
     let children = |dir: &Path| fs::read_dir(dir)?.collect::<io::Result<Vec<_>>>();

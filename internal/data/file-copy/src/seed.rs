@@ -1,7 +1,7 @@
 //! Updates a directory from project files, preserving changes that a container made.
 //!
-//! As package managers do with configuration files, this compares three versions of each path: the one last shipped,
-//! the one on disk, and the new one.
+//! This is a three-way merge, as package managers do for configuration files. It compares three versions of each path:
+//! the one last shipped, the one on disk, and the new one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
@@ -108,8 +108,8 @@ fn index(archive: impl Read) -> io::Result<BTreeMap<String, (Content, u32)>> {
     Ok(paths)
 }
 
-/// Whether replacing the path loses none of a container's changes. A directory may contain some, so it is never
-/// replaced with a file.
+/// Whether the path can be replaced without losing a container's changes. A directory may contain such changes, so it
+/// is never replaced with a file.
 fn may_replace(old: Option<&Shipped>, present: &Content, new: &Content) -> bool {
     let is_up_to_date = present == new;
     let is_unmodified = present == old.map_or(&Content::Absent, |old| &old.content);

@@ -174,7 +174,7 @@ fn read_entries<R: Read>(
     let mut rest = archive.into_inner();
     let mut block = [0; TAR_BLOCK];
     rest.read_exact(&mut block).map_err(|_| invalid("the archive is truncated"))?;
-    // It also treats any zero block as the end, such as the start of a disk image.
+    // The `tar` crate also treats any zero block as the end of the archive, such as the start of a disk image.
     while is_zero(&block) && !is_empty {
         if rest.read(&mut block)? == 0 {
             return Ok(());

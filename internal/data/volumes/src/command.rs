@@ -36,7 +36,7 @@ pub enum Verb {
     FrozenBackup(FrozenBackup),
     /// Replaces the volume's content with an archive.
     Restore(Restore),
-    /// Moves the volume to this node, along with its services and their other volumes.
+    /// Moves the volume to the given node, along with its services and their other volumes.
     Move(Hostname),
     /// Deletes the volume.
     Remove,

@@ -1,5 +1,5 @@
-//! Finds volumes that Docker Compose created on this node, so that an apply does not start with empty volumes next to
-//! them.
+//! Finds volumes that Docker Compose created on this node, so that an apply does not start services on empty volumes
+//! while their data is still in Compose's.
 
 use std::collections::BTreeSet;
 

@@ -85,7 +85,7 @@ impl From<ReceiveError> for UserError {
     }
 }
 
-/// An error in selecting the volume that a restore writes to. `name` identifies a copy as commands do.
+/// An error in selecting the volume that a restore writes to. `name` identifies a copy in command-line syntax.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum TargetError {
     /// The volume is named after its node, and this node's volume already holds data.

@@ -58,7 +58,8 @@ pub(crate) async fn back_up(
             staging.catch_up(disk, &report).await
         };
         let settled = output.until_disconnected(copy_live).await?;
-        // The freeze is short and continues without the client, so that the node knows when the containers resume.
+        // The freeze is short and is not canceled if the client disconnects, so that the node knows when the containers
+        // resume.
         let took = staging.freeze(settled, limit, async { Ok(()) }, &report).await?;
         report(&format!("sending the copy after a freeze of {:.1} s", took.as_secs_f32()));
         output.until_disconnected(send(&mut staging, output)).await

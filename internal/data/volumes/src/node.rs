@@ -63,8 +63,8 @@ pub trait Disk: Send + Sync + 'static {
     /// Creates an empty scratch volume that is discarded like a staging copy. Waits for any existing one with the same
     /// key.
     fn scratch<'a>(&'a self, key: &'a str) -> Call<'a, Box<dyn Staged>>;
-    /// Waits for the jobs on open volumes, and then prevents containers from starting or stopping on them. Reports what
-    /// it is waiting for.
+    /// Quiesces open volumes: waits for their jobs, and then prevents containers from starting or stopping on them.
+    /// Reports what it is waiting for.
     fn settle<'a>(&'a self, names: &'a [String], report: &'a (dyn Fn(&str) + Sync)) -> Call<'a, Box<dyn Settled>>;
     /// Runs each `pre_backup` command of the running replicas on these volumes once. Returns whether there were any.
     fn run_pre_backup<'a>(&'a self, names: &'a [String]) -> Call<'a, bool>;

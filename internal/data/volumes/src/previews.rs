@@ -1,4 +1,5 @@
-//! Deletes the data that ended previews left on this node, but never data that predates them.
+//! Deletes the data that ended previews (temporary copies of a deployment) left on this node, but never data that
+//! predates them.
 
 use std::collections::BTreeSet;
 
@@ -11,8 +12,8 @@ use jaco_types::{Actor, ErrorCode, Preview, UserError, VolumeCopy};
 use crate::Volumes;
 
 impl Volumes {
-    /// Checks for preexisting data under the name of each preview that started without a response from this node, and
-    /// records if there is none.
+    /// Checks for preexisting data under the name of each preview that started without a response from this node. If
+    /// there is none, records that the preview began empty here.
     pub async fn check_preexisting_preview_data(&self) -> Result<(), UserError> {
         let view = self.store.view();
         let is_unchecked = |preview: &&Preview| !preview.has_ended && !preview.began_empty_on.contains(&self.node);
@@ -55,7 +56,8 @@ impl Volumes {
 
     async fn clear(&self, ended: &Preview) -> Result<(), UserError> {
         let on_disk = self.disk.list().await?;
-        // During that wait, another deployment may have mounted a volume, or a new preview may have taken this name.
+        // While the volumes were being listed, another deployment may have mounted one, or a new preview may have taken
+        // this name.
         let view = self.store.view();
         let Some(preview) = view.preview(&ended.name).filter(|preview| self.must_clear(&view, preview)) else {
             return Ok(());

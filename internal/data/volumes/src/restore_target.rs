@@ -21,7 +21,7 @@ pub(crate) struct Target<'v> {
     pub(crate) spec: Option<Cow<'v, DeploymentSpec>>,
 }
 
-/// Resolves the target for the volume `named` and the `deployment` that the operator or the restore plan specified.
+/// Resolves the target for the `requested` volume and the `deployment` that the operator or the restore plan specified.
 /// Rejects a restore that would replace data that the operator did not specify.
 pub(crate) fn target<'v>(
     view: &'v View,
@@ -65,8 +65,8 @@ fn is_up(view: &View, node: NodeId) -> bool {
 }
 
 /// Selects the spec that determines a new volume's label, since placeholders can give two specs the same volume name.
-/// The specified deployment takes priority. An older coordinating node specifies none. The record of the replaced copy
-/// then decides: this node's record, or else that of a lost copy.
+/// The specified deployment takes priority. If none is specified, as by an older coordinating node, the record of the
+/// replaced copy decides: this node's record, or else that of a lost copy.
 fn owning_spec<'v>(
     view: &'v View,
     volume: &str,
@@ -98,8 +98,8 @@ fn owning_spec<'v>(
     Ok(specs.first().copied())
 }
 
-/// A name with placeholders stands for many volumes. Only one that has a record is created, under the name that it has
-/// on this node.
+/// Expands a volume name that contains placeholders to `local_name`, its name on this node. Such a pattern stands for
+/// many volumes, so only one that has a record is expanded and created.
 fn with_name_filled<'v>(view: &View, spec: &'v DeploymentSpec, named: &str, here: &str) -> Cow<'v, DeploymentSpec> {
     let is_pattern = |key: &&VolumeName| Placeholder::is_in(&spec.engine_volume(key)) && spec.is_volume_of(key, named);
     let mut filled = Cow::Borrowed(spec);

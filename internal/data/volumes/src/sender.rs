@@ -122,7 +122,7 @@ async fn begin(volumes: &Volumes, names: &[String], to: &Node) -> Result<Vec<Tra
 }
 
 /// Whether a volume has never had data on either node, such as one that a new revision adds. Its replica creates it on
-/// the destination node. An anonymous volume that no container mounts does not block the move either.
+/// the destination node. Also true for an anonymous volume that no container mounts, which must not block the move.
 fn is_not_yet_created(volumes: &Volumes, name: &str, to: &Node) -> bool {
     let view = volumes.store.view();
     let is_needed = |copy: &VolumeCopy| {

@@ -1,5 +1,5 @@
-//! Creates point-in-time staging copies of volumes on the node's own disk. Sync passes run while the services do, and
-//! the final pass runs during a freeze (docs/adr/0028).
+//! Creates crash-consistent staging copies of volumes on the node's own disk. Sync passes run while the services are
+//! running, and the final pass runs while their containers are frozen (docs/adr/0028).
 
 use std::time::Duration;
 

@@ -29,7 +29,7 @@ use crate::tree;
 
 /// The maximum number of running and queued builds on a node.
 const MAX_QUEUED: usize = 16;
-/// An apply collects its results immediately, and has at most one per service.
+/// Maximum number of stored results. An apply collects its results immediately, and has at most one per service.
 const MAX_RESULTS: usize = 1024;
 
 /// Timeout for checking whether this node can build. Only the first check is slow, because it runs the Docker CLI three

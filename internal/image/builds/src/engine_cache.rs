@@ -108,7 +108,7 @@ impl EngineCache {
         let spans = cache.spans();
         if spans.iter().any(|span| *span.end() > now) {
             let ended = Vec::from_iter(spans.iter().map(|span| *span.start()..=now.min(*span.end())));
-            // At worst, the range keeps its latest possible end.
+            // If the write fails, the range just keeps its latest possible end.
             drop(cache.write_spans(&ended));
         }
         cache
@@ -256,8 +256,8 @@ fn quota(engine_root: &Path) -> u64 {
     MAX_BYTES.min(disk.f_blocks.saturating_mul(disk.f_frsize) / 10)
 }
 
-/// Returns the records of JACO's builds that are too old or over the quota. The newest come first, because they keep
-/// their parents alive.
+/// Returns the records of JACO's builds that are too old or over the quota. The newest come first, because Docker
+/// cannot remove a record before its children.
 fn evictable<'r>(records: &'r [Record], spans: &[Span], quota: u64, now: i64) -> Vec<&'r Record> {
     let mut own =
         Vec::from_iter(records.iter().filter(|record| spans.iter().any(|span| span.contains(&record.created_at_ms))));

@@ -54,8 +54,8 @@ impl Run<'_> {
         let context = match &job.build.context {
             BuildContext::Directory(context) => context,
             BuildContext::Url(url) => {
-                // The empty cache directory directs the deployment's next build to this node, where Docker has its
-                // build cache.
+                // Create an empty cache directory, so that node selection prefers this node for the deployment's next
+                // build: Docker's build cache is here.
                 let (cache, deployment, context) = (self.cache.clone(), job.deployment.clone(), url.clone());
                 slot.blocking(move || cache.prepare(&deployment, &context, &[])).await?;
                 let Additional { dirs, digests } = &self.receive_additional(&mut transfer).await?;

@@ -98,8 +98,8 @@ pub(crate) fn materialize(
     Ok(Some(Tree { context, dockerfile: copy }))
 }
 
-/// Encodes the digest in the nanoseconds, because Docker detects changes by size and timestamp, and many files arrive
-/// within one clock tick.
+/// Returns a modification time whose nanoseconds are derived from the digest. Docker detects changes by size and
+/// timestamp, and many files arrive within one clock tick.
 fn time(seconds: i64, [a, b, c, d, ..]: &[u8; 32]) -> std::time::SystemTime {
     UNIX_EPOCH + Duration::new(seconds.unsigned_abs(), u32::from_le_bytes([*a, *b, *c, *d]) % 1_000_000_000)
 }

@@ -17,7 +17,7 @@ use crate::replication::Tree;
 /// How long a blob is kept after its last use. A deleted deployment is often applied again, and another node may still
 /// be replicating the blob.
 const UNUSED_TTL: Duration = Duration::from_secs(3600);
-/// The same when disk space is low.
+/// Replaces `UNUSED_TTL` when disk space is low.
 const LOW_DISK_UNUSED_TTL: Duration = Duration::from_secs(600);
 
 /// The kind of cleanup.
@@ -85,8 +85,9 @@ impl Images {
         memory.reservations.keys().copied().collect()
     }
 
-    /// Returns the needed images that other nodes keep and have confirmed that they have, since a node may lack the
-    /// disk space. Never includes an image without an upstream registry, because a former voter may have its last copy.
+    /// Returns the needed images whose keeper nodes have all confirmed a complete copy. Confirmation is required
+    /// because a keeper may lack the disk space. Never includes an image without an upstream registry, because this
+    /// node may be a former voter with its last copy.
     async fn kept_elsewhere(&self, view: &View) -> BTreeSet<Digest> {
         let voters = self.cluster.voters();
         let mut responses = BTreeMap::new();

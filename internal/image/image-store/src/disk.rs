@@ -1,8 +1,8 @@
 //! Stores blobs as files. All calls are blocking.
 //!
 //! `sha256/<hex>` is a blob, and its modification time is its last use. `partial/` contains blobs that are being
-//! written. `stand-ins/<hex>-<architecture>` contains the digest of the substitute manifest that Docker produced for
-//! the image `<hex>`.
+//! written. `stand-ins/<hex>-<architecture>` contains the digest of the substitute manifest for the image `<hex>`: the
+//! equivalent manifest that Docker produced after pulling that image itself.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -91,7 +91,7 @@ impl Disk {
     /// Opens a blob and updates its last-use time.
     pub(crate) fn use_blob(&self, digest: Digest, now: SystemTime) -> Option<(File, u64)> {
         let file = File::open(self.path(digest)).ok()?;
-        // At worst the blob is deleted early, and only if nothing needs it.
+        // If the update fails, the blob may be deleted early, but only if nothing needs it.
         let _ = self.blobs.touch(&digest.hex(), now);
         let size = file.metadata().ok()?.len();
         Some((file, size))

@@ -23,8 +23,8 @@ const PEER_RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for a node to start downloading from the upstream registry, including any delays that the registry requests.
 const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(90);
 const MAX_CONCURRENT_PEER_REQUESTS: usize = 4;
-/// The number of nodes that try the upstream registry before this one does. If none of them can fetch a blob, the
-/// others are unlikely to.
+/// The number of other nodes that are asked to download from the upstream registry before this node does so itself. If
+/// none of them can fetch a blob, further nodes are unlikely to.
 const MAX_UPSTREAM_DELEGATES: usize = 2;
 
 /// A blob to fetch.
@@ -49,7 +49,7 @@ impl Images {
                 self.disk.substitute(image, &architecture).ok_or(ImageError::Missing)?
             }
         };
-        // A transfer that has no source yet may be waiting for the requesting node.
+        // Ignore a transfer that has no source yet: it may be waiting for the requesting node, which would deadlock.
         let transfer = self.state().transfers.get(&digest).filter(|transfer| transfer.has_source()).cloned();
         match transfer {
             Some(transfer) => transfer.follow(0).await,
@@ -120,7 +120,7 @@ impl Images {
     }
 
     /// Joins or starts the transfer of a blob, or returns `None` if the blob is present. A transfer continues after its
-    /// readers disconnect, because Docker retries after it gives up.
+    /// readers disconnect, because Docker retries a download that it has aborted.
     fn transfer(self: &Arc<Self>, wanted: &WantedBlob) -> Option<Transfer> {
         let mut memory = self.state();
         if let Some(transfer) = memory.transfers.get(&wanted.digest) {

@@ -1,4 +1,4 @@
-//! Holds the state of one node's image store.
+//! Defines one node's image store and its in-memory state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;

@@ -11,8 +11,8 @@ use jaco_types::{
 
 use crate::digest::Digest;
 
-/// The number of nodes that keep an image that has an upstream registry. One may fail while the registry is
-/// unavailable. More copies would cost more nodes the image's size.
+/// The number of nodes that keep an image that has an upstream registry. Two tolerate a node failure while the registry
+/// is unavailable; each further copy would cost disk space on another node.
 const UPSTREAM_IMAGE_COPIES: usize = 2;
 
 /// An image identified by its digest.
@@ -67,8 +67,8 @@ pub fn needed_images(view: &View) -> BTreeMap<Digest, NeededImage> {
     all
 }
 
-/// Returns the responsive nodes in an order that depends only on `key`. Any two nodes have the same relative order in
-/// every view, so nodes that query only their predecessors never deadlock.
+/// Returns the responsive nodes in rendezvous hash order for `key`. Any two nodes have the same relative order in every
+/// view, so nodes that query only their predecessors never deadlock.
 pub(crate) fn ranked<'v>(view: &'v View, own: NodeId, key: &str) -> Vec<&'v Node> {
     let is_responsive = |node: &&Node| {
         node.id == own || view.get::<NodeStatus>(&node.id.to_string()).is_none_or(|status| !status.is_unresponsive())

@@ -137,8 +137,8 @@ impl Images {
         self.state().reservations.insert(image, reserve);
     }
 
-    /// Fetches the images that this node must keep but lacks. A failure is returned only for an image of an active
-    /// revision, and not if only the upstream registry failed, because Docker may reach a registry that `jacod` cannot.
+    /// Fetches the images that this node must keep but lacks. Only failures for images of active revisions are
+    /// returned. Upstream registry failures are ignored, because Docker may reach a registry that `jacod` cannot.
     pub async fn fetch_missing_copies(self: &Arc<Self>) -> Result<(), UserError> {
         let view = self.store.view();
         let voters = self.cluster.voters();

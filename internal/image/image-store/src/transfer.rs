@@ -22,8 +22,8 @@ use crate::error::ImageError;
 const CHUNK_BYTES: u64 = 60 << 10;
 /// The batch size for one handoff to a blocking thread.
 const BATCH_BYTES: u64 = 256 << 10;
-/// A source that sends nothing for this long is abandoned. This exceeds the registry client's waits, which another node
-/// may be in.
+/// A source that sends nothing for this long is abandoned. This exceeds the registry client's timeouts, because the
+/// source may be another node that is waiting for a registry.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The progress of a blob transfer.

@@ -79,8 +79,8 @@ pub struct Upload {
 }
 
 impl Images {
-    /// Starts uploading an image with this configuration. Layers are reused only from the images in `known`, the
-    /// sender's view.
+    /// Starts uploading an image with this configuration. Layers are reused only from the images in `sender_view`, the
+    /// cluster state that the sender can see.
     pub async fn begin_upload(self: &Arc<Self>, text: Bytes, known: &View) -> Result<Upload, ImageError> {
         let configuration = Configuration::parse(&text)?;
         let arriving = Arc::clone(&self.arriving).read_owned().await;

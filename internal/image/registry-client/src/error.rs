@@ -5,8 +5,8 @@ use std::time::Duration;
 /// An error in downloading a manifest or blob from a registry.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RegistryError {
-    /// `jacod` gets no response from the registry, its token server or its storage. Docker may, through a proxy or a
-    /// mirror.
+    /// `jacod` gets no response from the registry, its token server or its storage. Docker may still reach the registry
+    /// through a proxy or a mirror.
     #[error("cannot reach registry {registry}: {reason}")]
     Unreachable {
         /// `host[:port]`.
@@ -31,7 +31,7 @@ pub enum RegistryError {
         /// What was requested, such as `tag 1.2`.
         reference: String,
     },
-    /// The registry requests a longer delay than a request waits.
+    /// The registry is rate limiting, and asks for a longer delay than the client is willing to wait.
     #[error("{registry} is rate limiting requests: {reason}; try again in {}", humantime::format_duration(*.retry_after))]
     RateLimited {
         /// `host[:port]`.

@@ -13,7 +13,7 @@ use crate::transport::{HttpResponse, SendError};
 use crate::upstream::Upstream;
 
 const MAX_ERROR_BYTES: usize = 16 * 1024;
-/// The status is already known by then, and the body only adds detail.
+/// Timeout for reading an error body. It is short because the status is already known, and the body only adds detail.
 const ERROR_BODY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The outcome of a failed attempt.

@@ -1,12 +1,14 @@
-//! Downloads manifests and blobs from the registry that an image names: its origin.
+//! Downloads manifests and blobs from an image's upstream registry.
 //!
-//! - A login goes only to the registry and to the token server that the registry names, and only after the registry has asked for it.
-//! - Plain HTTP is used only for a registry that the engine lists as insecure. Certificates are always verified.
-//! - No error contains a login, a token or the path of a redirect, which may be signed.
-//! - Every wait, and everything that is kept in memory, has a limit.
-//! - Nothing is checked against its digest: the caller must do that.
+//! - Credentials are sent only to the registry and to the token server that it specifies, and only after an
+//!   authentication challenge.
+//! - Plain HTTP is used only for a registry that Docker lists as insecure. Certificates are always verified.
+//! - No error contains credentials, a token or the path of a redirect, which may be signed.
+//! - Every wait has a timeout, and memory use is bounded.
+//! - Digests are not verified: the caller must do that.
 //!
-//! There is no support for mirrors or client certificates. A registry that needs them is [`RegistryError::Unreachable`].
+//! Mirrors and client certificates are not supported. A registry that needs them fails with
+//! [`RegistryError::Unreachable`].
 
 mod challenge;
 mod client;

@@ -111,7 +111,7 @@ impl GrantSlot {
         (valid.map(|grant| grant.value.clone()), renewals.count)
     }
 
-    /// Replaces a password that the registry no longer accepts with its rejection.
+    /// Replaces the cached grant with a rejection, because the registry no longer accepts the password.
     pub(crate) async fn reject(&self, rejection: Failure) {
         self.0.lock().await.record(Err(rejection));
     }

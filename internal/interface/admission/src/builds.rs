@@ -1,5 +1,5 @@
 //! Assigns images to the built services of an apply: the active revision's image if the build inputs are unchanged, or
-//! the image of a build ticket.
+//! the image of a finished build, which the client identifies by its ticket.
 //!
 //! The client never supplies a digest, so it can only refer to images that were built for its own deployment.
 
@@ -116,7 +116,8 @@ pub(crate) fn assign_built_images(
     Ok(needed)
 }
 
-/// Returns the deployment's image with this fingerprint: the result of a build, or without one an image of the active revision.
+/// Returns the deployment's image with this fingerprint. It is taken from `build` if that is given, and otherwise from
+/// the active revision.
 pub fn find_image(
     view: &View,
     deployment: &DeploymentName,

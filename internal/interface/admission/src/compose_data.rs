@@ -49,7 +49,7 @@ fn warning(text: String) -> v1::Remark {
 
 /// Handles a node that does not report its Compose volumes.
 ///
-/// Unless the node is known to have had some, this is only a warning: a cluster must accept new deployments while a
+/// Unless the node reported this project earlier, this is only a warning: a cluster must accept new deployments while a
 /// node is down.
 fn check_unresponsive_node(
     view: &View,
@@ -96,7 +96,8 @@ fn projects(spec: &DeploymentSpec, request: &v1::ApplyRequest) -> Vec<String> {
     vec![named.clone(), spec.name.to_string()]
 }
 
-/// Warns about the spec's volumes that start `empty` after a copy, and the Compose volumes that are `left` uncopied.
+/// Warns about the spec's volumes that start `empty` after a copy, and the `unmatched` Compose volumes that are not
+/// copied.
 fn uncopied_warning(empty: &BTreeSet<String>, left: &[ComposeVolume]) -> Option<String> {
     let mut facts = Vec::new();
     if !empty.is_empty() {
@@ -229,9 +230,11 @@ pub(crate) fn query(
     Ok(is_needed.then(|| search::query(spec, request)))
 }
 
-/// Decides on the results of [`query`]. Renames each volume of the spec that has the name of a Docker Compose volume.
+/// Admits or rejects the apply based on the results of [`query`]. Renames each volume of the spec that has the name of
+/// a Docker Compose volume.
 ///
-/// Errors: those of [`check_volume_scope`]; `data_choice_needed`, for which a dry run without a choice gets a warning.
+/// Errors: those of [`check_volume_scope`]; `data_choice_needed`, which is only a warning in a dry run without a
+/// choice.
 pub(crate) fn admit(
     view: &View,
     by: &Requester,

@@ -44,7 +44,7 @@ pub struct Admission {
     remarks: Vec<v1::Remark>,
 }
 
-/// What the API must find out before an apply can be decided.
+/// The queries that the API must run before an apply can be decided.
 #[derive(Debug, Default)]
 pub struct Queries {
     /// The archives to compare, by project path.
@@ -118,7 +118,7 @@ impl Admission {
         Ok(Admission { view, by, request, spec, remarks })
     }
 
-    /// Returns the spec as far as it is decided.
+    /// Returns the spec in its current, possibly incomplete state.
     pub fn spec(&self) -> &DeploymentSpec {
         &self.spec
     }
@@ -160,7 +160,8 @@ impl Admission {
         let findings = facts.compose_volumes.map(|(query, responses)| compose_data::Findings::new(query, responses));
         let compose = compose_data::admit(&view, &by, &mut spec, &request, findings)?;
         remarks.extend(compose.remarks);
-        // The volume names are final only here, because a volume is renamed if Docker Compose has one of the same name.
+        // Check the volume names only here: `compose_data::admit` renames a volume that has the name of a Docker
+        // Compose volume.
         check_volume_names(&view, &spec)?;
         if !request.split_data {
             check_split_database(&view, &spec)?;

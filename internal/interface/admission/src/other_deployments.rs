@@ -1,5 +1,5 @@
-//! Checks a spec against the data of other deployments: a second deployment must not write to it, and a renamed one is
-//! warned that the data stays behind. Pure.
+//! Checks a spec against the data of other deployments. A second deployment of the same files (`jaco apply -p NAME`)
+//! must not write to that data, and a renamed deployment triggers a warning that its data is not carried over. Pure.
 
 use std::collections::BTreeMap;
 
@@ -83,7 +83,7 @@ pub(crate) fn rename_remarks(view: &View, spec: &DeploymentSpec) -> Vec<v1::Rema
     {
         by_deployment.entry(&copy.deployment).or_default().push(copy);
     }
-    // Otherwise it is the same volume, or a restore has populated it.
+    // A volume that already has data is either shared with the other deployment or was populated by a restore.
     let starts_empty =
         |key: &jaco_types::VolumeName| !view.copies_of(&spec.engine_volume(key)).any(|copy| copy.is_written);
     let has_counterpart = |copy: &&VolumeCopy| {

@@ -24,7 +24,8 @@ pub(crate) fn nodes_without_data(
     let name = &spec.name;
     let mut nodes = BTreeSet::new();
     for (node, answer) in volumes {
-        // A node that is down must not block every pull request. It performs the check when it is back.
+        // A node that is down must not block the previews of all pull requests. It checks for leftover volumes itself
+        // when it returns.
         let Ok(listed) = answer else { continue };
         let Some(left) = listed.volumes.iter().find(|volume| volume.deployment == name.as_str()) else {
             nodes.insert(node.id);

@@ -1,8 +1,9 @@
-//! Prevents an apply from overwriting seeded volumes that containers have written to.
+//! Prevents an apply from overwriting seeded volumes (volumes initialized from project files, the *seed*) that
+//! containers have written to.
 //!
 //! The rule: **once a container has mounted a seeded volume read-write, an apply changes nothing in it unless the user
-//! asks for it.** A merge works file by file, but a database's files are only valid together, and a file that no
-//! container has touched may be its main file.
+//! asks for it.** A merge works file by file, but a database's files are only valid together, so replacing even an
+//! unmodified one may corrupt it.
 
 #[cfg(test)]
 mod tests;
@@ -17,7 +18,7 @@ use jaco_types::{BlobId, DeploymentName, ErrorCode, UserError, VolumeSpec, volum
 /// The maximum number of files that an error lists for each path.
 const MAX_LISTED_FILES: usize = 5;
 
-/// What the cluster knows about a seeded volume.
+/// The state of a seeded volume, according to the cluster state.
 #[derive(Debug, Default)]
 struct SeededVolume {
     /// The seed settings in the active revision.
@@ -147,7 +148,8 @@ pub(crate) struct Seeds {
     pub(crate) conflicts: BTreeMap<String, SeedConflict>,
 }
 
-/// Records in `found` which seeds may reach their volumes. A dry run has uploaded no files, so it gets a warning for each conflict.
+/// Records in `found` which seeds may be written to their volumes. A dry run has uploaded no files, so each conflict is
+/// only a warning.
 pub(crate) fn check_seeds(
     view: &View,
     deployment: &DeploymentName,

@@ -1,8 +1,8 @@
 //! Detects volumes whose names collide with another deployment's volumes once their placeholders are expanded. Pure.
 //!
-//! Claims compare names literally, so they do not detect that `db-{{ .Replica.Index }}` expands to `db-0`. This module
-//! compares the names that the replicas of the active revisions can get on the current nodes. As with claims, an
-//! external volume may be shared.
+//! Claims (name reservations in the cluster state) compare names literally, so they do not detect that
+//! `db-{{ .Replica.Index }}` expands to `db-0`. This module compares the names that the replicas of the active
+//! revisions can get on the current nodes. As with claims, an external volume may be shared.
 //!
 //! A collision can still occur later, for example when a node joins. It cannot damage data, because a node never
 //! creates a container on a volume that another deployment created (`act/volumes.rs` in `jaco-runtime`). Rejecting the
@@ -109,7 +109,7 @@ impl<'a> Volume<'a> {
         }
         let mut names = BTreeSet::new();
         for (name, service) in &self.spec.services {
-            // Such a job uses the volumes of the service that it is based on.
+            // A job that is based on a service uses that service's volumes.
             let is_copy = service.job.as_ref().is_some_and(|job| job.copy_of.is_some());
             if !is_copy && service.container.volumes().any(|key| key == self.key) {
                 names.extend(self.names_in_service(view, name, service));

@@ -1,4 +1,5 @@
-//! Handles an apply: authorizes it, gathers facts, lets `jaco-admission` decide, pins the images, and commits the revision.
+//! Handles an apply: authorizes it, runs the queries that `jaco-admission` needs for its decision, pins the image
+//! digests, and commits the revision.
 
 use std::io::BufReader;
 
@@ -14,7 +15,7 @@ use crate::caller::Identity;
 use crate::request_id::request_id;
 use crate::{Api, diff, render};
 
-/// Larger archives count as different without a comparison, because the apply waits for it.
+/// Larger archives count as different without a comparison, which would delay the apply.
 const MAX_COMPARED_BYTES: u64 = 256 << 20;
 
 impl Api {

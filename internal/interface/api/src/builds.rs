@@ -1,6 +1,7 @@
 //! Serves `Builds`: validates a build, selects a builder node, and relays the messages.
 //!
-//! The builder node checks the permissions again, because the first node's cluster state may be stale.
+//! The builder node checks the permissions again, because the cluster state of the node that received the call may be
+//! stale.
 
 mod output;
 
@@ -131,7 +132,7 @@ impl Api {
         Ok((view, job))
     }
 
-    /// Returns the base images that the start of a build names.
+    /// Returns the base images listed in a build's start message.
     async fn base_images(
         &self,
         view: &View,

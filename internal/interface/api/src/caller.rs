@@ -33,7 +33,7 @@ pub(crate) struct Identity {
     pub(crate) role: Role,
     /// Whether the operator may apply privileged services.
     pub(crate) allows_privileged: bool,
-    /// The deployments that the token is scoped to; see [`crate::limited`].
+    /// The deployments that the token is scoped to; see [`crate::token_scope`].
     pub(crate) deployments: DeploymentLimit,
     /// The hash of the operator's token at the time of authentication, or `None` for [`LOCAL`].
     pub(crate) token_hash: Option<String>,

@@ -22,8 +22,8 @@ pub fn clone_error(original: &str) -> UserError {
     UserError::new(ErrorCode::NodeIsCopy, text).with("original", original)
 }
 
-/// Returns the problem that `doctor` shows on a node that is waiting at a new address, which would otherwise look like
-/// a mesh failure. Only that node has this sighting.
+/// Returns the problem that `doctor` shows on a node whose new address no peer has confirmed, which would otherwise
+/// look like a mesh failure. Only the affected node has this finding.
 pub(crate) fn unconfirmed(sightings: &[(NodeId, SelfCheckFinding)]) -> Option<(String, String)> {
     let (key, text) = unconfirmed_detail();
     sightings.iter().any(|(_, sighting)| *sighting == SelfCheckFinding::Unconfirmed).then(|| (key.to_owned(), text))

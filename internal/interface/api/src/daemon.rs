@@ -32,7 +32,8 @@ pub struct ConsensusStatus {
     pub store: StoreUsage,
     /// When the leader last heard from each node, in milliseconds since the Unix epoch. Empty on followers.
     pub last_seen_ms: BTreeMap<NodeId, u64>,
-    /// The nodes that this node knows to have a clone, or to be catching up after being restored from a snapshot.
+    /// The nodes that this node has detected to have a clone, or to be catching up after being restored from a
+    /// snapshot.
     pub sightings: Vec<(NodeId, SelfCheckFinding)>,
 }
 
@@ -102,7 +103,7 @@ pub trait OtherNodes: Send + Sync + 'static {
     /// Uses this address for the node from now on, regardless of the cluster state.
     fn override_address(&self, _node: NodeId, _address: String) {}
 
-    /// Sends an encoded request. Use it through [`crate::send_request`].
+    /// Sends an encoded request. Use it through [`crate::call_node`].
     fn send_request<'a>(
         &'a self,
         node: &'a Node,
@@ -111,7 +112,7 @@ pub trait OtherNodes: Send + Sync + 'static {
         deadline: Duration,
     ) -> BoxFuture<'a, Result<Bytes, UserError>>;
 
-    /// Opens a bidirectional stream of encoded messages. Use it through [`crate::open`].
+    /// Opens a bidirectional stream of encoded messages. Use it through [`crate::open_node_stream`].
     fn open<'a>(
         &'a self,
         node: &'a Node,
@@ -199,7 +200,7 @@ pub struct AuthorizedExec {
     pub start: v1::ExecStart,
 }
 
-/// The container or service that a [`AuthorizedExec`] operates on.
+/// The container or service that an [`AuthorizedExec`] operates on.
 #[derive(Debug, Clone, PartialEq)]
 #[allow(missing_docs)]
 pub enum Subject {

@@ -1,10 +1,10 @@
 //! Serves `Deploy.Exec`: runs a command in a container, or an action on a container, on any node.
 //!
 //! The node that receives the call finds the container, checks the caller's permissions, and writes an audit event
-//! before the command starts. The node that runs the container checks the permissions again, because the first node's
-//! cluster state may be stale. Nothing is buffered in between, so a side that stops reading applies backpressure to the
-//! other. The exec session ends when its response stream is dropped, including when the authorizer closes the stream of
-//! a caller that has lost its permissions ([`crate::access::authorizer`]).
+//! before the command starts. The node that runs the container checks the permissions again, because the receiving
+//! node's cluster state may be stale. Nothing is buffered in between, so a side that stops reading applies backpressure
+//! to the other. The exec session ends when its response stream is dropped, including when the authorizer closes the
+//! stream of a caller that has lost its permissions ([`crate::access::authorizer`]).
 
 mod prepare;
 pub(crate) mod target;

@@ -25,8 +25,8 @@ use crate::response_stream::{ResponseStream, RpcResult, respond};
 
 /// How long a listing waits for the registries. After that, it lists the images without the lookup results.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
-/// A prune keeps pushed images that are newer than this, because their apply would otherwise use the registry image
-/// instead.
+/// A prune keeps pushed images that are newer than this. They may be waiting for an apply, which would otherwise use
+/// the registry image.
 const PUSH_GRACE_PERIOD_MS: u64 = 3600 * 1000;
 /// The maximum number of pushed tags that one prune removes, well below the transaction size limit.
 const MAX_PRUNED_TAGS: usize = 1000;
@@ -112,7 +112,7 @@ impl images_server::Images for Api {
 }
 
 impl Api {
-    /// Waits until a majority of the voters has each image that is new in the spec and exists only in the cluster.
+    /// Waits until a quorum has each image that is new in the spec and exists only in the cluster.
     pub(crate) async fn replicate_images(&self, view: &View, spec: &DeploymentSpec) -> Result<(), UserError> {
         let cluster_images = |spec: &DeploymentSpec| {
             let images = spec.services.values().filter_map(Image::of).filter(|image| image.repository.is_none());
@@ -125,7 +125,7 @@ impl Api {
         Ok(())
     }
 
-    /// Waits until a majority of the voters has an image that this node just received.
+    /// Waits until a quorum has an image that this node just received.
     pub(crate) async fn replicate_image(&self, image: &ImageInfo) -> Result<(), UserError> {
         self.parts().images()?.replicate(image.digest.parse()?).await
     }

@@ -64,7 +64,7 @@ fn ended() -> UserError {
 pub(crate) fn find<'a>(view: &'a View, cookie: &TokenHash, now_ms: u64) -> Result<&'a DashboardLogin, UserError> {
     let login = view.get::<DashboardLogin>(&cookie.to_string()).ok_or_else(ended)?;
     let has_expired = now_ms >= login.expires_at_ms;
-    // A link's code is not a cookie: it must be exchanged for one, which consumes it.
+    // A link's code is not valid as a cookie: it must be exchanged for one, which consumes the link.
     if login.is_link || has_expired {
         return Err(ended());
     }
@@ -121,7 +121,7 @@ pub(crate) fn issue_link(
     Ok(Some(transaction))
 }
 
-/// Changing the domain ends all sessions, so none may be added concurrently with such a change.
+/// Makes the transaction fail if the dashboard domain has changed, because such a change ends all sessions.
 fn check_domain_unchanged(transaction: &mut Transaction, view: &View) {
     transaction.check_unchanged::<DashboardSite>(CLUSTER_KEY, view.version::<DashboardSite>(CLUSTER_KEY));
 }

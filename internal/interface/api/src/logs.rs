@@ -32,7 +32,8 @@ impl Api {
         let view = self.view()?;
         let exists = check_exists(&view, &request.deployment, &request.service);
         let start_ms = caller.logs_start_ms(&view, &request.deployment);
-        // Otherwise the shape of the response would reveal whether an earlier line matches.
+        // Restrict the search itself, or the shape of the response would reveal whether a line before the caller's
+        // start time matches.
         if let Some(search) = request.search.as_mut().filter(|_| start_ms > 0) {
             search.from_ms = search.from_ms.max(Some(start_ms));
         }
@@ -69,7 +70,7 @@ impl Api {
         if nodes.iter().all(|node| !node.has_logs && node.error.is_empty()) {
             check_exists(&view, &request.deployment, &request.service)?;
         }
-        // Purge again, because a copy may have been in transit to a node that had already purged.
+        // Purge again, because replicated log lines may have been in transit to a node that had already purged.
         for (node, again) in nodes.iter_mut().zip(self.call_all_nodes(&view, request).await.into_iter().map(purged)) {
             (node.lines, node.warnings) = (node.lines + again.lines, again.warnings);
             if node.error.is_empty() {

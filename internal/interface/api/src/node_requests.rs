@@ -1,6 +1,6 @@
 //! Sends requests to one node or all nodes, and handles such requests on this node.
 //!
-//! A handler does not need to know whether the target is this node: [`Api::ask`] handles local requests directly.
+//! A handler does not need to know whether the target is this node: [`Api::call_node`] handles local requests directly.
 
 use std::time::Duration;
 
@@ -77,7 +77,7 @@ impl Api {
 }
 
 impl NodeHandler for v1::NodeReplicasRequest {
-    /// `jaco status` can do without these reports.
+    /// The timeout is short because these reports are optional for `jaco status`.
     const TIMEOUT: Duration = Duration::from_millis(500);
 
     async fn reply(self, api: &Api) -> Result<v1::NodeReplicasResponse, UserError> {
@@ -142,7 +142,7 @@ impl NodeHandler for v1::DiagnoseRequest {
 }
 
 impl NodeHandler for v1::JoinRequest {
-    /// The joining node waits long enough for several attempts.
+    /// Short enough for several attempts within the joining node's own timeout.
     const TIMEOUT: Duration = Duration::from_secs(10);
 
     async fn reply(self, api: &Api) -> Result<v1::JoinResponse, UserError> {

@@ -1,8 +1,8 @@
 //! Reconnects the nodes of a cluster after all their addresses have changed.
 //!
-//! A node whose address has changed notifies the others, but only at the addresses that it knows. Here, an operator
-//! supplies the new addresses. Once the nodes can reach each other, they elect a leader and record their addresses as
-//! usual.
+//! A node whose address has changed notifies its peers, but only at their last known addresses. If those have changed
+//! too, an operator supplies the new ones. Once the nodes can reach each other, they elect a leader and record their
+//! addresses as usual.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -32,7 +32,7 @@ impl NewAddress {
         })
     }
 
-    /// Returns the socket address that this node would have here. Without an explicit port, the node's previous port is
+    /// Returns the socket address of `node` at this IP address. Without an explicit port, the node's previous port is
     /// used.
     fn for_node(self, node: &Node) -> Option<String> {
         let port = self.1.or_else(|| node.cluster_address.rsplit_once(':')?.1.parse().ok())?;

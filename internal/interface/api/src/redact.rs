@@ -112,8 +112,8 @@ struct Redaction {
 }
 
 impl Redaction {
-    /// Hides what the reader may not see in a value and its children. `before` is the previous item in the same list,
-    /// which may be an option such as `--password`. `is_variables` is whether the value belongs to an environment
+    /// Hides what the reader may not see in a value and its children. `previous_item` precedes the value in its list,
+    /// and may be an option such as `--password`. `is_environment` is whether the value belongs to an environment
     /// variable.
     fn hide(&mut self, node: &mut Node, before: Option<&str>, is_variables: bool) {
         let is_interpolated = self.interpolated.contains(&self.pointer);

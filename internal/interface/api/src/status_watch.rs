@@ -19,10 +19,9 @@ use crate::limits::per_identity::IdentityPermit;
 use crate::read::non_empty;
 use crate::response_stream::ResponseStream;
 
-/// Changes within this window after the first one are coalesced into one message. Thirty replicas that start together
-/// cause a burst of changes, and people cannot perceive faster updates. The window also lets the nodes update their
-/// routes and DNS names, which a script may use as soon as `--wait` returns. In a large cluster, the nodes' update
-/// interval is added.
+/// Changes within this window after the first one are coalesced into one message, because replicas that start together
+/// cause a burst. The window also lets the nodes update their routes and DNS names, which a script may use as soon as
+/// `--wait` returns. In a large cluster, the nodes' update interval is added.
 const COALESCE_WINDOW: Duration = Duration::from_millis(50);
 
 /// How often a watch checks whether this node has lost or regained its quorum, which changes no record.

@@ -25,7 +25,8 @@ impl Identity {
 
     /// Returns the time of the first log line of this deployment that the caller may read.
     ///
-    /// A preview token covers names that a regular deployment may have used before the token was issued.
+    /// A token for previews must not expose the logs of a regular deployment that had the same name before the token
+    /// was issued.
     pub(crate) fn logs_start_ms(&self, view: &View, deployment: &str) -> u64 {
         let is_named = self.deployments.names().any(|name| name.as_str() == deployment);
         if is_named || self.deployments.original_of(deployment).is_none() {

@@ -257,7 +257,7 @@ fn placement_text(placement: &jaco_types::Placement) -> String {
 /// under the service.
 fn fields(spec: &impl Serialize, secrets: &Secrets<'_>) -> Fields {
     let mut fields = Fields::new();
-    // Serializing a spec cannot fail. If it did, the spec would only compare as having no fields.
+    // Serializing a spec cannot fail. If it did, the spec would be compared as if it had no fields.
     let value = serde_json::to_value(spec).unwrap_or_default();
     collect("", &value, secrets, &mut fields);
     fields

@@ -51,7 +51,7 @@ pub struct EnvFile {
 /// Maximum size of an env file, in bytes. The same limit applies to the total size of its interpolated values.
 pub const MAX_BYTES: usize = 1 << 20;
 
-/// Parses an env file. References are resolved with `outer` first, then from earlier lines of the same file.
+/// Parses an env file. Variable references are resolved with `outer` first, then from earlier lines of the same file.
 ///
 /// # Errors
 /// `parse_failed`, with file and line, for each invalid line; `request_too_large` if [`MAX_BYTES`] is exceeded.
@@ -64,8 +64,8 @@ pub fn parse(
     parse_after(file, text, format, outer, &|_| None)
 }
 
-/// Like [`parse`], for a file that follows other env files. `before` resolves the references that are found nowhere
-/// else.
+/// Like [`parse`], for a file that follows other env files. `fallback_lookup` looks up a variable in those files, and
+/// has the lowest precedence.
 pub(crate) fn parse_after(
     file: &str,
     text: &[u8],

@@ -44,7 +44,8 @@ pub struct JacoFile {
     pub routes: Vec<Route>,
     /// Overrides for compose services. Names are unique.
     pub services: Vec<ServiceOverride>,
-    /// How each apply handles changed files in a seeded volume, by project path.
+    /// How `jaco apply` handles changed files in a seeded volume (a volume initialized from project files), by project
+    /// path.
     pub seeds: BTreeMap<String, SeedChoice>,
     /// The jobs, in file order.
     pub(crate) jobs: Vec<JobEntry>,

@@ -19,8 +19,8 @@ use crate::diagnostic::{Diagnostic, Diagnostics, Severity};
 use crate::yaml::{Entry, MergeTag, Node, Position, Scalar, Value};
 use rules::Rule;
 
-/// Merges `over` on top of `base`. `path` is the key path of both values and selects the merge rule: it is empty for
-/// whole documents, and `services`, `web` for a service.
+/// Merges `overlay` on top of `base`. `path` is the key path of both values and selects the merge rule: it is empty for
+/// whole documents, and `["services", "web"]` for a service.
 pub(crate) fn merge(base: Node, over: Node, path: &mut Vec<String>, diagnostics: &mut Diagnostics) -> Node {
     match (base.tag, over.tag) {
         (_, MergeTag::Reset | MergeTag::Override) => return over,
@@ -106,8 +106,8 @@ fn merge_entries(
     result
 }
 
-/// Converts `["A=1", "B"]` to `{A: 1, B: …}`. A map is returned unchanged. Any other value is returned unchanged as the
-/// error.
+/// Converts `["A=1", "B"]` to `{A: 1, B: …}`. A map is returned unchanged. Any other value is returned unchanged in
+/// `Err`.
 pub(crate) fn key_value(node: Node, bare: BareValue) -> Result<Node, Node> {
     let Value::List(items) = &node.value else {
         return if node.as_map().is_some() { Ok(node) } else { Err(node) };
@@ -152,7 +152,7 @@ fn pair(scalar: &Scalar, at: &Position, bare: BareValue) -> Entry {
     }
 }
 
-/// Replaces entries of `base` with the entries of `over` that have the same key, even if their value is null.
+/// Replaces entries of `base` with the entries of `overlay` that have the same key, even if the new value is null.
 fn replace_keys(base: Node, over: Node) -> Node {
     let (Value::Map(mut result), Value::Map(entries), at) = (base.value, over.value, base.at) else {
         return Node::null(&over.at);

@@ -324,7 +324,8 @@ impl<'a> Sections<'a> {
         networks
     }
 
-    /// Lets a service exit if another service waits for it to complete. By default, services are kept running.
+    /// Allows a service to exit if another service depends on it with `service_completed_successfully`. By default,
+    /// services are kept running.
     fn let_awaited_services_exit(&mut self, report: &mut Report<'_>) {
         let dependencies = self.drafts.values().flat_map(|service| service.draft.depends_on.clone());
         let awaited: Vec<_> = dependencies

@@ -1,7 +1,10 @@
-//! Completes a spec with the content that the client found at the mounted project paths. Performs no I/O.
+//! Completes a spec with the content of the project files and directories that its services mount. Performs no I/O.
 //!
 //! The compose file does not show whether a path is a file or a directory. The client inspects each of the
 //! [`used_paths`], and the daemon then calls [`bind`].
+//!
+//! A writable directory becomes a *seeded volume*: a volume that is initialized from the directory's content, its
+//! *seed*. A directory with *live data*, such as a database's files, is uploaded only with `--copy-data`.
 
 #[cfg(test)]
 mod tests;
@@ -17,7 +20,7 @@ use jaco_types::{
 /// Maximum number of distinct mounted paths per project.
 pub const MAX_PATHS: usize = 256;
 
-/// What the client found at a path.
+/// The content that the client found at a mounted project path.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Found {
     /// A file, or a directory that no service writes to.
@@ -173,7 +176,7 @@ fn add_nested_volumes<'a>(container: &mut ContainerSpec, volumes: impl Iterator<
     }
 }
 
-/// Returns the volume for a path, or `None` if the path holds project files.
+/// Returns the volume for a path, or `None` if the path is mounted as plain project files.
 fn project_volume(path: &str, found: &Found, existing: &Existing<'_>) -> Result<Option<ProjectVolume>, UserError> {
     let has_started = existing.started.contains(path);
     let declined_seed = if let Found::Reseed(reseed) = found {

@@ -62,9 +62,9 @@ pub fn resolve(jaco_yaml: &str, compose_yaml: &str, names: &SourceNames, options
     Resolution { spec, diagnostics }
 }
 
-/// Reads and validates a project. `apply` calls this before it sends the documents, and `validate` does nothing else.
-/// Validation continues after an error, so that all problems are reported at once, except those that an unreadable file
-/// may have caused.
+/// Reads and validates a project. `jaco apply` calls this before it sends the documents, and `jaco validate` calls only
+/// this. Validation continues after an error, so that all problems are reported at once, except those that an
+/// unreadable file may have caused.
 pub fn check(files: &dyn Files, request: &ProjectRequest, options: &Options) -> Checked {
     match source::read(files, request) {
         Ok(mut project) => {
@@ -124,9 +124,9 @@ fn build(
     if diagnostics.has_errors() { None } else { spec }
 }
 
-/// Adds the diagnostics in `more`, except those caused by an earlier error: a value that could not be resolved is also
-/// invalid for its field. The file reader points to a value and the model points to its key, so both the position and
-/// the field are compared.
+/// Adds the diagnostics in `model_diagnostics`, except follow-on errors: a value that could not be resolved would be
+/// reported again as invalid. Both the position and the field are compared, because the file reader reports the value's
+/// position and the model reports the key's.
 fn add_unrelated(diagnostics: &mut Diagnostics, more: Diagnostics) {
     let errors = || diagnostics.iter().filter(|diagnostic| diagnostic.severity == Severity::Error);
     let positions: HashSet<_> = errors().filter_map(position_of).collect();

@@ -44,7 +44,7 @@ impl From<v1::Autoscaling> for Autoscaling {
 }
 
 impl Autoscaling {
-    /// Returns a sentence without its subject, which is the service name.
+    /// Describes the autoscaling state as a sentence fragment that follows the service name.
     pub fn text(&self) -> String {
         let Autoscaling { replicas, min, max, .. } = self;
         let state = match replicas {

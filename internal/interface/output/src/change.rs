@@ -107,7 +107,7 @@ impl Diff {
     }
 }
 
-/// The result of a change, as far as the command waited for it.
+/// The result of a change at the time when the command stopped waiting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {

@@ -56,7 +56,7 @@ pub enum ChangeState {
 }
 
 impl LatestChange {
-    /// Returns `None` for a state that this client does not know.
+    /// Returns `None` for a state that this client version does not support.
     fn of(wire: v1::Outcome) -> Option<Self> {
         let state = match wire.state() {
             v1::outcome::State::Waiting => ChangeState::Waiting,

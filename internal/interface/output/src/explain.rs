@@ -21,8 +21,8 @@ const MAX_LINES: usize = 10;
 /// The number of replicas to list by name; the rest are only counted.
 const MAX_NAMES: usize = 3;
 
-/// Explains every replica that has a reason, most urgent first. Replicas of one service with the same reason share an
-/// explanation.
+/// Explains every replica that has a status reason, most urgent first. Replicas of one service with the same reason
+/// share an explanation.
 pub fn explain<'r>(replicas: impl IntoIterator<Item = &'r Summary>, screen: Option<&Screen>) -> String {
     let mut groups: BTreeMap<(Urgency, &str, &str, String), Vec<&Summary>> = BTreeMap::new();
     for replica in replicas {

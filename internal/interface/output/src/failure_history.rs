@@ -48,7 +48,7 @@ impl FailureHistory {
 
 fn sentence(failure: v1::LastEnding) -> String {
     let time = timestamp_seconds(failure.at_ms);
-    // The container was still up at that time. It was stopped later, or has recovered.
+    // Without an exit code, the container was still running when it failed. It was stopped later, or has recovered.
     let Some(code) = failure.exit_code else { return format!("{} at {time}", reason(failure)) };
     let advice = if code == 0 { "; to run it only once, set `restart: \"no\"`" } else { "" };
     format!("last exited at {time}: {} (exit {code}){advice}", reason(failure))

@@ -13,9 +13,9 @@ pub trait Printable: Serialize {
     /// Returns the text for a pipe or a file. Every line ends with a newline, and nothing is truncated.
     fn table(&self) -> String;
 
-    /// Returns the text for a terminal; by default, the piped text, wrapped. A view with tables fits them to the
-    /// terminal and wraps the rest itself. The user's own text is left unchanged. Nothing may be truncated, because
-    /// users copy names, commands, tokens and fingerprints.
+    /// Returns the text for a terminal. The default wraps the piped text. A view with tables overrides this to fit the
+    /// tables to the terminal and wrap the remaining text. User-supplied text is left unchanged. Nothing may be
+    /// truncated, because users copy names, commands, tokens and fingerprints.
     fn on_screen(&self, screen: &Screen) -> String {
         screen.wrap(&self.table())
     }

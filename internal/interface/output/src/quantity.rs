@@ -9,7 +9,7 @@ pub struct Quantity {
     /// A short label for a narrow column.
     pub label: &'static str,
     pub title: &'static str,
-    /// Whether a terminal charts this metric even when it shows all subjects.
+    /// Whether a terminal also charts this metric in the overview of all subjects.
     pub is_main: bool,
     pub format_value: fn(f32) -> String,
     /// The minimum value for the top of a chart's axis, so that noise from an idle subject does not look like a spike.

@@ -148,7 +148,7 @@ pub fn short_id(container_id: &str) -> String {
 /// Headings of the replica table that `status` prints on a terminal.
 pub const SCREEN_HEADINGS: [&str; 7] = ["REPLICA", "STATE", "HOST", "AGE", "RESTARTS", "IMAGE", "PORTS"];
 
-/// Returns a row of that table.
+/// Returns a row of the replica table that `status` prints on a terminal.
 pub fn screen_row(replica: &Summary, now_ms: u64) -> [String; 7] {
     // The start time is meaningless while the container is not running.
     let started = if replica.urgency() == Urgency::Running { replica.started_at_ms } else { None };

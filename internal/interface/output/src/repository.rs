@@ -128,10 +128,10 @@ pub struct RestorePlan {
     pub unmet: Vec<String>,
     #[serde(skip)]
     pub digest: String,
-    /// What was done.
+    /// Descriptions of the completed restore steps.
     #[serde(skip)]
     pub lines: Vec<String>,
-    /// The name of the second deployment; empty if there is none.
+    /// The name of the separate deployment that receives the restored data; empty for an in-place restore.
     #[serde(skip)]
     pub second: String,
     #[serde(skip)]

@@ -19,8 +19,8 @@ pub struct Sentence {
 }
 
 impl Sentence {
-    /// `subject` is all that `--quiet` prints. `facts` is a struct from `view::facts`; its keys are printed in sorted
-    /// order.
+    /// `subject` is all that `--quiet` prints. `facts` holds the JSON fields, typically as a struct from
+    /// [`crate::facts`]; its keys are printed in sorted order.
     pub fn new(text: String, subject: impl std::fmt::Display, facts: &impl Serialize) -> Self {
         Sentence { text, subject: subject.to_string(), facts: json!(facts) }
     }
@@ -50,7 +50,8 @@ pub struct Listing {
 }
 
 impl Listing {
-    /// `--quiet` prints the first column. `facts` wraps the row objects in a struct from `view::facts`.
+    /// `--quiet` prints the first column. `facts` wraps the row objects in the top-level JSON object, typically a
+    /// struct from [`crate::facts`].
     pub fn new<Object, Facts: Serialize, const N: usize>(
         facts: impl FnOnce(Vec<Object>) -> Facts,
         headings: [&str; N],

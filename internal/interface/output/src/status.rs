@@ -199,7 +199,7 @@ fn joined(sections: impl IntoIterator<Item = String>) -> String {
 }
 
 impl Status {
-    /// Formats the status with problems first, for a live view, which shows the top.
+    /// Formats the status with problems first, because a live view shows only the top of the output.
     pub fn problems_first(&self, screen: &Screen) -> String {
         joined([self.problems(screen), self.sections(screen)])
     }

@@ -10,8 +10,8 @@
 //!   hosts: node-1.example.org,node-2.example.org
 //! ```
 //!
-//! A very long name in the first column would take space from every row. If it saves lines, such a name is printed
-//! alone above its other cells, and the columns are sized for the remaining rows.
+//! A very long name in the first column would take space from every row. Such a name is printed alone above its other
+//! cells if that makes the output shorter, and the columns are then sized for the remaining rows.
 
 use console::measure_text_width;
 

@@ -34,7 +34,7 @@ pub struct UsageHistory {
     start_ms: u64,
     #[serde(skip)]
     points: usize,
-    /// Whether to chart only the main metrics.
+    /// Whether to chart only the primary metrics.
     #[serde(skip)]
     is_overview: bool,
 }

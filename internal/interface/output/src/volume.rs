@@ -1,4 +1,4 @@
-//! Formats volumes, and the plan for a project's paths.
+//! Formats volumes, and the plan that shows how each project path will be mounted.
 
 use jaco_proto::v1::{ListVolumesResponse, Volume};
 use jaco_types::{Divergence, size_text};

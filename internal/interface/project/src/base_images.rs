@@ -9,9 +9,10 @@ use parse_dockerfile::{Dockerfile, Flag, Instruction, Stage};
 /// An upper bound on the length of an image reference.
 const MAX_REFERENCE_BYTES: usize = 1024;
 
-/// Returns the other services whose built image the build of `service` references by tag, keyed by that reference.
+/// Returns the services that build the base images of `service`, keyed by the image reference that its build uses. Only
+/// references by tag count.
 ///
-/// A Dockerfile that cannot be parsed has no such references. Either it uses a custom frontend, or the builder will
+/// Returns no services for a Dockerfile that cannot be parsed: either it uses a custom frontend, or the builder will
 /// report the error.
 pub(crate) fn base_images(
     spec: &DeploymentSpec,
@@ -22,7 +23,7 @@ pub(crate) fn base_images(
     let is_same = |a: &str, b: &str| PushedImage::prefix_of(a) == PushedImage::prefix_of(b);
     let own_image = spec.services.get(service).map_or("", |own| &own.container.image);
     let builder_of = |image: &str| {
-        // A digest pins specific content, and a service may build on the registry image that has its own tag.
+        // A digest pins specific content, and a reference to the service's own tag means the image in the registry.
         if image.contains('@') || is_same(image, own_image) {
             return None;
         }
@@ -99,7 +100,7 @@ fn variables(dockerfile: &Dockerfile<'_>, build: &BuildSpec) -> BTreeMap<String,
     variables
 }
 
-/// Expands build arguments. Returns `None` if the text uses a variable that only the builder knows.
+/// Expands build arguments. Returns `None` if the text uses a variable that the builder sets, such as `TARGETARCH`.
 fn expand(text: &str, variables: &BTreeMap<String, String>) -> Option<String> {
     let template = Template::parse(unquoted(text)).ok()?;
     let expanded = template.expand(&|name| variables.get(name).cloned(), MAX_REFERENCE_BYTES).ok()?;

@@ -1,7 +1,7 @@
-//! Restricts a preview to the files that Git tracks.
+//! Restricts a preview (a temporary copy of a deployment, such as for a pull request) to the files that Git tracks.
 //!
-//! The author of a branch controls every declaration in it, so only Git can distinguish the branch's files from secrets
-//! in the same working tree.
+//! The author of a branch controls its manifests, so they cannot be trusted to declare which files are secret. Only Git
+//! can distinguish the branch's files from secrets in the same working tree.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -39,7 +39,8 @@ impl Branch {
         else {
             return Ok(None);
         };
-        // Run Git at the root. In a subdirectory, it could find a nested repository that the branch committed.
+        // Run Git at the repository root. In a subdirectory, Git could use a nested repository that the branch
+        // committed.
         let listed = list_files(&dirs.root, &["--recurse-submodules"])?;
         let names = listed.split(|byte| *byte == 0).filter(|name| !name.is_empty());
         let tracked = BTreeSet::from_iter(names.map(|name| dirs.root.join(OsStr::from_bytes(name))));

@@ -42,7 +42,7 @@ pub struct BuildFiles {
     pub context: Option<Arc<Context>>,
     /// The additional contexts that are directories, by name.
     pub additional: BTreeMap<String, Arc<Context>>,
-    /// The other services whose built image this build references by tag, keyed by that reference.
+    /// The services that build this build's base images, keyed by the image reference (a tag).
     pub bases: BTreeMap<String, ServiceName>,
     /// A warning that lists the files excluded from a preview.
     pub warning: Option<String>,

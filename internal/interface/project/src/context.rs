@@ -60,8 +60,8 @@ impl Listing {
     /// Lists a context. Skips sockets, pipes, devices and files for which `is_secret` returns true.
     pub(crate) fn of(root: &Path, rules: &DockerIgnore, is_secret: impl Fn(&Path) -> bool) -> io::Result<Listing> {
         let mut entries = Vec::new();
-        // The excluded ancestors of the current entry. They are listed once an exception pattern re-includes something
-        // inside them.
+        // The excluded ancestors of the current entry. They are added to the listing only if an exception pattern
+        // re-includes a path below them.
         let mut excluded: Vec<(String, Metadata)> = Vec::new();
         walk(root, |path, metadata| {
             let name = path.to_string_lossy().into_owned();
@@ -100,7 +100,7 @@ impl Listing {
         self.entries.iter().filter(|(_, file)| file.is_file()).map(|(path, file)| (path.as_str(), file.len()))
     }
 
-    /// Hashes the files. `added` is the content of a Dockerfile that is not one of them.
+    /// Hashes the files. `added_dockerfile` is the content of the Dockerfile, if the listing does not include it.
     pub(crate) fn read(self, added: Option<Vec<u8>>, digests: &mut Digests) -> io::Result<Context> {
         let entry = |(path, metadata): (String, Metadata)| {
             let absolute = self.root.join(&path);

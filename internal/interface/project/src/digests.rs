@@ -13,7 +13,8 @@ use sha2::{Digest, Sha256};
 
 /// A smaller context is hashed quickly enough that it needs no cache file.
 const MIN_CACHED_CONTEXT_BYTES: u64 = 16 << 20;
-/// A file that was modified more recently could change again within the same file system timestamp tick.
+/// The digest of a file that was modified within this period is not cached, because the file could change again within
+/// the same file system timestamp tick.
 const SETTLE_PERIOD: Duration = Duration::from_secs(2);
 
 /// A hash of the metadata that changes whenever a file changes.
@@ -29,8 +30,8 @@ pub(crate) struct Digests {
 }
 
 impl Digests {
-    /// Loads the cached digests. `cache` is the directory that holds the cache files of all contexts. A missing or
-    /// corrupt cache file only costs time.
+    /// Loads the cached digests. `cache` is the directory with the cache files of all contexts. A missing or corrupt
+    /// cache file is treated as empty.
     pub(crate) fn open(cache: Option<&Path>, context: &Path, now: SystemTime) -> Self {
         let file = cache.map(|cache| cache.join(hex::encode(Sha256::digest(context.as_os_str().as_encoded_bytes()))));
         let cached = file.as_ref().and_then(|file| std::fs::read(file).ok()).unwrap_or_default();
@@ -40,7 +41,7 @@ impl Digests {
         Digests { file, known, used: HashMap::new(), bytes: 0, settled_before: now - SETTLE_PERIOD }
     }
 
-    /// Returns the digest of a file whose metadata was `listed`.
+    /// Returns the digest of a file. `listed` is the file's metadata from when the context was listed.
     pub(crate) fn of(&mut self, path: &Path, listed: &Metadata) -> io::Result<[u8; 32]> {
         let version = version(listed);
         let digest = self.known.get(&version).map_or_else(|| hash(path, &version), |known| Ok(*known))?;
@@ -51,7 +52,7 @@ impl Digests {
         Ok(digest)
     }
 
-    /// Saves the digests that were requested to the cache.
+    /// Writes the digests used in this run to the cache.
     pub(crate) fn save(self) -> io::Result<()> {
         let should_save = self.bytes >= MIN_CACHED_CONTEXT_BYTES && self.used != self.known;
         if !should_save {

@@ -81,7 +81,7 @@ pub(crate) struct InUse {
     pub(crate) container: String,
 }
 
-/// The reason that a writable directory is treated as live data instead of a seed.
+/// The reason that a writable directory is treated as live data instead of as a volume's initial content (a seed).
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LiveData {
     #[error("it cannot be read ({0})")]

@@ -1,12 +1,13 @@
 //! Reads a project's files on the operator's machine, decides how each mounted path is represented in the cluster, and
-//! packs it for upload. Also lists build contexts.
+//! packs the files for upload. Also lists build contexts.
 //!
 //! The crate is independent of the CLI and the API. All of its I/O is blocking.
 //!
 //! Invariants:
 //! - Nothing outside the project is read unless the operator allows it, and secret files are never packed with a
 //!   directory.
-//! - A directory that looks like live data is uploaded only if the operator explicitly chooses to.
+//! - A directory that looks like live data, such as a database's files, is uploaded only if the operator explicitly
+//!   requests it.
 
 mod base_images;
 mod branch;

@@ -1,4 +1,5 @@
-//! Prevents a preview from receiving the original deployment's variables and secrets.
+//! Prevents a preview (a temporary copy of a deployment) from receiving the original deployment's variables and
+//! secrets.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -26,7 +27,7 @@ pub fn withhold(spec: &mut DeploymentSpec, directory: &Path, env_files: &BTreeSe
             path.push_str(PREVIEW_SUFFIX);
         }
     }
-    // A config is not a secret, unless its source is one of the withheld files.
+    // A config also uses the `.preview` file if its source is one of the withheld files.
     for config in spec.secrets.values_mut() {
         if let SecretSource::File(path) = &mut config.source
             && !path.ends_with(PREVIEW_SUFFIX)

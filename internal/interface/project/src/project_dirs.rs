@@ -39,7 +39,7 @@ pub(crate) struct ProjectDirs<'a> {
     pub(crate) root: PathBuf,
     pub(crate) is_in_git: bool,
     allow_outside: bool,
-    /// For a preview, the paths that it must not receive.
+    /// For a preview, the untracked paths, which the preview must not receive.
     untracked: Option<&'a Untracked>,
     /// The untracked entries that were skipped while listing directories.
     excluded: RefCell<BTreeSet<PathBuf>>,
@@ -92,7 +92,7 @@ impl<'a> ProjectDirs<'a> {
         absolute.canonicalize().unwrap_or(absolute)
     }
 
-    /// Returns the file that a preview uses instead of one that holds the original deployment's variables or secrets.
+    /// Returns the `.preview` file that replaces `path`, an env file or secret file of the original deployment.
     pub(crate) fn locate_for_preview(&self, path: &str) -> Result<PathBuf, ProjectError> {
         let own = format!("{path}{PREVIEW_SUFFIX}");
         if !self.locate(&own).exists() {

@@ -1,5 +1,5 @@
-//! Scans each path that a project mounts, and decides what it becomes in the cluster. `docs/reference/project-files.md`
-//! has the rules.
+//! Scans each path that a project mounts, and decides how it is represented in the cluster: as files, a volume or a
+//! secret. See `docs/reference/project-files.md` for the rules.
 
 #[cfg(test)]
 mod tests;
@@ -33,8 +33,7 @@ pub struct Project<'a> {
     pub directory: &'a Path,
     /// The project variables, from which secrets may take their values.
     pub variables: &'a Variables,
-    /// For a preview, the files that it must not receive because they hold the original deployment's variables and
-    /// secrets.
+    /// For a preview, the original deployment's env files and secret files, which the preview must not receive.
     pub withheld: Option<&'a BTreeSet<PathBuf>>,
     /// Set for a preview that is restricted to the files that Git tracks.
     pub branch: Option<&'a Branch>,
@@ -72,7 +71,7 @@ struct Scanner<'a> {
     /// See [`Project::withheld`].
     withheld: Option<&'a BTreeSet<PathBuf>>,
     local_mounts: std::cell::LazyCell<LocalMounts>,
-    /// The trees to pack once they are known to fit within the size limit.
+    /// The trees to pack after their total size has been checked against the limit.
     uploads: Vec<Upload>,
     scan: ProjectScan,
 }

@@ -73,13 +73,13 @@ pub(crate) struct Tree {
 }
 
 impl Tree {
-    /// Creates an empty directory with the permissions of `model`.
+    /// Creates an empty directory with the permissions of the directory `template`.
     pub(crate) fn empty(model: &Path) -> io::Result<Tree> {
         Ok(Tree { root: model.to_owned(), entries: vec![(PathBuf::new(), model.metadata()?)] })
     }
 
-    /// Lists a file or directory. The content of `volumes` is skipped, because those directories are mounted over this
-    /// one.
+    /// Lists a file or directory. The content of the directories in `volumes` is skipped, because they are mounted as
+    /// separate volumes.
     pub(crate) fn list(
         root: &Path,
         volumes: &BTreeSet<PathBuf>,

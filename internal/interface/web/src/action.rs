@@ -114,7 +114,8 @@ impl Action {
             _ => return Err(no_such_page()),
         };
         let target = fields.text("target");
-        // The target appears in a command, which must have the same effect when it is pasted into a shell.
+        // The target is shown in the equivalent `jaco` command, so reject a value that could change that command's
+        // meaning when it is pasted into a shell.
         if target.is_empty() || target.starts_with('-') || target.contains(char::is_control) {
             return Err(UserError::new(ErrorCode::Usage, format!("invalid target {target:?}")));
         }

@@ -30,7 +30,7 @@ pub(crate) struct Heading {
 }
 
 pub(crate) fn document(user: &UserContext, heading: &Heading, content: &Markup) -> Markup {
-    // An unnamed cluster uses its ID as its name, which is not worth showing.
+    // An unnamed cluster uses its ID as its name. The ID is not shown.
     let cluster = Some(user.cluster.cluster_name.as_str()).filter(|name| *name != user.cluster.cluster_id);
     let is_offered = |(_, url): &(&str, &str)| *url != "/alerts" || !user.is_scoped;
     let body = html! {

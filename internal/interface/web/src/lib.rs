@@ -76,7 +76,8 @@ pub async fn handle(request: Request<Body>, services: InProcessServices) -> Resp
     })
 }
 
-/// Returns the error response at this path for a caller who is not allowed to see anything.
+/// Returns an error response for an unauthorized caller: JSON for an HTTP API path, otherwise a page without
+/// navigation.
 pub fn error_response(path: &str, error: &UserError) -> Response<Body> {
     if path.starts_with(HTTP_API_PREFIX) {
         return http_api::error_response(error);

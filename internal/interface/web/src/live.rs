@@ -27,7 +27,7 @@ use crate::pages::Page;
 use crate::pages::logs::NextStep;
 use crate::request_context::{RequestContext, deadline};
 
-/// A page is rendered again at least this often, because relative times change and not all of its data has a watch.
+/// A page is re-rendered at least this often, because relative times change and some of its data cannot be watched.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 /// Limits the event rate to what a browser can render.
 const MIN_EVENT_INTERVAL: Duration = Duration::from_millis(150);
@@ -73,7 +73,8 @@ struct Live {
     /// The latest status from the watch.
     status: Option<v1::StatusResponse>,
     next_step: NextStep,
-    /// Whether the node had no quorum at the last log search. The log page shows the notice from that time.
+    /// Whether the node had no quorum at the last log search, which determines whether the log page shows the quorum
+    /// notice.
     lacked_quorum: bool,
     /// The cached content of a page that is too expensive to load on every refresh, and its expiry time.
     content: Option<(Markup, Instant)>,
@@ -143,7 +144,7 @@ impl Live {
             }
             let (next_step, content) = search.follow(&context).await?;
             (self.next_step, self.lacked_quorum) = (next_step, lacks_quorum);
-            // The browser may have more lines than the last page that was sent.
+            // Always resend the page, because the browser may have appended lines since the last `page` event.
             if matches!(self.next_step, NextStep::Lines(_)) {
                 self.sent_hash = None;
             }

@@ -88,7 +88,7 @@ impl Page {
             }
         };
         // A confirmation page must not change while the user reads it, and past logs never change. The Images page
-        // queries registries, which count those requests.
+        // queries registries, which rate-limit requests.
         let is_static = matches!(self, Page::Confirmation(_) | Page::Images)
             || matches!(self, Page::Logs(search) if !search.is_followed());
         Heading { title, section, is_live: !is_static }
@@ -115,7 +115,8 @@ impl Page {
         }
     }
 
-    /// Loads and renders the page. `watched` is the status for [`Page::watched`], if the caller already has it.
+    /// Loads and renders the page. `watched` is the response to the status request from [`Page::watched`], if the
+    /// caller already has it.
     pub(crate) async fn content(
         &self,
         context: &RequestContext,

@@ -109,8 +109,9 @@ fn add(
         return Err(ChangeError::LosesCoverage { name, routed: routed.clone() });
     }
     let issued = encrypt_certificate::<CustomCertificate>(keyring, name.as_str(), certificate, now_ms)?;
-    // A concurrent command may store a certificate with more names. A concurrently added route needs no check: it
-    // receives a managed certificate, as it would a moment later.
+    // Fail if a concurrent command has stored a certificate under this name, because it may cover more domains. A
+    // concurrently added route needs no check: it receives a managed certificate, just as if it were added after this
+    // command.
     transaction.check_unchanged::<CustomCertificate>(name.as_str(), view.version::<CustomCertificate>(name.as_str()));
     transaction.audit("certificate_add", [("domain", name.as_str()), ("serial", &issued.serial)]);
     transaction.put(CustomCertificate { name, domains, issued });

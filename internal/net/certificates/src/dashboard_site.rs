@@ -87,7 +87,7 @@ fn check_no_route(transaction: &mut Transaction, view: &View, site: &DashboardSi
             owner: route.deployment.clone(),
         });
     }
-    // A concurrent apply that takes one of these names writes its claim.
+    // Fail if a concurrent apply adds a route for this domain or its wildcard. Such an apply writes the domain's claim.
     let wildcard = domain.as_str().split_once('.').map(|(_, base)| format!("*.{base}"));
     for name in [domain.to_string()].into_iter().chain(wildcard) {
         let key = Claim::key_of(ClaimKind::Domain, &name);

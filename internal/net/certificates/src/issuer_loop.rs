@@ -86,8 +86,8 @@ fn delete_unless_needed_again(transaction: &mut Transaction, view: &View, unused
     }
     transaction.check_unchanged::<DashboardSite>(CLUSTER_KEY, view.version::<DashboardSite>(CLUSTER_KEY));
     for record in unused {
-        // A new route may have any path, so no check can name its key. However, a domain's first route and every change
-        // of its TLS mode write the domain's claim.
+        // Detect a concurrently added route through the domain's claim, because the route's own key depends on its
+        // path. A domain's first route and every change of its TLS mode write that claim.
         let claim = Claim::key_of(ClaimKind::Domain, record.domain.as_str());
         transaction.check_unchanged::<Claim>(claim.as_str(), view.version::<Claim>(&claim));
         transaction.delete::<ManagedCertificate>(record.domain.as_str());
@@ -117,7 +117,7 @@ impl LoopBody for IssuerLoop {
 
     async fn run(&mut self, context: &TaskContext) -> Result<(), UserError> {
         let issuer = Arc::clone(&self.issuer);
-        // Take the view afterward, so that it includes the results of these jobs.
+        // Collect the jobs before taking the view, so that the view includes their results.
         self.collect_finished_jobs();
         let view = issuer.store.view();
         let has_https = view.cluster().is_some_and(ClusterMeta::has_https);

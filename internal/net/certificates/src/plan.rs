@@ -176,7 +176,7 @@ pub(crate) fn is_from_future(time_ms: u64, now_ms: u64) -> bool {
 fn renewal_ms(record: &ManagedCertificate, issued: &IssuedCertificate, now_ms: u64) -> u64 {
     let due = record.suggested_renewal_ms.unwrap_or(issued.not_before_ms + issued.lifetime_ms() / 3 * 2);
     match (is_from_future(issued.stored_at_ms, now_ms), &record.source) {
-        // The same wrong clock dated the certificate, so it is not valid yet.
+        // A leader whose clock was ahead issued this certificate, so it is not valid yet. Renew it immediately.
         (true, Some(CertificateSource::Internal { .. })) => 0,
         (true, Some(CertificateSource::Acme { .. }) | None) => due,
         // If the leader's clock is far ahead, every new certificate looks due. The minimum age prevents an endless
@@ -225,8 +225,9 @@ pub(crate) fn busy_ca_delay_ms(
     Some(u64::try_from(requested.as_millis()).unwrap_or(HOUR_MS).clamp(5_000, HOUR_MS))
 }
 
-/// Returns whether a staging failure blocks the production order. Only validation and CAA failures are likely to recur
-/// in production, and the staging CA itself may cause them.
+/// Returns whether a staging failure blocks the production order. Only validation and CAA failures do, because they are
+/// likely to recur in production. They block it for a limited number of attempts, because the staging CA itself may be
+/// at fault.
 pub(crate) fn blocks_production(class: FailureClass, failures: u32) -> bool {
     matches!(class, FailureClass::Validation | FailureClass::Caa) && failures < MAX_STAGING_ATTEMPTS
 }

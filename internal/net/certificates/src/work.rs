@@ -54,7 +54,8 @@ impl Job {
         let view = self.issuer.store.view();
         let Some(authority) = view.get::<InternalAuthority>(CLUSTER_KEY) else { return Ok(()) };
         let now_ms = self.issuer.clock.now_ms();
-        // A wrong clock makes a valid certificate look invalid, so the leader's clock is checked only in that case.
+        // Check the leader's clock only if the current certificate looks invalid, because a wrong clock may be the
+        // cause.
         let looks_invalid = self
             .record(&view)
             .issued

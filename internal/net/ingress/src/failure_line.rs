@@ -11,8 +11,8 @@ use crate::failed_requests::FailedRequest;
 /// A failed request, as stored in its service's logs.
 #[derive(Debug)]
 pub struct FailureLine {
-    /// The service of the container that was tried. It can differ from the route's service while a predecessor shares
-    /// the requests.
+    /// The service of the container that was tried. It can differ from the route's service while the route's previous
+    /// service still receives some of the requests.
     pub service: ServiceName,
     /// The replica under which the line is stored. `None` if no container was tried, or if the view does not contain
     /// that container.
@@ -23,7 +23,7 @@ pub struct FailureLine {
     pub line: LogLine,
 }
 
-/// Users search by these keys.
+/// The JSON fields of the log line. Users search by these keys.
 #[derive(Serialize)]
 struct Fields<'a> {
     status: u16,

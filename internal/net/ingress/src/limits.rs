@@ -40,13 +40,14 @@ pub struct Limits {
     pub http2_stream_window: u32,
     /// The same limit across all requests of a connection. Bytes buffered for bidirectional requests are added to it.
     pub http2_window: u32,
-    /// Maximum bytes of such bodies that all HTTP/2 connections may buffer beyond their requests' reservations. Above
-    /// this limit, a connection is read only as fast as the replicas read its bodies.
+    /// Maximum bytes of request bodies that all HTTP/2 connections may buffer beyond their requests' reservations.
+    /// Above this limit, a connection is read only as fast as the replicas read its bodies.
     pub read_ahead: usize,
     /// Response bytes that an h2c replica on another node may send before the client reads them. This allows 300 Mbit/s
     /// at 25 ms.
     pub remote_response_bytes: usize,
-    /// Maximum number of concurrent responses with that window. Additional responses use `chunk_bytes`.
+    /// Maximum number of concurrent responses with a window of `remote_response_bytes`. Additional responses use
+    /// `chunk_bytes`.
     pub remote_responses: usize,
     /// Timeout for a client to send a complete request head. Until then, its connection only consumes resources.
     pub header_timeout: Duration,
@@ -94,8 +95,8 @@ pub struct Limits {
     pub encoders: usize,
     /// Maximum number of TCP connections across all published ports, each with 64 KiB of buffers.
     pub port_connections: u32,
-    /// Maximum number of such connections per client; additional ones are closed immediately. This is an eighth of the
-    /// per-port limit, so that one client cannot starve the others.
+    /// Maximum number of TCP connections per client across all published ports; additional ones are closed immediately.
+    /// This is an eighth of the per-port limit, so that one client cannot starve the others.
     pub port_connections_per_client: u32,
     /// Maximum number of TCP connections per published port, which leaves capacity for other ports. Additional
     /// connections wait until one closes.

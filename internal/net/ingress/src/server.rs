@@ -34,8 +34,8 @@ use crate::worker::Worker;
 /// How long to wait for a table that no longer lists a stopping container on another node.
 const REMOTE_TABLE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The same timeout for a local container. Without a leader, that table never arrives, and the container must still
-/// stop.
+/// Like `REMOTE_TABLE_TIMEOUT`, for a local container. Without a leader, that table never arrives, and the container
+/// must still stop.
 const LOCAL_TABLE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why the ingress failed to start.
@@ -215,8 +215,8 @@ impl Ingress {
         changed
     }
 
-    /// Withdraws a container from routing immediately, and waits up to `limit` until nothing is in flight to it. It is
-    /// mostly tunnels and long-lived TCP connections that reach the timeout. UDP flows end immediately.
+    /// Withdraws a container from routing immediately, and waits up to `drain_timeout` until nothing is in flight to
+    /// it. Usually only tunnels and long-lived TCP connections reach the timeout. UDP flows end immediately.
     ///
     /// The container stays withdrawn until a table no longer lists it. If the active table already omits it, the next
     /// table that lists it restores it. Dropping the future before it completes undoes the withdrawal.
@@ -241,9 +241,9 @@ impl Ingress {
         }
     }
 
-    /// Withdraws a local container that this node has reported as stopping. It first waits for the table without that
-    /// container, because only that table is sure to list the successor, and connections to published ports do not wait
-    /// for a replica.
+    /// Withdraws a local container that this node has reported as stopping. First waits for a table without the
+    /// container, because only that table is sure to list its successor. Connections to published ports would otherwise
+    /// fail, because they do not wait for a replica.
     pub async fn withdraw_own(&self, container: &str, limit: Duration) -> WithdrawalResult {
         let _still_listed = timeout(LOCAL_TABLE_TIMEOUT, self.until_unlisted(container)).await;
         self.withdraw(container, limit).await

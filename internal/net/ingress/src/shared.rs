@@ -28,7 +28,7 @@ pub(crate) struct Shared {
     pub(crate) clock: Clock,
     pub(crate) workers: usize,
     pub(crate) table: ArcSwap<LiveTable>,
-    /// Incremented for every new table, and when the table is confirmed.
+    /// Incremented for every new table, and when the first table from the cluster state becomes active.
     pub(crate) changed: watch::Sender<u64>,
     pub(crate) state: Mutex<State>,
     /// HTTP client connections.

@@ -37,8 +37,8 @@ pub struct Stats {
 pub struct Finished {
     /// Finished requests by the first digit of their status: index 0 is 1xx, index 4 is 5xx.
     pub requests: [u64; 5],
-    /// Finished requests by duration, from the arrival of the head until the last byte is handed over. The buckets are
-    /// not cumulative. For a tunnel, only the time until the upgrade counts.
+    /// Finished requests by duration, from the arrival of the head until the last byte is queued for the client. The
+    /// buckets are not cumulative. For a tunnel, only the time until the upgrade counts.
     pub durations: [u64; DURATION_BUCKETS_MICROS.len() + 1],
     /// The sum of those durations, in microseconds.
     pub duration_micros: u64,
@@ -71,7 +71,7 @@ pub(crate) struct WorkerStats {
     pub(crate) parks: AtomicU64,
     pub(crate) retries: AtomicU64,
     pub(crate) upstream_failures: AtomicU64,
-    /// Response bytes handed over to client connections.
+    /// Response bytes queued on client connections.
     pub(crate) handed_over: AtomicU64,
     /// The part of `handed_over` that was written to client sockets or discarded.
     pub(crate) drained: AtomicU64,

@@ -65,9 +65,8 @@ struct IdlePool {
     http2: Mutex<Http2Pool>,
 }
 
-/// An HTTP/1 connection to an upstream. Dropping it closes it immediately. On its own, the HTTP library would first
-/// wait until the upstream has read everything that was sent, so a hung upstream would hold the request's memory
-/// forever.
+/// An HTTP/1 connection to an upstream, closed immediately on drop. On its own, hyper would first wait until the
+/// upstream has read everything that was sent, so a hung upstream would pin the request's memory forever.
 pub(crate) struct Http1Connection {
     pub(crate) sender: http1::SendRequest<RequestBody>,
     pub(crate) task: AbortOnDropHandle<()>,

@@ -208,7 +208,7 @@ impl<'a> Addresses<'a> {
         candidates.find(|cidr| !used.contains(cidr) && !overlaps_any(*cidr, avoid) && self.may_use(*cidr))
     }
 
-    /// Returns this node's share of the blocks when the pool is distributed round-robin. An apply makes all nodes
+    /// Returns this node's share of the blocks when the pool is distributed round-robin. Deploying can make all nodes
     /// allocate a block at the same time. If they all tried the lowest block, only one would succeed per attempt.
     fn preferred_blocks(&self) -> Vec<Ipv4Net> {
         if !self.cluster.has_mesh() {

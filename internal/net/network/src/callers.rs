@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 use crate::local::LocalContainer;
 use crate::tcp_sockets::{self, State, TcpSocket};
 
-/// Pooled connections never close, so their services always wait this long. A longer request still has the container's
-/// stop grace period.
+/// Pooled connections never close, so their services always wait for the full timeout. A slower request can still
+/// finish during the container's stop grace period.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -39,7 +39,8 @@ pub(crate) fn is_in_dns(view: &View, container: &str) -> bool {
 }
 
 impl Callers {
-    /// Returns `None` if no other container serves the same service, because its callers would keep connecting.
+    /// Returns `None` if the container is the only one that serves its service, because callers would then keep
+    /// connecting to it.
     pub(crate) fn of(view: &View, container: &LocalContainer) -> Option<Self> {
         let (spec, service) = container.spec(view)?;
         let mut peers = view.replicas_of(&spec.name).filter(|replica| replica.service.as_str() == container.service);

@@ -26,7 +26,8 @@ use crate::shared::{Options, Shared};
 
 /// Maximum number of nodes whose throughput one mesh check measures, one at a time.
 const MAX_SPEED_TESTS: usize = 32;
-/// How long to wait for this node's store to show that a container is withdrawn. Without a leader, it never does.
+/// How long to wait for this node's store to show that a container is withdrawn. Without a leader, the wait always
+/// times out.
 const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The networking subsystem of this node.

@@ -186,7 +186,7 @@ impl From<MeshError> for UserError {
     }
 }
 
-/// Also decides whether the replica waits, or has failed.
+/// Also decides whether the replica waits (`NotReady`) or fails (`Failed`).
 impl From<BridgeError> for NetworkError {
     fn from(error: BridgeError) -> Self {
         use NetworkError::{Failed, NotReady};

@@ -20,8 +20,8 @@ pub use sandboxes::SandboxPolicy;
 pub use table::{Bridge, KernelPort, Policy};
 use table::{COUNTING_CHAINS, ElementChanges, Set, Table};
 
-/// How many times the table is read before it counts as different. A listing can miss entries while any process
-/// modifies its own table.
+/// How many times the table is read before it counts as different. A listing can miss entries while another process
+/// modifies any nftables table.
 const MAX_READ_ATTEMPTS: usize = 3;
 
 /// Why the table could not be applied.
@@ -82,8 +82,8 @@ impl Firewall {
         let mut without_limits = policy.clone();
         without_limits.sandboxes.limits_connections = false;
         let Err(error) = self.write(policy) else { return Ok(()) };
-        // Otherwise, on a kernel without these modules, any deployer's sandbox template would break the firewall for
-        // all deployments.
+        // Retry without the limits. Otherwise, on a kernel without these modules, one sandbox template would break the
+        // firewall for all deployments.
         self.write(without_limits)?;
         tracing::warn!(%error, "cannot limit sandbox connections; the kernel modules nft_connlimit and nft_limit are required");
         self.can_limit_connections = !error.is_missing_module();
@@ -119,7 +119,7 @@ impl Firewall {
         if_present(self.commit(vec![message(libc::NFT_MSG_DELTABLE, 0, encode::table())])).map(drop)
     }
 
-    /// Whether firewalld is active on this host. It has its own table, where JACO's accept rules have no effect.
+    /// Whether firewalld is active on this host. firewalld has its own table, where JACO's accept rules have no effect.
     pub(crate) fn has_firewalld(&self) -> bool {
         self.has_table("firewalld")
     }

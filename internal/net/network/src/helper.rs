@@ -1,5 +1,5 @@
-//! Performs the two operations that the daemon's systemd unit is not permitted to: entering a container's network
-//! namespace, and locking `iptables-legacy`.
+//! Implements the network helper, which performs the two operations that the daemon's systemd unit forbids: entering a
+//! container's network namespace, and locking `iptables-legacy`.
 //!
 //! `jaco-network.service` runs [`serve`] as root. A request and its response are one line of JSON each. A daemon that
 //! has the permissions, or finds no helper, does the work itself.

@@ -1,4 +1,5 @@
-//! Holds the node-local state that is not in the cluster state, and looks up the specs of this node's containers. Pure.
+//! Defines the node-local state that is not in the cluster state, and looks up the specs of this node's containers.
+//! Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -15,7 +16,7 @@ use jaco_types::{
 pub(crate) struct Local {
     /// The cluster's containers on this node; `None` until Docker has listed them.
     pub(crate) containers: Option<Vec<LocalContainer>>,
-    /// The runs for which setting routes was attempted, successfully or not.
+    /// The container instances for which setting routes was attempted, successfully or not.
     pub(crate) routes_attempted: BTreeSet<Run>,
     /// See [`crate::host_routes`].
     pub(crate) host_routes: Vec<Ipv4Net>,
@@ -35,7 +36,7 @@ impl Local {
     }
 }
 
-/// One run of a container. Each has a new network namespace.
+/// A container from one start until it stops. Each instance has a new network namespace.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Run {
     pub(crate) container: String,

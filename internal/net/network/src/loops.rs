@@ -63,7 +63,7 @@ impl LoopBody for MainPass {
 
     async fn run(&mut self, _context: &TaskContext) -> Result<(), LoopError> {
         let replicas = self.parts.shared.options.store.view().count::<ReplicaDesired>();
-        // Skip the pacing delay if another process may have removed the isolation rules.
+        // Bypass the rate limit if another process may have removed the isolation rules.
         if !self.parts.host.check_table.load(Ordering::Relaxed) {
             self.pace.acquire(replicas).await;
         }

@@ -94,8 +94,8 @@ pub(crate) fn responding(peers: &[Peer]) -> io::Result<BTreeMap<Ipv4Addr, bool>>
     Ok(responded.map(|(address, search)| (address, search.has_lost_first)).collect())
 }
 
-/// Tries to connect to the one port of a mesh address that the accept rules open. The remote kernel responds even if
-/// nothing is listening.
+/// Attempts a TCP connection to a mesh address, on the only port that the accept rules open. The remote kernel responds
+/// even if nothing is listening.
 pub(crate) async fn responds_to_connect(address: Ipv4Addr, within: Duration) -> bool {
     let attempt = tokio::time::timeout(within, TcpStream::connect((address, SANDBOX_RELAY_PORT))).await;
     attempt.is_ok_and(|result| result.err().is_none_or(|error| error.kind() == io::ErrorKind::ConnectionRefused))
@@ -113,7 +113,7 @@ struct Search {
     /// The number of attempts so far. The count restarts at the first response, because the intermediate sizes are only
     /// tried from then on.
     attempts: usize,
-    /// Whether the first response was to a later attempt.
+    /// Whether the first ping was lost and a later one got a response.
     has_lost_first: bool,
 }
 

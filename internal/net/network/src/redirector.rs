@@ -1,4 +1,5 @@
-//! Applies the stale address redirects of this node's containers, each in its container's network namespace.
+//! Redirects connections from this node's containers to stale addresses, using DNAT rules in each container's network
+//! namespace. An address is stale if a container resolved it from a name that no longer resolves to it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -20,7 +21,7 @@ use crate::shared::Shared;
 
 /// Maximum number of containers whose rules are set concurrently.
 const MAX_CONCURRENCY: usize = 8;
-/// The first packets after a node recovers may be lost, so the first pass after this delay sends them again.
+/// The first probes after a node recovers may be lost, so the first pass after this delay repeats them.
 const RECHECK_DELAY: Duration = Duration::from_secs(10);
 
 pub(crate) struct Redirector {
@@ -36,7 +37,7 @@ struct State {
     recovered_at: Option<u64>,
     /// The addresses affected by recent recoveries, and the time of the latest recovery.
     recheck: Option<(BTreeSet<Ipv4Net>, Instant)>,
-    /// For each container, the addresses to which its idle connections must still send a packet.
+    /// For each container, the address ranges whose idle connections must still be probed.
     in_doubt: BTreeMap<Run, BTreeSet<Ipv4Net>>,
     /// The contents of the state file; `None` if it had none at startup.
     saved: Option<ResolvedAddresses>,
@@ -45,8 +46,9 @@ struct State {
 }
 
 impl State {
-    /// Returns the addresses whose connections may have been closed unnoticed. A node that has recovered may have
-    /// rebooted too quickly to count as lost. And while this node was down, all other nodes may have reset their ends.
+    /// Returns the address ranges whose connections may be half-open. These are the ranges of nodes that have
+    /// recovered, which may have rebooted too quickly to count as lost. If this node has recovered, all ranges are
+    /// returned, because the other nodes may have reset their ends.
     fn recovered(&mut self, names: &NameTable) -> BTreeSet<Ipv4Net> {
         let mut recovered =
             &std::mem::replace(&mut self.suspect_or_lost, names.suspect_or_lost.clone()) - &names.suspect_or_lost;
@@ -78,7 +80,7 @@ impl State {
         self.applied.retain(|run, _| wanted.contains_key(run));
         wanted.retain(|run, rules| {
             let before = self.applied.get(run);
-            // Handle each loss only once, because it takes half a second.
+            // Probe each lost range only once, because probing takes half a second.
             let newly_lost = rules.lost.iter().filter(|range| before.is_none_or(|before| !before.lost.contains(range)));
             let in_doubt = self.in_doubt.entry(run.clone()).or_default();
             in_doubt.extend(newly_lost.chain(&recovered));
@@ -114,7 +116,7 @@ impl Redirector {
         let Some(containers) = &names.containers else { return Ok(()) };
         let resolved = &self.shared.dns_responses.resolved;
         resolved.send_if_modified(|resolved| {
-            // Running containers may have resolved their addresses under a version that did not record them.
+            // Running containers may have resolved their addresses under a JACO version that did not record them.
             if state.saved.is_none() {
                 for (_, client) in &names.running {
                     resolved.assume_all_resolved(client);

@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::dns::table::{Client, NameTable, Target};
 
-/// Maximum number of addresses tracked per container. A container that has received more resolves names often, and does
-/// not depend on the rest.
+/// Maximum number of addresses tracked per container. A container that exceeds it evidently resolves names often, and
+/// needs no redirects for the additional addresses.
 const MAX_TRACKED_ADDRESSES: usize = 2048;
 
 /// The addresses that this node's containers have resolved, by container ID.
@@ -29,8 +29,9 @@ struct Resolution {
     name: String,
     service: String,
     index: String,
-    /// Whether no other replica may substitute for this one, because the container resolved this specific replica or is
-    /// its peer. A dead peer replica must look dead.
+    /// Whether the address is pinned to this replica, so that no other may substitute for it. This applies if the
+    /// container resolved this specific replica, or is a replica of the same service and must notice when its peer
+    /// fails.
     is_of_one: bool,
 }
 

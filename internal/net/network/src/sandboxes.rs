@@ -48,7 +48,7 @@ pub(crate) fn policy(view: &View) -> SandboxPolicy {
 /// deployer to brute-force a collision.
 fn without_key_collisions(mut egresses: BTreeSet<Egress>) -> BTreeSet<Egress> {
     let mut users = BTreeMap::<[u8; 4], usize>::new();
-    // Any sandbox can be requested without network access.
+    // Include the default policy, because any sandbox can be requested without network access.
     for egress in egresses.union(&BTreeSet::from([Egress::default()])) {
         *users.entry(egress.key()).or_default() += 1;
     }

@@ -1,4 +1,4 @@
-//! Holds the options and the state that the control loops share.
+//! Defines the options and the state that the control loops share.
 
 use std::io;
 use std::net::SocketAddr;

@@ -11,7 +11,8 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(2);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Asks Docker to send a container its stop signal, and SIGKILL after the grace period. The grace period is rounded
-/// down to whole seconds, because no more time is left. Returns when Docker reports that the container has exited.
+/// down to whole seconds, so that the deadline is not exceeded. Returns when Docker reports that the container has
+/// exited.
 ///
 /// # Errors
 /// Docker did not respond, or rejected the request.

@@ -63,7 +63,8 @@ pub fn freeze(socket: &Path, mut input: impl BufRead + Send + 'static, mut outpu
         if matches!(waited, Err(RecvTimeoutError::Timeout)) {
             return Ok(Outcome::TimedOut);
         }
-        // A container that had exited, or that a user had paused, can be paused here only if it ran in the meantime.
+        // Try again to pause the containers that had exited or were already paused. This succeeds only for a container
+        // that ran in the meantime.
         let count = paused.len();
         let others = Vec::from_iter(containers.iter().copied().filter(|container| !paused.contains(container)));
         let outcome = pause_all(socket, &others, deadline, &mut paused)?;

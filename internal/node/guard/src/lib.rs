@@ -1,14 +1,15 @@
-//! Stops a node's exclusive containers when its lease expires, even if the daemon cannot.
+//! Fences a node: stops its exclusive containers (replicas that must never run twice) when the node's lease expires,
+//! even if the daemon cannot.
 //!
-//! The guard is a separate process, so it keeps working while the daemon is killed, paused or being upgraded.
+//! The guard is a separate watchdog process, so it keeps working while the daemon is killed, paused or being upgraded.
 //!
-//! The daemon writes a [`GuardSpec`] to a directory that does not survive a reboot ([`GuardDir`]). This spec
-//! contains the lease expiry, on the boot-time clock, and the containers that depend on the lease. The guard ([`run`])
-//! reads the spec at every change and at every deadline. When the lease expires, the guard asks Docker to stop the
-//! containers, each within the remaining time. Shortly before that time runs out, it finds their remaining processes by
-//! cgroup and kills them itself. It keeps scanning for processes until the lease is renewed or the daemon clears the
-//! spec. If the daemon is gone, the guard exits after a minute without such processes, once Docker confirms that the
-//! containers have exited.
+//! The daemon writes a [`GuardSpec`] to a directory that does not survive a reboot ([`GuardDir`]). This spec contains
+//! the lease expiry, on the boot-time clock, and the containers that depend on the lease. The guard ([`run`]) reads the
+//! spec at every change and at every deadline. When the lease expires, the guard asks Docker to stop each container
+//! before its stop deadline. Shortly before that deadline, the guard finds the remaining processes by cgroup and kills
+//! them itself. It keeps scanning for processes until the lease is renewed or the daemon clears the spec. If the daemon
+//! is gone, the guard exits once it has found no process for a minute and Docker confirms that the containers have
+//! exited.
 //!
 //! A guard survives an upgrade, so its version may differ from the daemon's:
 //!
@@ -31,8 +32,8 @@
 //! Not covered: a hung kernel, a virtual machine that is paused and resumed, and a guard that is killed together with
 //! the daemon.
 //!
-//! The freezer ([`freeze`]) is in this crate for the same reason: it ends a backup's freeze no matter what happens to
-//! the daemon.
+//! The freezer ([`freeze`]), which pauses containers for a backup, is in this crate because it must also work without
+//! the daemon: it unpauses the containers even if the daemon dies.
 
 mod engine;
 mod freezer;

@@ -124,7 +124,7 @@ pub struct GuardDir {
 /// The daemon's attempts to start a guard.
 #[derive(Debug, Default)]
 struct StartAttempts {
-    /// When a guard was first requested from the service manager since a guard last ran.
+    /// When the daemon first asked the service manager for a guard. Reset once a guard is running.
     requested_at: Option<Duration>,
     /// The guard that this process started itself, and must reap.
     child: Option<Child>,
@@ -229,7 +229,7 @@ impl GuardDir {
         let mut starts = self.starts.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(status) = starts.child.as_mut().and_then(|child| child.try_wait().ok().flatten()) {
             starts.child = None;
-            // A guard that was ready and was killed later did not fail to start: the next one replaces it.
+            // A guard that was ready and was killed later does not count as a failed start. It is just replaced.
             let has_failed_to_start = !status.success() && !starts.was_ready;
             starts.failed = has_failed_to_start.then_some(status);
         }

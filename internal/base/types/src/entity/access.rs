@@ -1,4 +1,5 @@
-//! Defines the records for operator tokens, the cluster CA and the data keys.
+//! Defines the records for operator tokens, the cluster CA, and the data keys that encrypt secrets in the cluster
+//! state.
 
 mod stored_token;
 
@@ -56,7 +57,7 @@ impl Token {
 /// A value that is encrypted with the cluster's data key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EncryptedValue {
-    /// The data key's epoch.
+    /// The epoch (sequence number) of the data key that encrypted the value.
     pub epoch: u64,
     /// The format, nonce and ciphertext as written by the identity crate, base64-encoded.
     pub bytes: String,
@@ -131,8 +132,8 @@ impl DataKey {
     }
 }
 
-/// The public half of the recovery key. It encrypts a copy of each new data key, so the recovery key itself is not
-/// needed.
+/// The public half of the recovery key. It lets the cluster encrypt a recovery copy of each new data key without the
+/// private half.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecoveryRecipient {
     /// X25519 public key, lower-case hex.

@@ -25,8 +25,8 @@ pub struct BackupSettings {
     /// still be running.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_paused: bool,
-    /// Whether the cluster was restored from a backup, and backups have not been resumed since. It may be a restore
-    /// test. Since feature level 8.
+    /// Whether the cluster was restored from a backup, and backups have not been resumed since. The cluster may exist
+    /// only to test a restore. Since feature level 8.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_restored: bool,
     /// The policy overrides for the cluster state, and for each deployment that has none of its own.
@@ -178,7 +178,7 @@ pub struct BackupResult {
     /// The error, if the run failed.
     #[serde(default, skip_serializing_if = "is_default")]
     pub failure: Option<BackupFailure>,
-    /// Whether a restore test or a prune found corruption in the repository, and has not succeeded since.
+    /// Whether this task (a restore test or a prune) found corruption in the repository, and has not succeeded since.
     #[serde(default, skip_serializing_if = "is_default")]
     pub has_met_damage: bool,
     /// When the last successful run started.

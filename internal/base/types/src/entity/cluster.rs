@@ -1,4 +1,4 @@
-//! Defines the records for the cluster, its nodes, and claims.
+//! Defines the records for the cluster, its nodes, and claims (cluster-wide reservations of names, ports and subnets).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -53,7 +53,8 @@ impl ClusterMeta {
     pub const ROLLOUTS_LEVEL: u32 = 6;
     /// First feature level at which nodes upgrade one at a time.
     pub const UPGRADES_LEVEL: u32 = 6;
-    /// First feature level at which a deployment records its one-shot services. A lower-level leader would drop them.
+    /// First feature level at which a deployment records its one-shot services. A lower-level leader would drop that
+    /// list.
     pub const ONE_SHOTS_LEVEL: u32 = 7;
     /// First feature level at which every node serves the volume RPCs.
     pub const VOLUME_CALLS_LEVEL: u32 = 7;
@@ -73,8 +74,8 @@ impl ClusterMeta {
     /// The allowed range for `node_down_after`.
     pub const NODE_DOWN_AFTER: std::ops::RangeInclusive<Duration> = Duration::from_secs(5)..=Duration::from_secs(600);
 
-    /// First feature level with `depends_on.restart`. A lower-level leader would drop it, and not restart services in
-    /// order.
+    /// First feature level with `depends_on.restart`. A lower-level leader would drop the setting, and would not
+    /// restart services in order.
     pub const DEPENDENT_RESTARTS_LEVEL: u32 = 7;
     /// First feature level with probes, `max_5xx`, replica failure history, and IPv6 by default.
     pub const PROBES_LEVEL: u32 = 7;
@@ -96,8 +97,8 @@ impl ClusterMeta {
     /// First feature level with [`Node::public_addresses`]. A lower-level node would drop them when it writes the
     /// record.
     pub const PUBLIC_ADDRESSES_LEVEL: u32 = 8;
-    /// First feature level with evictions and the newer details of [`crate::NodeConditions`]. A lower-level node would
-    /// never clear them.
+    /// First feature level with evictions and the newer status details that [`crate::NodeConditions`] reads. A
+    /// lower-level node would never clear those details.
     pub const CONDITIONS_LEVEL: u32 = 8;
 
     /// Whether every node supports [`Self::CONDITIONS_LEVEL`].
@@ -345,8 +346,8 @@ pub struct HostPaths {
     pub node: NodeId,
     /// Whether each path exists, keyed by [`crate::store_key`].
     pub exists: BTreeMap<String, bool>,
-    /// The Compose projects that have volumes on the node, keyed by [`crate::store_key`]. A first apply uses this when
-    /// the node is unresponsive.
+    /// The Compose projects that have volumes on the node, keyed by [`crate::store_key`]. The first apply of a
+    /// deployment falls back to this list if the node is unresponsive.
     #[serde(default, skip_serializing_if = "is_default")]
     pub compose_projects: BTreeSet<String>,
 }

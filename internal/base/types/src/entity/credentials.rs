@@ -93,8 +93,8 @@ impl RegistryCredential {
         Some(host_of(&Self::repository_of(image)?).to_owned())
     }
 
-    /// Returns the credentials whose path is the longest prefix of the image. If a host has only one set of
-    /// credentials, it applies to all paths on that host.
+    /// Returns the credentials whose key is the longest prefix of the image's repository. If a host has only one set of
+    /// credentials, that set applies to all paths on the host.
     pub fn for_image<'a>(all: impl Iterator<Item = &'a Self>, image: &str) -> Option<&'a Self> {
         let repository = Self::repository_of(image)?;
         let of_host: Vec<&Self> =

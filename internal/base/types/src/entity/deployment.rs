@@ -43,7 +43,7 @@ impl Deployment {
         service.autoscaling().map_or(service.replicas, |limits| chosen.max(limits.min).min(limits.max))
     }
 
-    /// Returns the last revision that ran, other than the active one.
+    /// Returns the latest revision in which every replica ran, excluding the active revision.
     pub fn last_other_that_ran(&self) -> Option<u64> {
         self.outcomes.ran.iter().copied().rfind(|revision| *revision != self.active_revision)
     }

@@ -1,4 +1,5 @@
-//! Defines the image records that are not part of a revision. Since feature level 7.
+//! Defines the image records that are stored outside revisions: pushed images, and digests pinned after the apply.
+//! Since feature level 7.
 
 use std::collections::BTreeSet;
 
@@ -9,10 +10,10 @@ use crate::{
     SpecHash, repository_and_tag,
 };
 
-/// The pinned digest for a service whose tag could not be resolved at apply time: the image that its first pull
-/// returned.
+/// The pinned digest for a service whose tag could not be resolved at apply time. The first pull determines the digest.
 ///
-/// It is stored outside the revision, because adding a digest to the spec would replace the running containers.
+/// It is stored outside the revision, because adding a digest would change the spec hash, and so replace the running
+/// containers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LatePin {
     /// The deployment.
@@ -36,8 +37,8 @@ impl LatePin {
 
 /// The image that an identity last uploaded under a tag with `jaco push`.
 ///
-/// Each identity has its own record, with the permissions that it had at the time. A push therefore cannot inject code
-/// into a service that the identity could not have applied.
+/// Each identity has its own record, which stores the identity's permissions at push time. A push therefore cannot
+/// inject code into a service that the identity could not have applied.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PushedImage {
     /// The tag, as the user typed it.

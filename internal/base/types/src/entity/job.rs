@@ -21,9 +21,9 @@ pub struct Job {
 /// twice.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobTimer {
-    /// The schedule that it was computed from.
+    /// The schedule from which `due_at_ms` was computed.
     pub schedule: Schedule,
-    /// When it was computed, milliseconds since the Unix epoch.
+    /// When `due_at_ms` was computed, in milliseconds since the Unix epoch.
     pub set_at_ms: u64,
     /// When the next run is due.
     pub due_at_ms: u64,

@@ -18,28 +18,31 @@ pub struct SequenceNumber {
 }
 
 impl SequenceNumber {
-    /// Whether a disk with this sequence number never contained `known`, which was committed for its node.
+    /// Whether a disk at this sequence number is behind `committed`, or has diverged from it. `committed` is a sequence
+    /// number that the cluster recorded for the disk's node.
     pub fn lacks(self, known: SequenceNumber) -> bool {
         known.count > self.count || (known.count == self.count && known.id != self.id)
     }
 }
 
-/// A node's latest sequence number, and the consequences if its disk lacked it. The node writes this record.
+/// A node's latest sequence number, and flags that record the effects of a snapshot restore. The node writes this
+/// record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeMark {
     /// The node.
     pub node: NodeId,
     /// The sequence number.
     pub mark: SequenceNumber,
-    /// `host:port` of the machine that wrote the sequence number. Unlike the node's address, no other machine can
-    /// overwrite it as a side effect.
+    /// `host:port` of the machine that wrote the sequence number. Unlike the address in the node record, another
+    /// machine cannot overwrite this field as a side effect.
     #[serde(default, skip_serializing_if = "is_default")]
     pub address: String,
     /// Whether the node was restored from a snapshot while it held data. Its stateful replicas wait until an operator
     /// accepts that data.
     #[serde(default, skip_serializing_if = "is_default")]
     pub data_waits: bool,
-    /// Whether the node applied changes that the only voter has lost. It can never follow that voter again.
+    /// Whether the node applied changes that the cluster's only voter has since lost. The node can never replicate from
+    /// that voter again.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_ahead: bool,
 }

@@ -1,4 +1,5 @@
-//! Defines the records for joins, drains, removed nodes and exclusive replicas.
+//! Defines the records for joins, drains, removed nodes, and exclusive replicas (replicas that must never run on two
+//! nodes at once).
 
 use std::time::Duration;
 
@@ -37,9 +38,9 @@ pub struct Joiner {
 
 /// The record of a removed node. It makes other nodes reject the node's certificate with `node_removed`.
 ///
-/// It is never deleted, so it is kept small: at most half a kilobyte. A node that was offline during its removal may
-/// return at any time, and only this rejection makes it stop its containers. Without the record, it would be treated as
-/// a newly joined node, and its ID could be reused.
+/// A tombstone is never deleted, so it is kept small: at most half a kilobyte. A node that was offline during its
+/// removal may return at any time, and stops its containers only when it receives `node_removed`. Without the
+/// tombstone, that node would be treated as newly joined, and its ID could be reused.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tombstone {
     /// The node ID, which is never reused.
@@ -102,8 +103,8 @@ impl ExclusiveSlot {
     /// The stop grace period of a container that sets none: Docker's default.
     const DEFAULT_GRACE_PERIOD: Duration = Duration::from_secs(10);
 
-    /// Returns how soon after its node's lease expires an exclusive container with this stop grace period must be gone.
-    /// The cluster-wide limit applies instead if it is shorter.
+    /// Returns the fencing timeout for an exclusive container with this stop grace period: how soon the container must
+    /// be gone after its node's lease expires. The cluster-wide limit applies instead if it is shorter.
     ///
     /// The result is rounded up to whole seconds, because Docker counts in seconds, and is at least one second, because
     /// a kill also takes time.
@@ -133,18 +134,19 @@ impl NodeOperationKind {
     }
 }
 
-/// Records which node may run an exclusive replica.
+/// A lock that records which node may run an exclusive replica.
 ///
-/// Another node may take over the slot once the owner confirms that the container is gone, or once enough time has
-/// passed that the owner's guard must have stopped it. The same applies after the replica is deleted, so the slot is
-/// kept until then.
+/// Another node may take over the slot once the owner confirms that the container is gone, or once the owner's fencing
+/// timeout has passed, by which time its guard has stopped the container. The slot of a deleted replica is also kept
+/// until one of these conditions is met.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExclusiveSlot {
     /// The replica.
     pub replica: ReplicaId,
     /// The node that may run it.
     pub owner: NodeId,
-    /// Increases with each new owner. The container receives it in the `JACO_EPOCH` environment variable.
+    /// A fencing token that increases with each new owner. The container receives it in the `JACO_EPOCH` environment
+    /// variable.
     pub epoch: u64,
     /// The longest [`ExclusiveSlot::time_to_stop`] of the containers that the owner may run. `None` if unknown, in
     /// which case the cluster-wide limit applies.

@@ -1,4 +1,4 @@
-//! Defines the record that tracks a preview.
+//! Defines the record that tracks a preview: a temporary copy of a deployment, such as for a pull request.
 
 use std::collections::BTreeSet;
 
@@ -14,13 +14,13 @@ pub struct Preview {
     pub name: DeploymentName,
     /// The deployment that the preview is a copy of.
     pub original: DeploymentName,
-    /// The preview's slot among those of the original, below [`Preview::SLOTS`]. Creating a preview checks all slots,
-    /// so that concurrent applies cannot exceed the limit.
+    /// The preview's index among the previews of the original deployment, below [`Preview::SLOTS`]. The transaction
+    /// that creates a preview checks all slots, so that concurrent applies cannot exceed the preview limit.
     pub slot: u32,
     /// The expiry, in cluster time.
     pub expires_at_ms: u64,
-    /// The nodes that checked and found no existing volume under the preview's name. Only on these nodes is such a
-    /// volume known to belong to the preview.
+    /// The nodes that verified that no volume already existed under the preview's name. On other nodes, a volume with
+    /// that name might not belong to the preview.
     #[serde(default)]
     pub began_empty_on: BTreeSet<NodeId>,
     /// Whether the preview has expired or was deleted, so that the nodes delete its data.

@@ -99,8 +99,8 @@ pub struct ReplicaDesired {
     pub attempt: u64,
     /// Order in which the old container stops and the new one starts.
     pub order: ReplaceOrder,
-    /// The dependencies that are not ready yet. The replica must not start until they are, but keeps running if it has
-    /// already started.
+    /// The dependencies that are not ready yet. The replica must not start until they are ready, but keeps running if
+    /// it has already started.
     #[serde(default, skip_serializing_if = "is_default")]
     pub waiting_on: Vec<ServiceName>,
     /// The health verification. Present during a rollout, and for a job run.
@@ -321,9 +321,9 @@ impl ReplicaObserved {
 
     /// Returns the ID and addresses of the container that may receive the replica's traffic.
     ///
-    /// This is the running container of the current generation. The old container stays in use until its replacement
-    /// passes health verification. Otherwise the service would have no container between the scheduler's write and the
-    /// node's next report.
+    /// This is normally the running container of the current generation. During an update, the old container stays in
+    /// use until its replacement passes health verification. Otherwise the service would have no container between the
+    /// scheduler's write and the node's next report.
     pub fn serving(&self, desired: &ReplicaDesired) -> Option<(Option<&str>, &[Endpoint])> {
         let reported = (self.container_id.as_deref(), self.endpoints.as_slice());
         let runs = self.state == ReplicaState::Running && !self.endpoints.is_empty();

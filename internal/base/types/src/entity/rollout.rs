@@ -112,7 +112,8 @@ pub struct RevisionOutcomes {
     /// The last stable revision: all its rollouts completed, and at least one replica worked. An abort rolls back to
     /// it.
     ///
-    /// It need not be in `ran`: one broken service must not cause an abort to undo earlier updates of the others.
+    /// This revision need not be in `ran`. If every replica had to run, one broken service would make an abort undo
+    /// earlier updates of the other services.
     pub baseline: Option<u64>,
     /// The revisions in which every replica ran, most recent last. `jaco rollback` chooses among them.
     pub ran: Vec<u64>,
@@ -123,11 +124,12 @@ pub struct RevisionOutcomes {
     /// The revisions that were aborted.
     #[serde(skip_serializing_if = "is_default")]
     pub aborted: BTreeSet<u64>,
-    /// The aborted rollout that caused the current revision to become active. Its own record has since been reused for
-    /// the rollback.
+    /// The aborted rollout that caused the current revision to become active. This is a copy, because the rollback
+    /// overwrites the service's rollout record.
     #[serde(skip_serializing_if = "is_default")]
     pub last_abort: Option<Box<Rollout>>,
-    /// The one-shot services of each revision: those that had completed when it was last active. Since feature level 7.
+    /// The one-shot services of each revision: the services that had run to completion when the revision was last
+    /// active. Since feature level 7.
     #[serde(skip_serializing_if = "is_default")]
     pub completed: BTreeMap<u64, BTreeSet<ServiceName>>,
     /// The one-shot services that a rollback skipped, with their hashes. Each counts as completed until its hash
@@ -136,8 +138,8 @@ pub struct RevisionOutcomes {
     pub skipped: BTreeMap<ServiceName, SpecHash>,
 }
 
-/// The health verification of a replica's new container. The node evaluates it, and keeps a start-first predecessor
-/// until it passes.
+/// The health verification of a replica's new container. The node evaluates it. In a start-first update, the node keeps
+/// the old container until the verification passes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct HealthVerification {
     /// How long the container must serve. If unset, a passing health check is enough; without a health check, the

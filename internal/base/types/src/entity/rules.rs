@@ -47,9 +47,9 @@ pub enum Visibility {
 /// The rules for one record kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct KindRules {
-    /// The role that an operator needs to change such a record.
+    /// The role that an operator needs to change records of this kind.
     pub changed_by: Role,
-    /// Which clients may read such a record.
+    /// Which clients may read records of this kind.
     pub visibility: Visibility,
     /// The daemon components that a change wakes immediately. Others may read the record on their own schedule.
     pub wakes: &'static [Component],

@@ -1,4 +1,4 @@
-//! Defines the record that tracks a sandbox. Since feature level 7.
+//! Defines the record that tracks a sandbox: a short-lived, isolated container for untrusted code. Since feature level 7.
 
 use std::collections::BTreeMap;
 

@@ -31,7 +31,7 @@ pub struct Upgrade {
 pub struct UpgradeOutcome {
     /// The previous version; empty if the upgrade failed before it was known.
     pub from: String,
-    /// The target version; empty in the same case.
+    /// The target version; empty if the upgrade failed before it was known.
     pub to: String,
     /// The error code, if the upgrade failed.
     pub code: Option<ErrorCode>,

@@ -33,14 +33,14 @@ pub struct VolumeCopy {
     /// Whether containers may start on the copy.
     pub state: CopyState,
     /// Numbers the volume's copies in the order in which they became valid; 0 unless the copy [was
-    /// chosen](Self::was_chosen).
+    /// selected](Self::was_chosen).
     pub generation: u64,
     /// Whether a container or a restore has had write access, so that an empty volume is not a valid substitute.
     pub is_written: bool,
     /// The project archive that the node last extracted into the copy.
     pub seed: Option<BlobId>,
-    /// The replicas that own the data, whether or not they are running. Empty for a superseded copy, and for one that
-    /// no indexed replica is known to have used.
+    /// The replicas that own the data, whether or not they are running. Empty if the copy is superseded, or if no
+    /// replica with a numeric index is known to have used it.
     pub writers: BTreeSet<Writer>,
 }
 
@@ -125,8 +125,8 @@ impl VolumeCopy {
         format!("{volume}/{node}")
     }
 
-    /// The generation of a copy that was imported from Docker Compose. An operator chose it, so even services that only
-    /// read it must follow it.
+    /// The generation of a copy that was imported from Docker Compose. An operator selected that copy, so even services
+    /// that mount the volume read-only must run on its node.
     pub const FROM_COMPOSE: u64 = 1;
 
     /// Creates a valid copy that has not been used yet.
@@ -151,8 +151,8 @@ impl VolumeCopy {
         VolumeCopy { kind: CopyKind::Unnamed(owner), ..VolumeCopy::new(volume, node, deployment, source) }
     }
 
-    /// Creates the record that a container has mounted a host path on its node. If the path is missing later, it is not
-    /// recreated.
+    /// Creates a record of a host path that a container has mounted on this node. If the path is missing later, it is
+    /// not recreated.
     pub fn of_host_path(path: &str, node: NodeId, deployment: DeploymentName) -> Self {
         let copy = VolumeCopy::new(VolumeCopy::name_of_host_path(path), node, deployment, path.to_owned());
         VolumeCopy { is_written: true, kind: CopyKind::HostPath, ..copy }
@@ -236,7 +236,8 @@ impl VolumeCopy {
         self.owner().is_some_and(|owner| owner.data.is_file())
     }
 
-    /// Whether this is an anonymous volume or a file that the replica would mount. A job run always starts without any.
+    /// Whether this is an anonymous volume or a file that the replica would mount. Always false for a job run, which
+    /// inherits no data.
     pub fn is_mounted_by(&self, spec: &DeploymentSpec, replica: &ReplicaDesired) -> bool {
         self.owner().is_some_and(|owner| owner.index == OwnerIndex::from(replica.index.clone()))
             && !replica.is_run()
@@ -246,8 +247,8 @@ impl VolumeCopy {
     /// Whether this is an anonymous volume or a file that the service would mount, in the replica with the owner's
     /// index.
     ///
-    /// A file is identified by its project path, so a renamed service still finds it. An anonymous volume has no such
-    /// identity, so it cannot pass to another service.
+    /// A file is identified by its project path, so a renamed service still finds it. An anonymous volume is identified
+    /// by its service, so no other service can inherit it.
     pub fn is_for(&self, spec: &DeploymentSpec, service: &ServiceName) -> bool {
         let Some(owner) = self.owner().filter(|owner| self.deployment == spec.name && !owner.index.is_run()) else {
             return false;
@@ -285,8 +286,8 @@ impl VolumeCopy {
         VolumeCopy { state: CopyState::Outdated, writers: BTreeSet::new(), ..self.clone() }
     }
 
-    /// Returns why no container may start on the copy, if anything prevents it. `exists` is whether the node still has
-    /// its content.
+    /// Returns the reason why containers cannot start on the copy, or `None` if they can. `exists` is whether the
+    /// copy's data is still on the node.
     pub fn unusable_reason(&self, exists: bool) -> Option<String> {
         let name = self.name();
         if let Some(writes) = self.divergence() {
@@ -344,6 +345,6 @@ impl DeploymentSpec {
     }
 }
 
-/// The maximum time that a backup may freeze containers. The ingress waits one minute for a replica that is not
-/// accepting data.
+/// The maximum time that a backup may freeze containers. It is below the one minute that the ingress waits for a
+/// replica that is not accepting data.
 pub const MAX_FREEZE: std::time::Duration = std::time::Duration::from_secs(50);

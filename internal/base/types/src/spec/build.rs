@@ -102,8 +102,8 @@ impl BuildSpec {
         })
     }
 
-    /// Returns the value of each named context. `resolved` supplies those that the manifest cannot: directories and
-    /// built images.
+    /// Returns the value of each named context. `resolved` supplies the values that are not in the manifest: those of
+    /// directories and built images.
     fn named_contexts(&self, resolved: &BTreeMap<String, String>) -> BTreeMap<String, String> {
         let value = |context: &AdditionalContext| match context {
             AdditionalContext::Files(BuildContext::Url(url)) => url.clone(),

@@ -10,8 +10,8 @@ use super::serde_help::{is_default, nanos};
 use super::{Hooks, Mount, SecretMount, SeedChoice, VolumesFrom};
 use crate::name::{BlobId, NetworkName, ServiceName, VolumeName};
 
-/// Maximum number of `expose` ports that are passed to Docker; if there are more, none are passed. They open nothing:
-/// other software on the node, such as a proxy, reads them from Docker to choose a port.
+/// Maximum number of `expose` ports that are passed to Docker; if there are more, none are passed. Exposed ports are
+/// only metadata, which other software on the node, such as a proxy, reads from Docker to choose a port.
 pub const MAX_EXPOSED_PORTS: usize = 256;
 
 /// All settings that require a new container when they change. [`crate::SpecHash`] is the hash of this struct.
@@ -174,8 +174,9 @@ pub struct ContainerSpec {
     /// triggers a rollout.
     #[serde(skip_serializing_if = "is_default")]
     pub seeds: BTreeMap<VolumeName, BlobId>,
-    /// What an apply chose for these seeds. Without a choice, a seed populates a new volume, and is merged only into a
-    /// volume that had it before, as in a rollback. Empty below feature level 7, where every seed is merged.
+    /// Whether the apply chose to merge each seed into the existing volume. Without a choice, a seed populates a new
+    /// volume, and is merged into an existing volume only if that volume had the same seed before, as in a rollback.
+    /// Empty below feature level 7, where every seed is merged.
     #[serde(skip_serializing_if = "is_default")]
     pub seed_choices: BTreeMap<VolumeName, SeedChoice>,
     /// Secrets and configs.

@@ -1,4 +1,5 @@
-//! Lists the files in a build context, so that the client and a node can compare them without transferring them.
+//! Lists the files in a build context, so that the client and a node can compare contexts without transferring the
+//! files.
 
 use sha2::{Digest, Sha256};
 

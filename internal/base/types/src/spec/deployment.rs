@@ -123,7 +123,7 @@ pub struct ServiceSpec {
     /// Whether a container is restarted after it exits.
     #[serde(default, skip_serializing_if = "is_default")]
     pub restart: RestartMode,
-    /// How often and how soon it is restarted.
+    /// How often and how soon a container is restarted.
     #[serde(default, skip_serializing_if = "is_default")]
     pub restart_limits: RestartLimits,
     /// `deploy.placement`.
@@ -249,9 +249,9 @@ pub enum ImageSource {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Templates {
-    /// Only values of the replica itself.
+    /// Only placeholders that describe the replica itself.
     Identity,
-    /// Also the names of peer replicas, which change with the replica count.
+    /// Also placeholders for the names of peer replicas, which change with the replica count.
     Peers,
 }
 
@@ -418,7 +418,7 @@ pub const HTTP_PORT: u16 = 80;
 /// See [`HTTP_PORT`].
 pub const HTTPS_PORT: u16 = 443;
 
-/// Whether a published port is served by the ingress's listeners instead of its own.
+/// Whether a published port is served by the ingress's listeners instead of a dedicated listener.
 pub fn is_ingress_port(protocol: Protocol, host_port: u16) -> bool {
     protocol == Protocol::Tcp && matches!(host_port, HTTP_PORT | HTTPS_PORT)
 }

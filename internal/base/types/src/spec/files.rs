@@ -1,4 +1,5 @@
-//! Defines the files that are uploaded with a deployment: project files, volume seeds, secrets and configs.
+//! Defines the files that are uploaded with a deployment: project files, volume seeds (the initial content of a
+//! volume), secrets and configs.
 
 use serde::{Deserialize, Serialize};
 
@@ -62,7 +63,7 @@ pub struct ProjectVolume {
     pub declined_seed: Option<BlobId>,
 }
 
-/// What happens when the project files differ from those that a written volume was seeded with.
+/// What to do if a volume has been written to, and the project files have changed since the volume was seeded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SeedChoice {

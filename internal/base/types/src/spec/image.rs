@@ -43,7 +43,7 @@ pub fn own_architecture() -> &'static str {
     }
 }
 
-/// Returns the older architecture that such CPUs can also run, or `architecture` itself if there is none.
+/// Returns the older architecture that CPUs of `architecture` can also run, or `architecture` itself if there is none.
 pub fn compatible_architecture(architecture: &str) -> &str {
     match architecture {
         "amd64" => "386",
@@ -53,8 +53,8 @@ pub fn compatible_architecture(architecture: &str) -> &str {
 }
 
 impl ContainerSpec {
-    /// Whether `image` is a name, with or without a tag, that can be resolved at a registry. The reference becomes part
-    /// of a URL.
+    /// Whether `image` is a name, with or without a tag, that can be resolved at a registry. The allowed characters are
+    /// restricted, because the reference becomes part of a URL.
     pub fn is_tag_reference(&self) -> bool {
         let is_plain = |part: &str| {
             part.starts_with(|first: char| first.is_ascii_alphanumeric())
@@ -63,8 +63,9 @@ impl ContainerSpec {
         self.image.split('/').all(is_plain) && !self.image.starts_with("sha256:")
     }
 
-    /// Returns the digest that identifies the image on every node: the resolved tag's, or the one written in `image`.
-    /// The latter is ignored if `platform` is set, because an index digest does not distinguish between its platforms.
+    /// Returns the digest that identifies the image on every node: the digest that the tag resolved to, or else the one
+    /// written in `image`. A digest in `image` is ignored if `platform` is set, because an index digest does not
+    /// identify a single platform.
     pub fn pinned_digest(&self) -> Option<&str> {
         let is_sha256 = |digest: &&str| {
             digest
@@ -103,7 +104,8 @@ impl ServiceSpec {
         self.image_source == ImageSource::Cluster && self.built_from.is_none()
     }
 
-    /// Whether a node with this architecture can run the image. An unknown architecture is empty, and excludes nothing.
+    /// Whether a node with this architecture can run the image. True if the node's or the image's architecture is
+    /// unknown (empty).
     pub fn runs_on(&self, architecture: &str) -> bool {
         // With `platform`, the user has chosen explicitly, and may have set up an emulator.
         self.container.platform.is_some()

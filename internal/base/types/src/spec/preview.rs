@@ -1,7 +1,7 @@
 //! Defines previews: temporary copies of a deployment, such as one per pull request.
 //!
-//! A preview is a separate deployment named `<original>--<label>`. Its files may be untrusted, so the original's
-//! [`PreviewRules`] decide everything that it shares with other deployments.
+//! A preview is a separate deployment named `<original>--<label>`. A preview's manifests may be untrusted, so the
+//! original deployment's [`PreviewRules`] control what the preview shares with other deployments.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -73,7 +73,8 @@ pub struct PreviewMarker {
     pub ttl_ms: u64,
 }
 
-/// A label becomes part of a domain. It cannot contain consecutive hyphens, so a preview name splits unambiguously.
+/// Whether the text is a valid preview label. A label becomes part of a domain. It cannot contain consecutive hyphens,
+/// so that a preview name splits unambiguously.
 fn is_label(text: &str) -> bool {
     let is_word = |word: &str| !word.is_empty() && word.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9'));
     text.len() <= MAX_LABEL_CHARACTERS && text.split('-').all(is_word)

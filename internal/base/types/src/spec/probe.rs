@@ -9,14 +9,14 @@ use super::serde_help::is_default;
 /// The `probe` of a service in `jaco.yaml`. Since feature level 7.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Probe {
-    /// The readiness probe. The container receives traffic only while it passes.
+    /// The readiness probe. The container receives traffic only while this probe passes.
     #[serde(default, skip_serializing_if = "is_default")]
     pub ready: Option<Check>,
-    /// The liveness probe. The container is restarted if it fails.
+    /// The liveness probe. The container is restarted if this probe fails.
     #[serde(default, skip_serializing_if = "is_default")]
     pub alive: Option<Check>,
-    /// The start period. During it, `alive` counts only after it has passed once, and health verification waits for
-    /// `ready`.
+    /// The startup grace period. During this period, failures of `alive` count only after it has passed once, and
+    /// health verification waits for `ready`.
     pub start_period_ms: u64,
 }
 

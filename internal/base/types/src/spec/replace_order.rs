@@ -4,7 +4,8 @@ use super::{NetworkMode, RestartMode, ServiceSpec};
 use crate::ReplaceOrder;
 
 impl ServiceSpec {
-    /// Returns why two containers of one replica can never run side by side, if anything prevents it.
+    /// Returns the reason why the old and new containers of a replica cannot run at the same time, or `None` if they
+    /// can.
     pub fn overlap_obstacle(&self) -> Option<&'static str> {
         let container = &self.container;
         let has_fixed_address =
@@ -24,8 +25,8 @@ impl ServiceSpec {
         .find_map(|(applies, reason)| applies.then_some(reason))
     }
 
-    /// Returns the order in which a container is replaced on its node. Two containers share data only if the manifest
-    /// requests it.
+    /// Returns the order in which a container is replaced on its node. A service with writable data defaults to
+    /// stop-first, so the old and new containers share data only if the manifest requests start-first.
     pub fn replace_order(&self, requested: Option<ReplaceOrder>) -> ReplaceOrder {
         let has_data = self.is_stateful() || self.container.volumes_from.iter().any(|volumes| !volumes.read_only);
         match requested {
@@ -36,8 +37,8 @@ impl ServiceSpec {
         }
     }
 
-    /// Returns the order in which a replica is rescheduled to another node. Data does not move with it, so
-    /// `order: start-first` is ignored.
+    /// Returns the order in which a replica is rescheduled to another node. An explicit `order: start-first` is
+    /// ignored, because the replica's data does not move with it.
     pub fn move_order(&self) -> ReplaceOrder {
         self.replace_order(self.update_config.order.filter(|order| *order == ReplaceOrder::StopFirst))
     }

@@ -1,4 +1,4 @@
-//! Defines sandbox templates.
+//! Defines the templates for sandboxes: short-lived, isolated containers for untrusted code.
 //!
 //! A template is a service without replicas, so its image is built, pinned, replicated and retained like that of any
 //! service.
@@ -68,7 +68,7 @@ impl Default for SandboxTemplate {
 pub struct Egress {
     /// Whether all public addresses and the DNS resolver are allowed.
     pub internet: bool,
-    /// The allowed ranges, sorted. A range allows private addresses only if it contains no public ones.
+    /// The allowed ranges, sorted. Private addresses are reachable only through a range that is entirely private.
     pub ranges: Vec<Ipv4Net>,
 }
 

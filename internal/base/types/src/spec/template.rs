@@ -87,8 +87,8 @@ impl Placeholder {
         }
     }
 
-    /// Returns the value for use in a path or volume name, even for a replica that does not currently exist. Peers are
-    /// not allowed there.
+    /// Returns the value for use in a path or volume name, even for a replica that does not currently exist. `Peers` is
+    /// not allowed in such names, and expands to an empty string.
     pub fn value_in_name(
         self,
         deployment: &DeploymentName,
@@ -142,8 +142,8 @@ impl ContainerSpec {
 }
 
 impl DeploymentSpec {
-    /// Returns the replica whose values a job or one-off container uses: the service's first replica, whose data it
-    /// works on.
+    /// Returns the replica whose placeholder values a job or one-off container uses. This is the service's first
+    /// replica, because the container works on that replica's data.
     pub fn first_replica(&self, run: &ReplicaDesired) -> ReplicaDesired {
         let service = self
             .services
@@ -167,8 +167,8 @@ impl DeploymentSpec {
         }
     }
 
-    /// Returns a volume's Docker name, expanded as far as the deployment alone determines it. Other deployments can
-    /// therefore use the same template.
+    /// Returns a volume's Docker name with only the deployment-specific parts expanded. Two deployments can therefore
+    /// use the same name template and still have different patterns.
     pub fn volume_pattern(&self, key: &VolumeName) -> String {
         Placeholder::fill(&self.engine_volume(key), |placeholder| match placeholder {
             Placeholder::Deployment => self.name.to_string(),

@@ -2,9 +2,9 @@
 //!
 //! The header contains a magic number, the record length, the *durable offset* and a checksum. The durable offset is
 //! how much of the segment was known to be on disk when the record was written. It distinguishes a torn write from
-//! corruption: a write is acknowledged only after its sync, and the records written after that sync have a durable
-//! offset beyond it. The checksum also covers the segment number and the record's offset, so that a record is valid
-//! only where it was written.
+//! corruption: a write is acknowledged only after its sync, so every frame written after the acknowledgment has a
+//! durable offset beyond that write. The checksum also covers the segment number and the record's offset, so that a
+//! record is valid only where it was written.
 
 use prost::Message;
 

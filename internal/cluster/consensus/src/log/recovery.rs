@@ -1,10 +1,9 @@
 //! Reads the segments when the log is opened, and distinguishes corruption from interrupted writes. Changes nothing on
 //! disk.
 //!
-//! An unreadable record is corrupt if a later frame proves that it had been acknowledged. Every frame stores the offset
-//! up to which the segment was on disk when the frame was written, and in that case the offset is beyond the unreadable
-//! record. A corrupt log does not open. Without such a frame, the record is a *torn tail*, a write that a crash
-//! interrupted, and is truncated.
+//! Every frame stores a *durable offset*: how much of the segment was on disk when the frame was written. If a later
+//! frame's durable offset is beyond an unreadable record, that record had been acknowledged, so the log is corrupt and
+//! does not open. Otherwise the record is a *torn tail*, a write that a crash interrupted, and is truncated.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -113,7 +112,7 @@ pub(crate) struct Recovered {
     pub has_next_segment: bool,
     /// The torn tail, which must be cleared before the next append.
     pub torn: Option<TornTail>,
-    /// The bytes that must be rewritten before the log relies on them.
+    /// The range that may not be on disk, and must be rewritten before the log relies on it.
     pub unproven: Unproven,
 }
 

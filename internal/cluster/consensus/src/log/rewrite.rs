@@ -1,9 +1,9 @@
 //! Rewrites data that may exist only in the page cache, before the log relies on it.
 //!
-//! After a failed sync, Linux marks the pages as clean. They are read as if they were on disk, and the next sync writes
-//! nothing and succeeds. The process that saw the error has exited, so every startup assumes that there was one. Bytes
-//! that no record proves to be on disk are rewritten exactly as they were read. A crash during the rewrite leaves
-//! either the old bytes or identical new ones.
+//! After a failed sync, Linux marks the unwritten pages as clean. Reads return them as if they were on disk, and the
+//! next sync writes nothing and succeeds. A new process cannot tell whether its predecessor had a failed sync, so every
+//! startup assumes that it did. All bytes after the highest recorded durable offset are rewritten exactly as they were
+//! read. A crash during the rewrite leaves either the old bytes or identical new ones.
 
 use std::fs::File;
 use std::io;

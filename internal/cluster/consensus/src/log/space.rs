@@ -185,7 +185,7 @@ impl Space {
         }
     }
 
-    /// Removes obsolete segments, checks the free space, and creates the wanted segment.
+    /// Removes obsolete segments, checks the free space, and creates the next segment if it is missing.
     fn work(&self, options: &SpaceOptions, wanted: Option<u64>, obsolete: &VecDeque<u64>) -> io::Result<FreeSpace> {
         for segment in obsolete {
             fs::remove_file(segment_path(&options.directory, *segment))?;

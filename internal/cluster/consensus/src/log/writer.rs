@@ -123,8 +123,9 @@ impl Writer {
         }
     }
 
-    /// Returns the newest committed index if it is not in the log yet. It is written before the batch that may contain
-    /// its entry. That is safe, because startup ignores a committed index whose entry is not in the log.
+    /// Returns the newest committed index if it is not in the log yet. The index is written before the batch that may
+    /// contain the committed entry. This is safe, because startup ignores a committed index whose entry is not in the
+    /// log.
     fn unwritten_committed(&self) -> Option<Option<LogId>> {
         let latest = self.shared.committed();
         (latest != self.heading.committed).then_some(latest)
@@ -239,8 +240,8 @@ impl Writer {
         result.is_err()
     }
 
-    /// Writes a record that carries the durable offset, and the committed index if that has changed. Without it, later
-    /// corruption before that offset would look like a torn write.
+    /// Writes a record that carries the durable offset, and the committed index if it has changed. Without this record,
+    /// recovery would mistake later corruption before that offset for a torn write.
     fn write_marker(&mut self, sync: bool) -> io::Result<()> {
         let committed = self.unwritten_committed();
         if self.durable == SEGMENT_HEADER && committed.is_none() {

@@ -57,7 +57,7 @@ struct MachineState {
     checkpoint: Checkpoint,
     /// The newest snapshot on disk.
     snapshot: Option<StoredSnapshot>,
-    /// A snapshot that was written for Raft but has not been handed to it yet.
+    /// A snapshot that was written for Raft but has not been passed to Raft yet.
     prepared: Option<StoredSnapshot>,
     grown_entries: u64,
     grown_bytes: u64,
@@ -279,8 +279,8 @@ impl<R: AsyncRuntime> RaftSnapshotBuilder<Types<R>> for Builder<R> {
     type SnapshotData = StoredSnapshot;
 
     async fn build_snapshot(&mut self) -> Result<RaftSnapshot, io::Error> {
-        // The compaction loop writes the file before it triggers a Raft snapshot, because it can handle a full disk and
-        // Raft cannot.
+        // The compaction loop writes the file before it triggers a Raft snapshot, because the loop can handle a full
+        // disk and Raft cannot.
         let prepared = self.shared.lock().prepared.take();
         let stored = match prepared {
             Some(stored) => stored,

@@ -100,9 +100,9 @@ impl PeerNetwork {
         PeerNetwork { own_address: address.to_owned(), ..self }
     }
 
-    /// Stores the address from a node's vote request. Otherwise a leader that cannot reach the node at its old address
-    /// could stay without a quorum forever: no other voter has the end of the log, and the new address cannot be
-    /// committed.
+    /// Stores the address from a node's vote request. Otherwise the cluster could stay without a quorum forever after a
+    /// node has moved: the only voter with the complete log could not reach that node, so the new address could never
+    /// be committed.
     pub(crate) fn address_from_request(&self, node: NodeId, address: &str) {
         if NodeText::Endpoint.check(address).is_err() {
             return;
@@ -136,7 +136,7 @@ impl PeerNetwork {
         PeerRequest { incarnation: self.incarnation, from: self.node_id, to, address, preface: header, call }
     }
 
-    /// Records what a node has acknowledged to this node, as the leader of this term.
+    /// Records the last entry that a node acknowledged while this node was the leader of `term`.
     fn record_reply(&self, node: NodeId, term: u64, reply: AppendReply) {
         if let Some(Outcome::Flushed(Flushed { upto: Some(entry) })) = reply.outcome {
             self.gate.record_acknowledged(node, term, entry);
@@ -291,8 +291,8 @@ impl<R: Runtime> RaftNetworkV2<Types<R>> for Link<R> {
     where
         S: Stream<Item = AppendEntriesRequest<Types<R>>> + OptionalSend + Unpin + 'static,
     {
-        // Raft does not flag heartbeats, but entries arrive in an unbounded stream. Both code paths are correct for
-        // both cases.
+        // Raft does not flag heartbeats, so they are recognized as a stream of exactly one request; entries arrive in
+        // an unbounded stream. Either code path handles both correctly.
         let is_heartbeat = input.size_hint() == (1, Some(1));
         if is_heartbeat {
             return Box::pin(async move {

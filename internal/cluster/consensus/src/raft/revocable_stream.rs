@@ -1,8 +1,8 @@
 //! Lends out a stream so that its owner can revoke it at any time, even while the borrower holds it.
 //!
 //! Raft's request stream holds a lock while it waits for the next request, and the next stream to the same node needs
-//! that lock. The responses may end long before the transport drops the requests. See
-//! `docs/adr/0010-streams-are-taken-back.md`.
+//! that lock. The transport may keep the request stream long after the response stream has ended, so the owner must be
+//! able to drop it. See `docs/adr/0010-streams-are-taken-back.md`.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

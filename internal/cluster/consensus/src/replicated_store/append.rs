@@ -12,7 +12,7 @@ use crate::log::{LogStorage, RECORD_OVERHEAD, ReserveOutcome, WriteKind};
 use crate::raft::{Proposal, Reply};
 use crate::runtime::Runtime;
 
-/// Commits a command on this node, which is the leader of this term. [`ProposeError::NoLeader`] means that it is no
+/// Commits a command on this node, which is the leader of `term`. [`ProposeError::NoLeader`] means that this node is no
 /// longer the leader, and nothing was written.
 pub(super) async fn append<R: Runtime>(
     inner: &Arc<Inner<R>>,

@@ -1,11 +1,11 @@
-//! Batches proposals, so that many of them share one log write and one sync.
+//! Batches proposals, so that many of them share one log write and one sync (group commit).
 //!
 //! At most one batch is in flight. A proposal that arrives while there is none goes to Raft immediately. Later ones
 //! wait until that batch is done, and are then submitted together. Without this, each sync would cover only a few
 //! proposals, and Raft's per-batch cost would be paid more often.
 //!
 //! Callers often propose again right after a response, so the loop yields to them before it sends the next batch.
-//! Otherwise the first of them would be sent alone, and every other sync would cover a single proposal.
+//! Otherwise the first new proposal would be sent alone, and every second sync would cover a single proposal.
 
 use futures_util::{Stream, StreamExt};
 use jaco_state::ProposeError;
@@ -69,7 +69,7 @@ impl Batcher {
         }
         let (responder, outcome) = oneshot::channel();
         self.queue.send(Queued { proposal, responder }).await.map_err(|_| ProposeError::Stopped)?;
-        // No reply means that the loop has exited. It may already have submitted the proposal to Raft.
+        // No reply means that the loop has exited, possibly after it submitted the proposal to Raft.
         outcome.await.unwrap_or(Err(ProposeError::OutcomeUnknown))
     }
 }

@@ -67,9 +67,9 @@ pub(super) async fn compact<R: Runtime>(inner: &Arc<Inner<R>>) -> io::Result<()>
 /// Returns the index up to which the log can be purged, if the newest snapshot ends at `newest` and the one before it
 /// at `previous`.
 ///
-/// Entries after the previous snapshot are retained, because they can replace the newest snapshot if it becomes
-/// unreadable. The last `kept` entries before the end of the newest snapshot are retained too, for followers that are
-/// slightly behind.
+/// Entries after the previous snapshot are retained, so that the state can be rebuilt if the newest snapshot becomes
+/// unreadable. The last `retained` entries before the end of the newest snapshot are retained too, for followers that
+/// are slightly behind.
 fn purge_limit(previous: Option<u64>, newest: u64, kept: u64) -> Option<u64> {
     let previous = previous.filter(|previous| *previous < newest)?;
     newest.checked_sub(kept).map(|upto| upto.min(previous))

@@ -35,8 +35,8 @@ impl<R: Runtime> Inner<R> {
         }
     }
 
-    /// Resolves when this node is the leader and a quorum has confirmed it. Every Raft step wakes it, so use it only
-    /// for short waits.
+    /// Resolves when this node is the leader and a quorum has confirmed it. Every Raft step wakes this future, so use
+    /// it only for short waits.
     pub(super) async fn until_confirmed(&self) {
         let mut metrics = self.raft.metrics();
         while !matches!(self.leadership(), Leadership::Leader { .. }) {
@@ -134,8 +134,8 @@ pub(super) struct LeaderChange<R: Runtime> {
 }
 
 impl<R: Runtime> LeaderChange<R> {
-    /// Waits for a change, but at most for `max_wait`. Returns false if the deadline has passed or the store is stopping.
-    /// The calling loop must then exit, because this function no longer waits.
+    /// Waits for a change, but at most for `max_wait`. Returns false if the deadline has passed or the store is
+    /// stopping. The calling loop must then exit, or it would spin.
     pub(super) async fn wait(&mut self, deadline: Instant, max_wait: Duration) -> bool {
         let next = deadline.min(Instant::now() + max_wait);
         tokio::select! {

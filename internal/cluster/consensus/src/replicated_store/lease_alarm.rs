@@ -18,7 +18,7 @@ struct Lease {
 }
 
 impl LeaseAlarm {
-    /// Resolves at `end`, or when this leader's last renewal expires.
+    /// Resolves at `end`, or later if `leader` renews its lease in the meantime.
     pub(super) async fn expired(&self, leader: NodeId, end: Instant) {
         *self.lock() = Some(Lease { leader, end: Box::pin(sleep_until(end)) });
         poll_fn(|context| self.lock().as_mut().map_or(Poll::Ready(()), |lease| lease.end.as_mut().poll(context))).await;

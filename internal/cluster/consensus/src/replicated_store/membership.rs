@@ -137,8 +137,8 @@ impl<R: Runtime> Inner<R> {
 
     async fn change(self: &Arc<Self>, change: ChangeMembers<u64, RaftNode>) -> Result<u64, MembershipError> {
         self.ensure_leader()?;
-        // A leader that has removed itself from the group steps down only a moment later. Until then, openraft accepts
-        // another change from it, and then fails its own assertion that only a leader appends one.
+        // A leader that has removed itself from the group steps down only a moment later. Until then, openraft would
+        // accept another change, and then fail its own assertion that only a leader appends membership changes.
         if !self.members().contains_key(&self.node_id) {
             return Err(MembershipError::NotLeader { leader: None });
         }

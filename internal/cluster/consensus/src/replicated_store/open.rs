@@ -200,9 +200,9 @@ fn config(timing: &Timing) -> Config {
         backoff: "250ms 250ms 250ms".to_owned(),
         // The self-check enables elections.
         enable_elect: false,
-        // The leader must resend entries to a follower that was restored from a snapshot, or that follower never
-        // catches up. From feature level 7, the gate excludes it from quorums until then. Below that level, it counts
-        // immediately.
+        // The leader must resend entries to a follower that was restored from a disk snapshot, or that follower never
+        // catches up. From feature level 7, the self-check gate excludes the follower from quorums until it has caught
+        // up. Below that level, the follower counts immediately.
         allow_log_reversion: Some(true),
         ..Config::default()
     }

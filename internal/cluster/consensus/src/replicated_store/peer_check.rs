@@ -1,4 +1,5 @@
-//! Queries the other nodes for what they know about this node, and responds to the same query from them.
+//! Sends and serves self-check queries, in which a node requests its peers' records of it to detect that it is a clone
+//! or was restored from a disk snapshot.
 
 pub(super) mod rotation;
 
@@ -21,8 +22,8 @@ use rotation::PeerSelection;
 
 /// A machine that does not respond at a node's known address within this time is considered gone.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(1200);
-/// The timeout for a query, which may include a probe. An unresponsive node delays another node's startup by this much,
-/// so a lease must last longer.
+/// The timeout for a query, which may include a probe. An unresponsive node delays another node's startup by this
+/// timeout, so a lease must last longer.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The results of querying each node once.
@@ -36,7 +37,7 @@ pub(super) struct PeerCheckResults {
 }
 
 impl<R: Runtime> Inner<R> {
-    /// Returns this node's state, and what it knows about the node `of`.
+    /// Returns this node's state, and its evidence about the node `subject`.
     pub(super) fn check_reply(&self, of: NodeId) -> CheckReply {
         let view = self.machine.hub.view();
         let log = self.log.state();
@@ -90,8 +91,8 @@ impl<R: Runtime> Inner<R> {
         }
     }
 
-    /// Returns the other nodes, each with every address that it may currently have. `earlier` may contain some that
-    /// this disk does not know.
+    /// Returns the peers, each with every address that it may currently have. The previous round's results may contain
+    /// addresses that are missing from this node's disk.
     fn peer_addresses(&self, earlier: &PeerCheckResults) -> BTreeSet<(NodeId, String)> {
         let view = self.machine.hub.view();
         let own = self.check_reply(self.node_id);
@@ -101,7 +102,8 @@ impl<R: Runtime> Inner<R> {
         let records = view.list::<Node>().map(|node| (node.id, node.cluster_address.clone()));
         let all = members.chain(records).chain(self.gate.callers());
         let mut all: BTreeSet<_> = all.filter(|(node, address)| *node != self.node_id && !address.is_empty()).collect();
-        // Include the original, so that it shows its clone in the status like the other nodes do.
+        // A clone also queries its original, so that the original reports the clone in its status like the other nodes
+        // do.
         if let SelfCheck::Cloned { original } = self.gate.check() {
             all.insert((self.node_id, original));
         }
@@ -121,7 +123,8 @@ impl<R: Runtime> Inner<R> {
         found.is_ok_and(|found| found.first().is_some_and(|own| own.id != entry))
     }
 
-    /// Concurrently queries the selected nodes and probes this node's known address. The gate examines each response.
+    /// Concurrently queries the selected nodes and probes this node's known address. The gate checks each response for
+    /// evidence of a restore.
     pub(super) async fn query_peers(&self, earlier: &PeerCheckResults, selection: PeerSelection) -> PeerCheckResults {
         let own = self.gate.machine();
         let query =
@@ -146,8 +149,8 @@ impl<R: Runtime> Inner<R> {
                     }
                     results.original = Some(reply.original.clone()).filter(|original| !original.is_empty());
                     let own = self.gate.machine();
-                    // A restart must not wait for an offline node. However, a floor needs all responses, and all nodes
-                    // should learn of a clone.
+                    // Stop after the leader's response, so that a restart does not wait for an offline node. A restored
+                    // node needs all responses to compute its `Floor`, and a clone must report to all nodes.
                     if reply.leads && !own.is_put_back && !own.is_copy {
                         queries.clear();
                     }

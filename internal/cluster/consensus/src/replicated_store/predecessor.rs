@@ -13,8 +13,9 @@ use crate::runtime::Runtime;
 
 /// Provides information about the previous leader.
 pub trait Predecessor: Send + Sync + 'static {
-    /// Returns the previous leader, and the time since it last sent anything: a request as the leader, or a response to
-    /// this node. Returns `None` if this node is not the leader, or has never followed another node.
+    /// Returns the previous leader, and the time since its last message, which is either a request that it sent as the
+    /// leader or a response to this node. Returns `None` if this node is not the leader, or has never followed another
+    /// node.
     fn since_contact(&self) -> Option<(NodeId, Duration)>;
 }
 

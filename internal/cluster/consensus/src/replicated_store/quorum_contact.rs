@@ -9,9 +9,12 @@ use tokio::time::Instant;
 
 /// This node's last contact with a quorum.
 ///
-/// Three events prove such contact: this node is the leader, because a quorum confirms that; a heartbeat response
-/// arrives, because a leader responds only after a quorum has confirmed it; and a new leader appears, because a quorum
-/// has elected it. A known leader proves nothing: it may be partitioned as well, and a partitioned node still reports
+/// Three events prove contact with a quorum:
+/// - This node is the leader, because a quorum keeps confirming it.
+/// - A heartbeat response arrives, because a leader responds only after a quorum has confirmed it.
+/// - A new leader appears, because a quorum has elected it.
+///
+/// Merely having a leader proves nothing: that leader may be partitioned as well, and a partitioned node still reports
 /// the leader that it last followed.
 #[derive(Debug)]
 pub(super) struct QuorumContact(Mutex<LastContact>);

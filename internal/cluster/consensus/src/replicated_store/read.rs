@@ -25,8 +25,8 @@ pub(super) async fn linearizable_fail_fast<R: Runtime>(inner: &Arc<Inner<R>>) ->
     retry_for(inner, inner.timing.leader_wait_timeout()).await
 }
 
-/// Starts new attempts for this long. A running attempt may use the whole request timeout, because a node that is far
-/// behind needs it to catch up.
+/// Starts new attempts until `retry_limit` has passed. A running attempt may use the whole request timeout, because a
+/// node that is far behind needs that time to catch up.
 async fn retry_for<R: Runtime>(inner: &Arc<Inner<R>>, retry_limit: Duration) -> Result<View, ProposeError> {
     let deadline = Instant::now() + inner.limits.request_timeout;
     let retry_limit = deadline.min(Instant::now() + retry_limit);

@@ -89,8 +89,8 @@ impl<R: Runtime> Inner<R> {
         PeerResponse { incarnation: self.incarnation, from: self.node_id, now_ms: self.time.own(), answer: reply }
     }
 
-    /// Checks that a request comes from the node that it claims, is addressed to this node, and has this cluster's
-    /// incarnation ID. The gate must then admit it.
+    /// Checks that a request comes from its claimed sender, is addressed to this node, and has this cluster's
+    /// incarnation ID. The self-check gate must then admit the request.
     async fn check(&self, from: NodeId, request: &PeerRequest) -> Result<(), Rejection> {
         let rejected = |code, message| Err(Rejection::new(code, message));
         if request.incarnation != self.incarnation {
@@ -250,8 +250,8 @@ fn serve_stream<R: Runtime>(
     Box::pin(stream::once(begun).flatten())
 }
 
-/// Executes proposals as they arrive, several messages at a time. A message that fails the checks receives a response
-/// like any other, so that the outcome of later messages stays known. An undecodable message ends the stream.
+/// Executes proposals as they arrive, several messages at a time. A message that fails the checks is rejected without
+/// ending the stream, so that the outcome of later messages stays known. An undecodable message ends the stream.
 fn proposal_stream<R: Runtime>(
     inner: Arc<Inner<R>>,
     from: NodeId,
@@ -291,8 +291,8 @@ async fn proposals<R: Runtime>(
 }
 
 /// Reserves log space for a leader's entries, so that Raft never encounters a full disk. Without space, the request is
-/// rejected and the leader retries later. Entries may use the reserve for deletes, because the leader has checked them
-/// against its own reserve.
+/// rejected and the leader retries later. Any entry may use the space that is set aside for deletes, because the leader
+/// has already applied that restriction on its own disk.
 async fn reserve_space<R: Runtime>(
     inner: &Inner<R>,
     request: &AppendRequest,

@@ -1,5 +1,7 @@
-//! Runs the self-check at startup and while there is no leader, lets a restored node catch up, and writes new sequence
-//! numbers.
+//! Runs the self-check, which detects whether this node is a clone or was restored from a disk snapshot.
+//!
+//! The check runs at startup and while there is no leader. This loop also lets a restored node catch up, and writes the
+//! sequence numbers from which a later restore is detected (see the `self_check` module).
 
 use std::io;
 use std::sync::Arc;
@@ -19,13 +21,13 @@ use crate::self_check::{Floor, SelfCheck, SequenceFile, StoredSequence, rules};
 
 /// The time between two passes while there are nodes to query or a sequence number to write.
 const PASS_INTERVAL: Duration = Duration::from_millis(500);
-/// How often a node that is only waiting for its next sequence number checks within each sequence number interval.
+/// The number of passes per sequence number interval while the node is only waiting to write its next sequence number.
 const CHECKS_PER_INTERVAL: u32 = 60;
 /// A node queries the others again if no leader has contacted it for this long, because another machine may have
 /// replaced it.
 const LEADERLESS_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long the only voter waits for any response at a new address, because a clone's network may come up late. Other
-/// nodes keep waiting.
+/// How long the only voter waits for any peer to respond after its address has changed, because a clone's network may
+/// come up late. Other nodes wait indefinitely.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often a clone reports to the nodes that it is still running.
 const CLONE_REPORT_INTERVAL: Duration = Duration::from_secs(10);
@@ -83,7 +85,7 @@ impl<R: Runtime> SelfCheckLoop<R> {
         let original = &self_check.stored.original;
         let has_peer =
             has_sequence_numbers(&view, inner.node_id) && (view.count::<Node>() > 1 || inner.has_moved(&view));
-        // A clone that was given its original's address is meant to replace it.
+        // A clone that was given its original's address is meant to replace the original.
         if !original.is_empty() && *original != inner.address {
             self_check.set_result(SelfCheck::Cloned { original: original.clone() }).await;
         } else if !has_peer {
@@ -147,8 +149,8 @@ impl<R: Runtime> SelfCheckLoop<R> {
         }
     }
 
-    /// Cancels a wait when the store stops. Not for file writes, which must finish before the store stops, or they
-    /// could overwrite a write by the next store.
+    /// Cancels a wait when the store stops. Do not use it for file writes: a canceled write continues in the
+    /// background, and could overwrite a write by the reopened store.
     async fn unless_stopped<T>(&self, wait: impl Future<Output = T>) -> Result<T, ProposeError> {
         let mut stopping = self.store.inner.stopping.subscribe();
         tokio::select! {
@@ -179,8 +181,8 @@ impl<R: Runtime> SelfCheckLoop<R> {
                 let Some(peers) = self.rotation.next_round(view.count::<Node>()) else { return Ok(()) };
                 self.query_peers(peers).await
             }
-            // A new sequence number would be sent with the query and make the original consider itself restored, so it
-            // is deferred.
+            // Defer the new sequence number. The probe would carry it to the original, which would then consider itself
+            // restored from a snapshot.
             SelfCheck::Passed if self.has_just_moved_alone(&view) => self.probe_former_address().await,
             SelfCheck::Passed | SelfCheck::CaughtUp if self.is_due(&view) => {
                 self.next_sequence_number().await.map(drop)
@@ -205,7 +207,8 @@ impl<R: Runtime> SelfCheckLoop<R> {
         let must_wait = no_response && inner.has_moved(&view);
         match inner.gate.check() {
             SelfCheck::Pending | SelfCheck::Unconfirmed if !must_wait => {
-                // The only voter elects itself, and must not overwrite what a learner has applied.
+                // The only voter elects itself. It stays unconfirmed until a learner responds, so that it cannot
+                // overwrite entries that a learner has applied.
                 inner.gate.set_unconfirmed(no_response && inner.is_sole_voter());
                 self.set_result(SelfCheck::Passed).await;
             }
@@ -255,7 +258,8 @@ impl<R: Runtime> SelfCheckLoop<R> {
         }
     }
 
-    /// Computes the floor, follows the leader from there, and records that this node was restored from a snapshot.
+    /// Computes the `Floor` (the minimum term and log position at which this node may take part in Raft), catches up
+    /// with the leader, and records that this node was restored from a snapshot.
     async fn catch_up(&mut self) -> Result<(), PassError> {
         let inner = self.store.inner.clone();
         self.save(StoredSequence { is_put_back: true, ..self.stored.clone() }).await?;
@@ -269,15 +273,16 @@ impl<R: Runtime> SelfCheckLoop<R> {
         let Some(floor) = floor else { return Ok(()) };
         let may_lead = rules::rank(own.last) >= rules::rank(floor.last);
         inner.gate.set_floor(floor);
-        // Otherwise its outdated membership could make it the only voter.
+        // A node whose log is below the floor must not start elections, because its outdated membership could make it
+        // the only voter.
         if may_lead {
             inner.allow_elections().await;
         }
         if !self.next_sequence_number().await? {
             return Ok(());
         }
-        // The sequence number comes after every entry that this node had lost. Those entries are applied now, but a
-        // crash could still lose them.
+        // The new sequence number follows every entry that this node had lost, so those entries are applied now. Sync
+        // the log, because a crash could still lose them.
         let (sender, flushed) = tokio::sync::oneshot::channel();
         inner.log.submit(LogWrite::Append(Vec::new()), Box::new(move |result| drop(sender.send(result))));
         self.unless_stopped(flushed).await?.map_err(io::Error::other)??;
@@ -287,8 +292,8 @@ impl<R: Runtime> SelfCheckLoop<R> {
         Ok(())
     }
 
-    /// Returns whether a new sequence number is due: once after each startup, and then periodically while the disk has
-    /// something to lose.
+    /// Returns whether a new sequence number is due: once after each startup, and then periodically while the node
+    /// stores container data or the cluster state is changing.
     fn is_due(&self, view: &View) -> bool {
         let inner = &self.store.inner;
         let has_changed =
@@ -314,7 +319,8 @@ impl<R: Runtime> SelfCheckLoop<R> {
             return Ok(false);
         }
         let known = rules::known_sequence_number(&view, inner.node_id);
-        // An uncommitted sequence number is proposed again. Incrementing it would let two machines overtake each other.
+        // An uncommitted sequence number is proposed again. If it were incremented instead, a clone and its original
+        // could keep superseding each other's numbers.
         if self.stored.mark.count <= known.count {
             let next_sequence_number =
                 SequenceNumber { count: known.count.saturating_add(1), id: self.randomness.next_u64() };
@@ -339,8 +345,8 @@ impl<R: Runtime> SelfCheckLoop<R> {
 }
 
 impl<R: Runtime> Inner<R> {
-    /// Compares the sequence number in this node's own view with its disk. The only voter leaves that to its learners,
-    /// because it could not catch up without their responses.
+    /// Compares the sequence number in this node's own view with the one on its disk. The only voter relies on its
+    /// learners' evidence instead, because it could not catch up without their responses.
     fn compare_with_own_view(&self, view: &View) {
         if !self.is_sole_voter() {
             self.gate.examine(self.gate.evidence(view, self.node_id), &self.log.state());
@@ -365,8 +371,8 @@ impl<R: Runtime> Inner<R> {
         }
     }
 
-    /// Enables elections. Raft starts with them disabled, because the only voter would win one without a single request
-    /// that the gate could reject.
+    /// Enables elections. Raft starts with elections disabled, because the only voter would elect itself without
+    /// sending a request, and so bypass the gate.
     async fn allow_elections(&self) {
         self.raft.runtime_config().elect(true);
         // A single voter need not wait for an election timeout.
@@ -377,8 +383,8 @@ impl<R: Runtime> Inner<R> {
     }
 }
 
-/// Returns how long a node sleeps while it is only waiting for its next sequence number. Once the interval has passed,
-/// that sequence number waits for a change in the store.
+/// Returns how long a node sleeps while it is only waiting to write its next sequence number. Once the interval has
+/// passed, the node polls for a change in the store.
 fn idle_delay(interval: Duration, since_write: Duration) -> Duration {
     let until_due = interval.checked_sub(since_write).unwrap_or(Duration::MAX);
     until_due.min(interval / CHECKS_PER_INTERVAL).max(PASS_INTERVAL)

@@ -1,7 +1,7 @@
 //! Sends the leader's heartbeats, signals when this node becomes the leader, and runs Raft's own timer only while an
 //! election may be due.
 //!
-//! That timer fires five times per heartbeat on every node, and wake-ups dominate an idle node's CPU usage.
+//! Raft's timer fires five times per heartbeat on every node, and wake-ups dominate an idle node's CPU usage.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -15,7 +15,8 @@ use super::Inner;
 use crate::options::Timing;
 use crate::runtime::Runtime;
 
-/// Like every other delay here, this one is cut short by a membership or leadership change.
+/// The delay between checks in a single-node cluster. Like every delay here, it ends early on a membership or
+/// leadership change.
 const SINGLE_NODE_DELAY: Duration = Duration::from_secs(3600);
 
 /// When this leader's last confirmed read started. A read sends a heartbeat to every node.
@@ -63,7 +64,8 @@ impl Role {
                 idle(timing.heartbeat.saturating_sub(since_read))
             }
             Role::Leader(_) => TimerAction { sends_heartbeat: true, ..idle(timing.heartbeat) },
-            // The leader's lease lasts this long. A leader that steps down names a successor, which needs no timer.
+            // The leader's lease lasts for `election_max`. A leader that steps down names a successor, which starts its
+            // election without a timer.
             Role::Follower(_, since_request) if since_request < timing.election_max => {
                 idle(timing.election_max.saturating_sub(since_request))
             }
@@ -81,8 +83,8 @@ struct LeaderLease {
 }
 
 impl LeaderLease {
-    /// Returns whether the node has definitely been the leader at every moment since an earlier check. No event signals
-    /// a lease that expires and is renewed.
+    /// Returns whether the node has definitely been the leader at every moment since an earlier check. The times must
+    /// be compared, because no event signals a lease that expires and is renewed.
     fn continues(self, earlier: LeaderLease, now: Instant) -> bool {
         self.term == earlier.term && earlier.until.map_or(self.until.is_none(), |until| now < until)
     }
@@ -152,7 +154,8 @@ pub(super) async fn run<R: Runtime>(inner: Arc<Inner<R>>) {
         }
         earlier = lease;
         let role = inner.role();
-        // Raft publishes the role metrics first, and a follower does not check again while it hears from its leader.
+        // Take a follower's leader from `role`, because Raft publishes the role metrics before the other metrics, and a
+        // follower does not check again while its leader keeps sending heartbeats.
         inner.quorum_contact.observe(match role {
             Role::Follower(leader, _) => Leadership::Follower { leader: Some(leader) },
             Role::Alone | Role::Leader(_) | Role::Leaderless => inner.leadership(),

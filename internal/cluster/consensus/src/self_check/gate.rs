@@ -1,5 +1,5 @@
-//! Decides which requests a node may send and accept, based on what it knows about its own disk and those of other
-//! nodes.
+//! Filters a node's incoming and outgoing peer requests, to fence clones and nodes that were restored from a disk
+//! snapshot.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -39,8 +39,8 @@ struct State {
     is_unconfirmed: bool,
     /// See [`Evidence::acknowledged`].
     acknowledged: BTreeMap<NodeId, LogId>,
-    /// The nodes that have sent requests since the restore was detected. A restored disk may know none of their
-    /// addresses.
+    /// The nodes that have sent requests since the restore was detected, with their addresses, which may all be missing
+    /// from the restored disk.
     callers: BTreeSet<(NodeId, String)>,
     /// The reported findings, each with its time and the node's known sequence number at that time.
     findings: BTreeMap<(NodeId, SelfCheckFinding), (Instant, SequenceNumber)>,
@@ -118,7 +118,7 @@ impl Gate {
         self.state().is_unconfirmed
     }
 
-    /// Sets the floor. A learner that is ahead remains so, because its later responses are not examined.
+    /// Sets the floor. A learner that is marked as ahead stays marked, because its later responses are not checked.
     pub(crate) fn set_floor(&self, mut floor: Floor) {
         let mut state = self.state();
         floor.ahead.extend(state.floor.iter().flat_map(|earlier| &earlier.ahead));
@@ -145,7 +145,7 @@ impl Gate {
         }
     }
 
-    /// Returns what this node knows to have been on another node's disk.
+    /// Returns this node's evidence of what another node's disk has contained.
     pub(crate) fn evidence(&self, view: &View, node: NodeId) -> Evidence {
         let acknowledged = self.state().acknowledged.get(&node).copied();
         Evidence { mark: rules::known_sequence_number(view, node).into(), acknowledged }
@@ -164,10 +164,10 @@ impl Gate {
         is_due.then(|| SelfCheckHeader { sender, evidence: self.evidence(&view, to) })
     }
 
-    /// Records that a node acknowledged its log up to this entry to this node, as the leader of `term`.
+    /// Records the last entry that a node acknowledged while this node was the leader of `term`.
     pub(crate) fn record_acknowledged(&self, node: NodeId, term: u64, entry: LogId) {
-        // An entry from an earlier term may be followed by entries that Raft must discard, and a snapshot then briefly
-        // discards them all.
+        // Ignore entries from earlier terms. They may be followed by conflicting entries, in which case installing a
+        // snapshot briefly discards the node's whole log, and that would look like a restore.
         if entry.term == term {
             let mut state = self.state();
             let known = state.acknowledged.entry(node).or_insert(entry);
@@ -208,8 +208,8 @@ impl Gate {
 
     /// Checks whether this node may send a request.
     pub(crate) fn may_send(&self, to: NodeId, call: &PeerCall) -> Result<(), Rejection> {
-        // The receiver of a vote request treats the sender's address as the node's address, and a learner would follow
-        // any machine as its voter.
+        // An unconfirmed machine may be a clone. The receiver of its vote request would adopt its address as the node's
+        // address, and a learner would follow it as the leader.
         if counts_toward_quorum(call) && self.is_unconfirmed() {
             return exclude("no other node has confirmed this node since it started");
         }
@@ -235,7 +235,7 @@ impl Gate {
             if sender.is_copy && !matches!(call, PeerCall::Check(_)) {
                 return exclude("the sender is a clone of another server");
             }
-            // A sender that knows it was restored enforces its own floor.
+            // A sender that has detected its own restore already restricts itself to its floor.
             if counts_toward_quorum(call) && !sender.is_put_back && SequenceNumber::from(sender.mark).lacks(known) {
                 return exclude("the sender's disk lacks its node's latest sequence number");
             }
@@ -244,8 +244,8 @@ impl Gate {
             return exclude("the sender's disk predates its node's first sequence number");
         }
         if counts_toward_quorum(call) && *self.check.borrow() == SelfCheck::Pending {
-            // A rejection would make the leader back off after every follower restart. The watch sender lives as long
-            // as the gate.
+            // Wait instead of rejecting, because a rejection would make the leader back off after every follower
+            // restart. The wait cannot fail, because the watch sender lives as long as the gate.
             let _ended = self.subscribe().wait_for(|check| *check != SelfCheck::Pending).await.is_ok();
         }
         self.may_participate(&view, from, call)

@@ -8,13 +8,13 @@ use jaco_types::{Node, NodeId, NodeMark, ReplicaDesired, SequenceNumber, Service
 use crate::log::{LogId, LogState, Membership};
 use crate::transport::{CheckReply, Evidence, MachineInfo, PeerCall};
 
-/// Returns the key by which Raft orders logs, given their last entries.
+/// Returns the sort key by which Raft compares logs: the term and index of the last entry.
 pub(crate) fn rank(id: LogId) -> (u64, u64) {
     (id.term, id.index)
 }
 
-/// Returns the end of a node's log. A snapshot from the leader is applied before the log learns of it, so the view
-/// counts too.
+/// Returns the end of a node's log. A snapshot from the leader is applied before the log is updated, so the view counts
+/// too.
 pub(crate) fn log_end(log: &LogState, view: &View) -> LogId {
     let applied = LogId { term: view.term(), index: view.index() };
     std::cmp::max_by_key(log.last.unwrap_or_default(), applied, |id| rank(*id))
@@ -25,7 +25,7 @@ pub(crate) fn known_sequence_number(view: &View, node: NodeId) -> SequenceNumber
     view.get::<NodeMark>(&node.to_string()).map(|record| record.mark).unwrap_or_default()
 }
 
-/// Returns the address of the machine that holds a node's identity.
+/// Returns the recorded address of the machine that runs as this node.
 pub(crate) fn known_address(view: &View, node: NodeId) -> Option<&str> {
     let key = node.to_string();
     let recorded = view.get::<NodeMark>(&key).map(|record| record.address.as_str());
@@ -65,15 +65,15 @@ pub(crate) fn is_clone(requester: &MachineInfo, other: &MachineInfo, known: Sequ
     other.address != requester.address && !other.is_copy && !has_taken_over
 }
 
-/// Returns whether the only voter has lost one of its own sequence numbers that a learner knows.
+/// Returns whether the only voter's disk lacks the sequence number that a learner has recorded for that voter.
 fn has_lost_sequence_number(voter: &CheckReply, learner: Evidence) -> bool {
     let on_disk = SequenceNumber::from(voter.machine.mark);
     let has_lost_only_file = on_disk.count == 0 && voter.evidence.mark.count > 0;
     !has_lost_only_file && on_disk.lacks(learner.mark.into())
 }
 
-/// The minimum term and log position at which a restored node takes part in Raft. It covers every relevant vote and
-/// entry that the node has lost.
+/// The minimum term and log position at which a restored node takes part in Raft. The votes and entries that the node
+/// has lost cannot affect a quorum at or above this minimum.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Floor {
     pub term: u64,
@@ -83,20 +83,20 @@ pub(crate) struct Floor {
 }
 
 impl Floor {
-    /// Computes the floor of the node `own` from its own state and the other nodes' responses. Returns `None` until
-    /// enough voters have responded.
+    /// Computes the floor of `local_node` from its own state and its peers' responses. Returns `None` until enough
+    /// voters have responded.
     ///
-    /// Every quorum that the node was part of must contain another voter that has responded and has lost nothing. Once
-    /// all voters have responded, nothing more can be learned, whatever they have lost. This lets a cluster continue
-    /// after all its servers were restored from snapshots. `nodes_ahead` are the nodes that have applied an entry that
-    /// this node lacks.
+    /// Enough means that the responding voters with intact disks overlap every quorum that the node was part of. It
+    /// also suffices that all voters have responded, even if they were restored too, because no more information
+    /// exists. This lets a cluster continue after all its servers were restored from snapshots. `nodes_ahead` are the
+    /// nodes that have applied an entry that this node lacks.
     pub(crate) fn of(
         own: NodeId,
         state: &CheckReply,
         replies: &BTreeMap<NodeId, CheckReply>,
         nodes_ahead: &BTreeSet<NodeId>,
     ) -> Option<Floor> {
-        // The node's own membership is as old as its disk.
+        // Use the newest membership, because the node's own is as old as its restored disk.
         let newest = replies.values().max_by_key(|reply| rank(reply.last))?;
         let sets = &std::cmp::max_by_key(newest, state, |reply| rank(reply.last)).membership.voter_sets;
         let mut voters = Vec::new();
@@ -126,7 +126,7 @@ impl Floor {
     pub(crate) fn allows(&self, call: &PeerCall) -> bool {
         let has_log = |last: Option<LogId>| rank(last.unwrap_or_default()) >= rank(self.last);
         match call {
-            // A pre-vote commits no node to anything, and a candidate's term increases only afterward.
+            // A pre-vote is nonbinding, and a candidate's term increases only afterward.
             PeerCall::PreVote(request) => has_log(request.last),
             PeerCall::Vote(request) => has_log(request.last) && request.vote.term > self.term,
             PeerCall::Append(request) => request.vote.term >= self.term,

@@ -76,8 +76,8 @@ impl SnapshotStore {
         Ok(Received::Complete(snapshot))
     }
 
-    /// Syncs the chunks that have arrived. Removes them if that fails, because the kernel would present them as if they
-    /// were on disk, and the next sync would succeed.
+    /// Syncs the chunks that have arrived. If the sync fails, removes the file, because the page cache would still
+    /// return the unwritten data, and the next sync would succeed.
     fn sync_part(&self, name: &str) -> io::Result<()> {
         let synced = self.storage.sync(name);
         if synced.is_err() {

@@ -2,8 +2,8 @@
 //!
 //! The log is retained from the end of the second newest snapshot (`replicated_store/compaction.rs`). If the newest
 //! snapshot is unreadable, the second newest and the log after it therefore yield the same state. A snapshot received
-//! from another node is an exception until the next one is written, because the log has no entries between it and the
-//! older ones.
+//! from another node has no such fallback, because the log lacks the entries between the older snapshots and the
+//! received one.
 
 use std::io;
 

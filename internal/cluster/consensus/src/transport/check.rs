@@ -27,13 +27,13 @@ impl From<EncodedSequenceNumber> for SequenceNumber {
     }
 }
 
-/// What one node knows to have been on another node's disk.
+/// One node's record of what another node's disk has contained.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub(crate) struct Evidence {
     /// The other node's sequence number in this node's view.
     #[prost(message, required, tag = "1")]
     pub mark: EncodedSequenceNumber,
-    /// The last entry that the other node acknowledged to this node, as the leader of the entry's term.
+    /// The last entry that the other node acknowledged while this node was the leader of the entry's term.
     #[prost(message, optional, tag = "2")]
     pub acknowledged: Option<LogId>,
 }
@@ -47,10 +47,10 @@ pub(crate) struct MachineInfo {
     /// The sequence number on its disk.
     #[prost(message, required, tag = "2")]
     pub mark: EncodedSequenceNumber,
-    /// Whether it knows that it was restored from a snapshot and has not caught up yet.
+    /// Whether the machine has detected that it was restored from a snapshot, and has not caught up yet.
     #[prost(bool, tag = "3")]
     pub is_put_back: bool,
-    /// Whether it knows that it is a clone.
+    /// Whether the machine has detected that it is a clone.
     #[prost(bool, tag = "4")]
     pub is_copy: bool,
 }
@@ -66,10 +66,11 @@ pub(crate) struct SelfCheckHeader {
     pub evidence: Evidence,
 }
 
-/// Queries what the receiver knows about the sender, which the [`SelfCheckHeader`] describes.
+/// Requests the receiver's evidence about the sender. The [`SelfCheckHeader`] describes the sender.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub(crate) struct CheckRequest {
-    /// Whether the sender only wants to know which machine responds. The receiver then queries no other machine.
+    /// Whether this is a probe, which only identifies the responding machine. The receiver then queries no other
+    /// machine.
     #[prost(bool, tag = "1")]
     pub is_probe: bool,
 }
@@ -85,20 +86,20 @@ pub(crate) struct CheckReply {
     /// The address of another machine that responds as the requesting node, or empty if there is none.
     #[prost(string, tag = "3")]
     pub original: String,
-    /// Whether the responding node is a leader with a quorum, in which case no other node knows more.
+    /// Whether the responding node is a leader with a quorum, in which case no other node has newer evidence.
     #[prost(bool, tag = "4")]
     pub leads: bool,
-    /// The term of its vote.
+    /// The term of the responding node's vote.
     #[prost(uint64, tag = "5")]
     pub term: u64,
-    /// The end of its log.
+    /// The end of the responding node's log.
     #[prost(message, required, tag = "6")]
     pub last: LogId,
-    /// The newest membership in its log.
+    /// The newest membership in the responding node's log.
     #[prost(message, required, tag = "7")]
     pub membership: Membership,
-    /// The last entry that it has applied, if the requesting node is the only voter. That voter must have every
-    /// committed entry on its disk.
+    /// The last entry that the responding node has applied. Set only if the requesting node is the only voter, which
+    /// must have every committed entry on its disk.
     #[prost(message, optional, tag = "8")]
     pub applied: Option<LogId>,
 }

@@ -73,7 +73,7 @@ pub(crate) struct VoteRequest {
     pub vote: Vote,
     #[prost(message, optional, tag = "2")]
     pub last: Option<LogId>,
-    /// Whether the leader requested this election, in which case its lease does not block votes.
+    /// Whether the leader requested this election, in which case the leader's lease does not block votes.
     #[prost(bool, tag = "3")]
     pub transfer: bool,
 }
@@ -229,7 +229,7 @@ impl PeerRequest {
     }
 }
 
-/// The follower has everything up to here on disk.
+/// The follower has synced its log to disk up to this entry.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct Flushed {
     #[prost(message, optional, tag = "1")]
@@ -244,10 +244,10 @@ pub(crate) mod append_reply {
     pub(crate) enum Outcome {
         #[prost(message, tag = "1")]
         Flushed(Flushed),
-        /// The follower does not hold the entry before the first one.
+        /// The follower's log lacks the entry that precedes the request's first entry.
         #[prost(message, tag = "2")]
         Conflict(LogId),
-        /// The follower knows a later vote.
+        /// The follower has seen a higher vote.
         #[prost(message, tag = "3")]
         HigherVote(Vote),
     }
@@ -278,7 +278,7 @@ pub(crate) struct OtherVote {
     pub actual: Vote,
 }
 
-/// The follower does not hold all of the leader's log yet.
+/// The follower has not replicated the leader's whole log yet.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct MissingLog {
     #[prost(message, optional, tag = "1")]
@@ -428,7 +428,7 @@ fn encode(magic: &[u8; 4], incarnation: u64, body: &impl Message) -> Bytes {
     bytes.put_slice(magic);
     bytes.put_u16_le(PEER_FORMAT);
     bytes.put_u64_le(incarnation);
-    // The buffer grows as needed, so the only error of `encode` cannot happen; `encode_raw` has none.
+    // The buffer grows as needed, so `encode_raw` can skip the capacity check of `encode`.
     body.encode_raw(&mut bytes);
     bytes.freeze()
 }

@@ -1,7 +1,8 @@
-//! Binds replicas to their anonymous volumes and modified project files, and detects when a replica has left them
-//! behind. Pure.
+//! Binds replicas to the nodes that store their anonymous volumes and modified project files, and detects when a
+//! replica was rescheduled without them. Pure.
 //!
-//! The nodes write these records. A copy binds its replica as long as it has a writer and is not known to be empty.
+//! The nodes write the `VolumeCopy` records of this data. A copy binds its replica as long as it has a writer and is
+//! not known to be empty.
 
 use std::collections::BTreeMap;
 
@@ -32,7 +33,7 @@ pub(crate) fn write_same_file(one: &ServiceSpec, other: &ServiceSpec) -> bool {
 }
 
 /// Deletes the placeholder records that `volume start-empty` left for files that a service no longer mounts. If the
-/// service were added again, it would mistake such a record for its own file and not inherit what was written under
+/// service were added again, it would mistake a placeholder for its own file and not inherit what was written under
 /// another service name in the meantime.
 pub(crate) fn forget_unused_files(view: &View, spec: &DeploymentSpec) -> Vec<Change> {
     let is_unused = |copy: &&VolumeCopy| {
@@ -59,7 +60,7 @@ pub(crate) fn leave_behind(
             let elsewhere: Option<NodeId> = replica.map(|replica| replica.node).filter(|node| *node != copy.node);
             let is_gone = elsewhere.is_some() || plan.abandoned_data.get(number) == Some(&copy.node);
             let is_chosen = service.reschedule == Reschedule::Always || cluster.abandons_volumes(copy.node);
-            // A node without a leader reports a copy late. By then, the replica may be using another copy.
+            // A node that cannot reach the leader reports a copy late. By then, the replica may be using another copy.
             let is_replaced =
                 copies.iter().any(|(_, other)| Some(other.node) == elsewhere && other.is_alternative_to(copy));
             if (is_gone && is_chosen) || is_replaced {

@@ -1,9 +1,9 @@
-//! Finds the volume copies that services must wait for after a cluster restore from a backup repository, because they
-//! would otherwise start without them. Pure.
+//! Finds the volume copies that must be restored before their services start, after a cluster was restored from a
+//! backup repository. Pure.
 //!
-//! The restore sets [`CopyState::AwaitsRestore`]. An indexed replica then waits for its own copy, like any other
-//! replica. A global service had one copy per host, and the new hosts may have different names. It therefore waits on
-//! each node that has not inherited a copy, until no copy is left.
+//! The cluster restore marks these copies with [`CopyState::AwaitsRestore`]. An indexed replica then waits for its own
+//! copy, like any other replica. A global service had one copy per host, and the new hosts may have different names. It
+//! therefore waits on each node that has not inherited a copy, until no marked copy is left.
 
 use std::collections::{BTreeMap, BTreeSet};
 

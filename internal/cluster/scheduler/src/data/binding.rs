@@ -113,7 +113,7 @@ pub(crate) fn nodes_of(
     let mut data = binding.finish();
     if let Placement::Hosts(_) = service.placement {
         // A pinned service has one replica per host. If a host stores the data of several replicas, only the first
-        // returns to it. A replica that is being removed does not keep another replica from its data.
+        // returns to it. A replica that is being removed does not block another replica from using its host.
         let wanted =
             existing.iter().filter(|record| record.index.number().is_some_and(|number| number < service.replicas));
         let taken: BTreeMap<NodeId, &ReplicaIndex> = wanted.map(|record| (record.node, &record.index)).collect();
@@ -165,8 +165,8 @@ impl Binding<'_> {
         }
     }
 
-    /// Whether a replica waits for its data on this node, because neither the manifest nor an operator has abandoned
-    /// it.
+    /// Whether a replica must wait for its data on this node: neither the manifest nor an operator has abandoned the
+    /// data.
     fn waits_for(&self, node: NodeId) -> bool {
         self.service.reschedule != Reschedule::Always && !self.cluster.abandons_volumes(node)
     }
@@ -248,8 +248,8 @@ impl Binding<'_> {
         self.bind(number, copy.node, true);
     }
 
-    /// Binds a replica that is already writing to its current node, regardless of the remembered node. The first
-    /// feature level remembers no nodes.
+    /// Binds a replica that is already writing to its current node, even if [`super::DataNodes`] lists another node.
+    /// Feature level 1 stores no data nodes.
     fn add_writing(&mut self, number: u32, node: NodeId) {
         let Binding { view, spec, service, .. } = *self;
         // The replica was placed while a volume move was being committed, and its node does not start it.
@@ -271,8 +271,8 @@ impl Binding<'_> {
         }
     }
 
-    /// Handles outdated copies of per-replica volumes. An outdated copy of a plain volume instead excludes the whole
-    /// service from its node.
+    /// Handles outdated copies of per-replica volumes. An outdated copy of a volume without placeholders instead
+    /// excludes the whole service from its node.
     fn add_outdated_copies(&mut self, mount: &DataMount<'_>) {
         let Some(volume @ Recorded::PerReplica(_)) = mount.recorded else { return };
         let Binding { view, spec, name, cluster, .. } = *self;
@@ -323,7 +323,7 @@ impl Binding<'_> {
 }
 
 /// Finds a volume of the service that has copies on several nodes, with no record of which replicas they belong to.
-/// Otherwise, its first writer would pick one by chance.
+/// Without this check, the volume's first writer would use an arbitrary copy.
 pub(crate) fn ambiguous(
     view: &View,
     spec: &DeploymentSpec,

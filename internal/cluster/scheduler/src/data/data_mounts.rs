@@ -112,7 +112,7 @@ pub(crate) struct DataMount<'a> {
     /// The key of the mount's common entry in [`super::DataNodes`].
     pub(crate) key: String,
     pub(crate) is_written: bool,
-    /// `None` for a socket or a system path, which holds no data.
+    /// `None` for a socket or a system path, which stores no data.
     pub(crate) recorded: Option<Recorded<'a>>,
 }
 
@@ -163,8 +163,8 @@ pub(crate) fn written_keys<'a>(spec: &'a DeploymentSpec, service: &'a ServiceSpe
     data_mounts(spec, service).filter(|mount| mount.is_written).map(|mount| mount.key)
 }
 
-/// Returns the record that a copy's writers would use on another node, if its name differs there because it contains
-/// the hostname.
+/// Returns the record that a copy's writers would use on another node, if the volume name contains the hostname and
+/// therefore differs there.
 pub(crate) fn renamed_on(view: &View, copy: &VolumeCopy, node: NodeId) -> Option<VolumeCopy> {
     let of_writer = |writer: &Writer| {
         let spec = view.active_spec(&writer.deployment)?;

@@ -1,4 +1,5 @@
-//! Reads the nodes that a deployment remembers for data that has no [`VolumeCopy`] record. Pure.
+//! Reads the fallback data locations, which a deployment's `RevisionCounter` stores for data that has no [`VolumeCopy`]
+//! record. Pure.
 //!
 //! This covers all data below feature level 7, and sockets and system paths at any level. [`update`] writes the
 //! entries.
@@ -16,12 +17,13 @@ use super::data_mounts::DataMount;
 /// own entry. A common entry serves readers, new services and renamed services.
 pub(crate) type DataNodes = BTreeMap<String, BTreeMap<u32, NodeId>>;
 
-/// Returns the key of a service's own entry for the volume or host path with this key.
+/// Returns the key of a service's own entry. `key` identifies the volume or host path.
 pub(crate) fn own_key(key: &str, service: &ServiceName) -> String {
     store_key(&format!("{key} of {service}"))
 }
 
-/// Whether the records show which replicas the copies belong to. Once they do, the [`DataNodes`] entries are ignored.
+/// Whether the [`VolumeCopy`] records show which replicas the copies belong to. Once they do, the [`DataNodes`] entries
+/// are ignored.
 pub(super) fn is_recorded(view: &View, spec: &DeploymentSpec, mount: &DataMount<'_>) -> bool {
     let copies = mount.copies(view, spec);
     if mount.is_plain_volume() {
@@ -35,14 +37,14 @@ pub(super) fn is_recorded(view: &View, spec: &DeploymentSpec, mount: &DataMount<
     copies.iter().any(|copy| copy.writers.iter().any(|writer| is_own(copy, writer)))
 }
 
-/// The remembered nodes of a mount, by replica index.
+/// The [`DataNodes`] entries of a mount, by replica index.
 #[derive(Default)]
 pub(crate) struct Remembered {
     pub(crate) own: BTreeMap<u32, NodeId>,
     pub(crate) common: BTreeMap<u32, NodeId>,
 }
 
-/// Returns the remembered nodes of a mount. The result is empty once the mount has records.
+/// Returns the [`DataNodes`] entries of a mount. The result is empty once the mount has [`VolumeCopy`] records.
 pub(crate) fn remembered(
     view: &View,
     spec: &DeploymentSpec,

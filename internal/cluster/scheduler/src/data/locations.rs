@@ -31,10 +31,9 @@ pub(crate) fn data_locations(
 
 /// Returns the pairs of replicas that exchange their copies, each with its index and its node before the exchange.
 ///
-/// When a host is removed from `hosts`, the replica with the highest index is removed, wherever it runs. The replica
-/// from the removed host then takes over that node, unless another replica also has its data there. If the host is
-/// allowed again before its replica has left, the two exchange their copies back, even if the removed index is wanted
-/// again.
+/// When a host is removed from `hosts`, the replica with the highest index is removed, wherever it runs. The replica on
+/// the removed host then takes over the freed node, unless another replica also has its data there. If the host is
+/// added back before its replica has left, the exchange is undone, even if the service is also scaled up again.
 pub(crate) fn exchanges(
     view: &View,
     spec: &DeploymentSpec,
@@ -108,8 +107,8 @@ pub(crate) fn is_unassigned(view: &View, copy: &VolumeCopy) -> bool {
         && !here.any(|replica| mounts(view, replica, &copy.volume))
 }
 
-/// Returns, for each service that would write to a host path or a volume with placeholders, its first replica that
-/// could adopt this copy because it has none elsewhere.
+/// For a copy of a host path or of a volume with placeholders, returns the replicas that could adopt it: the first
+/// replica of each writing service that has no copy elsewhere.
 pub(crate) fn writers_without_copy(view: &View, copy: &VolumeCopy) -> BTreeSet<Writer> {
     let mut writers = BTreeSet::new();
     for spec in view.list::<Deployment>().filter_map(|deployment| view.active_spec(&deployment.name)) {

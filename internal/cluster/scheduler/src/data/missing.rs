@@ -35,7 +35,7 @@ pub fn node_name(view: &View, node: NodeId) -> String {
 }
 
 /// Describes the data that a replica is missing because its node left the cluster, and how to recover. The deployment
-/// status reports this for only one replica.
+/// status shows this text for only one of the affected replicas.
 pub fn lost_data(view: &View, replica: &ReplicaDesired) -> Option<String> {
     let mut copies = view.on_node::<VolumeCopy>(replica.node);
     copies.find(|copy| copy.is_written_by(replica)).map(|copy| MissingData::Lost(copy.clone()).describe(view))

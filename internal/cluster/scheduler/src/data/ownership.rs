@@ -29,7 +29,7 @@ pub fn dependent_deployment<'c>(view: &View, copy: &'c VolumeCopy) -> &'c Deploy
 /// Returns the only deployment that claims a named volume, if the record names a different creator. Never returns a
 /// preview.
 ///
-/// The volume may have been removed and recreated for that deployment, or its node may deny it access to the old
+/// Either the volume was removed and recreated for the claimant, or the node denies the claimant access to the old
 /// volume. The record is the same in both cases.
 pub fn sole_claimant<'c>(view: &View, copy: &'c VolumeCopy) -> Option<&'c DeploymentName> {
     if copy.owner().is_some() || copy.is_external() {
@@ -40,8 +40,8 @@ pub fn sole_claimant<'c>(view: &View, copy: &'c VolumeCopy) -> Option<&'c Deploy
     (view.preview(claimant).is_none() && is_left_to(view, copy, claimant)).then_some(claimant)
 }
 
-/// Whether the recorded creator of a copy no longer declares the volume, and this deployment is the only one of its
-/// writers that still exists.
+/// Whether the recorded creator of a copy no longer declares the volume, and `name` is the only writing deployment that
+/// still exists.
 pub fn is_left_to(view: &View, copy: &VolumeCopy, name: &DeploymentName) -> bool {
     let mut writers = copy.writers.iter().map(|writer| &writer.deployment);
     let has_other_writer = writers.any(|other| other != name && view.active_spec(other).is_some());

@@ -2,7 +2,7 @@
 //!
 //! The candidates for a replica index are:
 //! 1. the copies that have a writer with that index;
-//! 2. the [remembered](super::data_nodes) nodes of data without records;
+//! 2. the [fallback nodes](super::data_nodes) of data without records;
 //! 3. only if no index has either of these: the copies [without a writer](without_owner);
 //! 4. for a host path: the nodes on which other deployments write to an overlapping path.
 //!
@@ -27,7 +27,7 @@ use jaco_types::{
 use super::data_mounts::{DataMount, Recorded, data_mounts, written_keys};
 use super::data_nodes::remembered;
 
-/// Who owns the data that a replica finds. Later variants take precedence.
+/// Who owns a candidate copy. Later variants take precedence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Ownership {
     /// Another deployment that still exists.
@@ -140,8 +140,8 @@ fn of_writers(view: &View, spec: &DeploymentSpec, name: &ServiceName, mount: &Da
     writers.filter_map(|(copy, writer)| candidate(copy, writer)).collect()
 }
 
-/// Returns the candidate copies for the first replica while no writer is known. A writer uses the only copy with data,
-/// and never guesses between several. A reader follows the operator's choice.
+/// Returns the candidate copies for the first replica while no writer is known. A writable mount uses a copy only if no
+/// other copy has data. A read-only mount uses the copy that an operator selected.
 fn without_owner<'v>(view: &'v View, spec: &DeploymentSpec, mount: &DataMount<'_>) -> Vec<&'v VolumeCopy> {
     if mount.is_written {
         let copies = without_writers(view, spec, mount);
@@ -172,8 +172,8 @@ pub(crate) fn without_writers<'v>(view: &'v View, spec: &DeploymentSpec, mount: 
     copies
 }
 
-/// Whether a service is co-located with other services that bind-mount its host paths. `reschedule: always` declares
-/// that all nodes see the same files there.
+/// Whether a service is co-located with other services that bind-mount its host paths. A service with
+/// `reschedule: always` is not, because that setting declares that all nodes see the same files.
 pub(crate) fn follows_paths(service: &ServiceSpec) -> bool {
     service.placement.is_free() && service.reschedule != Reschedule::Always
 }
@@ -186,7 +186,8 @@ fn still_writing<'v>(view: &'v View, writer: &Writer, path: &VolumeCopy) -> Opti
     service.data_paths().any(|(own, writes)| writes && is_it(own)).then_some(service)
 }
 
-/// Returns the replicas of other deployments that write to a path, or to a path inside or above it, each with its node.
+/// Returns the replicas of other deployments that write to a path, or to one of its subdirectories or parents, each
+/// with its node.
 ///
 /// Drained and removed nodes are skipped, because the other deployment decides what happens to that data.
 pub(crate) fn foreign_writers<'v>(

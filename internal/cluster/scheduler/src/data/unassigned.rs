@@ -1,4 +1,4 @@
-//! Reports unassigned copies, which nodes have reported while the replicas use other copies, as after an upgrade or a
+//! Warns about unassigned copies: volume copies with data that belong to no replica, as found after an upgrade or a
 //! cluster restore. Pure.
 
 use jaco_state::View;
@@ -8,8 +8,8 @@ use super::data_mounts::{DataMount, is_global};
 use super::locations::is_unassigned;
 use super::missing::node_name;
 
-/// Returns the deployment status warning for the first unassigned copy. There is no way to know which of the two copies
-/// has the right data, so running replicas are left alone.
+/// Returns the deployment status warning for the first unassigned copy. Either that copy or the one in use may have the
+/// right data, so running replicas are left alone.
 pub fn unassigned_copy_warning(view: &View, spec: &DeploymentSpec) -> Option<String> {
     // These services leave copies on many nodes by design.
     let roams = |service: &ServiceSpec| is_global(service) || service.reschedule == Reschedule::Always;

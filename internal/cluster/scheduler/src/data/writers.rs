@@ -1,4 +1,4 @@
-//! Updates the writers in the records of a deployment's volumes and host paths after each pass. Pure.
+//! Records which replicas write to each copy of a deployment's volumes and host paths, after each pass. Pure.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use super::precedence::{Ownership, without_writers};
 use crate::cluster::{Availability, Cluster};
 use crate::service_plan::{Change, ServicePlan};
 
-/// Removes the entries of recorded data from `nodes`, and returns the equivalent record changes.
+/// Converts the `nodes` entries of tracked data into [`VolumeCopy`] changes, and removes them from `nodes`.
 pub(crate) fn record(
     view: &View,
     cluster: &Cluster<'_>,
@@ -119,14 +119,14 @@ impl Edit<'_> {
         let is_former = |other: &Writer| {
             other.number == number && Ownership::of(view, spec, service.0, key, other) == Ownership::Former
         };
-        // A renamed service replaces the writer with its former name, on any node.
+        // A renamed service replaces the writer that has the service's former name, on any node.
         let mut same_number =
             self.copies.values().flat_map(|copy| &copy.writers).filter(|other| other.number == number);
         let is_successor = same_number.all(is_former);
         for other in Vec::from_iter(self.copies.keys().copied().filter(|other| *other != node)) {
             self.leave(service, number, other, is_successor);
         }
-        // An unassigned copy became outdated together with the copy that the replica left.
+        // If the target copy was unassigned, `leave` has just marked it as outdated along with the replica's old copy.
         if self.copies.get(&node).is_some_and(|copy| copy.is_superseded()) {
             return;
         }
@@ -169,8 +169,8 @@ impl Edit<'_> {
         self.cluster.abandons_volumes(copy.node) || self.stays_valid(service) || copy.writers.iter().any(is_peer)
     }
 
-    /// Removes a replica from the writers of the copy on a node, if it may leave. `with_former` also removes services
-    /// that may be its former names.
+    /// Removes a replica from the writers of the copy on a node, if it may leave. `with_former` also removes writers
+    /// that may be the same service under a former name.
     fn leave(&mut self, (name, service): Service<'_>, number: u32, node: NodeId, with_former: bool) {
         self.select((name, number));
         let Edit { view, spec, key, cluster, .. } = *self;

@@ -7,7 +7,7 @@ use jaco_types::{ClaimKind, DeploymentName, Domain, ErrorCode, InvalidName, Serv
 pub(crate) enum ClaimError {
     #[error("{}", conflict_message(*kind, key, owner))]
     Taken { kind: ClaimKind, key: String, owner: DeploymentName },
-    /// The spec itself uses it twice. The second use is in `service`.
+    /// The spec itself uses the route, port or name twice. The second use is in `service`.
     #[error("{}", duplicate_message(*kind, key, service))]
     Duplicate { kind: ClaimKind, key: String, deployment: DeploymentName, service: ServiceName },
     #[error(

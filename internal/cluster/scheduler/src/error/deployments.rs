@@ -5,7 +5,7 @@ use jaco_types::{DeploymentName, ErrorCode, Hostname, SecretName, ServiceName, T
 /// Maximum number of services that an error lists.
 const MAX_LISTED_SERVICES: usize = 20;
 
-/// A deployment, or something that it needs, does not exist.
+/// A deployment, revision, secret or replica does not exist.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DeploymentError {
     #[error("deployment {0:?} not found; run `jaco status` to list deployments")]

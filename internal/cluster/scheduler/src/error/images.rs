@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use jaco_types::{ErrorCode, Hostname, ServiceName, UserError};
 
-/// Why an image cannot be pinned, pushed or removed. `why` is the registry's response.
+/// Why an image cannot be pinned, pushed or removed. `reason` is the registry's response.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ImageError {
     #[error("cannot resolve image {image:?}, so nothing was applied: {why}")]

@@ -3,8 +3,8 @@
 
 use jaco_types::{DeploymentName, Domain, NetworkName, Requester, SecretName, ServiceName, UserError};
 
-/// Something that a scoped identity may not add or do. The text is a fragment that the scope inserts into a full
-/// message.
+/// Something that a scoped identity may not add or do. The text is a fragment, which `to_user_error` inserts into a
+/// full message.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ScopeViolation {
     #[error("the cluster secret {0}")]

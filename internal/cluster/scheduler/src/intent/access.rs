@@ -105,8 +105,8 @@ pub fn issue_token(view: &View, token: NewToken, now_ms: u64, by: &Requester) ->
     Ok(transaction)
 }
 
-/// A token for previews matches them by name, so it must not gain access to a regular deployment that is named like a
-/// preview.
+/// Rejects a token for previews if a regular deployment is named like one of them. The token matches previews by name,
+/// so it would gain access to that deployment.
 fn check_no_preview_name_clash(view: &View, limit: &DeploymentLimit) -> Result<(), TokenError> {
     let mut names = view.list::<jaco_types::Deployment>().map(|deployment| &deployment.name);
     let Some(name) = names.find(|name| limit.original_of(name).is_some() && view.preview(name).is_none()) else {

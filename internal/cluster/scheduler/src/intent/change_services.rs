@@ -84,7 +84,7 @@ impl ServiceChange {
                 }
                 check_total(&changed, max_replicas)?;
             }
-            // The caller writes the secret versions, which are in the cluster state.
+            // The caller updates the secret versions, because it has to read them from the cluster state.
             ServiceChange::NewSecrets => {}
             ServiceChange::Restart(names) => {
                 for (name, service) in select_services(&mut changed, names)? {

@@ -1,4 +1,4 @@
-//! Claims a deployment's routes, ports and names, so that no other deployment can use them.
+//! Reserves a deployment's routes, ports and names with `Claim` records, so that no other deployment can use them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,7 @@ use jaco_types::{
 
 use crate::error::ClaimError;
 
-/// Claims by kind and key, with their detail.
+/// Claims by kind and key, each with its `detail`: the TLS mode of a domain, and otherwise empty.
 pub(super) type Wanted = BTreeMap<(ClaimKind, String), String>;
 
 /// Returns the claims that a spec needs. Both the prefix of a service's replica ids and an explicit `container_name`
@@ -127,8 +127,8 @@ fn check_dashboard_conflict(
     Ok(())
 }
 
-/// Claims a domain. Deployments may share a domain if they use the same TLS mode. A deployment that joins a domain
-/// rewrites the claim, so that the owner cannot release it concurrently.
+/// Claims a domain. Deployments may share a domain if they use the same TLS mode. A deployment that starts sharing a
+/// domain rewrites the claim, so that the owner cannot release it concurrently.
 fn acquire_domain(
     transaction: &mut Transaction,
     view: &View,

@@ -40,7 +40,7 @@ pub fn authorize_exec(
     }
 }
 
-/// Returns the revision that holds a container's settings. This is known only for a container of the current
+/// Returns the revision that defines a container's settings. The revision is known only for a container of the current
 /// generation: an older container may have host access that the new one lacks.
 fn revision_of_container<'v>(
     view: &'v View,

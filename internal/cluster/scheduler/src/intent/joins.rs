@@ -97,8 +97,8 @@ fn is_replaceable(view: &View, node: NodeId) -> bool {
     view.get::<NodeSchedulability>(&node.to_string()).is_none()
 }
 
-/// Returns the transaction for a join that was admitted as new. It adds the node and marks the token as used. `copies`
-/// lists the data keys, each with a copy for the new node.
+/// Returns the transaction for a join that was admitted as new. It adds the node and marks the token as used.
+/// `data_keys` lists the data keys, each with a copy for the new node.
 ///
 /// Every join writes the data keys and checks that they are unchanged. Of two concurrent joins with the same name or
 /// token, one is therefore rejected and must be validated again.

@@ -71,7 +71,8 @@ pub fn request_node_operation(
         },
     };
     transaction.put(operation);
-    // A node without this record has never reported its status. Its name is released after a while.
+    // A node without this record has never reported its status. Do not create the record, so that
+    // `remove_never_reported` can still release the node's name.
     if view.get::<NodeSchedulability>(&key).is_some() {
         transaction.put(NodeSchedulability { id: node.id, schedulable: false });
     }

@@ -18,8 +18,8 @@ pub(super) fn pending_deployment(
     let mut outcomes = before.map(|before| before.outcomes.clone()).unwrap_or_default();
     let is_returning = match kind {
         RevisionKind::Apply => false,
-        // Activating a revision that never ran is not treated as a rollback, because its migration may be exactly what
-        // is missing.
+        // Activating a revision that never ran is not treated as a rollback, because a rollback skips migrations and
+        // this revision may still need its own.
         RevisionKind::Rollback => outcomes.baseline == Some(revision) || outcomes.ran.contains(&revision),
         RevisionKind::Scale | RevisionKind::Restart | RevisionKind::Stop | RevisionKind::Start => outcomes.is_returning,
     };
@@ -38,8 +38,8 @@ pub(super) fn pending_deployment(
         previous_revision: before.and_then(|before| {
             if before.active_revision == revision { before.previous_revision } else { Some(before.active_revision) }
         }),
-        // The attempt count may restart for a new deployment, because observations of an earlier deployment have a
-        // different generation.
+        // The attempt count may restart for a new deployment, because observations of an earlier deployment with the
+        // same name have a different generation.
         attempt: before.map_or(revision, |before| before.attempt + 1),
         status: DeploymentStatus::Pending,
         status_details,

@@ -67,8 +67,8 @@ impl Pinning {
     /// Writes the pinned digests into the spec, and returns a warning for each service that does not get the image that
     /// its tag points to.
     ///
-    /// Errors: `image_pull_failed` if that happens with `--pull`; `validation_failed` for an image that no node can
-    /// run, or a built image that is incompatible with its database's files.
+    /// Errors: `image_pull_failed` if a tag cannot be resolved with `--pull`; `validation_failed` for an image that no
+    /// node can run, or a built image that is incompatible with its database's files.
     pub fn pin(
         self,
         view: &View,
@@ -141,8 +141,9 @@ impl Pinning {
             let before = stateful_predecessor(view, spec, holder)?;
             old_pin(holder).filter(|pin| pin.digest == kept.digest && service.container.image == *image)?;
             let hazard = hazard(configs, &kept.digest, digest)?;
-            // Otherwise, an application in a registry that only Docker can reach could never be updated. A written
-            // volume that only the image declares is typical of a database.
+            // If the images cannot be compared, hold back only databases. Otherwise, an application in a registry that
+            // only Docker can reach could never be updated. A service that writes only to a volume declared by its
+            // image counts as a database.
             let is_held =
                 !matches!(hazard, Hazard::Unknown { .. }) || is_database(&before, configs) || !before.keeps_data();
             is_held.then(|| (holder.clone(), hazard.to_string()))
@@ -339,7 +340,8 @@ fn set_pin(service: &mut ServiceSpec, pin: Option<ImageInfo>) {
     service.architectures = architectures.unwrap_or_default();
 }
 
-/// Rejects an image that none of the service's nodes can run, or that cannot run on a node that a replica cannot leave.
+/// Rejects an image that none of the service's nodes can run, or that is incompatible with the node of a global or
+/// stateful replica.
 fn check_architecture(
     view: &View,
     (deployment, name): (&DeploymentName, &ServiceName),

@@ -31,8 +31,8 @@ struct Transition {
     event: &'static str,
     state: RolloutState,
     reason: String,
-    /// The amount added to the deployment's attempt. A failed health verification counts only in the attempt in which
-    /// it was reported.
+    /// The amount added to the deployment's attempt counter. A failed health verification counts only in the attempt in
+    /// which it was reported.
     new_attempts: u64,
 }
 

@@ -41,7 +41,7 @@ fn check_domains(view: &View, spec: &DeploymentSpec) -> Result<(), ClaimError> {
     Ok(())
 }
 
-/// Makes the transaction fail if a concurrent apply introduces the other side of such a conflict.
+/// Makes the transaction fail if a concurrent apply claims a domain that `check_domains` would reject.
 fn guard_domains(transaction: &mut Transaction, view: &View, spec: &DeploymentSpec) {
     let mut guard = |domain: String| {
         let key = Claim::key_of(ClaimKind::Domain, &domain);

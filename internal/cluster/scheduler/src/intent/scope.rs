@@ -50,8 +50,8 @@ impl<'a> ScopeCheck<'a> {
         Ok(Some(ScopeCheck { view, spec, by }))
     }
 
-    /// Returns the active specs within the scope. The requester can access whatever they use anyway, by running a
-    /// command in their containers. A preview may run its original's images.
+    /// Returns the active specs within the scope. The requester can already access whatever these specs use, by running
+    /// a command in their containers. A preview may run its original's images.
     fn granted(&self) -> impl Iterator<Item = &'a DeploymentSpec> {
         let limit = &self.by.deployments;
         limit.names().chain(limit.original_of(&self.spec.name)).filter_map(|name| self.view.active_spec(name))

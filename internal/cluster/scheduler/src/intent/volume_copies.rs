@@ -118,7 +118,7 @@ pub fn check_keeps_volumes(view: &View, node: NodeId) -> Result<(), UserError> {
 /// Returns the writers for a copy that does not replace another. Errors: `conflict` if no replica would use the copy.
 fn first_writers(view: &View, taken: &VolumeCopy) -> Result<BTreeSet<Writer>, CopyError> {
     let writers = writers_without_copy(view, taken);
-    // The only copy of a volume with a plain name attracts its replicas even if they are not its writers.
+    // Replicas are placed on the only copy of a volume without placeholders even if they are not its writers.
     let needs_writers = taken.is_host_path() || has_templated_name(view, taken) || may_be_named_after_node(view, taken);
     if needs_writers && writers.is_empty() {
         return Err(CopyError::NotMissing { name: taken.name() });
@@ -126,8 +126,8 @@ fn first_writers(view: &View, taken: &VolumeCopy) -> Result<BTreeSet<Writer>, Co
     Ok(writers)
 }
 
-/// Whether a deleted deployment's copy has the same name as a valid copy on another node, except for the hostname. Only
-/// a spec could show that it is meant to replace that copy.
+/// Whether a deleted deployment's copy has the same name as a valid copy on another node, except for the hostname.
+/// Without a spec, there is no way to tell whether one is meant to replace the other.
 fn may_be_named_after_node(view: &View, taken: &VolumeCopy) -> bool {
     if view.active_spec(&taken.deployment).is_some() {
         return false;
@@ -232,7 +232,7 @@ impl CopyChoice {
         let mut found = Vec::from_iter(
             self.other_valid(view).filter(|copy| is_named(copy) && (self.take.is_none() || !copy.writers.is_empty())),
         );
-        // A path's other records belong to nodes whose containers only read it.
+        // The other records of a host path belong to nodes whose containers only read it.
         if found.iter().any(|copy| copy.is_host_path() && !copy.writers.is_empty()) {
             found.retain(|copy| !copy.writers.is_empty());
         }
@@ -241,14 +241,15 @@ impl CopyChoice {
         } else if self.instead_of.is_none()
             && self.take.as_ref().is_some_and(|taken| !writers_without_copy(view, taken).is_empty())
         {
-            // Some replica is missing this copy, so no other replica needs to abandon one that is named after its own
-            // node.
+            // A replica without a copy can adopt the selected one, so the per-node copies of other replicas need not be
+            // abandoned.
             found.retain(|copy| copy.volume == self.volume);
         }
         let has_several =
             |copy: &VolumeCopy| BTreeSet::from_iter(copy.writers.iter().map(|writer| writer.number)).len() > 1;
         match found[..] {
-            // One of the replicas may have arrived with a forced drain, and may be the only one that should move back.
+            // A forced drain may have moved one of the replicas here, and the operator may want to move only that
+            // replica back.
             [only] if self.take.is_some() && self.instead_of.is_none() && !is_missing(&only) && has_several(only) => {
                 Err(CopyError::Shared { host: node_name(view, only.node) })
             }
@@ -288,7 +289,7 @@ impl CopyChoice {
         let replicas = Vec::from_iter(
             view.on_node::<ReplicaDesired>(old.node).filter(|replica| mounts(view, replica, &old.volume)),
         );
-        // Nothing prevents a new volume on that node, so the replicas stay there as its writers.
+        // The volume can be recreated empty on the same node, so the replicas stay there as its writers.
         if self.is_absent(old) && starts_empty && replicas.iter().any(|replica| belongs_there(view, replica)) {
             put(transaction, view, VolumeCopy { is_written: false, seed: None, ..old.clone() });
             return Ok(());

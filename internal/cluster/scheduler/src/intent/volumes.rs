@@ -27,7 +27,7 @@ pub struct VolumeMove {
     pub volumes: BTreeSet<String>,
     /// The services whose replicas on the source node are moved.
     pub services: BTreeSet<ServiceName>,
-    /// Their keys in [`RevisionCounter::data_nodes`].
+    /// The services' keys in [`RevisionCounter::data_nodes`].
     data_keys: BTreeSet<String>,
 }
 
@@ -135,10 +135,11 @@ impl VolumeMove {
                 volumes.insert(spec.engine_volume(key));
                 data_keys.extend(data_keys_of(spec, name, key));
             }
-            // A socket has no record, but its remembered node would pull the replica back.
+            // A socket has no `VolumeCopy` record, but its `data_nodes` entry would bind the replica to the source
+            // node.
             let unrecorded = data_mounts(spec, service).filter(|mount| mount.recorded.is_none());
             data_keys.extend(unrecorded.map(|mount| own_key(&mount.key, name)));
-            // Include those that the current image does not use, because a rollback must find them.
+            // Include the anonymous volumes that the current image does not use, because a rollback must find them.
             let anonymous =
                 view.on_node::<VolumeCopy>(from).filter(|copy| !copy.is_superseded() && copy.is_for(spec, name));
             volumes.extend(anonymous.map(|copy| copy.volume.clone()));
@@ -241,7 +242,7 @@ impl VolumeMove {
         for old in self.volumes.iter().filter_map(|volume| view.copy_on(volume, self.from)) {
             replace_copy(&mut transaction, view, old, VolumeCopy { node: self.to, ..old.clone() });
         }
-        // Otherwise, their node could not determine which of the two copies to mount.
+        // Otherwise, the destination node could not determine which of the two copies to mount.
         for conflicting in self.conflicting_copies(view) {
             put(&mut transaction, view, conflicting.superseded());
         }
@@ -256,9 +257,9 @@ impl VolumeMove {
         self.has_data_on(view, self.to) && !self.has_data_on(view, self.from)
     }
 
-    /// Returns a transaction that cancels the move by changing only a version that [`VolumeMove::transaction`] checks.
-    /// Only the first of the two to arrive is committed. Returns `None` if the deployment's records are gone, which has
-    /// the same effect.
+    /// Returns a transaction that fences the move: it increments a record version that [`VolumeMove::transaction`]
+    /// checks, so only the first of the two transactions commits. Returns `None` if the deployment's records are gone,
+    /// in which case the move cannot commit either.
     pub fn cancel(&self, view: &View, actor: &str) -> Option<Transaction> {
         let mut transaction = Transaction::new(actor);
         let name = self.deployment.as_str();

@@ -1,7 +1,7 @@
 //! Finds containers that may still be running a job, so that no new run overlaps with them.
 //!
-//! Only a node's report or an operator resolves this uncertainty. An unresponsive node does not, because containers
-//! keep running without their daemon.
+//! A container counts as exited only after its node reports the exit or an operator abandons the node. An unresponsive
+//! node proves nothing, because containers keep running without their daemon.
 
 use jaco_state::View;
 use jaco_types::{Job, JobRun, NodeId, ReplicaDesired, ReplicaId, ReplicaObserved, ReplicaState};
@@ -48,8 +48,8 @@ pub(super) fn leftover<'a>(view: &'a View, cluster: &Cluster<'_>, job: &'a Job) 
             && seen.service == job.name
             && view.version::<ReplicaDesired>(seen.id.as_str()).is_none()
     };
-    // A node reports `stopped` while it is still stopping such a container. If the node is down by now, the stop
-    // completed long ago.
+    // A node reports `stopped` while it is still stopping a leftover container. If the node has since been marked down,
+    // the stop completed long ago.
     let may_be_running = |seen: &&ReplicaObserved| {
         let was_stopped = seen.state == ReplicaState::Stopped && !cluster.availability(seen.node).is_alive();
         !(seen.has_ended() || was_stopped || cluster.is_presumed_dead(seen.node))

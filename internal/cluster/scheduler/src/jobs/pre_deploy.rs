@@ -15,7 +15,7 @@ pub(crate) struct PreDeploy<'a> {
     pub(crate) awaited: Vec<&'a ServiceName>,
     /// The run of the first awaited job, once it exists.
     pub(crate) run: Option<&'a JobRun>,
-    /// The direct and transitive dependencies of the first awaited job, which cannot wait for it.
+    /// The direct and transitive dependencies of the first awaited job. They must not wait for that job.
     needed: BTreeSet<&'a ServiceName>,
 }
 

@@ -78,7 +78,8 @@ impl JobPlanner<'_> {
         let is_canceled =
             run.trigger == RunTrigger::PreDeploy && !self.input.pre_deploy.awaited.contains(&&self.job.name);
         let is_newest = self.job.runs.last().is_some_and(|last| last.number == run.number);
-        // Failing the run would abort the update, and stop the migration halfway when its node returns.
+        // A `pre_deploy` run on a down node does not fail. A failure would abort the update, and the migration would be
+        // stopped halfway when its node returns.
         let is_lost = |replica: &ReplicaDesired| {
             let is_awaited = run.trigger == RunTrigger::PreDeploy && cluster.may_still_run(replica.node);
             !cluster.availability(replica.node).is_alive() && !is_awaited

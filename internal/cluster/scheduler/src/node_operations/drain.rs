@@ -119,8 +119,8 @@ pub fn has_vacated(view: &View, operation: &NodeOperation) -> bool {
     assigned.next().is_none() && operation.replicas.is_empty() && (!is_alive(view, node) || !runs_any())
 }
 
-/// Returns the replicas of a node that wait for their volumes after a forced removal, and those that cannot run without
-/// these replicas.
+/// Returns the replicas of a node that wait for their volumes after a forced removal, and the replicas that must be
+/// co-located with them.
 fn waiting_for_volumes(view: &View, node: NodeId) -> BTreeSet<ReplicaId> {
     let cluster = Cluster::new(view, &BTreeMap::new(), &Facts::default());
     let deployments: BTreeSet<_> = view.on_node::<ReplicaDesired>(node).map(|replica| &replica.deployment).collect();

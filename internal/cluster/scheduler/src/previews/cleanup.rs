@@ -24,8 +24,8 @@ pub fn clean_up_previews(view: &View, term: u64, now_ms: u64) -> Vec<Transaction
     view.list::<Preview>().filter_map(step).collect()
 }
 
-/// Expires a preview. Only the cluster time decides, because a single wrong clock must not delete data. The cluster
-/// time advances only when something is written.
+/// Deletes a preview once the cluster time has passed its expiry, because a single wrong clock must not delete data.
+/// The cluster time advances only with a write, so an expiry on the leader's clock first causes a no-op write.
 fn expire(view: &View, preview: &Preview, now_ms: u64) -> Option<Transaction> {
     if view.now_ms() >= preview.expires_at_ms {
         let mut transaction = intent::delete(view, &preview.name, Actor::System.as_str()).ok()?.transaction;

@@ -226,7 +226,8 @@ fn enable_sleep(spec: &mut DeploymentSpec, after_ms: u64) {
             sleepers.insert(name.clone());
         }
     }
-    // The ingress neither counts nor holds passthrough connections, or its own `forward_auth` requests.
+    // Passthrough connections and the ingress's own `forward_auth` requests cannot wake a service, because the ingress
+    // neither counts nor queues them.
     let wakes = |route: &jaco_types::RouteSpec| {
         sleepers.contains(&route.service) && route.tls != RouteTls::Passthrough && route.options.forward_auth.is_none()
     };

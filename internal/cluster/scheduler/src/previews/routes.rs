@@ -21,7 +21,7 @@ pub(super) fn assign_subdomains(
         std::mem::take(&mut spec.routes).into_iter().partition(|route| route.domain.wildcard_base().is_some());
     notes.extend(wildcards.iter().map(|route| format!("wildcard route {} is omitted", route.domain)));
     let main = routes.first().map(|route| route.domain.clone());
-    // Maps each new domain to the domain in the files.
+    // Maps each preview domain to the domain declared in the manifest.
     let mut written_as: BTreeMap<String, Domain> = BTreeMap::new();
     for mut route in routes {
         let written = &route.domain;
@@ -43,8 +43,8 @@ pub(super) fn assign_subdomains(
             continue;
         }
         route.domain = Domain::new(&moved)?;
-        // Previews are expected to take names from a wildcard route on the base domain, but not from one on the
-        // original's own domains.
+        // A preview may override a wildcard route on the base domain, but not a wildcard route on the original's own
+        // domains.
         let is_taken =
             |other: &Route| other.domain == route.domain || (base.is_none() && other.domain.covers(&route.domain));
         if view.list::<Route>().any(|other| other.deployment != spec.name && is_taken(other)) {

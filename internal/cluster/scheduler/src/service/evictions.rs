@@ -69,9 +69,9 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         !(may_overlap || runs_once || is_bound || moves_anyway)
     }
 
-    /// Whether this node runs a single-replica service of the deployment that must stay with its data. This replica may
-    /// be the only one that can reach that service, so it is rescheduled only if it is the sole replica of its own
-    /// service and declares no dependency on the other.
+    /// Whether this replica must stay next to a stateful single-replica service of its deployment on this node. It may
+    /// be the only replica that can still reach that service. It may leave only if it is its own service's sole replica
+    /// and does not depend on the stateful service.
     fn must_stay_near_data(&self, cluster: &Cluster<'_>, node: NodeId) -> bool {
         let ServiceInput { view, deployment, services, name, spec, .. } = self.input;
         let needed = all_dependencies(services, name);
@@ -102,8 +102,8 @@ impl<'a> ServicePlanner<'a, '_, '_> {
                 && is_node_specific(seen)
                 && has_never_run(seen)
         };
-        // The node may have just started the container. In that case it has received no traffic, and rescheduling
-        // deletes nothing.
+        // The node may already have started the container without reporting it. Such a container has received no
+        // traffic, so rescheduling loses nothing.
         let is_unknown_to_node = || {
             view.get::<ReplicaObserved>(record.id.as_str()).is_none_or(|seen| seen.node != record.node)
                 && view.get::<NodeStatus>(&record.node.to_string()).is_some_and(NodeStatus::is_log_blocked)

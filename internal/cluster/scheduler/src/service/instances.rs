@@ -107,8 +107,8 @@ impl<'a> ServicePlanner<'a, '_, '_> {
                 && self.input.update.can_roll_back()
                 && cluster.availability(record.node) == Availability::Active;
             self.plan.has_no_eligible_node |= has_no_eligible_node;
-            // After a placement mode change, a new replica would share the node, and therefore the data, with the old
-            // one.
+            // Keep a surplus replica until the update completes, except after a placement mode change: a new replica
+            // would then share its node, and therefore its data.
             let awaits_update = same_mode
                 && !self.input.update.is_from_command
                 && matches!(self.input.spec.placement, Placement::Spread | Placement::Pack)

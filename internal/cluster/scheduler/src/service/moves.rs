@@ -339,8 +339,8 @@ impl<'a> ServicePlanner<'a, '_, '_> {
                 .and_then(|instance| instance.replica.as_ref());
             let is_needed = replica.is_some_and(|replica| !replica.is_good() && replica.record.node != record.node)
                 && cluster.availability(record.node).is_alive();
-            // This applies even if the old copy is deleted, because its id becomes free for another move only after
-            // this pass.
+            // Mark the replica as moving even if its old copy is deleted, because the old copy's id becomes free for
+            // another move only after this pass.
             self.moving.insert(number);
             if is_needed {
                 self.plan.has_leftovers = true;

@@ -165,7 +165,8 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             return Timing::Keep;
         }
         if self.moving.contains(&instance.number) && replica.serves {
-            // Its old copy serves during health verification. Otherwise, the previous move must finish first.
+            // A moving replica can be replaced during health verification, because its old copy is still serving. In
+            // any other case, the move must finish first.
             return if replica.stays && replica.is_verifying() { Timing::Now } else { Timing::Keep };
         }
         // The dependencies belong to the active revision, so they do not hold back a replica that moves with its old
@@ -206,8 +207,8 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         health
     }
 
-    /// Returns the policy's decision and the failure that caused it. Newly published ports and route error rates are
-    /// verified too.
+    /// Returns the policy's decision and the failure that caused it. Also checks newly published ports and route error
+    /// rates.
     fn decide(
         &mut self,
         rollout: &Rollout,

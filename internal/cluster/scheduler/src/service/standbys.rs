@@ -27,7 +27,8 @@ impl<'a> ServicePlanner<'a, '_, '_> {
                 self.delete(cluster, standby);
             } else if let Some(replica) = replica.filter(|replica| replica.same_spec && standby.spec_hash == self.hash)
             {
-                // Clients wait until every container has reported the attempt of their change.
+                // Update the standby's revision and attempt, because clients wait until every container has reported
+                // the attempt of their change.
                 let ReplicaDesired { revision, attempt, .. } = *replica.record;
                 let record = ReplicaDesired { revision, attempt, ..standby.clone() };
                 if record != *standby {

@@ -1,4 +1,5 @@
-//! Defines the errors of a node that cannot run its part of a task or restore, or the processes that it needs.
+//! Defines the errors that occur on a node during its part of a backup or restore, including failures of restic and the
+//! SFTP server.
 
 use std::io;
 use std::path::PathBuf;

@@ -2,7 +2,7 @@
 
 use jaco_types::{DeploymentName, ErrorCode, Hostname, ServiceName, UserError};
 
-/// An error that prevents volumes from being restored. `name` identifies a copy or deployment as commands do.
+/// An error that prevents volumes from being restored. `name` identifies a copy or deployment in command-line syntax.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RestoreError {
     #[error("a prune is deleting old backups; wait for it to finish, or cancel it with `jaco backup pause`")]
@@ -94,7 +94,7 @@ fn up_to(latest: Option<&str>) -> String {
     latest.map(|time| format!(" from {time} or earlier")).unwrap_or_default()
 }
 
-/// An error that prevents a restore into a second deployment.
+/// An error that prevents a restore into a second deployment: a new one that `--as` creates next to the original.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SecondDeploymentError {
     #[error("--as restores an entire deployment; specify a deployment, not a volume or --node")]

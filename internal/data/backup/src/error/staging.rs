@@ -39,7 +39,8 @@ impl StagingError {
     }
 }
 
-/// Gives an error the advice of `jaco backup configure`, if that can help. Its code and its details stay.
+/// Rewords an error to suggest `jaco backup configure`, if different settings can help. The code and details are
+/// unchanged.
 pub(crate) fn with_settings_hint(error: UserError) -> UserError {
     match StagingError::recognize(&error) {
         Some(known) => UserError { message: known.to_string(), ..error },

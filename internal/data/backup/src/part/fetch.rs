@@ -73,8 +73,9 @@ async fn fetch_and_replace(
     replace(targets, commands).await
 }
 
-/// Unpacks all volumes next to their current content, and commits them only on the `replace` command. From then on it
-/// continues without the caller, because services must not start on a mix of old and new volumes.
+/// Unpacks all volumes next to their current content, and commits them only on the `replace` command. After that
+/// command, it finishes even if the caller disconnects, because services must not start on a mix of old and new
+/// volumes.
 async fn replace(targets: &mut [Target], mut commands: CommandStream<'_>) -> Result<(), UserError> {
     let output = commands.output;
     let unpacked = Barrier::new(targets.len() + 1);

@@ -77,7 +77,8 @@ async fn stage_and_upload(
         }
         Ok(())
     };
-    // The freeze is short and continues without the caller, so that the node knows when the containers resume.
+    // The freeze is short and is not canceled if the caller disconnects, so that the node knows when the containers
+    // resume.
     let frozen = staging.freeze(settled, limit, wait_for_others, &report).await?;
 
     let upload = async {

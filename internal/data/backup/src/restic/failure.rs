@@ -59,8 +59,8 @@ fn indicates_damage(line: &str) -> bool {
     has_any(line, &DAMAGED) || (line.contains("<data/") && line.contains("load(") && has_any(line, &ABSENT))
 }
 
-/// Whether a line reports such an error for `config`, the first file that restic reads and the one that identifies a
-/// repository.
+/// Whether a line reports an error that matches `patterns` for `config`, the first file that restic reads and the one
+/// that identifies a repository.
 fn is_config_error(line: &str, patterns: &[&str]) -> bool {
     has_any(line, &["unable to open config file", "stat(<config/"]) && has_any(line, patterns)
 }

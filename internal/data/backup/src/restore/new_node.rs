@@ -28,7 +28,7 @@ impl PlanInputs<'_> {
         self.view.list::<Node>().find(|node| node.hostname.as_str() == host).map(|node| node.id)
     }
 
-    /// Whether a node already has, or will receive in this plan, another replica's copy where the lost copy would go.
+    /// Whether a node is occupied by another replica's copy of the lost volume, either already or through this plan.
     fn is_taken(&self, plan: &Plan, node: NodeId, lost: &VolumeCopy) -> bool {
         let view = self.view;
         let mut others = plan.steps.iter().filter(|step| step.node == node && step.copy.node != lost.node);
@@ -58,8 +58,8 @@ impl PlanInputs<'_> {
             .count()
     }
 
-    /// Whether this is one host's data of a global service, and every node has or will receive another host's data. In
-    /// that case no replica waits for it.
+    /// Whether this is a global service's per-host copy for which no node is left, because every node has or will
+    /// receive another host's copy. No replica waits for a surplus copy.
     pub(super) fn is_surplus_host_data(&self, plan: &Plan, copy: &VolumeCopy) -> bool {
         let Some(spec) = self.view.active_spec(owning_deployment(self.view, copy)) else { return false };
         let nodes = restore_targets(self.view, spec, &copy.volume).nodes;

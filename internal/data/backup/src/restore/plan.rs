@@ -105,8 +105,8 @@ impl<'a> PlanInputs<'a> {
         self.listed.volumes.iter().any(|found| found.engine_name == volume && found.host == host)
     }
 
-    /// Returns the ownership of a backed-up volume. A backup with a creator tag was filed according to the label, and
-    /// is found only for the owning deployment.
+    /// Returns the ownership of a backed-up volume. A backup with a creator tag needs no check: it was stored under the
+    /// deployment that the volume's label confirmed, and only that deployment finds it.
     pub(super) fn ownership_of_saved(
         &self,
         claimant: &Claimant<'_>,
@@ -150,8 +150,8 @@ impl<'a> PlanInputs<'a> {
         Ok(Some(rejection.into()))
     }
 
-    /// A missing volume would be created for the only deployment that claims it, which must not receive the recorded
-    /// creator's data.
+    /// Checks ownership for the only deployment that claims a missing volume. The volume would be recreated for that
+    /// deployment, which must not receive the recorded creator's data.
     fn sole_claimant_rejection(
         &self,
         copy: &VolumeCopy,
@@ -217,13 +217,14 @@ impl<'a> PlanInputs<'a> {
         Err(RestoreError::NodeUnresponsive { name: name.to_owned(), host: host.to_owned(), reason: reason.clone() })
     }
 
-    /// A node that is merely unresponsive may still have its copy.
+    /// Whether a copy is gone. A node that is merely unresponsive may still have its copy.
     fn is_missing(&self, copy: &VolumeCopy) -> bool {
         let is_unresponsive = self.listed.unanswered.contains_key(&node_name(self.view, copy.node));
         self.view.is_lost(copy.node) || !(is_unresponsive || self.has_content(&copy.volume, copy.node))
     }
 
-    /// Without a label, listings and messages show a copy under the name in its record.
+    /// Whether `name` refers to this copy. Without a label, the name in its uncorrected record also matches, because
+    /// listings and messages show that name.
     fn has_name(&self, copy: &VolumeCopy, name: &str) -> bool {
         let has_label = self.labels.creator(&copy.volume, &node_name(self.view, copy.node)).is_some();
         let is_recorded_so = self.view.copy_on(&copy.volume, copy.node).is_some_and(|record| record.name() == name);
@@ -238,8 +239,8 @@ impl<'a> PlanInputs<'a> {
         let all = self.with_data.iter().filter(is_on_node);
         let named = if name.is_empty() {
             self.check_node_is_lost()?;
-            // Unused volumes are only reported, and only if they were lost with their node. Runs may have left hundreds
-            // of anonymous ones.
+            // Unused volumes are only reported, and only if they are named and were lost with their node. One-off
+            // containers may have left hundreds of anonymous ones.
             let is_reportable = |copy: &VolumeCopy| view.is_lost(copy.node) && copy.owner().is_none();
             let is_wanted = |copy: &&VolumeCopy| {
                 self.is_missing(copy)

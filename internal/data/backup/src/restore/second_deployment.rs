@@ -1,4 +1,5 @@
-//! Plans and applies a second deployment alongside the original, with data from a backup or from superseded copies.
+//! Plans and applies a second deployment: an isolated clone that runs next to the original, with data from a backup or
+//! from superseded volume copies.
 //!
 //! Invariant: the second deployment shares nothing with the original that it could write to or receive requests from:
 //! no volume, host path, network, name, route or port.
@@ -62,8 +63,8 @@ fn active_revision<'v>(view: &'v View, name: &DeploymentName) -> Result<&'v Depl
     revision.ok_or_else(|| SecondDeploymentError::OriginalDeleted(name.clone()))
 }
 
-/// Allows all services to run on the node that has the data. After that node was lost, the original deployment may have
-/// been pinned to another.
+/// Relaxes placement so that all services can run on the node that has the data. The original deployment may have been
+/// pinned to another node while that one was lost.
 fn allow_on(spec: &mut DeploymentSpec, node: &Node) {
     for service in spec.services.values_mut() {
         if matches!(&service.placement, Placement::Hosts(hosts) if !hosts.contains(&node.hostname)) {

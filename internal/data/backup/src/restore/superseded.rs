@@ -1,5 +1,5 @@
-//! Presents a deployment's diverged, outdated and unused copies on one node as a backup, for `volume open`. Does no
-//! I/O.
+//! Presents a deployment's diverged, outdated and unused volume copies on one node as if they were a backup, for
+//! `jaco volume open`. Does no I/O.
 
 use std::cmp::Reverse;
 

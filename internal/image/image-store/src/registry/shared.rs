@@ -1,4 +1,4 @@
-//! Holds the state that a loopback registry's requests share, and builds its responses.
+//! Defines the state that a loopback registry's requests share, and builds its responses.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -1,5 +1,5 @@
-//! Renames a volume with `name:` in Docker if a Compose volume already has that name, and keeps the new name in later
-//! applies. Pure.
+//! Prefixes the Docker name of a volume with `name:` if a Compose volume already has that name, and keeps the prefix in
+//! later applies. Pure.
 
 use jaco_proto::v1::Remark;
 use jaco_state::View;

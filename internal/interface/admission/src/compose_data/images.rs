@@ -66,7 +66,7 @@ impl RunningImages {
                         format!("{keeps}; run `jaco apply --pull` to use the current registry image"),
                     );
                 }
-                // Each node may have built its own image.
+                // A failed lookup is expected for a stateless service, because each node may have built its own image.
                 ([_], Err(_)) if !has_data => {}
                 ([digest], Err(why)) => {
                     remark(Severity::Warning, format!("{keeps}, but other nodes may be unable to pull it: {why}"));

@@ -59,8 +59,8 @@ pub(super) fn with_destinations(spec: &DeploymentSpec, found: Vec<(String, Compo
     found.into_iter().filter_map(destination).collect()
 }
 
-/// Returns whether the project has a volume on the same node as this one. If not, there is no evidence that Compose
-/// mounted it for the project.
+/// Returns whether the project has a volume on the same node as this volume. If not, there is no evidence that Compose
+/// mounted this volume for the project.
 pub(super) fn is_with_project(projects: &[String], volumes: &[ComposeVolume], volume: &ComposeVolume) -> bool {
     volumes.iter().any(|own| projects.contains(&own.project) && own.host() == volume.host())
 }
@@ -169,7 +169,7 @@ fn is_recreated(view: &View, spec: &DeploymentSpec) -> bool {
     view.version::<RevisionCounter>(spec.name.as_str()).is_some() && has_data(view, spec)
 }
 
-/// Returns whether the choice made in the first apply still holds for every volume.
+/// Returns whether the first apply's choice to copy or leave Compose data still applies to every volume.
 pub(super) fn is_all_settled(view: &View, spec: &DeploymentSpec) -> bool {
     let mut keys = spec.services.values().flat_map(|service| service.container.volumes());
     is_recreated(view, spec)
@@ -177,8 +177,8 @@ pub(super) fn is_all_settled(view: &View, spec: &DeploymentSpec) -> bool {
             .all(|key| !spec.is_self_contained_volume(key) || view.copies_of(&spec.engine_volume(key)).next().is_some())
 }
 
-/// Returns whether the choice made in the first apply still holds for this volume. It does unless a named volume has
-/// since been removed. An empty anonymous volume is removed automatically.
+/// Returns whether the first apply's choice to copy or leave Compose data still applies to this volume. Only removing a
+/// named volume invalidates it, because an empty anonymous volume is removed automatically.
 pub(super) fn is_settled(view: &View, spec: &DeploymentSpec, volume: &ComposeVolume) -> bool {
     let is_kept = volume.copy.as_ref().is_some_and(|copy| view.copies_of(&copy.engine_name).next().is_some());
     is_recreated(view, spec) && (is_kept || volume.key.is_empty())

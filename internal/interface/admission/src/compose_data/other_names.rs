@@ -13,7 +13,8 @@ use super::matching::{counterpart, is_settled, with_destinations, with_host};
 use super::search::Findings;
 
 impl Findings {
-    /// Asks for the project name if Compose ran this directory under another name. `own` is what the apply would copy.
+    /// Asks for the project name if Compose ran this directory under another name. `to_copy` lists the volumes that the
+    /// apply would copy.
     pub(super) fn ambiguous_project_message(
         &self,
         view: &View,

@@ -55,9 +55,9 @@ impl Findings {
         self.unresponsive.retain(|node| node.hostname.as_str() == hostname);
     }
 
-    /// Restricts the findings for a scoped token to the project with the deployment's name. For a project with the
-    /// other name, or from the same directory, the caller learns only whether it has data for these services. Without
-    /// that, a database would silently start empty.
+    /// Restricts the findings for a scoped token to the project with the deployment's name. For any other matching
+    /// project, the caller learns only whether it has data for these services, so that a database does not silently
+    /// start empty.
     pub(super) fn restrict_to_deployment(&mut self, spec: &DeploymentSpec) {
         let names = fixed_names::given_names(spec);
         let is_foreign = |(_, volume): &mut (String, ComposeVolume)| {

@@ -55,10 +55,8 @@ fn denied(text: &str) -> UserError {
     UserError::new(ErrorCode::PermissionDenied, text)
 }
 
-/// Checks that the caller's token scope allows this call. Scrape endpoints show all deployments, and are not in the
-/// table of calls.
-///
-/// Errors: `permission_denied`.
+/// Checks that the caller's token scope allows this call. Scrape endpoints show all deployments; they are not in the
+/// table of calls, so scoped tokens are rejected.
 pub(super) fn permit_scope(path: &str, caller: &Caller) -> Result<(), UserError> {
     if jaco_web::serves(path) {
         // A dashboard page shows only the results of its own API calls, each of which is checked.
@@ -71,10 +69,10 @@ pub(super) fn permit_scope(path: &str, caller: &Caller) -> Result<(), UserError>
     Ok(())
 }
 
-/// Returns whether a cloned node serves this call. Its view of the cluster would be misleading, and any other call
-/// might start a container.
+/// Returns whether a clone (a host started from a copy of another node's disk) serves this call. Other calls would show
+/// a misleading view of the cluster, or might start a container.
 pub(super) fn is_served_by_clone(path: &str, caller: &Caller) -> bool {
-    // The rejection contains addresses, which an anonymous caller must not see.
+    // Never reject an anonymous caller as a clone would, because that error reveals addresses.
     matches!(caller, Caller::Anonymous)
         || matches!(path, "/jaco.v1.Cluster/NodeReset" | "/jaco.v1.Node/Diagnose" | "/jaco.v1.Node/SetLogLevel")
 }

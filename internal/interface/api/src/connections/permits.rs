@@ -1,10 +1,10 @@
 //! Limits the open connections on a port: in total, per address and per identity.
 //!
-//! Every connection takes a permit. Until its caller is authenticated, the permit is only borrowed: if none is free, a
-//! new connection evicts the oldest borrower. A flood of idle connections therefore evicts itself and locks nobody out.
-//! Once the caller is authenticated by a certificate or token, the connection keeps its permit, which then counts
-//! against that identity. An identity that has reached its limit borrows any additional permits. Some permits are
-//! reserved for peers with a certificate.
+//! Every connection takes a permit. Until its caller is authenticated, the permit is only *borrowed*: if none is free,
+//! a new connection evicts the oldest connection with a borrowed permit. In a flood, idle connections therefore evict
+//! each other and lock nobody out. Once the caller is authenticated by a certificate or token, the connection owns its
+//! permit, which then counts against that identity. An identity that has reached its limit borrows any additional
+//! permits. Some permits are reserved for peers with a certificate.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -66,7 +66,7 @@ struct Taken {
 struct Entry {
     /// The holder when the connection was opened.
     first_holder: Holder,
-    /// The holder that keeps the permit; `None` while it is borrowed.
+    /// The authenticated holder that owns the permit; `None` while it is borrowed.
     keeper: Option<Holder>,
     /// Closes the connection when another one evicts it.
     end: CancellationToken,

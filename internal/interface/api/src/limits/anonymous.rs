@@ -67,7 +67,7 @@ impl AnonymousCallers {
     }
 }
 
-/// The bytes that one anonymous request holds until its response is sent.
+/// The bytes that one anonymous request counts against the total until its response is sent.
 pub(crate) struct ByteAccount {
     callers: Arc<AnonymousCallers>,
     bytes: AtomicUsize,

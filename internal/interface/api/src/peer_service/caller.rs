@@ -15,7 +15,7 @@ use crate::connections::tls_listener::TlsClient;
 /// The calling node, as identified by its connection's certificate.
 pub(super) struct CallingNode {
     pub(super) id: NodeId,
-    /// The SHA-256 hash of the key that the node proved to hold, in lowercase hex.
+    /// The SHA-256 hash of the node's public key, in lowercase hex.
     public_key: String,
     /// The cluster incarnation in which its certificate was issued.
     incarnation: u64,

@@ -1,5 +1,5 @@
-//! Reports when data left behind by jobs and temporary containers (`jaco run`, standby replicas) piles up. Only an
-//! operator can delete it. Pure.
+//! Reports when jobs and temporary containers (`jaco run`, standby replicas) have left many volumes or files behind,
+//! which only an operator can delete. Pure.
 
 use jaco_state::View;
 use jaco_types::{DataOwner, DeploymentSpec, VolumeCopy};

@@ -40,8 +40,8 @@ enum Evaluation {
 /// A replica's progress in the change.
 enum ReplicaProgress<'a> {
     Done,
-    /// The replica waits for a dependency, or runs until the rollout replaces it. Either depends on the progress of
-    /// other replicas.
+    /// The replica waits for a dependency, or runs until the rollout replaces it. In both cases, other replicas must
+    /// progress first.
     Blocked,
     InProgress,
     Failed(&'a ReplicaObserved),
@@ -122,7 +122,8 @@ impl<'a> Change<'a> {
         {
             return Evaluation::Failed(error);
         }
-        // Standby replicas and outdated copies are internal to the cluster, and job runs are tracked by their jobs.
+        // Standby replicas and the old containers of rescheduled replicas are internal to the cluster, and job runs are
+        // tracked by their jobs.
         let replicas = self.view.replicas_of(name).filter(|replica| replica.role == ReplicaRole::Current);
         let progresses: Vec<_> = replicas.map(|replica| self.progress(replica, active)).collect();
         if let Some(evaluation) = self.replica_failure(&progresses, active) {
@@ -133,7 +134,7 @@ impl<'a> Change<'a> {
         {
             return Evaluation::Failed(error);
         }
-        // The nodes check again after a change, so the scheduler may have decided based on their earlier results.
+        // The nodes check their host paths again after a change, so wait in case the scheduler used outdated results.
         if let Some(error) = self.status_error(ErrorCode::BindSourceMissing) {
             return self.after(active.applied_at_ms, PATH_CHECK_DELAY_MS, Evaluation::Failed(error));
         }

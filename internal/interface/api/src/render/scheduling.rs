@@ -7,8 +7,8 @@ use jaco_types::{Deployment, Job, JobRun, Node, ReplicaDesired, Rollout, Service
 
 use super::autoscaling::autoscaling;
 
-/// Responses are monitored for a minute after a rollout, and a node that fails during that time takes a while to be
-/// marked as down.
+/// The window after a rollout in which a node failure may explain an increased error rate. It covers the minute in
+/// which responses are monitored, plus the time to mark a node as down.
 const POST_ROLLOUT_WINDOW_MS: u64 = 120_000;
 
 /// Renders the latest rollout of each service. An aborted rollout comes before those of its rollback.

@@ -1,6 +1,6 @@
 //! Authorizes and audits a volume command, and forwards it to the volume's node.
 //!
-//! That node checks the permissions again, because the first node's cluster state may be stale.
+//! That node checks the permissions again, because the receiving node's cluster state may be stale.
 
 use futures_util::{StreamExt, TryStreamExt};
 use jaco_controlplane::{AllowedBinds, authorize_host_access, check_keeps_volumes, check_projects_level, find_node};
@@ -99,7 +99,7 @@ impl Api {
 }
 
 /// Checks that an operator may access a volume. A volume's content can make a container run any command, so an admin
-/// also needs the permissions that the deployments that mount it require.
+/// also needs the host access permissions of every deployment that mounts it.
 pub(crate) fn authorize_volume_access(view: &View, identity: &str, volume: &str) -> Result<(), UserError> {
     let by = requester(view, identity)?;
     if !by.permissions.role.allows(Role::Admin) {
@@ -117,7 +117,7 @@ pub(crate) fn authorize_volume_access(view: &View, identity: &str, volume: &str)
 
 /// Returns the active specs of the deployment that owns a volume, and of those that mount it.
 fn specs_with<'a>(view: &'a View, volume: &'a str) -> impl Iterator<Item = &'a DeploymentSpec> {
-    // The name of replaced content ends with its volume's key.
+    // The name of a volume that stores pre-restore content ends with the original volume's key.
     let is_match = |name: &str| name == volume || volume.ends_with(&jaco_types::store_key(name));
     let owner = view.list::<VolumeCopy>().find(|copy| is_match(&copy.volume)).map(|copy| &copy.deployment);
     let active = view.list::<Deployment>().filter_map(|deployment| view.active_spec(&deployment.name));

@@ -16,7 +16,8 @@ pub(super) fn unlisted(view: &View) -> Vec<String> {
         {
             found.insert(format!("the anonymous volumes and modified project files of {} on {host}", replica.id));
         }
-        // The cluster lists a volume that it created, even if this deployment declares it as external.
+        // Volume commands can access a volume that the cluster created, even if this deployment declares it as
+        // external.
         let is_foreign = |key| {
             spec.volumes.get(key).is_some_and(|volume| volume.external)
                 && view.copy_on(&spec.engine_volume(key), replica.node).is_none_or(|copy| copy.is_external())

@@ -116,7 +116,8 @@ impl<'a> Parser<'a> {
         Problem::Syntax { what, shown: quote(self.text.get(from..).unwrap_or_default()) }
     }
 
-    /// Parses to the end of the input or, inside a reference that started at `opened`, through its closing brace.
+    /// Parses up to the end of the input. Inside a reference, which starts at offset `reference_start`, stops after the
+    /// closing brace.
     fn parts(&mut self, depth: usize, opened: Option<usize>) -> Result<Vec<Part>, Problem> {
         let mut parts = Vec::new();
         let mut literal = String::new();

@@ -12,8 +12,8 @@ use crate::reading::read;
 use crate::reading::report::{Field, Report, shorten};
 use crate::reading::scalar::parse_bool;
 
-/// Default interval, timeout and retries. A restart costs more than briefly not routing to a replica, so `alive` is
-/// more tolerant than `ready`.
+/// Default interval, timeout and retries. The liveness check (`alive`) tolerates more failures than the readiness check
+/// (`ready`), because restarting a replica is more disruptive than briefly removing it from load balancing.
 const READY_DEFAULTS: (Duration, Duration, u32) = (Duration::from_secs(2), Duration::from_secs(2), 3);
 const ALIVE_DEFAULTS: (Duration, Duration, u32) = (Duration::from_secs(10), Duration::from_secs(5), 6);
 const START_PERIOD: Duration = Duration::from_mins(2);

@@ -17,7 +17,7 @@ enum Key {
     Mount,
     /// The container path, or the host path if there is none.
     Device,
-    /// The container path of a secret or config. A bare name is relative to this directory.
+    /// The container path of a secret or config. The field is the directory that a relative name is resolved against.
     File(&'static str),
     /// The text before `:`.
     Path,

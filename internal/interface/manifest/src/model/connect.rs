@@ -84,7 +84,8 @@ pub(crate) fn network_mode(report: &mut Report<'_>, field: &Field<'_>, draft: &m
     }
 }
 
-/// Handles the settings that require the container's own network namespace, for a service with `network_mode`.
+/// For a service with `network_mode`, drops or rejects the settings that require the container to have its own network
+/// namespace.
 pub(crate) fn check_network_mode(report: &mut Report<'_>, draft: &mut Draft) {
     let Some(position) = &draft.network_mode else { return };
     let container = &mut draft.container;

@@ -22,7 +22,7 @@ pub(super) struct ParsedBuild {
     pub(super) secrets: BTreeSet<String>,
 }
 
-/// Parses a build that runs on every apply. `declared` is the top-level `secrets` block.
+/// Parses a build that runs on every apply. `declared_secrets` is the top-level `secrets` block.
 pub(super) fn required(report: &mut Report<'_>, field: &Field<'_>, declared: Option<&Node>) -> ParsedBuild {
     let mut build = ParsedBuild { spec: BuildSpec::default(), secrets: BTreeSet::new() };
     let settings = if field.scalar().is_some() {
@@ -73,8 +73,8 @@ pub(super) fn required(report: &mut Report<'_>, field: &Field<'_>, declared: Opt
     build
 }
 
-/// Parses the build of a service that also has `image`. Only misspelled keys are rejected immediately, because the
-/// service can run without the build.
+/// Parses the build of a service that also has `image`. The service can run without the build, so only unknown keys are
+/// rejected immediately; any other error is deferred until the image is built.
 pub(super) fn optional(report: &mut Report<'_>, field: &Field<'_>, declared: Option<&Node>) -> ParsedBuild {
     let entries = if field.scalar().is_some() { &[] } else { report.entries(field) };
     for entry in entries.iter().filter(|entry| !entry.key.starts_with("x-") && keys::BUILD.find(&entry.key).is_none()) {

@@ -86,7 +86,7 @@ fn config(report: &mut Report<'_>, field: &Field<'_>) -> Option<FixedSubnet> {
     Some(FixedSubnet { subnet, gateway, ip_range })
 }
 
-/// Checks that each static IP address of a service is in its network's subnet and is not already in `taken`.
+/// Checks that each static IP address of a service is in its network's subnet and is not already in `used_addresses`.
 pub(super) fn check_addresses(
     report: &mut Report<'_>,
     draft: &Draft,

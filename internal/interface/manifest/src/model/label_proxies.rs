@@ -1,5 +1,5 @@
-//! Warns about proxies that discover services through the Docker socket, because they see only the services on their
-//! own node.
+//! Warns about label-based reverse proxies such as Traefik. They discover services through the Docker socket, which
+//! lists only the containers on the local node.
 
 use std::collections::BTreeMap;
 

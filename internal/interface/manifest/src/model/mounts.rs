@@ -43,9 +43,9 @@ pub(crate) fn read(report: &mut Report<'_>, field: &Field<'_>, draft: &mut Draft
     draft.container.mounts = mounts;
 }
 
-/// Returns whether a missing host path may be created as a directory. A directory at a socket's path would break the
-/// process that creates the socket. Paths with placeholders are never looked up on the nodes, so it is unknown whether
-/// another node has their data.
+/// Returns whether a missing host path may be created as a directory. This excludes socket paths, where a directory
+/// would break the process that creates the socket. It also excludes paths with placeholders: they are never looked up
+/// on the nodes, so their data may already exist on another node.
 fn may_be_created(path: &str) -> bool {
     jaco_types::is_data_path(path) && !jaco_types::Placeholder::is_in(path)
 }

@@ -1,5 +1,5 @@
-//! Adds jobs to the parsed services, finds their placeholders, and validates their autoscaling, probe and rollout
-//! settings.
+//! Adds jobs to the parsed services, detects per-replica placeholders such as `.Replica.ID`, and validates the
+//! autoscaling, probe and rollout settings.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -96,7 +96,7 @@ fn as_job(mut service: ServiceSpec, entry: &JobEntry) -> ServiceSpec {
     let container = &mut service.container;
     container.command = entry.command.clone().or(container.command.take());
     container.healthcheck = Some(Healthcheck { test: HealthTest::None, ..Healthcheck::default() });
-    // With a hostname or an alias, the service's name would resolve to the job's container.
+    // If the job kept the hostname or an alias, the service's DNS name would resolve to the job's container.
     (container.container_name, container.hostname, container.hooks, container.probe) = Default::default();
     container.networks.values_mut().for_each(|network| (network.ipv4_address, network.aliases) = Default::default());
     (service.replicas, service.ports, service.autoscale, service.update_config, service.rollback_config) =
@@ -106,8 +106,8 @@ fn as_job(mut service: ServiceSpec, entry: &JobEntry) -> ServiceSpec {
     ServiceSpec { placement, restart: RestartMode::No, job: Some(entry.spec.clone()), ..service }
 }
 
-/// Validates dependencies on jobs. Changed services always wait for the `pre_deploy` jobs, so `depends_on` only orders
-/// those jobs among themselves.
+/// Validates dependencies on jobs. The rollout of a changed service always waits for the `pre_deploy` jobs, so
+/// `depends_on` only determines the order in which those jobs run.
 fn check_job_dependencies(jaco: &JacoFile, service: &mut ServiceSpec) -> Option<&'static str> {
     let awaited: Vec<&JobEntry> = jaco.jobs.iter().filter(|job| service.depends_on.contains_key(&job.name)).collect();
     service.depends_on.retain(|name, _| service.job.is_some() || !awaited.iter().any(|job| job.name == *name));
@@ -117,7 +117,8 @@ fn check_job_dependencies(jaco: &JacoFile, service: &mut ServiceSpec) -> Option<
     )])
 }
 
-/// Sets the port of checks that have none to the port of the service's routes, or otherwise to its published port.
+/// Sets the default port of each probe check: the port of the service's routes, or else the container port that the
+/// service publishes.
 fn complete_probe(jaco: &JacoFile, name: &ServiceName, service: &mut ServiceSpec) -> Option<&'static str> {
     let probe = service.container.probe.as_mut()?;
     let routes = jaco.routes.iter().map(|route| &route.spec);

@@ -74,8 +74,8 @@ fn mode(report: &mut Report<'_>, field: &Field<'_>) -> Option<u32> {
     mode
 }
 
-/// Returns the secrets and configs that services use. `used` has the position of each reference. The secrets in
-/// `build_secrets` are used only by builds and are not part of the deployment.
+/// Returns the secrets and configs that services use. `used` maps each referenced key to the position of the reference.
+/// The secrets in `build_secrets` are used only by builds and are not part of the deployment.
 pub(super) fn declared(
     report: &mut Report<'_>,
     sections: &[(&str, Field<'_>)],

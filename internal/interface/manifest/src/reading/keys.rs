@@ -45,7 +45,8 @@ pub struct Key {
 /// The valid keys of one kind of mapping.
 #[derive(Debug)]
 pub struct Table {
-    /// The prefix of the feature names. Empty for services.
+    /// The prefix of the feature names that diagnostics report, such as `deploy` in `deploy.labels`. Empty for
+    /// services.
     pub scope: &'static str,
     /// The keys.
     pub keys: &'static [Key],

@@ -77,7 +77,7 @@ pub(crate) fn unsigned(report: &mut Report<'_>, field: &Field<'_>) -> Option<u64
     integer(report, field, 0, i64::MAX).and_then(|n| u64::try_from(n).ok())
 }
 
-/// Parses a list of strings and skips empty items. With `single`, a lone string is accepted as a one-item list.
+/// Parses a list of strings and skips empty items. With `allow_scalar`, a single string is accepted as a one-item list.
 pub(crate) fn texts<'a>(report: &mut Report<'_>, field: &Field<'a>, single: bool) -> Vec<(Field<'a>, String)> {
     let fields = match &field.node.value {
         Value::Scalar(_) if single => vec![field.clone()],
@@ -168,7 +168,7 @@ pub(crate) fn word(report: &mut Report<'_>, field: &Field<'_>, words: &[&'static
     found
 }
 
-/// Parses the variant in `all` whose name matches the value.
+/// Returns the item of `variants` whose name matches the value.
 pub(crate) fn variant<T: Copy, const N: usize>(
     report: &mut Report<'_>,
     field: &Field<'_>,

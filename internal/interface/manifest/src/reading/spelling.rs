@@ -1,7 +1,7 @@
 //! Suggests the closest known word for a misspelled one.
 
-/// Returns the candidate closest to `word`. Up to a third of the letters may differ, and one letter always may. On a
-/// tie, the first candidate is returned.
+/// Returns the candidate closest to `word`. The maximum edit distance is a third of the word's length, but at least 1.
+/// On a tie, the first candidate is returned.
 pub fn nearest<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     // A longer word cannot be a misspelled key, and computing the distance takes quadratic time.
     if word.len() > 64 {

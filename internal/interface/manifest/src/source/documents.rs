@@ -30,7 +30,7 @@ pub(super) struct ProjectReader<'a> {
     /// The absolute path of the project directory, if it is the value of `${PWD}`.
     pub(super) pwd: Option<String>,
     pub(super) interpolator: Interpolator,
-    /// For a preview, the env files of the original deployment.
+    /// For a preview, the env files of the original deployment, which the preview must not read.
     pub(super) withheld_env_files: Option<BTreeSet<String>>,
     /// Whether a compose file could not be read. That error has been reported, and may be the only reason that a
     /// service or key is missing.
@@ -191,14 +191,14 @@ impl<'a> ProjectReader<'a> {
         Some(node)
     }
 
-    /// Returns whether the project was rejected as too large. After that, nothing more may be copied, not even to count
-    /// it.
+    /// Returns whether the project has exceeded the size limit. Callers must then stop copying values, even to count
+    /// them.
     pub(super) fn is_exhausted(&self) -> bool {
         self.exhausted
     }
 
-    /// Counts the values that a reference copies into the project. If the limit is exceeded, reports it once and
-    /// returns `false`.
+    /// Counts the values that a reference, such as `extends`, copies into the project. If the size limit is exceeded,
+    /// reports the error once and returns `false`.
     pub(super) fn charge(&mut self, values: usize, at: &Position) -> bool {
         self.charge_with_advice(values, at, "")
     }

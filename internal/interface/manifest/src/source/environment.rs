@@ -26,7 +26,8 @@ pub(super) fn read_variables(
     Some(read.into_iter().filter_map(|variable| Some((variable.name, variable.value?))).collect())
 }
 
-/// Parses an env file, given its path, content and format. See [`envfile::parse_after`] for `outer` and `before`.
+/// Parses an env file, given its path, content and format. See [`envfile::parse_after`] for `override_lookup` and
+/// `fallback_lookup`.
 fn parse(
     reader: &mut ProjectReader<'_>,
     (path, text, format): (&str, &[u8], Format),
@@ -167,7 +168,7 @@ fn inline_files(
             lacks_file = true;
             continue;
         };
-        // This file may reference variables from the missing file.
+        // Skip this file, because it may reference variables from an earlier file that could not be read.
         if lacks_file {
             continue;
         }

@@ -1,10 +1,10 @@
-//! Keeps a config or secret executable in the container if its source file is executable, as Docker Compose's bind
-//! mount does.
+//! Makes a config or secret executable in the container if its source file is executable. This matches Docker Compose,
+//! which bind-mounts the file.
 
 use super::documents::ProjectReader;
 use crate::yaml::{Node, Value};
 
-/// Sets an executable `mode` on the mounts of such files, unless they specify a mode.
+/// Sets `mode: 0555` on each config or secret mount that has an executable source file and no explicit mode.
 pub(super) fn apply(reader: &ProjectReader<'_>, document: &mut Node) {
     for section in ["configs", "secrets"] {
         let declared = document.get(section).map(Node::entries).unwrap_or_default().iter();

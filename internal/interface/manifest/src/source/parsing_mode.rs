@@ -62,9 +62,10 @@ pub fn empty_comment(path: &str) -> String {
     format!("{EMPTY_COMMENT_PREFIX}{}", path.escape_default())
 }
 
-/// Adds the [`ParsingMode::Compose`] marker to a compose document. A comment leaves the document otherwise unchanged, but
-/// daemons that predate this mode strip comments from the documents that they return. The marker is therefore a key if
-/// the mode `matters`.
+/// Adds the [`ParsingMode::Compose`] marker to a compose document. The marker is normally a comment, which leaves the
+/// document otherwise unchanged. If `modes_differ` (the two modes parse this project differently), the marker is a
+/// top-level key instead, because daemons that predate the `compose` mode strip comments from the documents that they
+/// return.
 pub fn with_mode_marker(compose_yaml: &str, matters: bool) -> String {
     if !matters && compose_yaml.ends_with('\n') {
         return format!("{compose_yaml}# {MARKER}: compose\n");

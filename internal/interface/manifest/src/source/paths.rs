@@ -172,7 +172,7 @@ fn rebase_path(node: Option<&mut Node>, base: &str, applies: fn(&str) -> bool) {
     }
 }
 
-/// Calls `act` for each item of a list, or for the value itself if it is not a list.
+/// Calls `visit` for each item of a list, or for the value itself if it is not a list.
 fn each(node: &mut Node, mut act: impl FnMut(&mut Node)) {
     match &mut node.value {
         Value::List(items) => items.iter_mut().for_each(act),

@@ -37,8 +37,8 @@ pub(super) fn apply(document: &mut Node, active: &[String], diagnostics: &mut Di
     }
 }
 
-/// Warns about active profiles that no service uses. A typo in a profile name would make the apply remove the intended
-/// services.
+/// Warns about active profiles that no service uses. With a misspelled profile name, the intended services stay
+/// disabled, so the apply would remove them.
 pub(super) fn warn_about_unknown(document: &Node, active: &[String], diagnostics: &mut Diagnostics) {
     let services = document.get("services").map(Node::entries).unwrap_or_default().iter();
     let known: BTreeSet<String> =
@@ -57,8 +57,8 @@ fn is_disabled(profiles: &[String], active: &[String]) -> bool {
     !profiles.is_empty() && !active.iter().any(|active| active == "*" || profiles.contains(active))
 }
 
-/// Keeps the services that jobs in `jaco.yaml` need, even if their profiles are inactive. A service that a job only
-/// copies its settings from gets no replicas and no ports.
+/// Keeps the services that jobs in `jaco.yaml` need, even if their profiles are inactive. If a job only copies such a
+/// service's settings, the service is scaled to zero and its ports are removed.
 pub(super) fn keep_for_jobs(document: &mut Node, active: &[String], jaco: Option<&Node>) {
     for job in jaco.and_then(|jaco| jaco.get("jobs")?.as_list()).unwrap_or_default() {
         let copied = job.get("service");

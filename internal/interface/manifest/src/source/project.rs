@@ -43,8 +43,8 @@ pub struct Project {
     pub variables: Variables,
     /// The names of the variables that the files reference.
     pub used_variables: BTreeSet<String>,
-    /// For a preview, the paths of the original deployment's env files, which must not reach the preview in any other
-    /// way either.
+    /// For a preview, the paths of the original deployment's env files. The preview must not receive these files by any
+    /// means, such as a mount.
     pub withheld_env_files: Option<BTreeSet<String>>,
     /// Notes and warnings.
     pub diagnostics: Diagnostics,
@@ -74,8 +74,8 @@ pub(crate) fn read(files: &dyn Files, request: &ProjectRequest) -> Result<Projec
     reader.withheld_env_files = request.is_preview.then(BTreeSet::new);
     let jaco = request.jaco_path.as_ref().and_then(|path| read_jaco(&mut reader, path));
     let jaco_tree = jaco.as_ref().map(|(_, node)| node);
-    // Without `jaco.yaml` nothing else can be read: it selects the env file and may replace the compose file, and the
-    // variables may select the compose files.
+    // If `jaco.yaml` is unreadable, no other file can be located: `jaco.yaml` selects the env file, whose variables may
+    // select the compose files, and a project with only sandboxes has no compose file.
     let lacks_jaco = request.jaco_path.is_some() && jaco.is_none();
     let found = if lacks_jaco { None } else { files_and_variables(&mut reader, jaco_tree, request) };
     let Some((found, mut variables)) = found else {

@@ -1,8 +1,8 @@
 //! Resolves `${PWD}` to the project directory.
 //!
-//! A plain absolute path would be treated as a host path. The value therefore starts out with a unique marker suffix
-//! that resolves to the same directory. After the files are merged, project paths with the marker become relative, and
-//! the marker is removed from all other strings.
+//! A plain absolute path would be treated as a host path. While the files are read, `PWD` therefore ends in a marker
+//! suffix, `/././.`, which does not change the directory that it refers to. After the files are merged, project paths
+//! with the marker become relative, and the marker is removed from all other strings.
 
 use crate::yaml::{Node, Value};
 

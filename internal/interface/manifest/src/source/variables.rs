@@ -30,8 +30,8 @@ pub(super) fn compose_files(variables: &Variables) -> Vec<String> {
     list(variables, FILE, variables.get(SEPARATOR).filter(|text| !text.is_empty()).map_or(":", String::as_str))
 }
 
-/// Returns the project variables. Explicitly passed variables take precedence over the shell's, and those over env
-/// files. Returns `None` after reporting a file that cannot be read.
+/// Returns the project variables. The order of precedence is: explicitly passed variables, the shell's variables, then
+/// env files. Returns `None` after reporting a file that cannot be read.
 pub(super) fn collect(
     reader: &mut ProjectReader<'_>,
     jaco: Option<&Node>,

@@ -265,7 +265,7 @@ impl Builder {
         let mut seen: HashMap<String, Position> = HashMap::with_capacity(entries.len());
         for MapEntry { entry, .. } in &entries {
             if let Some(first) = seen.get(&entry.key) {
-                // Stop early, because building the path for each further error costs as much as all of its parent keys.
+                // Stop early, because each further error would build a path that copies all of its parent keys.
                 if self.problems.len() >= MAX_PROBLEMS {
                     break;
                 }
@@ -360,7 +360,7 @@ fn too_large(message: String, limit: usize, at: &Position) -> Box<Diagnostic> {
     Box::new(diagnostic)
 }
 
-/// Returns the nesting depth of a value, counted up to `limit`. No anchored value is deeper than that.
+/// Returns the nesting depth of a value, counted up to `limit`. An anchored value never exceeds `limit`.
 fn depth_of(node: &Node, limit: usize) -> usize {
     if limit == 0 {
         return 0;

@@ -34,8 +34,8 @@ pub fn load(file: &str, text: &[u8], budget: Budget) -> Result<Node, Vec<Diagnos
             Ok(()) => return builder.finish(),
             Err(LoadError::Fatal(diagnostic)) => return Err(vec![*diagnostic]),
             Err(LoadError::Repairable { quirk, index, line, diagnostic }) => {
-                // A repair that did not help would be repeated, and the work after `index` is not counted toward the
-                // limit.
+                // Stop if the last repair did not fix the error. Otherwise the same repair would run repeatedly, and
+                // its work after `index` does not count toward the limit.
                 if last_repair.replace((quirk, index)) == Some((quirk, index)) {
                     return Err(vec![*diagnostic]);
                 }

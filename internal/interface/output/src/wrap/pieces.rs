@@ -63,8 +63,8 @@ fn joined(words: &[Piece]) -> Piece {
     Piece { spaces_before, text: text.trim_start_matches(' ').to_owned() }
 }
 
-/// Returns the number of words from the first, which opens `delimiter`, to the one that closes it. Returns `None` if it
-/// is not opened or not closed.
+/// If the first word opens a span delimited by `delimiter`, returns the number of words in that span. Returns `None` if
+/// no span starts there, or if it is never closed.
 fn enclosed(words: &[Piece], delimiter: char) -> Option<usize> {
     let has_odd_delimiters = |word: &Piece| word.text.matches(delimiter).count() % 2 == 1;
     let (first, others) = words.split_first()?;

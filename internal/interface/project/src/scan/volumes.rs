@@ -1,7 +1,8 @@
 //! Decides whether a writable directory becomes an empty volume, a seeded volume, or a copy of live data.
 //!
-//! A later apply may update and delete the files of a seed, which would corrupt a database. A directory that might hold
-//! a database is therefore not uploaded until the operator chooses what to do.
+//! A seeded volume is initialized from the directory's files, its *seed*. A later apply may update and delete those
+//! files in the volume, which would corrupt a database. A directory that might contain such *live data* is therefore
+//! not uploaded until the operator chooses what to do.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -111,7 +112,7 @@ impl Scanner<'_> {
         Ok(())
     }
 
-    /// Plans a writable directory as a seed, unless it is missing or looks like live data. `found` wraps the seed's
+    /// Plans a writable directory as a seed, unless it is missing or looks like live data. `scanned` wraps the seed's
     /// blob ID.
     fn plan_seed(&mut self, path: &str, found: fn(BlobId) -> Found) -> Result<(), ProjectError> {
         if self.dirs.is_missing(path) {

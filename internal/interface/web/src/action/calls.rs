@@ -56,7 +56,7 @@ impl Action {
         request_id: Option<RequestId>,
     ) -> Result<Vec<Remark>, UserError> {
         let (deployment, service) = self.deployment_and_service();
-        // `shop/` must not select all services.
+        // A target with an empty service name, such as `shop/`, must not select all services.
         let services = if self.target.contains('/') { vec![service] } else { Vec::new() };
         let request =
             v1::ChangeServicesRequest { deployment, change: change.into(), services, request_id, ..Default::default() };

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 pub(super) struct Options {
     given: Vec<(String, String)>,
-    /// The option names that the command has requested.
+    /// The option names that the command supports, for the error message about an unknown option.
     known: Vec<&'static str>,
 }
 

@@ -69,7 +69,7 @@ fn render(
     services.sort_by_key(|service| !failing.contains(&service.name));
     let is_notable =
         |rollout: &&v1::Rollout| rollout.state != RolloutState::Completed.as_str() || !rollout.warning.is_empty();
-    // Details with only these keys just point to a replica or rollout that is shown below.
+    // Hide the status details if they have only these keys, which refer to a replica or rollout that is shown below.
     let has_own_details =
         deployment.status_details.keys().any(|key| !["reason", "service", "replica"].contains(&key.as_str()));
     html! {

@@ -168,7 +168,7 @@ impl Search {
     fn list(&self, name: &str, found: &SearchResult) -> Markup {
         let cut_before = if found.lines.len() == MAX_LINES { found.lines.front() } else { None };
         let earlier = cut_before.map(|first| {
-            // Include the first line's millisecond, which may have more lines.
+            // Include the first line's millisecond, because earlier lines may have the same timestamp.
             let until = jaco_text::timestamp(first.ts_ms + 1);
             let regex = if self.is_expression { "on" } else { "" };
             let fields = [("deployment", name), ("service", &self.service), ("text", &self.text), ("regex", regex)];
@@ -176,8 +176,8 @@ impl Search {
         });
         html! {
             div { @for warning in &found.warnings { p.notice { (prose(warning)) } } }
-            // The box lays out its only child from the bottom, so it starts scrolled to the last line without
-            // JavaScript.
+            // The container lays out its only child from the bottom, so the log starts scrolled to the last line
+            // without JavaScript.
             div.card.log tabindex="0" role="region" aria-label="Log lines" {
                 div {
                     @if let Some(earlier) = earlier { p.more { a href=(earlier) { "Show earlier lines" } } }

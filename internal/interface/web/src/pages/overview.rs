@@ -65,7 +65,7 @@ fn headline(causes: &[problems::RootCause<'_>], tally: ReplicaCounts, nodes: &[v
         Some(first) => {
             (if first.problem.is_critical { Tone::Bad } else { Tone::Warning }, counted(causes.len(), "problem"))
         }
-        // A failure that just started is not a problem yet, but the cluster is not healthy either.
+        // A failure that just started is not reported as a problem yet, but the cluster must not be shown as healthy.
         None if unresponsive > 0 => (Tone::Warning, format!("No response from {}", counted(unresponsive, "node"))),
         None if tally.failing > 0 => (Tone::Warning, format!("{} failing", counted(tally.failing, "replica"))),
         None if tally.running < tally.desired => (Tone::Busy, "Replicas are starting".to_owned()),

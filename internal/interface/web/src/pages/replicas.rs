@@ -32,7 +32,8 @@ impl ReplicaCounts {
         ReplicaCounts { desired: tally.desired + unplaced as usize, ..tally }
     }
 
-    /// Also counts standby replicas and the old containers of rescheduled replicas, because a node must run those too.
+    /// Like [`Self::of`], but also counts standby replicas and the old containers of rescheduled replicas, because they
+    /// run on a node too.
     pub(super) fn with_extras<'a>(replicas: impl IntoIterator<Item = &'a v1::Replica>) -> ReplicaCounts {
         let mut tally = ReplicaCounts::default();
         for urgency in replicas.into_iter().map(urgency).filter(|urgency| *urgency != Urgency::Stopping) {

@@ -40,7 +40,7 @@ pub(super) async fn load(context: &RequestContext, name: &str, number: u64) -> R
     let changed = context.client.get_deployment(request, deadline()).await?.changes;
     let history = context.client.history(v1::HistoryRequest { deployment: name.to_owned() }, deadline()).await?;
     let revision = history.revisions.iter().find(|revision| revision.revision == number).cloned().unwrap_or_default();
-    // After a rollback, this is not the revision that was running before.
+    // Compare with the previous revision by number. After a rollback, that is not the revision that was running before.
     let compared = history.revisions.iter().map(|other| other.revision).filter(|other| *other < number).max();
     Ok(render(&context.user, name, &revision, compared.zip(changed.as_ref())))
 }

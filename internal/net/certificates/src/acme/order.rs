@@ -87,7 +87,7 @@ impl AccountSession<'_> {
         Err(Failure::new(FailureClass::Protocol, &format!("cannot use the certificate from the CA: {problem}")).into())
     }
 
-    /// Returns the stored order, if the CA still knows it and it can still succeed.
+    /// Returns the stored order, if it still exists at the CA and can still succeed.
     async fn resume_order(&self) -> Result<Option<(Order, SecretText)>, OrderError> {
         let view = self.job.issuer.store.view();
         let record = self.job.record(&view);

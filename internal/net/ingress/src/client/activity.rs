@@ -140,7 +140,7 @@ impl Activity {
         Some(self.clock.instant(self.idle_since.load(Relaxed)))
     }
 
-    /// Runs `work`, during which a stream shutdown succeeds without any effect.
+    /// Runs `work` with stream shutdown suppressed: a shutdown reports success but leaves the stream open.
     pub(super) fn keeping_open<T>(&self, work: impl FnOnce() -> T) -> T {
         self.kept_open.store(true, Relaxed);
         let done = work();

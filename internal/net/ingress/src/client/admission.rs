@@ -1,6 +1,6 @@
 //! Limits client connections and memory, both per client and in total.
 //!
-//! A lone client may use at most an eighth of the total, and less if other clients already use a lot. Even many greedy
+//! One client may use at most an eighth of the total, and less if other clients already use a lot. Even many greedy
 //! clients therefore leave capacity for a new one.
 
 use std::collections::HashMap;

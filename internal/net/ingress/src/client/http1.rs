@@ -128,8 +128,8 @@ impl Serving {
         }
     }
 
-    /// Makes the library finish without closing the connection. Only the library knows for certain whether it has
-    /// anything left to read or write. If it does, it completes that first and then really closes the connection.
+    /// Makes hyper release the connection without closing it. Only hyper can tell whether it has anything left to read
+    /// or write. If it has, it completes that first and then really closes the connection.
     fn poll_release(&mut self, client: &ClientConnection, cx: &mut Context<'_>) -> Poll<Result<(), hyper::Error>> {
         self.close_gracefully();
         client.activity.keeping_open(|| Pin::new(&mut self.connection).poll(cx))

@@ -171,8 +171,8 @@ impl Pings {
                 continue;
             }
             if let Some(inner) = &mut self.inner {
-                // The previous pong must be consumed before a new ping can be sent. If it never arrived, the previous
-                // ping serves as this one.
+                // The previous pong must be consumed before a new ping can be sent. If that pong never arrived, no new
+                // ping is sent and the outstanding one is awaited instead.
                 let _pong = inner.poll_pong(cx);
                 let _sent = inner.send_ping(Ping::opaque());
             }

@@ -70,8 +70,8 @@ impl BodyHandle {
 
 impl Inbox {
     fn collect(&mut self) {
-        // The library keeps one waker per stream. It must remain the reader's, even when the connection collects the
-        // frames.
+        // `h2` keeps one waker per stream. Always poll with the reader's waker, even when the connection task collects
+        // the frames.
         let mut cx = Context::from_waker(&self.reader);
         while self.end.is_none()
             && let Poll::Ready(next) = self.stream.poll_data(&mut cx)
@@ -160,7 +160,8 @@ impl ChunkQueue {
 
     fn pop(&mut self) -> Option<Bytes> {
         let mut chunk = self.queue.pop_front()?;
-        // The upstream connection limits the bytes that it queues, but not their unused capacity.
+        // The upstream connection's queue limit counts a chunk's length but not its spare capacity, so free that
+        // capacity.
         chunk.shrink_to_fit();
         self.bytes -= chunk.len();
         Some(chunk.into())

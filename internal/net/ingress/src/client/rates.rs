@@ -1,7 +1,7 @@
 //! Enforces per-client rate limits in bounded memory.
 //!
-//! It uses the generic cell rate algorithm, which stores one number per client: the time by which its past usage is
-//! paid off.
+//! It uses the generic cell rate algorithm (GCRA), which stores one number per client: the theoretical arrival time, at
+//! which the client's full burst is available again.
 
 use std::collections::HashMap;
 use std::hash::BuildHasher;

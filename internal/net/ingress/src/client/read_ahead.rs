@@ -75,9 +75,9 @@ impl ReadAhead {
         if self.reserve(due) { Poll::Ready(()) } else { Poll::Pending }
     }
 
-    /// Reserves memory for `due` bytes. A bidirectional request must not wait for the pool: the client's window updates
-    /// for the response would remain unread, so the replica would never read the body. It uses the client's own memory
-    /// budget instead.
+    /// Reserves memory for `needed` bytes. A bidirectional request must not wait for the pool: the client's window
+    /// updates for the response would remain unread, so the replica would never read the body. It uses the client's own
+    /// memory budget instead.
     fn reserve(&mut self, due: usize) -> bool {
         let shared = &self.client.worker.shared;
         // The window already limits each connection.

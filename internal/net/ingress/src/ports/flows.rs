@@ -1,8 +1,8 @@
 //! Tracks a node's UDP flows, and decides which flow to evict when there are too many. Pure.
 //!
-//! The source address of a datagram may be spoofed, so unproven flows are evicted first. A flow is proven once its
-//! client sends another datagram after a response. A sender with a spoofed address never sees the response, and can
-//! only guess.
+//! The source address of a datagram may be spoofed, so unconfirmed flows are evicted first. A flow is confirmed once
+//! its client sends another datagram after a response, like an assured conntrack entry. A sender with a spoofed address
+//! never sees the response, and can only guess.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::{IpAddr, SocketAddr};
@@ -18,7 +18,7 @@ pub(super) type FlowKey = (SocketAddr, SocketAddr);
 /// An active flow is reranked at most once per interval, so that frequent datagrams are cheap.
 const RERANK_INTERVAL_MS: u64 = 1000;
 
-/// The eviction order: unproven flows before proven ones, then least recently used first.
+/// The eviction order: unconfirmed flows before confirmed ones, then least recently used first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     proven: bool,

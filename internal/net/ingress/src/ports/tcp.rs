@@ -48,7 +48,7 @@ fn admit(port: &Port, stream: TcpStream, client: SocketAddr, threads: &RelayThre
         tracing::debug!(port = port.key.1, %client, "client has too many connections to published ports");
         return;
     };
-    // A socket is registered with the runtime that created it, which would have to wake the other thread for every
+    // Deregister the socket from this runtime. Otherwise, this thread would have to wake the relay thread for every
     // read.
     let Ok(stream) = stream.into_std() else { return };
     let port = port.clone();

@@ -24,15 +24,15 @@ pub(super) async fn check(
 ) -> Result<(), Rejection> {
     let Credentials { user, password } = take_credentials(headers).ok_or(Rejection::Unauthorized)?;
     let users = &route.options.basic_auth;
-    // An unknown user takes as long as a known one, so timing does not reveal which users exist.
+    // Check an unknown user against another user's hash, so that timing does not reveal which users exist.
     let hash = users.get(&user).or_else(|| users.values().next()).ok_or(Rejection::Unauthorized)?.clone();
     let digest: [u8; 32] = Sha256::new().chain_update(hash.reveal()).chain_update(&password).finalize().into();
     let verified = || route.state.verified_passwords.lock().unwrap_or_else(PoisonError::into_inner);
     let is_known = || users.contains_key(&user) && verified().get(&user) == Some(&digest);
     let limit = shared.limits.password_checks;
     let now = || shared.clock.now_micros();
-    // This precedes the cache of verified passwords. Otherwise a rate-limited client could keep guessing against the
-    // cache, bypassing bcrypt.
+    // Check the rate limit before the cache of verified passwords. Otherwise a rate-limited client could keep guessing
+    // against the cache, bypassing bcrypt.
     shared.rates.check(Subject::PasswordChecks, client, limit, now()).map_err(Rejection::RateLimited)?;
     if !is_known() {
         shared.rates.take(Subject::PasswordChecks, client, limit, now()).map_err(Rejection::RateLimited)?;

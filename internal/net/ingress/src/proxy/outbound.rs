@@ -283,7 +283,8 @@ impl<'a> Outbound<'a> {
             (None, Some((method, headers))) => rebuild(method.clone(), headers.clone()),
             (None, None) => return Err(rejection),
         };
-        // Each replica is tried once. After that, `wait_for_replica` enforces the limit.
+        // A failed connection to a starting replica does not count as a retry. Each replica is tried once, and
+        // `wait_for_replica` then enforces the timeout.
         if is_too_early {
             return Ok(request);
         }

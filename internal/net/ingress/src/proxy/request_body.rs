@@ -107,8 +107,8 @@ impl Upload {
     }
 }
 
-/// Cancels an upload when dropped, which happens together with the response. Otherwise an upstream that stops reading
-/// the body would hold the upload's memory forever.
+/// Cancels an upload when dropped. The guard is dropped with the response. Otherwise an upstream that stops reading the
+/// body would pin the upload's memory forever.
 pub(crate) struct UploadGuard(pub(crate) Arc<Upload>);
 
 impl Drop for UploadGuard {
@@ -122,7 +122,7 @@ impl Drop for UploadGuard {
 struct Streamed {
     incoming: ClientBody,
     received_bytes: u64,
-    /// A chunked body does not itself indicate that it was read to the end.
+    /// Whether the body was read to the end. `is_end_stream` does not report this for a chunked body.
     has_ended: bool,
     exchange: Arc<Exchange>,
     upload: Arc<Upload>,
@@ -200,7 +200,7 @@ impl Drop for Streamed {
         if !self.has_ended && !self.incoming.is_end_stream() {
             self.exchange.client.activity.left_unread();
         }
-        // A dropped body is neither awaited from the client nor offered to the replica.
+        // Stop both stall timers.
         self.exchange.body_awaited(false);
         self.exchange.body_offered(false);
     }

@@ -120,8 +120,8 @@ impl AttemptBody {
     }
 }
 
-/// A body that no attempt needs anymore must be dropped, because it counts as waiting for the replica as long as it
-/// exists.
+/// Drops the client's body once no attempt needs it. Otherwise the stall timer would keep waiting for the replica to
+/// read it.
 impl Drop for AttemptBody {
     fn drop(&mut self) {
         let mut replay = lock(&self.replay);

@@ -99,6 +99,7 @@ pub(crate) fn store(path: &Path, node_key: Option<&EncryptionSecretKey>, table: 
     }
     let secrets = node_key.and_then(|key| EncryptedSecrets::encrypt(&table.secrets, key));
     let text = serde_json::to_vec(&CacheFile { version: FORMAT_VERSION, table, secrets })?;
-    // Without this, a power failure after the rename could leave an empty file. Losing the rename itself is harmless.
+    // Sync the data first. Otherwise, a power failure after the rename could leave an empty file. Losing the rename
+    // itself is harmless.
     Ok(write_atomic(path, &text, 0o600, Durability::Data)?)
 }

@@ -127,8 +127,8 @@ impl Registry {
         live
     }
 
-    /// Treats the replicas in the next compiled table as just started, so that for a while, a request that reaches none
-    /// of them waits.
+    /// Marks the services of the next compiled table as starting, so that a request that reaches no replica waits for a
+    /// while instead of failing.
     pub(crate) fn count_as_starting(&mut self, next: &Table) {
         let services = next.backends.iter().map(|backend| (backend.deployment.clone(), backend.service.clone()));
         self.starting.extend(services.map(|service| (service, u64::MAX)));
@@ -188,8 +188,8 @@ impl Registry {
 
     fn upstream(&mut self, key: UpstreamKey, workers: usize) -> Arc<Upstream> {
         let withdrawn = self.withdrawn.contains(&key.container);
-        // An upstream left over from a finished withdrawal stays withdrawn, and its container is assigned a new
-        // upstream.
+        // Reuse an upstream only if its withdrawal state matches. After a finished withdrawal, the old upstream stays
+        // withdrawn and the container gets a new one.
         if let Some(known) = self.upstreams.get(&key).and_then(Weak::upgrade)
             && known.is_withdrawn() == withdrawn
         {

@@ -1,7 +1,7 @@
 //! Builds the routing [`Table`] from a view of the cluster state. Pure.
 //!
-//! Every change in the cluster produces a new table on every node, so only the sections of changed deployments are
-//! rendered again.
+//! Every change in the cluster produces a new table on every node, so the table is built from cached sections, one per
+//! deployment. Only the sections of changed deployments are rendered again.
 
 use std::collections::BTreeMap;
 
@@ -64,11 +64,12 @@ impl Renderer {
 }
 
 /// Returns whether this node is partitioned: either no other node responds to it and it runs none of the replicas, or
-/// the leader has found that most nodes are healthier. A lost quorum, a mesh-wide failure or a broken service therefore
-/// never takes all nodes out of service.
+/// the leader has evicted it as unreachable, which happens only while most nodes can serve. A lost quorum, a mesh-wide
+/// failure or a broken service therefore never takes all nodes out of service.
 fn is_partitioned(view: &View, own: NodeId, table: &Table, pings: &PingResults) -> bool {
     let status = view.get::<NodeStatus>(&own.to_string());
-    // The replicas that stayed with their data may be the only ones that work.
+    // An evicted node stays in service if it has volume data and a local replica of every backend, because those
+    // replicas may be the only ones that work.
     let serves_alone = || {
         let is_here = |backend: &Backend| backend.endpoints.iter().any(|endpoint| endpoint.remote.is_none());
         let is_in_use = |copy: &VolumeCopy| copy.is_written && !copy.is_superseded() && !copy.is_external();
@@ -83,7 +84,7 @@ fn is_partitioned(view: &View, own: NodeId, table: &Table, pings: &PingResults) 
     // A node whose mesh interface has failed sends no pings.
     let has = |detail: &str| status.is_some_and(|status| status.details.contains_key(detail));
     let misses_peers = has(MESH_DETAIL) || misses > 0;
-    // Repeated pings get through a lossy link.
+    // Check for packet loss too, because retried pings get through a lossy link.
     (is_evicted && (misses_peers || has(PACKET_LOSS_DETAIL)))
         || (misses_peers && misses == pings.len() && has_only_remote)
 }

@@ -196,8 +196,8 @@ fn candidates<'a>(
         if impairment == Some(Reachability::Lost) || is_outside_mesh {
             continue;
         }
-        // A container in health verification shares the requests with its predecessor, which takes over the connections
-        // that it refuses.
+        // A container in health verification shares the requests with its predecessor. Connections that the new
+        // container refuses are retried on the predecessor.
         let is_second = observed.trial == Some(VerificationState::Open)
             && observed.outgoing.is_some()
             && observed.generation == desired.generation;
@@ -225,9 +225,9 @@ fn candidates<'a>(
 /// Returns the recipients of a route or published port that forwards to `key` and `port` in the active revision.
 /// `target_in` finds its service and port in another revision.
 ///
-/// A service that hands a route or published port over to another service keeps it until the successor is running. Both
-/// then share it until a container of the successor passes health verification, so that the predecessor takes over the
-/// requests that the successor refuses.
+/// When a route or published port moves to another service, the old service keeps receiving the traffic until the new
+/// one is running. Both then share the traffic until a new container passes health verification, so that refused
+/// connections can be retried on the old service.
 fn recipients<'a>(
     view: &'a View,
     candidates: &BTreeMap<ServiceKey<'a>, Vec<Candidate>>,

@@ -24,11 +24,12 @@ pub struct Table {
     /// itself.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub down_nodes: Vec<NodeId>,
-    /// The nodes that the leader has abandoned, each with its containers that have no replacement. Connections to their
+    /// The nodes that are down or evicted, each with its containers that have no replacement. Connections to their
     /// other containers are closed, because such a node may never stop them. Not cached.
     #[serde(skip)]
     pub abandoned: BTreeMap<NodeId, BTreeSet<String>>,
-    /// Whether this node cannot reach the replicas, so that a load balancer should prefer other nodes. Not cached.
+    /// Whether this node is partitioned from the replicas, so that a load balancer should prefer other nodes. Not
+    /// cached.
     #[serde(skip)]
     pub is_cut_off: bool,
     /// The responses to pending HTTP-01 challenges.

@@ -12,7 +12,7 @@ use super::body::RequestBody;
 use super::executor::TrackedExecutor;
 use super::lock;
 
-/// The part of a connection that its task drives. Only this part knows the upstream's stream limit.
+/// The part of a connection that its task drives. Only this part exposes the upstream's stream limit.
 pub(super) type Driver = Mutex<http2::Connection<TokioIo<TcpStream>, RequestBody, TrackedExecutor>>;
 
 /// How much of each response an upstream may send before the client reads it. This is fixed per connection.

@@ -1,8 +1,8 @@
 //! Finds and deletes orphaned Docker bridges.
 //!
-//! If Docker loses its state, its bridges remain until the next boot. Docker adopts a bridge that has the name it
-//! wants, but never deletes such a bridge. The bridge's route captures the packets for the next network that uses its
-//! range, on this node or another.
+//! If Docker loses its state, its bridges remain until the next boot. Docker reuses an existing bridge with the
+//! requested name, but never deletes an orphaned one. An orphan's route captures the packets for the next network that
+//! uses its range, on this node or another.
 
 use std::collections::BTreeSet;
 use std::io;

@@ -1,7 +1,7 @@
 //! Manages the files that containers mount as `/etc/resolv.conf`.
 //!
 //! A file's name is derived from its container's settings, including expanded placeholders and the `jaco run` command.
-//! The cluster state has neither, so the containers themselves show which files are in use.
+//! The cluster state has neither, so the files in use are found from the containers' mounts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -20,8 +20,8 @@ use crate::shared::Shared;
 
 pub(crate) struct ResolverFiles {
     shared: Arc<Shared>,
-    /// The files whose container may still appear, and when each was written. Locked while such a file is written and
-    /// while files are removed.
+    /// The files reserved for containers that may not exist yet, and when each was written. Locked while a reserved
+    /// file is written and while files are removed.
     reserved: Mutex<BTreeMap<PathBuf, Instant>>,
 }
 

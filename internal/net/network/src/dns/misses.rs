@@ -1,8 +1,8 @@
-//! Prevents the name of a service without an address from being resolved under a search domain. Pure.
+//! Tracks misses (queries for a service that has no address), so that the name is not retried under a search domain.
+//! Pure.
 //!
-//! After any response without an address, the C library tries `db.corp.example` next, which a wildcard record may
-//! resolve to any host. Only the preceding miss distinguishes that query from one that an application sends
-//! deliberately.
+//! After an empty response for `db`, the C library tries `db.corp.example`, which a wildcard record may resolve to any
+//! host. Only the preceding miss distinguishes this retry from a query that an application sends deliberately.
 
 use std::collections::HashMap;
 use std::net::Ipv4Addr;

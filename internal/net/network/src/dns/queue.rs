@@ -1,8 +1,8 @@
 //! Reads queries from the UDP socket, and prevents one network from flooding the receive queue that all networks share.
 //!
-//! A fixed rate limit would throttle legitimate clients on a fast node and protect nobody on a slow one. Nothing is
-//! therefore limited until the queue is about half full. A socket filter then drops queries from the busiest subnet for
-//! one second.
+//! A fixed rate limit would throttle legitimate clients on a fast node and be too high for a slow one. Nothing is
+//! therefore limited until the queue is about half full. A socket filter then mutes the busiest subnet: it drops that
+//! subnet's queries for one second.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

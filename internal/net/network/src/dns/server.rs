@@ -139,7 +139,7 @@ impl Server {
         }
     }
 
-    /// Returns the response if it is available immediately. An unknown source receives no response.
+    /// Returns the response if it is available immediately. Queries from unknown sources are ignored.
     fn handle_datagram(
         self: &Arc<Self>,
         packet: &[u8],
@@ -216,7 +216,8 @@ impl Server {
         self.misses.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Resolves a query without an upstream server. Also returns what the response must wait for.
+    /// Resolves a query without an upstream server. Also returns a `DelayedResponse` if the response must wait for a
+    /// redirect update.
     fn answer_locally(
         &self,
         table: &NameTable,
@@ -254,8 +255,8 @@ impl Server {
         let is_foreign_service = table.all_services.contains(&request.name());
         drop(table);
         let mut answer = self.forwarder.resolve(upstreams, request).await;
-        // A router may resolve a single-label name. Otherwise, it is most likely a service that does not exist yet, so
-        // the negative response must not be cached for long.
+        // A router may resolve a single-label name. If none does, the name is most likely a service that does not exist
+        // yet, so the negative response must not be cached for long.
         let is_single_label = !request.name().is_empty() && !request.name().contains('.');
         if is_single_label && answer.answers.is_empty() {
             let mut own = answer::nxdomain();

@@ -1,8 +1,8 @@
 //! Adds accept rules for JACO's traffic to the Docker and ufw chains. A packet must pass every table, so accepting it
 //! in JACO's table is not enough.
 //!
-//! The rules are written with the `iptables` command. If `iptables` could not read a rule back, Docker would lose its
-//! own chains.
+//! The rules are written with the `iptables` command, because Docker would lose its own chains if they contained a rule
+//! that `iptables` cannot read back.
 
 use std::io;
 use std::process::{Output, Stdio};
@@ -53,7 +53,7 @@ pub(crate) async fn ensure() -> io::Result<()> {
     Ok(())
 }
 
-/// Whether the chain exists to which Docker adds the rules for each new network. Docker creates this chain only at
+/// Whether the `DOCKER` NAT chain exists. Docker adds each new network's rules to this chain, but creates it only at
 /// startup.
 pub(crate) async fn has_engine_chain() -> io::Result<bool> {
     let listed = iptables("-t nat -S DOCKER").await?;

@@ -1,5 +1,5 @@
-//! Sets the firewall rules inside a container's network namespace: stale address redirects, resets for connections to
-//! lost replicas, and DNAT from 127.0.0.11 to the cluster's resolver.
+//! Sets the firewall rules inside a container's network namespace: redirects for stale addresses, resets for
+//! connections to lost replicas, and DNAT from 127.0.0.11 to the cluster's resolver.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -34,7 +34,8 @@ pub(crate) struct ContainerRules {
     /// pending `connect` would otherwise back off for minutes and miss its peer's recovery.
     #[serde(default)]
     pub(crate) lost: BTreeSet<Ipv4Net>,
-    /// Idle connections to these addresses are forced to send a packet, which triggers a reset if their peer is gone.
+    /// The ranges to probe: idle connections to them are forced to send a packet, which triggers a reset if the peer is
+    /// gone.
     #[serde(default)]
     pub(crate) in_doubt: BTreeSet<Ipv4Net>,
     /// All address ranges of the cluster.
@@ -53,8 +54,8 @@ impl ContainerRules {
         }
         // A query with the source address 127.0.0.1 could not leave the container.
         match Socket::routing()?.set_source_towards(DOCKER_DNS, self.own) {
-            // A sandbox such as gVisor has removed the address from the namespace, and none of these rules applies to
-            // it.
+            // A sandbox such as gVisor has removed the address from the namespace, so none of these rules applies to
+            // the container.
             Err(error) if error.raw_os_error() == Some(libc::EINVAL) => return Ok(()),
             other => other?,
         }
@@ -111,7 +112,8 @@ impl ContainerRules {
             chains.push(Chain::before_engine("srcnat", "nat", hook, priority, postrouting));
         }
         if !self.lost.is_empty() {
-            // A peer that recovers must learn that this end is closed, even before this node notices the recovery.
+            // Let outgoing resets pass: a peer that recovers must learn that this end is closed, even before this node
+            // notices the recovery.
             let reject = |range: &Ipv4Net| {
                 rule(&[InRange(Destination, *range), Tcp, WithoutReset], ResetTcp, "its peer is lost")
             };

@@ -90,8 +90,8 @@ pub(super) enum Match {
     NoRouteBack,
     /// `ct state established,related`
     Established,
-    /// `ct status ! confirmed`. Unlike the state `new`, this does not match every packet of a flow that has seen no
-    /// response.
+    /// `ct status ! confirmed`. Matches only the first packet of a flow, whereas `ct state new` matches every packet
+    /// until the first response.
     FirstPacket,
     /// `ct status dnat`
     Translated,
@@ -326,8 +326,8 @@ fn lookup(set: &str) -> Attribute {
     expression("lookup", [text(1, set), big_endian(2, FIRST), not_inverted])
 }
 
-/// Builds an expression that evaluates the set's stateful expression for the key in the first register, and adds one if
-/// the key is new.
+/// Builds a `dynset` expression, which evaluates a stateful expression (a meter) for the key in the first register. A
+/// new key is added to the set.
 fn for_each_key(set: &str, name: &str, attributes: impl IntoIterator<Item = Attribute>) -> Attribute {
     let stateful = nested(7, [text(1, name), nested(2, attributes)]);
     expression("dynset", [text(1, set), big_endian(3, libc::NFT_DYNSET_OP_ADD), big_endian(4, FIRST), stateful])

@@ -1,9 +1,9 @@
 //! Forces idle TCP connections to send a packet, so that a firewall rule can respond with a reset.
 //!
-//! A socket accepts a reset only with the exact sequence number, which no kernel interface exposes. However, it
+//! A socket accepts a reset only with the exact sequence number, which no kernel interface exposes. However, the socket
 //! responds to a stray SYN with a *challenge ACK* (RFC 5961, section 4) that contains the number, and
-//! `reject with tcp reset` copies it. A connection that no rule rejects only sends that duplicate ACK. This works
-//! without `CONFIG_INET_DIAG_DESTROY`, which many kernels lack.
+//! `reject with tcp reset` copies it into the reset. On a connection that no rule rejects, the only effect is that
+//! duplicate ACK. This works without `CONFIG_INET_DIAG_DESTROY`, which many kernels lack.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4};

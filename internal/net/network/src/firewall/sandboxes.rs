@@ -1,7 +1,7 @@
 //! Builds the firewall rules for packets from sandboxes. Pure.
 //!
-//! Each egress policy has its own bridge, so no rule is specific to one sandbox. A bridge that is not in the policy can
-//! reach nothing.
+//! Each egress policy has its own bridge, so no rule is specific to one sandbox. All traffic from a bridge that is not
+//! in the `SandboxPolicy` is dropped.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -20,7 +20,7 @@ use super::expressions::{Rule, rule};
 
 /// The set of addresses that no egress policy can allow.
 pub(super) const CLOSED: &str = "closed_to_sandboxes";
-/// The set of addresses that only an explicit range within them can allow.
+/// The set of private ranges. They are blocked unless an egress policy explicitly allows a range within them.
 pub(super) const PRIVATE: &str = "private";
 
 const CONNECTIONS_METER: &str = "sandbox_connections";
@@ -70,8 +70,8 @@ pub struct SandboxPolicy {
 }
 
 impl SandboxPolicy {
-    /// Returns the ranges that are always blocked, sorted and without overlaps. `inside` holds the cluster's container
-    /// address ranges.
+    /// Returns the ranges that are always blocked, sorted and without overlaps. `cluster_ranges` are the cluster's
+    /// container address ranges.
     pub(super) fn closed(&self, inside: &[Ipv4Net]) -> Vec<Ipv4Net> {
         let nodes = self.nodes.iter().copied().map(Ipv4Net::from);
         // The library's aggregation would fail on the last IPv4 address, which the special ranges include.

@@ -218,8 +218,8 @@ impl Policy {
         rules
     }
 
-    /// Checks every packet between containers. Otherwise, an old connection would stay open after its subnet is
-    /// reassigned to another network.
+    /// Returns the rules for packets to the cluster's ranges. They check every packet between containers; otherwise, an
+    /// old connection would stay open after its subnet is reassigned to another network.
     fn to_inside(&self) -> Vec<Rule> {
         let unknown =
             rule(&[FirstPacket, Is(In, Mesh), Tcp, WithoutSyn], ResetTcp, "a connection from before the boot");

@@ -1,5 +1,5 @@
-//! Maintains the accept rules in the Docker and ufw chains. Also reports a firewall that these rules cannot open, or
-//! that has deleted Docker's chains.
+//! Maintains the accept rules in the Docker and ufw chains. Also reports firewalld, which ignores these rules, and
+//! firewall reloads that have deleted Docker's chains.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,13 +26,13 @@ const CHAINS_INTERVAL: Duration = Duration::from_secs(3);
 pub(super) struct Pass {
     shared: Arc<Shared>,
     host: Arc<Host>,
-    /// The chain never exists if Docker uses nftables or no firewall at all.
+    /// Whether Docker's iptables chain has been seen. It never exists if Docker uses nftables or no firewall at all.
     had_engine_chain: bool,
 }
 
 impl Pass {
     pub(super) fn new(shared: Arc<Shared>, host: Arc<Host>) -> Self {
-        // Restarting jacod does not restore the chain.
+        // Restarting jacod does not restore the chain, so carry over a problem that the node status already reports.
         let view = shared.options.store.view();
         let status = view.get::<NodeStatus>(&shared.options.node.to_string());
         let had_engine_chain = status.is_some_and(|status| status.details.contains_key(ENGINE_FIREWALL_DETAIL));
@@ -87,8 +87,8 @@ fn is_isolated(status: Option<&NetworkStatus>) -> bool {
     status.is_some_and(|status| !status.problems.contains_key(&NetworkProblem::Isolation))
 }
 
-/// Picks the one reason that the status can hold. A failure takes precedence, because firewalld may already allow the
-/// traffic.
+/// Picks the reason to report, because the status has only one per problem. A failure takes precedence over the
+/// firewalld warning, since firewalld may already allow the traffic.
 fn problem(failure: Option<&LoopError>, firewalld_may_drop: bool) -> Option<String> {
     if let Some(failure) = failure {
         return Some(failure.to_string());

@@ -1,7 +1,8 @@
 //! Keeps IP forwarding enabled, and reports other firewalls that drop container traffic.
 //!
-//! Reloading hardening settings disables forwarding, and Docker enables it only once, at startup. If it was never
-//! enabled, that is the operator's choice and is only reported: the host's firewall may not be designed for a router.
+//! Reloading hardened sysctl settings disables forwarding, and Docker enables it only once, at startup. Forwarding that
+//! was never enabled is only reported: it is the operator's choice, and the host's firewall may not be designed for a
+//! router.
 
 use std::io;
 use std::sync::Arc;

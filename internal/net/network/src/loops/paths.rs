@@ -17,8 +17,8 @@ use crate::mesh::config::{Peer, PublicKey};
 use crate::probe::{self, Path};
 use crate::shared::Shared;
 
-/// How long a node must be unresponsive before it is reported. By then, the leader has detected a node that is
-/// completely down.
+/// How long a node must be unresponsive before it is reported. The delay excludes nodes that are completely down, which
+/// the leader has detected by then.
 const REPORT_DELAY: Duration = Duration::from_secs(6);
 /// Maximum number of nodes listed in the report.
 const MAX_LISTED_NODES: usize = 5;

@@ -37,8 +37,8 @@ const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// cause.
 const SUSPECT_TIMEOUT: Duration = Duration::from_secs(3);
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
-/// How long a node must be unresponsive to count toward the report. By then, the leader has detected a node that is
-/// completely down.
+/// How long a node must be unresponsive to count toward the `MeshIsolated` problem. The delay excludes nodes that are
+/// completely down, which the leader has detected by then.
 const REPORT_DELAY: Duration = Duration::from_secs(5);
 const ISOLATED: &str = "most nodes are not responding over the mesh; open the mesh UDP port in both directions";
 const LOSSY: &str =
@@ -154,7 +154,7 @@ impl Pass {
             )
         });
         let results = join_all(results).await;
-        // This is the only sign of packet loss among hosts that ignore ICMP.
+        // On hosts that ignore ICMP, a response after a missed probe is the only sign of packet loss.
         let is_back = results.iter().any(|(node, has_responded)| *has_responded && !self.probes.is_responding(*node));
         self.probes.record(results);
         self.publish();
@@ -183,7 +183,7 @@ impl LoopBody for Pass {
         }
         let due = self.probes.due(&store.view(), &Vec::from_iter(peers.iter().map(|peer| peer.node)));
         let due = Vec::from_iter(peers.iter().filter(|peer| due.contains(&peer.node)).cloned());
-        // Without an entry, a node that is down counts as lost.
+        // Publish before probing: a node that is down counts as lost while it has no ping result.
         self.publish();
         let probing = async {
             if self.probe(due).await? || self.link.needs_recheck() {

@@ -1,4 +1,4 @@
-//! Keeps the containers' stale address redirects up to date, and reports failures.
+//! Keeps the containers' redirects for stale addresses up to date, and reports failures.
 
 use std::sync::Arc;
 

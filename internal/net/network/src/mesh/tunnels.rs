@@ -111,7 +111,7 @@ impl Tunnels {
     pub(super) fn tick(&mut self, wire: &mut impl Wire) {
         self.by_index.retain(|index, _| self.indexes.in_use(*index));
         for tunnel in self.tunnels.values_mut() {
-            // The protocol gives up on a peer after 90 s, but a node must be retried as long as it belongs to the
+            // WireGuard stops retrying a handshake after 90 s, but a node must be retried as long as it belongs to the
             // cluster.
             let due = tunnel
                 .protocol
@@ -121,7 +121,8 @@ impl Tunnels {
         }
     }
 
-    /// Whether a handshake may need a retry after the tick at this time. All other protocol timers are 10 s or longer.
+    /// Whether a handshake retry may still be due after the tick at `last_tick`. All other protocol timers are 10 s or
+    /// longer.
     pub(super) fn may_retry_handshake(&self, ticked: Instant) -> bool {
         let mut handshakes = self.tunnels.values().filter_map(|tunnel| tunnel.handshake_sent_at);
         handshakes.any(|handshake_sent_at| ticked <= handshake_sent_at + *HANDSHAKE_RETRY_DELAY.end())

@@ -22,8 +22,8 @@ use crate::interfaces::MESH;
 
 /// The interval at which the protocol timers are checked.
 const TIMER_INTERVAL: Duration = Duration::from_millis(500);
-/// The interval when there is no traffic. A keep-alive may be this late: a peer tolerates 5 s, and so does a NAT with a
-/// 30 s timeout.
+/// The timer interval when there is no traffic. A keep-alive may be delayed this long: a peer tolerates 5 s of delay,
+/// and so does a NAT with a 30 s timeout.
 const IDLE_TIMER_INTERVAL: Duration = Duration::from_secs(3);
 /// Maximum number of reads in one direction before the other is served.
 const MAX_CONSECUTIVE_READS: usize = 16;
@@ -144,7 +144,8 @@ impl Worker {
             if from_peers {
                 self.receive();
             }
-            // The host usually responds to a packet while it is being written.
+            // Also read after a receive, because the host usually responds to a packet during the write that delivers
+            // it.
             if from_host || from_peers {
                 self.send()?;
             }

@@ -9,7 +9,8 @@ use super::{MAX_DATAGRAM_BYTES, Received, Socket};
 
 /// A subscription to netlink notifications.
 pub(crate) struct Events {
-    /// A netlink socket. Receiving works the same on every datagram socket, and this type needs no unsafe code.
+    /// A netlink socket, wrapped as a `UdpSocket`: receiving works the same on every datagram socket, and the wrapper
+    /// avoids unsafe code.
     socket: UdpSocket,
     buffer: Vec<u8>,
 }

@@ -1,4 +1,4 @@
-//! Persists address records across daemon restarts, which containers outlive.
+//! Persists address records, because containers keep running across daemon restarts.
 
 use std::fs;
 use std::io;

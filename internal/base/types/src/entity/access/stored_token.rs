@@ -1,8 +1,8 @@
-//! Serializes tokens so that a version without scoped tokens cannot read a scoped one.
+//! Serializes tokens so that versions that predate scoped tokens fail to parse a scoped token.
 //!
-//! Such a version ignores unknown fields, and would treat the token as unscoped. It requires `role`, so a scoped token
-//! stores its role inside `limit`. The feature level alone is not enough: a node that replays the log may serve
-//! requests briefly before it stops.
+//! Those versions ignore unknown fields, and would treat the token as unscoped. They require the `role` field, so a
+//! scoped token omits it and stores its role inside `limit`. The feature level check alone is not enough: an outdated
+//! node that is replaying the Raft log may serve requests briefly before it stops.
 
 use std::collections::BTreeSet;
 

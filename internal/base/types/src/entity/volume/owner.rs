@@ -38,7 +38,7 @@ impl OwnerIndex {
     /// Part of the stored format and of directory names.
     const RUN_FORMAT: &str = "run-%Y%m%d-%H%M%S";
 
-    /// Returns `None` if the time is out of range.
+    /// Creates the index for a run that was created at this time. Returns `None` if the time is out of range.
     pub fn of_run(created_at_ms: u64) -> Option<Self> {
         let time = jiff::Timestamp::from_second((created_at_ms / 1000).try_into().ok()?).ok()?;
         Some(OwnerIndex::Run(jiff::tz::Offset::UTC.to_datetime(time)))
@@ -58,7 +58,7 @@ impl OwnerIndex {
     }
 }
 
-/// A run is stored in place of a hostname.
+/// The stored format encodes a run as a hostname, so this conversion detects such hostnames.
 impl From<ReplicaIndex> for OwnerIndex {
     fn from(index: ReplicaIndex) -> Self {
         let ReplicaIndex::Host(host) = &index else { return OwnerIndex::Replica(index) };
@@ -84,7 +84,8 @@ pub enum OwnedData {
     AnonymousVolume(String),
     /// A file, by its path in the project.
     File(String),
-    /// A backup from below feature level 7 records only that the replica had such data.
+    /// Data whose path is unknown. A backup from below feature level 7 records only that the replica had anonymous
+    /// volumes or modified files.
     Unknown,
 }
 

@@ -16,7 +16,7 @@ use crate::transport::RaftTarget;
 /// An open stream with no outstanding requests.
 ///
 /// [`HeartbeatStream::send`] consumes the stream, and returns it only together with a response. If Raft stops waiting,
-/// the stream is therefore dropped, and a late response is never attributed to the next heartbeat. That would wrongly
+/// the stream is therefore dropped. Otherwise a late response could be attributed to the next heartbeat, and wrongly
 /// extend the leader's lease.
 pub(super) struct HeartbeatStream<R: Runtime> {
     target: RaftTarget,

@@ -139,8 +139,8 @@ async fn exchange<F: Future<Output = ()>>(
     let unsent = loop {
         let first = tokio::select! {
             biased;
-            // A stream that breaks while it is idle must not take the next proposal, whose outcome would then be
-            // unknown.
+            // Detect a broken stream while it is idle. If the next proposal were sent on that stream, its outcome would
+            // be unknown.
             ended = responses.next() => break match ended {
                 Some(Err(rejected @ TransportError::Rejected(_))) => rejected,
                 Some(_) | None => not_sent(),
@@ -212,8 +212,10 @@ fn deliver_results(
     Err(error)
 }
 
-/// Resolves when a response from `leader` is no longer worth waiting for: it has a successor, which can determine a
-/// proposal's outcome from its request ID; or it is unresponsive; or all callers have reached their deadline.
+/// Resolves when the wait for a response from `leader` should end, which is in any of these cases:
+/// - The leader has a successor, which can determine a proposal's outcome from its request ID.
+/// - The leader is unresponsive.
+/// - All callers have reached their deadline.
 async fn overdue<R: Runtime>(inner: &Inner<R>, leader: NodeId) {
     let since = Instant::now();
     loop {

@@ -1,8 +1,8 @@
-//! Spreads a leaderless node's queries over the other nodes and over time. Does no I/O.
+//! Spreads a leaderless node's self-check queries over its peers and over time. Does no I/O.
 //!
 //! All nodes lose their leader at the same moment. If each then kept querying all others, the load would prevent a
-//! large cluster from electing the next leader. Every node has the whole store, so the first peer that responds usually
-//! knows as much as all of them.
+//! large cluster from electing the next leader. Every node replicates the whole cluster state, so one response usually
+//! contains the same information as all of them.
 
 use jaco_types::NodeId;
 

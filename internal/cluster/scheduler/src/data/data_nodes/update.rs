@@ -9,8 +9,8 @@ use super::{DataNodes, is_recorded, own_key};
 use crate::data::data_mounts::data_mounts;
 use crate::service_plan::ServicePlan;
 
-/// Maximum number of remembered entries per deployment, excluding those that become records. Every apply rewrites all
-/// of them, at about 50 bytes each.
+/// Maximum number of [`DataNodes`] entries per deployment, excluding those that become `VolumeCopy` records. Every
+/// apply rewrites all entries, at about 50 bytes each.
 const MAX_ENTRIES: usize = 1024;
 
 /// Returns the index and node of the replicas that run the active revision. A replica with older settings may not mount
@@ -23,7 +23,7 @@ fn current_replicas<'a>(plan: &'a ServicePlan<'_>) -> impl Iterator<Item = (u32,
     })
 }
 
-/// Returns the nodes to remember after a pass.
+/// Returns the [`DataNodes`] to store after a pass.
 pub(crate) fn nodes_after(
     view: &View,
     spec: &DeploymentSpec,

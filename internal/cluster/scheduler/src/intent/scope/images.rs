@@ -197,8 +197,8 @@ impl<'a> ScopeCheck<'a> {
         }
     }
 
-    /// Whether the requester's deployments already run the nodes' local copies of this image, or of its repository if
-    /// no other deployment uses that.
+    /// Whether the requester's deployments already run the nodes' local copies of this image, or of any image in its
+    /// repository if no other deployment uses that repository.
     fn has_local_copy(&self, image: &str) -> bool {
         let granted = || self.granted_services().filter(|service| may_run_local_copy(service));
         let is_own = |repository: String| {

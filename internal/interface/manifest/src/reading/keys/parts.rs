@@ -72,7 +72,7 @@ pub static ROLLOUT: Table = Table {
 /// An entry of `generic_resources`.
 pub static GENERIC_RESOURCE: Table = Table { scope: "generic_resources", keys: &[yes("discrete_resource_spec")] };
 
-/// The `discrete_resource_spec` of such an entry.
+/// The `discrete_resource_spec` in an entry of `generic_resources`.
 pub static DISCRETE_RESOURCE: Table = Table { scope: "discrete_resource_spec", keys: &[yes("kind"), yes("value")] };
 
 /// `deploy.resources`.
